@@ -23,7 +23,8 @@ func TestAbortHoldsTheGroupUntilTheHandlerReturns(t *testing.T) {
 			began, aborted, cleanedUp := make(chan string, 2), make(chan struct{}), make(chan struct{})
 			working, stop := context.WithCancel(ctx)
 			w, err := b.StartWork(working, "q", func(ctx context.Context, d *bourse.Delivery) error {
-				if began <- d.ID; d.ID == "first" {
+				began <- d.ID
+				if d.ID == "first" {
 					<-ctx.Done()
 					close(aborted)
 					<-cleanedUp

@@ -84,7 +84,8 @@ func TestAcksGoTogether(t *testing.T) {
 	// Later, one at a time, they take no more log than one needs.
 	for i := n; i < n+100; i++ {
 		require.NoError(t, ds[i].AckSync(ctx)) // brings what came before with it
-		if i++; i < n+100 {
+		i++
+		if i < n+100 {
 			require.NoError(t, ds[i].Ack())
 		}
 	}
@@ -124,7 +125,8 @@ func TestAcksComeBeforeWhatFollows(t *testing.T) {
 				}
 				for range batch {
 					d, err := s.Next(ctx)
-					if err = errors.Join(err, d.Ack()); err != nil {
+					err = errors.Join(err, d.Ack())
+					if err != nil {
 						t.Error(err)
 						return
 					}
@@ -227,7 +229,8 @@ func TestDeliveryBlocks(t *testing.T) {
 		d := in.delivery(payload.MostInSlab)
 		require.Zero(t, d.Tag)
 		require.Nil(t, d.b)
-		d.Tag, d.b = uint64(i), new(Broker)
+		d.Tag = uint64(i)
+		d.b = new(Broker)
 		deliveries[d] = true
 	}
 	require.Len(t, deliveries, 100)

@@ -53,7 +53,8 @@ func (b *Broker) Activity(queues ...string) Activity {
 	}
 	out.Queues = convertEach(a.Queues, func(q *backend.QueueActivity) QueueActivity {
 		named := queueActivityOf(&q.Activity, b.handlers.Of(t.QueuesOf(q.Name)))
-		named.Name, named.ID = q.Name, uint64(q.ID)
+		named.Name = q.Name
+		named.ID = uint64(q.ID)
 		return named
 	})
 	out.Queues = slices.Grow(out.Queues, len(queues)-len(out.Queues)) // not nil if none of them exists

@@ -185,7 +185,8 @@ func TestActivityOfManyQueues(t *testing.T) {
 	var ds []bourse.Declaration
 	var ms []bourse.Message
 	for i := range 200 {
-		ds, ms = append(ds, bourse.Queue{Name: fmt.Sprint(i)}), append(ms, bourse.Message{RoutingKey: fmt.Sprint(i)})
+		ds = append(ds, bourse.Queue{Name: fmt.Sprint(i)})
+		ms = append(ms, bourse.Message{RoutingKey: fmt.Sprint(i)})
 	}
 	b := open(t, bourse.Options{}, ds...)
 	require.NoError(t, b.PublishBatch(ctx, ms))

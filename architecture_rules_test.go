@@ -18,7 +18,8 @@ func checkImports(s *source) (found []string) {
 	folder, ok := s.dir(), false
 	for f := folder; ; f = path.Dir(f) {
 		if entry, here := layout[f]; here && (f == folder || entry.below) {
-			folder, ok = f, true
+			folder = f
+			ok = true
 			break
 		}
 		if f == "." {
@@ -69,7 +70,8 @@ func checkBackend(s *source) (found []string) {
 	}
 	opens := slices.Contains([]string{"broker.go", "options.go", "engine.go", "repair.go", "maintenance.go"}, s.path)
 	s.selectors(func(pkg, name string, pos token.Pos) {
-		switch pkg = strings.TrimPrefix(pkg, modulePath+"/internal/"); {
+		pkg = strings.TrimPrefix(pkg, modulePath+"/internal/")
+		switch {
 		case pkg == "machine" && (name == "Machine" || name == "Queue"):
 			found = append(found, s.at(pos, "machine.%s is the state of a replica", name))
 		case !opens && slices.Contains([]string{"node", "admit", "local", "repair"}, pkg):

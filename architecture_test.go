@@ -345,7 +345,8 @@ func readSources(t *testing.T) []*source {
 			return err
 		}
 		s, err := newSource(p, string(text))
-		files, seen[p] = append(files, s), true
+		files = append(files, s)
+		seen[p] = true
 		return err
 	})
 	if err != nil {
@@ -413,7 +414,9 @@ func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files
 	t.Helper()
 	exports := map[string]string{}
 	for _, l := range goList(t, append([]string{"-export", "-deps"}, packages...)...) {
-		exports[l.ImportPath], files = l.Export, l.GoFiles // dependencies come first
+		// dependencies come first
+		exports[l.ImportPath] = l.Export
+		files = l.GoFiles
 	}
 	return func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) }, files
 }
@@ -442,7 +445,8 @@ func typeCheck(pkg []*source, lookup importer.Lookup) error {
 	var parsed []*ast.File
 	for _, s := range pkg {
 		var err error
-		s.fset, s.info = fset, info
+		s.fset = fset
+		s.info = info
 		s.file, err = parser.ParseFile(fset, s.path, s.text, parser.SkipObjectResolution)
 		if err != nil {
 			return err

@@ -24,7 +24,8 @@ func TestArrivals(t *testing.T) {
 		require.NoError(t, b.Declare(ctx, q))
 		send := func(m bourse.Message) {
 			clock.Advance(time.Millisecond)
-			m.RoutingKey, m.Body = "q", []byte(m.ID)
+			m.RoutingKey = "q"
+			m.Body = []byte(m.ID)
 			require.NoError(t, b.Publish(ctx, m))
 		}
 		next := ""

@@ -353,7 +353,8 @@ func TestBlockStorm(t *testing.T) {
 			select {
 			case <-published:
 				barrier(t, b, nil)
-				if d, err = s.Next(&lookContext{Context: ctx}); err != nil {
+				d, err = s.Next(&lookContext{Context: ctx})
+				if err != nil {
 					goto done
 				}
 			default:

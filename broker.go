@@ -60,10 +60,11 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if own, ok := e.(statsEngine); ok {
 		e = own.Engine
 	} else if e == nil {
-		if e, err = local.Open(ctx, opts.Dir, local.Options{
+		e, err = local.Open(ctx, opts.Dir, local.Options{
 			DirWait: opts.DirWait, Clock: opts.Clock,
 			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, errorf("open: %w", err)
 		}
 	}

@@ -264,8 +264,10 @@ func TestRestartKeepsWhatIsTold(t *testing.T) {
 	b = open(t, bourse.Options{Engine: onFS(t, fs)})
 	require.Equal(t, topology, b.EncodedTopology())
 	after := stats(t, b, "q")
-	before.Oldest, after.Oldest = 0, 0
-	before.Levels[0].Oldest, after.Levels[0].Oldest = 0, 0
+	before.Oldest = 0
+	after.Oldest = 0
+	before.Levels[0].Oldest = 0
+	after.Levels[0].Oldest = 0
 	require.Equal(t, before, after)
 	s = consume(t, b, "q", 4)
 	for _, want := range []struct {

@@ -102,7 +102,8 @@ func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) i
 				if !yield(browsedOf(queue, &page[i])) || r.Limit == 1 {
 					return
 				}
-				r.Limit, err = max(0, r.Limit-1), ctx.Err()
+				err = ctx.Err()
+				r.Limit = max(0, r.Limit-1)
 			}
 			clear(page) // a shorter page would keep the bodies of this one alive
 		}
@@ -152,9 +153,13 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	case StateDelayed:
 		m.ReadyAt = at
 	case StateUnacked:
-		m.Deadline, m.Holder, m.Tag = at, s.Holder.String(), s.Tag
+		m.Holder = s.Holder.String()
+		m.Deadline = at
+		m.Tag = s.Tag
 	case StateDying:
-		m.DiedAt, m.Reason, m.Note = at, s.Reason.String(), s.Note
+		m.Reason = s.Reason.String()
+		m.DiedAt = at
+		m.Note = s.Note
 	default: // Arrivals shows it as it was at its delivery
 		m.State = StateUnacked
 	}

@@ -21,7 +21,8 @@ func TestBrowsePagesAreBoundedByBytes(t *testing.T) {
 	var got []string
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
 		require.NoError(t, err)
-		if got = append(got, m.ID); len(got) == 1 {
+		got = append(got, m.ID)
+		if len(got) == 1 {
 			require.NoError(t, b.Cancel(ctx, bourse.Locator{Queue: "q", Seq: 4}))
 		}
 	}

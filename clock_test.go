@@ -131,7 +131,8 @@ func TestClockCorrected(t *testing.T) {
 				if end == "each in its log" {
 					e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
 					require.NoError(t, err)
-					opts.Dir, opts.Engine = "", brokertest.PerQueue(e)
+					opts.Engine = brokertest.PerQueue(e)
+					opts.Dir = ""
 				}
 				b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "time"}, bourse.Queue{Name: "ttl"},
 					bourse.Queue{Name: "loans", AckDeadline: 3 * time.Hour}, bourse.Queue{Name: "cron"}, bourse.Queue{Name: "every"},

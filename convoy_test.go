@@ -75,12 +75,17 @@ func TestConvoyStoresEach(t *testing.T) {
 			m, queues := bourse.Message{RoutingKey: "q", ID: fmt.Sprint("id", i), Body: fmt.Append(nil, i)}, []string{"q"}
 			switch i % 3 {
 			case 0:
-				m.Headers, m.TTL, m.GroupID = map[string]any{"i": fmt.Sprint(i)}, time.Hour, "g"
+				m.Headers = map[string]any{"i": fmt.Sprint(i)}
+				m.TTL = time.Hour
+				m.GroupID = "g"
 				m.Body = bytes.Repeat(m.Body, 2<<10) // it is compressed
 			case 1:
-				m.Exchange, m.Priority, queues = "all", 3, []string{"a", "b", "c"}
+				m.Exchange = "all"
+				m.Priority = 3
+				queues = []string{"a", "b", "c"}
 			case 2:
-				m.RoutingKey, queues = "wide", []string{"wide"}
+				m.RoutingKey = "wide"
+				queues = []string{"wide"}
 			}
 			for _, q := range queues {
 				want[q] = append(want[q], m)
@@ -304,7 +309,8 @@ func TestConvoyGivenUp(t *testing.T) {
 				for i := range 6 {
 					m := to("q", strconv.Itoa(i))
 					if i%2 == ending {
-						given, bodies = append(given, calling(ends, b, m)), append(bodies, m.Body)
+						given = append(given, calling(ends, b, m))
+						bodies = append(bodies, m.Body)
 					} else {
 						kept = append(kept, calling(lasts, b, m))
 					}
@@ -313,7 +319,8 @@ func TestConvoyGivenUp(t *testing.T) {
 					}
 				}
 				given = append(given, calling(ends, b, to("full", "late")))
-				kept, want = append(kept, calling(ctx, b, to("q", "last"))), append(want, "last")
+				kept = append(kept, calling(ctx, b, to("q", "last")))
+				want = append(want, "last")
 				if departed {
 					fs.hold(true)
 					release()
@@ -534,7 +541,8 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 				for range yields {
 					runtime.Gosched()
 				}
-				if giveUp(); i == round {
+				giveUp()
+				if i == round {
 					end()
 				}
 			})

@@ -83,7 +83,8 @@ func targetsOf(t *machine.Topology, bound map[string]*fanOut, to machine.DeadLet
 	for next := []string{to.Exchange}; len(next) > 0; next = next[1:] {
 		if f := bound[next[0]]; f != nil && !seen[next[0]] {
 			seen[next[0]] = true
-			names, next = append(names, f.queues...), append(next, f.exchanges...)
+			names = append(names, f.queues...)
+			next = append(next, f.exchanges...)
 		}
 	}
 	slices.Sort(names)

@@ -115,8 +115,13 @@ func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*De
 	if err != nil {
 		return nil, err
 	}
-	d.Queue, d.Tag, d.Deliveries, d.Failures = details.Queue, details.Tag, int(got.Deliveries), int(got.Failures)
-	d.b, d.EnqueuedAt, d.Deaths = b, b.clock.TimeOf(got.Arrived), deathsOf(details.Deaths)
+	d.Queue = details.Queue
+	d.Tag = details.Tag
+	d.Deliveries = int(got.Deliveries)
+	d.Failures = int(got.Failures)
+	d.b = b
+	d.EnqueuedAt = b.clock.TimeOf(got.Arrived)
+	d.Deaths = deathsOf(details.Deaths)
 	d.lease.Open(c, got, d.ID)
 	return d, nil
 }

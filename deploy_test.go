@@ -41,7 +41,8 @@ func TestSettingsSwitchedOffAndOnAgain(t *testing.T) {
 			d := newDeploys(t)
 			older := bourse.Queue{Name: "q", Shards: 2}
 			newer := older
-			newer.Dedup, newer.Status = dedup, bourse.StatusMemory{Window: time.Hour}
+			newer.Dedup = dedup
+			newer.Status = bourse.StatusMemory{Window: time.Hour}
 			put := func(id string) { mustEnqueue(t, d.Broker, bourse.Message{ID: id, Delay: 2 * time.Hour}) }
 			finish := func(id string) { require.NoError(t, d.Abort(ctx, "q", id)) }
 

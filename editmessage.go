@@ -58,7 +58,8 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		}
 		before, m := *messageOf(&now.Message), *messageOf(&now.Message)
 		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
-		m.Properties, m.MoreKeys = slices.Clone(m.Properties), slices.Clone(m.MoreKeys)
+		m.Properties = slices.Clone(m.Properties)
+		m.MoreKeys = slices.Clone(m.MoreKeys)
 		ofFlow := machine.WithFlowHeaders(nil, m.Headers)
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
@@ -71,7 +72,8 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 			return err
 		}
 		m.Headers = machine.WithFlowHeaders(m.Headers, ofFlow)
-		l.QueueID, l.Position = now.QueueID, now.Position
+		l.QueueID = now.QueueID
+		l.Position = now.Position
 		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
 		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {
 			return err

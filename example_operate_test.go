@@ -101,7 +101,8 @@ func ExampleBroker_Update() {
 	check(b.Declare(ctx, mail))
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "mail", Body: []byte("hello")}))
 
-	mail.MaxRetries, mail.Priorities = 10, 5
+	mail.MaxRetries = 10
+	mail.Priorities = 5
 	fmt.Println(b.Declare(ctx, mail))
 	check(b.Update(ctx, mail))
 	fmt.Println(b.Declare(ctx, mail))

@@ -41,7 +41,8 @@ func makeGoldenAMQP(t *testing.T, to string) {
 		for _, queue := range []string{"q", "r"} {
 			s, err := b.Subscribe(ctx, p+queue, bourse.SubscribeOptions{Exclusive: true})
 			require.NoError(t, err)
-			if next(t, s); queue == "r" {
+			next(t, s)
+			if queue == "r" {
 				require.NoError(t, s.Cancel(ctx))
 			}
 		}

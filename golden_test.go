@@ -183,7 +183,8 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 			_, _ = fmt.Fprintf(&out, "\t\tenqueued %v ready %v expires %v deliveries %d failures %d headers %v\n",
 				m.EnqueuedAt.UTC(), m.ReadyAt.UTC(), m.ExpiresAt.UTC(), m.Deliveries, m.Failures, m.Headers)
 			for _, d := range m.Deaths {
-				d.First, d.Last = d.First.UTC(), d.Last.UTC()
+				d.First = d.First.UTC()
+				d.Last = d.Last.UTC()
 				_, _ = fmt.Fprintf(&out, "\t\tdeath %+v\n", d)
 			}
 		}

@@ -24,7 +24,8 @@ func (b *Broker) Health() Health {
 	}
 	h := Health(b.backend.Health())
 	if _, draining := chans.Await(chans.Ended, b.draining); draining && h.Live {
-		h.Ready, h.WhyNotReady = false, "the broker is shutting down"
+		h.Ready = false
+		h.WhyNotReady = "the broker is shutting down"
 	}
 	return h
 }

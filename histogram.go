@@ -30,7 +30,8 @@ func (h Histogram) Buckets() iter.Seq2[time.Duration, uint64] {
 	return func(yield func(time.Duration, uint64) bool) {
 		n := uint64(0)
 		for i, bound := range machine.Bounds {
-			if n += h.h.Counts[i]; !yield(bound, n) {
+			n += h.h.Counts[i]
+			if !yield(bound, n) {
 				return
 			}
 		}
@@ -50,7 +51,8 @@ func (h Histogram) Quantile(q float64) time.Duration {
 		if n > 0 && float64(n) >= rank {
 			return from + time.Duration(float64(bound-from)*(rank-float64(below))/float64(n-below))
 		}
-		from, below = bound, n
+		from = bound
+		below = n
 	}
 	return from
 }

@@ -86,7 +86,8 @@ func (k Kind[T]) With(m Message) Kind[T] {
 		}
 	}
 	if m.Exchange != "" || m.RoutingKey != "" {
-		if k.Queue = ""; k.Defaults.Exchange == "" {
+		k.Queue = ""
+		if k.Defaults.Exchange == "" {
 			k.Queue = m.RoutingKey
 		}
 	}
@@ -116,7 +117,8 @@ func (k Kind[T]) Message(v T) (Message, error) {
 		m.RoutingKey = k.Name
 	}
 	var err error
-	if m.Body, err = k.codec().Encode(v); err != nil {
+	m.Body, err = k.codec().Encode(v)
+	if err != nil {
 		return Message{}, k.describe(fmt.Errorf("encode the body: %w", err))
 	}
 	m.Headers = make(map[string]any, len(k.Defaults.Headers)+1)
@@ -145,7 +147,8 @@ func (k Kind[T]) Decode(m Message) (v T, err error) {
 	if is := m.Kind(); is != k.Name {
 		return v, k.describe(engine.Invalid("Message.Headers", "the kind is %.255q", is))
 	}
-	if v, err = k.codec().Decode(m.Body); err != nil {
+	v, err = k.codec().Decode(m.Body)
+	if err != nil {
 		return v, k.describe(fmt.Errorf("decode the body: %w", err))
 	}
 	return v, nil
@@ -199,8 +202,11 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		encoded, err := json.Marshal(r)
 		if err != nil {
 			err = fmt.Errorf("encode the result: %w", err)
-		} else if err = d.SetResult(encoded); !errors.Is(err, ErrInvalid) {
-			return nil // after any other error the delivery is over, and Work reports that for the ack
+		} else {
+			err = d.SetResult(encoded)
+			if !errors.Is(err, ErrInvalid) {
+				return nil // after any other error the delivery is over, and Work reports that for the ack
+			}
 		}
 		// A bad result is harmless if the queue stores none. Setting an empty result tests for that.
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {

@@ -107,13 +107,15 @@ func Logging(logger *slog.Logger) Middleware {
 		switch j.end {
 		case pool.EndDone:
 		case pool.EndFailed, pool.EndRejected:
-			level, text = slog.LevelWarn, "job failed"
+			level = slog.LevelWarn
+			text = "job failed"
 		case pool.EndReleased:
 			text = "job released"
 		case pool.EndAborted:
 			text = "job aborted"
 		case pool.EndUnknownKind:
-			level, text = slog.LevelDebug, "job put back"
+			level = slog.LevelDebug
+			text = "job put back"
 		}
 		attrs := []slog.Attr{
 			slog.String("queue", j.queue), slog.String("kind", j.kind[:min(len(j.kind), MaxNameBytes)]), slog.String("id", j.id),

@@ -26,7 +26,8 @@ func TestLoggingAndMetrics(t *testing.T) {
 		logger := slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		mux := bourse.Mux(bourse.KindHandler{Kind: "k", Handler: func(ctx context.Context, d *bourse.Delivery) error {
 			id := d.ID
-			d.ID, d.Headers = "changed", nil
+			d.ID = "changed"
+			d.Headers = nil
 			switch id {
 			case "fails":
 				return errors.New("no luck")

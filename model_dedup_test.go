@@ -30,7 +30,8 @@ type refMemory[T comparable] struct {
 func (m *refMemory[T]) set(to T, now time.Time) {
 	var none T
 	if to != none {
-		m.last, m.off = to, time.Time{}
+		m.last = to
+		m.off = time.Time{}
 	} else if m.off.IsZero() {
 		m.off = now
 	}

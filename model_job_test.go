@@ -27,7 +27,8 @@ func (q *refQueue) spendInGroup(group string, now time.Time) {
 		return
 	}
 	if q.groupRates == nil {
-		q.groupRates, q.throttled = map[string]*refQueue{}, map[string]time.Time{}
+		q.groupRates = map[string]*refQueue{}
+		q.throttled = map[string]time.Time{}
 	}
 	if q.groupRates[group] == nil {
 		q.groupRates[group] = &refQueue{Queue: bourse.Queue{Rate: q.GroupRate}, lent: refCredit{wholes(q.GroupRate.Burst), now}}
@@ -44,7 +45,9 @@ func (q *refQueue) debounce(e *refEntry, now time.Time) {
 	case e.deliveries > 0:
 	case e.m.DeliverAt.After(now):
 		q.takeOut(e)
-		e.readyAt, e.start, q.delayed = e.m.DeliverAt, e.m.DeliverAt, append(q.delayed, e)
+		q.delayed = append(q.delayed, e)
+		e.readyAt = e.m.DeliverAt
+		e.start = e.m.DeliverAt
 	case slices.Contains(q.delayed, e):
 		q.awake(e, now)
 	}
@@ -53,7 +56,9 @@ func (q *refQueue) debounce(e *refEntry, now time.Time) {
 // submit publishes to a queue where nobody waits for room, and compares whether that was a duplicate.
 func (s *sequence) submit() {
 	m := s.message()
-	m.Exchange, m.RoutingKey, m.Mandatory = "", one(s.t, "queue", modelQueues), true
+	m.RoutingKey = one(s.t, "queue", modelQueues)
+	m.Exchange = ""
+	m.Mandatory = true
 	q := s.ref.queue(m.RoutingKey)
 	if q == nil || q.Overflow == bourse.Block {
 		return
@@ -84,7 +89,8 @@ func (s *sequence) saveProgress() {
 	for _, l := range d.consumer.q.loans {
 		if want == nil && l.consumer == d.consumer && l.tag == d.Tag {
 			m := *l.m // its other queues keep theirs
-			m.progress, l.m = int64(s.sent), &m
+			l.m = &m
+			m.progress = int64(s.sent)
 		}
 	}
 }

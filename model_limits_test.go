@@ -80,7 +80,8 @@ func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
 		err = bourse.ErrUnroutable
 	}
 	if err != nil || len(routed) == 0 {
-		p.known, p.err = true, err
+		p.known = true
+		p.err = err
 		return
 	}
 	p.left = 1
@@ -115,7 +116,8 @@ func (r *reference) partDone(p *refPublication) {
 	switch {
 	case p.left > 0:
 	case p.refused != nil || p.taken > 0:
-		p.known, p.err = true, p.refused
+		p.known = true
+		p.err = p.refused
 	default: // its queues are gone
 		routed, err := r.route(p.m.Exchange, p.m.RoutingKey, p.m.Headers)
 		r.goTo(p, routed, err)
@@ -127,7 +129,9 @@ func (r *reference) letIn() (any bool) {
 	for _, q := range r.queues {
 		for len(q.line) > 0 && (q.evicts() || q.fits(q.line[0].p.m)) {
 			w := q.line[0]
-			q.line, q.over, any = q.line[1:], w.turn+1, true
+			q.line = q.line[1:]
+			q.over = w.turn + 1
+			any = true
 			r.admit(w.p.m, q)
 			w.p.taken++
 			r.partDone(w.p)
@@ -239,7 +243,9 @@ func (s *sequence) limit(q *bourse.Queue) {
 	}
 	q.Overflow = one(s.t, "overflow", policies)
 	if q.Overflow == bourse.RejectPublish || q.Overflow == bourse.Block {
-		q.DeadLetter.Exchange, q.DeadLetter.RoutingKey = "", "" // what expires on its way out would count while others come
+		// what expires on its way out would count while others come
+		q.DeadLetter.Exchange = ""
+		q.DeadLetter.RoutingKey = ""
 	}
 }
 
@@ -287,7 +293,8 @@ func (s *sequence) send(m bourse.Message, p *refPublication) {
 	} else {
 		var c submittedContext
 		c.Context, w.cancel = context.WithCancel(ctx)
-		c.asked, w.outcome = make(chan struct{}, 1), make(chan error, 1)
+		c.asked = make(chan struct{}, 1)
+		w.outcome = make(chan error, 1)
 		go func() { w.outcome <- s.b.Publish(c, m) }() // ends with its outcome, which Close brings at the latest
 		<-c.asked
 	}
@@ -298,7 +305,8 @@ func (s *sequence) send(m bourse.Message, p *refPublication) {
 func (s *sequence) crowd() {
 	for range rapid.IntRange(1, 4).Draw(s.t, "crowd") {
 		m := s.message()
-		m.Exchange, m.RoutingKey = "", "full"
+		m.Exchange = ""
+		m.RoutingKey = "full"
 		if len(m.Body) > largeBody+9 {
 			m.Body = m.Body[:9]
 		}
@@ -411,7 +419,8 @@ func (s *sequence) bundle(of *refQueue, acked *bourse.Message) (ms []bourse.Mess
 		if refused == nil {
 			refused = err
 		}
-		ms, routes = append(ms, m), append(routes, routed)
+		ms = append(ms, m)
+		routes = append(routes, routed)
 	}
 	return ms, routes, refused
 }
@@ -452,7 +461,8 @@ func (r *reference) enqueueAll(ms []bourse.Message, routes [][]*refQueue, acked 
 	first := map[*refQueue]uint64{}
 	for i, m := range ms {
 		if m.Delay > 0 {
-			m.DeliverAt, m.Delay = r.clock.Now().Add(m.Delay), 0
+			m.DeliverAt = r.clock.Now().Add(m.Delay)
+			m.Delay = 0
 		}
 		shared := newRefMessage(m)
 		for _, q := range routes[i] {
@@ -524,7 +534,8 @@ func (r *reference) put(m *refMessage, q *refQueue) {
 	e := &refEntry{m: m, seq: q.seq, number: q.seq, level: min(int(m.Priority), q.Priorities-1), arrived: now, group: m.GroupID,
 		ttl: m.TTL, start: now}
 	if m.DeliverAt.After(now) {
-		e.start, e.readyAt = m.DeliverAt, m.DeliverAt
+		e.start = m.DeliverAt
+		e.readyAt = m.DeliverAt
 		q.delayed = append(q.delayed, e)
 	} else {
 		q.listed++

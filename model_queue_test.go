@@ -57,7 +57,9 @@ func (q *refQueue) prune() {
 		}
 	}
 	if len(q.turns) == 0 {
-		q.groupTurn, q.turns, q.looseTurns = 0, map[string]uint64{}, map[int]uint64{}
+		q.groupTurn = 0
+		q.turns = map[string]uint64{}
+		q.looseTurns = map[int]uint64{}
 	}
 }
 
@@ -98,7 +100,8 @@ func (q *refQueue) heads() (heads []*refEntry) {
 		if e.group == "" {
 			loose[e.level] = true
 		} else {
-			firsts[e.group], turn = true, q.turns[e.group]
+			firsts[e.group] = true
+			turn = q.turns[e.group]
 			if limit := q.GroupConcurrency; limit != bourse.NoLimit && q.atWork(e.group) >= limit || !q.throttled[e.group].IsZero() {
 				continue
 			}
@@ -141,7 +144,8 @@ func wholes(n int) *big.Rat { return big.NewRat(int64(n), 1) }
 func (q *refQueue) allowed(now time.Time) *big.Rat {
 	sum := new(big.Rat).Mul(big.NewRat(int64(now.Sub(q.lent.at)), int64(q.Rate.Per)), wholes(q.Rate.Deliveries))
 	nanosecond := big.NewRat(int64(q.Rate.Deliveries), int64(q.Rate.Per)) // what it adds is not cut off
-	if sum.Add(sum, q.lent.left); sum.Cmp(nanosecond.Add(nanosecond, wholes(q.Rate.Burst))) >= 0 {
+	sum.Add(sum, q.lent.left)
+	if sum.Cmp(nanosecond.Add(nanosecond, wholes(q.Rate.Burst))) >= 0 {
 		return wholes(q.Rate.Burst)
 	}
 	return sum
@@ -236,7 +240,9 @@ func (s *sequence) straighten(q *bourse.Queue) {
 		}
 		return
 	}
-	q.MaxMessages, q.MaxBytes, q.Overflow = 0, 0, bourse.RejectPublish
+	q.MaxMessages = 0
+	q.MaxBytes = 0
+	q.Overflow = bourse.RejectPublish
 	if q.TTL == bourse.NoWait {
 		q.TTL = time.Second
 	}
@@ -272,7 +278,8 @@ func (s *sequence) activity() {
 		}
 		if c.epoch == 0 {
 			require.Greater(s.t, epoch, s.epochs[c.q.Name], "epoch of %s", c.q.Name)
-			c.epoch, s.epochs[c.q.Name] = epoch, epoch
+			c.epoch = epoch
+			s.epochs[c.q.Name] = epoch
 		}
 		require.Equal(s.t, c.epoch, epoch, "a consumer has one epoch")
 	}

@@ -187,7 +187,8 @@ func (r *reference) queue(name string) *refQueue {
 func (r *reference) publish(m bourse.Message, routed []*refQueue, err error) *refPublication {
 	p := &refPublication{m: newRefMessage(m)}
 	if m.Delay > 0 {
-		p.m.DeliverAt, p.m.Delay = r.clock.Now().Add(m.Delay), 0
+		p.m.DeliverAt = r.clock.Now().Add(m.Delay)
+		p.m.Delay = 0
 	}
 	r.goTo(p, routed, err)
 	return p
@@ -260,7 +261,8 @@ func (r *reference) rest(q *refQueue, e *refEntry, pause time.Duration) {
 		q.ready = append(q.ready, e)
 		return
 	}
-	e.readyAt, e.freed = r.clock.Now().Add(pause), q.BackoffFreesGroup
+	e.readyAt = r.clock.Now().Add(pause)
+	e.freed = q.BackoffFreesGroup
 	q.delayed = append(q.delayed, e)
 }
 
@@ -309,7 +311,9 @@ func (r *reference) moveDead() {
 		d := r.dead[0]
 		r.dead = r.dead[1:]
 		m := &refMessage{d.e.m.Message, bury(d.e.m.deaths, d, d.reason), d.e.m.made, d.e.m.progress}
-		m.TTL, m.Delay, m.DeliverAt = 0, 0, time.Time{}
+		m.TTL = 0
+		m.Delay = 0
+		m.DeliverAt = time.Time{}
 		dl := d.q.DeadLetter
 		if dl.Exchange+dl.RoutingKey == "" {
 			r.enqueue(m, r.queues[:1])
@@ -327,7 +331,8 @@ func (r *reference) moveDead() {
 			}
 		}
 		if len(targets) > 0 {
-			m.Exchange, m.RoutingKey = dl.Exchange, key
+			m.Exchange = dl.Exchange
+			m.RoutingKey = key
 		}
 		if len(found) == 0 {
 			m.deaths = bury(m.deaths, d, bourse.ReasonUnroutable)
@@ -470,7 +475,8 @@ func (r *reference) settle(c *refConsumer, tag uint64, verdict string, pause tim
 	q := c.q
 	l := q.loans[slices.IndexFunc(q.loans, func(l *refLoan) bool { return l.consumer == c && l.tag == tag })]
 	if verdict == "extend" {
-		l.deadline, l.extended = r.clock.Now().Add(pause+time.Second), true
+		l.deadline = r.clock.Now().Add(pause + time.Second)
+		l.extended = true
 		return nil
 	}
 	c.settled[tag] = true
@@ -535,7 +541,8 @@ func (r *reference) purge(queue string) (int, error) {
 		return 0, bourse.ErrNotFound
 	}
 	n := len(q.ready) + len(q.delayed)
-	q.ready, q.delayed = nil, nil
+	q.ready = nil
+	q.delayed = nil
 	q.count.Purged += uint64(n)
 	return n, nil
 }
@@ -646,7 +653,8 @@ func (r *reference) recall(now time.Time) {
 			c.q.ready = append(c.q.ready, l.refEntry)
 		}
 		if fewer := c.outstandingLoan + (len(c.buffer)+1)/2; fewer < c.prefetch {
-			c.prefetch, c.cut = fewer, true
+			c.prefetch = fewer
+			c.cut = true
 		}
 		c.buffer = nil
 	}
@@ -655,7 +663,8 @@ func (r *reference) recall(now time.Time) {
 // regain is what a Next that finds nothing does.
 func (r *reference) regain(c *refConsumer) {
 	if c.cut {
-		c.prefetch, c.cut = c.most, false
+		c.prefetch = c.most
+		c.cut = false
 		r.dispatch(c.q)
 	}
 }
@@ -678,7 +687,8 @@ func (r *reference) reopen(lost bool) {
 		for _, c := range q.attached {
 			r.giveBack(c, lost)
 		}
-		q.attached, q.line = nil, nil
+		q.attached = nil
+		q.line = nil
 		r.expire(q, r.clock.Now())
 	}
 	r.consumers = map[int]*refConsumer{}
@@ -696,8 +706,11 @@ func (r *reference) rests() {
 
 func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 	s := q.count
-	s.Ready, s.Unacked, s.Delayed = len(q.ready), len(q.loans), len(q.delayed)
-	s.Paused, s.HeldUntil = q.paused, q.heldUntil(now)
+	s.Ready = len(q.ready)
+	s.Unacked = len(q.loans)
+	s.Delayed = len(q.delayed)
+	s.HeldUntil = q.heldUntil(now)
+	s.Paused = q.paused
 	if s.HeldUntil.IsZero() && len(q.throttled) > 0 && len(q.ready) > 0 && len(q.heads()) == 0 {
 		s.HeldUntil = slices.MinFunc(slices.Collect(maps.Values(q.throttled)), time.Time.Compare)
 	}
@@ -712,7 +725,9 @@ func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 			l.Oldest = now.Sub(e.arrived) // the first of them is the last here
 		}
 	}
-	s.Length, s.MaxMessages, s.MaxBytes = int64(s.Ready+s.Delayed), q.MaxMessages, q.MaxBytes
+	s.Length = int64(s.Ready + s.Delayed)
+	s.MaxMessages = q.MaxMessages
+	s.MaxBytes = q.MaxBytes
 	s.Waiting = len(q.line)
 	for _, c := range q.attached {
 		if !c.pull {

@@ -165,7 +165,8 @@ func (s *sequence) queue(name string) bourse.Queue {
 	q.Rate = one(s.t, "rate", []bourse.Rate{
 		{}, {}, {}, {Deliveries: 1}, {Deliveries: 2, Per: 7 * time.Second, Burst: 1}, {Deliveries: 3, Burst: 2},
 	})
-	q.Concurrency, q.BackoffFreesGroup = one(s.t, "concurrency", []int{0, 0, 0, 1, 3}), rapid.Bool().Draw(s.t, "backoff frees")
+	q.Concurrency = one(s.t, "concurrency", []int{0, 0, 0, 1, 3})
+	q.BackoffFreesGroup = rapid.Bool().Draw(s.t, "backoff frees")
 	q.GroupRate = one(s.t, "group rate", []bourse.Rate{{}, {}, {Deliveries: 1, Per: 6 * time.Second}, {Deliveries: 3, Burst: 2}})
 	q.Inbox = one(s.t, "inbox", []bourse.InboxMemory{{}, {Window: 20 * time.Second}, {Window: time.Hour, MaxIDs: 2}})
 	switch rapid.IntRange(0, 7).Draw(s.t, "dead letter") {
@@ -179,7 +180,8 @@ func (s *sequence) queue(name string) bourse.Queue {
 		q.DeadLetter.RoutingKey = one(s.t, "dead-letter key", modelKeys)
 	}
 	if q.Transient { // what dies by itself in two shards at one instant would arrive in any order
-		q.DeadLetter, q.MaxRetries = bourse.DeadLetter{Discard: rapid.Bool().Draw(s.t, "discard")}, bourse.NoLimit
+		q.DeadLetter = bourse.DeadLetter{Discard: rapid.Bool().Draw(s.t, "discard")}
+		q.MaxRetries = bourse.NoLimit
 	}
 	s.limit(&q)
 	s.straighten(&q)
@@ -317,7 +319,8 @@ func (s *sequence) removable() string {
 func (s *sequence) publish() {
 	m := s.message()
 	if len(s.loans) > 0 && rapid.IntRange(0, 5).Draw(s.t, "again") == 0 {
-		if m = s.again(one(s.t, "loan", s.loans).Message); m.Exchange == "hash" {
+		m = s.again(one(s.t, "loan", s.loans).Message)
+		if m.Exchange == "hash" {
 			m.Exchange = "" // it has an id, so it may not be seen to arrive
 		}
 	}
@@ -614,7 +617,11 @@ func (s *sequence) compare() {
 	references := 0
 	for _, q := range st.Queues {
 		s.epochOf(&q)
-		q.Bytes, q.LengthBytes, q.Oldest, q.IDs, q.InboxIDs = 0, 0, 0, 0, 0
+		q.Bytes = 0
+		q.LengthBytes = 0
+		q.Oldest = 0
+		q.IDs = 0
+		q.InboxIDs = 0
 		have = append(have, q)
 		if q.Name != "memory" {
 			references += q.Ready + q.Unacked + q.Delayed + q.Dying

@@ -69,8 +69,10 @@ func (r *reference) update(d bourse.Queue) error {
 		return bourse.ErrPrecondition
 	}
 	q.Queue = withDefaults(d)
-	if q.rerate(was.Rate, r.clock.Now()); was.GroupRate != q.GroupRate {
-		q.groupRates, q.throttled = nil, nil
+	q.rerate(was.Rate, r.clock.Now())
+	if was.GroupRate != q.GroupRate {
+		q.groupRates = nil
+		q.throttled = nil
 	}
 	q.rememberAnew(r.clock.Now())
 	q.redefinedInbox(r.clock.Now())
@@ -122,7 +124,8 @@ func (r *reference) remove(only bourse.DeleteOnly, d bourse.Declaration) error {
 // forget removes a queue and what leads to it.
 func (r *reference) forget(q *refQueue) {
 	for _, c := range q.attached {
-		c.ended, c.buffer = bourse.ErrQueueGone, nil
+		c.ended = bourse.ErrQueueGone
+		c.buffer = nil
 	}
 	r.queues = slices.DeleteFunc(r.queues, func(o *refQueue) bool { return o == q })
 	r.bindings = slices.DeleteFunc(r.bindings, func(b bourse.Binding) bool { return b.Queue == q.Name })
@@ -161,7 +164,8 @@ func (r *reference) visit(exchange, key string, headers map[string]any, asked, f
 			continue
 		}
 		if b.Queue != "" {
-			found[b.Queue], routed = true, true
+			found[b.Queue] = true
+			routed = true
 		} else if r.visit(b.Destination, key, headers, asked, found) {
 			routed = true
 		}
@@ -241,7 +245,8 @@ func (r *reference) shares() (names []string) {
 		bound, drained := false, false
 		for _, b := range r.bindings {
 			if b.Exchange == "hash" && b.Queue == q.Name {
-				bound, drained = true, drained || b.Weight < 0
+				bound = true
+				drained = drained || b.Weight < 0
 			}
 		}
 		if bound && !drained {
@@ -310,7 +315,8 @@ func (q *refQueue) find(seq uint64) *refSeen {
 
 func (q *refQueue) takeOut(e *refEntry) {
 	same := func(o *refEntry) bool { return o == e }
-	q.ready, q.delayed = slices.DeleteFunc(q.ready, same), slices.DeleteFunc(q.delayed, same)
+	q.ready = slices.DeleteFunc(q.ready, same)
+	q.delayed = slices.DeleteFunc(q.delayed, same)
 }
 
 // withdraw ends a loan without asking its consumer.
@@ -379,13 +385,15 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		ready, delayed := slices.Clone(q.ready), slices.Clone(q.delayed)
 		q.takeOut(s.refEntry)
 		if !target.takesAgain(s.m) {
-			q.ready, q.delayed = ready, delayed
+			q.ready = ready
+			q.delayed = delayed
 			done.Failed++
 			continue
 		}
 		q.count.Replayed++
 		m := *s.m
-		m.Exchange, m.RoutingKey = m.deaths[0].Exchange, m.deaths[0].RoutingKey
+		m.Exchange = m.deaths[0].Exchange
+		m.RoutingKey = m.deaths[0].RoutingKey
 		m.DeliverAt = time.Time{}
 		q.inHand = s.refEntry
 		r.enqueue(&m, []*refQueue{target})
@@ -498,7 +506,8 @@ func (s *sequence) browse(q *refQueue) []*bourse.Browsed {
 			m.ReadyAt = e.readyAt
 		}
 		if e.loan != nil {
-			m.Deadline, m.Tag = e.loan.deadline, e.loan.tag
+			m.Deadline = e.loan.deadline
+			m.Tag = e.loan.tag
 		}
 		want = append(want, fmt.Sprintf("%v %d %.9s at %d from %v until %v %v tag %d: %d %d %s/%s %s", e.state, e.number, e.m.Body, e.level,
 			e.arrived.UnixNano(), m.ReadyAt.UnixNano(), m.Deadline.UnixNano(), m.Tag, e.deliveries, e.failures, e.m.Exchange,
@@ -612,7 +621,8 @@ func (r *reference) fireOne(s *refSchedule, now time.Time) {
 	}
 	s.last = tick
 	m := &refMessage{Message: s.Message}
-	m.ID, m.Timestamp = fmt.Sprintf("%s@%s", s.Name, tick.Format(time.RFC3339Nano)), tick
+	m.ID = fmt.Sprintf("%s@%s", s.Name, tick.Format(time.RFC3339Nano))
+	m.Timestamp = tick
 	routed, err := r.route(m.Exchange, m.RoutingKey, m.Headers)
 	if err != nil || len(routed) == 0 {
 		s.unroutable++

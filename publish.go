@@ -87,9 +87,13 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name and Mandatory to true. A
 // wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
-	m.Exchange, m.RoutingKey, m.MoreKeys, m.Mandatory = "", queue, nil, true
+	m.Exchange = ""
+	m.RoutingKey = queue
+	m.MoreKeys = nil
+	m.Mandatory = true
 	made, err := b.backend.Publish(ctx, *m.plain())
-	switch err = enqueueError(queue, err); {
+	err = enqueueError(queue, err)
+	switch {
 	case err != nil && !errors.Is(err, ErrUnknownOutcome):
 		return "", err
 	case m.ID != "":
@@ -100,7 +104,8 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id strin
 
 // enqueueError is publishError for a publish to the named queue.
 func enqueueError(queue string, err error) error {
-	if err = publishError(err); err == nil {
+	err = publishError(err)
+	if err == nil {
 		return nil
 	}
 	var wrong *InvalidError

@@ -43,8 +43,15 @@ func circlings() map[string]circling {
 		"window":     {queue: bourse.Queue{Dedup: day}, first: direct},
 		"until done": {queue: bourse.Queue{Dedup: bourse.Dedup{UntilDone: true}}, first: direct},
 		"in memory":  {queue: bourse.Queue{Transient: true, Dedup: day}, first: direct},
-		"transient":  {first: func(m *bourse.Message) { m.RoutingKey, m.Transient, m.GroupID = "q", true, "" }},
-		"alternate": {first: func(m *bourse.Message) { m.Exchange, m.RoutingKey = "e", "a.b" }, also: []bourse.Declaration{
+		"transient": {first: func(m *bourse.Message) {
+			m.RoutingKey = "q"
+			m.Transient = true
+			m.GroupID = ""
+		}},
+		"alternate": {first: func(m *bourse.Message) {
+			m.Exchange = "e"
+			m.RoutingKey = "a.b"
+		}, also: []bourse.Declaration{
 			bourse.Exchange{Name: "e", Kind: bourse.Topic, Alternate: "rest"}, bourse.Exchange{Name: "rest", Kind: bourse.Fanout},
 			bourse.Binding{Exchange: "rest", Queue: "q"},
 		}},
@@ -111,7 +118,10 @@ func (c circling) goRound(t *rapid.T) {
 		}
 		want, got := had, now
 		for _, m := range []*bourse.Message{&want, &got} { // compared by what follows
-			m.Exchange, m.RoutingKey, m.Transient, m.DeliverAt = "", "", false, time.Time{}
+			m.Exchange = ""
+			m.RoutingKey = ""
+			m.Transient = false
+			m.DeliverAt = time.Time{}
 		}
 		require.Equal(t, want, got)
 		if again.Delay > 0 {
@@ -371,7 +381,8 @@ func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 		returned := make(chan struct{})
 		outcomes := 0 // owned by the log's goroutine
 		told := func() {
-			if outcomes++; outcomes == round {
+			outcomes++
+			if outcomes == round {
 				cancel()
 			}
 			switch {

@@ -447,7 +447,8 @@ func TestLongQueueIsPrepared(t *testing.T) {
 				require.EqualValues(t, delayed, is.Delayed)
 			}
 
-			q.Priorities, q.TTL = 2, 24*time.Hour
+			q.Priorities = 2
+			q.TTL = 24 * time.Hour
 			over, cancel := context.WithCancel(ctx)
 			cancel()
 			require.ErrorIs(t, b.Update(over, q), context.Canceled)
@@ -468,7 +469,8 @@ func TestLongQueueIsPrepared(t *testing.T) {
 				return // limits do not count them
 			}
 
-			q.MaxMessages, q.Overflow = 10, DropHead
+			q.MaxMessages = 10
+			q.Overflow = DropHead
 			require.NoError(t, b.Update(ctx, q))
 			s := b.inner().Placement.Of(def.ID)
 			var version byte

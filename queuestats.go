@@ -152,8 +152,10 @@ func sumOf(name string, shards []QueueStats) QueueStats {
 				total.SetUint(total.Uint() + one.Field(f).Uint())
 			}
 		}
-		whole.Oldest, whole.Paused = max(oldest, s.Oldest), whole.Paused && s.Paused
-		whole.Nodes, whole.Stale = slices.Concat(whole.Nodes, s.Nodes), whole.Stale || s.Stale
+		whole.Oldest = max(oldest, s.Oldest)
+		whole.Paused = whole.Paused && s.Paused
+		whole.Nodes = slices.Concat(whole.Nodes, s.Nodes)
+		whole.Stale = whole.Stale || s.Stale
 		if s.HeldUntil.Before(whole.HeldUntil) {
 			whole.HeldUntil = s.HeldUntil
 		}
@@ -165,7 +167,9 @@ func sumOf(name string, shards []QueueStats) QueueStats {
 			whole.Levels[level].Oldest = max(whole.Levels[level].Oldest, l.Oldest)
 		}
 	}
-	whole.Leader, whole.Shard, whole.Epoch = 0, 0, 0
+	whole.Leader = 0
+	whole.Shard = 0
+	whole.Epoch = 0
 	whole.Nodes = slices.Compact(slices.Sorted(slices.Values(whole.Nodes)))
 	return whole
 }

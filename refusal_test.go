@@ -264,10 +264,14 @@ func TestRefusals(t *testing.T) {
 		declare("an overflow without a limit, "+o.String(), invalid, queue(func(q *bourse.Queue) { q.Overflow = o }), "Queue.Overflow",
 			o.String(), "MaxMessages")
 	}
-	declare("an overflow that is none", invalid, queue(func(q *bourse.Queue) { q.MaxBytes, q.Overflow = 1, bourse.Block+1 }),
+	declare("an overflow that is none", invalid, queue(func(q *bourse.Queue) {
+		q.MaxBytes = 1
+		q.Overflow = bourse.Block + 1
+	}),
 		"Queue.Overflow", "4")
 	declare("dead-letter head without an exchange", invalid, queue(func(q *bourse.Queue) {
-		q.MaxMessages, q.Overflow = 1, bourse.DeadLetterHead
+		q.MaxMessages = 1
+		q.Overflow = bourse.DeadLetterHead
 	}), "Queue.Overflow", "DeadLetter.Exchange")
 	declare("discard with an exchange", invalid, queue(func(q *bourse.Queue) {
 		q.DeadLetter = bourse.DeadLetter{Exchange: "direct", Discard: true}
@@ -335,7 +339,10 @@ func TestRefusals(t *testing.T) {
 	redeclare("Priorities", func(d *bourse.Queue) { d.Priorities = 11 })
 	redeclare("MaxMessages", func(d *bourse.Queue) { d.MaxMessages = 1 })
 	redeclare("MaxBytes", func(d *bourse.Queue) { d.MaxBytes = 1 })
-	redeclare("Overflow", func(d *bourse.Queue) { d.MaxMessages, d.Overflow = 1, bourse.Block })
+	redeclare("Overflow", func(d *bourse.Queue) {
+		d.MaxMessages = 1
+		d.Overflow = bourse.Block
+	})
 	redeclare("MaxRetries", func(d *bourse.Queue) { d.MaxRetries = bourse.NoLimit })
 	redeclare("Fairness.LowerOneIn", func(d *bourse.Queue) { d.Fairness.LowerOneIn = 2 })
 	redeclare("Fairness.Aging", func(d *bourse.Queue) { d.Fairness.Aging = 2 })
@@ -525,7 +532,8 @@ func checkRefusals(t *testing.T, b *bourse.Broker, rows []refusal) {
 		require.LessOrEqual(t, after.Storage.Records, before.Storage.Records+uint64(r.log), "%s: commands in the log", r.name)
 		barrier(t, b, nil)
 		after = b.Stats()
-		before.Storage, after.Storage = bourse.StorageStats{}, bourse.StorageStats{}
+		before.Storage = bourse.StorageStats{}
+		after.Storage = bourse.StorageStats{}
 		require.Equal(t, before, after, r.name)
 		require.Equal(t, topology, b.EncodedTopology(), r.name)
 	}

@@ -291,7 +291,8 @@ func TestRepairDrawn(t *testing.T) {
 			n++
 			what := fmt.Sprintf("go test -run '^TestRepairDrawn$' . -repair.seed %d -repair.count 1", seed)
 			missed, extra, damaged := repairDrawn(t, rng, clean, want, what)
-			missing, again = missing+missed, again+extra
+			missing = missing + missed
+			again = again + extra
 			if damaged {
 				refused++
 			}
@@ -399,7 +400,9 @@ func TestRepairGolden(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		name, spared := "closed", ""
 		if rng.IntN(2) == 0 {
-			name, spared = "killed", brokertest.NewestKilled // what is damaged there may be what was written last, and is cut off
+			// what is damaged there may be what was written last, and is cut off
+			name = "killed"
+			spared = brokertest.NewestKilled
 		}
 		f := brokertest.ReadFiles(t, filepath.Join(goldenDir, name))
 		broken, kind, what := brokertest.DamageFiles(rng, f, nil, spared)
@@ -430,7 +433,8 @@ func TestRepairGolden(t *testing.T) {
 		from, to := 0, 0
 		for file, b := range f {
 			if have, ok := broken[file]; !ok || !bytes.Equal(b, have) {
-				changed, to = file, len(b)
+				changed = file
+				to = len(b)
 				for from < len(have) && have[from] == b[from] {
 					from++
 				}
@@ -595,7 +599,8 @@ func TestRepairOtherFiles(t *testing.T) {
 			for other, b := range clean {
 				f[other] = slices.Clone(b)
 			}
-			if f[name] = change(f[name]); f[name] == nil {
+			f[name] = change(f[name])
+			if f[name] == nil {
 				delete(f, name)
 			}
 			disk := f.Disk(t)
@@ -630,7 +635,8 @@ func TestRepairKeepsWhatCameBack(t *testing.T) {
 			d := mustGet(t, b, from)
 			send(t, b, "other", "spoilt one.")
 			again := d.Message
-			again.Exchange, again.RoutingKey = "", "q"
+			again.Exchange = ""
+			again.RoutingKey = "q"
 			require.NoError(t, d.AckAndPublish(ctx, again))
 			disk := spoilt(t, offDisk(t, crashed(fs)), "spoilt one.")
 			_, err := repaired(disk)
@@ -718,7 +724,8 @@ func TestRepairWithoutDescriptors(t *testing.T) {
 		disk, opens := spoilt(t, f, "spoilt"), 0
 		busy := &storage.FaultFS{FS: disk, Rule: func(op, name string, _ int) error {
 			if op == "open" && strings.HasSuffix(name, ".ckpt") {
-				if opens++; opens == n {
+				opens++
+				if opens == n {
 					return &os.PathError{Op: op, Path: name, Err: syscall.EMFILE}
 				}
 			}

@@ -101,7 +101,9 @@ func (r *replay) run(ctx context.Context, from string) error {
 	case r.opts.Only != Locator{} && r.opts.Only.Queue != from:
 		return engine.Invalid("ReplayOptions.Only", "is a message of %.255q", r.opts.Only.Queue)
 	}
-	r.start, r.moves, r.results = r.b.clock.Now(), make(chan backend.Revision, replayWindow), make(chan replayResult, replayWindow)
+	r.start = r.b.clock.Now()
+	r.moves = make(chan backend.Revision, replayWindow)
+	r.results = make(chan replayResult, replayWindow)
 	var sending sync.WaitGroup
 	sending.Go(func() { r.send(r.b.guard.Shield(ctx)) }) // ends when moves is closed and empty
 	defer sending.Wait()

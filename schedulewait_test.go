@@ -25,7 +25,9 @@ type deploy struct {
 // broker does unasked has happened when it returns.
 func newDeploy(t *testing.T, opts bourse.Options, downtime time.Duration, ds ...bourse.Declaration) *deploy {
 	d := &deploy{T: t, clock: bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)), opts: opts}
-	d.opts.Dir, d.opts.Clock, d.opts.Preallocate = t.TempDir(), d.clock, 1
+	d.opts.Dir = t.TempDir()
+	d.opts.Clock = d.clock
+	d.opts.Preallocate = 1
 	d.b = open(t, d.opts, append(ds, bourse.Queue{Name: "q"})...)
 	d.restart(downtime)
 	return d
@@ -128,7 +130,8 @@ func TestScheduleWaitSkipsNoRun(t *testing.T) {
 				s := bourse.Schedule{Name: "s", Every: row.every, CatchUp: policy, Message: bourse.Message{RoutingKey: "q"}}
 				runs := func(wait time.Duration) []any {
 					d := newDeploy(t, bourse.Options{ScheduleWait: wait}, row.downtime, s)
-					if d.clock.Advance(row.declares); row.declares > 0 {
+					d.clock.Advance(row.declares)
+					if row.declares > 0 {
 						require.NoError(t, d.b.Declare(ctx, s))
 					}
 					d.clock.Advance(bourse.DefaultScheduleWait + 3*time.Second)

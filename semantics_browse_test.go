@@ -212,7 +212,8 @@ func TestSemanticsBrowseWhileThingsChange(t *testing.T) {
 			}
 			send(t, b, "q", "new")
 		}
-		got, last = append(got, string(m.Body)), m.Locator
+		got = append(got, string(m.Body))
+		last = m.Locator
 	}
 	require.Len(t, got, 197)
 	for _, gone := range []string{"64", "65", "199", "new"} {
@@ -223,8 +224,10 @@ func TestSemanticsBrowseWhileThingsChange(t *testing.T) {
 	// The end of the queue ends it.
 	n, failed := 0, error(nil)
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
-		if failed = err; m != nil {
-			if n++; n == 10 {
+		failed = err
+		if m != nil {
+			n++
+			if n == 10 {
 				require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
 			}
 		}
@@ -329,13 +332,17 @@ func TestSemanticsEdit(t *testing.T) {
 	require.NoError(t, err)
 	at := time.Unix(5, 0)
 	require.NoError(t, edit("b", func(m *bourse.Message) error {
-		m.Body, m.Headers, m.Timestamp = []byte("B2"), map[string]any{"new": true}, at
+		m.Body = []byte("B2")
+		m.Headers = map[string]any{"new": true}
+		m.Timestamp = at
 		return nil
 	}))
 	after, err := s.Find(ctx, "q", "B")
 	require.NoError(t, err)
 	require.Equal(t, []any{"B2", true, at}, []any{string(after.Body), after.Headers["new"], after.Timestamp})
-	after.Message.Body, after.Headers, after.Timestamp = before.Body, before.Headers, before.Timestamp
+	after.Message.Body = before.Body
+	after.Headers = before.Headers
+	after.Timestamp = before.Timestamp
 	require.Equal(t, before.Message, after.Message)
 	require.Equal(t, []any{before.Seq, before.EnqueuedAt, before.Level}, []any{after.Seq, after.EnqueuedAt, after.Level})
 	// Delayed, with the headers changed in place.
@@ -367,7 +374,8 @@ func TestSemanticsEditTogether(t *testing.T) {
 	s := openInAllStates(t)
 	calls := 0
 	require.NoError(t, s.Edit(ctx, s.where(t, "a"), func(m *bourse.Message) error {
-		if calls++; calls == 1 {
+		calls++
+		if calls == 1 {
 			require.NoError(t, s.Edit(ctx, s.where(t, "a"), func(m *bourse.Message) error { m.Body = append(m.Body, '1'); return nil }))
 		}
 		m.Body = append(m.Body, '2')

@@ -168,7 +168,8 @@ func TestSemanticsActiveAndOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			clock := newClock()
-			c.def.Name, c.def.SingleActiveConsumer = "q", true
+			c.def.Name = "q"
+			c.def.SingleActiveConsumer = true
 			b := open(t, bourse.Options{Clock: clock}, c.def)
 			first := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 2})
 			second := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 9})
@@ -259,7 +260,8 @@ func TestSemanticsActiveGet(t *testing.T) {
 	require.EqualError(t, err, `bourse: get from "q": Queue.SingleActiveConsumer: is set, so only a subscription can have messages`)
 	require.Zero(t, b.Pullers())
 	after := stats(t, b, "q")
-	before.Oldest, after.Oldest = 0, 0
+	before.Oldest = 0
+	after.Oldest = 0
 	require.Equal(t, before, after)
 }
 
@@ -575,7 +577,9 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			clock := newClock()
-			c.queue.Name, c.queue.AckDeadline, c.queue.MaxRetries = "q", 3*time.Second, bourse.NoRetry
+			c.queue.Name = "q"
+			c.queue.AckDeadline = 3 * time.Second
+			c.queue.MaxRetries = bourse.NoRetry
 			b := open(t, bourse.Options{Clock: clock}, c.queue)
 			s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{AutoAck: c.auto})
 			require.NoError(t, err)

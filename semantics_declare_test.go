@@ -595,8 +595,11 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: uint8(i % 5), Body: []byte{'a' + byte(i)}}))
 	}
 	one, two := next(t, c), next(t, c)
-	q.Priorities, q.MaxRetries, q.AckDeadline = 2, 1, time.Minute
-	q.Retry, q.DeadLetter = bourse.Backoff{Min: time.Second}, bourse.DeadLetter{Exchange: "dead"}
+	q.Priorities = 2
+	q.MaxRetries = 1
+	q.AckDeadline = time.Minute
+	q.Retry = bourse.Backoff{Min: time.Second}
+	q.DeadLetter = bourse.DeadLetter{Exchange: "dead"}
 	require.NoError(t, b.Update(ctx, q))
 	require.NoError(t, b.Declare(ctx, q), "it is so now")
 	require.NoError(t, b.Check(q))
@@ -686,7 +689,8 @@ type countedContext struct {
 }
 
 func (c *countedContext) Err() error {
-	if c.looks--; c.looks < 0 {
+	c.looks--
+	if c.looks < 0 {
 		c.end()
 	}
 	return c.Context.Err()

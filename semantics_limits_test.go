@@ -439,7 +439,8 @@ func TestLengthIsExact(t *testing.T) {
 
 // sendWith publishes one message to queue.
 func sendWith(t require.TestingT, b *bourse.Broker, queue, body string, m bourse.Message) {
-	m.RoutingKey, m.Body = queue, []byte(body)
+	m.RoutingKey = queue
+	m.Body = []byte(body)
 	require.NoError(t, b.Publish(ctx, m))
 }
 

@@ -115,7 +115,10 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 	}
 	t.Run("priority and fairness", func(t *testing.T) {
 		clock := newClock()
-		b := perSecond(t, clock, single, func(q *bourse.Queue) { q.Priorities, q.Fairness.LowerOneIn = 3, 3 })
+		b := perSecond(t, clock, single, func(q *bourse.Queue) {
+			q.Priorities = 3
+			q.Fairness.LowerOneIn = 3
+		})
 		for _, p := range []uint8{0, 0, 1, 2, 2, 2} {
 			publishAt(t, b, "q", fmt.Sprint(p), p)
 		}
@@ -488,7 +491,8 @@ func sendGroup(t require.TestingT, b *bourse.Broker, bodies ...string) {
 func nexts(t require.TestingT, s *bourse.Subscription, n int) (ds []*bourse.Delivery, bodies []string) {
 	for range n {
 		d := next(t, s)
-		ds, bodies = append(ds, d), append(bodies, string(d.Body))
+		ds = append(ds, d)
+		bodies = append(bodies, string(d.Body))
 	}
 	return ds, bodies
 }

@@ -194,7 +194,8 @@ func TestSemanticsInboxHandle(t *testing.T) {
 	var worked []string
 	stop, end := context.WithCancel(ctx)
 	err := b.Work(stop, "q", inboxOf(t, b, "q").Handle(func(_ context.Context, d *bourse.Delivery) error {
-		if worked = append(worked, d.ID); d.ID == "fails once" && d.Failures == 0 {
+		worked = append(worked, d.ID)
+		if d.ID == "fails once" && d.Failures == 0 {
 			return errors.New("broken")
 		}
 		if len(worked) == 4 {

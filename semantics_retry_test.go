@@ -50,7 +50,10 @@ func TestSemanticsTail(t *testing.T) {
 		{name: "nack without a pause", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error {
 			return d.NackAfter(0)
 		}, want: old},
-		{name: "nack where the policy has no pause", change: func(q *bourse.Queue) { q.Retry.Min, q.Retry.Max = 0, 0 }, do: nack, want: old},
+		{name: "nack where the policy has no pause", change: func(q *bourse.Queue) {
+			q.Retry.Min = 0
+			q.Retry.Max = 0
+		}, do: nack, want: old},
 		{name: "release after a while", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error {
 			return d.Release(time.Second)
 		}, want: tail},
@@ -152,7 +155,8 @@ func drainOnce(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) (bodies 
 	s := consume(t, b, "q", 3)
 	for range 3 {
 		d := next(t, s)
-		if bodies = append(bodies, string(d.Body)); string(d.Body) == "a" {
+		bodies = append(bodies, string(d.Body))
+		if string(d.Body) == "a" {
 			require.NoError(t, d.Nack())
 		}
 	}
@@ -359,7 +363,8 @@ func TestSemanticsRetry(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			clock := newClock()
-			row.q.Name, row.q.MaxRetries = "q", bourse.NoLimit
+			row.q.Name = "q"
+			row.q.MaxRetries = bourse.NoLimit
 			b := open(t, bourse.Options{Clock: clock}, row.q)
 			send(t, b, "q", "a")
 			c := consume(t, b, "q", 1)

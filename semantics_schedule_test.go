@@ -397,7 +397,8 @@ func TestSemanticsScheduleBySystemClock(t *testing.T) {
 			if !time.Now().Equal(d.Timestamp) {
 				return errors.New("not at its time")
 			}
-			if got = append(got, d.ID); len(got) == 5 {
+			got = append(got, d.ID)
+			if len(got) == 5 {
 				end()
 			}
 			return nil
@@ -438,8 +439,10 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			clock, fs := newClock(), newHeldFS()
-			row.from.Name, row.from.Message = "s", to("old")
-			row.to.Name, row.to.Message = "s", to("new")
+			row.from.Message = to("old")
+			row.from.Name = "s"
+			row.to.Message = to("new")
+			row.to.Name = "s"
 			start := clock.Now()
 			b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "old"}, bourse.Queue{Name: "new"}, row.from)
 			advance(t, b, clock, 150*time.Minute)
@@ -492,7 +495,8 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 				start := time.Now()
 				<-time.After(4*time.Minute + 30*time.Second)
 				require.EqualValues(t, 1, schedule(t, b, "s").Fired)
-				row.to.Name, row.to.Message = "s", bourse.Message{RoutingKey: "q"}
+				row.to.Name = "s"
+				row.to.Message = bourse.Message{RoutingKey: "q"}
 				require.NoError(t, b.Update(ctx, row.to))
 				<-time.After(3*time.Minute + 45*time.Second)
 				synctest.Wait()

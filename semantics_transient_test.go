@@ -284,7 +284,8 @@ func TestTransientMessageBrowse(t *testing.T) {
 		for m, err := range b.Browse(ctx, "q", opts) {
 			require.NoError(t, err)
 			require.Equal(t, m.ID != "d", m.Transient)
-			ids, last = append(ids, fmt.Sprintf("%s %v %d", m.Body, m.State, m.Level)), m.Locator
+			ids = append(ids, fmt.Sprintf("%s %v %d", m.Body, m.State, m.Level))
+			last = m.Locator
 		}
 		return ids, last
 	}
@@ -382,7 +383,8 @@ func TestTransientMessageStored(t *testing.T) {
 		"Fairness":    {queue: bourse.Queue{Priorities: 2, Fairness: bourse.Fairness{LowerOneIn: 2}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.queue.Name, c.m.Transient = "q", true
+			c.queue.Name = "q"
+			c.m.Transient = true
 			b := open(t, bourse.Options{}, c.queue)
 			sendWith(t, b, "q", "m", c.m)
 			require.Zero(t, stats(t, b, "q").Transient)

@@ -91,7 +91,8 @@ type statusJSON struct {
 func (s Status) MarshalJSON() ([]byte, error) {
 	j := statusJSON{statusFields: statusFields(s)}
 	if json.Valid(s.Result) && utf8.Valid(s.Result) {
-		j.Value, j.Result = s.Result, nil
+		j.Value = s.Result
+		j.Result = nil
 	}
 	return json.Marshal(j)
 }
@@ -102,7 +103,8 @@ func (s *Status) UnmarshalJSON(text []byte) error {
 	if err := json.Unmarshal(text, &j); err != nil {
 		return err
 	}
-	if *s = Status(j.statusFields); j.Value != nil {
+	*s = Status(j.statusFields)
+	if j.Value != nil {
 		s.Result = j.Value
 	}
 	return nil
@@ -151,12 +153,18 @@ func statusOf(t *backend.Tracked, names *machine.Topology) Status {
 	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset), Progress: progressOf(t.Progress), Shard: t.Shard}
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
-		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, clock.WallTime(t.Arrived, t.Offset)
+		s.State = JobWaiting
+		s.Place = t.Place
+		s.Due = s.Since
+		s.Since = clock.WallTime(t.Arrived, t.Offset)
 		s.LastError = t.Error
 	case at == machine.StateUnacked:
-		s.State, s.LastError = JobRunning, t.Error
+		s.State = JobRunning
+		s.LastError = t.Error
 	case at == machine.StateDying || t.Fate == machine.FateDead:
-		s.State, s.Reason, s.Note = JobDead, t.Reason.String(), t.Text
+		s.Reason = t.Reason.String()
+		s.State = JobDead
+		s.Note = t.Text
 		for _, id := range t.Where {
 			if def, ok := names.QueueByID(id); ok {
 				s.Where = append(s.Where, def.WholeName())
@@ -165,7 +173,8 @@ func statusOf(t *backend.Tracked, names *machine.Topology) Status {
 	case t.Fate == machine.FateCancelled:
 		s.State = JobCancelled
 	default:
-		if s.State = JobDone; t.Text != "" {
+		s.State = JobDone
+		if t.Text != "" {
 			s.Result = []byte(t.Text)
 		}
 	}

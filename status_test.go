@@ -31,7 +31,8 @@ func statusOf(t *testing.T, b *bourse.Broker, id string) bourse.Status {
 	t.Helper()
 	s, err := b.Status(ctx, "q", id)
 	require.NoError(t, err)
-	s.Since, s.Due = s.Since.UTC(), s.Due.UTC()
+	s.Since = s.Since.UTC()
+	s.Due = s.Due.UTC()
 	return s
 }
 

@@ -30,7 +30,10 @@ type Submitter interface {
 // Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
 // ErrUnknownOutcome too. Concurrent calls of Enqueue are somewhat cheaper, because the broker batches them.
 func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
-	m.Exchange, m.RoutingKey, m.MoreKeys, m.Mandatory = "", queue, nil, true
+	m.Exchange = ""
+	m.RoutingKey = queue
+	m.MoreKeys = nil
+	m.Mandatory = true
 	got := b.backend.Submit(ctx, []machine.Message{*m.plain()})[0]
 	return submittedOf(&m, &got), enqueueError(queue, got.Err)
 }
@@ -46,7 +49,8 @@ func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, er
 	}
 	all, errs := make([]Submitted, len(ms)), make([]error, len(ms))
 	for i, got := range b.backend.Submit(ctx, plainMessages(ms)) {
-		all[i], errs[i] = submittedOf(&ms[i], &got), publishError(got.Err)
+		all[i] = submittedOf(&ms[i], &got)
+		errs[i] = publishError(got.Err)
 	}
 	if cmp.Or(errs...) != nil {
 		return all, errorf("publish a batch: %w", &BatchError{Errs: errs})
@@ -78,7 +82,8 @@ func (k Kind[T]) Submit(ctx context.Context, b Submitter, v T) (Submitted, error
 func (k Kind[T]) SubmitBatch(ctx context.Context, b Submitter, vs []T) (_ []Submitted, err error) {
 	ms := make([]Message, len(vs))
 	for i, v := range vs {
-		if ms[i], err = k.Message(v); err != nil {
+		ms[i], err = k.Message(v)
+		if err != nil {
 			return nil, errorf("job %d: %w", i, err)
 		}
 	}

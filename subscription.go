@@ -121,7 +121,8 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 		in := borrowSpace()
 		for i := range got {
 			var d *Delivery
-			if d, err = s.deliver(in, &got[i]); err != nil {
+			d, err = s.deliver(in, &got[i])
+			if err != nil {
 				s.from.Consumer.PutBack(got[i+1:])
 				break
 			}

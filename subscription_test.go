@@ -320,7 +320,8 @@ func overtaking(t *testing.T, clock bourse.Clock, ds ...bourse.Declaration) (b *
 		mu.Lock()
 		defer mu.Unlock()
 		c := make(chan struct{})
-		gate, skipped = c, skip
+		gate = c
+		skipped = skip
 		return func() { close(c) }
 	}
 }
@@ -581,7 +582,8 @@ func TestReadErrorsUnderTraffic(t *testing.T) {
 				s, err := b.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: 10})
 				for err == nil {
 					var d *bourse.Delivery
-					if d, err = s.Next(working); err == nil {
+					d, err = s.Next(working)
+					if err == nil {
 						handle(d)
 						err = d.Ack()
 					}

@@ -141,7 +141,8 @@ func TestErrorsOfHandlersThatPanic(t *testing.T) {
 			require.Contains(t, d.Deaths[0].Note, c.note)
 			reason, times := bourse.ReasonDeliveryLimit, 3
 			if c.rejected {
-				reason, times = bourse.ReasonRejected, 1
+				reason = bourse.ReasonRejected
+				times = 1
 			}
 			require.Equal(t, reason, d.Deaths[0].Reason)
 			require.NoError(t, b.Close())

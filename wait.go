@@ -95,7 +95,8 @@ func (k ResultKind[T, R]) Call(ctx context.Context, b Caller, v T) (result R, er
 	if err != nil {
 		return result, err
 	}
-	if result, err = k.Wait(ctx, b, id); errors.Is(err, errNoStatus) {
+	result, err = k.Wait(ctx, b, id)
+	if errors.Is(err, errNoStatus) {
 		err = errorf("job %.255q is enqueued, but: %w", id, err)
 	}
 	return result, err

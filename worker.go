@@ -193,7 +193,8 @@ func (w *Worker) Wait(ctx context.Context) error {
 // assign validates the arguments of a Work and converts them for the pool.
 func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a pool.Assignment, err error) {
 	a = pool.Assignment{Queues: queues, Pooled: opts.Prefetch == 0}
-	if opts, err = opts.withDefaults(); err == nil {
+	opts, err = opts.withDefaults()
+	if err == nil {
 		err = checkWeights(queues)
 	}
 	if err == nil && h == nil {
@@ -209,8 +210,12 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 		d, _ := delivery.(*Delivery) // readJob makes nothing else
 		return h(ctx, d)
 	}
-	a.Concurrency, a.Prefetch, a.Priority = opts.Concurrency, opts.Prefetch, opts.Priority
-	a.Timeout, a.Grace, a.AutoExtend = opts.Timeout, opts.Grace, opts.AutoExtend
+	a.Concurrency = opts.Concurrency
+	a.Prefetch = opts.Prefetch
+	a.Priority = opts.Priority
+	a.Timeout = opts.Timeout
+	a.Grace = opts.Grace
+	a.AutoExtend = opts.AutoExtend
 	return a, nil
 }
 
@@ -229,8 +234,13 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	d, err := b.read(in, c, got)
 	in.giveBack()
 	if err == nil {
-		j.Lease, j.Delivery, j.Queue, j.ID = &d.lease, d, d.Queue, d.ID
-		j.Attempt, j.Tag, j.Timeout = d.Failures+1, d.Tag, d.Timeout
+		j.Lease = &d.lease
+		j.Delivery = d
+		j.Queue = d.Queue
+		j.ID = d.ID
+		j.Attempt = d.Failures + 1
+		j.Tag = d.Tag
+		j.Timeout = d.Timeout
 	}
 	return err
 }

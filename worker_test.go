@@ -669,7 +669,9 @@ func BenchmarkPoison(b *testing.B) {
 	} {
 		for _, p := range []place{{1, poisonPlaces, 0}, {poisonPlaces, 1, 0}, {poisonPlaces, 1, 1}} {
 			b.Run(fmt.Sprintf("%s/%d of %d,prefetch=%d", c.name, p.works, p.concurrency, p.prefetch), func(b *testing.B) {
-				c.queue.Name, c.queue.MaxRetries, c.queue.Transient = "q", bourse.NoLimit, true
+				c.queue.Name = "q"
+				c.queue.MaxRetries = bourse.NoLimit
+				c.queue.Transient = true
 				broker := open(b, bourse.Options{}, c.queue)
 				var rates []float64
 				var times [2][]time.Duration

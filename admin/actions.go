@@ -60,7 +60,8 @@ func (j *resultJSON) answer(err error) (any, error) {
 	}
 	if err != nil {
 		e := apiErrorOf(err)
-		j.Complete, e.result = false, j
+		e.result = j
+		j.Complete = false
 		return nil, e
 	}
 	return j, nil
@@ -70,7 +71,8 @@ func (j *resultJSON) answer(err error) (any, error) {
 func (j *resultJSON) skipUnseen(f *filter) {
 	if f.selected != nil {
 		unseen := f.selected.size()
-		j.Matched, j.Skipped = j.Matched+unseen, j.Skipped+unseen
+		j.Matched = j.Matched + unseen
+		j.Skipped = j.Skipped + unseen
 	}
 }
 
@@ -80,10 +82,13 @@ func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, li
 	limit = r.number("limit", math.MaxInt, 1, math.MaxInt32)
 	selected, err := r.selection()
 	r.refuse(err)
-	if f, err = s.newFilter(r); err != nil {
+	f, err = s.newFilter(r)
+	if err != nil {
 		return nil, 0, err
 	}
-	f.selected, f.taken, f.narrows = selected, newSelection(), f.narrows || selected != nil
+	f.taken = newSelection()
+	f.selected = selected
+	f.narrows = f.narrows || selected != nil
 	for _, state := range f.states {
 		if len(states) > 0 && !slices.Contains(states, state) {
 			return nil, 0, invalid("state", "is %v, but this action is for messages in the states %v", state, states)
@@ -173,7 +178,8 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 			j.Complete = false
 			break
 		}
-		j.Matched, running = j.Matched+1, running+1
+		j.Matched = j.Matched + 1
+		running = running + 1
 		go func(l bourse.Locator) { outcomes <- change(ctx, l) }(m.Locator) // ends with its change; settle waits for it
 	}
 	for running > 0 {
@@ -202,7 +208,8 @@ func (s *server) replayMatching(r *request) (any, error) {
 		pass := replayedToJSON(done)
 		repeated := min(unreadable, max(0, pass.Matched-chosen))
 		unreadable = max(unreadable, pass.Matched-chosen)
-		pass.Matched, pass.Failed = pass.Matched-repeated, pass.Failed-repeated
+		pass.Matched = pass.Matched - repeated
+		pass.Failed = pass.Failed - repeated
 		if err != nil {
 			pass.Matched = max(pass.Matched, chosen)
 		}
@@ -217,7 +224,10 @@ const maxFailures = 100
 
 // add adds the result of one pass.
 func (j *resultJSON) add(pass *resultJSON) {
-	j.Matched, j.Done, j.Skipped, j.Failed = j.Matched+pass.Matched, j.Done+pass.Done, j.Skipped+pass.Skipped, j.Failed+pass.Failed
+	j.Matched = j.Matched + pass.Matched
+	j.Done = j.Done + pass.Done
+	j.Skipped = j.Skipped + pass.Skipped
+	j.Failed = j.Failed + pass.Failed
 	earlier := j.Failures
 	for _, f := range pass.Failures {
 		if len(j.Failures) < maxFailures && !slices.Contains(earlier, f) {
@@ -263,7 +273,8 @@ func (s *server) replayMessage(r *request) (any, error) {
 	}
 	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator})
 	j := replayedToJSON(done)
-	if j.Complete = true; err == nil && len(done.Failures) > 0 {
+	j.Complete = true
+	if err == nil && len(done.Failures) > 0 {
 		err = done.Failures[0].Err
 	} else if err == nil && done.Moved == 0 {
 		err = refusal("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)

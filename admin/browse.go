@@ -107,9 +107,11 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress), MoreKeys: m.MoreKeys,
 		Properties: base64.StdEncoding.EncodeToString(m.Properties),
 	}
-	j.MaxRetries, j.Retry = retriesToJSON(m.MaxRetries), backoffToJSON(m.Retry)
+	j.MaxRetries = retriesToJSON(m.MaxRetries)
+	j.Retry = backoffToJSON(m.Retry)
 	if id, step, ok := flow.Of(m.Message); ok {
-		j.Flow, j.Step = id, step
+		j.Flow = id
+		j.Step = step
 	}
 	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
 	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(m.LastError))
@@ -160,7 +162,8 @@ func (s *server) scan(
 	if err != nil {
 		return scanJSON{}, err
 	}
-	opts.States, opts.Since = f.states, f.since
+	opts.States = f.states
+	opts.Since = f.since
 	j, room, read := scanJSON{Now: timeJSON(f.now), Mark: markToJSON(f.until)}, true, 0
 	var last bourse.Locator
 	for m, err := range s.b.Browse(ctx, r.name, opts) {
@@ -171,7 +174,9 @@ func (s *server) scan(
 			j.Next = last.Token()
 			break
 		}
-		j.Scanned, last, read = j.Scanned+1, m.Locator, read+bytesOfMessage(m)
+		read = read + bytesOfMessage(m)
+		j.Scanned = j.Scanned + 1
+		last = m.Locator
 		if f.matches(m, err == nil) {
 			room = found(m, err, f.now)
 		}
@@ -186,7 +191,8 @@ func bytesOfMessage(m *bourse.Browsed) int {
 		n += len(key)
 	}
 	for name, value := range m.Headers {
-		switch n += len(name); v := value.(type) {
+		n += len(name)
+		switch v := value.(type) {
 		case string:
 			n += len(v)
 		case []byte:
@@ -229,7 +235,8 @@ func (s *server) getSummary(r *request) (any, error) {
 	var account outbound.Account
 	defer account.Release()
 	scanned, err := s.scan(outbound.WithAccount(r.ctx, &account), r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
-		if matched++; selects {
+		matched++
+		if selects {
 			selected.add(m)
 		}
 		if c := causeOfDeath(m); c.Reason != "" {

@@ -31,8 +31,10 @@ func (a *chartAxis) advance(r chartRange, at time.Time, elapsed time.Duration) {
 		a.elapsed = 0
 	}
 	a.elapsed += elapsed
-	if a.open = a.elapsed < r.step-historyStep/2; !a.open {
-		a.ended, a.times = a.ended+1, append(a.times[max(0, len(a.times)+1-r.points):], at)
+	a.open = a.elapsed < r.step-historyStep/2
+	if !a.open {
+		a.ended = a.ended + 1
+		a.times = append(a.times[max(0, len(a.times)+1-r.points):], at)
 	}
 }
 
@@ -58,7 +60,9 @@ func (l *chartLine) add(r chartRange, a *chartAxis, moved chartCounts, ready, un
 	for k, n := range moved {
 		l.moved[k] += n
 	}
-	if l.ready, l.unacked = max(l.ready, uint32(ready)), max(l.unacked, uint32(unacked)); a.open {
+	l.ready = max(l.ready, uint32(ready))
+	l.unacked = max(l.unacked, uint32(unacked))
+	if a.open {
 		return
 	}
 	p, last := l.point(a.ended, a.elapsed), chartPoint{}
@@ -68,7 +72,8 @@ func (l *chartLine) add(r chartRange, a *chartAxis, moved chartCounts, ready, un
 	*l = chartLine{points: l.points}
 	// The point before the first step in sight stays, since it says how long the backlog was until the next point.
 	if first := a.ended - r.points + 1; len(l.points) > 1 && int(l.points[1].step) <= first {
-		if l.points = slices.Delete(l.points, 0, 1); len(l.points) == 1 {
+		l.points = slices.Delete(l.points, 0, 1)
+		if len(l.points) == 1 {
 			l.points = slices.Clone(l.points) // frees the rest
 		}
 	}
@@ -98,7 +103,8 @@ func (l *chartLine) all(a *chartAxis, now time.Time) iter.Seq2[time.Time, chartP
 		for i, at := range a.times {
 			step := a.ended - len(a.times) + 1 + i
 			for len(points) > 0 && int(points[0].step) <= step {
-				p, points = points[0], points[1:]
+				p = points[0]
+				points = points[1:]
 			}
 			if int(p.step) != step {
 				p.rates = [5]float32{}

@@ -113,7 +113,9 @@ func (t *metricText) clients(all []bourse.ClientStats) {
 		}
 		row := cmp.Or(byName[name], new([len(metricClientGauges)]float64))
 		byName[name] = row
-		row[0], row[1], row[2] = row[0]+1, row[1]+metricFlag(!c.Connected), row[2]+float64(len(c.Consumers))
+		row[0] = row[0] + 1
+		row[1] = row[1] + metricFlag(!c.Connected)
+		row[2] = row[2] + float64(len(c.Consumers))
 		for _, consumer := range c.Consumers {
 			row[3] += float64(consumer.Unacked)
 		}

@@ -104,7 +104,8 @@ func clusterProblems(all []engine.Problem) []problemJSON {
 	for _, p := range all {
 		j := problemJSON{Kind: p.Kind, Severity: "error", Text: p.Text, Node: p.Node, Reporter: p.Reporter}
 		if !slices.Contains(kinds, p.Kind) {
-			j.Kind, j.Text = "other", p.Kind+": "+p.Text
+			j.Text = p.Kind + ": " + p.Text
+			j.Kind = "other"
 		}
 		if slices.Contains(clusterWarnings, j.Kind) {
 			j.Severity = "warning"

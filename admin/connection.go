@@ -89,7 +89,8 @@ func findAtPrefetch(b *bourse.Broker, queues []bourse.QueueStats) map[string]boo
 	run := func(lookup func()) { lookup() }
 	if connectionOf(b) != nil {
 		slices.SortStableFunc(suspects, func(x, y *bourse.QueueStats) int { return cmp.Compare(y.Ready, x.Ready) })
-		suspects, run = suspects[:min(len(suspects), maxRemoteLookups)], lookups.Go
+		suspects = suspects[:min(len(suspects), maxRemoteLookups)]
+		run = lookups.Go
 	}
 	hasRoom := make([]bool, len(suspects))
 	for i, q := range suspects {

@@ -38,7 +38,8 @@ func (f *fixture) dialled(opts remote.ServerOptions) *fixture {
 
 func (f *fixture) on(b *bourse.Broker) *fixture {
 	near := *f
-	near.b, near.h = b, admin.Handler(b, admin.Options{})
+	near.h = admin.Handler(b, admin.Options{})
+	near.b = b
 	return &near
 }
 
@@ -116,7 +117,8 @@ func (s *spy) Topology() (*machine.Topology, machine.SessionID) {
 }
 
 func (s *spy) Activity(queues []string) backend.Activity {
-	if s.calls.Add(1); s.noActivity {
+	s.calls.Add(1)
+	if s.noActivity {
 		return backend.Activity{}
 	}
 	return s.Backend.Activity(queues)

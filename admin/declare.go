@@ -28,7 +28,8 @@ func (s *server) patchQueue(r *request) (any, error) {
 	}
 	have, _ := s.b.Queue(r.name)
 	j := settingsToJSON(have)
-	j.DeadLetterDefaultExchange, j.DeadLetterEmptyKey = nil, nil
+	j.DeadLetterDefaultExchange = nil
+	j.DeadLetterEmptyKey = nil
 	nulls, err := r.decodeRequired(maxRequestBytes, &j, `{"max_length": 1000}`)
 	if err != nil {
 		return nil, err
@@ -81,7 +82,8 @@ func withDifferences(err error, have, want any) error {
 		e.Differences = append(e.Differences, differenceJSON{field, had, wanted})
 		texts = append(texts, fmt.Sprintf("%s is %.100s, not %.100s", field, string(had), string(wanted)))
 	}
-	e.Field, e.Message = e.Differences[0].Field, differs.Object+" exists with other settings: "+strings.Join(texts, "; ")
+	e.Field = e.Differences[0].Field
+	e.Message = differs.Object + " exists with other settings: " + strings.Join(texts, "; ")
 	return e
 }
 

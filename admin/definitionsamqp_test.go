@@ -175,7 +175,9 @@ func TestDefinitionsExportHasTheArgumentsOfClients(t *testing.T) {
 			Note: classic, MaxRetries: bourse.NoLimit, MaxMessages: 1, Overflow: bourse.DropHead,
 		},
 	} {
-		q.Name, q.AckDeadline, q.DeadLetter.Discard = "q", bourse.MaxAckDeadline, true
+		q.Name = "q"
+		q.AckDeadline = bourse.MaxAckDeadline
+		q.DeadLetter.Discard = true
 		var export bytes.Buffer
 		omissions, err := admin.WriteDefinitions(&export, "", q)
 		require.NoError(t, err)

@@ -30,10 +30,13 @@ func (c *rabbitImport) binding(t rabbitTable) {
 	typ, exists, inFile := t.required("destination_type"), false, false
 	switch typ {
 	case "queue":
-		b.Queue, exists, inFile = target, c.hasQueue(target), c.isQueue[target]
+		exists = c.hasQueue(target)
+		b.Queue = target
+		inFile = c.isQueue[target]
 	case "exchange":
 		c.builtIn(target)
-		b.Destination, exists = target, c.hasExchange(target)
+		exists = c.hasExchange(target)
+		b.Destination = target
 		_, inFile = c.kinds[target]
 	default:
 		t.fail("destination_type", "queue or exchange")
@@ -95,13 +98,15 @@ func (c *rabbitImport) addBinding(t rabbitTable, b bourse.Binding, kind bourse.E
 			t.fail("routing_key", "the weight, a number from 1")
 			return
 		}
-		b.Key, weight = "", int(n)
+		b.Key = ""
+		weight = int(n)
 	}
 	if err := routing.Binding(b).Validate(); err != nil {
 		c.omit("binding", name, "", "left out: %s %s", err.Field, err.Reason)
 		return
 	}
-	if b.Weight = weight; weight > 0 {
+	b.Weight = weight
+	if weight > 0 {
 		if c.weighed[rabbitBindingEnds(b)] {
 			c.omit("binding", rabbitBindingName(b), "", "left out with its weight %d: RabbitMQ counts one binding of a target", weight)
 			return

@@ -146,7 +146,8 @@ func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts [
 	err := c.try(func() {
 		for v := range t.values[exactField].Entries() {
 			part, b := c.table(t.path, v), sum
-			b.Key, b.Weight = part.text("routing_key"), int(min(part.number("weight", 1), bourse.MaxWeight+1))
+			b.Key = part.text("routing_key")
+			b.Weight = int(min(part.number("weight", 1), bourse.MaxWeight+1))
 			b.Note = part.text("note")
 			delete(part.values, "note")
 			if len(part.values) != 2 || b.Weight == 0 || routing.Binding(b).Validate() != nil ||
@@ -154,7 +155,8 @@ func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts [
 				parts = nil
 				return
 			}
-			parts, total = append(parts, b), total+b.Weight
+			parts = append(parts, b)
+			total = total + b.Weight
 		}
 	})
 	if err != nil || parts == nil || total != sum.Weight {

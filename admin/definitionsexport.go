@@ -96,7 +96,8 @@ const (
 func (x *rabbitExport) exchange(e bourse.Exchange) {
 	switch kind, builtIn := rabbitBuiltIn[e.Name]; {
 	case builtIn && kind == e.Kind:
-		if x.kinds[e.Name] = kind; e.Alternate != "" {
+		x.kinds[e.Name] = kind
+		if e.Alternate != "" {
 			x.omit("exchange", e.Name, "Alternate", "left out: RabbitMQ's own exchanges get one by a policy")
 		}
 		if e.Transient || e.AutoDelete || e.Internal {
@@ -124,10 +125,13 @@ func (x *rabbitExport) exchange(e bourse.Exchange) {
 	}
 	var said amqpnote.Note
 	if isDelayed(e) {
-		said.Type, entry["type"], arguments["x-delayed-type"] = amqpnote.Delayed, amqpnote.Delayed, rabbitTypes[e.Kind]
+		said.Type = amqpnote.Delayed
+		entry["type"] = amqpnote.Delayed
+		arguments["x-delayed-type"] = rabbitTypes[e.Kind]
 		x.omit("exchange", e.Name, "type", "exported, but needs the plugin rabbitmq_delayed_message_exchange")
 	}
-	if x.note("exchange", e.Name, e.Note); e.Note != said.String() {
+	x.note("exchange", e.Name, e.Note)
+	if e.Note != said.String() {
 		entry[exactField] = rabbitObject{"note": e.Note}
 	}
 	x.add("exchanges", entry)
@@ -136,7 +140,8 @@ func (x *rabbitExport) exchange(e bourse.Exchange) {
 // note lists the Note of a declaration, unless the other fields of the entry express all of it.
 func (x *rabbitExport) note(kind, name, note string) {
 	said := amqpnote.Parse(note)
-	if said.Arguments = nil; note != said.String() {
+	said.Arguments = nil
+	if note != said.String() {
 		x.omit(kind, name, "Note", rabbitNoNotes)
 	}
 }
@@ -166,7 +171,8 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	a := rabbitObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
 	case q.Transient, q.Priorities > 1, q.DeleteOnCancel, q.AllowGet, said.Type == "classic", unlimited && !fromAMQP:
-		if a["x-queue-type"] = "classic"; !unlimited {
+		a["x-queue-type"] = "classic"
+		if !unlimited {
 			x.omit("queue", q.Name, "MaxRetries", "left out: its other settings make this a classic queue, which has no limit")
 		}
 	case unlimited:
@@ -200,14 +206,16 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 			return
 		}
 		d = max(d, 0) // NoWait
-		if a[key] = (d + time.Millisecond - 1).Milliseconds(); d%time.Millisecond != 0 {
+		a[key] = (d + time.Millisecond - 1).Milliseconds()
+		if d%time.Millisecond != 0 {
 			x.omit("queue", q.Name, field, "rounded up to whole milliseconds")
 		}
 	}
 	duration("TTL", "x-message-ttl", q.TTL)
 	duration("Expires", "x-expires", q.Expires)
 	duration("AckDeadline", "x-consumer-timeout", q.AckDeadline)
-	if x.lengths(q, a); a["x-overflow"] == "reject-publish" && a["x-queue-type"] == "quorum" {
+	x.lengths(q, a)
+	if a["x-overflow"] == "reject-publish" && a["x-queue-type"] == "quorum" {
 		x.omit("queue", q.Name, "MaxMessages, MaxBytes", "exported, but a quorum queue rejects publishes only above its limit")
 	}
 	if fromAMQP && q.Overflow == bourse.DropHead {
@@ -215,7 +223,8 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	}
 	switch to := q.DeadLetter; {
 	case to.RoutingKey != "", to.EmptyKey:
-		a["x-dead-letter-exchange"], a["x-dead-letter-routing-key"] = to.Exchange, to.RoutingKey
+		a["x-dead-letter-exchange"] = to.Exchange
+		a["x-dead-letter-routing-key"] = to.RoutingKey
 	case to.Exchange != "", to.DefaultExchange:
 		a["x-dead-letter-exchange"] = to.Exchange
 	case !to.Discard:
@@ -291,12 +300,14 @@ func (x *rabbitExport) bindings(all []bourse.Binding) {
 			delete(hashed, rabbitBindingEnds(b))
 			weight, drained := 0, false
 			for _, part := range parts {
-				weight, drained = weight+cmp.Or(part.Weight, 1), drained || part.Weight < 0
+				weight = weight + cmp.Or(part.Weight, 1)
+				drained = drained || part.Weight < 0
 			}
 			if drained {
 				x.omit("binding", name, "", "left out: its target is drained")
 			}
-			if b.Key = strconv.Itoa(weight); drained || parts == nil {
+			b.Key = strconv.Itoa(weight)
+			if drained || parts == nil {
 				continue
 			}
 		}

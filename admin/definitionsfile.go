@@ -56,7 +56,8 @@ func rabbitRead(r io.Reader) (*rabbitFile, error) {
 	if len(text) > MaxDefinitionsBytes {
 		return nil, rabbitInvalid("definitions", "have more than %d bytes", MaxDefinitionsBytes)
 	}
-	if text, err = rabbitUTF8(text); err != nil {
+	text, err = rabbitUTF8(text)
+	if err != nil {
 		return nil, err
 	}
 	root, warnings, err := jsonc.Parse(text, rabbitLimits)
@@ -69,14 +70,16 @@ func rabbitRead(r io.Reader) (*rabbitFile, error) {
 	for _, warning := range warnings {
 		f.notes.omit("file", "", "", "%s", warning)
 	}
-	if f.top = f.table("", root); !f.hasLists() && f.top.values["definitions"].Kind() == jsonc.Object {
+	f.top = f.table("", root)
+	if !f.hasLists() && f.top.values["definitions"].Kind() == jsonc.Object {
 		root = f.unwrap()
 		f.top = f.table("", root)
 	}
 	if !f.hasLists() {
 		return nil, rabbitInvalid("definitions", "are not those of RabbitMQ: want an object with queues, exchanges or bindings")
 	}
-	f.version, f.host = f.label("rabbit_version"), f.label("original_vhost_name")
+	f.version = f.label("rabbit_version")
+	f.host = f.label("original_vhost_name")
 	f.exported = f.top.values["product_name"].Text() == exportProduct
 	f.reportRepeatedLists(root)
 	return f, f.readLists()
@@ -133,7 +136,8 @@ func (f *rabbitFile) readLists() error {
 			return rabbitInvalid(name, "is not a list")
 		}
 		for entry := range list.Entries() {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return rabbitInvalid("definitions", "have more than %d entries", MaxDefinitionsEntries)
 			}
 			if entry.Kind() != jsonc.Object {
@@ -191,7 +195,8 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 			}
 			r := rune(order.Uint16(text))
 			if utf16.IsSurrogate(r) {
-				if text = text[2:]; len(text) > 1 {
+				text = text[2:]
+				if len(text) > 1 {
 					r = utf16.DecodeRune(r, rune(order.Uint16(text)))
 				}
 				if r <= 0xffff {

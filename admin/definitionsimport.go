@@ -84,7 +84,8 @@ const rabbitOwn = "amq.rabbitmq."
 
 func (f *rabbitFile) convert(o DefinitionsOptions, into rabbitTarget) (Definitions, error) {
 	vhost, sizes, err := f.chooseHost(o.VHost)
-	if err = cmp.Or(f.err, err); err != nil {
+	err = cmp.Or(f.err, err)
+	if err != nil {
 		return Definitions{}, err
 	}
 	c := &rabbitImport{
@@ -137,7 +138,8 @@ func (c *rabbitImport) tooMany(list string, most int) error {
 // scratch returns a copy of c for a trial conversion of a queue, which adds no notes to c and counts no policy as applied.
 func (c *rabbitImport) scratch() *rabbitImport {
 	trial := *c
-	trial.rabbitNotes, trial.trial = &rabbitNotes{}, true
+	trial.rabbitNotes = &rabbitNotes{}
+	trial.trial = true
 	return &trial
 }
 
@@ -214,7 +216,8 @@ func (c *rabbitImport) builtIn(name string) {
 		return
 	}
 	if e, ok := c.into.exchanges[name]; ok && c.exported && e.Kind == kind { // an export cannot hold its Alternate
-		c.exchanges, c.kinds[name] = append(c.exchanges, e), kind
+		c.exchanges = append(c.exchanges, e)
+		c.kinds[name] = kind
 		return
 	}
 	c.exchange(c.table(name, jsonc.Value(fmt.Sprintf(`{"name":%q,"type":%q}`, name, rabbitTypes[kind]))))
@@ -222,7 +225,8 @@ func (c *rabbitImport) builtIn(name string) {
 
 func (c *rabbitImport) exchange(t rabbitTable) {
 	name, typ, arguments := t.required("name"), t.required("type"), t.table("arguments")
-	if c.namedExchanges[name] = true; name == "" {
+	c.namedExchanges[name] = true
+	if name == "" {
 		if typ != "direct" || len(arguments.values) > 0 {
 			c.omit("exchange", "", "", "left out: the default exchange, which has no name, cannot have another type or arguments")
 		}
@@ -252,7 +256,9 @@ func (c *rabbitImport) exchange(t rabbitTable) {
 		e.Alternate = ""
 		c.omit("exchange", name, "alternate-exchange", "left out: it %s", err.Reason)
 	}
-	e.Transient, e.AutoDelete, e.Internal = !t.flag("durable", true), t.flag("auto_delete", false), t.flag("internal", false)
+	e.Transient = !t.flag("durable", true)
+	e.AutoDelete = t.flag("auto_delete", false)
+	e.Internal = t.flag("internal", false)
 	e.Note = c.exchangeNote(t, s, delayed)
 	c.fitExchange(&e, delayed)
 	if e.Transient && !c.into.cluster {
@@ -264,7 +270,8 @@ func (c *rabbitImport) exchange(t rabbitTable) {
 	}
 	c.unused("exchange", name, s)
 	c.unknownFields("exchange", name, t, "name", "vhost", "type", "durable", "auto_delete", "internal", "arguments", exactField)
-	c.exchanges, c.kinds[name] = append(c.exchanges, e), e.Kind
+	c.exchanges = append(c.exchanges, e)
+	c.kinds[name] = e.Kind
 }
 
 // keepsFlags reports whether new objects get the settings of DefinitionsOptions.AMQP. An export has them only if its broker had.

@@ -29,7 +29,8 @@ func (n *rabbitNotes) omit(kind, name, setting, format string, args ...any) {
 	if n.limit == 0 || n.bytes < n.limit {
 		const overhead = 64 // of an Omission, in memory as in JSON
 		o := Omission{Kind: kind, Name: name, Setting: setting, Reason: fmt.Sprintf(format, args...)}
-		n.listed, n.bytes = append(n.listed, o), n.bytes+overhead+len(name)+len(setting)+len(o.Reason)
+		n.listed = append(n.listed, o)
+		n.bytes = n.bytes + overhead + len(name) + len(setting) + len(o.Reason)
 		return
 	}
 	if setting != "" {

@@ -63,7 +63,9 @@ func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTa
 		t = t.table("value")
 	}
 	c.unknownFields(kind, p.name, t, "name", "vhost", "pattern", "priority", "apply-to", "definition")
-	p.priority, p.applyTo, p.definition = t.number("priority", math.MinInt64), cmp.Or(t.text("apply-to"), "all"), t.table("definition")
+	p.priority = t.number("priority", math.MinInt64)
+	p.applyTo = cmp.Or(t.text("apply-to"), "all")
+	p.definition = t.table("definition")
 	c.policySize += 2 * len(p.definition.values)
 	var err error
 	p.matches, err = rabbitPattern(t.required("pattern"), &c.policySize)
@@ -108,7 +110,8 @@ type rabbitSettings struct {
 func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbitSettings {
 	kind, prefix := "queue", "x-"
 	if typ == "exchange" {
-		kind, prefix = typ, ""
+		kind = typ
+		prefix = ""
 	}
 	winner := func(all []*rabbitPolicy) (won *rabbitPolicy) {
 		for _, p := range all {
@@ -117,7 +120,8 @@ func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbit
 				return won
 			case !p.fits(c, typ, name):
 			case won == nil:
-				if won = p; !c.trial {
+				won = p
+				if !c.trial {
 					p.applied++
 				}
 			default:
@@ -139,7 +143,8 @@ type rabbitSource struct {
 
 // sources returns the places that have key: the arguments, the operator policy, the policy.
 func (s *rabbitSettings) sources(key string) (all []rabbitSource) {
-	if s.used[s.prefix+key] = true; s.arguments.has(s.prefix + key) {
+	s.used[s.prefix+key] = true
+	if s.arguments.has(s.prefix + key) {
 		all = append(all, rabbitSource{s.arguments, s.prefix + key})
 	}
 	for _, p := range []*rabbitPolicy{s.operator, s.policy} {
@@ -182,7 +187,8 @@ func (s *rabbitSettings) policyFirst(key string) []rabbitSource {
 func rabbitLowest(sources []rabbitSource, least int64) (lowest int64, ok bool) {
 	for _, s := range sources {
 		if n := s.number(s.key, least); !ok || lowest < 0 || n >= 0 && n < lowest {
-			lowest, ok = n, true
+			lowest = n
+			ok = true
 		}
 	}
 	return lowest, ok
@@ -228,7 +234,8 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
 			const overhead = 16 // of a compiled pattern, however short
 			own := patternSize(tree)
-			if *size += overhead + own; own > 100 {
+			*size += overhead + own
+			if own > 100 {
 				// For a program that starts with ^, package regexp also builds a one-pass matcher, whose size can be quadratic.
 				expr = "()" + expr
 			}
@@ -251,7 +258,8 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 	for more := true; more; {
 		end := rabbitEnd(pattern, '|')
 		rest := pattern[:end]
-		if more = end < len(pattern); more {
+		more = end < len(pattern)
+		if more {
 			pattern = pattern[end+1:]
 		}
 		if m := rabbitExcept.FindStringSubmatch(rest); m != nil {

@@ -16,7 +16,8 @@ import (
 
 // rabbitQueueType returns the short name of a queue type, which some versions write as a module name such as rabbit_quorum_queue.
 func rabbitQueueType(typ string) string {
-	if typ = strings.TrimSuffix(strings.TrimPrefix(typ, "rabbit_"), "_queue"); typ == "undefined" {
+	typ = strings.TrimSuffix(strings.TrimPrefix(typ, "rabbit_"), "_queue")
+	if typ == "undefined" {
 		return "classic"
 	}
 	return typ
@@ -49,7 +50,8 @@ func (c *rabbitImport) queue(t rabbitTable) {
 	c.fitReplicas(&q)
 	c.unused("queue", name, s)
 	c.unknownFields("queue", name, t, "name", "vhost", "type", "durable", "auto_delete", "exclusive", "arguments", exactField)
-	c.queues, c.isQueue[name] = append(c.queues, q), true
+	c.queues = append(c.queues, q)
+	c.isQueue[name] = true
 }
 
 // queueType returns the type that RabbitMQ gives a queue: the one that it names, or else the default of the virtual host. Only a
@@ -147,7 +149,8 @@ func (c *rabbitImport) fitQueue(q *bourse.Queue) {
 	}
 	to := &q.DeadLetter
 	if amqpnote.Parse(have.Note).Type != "" { // a client has declared it, and the listener has other defaults than an import
-		q.MaxRetries, q.AckDeadline = cmp.Or(q.MaxRetries, have.MaxRetries), cmp.Or(q.AckDeadline, have.AckDeadline)
+		q.MaxRetries = cmp.Or(q.MaxRetries, have.MaxRetries)
+		q.AckDeadline = cmp.Or(q.AckDeadline, have.AckDeadline)
 		*to = cmp.Or(*to, bourse.DeadLetter{Discard: have.DeadLetter.Discard})
 	}
 	if c.keepsFlags() && (!exists || have.DeleteOnCancel || have.AllowGet || have.Note != "") {
@@ -183,7 +186,9 @@ func (c *rabbitImport) queueSettings(t rabbitTable, s *rabbitSettings, typ strin
 	c.priorities(&q, s, typ)
 	c.replicas(&q, s, typ)
 	q.SingleActiveConsumer = s.arguments.flag("x-single-active-consumer", false)
-	s.used["x-queue-type"], s.used["x-single-active-consumer"], s.used["x-max-priority"] = true, true, true
+	s.used["x-queue-type"] = true
+	s.used["x-single-active-consumer"] = true
+	s.used["x-max-priority"] = true
 	return q
 }
 
@@ -210,7 +215,8 @@ func (c *rabbitImport) replicas(q *bourse.Queue, s *rabbitSettings, typ string) 
 	}
 	s.used[rabbitGroupSize] = true
 	if size := s.arguments.number(rabbitGroupSize, 0); size > 0 {
-		if q.Replicas = int(min(size|1, 5)); int64(q.Replicas) != size {
+		q.Replicas = int(min(size|1, 5))
+		if int64(q.Replicas) != size {
 			c.omit("queue", q.Name, rabbitGroupSize, "imported as %d: a queue has 1, 3 or 5 replicas", q.Replicas)
 		}
 	}
@@ -247,7 +253,8 @@ func (c *rabbitImport) reportQueues() {
 func (c *rabbitImport) lifetime(q *bourse.Queue) {
 	switch {
 	case !q.Transient && q.AutoDelete:
-		q.AutoDelete, q.DeleteOnCancel = false, true
+		q.AutoDelete = false
+		q.DeleteOnCancel = true
 	case q.Transient && !q.AutoDelete && c.into.cluster:
 		q.Transient = false
 		c.omit("queue", q.Name, "durable", "imported as durable: in a cluster a transient queue needs AutoDelete")
@@ -266,14 +273,16 @@ func (c *rabbitImport) times(q *bourse.Queue, s *rabbitSettings, typ string) {
 		return time.Duration(ms) * time.Millisecond, ok
 	}
 	var ok bool
-	if q.TTL, ok = duration("message-ttl", s.sources("message-ttl"), 0, bourse.MaxDelay); ok && q.TTL == 0 {
+	q.TTL, ok = duration("message-ttl", s.sources("message-ttl"), 0, bourse.MaxDelay)
+	if ok && q.TTL == 0 {
 		q.TTL = bourse.NoWait
 	}
 	expires := s.sources("expires")
 	if typ == "quorum" && c.before(4, 0) {
 		expires = s.policyFirst("expires")
 	}
-	if q.Expires, ok = duration("expires", expires, 1, bourse.MaxDelay); ok {
+	q.Expires, ok = duration("expires", expires, 1, bourse.MaxDelay)
+	if ok {
 		c.omit("queue", q.Name, "expires", "imported, but the time also runs while the program is down: the queue is deleted "+
 			"with its messages unless it is used within %v", q.Expires)
 	}
@@ -323,7 +332,8 @@ func (c *rabbitImport) lengths(q *bourse.Queue, s *rabbitSettings, typ string) {
 		}
 		return n
 	}
-	q.MaxMessages, q.MaxBytes = limit("max-length"), limit("max-length-bytes")
+	q.MaxMessages = limit("max-length")
+	q.MaxBytes = limit("max-length-bytes")
 	if q.MaxBytes > 0 {
 		c.omit("queue", q.Name, "max-length-bytes", "imported, but MaxBytes counts headers and names too, so fewer messages fit")
 	}

@@ -155,7 +155,8 @@ func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
 	for range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
-		ports, listeners = append(ports, l.Addr().(*net.TCPAddr).Port), append(listeners, l)
+		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+		listeners = append(listeners, l)
 	}
 	for _, l := range listeners {
 		require.NoError(t, l.Close())
@@ -182,7 +183,8 @@ func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
 	t.Cleanup(func() { _, _ = epmd.Process.Kill(), epmd.Wait() })
 	var said bytes.Buffer
 	server, ended := n.command(filepath.Join(*rabbitScripts, "rabbitmq-server")), make(chan error, 1)
-	server.Stdout, server.Stderr = &said, &said
+	server.Stdout = &said
+	server.Stderr = &said
 	require.NoError(t, server.Start(), "install Debian's package rabbitmq-server")
 	go func() { ended <- server.Wait() }() // the cleanup ends it and waits
 	t.Cleanup(func() { _, _ = server.Process.Signal(syscall.SIGTERM), <-ended })
@@ -198,7 +200,8 @@ func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
 
 func (n *rabbitNode) command(name string, args ...string) *exec.Cmd {
 	c := exec.Command(name, args...)
-	c.Env, c.Dir = n.env, n.dir
+	c.Env = n.env
+	c.Dir = n.dir
 	return c
 }
 
@@ -314,7 +317,8 @@ func TestRealRabbitMQ(t *testing.T) {
 		want, _ := imported(t, asRabbitReads(t, export.Bytes()), vhost)
 		var have *bourse.Broker
 		for range 200 { // rabbitmqctl does not wait for the import
-			if have, _ = imported(t, n.call("GET", "definitions", ""), vhost); len(have.Declarations()) == len(want.Declarations()) {
+			have, _ = imported(t, n.call("GET", "definitions", ""), vhost)
+			if len(have.Declarations()) == len(want.Declarations()) {
 				break
 			}
 		}

@@ -27,7 +27,8 @@ func (f *rabbitFile) try(read func()) (err error) {
 	earlier := f.err
 	f.err = nil
 	read()
-	err, f.err = f.err, earlier
+	err = f.err
+	f.err = earlier
 	return err
 }
 
@@ -92,7 +93,8 @@ func (t rabbitTable) number(key string, least int64) int64 {
 	}
 	n, err := s.Int64()
 	if x, bad := s.Float64(); err != nil && bad == nil && x == math.Trunc(x) && math.Abs(x) <= 1<<53 { // such as 6e4
-		n, err = int64(x), nil
+		n = int64(x)
+		err = nil
 	}
 	switch {
 	case err != nil:
@@ -121,7 +123,8 @@ func (t rabbitTable) table(key string) rabbitTable {
 		if inner.values[name] != nil {
 			t.file.notes.omit("file", "", "", "%s: the key %.80q is repeated, and only its last value counts", inner.path, name)
 		}
-		if inner.values[name] = value; len(inner.values) > rabbitLimits.ObjectKeys {
+		inner.values[name] = value
+		if len(inner.values) > rabbitLimits.ObjectKeys {
 			t.fail(key, fmt.Sprintf("at most %d keys", rabbitLimits.ObjectKeys))
 			break
 		}

@@ -22,7 +22,8 @@ func (f *rabbitFile) chooseHost(want string) (string, map[string]int, error) {
 	}
 	for t := range f.entries("exchanges", "queues", "bindings") {
 		if host := cmp.Or(t.text("vhost"), f.host); host != "" && !strings.HasPrefix(t.text("name"), rabbitOwn) {
-			if sizes[host]++; sizes[host] == 1 {
+			sizes[host]++
+			if sizes[host] == 1 {
 				filled = append(filled, host)
 			}
 		}
@@ -36,7 +37,8 @@ func (f *rabbitFile) chooseHost(want string) (string, map[string]int, error) {
 		filled = slices.Collect(maps.Keys(sizes))
 	}
 	list := func(names []string) string {
-		if slices.Sort(names); len(names) > 20 {
+		slices.Sort(names)
+		if len(names) > 20 {
 			return fmt.Sprintf("%.255q and %d more", names[:20], len(names)-20)
 		}
 		return fmt.Sprintf("%.255q", names)

@@ -102,7 +102,8 @@ func apiErrorOf(err error) *apiError {
 		}
 	}
 	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok {
-		if e.Field = fieldInJSON(wrong.Field); len(e.Queues) == 0 {
+		e.Field = fieldInJSON(wrong.Field)
+		if len(e.Queues) == 0 {
 			e.Message = e.Field + ": " + wrong.Reason
 		}
 	}
@@ -165,7 +166,8 @@ func memberInJSON(member string) string {
 	var name []byte
 	for i, c := range []byte(member) {
 		if 'A' <= c && c <= 'Z' {
-			if c += 'a' - 'A'; i > 0 && member[i-1] != '.' {
+			c += 'a' - 'A'
+			if i > 0 && member[i-1] != '.' {
 				name = append(name, '_')
 			}
 		}

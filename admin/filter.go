@@ -140,7 +140,8 @@ func (f *filter) add(param string, values []string) (err error) {
 		}
 		least, most := age, time.Duration(math.MaxInt64)
 		if param == "max_age_ms" {
-			least, most = 0, age
+			least = 0
+			most = age
 		}
 		f.blind = append(f.blind, func(m *bourse.Browsed) bool {
 			age := max(0, f.now.Sub(m.EnqueuedAt))

@@ -129,7 +129,8 @@ func (f *fixture) fails(kind, field, line string, headers ...string) object {
 func (f *fixture) send(queue string, ms ...bourse.Message) {
 	f.t.Helper()
 	for i := range ms {
-		ms[i].RoutingKey, ms[i].Mandatory = queue, true
+		ms[i].RoutingKey = queue
+		ms[i].Mandatory = true
 	}
 	require.NoError(f.t, f.b.PublishBatch(f.ctx, ms))
 }
@@ -139,7 +140,8 @@ func (f *fixture) sendMany(queue string, n int, m bourse.Message) {
 	ms := make([]bourse.Message, n)
 	for i := range ms {
 		ms[i] = m
-		ms[i].ID, ms[i].Headers = "m"+strconv.Itoa(i), map[string]any{"even": i%2 == 0}
+		ms[i].ID = "m" + strconv.Itoa(i)
+		ms[i].Headers = map[string]any{"even": i%2 == 0}
 	}
 	f.send(queue, ms...)
 }

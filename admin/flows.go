@@ -108,7 +108,8 @@ func deadLetterQueuesOf(queues []string, all map[string][]string) (found []strin
 	for target, sources := range all {
 		for _, source := range sources {
 			if _, ours := routed[source]; ours {
-				routed[source], found = true, append(found, target)
+				routed[source] = true
+				found = append(found, target)
 			}
 		}
 	}

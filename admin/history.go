@@ -95,7 +95,9 @@ func (h *history) record(s *snapshot) {
 	if elapsed < historyStep/2 { // the clock was set back
 		elapsed = historyStep
 	}
-	if h.taken, h.at = h.taken+1, s.at; h.taken > 0 {
+	h.taken = h.taken + 1
+	h.at = s.at
+	if h.taken > 0 {
 		for k := range h.axes {
 			h.axes[k].advance(chartRanges[k], s.at, elapsed)
 		}
@@ -118,7 +120,8 @@ func (h *history) record(s *snapshot) {
 		for k := range all {
 			all[k] += moved[k]
 		}
-		ready, unacked = ready+q.Ready, unacked+q.Unacked
+		ready = ready + q.Ready
+		unacked = unacked + q.Unacked
 	}
 	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // a publish counts once, however many queues get it
 	h.recordLocked(&h.broker, all, ready, unacked)
@@ -144,7 +147,8 @@ func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
 }
 
 func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unacked int) {
-	if s.seen = h.taken; h.taken == 0 { // the first sample only tells where the totals stand
+	s.seen = h.taken
+	if h.taken == 0 { // the first sample only tells where the totals stand
 		return
 	}
 	for k := range s.lines {
@@ -219,9 +223,13 @@ func (h *history) toJSON(queue string, k int) historyJSON {
 	for at, p := range h.lineLocked(queue, k).all(&h.axes[k], h.at) {
 		r := p.ratesJSON()
 		j.Times = append(j.Times, timeJSON(at))
-		j.Ready, j.Unacked = append(j.Ready, float64(p.ready)), append(j.Unacked, float64(p.unacked))
-		j.Published, j.Delivered, j.Acked = append(j.Published, r.Published), append(j.Delivered, r.Delivered), append(j.Acked, r.Acked)
-		j.Failed, j.Dead = append(j.Failed, r.Failed), append(j.Dead, r.Dead)
+		j.Ready = append(j.Ready, float64(p.ready))
+		j.Unacked = append(j.Unacked, float64(p.unacked))
+		j.Published = append(j.Published, r.Published)
+		j.Delivered = append(j.Delivered, r.Delivered)
+		j.Acked = append(j.Acked, r.Acked)
+		j.Failed = append(j.Failed, r.Failed)
+		j.Dead = append(j.Dead, r.Dead)
 	}
 	return j
 }

@@ -103,7 +103,8 @@ func (d *jsonDecoder) value(v reflect.Value, field string, mostText int) error {
 	}
 	var literal string
 	if c != '{' && c != '[' && c != '"' {
-		if literal, err = d.literal(field); err != nil {
+		literal, err = d.literal(field)
+		if err != nil {
 			return err
 		}
 	} else {
@@ -194,7 +195,8 @@ func (d *jsonDecoder) fields(v reflect.Value, of string) error {
 			if slices.Contains(given, name) {
 				return invalid(field, "is given twice")
 			}
-			if given = append(given, name); f.Tag.Get("size") == "request" {
+			given = append(given, name)
+			if f.Tag.Get("size") == "request" {
 				return d.value(member, field, maxMessageRequestBytes)
 			}
 			return d.value(member, field, maxStringBytes)
@@ -271,15 +273,19 @@ func setLiteral(v reflect.Value, field, literal string) error {
 	isBool, ok := literal == "true" || literal == "false", false
 	switch target := v.Addr().Interface().(type) {
 	case *any:
-		if *target, ok = json.Number(literal), true; isBool {
+		*target = json.Number(literal)
+		ok = true
+		if isBool {
 			*target = literal == "true"
 		}
 	case *millis:
 		d, valid := parseMillis(literal)
-		*target, ok = millis(d), valid
+		*target = millis(d)
+		ok = valid
 	case *float64:
 		var err error
-		if *target, err = parseExactFloat(literal); err != nil && !isBool {
+		*target, err = parseExactFloat(literal)
+		if err != nil && !isBool {
 			return invalid(field, "is not usable: %v", err)
 		}
 		ok = !isBool

@@ -115,12 +115,14 @@ func (s *jsonScanner) text(field string, most int) (string, error) {
 		}
 		out.Grow(plain) // doubles the capacity, which Write does not
 		out.Write(ahead[:plain])
-		if s.skip(plain); plain == len(ahead) {
+		s.skip(plain)
+		if plain == len(ahead) {
 			continue
 		}
 		switch c := ahead[plain]; c {
 		case '"':
-			if s.skip(1); !utf8.ValidString(out.String()) {
+			s.skip(1)
+			if !utf8.ValidString(out.String()) {
 				return "", invalid("request", "is not UTF-8 in %.255s; body_base64 and header_types carry other bytes", field)
 			}
 			return out.String(), nil

@@ -165,7 +165,8 @@ func headersToJSON(all map[string]any) (values map[string]any, types map[string]
 	values = make(map[string]any, len(all))
 	for name, value := range all {
 		var kind string
-		if values[name], kind = headerToJSON(value); kind != "" {
+		values[name], kind = headerToJSON(value)
+		if kind != "" {
 			if types == nil {
 				types = map[string]string{}
 			}
@@ -215,7 +216,8 @@ func headersOfJSON(values map[string]any, types map[string]string) (map[string]a
 	all := make(map[string]any, len(values))
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		var err error
-		if all[name], err = headerOfJSON(name, values[name], types[name]); err != nil {
+		all[name], err = headerOfJSON(name, values[name], types[name])
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -228,7 +230,8 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 	case string:
 		text = given
 	case json.Number:
-		if text = given.String(); kind == "" && strings.ContainsAny(text, ".eE") {
+		text = given.String()
+		if kind == "" && strings.ContainsAny(text, ".eE") {
 			kind = "float"
 		} else if kind == "" {
 			kind = "integer"
@@ -243,7 +246,8 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 		return value, nil
 	case "bytes", "string":
 		var b []byte
-		if b, err = base64.StdEncoding.DecodeString(text); kind == "string" {
+		b, err = base64.StdEncoding.DecodeString(text)
+		if kind == "string" {
 			v = string(b)
 		} else {
 			v = b
@@ -253,7 +257,8 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 	case "float":
 		v, err = parseExactFloat(text)
 	case "integer":
-		if v, err = strconv.ParseInt(text, 10, 64); err != nil {
+		v, err = strconv.ParseInt(text, 10, 64)
+		if err != nil {
 			v, err = strconv.ParseUint(text, 10, 64)
 		}
 	default:

@@ -28,7 +28,8 @@ func (s *server) waitAtMost(r *request, d time.Duration, wait func(context.Conte
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	defer s.clock.AfterFunc(d, cancel)()
-	if err = wait(ctx); err != nil && ctx.Err() != nil {
+	err = wait(ctx)
+	if err != nil && ctx.Err() != nil {
 		return false, nil
 	}
 	return true, err

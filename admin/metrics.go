@@ -205,14 +205,20 @@ func (h *metricsHandler) choose(all []bourse.QueueStats) {
 
 // divide adds what each queue holds to its series, and returns the queues that have their own.
 func (h *metricsHandler) divide(all []bourse.QueueStats, dead map[string][]string) (names []string, queues []*metricQueue) {
-	h.before, h.other.state, h.other.label = h.before[:0], metricState{}, metricLabel("queue", OtherQueues)
+	h.other.label = metricLabel("queue", OtherQueues)
+	h.before = h.before[:0]
+	h.other.state = metricState{}
 	for i := range all {
 		q := &all[i]
 		to := h.own[q.Name]
 		if to == nil {
-			to, h.before, h.crowded = &h.other, append(h.before, q.Name), true
+			to = &h.other
+			h.before = append(h.before, q.Name)
+			h.crowded = true
 		} else {
-			to.state, names, queues = metricState{}, append(names, q.Name), append(queues, to)
+			names = append(names, q.Name)
+			queues = append(queues, to)
+			to.state = metricState{}
 		}
 		to.state.add(q, q.Name == bourse.ParkingQueue || len(dead[q.Name]) > 0 && q.Consumers == 0) // as the page counts them
 	}
@@ -225,9 +231,11 @@ func (h *metricsHandler) count(own []bourse.QueueActivity, total metricValues) {
 	for i := range own {
 		q, now := h.own[own[i].Name], metricValuesOf(&own[i])
 		if q.id != own[i].ID { // it is new, or was declared again
-			q.id, q.read = own[i].ID, metricValues{}
+			q.id = own[i].ID
+			q.read = metricValues{}
 			if q.late {
-				q.read, q.late = now, false
+				q.read = now
+				q.late = false
 			}
 		}
 		for k := range now {

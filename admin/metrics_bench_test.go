@@ -57,7 +57,8 @@ func brokerWithQueues(t testing.TB, opts bourse.Options, queues int) *bourse.Bro
 	var ds []bourse.Declaration
 	var ms []bourse.Message
 	for i := range queues {
-		ds, ms = append(ds, bourse.Queue{Name: fmt.Sprint(i)}), append(ms, bourse.Message{RoutingKey: fmt.Sprint(i)})
+		ds = append(ds, bourse.Queue{Name: fmt.Sprint(i)})
+		ms = append(ms, bourse.Message{RoutingKey: fmt.Sprint(i)})
 	}
 	b := brokertest.Open(t, opts, ds...)
 	require.NoError(t, b.PublishBatch(t.Context(), ms[1:]))

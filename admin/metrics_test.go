@@ -55,7 +55,8 @@ func parseScrape(t testing.TB, text string) scraped {
 		if rest, ok := strings.CutPrefix(line, "# TYPE bourse_"); ok {
 			name, kind, _ := strings.Cut(rest, " ")
 			require.NotContains(t, s.kinds, name)
-			family, s.kinds[name] = name, kind
+			family = name
+			s.kinds[name] = kind
 		} else if !strings.HasPrefix(line, "# HELP bourse_") {
 			m := metricLine.FindStringSubmatch(line)
 			require.NotNil(t, m, line)
@@ -82,7 +83,8 @@ func (s scraped) has(t *testing.T, want map[string]float64) {
 func (s scraped) sum(name string) (sum float64, n int) {
 	for series, v := range s.series {
 		if strings.HasPrefix(series, name+"{") {
-			sum, n = sum+v, n+1
+			sum = sum + v
+			n = n + 1
 		}
 	}
 	return sum, n

@@ -37,7 +37,8 @@ func metricHistogram(row []float64, h *bourse.Histogram) {
 		row[i] = float64(n)
 		i++
 	}
-	row[metricCount], row[metricSum] = float64(h.Count()), h.Seconds()
+	row[metricCount] = float64(h.Count())
+	row[metricSum] = h.Seconds()
 }
 
 var metricEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
@@ -70,13 +71,15 @@ func (t *metricText) sample(suffix string, v float64, labels ...string) {
 	before := byte('{')
 	for _, label := range labels {
 		if label != "" {
-			t.buf, before = append(append(t.buf, before), label...), ','
+			t.buf = append(append(t.buf, before), label...)
+			before = ','
 		}
 	}
 	if before == ',' {
 		t.buf = append(t.buf, '}')
 	}
-	if t.buf = append(t.buf, ' '); v < 1<<53 && v == float64(int64(v)) {
+	t.buf = append(t.buf, ' ')
+	if v < 1<<53 && v == float64(int64(v)) {
 		t.buf = strconv.AppendInt(t.buf, int64(v), 10)
 	} else {
 		t.buf = strconv.AppendFloat(t.buf, v, 'g', -1, 64)

@@ -59,7 +59,8 @@ func mountMatches(pattern, path []string) bool {
 
 // mountSegments splits an escaped path. Empty segments between others stay, so that DELETE /queues/q/messages//… has no route.
 func mountSegments(escaped string) []string {
-	if escaped = strings.Trim(escaped, "/"); escaped == "" {
+	escaped = strings.Trim(escaped, "/")
+	if escaped == "" {
 		return nil
 	}
 	segments := strings.Split(escaped, "/")

@@ -26,7 +26,8 @@ func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error)
 		}
 		more := n == 0 || f.taken.size() > before
 		if f.selected != nil {
-			if more, err = s.selectedRemain(r.Context(), r.name, f); err != nil {
+			more, err = s.selectedRemain(r.Context(), r.name, f)
+			if err != nil {
 				return j.answer(err)
 			}
 		}

@@ -32,7 +32,8 @@ func (f *fixture) during(line string, change func()) object {
 	return f.polling(line, func() {
 		mu.Lock()
 		defer mu.Unlock()
-		if polls++; polls == 10 {
+		polls++
+		if polls == 10 {
 			change()
 		}
 	})
@@ -82,14 +83,16 @@ func TestActionsReachMessagesThatAConsumerReturns(t *testing.T) {
 				for i := range 100 {
 					d, err := f.b.Get(f.ctx, parked)
 					require.NoError(t, err)
-					if held = d; i < 99 {
+					held = d
+					if i < 99 {
 						require.NoError(t, d.Release(time.Hour))
 					}
 				}
 				delayed := func() { // a confirmed call, so the releases before it are applied
 					assert.NoError(t, f.b.Pause(t.Context(), parked))
 				}
-				if delayed(); selects {
+				delayed()
+				if selects {
 					body = f.selections(parked, "")
 				}
 				f.during("POST /queues/"+parked+"/"+action+body, func() {

@@ -75,8 +75,11 @@ func (p *placer) PauseMoves(_ context.Context, paused bool) error {
 
 func (p *placer) Report() engine.Report {
 	r := p.Resizer.Report()
-	if r.Replicas, r.MovesPaused = int(p.replicas.Load()), p.paused.Load(); r.Replicas > 0 {
-		r.Members[0].Zone, r.Members[0].Replicas = "eu-1a", 2
+	r.Replicas = int(p.replicas.Load())
+	r.MovesPaused = p.paused.Load()
+	if r.Replicas > 0 {
+		r.Members[0].Zone = "eu-1a"
+		r.Members[0].Replicas = 2
 		r.Moves = []engine.Move{
 			{Group: 2, From: 3, To: 4, Reason: "rebuild", Text: "node 3 is down", Since: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)},
 			{Group: 3, To: 4, Reason: "rebuild", Text: "too few"},

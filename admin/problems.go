@@ -140,7 +140,8 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	}
 	list = []problemJSON{}
 	for _, p := range clusterProblems(s.stats.Cluster.Problems) { // first, since they cause others
-		if counts[p.Kind]++; counts[p.Kind] <= maxProblemsOfKind {
+		counts[p.Kind]++
+		if counts[p.Kind] <= maxProblemsOfKind {
 			list = append(list, p)
 		}
 	}
@@ -148,7 +149,8 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 		for _, p := range top {
 			p.Kind = problemKindsInJSON[kind]
 			counts[p.Kind]++
-			if p.Severity = "error"; p.kind >= problemNoConsumers {
+			p.Severity = "error"
+			if p.kind >= problemNoConsumers {
 				p.Severity = "warning"
 			}
 			if p.Text == "" {

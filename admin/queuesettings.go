@@ -144,7 +144,8 @@ func (j *settingsJSON) queue(name string) (bourse.Queue, error) {
 	if err != nil {
 		return q, err
 	}
-	if q.MaxRetries, err = retriesOfJSON(j.MaxRetries); err != nil {
+	q.MaxRetries, err = retriesOfJSON(j.MaxRetries)
+	if err != nil {
 		return q, err
 	}
 	if j.Retry != nil {

@@ -47,11 +47,14 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	for i, segment := range strings.Split(to.path, "/") {
 		switch segment {
 		case "{name}":
-			req.name, known = path[i], append(known, "name")
+			req.name = path[i]
+			known = append(known, "name")
 		case "{job}":
-			req.job, known = path[i], append(known, "job")
+			req.job = path[i]
+			known = append(known, "job")
 		case "{flow}":
-			req.flow, known = path[i], append(known, "flow")
+			req.flow = path[i]
+			known = append(known, "flow")
 		case "{ref}", "{id}":
 			req.ref = path[i]
 		}
@@ -73,7 +76,8 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 		if *value != "-" {
 			return nil, invalid(param, `is given in the query, so the path must have "-" in its place`)
 		}
-		if *value = query.Get(param); *value == "" && param != "name" { // the default exchange has no name
+		*value = query.Get(param)
+		if *value == "" && param != "name" { // the default exchange has no name
 			return nil, invalid(param, "is empty, want an id")
 		}
 	}

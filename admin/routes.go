@@ -96,7 +96,8 @@ func findRoute(method string, path []string) (found *route, allowed []string) {
 	}
 	for i := range routes {
 		if r := &routes[i]; r.has(path) {
-			if allowed = append(allowed, r.method); r.method == method {
+			allowed = append(allowed, r.method)
+			if r.method == method {
 				found = r
 			}
 		}

@@ -59,7 +59,10 @@ func (s *server) listSchedules(*request) (any, error) {
 	list, err := s.schedulesToJSON(func(bourse.Schedule) bool { return true })
 	for i := range list {
 		m := &list[i].Settings.Message
-		m.Body, m.BodyBase64, m.Properties = nil, nil, "" // a thousand of them may have 64 MiB
+		// a thousand of them may have 64 MiB
+		m.Body = nil
+		m.BodyBase64 = nil
+		m.Properties = ""
 	}
 	return struct {
 		Now       timeJSON       `json:"now"`
@@ -81,7 +84,8 @@ func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r.name
 func (s *server) putSchedule(r *request) (any, error) {
 	var j scheduleSettingsJSON
 	got, err := r.decodeBody(maxRequestBytes, &j)
-	if err = cmp.Or(err, j.Message.refuseNullBody(got.nulls, "message.")); err != nil {
+	err = cmp.Or(err, j.Message.refuseNullBody(got.nulls, "message."))
+	if err != nil {
 		return nil, err
 	}
 	catchUp, err := indexOfName("catch_up", cmp.Or(j.CatchUp, catchUpsInJSON[0]), catchUpsInJSON)
@@ -91,7 +95,8 @@ func (s *server) putSchedule(r *request) (any, error) {
 	m, err := j.Message.message()
 	if err != nil {
 		e := apiErrorOf(err)
-		e.Field, e.Message = "message."+e.Field, "message."+e.Message
+		e.Field = "message." + e.Field
+		e.Message = "message." + e.Message
 		return nil, e
 	}
 	if err := s.checkUserID(&m); err != nil {

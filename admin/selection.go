@@ -82,7 +82,8 @@ func (s *selection) take(m *bourse.Browsed) bool {
 		return false
 	}
 	word, bit := placeInSelection(m)
-	if s.words[word] &^= bit; s.words[word] == 0 {
+	s.words[word] &^= bit
+	if s.words[word] == 0 {
 		delete(s.words, word)
 	}
 	return true
@@ -106,7 +107,8 @@ func (s *selection) encode(queue string) string {
 		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.queue, b.queue))
 	}) {
 		b = binary.AppendUvarint(binary.AppendUvarint(b, word.queue), word.index-previous)
-		b, previous = binary.LittleEndian.AppendUint64(b, s.words[word]), word.index
+		b = binary.LittleEndian.AppendUint64(b, s.words[word])
+		previous = word.index
 	}
 	return base64.RawURLEncoding.EncodeToString(b)
 }
@@ -116,10 +118,12 @@ func (s *selection) merge(queue, encoded string) error {
 	b, err := base64.RawURLEncoding.DecodeString(encoded)
 	ok := err == nil
 	next := func(n uint64) (part []byte) {
-		if ok = ok && n <= uint64(len(b)); !ok {
+		ok = ok && n <= uint64(len(b))
+		if !ok {
 			return make([]byte, 8)
 		}
-		part, b = b[:n], b[n:]
+		part = b[:n]
+		b = b[n:]
 		return part
 	}
 	number := func() uint64 {

@@ -62,8 +62,10 @@ func unescaped(b []byte) []byte {
 		}
 		r, size := jsonc.Escape(b[i:])
 		if size == 0 {
-			r, size = '\\', 1
+			r = '\\'
+			size = 1
 		}
-		out, b = utf8.AppendRune(append(out, b[:i]...), r), b[i+size:]
+		out = utf8.AppendRune(append(out, b[:i]...), r)
+		b = b[i+size:]
 	}
 }

@@ -51,7 +51,8 @@ func BenchmarkBrowse(b *testing.B) {
 		require.NoError(b, broker.PublishBatch(b.Context(), ms))
 	}
 	for m, err := range broker.Browse(b.Context(), "q", bourse.BrowseOptions{Limit: 999_000}) {
-		if require.NoError(b, err); m.Seq%1000 == 0 {
+		require.NoError(b, err)
+		if m.Seq%1000 == 0 {
 			starts[m.Seq/1000] = "&after=" + m.Token()
 		}
 	}
@@ -99,7 +100,8 @@ func BenchmarkWatch(b *testing.B) {
 					rate[with] = cycleRate(b, broker, sub)
 					watching.Wait()
 				}
-				costs, alone = append(costs, 1-rate[1]/rate[0]), append(alone, rate[0])
+				costs = append(costs, 1-rate[1]/rate[0])
+				alone = append(alone, rate[0])
 			}
 			cost := medianOf(costs)
 			b.ReportMetric(0, "ns/op")
@@ -150,7 +152,8 @@ func cycleRate(b *testing.B, broker *bourse.Broker, sub *bourse.Subscription) fl
 			if err == nil {
 				err = d.Ack()
 			}
-			if n++; err != nil {
+			n++
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -73,7 +73,8 @@ func (ch *channel) takeLocked(tags []uint64) []unacked {
 			ch.consumed--
 		}
 	}
-	if ch.conn.unacked -= len(tags); ch.conn.unacked == 0 {
+	ch.conn.unacked -= len(tags)
+	if ch.conn.unacked == 0 {
 		ch.conn.changed.Broadcast()
 	}
 	ch.waiting = wakeAll(ch.waiting)

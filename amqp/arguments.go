@@ -85,10 +85,12 @@ type declaredQueue struct {
 // queueOf converts a queue.declare.
 func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error) {
 	q := declaredQueue{durable: m.Durable, autoDelete: m.AutoDelete}
-	q.Name, q.Exclusive = r.name, m.Exclusive
+	q.Name = r.name
+	q.Exclusive = m.Exclusive
 	// A cluster has no transient queue without an end.
 	q.Transient = m.Exclusive || !m.Durable && (m.AutoDelete || !c.vhost.clustered())
-	q.AutoDelete, q.DeleteOnCancel = m.AutoDelete && q.Transient, m.AutoDelete && !q.Transient
+	q.DeleteOnCancel = m.AutoDelete && !q.Transient
+	q.AutoDelete = m.AutoDelete && q.Transient
 	args := arguments{table: m.Table, of: r}
 	q.readRetries(&args, m)
 	q.readLimits(&args)
@@ -106,10 +108,12 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 func (q *declaredQueue) readRetries(args *arguments, m *frame.Method) {
 	q.MaxRetries = bourse.NoLimit
 	typ, _ := args.text("x-queue-type")
-	switch q.typ = cmp.Or(typ, "classic"); q.typ {
+	q.typ = cmp.Or(typ, "classic")
+	switch q.typ {
 	case "classic":
 	case "quorum":
-		if q.MaxRetries = bourse.DefaultRetries; !m.Durable || m.Exclusive || m.AutoDelete {
+		q.MaxRetries = bourse.DefaultRetries
+		if !m.Durable || m.Exclusive || m.AutoDelete {
 			args.refuse("x-queue-type", "a quorum queue must be durable, and neither exclusive nor auto-delete")
 		}
 	case "stream":
@@ -118,14 +122,16 @@ func (q *declaredQueue) readRetries(args *arguments, m *frame.Method) {
 		args.refuse("x-queue-type", "unsupported queue type '%s'", typ)
 	}
 	var limit int64
-	switch limit, q.hasLimit = args.number("x-delivery-limit", math.MinInt64, math.MaxInt32); {
+	limit, q.hasLimit = args.number("x-delivery-limit", math.MinInt64, math.MaxInt32)
+	switch {
 	case !q.hasLimit:
 	case limit < 0:
 		q.MaxRetries = bourse.NoLimit
 	default:
 		q.MaxRetries = cmp.Or(int(limit), bourse.NoRetry)
 	}
-	if q.AckDeadline, q.hasAckDeadline = args.millis("x-consumer-timeout", 1, bourse.MaxAckDeadline); !q.hasAckDeadline {
+	q.AckDeadline, q.hasAckDeadline = args.millis("x-consumer-timeout", 1, bourse.MaxAckDeadline)
+	if !q.hasAckDeadline {
 		q.AckDeadline = bourse.MaxAckDeadline
 	}
 }

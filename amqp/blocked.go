@@ -22,13 +22,15 @@ var errBudget = errors.New("the budget for unfinished messages is used up")
 func (c *connection) publish(m *bourse.Message) *bourse.Confirm {
 	confirm, err := c.broker.TryPublish(c.ctx, *m)
 	if err == nil {
-		if err = confirm.Err(); !refusedForSpace(err) {
+		err = confirm.Err()
+		if !refusedForSpace(err) {
 			return confirm
 		}
 	}
 	defer c.block(err)()
 	for {
-		if confirm = c.broker.PublishAsync(c.ctx, *m); !refusedForSpace(confirm.Err()) || !c.timers.pause(c.ctx, diskRetry) {
+		confirm = c.broker.PublishAsync(c.ctx, *m)
+		if !refusedForSpace(confirm.Err()) || !c.timers.pause(c.ctx, diskRetry) {
 			return confirm
 		}
 	}
@@ -61,7 +63,8 @@ func (c *connection) block(why error) (unblock func()) {
 		c.brokerFull.Store(blocked && isAny(why, bourse.ErrMemoryFull, bourse.ErrDiskFull))
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.blocked = blocked; c.client.blockedNotify && !c.closing {
+		c.blocked = blocked
+		if c.client.blockedNotify && !c.closing {
 			c.out.appendMethodLocked(0, m)
 		}
 	}

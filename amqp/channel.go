@@ -78,7 +78,8 @@ func (ch *channel) onFrame(head frame.Head, payload []byte) (err error) {
 		m.ID = frame.BasicPublish
 		err = ch.onContent(head.Type, payload)
 	default:
-		if err = m.Decode(payload); err == nil {
+		err = m.Decode(payload)
+		if err == nil {
 			err = ch.onMethod(m)
 		}
 	}
@@ -115,7 +116,9 @@ func (ch *channel) onMethod(m *frame.Method) error {
 		return refuse(commandInvalid, "unexpected method %v", m.ID)
 	}
 	if class := m.ID >> 16; class == frame.QueueDeclare>>16 || class == frame.ExchangeDeclare>>16 {
-		m.Queue, m.Exchange, m.Destination = lineEnds.Replace(m.Queue), lineEnds.Replace(m.Exchange), lineEnds.Replace(m.Destination)
+		m.Queue = lineEnds.Replace(m.Queue)
+		m.Exchange = lineEnds.Replace(m.Exchange)
+		m.Destination = lineEnds.Replace(m.Destination)
 	}
 	// The methods of a channel take effect in order, but the broker publishes and settles in the background.
 	ch.awaitConfirms()
@@ -196,7 +199,8 @@ func (ch *channel) silence() (wasOpen bool) {
 }
 
 func (ch *channel) silenceLocked() (wasOpen bool) {
-	wasOpen, ch.closing = !ch.closing, true
+	wasOpen = !ch.closing
+	ch.closing = true
 	ch.timeout.stopLocked()
 	for s := range ch.sources {
 		s.stop()
@@ -208,7 +212,8 @@ func (ch *channel) silenceLocked() (wasOpen bool) {
 func (ch *channel) fail(err error, failed frame.ID) {
 	e := exceptionOf(err)
 	if e.code == internalError && !errors.Is(err, bourse.ErrStorage) { // a client of package remote has lost its session
-		e.code, e.words = connectionForced, unavailableWords
+		e.code = connectionForced
+		e.words = unavailableWords
 	}
 	if e.endsConnection() {
 		ch.conn.close(e, failed)

@@ -132,7 +132,8 @@ func (p *peer) logIn(h hello) method {
 	if got := p.next(); got.ID != frame.ConnectionTune {
 		return got.method
 	}
-	h.tune.ID, p.frameMax = frame.ConnectionTuneOk, cmp.Or(int(h.tune.FrameMax), frameMax)
+	h.tune.ID = frame.ConnectionTuneOk
+	p.frameMax = cmp.Or(int(h.tune.FrameMax), frameMax)
 	p.send(h.tune, method{ID: frame.ConnectionOpen, VHost: cmp.Or(h.vhost, "/")})
 	return p.next().method
 }
@@ -288,7 +289,8 @@ func (p *peer) encode(m method, properties frame.Properties, body string) []byte
 	b := frame.AppendHeader(m.Append(nil, p.channel), p.channel, uint64(len(body)), properties.Append(nil))
 	for len(body) > 0 {
 		n := min(len(body), p.frameMax-frame.Overhead)
-		b, body = frame.Append(b, frame.TypeBody, p.channel, []byte(body[:n])), body[n:]
+		b = frame.Append(b, frame.TypeBody, p.channel, []byte(body[:n]))
+		body = body[n:]
 	}
 	return b
 }

@@ -89,7 +89,8 @@ func (ch *channel) confirm() {
 		for len(ch.publishes) == 0 && !ch.tornDown {
 			ch.toConfirm.Wait()
 		}
-		batch, ch.publishes = ch.publishes, batch[:0]
+		batch, ch.publishes = ch.publishes, batch
+		ch.publishes = ch.publishes[:0]
 		c.mu.Unlock()
 		if len(batch) == 0 {
 			return
@@ -102,7 +103,8 @@ func (ch *channel) confirm() {
 			}
 			rest = rest[ch.report(rest):]
 		}
-		if clear(batch); cap(batch) > 64 && len(batch) < cap(batch)/8 {
+		clear(batch)
+		if cap(batch) > 64 && len(batch) < cap(batch)/8 {
 			batch = nil // a burst is over
 		}
 	}

@@ -86,7 +86,9 @@ func newConnection(s *Server, socket net.Conn) *connection {
 	c.account.conn = c
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.delivering, c.stopDelivering = context.WithCancel(c.ctx)
-	c.in, c.changed.L, c.out.ready.L = bufio.NewReaderSize(timedReader{c}, readBufferBytes), &c.mu, &c.mu
+	c.in = bufio.NewReaderSize(timedReader{c}, readBufferBytes)
+	c.changed.L = &c.mu
+	c.out.ready.L = &c.mu
 	return c
 }
 
@@ -120,7 +122,8 @@ func (c *connection) serve() {
 	for !isAny(err, errGoodbye, errHangUp, errLost, errUnreadable) {
 		e := exceptionOf(err)
 		c.close(e, c.method.ID)
-		if err = errUnreadable; e.code != frameError {
+		err = errUnreadable
+		if e.code != frameError {
 			err = guarded(c.readFrames) // until close-ok
 		}
 	}
@@ -180,7 +183,8 @@ func (c *connection) readFrame() (frame.Head, []byte, error) {
 		return head, nil, err
 	}
 	if size := head.Size + frame.Overhead; size <= readBufferBytes {
-		if b, err = c.in.Peek(size); err == nil {
+		b, err = c.in.Peek(size)
+		if err == nil {
 			_, err = c.in.Discard(size)
 		}
 	} else {
@@ -202,7 +206,8 @@ func (c *connection) readFrame() (frame.Head, []byte, error) {
 func (c *connection) readFrames() error {
 	for {
 		c.mu.Lock()
-		if c.busy = false; c.deaf {
+		c.busy = false
+		if c.deaf {
 			c.changed.Broadcast()
 		}
 		for c.out.replyBytes > maxReplyBytes && c.ctx.Err() == nil {
@@ -333,7 +338,8 @@ func (c *connection) beginClosingLocked() {
 	if c.stopTimer == nil {
 		c.stopTimer = c.timers.after(closeTimeout, c.abort)
 	}
-	c.closing, c.deaf = true, true
+	c.closing = true
+	c.deaf = true
 	c.cancel()
 	c.changed.Broadcast()
 }
@@ -341,7 +347,8 @@ func (c *connection) beginClosingLocked() {
 // abort closes the socket, which ends the reader and the writer. Any goroutine may call it.
 func (c *connection) abort() {
 	c.mu.Lock()
-	c.out.dead, c.deaf = true, true
+	c.out.dead = true
+	c.deaf = true
 	c.cancel()
 	c.changed.Broadcast()
 	c.out.ready.Signal()

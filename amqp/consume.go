@@ -99,7 +99,9 @@ func (k *consumer) locate(m *frame.Method) error {
 	if err != nil {
 		return err
 	}
-	k.queue, k.endsQueue, k.targets = q.Name, q.DeleteOnCancel, []string{q.Name}
+	k.queue = q.Name
+	k.endsQueue = q.DeleteOnCancel
+	k.targets = []string{q.Name}
 	if q.Shards > 0 {
 		k.targets = nil
 		for i := range q.Shards {
@@ -244,14 +246,19 @@ func count32(n int) uint32 { return uint32(min(int64(n), math.MaxUint32)) }
 func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, noAck bool) {
 	c, d := ch.conn, out.delivery
 	ch.ledger.lastTag++
-	m.DeliveryTag, m.Redelivered, m.Exchange, m.RoutingKey = ch.ledger.lastTag, d.Redelivered(), d.Exchange, d.RoutingKey
+	m.Redelivered = d.Redelivered()
+	m.DeliveryTag = ch.ledger.lastTag
+	m.Exchange = d.Exchange
+	m.RoutingKey = d.RoutingKey
 	offset := c.out.queued
 	if out.body == nil {
 		c.out.appendContentLocked(ch.id, m, out.properties, d.Body, c.frameMax)
 	} else {
 		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
 	}
-	d.Message, d.Deaths = bourse.Message{Transient: d.Transient}, nil // the client may hold the delivery for days
+	// the client may hold the delivery for days
+	d.Message = bourse.Message{Transient: d.Transient}
+	d.Deaths = nil
 	if noAck {
 		c.out.batch.noAck = append(c.out.batch.noAck, d)
 		return

@@ -302,7 +302,8 @@ func TestLedger(t *testing.T) {
 			} else {
 				require.Nil(t, l.find(tag))
 				l.lastTag++
-				l.entries, model[l.lastTag] = append(l.entries, unacked{tag: l.lastTag, delivery: new(bourse.Delivery)}), true
+				l.entries = append(l.entries, unacked{tag: l.lastTag, delivery: new(bourse.Delivery)})
+				model[l.lastTag] = true
 			}
 			require.Equal(t, slices.Sorted(maps.Keys(model)), l.upTo(nil, 0))
 			require.LessOrEqual(t, len(l.entries), 2*len(model))

@@ -112,24 +112,33 @@ func exceptionOf(err error) *exception {
 	e := &exception{code: internalError, words: "the broker has failed; see its log", cause: err}
 	switch {
 	case errors.Is(err, frame.ErrUnknownMethod):
-		e.code, e.words = notImplemented, err.Error()
+		e.words = err.Error()
+		e.code = notImplemented
 	case errors.Is(err, frame.ErrWrongClass):
-		e.code, e.words = unexpectedFrame, err.Error()
+		e.words = err.Error()
+		e.code = unexpectedFrame
 	case errors.Is(err, frame.ErrMalformed):
-		e.code, e.words = frameError, err.Error()
+		e.words = err.Error()
+		e.code = frameError
 	case errors.Is(err, bourse.ErrStorage):
 	case errors.Is(err, bourse.ErrDiskFull):
-		e.code, e.words = resourceError, "the disk is full"
+		e.code = resourceError
+		e.words = "the disk is full"
 	case errors.Is(err, bourse.ErrClosed):
-		e.code, e.words = connectionForced, shutdownWords
+		e.code = connectionForced
+		e.words = shutdownWords
 	case isAny(err, bourse.ErrNoQuorum, bourse.ErrNotLeader):
-		e.code, e.words = connectionForced, "this node cannot reach a majority of the cluster"
+		e.code = connectionForced
+		e.words = "this node cannot reach a majority of the cluster"
 	case isAny(err, bourse.ErrUnknownOutcome, context.Canceled):
-		e.code, e.words = connectionForced, "the broker did not answer, and the outcome is unknown"
+		e.code = connectionForced
+		e.words = "the broker did not answer, and the outcome is unknown"
 	case errors.Is(err, bourse.ErrOldMember):
-		e.code, e.words = connectionForced, "a node of the cluster runs a release without AMQP; upgrade all nodes"
+		e.code = connectionForced
+		e.words = "a node of the cluster runs a release without AMQP; upgrade all nodes"
 	case isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrTooMany, bourse.ErrQueueFull):
-		e.code, e.words = preconditionFailed, strings.TrimPrefix(err.Error(), "bourse: ")
+		e.words = strings.TrimPrefix(err.Error(), "bourse: ")
+		e.code = preconditionFailed
 	}
 	return e
 }

@@ -48,11 +48,13 @@ func (ch *channel) onExchangeDeclare(m *frame.Method) (err error) {
 	case m.Exchange == "":
 		err = errDefaultExchange
 	case m.Passive:
-		if err = c.permitLook(r); err == nil {
+		err = c.permitLook(r)
+		if err == nil {
 			_, _, err = c.vhost.lookUpExchange(r.name)
 		}
 	default:
-		if err = c.permit(mayConfigure, r); err == nil {
+		err = c.permit(mayConfigure, r)
+		if err == nil {
 			err = c.declareExchange(r, m)
 		}
 	}
@@ -67,14 +69,16 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 	args, typ := arguments{table: m.Table, of: r}, m.Type
 	if typ == amqpnote.Delayed {
 		args.note.Type = typ
-		if typ, _ = args.text("x-delayed-type"); typ == "" {
+		typ, _ = args.text("x-delayed-type")
+		if typ == "" {
 			args.refuse("x-delayed-type", "must be an existing exchange type")
 		}
 	}
 	kind, known := exchangeTypes[typ]
 	x = bourse.Exchange{Name: r.name, Kind: kind, AutoDelete: m.AutoDelete, Internal: m.Internal, Transient: !m.Durable}
 	alternate, hasAlternate := args.text("alternate-exchange")
-	if x.Alternate = alternate; hasAlternate && alternate == "" {
+	x.Alternate = alternate
+	if hasAlternate && alternate == "" {
 		args.refuse("alternate-exchange", "the default exchange cannot be an alternate")
 	}
 	for _, name := range []string{"hash-header", "hash-property"} {
@@ -86,7 +90,8 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 		args.note.Digest = digestOf(exchangeSettings(&x))
 	}
 	err = args.finish(c.server)
-	switch x.Note = args.note.String(); {
+	x.Note = args.note.String()
+	switch {
 	case err != nil:
 		return x, err
 	case !known:
@@ -118,7 +123,8 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	if err = v.broker.Declare(ctx, x); err != nil && !errors.Is(err, bourse.ErrPrecondition) {
+	err = v.broker.Declare(ctx, x)
+	if err != nil && !errors.Is(err, bourse.ErrPrecondition) {
 		return err
 	}
 	if have, ok := v.broker.Exchange(r.name); ok { // somebody else may have been faster
@@ -190,7 +196,8 @@ func (ch *channel) onExchangeBind(m *frame.Method) error {
 	binding, reply := bourse.Binding{Exchange: m.Exchange, Destination: m.Destination, Key: m.RoutingKey}, frame.ExchangeBindOk
 	var err error
 	if unbind {
-		reply, err = frame.ExchangeUnbindOk, c.unbind(binding, m.Table)
+		err = c.unbind(binding, m.Table)
+		reply = frame.ExchangeUnbindOk
 	} else if _, unborn, missing := c.vhost.lookUpExchange(target.name); missing != nil {
 		err = target.explain(missing)
 	} else {
@@ -280,7 +287,8 @@ func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind
 		if err != nil || weight < 1 || weight > bourse.MaxWeight {
 			return refuse(preconditionFailed, "the binding key '%s' of %v is not a weight from 1 to %d", b.Key, r, bourse.MaxWeight)
 		}
-		b.Key, b.Weight = "", weight
+		b.Key = ""
+		b.Weight = weight
 	}
 	if kind != bourse.HeadersMatch {
 		idle := arguments{table: args, of: r}

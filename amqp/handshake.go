@@ -50,20 +50,25 @@ func (c *connection) handshake() error {
 	if err := c.expect(frame.ConnectionOpen); err != nil {
 		return err
 	}
-	if login.VHost = c.method.VHost; !early {
+	login.VHost = c.method.VHost
+	if !early {
 		if err := c.login(login); err != nil {
 			return err
 		}
 	}
-	if c.vhost = c.server.vhosts[login.VHost]; c.vhost == nil {
+	c.vhost = c.server.vhosts[login.VHost]
+	if c.vhost == nil {
 		return refuse(notAllowed, "vhost %s not found", login.VHost)
 	}
 	if err := c.vhost.trouble(); err != nil { // so that a client with several addresses tries the next
 		return exceptionOf(err)
 	}
-	c.broker, c.secure = c.vhost.broker, login.TLS != nil
+	c.broker = c.vhost.broker
+	c.secure = login.TLS != nil
 	c.mu.Lock()
-	c.channelMax, c.frameMax, c.heartbeat = tuned.ChannelMax, int(tuned.FrameMax), time.Duration(tuned.Heartbeat)*time.Second
+	c.channelMax = tuned.ChannelMax
+	c.frameMax = int(tuned.FrameMax)
+	c.heartbeat = time.Duration(tuned.Heartbeat) * time.Second
 	c.mu.Unlock()
 	if err := c.server.open(c); err != nil {
 		return err
@@ -167,13 +172,16 @@ func (c *connection) start(login *Credentials) error {
 		cancelNotify: field(can, "consumer_cancel_notify").True(), blockedNotify: field(can, "connection.blocked").True(),
 		loginNotify: field(can, "authentication_failure_close").True(),
 	}
-	switch login.Mechanism = m.Mechanism; {
+	login.Mechanism = m.Mechanism
+	switch {
 	case m.Mechanism == "PLAIN":
 		if parts := bytes.SplitN(m.Secret, []byte{0}, 3); len(parts) == 3 {
-			login.User, login.Password = string(parts[1]), string(parts[2])
+			login.User = string(parts[1])
+			login.Password = string(parts[2])
 		}
 	case m.Mechanism == "AMQPLAIN":
-		login.User, login.Password = field(m.Secret, "LOGIN").Text(), field(m.Secret, "PASSWORD").Text()
+		login.User = field(m.Secret, "LOGIN").Text()
+		login.Password = field(m.Secret, "PASSWORD").Text()
 	case m.Mechanism == "EXTERNAL" && certified:
 		name, err := credential.ClientName(login.TLS.VerifiedChains[0][0])
 		if err != nil {
@@ -205,7 +213,8 @@ func (c *connection) login(login Credentials) (err error) {
 	case <-c.ctx.Done():
 		return errHangUp
 	}
-	if c.access, err = c.server.opts.Login(c.ctx, login); err != nil {
+	c.access, err = c.server.opts.Login(c.ctx, login)
+	if err != nil {
 		return c.refuseLogin(login.Mechanism, err)
 	}
 	return nil
@@ -217,7 +226,8 @@ func (c *connection) tune() (frame.Method, error) {
 	c.send(0, &frame.Method{ID: frame.ConnectionTune, ChannelMax: channelMax, FrameMax: frameMax, Heartbeat: heartbeat})
 	err := c.expect(frame.ConnectionTuneOk)
 	m := c.method
-	m.ChannelMax, m.FrameMax = cmp.Or(m.ChannelMax, channelMax), cmp.Or(m.FrameMax, frameMax)
+	m.ChannelMax = cmp.Or(m.ChannelMax, channelMax)
+	m.FrameMax = cmp.Or(m.FrameMax, frameMax)
 	switch {
 	case err != nil:
 	case m.ChannelMax > channelMax:

@@ -40,7 +40,9 @@ func copiedHeaders(headers frame.Table) iter.Seq2[[]byte, frame.Value] {
 				slices.ContainsFunc(names, func(n []byte) bool { return bytes.Equal(n, name) }) {
 				continue
 			}
-			if names, budget = append(names, name), budget-cost; !yield(name, v) {
+			names = append(names, name)
+			budget = budget - cost
+			if !yield(name, v) {
 				return
 			}
 		}

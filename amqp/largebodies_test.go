@@ -58,7 +58,8 @@ func TestLargeDeliveriesShareABudget(t *testing.T) {
 					if !c.oneConnection {
 						p = connect()
 					}
-					bodies, peers = append(bodies, body), append(peers, p)
+					bodies = append(bodies, body)
+					peers = append(peers, p)
 				}
 				for i, body := range bodies {
 					if c.distinct {

@@ -59,7 +59,8 @@ func (l *ledger) take(tag uint64) unacked {
 		l.entries = l.entries[1:]
 	}
 	if l.holes > len(l.entries)/2 {
-		l.entries, l.holes = slices.DeleteFunc(l.entries, func(u unacked) bool { return u.delivery == nil }), 0
+		l.entries = slices.DeleteFunc(l.entries, func(u unacked) bool { return u.delivery == nil })
+		l.holes = 0
 	}
 	return u
 }

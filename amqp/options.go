@@ -91,10 +91,13 @@ func (o Options) withDefaults() (Options, error) {
 			return o, invalid("Options.VHosts", "%.255q needs a broker, and a name of 1 to 255 bytes", name)
 		}
 	}
-	o.Product, o.Version = cmp.Or(o.Product, "bourse"), cmp.Or(o.Version, moduleVersion())
+	o.Version = cmp.Or(o.Version, moduleVersion())
+	o.Product = cmp.Or(o.Product, "bourse")
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	o.Heartbeat, o.MaxBodyBytes = cmp.Or(o.Heartbeat, time.Minute), cmp.Or(o.MaxBodyBytes, bourse.DefaultBodyBytes)
-	o.MaxConnections, o.MaxConsumers = cmp.Or(o.MaxConnections, 1024), cmp.Or(o.MaxConsumers, 1024)
+	o.Heartbeat = cmp.Or(o.Heartbeat, time.Minute)
+	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, bourse.DefaultBodyBytes)
+	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
+	o.MaxConsumers = cmp.Or(o.MaxConsumers, 1024)
 	return o, nil
 }
 

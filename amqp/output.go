@@ -152,11 +152,13 @@ func (c *connection) write() {
 		if b == nil {
 			return
 		}
-		if o.batch = nil; ok {
+		o.batch = nil
+		if ok {
 			o.started = end
 		}
 		c.mu.Unlock()
-		if ok = ok && c.writeBatch(b); !ok {
+		ok = ok && c.writeBatch(b)
+		if !ok {
 			c.abort()
 		}
 		for _, body := range b.bodies {
@@ -172,7 +174,8 @@ func (c *connection) write() {
 		replyBytes := b.replyBytes
 		b.recycle()
 		c.mu.Lock()
-		o.written, o.replyBytes = end, o.replyBytes-replyBytes
+		o.written = end
+		o.replyBytes = o.replyBytes - replyBytes
 		o.waiting = wakeAll(o.waiting)
 		c.changed.Broadcast()
 	}
@@ -195,17 +198,22 @@ func (c *connection) writeBatch(b *batch) bool {
 	var stage []byte // the part that is in use
 	size, ok := 0, true
 	flush := func() {
-		if ok = ok && c.socket.SetWriteDeadline(c.timers.now().Add(patience)) == nil; ok {
+		ok = ok && c.socket.SetWriteDeadline(c.timers.now().Add(patience)) == nil
+		if ok {
 			_, err := pieces.WriteTo(c.socket)
 			ok = err == nil
 		}
-		pieces, stage, size = nil, stage[:0], 0
+		pieces = nil
+		stage = stage[:0]
+		size = 0
 	}
 	add := func(all []byte) {
 		for len(all) > 0 {
 			n := min(len(all), writeBytes)
-			pieces, all = append(pieces, all[:n]), all[n:]
-			if size += n; size >= writeBytes {
+			pieces = append(pieces, all[:n])
+			all = all[n:]
+			size += n
+			if size >= writeBytes {
 				flush()
 			}
 		}
@@ -238,7 +246,8 @@ func (c *connection) writeBatch(b *batch) bool {
 		}
 		add(piece)
 	}
-	if add(b.bytes[from:]); size > 0 {
+	add(b.bytes[from:])
+	if size > 0 {
 		flush()
 	}
 	return ok
@@ -256,5 +265,6 @@ func (c *connection) beat() {
 	if c.out.queued == c.out.lastBeat {
 		c.out.appendRawLocked(heartbeatFrame)
 	}
-	c.out.lastBeat, c.stopBeat = c.out.queued, c.timers.after(c.heartbeat/2, c.beat)
+	c.stopBeat = c.timers.after(c.heartbeat/2, c.beat)
+	c.out.lastBeat = c.out.queued
 }

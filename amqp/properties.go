@@ -48,7 +48,8 @@ func setProperties(m *bourse.Message, p *frame.Properties) error {
 		m.ID = string(p[frame.MessageID])
 	}
 	var valid bool
-	if m.TTL, valid = ttlOf(p); !valid {
+	m.TTL, valid = ttlOf(p)
+	if !valid {
 		return refuse(preconditionFailed, "invalid expiration '%s'", p[frame.Expiration])
 	}
 	m.Timestamp = timestampOf(p)
@@ -100,7 +101,8 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 	var p frame.Properties
 	encoded := storedProperties(m, &p)
 	if encoded == nil {
-		if p.SetNumber(frame.DeliveryMode, 2); m.Transient {
+		p.SetNumber(frame.DeliveryMode, 2)
+		if m.Transient {
 			p.SetNumber(frame.DeliveryMode, 1)
 		}
 	}
@@ -117,19 +119,24 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 // ID that the broker generates for a client's message is no change.
 func mergeFields(p *frame.Properties, m *bourse.Message, ofGo bool) (changed bool) {
 	if id := p[frame.MessageID]; string(id) != m.ID && m.ID != "" && (ofGo || isName(id)) {
-		p[frame.MessageID], changed = []byte(m.ID), true
+		p[frame.MessageID] = []byte(m.ID)
+		changed = true
 	}
 	if p.Number(frame.Priority) != uint64(m.Priority) {
 		p.SetNumber(frame.Priority, uint64(m.Priority))
 		changed = true
 	}
 	if !timestampOf(p).Equal(m.Timestamp) {
-		if p[frame.Timestamp], changed = nil, true; m.Timestamp.Unix() >= 0 {
+		p[frame.Timestamp] = nil
+		changed = true
+		if m.Timestamp.Unix() >= 0 {
 			p.SetNumber(frame.Timestamp, uint64(m.Timestamp.Unix()))
 		}
 	}
 	if ttl, _ := ttlOf(p); ttl != m.TTL {
-		if p[frame.Expiration], changed = nil, true; m.TTL != 0 {
+		p[frame.Expiration] = nil
+		changed = true
+		if m.TTL != 0 {
 			p[frame.Expiration] = []byte(expirationOf(m.TTL))
 		}
 	}
@@ -179,7 +186,8 @@ func WithProperties(m bourse.Message, p Properties) (bourse.Message, error) {
 		if len(*field) > frame.MaxShort {
 			return m, invalid("Properties", "%.20q… has %d bytes, the limit is %d", *field, len(*field), frame.MaxShort)
 		}
-		if all[i] = nil; *field != "" {
+		all[i] = nil
+		if *field != "" {
 			all[i] = []byte(*field)
 		}
 	}

@@ -101,7 +101,9 @@ func TestHeadersChangedInGoWin(t *testing.T) {
 	p.quiet()
 	d, err := s.broker.Get(ctx, "jobs")
 	require.NoError(t, err)
-	d.Headers["changed"], d.Headers["added"], d.Headers["void"] = 2, "new", true
+	d.Headers["changed"] = 2
+	d.Headers["added"] = "new"
+	d.Headers["void"] = true
 	delete(d.Headers, "deleted")
 	require.NoError(t, s.broker.Publish(ctx, d.Message))
 	require.Equal(t, frame.Properties{
@@ -121,7 +123,10 @@ func TestFieldsChangedInGoWin(t *testing.T) {
 	p.quiet()
 	d, err := s.broker.Get(ctx, "jobs")
 	require.NoError(t, err)
-	d.ID, d.Priority, d.Timestamp, d.TTL = "new", 7, time.Unix(2000, 0), time.Hour
+	d.ID = "new"
+	d.Priority = 7
+	d.Timestamp = time.Unix(2000, 0)
+	d.TTL = time.Hour
 	require.NoError(t, s.broker.Publish(ctx, d.Message))
 	want := with("new", 7, 2000)
 	want[frame.Expiration] = []byte("3600000")
@@ -179,7 +184,8 @@ func TestKindsCrossOver(t *testing.T) {
 	defer stop()
 	var attempts []string
 	require.NoError(t, s.broker.Work(working, "mail", bourse.Mux(welcome.Handle(func(_ context.Context, e email, d *bourse.Delivery) error {
-		if attempts = append(attempts, e.To); d.Failures == 0 {
+		attempts = append(attempts, e.To)
+		if d.Failures == 0 {
 			return errors.New("once")
 		}
 		stop()

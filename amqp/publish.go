@@ -117,7 +117,9 @@ func (ch *channel) onHeader(payload []byte) error {
 	if changed {
 		encoded = p.Append(nil)
 	}
-	in.want, in.size, in.message.Properties = frame.TypeBody, int(size), storedForm(encoded)
+	in.message.Properties = storedForm(encoded)
+	in.want = frame.TypeBody
+	in.size = int(size)
 	return setProperties(&in.message, &p)
 }
 
@@ -127,7 +129,8 @@ func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed 
 	for name, v := range frame.Table(p[frame.Headers]).All() {
 		switch string(name) {
 		case "CC", "BCC":
-			hidden, err = hidden || string(name) == "BCC", addKeys(m, string(name), v)
+			err = addKeys(m, string(name), v)
+			hidden = hidden || string(name) == "BCC"
 		case "x-delay":
 			if x, _ := c.vhost.findExchange(m.Exchange); typeOf(x) == amqpnote.Delayed {
 				err = setDelay(m, v)

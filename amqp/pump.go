@@ -33,7 +33,8 @@ func (k *consumer) subscribe() (err error) {
 	opts := bourse.SubscribeOptions{Prefetch: k.window, Priority: k.priority, Exclusive: k.exclusive}
 	for _, target := range k.targets {
 		s := &source{consumer: k, wake: make(chan struct{}, 1), done: make(chan struct{})}
-		if s.subscription, err = c.broker.Subscribe(ctx, target, opts); err != nil {
+		s.subscription, err = c.broker.Subscribe(ctx, target, opts)
+		if err != nil {
 			break
 		}
 		k.sources = append(k.sources, s)
@@ -54,7 +55,8 @@ func (k *consumer) subscribe() (err error) {
 func (k *consumer) startLocked() {
 	ch := k.channel
 	for _, s := range k.sources {
-		if s.ctx, s.stop = context.WithCancel(ch.conn.delivering); ch.closing || ch.consumers[k.tag] != k {
+		s.ctx, s.stop = context.WithCancel(ch.conn.delivering)
+		if ch.closing || ch.consumers[k.tag] != k {
 			s.stop()
 		}
 		ch.sources[s] = true
@@ -194,7 +196,8 @@ func (s *source) awaitTurnLocked() bool {
 		case <-s.subscription.Done():
 			alive = false
 		}
-		if c.mu.Lock(); !alive {
+		c.mu.Lock()
+		if !alive {
 			break
 		}
 	}
@@ -245,7 +248,8 @@ func (k *consumer) retire() (first error) {
 	for _, s := range k.sources {
 		<-s.done
 		s.finish(min(stats.Unacked, k.window))
-		if s.retired = true; k.endsQueue || !s.idle() {
+		s.retired = true
+		if k.endsQueue || !s.idle() {
 			if err := s.subscription.Cancel(ctx); first == nil && s.subscription.Err() == nil {
 				first = err
 			}

@@ -11,7 +11,8 @@ import (
 
 // queueNamed resolves the empty name, which stands for the last queue that the channel has declared.
 func (ch *channel) queueNamed(name string) (resource, error) {
-	if name = cmp.Or(name, ch.lastQueue); name == "" {
+	name = cmp.Or(name, ch.lastQueue)
+	if name == "" {
 		return resource{}, refuse(notFound, "no previously declared queue")
 	}
 	return ch.conn.vhost.queue(name), nil
@@ -20,7 +21,8 @@ func (ch *channel) queueNamed(name string) (resource, error) {
 // useQueue returns a queue for which the connection has the permission p.
 func (ch *channel) useQueue(name string, p permission) (q bourse.Queue, r resource, err error) {
 	c := ch.conn
-	if r, err = ch.queueNamed(name); err == nil {
+	r, err = ch.queueNamed(name)
+	if err == nil {
 		err = c.permit(p, r)
 	}
 	if err == nil {
@@ -41,7 +43,8 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 		ch.answer(m, &frame.Method{ID: frame.QueueDeclareOk, Queue: m.Queue, Consumers: 1})
 		return nil
 	case m.Passive:
-		if r, err = ch.queueNamed(m.Queue); err == nil {
+		r, err = ch.queueNamed(m.Queue)
+		if err == nil {
 			err = c.permitLook(r)
 		}
 		if err == nil {
@@ -56,7 +59,8 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 		}
 		err = c.permit(mayConfigure, r)
 		for again := err == nil; again; again = errors.Is(err, bourse.ErrNotFound) { // somebody has just deleted it
-			if err = c.declareQueue(r, m); err == nil {
+			err = c.declareQueue(r, m)
+			if err == nil {
 				stats, err = c.countQueue(r.name)
 			}
 		}
@@ -108,7 +112,8 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 		if strings.HasPrefix(m.Queue, reservedPrefix) {
 			return reservedName(r)
 		}
-		if err = v.createQueue(c, want.Queue); !errors.Is(err, bourse.ErrPrecondition) {
+		err = v.createQueue(c, want.Queue)
+		if !errors.Is(err, bourse.ErrPrecondition) {
 			return err
 		}
 		have, err = v.findQueue(c, r.name) // Go code or another node was faster

@@ -107,7 +107,8 @@ func (s *Server) admit(socket net.Conn) {
 	s.mu.Lock()
 	running := s.running.Err() == nil
 	if running {
-		if s.accepted++; s.accepted == 1 {
+		s.accepted++
+		if s.accepted == 1 {
 			s.goroutines.Go(s.monitor) // ends with running; Shutdown waits
 		}
 		c.name = fmt.Sprintf("%s (%d)", c.name, s.accepted)
@@ -215,7 +216,8 @@ func (s *Server) monitor() {
 		}
 		trouble := map[*vhost]error{}
 		for _, v := range s.vhosts {
-			if trouble[v] = v.trouble(); trouble[v] == nil && tick%slowTicks == 0 {
+			trouble[v] = v.trouble()
+			if trouble[v] == nil && tick%slowTicks == 0 {
 				v.sweep()
 			}
 		}

@@ -86,7 +86,8 @@ func TestSettingsFromGoDoNotLockOutClients(t *testing.T) {
 	require.NoError(t, s.broker.Check(q, x))
 
 	queue := method{ID: frame.QueueDeclare, Queue: "own", Durable: true, Table: table("x-max-length", 10)}
-	exchange.Exchange, exchange.Table = "own", table("alternate-exchange", "first")
+	exchange.Table = table("alternate-exchange", "first")
+	exchange.Exchange = "own"
 	p.declare(queue)
 	p.call(exchange, frame.ExchangeDeclareOk)
 	_, err := s.broker.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.Queue{Name: "own", MaxMessages: 20, TTL: time.Hour},
@@ -94,7 +95,8 @@ func TestSettingsFromGoDoNotLockOutClients(t *testing.T) {
 	require.NoError(t, err)
 	p.declare(queue)
 	p.call(exchange, frame.ExchangeDeclareOk)
-	queue.Table, exchange.Table = nil, nil
+	queue.Table = nil
+	exchange.Table = nil
 	p.refused(queue, preconditionFailed, "inequivalent arg")
 	p.refused(exchange, preconditionFailed, "'alternate-exchange'")
 	q, _ = s.broker.Queue("own")

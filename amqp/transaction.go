@@ -146,7 +146,8 @@ func (ch *channel) commitSettlements() error {
 	seen := map[log]bool{}
 	for i, u := range slices.Backward(all) {
 		if l := (log{u.source, u.delivery.Queue, u.delivery.Transient}); settlements[i].verdict == ack && !seen[l] {
-			seen[l], settlements[i].verdict = true, ackDurably
+			seen[l] = true
+			settlements[i].verdict = ackDurably
 		}
 	}
 	var first error

@@ -34,7 +34,8 @@ func (b *Bench) Backlog(n int) (d Backlog, err error) {
 		{new(Sample), (*Bench).publishBatch},
 		{&d.Cycle.Broker, (*Bench).cycleBeside},
 	} {
-		if *step.sample, err = measure(func() (int, []time.Duration, error) { return step.run(b, limit{messages: n}) }); err != nil {
+		*step.sample, err = measure(func() (int, []time.Duration, error) { return step.run(b, limit{messages: n}) })
+		if err != nil {
 			return d, err
 		}
 	}

@@ -114,7 +114,9 @@ func (q *bareQueue) consume(handle func([]bareMessage)) (stop func()) {
 		var got []bareMessage
 		for closed := false; !closed; {
 			q.mu.Lock()
-			got, q.ready, closed = q.ready, got[:0], q.closed
+			got, q.ready = q.ready, got
+			q.ready = q.ready[:0]
+			closed = q.closed
 			q.mu.Unlock()
 			if len(got) > 0 {
 				handle(got)

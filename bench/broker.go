@@ -23,7 +23,8 @@ func newConfirms(n int) *confirms { return &confirms{all: make([]*bourse.Confirm
 // add stores c and waits for the oldest confirm, whose place the next one takes.
 func (r *confirms) add(ctx context.Context, c *bourse.Confirm) error {
 	r.all[r.next] = c
-	if r.next++; r.next == len(r.all) {
+	r.next++
+	if r.next == len(r.all) {
 		r.next = 0
 	}
 	if oldest := r.all[r.next]; oldest != nil {
@@ -188,7 +189,8 @@ func (b *Bench) brokerPaced(l limit) (int, []time.Duration, error) {
 		n = b.paced(l, func(body []byte) error {
 			message := b.message
 			message.Body = body
-			if err = ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message)); err == nil {
+			err = ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message))
+			if err == nil {
 				w.publish(1)
 			}
 			return err

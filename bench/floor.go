@@ -130,7 +130,8 @@ func newOutcomes(n int) *outcomes { return &outcomes{all: make([]chan error, n)}
 // add stores done and waits for the oldest outcome, whose place the next one takes.
 func (o *outcomes) add(done chan error) error {
 	o.all[o.next] = done
-	if o.next++; o.next == len(o.all) {
+	o.next++
+	if o.next == len(o.all) {
 		o.next = 0
 	}
 	oldest := o.all[o.next]

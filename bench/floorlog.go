@@ -31,10 +31,12 @@ func OpenFloorLog(dir string, size int64, payload int) (*FloorLog, error) {
 func brokerSizes(dir string, payload int) (sizes recordSizes, err error) {
 	b := &Bench{cfg: Config{Payload: payload}.withDefaults(), ctx: context.Background()}
 	b.message = bourse.Message{RoutingKey: wideName(0), Body: make([]byte, payload)}
-	if b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{Dir: dir, Compression: bourse.CompressOff}); err != nil {
+	b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{Dir: dir, Compression: bourse.CompressOff})
+	if err != nil {
 		return sizes, err
 	}
-	if err = b.broker.Declare(b.ctx, bourse.Queue{Name: wideName(0)}); err == nil {
+	err = b.broker.Declare(b.ctx, bourse.Queue{Name: wideName(0)})
+	if err == nil {
 		sizes, err = b.calibrate()
 	}
 	return sizes, errors.Join(err, b.broker.Close(), os.RemoveAll(dir))

@@ -47,7 +47,10 @@ func BenchmarkHeldUp(b *testing.B) {
 		{"ttl", update(func(q *bourse.Queue) { q.TTL = time.Hour })},
 		{"groups", update(func(q *bourse.Queue) { q.GroupConcurrency = 2 })},
 		{"window", update(func(q *bourse.Queue) { q.Dedup.Window = time.Minute })},
-		{"limit", update(func(q *bourse.Queue) { q.MaxMessages, q.Overflow = 10, bourse.DropHead })},
+		{"limit", update(func(q *bourse.Queue) {
+			q.MaxMessages = 10
+			q.Overflow = bourse.DropHead
+		})},
 		{"clock", func(_ *bourse.Broker, clock *bourse.TestClock) error { clock.Set(start.Add(2 * time.Hour)); return nil }},
 		{"purge", func(broker *bourse.Broker, _ *bourse.TestClock) error {
 			_, err := broker.Purge(ctx, "long")
@@ -114,8 +117,10 @@ func fillMixed(b *testing.B, broker *bourse.Broker, at time.Time) {
 	var batch []bourse.Message
 	for i := range *heldUpMessages {
 		m := [...]bourse.Message{{ID: strconv.Itoa(i)}, {GroupID: strconv.Itoa(i)}, {TTL: 24 * time.Hour}, {DeliverAt: at}}[i%4]
-		m.RoutingKey, m.Priority = "long", uint8(i/4%8)
-		if batch = append(batch, m); len(batch) == 1000 || i == *heldUpMessages-1 {
+		m.RoutingKey = "long"
+		m.Priority = uint8(i / 4 % 8)
+		batch = append(batch, m)
+		if len(batch) == 1000 || i == *heldUpMessages-1 {
 			check(b, broker.PublishBatch(b.Context(), batch))
 			batch = batch[:0]
 		}

@@ -64,7 +64,8 @@ func openLog[M any](dir, name string, size int64, tell func([]M, error)) (*group
 		return nil, fmt.Errorf("prepare %s: %w", name, err)
 	}
 	l := &groupLog[M]{file: file, size: size, tell: tell, stopped: make(chan struct{})}
-	l.open, l.idle = &logBatch[M]{}, &logBatch[M]{}
+	l.open = &logBatch[M]{}
+	l.idle = &logBatch[M]{}
 	l.work.L = &l.mu
 	go l.write() // ends by close, which waits for it
 	return l, nil
@@ -83,7 +84,8 @@ func (l *groupLog[M]) close() error {
 // startOver puts the next batch at the beginning of the file.
 func (l *groupLog[M]) startOver() {
 	l.mu.Lock()
-	l.at, l.used = 0, int64(len(l.open.buf))
+	l.at = 0
+	l.used = int64(len(l.open.buf))
 	l.mu.Unlock()
 }
 
@@ -137,9 +139,11 @@ func (l *groupLog[M]) write() {
 		}
 		l.tell(b.told, err)
 		clear(b.told)
-		b.buf, b.told = b.buf[:0], b.told[:0]
+		b.buf = b.buf[:0]
+		b.told = b.told[:0]
 		l.mu.Lock()
-		l.idle, l.err = b, err
+		l.idle = b
+		l.err = err
 		l.mu.Unlock()
 	}
 }

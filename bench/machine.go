@@ -36,10 +36,12 @@ func Probe(dir string) (Machine, error) {
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
-	if m.Sync4K, err = probeSync(f, 4<<10, 200); err != nil {
+	m.Sync4K, err = probeSync(f, 4<<10, 200)
+	if err != nil {
 		return m, err
 	}
-	if m.Sync64K, err = probeSync(f, 64<<10, 100); err != nil {
+	m.Sync64K, err = probeSync(f, 64<<10, 100)
+	if err != nil {
 		return m, err
 	}
 	m.Sync1M, err = probeSync(f, 1<<20, 30)

@@ -42,9 +42,11 @@ func measure(f func() (int, []time.Duration, error)) (Sample, error) {
 	n, took, err := f()
 	s := Sample{Messages: n, Elapsed: time.Since(start), Processor: processorTime() - processor}
 	runtime.ReadMemStats(&after)
-	s.Allocs, s.AllocBytes = after.Mallocs-before.Mallocs, after.TotalAlloc-before.TotalAlloc
+	s.Allocs = after.Mallocs - before.Mallocs
+	s.AllocBytes = after.TotalAlloc - before.TotalAlloc
 	if len(took) > 0 {
-		s.P50, s.P99 = quantile(took, 0.5), quantile(took, 0.99)
+		s.P50 = quantile(took, 0.5)
+		s.P99 = quantile(took, 0.99)
 	}
 	return s, err
 }
@@ -119,7 +121,8 @@ func (w *window) publish(n int) {
 	if published-w.seen < w.ahead {
 		return
 	}
-	if w.seen = w.acked.Load(); published-w.seen >= w.ahead {
+	w.seen = w.acked.Load()
+	if published-w.seen >= w.ahead {
 		w.wait(w.ahead / 2)
 	}
 }

@@ -42,7 +42,8 @@ func playRole(role, argument string) error {
 	switch role {
 	case "server":
 		brokers = make([]*bourse.Broker, 1)
-		if brokers[0], err = bourse.NewBroker(ctx, bourse.Options{Dir: argument}); err == nil {
+		brokers[0], err = bourse.NewBroker(ctx, bourse.Options{Dir: argument})
+		if err == nil {
 			ready, err = serve(brokers[0])
 		}
 	case "bare":
@@ -53,7 +54,8 @@ func playRole(role, argument string) error {
 	case "idle":
 		brokers = make([]*bourse.Broker, idleClients)
 		for i := 0; i < len(brokers) && err == nil; i++ { // each is a worker without jobs
-			if brokers[i], err = dial(ctx, argument); err == nil {
+			brokers[i], err = dial(ctx, argument)
+			if err == nil {
 				_, err = brokers[i].StartWork(ctx, "idle", func(context.Context, *bourse.Delivery) error { return nil },
 					bourse.WorkOptions{})
 			}
@@ -110,7 +112,8 @@ func serveBare(dir string) (address string, _ error) {
 	go func() { // ends with the process
 		conn, err := l.Accept()
 		for body := make([]byte, 1024); err == nil; {
-			if _, err = io.ReadFull(conn, body); err == nil {
+			_, err = io.ReadFull(conn, body)
+			if err == nil {
 				err = store(body)
 			}
 			if err == nil {
@@ -140,7 +143,8 @@ type child struct {
 
 func startChild(b *testing.B, role, argument string) *child {
 	c := &child{Cmd: exec.Command(os.Args[0])}
-	c.Env, c.Stderr = append(os.Environ(), roleVariable+"="+role+" "+argument), os.Stderr
+	c.Env = append(os.Environ(), roleVariable+"="+role+" "+argument)
+	c.Stderr = os.Stderr
 	var err error
 	c.in, err = c.StdinPipe()
 	check(b, err)
@@ -148,7 +152,8 @@ func startChild(b *testing.B, role, argument string) *child {
 	check(b, err)
 	check(b, c.Start())
 	b.Cleanup(c.stop)
-	if c.out = bufio.NewScanner(out); !c.out.Scan() {
+	c.out = bufio.NewScanner(out)
+	if !c.out.Scan() {
 		b.Fatalf("the %s did not start", role)
 	}
 	c.ready = c.out.Text()
@@ -210,7 +215,8 @@ func throughput(b *testing.B, w *Bench) float64 {
 // report reports the median of values, and with the flag fails if it is not within bounds.
 func report(b *testing.B, unit string, values []float64, least, most float64) {
 	v := quantile(values, 0.5)
-	if b.ReportMetric(v, unit); *remoteBounds && (v < least || most > 0 && v > most) {
+	b.ReportMetric(v, unit)
+	if *remoteBounds && (v < least || most > 0 && v > most) {
 		b.Errorf("%s: %.3g, want at least %g and at most %g (0: any)", unit, v, least, most)
 	}
 }
@@ -223,7 +229,8 @@ func BenchmarkRemoteThroughput(b *testing.B) {
 	var rates, ratios []float64
 	for b.Loop() {
 		local, remote := throughput(b, near), throughput(b, far)
-		rates, ratios = append(rates, remote), append(ratios, remote/local)
+		rates = append(rates, remote)
+		ratios = append(ratios, remote/local)
 	}
 	report(b, "msgs/s", rates, 0, 0)
 	report(b, "x-in-process", ratios, 0.3, 0)
@@ -251,7 +258,8 @@ func BenchmarkRemoteConfirm(b *testing.B) {
 	var times, slower, bare []float64
 	for b.Loop() {
 		local, remote := publish(near), publish(far)
-		times, slower = append(times, remote), append(slower, remote-local)
+		times = append(times, remote)
+		slower = append(slower, remote-local)
 		bare = append(bare, lone(exchange)-lone(func() error { return store(near.message.Body) }))
 	}
 	report(b, "ms", times, 0, 0)

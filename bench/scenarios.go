@@ -117,22 +117,26 @@ func Open(cfg Config) (*Bench, error) {
 	b.message = bourse.Message{RoutingKey: wideName(0), Body: b.body}
 	prepared := b.cfg.logBytes(recordSizes{b.cfg.Payload + 128, 64})
 	var err error
-	if b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{
+	b.broker, err = bourse.NewBroker(b.ctx, bourse.Options{
 		Dir: filepath.Join(b.cfg.Dir, "broker"), Preallocate: prepared,
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	var declarations []bourse.Declaration
 	for i := range wideQueues {
 		declarations = append(declarations, bourse.Queue{Name: wideName(i)}, bourse.Queue{Name: transientName(i), Transient: true})
 	}
-	if err = b.broker.Declare(b.ctx, declarations...); err == nil {
+	err = b.broker.Declare(b.ctx, declarations...)
+	if err == nil {
 		var sizes recordSizes
-		if sizes, err = b.calibrate(); err == nil {
+		sizes, err = b.calibrate()
+		if err == nil {
 			b.floor, err = openFloor(b.cfg, sizes)
 		}
 		if err == nil {
-			if b.bare, err = openBare(b.cfg.Dir, sizes); err != nil {
+			b.bare, err = openBare(b.cfg.Dir, sizes)
+			if err != nil {
 				err = errors.Join(err, b.floor.log.close())
 			}
 		}
@@ -238,13 +242,16 @@ func (s Sample) over(other Sample) float64 {
 // Round runs all sides of a scenario. The bare log runs after the broker, so that the broker's remaining work after the purge
 // does not slow the next run of the floor.
 func (b *Bench) Round(s Scenario) (r Round, err error) {
-	if r.Floor, err = b.Run(s, Floor); err != nil {
+	r.Floor, err = b.Run(s, Floor)
+	if err != nil {
 		return r, err
 	}
-	if r.Broker, err = b.Run(s, Broker); err != nil {
+	r.Broker, err = b.Run(s, Broker)
+	if err != nil {
 		return r, err
 	}
-	if err = b.Reset(); err != nil {
+	err = b.Reset()
+	if err != nil {
 		return r, err
 	}
 	r.Bare, err = b.Run(s, Bare)

@@ -25,7 +25,8 @@ func (b *Broker) RequireFlow(id string, want flow.State) {
 	b.t.Helper()
 	b.settle()
 	status, err := flow.Get(b.ctx, b.Broker, id)
-	if b.check(err); status.State == want {
+	b.check(err)
+	if status.State == want {
 		return
 	}
 	var unfinished []flow.StepStatus

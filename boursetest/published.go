@@ -56,10 +56,12 @@ func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 		if i, known := h.places[identity]; known {
 			h.all[i] = m
 		} else {
-			h.places[identity], h.all = len(h.all), append(h.all, m)
+			h.places[identity] = len(h.all)
+			h.all = append(h.all, m)
 		}
 	}
-	h.enqueued, h.repeated = s.Enqueued, s.Duplicates
+	h.enqueued = s.Enqueued
+	h.repeated = s.Duplicates
 	return h
 }
 

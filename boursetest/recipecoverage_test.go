@@ -21,7 +21,8 @@ func untested(page, source string) (recipes int, missing []string) {
 		if strings.Contains(block[1], "package main\n") {
 			continue
 		}
-		if recipes++; !slices.ContainsFunc(tests, func(test string) bool {
+		recipes++
+		if !slices.ContainsFunc(tests, func(test string) bool {
 			return strings.Contains(test, "boursetest.New(") && strings.Contains(words(test), words(block[1]))
 		}) {
 			missing = append(missing, block[1])

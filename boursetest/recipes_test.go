@@ -270,7 +270,8 @@ type lostConfirm struct {
 
 func (b *lostConfirm) Enqueue(ctx context.Context, queue string, m bourse.Message) (string, error) {
 	id, err := b.Broker.Enqueue(ctx, queue, m)
-	if b.calls++; b.calls == 1 && err == nil {
+	b.calls++
+	if b.calls == 1 && err == nil {
 		err = bourse.ErrUnknownOutcome
 	}
 	return id, err
@@ -446,7 +447,8 @@ func TestRecipeProgress(t *testing.T) {
 		err = b.Work(ctx, "imports", func(ctx context.Context, d *bourse.Delivery) error {
 			p, err := d.Progress(ctx) // zero in the first attempt
 			for p.Total = 100; err == nil && p.Done < p.Total; {
-				if err = importPage(p.Done); err == nil {
+				err = importPage(p.Done)
+				if err == nil {
 					p.Done++
 					err = d.SaveProgress(ctx, p)
 				}

@@ -48,7 +48,8 @@ type handler struct {
 func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions) {
 	b.t.Helper()
 	b.stats(queue)
-	if h = opts.Middleware.Wrap(h); h == nil {
+	h = opts.Middleware.Wrap(h)
+	if h == nil {
 		b.t.Fatalf("boursetest: the handler of %q, or one of its middleware, is nil", queue)
 	}
 	opts.Middleware = nil
@@ -88,7 +89,8 @@ func (b *Broker) RunFor(d time.Duration) []Run {
 	b.t.Helper()
 	var runs []Run
 	for end := b.Clock.Now().Add(d); ; {
-		if runs = b.runReady(runs, false); !b.Clock.Now().Before(end) {
+		runs = b.runReady(runs, false)
+		if !b.Clock.Now().Before(end) {
 			return runs
 		}
 		next, ok := b.nextJob()
@@ -116,8 +118,10 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 			if !ran {
 				continue
 			}
-			runs, more = append(runs, r), true
-			switch b.note(); {
+			runs = append(runs, r)
+			more = true
+			b.note()
+			switch {
 			case known && errors.Is(r.Err, bourse.ErrUnknownKind):
 				b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
 					r.Queue, r.Kind(), r)
@@ -164,7 +168,9 @@ func (b *Broker) runOne(h *handler) (r Run, ran bool) {
 }
 
 func clone(m bourse.Message) bourse.Message {
-	m.Headers, m.Body, m.Properties = maps.Clone(m.Headers), slices.Clone(m.Body), slices.Clone(m.Properties)
+	m.Headers = maps.Clone(m.Headers)
+	m.Body = slices.Clone(m.Body)
+	m.Properties = slices.Clone(m.Properties)
 	return m
 }
 
@@ -173,7 +179,8 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 	b.t.Helper()
 	due := func(at time.Time) {
 		if !at.IsZero() && (!ok || at.Before(next)) {
-			next, ok = at, true
+			next = at
+			ok = true
 		}
 	}
 	sources := b.DeadLetterQueues()

@@ -68,7 +68,8 @@ func (e *PreconditionError) Error() string {
 	var b strings.Builder
 	what, next := "exists with other settings", "declared"
 	if e.Twice {
-		what, next = "is declared twice in this call, with different settings", "then"
+		what = "is declared twice in this call, with different settings"
+		next = "then"
 	}
 	fmt.Fprintf(&b, "%s %s:", e.Object, what)
 	for i, f := range e.Fields {

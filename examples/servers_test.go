@@ -20,7 +20,8 @@ func TestServersHaveReadTimeouts(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, literal := range server.FindAllString(string(text), -1) {
-				if found++; !strings.Contains(literal, "ReadTimeout:") {
+				found++
+				if !strings.Contains(literal, "ReadTimeout:") {
 					t.Errorf("%s: %s has no ReadTimeout", file, literal)
 				}
 			}

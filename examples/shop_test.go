@@ -79,7 +79,8 @@ type shop struct {
 func startShop(t *testing.T, program string) *shop {
 	ctx, cancel := patience.Context(t.Context())
 	s := &shop{Cmd: exec.CommandContext(ctx, program)}
-	s.Dir, s.Env = filepath.Dir(program), append(os.Environ(), "ADDR=127.0.0.1:0")
+	s.Dir = filepath.Dir(program)
+	s.Env = append(os.Environ(), "ADDR=127.0.0.1:0")
 	stderr, err := s.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, s.Start())

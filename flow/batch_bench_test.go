@@ -25,7 +25,9 @@ func BenchmarkBatch(b *testing.B) {
 			var plain, batched, ratios []float64
 			for b.Loop() {
 				p, f := throughput(b, opts, publishPlain), throughput(b, opts, publishBatched)
-				plain, batched, ratios = append(plain, p), append(batched, f), append(ratios, f/p)
+				plain = append(plain, p)
+				batched = append(batched, f)
+				ratios = append(ratios, f/p)
 			}
 			median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
 			b.ReportMetric(median(plain), "plain-jobs/s")
@@ -62,8 +64,10 @@ func publishPlain(ctx context.Context, b *bourse.Broker) (err error) {
 	for i := 1; i <= benchJobs && err == nil; i++ {
 		var m bourse.Message
 		m, err = number.Message(i)
-		if ms = append(ms, m); err == nil && (len(ms) == 4096 || i == benchJobs) {
-			err, ms = b.PublishBatch(ctx, ms), ms[:0]
+		ms = append(ms, m)
+		if err == nil && (len(ms) == 4096 || i == benchJobs) {
+			err = b.PublishBatch(ctx, ms)
+			ms = ms[:0]
 		}
 	}
 	return err

@@ -186,8 +186,11 @@ func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Ste
 	id, name, err := stepOf(d)
 	if err == nil && len(steps) > 0 {
 		s := &submission{Parts: backend.PartsOf(b)}
-		s.next.Flow, s.next.Run, s.next.Parent = id, machine.RunOf(d.Headers), name
-		if err = s.checkParent(ctx, d, steps); err == nil {
+		s.next.Run = machine.RunOf(d.Headers)
+		s.next.Flow = id
+		s.next.Parent = name
+		err = s.checkParent(ctx, d, steps)
+		if err == nil {
 			err = s.sendGraph(ctx, steps)
 		}
 	}

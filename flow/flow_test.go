@@ -219,7 +219,9 @@ func TestStatusAsJSON(t *testing.T) {
 	flows, err := flow.List(ctx, b, flow.ListOptions{State: flow.Done})
 	require.NoError(t, err)
 	s := &flows.Flows[0]
-	s.Started, s.Ended, s.Expires = s.Started.UTC(), s.Ended.UTC(), s.Expires.UTC()
+	s.Started = s.Started.UTC()
+	s.Ended = s.Ended.UTC()
+	s.Expires = s.Expires.UTC()
 	requireJSON(t, flows, `{"flows":[{"id":"f","name":"n","state":"done","on_dead":"continue","queues":["q"],
 		"counts":{"total":2,"waiting":0,"active":0,"done":2,"dead":0,"cancelled":0},
 		"started":"2030-01-01T00:00:00Z","ended":"2030-01-01T00:00:00Z","expires":"2030-01-02T00:00:00Z"}]}`)

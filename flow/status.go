@@ -134,7 +134,8 @@ type Page struct {
 func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error) {
 	page, q := Page{Flows: []Status{}}, backend.FlowsQuery{}
 	var err error
-	if q.States, err = maskOf("ListOptions.State", states, opts.State); err == nil {
+	q.States, err = maskOf("ListOptions.State", states, opts.State)
+	if err == nil {
 		q.Before, err = cursorOf("ListOptions.After", opts.After)
 	}
 	for err == nil {
@@ -143,7 +144,8 @@ func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error)
 		for i := range found.Flows {
 			page.Flows = append(page.Flows, statusOf(&found.Flows[i]))
 		}
-		if q.Before = found.Next; err == nil && (len(page.Flows) > 0 || found.Next == 0) {
+		q.Before = found.Next
+		if err == nil && (len(page.Flows) > 0 || found.Next == 0) {
 			page.Next = textOf(found.Next)
 			return page, nil
 		}
@@ -213,7 +215,8 @@ type stepJSON struct {
 func (s StepStatus) MarshalJSON() ([]byte, error) {
 	j := stepJSON{stepFields: stepFields(s)}
 	if json.Valid(s.Result) && utf8.Valid(s.Result) {
-		j.Value, j.Result = s.Result, nil
+		j.Value = s.Result
+		j.Result = nil
 	}
 	return json.Marshal(j)
 }
@@ -224,7 +227,8 @@ func (s *StepStatus) UnmarshalJSON(text []byte) error {
 	if err := json.Unmarshal(text, &j); err != nil {
 		return err
 	}
-	if *s = StepStatus(j.stepFields); j.Value != nil {
+	*s = StepStatus(j.stepFields)
+	if j.Value != nil {
 		s.Result = j.Value
 	}
 	return nil
@@ -256,7 +260,8 @@ func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (
 func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (backend.FlowReport, error) {
 	q := machine.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
 	var err error
-	if q.States, err = maskOf("StepOptions.State", stepStates, opts.State); err == nil {
+	q.States, err = maskOf("StepOptions.State", stepStates, opts.State)
+	if err == nil {
 		q.From, err = cursorOf("StepOptions.After", opts.After)
 	}
 	if len(opts.Names) > MaxAfter {
@@ -265,7 +270,8 @@ func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptio
 	for err == nil {
 		var r backend.FlowReport
 		r, err = backend.PartsOf(b).Backend.Flow(ctx, backend.FlowQuery{ID: id, Steps: &q})
-		if q.From = r.Page.Next; err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
+		q.From = r.Page.Next
+		if err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
 			return r, nil
 		}
 	}
@@ -284,8 +290,11 @@ func pageOf(r *backend.FlowReport) StepPage {
 		}
 		if step.State != StepDone {
 			step.Note = s.Text
-		} else if step.ResultDropped = s.Dropped; s.Text != "" {
-			step.Result = []byte(s.Text)
+		} else {
+			step.ResultDropped = s.Dropped
+			if s.Text != "" {
+				step.Result = []byte(s.Text)
+			}
 		}
 		page.Steps[i] = step
 	}

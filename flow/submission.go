@@ -31,7 +31,8 @@ func (step *Step) parts() (machine.NewStep, machine.Message) {
 	m := *backend.MessageOf(step.Job.message)
 	n := machine.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
 	if m.Delay != 0 {
-		m.Delay, m.DeliverAt = 0, time.Time{}
+		m.Delay = 0
+		m.DeliverAt = time.Time{}
 	}
 	return n, m
 }
@@ -78,7 +79,9 @@ func (s *submission) full(step *Step) bool {
 
 func (s *submission) add(step *Step) {
 	n, m := step.parts()
-	s.next.Steps, s.next.Messages, s.bytes = append(s.next.Steps, n), append(s.next.Messages, m), s.bytes+step.size()
+	s.bytes = s.bytes + step.size()
+	s.next.Steps = append(s.next.Steps, n)
+	s.next.Messages = append(s.next.Messages, m)
 }
 
 // send keeps the steps after an error, so that it can be repeated.
@@ -97,8 +100,10 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	if last {
 		room = 0
 	}
-	s.next.Steps, s.next.Messages = make([]machine.NewStep, 0, room), make([]machine.Message, 0, room)
-	s.bytes, s.stored = 0, true
+	s.next.Steps = make([]machine.NewStep, 0, room)
+	s.next.Messages = make([]machine.Message, 0, room)
+	s.bytes = 0
+	s.stored = true
 	return nil
 }
 
@@ -239,21 +244,26 @@ func sortSteps(steps []Step, more bool) (order []int, err error) {
 	var path []visit // and no recursion, since a chain may have a million steps
 	for first := range steps {
 		if marks[first] == unseen {
-			path, marks[first] = append(path, visit{step: first}), onPath
+			path = append(path, visit{step: first})
+			marks[first] = onPath
 		}
 		for len(path) > 0 {
 			at := &path[len(path)-1]
 			step := &steps[at.step]
 			if at.next == len(step.After) {
-				order, marks[at.step], path = append(order, at.step), placed, path[:len(path)-1]
+				order = append(order, at.step)
+				marks[at.step] = placed
+				path = path[:len(path)-1]
 				continue
 			}
 			before, known := index[step.After[at.next]]
-			switch at.next++; {
+			at.next++
+			switch {
 			case !known && !more:
 				return nil, engine.Invalid("Step.After", "of %q names %q, which is no step of the flow", step.Name, step.After[at.next-1])
 			case known && marks[before] == unseen:
-				path, marks[before] = append(path, visit{step: before}), onPath
+				path = append(path, visit{step: before})
+				marks[before] = onPath
 			case known && marks[before] == onPath:
 				var cycle []string
 				for _, v := range path[slices.IndexFunc(path, func(v visit) bool { return v.step == before }):] {

@@ -74,7 +74,9 @@ func (b *Broker) Process(ctx context.Context, d *bourse.Delivery, f func(context
 // message's trace context.
 func (b *Broker) ProcessBatch(ctx context.Context, ds []*bourse.Delivery, f func(context.Context) error) error {
 	op := b.batch(ds)
-	op.name, op.class, op.kind = "process", semconv.MessagingOperationTypeProcess, trace.SpanKindConsumer
+	op.name = "process"
+	op.class = semconv.MessagingOperationTypeProcess
+	op.kind = trace.SpanKindConsumer
 	ctx, span := b.start(ctx, op)
 	return within(ctx, span, f)
 }
@@ -123,7 +125,9 @@ func (b *Broker) batch(ds []*bourse.Delivery) operation {
 // process begins the span of one message. If that becomes a child of the message's context it links to the span of ctx.
 func (b *Broker) process(ctx context.Context, f facts, m *bourse.Message) (context.Context, trace.Span) {
 	op, around := f.operation(), trace.SpanFromContext(ctx)
-	op.name, op.class, op.kind = "process", semconv.MessagingOperationTypeProcess, trace.SpanKindConsumer
+	op.name = "process"
+	op.class = semconv.MessagingOperationTypeProcess
+	op.kind = trace.SpanKindConsumer
 	ctx, origin := b.extract(ctx, m)
 	switch {
 	case b.opts.LinksOnly, !origin.IsValid(), around.SpanContext().IsValid() && !b.opts.MessageAsParent:

@@ -21,9 +21,11 @@ func (b *Broker) Publish(ctx context.Context, m bourse.Message) error {
 
 // Enqueue is bourse.Broker.Enqueue, traced like Publish. The span records the message id, even a generated one.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (id string, err error) {
-	m.Exchange, m.RoutingKey = "", queue
+	m.Exchange = ""
+	m.RoutingKey = queue
 	ctx, span := b.send(ctx, &m)
-	if id, err = b.Broker.Enqueue(ctx, queue, m); id != "" {
+	id, err = b.Broker.Enqueue(ctx, queue, m)
+	if id != "" {
 		span.SetAttributes(semconv.MessagingMessageID(id))
 	}
 	return id, end(span, err)
@@ -31,7 +33,8 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (i
 
 // Submit is bourse.Broker.Submit, traced like Enqueue.
 func (b *Broker) Submit(ctx context.Context, queue string, m bourse.Message) (bourse.Submitted, error) {
-	m.Exchange, m.RoutingKey = "", queue
+	m.Exchange = ""
+	m.RoutingKey = queue
 	ctx, span := b.send(ctx, &m)
 	s, err := b.Broker.Submit(ctx, queue, m)
 	if s.ID != "" {
@@ -88,7 +91,8 @@ func (b *Broker) send(ctx context.Context, m *bourse.Message) (context.Context, 
 		destination: destinationOf(m), attributes: b.about(m),
 	}
 	if origin := b.origin(m); origin.IsValid() {
-		op.kind, op.links = trace.SpanKindClient, []trace.Link{{SpanContext: origin}}
+		op.kind = trace.SpanKindClient
+		op.links = []trace.Link{{SpanContext: origin}}
 		return b.start(ctx, op)
 	}
 	ctx, span := b.start(ctx, op)
@@ -114,7 +118,8 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 			op.destination = destination{}
 		}
 		if !origin.IsValid() && b.opts.NoCreateSpans {
-			op.kind, bare = trace.SpanKindProducer, append(bare, m)
+			op.kind = trace.SpanKindProducer
+			bare = append(bare, m)
 			continue
 		}
 		if !origin.IsValid() {

@@ -67,7 +67,9 @@ func (b *Broker) settleOne(ctx context.Context, name string, d *bourse.Delivery,
 }
 
 func (b *Broker) settle(ctx context.Context, name string, op operation, settle func(context.Context) error) error {
-	op.name, op.class, op.kind = name, semconv.MessagingOperationTypeSettle, trace.SpanKindClient
+	op.name = name
+	op.class = semconv.MessagingOperationTypeSettle
+	op.kind = trace.SpanKindClient
 	ctx, span := b.start(ctx, op)
 	return end(span, settle(ctx))
 }

@@ -141,8 +141,10 @@ func TestSendProcessSettle(t *testing.T) {
 		var inside trace.SpanContext
 		var headers map[string]any
 		t.work("q", func(ctx context.Context, d *bourse.Delivery) error {
-			inside, headers = trace.SpanContextFromContext(ctx), d.Headers
-			d.Message, d.Queue = bourse.Message{}, "changed"
+			inside = trace.SpanContextFromContext(ctx)
+			headers = d.Headers
+			d.Message = bourse.Message{}
+			d.Queue = "changed"
 			return nil
 		})
 		all := t.spans("send x", "process q", "ack q")
@@ -163,10 +165,13 @@ func TestSendProcessSettle(t *testing.T) {
 			{trace.SpanKindProducer, "send", "send", "x"}, {trace.SpanKindConsumer, "process", "process", "q"},
 			{trace.SpanKindClient, "ack", "settle", "q"},
 		} {
-			want["messaging.operation.name"], want["messaging.operation.type"], want["messaging.destination.name"] = c.name, c.class, c.to
+			want["messaging.operation.name"] = c.name
+			want["messaging.operation.type"] = c.class
+			want["messaging.destination.name"] = c.to
 			require.Equal(t, want, attributes(all[i]))
 			require.Equal(t, []any{c.kind, codes.Unset}, []any{all[i].SpanKind, all[i].Status.Code})
-			want["messaging.bourse.message.deliveries"], want["messaging.bourse.message.failures"] = int64(1), int64(0)
+			want["messaging.bourse.message.deliveries"] = int64(1)
+			want["messaging.bourse.message.failures"] = int64(0)
 		}
 		require.EqualValues(t, 1, t.stats().Acked)
 	})
@@ -319,7 +324,8 @@ func TestResultsOfHandlers(t *testing.T) {
 				t.work("q", func(context.Context, *bourse.Delivery) error { return c.result() })
 				names, reason := []string{"process q", c.settle + " q"}, bourse.ReasonRejected
 				if c.settle == "nack" {
-					names, reason = append(names, names...), bourse.ReasonDeliveryLimit
+					names = append(names, names...)
+					reason = bourse.ReasonDeliveryLimit
 				}
 				all := t.spans(names...)
 				for i := 0; i < len(all); i += 2 {

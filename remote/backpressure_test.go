@@ -106,7 +106,8 @@ func TestAClientThatDoesNotAcknowledgeStopsItsSender(t *testing.T) {
 
 func TestLimitsOfTheServerApply(t *testing.T) {
 	inBubble(t, func(s *site) {
-		s.broker.MaxBodyBytes, s.opts.MaxClients = 100, 1
+		s.broker.MaxBodyBytes = 100
+		s.opts.MaxClients = 1
 		c := s.client("early")
 		small := c.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 101)})
 		huge := c.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 33<<20)})

@@ -45,7 +45,8 @@ func TestClientsAreVisible(t *testing.T) {
 func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 	inBubble(t, func(s *site) {
 		servers, replies := bourse.Queue{Name: "server's", Transient: true, Exclusive: true}, bourse.Queue{Name: "replies"}
-		replies.Transient, replies.Exclusive = true, true
+		replies.Transient = true
+		replies.Exclusive = true
 		s.start(servers)
 		owner, other := s.client("owner"), s.client("other")
 		require.NoError(s, owner.Declare(ctx, replies))
@@ -74,7 +75,8 @@ func TestAnExclusiveQueueCanBeDeclaredAgainAtOnce(t *testing.T) {
 			if a.Action == remote.Publish {
 				<-slow
 			} else if a.Action == remote.Connect {
-				if connects++; connects == 2 {
+				connects++
+				if connects == 2 {
 					time.AfterFunc(time.Second, func() { close(slow) })
 				}
 			}

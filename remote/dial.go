@@ -122,7 +122,9 @@ func (d *dialer) secure(opts *Options, cfg *client.Config) (err error) {
 			return engine.Invalid("Options.Token", "%v", err)
 		}
 		if d.socket == "" { // it would go out unencrypted, to a server that does not ask for it
-			cfg.Name, cfg.Key, d.tls = token.Name, token.Key, token.ClientConfig()
+			d.tls = token.ClientConfig()
+			cfg.Name = token.Name
+			cfg.Key = token.Key
 		}
 	}
 	switch {
@@ -183,10 +185,12 @@ func (d *dialer) dialTLS(ctx context.Context, host, address string) (net.Conn, e
 		return nil, err
 	}
 	cfg := d.tls.Clone()
-	cfg.ServerName, cfg.DynamicRecordSizingDisabled = cmp.Or(cfg.ServerName, host), true
+	cfg.ServerName = cmp.Or(cfg.ServerName, host)
+	cfg.DynamicRecordSizingDisabled = true
 	conn := link.Secure(tls.Client, raw, cfg)
 	panicked := d.guard.Call("a callback of Options.TLS", "", "", func() { err = conn.HandshakeContext(ctx) })
-	if err = cmp.Or(panicked, err); err == nil {
+	err = cmp.Or(panicked, err)
+	if err == nil {
 		return conn, nil
 	}
 	_ = raw.Close()

@@ -54,7 +54,8 @@ func (n placedNode) Stats() backend.Stats {
 func (n placedNode) QueueStats(queue string) (backend.QueueStats, bool) {
 	stats, ok := n.Backend.QueueStats(queue)
 	if leader := n.p.leader.Load(); ok && leader != 0 {
-		stats.Leader, stats.Nodes = leader, []uint64{4, 5}
+		stats.Leader = leader
+		stats.Nodes = []uint64{4, 5}
 	}
 	return stats, ok
 }
@@ -82,7 +83,9 @@ func inPlaced(t *testing.T, f func(*placed)) {
 			t.Cleanup(func() { require.NoError(t, srv.Shutdown(ctx)) })
 			address, l := fmt.Sprintf("node:%d", id), remotetest.NewPipes()
 			go func() { _ = srv.Serve(l) }() // ends with Shutdown
-			p.pipes[address], p.servers[id], p.everyone = l, srv, p.everyone+","+address
+			p.pipes[address] = l
+			p.servers[id] = srv
+			p.everyone = p.everyone + "," + address
 		}
 		f(p)
 	})
@@ -90,7 +93,8 @@ func inPlaced(t *testing.T, f func(*placed)) {
 
 func (p *placed) client(addresses, near string) *bourse.Broker {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		if p.dialled.Add(1); address == fmt.Sprintf("node:%d", p.down.Load()) {
+		p.dialled.Add(1)
+		if address == fmt.Sprintf("node:%d", p.down.Load()) {
 			return nil, errors.New("connection refused")
 		}
 		return p.pipes[address].Dial(ctx, network, address)

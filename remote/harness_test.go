@@ -68,7 +68,8 @@ func (s *site) serve() {
 	go func() { _ = srv.Serve(pipes) }() // ends when the broker closes
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.srv, s.pipes = srv, pipes
+	s.srv = srv
+	s.pipes = pipes
 }
 
 // cut breaks all connections. With refuse no new ones succeed until the function that it returns is called.
@@ -114,7 +115,8 @@ func (s *site) Dial(ctx context.Context, network, address string) (net.Conn, err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := &faultyConn{Conn: raw, s: s}
-	if c.left.Store(1 << 62); s.budget != nil {
+	c.left.Store(1 << 62)
+	if s.budget != nil {
 		c.left.Store(int64(s.budget()))
 	}
 	s.conns = append(s.conns, c)

@@ -80,7 +80,8 @@ func TestTokens(t *testing.T) {
 		require.ErrorIs(s, s.tryDial(remote.Options{TLS: trusting}), remote.ErrDenied)
 
 		require.NoError(s, s.srv.Shutdown(ctx))
-		s.opts.Secret, s.opts.PreviousSecret = otherSecret, remotetest.Secret
+		s.opts.PreviousSecret = remotetest.Secret
+		s.opts.Secret = otherSecret
 		s.serve()
 		require.NoError(s, s.tryDial(remote.Options{Token: token}))
 		require.NoError(s, s.tryDial(remote.Options{Token: foreign}))

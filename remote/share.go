@@ -45,7 +45,8 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 		return nil, errtext.Errorf("share: %w", err)
 	}
 	wait := cmp.Or(opts.DirWait, defaultDirWait)
-	opts.Dir, opts.DirWait = dir, min(opts.DirWait, 0)
+	opts.Dir = dir
+	opts.DirWait = min(opts.DirWait, 0)
 	if b, err := own(ctx, opts); !errors.Is(err, bourse.ErrDirInUse) {
 		return b, err
 	}
@@ -106,7 +107,8 @@ func (g *guest) dial(ctx context.Context) (net.Conn, error) {
 func (g *guest) takeOver(ctx context.Context) (retryNow bool, err error) {
 	opts := g.opts
 	opts.Dir, err = g.dir.path()
-	if g.gone.Store(err != nil); err != nil || g.owned.Load() != nil {
+	g.gone.Store(err != nil)
+	if err != nil || g.owned.Load() != nil {
 		return false, err
 	}
 	b, err := own(ctx, opts)

@@ -87,7 +87,8 @@ func listenIn(path string, relock func()) (net.Listener, error) {
 		return nil, err
 	}
 	l := &socketListener{dir: dir, relock: relock}
-	if l.root, err = os.OpenRoot(dir.real); err != nil {
+	l.root, err = os.OpenRoot(dir.real)
+	if err != nil {
 		dir.close()
 		return nil, err
 	}
@@ -101,7 +102,8 @@ func listenIn(path string, relock func()) (net.Listener, error) {
 func (l *socketListener) listenLocked() error {
 	path, err := l.dir.path()
 	if err == nil {
-		if err = l.remove(); errors.Is(err, fs.ErrPermission) {
+		err = l.remove()
+		if errors.Is(err, fs.ErrPermission) {
 			err = fmt.Errorf("%w; if several users share the directory, it must not have the sticky bit", err)
 		}
 	}

@@ -75,7 +75,8 @@ func (t *transport) loadAddresses() {
 	if err != nil {
 		t.cfg.Logger.Warn("the saved addresses cannot be read, so the node begins with Config.Members", "dir", t.cfg.Dir, "err", err)
 	}
-	t.book.saved, t.book.moved = saved, make(chan struct{}, 1)
+	t.book.saved = saved
+	t.book.moved = make(chan struct{}, 1)
 	for id := range t.remotes() {
 		address := t.members()[id]
 		if m := saved.Moved[id]; m.Configured == address && t.mayDial(m.Address) {
@@ -120,7 +121,8 @@ func (t *transport) keepAddresses() {
 		select {
 		case <-t.book.moved:
 		case <-t.over.Done():
-			if open = false; len(t.book.moved) == 0 {
+			open = false
+			if len(t.book.moved) == 0 {
 				return
 			}
 		}

@@ -409,7 +409,8 @@ func testWrongClocks(t *testing.T) {
 		var err error
 		b.clocks = append(b.clocks, &steppedClock{start: time.Now()})
 		b.clocks[i].by.Store(int64(by))
-		if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: c.nodes[i], Clock: b.clocks[i]}); err != nil {
+		b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: c.nodes[i], Clock: b.clocks[i]})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

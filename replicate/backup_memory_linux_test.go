@@ -65,7 +65,8 @@ func TestBackupMemory(t *testing.T) {
 	_ = from.Close()
 	<-written
 	c.ok(err)
-	if t.Logf("heap: %d MB before, %d MB at most", before>>20, w.peak>>20); w.peak > limit {
+	t.Logf("heap: %d MB before, %d MB at most", before>>20, w.peak>>20)
+	if w.peak > limit {
 		t.Errorf("more than %d MB", limit>>20)
 	}
 	single, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})

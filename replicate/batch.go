@@ -110,7 +110,8 @@ type header struct {
 }
 
 func putHeader(b []byte, h header) {
-	b[0], b[1] = batchVersion, h.kind
+	b[0] = batchVersion
+	b[1] = h.kind
 	binary.LittleEndian.PutUint64(b[2:], h.epoch)
 	binary.LittleEndian.PutUint64(b[10:], h.seq)
 	binary.LittleEndian.PutUint32(b[18:], h.attempt)

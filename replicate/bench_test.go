@@ -203,12 +203,14 @@ func (w scenario) measure(b *testing.B, ways []way) {
 			ways[i].empty()
 			from, each := time.Now(), make([][]float64, w.queues)
 			together(w.queues, func(q int) { each[q] = w.run(ways[i].side(q), w.n) })
-			spent[i], took[i] = spent[i]+time.Since(from), append(took[i], each[0]...)
+			spent[i] = spent[i] + time.Since(from)
+			took[i] = append(took[i], each[0]...)
 		}
 	}
 	figures := make([]float64, len(ways))
 	for i := range ways {
-		if figures[i] = float64(b.N*w.queues*w.n) / spent[i].Seconds(); took[i] != nil {
+		figures[i] = float64(b.N*w.queues*w.n) / spent[i].Seconds()
+		if took[i] != nil {
 			figures[i] = median(took[i])
 		}
 		b.ReportMetric(figures[i], ways[i].name+w.unit)

@@ -26,7 +26,8 @@ type meteredConn struct {
 }
 
 func (c *meteredConn) Write(b []byte) (int, error) {
-	if c.of.bytes.Add(int64(len(b))); c.bytes.Add(int64(len(b))) > breakAfter && c.of.breaks.Add(-1) >= 0 {
+	c.of.bytes.Add(int64(len(b)))
+	if c.bytes.Add(int64(len(b))) > breakAfter && c.of.breaks.Add(-1) >= 0 {
 		_, _ = c.Conn.Write(b[:len(b)/2])
 		_ = c.Close()
 	}

@@ -89,7 +89,8 @@ func (p *packer) pack() []byte {
 		b = le.AppendUint32(le.AppendUint32(b, at[0]), uint32(head)+at[1])
 	}
 	b = append(b, p.commands...)
-	p.table, p.commands = p.table[:0], p.commands[:0]
+	p.table = p.table[:0]
+	p.commands = p.commands[:0]
 	return b
 }
 
@@ -176,8 +177,10 @@ func readBodies(path string, into restorer, stop <-chan struct{}) error {
 		if stopped(stop) {
 			return sm.ErrSnapshotStopped
 		}
-		at, b = at+int64(len(b)), b[:0]
-		if ok = more(blockHeader); errors.Is(err, io.EOF) {
+		at = at + int64(len(b))
+		b = b[:0]
+		ok = more(blockHeader)
+		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		index, size := binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:])

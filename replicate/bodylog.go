@@ -90,11 +90,14 @@ func (t *blockTable) keep(b *block, ref bourse.Ref, n int) {
 	had := int(b.refs[i] & mostRefs)
 	if had == 0 {
 		t.commands++
-		if b.live++; b.live == 1 {
-			t.dead, t.bytes = t.dead-1, t.bytes+int64(b.Size)
+		b.live++
+		if b.live == 1 {
+			t.dead = t.dead - 1
+			t.bytes = t.bytes + int64(b.Size)
 		}
 	}
-	if b.refs[i] = offset<<8 | uint32(min(had+n, mostRefs)); had+n > mostRefs {
+	b.refs[i] = offset<<8 | uint32(min(had+n, mostRefs))
+	if had+n > mostRefs {
 		if t.many == nil {
 			t.many = map[bourse.Ref]int{}
 		}
@@ -107,19 +110,24 @@ func (t *blockTable) free(ref bourse.Ref) *block {
 	b, i := t.kept(ref)
 	invariant.Check(b != nil, "Free of a command that is not held")
 	if t.many[ref] > 0 {
-		if t.many[ref]--; t.many[ref] == 0 {
+		t.many[ref]--
+		if t.many[ref] == 0 {
 			delete(t.many, ref)
 		}
 		return nil
 	}
-	if b.refs[i]--; b.refs[i]&mostRefs > 0 {
+	b.refs[i]--
+	if b.refs[i]&mostRefs > 0 {
 		return nil
 	}
 	t.commands--
-	if b.live--; b.live > 0 {
+	b.live--
+	if b.live > 0 {
 		return nil
 	}
-	t.dead, t.bytes, b.refs = t.dead+1, t.bytes-int64(b.Size), nil
+	t.dead = t.dead + 1
+	t.bytes = t.bytes - int64(b.Size)
+	b.refs = nil
 	return b
 }
 
@@ -134,7 +142,8 @@ func (t *blockTable) list(alive bool) (all []raftlog.Block) {
 }
 
 func (t *blockTable) prune() {
-	t.blocks, t.dead = slices.Clone(slices.DeleteFunc(t.blocks, func(b block) bool { return b.live == 0 })), 0
+	t.blocks = slices.Clone(slices.DeleteFunc(t.blocks, func(b block) bool { return b.live == 0 }))
+	t.dead = 0
 }
 
 func (l *logBodies) len() int {
@@ -170,8 +179,10 @@ func (l *logBodies) garbage(applied, limit uint64, keep int64) (cut uint64, free
 		if n := len(blocks); n > 0 && blocks[n-1].Index == index && blocks[n-1].live > 0 && blocks[n-1].Size > size/2 {
 			continue
 		}
-		if keep -= int64(size); keep < 0 && index <= limit {
-			cut, frees = max(cut, index), frees+int64(size)
+		keep -= int64(size)
+		if keep < 0 && index <= limit {
+			cut = max(cut, index)
+			frees = frees + int64(size)
 		}
 	}
 	return cut, frees
@@ -229,7 +240,8 @@ func (a *logApplying) Keep(ref bourse.Ref, n int) {
 	index, _ := splitRef(ref)
 	b := a.find(index)
 	if b == nil {
-		a.blocks, a.dead = slices.Insert(a.blocks, a.hint, block{}), a.dead+1
+		a.blocks = slices.Insert(a.blocks, a.hint, block{})
+		a.dead = a.dead + 1
 		b = &a.blocks[a.hint]
 	}
 	if b.live == 0 {
@@ -259,7 +271,8 @@ func (a *logApplying) hold(index uint64) raftlog.Block {
 		}
 		b = put[0]
 	}
-	b.Index, b.Note = index, uint32(len(commands))
+	b.Index = index
+	b.Note = uint32(len(commands))
 	return b
 }
 
@@ -270,7 +283,8 @@ func (a *logApplying) Free(ref bourse.Ref) {
 	if b == nil {
 		return
 	}
-	if a.releaseLocked(b.Block); b.Index <= a.captured {
+	a.releaseLocked(b.Block)
+	if b.Index <= a.captured {
 		a.freed.Add(int64(b.Size))
 	}
 	if a.dead > 64+len(a.blocks)/2 {
@@ -299,10 +313,12 @@ func (c *blockCache) read(store *raftlog.Store, b raftlog.Block, offset uint32, 
 	defer at.mu.Unlock()
 	if at.pos != b.Pos {
 		at.pos = 0
-		if at.record, err = store.Read(b, at.record[:0]); err != nil {
+		at.record, err = store.Read(b, at.record[:0])
+		if err != nil {
 			return dst, err
 		}
-		at.pos, at.content = b.Pos, contentOf(at.record)
+		at.content = contentOf(at.record)
+		at.pos = b.Pos
 	}
 	return append(dst, at.content.command(offset)...), nil
 }

@@ -36,7 +36,8 @@ func (m *bodyModel) open(fs *storage.MemFS) {
 	store, err := raftlog.Open("log", raftlog.Options{Storage: storage.Options{FS: fs, SegmentBytes: 64 << 10}, CheckpointBytes: 1})
 	m.ok(err)
 	m.Cleanup(func() { m.ok(store.Close()) })
-	m.fs, m.logBodies = fs, &logBodies{store: store, id: raftio.GetNodeInfo(1, 1), cache: new(blockCache)}
+	m.logBodies = &logBodies{store: store, id: raftio.GetNodeInfo(1, 1), cache: new(blockCache)}
+	m.fs = fs
 }
 
 func (m *bodyModel) apply() {
@@ -44,7 +45,8 @@ func (m *bodyModel) apply() {
 	for m.index++; len(b.props) < 20; {
 		b.take(nil, commandAt(refAt(m.index, uint32(len(b.payload)+lengthBytes))))
 	}
-	if b.seal(1, 1, 0); m.index%7 != 0 { // else the log has lost it to a snapshot
+	b.seal(1, 1, 0)
+	if m.index%7 != 0 { // else the log has lost it to a snapshot
 		m.ok(m.store.SaveRaftState([]pb.Update{{ShardID: 1, ReplicaID: 1, EntriesToSave: []pb.Entry{{Index: m.index, Cmd: b.payload}}}}, 1))
 	}
 	entries := commands(nil, b.payload, parseHeader(b.payload), m.index, 1)
@@ -123,7 +125,8 @@ func TestBodiesInTheLog(t *testing.T) {
 		live := 0
 		for ref := range m.refs {
 			got, err := m.read(ref, []byte("x"))
-			if m.ok(err); string(got) != "x"+string(commandAt(ref)) {
+			m.ok(err)
+			if string(got) != "x"+string(commandAt(ref)) {
 				t.Fatalf("round %d: command %x is %.30q", round, ref, got)
 			}
 			live += len(got)
@@ -168,7 +171,8 @@ func TestDamageWhileRunning(t *testing.T) { simulate(t, testDamageWhileRunning) 
 
 func testDamageWhileRunning(t *testing.T) {
 	c, l := newCluster(t), newCallers(t)
-	c.cfgs[0].CacheBytes, c.cfgs[1].CacheBytes = -1, -1
+	c.cfgs[0].CacheBytes = -1
+	c.cfgs[1].CacheBytes = -1
 	c.cfgs[1].KeepDamaged = true
 	l.ok(c.start())
 	for i, want := range []error{ErrDamaged, nil} {

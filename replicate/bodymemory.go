@@ -99,7 +99,8 @@ func (a applying) Free(ref bourse.Ref) {
 func freeBody(held map[bourse.Ref]*body, ref bourse.Ref) {
 	x := held[ref]
 	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
-	if x.refs--; x.refs == 0 {
+	x.refs--
+	if x.refs == 0 {
 		delete(held, ref)
 	}
 }
@@ -137,7 +138,8 @@ func (r *restoring) restore(f func() error) error {
 	r.of.mu.Lock()
 	defer r.of.mu.Unlock()
 	err := f()
-	if err = cmp.Or(err, lacks(r.lost)); err == nil {
+	err = cmp.Or(err, lacks(r.lost))
+	if err == nil {
 		r.of.held = r.held
 	}
 	return err

@@ -52,7 +52,8 @@ func (p *pinnedBlocks) Read(ref bourse.Ref, dst []byte) (_ []byte, err error) {
 			return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
 		}
 		p.at = -1
-		if p.record, err = p.store.Read(p.blocks[i], p.record[:0]); err != nil {
+		p.record, err = p.store.Read(p.blocks[i], p.record[:0])
+		if err != nil {
 			return dst, fmt.Errorf("%w: %w", bourse.ErrStorage, err)
 		}
 		p.at = i

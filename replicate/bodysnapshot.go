@@ -45,14 +45,16 @@ func (l *logBodies) capture(m *moment) {
 		l.store.Offer(l.id, all)
 		l.mu.Lock()
 		late := l.late
-		l.saving, l.late = false, nil
+		l.saving = false
+		l.late = nil
 		l.mu.Unlock()
 		l.store.Release(late...)
 	}
 }
 
 func (l *logBodies) noteCapturedLocked() {
-	if l.freed.Store(0); len(l.blocks) > 0 {
+	l.freed.Store(0)
+	if len(l.blocks) > 0 {
 		l.captured = l.blocks[len(l.blocks)-1].Index
 	}
 }
@@ -68,7 +70,8 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block, thorough bool) {
 	var bytes int64
 	for i := range thin {
 		b, err := &thin[i], error(nil)
-		if record, err = l.store.Read(b.Block, record[:0]); err != nil {
+		record, err = l.store.Read(b.Block, record[:0])
+		if err != nil {
 			continue
 		}
 		c := contentOf(record)
@@ -76,13 +79,16 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block, thorough bool) {
 			p.add(r>>8, c.command(r>>8))
 		}
 		if pack := p.pack(); len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 {
-			packs, packed, bytes = append(packs, pack), append(packed, b), bytes+int64(len(pack))
+			packs = append(packs, pack)
+			packed = append(packed, b)
+			bytes = bytes + int64(len(pack))
 		}
 	}
 	if len(packs) > 0 && (!thorough || l.node.roomToPack(bytes)) && l.node.hasRoom(bytes) {
 		put, _ := l.store.Put(l.id.ShardID, packs...)
 		for i, at := range put {
-			packed[i].Pos, packed[i].Size = at.Pos, at.Size
+			packed[i].Pos = at.Pos
+			packed[i].Size = at.Size
 		}
 	}
 	l.mu.Lock()
@@ -93,7 +99,8 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block, thorough bool) {
 		unused := b.Block
 		if now := l.find(b.Index); now != nil && now.live > 0 {
 			l.bytes += int64(b.Size) - int64(now.Size)
-			unused, now.Block = now.Block, b.Block
+			unused = now.Block
+			now.Block = b.Block
 			now.refs = slices.Clone(slices.DeleteFunc(now.refs, func(r uint32) bool { return r&mostRefs == 0 }))
 		}
 		if all[i].Pos != b.Pos {
@@ -146,7 +153,8 @@ func (r *logRestorer) add(ref bourse.Ref, cmd []byte) (err error) {
 func (r *logRestorer) flush(least int) error {
 	if n := len(r.packer.table); n > 0 {
 		pack := r.packer.pack()
-		r.packs, r.waiting = append(r.packs, pack), append(r.waiting, raftlog.Block{Index: r.index, Note: uint32(n)})
+		r.packs = append(r.packs, pack)
+		r.waiting = append(r.waiting, raftlog.Block{Index: r.index, Note: uint32(n)})
 		r.unput += len(pack)
 	}
 	if r.unput < least {
@@ -157,10 +165,13 @@ func (r *logRestorer) flush(least int) error {
 	}
 	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)
 	for i, b := range put {
-		b.Index, b.Note = r.waiting[i].Index, r.waiting[i].Note
+		b.Index = r.waiting[i].Index
+		b.Note = r.waiting[i].Note
 		r.blocks = append(r.blocks, block{Block: b})
 	}
-	r.packs, r.waiting, r.unput = nil, nil, 0
+	r.packs = nil
+	r.waiting = nil
+	r.unput = 0
 	return err
 }
 
@@ -183,12 +194,14 @@ func (r *logRestorer) restore(f func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	err := f()
-	if err = cmp.Or(err, lacks(r.lost)); err != nil {
+	err = cmp.Or(err, lacks(r.lost))
+	if err != nil {
 		return err
 	}
 	l.releaseLocked(append(l.list(true), r.list(false)...)...)
 	r.prune()
-	l.blockTable, r.blockTable = r.blockTable, blockTable{}
+	l.blockTable = r.blockTable
+	r.blockTable = blockTable{}
 	l.noteCapturedLocked()
 	return nil
 }

@@ -110,7 +110,8 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 		b.clocks = append(b.clocks, clock)
 		wg.Go(func() {
 			var err error
-			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock}); err != nil {
+			b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock})
+			if err != nil {
 				t.Errorf("open broker %d: %v", i+1, err)
 			}
 		})
@@ -305,7 +306,8 @@ func testBrokerBehindDropsNothing(t *testing.T) {
 	b.closeAll(t)
 	clear(b.nodes)
 	var err error
-	if b.nodes[0], err = Start(b.cfgs[0]); err != nil {
+	b.nodes[0], err = Start(b.cfgs[0])
+	if err != nil {
 		t.Fatal(err)
 	}
 	alone, err := bourse.NewBroker(ctx, bourse.Options{Engine: b.nodes[0]})

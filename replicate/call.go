@@ -40,7 +40,9 @@ func (t *transport) call(ctx context.Context, address string, c call) (r reply, 
 		return r, err
 	}
 	defer l.drop()
-	c.Cluster, c.Node, c.Address = t.cfg.Cluster, t.cfg.NodeID, t.cfg.RaftAddress
+	c.Cluster = t.cfg.Cluster
+	c.Node = t.cfg.NodeID
+	c.Address = t.cfg.RaftAddress
 	request, _ := json.Marshal(c) // it has only strings and numbers
 	kind, body := uint16(frameWorking), []byte(nil)
 	err = l.guard(func() (err error) {
@@ -93,8 +95,10 @@ func (c *inbound) called(body []byte) error {
 		})
 		// In this order, since a node gets its table before it stops being a seeker.
 		r.Seeker, r.Found = t.seeking.state()
-		if r.Table = t.table(); r.Table != nil {
-			r.Seeker, r.Found = nil, nil
+		r.Table = t.table()
+		if r.Table != nil {
+			r.Seeker = nil
+			r.Found = nil
 		}
 	}
 	answer, _ := json.Marshal(r) // it has only strings and numbers

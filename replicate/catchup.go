@@ -63,7 +63,8 @@ func (c *catchUps) received(all []pb.Message, now time.Time) []pb.Message {
 			delete(c.quiet, f)
 		case m.Type != pb.HeartbeatResp, m.Hint != 0: // a read waits for an answer with a hint
 		case now.Before(c.quiet[f]):
-			m.Type, m.LogIndex = pb.ReplicateResp, 0
+			m.Type = pb.ReplicateResp
+			m.LogIndex = 0
 		default: // one of several that come together is enough
 			c.quietLocked(f, now, c.rtt/2)
 		}
@@ -79,7 +80,8 @@ func (c *catchUps) quietLocked(f follower, now time.Time, d time.Duration) {
 				current[f] = until
 			}
 		}
-		c.quiet, c.swept = current, now
+		c.quiet = current
+		c.swept = now
 	}
 	c.quiet[f] = now.Add(d)
 }
@@ -143,7 +145,8 @@ func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
 	since := time.Now().Add(-catchUpRTT * c.rtt)
 	for id, n := range c.needs {
 		if id.ShardID == shard && n.index < low && n.heard.After(since) && (follower == 0 || n.index > index) {
-			follower, index = id.ReplicaID, n.index
+			follower = id.ReplicaID
+			index = n.index
 		}
 	}
 	return follower, index

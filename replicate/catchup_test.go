@@ -25,7 +25,9 @@ func TestCatchUpsSendOnce(t *testing.T) {
 		now, term := time.Unix(1000, 0), uint64(1)
 		c := catchUps{rtt: rtt}
 		receive := func(m pb.Message) pb.Message {
-			m.ShardID, m.From, m.Term = 5, 2, term
+			m.ShardID = 5
+			m.From = 2
+			m.Term = term
 			all := []pb.Message{m}
 			c.received(all, now)
 			return all[0]

@@ -54,7 +54,8 @@ func (p *progress) lose() {
 func (p *progress) ended(now time.Time, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.why = why; why == "" {
+	p.why = why
+	if why == "" {
 		p.complete = now
 	}
 }
@@ -77,7 +78,8 @@ func (n *Node) watchProgress(ctx context.Context) {
 	c, p := catchUpCheck{n: n}, &n.health.progress
 	for was := false; ; {
 		if is, _ := p.caughtUp(time.Now(), n.caughtUpFor()); was && !is {
-			c.verified, was = nil, false
+			c.verified = nil
+			was = false
 		}
 		why, pause := c.round(ctx), n.cfg.election()
 		p.ended(time.Now(), why)
@@ -129,7 +131,8 @@ func (c *catchUpCheck) measure(logs []*shardLog) {
 			unapplied += n.ledGroup(l.shard).Index - min(n.ledGroup(l.shard).Index, last)
 			last = 0
 		}
-		stored, lag = stored+last, lag+unapplied
+		stored = stored + last
+		lag = lag + unapplied
 		if at, ok := c.verified[l]; ok && at == l.changes.Load() && unapplied <= mostLag && !l.replica.restoring.Load() {
 			verified[l] = at
 		}
@@ -138,7 +141,8 @@ func (c *catchUpCheck) measure(logs []*shardLog) {
 		lag += c.target - stored
 		clear(verified)
 	}
-	c.verified, c.target = verified, 0
+	c.verified = verified
+	c.target = 0
 	for _, id := range n.others() {
 		if v := n.transport.peers.view(id); v.exchanges() && v.hello != nil {
 			c.target = max(c.target, v.hello.Progress.Stored)
@@ -147,7 +151,8 @@ func (c *catchUpCheck) measure(logs []*shardLog) {
 	p := &n.health.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stored, p.lag = stored, lag
+	p.stored = stored
+	p.lag = lag
 }
 
 // unopened counts the groups that the metadata group has, and that have no log here.
@@ -203,7 +208,8 @@ func (n *Node) reads(ctx context.Context, l *shardLog) bool {
 	for ; limit <= n.timeout() && ctx.Err() == nil; limit *= 2 {
 		try, cancel := context.WithTimeout(ctx, limit)
 		_, err := n.host.SyncRead(try, l.shard, nil)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return true
 		}
 	}

@@ -280,7 +280,8 @@ func (c *cluster) take(in *instance, queue string, n int) {
 	defer func() { _ = s.Close() }()
 	for i := range n {
 		d, err := s.Next(ctx)
-		if c.ok(err); string(d.Body) != fmt.Sprint(i) {
+		c.ok(err)
+		if string(d.Body) != fmt.Sprint(i) {
 			c.tb.Fatalf("message %d of %s is %q", i, queue, d.Body)
 		}
 		c.ok(d.AckSync(ctx))

@@ -46,14 +46,17 @@ func (l *shardLog) compact(now time.Time) (again time.Duration) {
 	}
 	cut, due := l.usualCut(index, now)
 	if r := l.replica; !inLog && space.Full && r.bytes.Load()+r.saved.Load() > idleLog && r.bodies().len() == 0 {
-		cut, due = max(index, 1)-1, true // its snapshots have the bodies, so one fits only when the group is drained
+		// its snapshots have the bodies, so one fits only when the group is drained
+		cut = max(index, 1) - 1
+		due = true
 	}
 	if due && inLog && b.store.LogBytes(b.id) < mostLog {
 		cut = min(cut, l.needed(space, now))
 	}
 	if inLog && index > 1 && (space.tight || len(space.degraded) > 0) {
 		if further, pays := l.cutForSpace(b, space, index, now); pays {
-			cut, due = max(cut, further), true
+			cut = max(cut, further)
+			due = true
 		}
 	}
 	if !due {
@@ -91,7 +94,8 @@ func (l *shardLog) usualCut(index uint64, now time.Time) (cut uint64, due bool) 
 		}
 		return max(index, 1) - 1, true
 	}
-	if cut = l.replica.compactTo(); cut == 0 && index > compactOverhead {
+	cut = l.replica.compactTo()
+	if cut == 0 && index > compactOverhead {
 		cut = index - compactOverhead
 	}
 	return cut, true
@@ -127,7 +131,8 @@ func (l *shardLog) cutForSpace(b *logBodies, space *spaceState, index uint64, no
 	cut, frees := b.garbage(index, needed, space.keep)
 	if needed < index-1 && logged > space.keepForFollower {
 		if beyond, more := b.garbage(index, index-1, space.keepForFollower); beyond > cut {
-			cut, frees = beyond, more
+			cut = beyond
+			frees = more
 		}
 	}
 	return max(cut, 1), frees+freed >= max(space.keep, saved)
@@ -150,7 +155,8 @@ func (l *shardLog) needed(space *spaceState, now time.Time) uint64 {
 // restsWithGarbage reports whether the group is idle, and keeps more without need than its messages take.
 func (l *shardLog) restsWithGarbage(now time.Time) bool {
 	if n := l.replica.commands.Load(); n != l.resting.commands || l.resting.since.IsZero() {
-		l.resting.commands, l.resting.since = n, now
+		l.resting.commands = n
+		l.resting.since = now
 	}
 	b, ok := l.replica.bodies().(*logBodies)
 	return ok && now.Sub(l.resting.since) >= idleAfter && b.store.LogBytes(b.id)+b.freed.Load() > idleLog+2*b.size()

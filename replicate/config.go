@@ -167,7 +167,9 @@ func (c Config) complete() (Config, error) {
 	c.Logger = logging.Detach(c.Logger)
 	check := c.checkFixed
 	if c.joins() {
-		c.Join, c.ReplaceAfter, check = slices.Clone(c.Join), cmp.Or(c.ReplaceAfter, defaultReplaceAfter), c.checkJoin
+		c.Join = slices.Clone(c.Join)
+		c.ReplaceAfter = cmp.Or(c.ReplaceAfter, defaultReplaceAfter)
+		check = c.checkJoin
 	}
 	switch err := check(); {
 	case err != nil:
@@ -205,7 +207,9 @@ func (c Config) nodeHost() config.NodeHostConfig {
 	logDB := config.GetTinyMemLogDBConfig()
 	logDB.Shards = 1
 	if c.Secret != "" && c.CAFile == "" { // the library wants names with MutualTLS, though only its own transport opens the files
-		c.CAFile, c.CertFile, c.KeyFile = "unused", "unused", "unused"
+		c.CAFile = "unused"
+		c.CertFile = "unused"
+		c.KeyFile = "unused"
 	}
 	return config.NodeHostConfig{
 		DeploymentID:        max(h.Sum64(), 2), // 0 and 1 mean any
@@ -248,7 +252,8 @@ func (c Config) replica(shard uint64) config.Config {
 // Members. After an error nothing is claimed.
 func (c Config) located() (_ Config, file membersFile, err error) {
 	if c.joins() {
-		if c.RaftAddress, err = c.advertised(); err != nil {
+		c.RaftAddress, err = c.advertised()
+		if err != nil {
 			return c, file, err
 		}
 	}
@@ -256,10 +261,12 @@ func (c Config) located() (_ Config, file membersFile, err error) {
 	if err != nil {
 		return c, file, storeError(err)
 	}
-	if c.Dir = dir; !claimDir(dir) {
+	c.Dir = dir
+	if !claimDir(dir) {
 		return c, file, bourse.ErrDirInUse
 	}
-	if c, file, err = c.settled(); err != nil {
+	c, file, err = c.settled()
+	if err != nil {
 		unclaimDir(dir)
 	}
 	return c, file, err

@@ -46,16 +46,22 @@ func TestConfigRefused(t *testing.T) {
 		return func(c *Config) { change(c.Members) }
 	}
 	for field, change := range map[string]func(*Config){
-		"NodeID":                   func(c *Config) { c.NodeID = 0 },
-		"Groups":                   func(c *Config) { c.Groups = MaxGroups + 1 },
-		"Members, none":            func(c *Config) { c.Members = nil },
-		"Members, not us":          func(c *Config) { c.NodeID = 9 },
-		"Members, zero":            members(func(m map[uint64]string) { m[0] = "127.0.0.1:7009" }),
-		"Members, twice":           members(func(m map[uint64]string) { m[3] = m[1] }),
-		"Members, no port":         members(func(m map[uint64]string) { m[3] = "127.0.0.1" }),
-		"Members, bad port":        members(func(m map[uint64]string) { m[3] = "127.0.0.1:0" }),
-		"Members, no host":         members(func(m map[uint64]string) { m[3] = ":7003" }),
-		"Members, too many":        members(func(m map[uint64]string) { m[4], m[5], m[6], m[7], m[8] = "a:1", "b:1", "c:1", "d:1", "e:1" }),
+		"NodeID":            func(c *Config) { c.NodeID = 0 },
+		"Groups":            func(c *Config) { c.Groups = MaxGroups + 1 },
+		"Members, none":     func(c *Config) { c.Members = nil },
+		"Members, not us":   func(c *Config) { c.NodeID = 9 },
+		"Members, zero":     members(func(m map[uint64]string) { m[0] = "127.0.0.1:7009" }),
+		"Members, twice":    members(func(m map[uint64]string) { m[3] = m[1] }),
+		"Members, no port":  members(func(m map[uint64]string) { m[3] = "127.0.0.1" }),
+		"Members, bad port": members(func(m map[uint64]string) { m[3] = "127.0.0.1:0" }),
+		"Members, no host":  members(func(m map[uint64]string) { m[3] = ":7003" }),
+		"Members, too many": members(func(m map[uint64]string) {
+			m[4] = "a:1"
+			m[5] = "b:1"
+			m[6] = "c:1"
+			m[7] = "d:1"
+			m[8] = "e:1"
+		}),
 		"RaftAddress":              func(c *Config) { c.RaftAddress = "127.0.0.1:7001" },
 		"Dir":                      func(c *Config) { c.Dir = "" },
 		"RTT":                      func(c *Config) { c.RTT = time.Millisecond },
@@ -65,16 +71,44 @@ func TestConfigRefused(t *testing.T) {
 		"InsecureLoopback":         members(func(m map[uint64]string) { m[3] = "10.0.0.3:7003" }),
 		"InsecureLoopback, a name": members(func(m map[uint64]string) { m[3] = "example.org:7003" }),
 		"CAFile":                   func(c *Config) { c.InsecureLoopback = false },
-		"CAFile, missing":          func(c *Config) { c.InsecureLoopback, c.CAFile = false, pem+"x" },
-		"CertFile":                 func(c *Config) { c.InsecureLoopback, c.CAFile = false, pem },
-		"KeyFile":                  func(c *Config) { c.InsecureLoopback, c.CAFile, c.CertFile = false, pem, pem },
-		"Secret, not wanted":       func(c *Config) { c.Secret = testSecret },
-		"Secret, short":            func(c *Config) { c.InsecureLoopback, c.Secret = false, testSecret[:31]+"\n" },
-		"Secret, a path":           func(c *Config) { c.InsecureLoopback, c.Secret = false, pem },
-		"Secret, only previous":    func(c *Config) { c.InsecureLoopback, c.PreviousSecret = false, testSecret },
-		"PreviousSecret":           func(c *Config) { c.InsecureLoopback, c.Secret, c.PreviousSecret = false, testSecret, "short" },
-		"KeyFile, with Secret":     func(c *Config) { c.InsecureLoopback, c.Secret, c.CAFile, c.CertFile = false, testSecret, pem, pem },
-		"KeyFile, not wanted":      func(c *Config) { c.KeyFile = pem },
+		"CAFile, missing": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = pem + "x"
+		},
+		"CertFile": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = pem
+		},
+		"KeyFile": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = pem
+			c.CertFile = pem
+		},
+		"Secret, not wanted": func(c *Config) { c.Secret = testSecret },
+		"Secret, short": func(c *Config) {
+			c.InsecureLoopback = false
+			c.Secret = testSecret[:31] + "\n"
+		},
+		"Secret, a path": func(c *Config) {
+			c.InsecureLoopback = false
+			c.Secret = pem
+		},
+		"Secret, only previous": func(c *Config) {
+			c.InsecureLoopback = false
+			c.PreviousSecret = testSecret
+		},
+		"PreviousSecret": func(c *Config) {
+			c.InsecureLoopback = false
+			c.Secret = testSecret
+			c.PreviousSecret = "short"
+		},
+		"KeyFile, with Secret": func(c *Config) {
+			c.InsecureLoopback = false
+			c.Secret = testSecret
+			c.CAFile = pem
+			c.CertFile = pem
+		},
+		"KeyFile, not wanted": func(c *Config) { c.KeyFile = pem },
 	} {
 		c := good(t)
 		change(&c)
@@ -125,7 +159,10 @@ func TestLimitsAreSet(t *testing.T) {
 	if err := r.Validate(); err != nil {
 		t.Error(err)
 	}
-	c.InsecureLoopback, c.CAFile, c.CertFile, c.KeyFile = false, "ca", "cert", "key"
+	c.InsecureLoopback = false
+	c.CAFile = "ca"
+	c.CertFile = "cert"
+	c.KeyFile = "key"
 	if h := c.nodeHost(); !h.MutualTLS || h.CAFile != "ca" || h.CertFile != "cert" || h.KeyFile != "key" {
 		t.Errorf("TLS: %+v", h)
 	}
@@ -192,7 +229,8 @@ func TestDirectoryChild(t *testing.T) {
 		t.Skip("runs in a process of its own")
 	}
 	cfg := good(t)
-	cfg.Dir, cfg.RaftAddress = dir, os.Getenv(childDir+"_ADDRESS")
+	cfg.Dir = dir
+	cfg.RaftAddress = os.Getenv(childDir + "_ADDRESS")
 	cfg.Members = map[uint64]string{cfg.NodeID: cfg.RaftAddress}
 	n, err := Start(cfg)
 	if err != nil {

@@ -114,7 +114,8 @@ func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, erro
 	}
 	summed := !t.cfg.secure()
 	l := &line{conn: raw, out: frames{summed: summed}, in: frames{summed: summed, most: helloMost}, tie: tie, address: address}
-	if l.drop = closeWith(tie.ctx, raw); !t.cfg.secure() {
+	l.drop = closeWith(tie.ctx, raw)
+	if !t.cfg.secure() {
 		return l, nil
 	}
 	err = l.guard(func() (err error) {
@@ -152,7 +153,8 @@ func (t *transport) greetedLine(r *remote, address string, tie *tie) (*line, err
 	}
 	opening := t.opening(&l.out, t.greeting(r.node))
 	err = l.guard(func() (err error) {
-		if err = write(l.conn, opening); err == nil {
+		err = write(l.conn, opening)
+		if err == nil {
 			l.answer, err = l.readAnswer()
 		} else if _, alert := l.readAnswer(); isAlert(alert) {
 			err = alert
@@ -168,7 +170,8 @@ func (t *transport) greetedLine(r *remote, address string, tie *tie) (*line, err
 	case errors.Is(err, errFarewell): // only an earlier release says so; a node that stops just closes the connection
 		l.drop()
 		why := t.meetEarlier(r, tie, address)
-		if l, err = t.bareLine(r.node, address, tie); err == nil {
+		l, err = t.bareLine(r.node, address, tie)
+		if err == nil {
 			l.refusal = why
 		}
 		return l, err
@@ -199,7 +202,8 @@ func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
 	if why != nil {
 		return nil, unfitError{why}
 	}
-	if why = t.meet(h, l.tie, l.address); why == nil {
+	why = t.meet(h, l.tie, l.address)
+	if why == nil {
 		why = h.Refusal
 	}
 	return why, nil
@@ -245,7 +249,8 @@ func (t *transport) dial(ctx context.Context, r *remote) (*line, error) {
 		tie.release()
 		return nil, err
 	}
-	if l.watch(); l.refusal != nil {
+	l.watch()
+	if l.refusal != nil {
 		l.hangUp()
 		return nil, errors.New(l.refusal.Text)
 	}
@@ -273,7 +278,8 @@ func (l *line) guard(f func() error) error {
 		silent <- true
 	}()
 	err := f()
-	if close(done); <-silent {
+	close(done)
+	if <-silent {
 		return errSilent
 	}
 	return err
@@ -298,12 +304,14 @@ func (l *line) readAnswer() (*hello, error) {
 
 // watch reads the line from now on, so that its end is noticed at once. The caller must call hangUp.
 func (l *line) watch() {
-	l.answers, l.ended = make(chan *hello, 1), make(chan struct{})
+	l.answers = make(chan *hello, 1)
+	l.ended = make(chan struct{})
 	go func() { // ends with the connection; hangUp waits for it
 		defer close(l.ended)
 		for l.why == nil {
 			var h *hello
-			if h, l.why = l.readAnswer(); l.why == nil {
+			h, l.why = l.readAnswer()
+			if l.why == nil {
 				select {
 				case l.answers <- h:
 				default:

@@ -152,7 +152,8 @@ func (n *Node) openContents() (c contents, _ error) {
 	if err := checkLibraryFiles(dir); err != nil {
 		return c, err
 	}
-	if c.used = hasLibraryStore(dir); c.used {
+	c.used = hasLibraryStore(dir)
+	if c.used {
 		return c, nil
 	}
 	if err := checkLinks(dir); err != nil {
@@ -166,11 +167,16 @@ func (n *Node) openContents() (c contents, _ error) {
 	if err != nil {
 		return c, err
 	}
-	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
-	opts.Acked, opts.Applied, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.applied, n.cfg.CacheBytes
+	opts.Root = filepath.Join(dir, host)
+	opts.Storage.Logger = n.cfg.Logger
+	opts.Damaged = n.damaged
+	opts.Acked = n.transport.catchUps.acked
+	opts.Applied = n.applied
+	opts.Storage.CacheBytes = n.cfg.CacheBytes
 	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
 	dropLoneBallast(dir)
-	if c.store, err = openLog(dir, opts); err != nil {
+	c.store, err = openLog(dir, opts)
+	if err != nil {
 		return c, storeError(explainRemains(dir, err))
 	}
 	r := wire.NewReader(c.store.Node())
@@ -180,7 +186,9 @@ func (n *Node) openContents() (c contents, _ error) {
 	case r.Len() == 0:
 		return c, nil
 	}
-	if c.self, c.used = decodeOwner(&r), true; r.Done() != nil || c.self.node != n.cfg.NodeID {
+	c.self = decodeOwner(&r)
+	c.used = true
+	if r.Done() != nil || c.self.node != n.cfg.NodeID {
 		return c, fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, c.self.node)
 	}
 	err = c.store.VerifySnapshots()
@@ -217,11 +225,13 @@ const (
 func verify(records iter.Seq2[int, error], step int, more func() bool) (left bool, _ error) {
 	read := 0
 	for size, err := range records {
-		if read += max(size, entryBytes); err != nil {
+		read += max(size, entryBytes)
+		if err != nil {
 			return true, err
 		}
 		if read >= step {
-			if read = 0; !more() {
+			read = 0
+			if !more() {
 				return true, nil
 			}
 		}

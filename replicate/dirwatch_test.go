@@ -118,7 +118,8 @@ func testWrongSettingsAndCorruptFeatures(t *testing.T) {
 	l.stop(2)
 	names := func(err error, part string) {
 		t.Helper()
-		if l.is(err, bourse.ErrForeignDir); !strings.Contains(err.Error(), part) || !strings.Contains(err.Error(), "data is unharmed") {
+		l.is(err, bourse.ErrForeignDir)
+		if !strings.Contains(err.Error(), part) || !strings.Contains(err.Error(), "data is unharmed") {
 			t.Errorf("%v, want %q", err, part)
 		}
 	}
@@ -163,7 +164,8 @@ func testKeepingTheConflictingNode(t *testing.T) {
 		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
 	})
 	l.kill(0, 1, 2)
-	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	c.cfgs[0].Dir = first
+	c.cfgs[1].Dir = second
 	l.only(0, 1)
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "fork"}))
 	served := uint64(time.Now().UnixMilli())
@@ -182,7 +184,8 @@ func testKeepingTheConflictingNode(t *testing.T) {
 
 	l.stop(2)
 	l.kill(0, 1)
-	c.cfgs[0].Dir, c.cfgs[1].Dir = dataDir(t), dataDir(t)
+	c.cfgs[0].Dir = dataDir(t)
+	c.cfgs[1].Dir = dataDir(t)
 	for _, cfg := range c.cfgs {
 		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
 	}

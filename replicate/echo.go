@@ -46,8 +46,10 @@ type recent struct {
 }
 
 func (r *recent) put(name echo, cmd []byte) {
-	if r.bytes += max(len(cmd), echoLeast); r.bytes > echoMost || r.halves[0] == nil {
-		r.halves, r.bytes = [2]map[echo][]byte{{}, r.halves[0]}, len(cmd)
+	r.bytes += max(len(cmd), echoLeast)
+	if r.bytes > echoMost || r.halves[0] == nil {
+		r.halves = [2]map[echo][]byte{{}, r.halves[0]}
+		r.bytes = len(cmd)
 	}
 	r.halves[0][name] = cmd
 }
@@ -55,7 +57,8 @@ func (r *recent) put(name echo, cmd []byte) {
 func (r *recent) take(name echo) ([]byte, bool) {
 	for i, half := range r.halves {
 		if cmd, ok := half[name]; ok {
-			if delete(half, name); i == 0 {
+			delete(half, name)
+			if i == 0 {
 				r.bytes -= max(len(cmd), echoLeast)
 			}
 			return cmd, true
@@ -74,14 +77,18 @@ func (c *echoes) sent(all []pb.Message) (kind uint16) {
 		for j := range m.Entries {
 			name, ok := echoOf(m.ShardID, m.To, &m.Entries[j], echoLeast)
 			if ok && m.Type == pb.Propose {
-				m.Hint, name.follower = echoKept, m.From
+				m.Hint = echoKept
+				name.follower = m.From
 				c.own.put(name, m.Entries[j].Cmd)
 			} else if _, kept := c.others.take(name); kept {
 				if shared { // with the log of the library
-					m.Entries, shared = slices.Clone(m.Entries), false
+					m.Entries = slices.Clone(m.Entries)
+					shared = false
 				}
 				e := &m.Entries[j]
-				e.Type, e.Cmd, kind = echoEntry, e.Cmd[:len(name.header)], frameEchoes
+				e.Type = echoEntry
+				e.Cmd = e.Cmd[:len(name.header)]
+				kind = frameEchoes
 			}
 		}
 	}
@@ -98,7 +105,9 @@ func (c *echoes) received(all []pb.Message) []pb.Message {
 			if e.Type == echoEntry {
 				name, _ := echoOf(m.ShardID, m.To, e, 0)
 				cmd, kept := c.own.take(name)
-				e.Type, e.Cmd, late = pb.EncodedEntry, cmd, late || !kept
+				e.Type = pb.EncodedEntry
+				e.Cmd = cmd
+				late = late || !kept
 			} else if name, ok := echoOf(m.ShardID, m.From, e, echoLeast); ok && m.Type == pb.Propose && m.Hint == echoKept {
 				c.others.put(name, nil)
 			}

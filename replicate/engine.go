@@ -161,15 +161,22 @@ func startNode(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		return nil, fmt.Errorf("replicate: start %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}}
-	n.dormant, n.admissions = map[uint64]*shardLog{}, map[uint64]*admission{}
-	n.guests, n.placing.wake = map[uint64]*shardLog{}, make(chan struct{}, 1)
+	n.dormant = map[uint64]*shardLog{}
+	n.admissions = map[uint64]*admission{}
+	n.guests = map[uint64]*shardLog{}
+	n.placing.wake = make(chan struct{}, 1)
 	n.sleep.open()
 	log = n.prepareSpace(cfg.MinFreeDisk, log)
 	n.transport = &transport{cfg: cfg, node: n}
-	n.propose, n.leader, n.transfer, n.settings, n.stored = n.proposeAtHost, n.leaderOf, n.transferTo, n.cfg.replica, n.storedAt
+	n.propose = n.proposeAtHost
+	n.leader = n.leaderOf
+	n.transfer = n.transferTo
+	n.settings = n.cfg.replica
+	n.stored = n.storedAt
 	n.entry.prepare(cfg, host(cfg), log)
 	n.changes.prepare(cfg)
-	n.departure.removed, n.departure.done = make(chan struct{}), make(chan struct{})
+	n.departure.removed = make(chan struct{})
+	n.departure.done = make(chan struct{})
 	n.transport.resume(file)
 	installHooks(n)
 	for _, change := range prepare {
@@ -223,7 +230,10 @@ func (n *Node) startHost(c contents) (err error) {
 		}
 	}()
 	hc := n.entry.host
-	if n.store, n.self, n.unverified = c.store, c.self, c.unverified; n.store != nil {
+	n.store = c.store
+	n.self = c.self
+	n.unverified = c.unverified
+	if n.store != nil {
 		hc.Expert.LogDBFactory = n.store
 		if hc.Expert.FS == nil { // the library's own log store accepts only the default
 			hc.Expert.FS = libraryFiles
@@ -324,11 +334,15 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 	l, into := newShardLog(n, shard, m), n.logs
 	stores, err := false, error(nil)
 	if !n.running() {
-		l.dormant, into = n.entry.hosted, n.dormant
-	} else if stores, err = n.prepareLog(l); err != nil {
-		return nil, err
-	} else if !stores {
-		into = n.guests
+		into = n.dormant
+		l.dormant = n.entry.hosted
+	} else {
+		stores, err = n.prepareLog(l)
+		if err != nil {
+			return nil, err
+		} else if !stores {
+			into = n.guests
+		}
 	}
 	l.tending.Lock()
 	defer l.tending.Unlock()
@@ -403,7 +417,8 @@ func (l *shardLog) wakeUp() {
 	} else {
 		l.refile(n.dormant, n.guests)
 	}
-	if signal(n.placing.wake); err != nil && !errors.Is(err, bourse.ErrClosed) {
+	signal(n.placing.wake)
+	if err != nil && !errors.Is(err, bourse.ErrClosed) {
 		n.entry.exit(fmt.Errorf("replicate: open shard %d: %w", l.shard, err))
 	}
 	l.dormant = nil
@@ -417,7 +432,8 @@ func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 		settings.HeartbeatRTT = sparseHeartbeatRTT
 	}
 	members, join, nonVoting := n.beginning(l.shard)
-	settings.ReplicaID, settings.IsNonVoting = n.replicaID(l.shard), nonVoting
+	settings.ReplicaID = n.replicaID(l.shard)
+	settings.IsNonVoting = nonVoting
 	for {
 		go func() { // ends when the replica is ready or stopped; waited for below
 			result <- n.host.StartConcurrentReplica(members, join, factory, settings)

@@ -49,7 +49,9 @@ const probeLimit = time.Second
 func (c Config) formWait() time.Duration { return 10 * c.election() }
 
 func (e *entry) prepare(cfg Config, host config.NodeHostConfig, log raftlog.Options) {
-	e.host, e.log, e.hosted = host, log, make(chan struct{})
+	e.host = host
+	e.log = log
+	e.hosted = make(chan struct{})
 	e.exit = func(err error) { end(err) }
 	if cfg.seams.Exit != nil {
 		e.exit = cfg.seams.Exit
@@ -71,7 +73,8 @@ func (n *Node) enter(c *contents, corrupt error) (err error) {
 		if corrupt == nil && !c.used {
 			err = storeError(c.assign(owner{node: n.cfg.NodeID}))
 		}
-		if err = cmp.Or(corrupt, err); err != nil {
+		err = cmp.Or(corrupt, err)
+		if err != nil {
 			return err
 		}
 		return n.startHost(c.take())
@@ -81,7 +84,8 @@ func (n *Node) enter(c *contents, corrupt error) (err error) {
 	if err != nil {
 		return err
 	}
-	if t.beginRoster(record); record.Blank() && n.cfg.joins() {
+	t.beginRoster(record)
+	if record.Blank() && n.cfg.joins() {
 		t.seeking.set(&membership.Seeker{
 			Node: record.Node, Address: n.cfg.RaftAddress, Expect: n.cfg.Expect, Promise: t.seeking.promised,
 			Replicas: n.cfg.formingReplicas(), Zone: n.cfg.Zone,
@@ -100,7 +104,8 @@ func (n *Node) enter(c *contents, corrupt error) (err error) {
 	if err := n.checkAlone(); err != nil {
 		return err
 	}
-	if err = n.startHost(c.take()); fresh && errors.Is(err, bourse.ErrForeignDir) {
+	err = n.startHost(c.take())
+	if fresh && errors.Is(err, bourse.ErrForeignDir) {
 		t.roster.file.close()
 		_ = os.Remove(filepath.Join(n.cfg.Dir, identityFile)) // the library knows more about a directory of an earlier release
 	}
@@ -116,14 +121,17 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 	if err := checkLinks(dir); err != nil {
 		return identity.Record{}, storeError(err)
 	}
-	if n.entry.lock, err = lockLibrary(filepath.Join(dir, libraryLock)); err != nil {
+	n.entry.lock, err = lockLibrary(filepath.Join(dir, libraryLock))
+	if err != nil {
 		return identity.Record{}, started(err)
 	}
 	file.dir = dir
 	r, found, err := file.read()
-	switch err = storeError(err); {
+	err = storeError(err)
+	switch {
 	case errors.Is(err, ErrDamaged):
-		corrupt, found = cmp.Or(corrupt, err), false
+		corrupt = cmp.Or(corrupt, err)
+		found = false
 	case err != nil:
 		return r, err
 	case found && r.Node != n.cfg.NodeID && r.Blank() && !c.used:
@@ -140,20 +148,25 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 	if !found {
 		r = identity.First(n.cfg.NodeID, c.used, len(n.members()) == 1 && !n.cfg.joins(), newStreamID)
 		if table := n.transport.table(); table != nil && c.used {
-			r.Cluster, r.Upgraded = table.Cluster, false
+			r.Cluster = table.Cluster
+			r.Upgraded = false
 		}
 	}
 	if corrupt != nil {
 		if !n.mendsDamage() {
 			return r, corrupt
 		}
-		if n.entry.corrupt = corrupt; !found {
+		n.entry.corrupt = corrupt
+		if !found {
 			r.Upgraded = false // it is not known which cluster the data was from
 		}
-		if r.Recovering = false; r.Phase == identity.Diverged {
+		r.Recovering = false
+		if r.Phase == identity.Diverged {
 			return r, nil // without a pardon, since the cluster cannot go on from corrupt data
 		}
-		r.Phase, r.Cause = identity.Lost, identity.Corrupt // not stored: KeepDamaged can still use the data
+		// not stored: KeepDamaged can still use the data
+		r.Phase = identity.Lost
+		r.Cause = identity.Corrupt
 
 		if exists(dir, restoredFile) { // renew removes it
 			r = r.Pardoned()
@@ -184,7 +197,8 @@ func (n *Node) probe() bool {
 	defer limit.Stop()
 	for probed := false; !probed; {
 		changed := t.peers.changed()
-		if t.consult(func(rules *identity.Node) { probed = rules.Probed() }); probed || t.removed() {
+		t.consult(func(rules *identity.Node) { probed = rules.Probed() })
+		if probed || t.removed() {
 			break
 		}
 		select {
@@ -256,7 +270,9 @@ func (w *rosterWatch) step(ctx context.Context, tick bool) {
 	}
 	record, status := t.standing()
 	if status.State != w.state || record.Phase != w.phase {
-		w.state, w.phase, w.since = status.State, record.Phase, time.Now()
+		w.state = status.State
+		w.phase = record.Phase
+		w.since = time.Now()
 		w.announce(record, status)
 	}
 	if record.Phase == identity.Member && status.State == identity.Voting && !n.running() && !n.entry.exited {
@@ -293,9 +309,12 @@ func (w *rosterWatch) store(tick bool) {
 		var err error
 		more, err = n.transport.storeRecord(func(rules *identity.Node) (identity.Record, bool) {
 			r, f := rules.Record(), &rules.Facts
-			f.Serving, f.Admits, f.Probed = serving, n.admits(), f.Probed || now.Sub(w.began) >= probeLimit
+			f.Serving = serving
+			f.Admits = n.admits()
+			f.Probed = f.Probed || now.Sub(w.began) >= probeLimit
 			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= n.cfg.formWait()
-			if blank = r.Blank(); recovered {
+			blank = r.Blank()
+			if recovered {
 				rules.Recovered()
 			}
 			return rules.Next(tick, uint64(now.UnixMilli()))
@@ -409,7 +428,8 @@ func (w *rosterWatch) rejoin(ctx context.Context, s identity.Status, blank bool)
 	defer t.roster.storing.Unlock()
 	var err error
 	if blank {
-		if err = n.entry.blank.assign(self); err == nil {
+		err = n.entry.blank.assign(self)
+		if err == nil {
 			err = commit()
 		}
 	} else {
@@ -420,10 +440,12 @@ func (w *rosterWatch) rejoin(ctx context.Context, s identity.Status, blank bool)
 			err = renew(dir, rejoinFolder, self, n.entry.log, commit)
 		}
 	}
-	if w.failed = err; err != nil {
+	w.failed = err
+	if err != nil {
 		return // the replica has not voted, so the node asks for it again
 	}
-	n.entry.corrupt, w.application = nil, application{t: t}
+	n.entry.corrupt = nil
+	w.application = application{t: t}
 	n.cfg.Logger.Info("this node was admitted again, and gets its data from the others", "replica", self.replica)
 	t.consult(func(rules *identity.Node) { rules.Stored(record) })
 }

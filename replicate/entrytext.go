@@ -133,7 +133,8 @@ func (a *application) obstacle(r identity.Record, s identity.Status) string {
 	voters := len(a.t.voters())
 	majority, recoverText := voters/2+1, recoverText
 	if a.t.cfg.joins() {
-		recoverText, s.Unrecoverable = "If the data of a majority is permanently lost, see replicate.Recover", false
+		recoverText = "If the data of a majority is permanently lost, see replicate.Recover"
+		s.Unrecoverable = false
 	}
 	var refused string
 	for id := range a.t.remotes() {

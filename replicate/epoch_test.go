@@ -44,7 +44,8 @@ func testEpochsRiseOverLeaders(t *testing.T) {
 				if !active || d.ID != "m" || d.Epoch() != epoch || epoch <= last {
 					t.Fatalf("message %q with epoch %x, active %v with epoch %x, after %x", d.ID, d.Epoch(), active, epoch, last)
 				}
-				leader, last = i, epoch
+				leader = i
+				last = epoch
 				if err := s.Close(); err != nil {
 					return err
 				}

@@ -88,7 +88,8 @@ func (n *Node) lossReport() lossReport {
 // watchLeaders starts elections for the groups whose leader's process is gone, until Close.
 func (n *Node) watchLeaders() {
 	f := &n.failover
-	f.starts, f.orphans = map[uint64]uint64{}, map[uint64]*orphan{}
+	f.starts = map[uint64]uint64{}
+	f.orphans = map[uint64]*orphan{}
 	defer n.reportLosses(nil) // the others must not wait for this node to campaign
 	for {
 		changed := n.transport.peers.changed()
@@ -231,14 +232,16 @@ func (o *orphan) place(cfg *Config, voters map[uint64]string, views map[uint64]p
 		}
 		if h := accepted(v); h != nil && node != o.leader {
 			g, ok := o.in(h)
-			if missing = missing || !ok; ok {
+			missing = missing || !ok
+			if ok {
 				reports[node] = g
 			}
 		}
 	}
 	rank := -1
 	if len(reports) > len(voters)/2 {
-		if agreed = o.agreed.IsZero(); agreed {
+		agreed = o.agreed.IsZero()
+		if agreed {
 			o.agreed = now
 		}
 		if !missing || now.Sub(o.agreed) >= cfg.RTT {
@@ -246,7 +249,9 @@ func (o *orphan) place(cfg *Config, voters map[uint64]string, views map[uint64]p
 		}
 	}
 	if rank != o.rank {
-		o.rank, o.since, o.tryAt = rank, now, now
+		o.rank = rank
+		o.since = now
+		o.tryAt = now
 	}
 	return agreed
 }
@@ -274,7 +279,9 @@ func ranking(members map[uint64]string, leader, shard uint64, reports map[uint64
 // fsync both would campaign in the same term.
 func (o *orphan) campaigns(b ballot, rtt time.Duration, now time.Time) bool {
 	if b.term != o.term {
-		o.term, o.since, o.tryAt = b.term, now, now
+		o.term = b.term
+		o.since = now
+		o.tryAt = now
 	}
 	waited := now.Sub(o.since)
 	switch {

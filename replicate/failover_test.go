@@ -81,7 +81,8 @@ func (s *stream) run(n, window int, leader func() bourse.Log, at func(i int)) {
 		var number uint32
 		switch {
 		case len(s.again) > 0:
-			number, s.again = s.again[0], s.again[1:]
+			number = s.again[0]
+			s.again = s.again[1:]
 		case next <= uint32(n):
 			number = next
 			next++
@@ -175,7 +176,8 @@ func (c *cluster) openAll() (logs []bourse.Log, ms []*enginetest.Machine) {
 		if err != nil {
 			c.tb.Fatal(err)
 		}
-		logs, ms = append(logs, l), append(ms, m)
+		logs = append(logs, l)
+		ms = append(ms, m)
 	}
 	return logs, ms
 }

@@ -55,7 +55,9 @@ func newSurvivors(t *testing.T, size, shards uint64) *survivors {
 	for id := uint64(2); id <= size; id++ {
 		n := &Node{cfg: Config{NodeID: id, Members: members, RTT: survivorRTT, Logger: slog.New(slog.DiscardHandler)}}
 		s := &survivor{Node: n, leaderID: 1, term: 5, lastTerm: 5, lastIndex: 10}
-		n.failover.starts, n.failover.orphans, n.logs = map[uint64]uint64{}, map[uint64]*orphan{}, map[uint64]*shardLog{}
+		n.failover.starts = map[uint64]uint64{}
+		n.failover.orphans = map[uint64]*orphan{}
+		n.logs = map[uint64]*shardLog{}
 		n.leader = func(uint64) (uint64, uint64, bool, error) { return s.leaderID, s.term, s.leaderID != 0, nil }
 		n.stored = n.storedAt
 		n.transport = &transport{cfg: n.cfg, node: n, messages: func(batch pb.MessageBatch) {
@@ -93,14 +95,18 @@ func (c *survivors) run(d time.Duration) map[uint64][]uint64 {
 		for id, s := range c.all {
 			s.failOver(c.now)
 			for _, to := range c.all {
-				to.transport.peers.update(id, func(v *peerView) { v.contact, v.hello = contactUp, &hello{Start: id, Loss: s.lossReport()} })
+				to.transport.peers.update(id, func(v *peerView) {
+					v.hello = &hello{Start: id, Loss: s.lossReport()}
+					v.contact = contactUp
+				})
 			}
 		}
 	}
 	campaigned := map[uint64][]uint64{}
 	for id, s := range c.all {
 		if len(s.campaigned) > 0 {
-			campaigned[id], s.campaigned = slices.Compact(slices.Sorted(slices.Values(s.campaigned))), nil
+			campaigned[id] = slices.Compact(slices.Sorted(slices.Values(s.campaigned)))
+			s.campaigned = nil
 		}
 	}
 	return campaigned
@@ -210,10 +216,13 @@ func TestManyGroupsAreReportedInTurn(t *testing.T) {
 func TestBestSurvivorCampaigns(t *testing.T) {
 	for name, prepare := range map[string]func(first, second *survivor){
 		"a longer log": func(_, second *survivor) { second.lastIndex++ },
-		"a later term": func(first, _ *survivor) { first.lastTerm, first.lastIndex = 4, 20 },
-		"no backlog":   func(first, _ *survivor) { first.lastIndex += mostLag },
-		"disk space":   func(first, _ *survivor) { first.space.state.Store(&spaceState{spaceReport: spaceReport{Full: true}}) },
-		"not leaving":  func(first, _ *survivor) { first.leaving.Store(true) },
+		"a later term": func(first, _ *survivor) {
+			first.lastTerm = 4
+			first.lastIndex = 20
+		},
+		"no backlog":  func(first, _ *survivor) { first.lastIndex += mostLag },
+		"disk space":  func(first, _ *survivor) { first.space.state.Store(&spaceState{spaceReport: spaceReport{Full: true}}) },
+		"not leaving": func(first, _ *survivor) { first.leaving.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newSurvivors(t, 3, 1)
@@ -251,14 +260,17 @@ func TestSurvivorThatRefusesItsVoteCampaigns(t *testing.T) {
 		c.see(leaderGone)
 		c.expect(0, "3:[1]")
 		for _, s := range c.all {
-			s.leaderID, s.term = 0, 6
+			s.leaderID = 0
+			s.term = 6
 		}
 		c.all[3].save(pb.State{Term: 6, Vote: 3})
 		c.all[2].save(pb.State{Term: 6, Vote: vote})
 		c.expect(0, "")
 		c.expect(survivorRTT/2, want)
-		c.all[2].leaderID, c.all[3].leaderID = 3, 3
-		if c.expect(survivorRTT, ""); len(c.all[2].lossReport().Groups) > 0 {
+		c.all[2].leaderID = 3
+		c.all[3].leaderID = 3
+		c.expect(survivorRTT, "")
+		if len(c.all[2].lossReport().Groups) > 0 {
 			t.Error("a group with a new leader is still reported")
 		}
 	}
@@ -303,7 +315,8 @@ func TestElectionWithoutTimers(t *testing.T) {
 						})
 					})
 					leader, now := nodes[0].openLogs()[shard-1].ledBy()
-					if count[leader]++; now != term {
+					count[leader]++
+					if now != term {
 						t.Errorf("shard %d is in term %d, want %d", shard, now, term)
 					}
 				}

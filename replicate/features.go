@@ -65,7 +65,9 @@ func (n *Node) loadFeatures() error {
 	f := &n.features
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.told, f.heard, f.own = make(chan struct{}, 1), map[uint64][]string{}, nil
+	f.told = make(chan struct{}, 1)
+	f.heard = map[uint64][]string{}
+	f.own = nil
 	for _, feature := range engine.Features() {
 		f.own = append(f.own, string(feature))
 	}
@@ -87,7 +89,8 @@ func (n *Node) loadFeatures() error {
 		return fmt.Errorf("%w: %s says that the cluster uses the features %.200q, which this release lacks: run the newer release again",
 			bourse.ErrForeignDir, path, strings.Join(unknown, ", "))
 	}
-	f.required, f.stored = slices.Clone(stored), stored
+	f.required = slices.Clone(stored)
+	f.stored = stored
 	return nil
 }
 
@@ -203,7 +206,8 @@ func (n *Node) withMembers(do func(f *features, others []announced)) {
 	defer f.mu.Unlock()
 	for i := range others {
 		if has, heard := f.heard[others[i].node]; heard {
-			others[i].heard, others[i].has = true, has
+			others[i].heard = true
+			others[i].has = has
 		}
 	}
 	do(f, others)

@@ -68,7 +68,8 @@ func (f *featured) open(ctx context.Context) {
 		f.engines[i] = &tapped{member: n, machines: map[uint64]bourse.Machine{}}
 		wg.Go(func() { // ends when the broker is open
 			var err error
-			if f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]}); err != nil {
+			f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]})
+			if err != nil {
 				f.t.Errorf("open broker %d: %v", i+1, err)
 			}
 		})
@@ -98,7 +99,8 @@ func (f *featured) restart(ctx context.Context, i int) {
 	if err := f.brokers[i].Close(); err != nil {
 		f.t.Fatal(err)
 	}
-	f.brokers[i], f.nodes[i] = nil, nil
+	f.brokers[i] = nil
+	f.nodes[i] = nil
 	if err := f.start(); err != nil {
 		f.t.Fatal(err)
 	}

@@ -40,7 +40,8 @@ func flowsInBackup(t *testing.T, c *callers) {
 	for i := range sized(3, 30) { // the first surely has waiting steps, and the others are taken while parcels are on their way
 		var backup *bytes.Buffer
 		fork := run.Fork(dataDir(t), func() { backup = c.backup(c.next()) })
-		if backups[fork] = backup; i == 0 {
+		backups[fork] = backup
+		if i == 0 {
 			c.ok(flowtest.Unblock(c.ctx, c.next()))
 		}
 		goal := run.Progress() + 10*flowtest.StepBytes

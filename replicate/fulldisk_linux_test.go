@@ -64,7 +64,8 @@ func volumeChild(text string) {
 		case "fill":
 			together(len(errs), func(i int) {
 				for errs[i] == nil && begun.Add(1) <= n {
-					if errs[i] = b.Publish(ctx, bourse.Message{RoutingKey: fmt.Sprint(i % volumeQueues), Body: body}); errs[i] == nil {
+					errs[i] = b.Publish(ctx, bourse.Message{RoutingKey: fmt.Sprint(i % volumeQueues), Body: body})
+					if errs[i] == nil {
 						count.Add(1)
 					} else if errors.Is(errs[i], bourse.ErrUnknownOutcome) { // on a slow machine this node lagged, and got a snapshot
 						errs[i] = nil
@@ -76,7 +77,8 @@ func volumeChild(text string) {
 			})
 		case "small":
 			for batch := slices.Repeat([]bourse.Message{{RoutingKey: "0", Body: body[:20]}}, 250); errs[0] == nil; {
-				if errs[0] = b.PublishAtomic(ctx, batch); errs[0] == nil {
+				errs[0] = b.PublishAtomic(ctx, batch)
+				if errs[0] == nil {
 					count.Add(int64(len(batch)))
 				}
 			}
@@ -151,7 +153,8 @@ func (n *volumeNode) start() {
 	benchMust(err)
 	defer log.Close()
 	n.cmd = exec.Command(os.Args[0], "-test.run=^TestFullVolumes$")
-	n.cmd.Env, n.cmd.Stderr = append(os.Environ(), volumeEnv+"="+string(args), "GOTRACEBACK=none"), log
+	n.cmd.Env = append(os.Environ(), volumeEnv+"="+string(args), "GOTRACEBACK=none")
+	n.cmd.Stderr = log
 	n.in, err = n.cmd.StdinPipe()
 	benchMust(err)
 	out, err := n.cmd.StdoutPipe()
@@ -166,7 +169,8 @@ func (n *volumeNode) kill() {
 		return
 	}
 	_ = n.cmd.Process.Kill()
-	if _ = n.cmd.Wait(); n.cmd.ProcessState.Exited() {
+	_ = n.cmd.Wait()
+	if n.cmd.ProcessState.Exited() {
 		n.t.Errorf("node %d has ended by itself: %v", n.cfg.NodeID, n.cmd.ProcessState)
 	}
 	n.cmd = nil

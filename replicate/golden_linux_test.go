@@ -72,7 +72,8 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
 			defer cancel()
 			var err error
-			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock}); err != nil {
+			b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock})
+			if err != nil {
 				t.Errorf("open broker %d: %v", i+1, err)
 			}
 		})
@@ -120,7 +121,8 @@ func fillGolden(t *testing.T, b *brokers) {
 			to("dies"), bourse.Message{Exchange: "events", RoutingKey: "order.paid"})
 	}
 	for i, m := range all {
-		m.ID, m.Mandatory = fmt.Sprint("golden ", i), true
+		m.ID = fmt.Sprint("golden ", i)
+		m.Mandatory = true
 		must("publish", func(b *bourse.Broker) error { return b.Publish(ctx, m) })
 		if i == len(all)/2 { // what is behind it stays in the log
 			snapshotAll(t, b)
@@ -391,8 +393,10 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySw
 	c.heldBackBy(err)
 	for i := range b.all {
 		b.close(t, i)
-		b.nodes[i], b.cfgs[i].Upgraded = nil, bySwitch
-		if c.ok(b.start()); bySwitch {
+		b.nodes[i] = nil
+		b.cfgs[i].Upgraded = bySwitch
+		c.ok(b.start())
+		if bySwitch {
 			b.nodes[i].pretend()
 		}
 		var err error

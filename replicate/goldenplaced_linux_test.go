@@ -23,14 +23,18 @@ var goldenPlaced = flag.String("golden.placed", "", "write the golden directorie
 // startGoldenPlaced starts the four nodes in dir. Their addresses are part of the data.
 func startGoldenPlaced(t *testing.T, dir string) (*cluster, []*instance) {
 	c := newJoinCluster(t, 4, 3)
-	c.base.Cluster, c.base.Replicas, c.base.Groups = "golden", 3, 4
+	c.base.Cluster = "golden"
+	c.base.Replicas = 3
+	c.base.Groups = 4
 	for i := range c.base.Join {
 		c.base.Join[i] = fmt.Sprintf("127.83.72.%d:2684%d", i+1, i+1)
 	}
 	all, errs := make([]*instance, len(c.base.Join)), make([]error, len(c.base.Join))
 	together(len(all), func(i int) {
 		cfg := c.base
-		cfg.Dir, cfg.Listen, cfg.Zone = filepath.Join(dir, fmt.Sprint(i+1)), cfg.Join[i], fmt.Sprint("zone-", i%3)
+		cfg.Dir = filepath.Join(dir, fmt.Sprint(i+1))
+		cfg.Listen = cfg.Join[i]
+		cfg.Zone = fmt.Sprint("zone-", i%3)
 		all[i], errs[i] = c.try(cfg)
 	})
 	for _, err := range errs {

@@ -108,7 +108,8 @@ func (l *shardLog) stay(leads bool, now time.Time) (still bool, again time.Durat
 	stream, oldest := l.stream, l.oldestLocked()
 	l.mu.Unlock()
 	if oldest != g.oldest {
-		g.oldest, g.waits = oldest, now
+		g.oldest = oldest
+		g.waits = now
 	}
 	v, session := g.visit.Load(), l.sharer().Session()
 	state := v.state()
@@ -116,19 +117,23 @@ func (l *shardLog) stay(leads bool, now time.Time) (still bool, again time.Durat
 		if fault := l.faultOf(v, state, now); fault != 0 {
 			l.shun(v.via.node, now.Add(fault))
 			if state.heard.IsZero() {
-				g.visitAt, g.failed = now.Add(n.cfg.RTT/8<<min(g.failed, 6)), g.failed+1
+				g.visitAt = now.Add(n.cfg.RTT / 8 << min(g.failed, 6))
+				g.failed = g.failed + 1
 			}
 			l.leaveHost()
-			v, state = nil, hostState{}
+			v = nil
+			state = hostState{}
 		} else if !state.heard.IsZero() {
 			g.failed = 0
 		}
 	}
 	if host := l.chooseHost(v, state, now); host != 0 && !now.Before(g.visitAt) &&
 		(v == nil || host != v.via.node || session != v.session || stream != v.stream) {
-		v, state = l.visitHost(host, session, now), hostState{}
+		v = l.visitHost(host, session, now)
+		state = hostState{}
 	}
-	l.hasLeader, l.term = state.leader != 0, state.term
+	l.hasLeader = state.leader != 0
+	l.term = state.term
 	switch {
 	case v == nil && now.Before(g.visitAt):
 		return true, g.visitAt.Sub(now)
@@ -291,7 +296,8 @@ func (l *shardLog) hearHost(m visitMessage) error {
 	}
 	v.mu.Lock()
 	before := v.last
-	if s.leaderless = before.leaderless; s.leader != 0 {
+	s.leaderless = before.leaderless
+	if s.leader != 0 {
 		s.leaderless = time.Time{}
 	} else if s.leaderless.IsZero() {
 		s.leaderless = s.heard
@@ -362,7 +368,8 @@ func (l *shardLog) askHost(ctx context.Context, verb byte, question []byte) ([]b
 		if v != nil {
 			answer, err := v.via.ask(ctx, v.over, verb, l.shard, appendVarints(nil, l.guest.seen.Load()), question)
 			if in := wire.NewReader(answer); err == nil {
-				if l.guest.saw(in.Uvarint()); in.Err() == nil && l.mayTell() {
+				l.guest.saw(in.Uvarint())
+				if in.Err() == nil && l.mayTell() {
 					return in.Rest(), nil
 				}
 			} else if errors.Is(err, errHostGone) {

@@ -20,7 +20,8 @@ func TestGuestsBoundWhatTheyReadAhead(t *testing.T) { inBubble(t, testGuestsBoun
 func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
 	const consumers, size = 16, 1 << 20
 	c := newJoinCluster(t, 3, 3)
-	c.base.Replicas, c.base.Groups = 1, 1
+	c.base.Replicas = 1
+	c.base.Groups = 1
 	c.memoryLimit = 8 << 20
 	all, queues, ctx := c.launch(), queueNames(consumers), ctxOf(t)
 	declarations := []bourse.Declaration{bourse.Exchange{Name: "all", Kind: bourse.Fanout}}

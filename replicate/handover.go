@@ -130,7 +130,9 @@ func (l *shardLog) say(n note) bool {
 
 func (l *shardLog) callFor(verb byte, successor uint64, now time.Time) {
 	h := &l.handover
-	h.own, h.ownUntil, h.repeatAt = note{verb, l.term, newStreamID(), successor}, now.Add(l.node.attempt()), now
+	h.own = note{verb, l.term, newStreamID(), successor}
+	h.ownUntil = now.Add(l.node.attempt())
+	h.repeatAt = now
 }
 
 // calling reports whether a call of this node is still to be applied.
@@ -156,8 +158,12 @@ func (l *shardLog) hear(n note, now time.Time) {
 	switch h := &l.handover; n.verb {
 	case noteWants, noteOffers:
 		if n.term == l.term && n != h.call && h.until.IsZero() {
-			h.call, h.until, h.still = n, now.Add(l.node.cfg.election()), now
-			h.answers, h.replied, h.asked = nil, false, false
+			h.until = now.Add(l.node.cfg.election())
+			h.call = n
+			h.still = now
+			h.answers = nil
+			h.replied = false
+			h.asked = false
 		}
 	case noteWilling, noteUnwilling:
 		if n.call == h.call.call && !slices.Contains(h.answers, n) {
@@ -191,7 +197,8 @@ func (l *shardLog) succeed(now time.Time) {
 		return
 	}
 	if index := l.replica.index.Load(); index != h.index {
-		h.index, h.still = index, now
+		h.index = index
+		h.still = now
 	}
 	switch {
 	case len(h.answers) < l.node.replicasIn(l.shard) && now.Sub(h.still) < stillRTT*cfg.RTT, l.lag() > 0:

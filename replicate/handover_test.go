@@ -28,12 +28,16 @@ func newTrio(t *testing.T, share bool) *trio {
 		p := newPuppet(t)
 		n := p.node
 		p.shard = 2
-		n.cfg.NodeID, n.cfg.Members, n.logs = id, map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}, map[uint64]*shardLog{2: p.shardLog}
+		n.cfg.NodeID = id
+		n.cfg.Members = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
+		n.logs = map[uint64]*shardLog{2: p.shardLog}
 		n.leader = func(uint64) (uint64, uint64, bool, error) { return c.leader, c.term, c.leader != 0, nil }
 		n.stored = func(uint64) (uint64, uint64) { return 0, p.index }
 		n.transfer = func(_, to uint64) error {
-			if c.asked = append(c.asked, to); !c.deaf {
-				c.leader, c.term = to, c.term+1
+			c.asked = append(c.asked, to)
+			if !c.deaf {
+				c.leader = to
+				c.term = c.term + 1
 			}
 			return nil
 		}
@@ -102,7 +106,8 @@ func TestWhoSucceeds(t *testing.T) {
 	} {
 		c := newTrio(t, true)
 		x.do(c)
-		if c.run(6); !slices.Equal(c.asked, x.want) {
+		c.run(6)
+		if !slices.Equal(c.asked, x.want) {
 			t.Errorf("%s: the library was asked for %v, want %v", name, c.asked, x.want)
 		}
 	}
@@ -118,11 +123,13 @@ func TestHandoverHoldsBatches(t *testing.T) {
 		if err := c.all[2].Propose(a); err != nil {
 			t.Fatal(err)
 		}
-		if c.run(3); a.dones > 0 {
+		c.run(3)
+		if a.dones > 0 {
 			t.Fatal("a batch was sent during a handover")
 		}
 		if heeded {
-			c.leader, c.term = 2, c.term+1
+			c.leader = 2
+			c.term = c.term + 1
 			c.run(1)
 		} else {
 			c.run(electionRTT)
@@ -135,12 +142,16 @@ func TestHandoverHoldsBatches(t *testing.T) {
 func TestHandoverIsRepeated(t *testing.T) {
 	c := newTrio(t, true)
 	p := c.all[0]
-	c.deaf, p.closing = true, true
+	c.deaf = true
+	p.closing = true
 	c.leave(1)
-	if c.run(2 * electionRTT); c.calls != 2 || !slices.Equal(c.asked, []uint64{2, 2}) {
+	c.run(2 * electionRTT)
+	if c.calls != 2 || !slices.Equal(c.asked, []uint64{2, 2}) {
 		t.Fatalf("%d calls, and the library was asked for %v", c.calls, c.asked)
 	}
-	c.leader, c.term = 0, c.term+1 // the election runs, and the log must not end
+	// the election runs, and the log must not end
+	c.leader = 0
+	c.term = c.term + 1
 	c.run(1)
 	c.leader = 2
 	if _, more := p.step(p.now); more {
@@ -152,7 +163,8 @@ func TestHandoverIsRepeated(t *testing.T) {
 func TestHandoverUnanswered(t *testing.T) {
 	c := newTrio(t, true)
 	p := c.all[0]
-	c.deaf, p.closing = true, true
+	c.deaf = true
+	p.closing = true
 	c.leave(1)
 	more := true
 	for i := 0; more && i < 5*electionRTT; i++ {
@@ -170,7 +182,8 @@ func TestNoCallsByTheOldRules(t *testing.T) {
 	c := newTrio(t, false)
 	c.leave(1)
 	c.want(2)
-	if c.run(3 * electionRTT); c.calls > 0 || len(c.asked) > 0 {
+	c.run(3 * electionRTT)
+	if c.calls > 0 || len(c.asked) > 0 {
 		t.Errorf("%d calls, and the library was asked for %v", c.calls, c.asked)
 	}
 }

@@ -58,7 +58,8 @@ func toTell(all []problem) (told []toldProblem) {
 	size := 0
 	for _, p := range all[:min(len(all), maxToldProblems)] {
 		text, _ := json.Marshal(p.text) // a string cannot fail
-		if size += len(text); size > maxToldBytes {
+		size += len(text)
+		if size > maxToldBytes {
 			break
 		}
 		told = append(told, toldProblem{p.kind, p.node, p.text})
@@ -247,7 +248,8 @@ func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 			if _, had := since[key]; had || own[key] || !p.Kind.wellFormed() {
 				continue
 			}
-			if since[key] = cmp.Or(w.heard[key], now); now.Sub(since[key]) >= w.grace {
+			since[key] = cmp.Or(w.heard[key], now)
+			if now.Sub(since[key]) >= w.grace {
 				text := printable(p.Text, maxProblemBytes)
 				lasting[key] = engine.Problem{Kind: string(p.Kind), Node: p.Node, Reporter: v.node, Text: text}
 			}

@@ -36,13 +36,15 @@ func madeUp(states string) (census, []peerView) {
 		case 'h':
 			v.refusal = &refusal{Kind: refusalHeld}
 		case 'e':
-			v.earlier, v.hello = true, nil
+			v.earlier = true
+			v.hello = nil
 		case 'g':
 			v.contact = contactGone
 		case 'i':
 			v.hello.Progress.Reaches = []uint64{1}
 		}
-		c.members, views = append(c.members, standingOf(v, time.Time{})), append(views, v)
+		c.members = append(c.members, standingOf(v, time.Time{}))
+		views = append(views, v)
 	}
 	return c, views[1:]
 }
@@ -350,7 +352,10 @@ func TestDoubtWhenOthersHaveMore(t *testing.T) {
 	n := &Node{cfg: Config{NodeID: 1, Members: map[uint64]string{1: "", 2: ""}}, transport: &transport{}}
 	log := &shardLog{replica: &replica{}}
 	check := catchUpCheck{n: n, verified: map[*shardLog]uint64{log: 0}}
-	n.transport.peers.update(2, func(v *peerView) { v.contact, v.hello = contactUp, &hello{Progress: progressReport{Stored: 9}} })
+	n.transport.peers.update(2, func(v *peerView) {
+		v.contact = contactUp
+		v.hello = &hello{Progress: progressReport{Stored: 9}}
+	})
 	for round, want := range []uint64{0, 9} { // it has a round to get what the other has
 		check.measure([]*shardLog{log})
 		if _, lag := n.health.progress.figures(); lag != want || len(check.verified) != 1-round {

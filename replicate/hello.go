@@ -71,8 +71,12 @@ func (t *transport) greeting(to uint64) hello {
 		r.greeted++
 		h.Seq = r.greeted
 	}
-	h.To, h.Claim, h.Library, h.Moved = to, t.claimFor(to), t.library(), map[uint64]string{}
-	if h.Table = t.table(); h.Table != nil { // after the claim, so that it is no older
+	h.To = to
+	h.Claim = t.claimFor(to)
+	h.Library = t.library()
+	h.Moved = map[uint64]string{}
+	h.Table = t.table()
+	if h.Table != nil { // after the claim, so that it is no older
 		h.Library = nil
 	}
 	for id := range t.remotes() {
@@ -81,8 +85,13 @@ func (t *transport) greeting(to uint64) hello {
 		}
 	}
 	if n := t.node; n != nil {
-		h.Features, h.Space, h.Loss, h.Progress = n.ownFeatures(), n.spaceReport(), n.lossReport(), n.progressReport()
-		h.Transfer, h.Zone, h.Leads = n.transferReport(), t.cfg.Zone, n.ledGroups()
+		h.Features = n.ownFeatures()
+		h.Space = n.spaceReport()
+		h.Loss = n.lossReport()
+		h.Progress = n.progressReport()
+		h.Transfer = n.transferReport()
+		h.Leads = n.ledGroups()
+		h.Zone = t.cfg.Zone
 		h.Beats = n.heartbeatsFor(to)
 	}
 	return h

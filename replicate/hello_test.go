@@ -59,7 +59,8 @@ func awaitNoProblems(t *testing.T, tr *transport) {
 
 // movedTo returns the Config of a node at another address. The other entries of Members stay.
 func movedTo(cfg Config, address string) Config {
-	cfg.RaftAddress, cfg.Members = address, maps.Clone(cfg.Members)
+	cfg.RaftAddress = address
+	cfg.Members = maps.Clone(cfg.Members)
 	cfg.Members[cfg.NodeID] = address
 	return cfg
 }
@@ -80,15 +81,18 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 		}, problemOtherMembers, "for node 3 leads to node 1"},
 		"own id": {func(_ *testing.T, c *cluster) {
 			m := c.cfgs[1].Members
-			c.cfgs[1].NodeID, m[1], m[2] = 1, m[2], m[1]
+			c.cfgs[1].NodeID = 1
+			m[1], m[2] = m[2], m[1]
 		}, problemDuplicateNode, "two processes have the NodeID 1"},
 		"TLS": {func(t *testing.T, c *cluster) {
-			c.cfgs[1].InsecureLoopback, c.cfgs[1].Secret = false, "Zk3mQ0v8r1TgX7bYpLw2sDnE5uHcJ9aVxR4oKi6NfBM="
+			c.cfgs[1].InsecureLoopback = false
+			c.cfgs[1].Secret = "Zk3mQ0v8r1TgX7bYpLw2sDnE5uHcJ9aVxR4oKi6NfBM="
 		}, problemCertificate, "InsecureLoopback"},
 	} {
 		simulateCase(t, name, func(t *testing.T) {
 			c, log := newCluster(t), new(wireLog)
-			c.cfgs[0].Logger, c.cfgs[1].Logger = log.logger(), log.logger()
+			c.cfgs[0].Logger = log.logger()
+			c.cfgs[1].Logger = log.logger()
 			right := c.cfgs[1]
 			c.cfgs[1].Members = maps.Clone(right.Members)
 			tc.change(t, c)
@@ -98,7 +102,8 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 			_ = two.Close()
 			pinging(t, right)
 			awaitContact(t, one, 2, contactUp)
-			if awaitNoProblems(t, one); log.has("frame was corrupt") {
+			awaitNoProblems(t, one)
+			if log.has("frame was corrupt") {
 				t.Error("a damaged frame was logged")
 			}
 		})
@@ -201,7 +206,10 @@ func FuzzHello(f *testing.F) {
 	tr := &transport{cfg: cfg}
 	tr.prepare()
 	h := tr.greeting(2)
-	h.Node, h.Library, h.Moved, h.Refusal = 2, cfg.Members, cfg.Members, &refusal{Kind: problemRejoining, Text: "why", Node: 2}
+	h.Node = 2
+	h.Library = cfg.Members
+	h.Moved = cfg.Members
+	h.Refusal = &refusal{Kind: problemRejoining, Text: "why", Node: 2}
 	f.Add(h.encode())
 	f.Add([]byte(`{"Node":2,"Start":1,"Address":"[::1]:1","Members":null,"Refusal":{"Kind":"\"}"}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -109,7 +109,8 @@ func TestAdoptionInterrupted(t *testing.T) {
 			l.ok(os.WriteFile(filepath.Join(cfg.Dir, libraryFile+".tmp"), []byte("half"), 0o600)) // of a kill within a step
 			done := 0
 			err := adoptDirAs(cfg.Dir, "second", func(step func() error) error {
-				if done++; done > last {
+				done++
+				if done > last {
 					return killed
 				}
 				return step()

@@ -107,14 +107,17 @@ func runImporter(ctx context.Context, cfg Config, prepare func(*importer), run f
 	}
 	im := &importer{ctx: ctx, reached: func(string) {}, free: storage.OS.Free}
 	im.node, im.address = cfg.founder()
-	if im.cfg, err = cfg.complete(); err != nil && !errors.Is(err, errHalfFilled) {
+	im.cfg, err = cfg.complete()
+	if err != nil && !errors.Is(err, errHalfFilled) {
 		return err
 	}
 	defer logging.Flush(im.cfg.Logger)
-	if im.cfg.Dir, err = realPath(cfg.Dir); err != nil {
+	im.cfg.Dir, err = realPath(cfg.Dir)
+	if err != nil {
 		return storeError(err)
 	}
-	if im.host, err = os.Hostname(); err != nil {
+	im.host, err = os.Hostname()
+	if err != nil {
 		return storeError(err)
 	}
 	if prepare != nil {
@@ -286,7 +289,8 @@ func (r *summingReader) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := r.from.Read(p)
-	r.size, r.sum = r.size+int64(n), crc32.Update(r.sum, castagnoli, p[:n])
+	r.size = r.size + int64(n)
+	r.sum = crc32.Update(r.sum, castagnoli, p[:n])
 	return n, err
 }
 

@@ -24,7 +24,8 @@ import (
 
 func loneConfig(t *testing.T) Config {
 	cfg := newCluster(t).cfgs[1]
-	cfg.Members, cfg.Groups = map[uint64]string{cfg.NodeID: cfg.RaftAddress}, 3
+	cfg.Members = map[uint64]string{cfg.NodeID: cfg.RaftAddress}
+	cfg.Groups = 3
 	return cfg
 }
 
@@ -252,7 +253,10 @@ func TestImportSurvivesACrash(t *testing.T) {
 		source, kept, crashes := copyOfDir(t, dir), t, map[string][2]string{}
 		var first Config
 		run := func(t *testing.T, cfg Config, source string, reached func(string)) {
-			prepare := func(im *importer) { im.reached, im.segmentBytes = reached, 1<<20 }
+			prepare := func(im *importer) {
+				im.reached = reached
+				im.segmentBytes = 1 << 20
+			}
 			newCallers(t).ok(runImporter(ctxOf(t), cfg, prepare, func(im *importer) error { return call(im, source) }))
 		}
 		inBubble(t, func(t *testing.T) {
@@ -270,7 +274,8 @@ func TestImportSurvivesACrash(t *testing.T) {
 		for step, dirs := range crashes {
 			simulateCase(t, name+"/"+step, func(t *testing.T) {
 				l, cfg := newCallers(t), loneConfig(t)
-				cfg.Dir, cfg.Cluster = dirs[0], first.Cluster
+				cfg.Dir = dirs[0]
+				cfg.Cluster = first.Cluster
 				_, err := Start(cfg)
 				l.is(err, errHalfFilled)
 				l.is(err, bourse.ErrForeignDir)
@@ -362,9 +367,11 @@ func TestImportMemory(t *testing.T) {
 		t.Skip("needs -long, and Linux")
 	}
 	l, ctx, cfg := newCallers(t), t.Context(), loneConfig(t)
-	cfg.Groups, cfg.Cluster = 0, ""
+	cfg.Groups = 0
+	cfg.Cluster = ""
 	if args := strings.Split(os.Getenv(childEnv), "\n"); len(args) == 2 {
-		if cfg.Dir = args[0]; args[1] == "" {
+		cfg.Dir = args[0]
+		if args[1] == "" {
 			l.ok(Restore(ctx, cfg, os.Stdin))
 		} else {
 			l.ok(Import(ctx, cfg, args[1]))
@@ -389,7 +396,8 @@ func TestImportMemory(t *testing.T) {
 	}
 	measure := func(call, source string, stdin io.Reader) {
 		child, began := exec.CommandContext(ctx, os.Args[0], "-long", "-test.run=^TestImportMemory$"), time.Now()
-		child.Env, child.Stdin = append(os.Environ(), "GOGC=100", childEnv+"="+cfg.Dir+"\n"+source), stdin
+		child.Env = append(os.Environ(), "GOGC=100", childEnv+"="+cfg.Dir+"\n"+source)
+		child.Stdin = stdin
 		out, err := child.CombinedOutput()
 		var peakKiB int
 		if _, unread := fmt.Sscan(string(out), &peakKiB); err != nil || unread != nil || peakKiB<<10 > 400e6 {

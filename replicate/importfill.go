@@ -103,7 +103,8 @@ func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups 
 	for read := bourse.Ref(0); len(left) > 0; {
 		g := slices.MinFunc(left, func(a, b *importedGroup) int { return cmp.Compare(a.refs[a.copied], b.refs[b.copied]) })
 		if ref := g.refs[g.copied]; ref != read {
-			if cmd, err = from.Read(ref, cmd[:0]); err != nil {
+			cmd, err = from.Read(ref, cmd[:0])
+			if err != nil {
 				return err
 			}
 			read = ref
@@ -118,7 +119,8 @@ func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups 
 			}
 		}
 		g.open.add(uint32(len(g.open.table)), cmd)
-		if g.copied++; g.copied == len(g.refs) || len(cmd) > batchBytes {
+		g.copied++
+		if g.copied == len(g.refs) || len(cmd) > batchBytes {
 			if err := im.putPack(store, g); err != nil {
 				return err
 			}
@@ -141,18 +143,26 @@ func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
 	if err != nil {
 		return importError(err)
 	}
-	put[0].Index, put[0].Note = uint64(firstPack+len(g.blocks)), uint32(n)
-	g.blocks, g.starts = append(g.blocks, put[0]), append(g.starts, g.copied-n)
+	put[0].Index = uint64(firstPack + len(g.blocks))
+	put[0].Note = uint32(n)
+	g.blocks = append(g.blocks, put[0])
+	g.starts = append(g.starts, g.copied-n)
 	return nil
 }
 
 // saveGroups runs the Raft library without a network, to write the first snapshot of each group. That closes store.
 func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) (err error) {
 	hc := im.cfg.nodeHost()
-	hc.RaftAddress, hc.ListenAddress, hc.MutualTLS = im.address, "", false
-	hc.CAFile, hc.CertFile, hc.KeyFile = "", "", ""
+	hc.RaftAddress = im.address
+	hc.ListenAddress = ""
+	hc.MutualTLS = false
+	hc.CAFile = ""
+	hc.CertFile = ""
+	hc.KeyFile = ""
 	hc.RTTMillisecond = 2 // a replica takes a tick to start
-	hc.Expert.LogDBFactory, hc.Expert.FS, hc.Expert.TransportFactory = store, libraryFiles, noNetwork{}
+	hc.Expert.LogDBFactory = store
+	hc.Expert.FS = libraryFiles
+	hc.Expert.TransportFactory = noNetwork{}
 	bridge(im.cfg.Logger)
 	defer func() {
 		if p := recover(); p != nil {
@@ -185,7 +195,9 @@ func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g
 		return importError(err)
 	}
 	settings := im.cfg.replica(g.Group)
-	settings.ReplicaID, settings.ElectionRTT = im.node, 1<<30 // an election would add an entry
+	// an election would add an entry
+	settings.ReplicaID = im.node
+	settings.ElectionRTT = 1 << 30
 	create := func(uint64, uint64) sm.IConcurrentStateMachine { return s }
 	if err := host.StartConcurrentReplica(map[uint64]string{im.node: im.address}, false, create, settings); err != nil {
 		return storeError(err)
@@ -227,12 +239,17 @@ func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last u
 		entries := make([]pb.Entry, min(step, last-from+1))
 		for i := range entries {
 			e := &entries[i]
-			switch e.Term, e.Index = 1, from+uint64(i); e.Index {
+			e.Term = 1
+			e.Index = from + uint64(i)
+			switch e.Index {
 			case 1:
 				add := pb.ConfigChange{Type: pb.AddNode, ReplicaID: im.node, Address: im.address, Initialize: true}
-				e.Type, e.Cmd = pb.ConfigChangeEntry, pb.MustMarshal(&add)
+				e.Cmd = pb.MustMarshal(&add)
+				e.Type = pb.ConfigChangeEntry
 			case last:
-				e.Key, e.ClientID, e.Cmd = 1, 1, []byte{0}
+				e.Key = 1
+				e.ClientID = 1
+				e.Cmd = []byte{0}
 			}
 		}
 		update := pb.Update{ShardID: id.ShardID, ReplicaID: id.ReplicaID, EntriesToSave: entries}

@@ -89,7 +89,8 @@ var jobRules = map[string]func(c *callers, move func()){
 		for i, version := range []uint64{2, 1} {
 			opts := bourse.ReconcileOptions{Version: version, VersionKey: c.q}
 			changes, err := c.next().Reconcile(c.ctx, opts, bourse.Queue{Name: c.q, MaxRetries: int(version)})
-			if c.ok(err); len(changes) != 1-i {
+			c.ok(err)
+			if len(changes) != 1-i {
 				c.Fatalf("version %d made the changes %v", version, changes)
 			}
 			move()

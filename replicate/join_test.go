@@ -191,7 +191,8 @@ func testAMemberWarnsOfAWrongAdvertise(t *testing.T) {
 	in := c.form()[0]
 	in.stop()
 	var log wireLog
-	in.cfg.Advertise, in.cfg.Logger = freeAddress(t), log.logger()
+	in.cfg.Advertise = freeAddress(t)
+	in.cfg.Logger = log.logger()
 	c.run(in.cfg)
 	until(t, "it warns", func() bool { return log.has("does not reach itself at Config.Advertise") })
 }
@@ -313,7 +314,8 @@ func testAllNodesMoveAtOnce(t *testing.T) {
 	join := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
 	for i, in := range all {
 		cfg := in.cfg
-		cfg.Listen, cfg.Join = join[i], join
+		cfg.Listen = join[i]
+		cfg.Join = join
 		all[i] = c.run(cfg)
 	}
 	c.await(3, all...)
@@ -329,8 +331,13 @@ func testMovingFromMembersToJoin(t *testing.T) {
 	var fixed []Config
 	for id := uint64(1); id <= 3; id++ {
 		cfg := c.config(members[id])
-		cfg.Join, cfg.Expect, cfg.NodeID, cfg.RaftAddress, cfg.Members = nil, 0, id, members[id], members
-		all, fixed = append(all, c.run(cfg)), append(fixed, cfg)
+		cfg.Join = nil
+		cfg.Expect = 0
+		cfg.NodeID = id
+		cfg.RaftAddress = members[id]
+		cfg.Members = members
+		all = append(all, c.run(cfg))
+		fixed = append(fixed, cfg)
 	}
 	c.put(all[0], "jobs", 10)
 	early := c.add(all...)

@@ -91,7 +91,8 @@ func testRecoverAfterTheVotersHaveChanged(t *testing.T) {
 	c := newJoinCluster(t, 3, 3)
 	cfg := c.config(c.base.Join[0])
 	report, err := Recover(ctx, cfg, []string{three.cfg.Dir}, func(Recovery) bool { return true })
-	if c.ok(err); report.Corrupt() {
+	c.ok(err)
+	if report.Corrupt() {
 		t.Fatalf("the survivor counts as corrupt: %+v", report)
 	}
 	all := c.grow(cfg)
@@ -108,7 +109,8 @@ func withNames(c *cluster, authority *ca, cfg Config, names ...string) Config {
 	block, _ := pem.Decode(text)
 	cert, err := x509.ParseCertificate(block.Bytes)
 	c.ok(err)
-	cert.DNSNames, cert.IPAddresses = names, nil
+	cert.DNSNames = names
+	cert.IPAddresses = nil
 	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, authority.cert, cert.PublicKey, authority.key)
 	c.ok(err)
 	c.ok(os.WriteFile(cfg.CertFile, pem.EncodeToMemory(block), 0o600))
@@ -120,7 +122,8 @@ func TestJoiningNeedsCertName(t *testing.T) { simulate(t, testJoiningNeedsCertNa
 func testJoiningNeedsCertName(t *testing.T) {
 	const nodes, web = "nodes.test", "web.test"
 	c, authority := newJoinCluster(t, 1, 1), newCA(t)
-	c.base.InsecureLoopback, c.base.CertName = false, nodes
+	c.base.InsecureLoopback = false
+	c.base.CertName = nodes
 	first := c.run(withNames(c, authority, c.config(c.base.Join[0]), nodes, web))
 	c.put(first, "jobs", 10)
 
@@ -148,27 +151,37 @@ func TestJoinConfigRefused(t *testing.T) {
 	}
 	fixed := good(t)
 	for name, change := range map[string]func(*Config){
-		"Members":                    func(c *Config) { c.Members = fixed.Members },
-		"NodeID":                     func(c *Config) { c.NodeID = 1 },
-		"NodeID, nothing is set":     func(c *Config) { c.Join, c.Expect = nil, 0 },
-		"RaftAddress":                func(c *Config) { c.RaftAddress = c.Listen },
-		"Expect, none":               func(c *Config) { c.Expect = 0 },
-		"Expect, negative":           func(c *Config) { c.Expect = -1 },
-		"Expect, too many":           func(c *Config) { c.Expect = MaxMembers + 1 },
-		"Join, none":                 func(c *Config) { c.Join = nil },
-		"Join, too many":             func(c *Config) { c.Join = slices.Repeat(c.Join, mostJoinAddresses+1) },
-		"Join, no port":              func(c *Config) { c.Join = []string{"127.0.0.1"} },
-		"Join, no host":              func(c *Config) { c.Join = []string{":7002"} },
-		"Join, unspecified":          func(c *Config) { c.Join = []string{"0.0.0.0:7002"} },
-		"Join, not loopback":         func(c *Config) { c.Join = []string{"127.0.0.1:7002", "192.0.2.1:7002"} },
-		"Listen":                     func(c *Config) { c.Listen = "" },
-		"Advertise, no port":         func(c *Config) { c.Advertise = "127.0.0.1" },
-		"Advertise, unspecified":     func(c *Config) { c.Advertise = "[::]:7001" },
-		"Advertise, not loopback":    func(c *Config) { c.Advertise = "192.0.2.1:7001" },
-		"Advertise, with Members":    func(c *Config) { *c = fixed; c.Advertise = c.RaftAddress },
-		"CertName, none":             func(c *Config) { c.InsecureLoopback, c.CAFile = false, "ca.pem" },
-		"CertName, without files":    func(c *Config) { c.CertName = "nodes.test" },
-		"CertName, no host":          func(c *Config) { c.InsecureLoopback, c.CAFile, c.CertName = false, "ca.pem", "two words" },
+		"Members": func(c *Config) { c.Members = fixed.Members },
+		"NodeID":  func(c *Config) { c.NodeID = 1 },
+		"NodeID, nothing is set": func(c *Config) {
+			c.Join = nil
+			c.Expect = 0
+		},
+		"RaftAddress":             func(c *Config) { c.RaftAddress = c.Listen },
+		"Expect, none":            func(c *Config) { c.Expect = 0 },
+		"Expect, negative":        func(c *Config) { c.Expect = -1 },
+		"Expect, too many":        func(c *Config) { c.Expect = MaxMembers + 1 },
+		"Join, none":              func(c *Config) { c.Join = nil },
+		"Join, too many":          func(c *Config) { c.Join = slices.Repeat(c.Join, mostJoinAddresses+1) },
+		"Join, no port":           func(c *Config) { c.Join = []string{"127.0.0.1"} },
+		"Join, no host":           func(c *Config) { c.Join = []string{":7002"} },
+		"Join, unspecified":       func(c *Config) { c.Join = []string{"0.0.0.0:7002"} },
+		"Join, not loopback":      func(c *Config) { c.Join = []string{"127.0.0.1:7002", "192.0.2.1:7002"} },
+		"Listen":                  func(c *Config) { c.Listen = "" },
+		"Advertise, no port":      func(c *Config) { c.Advertise = "127.0.0.1" },
+		"Advertise, unspecified":  func(c *Config) { c.Advertise = "[::]:7001" },
+		"Advertise, not loopback": func(c *Config) { c.Advertise = "192.0.2.1:7001" },
+		"Advertise, with Members": func(c *Config) { *c = fixed; c.Advertise = c.RaftAddress },
+		"CertName, none": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = "ca.pem"
+		},
+		"CertName, without files": func(c *Config) { c.CertName = "nodes.test" },
+		"CertName, no host": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = "ca.pem"
+			c.CertName = "two words"
+		},
 		"CertName, with Members":     func(c *Config) { *c = fixed; c.CertName = "nodes.test" },
 		"ReplaceAfter, short":        func(c *Config) { c.ReplaceAfter = time.Second },
 		"ReplaceAfter, with Members": func(c *Config) { *c = fixed; c.ReplaceAfter = time.Hour },

@@ -34,7 +34,8 @@ func TestCatchUpAsksNewLeaderAtOnce(t *testing.T) {
 		go func() { _ = p.CatchUp(t.Context()) }() // ends with the last answer
 		expect := func(when string, want int) {
 			t.Helper()
-			if synctest.Wait(); len(asked) != want {
+			synctest.Wait()
+			if len(asked) != want {
 				t.Fatalf("%s: %d requests, want %d", when, len(asked), want)
 			}
 		}
@@ -48,7 +49,8 @@ func TestCatchUpAsksNewLeaderAtOnce(t *testing.T) {
 		p.commit(opening(2))
 		expect("the leader has committed an entry", 4)
 		answers <- nil
-		if synctest.Wait(); p.Behind() {
+		synctest.Wait()
+		if p.Behind() {
 			t.Error("the replica is behind after CatchUp")
 		}
 	})

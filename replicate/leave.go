@@ -151,7 +151,8 @@ func (n *Node) resize(ctx context.Context, removes uint64, change func(*membersh
 		if table != nil {
 			return table, nil
 		}
-		if first, fixed = n.firstTable(n.sight(), removes); first == nil {
+		first, fixed = n.firstTable(n.sight(), removes)
+		if first == nil {
 			return nil, invalid("Members", "%s; not done or not running: nodes %v", move, fixed)
 		}
 		return first, nil

@@ -50,7 +50,8 @@ func (n *Node) nameMembers(hc *config.NodeHostConfig) error {
 	}
 	if sameIDs(names, n.members()) {
 		err := t.saveAddresses(func(s *savedAddresses) {
-			if s.Library = names; begun {
+			s.Library = names
+			if begun {
 				s.Offered = nil
 			}
 		})
@@ -110,11 +111,13 @@ func (t *transport) agreedAddresses(offered map[uint64]string) map[uint64]string
 			continue
 		}
 		if names := v.hello.Library; names != nil {
-			if votes[fmt.Sprint(names)]++; votes[fmt.Sprint(names)] > votes[fmt.Sprint(most)] {
+			votes[fmt.Sprint(names)]++
+			if votes[fmt.Sprint(names)] > votes[fmt.Sprint(most)] {
 				most = names
 			}
 		} else if id < lowest {
-			lowest, members = id, v.hello.Members
+			lowest = id
+			members = v.hello.Members
 		}
 	}
 	if most != nil {
@@ -214,7 +217,10 @@ func pebbleAddresses(dir string, deployment uint64) map[uint64]string {
 // nameOwn is nameMembers for a node whose table has the names.
 func (n *Node) nameOwn(hc *config.NodeHostConfig, names map[uint64]string) error {
 	t := n.transport
-	if err := t.saveAddresses(func(s *savedAddresses) { s.Library, s.Offered = nil, nil }); err != nil {
+	if err := t.saveAddresses(func(s *savedAddresses) {
+		s.Library = nil
+		s.Offered = nil
+	}); err != nil {
 		n.cfg.Logger.Warn("the addresses of the members cannot be saved", "err", err)
 	}
 	status, _ := readLibraryFile(n.cfg.Dir) // the library reports what is wrong with it

@@ -74,7 +74,9 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 // redial opens a line, unless it is too early. A member that is silent is left to keepContact, so that no messages pile up behind a dial.
 func (k *link) redial() (err error) {
 	if returns := k.to.returns.Load(); returns != k.returns || time.Since(k.dialAt) > dialLimit {
-		k.returns, k.dials, k.dialAt = returns, 0, time.Time{}
+		k.returns = returns
+		k.dials = 0
+		k.dialAt = time.Time{}
 	}
 	if time.Now().Before(k.dialAt) || k.t.peers.view(k.to.node).contact == contactSilent {
 		return nil

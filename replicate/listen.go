@@ -45,7 +45,8 @@ func (t *transport) listen() error {
 		return err
 	}
 	if host == "" || isIP(host) {
-		if err = t.listenOn(host, port); notLocal(err) && t.cfg.Listen == "" {
+		err = t.listenOn(host, port)
+		if notLocal(err) && t.cfg.Listen == "" {
 			err = fmt.Errorf("%w; if the other nodes reach this one through NAT or a proxy, set Config.Listen", err)
 		}
 		return err
@@ -181,7 +182,8 @@ func (t *transport) listenOn(ip, port string) error {
 	if err != nil {
 		return err
 	}
-	t.listeners, t.sockets.bound = append(t.listeners, l), append(t.sockets.bound, ip)
+	t.listeners = append(t.listeners, l)
+	t.sockets.bound = append(t.sockets.bound, ip)
 	t.serving.Go(func() { t.accept(l) }) // until Close, which waits for it
 	return nil
 }

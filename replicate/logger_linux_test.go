@@ -31,7 +31,8 @@ func TestUnreadableWorkingDirectory(t *testing.T) {
 	l.ok(err)
 	defer self.Close()
 	child := exec.Command("sh", "-c", "chmod 0 . && exec /proc/self/fd/3 -test.run '^$'")
-	child.Dir, child.ExtraFiles = dir, []*os.File{self}
+	child.Dir = dir
+	child.ExtraFiles = []*os.File{self}
 	if os.Geteuid() == 0 { // root may search every directory
 		const nobody = 65534
 		if err := os.Chown(dir, nobody, nobody); err != nil {

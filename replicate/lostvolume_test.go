@@ -127,7 +127,9 @@ func testRestoredVolume(t *testing.T) {
 
 // elsewhereAs returns the Config of a process with an empty directory and the node id of a member, at another address.
 func elsewhereAs(t *testing.T, cfg Config) Config {
-	cfg.Dir, cfg.RaftAddress, cfg.Members = dataDir(t), freeAddress(t), maps.Clone(cfg.Members)
+	cfg.Dir = dataDir(t)
+	cfg.RaftAddress = freeAddress(t)
+	cfg.Members = maps.Clone(cfg.Members)
 	cfg.Members[cfg.NodeID] = cfg.RaftAddress
 	return cfg
 }

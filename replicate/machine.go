@@ -62,7 +62,8 @@ func (p *position) judge(h header, payload []byte) uint64 {
 	case h.kind == batchOpens && h.epoch == p.epoch:
 		return verdictRepeat
 	case h.kind == batchOpens:
-		p.epoch, p.seq = h.epoch, 0
+		p.epoch = h.epoch
+		p.seq = 0
 		return verdictApplied
 	case h.epoch > p.epoch: // its opening is missing
 		return verdictGap
@@ -237,7 +238,8 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		default:
 			r.entries = commands(r.entries, e.Cmd, h, e.Index, first)
 			r.spans = append(r.spans, span{h.epoch, h.seq, len(r.entries)})
-			if bytes += len(e.Cmd); bytes >= applyBytes || len(r.entries) >= applyEntries {
+			bytes += len(e.Cmd)
+			if bytes >= applyBytes || len(r.entries) >= applyEntries {
 				r.flush()
 				bytes = 0
 			}
@@ -272,7 +274,8 @@ func (r *replica) flush() {
 	r.bytes.Add(int64(max(n, len(r.spans)*entryBytes)))
 	r.commands.Add(uint64(len(r.entries)))
 	clear(r.entries) // they point into Raft's buffers
-	r.entries, r.spans = r.entries[:0], r.spans[:0]
+	r.entries = r.entries[:0]
+	r.spans = r.spans[:0]
 }
 
 // moment is the state at one moment, to be written into a snapshot.
@@ -337,7 +340,8 @@ func (c *counter) Write(p []byte) (int, error) {
 func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, stop <-chan struct{}) error {
 	r.run.Lock()
 	if r.detached || r.retired {
-		if r.run.Unlock(); stop != nil {
+		r.run.Unlock()
+		if stop != nil {
 			<-stop // or the library would go on with the entries behind the snapshot
 		}
 		return sm.ErrSnapshotStopped
@@ -358,7 +362,8 @@ func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	r.bytes.Store(0)
 	r.received.Store(len(files) > 0)
 	r.snapped.Store(r.index.Load())
-	if r.position = p; p.members != nil {
+	r.position = p
+	if p.members != nil {
 		r.table.Store(p.members.Table)
 		signal(r.tabled)
 	}

@@ -164,7 +164,8 @@ func TestSessionsRandom(t *testing.T) {
 				if rnd.IntN(10) == 0 {
 					in = append(in, opening(e))
 					if e > epoch {
-						epoch, next = e, 1
+						epoch = e
+						next = 1
 					}
 					continue
 				}

@@ -78,14 +78,17 @@ func (c Config) settled() (Config, membersFile, error) {
 	record, _, _ := records.read() // Start reads it again, and reports errors
 	records.close()
 	used := exists(c.Dir, libraryFile) || record.Node != 0 && !record.Blank()
-	if c.NodeID = record.Node; used {
+	c.NodeID = record.Node
+	if used {
 		c.NodeID = cmp.Or(record.Node, file.Node)
 	}
 	if file.Node != c.NodeID {
 		file = membersFile{}
 	}
-	if c.Members = map[uint64]string{}; used && file.Table == nil {
-		if c.Members = formerMembers(c.Dir, record); c.Members == nil {
+	c.Members = map[uint64]string{}
+	if used && file.Table == nil {
+		c.Members = formerMembers(c.Dir, record)
+		if c.Members == nil {
 			return c, file, unusable(c.Dir, "it has data but no list of members (if its cluster has fixed members, first start the node "+
 				"once with this release and Config.Members; the data is then unharmed)")
 		}
@@ -133,7 +136,8 @@ func discard(dir string) error {
 		}
 	}
 	names, err := nodeData(dir)
-	if err = cmp.Or(err, mkdirAll(aside)); err != nil {
+	err = cmp.Or(err, mkdirAll(aside))
+	if err != nil {
 		return storeError(err)
 	}
 	for _, name := range append(append([]string{identityFile}, names...), addressFile, featuresFile, damagedFile, membersName) {

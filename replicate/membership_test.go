@@ -48,7 +48,8 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 			together(3, func(i int) {
 				if n := c.nodes[i]; n != nil {
 					var err error
-					if l.b.all[i], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: n}); err != nil {
+					l.b.all[i], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: n})
+					if err != nil {
 						t.Errorf("open broker %d: %v", i+1, err)
 					}
 				}

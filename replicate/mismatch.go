@@ -135,7 +135,8 @@ func (t *transport) ageComplaints() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key := range c.left {
-		if c.left[key]--; c.left[key] == 0 {
+		c.left[key]--
+		if c.left[key] == 0 {
 			delete(c.left, key)
 			t.problems.clear(key.kind, key.node)
 		}

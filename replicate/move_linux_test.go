@@ -18,7 +18,8 @@ import (
 func (c *cluster) readdress(addresses ...string) {
 	members := map[uint64]string{1: addresses[0], 2: addresses[1], 3: addresses[2]}
 	for i := range c.cfgs {
-		c.cfgs[i].Members, c.cfgs[i].RaftAddress = members, addresses[i]
+		c.cfgs[i].Members = members
+		c.cfgs[i].RaftAddress = addresses[i]
 	}
 }
 
@@ -50,7 +51,8 @@ func testMembersMove(t *testing.T) {
 
 	for round, i := range []int{0, 1} { // a node that knows only the new addresses gets the old ones in entries, and in snapshots
 		l.stop(i)
-		if l.ok(os.RemoveAll(c.cfgs[i].Dir)); round == 0 {
+		l.ok(os.RemoveAll(c.cfgs[i].Dir))
+		if round == 0 {
 			l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		} else { // it rejoins by itself
 			l.cut()

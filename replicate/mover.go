@@ -59,7 +59,8 @@ func (l *shardLog) takeStep(ctx context.Context, g *layout.Group) {
 			}
 			more = false
 		case step.Action == membership.None:
-			if more = false; g.Move == nil && n.forgetStreams(try, table, l.shard) == nil {
+			more = false
+			if g.Move == nil && n.forgetStreams(try, table, l.shard) == nil {
 				l.mover.yields = 0
 				l.mover.aligned.Store(&alignment{g.Version, table.Version})
 				return
@@ -89,7 +90,8 @@ func (l *shardLog) yield(voters []layout.Seat) bool {
 		return len(others) > 0
 	}
 	to := others[len(others)-1-m.yields/2%len(others)].Node
-	if m.yields++; m.yields%2 == 1 {
+	m.yields++
+	if m.yields%2 == 1 {
 		m.yieldTo.Store(to)
 		l.poke()
 	} else {

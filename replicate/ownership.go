@@ -39,7 +39,8 @@ func mkdirAll(dir string) error {
 func mkdirNode(dir string) error { return withParents(dir, storage.OS.Mkdir) }
 
 func withParents(dir string, mkdir func(string) error) error {
-	if dir = filepath.Clean(dir); exists(dir) || filepath.Dir(dir) == dir {
+	dir = filepath.Clean(dir)
+	if exists(dir) || filepath.Dir(dir) == dir {
 		return nil
 	}
 	if err := withParents(filepath.Dir(dir), mkdir); err != nil {

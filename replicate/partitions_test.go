@@ -41,7 +41,8 @@ func TestSpreadingOfSetsEnds(t *testing.T) {
 		}
 		for turn, last := uint64(0), uint64(0); turn < last+2*nodes; turn++ {
 			if shard := choose(turn%nodes+1, seats, sets...); shard != 0 {
-				seats[shard-1].leader, last = turn%nodes+1, turn
+				seats[shard-1].leader = turn%nodes + 1
+				last = turn
 			}
 			if last > 4*nodes*uint64(len(seats)) {
 				t.Fatalf("seed %d: leaders still move: %v", seed, seats)

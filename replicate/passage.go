@@ -54,7 +54,8 @@ func eachMessage(body []byte, f func(visitMessage) error) error {
 		if one.Err() != nil {
 			return errBadFrame
 		}
-		if m.payload = one.Rest(); f(m) != nil {
+		m.payload = one.Rest()
+		if f(m) != nil {
 			return errBadFrame
 		}
 	}
@@ -86,7 +87,8 @@ func (o *outbox) send(verb byte, shard, number uint64, head, rest []byte) {
 		return
 	}
 	if n := len(o.frames); n == 0 || len(o.frames[n-1]) > framePiece {
-		o.frames, o.spare = append(o.frames, append(o.spare, make([]byte, frameHeader)...)), nil
+		o.frames = append(o.frames, append(o.spare, make([]byte, frameHeader)...))
+		o.spare = nil
 	}
 	b := &o.frames[len(o.frames)-1]
 	at := len(*b)
@@ -126,7 +128,9 @@ func (o *outbox) drain(conn net.Conn, summed bool) {
 		}
 		o.mu.Lock()
 		all := o.frames
-		if o.frames, o.bytes = nil, 0; cap(written) <= outboxKept {
+		o.frames = nil
+		o.bytes = 0
+		if cap(written) <= outboxKept {
 			o.spare = written[:0]
 		}
 		if o.room != nil {

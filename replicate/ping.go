@@ -78,9 +78,11 @@ func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ 
 		poked, begin := r.poked, time.Now()
 		empty := hellos > pause && begin.Sub(greeted) < hellos-pause && quick < quickPings && pings > 2 && t.flows(r.node)
 		if l.answer == nil {
-			pause, poked = pingEarlier, nil
+			pause = pingEarlier
+			poked = nil
 		} else if quick >= quickPings {
-			pause, poked = pingLeast, nil
+			pause = pingLeast
+			poked = nil
 		}
 		select {
 		case <-time.After(pause):
@@ -89,18 +91,21 @@ func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ 
 		case <-l.ended:
 			return pings, l.why
 		}
-		if quick++; time.Since(begin) > quickPause {
+		quick++
+		if time.Since(begin) > quickPause {
 			quick = 0
 		}
 		switch {
 		case l.answer == nil:
 			l, err = t.pingEarlier(r, l)
 		case empty:
-			if _, err = l.exchange(framePing, nil); err == nil {
+			_, err = l.exchange(framePing, nil)
+			if err == nil {
 				t.peers.touch(r.node)
 			}
 		default:
-			greeted, err = time.Now(), t.ping(r, l)
+			err = t.ping(r, l)
+			greeted = time.Now()
 		}
 		if err != nil {
 			return pings, err
@@ -208,9 +213,14 @@ func (t *transport) unreached(r *remote, attempt *tie, err error) bool {
 		// A closed port ends attempts by itself, and the next one may reach a process that has started meanwhile.
 		r.cutLocked(attempt, func(c *tie) bool { return !c.pending || now != contactGone })
 	}
-	if r.unfit, r.theirs = unfit.refusal, nil; time.Since(r.judged) > complaintTicks*silenceTick {
+	r.unfit = unfit.refusal
+	r.theirs = nil
+	if time.Since(r.judged) > complaintTicks*silenceTick {
 		r.mine = nil
 	}
-	t.showLocked(r, func(v *peerView) { v.contact, v.failure = now, err })
+	t.showLocked(r, func(v *peerView) {
+		v.contact = now
+		v.failure = err
+	})
 	return true
 }

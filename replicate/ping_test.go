@@ -133,7 +133,8 @@ func (w *wires) start(t *testing.T, id uint64, address string) *wired {
 		cfg = movedTo(cfg, address)
 	}
 	tr, got := rawTransport(t, cfg)
-	tr.cfg.seams.Listen, tr.cfg.seams.Dial = w.listen, w.dial
+	tr.cfg.seams.Listen = w.listen
+	tr.cfg.seams.Dial = w.dial
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +150,8 @@ func (w *wires) start(t *testing.T, id uint64, address string) *wired {
 // reaches sends a message, and reports whether it has arrived.
 func (n *wired) reaches(to *wired) bool {
 	b := numbered(1, 1)
-	b.Requests[0].From, b.Requests[0].To = n.cfg.NodeID, to.cfg.NodeID
+	b.Requests[0].From = n.cfg.NodeID
+	b.Requests[0].To = to.cfg.NodeID
 	_ = n.links[to.cfg.NodeID].SendMessageBatch(b)
 	synctest.Wait()
 	select {
@@ -190,7 +192,8 @@ func TestDeadProcessIsNoticedAtOnce(t *testing.T) {
 	onWires(t, func(t *testing.T, w *wires, one, two *wired) {
 		for range 2 * quickDials {
 			_ = two.Close()
-			if passes(5 * time.Millisecond); one.peers.view(2).contact != contactGone {
+			passes(5 * time.Millisecond)
+			if one.peers.view(2).contact != contactGone {
 				t.Fatalf("after its end: %+v", one.peers.view(2))
 			}
 			two = w.start(t, 2, "")
@@ -209,7 +212,8 @@ func TestPartitionHealsWithinSeconds(t *testing.T) {
 				w.cut()
 				for begin := time.Now(); time.Since(begin) < ms*time.Millisecond; passes(min(ms, 100) * time.Millisecond) {
 					before := time.Now()
-					if one.reaches(two); time.Since(before) > 0 {
+					one.reaches(two)
+					if time.Since(before) > 0 {
 						t.Fatalf("sending has blocked for %v", time.Since(before))
 					}
 				}
@@ -273,7 +277,8 @@ func TestPingsPassBlockedMessages(t *testing.T) {
 		<-two.got
 		before := one.peers.view(2).hello.Seq
 		two.greetNow()
-		if synctest.Wait(); one.peers.view(2).hello.Seq == before {
+		synctest.Wait()
+		if one.peers.view(2).hello.Seq == before {
 			t.Error("greetNow has sent nothing")
 		}
 	})

@@ -29,7 +29,8 @@ import (
 func placedCluster(t *testing.T, nodes, replicas, groups int, zones ...string) (*cluster, []*instance) {
 	t.Helper()
 	c := newJoinCluster(t, nodes, min(nodes, 3))
-	c.base.Replicas, c.base.Groups = replicas, groups
+	c.base.Replicas = replicas
+	c.base.Groups = groups
 	return c, c.launch(zones...)
 }
 
@@ -68,7 +69,8 @@ func (in *instance) unsettled(ctx context.Context, members int) string {
 		if wanted != 0 {
 			try, cancel := context.WithTimeout(ctx, n.timeout())
 			actual, err := n.host.SyncGetShardMembership(try, g.ID)
-			if cancel(); err != nil || len(actual.Nodes) != len(g.Seats) || len(actual.NonVotings) > 0 {
+			cancel()
+			if err != nil || len(actual.Nodes) != len(g.Seats) || len(actual.NonVotings) > 0 {
 				return fmt.Sprintf("group %+v has the members %+v: %v", g, actual, err)
 			}
 		}
@@ -358,7 +360,8 @@ func TestPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 
 func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	c := newJoinCluster(t, 4, 3)
-	c.base.Replicas, c.base.Groups = 3, 4
+	c.base.Replicas = 3
+	c.base.Groups = 4
 	c.base.ReplaceAfter = 5 * time.Second
 	all, ctx := c.launch(), ctxOf(t)
 	c.declareAll(all[0], 0, queueNames(3)...)
@@ -466,7 +469,8 @@ func TestPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 
 func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	c := newJoinCluster(t, 3, 3)
-	c.base.Replicas, c.base.Groups = 3, 6
+	c.base.Replicas = 3
+	c.base.Groups = 6
 	promoting, resume := make(chan struct{}, 1), make(chan struct{})
 	c.prepare = func(n *Node) {
 		n.placing.stepping = func(step membership.Step) {

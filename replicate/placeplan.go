@@ -42,7 +42,8 @@ func (n *Node) plan(ctx context.Context, table *membership.Table, seen membershi
 		}
 		s.Sizes[need.Group] = size
 	}
-	p.at, p.sizes = now, s.Sizes
+	p.at = now
+	p.sizes = s.Sizes
 	for _, standing := range n.census(now).members {
 		m, member := table.Member(standing.Node)
 		if !member {

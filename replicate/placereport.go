@@ -54,14 +54,18 @@ func (n *Node) exchangeReports() {
 		if b, ok := l.replica.bodies().(*logBodies); ok {
 			g.Bytes += b.size()
 		}
-		own, leaders[l.shard] = append(own, g), g
+		own = append(own, g)
+		leaders[l.shard] = g
 	}
 	n.placing.report.Store(&own)
 	n.announceNews()
 	for node := range n.transport.remotes() {
 		if h := accepted(n.transport.peers.view(node)); h != nil {
 			for _, g := range h.Leads {
-				if g.node, g.Bytes, g.Load = node, max(g.Bytes, 0), math.Max(g.Load, 0); g.Term > leaders[g.Shard].Term {
+				g.node = node
+				g.Bytes = max(g.Bytes, 0)
+				g.Load = math.Max(g.Load, 0)
+				if g.Term > leaders[g.Shard].Term {
 					leaders[g.Shard] = g
 				}
 			}
@@ -98,7 +102,8 @@ func (n *Node) reportLayout(r *engine.Report, c census) {
 	if !n.placed() {
 		return
 	}
-	r.Replicas, r.MovesPaused = table.Replicas, l != nil && l.Paused
+	r.Replicas = table.Replicas
+	r.MovesPaused = l != nil && l.Paused
 	seats, up := map[uint64]int{}, map[uint64]bool{}
 	for _, m := range c.members {
 		up[m.Node] = m.State == engine.MemberUp

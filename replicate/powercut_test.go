@@ -23,7 +23,8 @@ func testPowerCutOfAllNodes(t *testing.T) {
 	disks := []*storage.MemFS{{}, {}, {}}
 	c.log = func(i int, o *raftlog.Options) {
 		benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, logFolder), 0o700))
-		o.Storage.SegmentBytes, o.CheckpointBytes = 64<<10, 128<<10
+		o.Storage.SegmentBytes = 64 << 10
+		o.CheckpointBytes = 128 << 10
 		o.Storage.FS = &storage.FaultFS{FS: disks[i], Rule: func(string, string, int) error {
 			power.RLock()
 			defer power.RUnlock()

@@ -142,7 +142,8 @@ func printable(text string, limit int) string {
 		if !unicode.IsPrint(r) {
 			r = ' '
 		}
-		if out = utf8.AppendRune(out, r); len(out) > limit {
+		out = utf8.AppendRune(out, r)
+		if len(out) > limit {
 			return strings.ToValidUTF8(string(out[:limit-len(cut)]), "") + cut
 		}
 	}

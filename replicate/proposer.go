@@ -144,8 +144,10 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 		return err
 	}
 	l.replica = newReplica(shard, m, l)
-	l.replica.damaged, l.replica.tabled = n.damaged, n.changes.wake
-	l.replica.laidOut, l.replica.lingers = n.laidOut, n.placed
+	l.replica.damaged = n.damaged
+	l.replica.tabled = n.changes.wake
+	l.replica.laidOut = n.laidOut
+	l.replica.lingers = n.placed
 	l.replica.hook = n.cfg.seams.Applied
 	return l
 }
@@ -398,7 +400,8 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	}
 	l.expire(now)
 	l.endStall(now)
-	if again = time.Hour; !guest || l.started() {
+	again = time.Hour
+	if !guest || l.started() {
 		again = l.compact(now)
 	}
 	if done := l.shut(term, now); done {
@@ -427,7 +430,9 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 // it is only a hint.
 func (l *shardLog) leads() (term uint64, sure bool) {
 	leader, term, known, err := l.node.leader(l.shard)
-	l.hasLeader, l.term, l.leaderless = err == nil && known, term, err == nil && !known
+	l.hasLeader = err == nil && known
+	l.term = term
+	l.leaderless = err == nil && !known
 	l.mu.Lock()
 	h := l.hint
 	l.mu.Unlock()
@@ -476,7 +481,8 @@ func (l *shardLog) lead(term uint64, now time.Time) {
 		rs, err := l.node.propose(l.session, opening(term), l.node.timeout())
 		l.opening = rs
 		if err != nil {
-			l.opening, l.openAt = nil, now.Add(l.node.cfg.RTT)
+			l.openAt = now.Add(l.node.cfg.RTT)
+			l.opening = nil
 		}
 	}
 }
@@ -492,7 +498,10 @@ func (l *shardLog) accept(epoch uint64) {
 		l.epoch = epoch
 	}
 	if ok && l.stream == 0 {
-		l.seq, l.attempt, l.missing, l.resendAt = 0, 0, false, time.Time{}
+		l.seq = 0
+		l.attempt = 0
+		l.missing = false
+		l.resendAt = time.Time{}
 	}
 	l.mu.Unlock()
 	if ok && !l.led {
@@ -521,14 +530,16 @@ func (l *shardLog) stepDown() {
 
 func (l *shardLog) takeWaitingLocked() []*batch {
 	bs := l.waiting
-	l.waiting, l.unsent = nil, 0
+	l.waiting = nil
+	l.unsent = 0
 	l.room.Broadcast()
 	return bs
 }
 
 func (l *shardLog) takeFlightLocked() []*batch {
 	bs := l.flight
-	l.flight, l.flying = nil, 0
+	l.flight = nil
+	l.flying = 0
 	return bs
 }
 
@@ -569,7 +580,8 @@ func (l *shardLog) send(now time.Time) (linger time.Duration) {
 		if l.flying > 0 && l.flying+len(b.payload) > flightBytes {
 			break
 		}
-		if linger = l.lingerLocked(now); linger > 0 {
+		linger = l.lingerLocked(now)
+		if linger > 0 {
 			break
 		}
 		l.waiting[0] = nil
@@ -578,7 +590,8 @@ func (l *shardLog) send(now time.Time) (linger time.Duration) {
 		l.room.Broadcast()
 		l.seq++
 		l.lastSent = len(b.props)
-		b.epoch, b.seq = l.epoch, l.seq
+		b.epoch = l.epoch
+		b.seq = l.seq
 		if l.stream != 0 {
 			b.epoch = l.stream
 		}
@@ -678,7 +691,8 @@ func (l *shardLog) gap(epoch uint64, attempt uint32) {
 
 // skipped implements observer. Some of the batches in flight may be in the snapshot, but their answers are lost.
 func (l *shardLog) skipped(p position) {
-	if l.endVisits(); l.guest.on.Load() {
+	l.endVisits()
+	if l.guest.on.Load() {
 		return
 	}
 	l.mu.Lock()

@@ -42,7 +42,8 @@ type changes struct {
 const changesAtOnce = 16
 
 func (c *changes) prepare(cfg Config) {
-	c.wake, c.since = make(chan struct{}, 1), map[uint64]time.Time{}
+	c.wake = make(chan struct{}, 1)
+	c.since = map[uint64]time.Time{}
 	c.patience = membership.Patience{Absent: max(cfg.ReplaceAfter, 0), Brief: 20 * cfg.election()}
 }
 
@@ -67,10 +68,12 @@ func (n *Node) watchMembers() {
 		seen := n.sight()
 		n.followOwnFate()
 		if first == nil || !n.shared.Load() || n.Leader(1) != n.cfg.NodeID || n.leaving.Load() {
-			c.settled, c.planning = nil, planning{}
+			c.settled = nil
+			c.planning = planning{}
 			c.progress.Store(nil)
 		} else if n.reconcile(ctx, seen) {
-			changed, pause = nil, n.cfg.RTT
+			changed = nil
+			pause = n.cfg.RTT
 		}
 		select {
 		case <-changed:
@@ -114,7 +117,8 @@ func (n *Node) sight() membership.Sight {
 func (n *Node) reconcile(ctx context.Context, seen membership.Sight) (busy bool) {
 	table, first := n.transport.table(), n.logOf(1)
 	if table == nil {
-		if table, _ = n.firstTable(seen, 0); table != nil {
+		table, _ = n.firstTable(seen, 0)
+		if table != nil {
 			n.proposeTable(ctx, table)
 		}
 		return table != nil
@@ -159,7 +163,8 @@ func (n *Node) reconcile(ctx context.Context, seen membership.Sight) (busy bool)
 func (n *Node) firstTable(seen membership.Sight, except uint64) (_ *membership.Table, fixed []uint64) {
 	addresses := map[uint64]string{}
 	for _, node := range slices.Sorted(maps.Keys(n.members())) {
-		if addresses[node] = n.members()[node]; seen[node].Up && seen[node].Expect != 0 {
+		addresses[node] = n.members()[node]
+		if seen[node].Up && seen[node].Expect != 0 {
 			addresses[node] = seen[node].Address
 		} else if node != except || seen[node].Up {
 			fixed = append(fixed, node)

@@ -54,7 +54,8 @@ func (f *recordFile) read() (r identity.Record, found bool, _ error) {
 		return r, false, err
 	}
 	b := make([]byte, 2*slotBytes)
-	if _, err = file.ReadAt(b, 0); errors.Is(err, io.EOF) {
+	_, err = file.ReadAt(b, 0)
+	if errors.Is(err, io.EOF) {
 		err = nil // the checksums tell
 	}
 	var newest []byte
@@ -72,7 +73,8 @@ func (f *recordFile) read() (r identity.Record, found bool, _ error) {
 		case !bytes.HasPrefix(slot, []byte(recordMagic)):
 			err = fmt.Errorf("%w: %s was written by a newer release", storage.ErrForeign, path)
 		case seq > f.seq:
-			f.seq, newest = seq, head[16:16+length]
+			f.seq = seq
+			newest = head[16 : 16+length]
 		}
 	}
 	if err == nil && json.Unmarshal(newest, &r) != nil {
@@ -94,7 +96,8 @@ func (f *recordFile) write(r identity.Record) error {
 	text, err := json.Marshal(r)
 	magic := recordMagic
 	if len(text) > slotBytes-slotHeader {
-		text, magic = f.deflate(text), deflatedMagic
+		text = f.deflate(text)
+		magic = deflatedMagic
 	}
 	if err != nil || len(text) > slotBytes-slotHeader {
 		return cmp.Or(err, fmt.Errorf("the identity of the node takes %d bytes, the limit is %d", len(text), slotBytes-slotHeader))
@@ -108,8 +111,11 @@ func (f *recordFile) write(r identity.Record) error {
 	at := int64(seq%2) * slotBytes
 	if f.file == nil {
 		err = f.create(slot, at)
-	} else if _, err = f.file.WriteAt(slot, at); err == nil {
-		err = f.file.Sync()
+	} else {
+		_, err = f.file.WriteAt(slot, at)
+		if err == nil {
+			err = f.file.Sync()
+		}
 	}
 	if err == nil {
 		f.seq = seq

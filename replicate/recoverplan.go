@@ -196,7 +196,8 @@ func (s *survey) nothing() error {
 	for _, d := range s.dirs {
 		cause := cmp.Or(d.Unusable, errors.New("it has no data"))
 		if len(d.Corruption) > 0 {
-			kind, cause = ErrDamaged, d.Corruption[0]
+			kind = ErrDamaged
+			cause = d.Corruption[0]
 		}
 		why = append(why, fmt.Sprintf("%s: %v", d.Path, cause))
 	}
@@ -222,7 +223,9 @@ func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Mac
 			if c == nil {
 				continue
 			}
-			if all, d.Groups = append(all, c), d.Groups+1; c.lastActive().After(d.LastActive) {
+			all = append(all, c)
+			d.Groups = d.Groups + 1
+			if c.lastActive().After(d.LastActive) {
 				d.LastActive = c.lastActive()
 			}
 			if best == nil || c.ahead(best) {
@@ -242,16 +245,18 @@ func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Mac
 		if _, votes := best.voters[c.id.ReplicaID]; votes && c.whole && !c.dir.Outdated && s.seated(c) {
 			present[c.id.ReplicaID] = true
 		}
-		if commit = max(commit, c.commit); c != best && best.dir.unsound {
+		commit = max(commit, c.commit)
+		if c != best && best.dir.unsound {
 			g.spares = append(g.spares, c)
 		} else if c != best && c.replica != nil {
 			c.release()
 		}
 	}
-	s.groups, s.Groups = append(s.groups, g), append(s.Groups, RecoveryGroup{
+	s.Groups = append(s.Groups, RecoveryGroup{
 		Shard: shard, From: best.dir.Path, Term: best.term, Index: best.index, Uncommitted: int(best.index - min(commit, best.index)),
 		Voters: len(best.voters), Present: len(present), LastActive: best.lastActive(),
 	})
+	s.groups = append(s.groups, g)
 	return true, nil
 }
 
@@ -275,7 +280,8 @@ func (s *survey) count(ctx context.Context) error {
 			return inStoppedDir(g.dir.Path, err)
 		}
 		for _, q := range g.state.m.Order {
-			if held[q.Def.ID] = true; declared.Deleted(q.Def.ID) {
+			held[q.Def.ID] = true
+			if declared.Deleted(q.Def.ID) {
 				continue
 			}
 			_, known := declared.QueueByID(q.Def.ID)
@@ -304,11 +310,14 @@ func (g *survivingGroup) dropCorrupt(ctx context.Context) (corrupt map[string]in
 	corrupt = map[string]int{}
 	var cmd []byte
 	(&machine.Salvager{M: g.state.m}).Discard(func(m *machine.Item) (err error) {
-		if failed = cmp.Or(failed, ctx.Err()); failed != nil {
+		failed = cmp.Or(failed, ctx.Err())
+		if failed != nil {
 			return nil
 		}
-		if cmd, err = g.read(m.Entry.Ref, cmd[:0]); !isCorruption(err) {
-			failed, err = err, nil
+		cmd, err = g.read(m.Entry.Ref, cmd[:0])
+		if !isCorruption(err) {
+			failed = err
+			err = nil
 		}
 		return err
 	}, func(queue string, _ *machine.Item) { corrupt[queue]++ }, func(bourse.Ref) {})

@@ -70,11 +70,13 @@ func (r *Recovery) assess() {
 	var short []RecoveryGroup
 	uncommitted, unacked := 0, 0
 	for _, g := range r.Groups {
-		if uncommitted += g.Uncommitted; !g.hasMajority() {
+		uncommitted += g.Uncommitted
+		if !g.hasMajority() {
 			short = append(short, g)
 		}
 	}
-	if r.Majority = len(short) == 0; !r.Majority {
+	r.Majority = len(short) == 0
+	if !r.Majority {
 		risk("%d of %d Raft groups have no intact copies from a majority of their voters. Confirmed messages that only the other nodes "+
 			"stored are lost, and messages whose acks only they stored are delivered again. This affects at least everything after the "+
 			"last command of each queue. A dead letter that moved between two groups at that time can be missing or doubled.",
@@ -84,7 +86,8 @@ func (r *Recovery) assess() {
 		}
 	}
 	for _, q := range r.Queues {
-		if unacked += q.Unacked; q.Corrupt > 0 {
+		unacked += q.Unacked
+		if q.Corrupt > 0 {
 			risk("Queue %q loses %d messages that are corrupt in every directory.", q.Name, q.Corrupt)
 		}
 		if q.Missing {
@@ -153,7 +156,9 @@ func (r Recovery) Contents() string {
 		}
 		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d of %d\t%s\t%s\n", name, q.Messages, q.Unacked, q.Corrupt, q.Shard, g.Present, g.Voters,
 			timeText(g.LastActive), g.From)
-		sum.Messages, sum.Bytes, sum.Corrupt = sum.Messages+q.Messages, sum.Bytes+q.Bytes, sum.Corrupt+q.Corrupt
+		sum.Messages = sum.Messages + q.Messages
+		sum.Bytes = sum.Bytes + q.Bytes
+		sum.Corrupt = sum.Corrupt + q.Corrupt
 	}
 	_ = table.Flush() // a strings.Builder does not fail
 	fmt.Fprintf(&out, "%d queues, %d messages of %d bytes, %d corrupt\n", len(r.Queues), sum.Messages, sum.Bytes, sum.Corrupt)

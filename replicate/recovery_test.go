@@ -37,7 +37,9 @@ func TestLaggingReplica(t *testing.T) {
 		for _, how := range []string{"plain", "TLS"} {
 			runCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
 				c := newCluster(t)
-				if c.earlier, c.pebble = earlier, earlier; how == "TLS" {
+				c.earlier = earlier
+				c.pebble = earlier
+				if how == "TLS" {
 					c.secure(t)
 				}
 				laggingReplica(t, c)
@@ -186,7 +188,8 @@ func certificate(t testing.TB, of *ca, isCA bool) (*x509.Certificate, *ecdsa.Pri
 	}
 	parent, signer := tmpl, key
 	if of != nil {
-		parent, signer = of.cert, of.key
+		parent = of.cert
+		signer = of.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, parent, &key.PublicKey, signer)
 	if err != nil {

@@ -85,7 +85,8 @@ func testEmptyMajorityAndSurvivor(t *testing.T) {
 	l.whole(2)
 	l.kill(0, 1, 2)
 	first, second := c.cfgs[0].Dir, c.cfgs[1].Dir
-	c.cfgs[0].Dir, c.cfgs[1].Dir = dataDir(t), dataDir(t)
+	c.cfgs[0].Dir = dataDir(t)
+	c.cfgs[1].Dir = dataDir(t)
 	l.only(0, 1)
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "new"}))
 	l.only(2)
@@ -94,7 +95,8 @@ func testEmptyMajorityAndSurvivor(t *testing.T) {
 	}
 	l.equal("0", c.nodes[2].Leader(1))
 	l.kill(0, 1)
-	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	c.cfgs[0].Dir = first
+	c.cfgs[1].Dir = second
 	l.only(0, 1)
 	l.allWhole()
 }
@@ -112,7 +114,8 @@ func testCopyThatIsFoundLate(t *testing.T) {
 	l.add(2, 5)
 	l.kill(0, 2)
 	var exits atomic.Int32
-	c.cfgs[2].Dir, c.prepare = old, func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
+	c.cfgs[2].Dir = old
+	c.prepare = func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
 	l.only(2, 0)
 	awaitProblem(t, c.nodes[2], problemStaleData, "old copy")
 	l.equal("0", exits.Load())
@@ -202,7 +205,8 @@ func testSeveralRestoredVolumes(t *testing.T) {
 		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
 	})
 	l.kill(0, 1, 2)
-	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	c.cfgs[0].Dir = first
+	c.cfgs[1].Dir = second
 	l.only(2, 0, 1)
 	for i := range 2 {
 		awaitProblem(t, c.nodes[i], problemStaleData, "create the file "+restoredFile)
@@ -337,7 +341,8 @@ func TestRecordFileSurvivesTornWrites(t *testing.T) {
 		l.ok(os.WriteFile(path, slices.Concat(after[:torn], before[torn:]), 0o600))
 		again := recordFile{dir: f.dir}
 		r, _, err := again.read()
-		if again.close(); err != nil || r.Dir < 2 || torn == slotBytes+99 && r.Dir != 3 {
+		again.close()
+		if err != nil || r.Dir < 2 || torn == slotBytes+99 && r.Dir != 3 {
 			t.Fatalf("torn at %d: %+v, %v", torn, r, err)
 		}
 	}
@@ -350,7 +355,8 @@ func TestFoundingBesideEarlierRelease(t *testing.T) {
 	for _, cfg := range c.cfgs {
 		benchMust(os.MkdirAll(cfg.Dir, 0o700))
 	}
-	c.earlier, c.hasty = []uint64{3}, true
+	c.earlier = []uint64{3}
+	c.hasty = true
 	benchMust(c.start())
 	logs, ms := c.openAll()
 	publish(t, newStream(t), 10, logs)

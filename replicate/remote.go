@@ -67,7 +67,10 @@ func (t *transport) bind(r *remote, c *tie) string {
 	return t.peers.view(r.node).address
 }
 
-func (r *remote) bindLocked(c *tie) { c.remote, r.ties[c] = r, struct{}{} }
+func (r *remote) bindLocked(c *tie) {
+	c.remote = r
+	r.ties[c] = struct{}{}
+}
 
 func everyTie(*tie) bool { return true }
 
@@ -108,11 +111,13 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	if t.node != nil && h.Space.Full && (restarted || !v.hello.Space.Full) {
 		defer signal(t.node.space.kick) // once the hello is stored, so that publishes are refused at once
 	}
-	via.start, via.pending = h.Start, false
+	via.start = h.Start
+	via.pending = false
 	address, arrived := v.address, mine == nil && r.accepted != h.Start
 	if mine == nil {
 		r.accepted = h.Start
-		if r.bindLocked(via); arrived || dialed != "" {
+		r.bindLocked(via)
+		if arrived || dialed != "" {
 			address = cmp.Or(dialed, h.Address)
 		}
 	}
@@ -127,7 +132,9 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	case (mine == nil) != (r.mine == nil): // the member may have changed its mind too
 		r.poke()
 	}
-	if r.mine, r.judged = mine, time.Now(); dialed != "" || restarted {
+	r.mine = mine
+	r.judged = time.Now()
+	if dialed != "" || restarted {
 		r.theirs = theirs
 	}
 	// An incoming hello does not show that the member can be reached. The first one of a process is taken for that until a ping fails.
@@ -136,8 +143,13 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 		r.unfit = nil
 	}
 	t.showLocked(r, func(v *peerView) {
-		if v.address, v.hello, v.earlier = address, h, false; up {
-			v.contact, v.failure, v.heard = contactUp, nil, time.Now()
+		v.address = address
+		v.hello = h
+		v.earlier = false
+		if up {
+			v.contact = contactUp
+			v.failure = nil
+			v.heard = time.Now()
 		}
 	})
 	if restarted {
@@ -155,7 +167,9 @@ func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t.complain(mine, r.node)
-	if via.start, via.pending = 0, false; mine == nil {
+	via.start = 0
+	via.pending = false
+	if mine == nil {
 		r.bindLocked(via)
 	}
 	address := t.peers.view(r.node).address
@@ -167,9 +181,18 @@ func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 		}
 		t.complain(t.lostToEarlier(r.node), r.node)
 		r.cutLocked(via, func(c *tie) bool { return c.start != 0 })
-		r.accepted, r.mine, r.judged, r.theirs, r.unfit = 0, mine, time.Now(), nil, nil
+		r.accepted = 0
+		r.mine = mine
+		r.judged = time.Now()
+		r.theirs = nil
+		r.unfit = nil
 		t.showLocked(r, func(v *peerView) {
-			v.address, v.contact, v.failure, v.heard, v.earlier, v.hello = dialed, contactUp, nil, time.Now(), true, nil
+			v.address = dialed
+			v.contact = contactUp
+			v.failure = nil
+			v.heard = time.Now()
+			v.earlier = true
+			v.hello = nil
 		})
 	}
 	return mine

@@ -22,7 +22,8 @@ const cheapRepeat = 4 << 10
 func (l *shardLog) repeatLocked(now time.Time) bool {
 	lost := l.missing
 	if lost || l.stream != 0 && l.lostOnTheWay(now) {
-		l.missing, l.resendAt = false, now
+		l.missing = false
+		l.resendAt = now
 	}
 	if l.resendAt.IsZero() && len(l.flight) > 0 && l.flight[0].result == nil && !l.guest.on.Load() {
 		l.resendAt = now.Add(l.node.cfg.RTT) // its attempt has ended, and it was not applied
@@ -39,7 +40,8 @@ func (l *shardLog) repeatLocked(now time.Time) bool {
 	case !lost && len(l.flight) > 0 && l.epoch != 0 && l.node.space.exhausted():
 		return false // the log of a leader takes each attempt, and the library ends the process when that does not fit
 	}
-	l.resendAt, l.streaming.changes = time.Time{}, l.changes.Load()
+	l.streaming.changes = l.changes.Load()
+	l.resendAt = time.Time{}
 	if !lost && l.flying > cheapRepeat {
 		l.sendMarkerLocked(now)
 		return false
@@ -60,7 +62,9 @@ func (l *shardLog) repeatLocked(now time.Time) bool {
 // sendMarkerLocked sends a marker, which stands in for the attempt of the first batch in flight. It releases l.mu meanwhile.
 func (l *shardLog) sendMarkerLocked(now time.Time) {
 	first, marker := l.flight[0], newBatch(0)
-	marker.epoch, marker.seq, l.holding = first.epoch, math.MaxUint64, true
+	marker.epoch = first.epoch
+	marker.seq = math.MaxUint64
+	l.holding = true
 	l.mu.Unlock()
 	defer l.mu.Lock()
 	l.try(marker, now)

@@ -54,7 +54,8 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 			if sent := p.look(); len(sent) != 1 {
 				t.Fatalf("%d batches were sent, want the new one", len(sent))
 			}
-			if p.commit(late); len(p.look()) > 0 {
+			p.commit(late)
+			if len(p.look()) > 0 {
 				t.Fatal("a batch was sent again because of an older marker")
 			}
 
@@ -64,7 +65,8 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 			second := p.marker()
 			p.commit(first)
 			again := p.look()
-			if p.commit(second); len(again) != 1 || len(p.look()) > 0 {
+			p.commit(second)
+			if len(again) != 1 || len(p.look()) > 0 {
 				t.Fatalf("%d batches were sent again, or they were sent twice", len(again))
 			}
 			p.commit(again...)

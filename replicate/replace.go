@@ -60,7 +60,8 @@ func replace(ctx context.Context, cfg Config) error {
 	if err := (&transport{cfg: cfg}).checkReplace(); err != nil {
 		return err
 	}
-	if cfg, _, err = cfg.located(); err != nil {
+	cfg, _, err = cfg.located()
+	if err != nil {
 		return err
 	}
 	defer unclaimDir(cfg.Dir)
@@ -77,7 +78,9 @@ func replace(ctx context.Context, cfg Config) error {
 	defer t.roster.file.close()
 	before, _, _ := t.roster.file.read() // only its generation counts, which the others remember too
 	lost := identity.First(cfg.NodeID, false, false, newStreamID)
-	lost.Phase, lost.Cause, lost.Generation = identity.Lost, identity.Corrupt, before.Generation
+	lost.Phase = identity.Lost
+	lost.Cause = identity.Corrupt
+	lost.Generation = before.Generation
 	t.beginRoster(lost)
 	defer func() { _ = t.Close() }()
 	if err := t.open(); err != nil {
@@ -154,7 +157,8 @@ func nodeData(dir string) (names []string, _ error) {
 // If it is interrupted, the node is admitted again and the next call does the rest.
 func renew(dir, aside string, self owner, opts raftlog.Options, commit func() error) error {
 	names, err := nodeData(dir)
-	if err = cmp.Or(err, markDamaged(dir, interrupted)); err != nil {
+	err = cmp.Or(err, markDamaged(dir, interrupted))
+	if err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -210,7 +214,8 @@ func (a *application) moveGrace() time.Duration {
 func (a *application) ripe(s identity.Status) bool {
 	now := time.Now()
 	if s.State != identity.Rejoinable {
-		a.since, a.rivalled = time.Time{}, a.rivalled || s.State == identity.Displaced
+		a.since = time.Time{}
+		a.rivalled = a.rivalled || s.State == identity.Displaced
 		return false
 	}
 	a.since = cmp.Or(a.since, now)
@@ -227,17 +232,20 @@ func (a *application) try(ctx context.Context, s identity.Status) (self owner, r
 		return self, record, false
 	}
 	t.consult(func(rules *identity.Node) { record = rules.Admitted() })
-	a.replica, a.failed = cmp.Or(a.replica, t.cfg.NodeID^newStreamID()>>32<<32), map[uint64]error{}
+	a.replica = cmp.Or(a.replica, t.cfg.NodeID^newStreamID()>>32<<32)
+	a.failed = map[uint64]error{}
 	ask := func(id uint64) {
 		var err error
 		self, err = t.ask(ctx, t.members()[id], owner{node: t.cfg.NodeID, replica: a.replica})
-		if admitted = err == nil; !admitted && ctx.Err() == nil {
+		admitted = err == nil
+		if !admitted && ctx.Err() == nil {
 			a.failed[id] = err
 		}
 	}
 	var willing uint64
 	for _, id := range s.Voters {
-		if ask(id); admitted {
+		ask(id)
+		if admitted {
 			willing = id
 		}
 	}
@@ -434,7 +442,8 @@ func (n *Node) swapStep(ctx context.Context, shard uint64, other *owner) (done b
 	ctx, cancel := context.WithTimeout(ctx, n.timeout())
 	defer cancel()
 	m, err := n.host.SyncGetShardMembership(ctx, shard)
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	err = cmp.Or(err, ctx.Err())
+	if err != nil {
 		return false, err
 	}
 	if _, removed := m.Removed[other.replica]; removed {

@@ -44,8 +44,9 @@ func bodyOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "body %d;", i),
 func (l *backlog) add(node, n int) {
 	l.Helper()
 	var batch []bourse.Message
-	for ; n > 0; n, l.n = n-1, l.n+1 {
+	for range n {
 		batch = append(batch, bourse.Message{RoutingKey: l.q, Body: bodyOf(l.n)})
+		l.n++
 	}
 	l.ok(l.b.at(node).PublishBatch(ctxOf(l.T), batch))
 }
@@ -55,7 +56,8 @@ func (l *backlog) whole(node int) {
 	l.Helper()
 	i := 0
 	for m, err := range l.b.at(node).Browse(ctxOf(l.T), l.q, bourse.BrowseOptions{}) {
-		if l.ok(err); !bytes.Equal(m.Body, bodyOf(i)) {
+		l.ok(err)
+		if !bytes.Equal(m.Body, bodyOf(i)) {
 			l.Fatalf("message %d at node %d is %.30q", i, node+1, m.Body)
 		}
 		i++
@@ -109,7 +111,8 @@ func TestReplaceAllNodes(t *testing.T) {
 	l.is(Replace(l.ctx, c.cfgs[0]), bourse.ErrDirInUse)
 	for round, i := range []int{0, 1, 2, 0}[:sized(3, 4)] {
 		l.stop(i)
-		if l.add((i+1)%3, 10); round > 0 { // the first one catches up by the log
+		l.add((i+1)%3, 10)
+		if round > 0 { // the first one catches up by the log
 			l.cut()
 		}
 		if round == 1 {
@@ -191,7 +194,8 @@ func testDamagedNode(t *testing.T) {
 	l.add(0, 4000)
 	for ; rounds < *clusterDamages || told < sized(1, 4); rounds++ {
 		i := rounds % 3
-		if l.add(i, 10); rounds%4 == 0 {
+		l.add(i, 10)
+		if rounds%4 == 0 {
 			l.cut()
 		}
 		l.stop(i)

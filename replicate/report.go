@@ -22,7 +22,8 @@ func (n *Node) Report() engine.Report {
 	if seeker, _ := n.transport.seeking.state(); seeker != nil {
 		r.NotReady = fmt.Sprintf("node %d is in no cluster yet", c.self) // the probe is public, and the problem has the addresses
 	} else if n.transport.removed() {
-		r.NotReady, r.NotSafeToStop = fmt.Sprintf("node %d was removed from the cluster", c.self), ""
+		r.NotReady = fmt.Sprintf("node %d was removed from the cluster", c.self)
+		r.NotSafeToStop = ""
 	}
 	if table := n.transport.table(); table != nil {
 		r.Voters = table.Voters
@@ -87,7 +88,8 @@ func (n *Node) census(now time.Time) census {
 				v.refusal = &refusal{Kind: refusalHeld}
 			}
 		}
-		if c.members = append(c.members, standingOf(v, now)); v.exchanges() && v.hello != nil {
+		c.members = append(c.members, standingOf(v, now))
+		if v.exchanges() && v.hello != nil {
 			maps.Copy(changes, v.hello.Progress.Changes)
 		}
 	}
@@ -103,10 +105,12 @@ func (n *Node) census(now time.Time) census {
 func (s *standing) seat(table *membership.Table, progress string) {
 	m, _ := table.Member(s.Node)
 	s.Zone = cmp.Or(s.Zone, m.Zone)
-	if s.spare = m.Role != membership.Voter; s.spare {
+	s.spare = m.Role != membership.Voter
+	if s.spare {
 		s.Role = engine.RoleSpare
 	}
-	if s.Change = printable(progress, maxProblemBytes); s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
+	s.Change = printable(progress, maxProblemBytes)
+	if s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
 		s.Change = stageOf(m)
 	}
 }
@@ -128,10 +132,15 @@ func standingOf(v peerView, now time.Time) standing {
 	var h hello
 	if v.hello != nil && !v.earlier {
 		h = *v.hello
-		s.Lag, s.reaches = int64(min(h.Progress.Lag, math.MaxInt64)), h.Progress.Reaches
+		s.Lag = int64(min(h.Progress.Lag, math.MaxInt64))
+		s.reaches = h.Progress.Reaches
 	}
-	if s.Zone, s.headroom = h.Zone, plenty; h.Space.Total > 0 {
-		s.DiskFree, s.DiskTotal, s.headroom = max(0, h.Space.Free), h.Space.Total, h.Space.Headroom
+	s.Zone = h.Zone
+	s.headroom = plenty
+	if h.Space.Total > 0 {
+		s.DiskFree = max(0, h.Space.Free)
+		s.DiskTotal = h.Space.Total
+		s.headroom = h.Space.Headroom
 	}
 	for _, feature := range h.Features[:min(len(h.Features), maxFeaturesShown)] {
 		if !strings.HasPrefix(feature, requiredMark) {
@@ -142,7 +151,8 @@ func standingOf(v peerView, now time.Time) standing {
 	case !answers:
 		s.State = engine.MemberDown
 	case v.exchanges() && v.earlier:
-		s.State, s.votes = engine.MemberUp, true
+		s.State = engine.MemberUp
+		s.votes = true
 	case v.held(), v.exchanges() && !h.Progress.Votes:
 		s.State = engine.MemberJoining
 	case !v.exchanges():
@@ -150,13 +160,18 @@ func standingOf(v peerView, now time.Time) standing {
 	case h.Space.Degraded:
 		s.State = engine.MemberDegraded
 	case h.Progress.Leaving:
-		s.State, s.votes = engine.MemberLeaving, true
+		s.State = engine.MemberLeaving
+		s.votes = true
 	case !h.Progress.CaughtUp:
-		s.State, s.votes = engine.MemberCatchingUp, true
+		s.State = engine.MemberCatchingUp
+		s.votes = true
 	default:
-		s.State, s.votes = engine.MemberUp, true
+		s.State = engine.MemberUp
+		s.votes = true
 	}
-	s.drained, s.announced, s.expect = h.Progress.Drained, h.Address, h.Expect
+	s.drained = h.Progress.Drained
+	s.announced = h.Address
+	s.expect = h.Expect
 	return s
 }
 

@@ -24,7 +24,9 @@ type roll struct {
 func newRoll(cfg *Config, table *membership.Table) *roll {
 	r := &roll{table, map[uint64]string{}, map[uint64]string{cfg.NodeID: membership.NameOf(cfg.NodeID)}, map[uint64]string{}}
 	for _, m := range table.Members {
-		if r.addresses[m.Node], r.names[m.Node] = m.Address, m.Name; m.Role == membership.Voter {
+		r.addresses[m.Node] = m.Address
+		r.names[m.Node] = m.Name
+		if m.Role == membership.Voter {
 			r.voters[m.Node] = m.Address
 		}
 	}
@@ -139,11 +141,13 @@ func (t *transport) relink() (added, former []*remote) {
 		if id == t.cfg.NodeID || t.removed() {
 			continue
 		}
-		if now[id] = before[id]; now[id] == nil {
+		now[id] = before[id]
+		if now[id] == nil {
 			r := &remote{node: id, poked: make(chan struct{}, 1), ties: map[*tie]struct{}{}}
 			r.over, r.end = context.WithCancel(t.over)
 			t.peers.update(id, func(v *peerView) { v.address = address })
-			now[id], added = r, append(added, r)
+			now[id] = r
+			added = append(added, r)
 		}
 	}
 	t.current.remotes.Store(&now)

@@ -45,7 +45,8 @@ const refusalHeld problemKind = "held"
 func (t *transport) beginRoster(stored identity.Record) {
 	t.prepare()
 	r := &t.roster
-	r.wake, r.contacts = make(chan struct{}, 1), map[uint64]attempt{}
+	r.wake = make(chan struct{}, 1)
+	r.contacts = map[uint64]attempt{}
 	r.rules = identity.New(stored, slices.Collect(maps.Keys(t.members())), newStreamID)
 	t.consult(t.tellMembers)
 }
@@ -96,7 +97,8 @@ func (t *transport) storeRecord(next func(*identity.Node) (identity.Record, bool
 	defer r.storing.Unlock()
 	var record identity.Record
 	var due bool
-	if t.consult(func(rules *identity.Node) { record, due = next(rules) }); !due {
+	t.consult(func(rules *identity.Node) { record, due = next(rules) })
+	if !due {
 		return false, nil
 	}
 	var err error
@@ -107,7 +109,8 @@ func (t *transport) storeRecord(next func(*identity.Node) (identity.Record, bool
 		err = r.file.write(record)
 	}
 	t.consult(func(rules *identity.Node) {
-		if rules.Facts.Frozen = true; err == nil {
+		rules.Facts.Frozen = true
+		if err == nil {
 			rules.Stored(record)
 		}
 	})
@@ -131,8 +134,10 @@ func (t *transport) claimFor(uint64) (c claim) {
 func (t *transport) judge(h *hello, answered bool) *refusal {
 	verdict, member := identity.Accepted, true
 	t.consult(func(rules *identity.Node) {
-		if verdict = identity.Undecided; h.Claim.Node == h.Node {
-			verdict, member = rules.Hear(&h.Claim, answered), h.Claim.Phase == identity.Member
+		verdict = identity.Undecided
+		if h.Claim.Node == h.Node {
+			verdict = rules.Hear(&h.Claim, answered)
+			member = h.Claim.Phase == identity.Member
 		}
 	})
 	t.roster.poke()

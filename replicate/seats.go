@@ -92,7 +92,8 @@ func (n *Node) watchSeats(ctx context.Context) {
 					l.poke()
 				}
 				if current && l.needsTending() {
-					if pause = n.cfg.RTT; l.tending.TryLock() {
+					pause = n.cfg.RTT
+					if l.tending.TryLock() {
 						n.spreading.Go(func() { defer l.tending.Unlock(); l.tend(ctx) }) // it ends with ctx; Close waits for it
 					}
 				}
@@ -156,7 +157,8 @@ func (l *shardLog) refile(from, to map[uint64]*shardLog) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(from, l.shard)
-	to[l.shard], l.reader = l, nil
+	to[l.shard] = l
+	l.reader = nil
 }
 
 // createReplica gives a guest an empty replica.
@@ -166,7 +168,10 @@ func (l *shardLog) createReplica(ctx context.Context, id uint64) error {
 	l.replica.renew()
 	l.keepBodiesInLog()
 	l.mu.Lock()
-	l.hint, l.asked, l.own, l.gauge.counts = hint{}, 0, 0, false
+	l.hint = hint{}
+	l.asked = 0
+	l.own = 0
+	l.gauge.counts = false
 	l.mu.Unlock()
 	l.refile(n.guests, n.logs)
 	if layout.IssuedAt(n.cfg.NodeID, id) <= 1 && l.guest.seen.Load() == 0 {
@@ -210,7 +215,8 @@ func (l *shardLog) dropReplica() error {
 	}
 	r.run.Lock()
 	defer r.run.Unlock()
-	if r.retired = true; r.detached {
+	r.retired = true
+	if r.detached {
 		return bourse.ErrClosed
 	}
 	l.stepDown()
@@ -223,7 +229,8 @@ func (l *shardLog) dropReplica() error {
 	machine.Visit()
 	g.settling.Store(false)
 	g.on.Store(true)
-	r.position, l.hosting.answers = position{}, nil
+	r.position = position{}
+	l.hosting.answers = nil
 	l.poke()
 	return nil
 }
@@ -232,7 +239,10 @@ func (l *shardLog) dropReplica() error {
 func (r *replica) renew() {
 	r.run.Lock()
 	defer r.run.Unlock()
-	r.retired, r.closed, r.logged, r.marks = false, make(chan struct{}), 0, nil
+	r.retired = false
+	r.closed = make(chan struct{})
+	r.logged = 0
+	r.marks = nil
 	r.setBodies(&memoryBodies{held: map[bourse.Ref]*body{}})
 	r.bytes.Store(0)
 	r.saved.Store(0)

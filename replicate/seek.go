@@ -168,7 +168,8 @@ func (t *transport) callAll(entry string, try func(address string) func() error)
 	families := map[bool][]string{true: {entry}}
 	if !isIP(host) {
 		ips, err := t.resolve(host)
-		if clear(families); len(ips) == 0 {
+		clear(families)
+		if len(ips) == 0 {
 			return fmt.Errorf("%s does not resolve (%w)", entry, cmp.Or(err, errors.New("no address")))
 		}
 		for _, ip := range ips[:min(len(ips), mostSighted)] {
@@ -206,7 +207,8 @@ func (w *rosterWatch) seek(ctx context.Context) {
 			waits, err = w.seekOnce(ctx)
 		}
 		if err == nil && t.table() != nil {
-			if err = w.takeSeat(); err == nil {
+			err = w.takeSeat()
+			if err == nil {
 				return
 			}
 		}
@@ -255,7 +257,8 @@ func (w *rosterWatch) seekOnce(ctx context.Context) (waits string, _ error) {
 	if len(members) > 0 && s.twice == "" {
 		return w.apply(ctx, members)
 	}
-	if waits = cmp.Or(s.twice, waits); waits != "" || ctx.Err() != nil {
+	waits = cmp.Or(s.twice, waits)
+	if waits != "" || ctx.Err() != nil {
 		return waits, nil
 	}
 	for _, o := range others {
@@ -309,7 +312,8 @@ func (w *rosterWatch) apply(ctx context.Context, members []reply) (waits string,
 		var err error
 		if _, in := r.Table.Member(t.cfg.NodeID); !in {
 			address := r.Address
-			if r, err = t.call(ctx, address, call{Apply: r.Table.Cluster}); err != nil || r.Table == nil {
+			r, err = t.call(ctx, address, call{Apply: r.Table.Cluster})
+			if err != nil || r.Table == nil {
 				waits = cmp.Or(waits, fmt.Sprintf("the member at %q does not admit it: %v", address, err))
 				continue
 			}
@@ -344,7 +348,8 @@ func (n *Node) watchJoin(ctx context.Context) {
 	t := n.transport
 	for round, version := 0, uint64(0); n.waits(n.surveyPause()); round++ {
 		if table := t.table(); table != nil && table.Version != version { // a member at a Join address may have left
-			round, version = 0, table.Version
+			round = 0
+			version = table.Version
 		}
 		lost := slices.ContainsFunc(n.others(), func(node uint64) bool { return t.peers.view(node).contact != contactUp })
 		if seeker, _ := t.seeking.state(); seeker != nil || !lost && round%idleSurveys != 0 {
@@ -356,7 +361,8 @@ func (n *Node) watchJoin(ctx context.Context) {
 			round = -1
 		}
 		for _, r := range s.replies {
-			if t.adopt(r.Table); r.Table != nil && t.table() != nil && r.Table.Cluster != t.table().Cluster {
+			t.adopt(r.Table)
+			if r.Table != nil && t.table() != nil && r.Table.Cluster != t.table().Cluster {
 				foreign = r.Address
 			}
 		}
@@ -385,7 +391,8 @@ func (n *Node) checkAdvertise(ctx context.Context) {
 		}
 		try, cancel := context.WithTimeout(ctx, silenceTicks*silenceTick)
 		r, err := t.call(try, n.cfg.Advertise, call{})
-		if cancel(); err == nil && r.Node != n.cfg.NodeID {
+		cancel()
+		if err == nil && r.Node != n.cfg.NodeID {
 			err = fmt.Errorf("node %d answers there", r.Node)
 		}
 		if err == nil || ctx.Err() != nil {

@@ -124,7 +124,8 @@ func ready(n int) func(bourse.QueueStats) bool {
 
 // mortal declares q, with r for its dead.
 func (c *callers) mortal(q bourse.Queue) {
-	q.Name, q.DeadLetter.RoutingKey = c.q, c.r
+	q.Name = c.q
+	q.DeadLetter.RoutingKey = c.r
 	c.declare(q, bourse.Queue{Name: c.r})
 }
 

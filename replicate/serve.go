@@ -41,7 +41,8 @@ func (t *transport) serve(raw net.Conn) {
 	defer closeWith(c.tie.ctx, raw)()
 	var err error
 	c.peer, err = t.identify(raw)
-	if t.strangers.leave(raw); err != nil {
+	t.strangers.leave(raw)
+	if err != nil {
 		if t.over.Err() == nil && !hungUp(err) { // which a check of the port causes
 			t.warn("a connection is refused", "address", raw.RemoteAddr().String(), "err", err)
 		}
@@ -50,7 +51,8 @@ func (t *transport) serve(raw net.Conn) {
 	t.known.enter(raw, mostPeers)
 	defer t.known.leave(raw)
 	for c.reader = bufio.NewReaderSize(c.conn, 32<<10); err == nil; {
-		if err = c.next(); err == nil && c.from != nil {
+		err = c.next()
+		if err == nil && c.from != nil {
 			t.sockets.reached.Store(true)
 		}
 	}
@@ -135,7 +137,9 @@ func (c *inbound) greeted(text []byte) error {
 		return errTurnedAway
 	}
 	first := c.hello == nil
-	if c.from, c.hello = t.remotes()[h.Node], h; c.from == nil { // it was removed just now
+	c.from = t.remotes()[h.Node]
+	c.hello = h
+	if c.from == nil { // it was removed just now
 		return errTurnedAway
 	}
 	var answer hello
@@ -208,7 +212,8 @@ func (c *inbound) sentBy(replica, deployment uint64) error {
 		t.complain(why, 0)
 		return errTurnedAway
 	}
-	if c.from = t.remotes()[node]; c.from == nil || t.meetEarlier(c.from, c.tie, "") != nil {
+	c.from = t.remotes()[node]
+	if c.from == nil || t.meetEarlier(c.from, c.tie, "") != nil {
 		return errTurnedAway
 	}
 	t.retry(c.from)

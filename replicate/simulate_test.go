@@ -128,7 +128,8 @@ func freePort(tb testing.TB) string {
 		if err != nil && port >= highest {
 			tb.Fatal(err)
 		}
-		ports.claim, ports.first = l, port
+		ports.claim = l
+		ports.first = port
 	}
 	for range block {
 		ports.given++

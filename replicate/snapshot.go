@@ -83,7 +83,8 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	if b = b[:0]; wide {
+	b = b[:0]
+	if wide {
 		b = m.position.appendWide(b)
 	} else if magic != snapshotMagic {
 		b = m.position.streams.appendTo(b)
@@ -173,7 +174,8 @@ func (p *position) readWide(r io.Reader) error {
 	for i, at := range w.Streams {
 		p.streams[i] = nodeStream{at[0], at[1], at[2]}
 	}
-	p.members, p.layout = w.Members, w.Layout
+	p.members = w.Members
+	p.layout = w.Layout
 	return nil
 }
 

@@ -43,7 +43,8 @@ func correctPaths(home string) error {
 		return err
 	}
 	batch := db.NewBatch()
-	if err = stalePaths(db, home, func(key, value []byte) error { return batch.Set(key, value, nil) }); err == nil {
+	err = stalePaths(db, home, func(key, value []byte) error { return batch.Set(key, value, nil) })
+	if err == nil {
 		err = batch.Commit(pebble.Sync)
 	}
 	return errors.Join(err, batch.Close(), db.Close())
@@ -64,7 +65,8 @@ func stalePaths(db *pebble.DB, home string, found func(key, value []byte) error)
 	var err error
 	for it.First(); it.Valid() && err == nil; it.Next() {
 		var s pb.Snapshot
-		if err = s.Unmarshal(bytes.Clone(it.Value())); err != nil || moved(s.Filepath) == s.Filepath {
+		err = s.Unmarshal(bytes.Clone(it.Value()))
+		if err != nil || moved(s.Filepath) == s.Filepath {
 			continue
 		}
 		s.Filepath = moved(s.Filepath)

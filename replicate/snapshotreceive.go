@@ -39,10 +39,12 @@ func (c *inbound) offered(body []byte) error {
 	if r.log == nil || !c.flows() {
 		return errTurnedAway
 	}
-	if r.bodies, ok = r.log.replica.bodies().(*logBodies); !ok || r.bodies.id.ReplicaID != o.to {
+	r.bodies, ok = r.log.replica.bodies().(*logBodies)
+	if !ok || r.bodies.id.ReplicaID != o.to {
 		return errTurnedAway
 	}
-	if r.endTurn = n.transfers.receiving.take(c.tie.ctx, o.shard); r.endTurn == nil {
+	r.endTurn = n.transfers.receiving.take(c.tie.ctx, o.shard)
+	if r.endTurn == nil {
 		return errTurnedAway
 	}
 	c.receipt = r
@@ -83,7 +85,9 @@ func (c *inbound) takeBlocks(body []byte) error {
 		if !ok {
 			return errBadFrame
 		}
-		packs, fresh, bytes = append(packs, pack), append(fresh, b), bytes+int64(len(pack))
+		packs = append(packs, pack)
+		fresh = append(fresh, b)
+		bytes = bytes + int64(len(pack))
 	}
 	if in.Done() != nil {
 		return errBadFrame
@@ -100,9 +104,12 @@ func (c *inbound) takeBlocks(body []byte) error {
 		return errTurnedAway
 	}
 	for i := range put {
-		put[i].Index, put[i].Note = fresh[i].Index, fresh[i].Note
+		put[i].Index = fresh[i].Index
+		put[i].Note = fresh[i].Note
 	}
-	r.put, r.blocks, r.received = append(r.put, put...), append(r.blocks, put...), r.received+bytes
+	r.put = append(r.put, put...)
+	r.blocks = append(r.blocks, put...)
+	r.received = r.received + bytes
 	return nil
 }
 
@@ -113,7 +120,8 @@ func (r *receipt) reuse(theirs raftlog.Block) bool {
 		return false
 	}
 	b := r.own[i]
-	if b.Note = theirs.Note; b.Size > theirs.Size+theirs.Size/2 {
+	b.Note = theirs.Note
+	if b.Size > theirs.Size+theirs.Size/2 {
 		b.Note = math.MaxInt32 // the sender has packed it, and so does the next snapshot here
 	}
 	r.blocks = append(r.blocks, b)
@@ -144,7 +152,9 @@ func (c *inbound) passChunk(chunk pb.Chunk) bool {
 	n.store.Expect(r.bodies.id, r.index, r.blocks)
 	taken := c.t.chunks(chunk)
 	if taken && !r.settles(c.t) {
-		r.own, r.put = nil, nil // the library may still save it, so they stay held until the log is closed
+		// the library may still save it, so they stay held until the log is closed
+		r.own = nil
+		r.put = nil
 		return true
 	}
 	n.store.Unexpect(r.bodies.id)

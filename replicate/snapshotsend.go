@@ -50,7 +50,8 @@ func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (
 func (s *shipment) SendChunk(chunk pb.Chunk) error {
 	if store := s.t.node.store; chunk.ChunkId == 0 && store != nil {
 		blocks, index, refers := store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
-		if s.blocks = blocks; index != chunk.Index {
+		s.blocks = blocks
+		if index != chunk.Index {
 			return errors.New("there is a newer snapshot") // the library tries again
 		}
 		if refers && s.answer != nil && s.answer.Transfer.Blocks && !s.t.node.transfers.off {
@@ -93,7 +94,8 @@ func (s *shipment) sendBlocks(c *pb.Chunk) error {
 	case <-s.ended: // also if the node falls silent
 		return s.why
 	}
-	if n.transfers.has.Store([2]uint64{c.ShardID, s.to}, has); has >= c.Index {
+	n.transfers.has.Store([2]uint64{c.ShardID, s.to}, has)
+	if has >= c.Index {
 		return nil // it has caught up in another way, and will ignore the snapshot
 	}
 	var left uint64
@@ -109,9 +111,11 @@ func (s *shipment) sendBlocks(c *pb.Chunk) error {
 		if err != nil {
 			return err
 		}
-		rest, left = rest[blocks:], left-uint64(bytes)
+		rest = rest[blocks:]
+		left = left - uint64(bytes)
 		n.transfers.mu.Lock()
-		n.transfers.pace.store, n.transfers.pace.begun = n.store, begun
+		n.transfers.pace.store = n.store
+		n.transfers.pace.begun = begun
 		n.transfers.pace.after(bytes)
 		n.transfers.mu.Unlock()
 	}
@@ -133,7 +137,8 @@ func (s *shipment) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, by
 		b := rest[blocks]
 		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.Note))
 		if b.Index > has {
-			if frame, err = s.t.node.store.Read(b, frame); err != nil {
+			frame, err = s.t.node.store.Read(b, frame)
+			if err != nil {
 				return 0, 0, err
 			}
 			bytes += int(b.Size)
@@ -145,18 +150,23 @@ func (s *shipment) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, by
 
 // sendBodies sends the chunks behind c.
 func (s *shipment) sendBodies(c pb.Chunk) (err error) {
-	c.HasFileInfo, c.FileInfo, c.Filepath, c.FileSize = true, s.file, s.file.Filepath, s.file.FileSize
+	c.HasFileInfo = true
+	c.FileInfo = s.file
+	c.Filepath = s.file.Filepath
+	c.FileSize = s.file.FileSize
 	b, left := []byte(bodiesMagic), s.blocks
 	pace := backseat{store: s.t.node.store, begun: s.t.node.store.Stats().Written}
 	for c.FileChunkId = 0; !c.IsLastChunk(); c.FileChunkId++ {
 		for ; len(b) < framePiece && len(left) > 0; left = left[1:] {
-			if b, err = appendBlock(b, s.t.node.store, left[0]); err != nil {
+			b, err = appendBlock(b, s.t.node.store, left[0])
+			if err != nil {
 				return err
 			}
 		}
 		c.ChunkId++
 		c.Data = b[:min(len(b), framePiece)]
-		c.ChunkSize, c.FileChunkCount = uint64(len(c.Data)), (c.FileChunkId/syncChunks+1)*syncChunks
+		c.ChunkSize = uint64(len(c.Data))
+		c.FileChunkCount = (c.FileChunkId/syncChunks + 1) * syncChunks
 		if err := s.send(&c); err != nil {
 			return err
 		}
@@ -196,12 +206,15 @@ const (
 )
 
 func (b *backseat) after(bytes int) {
-	if b.bytes += int64(bytes); b.bytes < backseatStep {
+	b.bytes += int64(bytes)
+	if b.bytes < backseatStep {
 		return
 	}
 	if now := b.store.Stats().Written; now-b.written > b.bytes/16 && now-b.begun < mostLog/4 { // beyond that it has to hurry
 		took := time.Since(b.since)
 		<-time.After(min(took, backseatTime-took))
 	}
-	b.since, b.written, b.bytes = time.Now(), b.store.Stats().Written, 0
+	b.written = b.store.Stats().Written
+	b.since = time.Now()
+	b.bytes = 0
 }

@@ -127,7 +127,9 @@ func (n *Node) prepareSpace(minFree int64, log raftlog.Options) raftlog.Options 
 	s := &n.space
 	s.segment = int64(cmp.Or(log.Storage.SegmentBytes, storage.DefaultSegmentBytes))
 	s.minFree = min(max(cmp.Or(minFree, defaultMinFree), s.segment), plenty)
-	s.kick, s.probe, s.heard = make(chan struct{}, 1), storage.DiskSpace, map[uint64]heardReport{}
+	s.kick = make(chan struct{}, 1)
+	s.probe = storage.DiskSpace
+	s.heard = map[uint64]heardReport{}
 	if n.cfg.seams.DiskSpace != nil {
 		s.probe = n.cfg.seams.DiskSpace
 	}
@@ -203,7 +205,8 @@ func (n *Node) usage(logs []*shardLog) (u usage) {
 		} else {
 			next += l.replica.bytes.Load() // it has the bodies
 		}
-		u.snapshots, largest = u.snapshots+next, max(largest, next)
+		u.snapshots = u.snapshots + next
+		largest = max(largest, next)
 	}
 	u.snapshots = min(u.snapshots, snapshotsAtOnce*largest)
 	return u
@@ -212,7 +215,9 @@ func (n *Node) usage(logs []*shardLog) (u usage) {
 // diskSpace measures the disk of this node. total is 0 if the system does not report it.
 func (n *Node) diskSpace() (d storage.Space, total int64) {
 	free, total, err := n.space.probe(n.cfg.Dir)
-	if d.Free, d.Idle = free, true; n.store != nil {
+	d.Free = free
+	d.Idle = true
+	if n.store != nil {
 		d = n.store.Space()
 	} else if err != nil {
 		d.Free = -1
@@ -237,7 +242,8 @@ func (n *Node) measureSpace() *spaceState {
 	d, total := n.diskSpace()
 
 	before, next := s.now(), &spaceState{scarce: d.Scarce}
-	if next.Total = total; total > 0 {
+	next.Total = total
+	if total > 0 {
 		next.Free = d.Free
 	}
 	needs := d.Checkpoint + u.snapshots
@@ -270,7 +276,9 @@ func (n *Node) measureSpace() *spaceState {
 // has written since. A member of an earlier release reports nothing, and counts as having space.
 func (n *Node) hearSpace(next, before *spaceState, written int64) {
 	s := &n.space
-	next.peers, next.degraded, next.episode = map[uint64]spaceReport{}, map[uint64]spaceReport{}, before.episode
+	next.peers = map[uint64]spaceReport{}
+	next.degraded = map[uint64]spaceReport{}
+	next.episode = before.episode
 	for _, node := range n.others() {
 		v := n.transport.peers.view(node)
 		if v.contact != contactUp || v.refusal != nil {
@@ -283,10 +291,12 @@ func (n *Node) hearSpace(next, before *spaceState, written int64) {
 			}
 			r = v.hello.Space
 			if since := written - s.heard[node].written; !r.Degraded {
-				r.Room, r.Headroom = r.Room-since, r.Headroom-since
+				r.Room = r.Room - since
+				r.Headroom = r.Headroom - since
 			}
 		}
-		if next.peers[node] = r; r.Degraded {
+		next.peers[node] = r
+		if r.Degraded {
 			if _, known := before.degraded[node]; !known {
 				next.episode++
 			}

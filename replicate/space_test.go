@@ -56,7 +56,8 @@ func (c *cappedFS) used(exact bool) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if exact || time.Since(c.counted) > time.Second {
-		c.beside, c.counted = bytesIn(c.dir, log), time.Now()
+		c.beside = bytesIn(c.dir, log)
+		c.counted = time.Now()
 	}
 	return c.beside + bytesIn(log, "")
 }
@@ -137,7 +138,8 @@ func (s *smallDisks) fill(queue string, nodes ...int) int {
 	errs := make([]error, 16*len(nodes))
 	together(len(errs), func(i int) {
 		for errs[i] == nil && confirmed.Load() < 1000 {
-			if errs[i] = s.publish(nodes[i%len(nodes)], queue); errs[i] == nil {
+			errs[i] = s.publish(nodes[i%len(nodes)], queue)
+			if errs[i] == nil {
 				confirmed.Add(1)
 			}
 		}
@@ -227,7 +229,8 @@ func testFullDisksAreDrained(t *testing.T) {
 		return errors.Join(d.SetResult([]byte("result")), d.AckSync(s.ctx))
 	})
 	status, err := s.at(1).Status(s.ctx, "tracked", "job")
-	if s.ok(err); status.State != bourse.JobDone || status.Result != nil {
+	s.ok(err)
+	if status.State != bourse.JobDone || status.Result != nil {
 		t.Fatalf("the job is %v with the result %q", status.State, status.Result)
 	}
 
@@ -471,7 +474,8 @@ func TestEachNodeProposesItsShare(t *testing.T) {
 				if accepted%4 == 0 { // what is on its way still counts after a measurement
 					n.measureSpace()
 				}
-				if err = l.Propose(sizedProposal{100_000, ctx}); err != nil {
+				err = l.Propose(sizedProposal{100_000, ctx})
+				if err != nil {
 					break
 				}
 			}
@@ -521,7 +525,8 @@ func TestRepeatsStayWithinTheDisk(t *testing.T) {
 	p := newPuppet(t)
 	p.elect(1)
 	n, free := p.node, int64(largeDisk)
-	n.transport, n.logs = &transport{}, map[uint64]*shardLog{1: p.shardLog}
+	n.transport = &transport{}
+	n.logs = map[uint64]*shardLog{1: p.shardLog}
 	n.prepareSpace(0, raftlog.Options{})
 	n.space.probe = func(string) (int64, int64, error) { return free, largeDisk, nil }
 	n.measureSpace()

@@ -68,7 +68,8 @@ func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDis
 		case own <= 0 || state.Degraded:
 			return 0, fmt.Errorf("%w: node %d: %w", bourse.ErrDiskFull, n.cfg.NodeID, low)
 		case !n.placed():
-			if all = n.quorumOf(state, 1, of); all <= 0 {
+			all = n.quorumOf(state, 1, of)
+			if all <= 0 {
 				return 0, lacking(1, of)
 			}
 		default:
@@ -94,7 +95,8 @@ func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDis
 func (n *Node) leastQuorum(state *spaceState, of func(spaceReport) int64, full func(shard uint64)) int64 {
 	least := int64(plenty)
 	for _, r := range state.peers {
-		if least = min(least, of(r)); r.Degraded {
+		least = min(least, of(r))
+		if r.Degraded {
 			least = 0
 		}
 	}
@@ -136,7 +138,8 @@ func (l *shardLog) admitStorableLocked(p bourse.Proposal) error {
 		}
 		refusal := cmp.Or(state.publishes, group.publishes)
 		if m, ok := p.(storage.Mover); ok && m.Moves() {
-			if refusal = cmp.Or(state.moves, group.moves); s.spent.Load() < s.moveLimit.Load() && group.moves == nil {
+			refusal = cmp.Or(state.moves, group.moves)
+			if s.spent.Load() < s.moveLimit.Load() && group.moves == nil {
 				return nil
 			}
 		}
@@ -149,7 +152,8 @@ func (l *shardLog) admitStorableLocked(p bourse.Proposal) error {
 			late = time.After(l.node.patience())
 		}
 		err := l.node.awaitShare(ctx, late)
-		if l.mu.Lock(); err != nil {
+		l.mu.Lock()
+		if err != nil {
 			return err
 		}
 	}
@@ -187,7 +191,8 @@ func (l *shardLog) affordableLocked() []*batch {
 	)
 	s, bytes := &l.node.space, 0
 	for i, b := range l.flight {
-		if bytes += len(b.payload); i > 0 && bytes > cheap && s.segment > 0 && s.spent.Load() >= s.moveLimit.Load() {
+		bytes += len(b.payload)
+		if i > 0 && bytes > cheap && s.segment > 0 && s.spent.Load() >= s.moveLimit.Load() {
 			for _, later := range l.flight[i:] {
 				later.result = nil // so that it is sent when it is the first
 			}

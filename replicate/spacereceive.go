@@ -45,7 +45,8 @@ func entryCost(e *pb.Entry) int64 { return 2 * int64(len(e.Cmd)+entryBytes/2) }
 
 // settleLocked renews the credit from a measurement, and decides whether the node is degraded.
 func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLog, now time.Time, rtt time.Duration) {
-	s.unwritten, s.written = max(s.unwritten-2*(d.Written-s.written), 0), d.Written
+	s.unwritten = max(s.unwritten-2*(d.Written-s.written), 0)
+	s.written = d.Written
 	if d.Idle {
 		s.unwritten /= 2 // the library discards entries that it has already
 	}
@@ -69,11 +70,13 @@ func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLo
 	if s.now().dropping {
 		needed += floor / 4
 	}
-	if state.dropping = state.Room < needed; !state.dropping {
+	state.dropping = state.Room < needed
+	if !state.dropping {
 		s.blocked = 0
 	}
 	state.Degraded = state.dropping || len(state.Lacking) > 0
-	if s.credit = state.Room - floor - s.unwritten - s.promisedLocked(0); state.dropping {
+	s.credit = state.Room - floor - s.unwritten - s.promisedLocked(0)
+	if state.dropping {
 		s.credit = 0
 	}
 }
@@ -98,7 +101,8 @@ func (s *space) take(entries []pb.Entry) int {
 			s.blocked = cost
 			return i
 		}
-		s.credit, s.unwritten = s.credit-cost, s.unwritten+cost
+		s.credit = s.credit - cost
+		s.unwritten = s.unwritten + cost
 		s.arrive(len(entries[i].Cmd))
 	}
 	return len(entries)
@@ -124,7 +128,8 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 			fit := s.take(m.Entries)
 			if fit < len(m.Entries) {
 				state = n.measureSpace()
-				if fit += s.take(m.Entries[fit:]); fit == 0 {
+				fit += s.take(m.Entries[fit:])
+				if fit == 0 {
 					continue
 				}
 				m.Entries = m.Entries[:fit]
@@ -135,11 +140,14 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 			}
 		case pb.HeartbeatResp:
 			if len(state.degraded) > 0 && !n.worthSending(m, state) {
-				m.Type, m.LogIndex = pb.ReplicateResp, 0 // see catchUps
+				// see catchUps
+				m.Type = pb.ReplicateResp
+				m.LogIndex = 0
 			}
 		default:
 		}
-		if kept++; kept <= i {
+		kept++
+		if kept <= i {
 			all[kept-1] = *m
 		}
 	}
@@ -194,7 +202,8 @@ func (n *Node) roomForChunk(c *pb.Chunk) bool {
 	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
 	size := int64(len(c.Data))
 	return n.roomForSnapshot(c.ShardID, size+coming, func(before arrival) (a arrival, total int64) {
-		if a = (arrival{received: size, left: coming}); c.ChunkId > 0 {
+		a = (arrival{received: size, left: coming})
+		if c.ChunkId > 0 {
 			a.received += before.received
 		}
 		return a, a.received + a.left
@@ -231,12 +240,15 @@ func (n *Node) roomForSnapshot(shard uint64, files int64, next func(before arriv
 	defer s.mu.Unlock()
 	a, total := next(s.arriving[shard])
 	others, floor := s.promisedLocked(shard), s.reserve()
-	if a.at = time.Now(); total <= small {
+	a.at = time.Now()
+	if total <= small {
 		// The blocks of a transfer that breaks stay in the log as garbage, so as much must be left for a later, smaller snapshot.
-		floor, free = s.lastReserve()/2+a.blocks, free+ballast/2
+		floor = s.lastReserve()/2 + a.blocks
+		free = free + ballast/2
 	}
 	if free < files || state.Room-floor-others-s.unwritten < a.needs() {
-		if delete(s.arriving, shard); l != nil {
+		delete(s.arriving, shard)
+		if l != nil {
 			s.lacking[shard] = l.replica.index.Load()
 		}
 		return false
@@ -296,7 +308,8 @@ func (t *thriftyState) WriteTo(w io.Writer) (int64, error) {
 
 func (t *thriftyState) Write(b []byte) (int, error) {
 	const buffered = 2 << 20 // by the library, which writes that even if the snapshot is given up
-	if t.written += int64(len(b)); t.written-t.checked >= chunkBytes/4 {
+	t.written += int64(len(b))
+	if t.written-t.checked >= chunkBytes/4 {
 		t.checked = t.written
 		needs := snapshotsAtOnce*min(t.written, buffered) + int64(len(b))
 		if free := t.node.store.Space().Free; free >= 0 && free < needs-ballastSize(t.node.cfg.Dir) {

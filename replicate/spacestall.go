@@ -34,7 +34,8 @@ func (l *shardLog) endStall(now time.Time) {
 	l.mu.Lock()
 	oldest := l.oldestLocked()
 	if oldest != l.stall.oldest {
-		l.stall, l.stalled = stall{oldest, now}, nil
+		l.stall = stall{oldest, now}
+		l.stalled = nil
 	} else if full == nil {
 		l.stalled = nil
 	}
@@ -56,7 +57,8 @@ func (l *shardLog) endStall(now time.Time) {
 			}
 		}
 	}
-	if l.stalled = full; errors.Is(full, errStopped) {
+	l.stalled = full
+	if errors.Is(full, errStopped) {
 		l.stalled = fmt.Errorf("%w: %w", bourse.ErrNoQuorum, full)
 	}
 	l.room.Broadcast()

@@ -38,7 +38,8 @@ func TestStalledProposalsEnd(t *testing.T) {
 			go func() { blocked <- p.Propose(sizedProposal{1, ctx}) }() // ends with ctx
 
 			p.node.space.state.Store(&c.state)
-			if p.look(); sent.dones+unsent.dones > 0 {
+			p.look()
+			if sent.dones+unsent.dones > 0 {
 				t.Fatal("a proposal has ended before the lease")
 			}
 			p.now = p.now.Add(leastLease)
@@ -47,7 +48,8 @@ func TestStalledProposalsEnd(t *testing.T) {
 			if c.ends {
 				p.now = p.now.Add(leastLease) // the next pass finds the proposals that have ended
 				p.look()
-				outcome, refusal = bourse.ErrUnknownOutcome, bourse.ErrDiskFull
+				outcome = bourse.ErrUnknownOutcome
+				refusal = bourse.ErrDiskFull
 				sent.ended(t, bourse.ErrDiskFull)
 				unsent.ended(t, bourse.ErrDiskFull)
 			} else {

@@ -46,7 +46,8 @@ func (s seat) weight() float64 {
 
 // tally returns how many groups each node leads, and their weight.
 func tally(seats []seat) (count map[uint64]int, weight map[uint64]float64) {
-	count, weight = map[uint64]int{}, map[uint64]float64{}
+	count = map[uint64]int{}
+	weight = map[uint64]float64{}
 	for _, s := range seats {
 		count[s.leader]++
 		weight[s.leader] += s.weight()
@@ -151,13 +152,16 @@ func (g gauge) after(round time.Duration, term, commands uint64, caughtUp bool) 
 	if g.counts {
 		g.load += (float64(commands-g.commands)/round.Seconds() - g.load) / loadRounds
 	}
-	g.commands, g.counts = commands, caughtUp
+	g.commands = commands
+	g.counts = caughtUp
 	switch {
 	case term == 0:
 	case g.term == 0:
-		g.term, g.rest = term, firstRest
+		g.term = term
+		g.rest = firstRest
 	case g.term != term:
-		g.term, g.rest = term, rest
+		g.term = term
+		g.rest = rest
 	case g.rest > 0:
 		g.rest--
 	}

@@ -83,7 +83,8 @@ func TestSpreadingEnds(t *testing.T) {
 				seen[i].load *= 0.97 + 0.06*rnd.Float64()
 			}
 			if shard := choose(turn%nodes+1, seen); shard != 0 {
-				seats[shard-1].leader, last = turn%nodes+1, turn
+				seats[shard-1].leader = turn%nodes + 1
+				last = turn
 			}
 			if last > 2*nodes*uint64(len(seats)) {
 				t.Fatalf("seed %d: leaders still move: %v", seed, seats)
@@ -122,10 +123,12 @@ func TestSurvey(t *testing.T) {
 	if _, lag := p.node.Progress(2); lag != mostLag+1 || !look().lags {
 		t.Errorf("%d entries behind: %+v", lag, look())
 	}
-	if p.shard = 1; !look().stays {
+	p.shard = 1
+	if !look().stays {
 		t.Error("the catalogue may move")
 	}
-	if p = newTrio(t, false).all[1]; !look().lags {
+	p = newTrio(t, false).all[1]
+	if !look().lags {
 		t.Error("a node may take leaders by the old rules")
 	}
 }

@@ -154,7 +154,9 @@ func (d *stoppedDir) readLabels() error {
 	d.deployment = status.DeploymentId
 	record, found, err := readIdentity(d.real)
 	if found && err == nil {
-		d.record, d.Node, d.Cluster = &record, record.Node, record.Cluster
+		d.record = &record
+		d.Node = record.Node
+		d.Cluster = record.Cluster
 	}
 	return cmp.Or(d.note(err), d.note(checkLibraryFiles(d.real)))
 }
@@ -181,7 +183,8 @@ func readIdentity(dir string) (r identity.Record, found bool, _ error) {
 		case !bytes.HasPrefix(slot, []byte(recordMagic)):
 			return r, true, errNewer
 		case seq > last:
-			last, newest = seq, head[16:16+length]
+			last = seq
+			newest = head[16 : 16+length]
 		}
 	}
 	if json.Unmarshal(newest, &r) != nil {
@@ -202,15 +205,18 @@ func (d *stoppedDir) openLogs() error {
 		if err != nil {
 			return err
 		}
-		d.logs, d.held = logs, append(d.held, logs)
+		d.logs = logs
+		d.held = append(d.held, logs)
 	case exists(d.real, logFolder):
 		files := newScratchFS()
 		d.held = append(d.held, files)
 		opts := raftlog.Options{Root: root, Storage: storage.Options{FS: files, SegmentBytes: scratchSegment, CacheBytes: -1}}
-		if d.store, err = raftlog.Open(filepath.Join(d.real, logFolder), opts); err != nil {
+		d.store, err = raftlog.Open(filepath.Join(d.real, logFolder), opts)
+		if err != nil {
 			return err
 		}
-		d.logs, d.held = d.store, append(d.held, d.store)
+		d.logs = d.store
+		d.held = append(d.held, d.store)
 		r := wire.NewReader(d.store.Node())
 		if r.Len() == 0 && exists(d.real, libraryFile) {
 			return missingLog(d.real)
@@ -221,12 +227,14 @@ func (d *stoppedDir) openLogs() error {
 	default:
 		return nil
 	}
-	if d.replicas, err = d.logs.ListNodeInfo(); err != nil {
+	d.replicas, err = d.logs.ListNodeInfo()
+	if err != nil {
 		return err
 	}
 	for _, id := range d.replicas {
 		if b, err := d.logs.GetBootstrapInfo(id.ShardID, id.ReplicaID); id.ShardID == metadataShard && err == nil && len(b.Addresses) > 0 {
-			d.founders, d.Node = b.Addresses, cmp.Or(d.Node, id.ReplicaID)
+			d.founders = b.Addresses
+			d.Node = cmp.Or(d.Node, id.ReplicaID)
 		}
 	}
 	return nil

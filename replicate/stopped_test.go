@@ -103,7 +103,8 @@ func spoil(c *callers, dir, inPath string, text []byte) {
 	found := false
 	c.ok(filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if b, _ := os.ReadFile(path); strings.Contains(path[len(dir):], inPath) && bytes.Contains(b, text) {
-			found, err = true, os.WriteFile(path, bytes.ReplaceAll(b, text, bytes.Repeat([]byte("?"), len(text))), 0o600)
+			found = true
+			err = os.WriteFile(path, bytes.ReplaceAll(b, text, bytes.Repeat([]byte("?"), len(text))), 0o600)
 		}
 		return err
 	}))

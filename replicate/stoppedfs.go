@@ -34,12 +34,14 @@ func (s *scratchFS) Create(name string) (f storage.File, err error) {
 	defer s.mu.Unlock()
 	s.forgetLocked(name)
 	f, err = s.FS.Create(name)
-	if s.created++; err != nil || s.created <= scratchInMemory {
+	s.created++
+	if err != nil || s.created <= scratchInMemory {
 		return f, err
 	}
 	f.Close()
 	if s.dir == "" {
-		if s.dir, err = os.MkdirTemp("", "bourse-scratch-"); err != nil {
+		s.dir, err = os.MkdirTemp("", "bourse-scratch-")
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -49,7 +49,8 @@ func (r *replayed) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 		e := &entries[i]
 		var res machine.Applied
 		res, r.out = r.m.Apply(e.Ref, e.Cmd, r.out[:0])
-		if e.Answer = res.Answer; res.Kept > 0 {
+		e.Answer = res.Answer
+		if res.Kept > 0 {
 			bodies.Keep(e.Ref, res.Kept)
 		}
 		for j := range r.out {
@@ -118,7 +119,8 @@ func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func(
 	c.commit = max(stored.State.Commit, snapshot.Index)
 	for end := max(stored.FirstIndex+stored.EntryCount, snapshot.Index+1); c.index+1 < end; {
 		e, err := c.entry(c.index + 1)
-		if err = cmp.Or(ctx.Err(), err); err != nil {
+		err = cmp.Or(ctx.Err(), err)
+		if err != nil {
 			return c, note(err)
 		}
 		if err := c.apply(e); err != nil {
@@ -131,7 +133,8 @@ func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func(
 
 func (d *stoppedDir) newCopy(id raftio.NodeInfo, m *machine.Machine) *groupCopy {
 	c := &groupCopy{dir: d, id: id, state: replayed{m: m}, voters: map[uint64]string{}}
-	if c.replica = newReplica(id.ShardID, &c.state, unobserved{}); d.store != nil {
+	c.replica = newReplica(id.ShardID, &c.state, unobserved{})
+	if d.store != nil {
 		c.replica.setBodies(&logBodies{store: d.store, id: id, cache: &d.cache})
 	}
 	return c
@@ -140,7 +143,8 @@ func (d *stoppedDir) newCopy(id raftio.NodeInfo, m *machine.Machine) *groupCopy 
 // release frees the memory of a copy that is not used.
 func (c *groupCopy) release() {
 	c.replica.bodies().close()
-	c.replica, c.state = nil, replayed{}
+	c.replica = nil
+	c.state = replayed{}
 }
 
 func (c *groupCopy) restore(ctx context.Context, s pb.Snapshot) error {
@@ -156,7 +160,9 @@ func (c *groupCopy) restore(ctx context.Context, s pb.Snapshot) error {
 	if err := c.replica.RecoverFromSnapshot(from, files, ctx.Done()); err != nil {
 		return cmp.Or(from.err, err)
 	}
-	c.term, c.index, c.membersIndex = s.Term, s.Index, s.Membership.ConfigChangeId
+	c.term = s.Term
+	c.index = s.Index
+	c.membersIndex = s.Membership.ConfigChangeId
 	maps.Copy(c.voters, s.Membership.Addresses)
 	return nil
 }
@@ -179,7 +185,8 @@ func (c *groupCopy) apply(e pb.Entry) (err error) {
 			err = fmt.Errorf("%w: entry %d of group %d: %v", errNewer, e.Index, c.id.ShardID, p)
 		}
 	}()
-	c.term, c.index = e.Term, e.Index
+	c.term = e.Term
+	c.index = e.Index
 	switch {
 	case e.Type == pb.ConfigChangeEntry:
 		var change pb.ConfigChange

@@ -106,7 +106,8 @@ func (p pebbleLogs) ReadRaftState(shard, replica, snapshot uint64) (s raftio.Raf
 		return s, err
 	}
 	last, err := p.get(pebbleLastIndex, shard, replica)
-	if s.FirstIndex = snapshot + 1; len(last) == 8 {
+	s.FirstIndex = snapshot + 1
+	if len(last) == 8 {
 		s.EntryCount = max(binary.BigEndian.Uint64(last), snapshot) - snapshot
 	}
 	return s, errors.Join(err, s.State.Unmarshal(state))

@@ -44,7 +44,8 @@ func openLibrarySnapshot(path string) (*libraryReader, error) {
 		return nil, err
 	}
 	r := &libraryReader{file: f, at: libraryHeader}
-	if r.end, err = f.Seek(0, io.SeekEnd); err == nil {
+	r.end, err = f.Seek(0, io.SeekEnd)
+	if err == nil {
 		r.end -= libraryTail
 		_, err = io.ReadFull(r, make([]byte, librarySessions))
 	}

@@ -140,7 +140,11 @@ func (l *shardLog) chooseStream() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stream == 0 && len(l.flight) == 0 && l.node.shared.Load() {
-		l.stream, l.seq, l.attempt, l.missing, l.resendAt = newStreamID(), 0, 0, false, time.Time{}
+		l.stream = newStreamID()
+		l.seq = 0
+		l.attempt = 0
+		l.missing = false
+		l.resendAt = time.Time{}
 	}
 }
 
@@ -151,7 +155,9 @@ func (l *shardLog) share(now time.Time) {
 	l.mu.Unlock()
 	s := &l.streaming
 	if changes := l.changes.Load(); !begun && changes != s.changes && id != 0 { // the last attempt may have gone to a dead leader
-		s.beginning, s.beginAt, s.changes = nil, time.Time{}, changes
+		s.beginning = nil
+		s.beginAt = time.Time{}
+		s.changes = changes
 	}
 	if id == 0 || begun || s.beginning != nil || now.Before(s.beginAt) || !l.hasLeader {
 		return
@@ -187,12 +193,15 @@ func (l *shardLog) lostOnTheWay(now time.Time) bool {
 		return false
 	}
 	if first := l.flight[0].seq; first != s.first {
-		s.first, s.sentAt, s.patience = first, now, l.node.timeout()/2
+		s.patience = l.node.timeout() / 2
+		s.first = first
+		s.sentAt = now
 	}
 	if l.changes.Load() == s.changes && now.Sub(s.sentAt) < s.patience {
 		return false
 	}
-	s.sentAt, s.patience = now, min(2*s.patience, 8*l.node.timeout())
+	s.patience = min(2*s.patience, 8*l.node.timeout())
+	s.sentAt = now
 	return true
 }
 

@@ -17,7 +17,8 @@ type suspends struct {
 type reading struct{ ahead, slept time.Duration }
 
 func (s *suspends) open() {
-	s.start, s.ask = time.Now(), suspended
+	s.start = time.Now()
+	s.ask = suspended
 	s.last.Store(&reading{0, s.ask()})
 }
 

@@ -38,7 +38,8 @@ func (s *logged) after(payload []byte, groups []uint64) *logged {
 	}
 	var f founding
 	if s != nil {
-		f.Replicas, next.Foundings = s.Table.Founders(), slices.Clip(s.Foundings)
+		f.Replicas = s.Table.Founders()
+		next.Foundings = slices.Clip(s.Foundings)
 	}
 	if next.Table.Replicas != 0 && next.Table.Converted != next.Table.Version { // the layout has their founders
 		groups = nil
@@ -48,7 +49,8 @@ func (s *logged) after(payload []byte, groups []uint64) *logged {
 			f.Groups = append(f.Groups, group)
 		}
 	}
-	if slices.Sort(f.Groups); f.Groups != nil {
+	slices.Sort(f.Groups)
+	if f.Groups != nil {
 		next.Foundings = append(next.Foundings, f)
 	}
 	return next
@@ -112,8 +114,11 @@ func (n *Node) beginning(shard uint64) (members map[uint64]string, join, nonVoti
 	}
 	if table := n.transport.table(); table == nil {
 		members = n.libraryAddresses()
-	} else if members = n.loggedFounders(shard); members == nil {
-		members = table.Origin
+	} else {
+		members = n.loggedFounders(shard)
+		if members == nil {
+			members = table.Origin
+		}
 	}
 	if _, founder := members[replica]; founder {
 		return members, false, false

@@ -52,7 +52,8 @@ func TestTimeAfterARestart(t *testing.T) {
 				b.clocks[i] = &steppedClock{start: time.Now()}
 				b.clocks[i].by.Store(int64(time.Hour))
 				var err error
-				if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]}); err != nil {
+				b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]})
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -100,7 +101,8 @@ func TestTimeAfterAnOutage(t *testing.T) {
 				b.clocks[i] = &steppedClock{start: time.Now()}
 				b.clocks[i].by.Store(int64(outage + wrong))
 				var err error
-				if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]}); err != nil {
+				b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]})
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -173,7 +175,8 @@ func firstLeads(n *Node) {
 	n.failover.off.Store(true)
 	n.settings = func(shard uint64) config.Config {
 		c := n.cfg.replica(shard)
-		if c.CheckQuorum = false; n.cfg.NodeID != 1 {
+		c.CheckQuorum = false
+		if n.cfg.NodeID != 1 {
 			c.ElectionRTT = 1 << 20
 		}
 		return c

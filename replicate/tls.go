@@ -202,7 +202,8 @@ func (t *transport) identify(raw net.Conn) (*peer, error) {
 		}
 		ctx, cancel := context.WithTimeout(t.over, netPatience)
 		defer cancel()
-		if conn, err = credentials.Server(ctx, raw, hosts); err != nil {
+		conn, err = credentials.Server(ctx, raw, hosts)
+		if err != nil {
 			return nil, acceptError(err)
 		}
 		p.conn = conn
@@ -255,7 +256,8 @@ type crowd struct {
 func (c *crowd) enter(conn net.Conn, most int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.all = append(c.all, conn); len(c.all) > most {
+	c.all = append(c.all, conn)
+	if len(c.all) > most {
 		_ = c.all[0].Close()
 		c.all = slices.Delete(c.all, 0, 1)
 	}

@@ -51,8 +51,11 @@ func TestCertificates(t *testing.T) {
 	member, err := clientConfig(c.cfgs[1])
 	l.ok(err)
 	older, other, moved := member.Clone(), numbered(1, 1), numbered(1, 1)
-	older.MinVersion, older.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	other.Requests[0].From, other.SourceAddress, moved.SourceAddress = 2, to.cfg.Members[2], to.cfg.Members[2]
+	older.MinVersion = tls.VersionTLS12
+	older.MaxVersion = tls.VersionTLS12
+	other.Requests[0].From = 2
+	other.SourceAddress = to.cfg.Members[2]
+	moved.SourceAddress = to.cfg.Members[2]
 	l.equal("true false", heard(t, to, got, member, numbered(1, 1)), heard(t, to, got, older, numbered(1, 1)))
 	l.equal("false false", heard(t, to, got, member, other), heard(t, to, got, member, moved))
 
@@ -83,7 +86,8 @@ type starved struct {
 }
 
 func (s *starved) Accept() (net.Conn, error) {
-	if s.calls++; s.calls < 5 {
+	s.calls++
+	if s.calls < 5 {
 		return nil, syscall.EMFILE
 	}
 	return s.Listener.Accept()

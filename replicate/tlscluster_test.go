@@ -27,7 +27,8 @@ const otherSecret = "another+secret+for+tests+only+AAAAAAAAAAAAA="
 
 func (c *cluster) shareSecret() {
 	for i := range c.cfgs {
-		c.cfgs[i].InsecureLoopback, c.cfgs[i].Secret = false, testSecret
+		c.cfgs[i].InsecureLoopback = false
+		c.cfgs[i].Secret = testSecret
 	}
 }
 
@@ -76,14 +77,22 @@ func testRollingCredentials(t *testing.T) {
 	stream := newStream(t)
 	for _, step := range []func(cfg *Config, pem Config){
 		func(cfg *Config, _ Config) { cfg.Secret = testSecret + strings.Repeat("\n", int(cfg.NodeID-1)) },
-		func(cfg *Config, _ Config) { cfg.CAFile, cfg.CertFile, cfg.KeyFile = "", "", "" },
-		func(cfg *Config, _ Config) { cfg.Secret, cfg.PreviousSecret = otherSecret, testSecret },
+		func(cfg *Config, _ Config) {
+			cfg.CAFile = ""
+			cfg.CertFile = ""
+			cfg.KeyFile = ""
+		},
+		func(cfg *Config, _ Config) {
+			cfg.Secret = otherSecret
+			cfg.PreviousSecret = testSecret
+		},
 		func(cfg *Config, pem Config) { *cfg = pem; cfg.Secret = otherSecret },
 		func(cfg *Config, pem Config) { *cfg = pem },
 	} {
 		for i := range c.cfgs {
 			l.ok(c.nodes[i].Close())
-			c.nodes[i], ms[i] = nil, enginetest.NewMachine()
+			ms[i] = enginetest.NewMachine()
+			c.nodes[i] = nil
 			step(&c.cfgs[i], files[i])
 			l.ok(c.start())
 			var err error
@@ -126,7 +135,9 @@ func TestWrongSecret(t *testing.T) {
 	l.equal("0", ms[2].Count())
 
 	l.ok(c.nodes[2].Close())
-	c.nodes[2], c.cfgs[2].Secret, ms[2] = nil, testSecret, enginetest.NewMachine()
+	ms[2] = enginetest.NewMachine()
+	c.nodes[2] = nil
+	c.cfgs[2].Secret = testSecret
 	l.ok(c.start())
 	_, err := c.nodes[2].Open(l.ctx, 1, ms[2])
 	l.ok(err)
@@ -154,7 +165,8 @@ func TestSecretBesideEarlierRelease(t *testing.T) {
 	t.Parallel()
 	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
-	c.earlier, c.cfgs[2].Secret = []uint64{1, 2}, testSecret
+	c.earlier = []uint64{1, 2}
+	c.cfgs[2].Secret = testSecret
 	l.ok(c.start())
 	logs, ms := c.openAll()
 	publish(t, newStream(t), 10, logs)
@@ -315,9 +327,12 @@ func TestRecipes(t *testing.T) {
 	members[1] = strings.Replace(members[1], "127.0.0.1", "localhost", 1)
 	for i := range c.cfgs {
 		cfg := &c.cfgs[i]
-		cfg.InsecureLoopback, cfg.RaftAddress = false, members[cfg.NodeID]
+		cfg.InsecureLoopback = false
+		cfg.RaftAddress = members[cfg.NodeID]
 		own := filepath.Join(dir, hostOf(cfg.RaftAddress))
-		cfg.CAFile, cfg.CertFile, cfg.KeyFile = filepath.Join(dir, "ca.pem"), own+".pem", own+".key"
+		cfg.CAFile = filepath.Join(dir, "ca.pem")
+		cfg.CertFile = own + ".pem"
+		cfg.KeyFile = own + ".key"
 	}
 	l.ok(c.start())
 	logs, ms := c.openAll()
@@ -330,6 +345,7 @@ func TestRecipes(t *testing.T) {
 	secret, err := os.ReadFile(filepath.Join(recipe(t, "rand -base64", strings.NewReplacer()), "bourse.secret"))
 	l.ok(err)
 	cfg := good(t)
-	cfg.InsecureLoopback, cfg.Secret = false, string(secret)
+	cfg.InsecureLoopback = false
+	cfg.Secret = string(secret)
 	l.ok(cfg.checkTLS())
 }

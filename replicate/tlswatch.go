@@ -69,7 +69,8 @@ func (t *transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning er
 	if r.faults == nil {
 		r.faults = map[uint64]tlsFault{}
 	}
-	r.faults[node], r.accepted = tlsFault{refusal, warning}, r.accepted || refusal == nil
+	r.faults[node] = tlsFault{refusal, warning}
+	r.accepted = r.accepted || refusal == nil
 	t.reportTLSLocked()
 }
 
@@ -106,7 +107,8 @@ func (t *transport) ownTLSProblemLocked() string {
 		if fault.refusal == nil || node == 0 {
 			continue
 		}
-		if failing++; fault.refusal.Ours && (refuser == 0 || node < refuser) {
+		failing++
+		if fault.refusal.Ours && (refuser == 0 || node < refuser) {
 			refuser = node
 		}
 	}

@@ -64,8 +64,10 @@ const (
 // prepare sets the fields that follow from cfg. open, Create and Close call it; only the first call has an effect.
 func (t *transport) prepare() {
 	t.prepared.Do(func() {
-		t.host, t.start = t.cfg.nodeHost(), newStreamID()|1
-		t.catchUps.rtt, t.problems.log = t.rtt(), t.cfg.Logger
+		t.host = t.cfg.nodeHost()
+		t.start = newStreamID() | 1
+		t.catchUps.rtt = t.rtt()
+		t.problems.log = t.cfg.Logger
 		t.over, t.end = context.WithCancel(context.Background())
 		t.relink()
 		t.loadAddresses()
@@ -77,7 +79,8 @@ func (t *transport) prepare() {
 func (t *transport) open() error {
 	t.prepare()
 	t.opened.Do(func() {
-		if t.openErr = t.listen(); t.openErr != nil {
+		t.openErr = t.listen()
+		if t.openErr != nil {
 			return
 		}
 		t.serving.Go(t.expireComplaints) // until Close, which waits for it
@@ -93,7 +96,8 @@ func (t *transport) open() error {
 // Create implements config.TransportFactory.
 func (t *transport) Create(_ config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	t.prepare()
-	t.messages, t.chunks = messages, chunks
+	t.messages = messages
+	t.chunks = chunks
 	return t
 }
 

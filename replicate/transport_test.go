@@ -43,7 +43,9 @@ func pinging(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
 
 // listening returns a transport that dials nobody. It is node 3, and takes numbered batches without a hello.
 func listening(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
-	cfg.Cluster, cfg.NodeID, cfg.Members = "", 3, map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.2:1", 3: cfg.RaftAddress}
+	cfg.Cluster = ""
+	cfg.NodeID = 3
+	cfg.Members = map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.2:1", 3: cfg.RaftAddress}
 	tr, got := rawTransport(t, cfg)
 	tr.attached.Store(true)
 	if err := tr.listen(); err != nil {
@@ -76,7 +78,8 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 	for _, size := range []int{10, 100, frameKept + 1} {
 		to, got := pinging(t, c.cfgs[1])
 		for n := range uint64(2) {
-			if _ = k.SendMessageBatch(numbered(n, size)); k.line == nil {
+			_ = k.SendMessageBatch(numbered(n, size))
+			if k.line == nil {
 				t.Fatal("the message was dropped")
 			}
 		}

@@ -67,7 +67,8 @@ func buildReleases(t *testing.T) (before, now string) {
 	}
 	modules := t.TempDir()
 	runTool(t, ".", "cp", "go.mod", "go.sum", "testdata/upgrade/main.go", modules)
-	before, now = filepath.Join(modules, "before"), filepath.Join(modules, "now")
+	before = filepath.Join(modules, "before")
+	now = filepath.Join(modules, "now")
 	for binary, from := range map[string]string{before: filepath.Join(tree, "replicate"), now: "."} {
 		runTool(t, from, "go", "build", "-modfile", filepath.Join(modules, "go.mod"), "-ldflags=-s -w", "-o", binary,
 			filepath.Join(modules, "main.go"))
@@ -103,7 +104,8 @@ func (u *upgrading) start(node int, binary string) *upgradeNode {
 		_ = n.cmd.Wait() // ProcessState has the result
 	}()
 	u.Cleanup(func() {
-		if <-n.ended; u.Failed() {
+		<-n.ended
+		if u.Failed() {
 			u.Logf("node %d (%s) said last:\n%s", node, filepath.Base(binary), strings.Join(n.lines[max(len(n.lines)-40, 0):], "\n"))
 		}
 	})
@@ -161,7 +163,8 @@ func (u *upgrading) serve(nodes ...int) {
 	var confirmed, done [3]int
 	u.mu.Lock()
 	for i, n := range u.nodes {
-		confirmed[i], done[i] = n.confirmed+100, n.done+20
+		confirmed[i] = n.confirmed + 100
+		done[i] = n.done + 20
 	}
 	u.mu.Unlock()
 	for _, node := range nodes {
@@ -182,7 +185,8 @@ func (u *upgrading) stop(node int) {
 	n := u.nodes[node-1]
 	n.leaves = true
 	u.ok(n.requests.Close())
-	if u.until(fmt.Sprintf("node %d has stopped", node), n.hasEnded); !n.cmd.ProcessState.Success() {
+	u.until(fmt.Sprintf("node %d has stopped", node), n.hasEnded)
+	if !n.cmd.ProcessState.Success() {
 		u.Fatalf("node %d has stopped with %v", node, n.cmd.ProcessState)
 	}
 }
@@ -194,7 +198,8 @@ func (u *upgrading) ask(node int, request string) (answer string) {
 	u.ok(err)
 	u.until(fmt.Sprintf("node %d answers %s", node, request), func() bool {
 		if len(n.answers) > 0 {
-			answer, n.answers = n.answers[0], nil
+			answer = n.answers[0]
+			n.answers = nil
 		}
 		return answer != ""
 	})
@@ -226,7 +231,9 @@ func TestClusterUpgrade(t *testing.T) {
 	authority := newCA(t)
 	for i := range u.cfgs {
 		cfg := &u.cfgs[i]
-		cfg.InsecureLoopback, cfg.KeepLeaders, cfg.SnapshotBytes = false, false, 1<<20
+		cfg.InsecureLoopback = false
+		cfg.KeepLeaders = false
+		cfg.SnapshotBytes = 1 << 20
 		cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.issue(t)
 		u.start(i+1, before)
 	}
@@ -281,7 +288,8 @@ func TestClusterUpgrade(t *testing.T) {
 	}
 	u.serve(2, 3)
 	u.answers(2, "twice", "1 <nil>")
-	if u.kill(1); old.confirmed+old.done > 0 {
+	u.kill(1)
+	if old.confirmed+old.done > 0 {
 		t.Errorf("the refused node has confirmed %d messages, and handled %d", old.confirmed, old.done)
 	}
 	u.ok(os.RemoveAll(dir))

@@ -39,9 +39,12 @@ func testMajorityAfterVanishedMachine(t *testing.T) {
 	c, check := newCluster(t), newCallers(t)
 	copying := new(sync.WaitGroup)
 	t.Cleanup(copying.Wait)
-	c.nodes[0], c.nodes[1] = new(Node), new(Node) // so that node 3 starts alone
+	// so that node 3 starts alone
+	c.nodes[0] = new(Node)
+	c.nodes[1] = new(Node)
 	err := c.start()
-	c.nodes[0], c.nodes[1] = nil, nil
+	c.nodes[0] = nil
+	c.nodes[1] = nil
 	check.ok(err)
 	tr := c.nodes[2].transport
 	check.ok(tr.listeners[0].Close())

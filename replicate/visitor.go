@@ -37,7 +37,8 @@ type recentAnswers [flightBatches]struct {
 func (h *hosting) keepAnswers(stream, seq uint64, entries []bourse.Entry) {
 	recent := h.answers[stream]
 	if recent == nil {
-		if recent = new(recentAnswers); h.answers == nil {
+		recent = new(recentAnswers)
+		if h.answers == nil {
 			h.answers = map[uint64]*recentAnswers{}
 		}
 		h.answers[stream] = recent
@@ -50,7 +51,8 @@ func (h *hosting) keepAnswers(stream, seq uint64, entries []bourse.Entry) {
 	for i := range entries {
 		b = wire.AppendBytes(wire.AppendUvarint(b, entries[i].Answer.Code), entries[i].Answer.Data)
 	}
-	at.seq, at.encoded = seq, b
+	at.seq = seq
+	at.encoded = b
 	h.each(stream, (*visitor).wake)
 }
 
@@ -80,7 +82,8 @@ func (l *shardLog) endVisits() { l.hosting.each(0, (*visitor).end) }
 func (l *shardLog) serveGuests(held bool) {
 	h := &l.hosting
 	if leader, term := l.ledBy(); leader != h.leader || term != h.term {
-		h.leader, h.term = leader, term
+		h.leader = leader
+		h.term = term
 		h.each(0, (*visitor).wake)
 		if leader == l.node.cfg.NodeID {
 			signal(l.node.placing.wake)
@@ -88,7 +91,8 @@ func (l *shardLog) serveGuests(held bool) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.held = held; !held {
+	h.held = held
+	if !held {
 		for _, entry := range h.waiting {
 			l.proposeForGuest(entry)
 		}
@@ -129,7 +133,8 @@ func (v *visitor) wake() {
 	}
 	go func() { // ends when there is no news. It only reads the log, which waits for it by replica.run
 		for v.work.Store(1); ; v.work.Store(1) {
-			if v.tell(); v.work.CompareAndSwap(1, 0) {
+			v.tell()
+			if v.work.CompareAndSwap(1, 0) {
 				return
 			}
 		}
@@ -161,7 +166,8 @@ func (v *visitor) tell() {
 	if len(b) > 0 {
 		out.send(verbNews, l.shard, v.number, b, nil)
 	} else if v.ended.Load() {
-		if v.gone = true; v.feed != nil {
+		v.gone = true
+		if v.feed != nil {
 			v.feed.Close()
 		}
 		l.hosting.mu.Lock()
@@ -186,7 +192,8 @@ func (v *visitor) appendNews(dst []byte) (_ []byte, news func([]byte) []byte) {
 		time.AfterFunc(l.node.cfg.RTT/5, v.wake)
 		return dst, nil
 	default:
-		if v.feed = l.sharer().Feed(v.session, v.wake); v.feed == nil {
+		v.feed = l.sharer().Feed(v.session, v.wake)
+		if v.feed == nil {
 			v.ended.Store(true)
 		}
 	}
@@ -199,10 +206,12 @@ func (v *visitor) appendNews(dst []byte) (_ []byte, news func([]byte) []byte) {
 	}
 	first := v.answered + 1
 	if at.id == v.stream && at.seq > v.answered {
-		first, v.answered = max(first, at.seq-min(at.seq, flightBatches)+1), at.seq
+		first = max(first, at.seq-min(at.seq, flightBatches)+1)
+		v.answered = at.seq
 	}
 	answers, gap, state := v.answered+1-first, v.gap.Swap(0), [3]uint64{leader, term, at.id}
-	if news = v.feed.Take(answers > 0); news == nil && gap == 0 && state == v.told {
+	news = v.feed.Take(answers > 0)
+	if news == nil && gap == 0 && state == v.told {
 		return dst, nil
 	}
 	v.told = state
@@ -344,7 +353,8 @@ func (g *guests) answer(ctx context.Context, l *shardLog, m visitMessage, seen u
 		}
 		break
 	}
-	if g.out.awaitRoom(); ctx.Err() != nil {
+	g.out.awaitRoom()
+	if ctx.Err() != nil {
 		return
 	}
 	if err != nil {

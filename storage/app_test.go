@@ -111,7 +111,8 @@ func (a *app) recover() error {
 	}
 	a.mu.Lock()
 	a.ops = a.ops[:a.last]
-	a.reported, a.synced = a.last, a.last
+	a.reported = a.last
+	a.synced = a.last
 	a.mu.Unlock()
 	return a.check()
 }
@@ -161,7 +162,9 @@ func (a *app) report(batch []Committed, err error) {
 	}
 	if a.wantMark {
 		m := a.log.Mark()
-		a.mark, a.state, a.wantMark = &m, a.encode(), false
+		a.state = a.encode()
+		a.mark = &m
+		a.wantMark = false
 	}
 }
 
@@ -241,7 +244,8 @@ func (a *app) wait() error {
 // writeCheckpoint marks at the report of a record of its own, and writes.
 func (a *app) writeCheckpoint(salt uint64) error {
 	a.mu.Lock()
-	a.wantMark, a.mark = true, nil
+	a.wantMark = true
+	a.mark = nil
 	a.mu.Unlock()
 	if err := a.append(op{salt: salt}); err != nil {
 		return err

@@ -308,7 +308,8 @@ func (r *restoring) run(from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if names = slices.DeleteFunc(names, isLitter); len(names) > 0 {
+	names = slices.DeleteFunc(names, isLitter)
+	if len(names) > 0 {
 		return fmt.Errorf("%w: the directory must be empty, but contains %s", fs.ErrExist, names[0])
 	}
 	t := tar.NewReader(from)

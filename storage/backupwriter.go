@@ -88,11 +88,14 @@ func (w *BackupWriter) endSegment() error {
 	sealRecord(b, offset, w.next-1)
 	err := w.writeSegment()
 	w.next++
-	w.first, w.segment = w.next, w.segment[:headerBytes]
+	w.first = w.next
+	w.segment = w.segment[:headerBytes]
 	full := roll.packed
 	next := rollView{segment: roll.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
-	full.sizes, full.marks = slices.Clone(full.sizes), slices.Clone(full.marks)
-	w.rolls, w.ends = append(w.rolls, next), append(w.ends, w.records)
+	full.sizes = slices.Clone(full.sizes)
+	full.marks = slices.Clone(full.marks)
+	w.rolls = append(w.rolls, next)
+	w.ends = append(w.ends, w.records)
 	return err
 }
 

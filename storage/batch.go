@@ -81,6 +81,9 @@ func (c *chunk) committed(from int, owner Payload) (t Committed) {
 func (c *chunk) commit(from int, owner Payload, t *Committed) {
 	r := c.mem[from:]
 	body := r[recordBytes : recordBytes+binary.LittleEndian.Uint32(r[4:])]
-	t.Stream, t.Sequence, t.Pos = streamOf(r), sequenceOf(r), at(c.segment, c.base+uint32(from))
-	t.Data, t.Owner = body[:len(body):len(body)], owner
+	t.Stream = streamOf(r)
+	t.Sequence = sequenceOf(r)
+	t.Pos = at(c.segment, c.base+uint32(from))
+	t.Data = body[:len(body):len(body)]
+	t.Owner = owner
 }

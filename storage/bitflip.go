@@ -33,7 +33,8 @@ func (l *Log) mend(f File, name string, spans []span, sum int64, diff uint32) bo
 	length := 0
 	for _, s := range slices.Backward(spans) {
 		for i := len(s.b) - 1; i >= 0; i-- {
-			if length++; length > mendMost {
+			length++
+			if length > mendMost {
 				return false
 			}
 			for bit := range change {

@@ -96,7 +96,8 @@ func (l *Log) newChunkLocked(size int) *chunk {
 		}
 		gone++
 	}
-	r.chunks, r.starts = slices.Delete(r.chunks, 0, gone), slices.Delete(r.starts, 0, gone)
+	r.chunks = slices.Delete(r.chunks, 0, gone)
+	r.starts = slices.Delete(r.starts, 0, gone)
 
 	c := &chunk{}
 	if need := size + headerBytes + endBytes; need > l.memory {
@@ -109,8 +110,12 @@ func (l *Log) newChunkLocked(size int) *chunk {
 		c.mem = wire.Unzeroed(l.memory)
 	}
 	limit := min(len(c.mem), int(l.current.size)-l.offset) - endBytes
-	c.segment, c.base, c.limit = l.current.number, uint32(l.offset), max(limit, 0)&^7
-	c.used, c.queued, c.pins = 0, 0, 0
+	c.segment = l.current.number
+	c.base = uint32(l.offset)
+	c.limit = max(limit, 0) &^ 7
+	c.used = 0
+	c.queued = 0
+	c.pins = 0
 	r.chunks = append(r.chunks, c)
 	r.starts = append(r.starts, at(c.segment, c.base))
 	r.bytes += len(c.mem)

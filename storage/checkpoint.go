@@ -71,7 +71,8 @@ func (l *Log) Mark() Mark {
 		base:   base{l.reported.end.segment(), l.reported.end.offset(), l.reported.next},
 		logged: l.logged.Load(),
 	}
-	m.rolls, m.refs = l.viewRollsLocked(), l.refs
+	m.rolls = l.viewRollsLocked()
+	m.refs = l.refs
 	l.marks++
 	m.generation = l.marks
 	l.segMu.RLock()
@@ -137,7 +138,9 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 	if l.checkpoint != "" && l.checkpoint != name {
 		l.remove(l.checkpoint) // an error does no harm: only the newest is valid
 	}
-	l.checkpoint, l.saved, l.savedGeneration = name, m.base.next, m.generation
+	l.checkpoint = name
+	l.saved = m.base.next
+	l.savedGeneration = m.generation
 	l.sinceBase.Store(m.logged)
 	l.rollMu.Lock()
 	l.checkpointRefs = m.refs
@@ -170,7 +173,8 @@ func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
 	if _, err := w.WriteTo(bw); err != nil {
 		return err
 	}
-	if bw.flush(); bw.err == nil && len(bw.block) == blockHeader {
+	bw.flush()
+	if bw.err == nil && len(bw.block) == blockHeader {
 		bw.put() // the empty block
 	}
 	l.checkpointBytes.Store(bw.offset)
@@ -315,7 +319,8 @@ func (l *Log) Checkpoint() (r io.ReadCloser, found bool, err error) {
 		return nil, false, fmt.Errorf("read checkpoint: %w", err)
 	}
 	if !l.tabled {
-		l.tabled, l.rolls = true, rolls
+		l.tabled = true
+		l.rolls = rolls
 		l.checkpointBytes.Store(size)
 	}
 	return struct {

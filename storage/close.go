@@ -72,7 +72,8 @@ func (l *Log) seal(err error) {
 	var next *segment
 	var number uint32 // 0: there is no next segment, so nothing proves the end record
 	if len(l.spares) > 0 {
-		next, l.spares = l.spares[0], l.spares[1:]
+		next = l.spares[0]
+		l.spares = l.spares[1:]
 		number = next.number
 	}
 	l.endLocked(number)
@@ -85,7 +86,8 @@ func (l *Log) seal(err error) {
 		l.segments[number] = next // so that Stats counts it
 		l.segMu.Unlock()
 	}
-	if err = l.flush(b); err == nil || isFull(err) {
+	err = l.flush(b)
+	if err == nil || isFull(err) {
 		if l.syncTo(l.file, l.written.Load()) != nil {
 			return // the log has failed
 		}
@@ -97,14 +99,16 @@ func (l *Log) seal(err error) {
 			size = headerBytes + endBytes
 		}
 		putSegmentHeader(h[:], segmentHeader{number, first, size})
-		if err = l.overwrite(next.file, h[:], 0); err == nil && size < next.size {
+		err = l.overwrite(next.file, h[:], 0)
+		if err == nil && size < next.size {
 			err = next.file.Truncate(size) // new records will go to another segment
 		}
 		if err == nil {
 			err = next.file.Sync()
 		}
 		if err == nil { // give back the unused end of the last segment
-			if err = l.file.file.Truncate(int64(end)); err == nil {
+			err = l.file.file.Truncate(int64(end))
+			if err == nil {
 				err = l.file.file.Sync()
 			}
 		}

@@ -87,7 +87,8 @@ func (l *Log) survey() (u usage, full bool) {
 		case s.stuck.Load() == nil:
 			u.garbage += max(s.length()-bytes, 0)
 			if share := float64(bytes) / float64(s.length()); u.best == nil || share < least {
-				u.best, least = s, share
+				u.best = s
+				least = share
 			}
 		}
 	}
@@ -257,7 +258,8 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 		for n < min(len(list), stepRecords) && bytes < stepBytes {
 			m := &list[n]
 			var err error
-			if body, err = l.readFile(s, m.at, m.home, 0, body[:0]); err != nil {
+			body, err = l.readFile(s, m.at, m.home, 0, body[:0])
+			if err != nil {
 				if l.segment(s.number) != s {
 					return nil // the segment was freed meanwhile
 				}
@@ -268,7 +270,8 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 				l.opts.Logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
 			}
-			if m.to, err = l.append(kindCopy, 0, false, adds, &copied{m.home, body}); err != nil {
+			m.to, err = l.append(kindCopy, 0, false, adds, &copied{m.home, body})
+			if err != nil {
 				return err
 			}
 			bytes += recordSize(len(body) + homeBytes)

@@ -72,7 +72,8 @@ func (k *keeper) open(t *testing.T, fs FS, segment int) {
 		require.NoError(t, errors.Join(err, r.Close()))
 		for ; len(b) > 0; b = b[24:] {
 			id, pos := binary.LittleEndian.Uint64(b), Position(binary.LittleEndian.Uint64(b[8:]))
-			k.at[id], k.size[id] = pos, int(binary.LittleEndian.Uint64(b[16:]))
+			k.size[id] = int(binary.LittleEndian.Uint64(b[16:]))
+			k.at[id] = pos
 			l.Keep(pos, 1)
 		}
 	}
@@ -85,7 +86,8 @@ func (k *keeper) applyLocked(batch []Committed) {
 		switch {
 		case id == 0:
 		case size >= 0:
-			k.at[id], k.size[id] = c.Pos, size
+			k.at[id] = c.Pos
+			k.size[id] = size
 			k.l.Keep(c.Pos, 1)
 		default:
 			k.l.Free(k.at[id])
@@ -111,7 +113,8 @@ func (k *keeper) commit(batch []Committed, err error) {
 		go func() { // ends with the checkpoint; rest waits for it
 			err := k.l.WriteCheckpoint(m, bytes.NewReader(state))
 			k.mu.Lock()
-			k.saving, k.saves = false, k.saves+1
+			k.saving = false
+			k.saves = k.saves + 1
 			if err != nil && k.err == nil {
 				k.err = err
 			}
@@ -169,7 +172,8 @@ func (k *keeper) rest(t *testing.T, fs *MemFS) (used, live int64) {
 		k.l.mu.Lock()
 		busy = busy || len(k.l.free) > keepFree || len(k.l.spares) < k.l.opts.Spare || !k.l.reserve.Load()
 		k.l.mu.Unlock()
-		if quiet++; busy {
+		quiet++
+		if busy {
 			quiet = 0
 		}
 	}

@@ -31,7 +31,8 @@ func copying(fs *MemFS) *FaultFS {
 
 // fullCopying returns a log with some records, at rest on a full file system of that kind. again has what Options.Soon was given last.
 func fullCopying(t *testing.T) (fs *MemFS, a *app, again *atomic.Pointer[func()]) {
-	fs, again = &MemFS{}, &atomic.Pointer[func()]{}
+	fs = &MemFS{}
+	again = &atomic.Pointer[func()]{}
 	fs.SetCapacity(100 * testSegment)
 	return fs, fillCopying(t, fs, Options{FS: copying(fs), SegmentBytes: testSegment, Soon: func(f func()) { again.Store(&f) }}), again
 }

@@ -83,7 +83,8 @@ func atEveryCall(fs *MemFS, what string, rng *source, pick func() bool, view fun
 			found := synced
 			switch mode {
 			case CrashKept:
-				synced, found = reported, reported
+				synced = reported
+				found = reported
 			case CrashKilled:
 				found = reported
 			}
@@ -143,7 +144,8 @@ func recoverImage(im image, rng *source, nested func() bool, n *crashCounts) err
 	_, synced, _ := a.view()
 	crashed := im.fs.Crash(CrashModes[rng.Intn(len(CrashModes))], rng.Intn)
 	ops, _, _ := a.view()
-	if err = errors.Join(err, a.log.Close()); err == nil && deeper.Load() != nil {
+	err = errors.Join(err, a.log.Close())
+	if err == nil && deeper.Load() != nil {
 		return *deeper.Load()
 	} else if err != nil {
 		return fmt.Errorf("%s: then: %w", im.what, err)

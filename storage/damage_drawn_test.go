@@ -58,7 +58,8 @@ func newGround(t *testing.T, rng *rand.Rand) *ground {
 	a.mu.Lock()
 	last := a.live[a.last]
 	a.mu.Unlock()
-	g.newest, g.last = filepath.Base(a.log.segmentName(last.segment())), int64(last.offset())
+	g.newest = filepath.Base(a.log.segmentName(last.segment()))
+	g.last = int64(last.offset())
 	killed := g.fs.Crash(CrashKept, nil)
 	require.NoError(t, a.log.Close())
 	if !g.closed {

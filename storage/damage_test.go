@@ -56,7 +56,8 @@ func tryDamaged(t *testing.T, fs *MemFS, file, what string, ops []op, least int)
 	a := newApp()
 	var err error
 	patience.Within(what, func() {
-		if err = a.open("d", crashOptions(fs), ops); err == nil {
+		err = a.open("d", crashOptions(fs), ops)
+		if err == nil {
 			require.GreaterOrEqual(t, int(a.last), least, what)
 			require.NoError(t, a.log.Close(), what)
 		}

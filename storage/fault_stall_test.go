@@ -23,7 +23,8 @@ func settled(moved func() int) {
 	for still := 0; still < 100; still++ {
 		runtime.Gosched()
 		if now := moved(); now != last {
-			last, still = now, 0
+			last = now
+			still = 0
 		}
 	}
 }
@@ -76,7 +77,9 @@ func stallAt(t *testing.T, seed int64, n int) string {
 		cut := fs.Crash(mode, cuts.Intn)
 		ops, _, _ := a.view()
 		if !opened.Load() {
-			ops, synced, reported = found, durable, len(found)
+			ops = found
+			synced = durable
+			reported = len(found)
 		}
 		if mode == CrashKept || mode == CrashKilled {
 			synced = reported
@@ -113,7 +116,8 @@ func TestEveryCallStalls(t *testing.T) {
 		for n, more := 1, true; more; n++ {
 			patience.Within(fmt.Sprintf("seed %d, call %d hangs: all", seed, n), func() {
 				op := stallAt(t, seed, n)
-				if more = op != ""; more {
+				more = op != ""
+				if more {
 					points++
 					ops[op]++
 				}

@@ -131,7 +131,8 @@ func makeDir(files FS, dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrPermission) { // a directory that we may not read was not made by us
 		return err
 	}
-	if err = files.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
+	err = files.Mkdir(dir)
+	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return files.SyncDir(above)

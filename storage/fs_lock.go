@@ -26,7 +26,8 @@ func lockedShared(f *os.File, err error) (io.Closer, error) { return lockFile(f,
 func lockFile(f *os.File, err error, shared bool) (io.Closer, error) {
 	last := ""
 	if err == nil {
-		if err = tryLock(f, shared); err == nil {
+		err = tryLock(f, shared)
+		if err == nil {
 			if !shared {
 				sign(f)
 			}

@@ -36,7 +36,8 @@ type access struct {
 // accessIn returns the access for new files in dir. If ok is false there is nothing to follow or to beware of: only this user can write to
 // dir and its group gets no access, or the system has no owners.
 func accessIn(dir fs.FileInfo) (a access, ok bool) {
-	if a.owners, ok = ownersOf(dir); !ok {
+	a.owners, ok = ownersOf(dir)
+	if !ok {
 		return a, false
 	}
 	switch mode := dir.Mode(); {
@@ -119,7 +120,8 @@ func (r *osRoot) createAs(a access, path string, place func(temp, name string) e
 	if err != nil {
 		return explain(pathError(err, path))
 	}
-	if err = cmp.Or(a.give(f, 0o600), f.Close()); err == nil {
+	err = cmp.Or(a.give(f, 0o600), f.Close())
+	if err == nil {
 		err = place(temp, r.name(path))
 	}
 	_ = r.root.Remove(temp) // it is gone after a rename
@@ -156,7 +158,8 @@ func (r *osRoot) mkdirAs(a access, path string) error {
 	if err != nil {
 		return explain(pathError(err, path))
 	}
-	if err = r.giveDir(a, temp); err == nil {
+	err = r.giveDir(a, temp)
+	if err == nil {
 		err = r.root.Rename(temp, name) // fs.ErrExist if another process was faster
 	}
 	if err != nil {
@@ -218,7 +221,8 @@ func (r *osRoot) openToWrite(path string) (*os.File, error) {
 	info, err := r.stillNamed(f, r.name(path))
 	if err == nil && linksOf(info) > 1 {
 		var dir fs.FileInfo
-		if dir, err = r.self.Stat(); err == nil {
+		dir, err = r.self.Stat()
+		if err == nil {
 			if of, _ := ownersOf(dir); of.user != 0 || dir.Mode()&0o022 != 0 {
 				err = &fs.PathError{Op: "open", Path: path, Err: errLinked}
 			}

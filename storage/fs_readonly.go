@@ -122,7 +122,8 @@ func (s *shadowFS) Open(name string) (File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.opened == 0 && f.lower > 0 {
-		if f.disk, err = s.disk.openRead(f.name); err != nil {
+		f.disk, err = s.disk.openRead(f.name)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -290,7 +291,8 @@ func (f *shadowFile) Truncate(size int64) error {
 			clear(p[size-off:])
 		}
 	}
-	f.lower, f.size = min(f.lower, size), size
+	f.lower = min(f.lower, size)
+	f.size = size
 	return nil
 }
 

@@ -52,7 +52,8 @@ func TestShadowAsDisk(t *testing.T) {
 			var p pair
 			both(func(fs FS, dir string) error {
 				f, err := fs.Create(filepath.Join(dir, name))
-				p.shadow, p.disk = p.disk, f
+				p.shadow = p.disk
+				p.disk = f
 				return err
 			})
 			open[name] = pair{p.shadow, p.disk}
@@ -60,7 +61,8 @@ func TestShadowAsDisk(t *testing.T) {
 			var p pair
 			both(func(fs FS, dir string) error {
 				f, err := fs.Open(filepath.Join(dir, name))
-				p.shadow, p.disk = p.disk, f
+				p.shadow = p.disk
+				p.disk = f
 				return err
 			})
 			if p.disk != nil && p.shadow != nil {

@@ -40,7 +40,8 @@ func sealCheckpoint(b []byte) []byte {
 		block := b[at : at+blockHeader+n]
 		crc = blockSum(crc, block)
 		le.PutUint32(block[4:], crc)
-		if at += len(block); n == 0 {
+		at += len(block)
+		if n == 0 {
 			break
 		}
 	}

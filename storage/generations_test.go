@@ -41,7 +41,8 @@ func crashChain(seed int64, opens, full *int) error {
 		} else {
 			err = errors.Join(a.work(rng, 60), a.check(), a.room(a.log.Close()))
 		}
-		if *full += a.refused; err != nil {
+		*full += a.refused
+		if err != nil {
 			return fmt.Errorf("%s: %w", im.what, err)
 		}
 		if next == nil {

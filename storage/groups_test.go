@@ -60,11 +60,14 @@ func (g *group) take(o groupOp, pos Position) (gone []Position) {
 	case groupEntry:
 		n := o.index - g.first
 		gone = append(gone, g.at[n:]...)
-		g.at, g.ids = append(g.at[:n:n], pos), append(g.ids[:n:n], o.id)
+		g.at = append(g.at[:n:n], pos)
+		g.ids = append(g.ids[:n:n], o.id)
 	case groupCut:
 		n := o.index - g.first
 		gone = append(gone, g.at[:n]...)
-		g.at, g.ids, g.first = g.at[n:], g.ids[n:], o.index
+		g.at = g.at[n:]
+		g.ids = g.ids[n:]
+		g.first = o.index
 	case groupState:
 		g.state = o.salt
 	}
@@ -88,7 +91,9 @@ type groupOwner struct {
 }
 
 func (g *groupOwner) open(fs FS, ops []groupOp) error {
-	g.cond.L, g.ops, g.mark = &g.mu, ops, make(chan Mark, 1)
+	g.cond.L = &g.mu
+	g.ops = ops
+	g.mark = make(chan Mark, 1)
 	for i := range g.all {
 		g.all[i].first = 1
 	}
@@ -103,16 +108,23 @@ func (g *groupOwner) open(fs FS, ops []groupOp) error {
 	}
 	if found {
 		b, err := io.ReadAll(r)
-		if err = errors.Join(err, r.Close()); err != nil {
+		err = errors.Join(err, r.Close())
+		if err != nil {
 			return err
 		}
-		next := func() (v uint64) { v, b = binary.LittleEndian.Uint64(b), b[8:]; return v }
+		next := func() (v uint64) {
+			v = binary.LittleEndian.Uint64(b)
+			b = b[8:]
+			return v
+		}
 		g.last = next()
 		for i := range g.all {
 			gr := &g.all[i]
-			gr.first, gr.state = next(), next()
+			gr.first = next()
+			gr.state = next()
 			for range next() {
-				gr.ids, gr.at = append(gr.ids, next()), append(gr.at, Position(next()))
+				gr.ids = append(gr.ids, next())
+				gr.at = append(gr.at, Position(next()))
 				l.Keep(gr.at[len(gr.at)-1], 1)
 			}
 		}
@@ -122,7 +134,8 @@ func (g *groupOwner) open(fs FS, ops []groupOp) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ops, g.synced = g.ops[:g.last], g.last
+	g.ops = g.ops[:g.last]
+	g.synced = g.last
 	return nil
 }
 
@@ -161,7 +174,8 @@ func (g *groupOwner) commit(batch []Committed, err error) {
 		}
 	}
 	if g.want {
-		g.want, g.state = false, g.encode()
+		g.state = g.encode()
+		g.want = false
 		g.mark <- g.l.Mark()
 	}
 }
@@ -217,13 +231,16 @@ func (g *groupOwner) work(rng *rand.Rand, tails *[groups]struct{ first, next uin
 	case n < 2:
 		o.what = groupState
 	case n < 5 && t.next > t.first:
-		o.what, o.index = groupCut, t.first+1+uint64(rng.Intn(int(t.next-t.first)))
+		o.index = t.first + 1 + uint64(rng.Intn(int(t.next-t.first)))
+		o.what = groupCut
 		t.first = o.index
 	case n < 7 && t.next > t.first: // another leader
-		o.index, o.size = t.first+uint64(rng.Intn(int(t.next-t.first))), rng.Intn(400)
+		o.index = t.first + uint64(rng.Intn(int(t.next-t.first)))
+		o.size = rng.Intn(400)
 		t.next = o.index + 1
 	default:
-		o.index, o.size = t.next, rng.Intn(400)
+		o.size = rng.Intn(400)
+		o.index = t.next
 		t.next++
 	}
 	g.ops = append(g.ops, o)
@@ -235,7 +252,8 @@ func (g *groupOwner) tails() (tails [groups]struct{ first, next uint64 }) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for i := range g.all {
-		tails[i].first, tails[i].next = g.all[i].first, g.all[i].first+uint64(len(g.all[i].at))
+		tails[i].next = g.all[i].first + uint64(len(g.all[i].at))
+		tails[i].first = g.all[i].first
 	}
 	return tails
 }
@@ -275,14 +293,16 @@ func TestGroupsOfAnotherOwner(t *testing.T) {
 			}
 		}
 		g.mu.Lock()
-		synced, ops = g.synced, g.ops
+		synced = g.synced
+		ops = g.ops
 		require.NoError(t, g.err)
 		g.mu.Unlock()
 		crashed := fs.Crash(CrashModes[rng.Intn(len(CrashModes))], rng.Intn)
 		require.NoError(t, g.l.Close())
 		moved += g.l.Stats().Moved
 		if rng.Intn(8) == 0 { // closed in good order
-			synced, ops = uint64(len(g.ops)), g.ops
+			synced = uint64(len(g.ops))
+			ops = g.ops
 			continue
 		}
 		fs = crashed

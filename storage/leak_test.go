@@ -93,7 +93,8 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	names, err := left.ReadDir("d")
 	require.NoError(t, err)
 	for _, name := range names { // no spare: the open makes two segments, one to go on in and then another
-		if name = l.path(name); name != first && filepath.Ext(name) == filepath.Ext(first) {
+		name = l.path(name)
+		if name != first && filepath.Ext(name) == filepath.Ext(first) {
 			require.NoError(t, left.Remove(name))
 		}
 	}

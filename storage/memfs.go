@@ -104,7 +104,8 @@ func (c *content) readAt(b []byte, offset int64) (n int, err error) {
 		} else {
 			clear(b[n : n+k])
 		}
-		n, offset = n+k, offset+int64(k)
+		n = n + k
+		offset = offset + int64(k)
 	}
 	if n < len(b) {
 		return n, io.EOF
@@ -126,7 +127,8 @@ func (c *content) writeAt(b []byte, offset int64) {
 		if c.pages[i] != nil {
 			copy(c.pages[i][o:], b[:k])
 		}
-		b, offset = b[k:], offset+int64(k)
+		b = b[k:]
+		offset = offset + int64(k)
 	}
 }
 
@@ -212,7 +214,8 @@ func (m *MemFS) Mkdir(dir string) error {
 func (m *MemFS) findLocked(dir string) *memDir {
 	dir = filepath.Clean(dir)
 	if m.dirs == nil {
-		m.dirs, m.locks = map[string]*memDir{}, map[string]bool{}
+		m.dirs = map[string]*memDir{}
+		m.locks = map[string]bool{}
 	}
 	if m.dirs[dir] == nil && filepath.Dir(dir) == dir {
 		m.dirs[dir] = newMemDir(true)
@@ -554,7 +557,8 @@ func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 				clones[node] = node.crash(mode, choose)
 				out.used.Add(clones[node].now.size)
 			}
-			e.names[n], e.durable[n] = clones[node], clones[node]
+			e.names[n] = clones[node]
+			e.durable[n] = clones[node]
 		}
 		out.dirs[dir] = e
 	}
@@ -626,7 +630,8 @@ func (n *memNode) crash(mode CrashMode, choose func(n int) int) *memNode {
 				if _, ok := keep[sector]; !ok {
 					keep[sector] = choose(writes[sector] + 1)
 				}
-				if keep[sector]--; keep[sector] >= 0 {
+				keep[sector]--
+				if keep[sector] >= 0 {
 					c.writeAt(data, offset)
 				}
 			})

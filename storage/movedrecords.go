@@ -34,7 +34,8 @@ func writeTable(w io.Writer, views []rollView) error {
 		v := &views[i]
 		if v.packed != nil {
 			v.packed.fill(&unpacked)
-			unpacked.segment, v = v.segment, &unpacked
+			unpacked.segment = v.segment
+			v = &unpacked
 		}
 		buf = binary.AppendUvarint(buf, uint64(v.segment-last))
 		last = v.segment
@@ -97,7 +98,8 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 				fail(cmpErr(err, errTable))
 				return failed
 			}
-			roll.offsets, roll.sizes = append(roll.offsets, uint32(offset)), append(roll.sizes, size)
+			roll.offsets = append(roll.offsets, uint32(offset))
+			roll.sizes = append(roll.sizes, size)
 			if moved {
 				roll.where = append(roll.where, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
 			}
@@ -106,7 +108,9 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 			return failed
 		}
 		roll.refs = make([]uint8, count)
-		roll.offsets, roll.sizes, roll.where = slices.Clip(roll.offsets), slices.Clip(roll.sizes), slices.Clip(roll.where)
+		roll.offsets = slices.Clip(roll.offsets)
+		roll.sizes = slices.Clip(roll.sizes)
+		roll.where = slices.Clip(roll.where)
 		rolls[uint32(segment)] = roll
 	}
 	return failed

@@ -120,7 +120,8 @@ func (f *segmentFile) open(how func(string) (File, error), leave int) error {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.opens.Add(1)
-		f.file, f.opening = file, false
+		f.file = file
+		f.opening = false
 		f.state.Store(2)
 		t.changed.Broadcast()
 		return nil
@@ -154,7 +155,8 @@ func (f *segmentFile) reserve() (mine bool, _ error) {
 		case len(t.list) >= t.limit && slices.ContainsFunc(t.list, func(other *segmentFile) bool { return other.opening }):
 			t.changed.Wait()
 		default: // there is room, or failed writes of a salvage have left no file that could ever be closed
-			f.opening, t.list = true, append(t.list, f)
+			t.list = append(t.list, f)
+			f.opening = true
 			return true, nil
 		}
 	}
@@ -205,7 +207,8 @@ func (t *openFiles) evictOrWaitLocked(leave int) bool {
 		if f.opening || f.pinned || f.dirty.Load() {
 			continue
 		}
-		if candidates++; f.state.Load() == 1 && (oldest == nil || f.read.Load() < oldest.read.Load()) {
+		candidates++
+		if f.state.Load() == 1 && (oldest == nil || f.read.Load() < oldest.read.Load()) {
 			oldest = f
 		}
 	}
@@ -293,7 +296,8 @@ func (f *segmentFile) closeLocked() error {
 		f.all.changed.Wait()
 	}
 	wasOpen := !f.closed && f.state.Load() > 0
-	if f.closed = true; !wasOpen {
+	f.closed = true
+	if !wasOpen {
 		return nil
 	}
 	f.all.dropLocked(f)

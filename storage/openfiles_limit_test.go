@@ -53,7 +53,8 @@ func (l *limitedFS) count(name string, how func(string) (File, error)) (File, er
 	if err != nil {
 		return nil, err
 	}
-	if l.open++; strings.HasSuffix(name, segmentSuffix) {
+	l.open++
+	if strings.HasSuffix(name, segmentSuffix) {
 		l.segments++
 		l.most = max(l.most, l.segments)
 	}
@@ -87,7 +88,8 @@ func (f *limitedFile) Sync() error {
 func (f *limitedFile) Close() error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
-	if f.fs.open--; strings.HasSuffix(f.name, segmentSuffix) {
+	f.fs.open--
+	if strings.HasSuffix(f.name, segmentSuffix) {
 		f.fs.segments--
 	}
 	if f.dirty.Load() {
@@ -98,7 +100,8 @@ func (f *limitedFile) Close() error {
 
 func fewFiles(files FS) Options {
 	o := crashOptions(files)
-	o.OpenSegments, o.AheadBytes = leastOpenSegments, -1
+	o.OpenSegments = leastOpenSegments
+	o.AheadBytes = -1
 	return o
 }
 
@@ -176,7 +179,8 @@ func TestOpenSegmentsAreBounded(t *testing.T) {
 	for _, spare := range []int{2, 40} {
 		files := &limitedFS{FS: newHolding()}
 		o := fewFiles(files)
-		o.Spare, o.AheadBytes = spare, 0
+		o.Spare = spare
+		o.AheadBytes = 0
 		a := backlog(t, o)
 		require.NoError(t, a.check())
 		require.NoError(t, a.log.Close())
@@ -293,7 +297,8 @@ func TestWriterWaitsForDescriptor(t *testing.T) {
 	files := &limitedFS{FS: &MemFS{}}
 	o := fewFiles(files)
 	waits := make(chan func(), 1)
-	o.Spare, o.Soon = 40, func(again func()) {
+	o.Spare = 40
+	o.Soon = func(again func()) {
 		select {
 		case waits <- again:
 		default:

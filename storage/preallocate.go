@@ -242,7 +242,8 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 		return nil, nil
 	}
 	if err == nil {
-		old.number, old.file = number, l.segmentFile(number)
+		old.file = l.segmentFile(number)
+		old.number = number
 		err = l.fs.SyncDir(l.dir)
 	}
 	if err == nil {
@@ -259,7 +260,8 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 // allocated. It stops writing zeros as soon as the segment is needed.
 func (l *Log) createSegment(number uint32, size int64, fill bool) (s *segment, err error) {
 	f := l.segmentFile(number)
-	if err = f.create(); err != nil {
+	err = f.create()
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -268,7 +270,8 @@ func (l *Log) createSegment(number uint32, size int64, fill bool) (s *segment, e
 			_ = l.fs.Remove(f.name) // if it stays, Open sees that it was never used
 		}
 	}()
-	if err = f.Allocate(size); err != nil {
+	err = f.Allocate(size)
+	if err != nil {
 		return nil, err
 	}
 	for at := int64(0); fill && at < size && !l.hurry(); {
@@ -278,13 +281,16 @@ func (l *Log) createSegment(number uint32, size int64, fill bool) (s *segment, e
 		}
 		at += int64(n)
 	}
-	if err = f.Sync(); err != nil {
+	err = f.Sync()
+	if err != nil {
 		return nil, err
 	}
-	if err = l.fs.SyncDir(l.dir); err != nil {
+	err = l.fs.SyncDir(l.dir)
+	if err != nil {
 		return nil, err
 	}
-	if err = f.pinSpare(); err != nil {
+	err = f.pinSpare()
+	if err != nil {
 		return nil, err
 	}
 	return &segment{number: number, file: f, size: size}, nil
@@ -298,7 +304,8 @@ const bulkBytes = 128 << 10
 func (l *Log) bulk() bool {
 	syncs, written := l.counts.syncs.Load(), l.counts.written.Load()
 	n, bytes := syncs-l.looked.syncs, written-l.looked.written
-	l.looked.syncs, l.looked.written = syncs, written
+	l.looked.syncs = syncs
+	l.looked.written = written
 	return n > 0 && bytes/n >= bulkBytes
 }
 
@@ -365,7 +372,8 @@ func (l *Log) lendReserve() bool {
 		return false
 	}
 	l.blocks.Lock()
-	if l.lent = l.useReserve(); !l.lent {
+	l.lent = l.useReserve()
+	if !l.lent {
 		l.blocks.Unlock()
 	}
 	return l.lent
@@ -481,8 +489,10 @@ func (l *Log) weigh(bytes int, again, idle bool) {
 	l.churn += int64(bytes)
 	churn := l.churn
 	enough := churn >= int64(l.opts.SegmentBytes)/weighEvery
-	if again = again || l.emptied; again || enough {
-		l.churn, l.emptied = 0, false
+	again = again || l.emptied
+	if again || enough {
+		l.churn = 0
+		l.emptied = false
 	}
 	l.rollMu.Unlock()
 	if enough {
@@ -507,7 +517,8 @@ func (l *Log) weigh(bytes int, again, idle bool) {
 // one caller is idle after each batch, and a survey for each would cost time for each segment.
 func (l *Log) stillTidy(churn int64) bool {
 	u := l.weighed
-	u.garbage, u.live = u.garbage+churn, u.live-churn
+	u.garbage = u.garbage + churn
+	u.live = u.live - churn
 	return u.live > 0 && u.garbage <= l.slack(u, false) && l.worth(u, false) == 0 && l.due.Load() == 0
 }
 

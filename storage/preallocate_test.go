@@ -43,7 +43,8 @@ func TestReclaimBesideReaders(t *testing.T) {
 		for _, c := range batch {
 			l.Keep(c.Pos, 2)
 			l.Free(c.Pos)
-			c.Data, c.Stream = nil, binary.LittleEndian.Uint64(c.Data)
+			c.Stream = binary.LittleEndian.Uint64(c.Data)
+			c.Data = nil
 			recent = append(recent, c)
 			if len(recent) > window {
 				l.Free(recent[len(recent)-1-window].Pos)

@@ -201,7 +201,9 @@ func (l *Log) Stats() Stats {
 	l.rollMu.Unlock()
 	st.Moved = l.counts.moved.Load()
 	st.Batches = l.counts.batches.Load()
-	st.Syncs, st.Written = l.counts.syncs.Load(), l.counts.written.Load()
-	st.CacheHits, st.DiskReads = l.cacheHits.Load(), l.counts.diskReads.Load()
+	st.Syncs = l.counts.syncs.Load()
+	st.Written = l.counts.written.Load()
+	st.CacheHits = l.cacheHits.Load()
+	st.DiskReads = l.counts.diskReads.Load()
 	return st
 }

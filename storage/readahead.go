@@ -175,7 +175,8 @@ func (rs *runs) find(pos Position) (best *run, what runIs) {
 		if is := r.is(pos); is == runHas {
 			return r, is
 		} else if is > what {
-			best, what = r, is
+			best = r
+			what = is
 		}
 	}
 	return best, what
@@ -218,15 +219,19 @@ func (rs *runs) toLoad(r *run, pos Position, size int) *run {
 	case rs.follow(pos, pos+Position(recordSize(size))) < runMisses:
 		return nil
 	default:
-		if r = rs.fresh(); r == nil {
+		r = rs.fresh()
+		if r == nil {
 			return nil
 		}
 		r.window = rs.usual
 	}
 	rs.fit(r)
 	r.claims.clear()
-	r.loading, r.served, r.used = true, 0, rs.reads
-	r.from, r.to = pos, pos
+	r.loading = true
+	r.served = 0
+	r.used = rs.reads
+	r.from = pos
+	r.to = pos
 	return r
 }
 
@@ -244,11 +249,13 @@ func (rs *runs) follow(pos, end Position) uint8 {
 		rs.misses[i]++
 		n := rs.misses[i]
 		if n >= runMisses {
-			rs.trails[i], rs.misses[i] = 0, 0
+			rs.trails[i] = 0
+			rs.misses[i] = 0
 		}
 		return n
 	}
-	rs.trails[rs.next], rs.misses[rs.next] = end, 1
+	rs.trails[rs.next] = end
+	rs.misses[rs.next] = 1
 	rs.next = (rs.next + 1) % trailLimit
 	return 1
 }
@@ -309,7 +316,9 @@ func (rs *runs) fit(r *run) {
 // memoryStats fills in the fields about memory.
 func (l *Log) memoryStats(st *Stats) {
 	l.runs.mu.Lock()
-	st.AheadHits, st.AheadRuns, st.AheadRead = l.runs.hits, l.runs.loads, l.runs.loaded
+	st.AheadHits = l.runs.hits
+	st.AheadRuns = l.runs.loads
+	st.AheadRead = l.runs.loaded
 	st.Ahead = int64(l.runs.bytes)
 	l.runs.mu.Unlock()
 	l.cacheMu.RLock()

@@ -57,7 +57,8 @@ func fill(t testing.TB, o Options, fs FS, n int, size func(i int) int) *filled {
 		return nil
 	}}
 	kept := 0
-	o.CacheBytes, o.Commit = -1, func(batch []Committed, err error) {
+	o.CacheBytes = -1
+	o.Commit = func(batch []Committed, err error) {
 		for _, c := range batch { // at once, or the log would take them for garbage
 			if kept < n {
 				f.Keep(c.Pos, 1)
@@ -147,7 +148,8 @@ func TestRunsTellTheSystem(t *testing.T) {
 	f.mu.Lock()
 	f.segMu.Lock()
 	for number, s := range f.segments {
-		if files[number] = (&toldFile{File: s.file.file}); s != f.current { // the log may still write a record of its own to that
+		files[number] = (&toldFile{File: s.file.file})
+		if s != f.current { // the log may still write a record of its own to that
 			s.file.file = files[number]
 		}
 	}
@@ -287,7 +289,8 @@ func TestRunsAny(t *testing.T) {
 		places := make([]int, 1+rng.Intn(10))
 		for range 6000 {
 			p := &places[rng.Intn(len(places))]
-			if *p += 1 + rng.Intn(2); rng.Intn(200) == 0 || *p >= len(f.at) {
+			*p += 1 + rng.Intn(2)
+			if rng.Intn(200) == 0 || *p >= len(f.at) {
 				*p = rng.Intn(len(f.at))
 			}
 			hint := []int{0, f.sizes[*p], f.sizes[*p] + 100}[rng.Intn(3)]

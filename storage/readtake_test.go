@@ -72,7 +72,8 @@ func TestTake(t *testing.T) {
 						} else {
 							refused.Add(1)
 							var err error
-							if b, err = l.Read(all[i].Pos, size, nil); err != nil {
+							b, err = l.Read(all[i].Pos, size, nil)
+							if err != nil {
 								t.Errorf("record %d: %v", i, err)
 							}
 						}

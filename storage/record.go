@@ -89,7 +89,10 @@ func putRecord(b []byte, n int, seq uint64, segment uint32, k kind, flags byte, 
 	le.PutUint32(b[4:], uint32(n))
 	le.PutUint64(b[8:], seq)
 	le.PutUint32(b[16:], segment)
-	b[20], b[21], b[22], b[23] = byte(k), flags, 0, 0
+	b[20] = byte(k)
+	b[21] = flags
+	b[22] = 0
+	b[23] = 0
 	le.PutUint64(b[24:], stream)
 	clear(b[recordBytes+n : recordSize(n)])
 }
@@ -151,7 +154,8 @@ func decodeRecord(b []byte, segment, offset uint32) (r record, bad string) {
 	case r.kind == kindCopy && n >= homeBytes:
 	case r.kind == kindMove && n > 0 && n%moveBytes == 0:
 	case r.kind == kindEnd && n == endBytes-recordBytes:
-		r.next, r.first = le.Uint32(r.payload), le.Uint64(r.payload[8:])
+		r.next = le.Uint32(r.payload)
+		r.first = le.Uint64(r.payload[8:])
 	default:
 		return r, fmt.Sprintf("a record of kind %d and length %d", r.kind, n)
 	}
@@ -204,7 +208,8 @@ func findRecord(b []byte, segment, base uint32, start int, after uint64, budget 
 		if n > maxPayload || recordSize(int(n)) > len(b)-i {
 			continue
 		}
-		if *budget -= recordSize(int(n)); *budget < 0 {
+		*budget -= recordSize(int(n))
+		if *budget < 0 {
 			*budget = -1
 			return -1, record{}
 		}

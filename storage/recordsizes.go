@@ -40,9 +40,12 @@ func (r *recordSizes) offset(i int) uint32 {
 
 // fill overwrites the records of v, and reuses its memory.
 func (r *recordSizes) fill(v *rollView) {
-	v.offsets, v.sizes = v.offsets[:0], v.sizes[:0]
+	v.offsets = v.offsets[:0]
+	v.sizes = v.sizes[:0]
 	for i, m := 0, r.marks[0]; i < r.n; i++ {
 		size, after := r.next(m)
-		v.offsets, v.sizes, m = append(v.offsets, m.offset), append(v.sizes, sizeClass(size)), after
+		v.sizes = append(v.sizes, sizeClass(size))
+		v.offsets = append(v.offsets, m.offset)
+		m = after
 	}
 }

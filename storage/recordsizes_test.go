@@ -16,7 +16,8 @@ func TestRecordSizesAgreeWithARoll(t *testing.T) {
 		for offset := uint32(headerBytes); packed.n < n; {
 			size := recordSize(rng.Intn(1 << rng.Intn(21)))
 			packed.add(offset, size)
-			want.offsets, want.sizes = append(want.offsets, offset), append(want.sizes, sizeClass(size))
+			want.sizes = append(want.sizes, sizeClass(size))
+			want.offsets = append(want.offsets, offset)
 			offset += uint32(size)
 		}
 		for i, offset := range want.offsets {

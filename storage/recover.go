@@ -106,9 +106,12 @@ func Open(dir string, opts Options) (*Log, error) {
 		wrote: make(chan *batch, commitAhead), done: make(chan *batch, commitAhead), open: &batch{},
 		memory: min(chunkBytes, opts.SegmentBytes+headerBytes+endBytes),
 	}
-	l.runs.budget, l.runs.usual = max(opts.AheadBytes, 0), runUsual
+	l.runs.budget = max(opts.AheadBytes, 0)
+	l.runs.usual = runUsual
 	l.files.limit = max(opts.OpenSegments, leastOpenSegments)
-	l.work.L, l.room.L, l.files.changed.L = &l.mu, &l.mu, &l.files.mu
+	l.work.L = &l.mu
+	l.room.L = &l.mu
+	l.files.changed.L = &l.files.mu
 	if err := l.openDir(); err != nil {
 		l.closeFiles()
 		logging.Flush(opts.Logger)
@@ -146,7 +149,8 @@ func (l *Log) openDir() error {
 		if err := l.createDir(names); err != nil {
 			return err
 		}
-		if names, err = l.fs.ReadDir(l.dir); err != nil {
+		names, err = l.fs.ReadDir(l.dir)
+		if err != nil {
 			return err
 		}
 	} else if err := l.checkFormat(names); err != nil {
@@ -160,7 +164,8 @@ func (l *Log) openDir() error {
 		return err
 	}
 	if l.opts.salvage != nil {
-		if names, err = l.prepareSalvage(names); err != nil {
+		names, err = l.prepareSalvage(names)
+		if err != nil {
 			return err
 		}
 	}
@@ -255,7 +260,8 @@ func (l *Log) readFormat() (v int, content []byte, err error) {
 	content = content[:n]
 	text, ours := strings.CutPrefix(string(content), formatPrefix)
 	text, whole := strings.CutSuffix(text, "\n")
-	if v, err = strconv.Atoi(text); !ours || !whole || err != nil || v < 1 {
+	v, err = strconv.Atoi(text)
+	if !ours || !whole || err != nil || v < 1 {
 		v = 0
 	}
 	return v, content, nil
@@ -302,7 +308,9 @@ func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
 		for _, seq := range all[:len(all)-1] {
 			l.remove(l.checkpointName(seq))
 		}
-		l.base, live, l.saved = m.base, m.live, m.base.next
+		live = m.live
+		l.saved = m.base.next
+		l.base = m.base
 	}
 	l.reported = reported{l.base.next, at(l.base.segment, l.base.offset)}
 	return live, nil
@@ -325,8 +333,10 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 	if bad != "" {
 		return s, nil
 	}
-	if s.header = h.segment == number; s.header {
-		s.first, s.begun = h.first, h.size
+	s.header = h.segment == number
+	if s.header {
+		s.first = h.first
+		s.begun = h.size
 	} else {
 		s.first = uint64(h.segment)
 	}
@@ -528,7 +538,9 @@ func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 					return tail{}, err
 				}
 			}
-			number, offset, seq = end.next, headerBytes, end.first
+			number = end.next
+			offset = headerBytes
+			seq = end.first
 			continue
 		}
 		t := tail{segment: s, offset: offset + uint32(i), seq: seq, touched: i > 0 || offset > headerBytes}
@@ -607,7 +619,8 @@ func (l *Log) judge(t tail, rest []byte, older, ended bool, bad string) (tail, e
 	n := t.segment.number
 	wanted := fmt.Sprintf("the record of sequence %d", t.seq)
 	if !t.segment.header {
-		wanted, bad = "a segment header", "none"
+		wanted = "a segment header"
+		bad = "none"
 	}
 	if older {
 		return t, l.corrupt(n, int64(t.offset), wanted, bad)
@@ -682,7 +695,9 @@ func (l *Log) goOn(t tail) error {
 		if err != nil {
 			return err
 		}
-		s, first, hasHeader = next, next.first, false
+		s = next
+		first = next.first
+		hasHeader = false
 	}
 	if err := s.file.pin(); err != nil {
 		return err
@@ -737,7 +752,8 @@ func (l *Log) cut(t tail) (*segment, error) {
 		l.number++
 		next, err := l.createSegment(l.number, int64(l.opts.SegmentBytes), false)
 		if err != nil && isFull(err) && s.size > end { // cutting first frees space
-			if err = l.endAt(t, 0, 0); err != nil {
+			err = l.endAt(t, 0, 0)
+			if err != nil {
 				return nil, err
 			}
 			next, err = l.createSegment(l.number, int64(l.opts.SegmentBytes), false)

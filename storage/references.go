@@ -76,7 +76,9 @@ func (r *roll) find(offset uint32) (int, bool) {
 func (r *roll) insert(home Position, i, size int) {
 	c := sizeClass(size)
 	if i == len(r.offsets) {
-		r.offsets, r.sizes, r.refs = append(r.offsets, home.offset()), append(r.sizes, c), append(r.refs, 0)
+		r.offsets = append(r.offsets, home.offset())
+		r.sizes = append(r.sizes, c)
+		r.refs = append(r.refs, 0)
 		if r.where != nil {
 			r.where = append(r.where, home)
 		}
@@ -86,7 +88,8 @@ func (r *roll) insert(home Position, i, size int) {
 	r.sizes = slices.Insert(slices.Clone(r.sizes), i, c)
 	r.refs = slices.Insert(r.refs, i, 0)
 	if r.where != nil {
-		r.where, r.shared = slices.Insert(slices.Clone(r.where), i, home), false
+		r.where = slices.Insert(slices.Clone(r.where), i, home)
+		r.shared = false
 	}
 }
 
@@ -104,7 +107,9 @@ func (r *roll) prune() {
 		if n == 0 {
 			continue
 		}
-		r.offsets, r.sizes, r.refs = append(r.offsets, was.offsets[i]), append(r.sizes, was.sizes[i]), append(r.refs, n)
+		r.offsets = append(r.offsets, was.offsets[i])
+		r.sizes = append(r.sizes, was.sizes[i])
+		r.refs = append(r.refs, n)
 		if was.where != nil {
 			r.where = append(r.where, was.where[i])
 		}
@@ -185,7 +190,8 @@ func (l *Log) takeRefsLocked(pos Position, n int) {
 	i := len(r.offsets)
 	if i > 0 && r.offsets[i-1] >= pos.offset() {
 		found := false
-		if i, found = r.find(pos.offset()); found {
+		i, found = r.find(pos.offset())
+		if found {
 			l.referLocked(pos, r, i, n)
 			return
 		}
@@ -238,7 +244,8 @@ func (l *Log) setCountLocked(home Position, r *roll, i, n int) {
 	if l.many == nil {
 		l.many = make(map[Position]int)
 	}
-	r.refs[i], l.many[home] = refsMany, n
+	r.refs[i] = refsMany
+	l.many[home] = n
 }
 
 // missLocked notes that a record with references does not exist.
@@ -346,7 +353,8 @@ func (l *Log) findKeptLocked(home Position) (*roll, int) {
 func (l *Log) tell(batch []Committed) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
-	l.told, l.toldAt = batch, 0
+	l.told = batch
+	l.toldAt = 0
 }
 
 // rollView is a roll as it was at a Mark.

@@ -338,7 +338,8 @@ func (l *Log) keptRemains(names []string) (state []byte, since uint64) {
 				continue
 			}
 			if b, next := l.remains(l.path(filepath.Join(name, file))); next > since {
-				state, since = b, next
+				state = b
+				since = next
 			}
 		}
 	}
@@ -518,7 +519,8 @@ func (l *Log) salvage(fn func([]Committed) error) (tail, error) {
 			return t, err
 		}
 		var err error
-		if rest, err = l.salvageSegment(s, from, &t, fn); err != nil {
+		rest, err = l.salvageSegment(s, from, &t, fn)
+		if err != nil {
 			return t, err
 		}
 	}
@@ -554,7 +556,8 @@ func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committ
 		}
 	}()
 	flush := func() error {
-		t.segment, t.offset = s, from+uint32(i)
+		t.segment = s
+		t.offset = from + uint32(i)
 		err := l.replayBatch(fn, batch, t.seq, at(s.number, t.offset))
 		batch = batch[:0]
 		return err
@@ -579,12 +582,15 @@ func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committ
 				}
 				return &d, nil
 			}
-			d.Bytes, d.Records, d.Data = int64(k-i), r.sequence-t.seq, b[i:k]
+			d.Bytes = int64(k - i)
+			d.Records = r.sequence - t.seq
+			d.Data = b[i:k]
 			if d.Records == 1 && isRecord(d.Data, s.number, t.seq) {
 				d.Pos = at(s.number, from+uint32(i))
 			}
 			l.opts.salvage.Found(d)
-			i, t.seq = k, r.sequence
+			i = k
+			t.seq = r.sequence
 		}
 		l.logged.Add(int64(r.size))
 		if r.kind == kindEnd {
@@ -602,7 +608,8 @@ func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committ
 			batch = append(batch, Committed{Stream: r.stream, Sequence: t.seq, Pos: at(s.number, from+uint32(i)), Data: r.payload})
 		}
 		t.seq++
-		if i += r.size; len(batch) == 1024 {
+		i += r.size
+		if len(batch) == 1024 {
 			if err := flush(); err != nil {
 				return nil, err
 			}
@@ -630,7 +637,8 @@ func becomeOriginal(b []byte, segment, offset uint32, r *record) {
 	clear(r.payload[n:])
 	putRecord(b, n, r.sequence, segment, kindData, r.flags, r.stream)
 	sealRecord(b, offset, r.synced)
-	r.kind, r.payload = kindData, r.payload[:n]
+	r.kind = kindData
+	r.payload = r.payload[:n]
 }
 
 // replaceSegment replaces the content of s from offset from on by b. It writes a new file and renames it, since a power
@@ -644,7 +652,8 @@ func (l *Log) replaceSegment(s *segment, from uint32, b []byte) error {
 	})
 	if err == nil {
 		_ = s.file.Close() // not every system replaces an open file
-		if err = l.fs.Rename(name+tempSuffix, name); err == nil {
+		err = l.fs.Rename(name+tempSuffix, name)
+		if err == nil {
 			err = l.fs.SyncDir(l.dir)
 		}
 		s.file = l.segmentFile(s.number)

@@ -49,7 +49,8 @@ func TestSealer(t *testing.T) {
 		if i%500 == 1 {
 			p.n = 1 << 15 // longer than a segment
 		}
-		want, ids = append(want, p.content()), append(ids, p.id)
+		want = append(want, p.content())
+		ids = append(ids, p.id)
 		require.NoError(t, l.Append(1, i%7 == 0, p))
 	}
 	for i, r := range c.wait(n) {

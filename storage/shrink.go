@@ -36,7 +36,8 @@ func (l *Log) Shrink(checkpoint func() error) error {
 	q := squeeze{list: l.wasteful()}
 	for {
 		moved := l.counts.moved.Load()
-		q.err, q.done = nil, make(chan struct{})
+		q.err = nil
+		q.done = make(chan struct{})
 		select {
 		case l.squeezes <- &q:
 			<-q.done
@@ -84,7 +85,8 @@ func (l *Log) squeeze(q *squeeze) {
 		if s.live.Load() == 0 || s.stuck.Load() != nil || l.segment(s.number) != s {
 			continue
 		}
-		if q.err = l.evacuate(s, true); q.err != nil {
+		q.err = l.evacuate(s, true)
+		if q.err != nil {
 			return
 		}
 	}
@@ -98,7 +100,8 @@ func (l *Log) damage() error {
 	least := uint32(0)
 	for number, s := range l.segments {
 		if err := s.stuck.Load(); err != nil && (found == nil || number < least) {
-			found, least = *err, number
+			found = *err
+			least = number
 		}
 	}
 	return found
@@ -108,7 +111,8 @@ func (l *Log) damage() error {
 func (l *Log) giveBack() {
 	l.mu.Lock()
 	list := slices.Concat(l.spares, l.free)
-	l.spares, l.free = nil, nil
+	l.spares = nil
+	l.free = nil
 	l.mu.Unlock()
 	l.removeSegments(list...)
 	l.useReserve()

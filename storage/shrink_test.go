@@ -99,7 +99,8 @@ func shrinkDamaged(t *testing.T) {
 	var target atomic.Pointer[string] // the first that is read then
 	ffs := &FaultFS{FS: fs, Rule: func(op, name string, _ int) error {
 		if op == "read" && broken.Load() {
-			if target.CompareAndSwap(nil, &name); *target.Load() == name {
+			target.CompareAndSwap(nil, &name)
+			if *target.Load() == name {
 				return syscall.EIO
 			}
 		}

@@ -34,7 +34,8 @@ func (l *Log) Space() Space {
 	free, err := l.fs.Free(l.dir)
 	s := Space{Free: free, Checkpoint: l.checkpointBytes.Load(), Written: l.counts.written.Load()}
 	l.mu.Lock()
-	s.Idle, s.Scarce = l.pending == 0, l.scarceLocked() || l.full != nil
+	s.Scarce = l.scarceLocked() || l.full != nil
+	s.Idle = l.pending == 0
 	if l.current != nil && l.dry.cause == nil { // else prepared blocks have proved to be of no use
 		s.Prepared = l.current.size - int64(l.offset)
 		for _, list := range [...][]*segment{l.spares, l.free} {
@@ -51,7 +52,8 @@ func (l *Log) Space() Space {
 		g.last = new(s)
 	case g.last != nil:
 		left := g.last.Prepared - (s.Written - g.last.Written)
-		s.Free, s.Prepared = max(g.last.Free+min(left, 0), 0), max(left, 0)
+		s.Free = max(g.last.Free+min(left, 0), 0)
+		s.Prepared = max(left, 0)
 	}
 	return s
 }

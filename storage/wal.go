@@ -417,7 +417,8 @@ func (l *Log) takeLocked(c *chunk, size int) {
 	l.offset = int(c.base) + c.used
 	l.pending += size
 	b.bytes += size
-	b.last, b.end = l.seq, at(c.segment, uint32(l.offset))
+	b.end = at(c.segment, uint32(l.offset))
+	b.last = l.seq
 	if n := len(b.pieces); n > 0 && b.pieces[n-1].chunk == c {
 		b.pieces[n-1].to = c.used
 	} else {
@@ -439,7 +440,8 @@ func (l *Log) rotateLocked(size int) error {
 			l.failLocked(err)
 			return l.failed
 		}
-		next.size, next.grown = need, true
+		next.size = need
+		next.grown = true
 	}
 	l.spares = l.spares[1:]
 	l.endLocked(next.number)
@@ -462,7 +464,8 @@ func (l *Log) startLocked(s *segment, first uint64, hasHeader bool) {
 	l.segMu.Lock()
 	l.segments[s.number] = s
 	l.segMu.Unlock()
-	l.current, l.records = s, 0
+	l.current = s
+	l.records = 0
 	if hasHeader {
 		l.offset = headerBytes
 		l.newChunkLocked(0)
@@ -471,7 +474,8 @@ func (l *Log) startLocked(s *segment, first uint64, hasHeader bool) {
 	l.offset = 0
 	c := l.newChunkLocked(0)
 	putSegmentHeader(c.mem, segmentHeader{s.number, first, s.size})
-	c.used, l.offset = headerBytes, headerBytes
+	c.used = headerBytes
+	l.offset = headerBytes
 }
 
 func (l *Log) newBatchLocked() *batch {
@@ -534,7 +538,8 @@ func (l *Log) report() {
 			l.tell(told)
 			l.opts.Commit(told, b.err)
 			l.tell(nil)
-			if clear(told); cap(told) > mostKept { // cleared, so that it does not keep owners alive
+			clear(told)
+			if cap(told) > mostKept { // cleared, so that it does not keep owners alive
 				told = nil
 			}
 			told = told[:0]
@@ -548,9 +553,11 @@ func (l *Log) report() {
 		owed = owed || b.sync && len(b.owners) > 0
 		if idle && owed && b.err == nil {
 			l.vouchLocked()
-			owed, idle = false, l.pending == 0
+			owed = false
+			idle = l.pending == 0
 		}
-		if b.empty(); cap(b.owners) <= mostKept {
+		b.empty()
+		if cap(b.owners) <= mostKept {
 			l.idle = append(l.idle, b)
 		}
 		l.room.Broadcast()
@@ -580,7 +587,8 @@ func (l *Log) reportMoves(b *batch) {
 	for _, c := range b.moves {
 		err := b.err
 		if err == nil {
-			if err = l.applyMoves(c.Data); err != nil {
+			err = l.applyMoves(c.Data)
+			if err != nil {
 				err = l.fail(err)
 			}
 		}

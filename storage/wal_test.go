@@ -105,7 +105,8 @@ func TestAppendReadReopen(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "log")
 			c := newCollector()
-			o.Commit, o.SegmentBytes = c.commit, 1<<16
+			o.Commit = c.commit
+			o.SegmentBytes = 1 << 16
 			l, got := open(t, dir, o)
 			require.Empty(t, got)
 			var want [][]byte

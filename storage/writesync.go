@@ -51,13 +51,15 @@ func (l *Log) write() {
 			l.mu.Lock()
 		}
 		if len(l.calls) > 0 {
-			if l.callLocked(); len(l.open.pieces) == 0 && !l.poked { // they have appended nothing, which is not the end of the log
+			l.callLocked()
+			if len(l.open.pieces) == 0 && !l.poked { // they have appended nothing, which is not the end of the log
 				l.mu.Unlock()
 				continue
 			}
 		}
 		b, err := l.open, l.failed
-		b.poked, l.poked = l.poked, false
+		b.poked = l.poked
+		l.poked = false
 		b.sync = b.sync || l.closing
 		if len(b.pieces) == 0 && !b.poked {
 			l.mu.Unlock()
@@ -76,13 +78,15 @@ func (l *Log) write() {
 			err = l.verifyLock()
 		}
 		if err == nil && len(b.pieces) > 0 {
-			if err = l.flush(b); err != nil {
+			err = l.flush(b)
+			if err != nil {
 				err = l.fail(err)
 			}
 		}
 		b.err = err
 		crowded = l.opts.Yield != nil && b.sync && len(b.owners) >= crowd
-		if l.wrote <- b; crowded { // or the syncer would wait on this processor until the next write is done
+		l.wrote <- b
+		if crowded { // or the syncer would wait on this processor until the next write is done
 			l.opts.Yield()
 		}
 	}
@@ -152,7 +156,8 @@ func (l *Log) enter(number uint32) error {
 	}
 	defer l.endWait()
 	for noDescriptor(err) {
-		if l.ranDry(err); !l.awaitBlocks() {
+		l.ranDry(err)
+		if !l.awaitBlocks() {
 			break
 		}
 		err = l.file.file.pin()

@@ -29,7 +29,8 @@ func toBourse(topic string, msg *message.Message) (bourse.Message, error) {
 	}
 	if until := msg.Metadata.Get(delay.DelayedUntilKey); until != "" {
 		var err error
-		if m.DeliverAt, err = time.Parse(time.RFC3339, until); err != nil {
+		m.DeliverAt, err = time.Parse(time.RFC3339, until)
+		if err != nil {
 			reason := fmt.Sprintf("%s is %.64q, which is not a valid time", delay.DelayedUntilKey, until)
 			return m, &bourse.InvalidError{Field: "Metadata", Reason: reason}
 		}

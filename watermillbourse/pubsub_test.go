@@ -161,7 +161,8 @@ func TestTopicWithoutGroup(t *testing.T) {
 
 	refusal := errors.New("refused")
 	prepare := func(from *message.Message, to *bourse.Message) error {
-		if to.Mandatory = true; from.UUID == "" {
+		to.Mandatory = true
+		if from.UUID == "" {
 			return refusal
 		}
 		return nil

@@ -162,7 +162,8 @@ func (s *subscription) start() (*bourse.Worker, error) {
 func (s *subscription) follow(w *bourse.Worker) (err error) {
 	for err == nil && s.ctx.Err() == nil {
 		<-w.Done()
-		if err = w.Err(); s.ctx.Err() == nil && (err == nil || errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrStorage)) {
+		err = w.Err()
+		if s.ctx.Err() == nil && (err == nil || errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrStorage)) {
 			w, err = s.start()
 		}
 	}

@@ -147,7 +147,8 @@ func (s *service) pubSub(t *testing.T, m mode, group string) (message.Publisher,
 		// With a delay the restarts find messages in the queue. And the test reads its list of what it has published as soon as the last
 		// message has come, without waiting for the goroutine that adds it.
 		prepare = func(from *message.Message, to *bourse.Message) error {
-			if to.Delay = time.Second; m.prepare != nil {
+			to.Delay = time.Second
+			if m.prepare != nil {
 				return m.prepare(from, to)
 			}
 			return nil

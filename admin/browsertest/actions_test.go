@@ -153,7 +153,8 @@ func TestKeyboardAlone(t *testing.T) {
 		t.Helper()
 		p.until(script("test.settled() && test.find(%s)", label))
 		for range 60 {
-			if p.keys(kb.Tab); p.is(script("document.activeElement === test.find(%s)", label)) {
+			p.keys(kb.Tab)
+			if p.is(script("document.activeElement === test.find(%s)", label)) {
 				p.want(`getComputedStyle(document.activeElement).outlineStyle === "solid"`)
 				return
 			}

@@ -33,7 +33,8 @@ func TestExampleService(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	service := exec.CommandContext(t.Context(), program, "-listen", "127.0.0.1:0")
-	service.Dir, service.Env = dir, append(os.Environ(), "ADMIN_PASSWORD=")
+	service.Dir = dir
+	service.Env = append(os.Environ(), "ADMIN_PASSWORD=")
 	printed, _ := service.StdoutPipe()
 	logged, _ := service.StderrPipe()
 	if err := service.Start(); err != nil {

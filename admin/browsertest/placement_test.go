@@ -34,7 +34,8 @@ func (c *placement) serve(w http.ResponseWriter, r *http.Request) bool {
 		c.paused.Store(strings.HasSuffix(route, "pause"))
 	case "GET overview", "GET cluster", "GET queues", "GET queues/-":
 		got, answer := httptest.NewRecorder(), fields{}
-		if c.api.ServeHTTP(got, r); !c.placed.Load() || got.Code != http.StatusOK || json.Unmarshal(got.Body.Bytes(), &answer) != nil {
+		c.api.ServeHTTP(got, r)
+		if !c.placed.Load() || got.Code != http.StatusOK || json.Unmarshal(got.Body.Bytes(), &answer) != nil {
 			return false
 		}
 		c.amend(answer)
@@ -59,11 +60,15 @@ func (c *placement) amend(answer any) {
 			c.amend(field)
 		}
 		if v["totals"] != nil {
-			v["nodes"], v["stale"] = []string{"1", "2", "3"}, c.stale.Load()
+			v["stale"] = c.stale.Load()
+			v["nodes"] = []string{"1", "2", "3"}
 		} else if v["node"] == "1" && v["role"] != nil {
-			v["zone"], v["replicas"] = "<i>eu</i>", 12
+			v["zone"] = "<i>eu</i>"
+			v["replicas"] = 12
 		} else if v["clustered"] == true {
-			v["replicas"], v["moves_paused"], v["moves"] = 3, c.paused.Load(), []fields{{
+			v["moves_paused"] = c.paused.Load()
+			v["replicas"] = 3
+			v["moves"] = []fields{{
 				"group": "2", "from": "3", "to": "4", "reason": "rebuild", "text": "<i>node 3</i> has been down for long",
 				"since": "2030-01-01T11:58:00Z",
 			}}

@@ -52,7 +52,8 @@ func buildNodes(t *testing.T) *nodes {
 		return ""
 	}
 	for id := 1; id <= 3; id++ {
-		n.raft[id], n.http[id] = free(), free()
+		n.raft[id] = free()
+		n.http[id] = free()
 		t.Cleanup(func() { n.kill(id) })
 	}
 	return n

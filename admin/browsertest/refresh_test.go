@@ -149,7 +149,8 @@ func TestTenThousandQueues(t *testing.T) {
 	var messages []bourse.Message
 	for i := range 10_000 {
 		name := fmt.Sprintf("tenant-%04d", i)
-		queues, messages = append(queues, bourse.Queue{Name: name}), append(messages, bourse.Message{RoutingKey: name})
+		queues = append(queues, bourse.Queue{Name: name})
+		messages = append(messages, bourse.Message{RoutingKey: name})
 	}
 	for i := 0; i < len(queues); i += 1000 {
 		s.declare(queues[i : i+1000]...)

@@ -125,7 +125,8 @@ func (p *tab) note(event any) {
 		}
 	case *network.EventRequestWillBeSent:
 		rest, own := strings.CutPrefix(e.Request.URL, p.base)
-		if p.requests = append(p.requests, rest); !own && rest+"/" != p.base && !strings.HasPrefix(rest, "blob:") {
+		p.requests = append(p.requests, rest)
+		if !own && rest+"/" != p.base && !strings.HasPrefix(rest, "blob:") {
 			p.wrong = append(p.wrong, "the page asked for "+rest)
 		}
 	case *emulation.EventVirtualTimeBudgetExpired:

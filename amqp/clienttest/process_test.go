@@ -33,7 +33,8 @@ func start(t *testing.T, name string, cmd *exec.Cmd) *process {
 	log, err := os.Create(p.logFile)
 	require.NoError(t, err)
 	defer log.Close()
-	if cmd.Stderr = log; cmd.Stdout == nil {
+	cmd.Stderr = log
+	if cmd.Stdout == nil {
 		cmd.Stdout = log
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

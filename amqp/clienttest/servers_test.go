@@ -217,7 +217,8 @@ func (c client) code(call func(*amqp091.Channel) error) int {
 	ch, err := c.conn.Channel()
 	require.NoError(c.t, err)
 	defer ch.Close()
-	if err = call(ch); err == nil {
+	err = call(ch)
+	if err == nil {
 		return 0
 	}
 	var exception *amqp091.Error

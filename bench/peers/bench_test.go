@@ -69,7 +69,9 @@ func benchmark(b *testing.B, workload string, units ...unit) {
 func benchmarkSystem(b *testing.B, name, workload string, units []unit) {
 	plan, err := benchSizes.plan()
 	require.NoError(b, err)
-	plan.Selects, plan.Rounds, plan.Log = func(s, w string) bool { return s == name && w == workload }, 1, io.Discard
+	plan.Selects = func(s, w string) bool { return s == name && w == workload }
+	plan.Rounds = 1
+	plan.Log = io.Discard
 	all := results.System{Samples: map[string][]results.Sample{}}
 	for b.Loop() {
 		r, err := plan.Run(b.Context())

@@ -60,7 +60,8 @@ func (s *sizes) plan() (p runner.Plan, err error) {
 	p.Options = workload.Options{
 		Duration: time.Duration(s.seconds * float64(time.Second)), Backlog: s.backlog, Limit: s.limit, Connections: 1000,
 	}
-	if p.Dir, err = absolute(s.dir); err == nil {
+	p.Dir, err = absolute(s.dir)
+	if err == nil {
 		p.Programs.Prefix, err = absolute(s.servers)
 	}
 	return p, err
@@ -109,11 +110,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	plan.Rounds, plan.Log = *rounds, stderr
-	if plan.Selects, err = selection(*systems, *workloads, *targets); err != nil {
+	plan.Rounds = *rounds
+	plan.Log = stderr
+	plan.Selects, err = selection(*systems, *workloads, *targets)
+	if err != nil {
 		return err
 	}
-	if plan.Profiles, err = absolute(*profiles); err == nil && plan.Profiles != "" {
+	plan.Profiles, err = absolute(*profiles)
+	if err == nil && plan.Profiles != "" {
 		err = os.MkdirAll(plan.Profiles, 0o755)
 	}
 	if err != nil {
@@ -139,7 +143,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if len(r.Systems) == 0 {
 		return err
 	}
-	r.Machine, r.Command = machine, command(f)
+	r.Command = command(f)
+	r.Machine = machine
 	if *targets {
 		fmt.Fprint(stdout, report.Ratios(r))
 	} else {

@@ -38,7 +38,8 @@ func tinyPlan(t *testing.T, systems ...string) runner.Plan {
 	require.NoError(t, err)
 	p.Selects = func(system, _ string) bool { return slices.Contains(systems, system) }
 	p.Options = workload.Options{Duration: 10 * time.Millisecond, Backlog: 1500, Limit: time.Minute, Connections: 10}
-	p.Rounds, p.Log = 1, t.Output()
+	p.Log = t.Output()
+	p.Rounds = 1
 	p.Dir, err = os.MkdirTemp(p.Dir, "peers-test-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(p.Dir, 0o711)) // PostgreSQL may run as another user

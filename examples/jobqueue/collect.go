@@ -61,7 +61,8 @@ func (c *collector) read(ctx context.Context, queue string) error {
 	c.wg.Go(func() { // ends with ctx, by close, which waits
 		for n := 1; err == nil; n++ {
 			var d *bourse.Delivery
-			if d, err = sub.Next(ctx); err != nil {
+			d, err = sub.Next(ctx)
+			if err != nil {
 				break
 			}
 			select {

@@ -106,10 +106,12 @@ func TestKilledRunsFindTheSame(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	killed, kills := true, 0
 	for _, at := range []struct{ done, queued int }{{0, 20}, {0, 20}, {0, 7}, {20, 0}, {1, 0}, {20, 0}, {0, 0}} {
-		if out, killed = runChild(t, folder, dir, at.done, at.queued); !killed {
+		out, killed = runChild(t, folder, dir, at.done, at.queued)
+		if !killed {
 			break // a kill that comes late, on a busy machine, leaves less to the next run
 		}
-		if kills++; kills > 1 && !strings.Contains(out, "resuming: ") {
+		kills++
+		if kills > 1 && !strings.Contains(out, "resuming: ") {
 			t.Errorf("run %d does not say that it resumes:\n%s", kills, out)
 		}
 	}

@@ -87,7 +87,8 @@ func (o *options) complete(args []string) (err error) {
 		return errors.New("invalid command line, see the usage above")
 	}
 	if len(args) == 1 {
-		if o.folder, err = filepath.Abs(args[0]); err == nil {
+		o.folder, err = filepath.Abs(args[0])
+		if err == nil {
 			o.folder, err = filepath.EvalSymlinks(o.folder)
 		}
 		if err == nil {

@@ -67,7 +67,9 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 		}
 		older := d
 		if p.at == nil || mark.Queued >= p.mark.Queued {
-			older, p.at, p.mark = p.at, d, mark
+			older = p.at
+			p.at = d
+			p.mark = mark
 		}
 		if older != nil {
 			if err := older.Ack(); err != nil {
@@ -153,7 +155,8 @@ func (p *plan) enqueue(ctx context.Context, out io.Writer) error {
 		if n := p.opts.killQueued; n > 0 && p.mark.Queued-before+len(chunk) >= n {
 			killMyself() // at the worst moment: the jobs are stored, but the bookmark is not
 		}
-		p.mark.After, p.mark.Queued = chunk[len(chunk)-1], p.mark.Queued+len(chunk)
+		p.mark.After = chunk[len(chunk)-1]
+		p.mark.Queued = p.mark.Queued + len(chunk)
 		if err := p.move(ctx); err != nil {
 			return err
 		}

@@ -163,7 +163,8 @@ func (s *stepping) step(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fmt.Println(name)
-	if s.steps++; s.steps == s.killAt {
+	s.steps++
+	if s.steps == s.killAt {
 		self, err := os.FindProcess(os.Getpid())
 		check(err)
 		check(self.Kill())

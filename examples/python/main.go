@@ -68,7 +68,8 @@ func run(ctx context.Context, python string) error {
 
 	worker := exec.Command(python, "-u", "-c", workerScript)
 	worker.Env = append(os.Environ(), fmt.Sprintf("AMQP_URL=amqp://worker:%s@%s/%%2F", password, l.Addr()))
-	worker.Stdout, worker.Stderr = os.Stdout, os.Stderr
+	worker.Stdout = os.Stdout
+	worker.Stderr = os.Stderr
 	go func() { stop(errors.Join(errors.New("the worker has ended"), worker.Run())) }() // ends with the worker's connection
 
 	for _, name := range []string{"cat.png", "flaky.png", "notes.txt"} {

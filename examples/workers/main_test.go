@@ -40,7 +40,8 @@ func runProgram(t *testing.T, started func(*os.Process)) (string, error) {
 	var out strings.Builder
 	patience.Within("the end of all processes", func() {
 		for lines := bufio.NewScanner(pipe); lines.Scan(); {
-			if out.WriteString(lines.Text() + "\n"); strings.HasPrefix(lines.Text(), "started") {
+			out.WriteString(lines.Text() + "\n")
+			if strings.HasPrefix(lines.Text(), "started") {
 				started(cmd.Process)
 			}
 		}

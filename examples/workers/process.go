@@ -24,7 +24,8 @@ func start(fail context.CancelCauseFunc, env string, onLine func(words []string)
 		return nil, err
 	}
 	p := &process{cmd: exec.Command(self, args...), ended: make(chan struct{})} //nolint:gosec // this program itself
-	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), env), os.Stderr
+	p.cmd.Env = append(os.Environ(), env)
+	p.cmd.Stderr = os.Stderr
 	if _, err := p.cmd.StdinPipe(); err != nil { // see whileSupervised
 		return nil, err
 	}
@@ -40,7 +41,8 @@ func start(fail context.CancelCauseFunc, env string, onLine func(words []string)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			onLine(strings.Fields(lines.Text()))
 		}
-		if _ = p.cmd.Wait(); !p.killed.Load() {
+		_ = p.cmd.Wait()
+		if !p.killed.Load() {
 			fail(fmt.Errorf("the %s process has ended: %s", args[0], p.cmd.ProcessState))
 		}
 	}()

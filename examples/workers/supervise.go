@@ -103,7 +103,8 @@ func (s *supervisor) startWeb(ctx context.Context) (*process, error) {
 	s.processes = append(s.processes, p)
 	select {
 	case words := <-listening:
-		c.http, c.broker = words[1], words[2]
+		c.http = words[1]
+		c.broker = words[2]
 		return p, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -133,11 +133,13 @@ func (g *Gate) wait(ctx context.Context, w *waiter) error {
 	}
 	place := len(g.line)
 	if frees {
-		if place = slices.IndexFunc(g.line, func(o *waiter) bool { return !o.frees }); place < 0 {
+		place = slices.IndexFunc(g.line, func(o *waiter) bool { return !o.frees })
+		if place < 0 {
 			place = len(g.line)
 		}
 	}
-	g.line, g.impatient = slices.Insert(g.line, place, w), g.impatient || w.impatient
+	g.line = slices.Insert(g.line, place, w)
+	g.impatient = g.impatient || w.impatient
 	g.waits.Add(1)
 	g.admitLocked()
 	g.mu.Unlock()
@@ -182,7 +184,8 @@ func (g *Gate) admitLocked() {
 	for len(g.line) > 0 {
 		w := g.line[0]
 		if !g.take(w.bytes, w.frees) {
-			if g.undo(w.bytes); !g.impatient || !g.memory.full.Load() {
+			g.undo(w.bytes)
+			if !g.impatient || !g.memory.full.Load() {
 				return
 			}
 			g.refuseImpatientLocked()
@@ -219,7 +222,8 @@ func (g *Gate) Close() {
 
 // Init sets the limits, before the first use.
 func (g *Gate) Init(pending int, pendingBytes, memory int64) {
-	g.maxCount, g.maxBytes = int64(pending), pendingBytes
+	g.maxCount = int64(pending)
+	g.maxBytes = pendingBytes
 	g.memory.open(memory)
 }
 

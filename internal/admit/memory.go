@@ -111,7 +111,8 @@ func (g *Gate) AddTransient(change int64) {
 	if g == nil || change == 0 {
 		return
 	}
-	if g.memory.bodies.Add(change); change < 0 {
+	g.memory.bodies.Add(change)
+	if change < 0 {
 		g.admitWaiters()
 	}
 }

@@ -129,13 +129,20 @@ func (opts ReconcileOptions) Check() error {
 
 // CloneContent replaces all that m shares with its caller by copies.
 func CloneContent(m *machine.Message) {
-	m.Body, m.Properties, m.MoreKeys = bytes.Clone(m.Body), bytes.Clone(m.Properties), slices.Clone(m.MoreKeys)
-	m.Headers, m.Retry = CloneHeaders(m.Headers), m.Retry.Clone()
+	m.Body = bytes.Clone(m.Body)
+	m.Properties = bytes.Clone(m.Properties)
+	m.MoreKeys = slices.Clone(m.MoreKeys)
+	m.Headers = CloneHeaders(m.Headers)
+	m.Retry = m.Retry.Clone()
 }
 
 // DropContent forgets all that m shares with its caller, to whom it belongs again.
 func DropContent(m *machine.Message) {
-	m.Body, m.Properties, m.MoreKeys, m.Headers, m.Retry = nil, nil, nil, nil, nil
+	m.Body = nil
+	m.Properties = nil
+	m.MoreKeys = nil
+	m.Headers = nil
+	m.Retry = nil
 }
 
 // CloneHeaders copies h and the values in it.

@@ -168,7 +168,8 @@ func Settled(moved func() int) {
 	for still := 0; still < 100; still++ {
 		runtime.Gosched()
 		if now := moved(); now != last {
-			last, still = now, 0
+			last = now
+			still = 0
 		}
 	}
 }

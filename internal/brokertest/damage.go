@@ -87,7 +87,8 @@ func PictureOf(t *testing.T, f Files, what string) (*Picture, error) {
 			} else if m == nil {
 				require.NoError(t, err, what)
 			}
-			p.Messages, p.Failed = append(p.Messages, text), append(p.Failed, err)
+			p.Messages = append(p.Messages, text)
+			p.Failed = append(p.Failed, err)
 		}
 	}
 	return p, nil
@@ -110,25 +111,30 @@ func DamageFiles(rng *rand.Rand, f, early Files, spared string) (broken Files, k
 	at := rng.IntN(len(b))
 	switch rng.IntN(8) {
 	case 0, 1, 2:
-		kind, what = "flip", fmt.Sprintf("bit of byte %d", at)
+		kind = "flip"
+		what = fmt.Sprintf("bit of byte %d", at)
 		b[at] ^= 1 << rng.IntN(8)
 	case 3:
-		kind, what = "zero", fmt.Sprintf("from %d", at)
+		kind = "zero"
+		what = fmt.Sprintf("from %d", at)
 		clear(b[at:min(len(b), at+1+rng.IntN(512))])
 	case 4:
-		kind, what = "truncate", fmt.Sprintf("to %d", at)
+		kind = "truncate"
+		what = fmt.Sprintf("to %d", at)
 		broken[name] = b[:at]
 	case 5:
 		kind = "remove"
 		delete(broken, name)
 	case 6:
 		other := names[rng.IntN(len(names))]
-		kind, what = "swap", "with "+other
+		kind = "swap"
+		what = "with " + other
 		if filepath.Ext(other) == filepath.Ext(name) {
 			broken[name], broken[other] = broken[other], broken[name]
 		}
 	case 7:
-		kind, what = "stale", "as it was earlier"
+		kind = "stale"
+		what = "as it was earlier"
 		if old, ok := early[name]; ok {
 			broken[name] = slices.Clone(old)
 		}

@@ -26,7 +26,8 @@ func Pairs(b *testing.B, messages, turns int, round func(with bool)) {
 			round(with == 1)
 			took[with] += time.Since(start).Seconds()
 		}
-		shares, rates = append(shares, took[0]/took[1]), append(rates, float64(messages*turns)/took[0])
+		shares = append(shares, took[0]/took[1])
+		rates = append(rates, float64(messages*turns)/took[0])
 		if took[1] > took[0] {
 			slower++
 		}

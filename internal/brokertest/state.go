@@ -51,7 +51,8 @@ func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
 		return nil, err
 	}
 	m := &bareMachine{m: machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))}
-	if _, err = e.Open(ctx, 1, m); err == nil {
+	_, err = e.Open(ctx, 1, m)
+	if err == nil {
 		err = m.check(e)
 	}
 	return m.m, errors.Join(err, e.Close())

@@ -164,9 +164,11 @@ func (c *call) act(done string, rate *int) error {
 		case rate != nil:
 			err = api.call(http.MethodPost, one+"/replay", ofQueue(queue, nil), nil, &o)
 		case c.name == "abort":
-			o, err = outcome{Matched: 1, Done: 1, Complete: true}, api.call(http.MethodPost, one+"/abort", ofQueue(queue, nil), nil, nil)
+			err = api.call(http.MethodPost, one+"/abort", ofQueue(queue, nil), nil, nil)
+			o = outcome{Matched: 1, Done: 1, Complete: true}
 		default:
-			o, err = outcome{Matched: 1, Done: 1, Complete: true}, api.call(http.MethodDelete, one, ofQueue(queue, nil), nil, nil)
+			err = api.call(http.MethodDelete, one, ofQueue(queue, nil), nil, nil)
+			o = outcome{Matched: 1, Done: 1, Complete: true}
 		}
 		if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || json.Unmarshal(refused.result, &o) != nil) {
 			return err
@@ -188,7 +190,9 @@ func (api *client) matching(queue, one string, filter url.Values, replay, exact 
 	}
 	path, query := "/queues/-/summary", ofQueue(queue, filter)
 	if !exact {
-		path, query["limit"], query["preview"] = "/queues/-/messages", []string{"1"}, []string{"0"}
+		path = "/queues/-/messages"
+		query["limit"] = []string{"1"}
+		query["preview"] = []string{"0"}
 	} else if replay && !query.Has("state") {
 		query["state"] = []string{"ready", "delayed"}
 	}
@@ -209,7 +213,8 @@ func (api *client) matching(queue, one string, filter url.Values, replay, exact 
 				page.Matched += d.Count
 			}
 		}
-		if n += page.Matched + len(page.Messages); page.Next == "" || n > 0 && !exact {
+		n += page.Matched + len(page.Messages)
+		if page.Next == "" || n > 0 && !exact {
 			return n, page.Mark, nil
 		}
 		query.Set("after", page.Next)
@@ -242,7 +247,8 @@ func (c *call) tell(o outcome, done string, err error) error {
 	for _, f := range o.Failures {
 		c.note("message %s, id %s: %s", f.Seq, plain(f.ID), f.Message)
 	}
-	if err = first(err, c.report(o, "%s", line)); err == nil && o.Failed > 0 {
+	err = first(err, c.report(o, "%s", line))
+	if err == nil && o.Failed > 0 {
 		return fmt.Errorf("%s failed", counted(o.Failed, "message"))
 	}
 	return err

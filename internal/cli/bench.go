@@ -85,9 +85,10 @@ func bench(c *call) error {
 		return errors.New("-timeout has no effect here; -duration limits the run")
 	}
 	l.Size, err = bytesOf(*size)
-	if err = first(c.operands(0, 0), err, within("publishers", l.Publishers, 1, 10_000), within("consumers", l.Consumers, 0, 10_000),
+	err = first(c.operands(0, 0), err, within("publishers", l.Publishers, 1, 10_000), within("consumers", l.Consumers, 0, 10_000),
 		within("rate", l.Rate, 0, 1e9), within("inflight", l.Inflight, 1, 10_000), within("messages", l.messages, 0, 1e15),
-		within("duration", l.duration, 0, 1000*time.Hour)); err != nil {
+		within("duration", l.duration, 0, 1000*time.Hour))
+	if err != nil {
 		return err
 	}
 	if l.Durability != "disk" && l.Durability != "transient" && l.Durability != "memory" {
@@ -130,7 +131,8 @@ type benchRun struct {
 func (l load) measure(c *call) (m measured, err error) {
 	var opts bourse.Options
 	if l.Durability != "memory" {
-		if opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-"); err != nil {
+		opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-")
+		if err != nil {
 			return m, fmt.Errorf("-dir: %w", err)
 		}
 		defer func() { err = first(err, os.RemoveAll(opts.Dir)) }()
@@ -138,7 +140,8 @@ func (l load) measure(c *call) (m measured, err error) {
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(c.ctx)) // an interrupt only ends the publishing
 	defer fail(nil)
 	r := &benchRun{load: l, body: make([]byte, l.Size), fail: fail}
-	if r.b, err = bourse.NewBroker(ctx, opts); err != nil {
+	r.b, err = bourse.NewBroker(ctx, opts)
+	if err != nil {
 		return m, err
 	}
 	defer func() { err = first(err, r.b.Close()) }()
@@ -148,7 +151,8 @@ func (l load) measure(c *call) (m measured, err error) {
 	_, _ = rand.Read(r.body) // it cannot fail
 	subscriptions := make([]*bourse.Subscription, l.Consumers)
 	for i := range subscriptions {
-		if subscriptions[i], err = r.b.Subscribe(ctx, benchQueue, bourse.SubscribeOptions{}); err != nil {
+		subscriptions[i], err = r.b.Subscribe(ctx, benchQueue, bourse.SubscribeOptions{})
+		if err != nil {
 			return m, err
 		}
 	}
@@ -172,7 +176,8 @@ func (l load) measure(c *call) (m measured, err error) {
 	m = measured{load: l, Confirmed: r.confirmed.Load(), PublishSeconds: time.Since(r.start).Seconds(), Ended: "duration"}
 	for l.Consumers > 0 && r.consumed.Load() < m.Confirmed && pause(ctx, time.Millisecond) {
 	}
-	m.ConsumeSeconds, err = time.Since(r.start).Seconds(), context.Cause(ctx)
+	m.ConsumeSeconds = time.Since(r.start).Seconds()
+	err = context.Cause(ctx)
 	fail(nil)
 	others.Wait()
 	switch {
@@ -183,8 +188,10 @@ func (l load) measure(c *call) (m measured, err error) {
 	case c.ctx.Err() != nil:
 		m.Ended = "interrupt"
 	}
-	m.Consumed, m.Syncs = r.consumed.Load(), r.b.Stats().Storage.Syncs-syncs
-	m.ToConfirm, m.ToDelivery = r.toConfirm.percentiles(), r.toDelivery.percentiles()
+	m.Consumed = r.consumed.Load()
+	m.Syncs = r.b.Stats().Storage.Syncs - syncs
+	m.ToConfirm = r.toConfirm.percentiles()
+	m.ToDelivery = r.toDelivery.percentiles()
 	m.Machine = fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), runtime.Version())
 	return m, err
 }
@@ -279,7 +286,9 @@ func (r *benchRun) progress(ctx context.Context, c *call) {
 		seconds, p := now.Sub(last).Seconds(), r.toConfirm.percentiles()
 		c.note("%4.0f s  %8.0f confirmed/s  %8.0f consumed/s  %7d backlog  confirm so far: p50 %.3f ms, p99 %.3f ms",
 			now.Sub(r.start).Seconds(), float64(in-confirmed)/seconds, float64(out-consumed)/seconds, max(0, in-out), p.P50, p.P99)
-		last, confirmed, consumed = now, in, out
+		last = now
+		confirmed = in
+		consumed = out
 	}
 }
 

@@ -146,7 +146,8 @@ func (l *listing) scan(api *client, queue string, filter url.Values) error {
 	query := ofQueue(queue, filter)
 	query.Set("preview", l.previewBytes())
 	for {
-		if query.Set("limit", "1000"); l.limit > 0 {
+		query.Set("limit", "1000")
+		if l.limit > 0 {
 			query.Set("limit", strconv.Itoa(min(l.limit-l.count+1, 1000)))
 		}
 		var page struct {
@@ -157,14 +158,16 @@ func (l *listing) scan(api *client, queue string, filter url.Values) error {
 			return err
 		}
 		for _, m := range page.Messages {
-			if l.cut = l.limit > 0 && l.count == l.limit; l.cut {
+			l.cut = l.limit > 0 && l.count == l.limit
+			if l.cut {
 				return nil
 			}
 			if err := l.add(api, queue, m); err != nil {
 				return err
 			}
 		}
-		if query.Set("after", page.Next); page.Next == "" {
+		query.Set("after", page.Next)
+		if page.Next == "" {
 			return nil
 		}
 	}
@@ -172,14 +175,16 @@ func (l *listing) scan(api *client, queue string, filter url.Values) error {
 
 func (l *listing) add(api *client, queue string, message kept[shown]) error {
 	m := message.v
-	if l.count++; m.Error != "" {
+	l.count++
+	if m.Error != "" {
 		l.status = damaged
 	}
 	if l.json {
 		return l.printMessage(api, queue, message)
 	}
 	skip := 1
-	if queue = cmp.Or(m.Shard, queue); l.withQueue || m.Shard != "" { // a seq needs the name of its shard
+	queue = cmp.Or(m.Shard, queue)
+	if l.withQueue || m.Shard != "" { // a seq needs the name of its shard
 		skip = 0
 	}
 	if l.count == 1 {

@@ -141,7 +141,8 @@ func (c *call) parse() error {
 			others = append(others, rest...)
 			break
 		}
-		others, args = append(others, rest[0]), rest[1:]
+		others = append(others, rest[0])
+		args = rest[1:]
 	}
 	c.args = others
 	if c.given("H") && !c.given("at") {

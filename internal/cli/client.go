@@ -63,7 +63,8 @@ func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 			return err
 		}
 		defer conn.close()
-		api.transport, api.where = conn, c.at
+		api.transport = conn
+		api.where = c.at
 		return f(api)
 	case c.dir == "":
 		transport, err := api.aim(c.at, c.login)
@@ -76,7 +77,8 @@ func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 	}
 	status, err := openOrJoin(c.ctx, c.dir, func() (int, error) {
 		return open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
-			api.transport, api.offline = inProcess{admin.Handler(b, admin.Options{})}, true
+			api.transport = inProcess{admin.Handler(b, admin.Options{})}
+			api.offline = true
 			return well, f(api)
 		})
 	}, func(conn *connection) (int, error) {
@@ -94,7 +96,8 @@ type inProcess struct{ http.Handler }
 
 func (h inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	served := r.Clone(r.Context())
-	if served.RequestURI = r.URL.RequestURI(); served.Body == nil {
+	served.RequestURI = r.URL.RequestURI()
+	if served.Body == nil {
 		served.Body = http.NoBody
 	}
 	w := httptest.NewRecorder()
@@ -122,7 +125,8 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 	if socket, ok := strings.CutPrefix(at, "unix:"); ok && socket != "" {
 		socket = strings.TrimPrefix(socket, "//")
 		if i := strings.LastIndex(socket, ":/"); i > 1 { // not the colon of a drive
-			socket, api.base = socket[:i], api.base+strings.TrimRight(socket[i+1:], "/")
+			api.base = api.base + strings.TrimRight(socket[i+1:], "/")
+			socket = socket[:i]
 		}
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "unix", socket)
@@ -144,7 +148,8 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 		(&http.Request{Header: api.login}).SetBasicAuth(u.User.Username(), password)
 	}
 	api.base = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/") // the address of the page may have a fragment
-	api.where, transport.Proxy = api.base, http.ProxyFromEnvironment
+	api.where = api.base
+	transport.Proxy = http.ProxyFromEnvironment
 	return transport, nil
 }
 

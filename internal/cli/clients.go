@@ -44,7 +44,8 @@ func (api *client) clients() (all []kept[clientRow], now time.Time, err error) {
 		if err := api.getKnown("/clients", query, "clients", &page); err != nil {
 			return nil, now, err
 		}
-		if all = append(all, page.Clients...); len(page.Clients) == 0 || len(all) >= page.Total {
+		all = append(all, page.Clients...)
+		if len(page.Clients) == 0 || len(all) >= page.Total {
 			return all, page.Now, nil
 		}
 	}
@@ -84,7 +85,8 @@ func (c *call) printClients(all []kept[clientRow], now time.Time) error {
 	consumers := 0
 	for _, row := range all {
 		v, state := row.v, "connected"
-		if consumers += len(v.Consumers); !v.Connected {
+		consumers += len(v.Consumers)
+		if !v.Connected {
 			state = "reconnecting"
 		}
 		t.row(v.ID, cell(v.Name), cell(v.Address), cell(shortened(v.Program, 40)), cell(shortened(v.Host, 64)), v.PID, state,

@@ -127,15 +127,18 @@ func (c *call) probe(api *client, name string, wait time.Duration) error {
 		Reason string `json:"reason,omitempty"`
 	}
 	_, err := c.until(wait, func() (bool, error) {
-		result.OK, result.Reason = false, ""
+		result.OK = false
+		result.Reason = ""
 		err := api.getKnown("/health/"+name, nil, "ok", &result)
 		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "unhealthy" {
-			result.Reason, err = refused.Message, nil
+			result.Reason = refused.Message
+			err = nil
 		}
 		return result.OK, err
 	})
 	if errors.Is(err, errUnreachable) {
-		result.Reason, err = withoutLogins(err.Error()), nil
+		result.Reason = withoutLogins(err.Error())
+		err = nil
 	}
 	if err != nil {
 		return err
@@ -237,7 +240,8 @@ func (c *call) printCluster(v clusterView) (err error) {
 	say("")
 	leads, members := map[string]int{}, v.Members
 	for _, n := range v.Nodes {
-		if leads[n.Node] = n.Leads; len(v.Members) == 0 {
+		leads[n.Node] = n.Leads
+		if len(v.Members) == 0 {
 			members = append(members, clusterMember{Node: n.Node})
 		}
 	}

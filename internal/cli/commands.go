@@ -33,7 +33,8 @@ func run(args []string, out, errs io.Writer) int {
 
 func runOn(con console, args []string) int {
 	out, errs := con.out, con.errs
-	if args = commandFirst(args); len(args) == 0 {
+	args = commandFirst(args)
+	if len(args) == 0 {
 		_, _ = io.WriteString(errs, usage())
 		return unknown
 	}

@@ -69,7 +69,8 @@ func (c *call) dials() bool { return isServed(c.at) || isShared(c.at) }
 func (c *call) dial() (*connection, error) {
 	if isServed(c.at) && c.token == "" { // it is read once, since the file may be a pipe
 		var err error
-		if c.token, err = c.credential(tokenSource); err != nil {
+		c.token, err = c.credential(tokenSource)
+		if err != nil {
 			return nil, err
 		} else if c.token == "" {
 			return nil, errors.New("-at HOST:PORT needs a token from bourse token, in " + tokenSource.String() +
@@ -116,7 +117,8 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 			conn.reached = true
 			return joined(conn)
 		}
-		if conn.close(); strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
+		conn.close()
+		if strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
 			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
 		}
 		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {

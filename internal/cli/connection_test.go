@@ -33,7 +33,8 @@ func TestMain(m *testing.M) {
 	for _, s := range []source{tokenSource, secretSource, previousSource, loginSource} {
 		os.Unsetenv(s.variable)
 	}
-	dirWait, reconnectWait = 0, patience.Limit
+	dirWait = 0
+	reconnectWait = patience.Limit
 	os.Exit(m.Run())
 }
 
@@ -178,7 +179,8 @@ func TestWaitsForALockedDirectory(t *testing.T) {
 		dir := filled(t)
 		holder, attempts := opened(t, dir), 0
 		_, err := openOrJoin(ctx, dir, func() (int, error) {
-			if attempts++; attempts == 2 {
+			attempts++
+			if attempts == 2 {
 				require.NoError(t, holder.Close())
 				if next == "joined" {
 					sharing(t, dir)

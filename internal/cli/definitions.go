@@ -105,8 +105,11 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 		err = c.changing(rehearse, declare)
 	} else if !alone && !create {
 		err = fmt.Errorf("%s is not the directory of a broker: %w; -create makes one", c.dir, missing)
-	} else if err = c.onNew("", func(api *client) error { _, err := rehearse(api); return err }); err == nil && !alone && !dry {
-		err = c.onNew(c.dir, declare)
+	} else {
+		err = c.onNew("", func(api *client) error { _, err := rehearse(api); return err })
+		if err == nil && !alone && !dry {
+			err = c.onNew(c.dir, declare)
+		}
 	}
 	if err == nil {
 		err = c.printImport(report)
@@ -155,14 +158,16 @@ func (c *call) exportDefinitions(query url.Values, strict bool) error {
 	}
 	err := c.reading(func(api *client) error { return api.getKnown("/definitions", query, "definitions", &answer) })
 	var indented, file bytes.Buffer
-	if err = first(err, complete(strict, answer.Omissions), json.Indent(&indented, answer.Definitions, "", "  ")); err != nil {
+	err = first(err, complete(strict, answer.Omissions), json.Indent(&indented, answer.Definitions, "", "  "))
+	if err != nil {
 		return err
 	}
 	for line := range bytes.Lines(indented.Bytes()) {
 		file.Write(append(escaped(bytes.TrimSuffix(line, []byte("\n"))), '\n'))
 	}
 	if len(c.args) == 2 && c.args[1] != "-" {
-		answer.Definitions, err = nil, writeNew(c.args[1], file.Bytes())
+		err = writeNew(c.args[1], file.Bytes())
+		answer.Definitions = nil
 	} else if !c.json {
 		_, err = c.out.Write(file.Bytes())
 	}
@@ -185,7 +190,8 @@ func writeNew(name string, text []byte) error {
 		return err
 	}
 	_, err = f.Write(text)
-	if err = first(err, f.Sync(), f.Close()); err != nil {
+	err = first(err, f.Sync(), f.Close())
+	if err != nil {
 		_ = os.Remove(name) // err says more
 	}
 	return err

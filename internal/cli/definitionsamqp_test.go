@@ -65,7 +65,8 @@ func (c declaringClient) expect(id string) {
 func tableOf(arguments map[string]any) string {
 	var table strings.Builder
 	for name, value := range arguments {
-		switch table.WriteString(shortString(name)); v := value.(type) {
+		table.WriteString(shortString(name))
+		switch v := value.(type) {
 		case string:
 			table.WriteString("S" + longString(v))
 		case bool:

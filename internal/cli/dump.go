@@ -100,7 +100,8 @@ func text(b []byte) (string, []byte) {
 
 // headers returns headers as JSON can hold them, and the types that do not show there, see dumpHelp.
 func headers(all map[string]any) (values map[string]any, types map[string]string) {
-	values, types = make(map[string]any, len(all)), make(map[string]string)
+	values = make(map[string]any, len(all))
+	types = make(map[string]string)
 	for name, value := range all {
 		values[name] = value
 		switch v := value.(type) {
@@ -108,13 +109,16 @@ func headers(all map[string]any) (values map[string]any, types map[string]string
 			types[name] = "bytes"
 		case string:
 			if !utf8.ValidString(v) {
-				values[name], types[name] = base64.StdEncoding.EncodeToString([]byte(v)), "string"
+				values[name] = base64.StdEncoding.EncodeToString([]byte(v))
+				types[name] = "string"
 			}
 		case time.Time:
-			values[name], types[name] = v.Format(time.RFC3339Nano), "time"
+			values[name] = v.Format(time.RFC3339Nano)
+			types[name] = "time"
 		case float64:
 			if number, err := json.Marshal(v); err != nil {
-				values[name], types[name] = strconv.FormatFloat(v, 'g', -1, 64), "float"
+				values[name] = strconv.FormatFloat(v, 'g', -1, 64)
+				types[name] = "float"
 			} else if !bytes.ContainsAny(number, ".e") {
 				types[name] = "float"
 			}

@@ -85,7 +85,8 @@ func (p process) run(t *testing.T, status int, args ...string) string {
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
 	cmd := exec.Command("/proc/self/exe", "-test.run=^TestFilesChild$") // other users cannot reach the program by its path
-	cmd.Env, cmd.Dir = append(os.Environ(), processEnv+"="+string(text)), "/"
+	cmd.Env = append(os.Environ(), processEnv+"="+string(text))
+	cmd.Dir = "/"
 	if testing.CoverMode() != "" && p.Umask != 0 {
 		t.Skip("with this umask the child cannot write its coverage")
 	}

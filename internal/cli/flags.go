@@ -70,7 +70,8 @@ func parseBytes(text string) (int64, bool) {
 	digits := strings.TrimRight(text, "kKmMgGiIbB ")
 	unit := byteUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
 	n, err := strconv.ParseFloat(digits, 64)
-	if n *= unit; err == nil && unit > 0 && n >= 0 && n <= 1<<53 && n == math.Trunc(n) {
+	n *= unit
+	if err == nil && unit > 0 && n >= 0 && n <= 1<<53 && n == math.Trunc(n) {
 		return int64(n), true
 	}
 	return 0, false

@@ -78,7 +78,8 @@ func showFlow(c *call) error {
 		if err != nil {
 			return err
 		}
-		if err = c.printFlow(answer); err == nil && c.given("wait") && answer.v.State != "done" {
+		err = c.printFlow(answer)
+		if err == nil && c.given("wait") && answer.v.State != "done" {
 			return errors.New("the flow's state is " + answer.v.State)
 		}
 		return err

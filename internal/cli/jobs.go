@@ -82,7 +82,8 @@ func jobStatus(c *call) error {
 		if err != nil {
 			return err
 		}
-		if err = c.printJob(answer); err == nil && c.given("wait") && answer.v.State != "done" {
+		err = c.printJob(answer)
+		if err == nil && c.given("wait") && answer.v.State != "done" {
 			return errors.New("the job is " + answer.v.State)
 		}
 		return err
@@ -101,7 +102,8 @@ func (api *client) await(wait time.Duration, query url.Values, ask func(url.Valu
 			query.Set("wait_ms", milliseconds(min(wait, longest)))
 		}
 		ended, err := ask(query)
-		if wait -= longest; err != nil || ended || wait <= 0 || api.offline {
+		wait -= longest
+		if err != nil || ended || wait <= 0 || api.offline {
 			return err
 		}
 	}

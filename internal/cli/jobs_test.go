@@ -102,7 +102,8 @@ func TestWaitAndPages(t *testing.T) {
 	p := place{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
 		if query.Has("wait_ms") {
-			if polls++; polls < 3 {
+			polls++
+			if polls < 3 {
 				query.Del("wait_ms") // the poll ends at once, as if its time were up
 			} else {
 				d, err := b.Get(ctx, "q")

@@ -60,7 +60,8 @@ func (c *call) followReadiness(ctx context.Context, conn *connection) (stop func
 			if ctx.Err() != nil { // the connection is being closed
 				break
 			}
-			if reason = ""; answers {
+			reason = ""
+			if answers {
 				reason = why
 			}
 			if reason != "" && !said {

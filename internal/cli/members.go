@@ -45,8 +45,10 @@ func (v clusterView) member(name string) (clusterMember, error) {
 	var found []clusterMember
 	var all, ids []string
 	for _, m := range v.Members {
-		if all = append(all, m.Node+" at "+m.Address); m.Node == name || strings.EqualFold(m.Address, name) {
-			found, ids = append(found, m), append(ids, m.Node+" ("+m.State+")")
+		all = append(all, m.Node+" at "+m.Address)
+		if m.Node == name || strings.EqualFold(m.Address, name) {
+			found = append(found, m)
+			ids = append(ids, m.Node+" ("+m.State+")")
 		}
 	}
 	switch len(found) {
@@ -91,7 +93,8 @@ func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait boo
 		case err != nil || i < 0:
 			return err == nil, err
 		default:
-			asked, progress = now.Node, now.Members[i].Change
+			asked = now.Node
+			progress = now.Members[i].Change
 		}
 		if progress != told && progress != "" {
 			told = progress

@@ -38,7 +38,8 @@ func readPages[T any](l *listing, api *client, path string, query url.Values, ke
 			return l.end(err)
 		}
 		for _, item := range items {
-			if l.cut = l.limit > 0 && l.count == l.limit; l.cut {
+			l.cut = l.limit > 0 && l.count == l.limit
+			if l.cut {
 				break
 			}
 			if err := l.print(item, heads, cells(item.v)); err != nil {
@@ -59,13 +60,15 @@ func readPages[T any](l *listing, api *client, path string, query url.Values, ke
 
 // print adds an item as a line of JSON, or as a row of the table.
 func (l *listing) print(item any, heads, cells []any) error {
-	if l.count++; l.json {
+	l.count++
+	if l.json {
 		return l.printJSON(item)
 	}
 	if l.count == 1 {
 		l.table = newTable(l.out, heads...)
 	}
-	if l.table.row(cells...); l.count%1000 == 0 {
+	l.table.row(cells...)
+	if l.count%1000 == 0 {
 		return l.table.flush()
 	}
 	return nil

@@ -41,7 +41,8 @@ func (h *histogram) percentiles() percentiles {
 	at := func(perMille int64) float64 {
 		left := (total*perMille + 999) / 1000
 		for i := range h.counts {
-			if left -= h.counts[i].Load(); left <= 0 {
+			left -= h.counts[i].Load()
+			if left <= 0 {
 				shift := max(0, i>>bucketBits-1)
 				return float64(min(int64(i-shift<<bucketBits+1)<<shift-1, h.longest.Load())) / 1e6
 			}

@@ -170,7 +170,8 @@ func (c Call) DefineSecrets() {
 
 // Secrets returns the secret and the previous one, from their files or the environment. Either may be empty.
 func (c Call) Secrets() (secret, previous string, err error) {
-	if secret, err = c.c.secret(secretSource); err == nil {
+	secret, err = c.c.secret(secretSource)
+	if err == nil {
 		previous, err = c.c.secret(previousSource)
 	}
 	return secret, previous, err
@@ -217,7 +218,8 @@ func (c Call) Dump(export func(dir string, to io.Writer) error) error {
 	}()
 	err = export(args[0], w)
 	w.CloseWithError(err)
-	if err = first(err, <-restored); err == nil {
+	err = first(err, <-restored)
+	if err == nil {
 		var status int
 		status, err = looking(dump)(c.c.ctx, temp, o, c.c.out)
 		if status == damaged {

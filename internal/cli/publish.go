@@ -52,8 +52,9 @@ func publishOne(c *call) error {
 		lines = append(lines, bourse.KindHeader+"="+*kind)
 	}
 	headers, err := headersOf(lines)
-	if err = first(err, within("priority", *priority, 0, 255), within("delay", *delay, 0, bourse.MaxDelay),
-		within("ttl", *ttl, 0, bourse.MaxDelay)); err != nil {
+	err = first(err, within("priority", *priority, 0, 255), within("delay", *delay, 0, bourse.MaxDelay),
+		within("ttl", *ttl, 0, bourse.MaxDelay))
+	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(append(lines, *id, *group, *exchange, c.args[0]), func(s string) bool { return !utf8.ValidString(s) }) {
@@ -78,8 +79,11 @@ func publishOne(c *call) error {
 	}
 	path, query := "/queues/-/messages", ofQueue(c.args[0], nil)
 	if *exchange != "" {
-		path, query = "/publish", nil
-		m["exchange"], m["routing_key"], m["mandatory"] = *exchange, c.args[0], true
+		path = "/publish"
+		query = nil
+		m["exchange"] = *exchange
+		m["routing_key"] = c.args[0]
+		m["mandatory"] = true
 	}
 	request, err := json.Marshal(m)
 	if err != nil {

@@ -50,13 +50,15 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	// The ports come first: if one is taken, no directory is created, and no running broker is joined.
 	var clients, web net.Listener
 	if cfg.listen != nil {
-		if clients, err = net.ListenTCP("tcp", cfg.listen); err != nil {
+		clients, err = net.ListenTCP("tcp", cfg.listen)
+		if err != nil {
 			return fmt.Errorf("%w; choose another address with -listen", err)
 		}
 		defer func() { _ = clients.Close() }() // its server may have closed it
 	}
 	if cfg.http != nil {
-		if web, err = net.ListenTCP("tcp", cfg.http); err != nil {
+		web, err = net.ListenTCP("tcp", cfg.http)
+		if err != nil {
 			return fmt.Errorf("%w; choose another address with -http", err)
 		}
 		defer func() { _ = web.Close() }() // likewise
@@ -95,12 +97,14 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	site := newHTTPServer(log)
 	if web != nil {
 		l := web
-		if site.Handler = routes(c.ctx, b, cfg.amqp.server, cfg.login); cfg.tls != nil {
+		site.Handler = routes(c.ctx, b, cfg.amqp.server, cfg.login)
+		if cfg.tls != nil {
 			l = tls.NewListener(web, cfg.tls)
 		}
 		go func() { failure <- site.Serve(l) }() // ends with site.Shutdown, which waits for it
 	}
-	if err = cfg.announce(c, served.Facts, clients, web); err == nil {
+	err = cfg.announce(c, served.Facts, clients, web)
+	if err == nil {
 		err = cfg.await(c.ctx, served, failure)
 	}
 
@@ -129,7 +133,8 @@ func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan 
 	case <-s.Ended:
 	case <-running.Done():
 		cfg.broker.Logger.Info("stopping; a second signal ends the process at once")
-		if pause(context.Background(), cfg.stopDelay); s.BeforeStop != nil {
+		pause(context.Background(), cfg.stopDelay)
+		if s.BeforeStop != nil {
 			return s.BeforeStop()
 		}
 	}
@@ -148,7 +153,9 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, clients, web net.Li
 		if cfg.tls != nil {
 			base = "https://" + web.Addr().String()
 		}
-		if metrics, probes = base+"/metrics", base+"/health/ready"; cfg.login != "" {
+		metrics = base + "/metrics"
+		probes = base + "/health/ready"
+		if cfg.login != "" {
 			ui = base + "/admin/"
 		}
 	}

@@ -33,7 +33,8 @@ func spawned(t *testing.T, dir string, options ...string) server {
 	s.cmd = exec.Command(self, append([]string{"serve", "-dir", dir, "-listen", anyPort, "-http", anyPort}, options...)...)
 	s.cmd.Env = append(os.Environ(), "BOURSE_CLI_CHILD=1", "BOURSE_SECRET="+testSecret, "BOURSE_LOGIN=ops:s3cret",
 		"GORACE=atexit_sleep_ms=0")
-	s.cmd.Stdout, s.cmd.Stderr = out, s.log
+	s.cmd.Stdout = out
+	s.cmd.Stderr = s.log
 	require.NoError(t, s.cmd.Start())
 	go func() { s.cmd.Wait(); close(s.exited) }() // the cleanup ends it and waits
 	t.Cleanup(func() { s.cmd.Process.Kill(); <-s.exited })

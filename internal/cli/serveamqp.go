@@ -51,7 +51,8 @@ func (a *amqpConfig) read(c *call) (err error) {
 		}
 		return nil
 	}
-	if a.address, err = resolved("amqp", a.given); err != nil {
+	a.address, err = resolved("amqp", a.given)
+	if err != nil {
 		return err
 	}
 	if err := a.readLogins(c); err != nil {
@@ -93,7 +94,8 @@ func (a *amqpConfig) listen() error {
 	if err != nil {
 		return fmt.Errorf("%w; choose another address with -amqp", err)
 	}
-	if a.listener = l; a.tls != nil {
+	a.listener = l
+	if a.tls != nil {
 		a.listener = tls.NewListener(l, a.tls)
 	}
 	return nil

@@ -80,7 +80,8 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	}
 	if c.given("memory-limit") {
 		var ok bool
-		if cfg.broker.MemoryLimit, ok = parseBytes(*memory); !ok || cfg.broker.MemoryLimit < 8<<20 {
+		cfg.broker.MemoryLimit, ok = parseBytes(*memory)
+		if !ok || cfg.broker.MemoryLimit < 8<<20 {
 			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", *memory)
 		}
 	}
@@ -110,13 +111,15 @@ func (cfg *serveConfig) readListen(c *call, address string) (err error) {
 		cfg.whyNoListen = "-listen is off"
 		return nil
 	}
-	if cfg.server.Secret, err = c.secret(secretSource); err != nil {
+	cfg.server.Secret, err = c.secret(secretSource)
+	if err != nil {
 		return err
 	}
 	if err := c.refuseMistake(cfg.server.Secret, cfg.broker.Dir); err != nil {
 		return err
 	}
-	if cfg.server.PreviousSecret, err = c.secret(previousSource); err != nil {
+	cfg.server.PreviousSecret, err = c.secret(previousSource)
+	if err != nil {
 		return err
 	}
 	switch {
@@ -137,7 +140,8 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 		cfg.whyNoUI = "-http is off"
 		return nil
 	}
-	if cfg.http, err = resolved("http", address); err != nil || noUI {
+	cfg.http, err = resolved("http", address)
+	if err != nil || noUI {
 		cfg.whyNoUI = "-no-ui is set"
 		return err
 	}

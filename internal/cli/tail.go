@@ -35,7 +35,8 @@ func tail(c *call) error {
 			if err := api.getKnown("/queues/-/arrivals", query, "next", &page); err != nil {
 				return false, err
 			}
-			if query.Del("limit"); page.Missed > 0 {
+			query.Del("limit")
+			if page.Missed > 0 {
 				c.note("%s not shown: too many at once, or gone already", counted(page.Missed, "message"))
 			}
 			query.Set("after", page.Next)
@@ -43,7 +44,8 @@ func tail(c *call) error {
 				if err := c.printArrival(api, queue, m); err != nil {
 					return false, err
 				}
-				if printed++; printed == *count {
+				printed++
+				if printed == *count {
 					return false, nil
 				}
 			}

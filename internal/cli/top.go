@@ -60,7 +60,8 @@ func (api *client) queues(order string, limit int) (all []kept[queueRow], err er
 		if err := api.getKnown("/queues", query, "queues", &page); err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Queues...); len(page.Queues) == 0 || len(all) >= page.Total {
+		all = append(all, page.Queues...)
+		if len(page.Queues) == 0 || len(all) >= page.Total {
 			break
 		}
 	}
@@ -70,7 +71,8 @@ func (api *client) queues(order string, limit int) (all []kept[queueRow], err er
 const allQueues = bourse.MaxQueues + 1 // with ParkingQueue
 
 func (api *client) picture(order string, limit int) (p picture, err error) {
-	if err = api.getKnown("/overview", nil, "problems", &p.Overview); err == nil {
+	err = api.getKnown("/overview", nil, "problems", &p.Overview)
+	if err == nil {
 		p.Queues, err = api.queues(order, limit)
 	}
 	return p, err

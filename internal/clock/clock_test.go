@@ -75,7 +75,8 @@ func TestClockRunsWhatIsDueInABubble(t *testing.T) {
 				for i := range 5000 {
 					ran := make(chan struct{})
 					stop := b.Clock().AfterFunc(-time.Duration(i%2), func() { close(ran) })
-					if <-ran; stop() {
+					<-ran
+					if stop() {
 						t.Error("stop claims to have prevented a function that has run")
 					}
 				}

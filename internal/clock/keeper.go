@@ -46,11 +46,13 @@ const (
 func New(c Source, log *slog.Logger) *Keeper {
 	k := &Keeper{log: log, clock: c, source: fromWall}
 	if c == nil {
-		k.source, k.start = fromSystem, time.Now()
+		k.source = fromSystem
+		k.start = time.Now()
 	} else {
 		k.start = c.Now()
 		if m, ok := c.(monotonic); ok {
-			k.source, k.first = fromElapsed, m.Elapsed()
+			k.first = m.Elapsed()
+			k.source = fromElapsed
 		} else if k.start != k.start.Round(0) { // Round(0) removes a monotonic reading
 			k.source = fromReadings
 		}
@@ -185,7 +187,8 @@ func (k *Keeper) Correction() machine.Instant {
 	by := was
 	for range 3 { // a larger difference may mean that the goroutine was suspended between the two readings
 		now, wall := k.read()
-		if by = int64(wall - now); time.Duration(by-was).Abs() <= machine.ClockSlack {
+		by = int64(wall - now)
+		if time.Duration(by-was).Abs() <= machine.ClockSlack {
 			return machine.Instant(was)
 		}
 	}

@@ -88,7 +88,8 @@ func (c *Manual) runLocked(t *timer) {
 		defer func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if c.running--; c.running == 0 {
+			c.running--
+			if c.running == 0 {
 				c.idle.Broadcast()
 			}
 		}()

@@ -25,7 +25,8 @@ type Background[T any] struct {
 
 // Init must be called first.
 func (b *Background[T]) Init() {
-	b.done, b.signal = make(chan struct{}), make(chan struct{}, 1)
+	b.done = make(chan struct{})
+	b.signal = make(chan struct{}, 1)
 	b.Ctx, b.quit = context.WithCancel(context.Background())
 }
 

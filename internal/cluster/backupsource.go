@@ -39,7 +39,8 @@ type ownSource struct {
 }
 
 func (s *ownSource) Cut(context.Context) (_ uint64, err error) {
-	if s.cut, err = s.replica.Cut(s.Pinner, s.budget); err != nil {
+	s.cut, err = s.replica.Cut(s.Pinner, s.budget)
+	if err != nil {
 		return 0, err
 	}
 	return s.cut.Index(), nil

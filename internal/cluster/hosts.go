@@ -116,7 +116,8 @@ func (p *Placement) place(ctx context.Context, plan machine.Plan) bool {
 		check()
 		placed := r.Place(try, plan)
 		stalled := try.Err() != nil && ctx.Err() == nil
-		if cancel(); !stalled {
+		cancel()
+		if !stalled {
 			return placed
 		}
 	}
@@ -152,10 +153,12 @@ func (p *Placement) nameStopped(c *backend.ClusterStats) {
 	}
 	for def := range p.env.Routes.Load().Queues {
 		if nodes := stalled[p.Of(def.ID)]; nodes != nil {
-			c.Stopped, missing = append(c.Stopped, def.WholeName()), append(missing, nodes...)
+			c.Stopped = append(c.Stopped, def.WholeName())
+			missing = append(missing, nodes...)
 		}
 	}
-	if c.Stopped = slices.Compact(slices.Sorted(slices.Values(c.Stopped))); c.Stopped == nil {
+	c.Stopped = slices.Compact(slices.Sorted(slices.Values(c.Stopped)))
+	if c.Stopped == nil {
 		return
 	}
 	missing = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(missing))), func(node uint64) bool {

@@ -93,7 +93,8 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 	for i, s := range sources {
 		read := func(ref engine.Ref, dst []byte) ([]byte, error) { return s.Read(ctx, ref, dst) }
 		groups[i] = export.Group{Number: all[i].Number, Read: read}
-		if groups[i].Index, err = s.Cut(ctx); err != nil {
+		groups[i].Index, err = s.Cut(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -101,7 +102,8 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 		return nil, err
 	}
 	for i, s := range sources {
-		if groups[i].Reach, err = s.Recorded(ctx); err != nil {
+		groups[i].Reach, err = s.Recorded(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -115,7 +117,8 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 			}
 		}
 		var complete bool
-		if groups[i].Later, complete, err = s.Stop(ctx); !complete {
+		groups[i].Later, complete, err = s.Stop(ctx)
+		if !complete {
 			return nil, cmp.Or(err, errCutAgain)
 		}
 	}
@@ -126,7 +129,8 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 		return nil, errCutAgain
 	}
 	for i, s := range sources {
-		if groups[i].Machine, err = s.Machine(ctx); err != nil {
+		groups[i].Machine, err = s.Machine(ctx)
+		if err != nil {
 			return nil, errtext.Errorf("copy group %d: %w", all[i].Number, err)
 		}
 	}

@@ -63,7 +63,8 @@ type Mode interface {
 // modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.
 func modeOf(p *Placement) Mode {
 	base := leaderOnly{env: p.env, p: p, id: machine.SessionID(replica.RandomID() | 1)}
-	p.env.LostLog, p.env.On.Members = engine.ErrNotLeader, func() {}
+	p.env.LostLog = engine.ErrNotLeader
+	p.env.On.Members = func() {}
 	switch e := p.engine.(type) {
 	case *local.Engine:
 		p.env.LostLog = engine.ErrStorage

@@ -62,9 +62,14 @@ func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement
 	p.placer, _ = e.(engine.Placer)
 	p.Latecomers.p = p
 	p.Latecomers.opened = env.Clock.Own()
-	p.Mode, p.Expirer = modeOf(p), newExpirer(p)
-	env.Mode, env.On.Declared, env.On.Ending, env.On.Led = p.Mode, p.changed, p.Expirer.Add, p.wake
-	env.On.Retire, env.On.Stopped = p.Expirer.retire, p.stopped
+	p.Mode = modeOf(p)
+	p.Expirer = newExpirer(p)
+	env.Mode = p.Mode
+	env.On.Declared = p.changed
+	env.On.Ending = p.Expirer.Add
+	env.On.Led = p.wake
+	env.On.Retire = p.Expirer.retire
+	env.On.Stopped = p.stopped
 	env.On.Deposed = func(base *replica.Replica) {
 		p.closeOverlays(env.LostLog, func(_ machine.QueueID, r *replica.Replica) bool { return r.Base == base })
 	}
@@ -200,7 +205,8 @@ func (p *Placement) TargetIn(r *replica.Replica, m *machine.Message, id machine.
 	if m.Transient && !p.env.Mode.AnyNode() {
 		if def, ok := p.env.Routes.Load().QueueByID(id); ok && FitsOverlay(&def, m) {
 			var err error
-			if r, err = p.openOverlay(def, r); err != nil {
+			r, err = p.openOverlay(def, r)
+			if err != nil {
 				return nil, err
 			}
 		}

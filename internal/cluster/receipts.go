@@ -30,7 +30,8 @@ func (m *membership) audit() {
 func (m *membership) dropReceipts(r *replica.Replica) {
 	var some []machine.Receipt
 	r.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Number], receiptBatch) })
-	if delete(m.audited, r.Number); len(some) == receiptBatch {
+	delete(m.audited, r.Number)
+	if len(some) == receiptBatch {
 		m.audited[r.Number] = some[len(some)-1]
 	}
 	var completed []machine.Receipt
@@ -39,7 +40,8 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 		for n < len(some) && some[n].Source == some[0].Source {
 			n++
 		}
-		completed, some = append(completed, m.p.completed(some[:n])...), some[n:]
+		completed = append(completed, m.p.completed(some[:n])...)
+		some = some[n:]
 	}
 	if len(completed) > 0 { // an error means that the log is closed
 		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendForget(dst, at, completed) })

@@ -63,7 +63,8 @@ func (m *membership) awaitAnyNode() bool {
 			m.setReady(true)
 		}
 		if !agreed && m.ready.Load() && first.IsLeader() {
-			if agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode); agreed { // a later leader finds that out by itself
+			agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode)
+			if agreed { // a later leader finds that out by itself
 				first.Share()
 			}
 		}
@@ -98,7 +99,8 @@ func (m *membership) join(lost uint32) (session uint32, asked machine.Instant, o
 		end()
 		joined := err == nil && a.Code > machine.AnswerNumber
 		if heard := m.ticks.Load(); joined && (!reported || heard == ticks) { // after a report, wait for the time that the leader chooses
-			reported, ticks = m.reportTime(m.env.Clock.Skew()), heard
+			reported = m.reportTime(m.env.Clock.Skew())
+			ticks = heard
 			joined = !reported
 		}
 		if joined {
@@ -107,7 +109,8 @@ func (m *membership) join(lost uint32) (session uint32, asked machine.Instant, o
 			m.until.Store(int64(asked + m.trustPeriod()))
 			session = uint32(a.Code - machine.AnswerNumber)
 			m.mu.Lock()
-			m.joined, m.consumers = session, 0
+			m.joined = session
+			m.consumers = 0
 			m.life, m.end = context.WithCancel(m.env.Over)
 			m.mu.Unlock()
 			m.dropLost(lost)
@@ -284,7 +287,8 @@ func (m *membership) Leave(r *replica.Replica) {
 	case !m.anyNode.Load():
 		m.leaderOnly.Leave(r)
 	case session != 0:
-		if r.RemoveNode(session); r == m.p.First {
+		r.RemoveNode(session)
+		if r == m.p.First {
 			_ = r.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendLeave(dst, session) })
 		}
 	}

@@ -54,7 +54,9 @@ func (m *single) Report(stats *backend.Stats, _ machine.Instant) {
 		stats.LogDropped = logging.Dropped(log)
 	}
 	store := m.engine.Store().Stats()
-	stats.Storage, stats.Memory.Cached, stats.Memory.ReadAhead = m.engine.Stats(), store.Cached, store.Ahead
+	stats.Storage = m.engine.Stats()
+	stats.Memory.Cached = store.Cached
+	stats.Memory.ReadAhead = store.Ahead
 }
 
 func (m *single) Health() backend.Health {

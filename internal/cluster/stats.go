@@ -19,8 +19,12 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Number)}
 	if monitor, ok := node.(engine.Monitor); ok {
 		report := monitor.Report()
-		c.Members, c.Problems, c.Voters = report.Members, report.Problems, report.Voters
-		c.Replicas, c.Moves, c.MovesPaused = report.Replicas, report.Moves, report.MovesPaused
+		c.Members = report.Members
+		c.Problems = report.Problems
+		c.Voters = report.Voters
+		c.Replicas = report.Replicas
+		c.Moves = report.Moves
+		c.MovesPaused = report.MovesPaused
 	}
 	c.Nodes = first.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
@@ -31,7 +35,8 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 	}
 	for def := range m.env.Routes.Load().Queues {
 		if q, ok := loads[m.p.Of(def.ID)]; ok {
-			q.Name, q.Load = def.Name, q.Load*m.traffic.share(def.ID)
+			q.Load = q.Load * m.traffic.share(def.ID)
+			q.Name = def.Name
 			addLoad(&c, q)
 		}
 	}
@@ -65,7 +70,8 @@ func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 }
 
 func (m *membership) Locate(r *replica.Replica, stats *backend.QueueStats) {
-	stats.Leader, stats.Group = m.node.Leader(r.Number), r.Number
+	stats.Leader = m.node.Leader(r.Number)
+	stats.Group = r.Number
 	stats.Nodes, _ = m.p.hosts(r)
 }
 
@@ -99,7 +105,8 @@ func (t *traffic) measure(p *Placement) {
 		return
 	}
 	var before map[machine.QueueID]flow
-	if t.at = now; t.flows.Load() != nil {
+	t.at = now
+	if t.flows.Load() != nil {
 		before = *t.flows.Load()
 	}
 	flows := make(map[machine.QueueID]flow, len(before))

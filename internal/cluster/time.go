@@ -41,7 +41,8 @@ func (m *membership) reportTime(skew machine.Instant) bool {
 
 func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
 	if rules := state.Rules(); rules != m.rules {
-		m.rules, changed = rules, true
+		m.rules = rules
+		changed = true
 		m.wake() // the groups that are led here follow
 	}
 	if !m.anyNode.Load() {
@@ -94,7 +95,8 @@ func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait fun
 		}
 		return func() bool { return m.AwaitEntry(context.Background()) == nil }
 	}
-	if m.listening.Store(true); !state.Shared || m.knowsTime.Load() {
+	m.listening.Store(true)
+	if !state.Shared || m.knowsTime.Load() {
 		return nil
 	}
 	sessions := state.SessionsBeside(m.node.Node())

@@ -33,7 +33,8 @@ func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef)
 	// A replica prepares for one call at a time, so all calls must take them in one order.
 	for _, r := range slices.SortedFunc(maps.Keys(wanted), func(a, b *replica.Replica) int { return cmp.Compare(a.Number, b.Number) }) {
 		endOne, err := r.PrepareUpdates(ctx, wanted[r])
-		if ends = append(ends, endOne); err != nil {
+		ends = append(ends, endOne)
+		if err != nil {
 			return end, false, err
 		}
 	}
@@ -54,7 +55,8 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 		return 0, err
 	}
 	how := replica.Durably
-	if u.inSteps = distance.EvictsMany; distance.Lacks {
+	u.inSteps = distance.EvictsMany
+	if distance.Lacks {
 		how = replica.Freeing // see queueUpdate.Frees
 	}
 	a, err := r.Call(ctx, how, func(dst []byte, _ machine.Instant) []byte { return u.AppendTo(dst) })

@@ -104,7 +104,8 @@ func appendValue(dst []byte, v reflect.Value) []byte {
 	case kind == reflect.Pointer:
 		return appendValue(append(dst, 1), v.Elem())
 	}
-	if dst = wire.AppendUvarint(dst, uint64(v.Len())+1); isBytes(v.Type()) {
+	dst = wire.AppendUvarint(dst, uint64(v.Len())+1)
+	if isBytes(v.Type()) {
 		return append(dst, v.Bytes()...)
 	}
 	for i := range v.Len() {
@@ -169,7 +170,8 @@ func Read[T any](r *wire.Reader) (v T, err error) {
 func DecodeArguments[T any](b []byte) (v T, err error) {
 	r, d := wire.NewReader(b), decoder{strict: true, room: 64<<10 + maxExpansion*min(len(b), 4<<20) + len(b)}
 	d.value(&r, reflect.ValueOf(&v).Elem())
-	if err = r.Done(); err == nil && d.unknown != "" {
+	err = r.Done()
+	if err == nil && d.unknown != "" {
 		err = errtext.Errorf("%w: the server does not know %s; upgrade it", backend.ErrUnsupported, d.unknown)
 	}
 	return v, err
@@ -186,7 +188,8 @@ func (d *decoder) allocates(r *wire.Reader, t reflect.Type, n int) bool {
 }
 
 func (d *decoder) value(r *wire.Reader, v reflect.Value) {
-	if d.depth++; d.depth > maxDepth {
+	d.depth++
+	if d.depth > maxDepth {
 		r.Fail()
 	} else if !d.special(r, v) {
 		d.plain(r, v)
@@ -209,7 +212,8 @@ func (d *decoder) special(r *wire.Reader, v reflect.Value) bool {
 		v.Set(reflect.ValueOf(DecodeHeaders(r)))
 	case errorType:
 		var e *ErrorValue
-		if d.value(r, reflect.ValueOf(&e).Elem()); e != nil {
+		d.value(r, reflect.ValueOf(&e).Elem())
+		if e != nil {
 			v.Set(reflect.ValueOf(e.restore()))
 		}
 	case declarationType:
@@ -232,12 +236,14 @@ func (d *decoder) plain(r *wire.Reader, v reflect.Value) {
 		v.SetBool(r.Bool())
 	case v.CanInt():
 		n := r.Varint()
-		if v.SetInt(n); v.OverflowInt(n) {
+		v.SetInt(n)
+		if v.OverflowInt(n) {
 			r.Fail()
 		}
 	case v.CanUint():
 		n := r.Uvarint()
-		if v.SetUint(n); v.OverflowUint(n) {
+		v.SetUint(n)
+		if v.OverflowUint(n) {
 			r.Fail()
 		}
 	case v.CanFloat():
@@ -287,7 +293,8 @@ func (d *decoder) fields(r *wire.Reader, v reflect.Value) {
 		case r.Err() != nil:
 			return
 		case i >= 0:
-			if d.value(&inner, v.Field(fields[i].index)); inner.Done() != nil {
+			d.value(&inner, v.Field(fields[i].index))
+			if inner.Done() != nil {
 				r.Fail()
 			}
 		case d.strict && d.unknown == "":

@@ -23,7 +23,9 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 		return c
 	}
 	runAt := func(tick machine.Instant) machine.Fire {
-		c.Outcome, c.Fire, c.Next = machine.OutcomeHere, tick, tt.After(tick)
+		c.Next = tt.After(tick)
+		c.Outcome = machine.OutcomeHere
+		c.Fire = tick
 		return c
 	}
 	last := a.Due

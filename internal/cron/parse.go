@@ -103,7 +103,8 @@ func parseFields(texts []string) (*expression, error) {
 	case 5:
 		texts = append([]string{"0"}, texts...)
 	case 6:
-		texts, hint = slices.Clone(texts), " (of six fields the first is the second)"
+		texts = slices.Clone(texts)
+		hint = " (of six fields the first is the second)"
 	default:
 		return nil, fmt.Errorf("want five fields, minute, hour, day of month, month and day of week, not %d", len(texts))
 	}

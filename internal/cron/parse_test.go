@@ -215,7 +215,8 @@ func TestCronDrawn(t *testing.T) {
 				}
 				at = times.Next(at)
 				require.Equal(t, want, at, "%q from %v", text, start)
-				if found++; found == most {
+				found++
+				if found == most {
 					break
 				}
 			}
@@ -224,7 +225,8 @@ func TestCronDrawn(t *testing.T) {
 			next := times.Next(at)
 			require.True(t, next.IsZero() || !next.Before(end.Truncate(24*time.Hour)), "%q: %v after %v", text, next, at)
 		}
-		if ticks += found; found == 0 {
+		ticks += found
+		if found == 0 {
 			none++
 		}
 	}
@@ -284,7 +286,8 @@ func drawField(r *rand.Rand, f *field) drawnField {
 			d.star = d.star || len(parts) == 0
 		case 1, 2:
 			from = f.low + r.IntN(high-f.low+1)
-			to, text = from, word(from)
+			text = word(from)
+			to = from
 		case 3:
 			from = f.low + r.IntN(high-f.low+1)
 			to = from + r.IntN(high-from+1)

@@ -73,7 +73,8 @@ func (tt *Times) After(t machine.Instant) machine.Instant {
 			if skipped && !tt.hourly {
 				return span.end
 			}
-			t, span = span.end-1, next
+			t = span.end - 1
+			span = next
 			continue
 		}
 		if shown := span.start != 0 && at+machine.Instant(span.offset) < span.start+machine.Instant(span.before); shown && !tt.hourly {
@@ -94,7 +95,8 @@ func (tt *Times) spanAt(t machine.Instant) span {
 		end = time.Date(at.UTC().Year()+1, 1, 1, 0, 0, 0, 0, time.UTC)
 	}
 	if !start.IsZero() && start.Year() > 1678 {
-		s.start, s.before = machine.Instant(start.UnixNano()), offsetOf(start.Add(-1))
+		s.start = machine.Instant(start.UnixNano())
+		s.before = offsetOf(start.Add(-1))
 	}
 	if !end.IsZero() && end.Year() < 2262 {
 		s.end = machine.Instant(end.UnixNano())

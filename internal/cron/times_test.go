@@ -70,7 +70,9 @@ func newCronFields(expression string) (f cronFields) {
 			}
 		}
 	}
-	f.days, f.weekdays, f.hourly = fields[2][0] != '*', fields[4][0] != '*', fields[1] == "*"
+	f.days = fields[2][0] != '*'
+	f.weekdays = fields[4][0] != '*'
+	f.hourly = fields[1] == "*"
 	return f
 }
 
@@ -254,7 +256,9 @@ func TestDecide(t *testing.T) {
 			a := &machine.ScheduleState{ScheduleDef: def, Since: day0, Due: day0 + row.due*hour, Asked: true}
 			a.CatchUp = row.policy
 			want := row.want
-			want.Schedule, want.Due, want.Next = 9, a.Due, day0+row.want.Next*hour
+			want.Schedule = 9
+			want.Due = a.Due
+			want.Next = day0 + row.want.Next*hour
 			if want.Fire != 0 {
 				want.Fire = day0 + row.want.Fire*hour
 			}

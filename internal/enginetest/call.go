@@ -106,7 +106,8 @@ func (cs *calls) problem(text string) {
 
 // close records that an open call has ended. The caller holds cs.mu.
 func (cs *calls) close() {
-	if cs.open--; cs.open == 0 && cs.settled != nil {
+	cs.open--
+	if cs.open == 0 && cs.settled != nil {
 		close(cs.settled)
 		cs.settled = nil
 	}
@@ -133,7 +134,8 @@ func (c *call) Done(a bourse.Answer, err error) {
 	if busy {
 		cs.problem("Done while the machine was in a call")
 	}
-	if c.dones++; c.dones > 1 {
+	c.dones++
+	if c.dones > 1 {
 		cs.problem("Done twice")
 		return
 	}
@@ -147,7 +149,8 @@ func (c *call) Done(a bourse.Answer, err error) {
 		cs.problem("Done without the machine's answer")
 		return
 	}
-	c.ordinal, c.hash = a.Code, binary.LittleEndian.Uint64(a.Data)
+	c.hash = binary.LittleEndian.Uint64(a.Data)
+	c.ordinal = a.Code
 	if !applied {
 		cs.problem("Done before Apply")
 	} else if line.ID != c.id || line.Hash != c.hash {

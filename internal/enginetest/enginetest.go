@@ -197,7 +197,8 @@ func (s *subject) readable() {
 		if !bytes.HasPrefix(got, prefix) {
 			s.Fatalf("shard %d: Read of command %d lost what dst held", s.shard, b.Ordinal)
 		}
-		if got = got[len(prefix):]; len(got) != b.Size || digest(got) != b.Sum {
+		got = got[len(prefix):]
+		if len(got) != b.Size || digest(got) != b.Sum {
 			s.Fatalf("shard %d: command %d reads as %d other bytes, was %d", s.shard, b.Ordinal, len(got), b.Size)
 		}
 	}

@@ -192,7 +192,8 @@ func holds(ctx context.Context, b *bourse.Broker, queue string, bodies ...string
 		if err != nil {
 			return nil, fmt.Errorf("%s: %v taken, then %w", queue, have, err)
 		}
-		have, ds = append(have, string(d.Body)), append(ds, d)
+		have = append(have, string(d.Body))
+		ds = append(ds, d)
 	}
 	if !slices.Equal(have, bodies) {
 		return nil, fmt.Errorf("%s: took %v, want %v", queue, have, bodies)

@@ -148,7 +148,8 @@ func (m *Machine) apply(bodies bourse.Bodies, e *bourse.Entry) {
 			break
 		}
 		bodies.Free(b.Ref)
-		if b.Refs--; b.Refs > 0 {
+		b.Refs--
+		if b.Refs > 0 {
 			m.state.Bodies[of] = b
 		} else {
 			delete(m.state.Bodies, of)
@@ -312,7 +313,8 @@ func (m *Machine) Diff(o *Machine) string {
 	}
 	x, y := m.Bodies(), o.Bodies()
 	for i := range min(len(x), len(y)) {
-		x[i].Ref, y[i].Ref = 0, 0
+		x[i].Ref = 0
+		y[i].Ref = 0
 		if x[i] != y[i] {
 			return fmt.Sprintf("kept command %d has %d bytes and %d references, was %d with %d and %d",
 				x[i].Ordinal, x[i].Size, x[i].Refs, y[i].Ordinal, y[i].Size, y[i].Refs)

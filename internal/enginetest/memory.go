@@ -182,7 +182,8 @@ func (l *memoryLog) run() {
 			l.changed.Wait()
 		}
 		batch := l.pending
-		l.pending, l.bytes = nil, 0
+		l.pending = nil
+		l.bytes = 0
 		l.changed.Broadcast()
 		l.mu.Unlock()
 		if len(batch) == 0 {
@@ -248,7 +249,8 @@ func (l *memoryLog) commit(batch []memoryCall) {
 			continue
 		case d.has(doneBackwards):
 			i = len(batch) - 1 - i
-			c, a = batch[i], entries[i].Answer
+			c = batch[i]
+			a = entries[i].Answer
 		}
 		c.p.Done(a, nil)
 	}
@@ -293,7 +295,8 @@ func (b memoryBodies) Free(ref bourse.Ref) {
 	if b.l.engine.disk.has(neverFree) {
 		return
 	}
-	if f.refs[uint64(ref)]--; f.refs[uint64(ref)] <= 0 || b.l.engine.disk.has(freeAll) {
+	f.refs[uint64(ref)]--
+	if f.refs[uint64(ref)] <= 0 || b.l.engine.disk.has(freeAll) {
 		delete(f.refs, uint64(ref))
 	}
 	if b.l.engine.disk.has(freeAll) {
@@ -326,7 +329,8 @@ func (l *memoryLog) snapshot() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.snapshot, f.covered = buf.Bytes(), covered
+	f.snapshot = buf.Bytes()
+	f.covered = covered
 	for i := range f.cmds {
 		index := 1 + uint64(i)
 		if index <= covered && (f.refs[index] == 0 || d.has(forgetBody)) {

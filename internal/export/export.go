@@ -105,14 +105,16 @@ func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 		for _, e := range g.Later {
 			s.later[e.Ref] = e.Cmd
 		}
-		others, b.sources = append(others, g.Machine), append(b.sources, s)
+		others = append(others, g.Machine)
+		b.sources = append(b.sources, s)
 	}
 	if metadata == nil {
 		return Report{}, errtext.Errorf("%w: the metadata group is missing", engine.ErrStorage)
 	}
 	align(groups)
 	var err error
-	if b.Merged, err = machine.Merge(metadata, others); err != nil {
+	b.Merged, err = machine.Merge(metadata, others)
+	if err != nil {
 		return Report{}, err
 	}
 	if err := b.completeTransits(); err != nil {
@@ -199,10 +201,12 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 	for home := range refs {
 		before[home] = records
 		for ref := range refs[home].all {
-			if records++; records%1024 == 1 && ctx.Err() != nil {
+			records++
+			if records%1024 == 1 && ctx.Err() != nil {
 				return ctx.Err()
 			}
-			if cmd, err = b.read(home, ref, cmd[:0]); err != nil {
+			cmd, err = b.read(home, ref, cmd[:0])
+			if err != nil {
 				return err
 			}
 			if err := out.Add(cmd); err != nil {

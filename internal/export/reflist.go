@@ -35,10 +35,12 @@ func (l *refList) add(ref engine.Ref) {
 	case l.n > 0 && ref == l.last:
 		return
 	case l.n%blockRefs == 0:
-		l.blocks, l.step = append(l.blocks, refBlock{ref, make([]byte, 0, blockRefs)}), 0
+		l.blocks = append(l.blocks, refBlock{ref, make([]byte, 0, blockRefs)})
+		l.step = 0
 	default:
 		b, step := &l.blocks[len(l.blocks)-1], uint64(ref-l.last)
-		b.changes, l.step = binary.AppendVarint(b.changes, int64(step-l.step)), step
+		b.changes = binary.AppendVarint(b.changes, int64(step-l.step))
+		l.step = step
 	}
 	l.last = ref
 	l.n++
@@ -56,7 +58,8 @@ func (c *refCursor) next() bool {
 	switch {
 	case len(c.changes) > 0:
 		change, n := binary.Varint(c.changes)
-		c.step, c.changes = c.step+uint64(change), c.changes[n:]
+		c.step = c.step + uint64(change)
+		c.changes = c.changes[n:]
 		c.ref += engine.Ref(c.step)
 	case len(c.blocks) > 0:
 		*c = refCursor{ref: c.blocks[0].first, changes: c.blocks[0].changes, blocks: c.blocks[1:]}
@@ -94,7 +97,8 @@ type refSorter struct {
 }
 
 func (s *refSorter) add(ref engine.Ref) {
-	if s.unsorted = append(s.unsorted, ref); len(s.unsorted) == runRefs {
+	s.unsorted = append(s.unsorted, ref)
+	if len(s.unsorted) == runRefs {
 		s.endRun()
 	}
 }
@@ -113,7 +117,8 @@ func (s *refSorter) endRun() {
 
 func (s *refSorter) sorted() (l refList) {
 	for s.endRun(); len(s.runs) > 0; {
-		if l.add(s.runs[0].ref); s.runs[0].next() {
+		l.add(s.runs[0].ref)
+		if s.runs[0].next() {
 			heap.Fix(&s.runs, 0)
 		} else {
 			heap.Pop(&s.runs)

@@ -50,7 +50,8 @@ func (b *bodies) completeDeath(e *machine.Effect, have []machine.QueueID) error 
 		return err
 	}
 	targets, deaths, _ := b.Topology.RouteDead(b.Queues[e.Queue].Def, e, b.Offset, &m, deaths)
-	if targets = without(targets, have); len(targets) == 0 {
+	targets = without(targets, have)
+	if len(targets) == 0 {
 		b.apply(machine.AppendTargets(machine.AppendForwarded(nil, b.at(), e.Queue, e.Seq), have))
 		return nil
 	}
@@ -81,7 +82,8 @@ func (b *bodies) completeRun(a *machine.ScheduleState, fire machine.Instant, hav
 	wall := a.Wall(b.Offset)
 	m, at := a.RunMessage(fire, b.Offset-wall), max(b.at(), fire-wall-b.Ahead)
 	targets, _ := b.Topology.RouteMessage(&m) // an exchange that is gone has no targets
-	if targets = without(targets, have); len(targets) == 0 {
+	targets = without(targets, have)
+	if len(targets) == 0 {
 		c.Outcome = machine.OutcomeElsewhere
 		b.apply(c.AppendTo(nil, at))
 		return

@@ -139,7 +139,8 @@ func (r *Run) submitAll(ctx context.Context, b *bourse.Broker, part, parts int) 
 			}
 		})
 	}
-	if all.Wait(); ctx.Err() == nil {
+	all.Wait()
+	if ctx.Err() == nil {
 		must(os.WriteFile(r.finishedFile(part), nil, 0o600))
 	}
 }
@@ -189,7 +190,8 @@ func (g *graph) start(ctx context.Context, b *bourse.Broker) error {
 	}
 	batch, err := flow.NewBatch(b, f)
 	for i := 0; i < len(g.submitted) && err == nil; i++ {
-		if err = batch.Add(ctx, g.job(g.submitted[i])); err == nil && i%100 == 10 { // so jobs end while the batch is open
+		err = batch.Add(ctx, g.job(g.submitted[i]))
+		if err == nil && i%100 == 10 { // so jobs end while the batch is open
 			err = batch.Flush(ctx)
 		}
 	}
@@ -229,7 +231,8 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	if args, err := kindIn(s.queue).Decode(d.Message); err != nil || args != g.args(s) || d.Queue != s.queue {
 		r.complain(number, "%s came from %s with the body %.50q: %v", name, d.Queue, d.Body, err)
 	}
-	if e.Saw, err = readResults(ctx, b, d, s); err == nil {
+	e.Saw, err = readResults(ctx, b, d, s)
+	if err == nil {
 		err = g.act(ctx, b, d, s)
 	}
 	if impossible(err) {
@@ -254,7 +257,8 @@ func readResults(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, s *s
 	if err != nil || s.parent == nil {
 		return saw, err
 	}
-	if saw[s.parent.name], err = flow.Result[string](ctx, b, d, s.parent.name); errors.Is(err, flow.ErrNoResult) {
+	saw[s.parent.name], err = flow.Result[string](ctx, b, d, s.parent.name)
+	if errors.Is(err, flow.ErrNoResult) {
 		return saw, nil
 	}
 	return saw, err

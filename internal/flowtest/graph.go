@@ -61,16 +61,19 @@ func drawGraph(seed uint64, number int) *graph {
 	adding := 10 // one in so many steps adds steps
 	switch {
 	case number%40 == 18: // more than one commit
-		g.submitted, adding = g.drawSteps(rng, nil, 256+rng.IntN(100), anyEarlier), 100
+		g.submitted = g.drawSteps(rng, nil, 256+rng.IntN(100), anyEarlier)
+		adding = 100
 	case number%40 == 29:
-		g.batch, adding = true, 100
+		g.batch = true
+		adding = 100
 		g.submitted = g.drawSteps(rng, nil, 256+rng.IntN(100), none)
 	case number%5 == 0:
 		g.submitted = g.drawSteps(rng, nil, 1+rng.IntN(12), chain)
 	case number%5 == 1:
 		g.submitted = g.drawSteps(rng, nil, 4+rng.IntN(12), diamond)
 	case number%5 == 2:
-		g.submitted, adding = g.drawSteps(rng, nil, 2+rng.IntN(4), anyEarlier), 2
+		g.submitted = g.drawSteps(rng, nil, 2+rng.IntN(4), anyEarlier)
+		adding = 2
 	case number%5 == 3:
 		g.submitted = g.drawSteps(rng, nil, 2+rng.IntN(30), anyEarlier)
 	default:
@@ -129,7 +132,8 @@ func (g *graph) drawFates(rng *rand.Rand) {
 	switch fate := rng.IntN(8); {
 	case len(g.steps) == 0:
 	case fate == 0:
-		g.steps[rng.IntN(len(g.steps))].cancels, g.stops = true, true
+		g.steps[rng.IntN(len(g.steps))].cancels = true
+		g.stops = true
 		if g.policy != flow.CancelRest { // otherwise the outcome would depend on which comes first
 			g.steps[rng.IntN(len(g.steps))].deaths = 1
 		}
@@ -155,7 +159,9 @@ func (g *graph) drawFates(rng *rand.Rand) {
 	}
 	for _, s := range g.all() {
 		g.byName[s.name] = s
-		s.queue, s.failsOnce, s.padding = queues[rng.IntN(len(queues))].Name, rng.IntN(20) == 0, rng.IntN(100)
+		s.queue = queues[rng.IntN(len(queues))].Name
+		s.failsOnce = rng.IntN(20) == 0
+		s.padding = rng.IntN(100)
 		switch rng.IntN(50) {
 		case 0:
 			s.delay = 5 * time.Millisecond

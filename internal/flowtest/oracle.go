@@ -39,7 +39,10 @@ const mostWrong = 30
 // span is the range that a counter must be in.
 type span struct{ least, most int }
 
-func (s *span) add(least, most int) { s.least, s.most = s.least+least, s.most+most }
+func (s *span) add(least, most int) {
+	s.least = s.least + least
+	s.most = s.most + most
+}
 
 type queueBounds struct{ enqueued, acked, dead span }
 
@@ -74,7 +77,8 @@ func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
 	}
 	flows, steps := map[int][]event{}, map[int]map[string][]placed{}
 	for _, e := range r.events(flowsFile) {
-		if flows[e.Graph] = append(flows[e.Graph], e); e.Kind == wrong {
+		flows[e.Graph] = append(flows[e.Graph], e)
+		if e.Kind == wrong {
 			o.fail("%s%d: %s", idPrefix, e.Graph, e.Text)
 		}
 	}
@@ -137,11 +141,13 @@ func (o *oracle) checkCounters(all map[string]counters) {
 		within("Enqueued", c.enqueued, want.enqueued)
 		within("Acked", c.acked, want.acked)
 		within("Dead", c.dead, want.dead)
-		if dead += c.dead; c.enqueued != c.acked+c.dead+c.cancelled {
+		dead += c.dead
+		if c.enqueued != c.acked+c.dead+c.cancelled {
 			o.fail("queue %s: its counters do not add up: %+v", q.Name, c)
 		}
 	}
-	if o.Replayed = all[bourse.ParkingQueue].enqueued; o.Replayed != dead {
+	o.Replayed = all[bourse.ParkingQueue].enqueued
+	if o.Replayed != dead {
 		o.fail("%d steps have died, and %d were parked", dead, o.Replayed)
 	}
 }
@@ -161,8 +167,10 @@ func (j *judge) fail(format string, args ...any) {
 }
 
 func (j *judge) read(ctx context.Context, b *bourse.Broker) (err error) {
-	j.states, j.results = map[string]flow.StepState{}, map[string]string{}
-	if j.status, err = flow.Get(ctx, b, j.id); err != nil {
+	j.states = map[string]flow.StepState{}
+	j.results = map[string]string{}
+	j.status, err = flow.Get(ctx, b, j.id)
+	if err != nil {
 		return err
 	}
 	for opts := (flow.StepOptions{}); ; {
@@ -170,9 +178,11 @@ func (j *judge) read(ctx context.Context, b *bourse.Broker) (err error) {
 		for _, s := range page.Steps {
 			var result string
 			_ = s.Decode(&result) // checkStep notices if one is missing
-			j.states[s.Name], j.results[s.Name] = s.State, result
+			j.states[s.Name] = s.State
+			j.results[s.Name] = result
 		}
-		if opts.After = page.Next; err != nil || page.Next == "" {
+		opts.After = page.Next
+		if err != nil || page.Next == "" {
 			return err
 		}
 	}
@@ -203,7 +213,8 @@ func (j *judge) checkFlow(events []event) {
 	}
 	whole, tries := false, 0
 	for _, e := range events {
-		if whole = whole || e.Kind == submitted; e.Kind == submitting {
+		whole = whole || e.Kind == submitted
+		if e.Kind == submitting {
 			tries++
 		} else if e.Kind == ended && e.Text != string(want) {
 			j.fail("Wait has returned %q, want %s", e.Text, want)
@@ -222,7 +233,8 @@ func (j *judge) checkFlow(events []event) {
 			}
 			continue
 		}
-		if stored++; s.parent != nil {
+		stored++
+		if s.parent != nil {
 			j.Added++
 		}
 		if n := of[state]; n != nil && !s.isCallback() {
@@ -234,7 +246,8 @@ func (j *judge) checkFlow(events []event) {
 		}
 		j.checkStep(s, state)
 	}
-	if j.Steps += stored; counts != j.status.Counts || stored != len(j.states) {
+	j.Steps += stored
+	if counts != j.status.Counts || stored != len(j.states) {
 		j.fail("the counts are %+v with %d steps listed, want %+v with %d", j.status.Counts, len(j.states), counts, stored)
 	}
 }
@@ -278,7 +291,8 @@ func (j *judge) checkStep(s *step, state flow.StepState) {
 		if e.Maybe {
 			continue
 		}
-		if j.checkDependencies(s, e); e.Kind != began {
+		j.checkDependencies(s, e)
+		if e.Kind != began {
 			continue
 		}
 		if lives[e.Deaths] {
@@ -288,7 +302,8 @@ func (j *judge) checkStep(s *step, state flow.StepState) {
 		if deliveries[delivery] {
 			j.fail("%s was released twice: two of its deliveries have the number %d, after %d deaths", s.name, e.Delivery, e.Deaths)
 		}
-		deliveries[delivery], lives[e.Deaths] = true, true
+		deliveries[delivery] = true
+		lives[e.Deaths] = true
 	}
 	bounds := j.bounds[s.queue]
 	switch {
@@ -321,7 +336,8 @@ func (j *judge) checkDependencies(s *step, e placed) {
 		at, ok := j.end(before)
 		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policy == flow.Continue)
 		if s.name == flow.OnEnd && j.stops { // it need not wait for the handlers of cancelled steps
-			ok, passes = true, true
+			ok = true
+			passes = true
 		}
 		if !ok || at > e.at || !passes {
 			j.fail("%s began before %s had ended, or although that is %q", s.name, before.name, j.states[before.name])

@@ -79,7 +79,8 @@ func (c shielded) Err() error {
 	ended, late := false, false
 	if c.g.Call("Err of a context", "", "", func() {
 		err := c.Context.Err()
-		ended, late = err != nil, errors.Is(err, context.DeadlineExceeded)
+		ended = err != nil
+		late = errors.Is(err, context.DeadlineExceeded)
 	}) != nil {
 		select {
 		case <-c.Done():

@@ -57,7 +57,8 @@ var held struct {
 func WatchLocks() (stop func()) {
 	held.mu.Lock()
 	defer held.mu.Unlock()
-	if held.watchers++; held.watchers == 1 {
+	held.watchers++
+	if held.watchers == 1 {
 		held.by = make(map[uint64][]*place) // locks taken before this call are not known
 		watching.Store(true)
 	}
@@ -115,7 +116,8 @@ func (p *place) leave() {
 	if i := slices.Index(list, p); i >= 0 {
 		list = slices.Delete(list, i, i+1)
 	}
-	if held.by[me] = list; len(list) == 0 {
+	held.by[me] = list
+	if len(list) == 0 {
 		delete(held.by, me)
 	}
 }

@@ -33,8 +33,10 @@ type stepHandler = func(ctx context.Context, b *bourse.Broker, n int, d *bourse.
 
 func (c *callers) flows(q bourse.Queue, handlers map[string]stepHandler) *flows {
 	f := &flows{callers: c, id: rand.Text(), handlers: handlers}
-	f.inQ, f.inR = bourse.Kind[int]{Name: "sum", Queue: c.q}, bourse.Kind[int]{Name: "sum", Queue: c.r}
-	q.Name, q.DeadLetter = c.q, bourse.DeadLetter{RoutingKey: c.x}
+	f.inQ = bourse.Kind[int]{Name: "sum", Queue: c.q}
+	f.inR = bourse.Kind[int]{Name: "sum", Queue: c.r}
+	q.Name = c.q
+	q.DeadLetter = bourse.DeadLetter{RoutingKey: c.x}
 	c.declare(q, bourse.Queue{Name: c.r, Shards: 2}, bourse.Queue{Name: c.x})
 	return f
 }
@@ -216,7 +218,8 @@ func init() {
 			c.comes(c.x, func(s bourse.QueueStats) bool { return s.Ready == 1 })
 			require.NoError(c, c.next().Edit(c.ctx, c.find(c.x, f.id+"/b").Locator, func(m *bourse.Message) error {
 				clear(m.Headers)
-				m.Headers[bourse.KindHeader], m.Body = "sum", []byte("20")
+				m.Headers[bourse.KindHeader] = "sum"
+				m.Body = []byte("20")
 				return nil
 			}))
 			_, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})

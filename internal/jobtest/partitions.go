@@ -18,8 +18,11 @@ func (c *callers) spread(queue string, n int, m bourse.Message) (ids []string) {
 	c.Helper()
 	var ms []bourse.Message
 	for i := range n {
-		m.RoutingKey, m.ID, m.Mandatory = queue, fmt.Sprint(i), true
-		ms, ids = append(ms, m), append(ids, m.ID)
+		m.RoutingKey = queue
+		m.ID = fmt.Sprint(i)
+		m.Mandatory = true
+		ms = append(ms, m)
+		ids = append(ids, m.ID)
 	}
 	require.NoError(c, c.next().PublishBatch(c.ctx, ms))
 	return ids
@@ -100,7 +103,8 @@ func looksIntoShards(c *callers) {
 	for opts := (bourse.BrowseOptions{Limit: 7}); len(pages) < 30; {
 		for _, m := range c.browsed(c.q, opts) {
 			require.Equal(c, c.q, m.Queue)
-			pages, opts.After = append(pages, m.ID), m.Locator
+			pages = append(pages, m.ID)
+			opts.After = m.Locator
 		}
 	}
 	require.Equal(c, inShards, pages)
@@ -183,7 +187,8 @@ func reachesShards(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Shards: 4}, bourse.Queue{Name: c.r, Shards: 2, DeadLetter: bourse.DeadLetter{RoutingKey: c.q}},
 		bourse.Exchange{Name: c.x, Kind: bourse.Fanout}, bourse.Binding{Exchange: c.x, Queue: c.q},
 		bourse.Binding{Exchange: c.x, Queue: c.r})
-	m.Exchange, m.ID = c.x, "bound"
+	m.Exchange = c.x
+	m.ID = "bound"
 	require.NoError(c, c.next().Publish(c.ctx, m))
 	d := c.get(c.r)
 	require.Equal(c, c.r, d.Queue)
@@ -197,7 +202,8 @@ func reachesShards(c *callers) {
 	done, err := c.next().Replay(c.ctx, c.q, bourse.ReplayOptions{})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 1, Skipped: 1}, done)
-	m.Exchange, m.RoutingKey = "", c.r
+	m.Exchange = ""
+	m.RoutingKey = c.r
 	require.NoError(c, c.get(c.r).AckAndPublish(c.ctx, m))
 	require.NoError(c, c.next().PublishAtomic(c.ctx, []bourse.Message{m, m}))
 	c.declare(fire)

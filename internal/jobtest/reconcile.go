@@ -84,7 +84,8 @@ func (c *callers) startTogether(ds []bourse.Declaration, then func(*bourse.Broke
 	for i := range errs {
 		b := c.next()
 		calls.Go(func() {
-			if changes[i], errs[i] = b.Reconcile(c.ctx, c.pruning(), ds...); errs[i] == nil {
+			changes[i], errs[i] = b.Reconcile(c.ctx, c.pruning(), ds...)
+			if errs[i] == nil {
 				errs[i] = then(b)
 			}
 		})
@@ -135,7 +136,8 @@ func init() {
 			fixed := bourse.Queue{Name: c.q + "2"}
 			older = append(older, fixed, bourse.Exchange{Name: c.x + "3"})
 			c.declare(older...)
-			fixed.SingleActiveConsumer, fixed.TTL = true, time.Hour
+			fixed.SingleActiveConsumer = true
+			fixed.TTL = time.Hour
 			for _, wrong := range []struct {
 				bourse.Declaration
 				is   error

@@ -13,7 +13,8 @@ import (
 // withDeadLetters declares q, whose dead letters go to c.r.
 func (c *callers) withDeadLetters(q bourse.Queue) {
 	c.Helper()
-	q.Name, q.DeadLetter = c.q, bourse.DeadLetter{RoutingKey: c.r}
+	q.Name = c.q
+	q.DeadLetter = bourse.DeadLetter{RoutingKey: c.r}
 	c.declare(q, bourse.Queue{Name: c.r})
 }
 

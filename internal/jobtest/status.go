@@ -25,7 +25,11 @@ func (c *callers) status(queue, id string) (s bourse.Status, due time.Time) {
 			got, err := b.Status(c.ctx, queue, id)
 			require.NoError(c, err)
 			same = same && (i == 0 || got.Since.Equal(since) && got.Due.Equal(due))
-			if since, due, got.Since, got.Due = got.Since, got.Due, (time.Time{}), (time.Time{}); i > 0 {
+			since = got.Since
+			due = got.Due
+			got.Since = (time.Time{})
+			got.Due = (time.Time{})
+			if i > 0 {
 				require.Equal(c, s, got)
 			}
 			s = got

@@ -145,7 +145,8 @@ func init() {
 				if i < 5 {
 					d := c.get(c.q)
 					require.NoError(c, errors.Join(d.SetResult(d.Body), d.AckSync(c.ctx)))
-					state, result = bourse.JobDone, string(d.Body)
+					state = bourse.JobDone
+					result = string(d.Body)
 				} else {
 					require.NoError(c, c.next().Abort(c.ctx, c.q, id))
 				}

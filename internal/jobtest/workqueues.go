@@ -83,7 +83,8 @@ func init() {
 			var burst []bourse.Message
 			for _, q := range queues {
 				c.declare(bourse.Queue{Name: q, Rate: bourse.Rate{Deliveries: 4, Per: 24 * time.Hour}})
-				weights[q], burst = 1, append(burst, slices.Repeat([]bourse.Message{{RoutingKey: q}}, 3)...)
+				weights[q] = 1
+				burst = append(burst, slices.Repeat([]bourse.Message{{RoutingKey: q}}, 3)...)
 			}
 			c.workQueues(weights, func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
 			for _, q := range queues { // after this the credit with which it has subscribed is gone

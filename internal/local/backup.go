@@ -75,7 +75,8 @@ func (e *Engine) takePins() {
 	defer e.pins.mu.Unlock()
 	for _, p := range e.pins.list {
 		if p.err == nil {
-			if p.state, p.err = e.capture(true); p.state != nil {
+			p.state, p.err = e.capture(true)
+			if p.state != nil {
 				e.saving.Done() // Close need not wait for it
 				p.pinned = e.store.Pin()
 			} else if p.err == nil {

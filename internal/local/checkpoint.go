@@ -27,7 +27,8 @@ func (e *Engine) save(ctx context.Context) error {
 		return err
 	}
 	p.pinned.Unpin()
-	switch err = e.store.WriteCheckpoint(p.pinned.Mark, p.state); {
+	err = e.store.WriteCheckpoint(p.pinned.Mark, p.state)
+	switch {
 	case err == nil:
 		e.size.Store(p.state.bytes)
 		e.saved.Add(1)
@@ -117,7 +118,8 @@ func (l *limitedWriterTo) WriteTo(w io.Writer) (int64, error) {
 }
 
 func (l *limitedWriterTo) Write(b []byte) (int, error) {
-	if l.left -= int64(len(b)); l.left < 0 {
+	l.left -= int64(len(b))
+	if l.left < 0 {
 		return 0, errCheckpointTooLarge
 	}
 	return l.w.Write(b)

@@ -136,7 +136,8 @@ func (c *chunkReader) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, unexpectedEOF(err)
 		}
-		c.left, c.over = n, n == 0
+		c.left = n
+		c.over = n == 0
 	}
 	if c.over {
 		return 0, io.EOF

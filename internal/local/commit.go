@@ -23,7 +23,8 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 			n++
 		}
 		woken += e.apply(batch[:n])
-		if batch = batch[n:]; woken >= wakeBatch || len(batch) == 0 && woken > applyBatch/2 {
+		batch = batch[n:]
+		if woken >= wakeBatch || len(batch) == 0 && woken > applyBatch/2 {
 			e.yielder.Once() // the publishers are in the run queue of this P
 			woken = 0
 		}
@@ -71,7 +72,10 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 	e.entries = slices.Grow(e.entries[:0], len(batch))[:len(batch)]
 	for i := range batch {
 		c, entry := &batch[i], &e.entries[i]
-		entry.Index, entry.Ref, entry.Cmd, entry.Answer = c.Sequence, engine.Ref(c.Pos), c.Data, engine.Answer{}
+		entry.Ref = engine.Ref(c.Pos)
+		entry.Index = c.Sequence
+		entry.Cmd = c.Data
+		entry.Answer = engine.Answer{}
 	}
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()

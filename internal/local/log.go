@@ -116,7 +116,8 @@ func (b *bodies) Keep(ref engine.Ref, n int) { b.add(storage.Change{Pos: storage
 func (b *bodies) Free(ref engine.Ref) { b.add(storage.Change{Pos: storage.Position(ref), N: -1}) }
 
 func (b *bodies) add(c storage.Change) {
-	if b.changes = append(b.changes, c); len(b.changes) >= refBatch {
+	b.changes = append(b.changes, c)
+	if len(b.changes) >= refBatch {
 		b.flush()
 	}
 }

@@ -110,7 +110,8 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 	for _, p := range ps {
 		cmd, slab := l.write(p)
 		l.index++
-		l.entries, l.slabs = append(l.entries, engine.Entry{Index: l.index, Cmd: cmd}), append(l.slabs, slab)
+		l.entries = append(l.entries, engine.Entry{Index: l.index, Cmd: cmd})
+		l.slabs = append(l.slabs, slab)
 		brings = brings || machine.CommandKind(cmd[0]).Brings()
 	}
 	if brings {
@@ -125,7 +126,8 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 	}
 	clear(l.entries)
 	clear(l.slabs)
-	l.entries, l.slabs = l.entries[:0], l.slabs[:0]
+	l.entries = l.entries[:0]
+	l.slabs = l.slabs[:0]
 }
 
 // write encodes p into the open slab or, if that has no room, into memory of its own. A new log takes no slab.
@@ -167,7 +169,8 @@ func (l *MemoryLog) leave(s *memorySlab, cmd []byte) {
 		l.large -= int64(len(cmd))
 		return
 	}
-	if s.live--; s.live == 0 && s != l.open {
+	s.live--
+	if s.live == 0 && s != l.open {
 		l.retired = append(l.retired, s)
 		l.full--
 	}
@@ -238,7 +241,8 @@ func (l *MemoryLog) sweep() {
 	}
 	l.freed = l.freed[:0]
 	if len(l.kept) > maxPlaces && len(l.free) == len(l.kept) {
-		l.kept, l.free = nil, nil
+		l.kept = nil
+		l.free = nil
 	}
 }
 
@@ -248,7 +252,8 @@ func (l *MemoryLog) Keep(ref engine.Ref, n int) { l.at(ref).refs += n }
 
 func (l *MemoryLog) Free(ref engine.Ref) {
 	k := l.at(ref)
-	if k.refs--; k.refs == 0 {
+	k.refs--
+	if k.refs == 0 {
 		l.freed = append(l.freed, ref)
 	}
 }

@@ -120,8 +120,11 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	}
 	inMemory := dir == "" && opts.FS == nil
 	if inMemory {
-		dir, opts.FS = "memory", &storage.MemFS{Volatile: true}
-		cache, ahead = -1, -1 // the files are already in memory
+		dir = "memory"
+		opts.FS = &storage.MemFS{Volatile: true}
+		// the files are already in memory
+		cache = -1
+		ahead = -1
 		opts.MinFreeDisk = -1
 		if opts.SegmentBytes == 0 {
 			opts.SegmentBytes = memorySegmentBytes
@@ -158,7 +161,8 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	if err != nil {
 		return nil, openError(err)
 	}
-	e.store, e.bodies.store = log, log
+	e.store = log
+	e.bodies.store = log
 	e.last.persistent = !opts.ReadOnly && !inMemory
 	if err := e.load(); err != nil {
 		return nil, errors.Join(openError(err), log.Close())

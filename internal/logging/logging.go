@@ -169,7 +169,8 @@ func (q *queue) take() (r record, ok bool) {
 		}
 		return record{}, false
 	}
-	r, q.waiting[0] = q.waiting[0], record{}
+	r = q.waiting[0]
+	q.waiting[0] = record{}
 	q.waiting = q.waiting[1:]
 	return r, true
 }

@@ -29,7 +29,9 @@ var buckets = func() (all [64]struct {
 		for first < len(Bounds) && Bounds[first] < time.Duration(uint64(1)<<n>>1) {
 			first++
 		}
-		if all[n].first, all[n].bound = first, 1<<63-1; first < len(Bounds) {
+		all[n].first = first
+		all[n].bound = 1<<63 - 1
+		if first < len(Bounds) {
 			all[n].bound = Bounds[first]
 		}
 	}

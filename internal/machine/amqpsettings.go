@@ -77,7 +77,10 @@ func (d *Settings) appendAMQP(dst []byte) []byte {
 }
 
 func (d *Settings) decodeAMQP(r *wire.Reader) {
-	d.DeleteOnCancel, d.AllowGet, d.DeadLetter.EmptyKey, d.DeadLetter.DefaultExchange = r.Bool(), r.Bool(), r.Bool(), r.Bool()
+	d.DeleteOnCancel = r.Bool()
+	d.AllowGet = r.Bool()
+	d.DeadLetter.EmptyKey = r.Bool()
+	d.DeadLetter.DefaultExchange = r.Bool()
 	d.Note = r.String()
 }
 

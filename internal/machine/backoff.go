@@ -77,7 +77,8 @@ func (b Backoff) withDefaults() Backoff {
 	if b.Factor == 0 && b.Min > 0 {
 		b.Factor = 2
 	}
-	b.Factor, b.Jitter = float64(hundredths(b.Factor))/100, float64(hundredths(b.Jitter))/100
+	b.Factor = float64(hundredths(b.Factor)) / 100
+	b.Jitter = float64(hundredths(b.Jitter)) / 100
 	if len(b.Pauses) == 0 {
 		b.Pauses = nil
 	}
@@ -129,7 +130,8 @@ func decodeBackoff(r *wire.Reader) Backoff {
 	if factor > MaxBackoffFactor*100 || jitter > 100 {
 		r.Fail()
 	}
-	b.Factor, b.Jitter = float64(factor)/100, float64(jitter)/100
+	b.Factor = float64(factor) / 100
+	b.Jitter = float64(jitter) / 100
 	n := r.Count(1)
 	if n > MaxPauses {
 		r.Fail()

@@ -140,8 +140,10 @@ func (q *Queue) Look(after Position, states uint8, limit int, out []Item) ([]Ite
 	out, after = q.lookBehind(after, states, had+limit, out)
 	for i := range out[had:] {
 		s := &out[had+i]
-		s.Progress, s.Shard = q.extraOf(&s.Entry).progress, q.Def.ShardName()
-		if s.Error = q.lastError(&s.Entry); q.number(s.Entry) != s.Entry.Seq {
+		s.Progress = q.extraOf(&s.Entry).progress
+		s.Shard = q.Def.ShardName()
+		s.Error = q.lastError(&s.Entry)
+		if q.number(s.Entry) != s.Entry.Seq {
 			s.Position.first = q.number(s.Entry)
 		}
 	}
@@ -173,7 +175,8 @@ func (q *Queue) lookBehind(after Position, states uint8, enough int, out []Item)
 			out = q.lookDelayed(after, enough, out)
 		case StateUnacked:
 			var over bool
-			if out, after.slot, over = q.ledger.look(after.slot, enough, out); !over {
+			out, after.slot, over = q.ledger.look(after.slot, enough, out)
+			if !over {
 				return out, after
 			}
 		case StateDying:
@@ -214,7 +217,8 @@ func (q *Queue) lookDelayed(after Position, enough int, out []Item) []Item {
 // look is Queue.Look for unacked messages. It returns the last slot that it has read, and whether that was the last of all.
 func (l *ledger) look(after SlotID, enough int, out []Item) ([]Item, SlotID, bool) {
 	for range lookSlots {
-		if after++; int(after) >= len(l.slots) {
+		after++
+		if int(after) >= len(l.slots) {
 			return out, after, true
 		}
 		ln := l.slots[after]
@@ -256,7 +260,8 @@ func (q *Queue) ItemAt(p Position) Item {
 // SkipTo returns the position from which Look leaves out the ready messages of the level of p up to seq.
 func (p Position) SkipTo(seq uint64) Position {
 	if p.State == StateReady && p.Seq < seq {
-		p.Seq, p.first = seq, 0
+		p.Seq = seq
+		p.first = 0
 	}
 	return p
 }

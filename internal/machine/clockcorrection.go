@@ -83,7 +83,8 @@ func (m *Machine) Resume(now, set Instant, corrects bool) Clock {
 // Behind returns the Offset for a clock on the wall that was set by so much since its broker was opened, and whether it differs from
 // c.Offset by more than ClockSlack.
 func (c Clock) Behind(set Instant) (offset Instant, late bool) {
-	if offset = set - c.Ahead; Near(offset, c.Offset, ClockSlack) {
+	offset = set - c.Ahead
+	if Near(offset, c.Offset, ClockSlack) {
 		return c.Offset, false
 	}
 	return offset, true
@@ -185,7 +186,10 @@ func (g *schedules) setWall(offset, now Instant, out []Effect) []Effect {
 		switch {
 		case !back || a.Cron == "":
 		case a.Due > shown:
-			a.Since, a.Due, a.Asked, a.Back = shown, 0, true, a.Last > shown
+			a.Since = shown
+			a.Due = 0
+			a.Asked = true
+			a.Back = a.Last > shown
 			out = append(out, a.effect())
 		case a.Due == 0: // it was asked about
 			a.Since = min(a.Since, shown)

@@ -111,7 +111,8 @@ func (c Attach) AppendTo(dst []byte, at Instant) []byte {
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	dst = wire.AppendUvarint(dst, uint64(c.Prefetch))
-	if dst = wire.AppendVarint(dst, int64(c.Priority)); c.Exclusive {
+	dst = wire.AppendVarint(dst, int64(c.Priority))
+	if c.Exclusive {
 		dst = wire.AppendBool(dst, true)
 	}
 	return dst
@@ -126,7 +127,8 @@ func decodeAttach(r *wire.Reader) (c Attach) {
 	}
 	c.Prefetch = int32(prefetch)
 	c.Priority = decodeConsumerPriority(r)
-	if c.Exclusive = r.Len() > 0; c.Exclusive && !r.Bool() {
+	c.Exclusive = r.Len() > 0
+	if c.Exclusive && !r.Bool() {
 		r.Fail()
 	}
 	return c
@@ -315,7 +317,8 @@ func decodeAcks(r *wire.Reader) (l AckList) {
 		return l
 	}
 	n := int(binary.LittleEndian.Uint16(rest))
-	if rest = rest[2:]; n > len(rest) {
+	rest = rest[2:]
+	if n > len(rest) {
 		r.Fail()
 		return l
 	}
@@ -345,7 +348,8 @@ func (l AckList) All(yield func(tag uint64, slot SlotID) bool) {
 		further, n := binary.Varint(rest)
 		slot, k := binary.Uvarint(rest[n:])
 		tag += uint64(further)
-		if rest = rest[n+k:]; !yield(tag, SlotID(slot)) {
+		rest = rest[n+k:]
+		if !yield(tag, SlotID(slot)) {
 			return
 		}
 	}
@@ -379,7 +383,8 @@ func AppendWallTick(dst []byte, at, offset Instant) []byte {
 // AppendWallTickSince is AppendWallTick for a correction that was prepared, see Machine.PrepareWall.
 // With 0 it is AppendWallTick.
 func AppendWallTickSince(dst []byte, at, offset, since Instant) []byte {
-	if dst = AppendWallTick(dst, at, offset); since != 0 {
+	dst = AppendWallTick(dst, at, offset)
+	if since != 0 {
 		dst = wire.AppendUint64(dst, uint64(since))
 	}
 	return dst
@@ -441,7 +446,8 @@ func AppendOpenWithClock(dst []byte, at Instant, lost bool, before, now Clock) [
 // openedAhead returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
 // behind the header.
 func openedAhead(r wire.Reader, before Instant) Instant {
-	if r.Bool(); r.Len() != clockBytes {
+	r.Bool()
+	if r.Len() != clockBytes {
 		return before
 	}
 	return decodeClock(&r).Ahead

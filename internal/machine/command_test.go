@@ -72,7 +72,9 @@ func TestCommandRoundTrip(t *testing.T) {
 		before := uint64(0)
 		for range rapid.IntRange(0, 50).Draw(t, "acks") {
 			l := Settle{Tag: rapid.Uint64().Draw(t, "acked"), Slot: SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot"))}
-			list, acked, before = AppendAck(list, l.Tag, before, l.Slot), append(acked, l), l.Tag
+			list = AppendAck(list, l.Tag, before, l.Slot)
+			acked = append(acked, l)
+			before = l.Tag
 		}
 		cmd := AppendAcks(nil, at, queue, who, list, len(list)+rapid.IntRange(0, 30).Draw(t, "room"))
 		r = header(t, cmd, CmdAcks, at)
@@ -110,7 +112,8 @@ func TestCommandRoundTrip(t *testing.T) {
 			},
 		}
 		if n.What == ChangeCancel {
-			n.Priority, n.Abort = 0, n.Priority%2 == 1
+			n.Abort = n.Priority%2 == 1
+			n.Priority = 0
 		}
 		r = header(t, n.AppendTo(nil, at), CmdChange, at)
 		require.Equal(t, n, decodeChange(&r))
@@ -142,7 +145,8 @@ func TestCommandRoundTrip(t *testing.T) {
 		due := Instant(rapid.Int64Range(1, math.MaxInt64-10).Draw(t, "due"))
 		f := Fire{ScheduleID(queue), due, OutcomeHere, due + 3, due + 4, tag}
 		if flag {
-			f.Outcome, f.Fire = OutcomeNone, 0
+			f.Outcome = OutcomeNone
+			f.Fire = 0
 		}
 		r = header(t, f.AppendTo(nil, at), CmdFire, at)
 		require.Equal(t, f, DecodeFire(&r))

@@ -28,7 +28,9 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	if c == nil || !c.counts() || c.back.leaves() {
 		return out
 	}
-	c.cancelled, c.prefetch, c.standby = true, 0, q.Def.SingleActiveConsumer
+	c.cancelled = true
+	c.prefetch = 0
+	c.standby = q.Def.SingleActiveConsumer
 	q.roster.fix(c)
 	q.retire(c)
 	out = q.left(out)
@@ -38,7 +40,8 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 		q.lifetime.ending = EndsLeft // for the log
 		return m.dismiss(q.Def, out)
 	default:
-		q.lifetime.ending, out = EndsLeft, append(out, q.retireEffect())
+		out = append(out, q.retireEffect())
+		q.lifetime.ending = EndsLeft
 	}
 	return m.touch(q, out)
 }

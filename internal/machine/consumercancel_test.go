@@ -16,7 +16,8 @@ func (s *single) reload() {
 	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 	require.NoError(s.t, err)
 	m.Check()
-	s.m, s.q = m, m.Order[1]
+	s.m = m
+	s.q = m.Order[1]
 }
 
 func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {

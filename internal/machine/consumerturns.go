@@ -52,7 +52,9 @@ func (c *consumer) flags() byte {
 
 // setFlags is the inverse of flags. It returns false if no consumer can have them.
 func (c *consumer) setFlags(b byte) bool {
-	c.pull, c.exclusive, c.cancelled = b&consumerPulls != 0, b&consumerExclusive != 0, b&consumerCancelled != 0
+	c.pull = b&consumerPulls != 0
+	c.exclusive = b&consumerExclusive != 0
+	c.cancelled = b&consumerCancelled != 0
 	return b == c.flags() && (!c.pull || b == consumerPulls) && (!c.cancelled || c.prefetch == 0)
 }
 
@@ -98,7 +100,9 @@ func (r *roster) attach(c *consumer) {
 
 // list adds c, which holds nothing, but does not make it eligible.
 func (r *roster) list(c *consumer) {
-	c.index, c.oldest, c.newest = -1, noSlot, noSlot
+	c.index = -1
+	c.oldest = noSlot
+	c.newest = noSlot
 	r.all = append(r.all, c)
 	switch {
 	case r.byID != nil:
@@ -168,7 +172,8 @@ func (r *roster) fix(c *consumer) {
 
 func (r *roster) swap(i, j int) {
 	r.eligible[i], r.eligible[j] = r.eligible[j], r.eligible[i]
-	r.eligible[i].index, r.eligible[j].index = i, j
+	r.eligible[i].index = i
+	r.eligible[j].index = j
 }
 
 func (r *roster) up(i int) {

@@ -8,8 +8,10 @@ import (
 // AsDeadLetter returns m with the exchange and the keys that it has as a dead letter of this queue.
 func (d *Settings) AsDeadLetter(m Message) Message {
 	to := &d.DeadLetter
-	if m.Exchange = to.Exchange; to.RoutingKey != "" || to.EmptyKey {
-		m.RoutingKey, m.MoreKeys = to.RoutingKey, nil
+	m.Exchange = to.Exchange
+	if to.RoutingKey != "" || to.EmptyKey {
+		m.RoutingKey = to.RoutingKey
+		m.MoreKeys = nil
 	}
 	return m
 }
@@ -24,7 +26,8 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 		Queue: def.WholeName(), Reason: e.Reason.String(), Count: 1, Failures: int(e.Failures),
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Note: e.Note,
 	}
-	death.TTL, m.TTL = m.TTL, 0
+	death.TTL = m.TTL
+	m.TTL = 0
 	m.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
 	if e.At != 0 {
 		death.First = time.Unix(0, int64(e.At+offset))
@@ -38,7 +41,8 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 	found, err := t.RouteMessage(&dead)
 	found = slices.DeleteFunc(found, func(id QueueID) bool { return slices.Contains(expired, id) })
 	if err != nil || len(found) == 0 {
-		parkReason, found = ReasonUnroutable, nil
+		parkReason = ReasonUnroutable
+		found = nil
 	}
 	for _, id := range found {
 		if death.Reason != ReasonRejected && Cycles(deaths, t.NameOf(id)) {
@@ -52,7 +56,8 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 	}
 	if parkReason != "" {
 		death.Reason = parkReason
-		targets, deaths = append(targets, ParkingID), Bury(deaths, death)
+		deaths = Bury(deaths, death)
+		targets = append(targets, ParkingID)
 	}
 	return targets, deaths, parkReason
 }

@@ -53,7 +53,9 @@ func Bury(history []Death, d Death) []Death {
 	for _, h := range history {
 		if h.Queue == d.Queue && h.Reason == d.Reason {
 			h.Count++
-			h.Last, h.Failures, h.Note = d.Last, d.Failures, d.Note
+			h.Last = d.Last
+			h.Failures = d.Failures
+			h.Note = d.Note
 			out[0] = h
 			continue
 		}

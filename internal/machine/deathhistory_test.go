@@ -110,7 +110,8 @@ func TestBuryModel(t *testing.T) {
 				Reason:   rapid.SampledFrom([]string{ReasonRejected, ReasonDeliveryLimit, ReasonCycle}).Draw(t, "reason"),
 				Exchange: fmt.Sprint("e", i), RoutingKey: fmt.Sprint("k", i), Note: fmt.Sprint("n", i), Failures: i,
 			}
-			all, every = Bury(all, d), append(every, d)
+			all = Bury(all, d)
+			every = append(every, d)
 		}
 		var want []Death
 		for i := len(every) - 1; i >= 0; i-- {
@@ -131,7 +132,9 @@ func TestBuryModel(t *testing.T) {
 					entry.Count++
 				}
 			}
-			entry.Last, entry.Failures, entry.Note = last.Last, last.Failures, last.Note
+			entry.Last = last.Last
+			entry.Failures = last.Failures
+			entry.Note = last.Note
 			want = append(want, entry)
 		}
 		require.Equal(t, want, all)

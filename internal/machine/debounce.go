@@ -13,7 +13,9 @@ func (q *Queue) debounce(p Position, a *attributes) {
 	e := q.takeOut(p)
 	q.uncount(&e) // a message joins the order of its group when its delay is over
 	x := q.optionalOf(e)
-	x.seq, x.start, x.timed = e.Seq, min(a.readyAt, q.now+Instant(MaxDelay)), a.flags&flagTimeOfDay != 0
+	x.start = min(a.readyAt, q.now+Instant(MaxDelay))
+	x.seq = e.Seq
+	x.timed = a.flags&flagTimeOfDay != 0
 	e.hasOptional = true
 	q.setOptional(x)
 	q.delay(e, x.start)

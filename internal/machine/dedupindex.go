@@ -194,7 +194,8 @@ func (x *idIndex) at(seq uint64) (remembered, bool) {
 // returns how many these were. limit is not 0.
 func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
 	if x.byKey == nil {
-		x.byKey, x.inOrder = newIDKeys(), newIDs()
+		x.byKey = newIDKeys()
+		x.inOrder = newIDs()
 	}
 	for x.put(id); x.len() > limit; forgotten++ {
 		x.remove(x.expendable().seq)
@@ -311,7 +312,8 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 			q.setExtra(x)
 		}
 		q.takeExtra(&e, a)
-		if out = q.edit(at, ref, a.part, size, out); q.Def.Dedup.OnDuplicate == DebounceWaiting {
+		out = q.edit(at, ref, a.part, size, out)
+		if q.Def.Dedup.OnDuplicate == DebounceWaiting {
 			q.debounce(at, a)
 		}
 		return true, 1, out
@@ -328,13 +330,15 @@ func (q *Queue) waiting(id remembered) (at Position, e Entry, ok bool) {
 	seq := cmp.Or(id.now, id.seq)
 	if id.rests != 0 {
 		at = Position{Seq: seq, State: StateDelayed, at: id.rests}
-		if e, ok = q.entryAt(at); ok {
+		e, ok = q.entryAt(at)
+		if ok {
 			return at, e, true
 		}
 	}
 	for l := q.ready.occupiedFrom(len(q.ready.lines) - 1); l >= 0; l = q.ready.occupiedFrom(l - 1) {
 		at = Position{Seq: seq, State: StateReady, level: uint8(l)}
-		if e, ok = q.entryAt(at); ok {
+		e, ok = q.entryAt(at)
+		if ok {
 			return at, e, true
 		}
 	}
@@ -436,7 +440,8 @@ const smallestID = 18
 // decodeIDs reads the ids of Dedup and of the inbox.
 func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {
 	q.ids.decode(r, q.NextSeq, q.dedup().MaxIDs, q.dedup().Window != 0, ruled)
-	if q.inbox.decode(r, q.Count.Done+1, q.inboxMemory().MaxIDs, true, ruled); q.inbox.generated != nil {
+	q.inbox.decode(r, q.Count.Done+1, q.inboxMemory().MaxIDs, true, ruled)
+	if q.inbox.generated != nil {
 		r.Fail()
 	}
 }

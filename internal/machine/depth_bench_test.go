@@ -28,7 +28,8 @@ type deep struct {
 const deepTTL = time.Hour
 
 func newDeep(b *testing.B, waiting int, def Settings) *deep {
-	def.Priorities, def.MaxRetries = 10, NoLimit
+	def.Priorities = 10
+	def.MaxRetries = NoLimit
 	d := &deep{single: newSingle(b, def)}
 	for range waiting {
 		d.now += Instant(deepTTL) / Instant(waiting+1)
@@ -62,7 +63,8 @@ func (d *deep) verdict(v Verdict) {
 
 // browse looks at a page of what is ready: four of them, one after the other, from the middle.
 func (d *deep) browse() {
-	if d.pages++; d.pages%4 == 1 {
+	d.pages++
+	if d.pages%4 == 1 {
 		d.after = Position{Seq: d.q.NextSeq / 2, State: StateReady, level: 5}
 	}
 	d.page, d.after = d.q.Look(d.after, 1<<StateReady, BrowsePage, d.page[:0])

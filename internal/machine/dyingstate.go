@@ -56,7 +56,11 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 		out = q.gone(e, out)
 		if !reason.drops() {
 			lost := &out[len(out)-1]
-			lost.Queue, lost.Reason, lost.Failures, lost.Note, lost.At = q.Def.ID, reason, e.Failures, note, q.now
+			lost.Queue = q.Def.ID
+			lost.Reason = reason
+			lost.Failures = e.Failures
+			lost.Note = note
+			lost.At = q.now
 		}
 		return out
 	}
@@ -123,7 +127,8 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
 	}
 	var refused []Refusal
-	if refused, out = m.refusing(source, d, size, *r, out); len(refused) > 0 {
+	refused, out = m.refusing(source, d, size, *r, out)
+	if len(refused) > 0 {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	where := *r

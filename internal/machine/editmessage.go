@@ -47,13 +47,17 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 func decodeChange(r *wire.Reader) (c Change) {
 	c.What = ChangeKind(r.Byte())
 	c.Queue = QueueID(r.Uvarint())
-	c.Position.Seq, c.Position.first = r.Uvarint(), r.Uvarint()
-	c.Position.State, c.Position.level = State(r.Byte()), r.Byte()
+	c.Position.Seq = r.Uvarint()
+	c.Position.first = r.Uvarint()
+	c.Position.State = State(r.Byte())
+	c.Position.level = r.Byte()
 	c.Position.at = Instant(r.Varint())
 	slot := r.Uvarint()
 	c.Position.slot = SlotID(slot)
-	if c.Priority = r.Byte(); c.What == ChangeCancel && c.Priority == 1 {
-		c.Priority, c.Abort = 0, true
+	c.Priority = r.Byte()
+	if c.What == ChangeCancel && c.Priority == 1 {
+		c.Priority = 0
+		c.Abort = true
 	}
 	c.Ref = engine.Ref(r.Uvarint())
 	if c.What < ChangeCancel || c.What > ChangeReplay || c.Position.State > StateDying || slot > 1<<31-1 {
@@ -129,7 +133,8 @@ func (m *Machine) replay(q *Queue, p Position, ref engine.Ref, size int, r *wire
 
 // replayed ends a message that another queue has again.
 func (q *Queue) replayed(e Entry, out []Effect) []Effect {
-	if q.Count.Replayed++; q.flows != nil {
+	q.Count.Replayed++
+	if q.flows != nil {
 		q.endStep(&e, noticeDead, "") // a replayed step that is replayed again from its own queue
 	}
 	return q.gone(e, out)
@@ -172,7 +177,8 @@ func (q *Queue) withdraw(p Position, out []Effect) (Entry, []Effect) {
 func (q *Queue) cancelAt(p Position, abort bool, out []Effect) []Effect {
 	var tell []Effect
 	if p.State == StateUnacked {
-		if tell = q.holdGroup(p.slot); abort {
+		tell = q.holdGroup(p.slot)
+		if abort {
 			ln := q.ledger.slots[p.slot]
 			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag})
 		}
@@ -221,7 +227,9 @@ func (q *Queue) edit(p Position, ref engine.Ref, part uint8, size uint32, out []
 	out = append(out, Effect{Kind: EffectFree, Ref: e.Ref})
 	q.Count.bytesGone += uint64(e.Size)
 	q.Count.bytesIn += uint64(size)
-	e.Ref, e.Size, e.Part = ref, size, part
+	e.Ref = ref
+	e.Size = size
+	e.Part = part
 	q.putBack(p, e)
 	return out
 }

@@ -56,7 +56,8 @@ func (q *Queue) decodeEviction(r *wire.Reader, now Instant) {
 	if v.levels < 0 || v.levels > MaxPriorities || v != (eviction{}) && !(v.inSteps && q.Def.evicts()) {
 		r.Fail()
 	}
-	if q.eviction = v; v.levels > 0 {
+	q.eviction = v
+	if v.levels > 0 {
 		q.now = now // when the next step is due
 	}
 }
@@ -92,7 +93,8 @@ func (q *Queue) evictLater(first uint64) {
 		case p.State == StateReady:
 			v.levels = max(v.levels, int(e.Level)+1)
 		case p.State == StateDelayed && (v.from == 0 || p.at < v.from):
-			v.levels, v.from = MaxPriorities, p.at
+			v.levels = MaxPriorities
+			v.from = p.at
 		}
 	}
 }
@@ -111,7 +113,8 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 		if more {
 			out = q.evicted(q.victim(), out)
 		} else {
-			v.levels, v.from = 0, 0
+			v.levels = 0
+			v.from = 0
 		}
 	}
 	return out

@@ -57,7 +57,8 @@ func decodeJob(b []byte) (retry, progress []byte, ok bool) {
 func (q *Queue) takeExtra(e *Entry, a *attributes) {
 	x := q.extraOf(e)
 	retry, progress, _ := decodeJob(a.job)
-	x.retry, x.progress = string(retry), string(progress)
+	x.retry = string(retry)
+	x.progress = string(progress)
 	q.setExtra(x)
 }
 

@@ -92,7 +92,8 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 		}
 		s := m.at(q.Def.ID).flows
 		if g := s.graph; g != nil {
-			out, g.effects = append(out, g.effects...), g.effects[:0]
+			out = append(out, g.effects...)
+			g.effects = g.effects[:0]
 		}
 		s.outboxes = slices.DeleteFunc(s.outboxes, (*outbox).unused)
 		m.arm(q)
@@ -107,7 +108,8 @@ func (m *Machine) flowRound(q *Queue, left int, out []Effect) (int, []Effect) {
 	s, did := q.flows, 0
 	if len(s.links.sweeps) > 0 {
 		did, out = q.sweepLinks(out)
-		left, out = left-did, m.touch(q, out)
+		out = m.touch(q, out)
+		left = left - did
 	}
 	for most := left - flowQuantum; s.graph != nil && len(s.graph.chores) > 0 && left > most; {
 		left -= s.graph.doChore()
@@ -143,7 +145,8 @@ func (g *graph) do(c chore) { g.chores = append(g.chores, c) }
 // doChore does a quantum of the first chore, and returns the units of work. What is left of the chore goes behind the others.
 func (g *graph) doChore() (did int) {
 	c := g.chores[0]
-	if g.chores = g.chores[1:]; len(g.chores) == 0 {
+	g.chores = g.chores[1:]
+	if len(g.chores) == 0 {
 		g.chores = nil
 	}
 	f, exists := btree.Get(g.flows, flow{number: c.at.flow})
@@ -187,7 +190,8 @@ func (g *graph) pass(f *flow, from stepID, inner bool) bool {
 	if !ok {
 		return true // it was cancelled
 	}
-	if h.waits--; h.waits > 0 || f.stopping { // choreStop has yet to reach it
+	h.waits--
+	if h.waits > 0 || f.stopping { // choreStop has yet to reach it
 		btree.ReplaceOrInsert(g.held, h)
 		return true
 	}
@@ -200,10 +204,12 @@ func (g *graph) pass(f *flow, from stepID, inner bool) bool {
 // next returns the first step from at on, and moves at behind it.
 func (g *graph) next(at *stepID) (first step, ok bool) {
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
-		first, ok = s, true
+		first = s
+		ok = true
 		return false
 	})
-	if *at = (stepID{first.flow, first.key + 1}); at.key == 0 {
+	*at = (stepID{first.flow, first.key + 1})
+	if at.key == 0 {
 		at.flow++
 	}
 	return first, ok
@@ -239,7 +245,8 @@ func (g *graph) loseNext(c *chore) bool {
 func (g *graph) forgetNext(at stepID) bool {
 	flow := at.flow
 	s, ok := g.next(&at)
-	if ok = ok && s.flow == flow; ok {
+	ok = ok && s.flow == flow
+	if ok {
 		btree.Delete(g.steps, s)
 		btree.Delete(g.texts, stepText{stepID: s.stepID})
 	}
@@ -273,7 +280,8 @@ func (q *Queue) expireFlows() {
 			btree.Delete(g.ends, end)
 			btree.Delete(g.keys, keyed{key: f.key})
 			btree.Delete(g.keys, keyed{key: KeyOf([]byte(f.id))})
-			g.ended, g.recent = g.ended-f.bytes, flow{}
+			g.ended = g.ended - f.bytes
+			g.recent = flow{}
 			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
 		default:
 			return

@@ -200,9 +200,16 @@ func appendParts(dst []byte, parts [][]byte) []byte {
 
 func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, messages []stepMessage) {
 	head := wire.NewReader(r.Bytes())
-	a.Flow, a.Name, a.Policy = head.String(), head.String(), FlowPolicy(head.Byte())
-	a.Retention, a.Parent, a.Digest = time.Duration(head.Uvarint()), head.String(), head.Uvarint()
-	a.Run, a.Resumes, a.Before, a.Close = head.Varint(), head.Bool(), int(decodeUint32(&head)), head.Bool()
+	a.Flow = head.String()
+	a.Name = head.String()
+	a.Policy = FlowPolicy(head.Byte())
+	a.Retention = time.Duration(head.Uvarint())
+	a.Parent = head.String()
+	a.Digest = head.Uvarint()
+	a.Run = head.Varint()
+	a.Resumes = head.Bool()
+	a.Before = int(decodeUint32(&head))
+	a.Close = head.Bool()
 	a.Steps = make([]NewStep, min(head.Count(4), MaxParts))
 	edges, kind := 0, ""
 	for i := range a.Steps {
@@ -211,7 +218,8 @@ func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, mess
 		if b := head.Bytes(); string(b) != kind { // neighbours mostly share one string
 			kind = string(b)
 		}
-		s.Kind, s.Delay = kind, time.Duration(head.Uvarint())
+		s.Delay = time.Duration(head.Uvarint())
+		s.Kind = kind
 		for range head.Count(1) {
 			s.After = append(s.After, head.String())
 		}
@@ -226,7 +234,8 @@ func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, mess
 		return a, nil
 	}
 	for i := range messages {
-		messages[i].delay, messages[i].kind = a.Steps[i].Delay, a.Steps[i].Kind
+		messages[i].delay = a.Steps[i].Delay
+		messages[i].kind = a.Steps[i].Kind
 	}
 	return a, messages
 }

@@ -267,7 +267,8 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 	var parent step
 	if a.Parent != "" {
 		parent, _ = g.step(&f, stepKeyOf(a.Parent))
-		parent.open, parent.adds = parent.open+uint32(len(fresh)), parent.adds || len(fresh) > 0
+		parent.open = parent.open + uint32(len(fresh))
+		parent.adds = parent.adds || len(fresh) > 0
 		btree.ReplaceOrInsert(g.steps, parent)
 	}
 	for _, i := range fresh {
@@ -275,8 +276,10 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 	}
 	if a.Parent == "" && f.phase == flowOpen {
 		btree.Delete(g.opens, f.timer())
-		if f.at = m.Now; a.Close {
-			f.phase, f.at = flowRunning, 0
+		f.at = m.Now
+		if a.Close {
+			f.phase = flowRunning
+			f.at = 0
 		} else {
 			btree.ReplaceOrInsert(g.opens, f.timer())
 		}
@@ -340,7 +343,8 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 		if !slices.Contains(f.queues, messages[i].queue) {
 			f.queues = append(slices.Clip(f.queues), messages[i].queue)
 		}
-		added[key], fresh = true, append(fresh, i)
+		added[key] = true
+		fresh = append(fresh, i)
 	}
 	if int(f.added)+len(fresh) > MaxFlowSteps || len(f.queues) > MaxFlowQueues {
 		return nil, errtext.Errorf("%w: a flow has at most %d steps in %d queues or shards", engine.ErrTooMany, MaxFlowSteps, MaxFlowQueues)
@@ -372,7 +376,8 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey,
 	}
 	for _, name := range n.After {
 		before, _ := g.step(f, stepKeyOf(name))
-		if s.about.after = append(s.about.after, before.key); !before.complete() {
+		s.about.after = append(s.about.after, before.key)
+		if !before.complete() {
 			wait(before.key, false)
 		}
 	}
@@ -458,7 +463,8 @@ func (g *graph) hear(from QueueID, n *notice) {
 // setText replaces the text of s, which has its new state.
 func (g *graph) setText(f *flow, s *step, text string) {
 	if had, ok := btree.Delete(g.texts, stepText{stepID: s.stepID}); ok {
-		f.bytes, f.results = f.bytes-int64(textBytes+len(had.text)), f.results-int64(len(had.text))
+		f.bytes = f.bytes - int64(textBytes+len(had.text))
+		f.results = f.results - int64(len(had.text))
 	}
 	if text == "" {
 		return
@@ -466,14 +472,16 @@ func (g *graph) setText(f *flow, s *step, text string) {
 	if f.results+int64(len(text)) > MaxFlowResultBytes {
 		text = ""
 	}
-	f.bytes, f.results = f.bytes+int64(textBytes+len(text)), f.results+int64(len(text))
+	f.bytes = f.bytes + int64(textBytes+len(text))
+	f.results = f.results + int64(len(text))
 	btree.ReplaceOrInsert(g.texts, stepText{s.stepID, text})
 }
 
 // end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
 func (g *graph) end(f *flow, s step, state StepState, text string) {
 	keeps := s.state == StepDead && state == StepFailed && text == ""
-	if g.setState(f, &s, state); !keeps {
+	g.setState(f, &s, state)
+	if !keeps {
 		g.setText(f, &s, text)
 	}
 	g.home.outboxTo(s.queue).users--
@@ -481,7 +489,8 @@ func (g *graph) end(f *flow, s step, state StepState, text string) {
 		g.noteDone(f, &s)
 	}
 	if state == StepFailed || state == StepCancelled {
-		if f.failed = true; f.Policy != FlowContinues {
+		f.failed = true
+		if f.Policy != FlowContinues {
 			g.stop(f)
 		}
 	}
@@ -504,7 +513,8 @@ func (g *graph) complete(f *flow, s *step) {
 	}
 	parent, _ := g.step(f, s.parent())
 	parent.open--
-	if btree.ReplaceOrInsert(g.steps, parent); parent.complete() {
+	btree.ReplaceOrInsert(g.steps, parent)
+	if parent.complete() {
 		g.noteComplete(f, &parent)
 		g.do(chore{kind: choreComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
 	}
@@ -513,7 +523,8 @@ func (g *graph) complete(f *flow, s *step) {
 func (g *graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
 	if btree.Len(g.edges) > 0 {
 		btree.AscendGreaterOrEqual(g.edges, edge{from: from, inner: inner}, func(e edge) bool {
-			first, ok = e, e.from == from && e.inner == inner
+			first = e
+			ok = e.from == from && e.inner == inner
 			return false
 		})
 	}
@@ -528,7 +539,9 @@ func (g *graph) stop(f *flow) {
 	if f.phase == flowOpen {
 		btree.Delete(g.opens, f.timer())
 	}
-	f.stopping, f.phase, f.at = true, flowRunning, 0
+	f.stopping = true
+	f.phase = flowRunning
+	f.at = 0
 	g.do(chore{kind: choreStop, at: stepID{flow: f.number}})
 	for _, id := range f.queues {
 		g.home.send(id, notice{kind: noticeWithdraw, flow: f.key})
@@ -557,10 +570,12 @@ func (g *graph) cancel(key IDKey) bool {
 // store ends each change of a flow. It releases the callbacks, or ends the flow, if no step is left.
 func (g *graph) store(f *flow) {
 	if f.phase == flowRunning && f.unfinished == 0 {
-		f.phase, f.stopping = flowCalling, false
+		f.phase = flowCalling
+		f.stopping = false
 		for _, callback := range [...]StepKey{keyOnSuccess, keyOnEnd} {
 			s, ok := g.step(f, callback)
-			if f.unfinished += uint32(bit(ok)); ok && callback == keyOnSuccess && (f.failed || f.cancelled) {
+			f.unfinished += uint32(bit(ok))
+			if ok && callback == keyOnSuccess && (f.failed || f.cancelled) {
 				g.unhold(f, s, StepSkipped)
 			} else if ok {
 				h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
@@ -569,7 +584,8 @@ func (g *graph) store(f *flow) {
 		}
 	}
 	if f.phase == flowCalling && f.unfinished == 0 {
-		f.phase, f.at = flowEnded, g.home.now
+		f.phase = flowEnded
+		f.at = g.home.now
 		btree.ReplaceOrInsert(g.ends, f.timer())
 		g.ended += f.bytes
 		g.effects = append(g.effects, Effect{Kind: EffectFlowEnd, Seq: f.number})

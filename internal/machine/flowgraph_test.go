@@ -38,7 +38,8 @@ func stepsOf(words ...string) (steps []NewStep) {
 // addMany adds the steps 1 to n to a flow, and closes it.
 func (w *flowWorld) addMany(a FlowAddition, queue []QueueID, n int, after ...string) {
 	for i := 1; i <= n; i++ {
-		if a.Steps = append(a.Steps, NewStep{Name: strconv.Itoa(i), After: after}); len(a.Steps) == MaxParts || i == n {
+		a.Steps = append(a.Steps, NewStep{Name: strconv.Itoa(i), After: after})
+		if len(a.Steps) == MaxParts || i == n {
 			a.Close = i == n && a.Parent == ""
 			require.NoError(w.t, w.add(a, queue, Message{}))
 			a.Steps = nil
@@ -156,7 +157,8 @@ func TestFlowWorkIsBounded(t *testing.T) {
 				end(w, q[0])
 				require.LessOrEqual(t, w.flow("f").Counts[StepCancelled], flowStep)
 				w.check()
-				if w.rest(); name == "ack" {
+				w.rest()
+				if name == "ack" {
 					w.attach(q[0], 500)
 					for i, id := range w.ackAll("") {
 						require.Equal(t, StepID("f", strconv.Itoa(i+1)), id)

@@ -108,7 +108,8 @@ func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
 		return
 	}
 	d := number - x.first
-	if x.live &^= 1 << d; x.live != 0 {
+	x.live &^= 1 << d
+	if x.live != 0 {
 		btree.ReplaceOrInsert(l.byNumber, x)
 	} else {
 		btree.Delete(l.byNumber, x)
@@ -123,19 +124,24 @@ func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
 	r := wire.NewReader([]byte(n.message.head))
 	var a attributes
 	a.decode(&r)
-	if a.part = n.message.part; n.message.delay > 0 {
-		a.readyAt, a.flags = m.Now+Instant(n.message.delay), a.flags&^flagTimeOfDay
+	a.part = n.message.part
+	if n.message.delay > 0 {
+		a.readyAt = m.Now + Instant(n.message.delay)
+		a.flags = a.flags &^ flagTimeOfDay
 	} else if a.readyAt != 0 {
 		m.onMachineTime(&a)
 	}
 	before, _ := q.Length()
 	first := q.NextSeq
-	if q.enqueue(n.message.ref, n.message.size, &a); q.status != nil {
-		if q.track(a.idKey(r)); q.Def.Status.List {
+	q.enqueue(n.message.ref, n.message.size, &a)
+	if q.status != nil {
+		q.track(a.idKey(r))
+		if q.Def.Status.List {
 			q.setLabel(newLabel(r.String(), n.message.kind))
 		}
 	}
-	if q.link(n.flow, n.step, false); q.Def.evicts() {
+	q.link(n.flow, n.step, false)
+	if q.Def.evicts() {
 		out = m.evict(q, before, first, m.touch(q, out))
 	}
 	return out
@@ -167,7 +173,8 @@ func (q *Queue) relinkDecoded(e *Envelope) {
 // StepOf returns the flow and the step of a message, if it has the id and the header of a step.
 func StepOf(id string, headers map[string]any) (flow, step string, ok bool) {
 	flow, _ = headers[FlowHeader].(string)
-	if step, ok = strings.CutPrefix(id, flow+"/"); !ok || flow == "" || step == "" {
+	step, ok = strings.CutPrefix(id, flow+"/")
+	if !ok || flow == "" || step == "" {
 		return "", "", false
 	}
 	return flow, step, true
@@ -187,7 +194,8 @@ func WithFlowHeaders(headers, from map[string]any) map[string]any {
 	}
 	all := make(map[string]any, len(headers)+2)
 	maps.Copy(all, headers)
-	all[FlowHeader], all[FlowRunHeader] = from[FlowHeader], from[FlowRunHeader]
+	all[FlowHeader] = from[FlowHeader]
+	all[FlowRunHeader] = from[FlowRunHeader]
 	return all
 }
 
@@ -203,7 +211,8 @@ func (q *Queue) startSweep(flow IDKey) {
 func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	l := &q.flows.links
 	s := l.sweeps[0]
-	if l.sweeps = l.sweeps[1:]; len(l.sweeps) == 0 {
+	l.sweeps = l.sweeps[1:]
+	if len(l.sweeps) == 0 {
 		l.sweeps = nil
 	}
 	purged := s.flow == IDKey{}
@@ -233,7 +242,8 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	}
 	for ; x.live != 0; x.live &= x.live - 1 {
 		number := x.first + uint64(bits.TrailingZeros64(x.live))
-		if did++; number >= s.below {
+		did++
+		if number >= s.below {
 			break
 		}
 		if purged {

@@ -62,7 +62,11 @@ const (
 
 func (o *outbox) unused() bool { return o.users == 0 && len(o.waiting)+len(o.parcel) == 0 }
 
-func (o *outbox) unseal() { o.waiting, o.parcel, o.number = slices.Concat(o.parcel, o.waiting), nil, 0 }
+func (o *outbox) unseal() {
+	o.waiting = slices.Concat(o.parcel, o.waiting)
+	o.parcel = nil
+	o.number = 0
+}
 
 func byDestination(o *outbox, to QueueID) int { return cmp.Compare(o.to, to) }
 
@@ -84,7 +88,8 @@ func (q *Queue) outboxTo(to QueueID) *outbox {
 
 func (q *Queue) send(to QueueID, n notice) {
 	o := q.outboxTo(to)
-	o.waiting, o.bytes = append(o.waiting, n), o.bytes+n.bytes()
+	o.bytes = o.bytes + n.bytes()
+	o.waiting = append(o.waiting, n)
 	q.listFlows()
 }
 
@@ -96,13 +101,15 @@ func (m *Machine) emptyOutbox(q *Queue, o *outbox, out []Effect) (did int, _ []E
 	local, most := m.Role == RoleAll, parcelNotices
 	var to *Queue
 	if local {
-		to, most = m.at(o.to), flowQuantum
+		to = m.at(o.to)
+		most = flowQuantum
 	}
 	var steps, stepBytes, textBytes int
 	for ; did < most && len(o.waiting) > 0; did++ {
 		n := &o.waiting[0]
 		if n.kind == noticeStep {
-			steps, stepBytes = steps+1, stepBytes+int(n.message.size)
+			steps = steps + 1
+			stepBytes = stepBytes + int(n.message.size)
 		}
 		textBytes += len(n.text)
 		if len(o.parcel) > 0 && (steps > MaxParts || stepBytes > parcelStepBytes || textBytes > parcelTextBytes) {
@@ -144,7 +151,8 @@ func (q *Queue) undeliverable(n *notice, to QueueID, lost bool) bool {
 	case lost:
 		end.text = noteQueueGone
 	case n.message.ref == 0:
-		end.kind, end.text = noticeDropped, "its message was corrupt"
+		end.kind = noticeDropped
+		end.text = "its message was corrupt"
 	case !f.stopping:
 		return false
 	}
@@ -253,7 +261,8 @@ func (q *Queue) paid(number uint64, out []Effect) []Effect {
 		out = o.parcel[i].message.free(out)
 		o.bytes -= o.parcel[i].bytes()
 	}
-	o.parcel, o.number = nil, 0
+	o.parcel = nil
+	o.number = 0
 	q.listFlows()
 	return out
 }
@@ -287,7 +296,8 @@ func decodeNotice(r *wire.Reader, to QueueID) notice {
 		len(n.text) > MaxResultBytes || delay > uint64(MaxDelay) {
 		r.Fail()
 	}
-	n.message.delay, n.message.kind = time.Duration(delay), r.String()
+	n.message.kind = r.String()
+	n.message.delay = time.Duration(delay)
 	return n
 }
 
@@ -298,9 +308,12 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 	steps := 0
 	for i := range notices {
 		n := &notices[i]
-		if *n = decodeNotice(&head, c.Queue); n.kind == noticeStep {
-			if steps++; steps <= len(messages) {
-				messages[steps-1].delay, messages[steps-1].kind = n.message.delay, n.message.kind
+		*n = decodeNotice(&head, c.Queue)
+		if n.kind == noticeStep {
+			steps++
+			if steps <= len(messages) {
+				messages[steps-1].delay = n.message.delay
+				messages[steps-1].kind = n.message.kind
 				n.message = messages[steps-1]
 			}
 		}
@@ -324,7 +337,8 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 		for i := range notices {
 			out = m.takeNotice(QueueID(c.Debt.from), q, &notices[i], out)
 		}
-		res.Kept, out = steps, m.touch(q, out)
+		out = m.touch(q, out)
+		res.Kept = steps
 	}
 	return res, out
 }

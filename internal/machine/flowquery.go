@@ -137,7 +137,8 @@ func (q *Queue) Flows(before uint64, states uint8, now Instant) (page []FlowStat
 		return nil, 0
 	}
 	btree.DescendLessOrEqual(g.flows, flow{number: before - 1}, func(f flow) bool {
-		if seen++; seen > flowScan || len(page) == flowPage {
+		seen++
+		if seen > flowScan || len(page) == flowPage {
 			next = f.number + 1
 			return false
 		}
@@ -157,13 +158,15 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 		parent = stepKeyOf(query.Parent)
 	}
 	add := func(s step, at uint64) bool {
-		if seen++; seen > flowScan || len(page.Steps) == flowPage || bytes > flowPageBytes {
+		seen++
+		if seen > flowScan || len(page.Steps) == flowPage || bytes > flowPageBytes {
 			page.Next = at
 			return false
 		}
 		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
 			status := g.stepStatus(&s)
-			page.Steps, bytes = append(page.Steps, status), bytes+len(status.Text)+MaxStepNameBytes*len(status.After)
+			page.Steps = append(page.Steps, status)
+			bytes = bytes + len(status.Text) + MaxStepNameBytes*len(status.After)
 		}
 		return true
 	}
@@ -183,7 +186,8 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 func (g *graph) stepStatus(s *step) StepStatus {
 	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
 	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
-		status.Text, status.Dropped = t.text, t.text == ""
+		status.Text = t.text
+		status.Dropped = t.text == ""
 	}
 	if s.about == nil {
 		return status
@@ -194,7 +198,9 @@ func (g *graph) stepStatus(s *step) StepStatus {
 		}
 		return ""
 	}
-	if status.Kind, status.Order = s.about.kind, int(s.about.order)+1; s.about.parent != 0 {
+	status.Kind = s.about.kind
+	status.Order = int(s.about.order) + 1
+	if s.about.parent != 0 {
 		status.Parent = nameOf(s.about.parent)
 	}
 	for _, key := range s.about.after {

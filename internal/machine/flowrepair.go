@@ -29,7 +29,8 @@ func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []E
 	mustDecode(CmdFlowAdd, r.Done())
 	if !slices.ContainsFunc(messages, func(m stepMessage) bool { return m.queue >= s.known }) {
 		var res Applied
-		if res, out = s.M.Apply(ref, cmd, out); res.Answer.Code == AnswerOK {
+		res, out = s.M.Apply(ref, cmd, out)
+		if res.Answer.Code == AnswerOK {
 			return res.Kept, out
 		}
 	}

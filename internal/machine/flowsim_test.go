@@ -57,7 +57,8 @@ type flowSim struct {
 func TestFlowSimulation(t *testing.T) {
 	first, n := uint64(1), patience.Size(30, 100)
 	if *flowSeed != 0 {
-		first, n = *flowSeed, 1
+		first = *flowSeed
+		n = 1
 	}
 	seen := map[FlowState]int{}
 	for seed := first; seed < first+uint64(n) && !t.Failed(); seed++ {
@@ -76,7 +77,10 @@ func simulateFlows(t *testing.T, seed uint64, seen map[FlowState]int) {
 		{Name: "discards", MaxRetries: NoLimit, DeadLetter: DeadLetter{Discard: true}},
 	}}
 	s.flowWorld = newFlowWorld(t, s.queues...)
-	s.twins, s.received, s.groups[0].m.step = true, s.started, 2 // so that a purge sets messages aside
+	// so that a purge sets messages aside
+	s.twins = true
+	s.received = s.started
+	s.groups[0].m.step = 2
 	s.attachAll()
 	for range 300 {
 		s.act(seed%4 == 0)
@@ -183,7 +187,8 @@ func (s *flowSim) operate() {
 	case 5:
 		if def := s.queue(id).Def; def.Name != "plain" {
 			doom()
-			if s.remove(def.Name); len(s.groups) == 1 {
+			s.remove(def.Name)
+			if len(s.groups) == 1 {
 				s.declare(def.Settings)
 				s.attachAll()
 			}
@@ -197,7 +202,8 @@ func (s *flowSim) draw(f *modelFlow, parent *modelStep, n int) (steps []*modelSt
 	for i := range n {
 		step := &modelStep{flow: f, name: fmt.Sprint("s", len(f.steps)+i), queue: s.someQueue(), parent: parent}
 		if batch {
-			step.name, step.queue = fmt.Sprint(len(f.steps)+i+1), s.names["plain"]
+			step.name = fmt.Sprint(len(f.steps) + i + 1)
+			step.queue = s.names["plain"]
 		}
 		for range s.rnd.IntN(3) {
 			if before, ok := pickOne(s.rnd, steps); ok && !batch {
@@ -217,7 +223,9 @@ func (s *flowSim) submit(a FlowAddition, steps []*modelStep) error {
 		for _, before := range step.after {
 			n.After = append(n.After, before.name)
 		}
-		a.Steps, queues, step.arrivals = append(a.Steps, n), append(queues, step.queue), map[uint64]bool{}
+		a.Steps = append(a.Steps, n)
+		queues = append(queues, step.queue)
+		step.arrivals = map[uint64]bool{}
 		s.steps[StepID(a.Flow, step.name)] = step
 	}
 	m := Message{GroupID: []string{"", "", "g"}[s.rnd.IntN(3)]}
@@ -236,7 +244,8 @@ func (s *flowSim) start() {
 	all := append([]*modelStep{{flow: f, name: StepOnSuccess, queue: plain}, {flow: f, name: StepOnEnd, queue: plain}}, f.steps...)
 	a, half := FlowAddition{Flow: f.id, FlowSettings: FlowSettings{Policy: f.policy}}, s.rnd.IntN(len(all))
 	require.NoError(s.t, s.submit(a, all[:half]))
-	a.Before, a.Close = half, true
+	a.Before = half
+	a.Close = true
 	require.NoError(s.t, s.submit(a, all[half:]))
 }
 
@@ -282,7 +291,8 @@ func (s *flowSim) handle(calm bool) {
 	}
 	i := s.rnd.IntN(len(s.held))
 	e := s.held[i]
-	if s.held = slices.Delete(s.held, i, i+1); !s.isUnacked(e) {
+	s.held = slices.Delete(s.held, i, i+1)
+	if !s.isUnacked(e) {
 		s.settle(e, VerdictAck, "") // which frees its message group
 		return
 	}
@@ -291,7 +301,8 @@ func (s *flowSim) handle(calm bool) {
 	f := step.flow
 	if slices.Contains(f.steps, step) && len(f.steps) < 30 && s.rnd.IntN(8) == 0 {
 		if added := s.draw(f, step, 1+s.rnd.IntN(4)); s.submit(FlowAddition{Flow: f.id, Parent: step.name}, added) == nil {
-			f.steps, step.added = append(f.steps, added...), append(step.added, added...)
+			f.steps = append(f.steps, added...)
+			step.added = append(step.added, added...)
 		}
 	}
 	switch n := s.rnd.IntN(20); {

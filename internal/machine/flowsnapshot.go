@@ -103,7 +103,8 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 }
 
 func (w *sectionWriter) appendNotice(dst []byte, n notice) []byte {
-	if dst = n.appendTo(dst); n.kind == noticeStep {
+	dst = n.appendTo(dst)
+	if n.kind == noticeStep {
 		dst = w.appendMessage(dst, &n.message)
 	}
 	return dst
@@ -114,7 +115,10 @@ func (w *sectionWriter) appendMessage(dst []byte, m *stepMessage) []byte {
 }
 
 func (m *stepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
-	m.ref, m.part, m.size, m.head = engine.Ref(r.Uvarint()), r.Byte(), decodeUint32(r), r.String()
+	m.ref = engine.Ref(r.Uvarint())
+	m.part = r.Byte()
+	m.size = decodeUint32(r)
+	m.head = r.String()
 	head := wire.NewReader([]byte(m.head))
 	if _, ok := decodeStepHead(&head); !ok || head.Done() != nil || m.part == 0 {
 		r.Fail()
@@ -196,7 +200,8 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 					n.message.queue = o.to
 					n.message.decode(r, keep)
 				}
-				*list, o.bytes = append(*list, n), o.bytes+n.bytes()
+				o.bytes = o.bytes + n.bytes()
+				*list = append(*list, n)
 			}
 		}
 		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == ParkingID) == (q.Def.ID == ParkingID) ||
@@ -246,19 +251,28 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
 		f := flow{number: r.Uvarint(), id: r.String()}
 		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
-		f.run, f.began, f.at, f.phase = r.Varint(), Instant(r.Varint()), Instant(r.Varint()), flowPhase(r.Byte())
-		f.stopping, f.cancelled, f.failed, f.unfinished, f.queues = r.Bool(), r.Bool(), r.Bool(), decodeUint32(r), decodeIDList(r)
+		f.run = r.Varint()
+		f.began = Instant(r.Varint())
+		f.at = Instant(r.Varint())
+		f.phase = flowPhase(r.Byte())
+		f.stopping = r.Bool()
+		f.cancelled = r.Bool()
+		f.failed = r.Bool()
+		f.unfinished = decodeUint32(r)
+		f.queues = decodeIDList(r)
 		if checked {
 			f.sum = r.Uint64()
 			f.trimState = decodeTrimState(r)
 		}
-		f.key, f.bytes = runKey(f.id, f.run), int64(flowBytes+len(f.id)+len(f.Name))
+		f.key = runKey(f.id, f.run)
+		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 		valid := (&FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
 		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
 	})
 	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
 		s := step{stepID: decodeStepID(r), queue: QueueID(r.Uvarint()), state: StepState(r.Byte()), open: decodeUint32(r)}
-		if s.adds = r.Bool(); r.Bool() {
+		s.adds = r.Bool()
+		if r.Bool() {
 			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: StepKey(r.Uvarint()), order: decodeUint32(r)}
 			for range r.Count(1) {
 				s.about.after = append(s.about.after, StepKey(r.Uvarint()))
@@ -272,7 +286,9 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h := heldStep{stepID: decodeStepID(r)}
 		s, ok := btree.Get(g.steps, step{stepID: h.stepID})
-		h.queue, h.delay, h.kind = s.queue, time.Duration(r.Uvarint()), r.String()
+		h.queue = s.queue
+		h.delay = time.Duration(r.Uvarint())
+		h.kind = r.String()
 		h.decode(r, keep)
 		return h, ok && s.state == StepWaiting && h.delay >= 0 && h.delay <= MaxDelay
 	})
@@ -290,7 +306,8 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	})
 	for range r.Count(4) {
 		c := chore{choreKind(r.Byte()), decodeStepID(r), QueueID(r.Uvarint())}
-		if g.do(c); c.kind < chorePass || c.kind > choreTrim {
+		g.do(c)
+		if c.kind < chorePass || c.kind > choreTrim {
 			r.Fail()
 		}
 	}
@@ -303,13 +320,16 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 	f.submitted = f.forgottenSubmitted
 	f.results = 0
 	f.done = 0
-	f.bytes, valid = int64(flowBytes+len(f.id)+len(f.Name)), true
+	f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
+	valid = true
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{flow: f.number}}, func(s step) bool {
 		if s.flow != f.number {
 			return false
 		}
 		f.counts[s.state] += uint32(bit(!s.key.isCallback()))
-		f.added, f.submitted, f.bytes = f.added+1, f.submitted+uint32(bit(s.parent() == 0)), f.bytes+int64(stepBytes+s.about.bytes())
+		f.added = f.added + 1
+		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
+		f.bytes = f.bytes + int64(stepBytes+s.about.bytes())
 		f.done += g.doneBytes(&s)
 		if !s.state.final() {
 			unended(s.queue)
@@ -320,7 +340,8 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 	})
 	btree.AscendGreaterOrEqual(g.texts, stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
 		if t.flow == f.number {
-			f.bytes, f.results = f.bytes+int64(textBytes+len(t.text)), f.results+int64(len(t.text))
+			f.bytes = f.bytes + int64(textBytes+len(t.text))
+			f.results = f.results + int64(len(t.text))
 		}
 		return t.flow == f.number
 	})
@@ -338,7 +359,8 @@ func (g *graph) derive() (valid bool) {
 				valid = false
 			}
 		})
-		if btree.ReplaceOrInsert(g.flows, f); !ok {
+		btree.ReplaceOrInsert(g.flows, f)
+		if !ok {
 			return false
 		}
 		g.running.replace(&flow{}, &f)
@@ -360,7 +382,8 @@ func (q *Queue) eachStepMessage(change func(*stepMessage)) {
 	}
 	for h := range btree.All(btree.Clone(g.held)) {
 		was := h.ref
-		if change(&h.stepMessage); h.ref != was {
+		change(&h.stepMessage)
+		if h.ref != was {
 			btree.ReplaceOrInsert(g.held, h)
 		}
 	}
@@ -434,7 +457,8 @@ func (g *graph) check() {
 		if f.phase == flowOpen {
 			opens += int(bit(btree.Has(g.opens, f.timer())))
 		} else if f.phase == flowEnded {
-			ends, ended = ends+int(bit(btree.Has(g.ends, f.timer()))), ended+f.bytes
+			ends = ends + int(bit(btree.Has(g.ends, f.timer())))
+			ended = ended + f.bytes
 		}
 	}
 	invariant.Check(opens == btree.Len(g.opens) && ends == btree.Len(g.ends) && ended == g.ended &&

@@ -81,7 +81,8 @@ func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
 			w.kept[e.Ref]--
 			require.GreaterOrEqual(w.t, w.kept[e.Ref], 0, "a record is freed too often")
 		case EffectDeliver:
-			if w.held = append(w.held, e); w.received != nil {
+			w.held = append(w.held, e)
+			if w.received != nil {
 				m, _ := w.read(e.Ref, e.Part)
 				w.received(&e, &m)
 			}
@@ -119,8 +120,10 @@ func (w *flowWorld) check() {
 		}
 		restored, err := g.m.View().ReadCopy(wire.NewReader(state))
 		require.NoError(w.t, err)
-		if restored.Check(); w.twins {
-			restored.step, g.twin = g.m.step, restored
+		restored.Check()
+		if w.twins {
+			g.twin = restored
+			restored.step = g.m.step
 		}
 	}
 }
@@ -138,7 +141,8 @@ func (w *flowWorld) addWith(a FlowAddition, checks *StepChecks, queues []QueueID
 	}
 	var parts [][]byte
 	for i, s := range a.Steps {
-		template.ID, template.Headers = StepID(a.Flow, s.Name), map[string]any{FlowHeader: a.Flow, FlowRunHeader: a.Run}
+		template.ID = StepID(a.Flow, s.Name)
+		template.Headers = map[string]any{FlowHeader: a.Flow, FlowRunHeader: a.Run}
 		parts = append(parts, AppendMessage(AppendTargets(nil, queues[i%len(queues):][:1]), &template, MessageID{}, nil))
 	}
 	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, checks, parts)); answer.Code {
@@ -170,7 +174,8 @@ func (w *flowWorld) isUnacked(e Effect) bool {
 func (w *flowWorld) forward() {
 	for len(w.dying) > 0 {
 		e := w.dying[0]
-		if w.dying = w.dying[1:]; w.groupOf(e.Queue) == nil || !w.queue(e.Queue).IsDying(e.Seq) {
+		w.dying = w.dying[1:]
+		if w.groupOf(e.Queue) == nil || !w.queue(e.Queue).IsDying(e.Seq) {
 			continue
 		}
 		m, deaths := w.read(e.Ref, e.Part)
@@ -189,7 +194,8 @@ func (w *flowWorld) replay(replaying func(*Message)) bool {
 	for item := range w.queue(ParkingID).Messages {
 		m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
 		if id := w.names[deaths[0].Queue]; w.groupOf(id) != nil {
-			if replaying(&m); w.enqueue(id, &m, deaths).Code != AnswerOK {
+			replaying(&m)
+			if w.enqueue(id, &m, deaths).Code != AnswerOK {
 				return false
 			}
 		}
@@ -242,7 +248,8 @@ func (w *flowWorld) forgetReceipts() {
 	for _, g := range w.groups {
 		for _, c := range g.m.Receipts(Receipt{}, 100) {
 			source := w.groups[slices.IndexFunc(w.groups, func(g *flowGroup) bool { return g.number == c.Source })]
-			if c.Seen = source.index; !source.m.Owes(c.Debt) {
+			c.Seen = source.index
+			if !source.m.Owes(c.Debt) {
 				w.apply(g, AppendForget(nil, w.now, []Receipt{c}))
 			}
 		}
@@ -275,7 +282,9 @@ func (w *flowWorld) rest() {
 // adopt makes machines from snapshots the world, as a new log does.
 func (w *flowWorld) adopt(numbers []uint64, states [][]byte) {
 	step := w.groups[0].m.step
-	w.groups, w.held, w.dying = nil, nil, nil
+	w.groups = nil
+	w.held = nil
+	w.dying = nil
 	clear(w.kept)
 	for i, state := range states {
 		m, err := DecodeMachine(state, func(ref engine.Ref) { w.kept[ref]++ })
@@ -348,7 +357,8 @@ func (w *flowWorld) steps(id string, query StepQuery) map[string]StepStatus {
 		for _, s := range page.Steps {
 			all[s.Name] = s
 		}
-		if query.From = page.Next; page.Next == 0 {
+		query.From = page.Next
+		if page.Next == 0 {
 			return all
 		}
 	}

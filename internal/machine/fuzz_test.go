@@ -113,7 +113,8 @@ func (p *interpreter) command() []byte {
 		if c.Verdict == VerdictDone {
 			c.Key = KeyOf([]byte{byte(p.byte() % 4)})
 		} else if c.Verdict != VerdictAck {
-			c.Pause, c.Note = time.Duration(p.byte()-20)*100*time.Millisecond, strings.Repeat("e", kind%3)
+			c.Pause = time.Duration(p.byte()-20) * 100 * time.Millisecond
+			c.Note = strings.Repeat("e", kind%3)
 		}
 		c.Result = strings.Repeat("r", kind/25%3*2000)
 		return c.AppendTo(nil, p.now)
@@ -163,12 +164,14 @@ func (p *interpreter) command() []byte {
 		d := Schedule{Name: fmt.Sprintf("s%d", p.byte()%3), Every: time.Second}
 		b := p.byte()
 		if b%16 == 13 {
-			d.Cron, d.Every = "@hourly", 0
+			d.Cron = "@hourly"
+			d.Every = 0
 		}
 		if b%3 == 0 {
 			return AppendRemove(nil, p.now, 0, 0, []Declaration{d})
 		} else if b >= 128 {
-			if d.CatchUp = CatchUp(b % 4 / 2); d.Cron == "" {
+			d.CatchUp = CatchUp(b % 4 / 2)
+			if d.Cron == "" {
 				d.Every = time.Duration(b%2+1) * time.Second
 			}
 			return AppendUpdate(nil, p.now, 0, d)
@@ -183,7 +186,8 @@ func (p *interpreter) command() []byte {
 	source, seq := p.queue(), uint64(p.byte())
 	if len(p.dying) > 0 {
 		d := p.dying[int(seq)%len(p.dying)]
-		source, seq = d.Queue, d.Seq
+		source = d.Queue
+		seq = d.Seq
 	}
 	if kind < 60 {
 		return AppendForwarded(nil, p.now, source, seq)
@@ -198,7 +202,8 @@ func (p *interpreter) amend() []byte {
 	if q := p.m.Queues[c.Queue]; q != nil {
 		seen, _ := q.Look(FirstPosition(State(1+p.byte()%4)), 255, 1+p.byte()%8, nil)
 		if n := len(seen); n > 0 {
-			c.Position, c.Ref = seen[n-1].Position, seen[n-1].Entry.Ref
+			c.Position = seen[n-1].Position
+			c.Ref = seen[n-1].Entry.Ref
 		}
 	}
 	if p.byte()%4 == 0 {
@@ -219,11 +224,13 @@ func (p *interpreter) fire() []byte {
 	c := Fire{Schedule: ScheduleID(p.byte()), Next: p.now + Instant(p.byte())*Instant(time.Second)/10 + 1}
 	if all := p.m.schedules.all; len(all) > 0 {
 		a := all[int(c.Schedule)%len(all)]
-		c.Schedule, c.Due = a.ID, a.Due
+		c.Schedule = a.ID
+		c.Due = a.Due
 		c.Next = max(c.Next, a.Due+1)
 	}
 	if c.Due != 0 {
-		if c.Outcome = Outcome(p.byte() % 4); c.Outcome != OutcomeNone {
+		c.Outcome = Outcome(p.byte() % 4)
+		if c.Outcome != OutcomeNone {
 			c.Fire = c.Due
 		}
 	}
@@ -236,7 +243,9 @@ func (p *interpreter) fire() []byte {
 
 // run applies what the input means and returns the log.
 func (p *interpreter) run(t require.TestingT) (log [][]byte) {
-	p.m, p.held, p.now = NewMachine(RoleAll, NewTopology(TopologyLimits{})), map[engine.Ref]int{}, Instant(time.Hour)
+	p.m = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	p.now = Instant(time.Hour)
+	p.held = map[engine.Ref]int{}
 	apply := func(cmd []byte) {
 		p.ref++
 		log = append(log, cmd)
@@ -271,7 +280,8 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 	for i := range 2 {
 		q := Settings{Name: fmt.Sprintf("q%d", i), AckDeadline: time.Second, Priorities: 3}
 		if i > 0 {
-			q.MaxMessages, q.Overflow = 4, Block
+			q.MaxMessages = 4
+			q.Overflow = Block
 		}
 		apply(AppendDeclare(nil, p.now, 0, TopologyLimits{}, []Declaration{q}))
 	}
@@ -382,7 +392,8 @@ func FuzzEnvelope(f *testing.F) {
 		if !m.Timestamp.IsZero() {
 			require.Equal(t, m.Timestamp.UnixNano(), second.Timestamp.UnixNano())
 		}
-		m.Timestamp, second.Timestamp = time.Time{}, time.Time{}
+		m.Timestamp = time.Time{}
+		second.Timestamp = time.Time{}
 		require.Equal(t, fmt.Sprint(m), fmt.Sprint(second)) // as text: a float header may be no number
 	})
 }

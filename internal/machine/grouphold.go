@@ -55,7 +55,8 @@ func (q *Queue) addHold(h hold) {
 
 func (q *Queue) endHold(h hold) {
 	btree.Delete(q.holds.byDelivery, h)
-	if btree.Delete(q.holds.byEnd, h); btree.Len(q.holds.byEnd) == 0 {
+	btree.Delete(q.holds.byEnd, h)
+	if btree.Len(q.holds.byEnd) == 0 {
 		q.holds = nil
 	}
 	q.recount(q.groups.byName[h.group], -1)

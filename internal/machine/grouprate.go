@@ -90,7 +90,8 @@ func (q *Queue) refillBuckets() {
 		q.work++
 		if !b.closed {
 			btree.Delete(q.buckets.byName, b)
-			if btree.Delete(q.buckets.byNext, b); btree.Len(q.buckets.byNext) == 0 {
+			btree.Delete(q.buckets.byNext, b)
+			if btree.Len(q.buckets.byNext) == 0 {
 				q.buckets = nil
 			}
 			continue
@@ -99,7 +100,8 @@ func (q *Queue) refillBuckets() {
 		if q.groups != nil {
 			g = q.groups.byName[b.name]
 		}
-		if b.closed = false; g == nil {
+		b.closed = false
+		if g == nil {
 			q.putBucket(b)
 			continue
 		}
@@ -117,7 +119,8 @@ func (q *Queue) GroupsOpen() (at Instant) {
 	}
 	n := 0
 	btree.Ascend(q.buckets.byNext, func(b groupBucket) bool {
-		if n++; b.closed || n == stepLimit {
+		n++
+		if b.closed || n == stepLimit {
 			at = b.next
 		}
 		return at == 0

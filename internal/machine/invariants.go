@@ -15,7 +15,8 @@ func (m *Machine) inspect() {
 	for _, q := range m.Order {
 		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.flowElements()
 	}
-	if m.uninspected++; n <= 1000 || m.uninspected*100 >= n {
+	m.uninspected++
+	if n <= 1000 || m.uninspected*100 >= n {
 		m.uninspected = 0
 		m.Check()
 	}
@@ -448,7 +449,8 @@ func (x *idIndex) check() {
 		k, ok := btree.Get(x.byKey, keyed{key: id.key})
 		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)
 		invariant.Check(id.until >= last, "ids 2: id %d expires before the one before it", id.seq)
-		if last = id.until; id.generated {
+		last = id.until
+		if id.generated {
 			generated++
 			invariant.Check(btree.Has(x.generated, id.seq), "ids 3: generated id %d is not listed", id.seq)
 		}

@@ -67,7 +67,10 @@ func (d *Settings) appendJobLimits(dst []byte) []byte {
 }
 
 func (d *Settings) decodeJobLimits(r *wire.Reader) {
-	d.Concurrency, d.GroupRate, d.BackoffFreesGroup, d.Status.List = r.Int(), decodeRate(r), r.Bool(), r.Bool()
+	d.Concurrency = r.Int()
+	d.GroupRate = decodeRate(r)
+	d.BackoffFreesGroup = r.Bool()
+	d.Status.List = r.Bool()
 }
 
 // saturated reports whether q has as many unacked messages as Settings.Concurrency allows.
@@ -77,7 +80,8 @@ func (q *Queue) saturated() bool { return q.Def.Concurrency != 0 && q.ledger.n >
 // an update of the setting need not visit the messages that pause.
 func (q *Queue) freeGroup(e *Entry) {
 	x := q.extraOf(e)
-	if x.freed = q.Def.BackoffFreesGroup && e.counted; x.freed {
+	x.freed = q.Def.BackoffFreesGroup && e.counted
+	if x.freed {
 		q.uncount(e)
 	}
 	q.setExtra(x)

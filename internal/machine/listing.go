@@ -132,7 +132,8 @@ func (q *Queue) Finished(before ListPosition, only ListFilter, limit int, now In
 			next = last
 			return false
 		}
-		steps, last = steps+1, l.ListPosition
+		steps = steps + 1
+		last = l.ListPosition
 		o, _ := q.status.outcomeOf(IDKey{l.High, l.Low})
 		if id, kind, _ := splitLabel(l.label); cmp.Or(only.Fate, o.fate) == o.fate && cmp.Or(only.Kind, kind) == kind {
 			found = append(found, Finished{l.ListPosition, id, kind, q.statusOfOutcome(&o)})

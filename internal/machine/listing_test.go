@@ -132,7 +132,8 @@ func TestProgressOfADelivery(t *testing.T) {
 	got, _ := s.q.LentProgress(c.Consumer, c.Tag, c.Slot)
 	require.Equal(t, want, DecodeProgress(got))
 
-	c.Verdict, save.Progress = VerdictReject, Progress{}.Encode()
+	save.Progress = Progress{}.Encode()
+	c.Verdict = VerdictReject
 	s.apply(c.AppendTo(nil, s.now))
 	require.Equal(t, AnswerStale, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
 	_, lent := s.q.LentProgress(c.Consumer, c.Tag, c.Slot)
@@ -218,7 +219,8 @@ func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	for _, p := range s.m.Split(s.now, 3) {
 		m, err := DecodeMachine(p.View(func(ref engine.Ref) engine.Ref { return ref }).AppendTo(nil), func(engine.Ref) {})
 		require.NoError(t, err)
-		if m.Check(); m.Role == RoleMetadata {
+		m.Check()
+		if m.Role == RoleMetadata {
 			metadata = m
 		} else {
 			groups = append(groups, m)

@@ -116,7 +116,11 @@ func (m *Machine) create(q *Queue) {
 }
 
 func (m *Machine) add(q *Queue) {
-	m.Queues[q.Def.ID], q.rules, q.senders, q.carried, q.agenda = q, m.rules, &m.senders, &m.carried, &m.agenda
+	m.Queues[q.Def.ID] = q
+	q.rules = m.rules
+	q.senders = &m.senders
+	q.carried = &m.carried
+	q.agenda = &m.agenda
 	if q.flows != nil { // it comes from another machine
 		q.flows.listed = false
 		q.listFlows()
@@ -378,12 +382,14 @@ func mustDecode(kind CommandKind, err error) {
 func (m *Machine) at(id QueueID) *Queue {
 	q := m.last
 	if q == nil || q.Def.ID != id {
-		if q = m.Queues[id]; q == nil {
+		q = m.Queues[id]
+		if q == nil {
 			return nil
 		}
 		m.last = q
 	}
-	q.now, q.share = m.Now, m.pace.share()
+	q.share = m.pace.share()
+	q.now = m.Now
 	m.weighLater(q)
 	return q
 }
@@ -391,7 +397,8 @@ func (m *Machine) at(id QueueID) *Queue {
 // touch ends a command on q: what is due happens, a consumer becomes the active one if the queue needs one, ready messages go to
 // consumers with room, and the timer is set.
 func (m *Machine) touch(q *Queue, out []Effect) []Effect {
-	if q.share = m.pace.share(); q.share > 0 {
+	q.share = m.pace.share()
+	if q.share > 0 {
 		out = m.touchPaced(q, out)
 	} else {
 		out = q.lapse(q.dispatch(q.elect(q.expire(out))))
@@ -443,25 +450,29 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		if q.Def.Limited() || q.holdsPublishes() {
 			var no Refusal
 			var kept int
-			if kept, no, out = m.acceptLimited(q, ref, plain, &a, r, how, out); no.Why != 0 {
+			kept, no, out = m.acceptLimited(q, ref, plain, &a, r, how, out)
+			if no.Why != 0 {
 				refused = append(refused, no)
 				continue
 			}
 			taken++
-			res.Kept, duplicates = res.Kept+kept, duplicates+q.Count.Duplicates-before
+			res.Kept = res.Kept + kept
+			duplicates = duplicates + q.Count.Duplicates - before
 			continue
 		}
 		taken++
 		var kept int
 		kept, out = q.accept(ref, plain, &a, r, out)
-		res.Kept, duplicates = res.Kept+kept, duplicates+q.Count.Duplicates-before
+		res.Kept = res.Kept + kept
+		duplicates = duplicates + q.Count.Duplicates - before
 		out = m.touch(q, out)
 	}
 	switch {
 	case len(refused) > 0:
 		res.Answer = refusedAnswer(taken, refused)
 	case taken > 0:
-		if res.Answer.Code = AnswerOK; duplicates == uint64(taken) {
+		res.Answer.Code = AnswerOK
+		if duplicates == uint64(taken) {
 			res.Answer.Data = duplicateData
 		}
 	default:
@@ -512,7 +523,8 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	}
 	if m.Role.Declares() && !m.Shared { // the transient queues of a cluster end with a session or a consumer
 		if next := m.Topology.durable(); next != m.Topology {
-			m.Topology, out = next, append(out, Effect{Kind: EffectTopology})
+			m.Topology = next
+			out = append(out, Effect{Kind: EffectTopology})
 		}
 	}
 	m.keepAwaited(m.Now)
@@ -537,7 +549,9 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 		for from, more := uint64(0), q.dying != nil; more && !q.dropped; {
 			more = false
 			btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: from}}, func(d dying) bool {
-				out, from, n = append(out, q.forwardEffect(d)), d.Seq+1, n+1
+				out = append(out, q.forwardEffect(d))
+				from = d.Seq + 1
+				n = n + 1
 				more = n%paceStep == 0
 				return !more
 			})

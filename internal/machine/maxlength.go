@@ -84,7 +84,8 @@ func (d *Settings) evicts() bool { return d.Overflow == DropHead || d.Overflow =
 // Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
 // queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
 func (q *Queue) Length() (messages, bytes int64) {
-	messages, bytes = int64(q.ready.n+btree.Len(q.delayed)), q.ready.bytes+q.delayedBytes
+	messages = int64(q.ready.n + btree.Len(q.delayed))
+	bytes = q.ready.bytes + q.delayedBytes
 	if !q.Def.evicts() {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
@@ -167,7 +168,8 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attrib
 		no.Why = RefusedFull
 		q.Count.Rejected++
 	case q.holdsPublishes(), q.Def.Overflow == Block && (q.turns.over < q.turns.given || !q.fits(size)):
-		no.Why, no.Turn = RefusedWaits, q.turns.given
+		no.Why = RefusedWaits
+		no.Turn = q.turns.given
 		q.turns.given++
 	}
 	if no.Why == 0 {
@@ -193,7 +195,8 @@ func (q *Queue) knows(a *attributes, r *wire.Reader) bool {
 // Into an empty queue it always may, however large it is: it has to be somewhere.
 func (q *Queue) takesDead(size uint32, lessMessages, lessBytes int64) bool {
 	messages, bytes := q.Length()
-	messages, bytes = messages-lessMessages, bytes-lessBytes
+	messages = messages - lessMessages
+	bytes = bytes - lessBytes
 	switch {
 	case q.takesNone():
 		return false
@@ -230,7 +233,8 @@ func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, 
 		out = m.touch(q, out)
 		lessMessages, lessBytes := int64(0), int64(0)
 		if q == source && !q.Def.evicts() {
-			lessMessages, lessBytes = 1, int64(d.Size)
+			lessMessages = 1
+			lessBytes = int64(d.Size)
 		}
 		if !q.takesDead(size, lessMessages, lessBytes) {
 			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size})
@@ -311,7 +315,8 @@ func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, [
 			if p.flags&flagStamp != 0 && q.senders.has(q.Def.ID, p.stamp) || !mayForget && q.knows(&p.attributes, &p.rest) {
 				return
 			}
-			s.messages, s.bytes = s.messages+1, s.bytes+int64(p.size)
+			s.messages = s.messages + 1
+			s.bytes = s.bytes + int64(p.size)
 			messages, bytes := q.Length()
 			switch {
 			case q.tooLarge(p.size):
@@ -366,7 +371,8 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 		q.turns.end(turn)
 		var res Applied
 		before := q.Count.Duplicates
-		if res.Kept, out = m.admit(q, ref, no.Size, &a, r, out); q.Count.Duplicates > before {
+		res.Kept, out = m.admit(q, ref, no.Size, &a, r, out)
+		if q.Count.Duplicates > before {
 			res.Answer.Data = duplicateData
 		}
 		return res, out
@@ -415,8 +421,10 @@ func (t turns) appendTo(dst []byte) []byte {
 }
 
 func decodeTurns(r *wire.Reader) (t turns) {
-	if t.given = r.Uvarint(); t.given > 0 {
-		t.over, t.stalled = r.Uvarint(), r.Bool()
+	t.given = r.Uvarint()
+	if t.given > 0 {
+		t.over = r.Uvarint()
+		t.stalled = r.Bool()
 	}
 	if t.over > t.given {
 		r.Fail()

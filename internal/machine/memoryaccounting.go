@@ -128,7 +128,8 @@ func (m *Machine) weighNoMore(q *Queue) {
 // Weigh returns by how much the weight of all queues has changed since the last call. It also frees the memory of deliveries that have
 // ended.
 func (m *Machine) Weigh() (change Weight) {
-	change, m.scale.lost = m.scale.lost, Weight{}
+	change = m.scale.lost
+	m.scale.lost = Weight{}
 	for i, q := range m.scale.due {
 		q.ledger.trim()
 		now := q.Weight()

@@ -67,7 +67,10 @@ func shuffled(lent []Effect) []Effect {
 
 func (s *single) settleEach(lent []Effect, c Settle) {
 	for i, e := range lent {
-		c.Queue, c.Consumer, c.Tag, c.Slot = e.Queue, e.Consumer, e.Tag, e.Slot
+		c.Queue = e.Queue
+		c.Consumer = e.Consumer
+		c.Tag = e.Tag
+		c.Slot = e.Slot
 		if c.Verdict == VerdictDone {
 			c.Key = KeyOf(fmt.Append(nil, i))
 		}
@@ -183,7 +186,8 @@ func TestWeightIsMemory(t *testing.T) {
 			countedBefore, heapBefore := s.memory()
 			f.fill(s)
 			counted, took := s.memory()
-			counted, took = counted-countedBefore, took-heapBefore
+			counted = counted - countedBefore
+			took = took - heapBefore
 			t.Logf("%.1f bytes for each, counted %.1f", float64(took)/filled, float64(counted)/filled)
 			require.InEpsilon(t, took, counted, 0.15)
 			runtime.KeepAlive(s)
@@ -230,7 +234,8 @@ func TestSlotsKeepTheirNumbers(t *testing.T) {
 		for range n {
 			s.enqueue(0)
 			for _, e := range s.effects(EffectDeliver) {
-				lent, slots = append(lent, e), append(slots, e.Slot)
+				lent = append(lent, e)
+				slots = append(slots, e.Slot)
 			}
 		}
 		return slots

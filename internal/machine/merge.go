@@ -37,19 +37,28 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	x := &Merged{Machine: m, Home: map[QueueID]int{}}
 	m.merged = true
 	t := m.Topology.clone()
-	t.raftGroups, t.Reroutes = nil, 0
+	t.raftGroups = nil
+	t.Reroutes = 0
 	btree.Clear(t.homes)
 	for _, g := range groups {
 		for _, q := range g.Order {
 			if q.Def.ID >= metadata.Topology.nextID && !q.Def.Transient {
-				t, x.Orphans = t.withOrphan(q.Def), append(x.Orphans, q.Def.ID)
+				t = t.withOrphan(q.Def)
+				x.Orphans = append(x.Orphans, q.Def.ID)
 			}
 		}
-		m.Now, m.rules = max(m.Now, g.Now-g.Ahead+m.Ahead), max(m.rules, g.rules)
+		m.Now = max(m.Now, g.Now-g.Ahead+m.Ahead)
+		m.rules = max(m.rules, g.rules)
 		received = append(received, g.Receipts(Receipt{}, math.MaxInt)...)
 	}
-	m.Role, m.Shared, m.members, m.receipts, m.pace = RoleAll, false, members{}, receipts{}, pace{}
-	m.Topology, m.session = t.durable(), max(m.session, 1) // Resume takes a machine without a session for a new one
+	m.Role = RoleAll
+	m.Shared = false
+	m.members = members{}
+	m.receipts = receipts{}
+	m.pace = pace{}
+	// Resume takes a machine without a session for a new one
+	m.Topology = t.durable()
+	m.session = max(m.session, 1)
 	var windows []*window
 	for i, g := range groups {
 		g, err := g.handOver(m.Clock)
@@ -67,7 +76,8 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 				windows = append(windows, w)
 			}
 		}
-		m.senders.used, m.carried = m.senders.used || g.senders.used, m.carried || g.carried
+		m.senders.used = m.senders.used || g.senders.used
+		m.carried = m.carried || g.carried
 	}
 	slices.SortStableFunc(windows, func(a, b *window) int { return cmp.Compare(a.used, b.used) })
 	for _, w := range windows {
@@ -100,7 +110,8 @@ func (t *Topology) withOrphan(def QueueDef) *Topology {
 	e := t.edit()
 	e.removeQueue(name)
 	next := e.write().nextID
-	e.nextID, def.Name = first, name
+	e.nextID = first
+	def.Name = name
 	e.limits.Queues = MaxQueues
 	_ = e.addQueue(def.Settings) // the metadata group has accepted it
 	e.nextID = max(e.nextID, next)
@@ -129,7 +140,11 @@ func (m *Machine) handOver(c Clock) (*Machine, error) {
 // takeOver adds the queue of a group, which has no consumers.
 func (m *Machine) takeOver(q *Queue, def QueueDef) {
 	redeclared := q.Revision < m.Topology.Revision(def.ID)
-	q.timer, q.scaled, q.Revision, q.lifetime.ending, q.sealed = 0, scaled{}, 0, EndsNot, 0
+	q.timer = 0
+	q.scaled = scaled{}
+	q.Revision = 0
+	q.lifetime.ending = EndsNot
+	q.sealed = 0
 	m.add(q)
 	m.dated = m.dated || q.timed > 0
 	m.at(def.ID).begin()
@@ -245,7 +260,8 @@ func (m *Machine) shift(by Instant) {
 			}
 		}
 	}
-	m.Ahead, m.Offset = m.Ahead+by, m.Offset-by
+	m.Ahead = m.Ahead + by
+	m.Offset = m.Offset - by
 	move(&m.Now)
 	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
 		w, _ := e.Value.(*window)

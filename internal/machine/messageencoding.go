@@ -73,24 +73,28 @@ func (a *attributes) decode(r *wire.Reader) {
 		if ttl > uint64(MaxDelay) {
 			r.Fail()
 		}
-		if a.ttl = time.Duration(ttl); ttl == 0 {
+		a.ttl = time.Duration(ttl)
+		if ttl == 0 {
 			a.ttl = NoWait
 		}
 	}
 	if a.flags&flagReadyAt != 0 {
-		if a.readyAt = Instant(r.Varint()); a.readyAt == 0 {
+		a.readyAt = Instant(r.Varint())
+		if a.readyAt == 0 {
 			r.Fail()
 		}
 	} else if a.flags&flagTimeOfDay != 0 {
 		r.Fail()
 	}
 	if a.flags&flagGroup != 0 {
-		if a.group = r.Bytes(); len(a.group) == 0 || len(a.group) > route.MaxNameBytes {
+		a.group = r.Bytes()
+		if len(a.group) == 0 || len(a.group) > route.MaxNameBytes {
 			r.Fail()
 		}
 	}
 	if a.flags&flagCompressed != 0 {
-		if a.Saved = int(min(r.Uvarint(), MaxBodyBytes+1)); a.Saved > MaxBodyBytes || a.Saved <= a.compressedCost() {
+		a.Saved = int(min(r.Uvarint(), MaxBodyBytes+1))
+		if a.Saved > MaxBodyBytes || a.Saved <= a.compressedCost() {
 			r.Fail()
 			a.Saved = 0
 		}
@@ -398,8 +402,11 @@ func (m *Envelope) FindPlain(cmd []byte) bool {
 		return false
 	}
 	behind := exchange + 1 + key
-	m.priority, m.ID = r[2], r[3:3+MadeIDBytes]
-	m.exchange, m.key, m.Body = rest[:exchange], rest[exchange+1:behind], rest[behind:]
+	m.priority = r[2]
+	m.ID = r[3 : 3+MadeIDBytes]
+	m.exchange = rest[:exchange]
+	m.key = rest[exchange+1 : behind]
+	m.Body = rest[behind:]
 	return true
 }
 
@@ -448,7 +455,8 @@ func (m *Envelope) Message(room []byte, out *Message) error {
 	if m.flags&flagJob != 0 {
 		retry, _, _ := decodeJob(m.job)
 		p, _ := decodeRetryPolicy(retry) // decode has checked it
-		out.MaxRetries, out.Retry = p.limit, p.backoff
+		out.MaxRetries = p.limit
+		out.Retry = p.backoff
 	}
 	if m.flags&flagHeaders != 0 {
 		h, err := route.DecodeHeaders(m.headers)

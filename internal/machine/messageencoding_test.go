@@ -82,10 +82,12 @@ func TestEnvelopeRoundTrip(t *testing.T) {
 			want.ID = got.ID
 		}
 		require.True(t, want.Timestamp.Equal(got.Timestamp))
-		want.Timestamp, got.Timestamp = time.Time{}, time.Time{}
+		want.Timestamp = time.Time{}
+		got.Timestamp = time.Time{}
 		require.Equal(t, string(want.Body), string(got.Body))
 		require.Equal(t, len(got.Body), cap(got.Body), "a body can grow into what lies behind")
-		want.Body, got.Body = nil, nil
+		want.Body = nil
+		got.Body = nil
 		require.Equal(t, want, got)
 	})
 }

@@ -146,7 +146,8 @@ func (q *Queue) sit(g *group) {
 			s.turn = 0
 			clear(s.loose)
 			if s.most > 1000 { // a map never gives memory back
-				s.byName, s.most = make(map[string]*group), 0
+				s.byName = make(map[string]*group)
+				s.most = 0
 			}
 		}
 		return
@@ -238,7 +239,8 @@ func (q *Queue) popNext(e *Entry) {
 	m := s.first(g)
 	*e, _ = q.ready.removeGrouped(m.level, m.seq)
 	q.unseat(g)
-	if g.turn = s.turn; q.Def.GroupRate.Deliveries != 0 {
+	g.turn = s.turn
+	if q.Def.GroupRate.Deliveries != 0 {
 		q.changeBucket(g, q.Def.GroupRate.spent)
 	}
 	q.engage(g, e)

@@ -119,7 +119,8 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 		again.enqueue(0)
 		again.settleLoans(again.effects(EffectDeliver), VerdictAck, 0)
 	}
-	again.q.Count, s.q.Count = Counters{}, Counters{}
+	again.q.Count = Counters{}
+	s.q.Count = Counters{}
 	require.Equal(t, again.m.AppendTo(nil), s.m.AppendTo(nil), "a group that is gone leaves something behind")
 	require.NotEqual(t, before, s.m.AppendTo(nil))
 }
@@ -146,7 +147,8 @@ func TestReadySetGrouped(t *testing.T) {
 				want = slices.Delete(want, i, i+1)
 			}
 			if rapid.IntRange(0, 99).Draw(t, "look") == 0 {
-				frozen, then = r.view(), nil
+				frozen = r.view()
+				then = nil
 				frozen.each(func(e Entry) bool { then = append(then, e); return true })
 			}
 		}

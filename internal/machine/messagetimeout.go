@@ -27,7 +27,8 @@ func (m *Message) storedHeaders() map[string]any {
 func (m *Message) setStoredHeaders(h map[string]any) {
 	if n, ok := h[TimeoutHeader].(int64); ok && n > 0 && n <= int64(MaxAckDeadline) {
 		m.Timeout = time.Duration(n)
-		if delete(h, TimeoutHeader); len(h) == 0 {
+		delete(h, TimeoutHeader)
+		if len(h) == 0 {
 			h = nil
 		}
 	}
@@ -46,7 +47,8 @@ func (m *Message) ValidateHeaders(prefix string) *engine.InvalidError {
 	if v, ok := m.Headers[TimeoutHeader]; ok {
 		var read Message
 		h, _ := route.DecodeHeaders(route.AppendHeaders(nil, map[string]any{TimeoutHeader: v})) // v is valid
-		if read.setStoredHeaders(h); read.Timeout != 0 || m.Timeout != 0 {
+		read.setStoredHeaders(h)
+		if read.Timeout != 0 || m.Timeout != 0 {
 			return engine.Invalid(prefix+"Message.Headers", "header %q is reserved: set Message.Timeout instead", TimeoutHeader)
 		}
 	}

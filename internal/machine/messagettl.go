@@ -145,7 +145,9 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 				continue
 			}
 			if x := (expiring{q.expiry(*e), e.Seq, e.Level}); !ok || byExpiry(x, next) {
-				next, listed, ok = x, false, true
+				next = x
+				listed = false
+				ok = true
 			}
 		}
 	}

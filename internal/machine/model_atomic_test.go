@@ -24,7 +24,8 @@ func (p *plainMachine) bundle(ref engine.Ref, ack *Settle, parts []plainPart, r 
 		if q == nil {
 			return AnswerGone, 0
 		}
-		if loan = q.loan(ack.Consumer, ack.Tag); loan == nil || loan.slot != ack.Slot {
+		loan = q.loan(ack.Consumer, ack.Tag)
+		if loan == nil || loan.slot != ack.Slot {
 			return AnswerStale, 0
 		}
 	}
@@ -123,7 +124,8 @@ func (w *walker) bundle() {
 			}
 			for _, id := range p.targets {
 				if !w.one(4) {
-					again, p.again = append(again, ComesBack{uint8(i + 1), id}), append(p.again, id)
+					again = append(again, ComesBack{uint8(i + 1), id})
+					p.again = append(p.again, id)
 					q := w.p.queue(id)
 					known = known || q != nil && q.remembers(p.msg.ID)
 				}
@@ -131,7 +133,8 @@ func (w *walker) bundle() {
 		}
 		b, size := w.append(AppendTargets(nil, p.targets), p.msg, nil)
 		p.size = size
-		parts, encoded = append(parts, p), append(encoded, b)
+		parts = append(parts, p)
+		encoded = append(encoded, b)
 	}
 	at := w.at()
 	res := w.propose(at, AppendTransaction(AppendHeader(nil, CmdTransaction, at), ack, again, encoded))

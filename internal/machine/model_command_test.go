@@ -96,7 +96,8 @@ func (p *plainMachine) settle(c Settle, r *report) uint64 {
 		q.count.Released++
 		q.rest(m, c.Pause)
 	case c.Verdict == VerdictExtend:
-		m.at, m.extended = q.now+Instant(min(c.Pause, MaxAckDeadline)), true
+		m.at = q.now + Instant(min(c.Pause, MaxAckDeadline))
+		m.extended = true
 	}
 	q.settled(r)
 	return code
@@ -270,12 +271,15 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 			return AnswerFull, 0
 		}
 		r.freed = append(r.freed, m.ref)
-		m.ref, m.part, m.size = ref, 0, size
+		m.ref = ref
+		m.part = 0
+		m.size = size
 		return AnswerOK, 1
 	case ChangeReplay:
 		// It leaves first; nobody can be served meanwhile.
 		state := m.state
-		m.state, m.engaged = plainInHand, state == plainReady || m.deliveries > 0 && !m.freed
+		m.state = plainInHand
+		m.engaged = state == plainReady || m.deliveries > 0 && !m.freed
 		code, kept := p.enqueue(ref, size, msg, true, targets, r)
 		if kept == 0 {
 			m.state = state
@@ -323,8 +327,11 @@ func (p *plainMachine) update(def Settings, r *report) error {
 	q.now = p.now
 	q.forget()
 	was := q.def
-	q.def, q.updated, q.used = def, true, p.now
-	if q.rerate(was.Rate); was.GroupRate != def.GroupRate {
+	q.def = def
+	q.updated = true
+	q.used = p.now
+	q.rerate(was.Rate)
+	if was.GroupRate != def.GroupRate {
 		q.groupCredit = nil
 	}
 	q.redefineIDs(was.Dedup)

@@ -42,14 +42,19 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 		if q.started(k) {
 			return false, false
 		}
-		if q.count.Duplicates++; !waits {
+		q.count.Duplicates++
+		if !waits {
 			return true, false
 		}
 		switch q.def.Dedup.OnDuplicate {
 		case ReplaceWaiting, DebounceWaiting:
 			r.freed = append(r.freed, m.ref)
-			m.ref, m.part, m.size = ref, q.part, size
-			m.retries, m.backoff, m.progress = msg.MaxRetries, msg.Retry, ""
+			m.ref = ref
+			m.part = q.part
+			m.size = size
+			m.retries = msg.MaxRetries
+			m.backoff = msg.Retry
+			m.progress = ""
 			if q.def.Dedup.OnDuplicate == DebounceWaiting && m.deliveries == 0 {
 				q.debounce(m, msg)
 			}
@@ -182,7 +187,8 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 func (w *walker) knowing() *plainQueue {
 	var all []*plainQueue
 	for _, q := range w.p.queues {
-		if q.forget(); len(q.known) > 0 {
+		q.forget()
+		if len(q.known) > 0 {
 			all = append(all, q)
 		}
 	}

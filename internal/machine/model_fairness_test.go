@@ -94,7 +94,8 @@ func (q *plainQueue) eligible() *plainConsumer {
 		}
 		if best == nil || c.priority > best.priority ||
 			n < load || n == load && (c.turn < best.turn || c.turn == best.turn && c.id < best.id) {
-			best, load = c, n
+			best = c
+			load = n
 		}
 	}
 	return best

@@ -19,7 +19,8 @@ func (q *plainQueue) ready(m *plainMessage) {
 	m.state = plainReady
 	if m.group != "" && q.turns[m.group] == 0 {
 		if q.turns == nil {
-			q.turns, q.loose = map[string]uint64{}, map[int]uint64{}
+			q.turns = map[string]uint64{}
+			q.loose = map[int]uint64{}
 		}
 		q.groupTurn++
 		q.turns[m.group] = q.groupTurn
@@ -38,7 +39,9 @@ func (q *plainQueue) endGroups() {
 		}
 	}
 	if len(q.turns) == 0 {
-		q.groupTurn, q.turns, q.loose = 0, nil, nil
+		q.groupTurn = 0
+		q.turns = nil
+		q.loose = nil
 	}
 }
 

@@ -47,7 +47,10 @@ func (q *plainQueue) debounce(m *plainMessage, msg Message) {
 		q.promote(m)
 		return
 	}
-	m.state, m.at, m.since, m.timed = plainDelayed, at, at, msg.Delay == 0
+	m.state = plainDelayed
+	m.at = at
+	m.since = at
+	m.timed = msg.Delay == 0
 	q.endGroups()
 }
 
@@ -59,7 +62,8 @@ func (w *walker) saveProgress() {
 	if q := w.p.queue(l.Queue); q != nil {
 		code = AnswerStale
 		if m := q.loan(l.Consumer, l.Tag); m != nil && m.slot == l.Slot {
-			code, m.progress = AnswerOK, progress
+			code = AnswerOK
+			m.progress = progress
 			w.count.saved++
 		}
 		q.settled(&w.want)

@@ -264,7 +264,10 @@ func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg Message) {
 	}
 	if !msg.DeliverAt.IsZero() {
 		if at := Instant(msg.DeliverAt.UnixNano()); at > q.now {
-			m.state, m.at, m.since, m.timed = plainDelayed, at, at, msg.Delay == 0
+			m.state = plainDelayed
+			m.at = at
+			m.since = at
+			m.timed = msg.Delay == 0
 		}
 	}
 	if m.level > q.def.Priorities-1 {
@@ -290,7 +293,10 @@ func (q *plainQueue) lend(m *plainMessage, c *plainConsumer) plainLoan {
 			q.turns[m.group] = q.groupTurn
 		}
 	}
-	m.state, m.holder, m.tag, m.at = plainLent, c, c.lastTag, q.now+Instant(q.def.AckDeadline)
+	m.at = q.now + Instant(q.def.AckDeadline)
+	m.state = plainLent
+	m.holder = c
+	m.tag = c.lastTag
 	m.extended = false
 	m.deliveries++
 	q.spend()
@@ -401,7 +407,9 @@ func (q *plainQueue) rest(m *plainMessage, pause time.Duration) {
 		q.ready(m)
 		return
 	}
-	m.state, m.at, m.freed = plainDelayed, q.now+Instant(pause), q.def.BackoffFreesGroup
+	m.at = q.now + Instant(pause)
+	m.state = plainDelayed
+	m.freed = q.def.BackoffFreesGroup
 	q.endGroups()
 }
 
@@ -414,7 +422,10 @@ func (q *plainQueue) die(m *plainMessage, reason, note string, r *report) {
 		q.remove(m, r)
 		return
 	}
-	m.state, m.reason, m.note, m.at = plainDying, reason, note, q.now
+	m.state = plainDying
+	m.reason = reason
+	m.note = note
+	m.at = q.now
 	q.endGroups()
 	r.forward = append(r.forward, q.death(m))
 }

@@ -38,7 +38,8 @@ func (p *plainMachine) fire(c Fire, ref engine.Ref, size uint32, msg Message, ta
 			if p.refusing(nil, size, targets, r) {
 				return AnswerFull, 0
 			}
-			if code, kept = p.bring(ref, size, msg, false, targets, r); code != AnswerOK {
+			code, kept = p.bring(ref, size, msg, false, targets, r)
+			if code != AnswerOK {
 				return code, kept
 			}
 			s.fired++
@@ -51,7 +52,8 @@ func (p *plainMachine) fire(c Fire, ref engine.Ref, size uint32, msg Message, ta
 			s.last = c.Fire
 		}
 		s.skipped += c.Skipped
-		s.due, s.asked = c.Next, false
+		s.due = c.Next
+		s.asked = false
 		p.ask(r)
 		return AnswerOK, kept
 	}
@@ -105,12 +107,14 @@ func (p *plainMachine) updateSchedule(def Schedule, r *report) error {
 	if s.def.Every != def.Every && s.due != 0 {
 		s.asked = true
 		if s.due > p.now {
-			s.since, s.due = p.now, 0
+			s.since = p.now
+			s.due = 0
 		} else {
 			s.since = s.due
 		}
 	}
-	s.id, s.def = ScheduleID(p.nextID), def
+	s.id = ScheduleID(p.nextID)
+	s.def = def
 	p.nextID++
 	p.schedules = append(slices.DeleteFunc(p.schedules, func(o *plainSchedule) bool { return o == s }), s)
 	if s.asked {
@@ -152,7 +156,8 @@ func (w *walker) fire() {
 	c := Fire{Schedule: ScheduleID(w.rng.IntN(20)), Due: w.clock}
 	if len(w.p.schedules) > 0 {
 		s := w.p.schedules[w.rng.IntN(len(w.p.schedules))]
-		c.Schedule, c.Due = s.id, s.due
+		c.Schedule = s.id
+		c.Due = s.due
 	}
 	at, msg := w.at(), w.message()
 	if w.one(10) {

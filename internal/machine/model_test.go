@@ -205,7 +205,8 @@ func (w *walker) propose(at Instant, cmd []byte) Applied {
 	w.ref += engine.Ref(1 + w.rng.IntN(50))
 	w.p.pass(at)
 	binary.LittleEndian.PutUint64(cmd[1:], uint64(at-w.wall.Ahead))
-	w.got, w.want = w.got.emptied(), w.want.emptied()
+	w.got = w.got.emptied()
+	w.want = w.want.emptied()
 	var res Applied
 	res, w.out = w.m.Apply(w.ref, cmd, w.out[:0])
 	w.log = append(w.log, logged{w.ref, cmd, engine.Answer{Code: res.Answer.Code, Data: slices.Clone(res.Answer.Data)}, res.Kept})
@@ -224,7 +225,8 @@ func (w *walker) account(e *Effect) {
 	w.got.add(e)
 	switch e.Kind {
 	case EffectFree:
-		if w.held[e.Ref]--; w.held[e.Ref] < 0 {
+		w.held[e.Ref]--
+		if w.held[e.Ref] < 0 {
 			w.t.Fatalf("reference %d is freed once too often", e.Ref)
 		} else if w.held[e.Ref] == 0 {
 			delete(w.held, e.Ref)
@@ -424,7 +426,8 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		w.count.throttled++
 	}
 	count := q.Count
-	count.bytesIn, count.bytesGone = 0, 0
+	count.bytesIn = 0
+	count.bytesGone = 0
 	over := p.given
 	if len(p.waiting) > 0 {
 		over = p.waiting[0]
@@ -517,10 +520,12 @@ func (w *walker) reload() {
 		}
 	}
 	m.Check()
-	w.m, w.weighed = m, Weight{}
+	w.m = m
+	w.weighed = Weight{}
 	// A leader that starts from a snapshot tells what is outstanding, and when to wake it.
 	w.armed = 0
-	w.got, w.want = w.got.emptied(), w.want.emptied()
+	w.got = w.got.emptied()
+	w.want = w.want.emptied()
 	w.out = m.Lead(w.out[:0])
 	for i := range w.out {
 		w.account(&w.out[i])

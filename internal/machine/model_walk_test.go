@@ -264,7 +264,8 @@ func (w *walker) settle() {
 		c.Pause = time.Duration(w.rng.IntN(6)-1) * 700 * time.Millisecond
 		c.Note = []string{"", "broken pipe", "no"}[w.rng.IntN(3)]
 	} else {
-		c.Pause, c.Note = 0, ""
+		c.Pause = 0
+		c.Note = ""
 	}
 	at := w.at()
 	res := w.propose(at, c.AppendTo(nil, at))
@@ -312,7 +313,8 @@ func (w *walker) acks() {
 		tag, slot := uint64(w.rng.IntN(5)), SlotID(w.rng.IntN(5))
 		if len(all) > 0 && !w.one(20) {
 			m := all[w.rng.IntN(len(all))]
-			tag, slot = m.tag, m.slot
+			tag = m.tag
+			slot = m.slot
 		}
 		l.List = AppendAck(l.List, tag, before, slot)
 		before = tag
@@ -347,7 +349,8 @@ func (w *walker) attach() {
 	c := Attach{Queue: w.queueID(), Prefetch: int32([]int{0, 1, 1, 2, 3, 5, 20, MaxPrefetch}[w.rng.IntN(8)])}
 	switch {
 	case len(q.consumers) > 0 && w.one(3) || len(q.consumers) > 5: // another prefetch
-		c.Queue, c.Consumer = q.id, w.consumer(q)
+		c.Consumer = w.consumer(q)
+		c.Queue = q.id
 	case w.one(20): // of an earlier session
 		c.Consumer = ConsumerID(w.p.session-1)<<32 | 1
 	default:
@@ -446,7 +449,8 @@ func (w *walker) amend() {
 	if n := len(q.messages); n > 0 && !w.one(10) {
 		m = q.messages[w.rng.IntN(n)]
 	}
-	c.Position, c.Ref = Position{Seq: m.number}, m.ref
+	c.Position = Position{Seq: m.number}
+	c.Ref = m.ref
 	switch w.rng.IntN(3) {
 	case 0:
 		c.Position = w.placeOf(m)
@@ -468,7 +472,8 @@ func (w *walker) amend() {
 	cmd, size := c.AppendTo(nil, at), uint32(0)
 	if c.What.hasMessage() {
 		var deaths []Death
-		if msg = w.message(); c.What == ChangeReplay {
+		msg = w.message()
+		if c.What == ChangeReplay {
 			targets, deaths = w.targets()[:1], w.deaths()
 		}
 		cmd, size = w.append(AppendTargets(cmd, targets), msg, deaths)
@@ -491,11 +496,14 @@ func (w *walker) placeOf(m *plainMessage) Position {
 	}
 	switch m.state {
 	case plainReady:
-		p.State, p.level = StateReady, uint8(m.level)
+		p.State = StateReady
+		p.level = uint8(m.level)
 	case plainDelayed:
-		p.State, p.at = StateDelayed, m.at
+		p.State = StateDelayed
+		p.at = m.at
 	case plainLent:
-		p.State, p.slot = StateUnacked, m.slot
+		p.State = StateUnacked
+		p.slot = m.slot
 	case plainDying:
 		p.State = StateDying
 	}
@@ -644,7 +652,8 @@ func (w *walker) settings(def *Settings) {
 		{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Burst: 2}, {Deliveries: 7, Per: 5 * time.Second, Burst: 1},
 		{Deliveries: 1_000_000, Per: 999_999_999_999, Burst: 3},
 	}[w.rng.IntN(7)]
-	def.Concurrency, def.BackoffFreesGroup = []int{0, 0, 0, 1, 4}[w.rng.IntN(5)], w.one(3)
+	def.Concurrency = []int{0, 0, 0, 1, 4}[w.rng.IntN(5)]
+	def.BackoffFreesGroup = w.one(3)
 	def.GroupRate = []Rate{{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Per: 2 * time.Second, Burst: 2}}[w.rng.IntN(5)]
 	def.Inbox = []InboxMemory{{}, {}, {Window: time.Second}, {Window: time.Hour, MaxIDs: 3}}[w.rng.IntN(4)]
 	def.DeadLetter = []DeadLetter{{}, {}, {Discard: true}, {Exchange: "dead"}, {RoutingKey: "a"}}[w.rng.IntN(5)]
@@ -664,7 +673,9 @@ func (w *walker) update() {
 			def.Rate = other.Rate
 		case 7:
 			w.settings(&other)
-			def.Concurrency, def.GroupRate, def.BackoffFreesGroup = other.Concurrency, other.GroupRate, other.BackoffFreesGroup
+			def.Concurrency = other.Concurrency
+			def.GroupRate = other.GroupRate
+			def.BackoffFreesGroup = other.BackoffFreesGroup
 		case 3:
 			def.Expires = w.expires()
 		case 4:
@@ -672,7 +683,9 @@ func (w *walker) update() {
 			def.GroupConcurrency = other.GroupConcurrency
 		case 5:
 			w.settings(&other)
-			def.MaxMessages, def.MaxBytes, def.Overflow = other.MaxMessages, other.MaxBytes, other.Overflow%DeadLetterHead
+			def.MaxMessages = other.MaxMessages
+			def.MaxBytes = other.MaxBytes
+			def.Overflow = other.Overflow % DeadLetterHead
 			if def.validateLimits() != nil {
 				def.Overflow = RejectPublish
 			}
@@ -681,11 +694,15 @@ func (w *walker) update() {
 			def.TTL = other.TTL
 		case 1:
 			w.settings(&other)
-			def.Priorities, def.Dedup, def.Inbox = other.Priorities, other.Dedup, other.Inbox
-			def.Fairness, def.BumpOnRedelivery = other.Fairness, other.BumpOnRedelivery
+			def.Priorities = other.Priorities
+			def.Dedup = other.Dedup
+			def.Inbox = other.Inbox
+			def.Fairness = other.Fairness
+			def.BumpOnRedelivery = other.BumpOnRedelivery
 		case 2:
 			w.settings(&other)
-			def.MaxRetries, def.AckDeadline = other.MaxRetries, other.AckDeadline
+			def.MaxRetries = other.MaxRetries
+			def.AckDeadline = other.AckDeadline
 		}
 	} else {
 		w.settings(&def)

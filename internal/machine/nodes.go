@@ -82,7 +82,8 @@ func AppendLead(dst []byte, at Instant, now Clock, lease time.Duration) []byte {
 func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	c, lease := decodeClock(r), decodeLease(r)
 	mustDecode(CmdLead, r.Done())
-	m.Shared, m.members.fresh = true, 0
+	m.Shared = true
+	m.members.fresh = 0
 	for i := range m.members.all {
 		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
 	}

@@ -129,7 +129,8 @@ func (p *pace) inTurn(due []timer) {
 func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {
-		if q.share = 0; q.roster.returning > 0 {
+		q.share = 0
+		if q.roster.returning > 0 {
 			out = m.at(q.Def.ID).takeBackSome(math.MaxInt, out)
 			m.arm(q)
 		}
@@ -142,7 +143,8 @@ func (m *Machine) appendPace(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(m.pace.step)), uint64(m.pace.last))
 	for _, q := range m.Order {
 		for _, c := range q.roster.all {
-			if dst = append(dst, byte(c.back.why)); c.back.why != returnsNot {
+			dst = append(dst, byte(c.back.why))
+			if c.back.why != returnsNot {
 				dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.back.from), uint64(c.back.done))
 			}
 		}

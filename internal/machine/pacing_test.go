@@ -46,7 +46,8 @@ func (s *single) inSteps(cmd []byte) (most int, lent []uint64) {
 		for _, e := range s.effects(EffectDeliver) {
 			lent = append(lent, e.Seq)
 		}
-		if cmd = AppendTick(nil, s.now); s.m.woken == 0 || s.m.woken > s.now {
+		cmd = AppendTick(nil, s.now)
+		if s.m.woken == 0 || s.m.woken > s.now {
 			return most, lent
 		}
 	}

@@ -117,7 +117,8 @@ func decodeLink(r *wire.Reader, before *Entry) Entry {
 		e.Size = decodeUint32(r)
 	}
 	if what&linkHistory != 0 {
-		e.Deliveries, e.Failures = decodeUint32(r), decodeUint32(r)
+		e.Deliveries = decodeUint32(r)
+		e.Failures = decodeUint32(r)
 	}
 	if what&linkPart != 0 {
 		e.Part = r.Byte()
@@ -175,7 +176,10 @@ func nextLink(b []byte, at int, e *Entry) int {
 		v, at = uvarintAt(b, at)
 		e.Size = uint32(v)
 	}
-	e.Deliveries, e.Failures, e.Part, e.hasOptional = 0, 0, 0, what&linkOptional != 0
+	e.Deliveries = 0
+	e.Failures = 0
+	e.Part = 0
+	e.hasOptional = what&linkOptional != 0
 	if what&(linkHistory|linkPart) == 0 {
 		return at
 	}
@@ -206,7 +210,8 @@ func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	var before Entry
 	e, start, end := p.first, 0, 0
 	for e.Seq < seq && end < len(p.links) {
-		before, start = e, end
+		before = e
+		start = end
 		end = nextLink(p.links, end, &e)
 	}
 	if e.Seq != seq {
@@ -219,10 +224,12 @@ func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	rest.n--
 	switch behind := e; {
 	case end == len(p.links):
-		rest.last, rest.links = before, slices.Clone(p.links[:start])
+		rest.last = before
+		rest.links = slices.Clone(p.links[:start])
 	case seq == p.first.Seq:
 		end = nextLink(p.links, end, &behind)
-		rest.first, rest.links = behind, slices.Clone(p.links[end:])
+		rest.first = behind
+		rest.links = slices.Clone(p.links[end:])
 	default:
 		end = nextLink(p.links, end, &behind)
 		rest.links = append(make([]byte, 0, len(p.links)+8), p.links[:start]...)
@@ -268,7 +275,8 @@ func (r *readySet) packOld(l *line) {
 // dropFirst removes the first entry of the packed section of l. If front is empty then, the next block is unpacked.
 func (c *packed) dropFirst(r *readySet, l *line) {
 	b := c.front
-	if b.first++; b.first < b.last {
+	b.first++
+	if b.first < b.last {
 		return
 	}
 	r.recycle(b)
@@ -396,14 +404,17 @@ func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*pa
 				}
 				continue
 			}
-			w.inside, w.next, w.at = true, p.first, 0
+			w.inside = true
+			w.next = p.first
+			w.at = 0
 		}
 		if w.next.Seq >= seq {
 			return true
 		}
 		e := w.next
 		if w.at == len(p.links) {
-			w.inside, w.packed = false, w.packed[1:]
+			w.inside = false
+			w.packed = w.packed[1:]
 		} else {
 			w.at = nextLink(p.links, w.at, &w.next)
 		}

@@ -44,10 +44,13 @@ func drawnEntry(seq uint64) Entry {
 	n := route.Mix64(seq)
 	e := Entry{Seq: seq, Ref: engine.Ref(seq * 1100), Arrived: Instant(1<<60 + seq*n%3*5000), Size: uint32(seq % 7)}
 	if n>>8%16 == 0 {
-		e.Ref, e.Arrived, e.Size = engine.Ref(n), Instant(n<<1), uint32(n)
+		e.Ref = engine.Ref(n)
+		e.Arrived = Instant(n << 1)
+		e.Size = uint32(n)
 	}
 	if n>>16%8 == 0 {
-		e.Deliveries, e.Failures = uint32(n>>20%3), uint32(n>>24%3)
+		e.Deliveries = uint32(n >> 20 % 3)
+		e.Failures = uint32(n >> 24 % 3)
 	}
 	if n>>32%8 == 0 {
 		e.Part = uint8(1 + n>>40%MaxParts)
@@ -90,10 +93,13 @@ func TestColdChain(t *testing.T) {
 			seq += rapid.SampledFrom([]uint64{1, 1, 1, 2, 127, 128, 129, 1 << 40}).Draw(t, "step")
 			e := drawnEntry(seq)
 			if rapid.IntRange(0, 9).Draw(t, "odd") == 0 {
-				e.Ref, e.Size = engine.Ref(rapid.Uint64().Draw(t, "ref")), rapid.Uint32().Draw(t, "size")
-				e.Arrived, e.Deliveries = Instant(rapid.Int64().Draw(t, "arrived")), rapid.Uint32().Draw(t, "deliveries")
+				e.Ref = engine.Ref(rapid.Uint64().Draw(t, "ref"))
+				e.Size = rapid.Uint32().Draw(t, "size")
+				e.Arrived = Instant(rapid.Int64().Draw(t, "arrived"))
+				e.Deliveries = rapid.Uint32().Draw(t, "deliveries")
 			}
-			e.Level, e.hasOptional = level, rapid.IntRange(0, 9).Draw(t, "extra") == 0
+			e.hasOptional = rapid.IntRange(0, 9).Draw(t, "extra") == 0
+			e.Level = level
 			entries[i] = e
 		}
 		p, _ := pack(entries, nil)
@@ -193,7 +199,8 @@ func TestColdSnapshotShowsNoBlocks(t *testing.T) {
 			for seq := uint64(1); seq <= n; seq++ {
 				e := drawnEntry(seq)
 				e.Level = uint8(seq / 2 % 2)
-				if r.push(&e); stray > 0 && seq%stray == 3 {
+				r.push(&e)
+				if stray > 0 && seq%stray == 3 {
 					e, ok := r.remove(e.Level, seq)
 					require.True(t, ok)
 					back = append(back, e)

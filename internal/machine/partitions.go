@@ -219,7 +219,8 @@ func (e *editor) writeWholes() map[QueueID]*Whole {
 	t := e.write()
 	if !e.ownWholes {
 		shared := t.wholes
-		t.wholes, e.ownWholes = make(map[QueueID]*Whole, len(shared)+1), true
+		t.wholes = make(map[QueueID]*Whole, len(shared)+1)
+		e.ownWholes = true
 		maps.Copy(t.wholes, shared)
 	}
 	return t.wholes
@@ -265,7 +266,8 @@ func (t *Topology) Apart() (all [][]uint64) {
 			groups = append(groups, t.Group(id))
 		}
 		slices.Sort(groups)
-		if groups = slices.Compact(groups); len(groups) > 1 {
+		groups = slices.Compact(groups)
+		if len(groups) > 1 {
 			all = append(all, groups)
 		}
 	}

@@ -25,7 +25,8 @@ func (t throttle) appendTo(dst []byte, r Rate) []byte {
 
 func (q *Queue) decodeThrottle(r *wire.Reader) {
 	t := &q.throttle
-	if t.paused = r.Bool(); q.Def.Rate.Deliveries == 0 {
+	t.paused = r.Bool()
+	if q.Def.Rate.Deliveries == 0 {
 		return
 	}
 	t.bucket = bucket{Instant(r.Varint()), decodeUint32(r)}

@@ -134,7 +134,8 @@ func (q *Queue) makeTrees() {
 		makeTree(&r.lines[i].returned, newReturned)
 	}
 	if r.grouped == nil {
-		r.grouped, r.perLevel = newGrouped(), make([]int, MaxPriorities)
+		r.grouped = newGrouped()
+		r.perLevel = make([]int, MaxPriorities)
 	}
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)

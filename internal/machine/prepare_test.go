@@ -40,7 +40,8 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 		w.open(false)
 		w.declare()
 		for i := range 600 {
-			if w.step(); i%20 == 0 {
+			w.step()
+			if i%20 == 0 {
 				w.update()
 			}
 		}
@@ -55,7 +56,8 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 		}
 		plain = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
 		early := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-		plain.step, early.step = 2, 2
+		plain.step = 2
+		early.step = 2
 		rng := rand.New(rand.NewPCG(seed, 1))
 		for i, l := range w.log {
 			seen := map[[2]byte]bool{} // only the next command of each kind is prepared
@@ -223,7 +225,9 @@ func TestMachineEvictsInSteps(t *testing.T) {
 				s.m.Check()
 				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 				require.NoError(t, err)
-				s.m, s.q, s.out = m, m.Order[1], m.Lead(nil)
+				s.out = m.Lead(nil)
+				s.m = m
+				s.q = m.Order[1]
 			}
 			publish(high, 1, 0)
 			publish(late, 0, time.Hour)

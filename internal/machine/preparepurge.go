@@ -11,7 +11,8 @@ func (q *Queue) preparePurge() *preparation {
 	}
 	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
 	p := &preparation{swaps: []func(){k.swap}}
-	q.prepared.purge, q.ledger.survivors = p, k
+	q.prepared.purge = p
+	q.ledger.survivors = k
 	if q.status != nil {
 		k.present = newPresent()
 	}
@@ -38,7 +39,8 @@ type survivors struct {
 func (k *survivors) Step(most int) (did int) {
 	for slots := k.q.ledger.slots; did < most && int(k.slot) < len(slots); {
 		s := k.slot
-		if k.slot++; slots[s] != nil {
+		k.slot++
+		if slots[s] != nil {
 			k.lent(s, slots[s].Entry)
 			did++
 		}
@@ -126,7 +128,9 @@ func (k *survivors) countIn(now *group, n int) {
 	} else {
 		btree.Delete(s.seats, seat{level: held, turn: g.turn})
 	}
-	if g.turn, g.counted = now.turn, g.counted+n; g.counted == 0 {
+	g.turn = now.turn
+	g.counted = g.counted + n
+	if g.counted == 0 {
 		delete(s.byName, g.name)
 		return
 	}
@@ -135,8 +139,12 @@ func (k *survivors) countIn(now *group, n int) {
 
 func (k *survivors) swap() {
 	q := k.q
-	q.optionals, q.numbers, q.tailed, q.timed = k.kept.optionals, k.kept.numbers, k.kept.tailed, k.kept.timed
-	q.lastErrors, q.extras = k.kept.lastErrors, k.kept.extras
+	q.optionals = k.kept.optionals
+	q.numbers = k.kept.numbers
+	q.tailed = k.kept.tailed
+	q.timed = k.kept.timed
+	q.lastErrors = k.kept.lastErrors
+	q.extras = k.kept.extras
 	for h := range q.holds.all {
 		k.countIn(q.groups.byName[h.group], 1)
 	}
@@ -147,7 +155,10 @@ func (k *survivors) swap() {
 		q.ids = k.kept.ids
 	}
 	if s := q.groups; !s.isEmpty() {
-		if s.byName, s.seats, s.members = k.groups.byName, k.groups.seats, k.groups.members; s.isEmpty() {
+		s.byName = k.groups.byName
+		s.seats = k.groups.seats
+		s.members = k.groups.members
+		if s.isEmpty() {
 			s.turn = 0
 			clear(s.loose)
 		}

@@ -56,7 +56,8 @@ func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	}
 	d.session = SessionID(r.Uint64())
 	list := r
-	if d.ds = decodeDeclarationsCounted(&r, every(draftStep, pause)); r.Err() != nil && d.removes() && wellFormed(list) {
+	d.ds = decodeDeclarationsCounted(&r, every(draftStep, pause))
+	if r.Err() != nil && d.removes() && wellFormed(list) {
 		return nil, nil
 	}
 	if !d.removes() && role == RoleMetadata && r.Len() > 0 {
@@ -69,7 +70,8 @@ func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
 	n := 0
 	for i := 0; i < len(ds) && n <= prepareStep; i++ {
-		if n += effort(ds[i]); !removes {
+		n += effort(ds[i])
+		if !removes {
 			continue
 		}
 		switch d := ds[i].(type) {
@@ -112,7 +114,8 @@ func spend(d Declaration, each func()) {
 // Prepare makes the topology for d. Other methods of m may be called during pause, except Prepare. It returns false if they have changed
 // the topology, so that the work was in vain. With a nil d it drops a draft whose command has not come.
 func (m *Machine) Prepare(d *Draft, pause func()) bool {
-	if m.draft = nil; d == nil {
+	m.draft = nil
+	if d == nil {
 		return true
 	}
 	d.makeFrom(m.Topology, every(draftStep, pause))
@@ -124,7 +127,8 @@ func (m *Machine) Prepare(d *Draft, pause func()) bool {
 func every(nth int, f func()) func() {
 	n := 0
 	return func() {
-		if n++; n%nth == 0 {
+		n++
+		if n%nth == 0 {
 			f()
 		}
 	}
@@ -152,8 +156,11 @@ func (m *Machine) complete(d *Draft) {
 
 // makeFrom calls each for every unit of its work.
 func (d *Draft) makeFrom(base *Topology, each func()) {
-	d.base, d.had, d.next = base, base, nil
-	if d.err = checkEach(d.ds, each, func(one []Declaration) error { return base.AnyLockedFor(d.session, one) }); d.err != nil {
+	d.base = base
+	d.had = base
+	d.next = nil
+	d.err = checkEach(d.ds, each, func(one []Declaration) error { return base.AnyLockedFor(d.session, one) })
+	if d.err != nil {
 		return
 	}
 	if d.removes() {

@@ -78,7 +78,9 @@ func (q *Queue) prepareReady(p *preparation) {
 		}
 	}
 	follow(p, q.ready.grouped, n.list, n.unlist)
-	p.walks, p.swaps, p.left = append(p.walks, n), append(p.swaps, n.swap), n.left
+	p.walks = append(p.walks, n)
+	p.swaps = append(p.swaps, n.swap)
+	p.left = n.left
 }
 
 func (n *nextReady) expiry(e Entry) expiring {
@@ -180,7 +182,8 @@ func (q *Queue) prepareGroups(p *preparation) {
 	}
 	p.swaps = append(p.swaps, func() {
 		for l, per := top+1, q.ready.perLevel; l < len(per); l++ {
-			per[top], per[l] = per[top]+per[l], 0
+			per[top] = per[top] + per[l]
+			per[l] = 0
 		}
 		loose := make([]uint64, top+1)
 		for l, turn := range s.loose {
@@ -216,7 +219,8 @@ type nextIDs struct {
 
 func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
 	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{byKey: newIDKeys(), inOrder: newIDs()}}
-	n.over[0], n.over[1] = newIDs(), newIDs()
+	n.over[0] = newIDs()
+	n.over[1] = newIDs()
 	follow(p, x.inOrder, n.add, n.remove)
 	p.walks = append(p.walks, n)
 	p.swaps = append(p.swaps, func() {
@@ -230,11 +234,13 @@ func (n *nextIDs) expired(until Instant) bool { return min(until, until-n.by) <=
 
 func (n *nextIDs) add(id remembered) {
 	if id.until != 0 {
-		if id.until += n.by; n.expired(id.until) {
+		id.until += n.by
+		if n.expired(id.until) {
 			return
 		}
 	}
-	if n.kept.put(id); n.kept.len() > n.limit {
+	n.kept.put(id)
+	if n.kept.len() > n.limit {
 		out := n.kept.expendable()
 		n.kept.remove(out.seq)
 		btree.ReplaceOrInsert(n.over[bit(out.generated)], out)

@@ -70,7 +70,8 @@ func (q *Queue) fairNext(at Instant) (level int, g *group) {
 		c := contender{level, q.raised(&e, at), e.Seq, g}
 		switch {
 		case first.level == held || c.raised > first.raised:
-			first, second = c, first
+			second = first
+			first = c
 		case c.raised == first.raised:
 			if c.before(first) {
 				first = c

@@ -42,7 +42,9 @@ func DecodeProgress(encoded string) (p Progress) {
 		return p
 	}
 	r := wire.NewReader([]byte(encoded))
-	if p.Done, p.Total = int64(r.Uvarint()), int64(r.Uvarint()); r.Len() > 0 {
+	p.Done = int64(r.Uvarint())
+	p.Total = int64(r.Uvarint())
+	if r.Len() > 0 {
 		p.Checkpoint = r.Rest()
 	}
 	return p
@@ -74,7 +76,8 @@ func (c SaveProgress) AppendTo(dst []byte, at Instant) []byte {
 func decodeSaveProgress(r *wire.Reader) SaveProgress {
 	c := SaveProgress{Queue: QueueID(r.Uvarint()), Consumer: ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: SlotID(decodeUint32(r))}
 	b := r.Bytes()
-	if c.Progress = string(b); c.Slot < 0 || len(b) == 0 || !validProgress(b) {
+	c.Progress = string(b)
+	if c.Slot < 0 || len(b) == 0 || !validProgress(b) {
 		r.Fail()
 	}
 	return c

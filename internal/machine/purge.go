@@ -86,7 +86,10 @@ func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
 	q.Count.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
 	q.ready = newReadySet(1)
-	q.delayed, q.pausing, q.delayedBytes, q.expiring = nil, nil, 0, nil
+	q.delayed = nil
+	q.pausing = nil
+	q.delayedBytes = 0
+	q.expiring = nil
 }
 
 // freeRemnants frees messages that were set aside, up to a limit.

@@ -33,7 +33,8 @@ func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
 	for i := range k.out {
 		if e := &k.out[i]; e.Kind == EffectFree {
 			require.Positive(k.t, k.held[e.Ref], "reference %d is freed once too often", e.Ref)
-			if k.held[e.Ref]--; k.held[e.Ref] == 0 {
+			k.held[e.Ref]--
+			if k.held[e.Ref] == 0 {
 				delete(k.held, e.Ref)
 			}
 		}

@@ -139,7 +139,8 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *attributes) {
 		x.start = min(a.readyAt, q.now+Instant(MaxDelay))
 		x.timed = a.flags&flagTimeOfDay != 0
 	}
-	if e.hasOptional = x != (optional{seq: e.Seq}); e.hasOptional {
+	e.hasOptional = x != (optional{seq: e.Seq})
+	if e.hasOptional {
 		q.setOptional(x)
 	}
 	if x.start != 0 {
@@ -188,9 +189,20 @@ func (q *Queue) deliver(s SlotID, out []Effect) []Effect {
 	ln := q.ledger.slots[s]
 	out = append(out, Effect{})
 	e := &out[len(out)-1]
-	e.Kind, e.Queue, e.Consumer, e.Tag, e.Slot, e.Seq = EffectDeliver, q.Def.ID, ln.holder.id, ln.tag, s, ln.Seq
-	e.Ref, e.Part, e.Level, e.Size, e.Deliveries, e.Failures = ln.Ref, ln.Part, ln.Level, ln.Size, ln.Deliveries, ln.Failures
-	e.At, e.Arrived = ln.deadline, ln.Arrived
+	e.Kind = EffectDeliver
+	e.Queue = q.Def.ID
+	e.Consumer = ln.holder.id
+	e.Tag = ln.tag
+	e.Slot = s
+	e.Seq = ln.Seq
+	e.Ref = ln.Ref
+	e.Part = ln.Part
+	e.Level = ln.Level
+	e.Size = ln.Size
+	e.Deliveries = ln.Deliveries
+	e.Failures = ln.Failures
+	e.At = ln.deadline
+	e.Arrived = ln.Arrived
 	return out
 }
 
@@ -213,7 +225,8 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.forget(e)
 	out = append(out, Effect{})
 	free := &out[len(out)-1]
-	free.Kind, free.Ref = EffectFree, e.Ref
+	free.Kind = EffectFree
+	free.Ref = e.Ref
 	return out
 }
 

@@ -212,7 +212,9 @@ func (q *Queue) appendLifetime(dst []byte) []byte {
 // decodeLifetime reads what appendLifetime wrote. own: the queue has a log of its own.
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
-	q.lifetime.begun, q.lifetime.ending, q.sealed = b&1 != 0, Ending(b>>1&3), RemoveOnly(b>>3)
+	q.lifetime.begun = b&1 != 0
+	q.lifetime.ending = Ending(b >> 1 & 3)
+	q.sealed = RemoveOnly(b >> 3)
 	if q.lifetime.begun {
 		q.lifetime.since = Instant(r.Varint())
 	}

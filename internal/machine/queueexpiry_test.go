@@ -102,7 +102,9 @@ func (c *couple) declare() {
 	require.True(c.t, ok)
 	if c.own == nil {
 		require.NotEqual(c.t, c.id, def.ID)
-		c.id, c.used, c.left = def.ID, c.now, false
+		c.id = def.ID
+		c.used = c.now
+		c.left = false
 		c.own = NewQueueMachine(QueueDef{def.ID, c.catalogue.Topology.Declared(def)}, 1)
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		return
@@ -143,7 +145,8 @@ func (c *couple) step() {
 		was := q.attended()
 		c.tell(c.own, Detach{Queue: c.id, Consumer: consumer}.AppendTo(nil, c.now))
 		if was && !q.attended() {
-			c.used, c.left = c.now, c.def.AutoDelete
+			c.used = c.now
+			c.left = c.def.AutoDelete
 		}
 	case 7:
 		if res := c.tell(c.own, Take{Queue: c.id, Consumer: consumer}.AppendTo(nil, c.now)); res.Answer.Code == AnswerEmpty {
@@ -157,11 +160,13 @@ func (c *couple) step() {
 			was := q.attended()
 			c.tell(c.own, AppendOpen(nil, c.now, c.rng.IntN(2) == 0))
 			if was {
-				c.used, c.left = c.now, c.def.AutoDelete
+				c.used = c.now
+				c.left = c.def.AutoDelete
 			}
 		}
 	case 10:
-		c.own, c.catalogue = c.reload(c.own), c.reload(c.catalogue)
+		c.own = c.reload(c.own)
+		c.catalogue = c.reload(c.catalogue)
 	}
 	for len(c.pending) > 0 && c.rng.IntN(3) == 0 {
 		i := c.rng.IntN(len(c.pending))
@@ -214,7 +219,9 @@ func TestLeaseOfOwnShard(t *testing.T) {
 			}
 		}
 		require.NotEqual(t, id, c.id, "a queue that nobody uses is still there")
-		ends, saved, leaves = ends+c.ends, saved+c.saved, leaves+c.leaves
+		ends = ends + c.ends
+		saved = saved + c.saved
+		leaves = leaves + c.leaves
 	}
 	require.Greater(t, ends, walks)
 	require.Greater(t, saved, walks/3)

@@ -181,7 +181,8 @@ func (d Settings) WithDefaults() Settings {
 	d.Priorities = cmp.Or(d.Priorities, 1)
 	d.MaxRetries = cmp.Or(d.MaxRetries, DefaultRetries)
 	d.Retry = d.Retry.withDefaults()
-	d.Rate, d.GroupRate = d.Rate.withDefaults(), d.GroupRate.withDefaults()
+	d.Rate = d.Rate.withDefaults()
+	d.GroupRate = d.GroupRate.withDefaults()
 	d.Dedup = d.Dedup.withDefaults()
 	d.Inbox = d.Inbox.withDefaults()
 	d.Status = d.Status.withDefaults(d.Shards)
@@ -403,7 +404,8 @@ func decodeQueue(r *wire.Reader) Settings {
 	if last&withAMQP != 0 {
 		d.decodeAMQP(r)
 	}
-	if d.Exclusive = last&1 != 0; last&^1 != d.optionalFields() {
+	d.Exclusive = last&1 != 0
+	if last&^1 != d.optionalFields() {
 		r.Fail()
 	}
 	return d

@@ -42,9 +42,15 @@ func TestDeclarationsRefused(t *testing.T) {
 		{q(func(d *Settings) { d.Priorities = -1 }), "Queue.Priorities"},
 		{q(func(d *Settings) { d.Priorities = 256 }), ""},
 		{q(func(d *Settings) { d.Priorities = 257 }), "Queue.Priorities"},
-		{q(func(d *Settings) { d.Exclusive, d.Transient = true, true }), ""},
+		{q(func(d *Settings) {
+			d.Exclusive = true
+			d.Transient = true
+		}), ""},
 		{q(func(d *Settings) { d.Exclusive = true }), "Queue.Exclusive"},
-		{q(func(d *Settings) { d.AutoDelete, d.Transient = true, true }), ""},
+		{q(func(d *Settings) {
+			d.AutoDelete = true
+			d.Transient = true
+		}), ""},
 		{q(func(d *Settings) { d.AutoDelete = true }), "Queue.AutoDelete"},
 		{q(func(d *Settings) { d.Expires = -1 }), "Queue.Expires"},
 		{q(func(d *Settings) { d.Expires = 1 }), ""},

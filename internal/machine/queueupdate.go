@@ -19,9 +19,14 @@ import (
 // when it is set.
 var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Priorities = to.Priorities },
-	func(q, to *Settings) { q.Fairness, q.BumpOnRedelivery = to.Fairness, to.BumpOnRedelivery },
 	func(q, to *Settings) {
-		q.MaxMessages, q.MaxBytes, q.Overflow = to.MaxMessages, to.MaxBytes, to.Overflow
+		q.Fairness = to.Fairness
+		q.BumpOnRedelivery = to.BumpOnRedelivery
+	},
+	func(q, to *Settings) {
+		q.MaxMessages = to.MaxMessages
+		q.MaxBytes = to.MaxBytes
+		q.Overflow = to.Overflow
 	},
 	func(q, to *Settings) { q.MaxRetries = to.MaxRetries },
 	func(q, to *Settings) { q.Retry = to.Retry },
@@ -34,7 +39,10 @@ var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Inbox = to.Inbox },
 	func(q, to *Settings) { q.Status = to.Status },
 	func(q, to *Settings) { q.Expires = to.Expires },
-	func(q, to *Settings) { q.Concurrency, q.GroupRate = to.Concurrency, to.GroupRate },
+	func(q, to *Settings) {
+		q.Concurrency = to.Concurrency
+		q.GroupRate = to.GroupRate
+	},
 	func(q, to *Settings) { q.BackoffFreesGroup = to.BackoffFreesGroup },
 	func(q, to *Settings) { q.Replicas = to.Replicas },
 }
@@ -218,8 +226,11 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps b
 		wrong := engine.Invalid("Queue", "is not %q: %s", q.Def.Name, errtext.Unnamed(fmt.Sprint(err)))
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}
-	if q.Revision = revision; q.Sealed() {
-		q.sealed, out = 0, append(out, Effect{Kind: EffectPlaced}) // for those who wait
+	q.Revision = revision
+	if q.Sealed() {
+		// for those who wait
+		q.sealed = 0
+		out = append(out, Effect{Kind: EffectPlaced})
 	}
 	q.update(d.WithDefaults(), inSteps)
 	if m.Role == RoleQueue {
@@ -259,7 +270,8 @@ func (q *Queue) update(d Settings, evictInSteps bool) {
 	q.renew()
 	q.updateStatus()
 	q.updateEviction(&had, evictInSteps)
-	if q.rerate(had.Rate); d.GroupRate != had.GroupRate {
+	q.rerate(had.Rate)
+	if d.GroupRate != had.GroupRate {
 		q.buckets = nil
 	}
 	if d.Priorities < had.Priorities {

@@ -109,7 +109,8 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 	wanted := func(def *QueueDef) int { return int(bit(g.Replicas != 0)) * cmp.Or(def.Replicas, g.Replicas) }
 	count := func(def *QueueDef, i int) {
 		replicas[i] = max(replicas[i], wanted(def))
-		if work[i]++; def.AtomicSet != "" {
+		work[i]++
+		if def.AtomicSet != "" {
 			sets[def.AtomicSet] = i
 		}
 	}
@@ -120,7 +121,8 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 	}
 	for _, l := range g.Loads {
 		if i, ok := t.findGroup(l.Group); ok && l.Commands == Stalled && g.Replicas != 0 {
-			work[i], replicas[i] = Stalled, -1
+			work[i] = Stalled
+			replicas[i] = -1
 		} else if ok && work[i] > 0 {
 			work[i] += uint64(l.Commands)
 		}
@@ -138,7 +140,8 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 			}
 			if (len(work) < g.Most || alike < (g.Most+3)/4 && len(work) < MaxGroups) && !slices.Contains(work, 0) {
 				t.raftGroups = append(t.raftGroups, raftGroup{number: OwnLog(def.ID)})
-				work, replicas = append(work, 0), append(replicas, 0)
+				work = append(work, 0)
+				replicas = append(replicas, 0)
 			}
 			unlike := func(i int) int { return int(bit(work[i] != 0 && replicas[i] != want)) }
 			for other := range work {
@@ -211,7 +214,9 @@ func (t *Topology) Needs() []engine.Need {
 		}
 		n := &needs[i]
 		n.Queues++
-		n.Replicas, n.Default, most = max(n.Replicas, q.def.Replicas), n.Default || q.def.Replicas == 0, max(most, q.def.Replicas)
+		n.Default = n.Default || q.def.Replicas == 0
+		most = max(most, q.def.Replicas)
+		n.Replicas = max(n.Replicas, q.def.Replicas)
 		if q.def.Shards != 0 {
 			n.ShardsOf = append(n.ShardsOf, uint64(t.Whole(q.def.WholeName()).First))
 		}
@@ -246,8 +251,10 @@ func (m *Machine) Toward(p Plan) *Place {
 		return nil
 	}
 	from, _ := slices.BinarySearch(p.Queues, m.placed+1)
-	if c.add = p.Queues[from:]; len(c.add) > placeStep {
-		c.add, c.upTo = c.add[:placeStep], c.add[placeStep-1]
+	c.add = p.Queues[from:]
+	if len(c.add) > placeStep {
+		c.upTo = c.add[placeStep-1]
+		c.add = c.add[:placeStep]
 	}
 	return &c
 }
@@ -283,7 +290,8 @@ func decodeAllPlaced(r *wire.Reader) (upTo QueueID, all []*Queue) {
 	upTo, last := QueueID(r.Uvarint()), QueueID(0)
 	for n := r.Count(12); n > 0 && r.Err() == nil; n-- {
 		q := decodePlaced(r, last)
-		all, last = append(all, q), q.Def.ID
+		all = append(all, q)
+		last = q.Def.ID
 	}
 	if last > upTo {
 		r.Fail()
@@ -327,7 +335,8 @@ func (t *Topology) decodeGroups(r *wire.Reader) {
 		if g.number <= before || g.last >= t.nextID || g.number > OwnLog(g.last) {
 			r.Fail()
 		}
-		t.raftGroups, before = append(t.raftGroups, g), g.number
+		t.raftGroups = append(t.raftGroups, g)
+		before = g.number
 		for range r.Count(1) {
 			id := QueueID(r.Uvarint())
 			if _, twice := btree.ReplaceOrInsert(t.homes, home{id, g.number}); twice || id <= last || id > g.last || t.Deleted(id) {

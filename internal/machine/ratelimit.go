@@ -49,7 +49,8 @@ func (r Rate) Validate() *engine.InvalidError {
 
 func (r Rate) withDefaults() Rate {
 	if r.Deliveries != 0 {
-		r.Per, r.Burst = cmp.Or(r.Per, time.Second), cmp.Or(r.Burst, r.Deliveries)
+		r.Per = cmp.Or(r.Per, time.Second)
+		r.Burst = cmp.Or(r.Burst, r.Deliveries)
 	}
 	return r
 }
@@ -110,7 +111,8 @@ func (r Rate) spent(b bucket, now Instant) bucket {
 	}
 	whole, fraction := r.span(1)
 	b.full += whole
-	if b.fraction += fraction; b.fraction >= uint32(r.Deliveries) {
+	b.fraction += fraction
+	if b.fraction >= uint32(r.Deliveries) {
 		b.fraction -= uint32(r.Deliveries)
 		b.full++
 	}
@@ -157,7 +159,9 @@ func (r Rate) refunded(b bucket, now Instant) bucket {
 		b.fraction += uint32(r.Deliveries)
 		whole++
 	}
-	if b.full, b.fraction = b.full-whole, b.fraction-fraction; b.full < now {
+	b.full = b.full - whole
+	b.fraction = b.fraction - fraction
+	if b.full < now {
 		return bucket{}
 	}
 	return b

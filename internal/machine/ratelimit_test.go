@@ -91,7 +91,9 @@ func TestRateInEveryStretch(t *testing.T) {
 			case 2:
 				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 				require.NoError(t, err)
-				s.m, s.q, s.out = m, m.Order[1], nil
+				s.m = m
+				s.q = m.Order[1]
+				s.out = nil
 			default:
 				s.apply(AppendTick(nil, s.now))
 			}
@@ -160,7 +162,9 @@ func TestRateIsReached(t *testing.T) {
 			if rng.IntN(50) == 0 {
 				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 				require.NoError(t, err)
-				s.m, s.q, s.out = m, m.Order[1], m.Lead(nil)
+				s.out = m.Lead(nil)
+				s.m = m
+				s.q = m.Order[1]
 				wake, tag, slot = told(s, wake, tag, slot)
 			}
 		}
@@ -174,7 +178,8 @@ func told(s *single, wake Instant, tag uint64, slot SlotID) (Instant, uint64, Sl
 		case EffectWake:
 			wake = e.At
 		case EffectDeliver:
-			tag, slot = e.Tag, e.Slot
+			tag = e.Tag
+			slot = e.Slot
 		}
 	}
 	s.out = s.out[:0]

@@ -115,7 +115,8 @@ func (r *readySet) fresh() *block {
 func (r *readySet) recycle(b *block) {
 	r.weight -= blockBytes
 	if !b.shared {
-		b.first, b.last = 0, 0
+		b.first = 0
+		b.last = 0
 		r.spare = b
 	}
 }
@@ -123,7 +124,8 @@ func (r *readySet) recycle(b *block) {
 // appendToRow adds b to the end of row[*head:]. It uses the space of removed blocks again before the row grows.
 func appendToRow[B any](row []*B, head *int, b *B) []*B {
 	if len(row) == cap(row) && *head > len(row)/2 {
-		row, *head = slices.Delete(row, 0, *head), 0
+		row = slices.Delete(row, 0, *head)
+		*head = 0
 	}
 	return append(row, b)
 }
@@ -137,7 +139,8 @@ func (l *line) cut(i int) {
 		l.row = slices.Delete(l.row, i, i+1)
 	}
 	if l.head == len(l.row) {
-		l.row, l.head = l.row[:0], 0
+		l.row = l.row[:0]
+		l.head = 0
 	}
 }
 
@@ -166,7 +169,8 @@ func (r *readySet) insert(e Entry) {
 // insertGrouped adds e, which has a GroupID.
 func (r *readySet) insertGrouped(e Entry) {
 	if r.grouped == nil {
-		r.grouped, r.perLevel = newGrouped(), make([]int, MaxPriorities)
+		r.grouped = newGrouped()
+		r.perLevel = make([]int, MaxPriorities)
 	}
 	btree.ReplaceOrInsert(r.grouped, e)
 	r.perLevel[e.Level]++
@@ -279,7 +283,8 @@ func (r *readySet) dropFirst(l *line) {
 
 func (r *readySet) removed(e *Entry) {
 	l := &r.lines[e.Level]
-	if l.n--; l.n == 0 {
+	l.n--
+	if l.n == 0 {
 		r.occupied[e.Level/64] &^= 1 << (e.Level % 64)
 	}
 	r.n--
@@ -372,10 +377,15 @@ func (r *readySet) from(level int, seq uint64, yield func(Entry) bool) {
 	}
 	for {
 		next, ok := Entry{}, false
-		l.from(seq, func(e Entry) bool { next, ok = e, true; return false })
+		l.from(seq, func(e Entry) bool {
+			next = e
+			ok = true
+			return false
+		})
 		btree.AscendGreaterOrEqual(r.grouped, Entry{Level: uint8(level), Seq: seq}, func(e Entry) bool {
 			if int(e.Level) == level && (!ok || e.Seq < next.Seq) {
-				next, ok = e, true
+				next = e
+				ok = true
 			}
 			return false
 		})
@@ -398,8 +408,10 @@ func (l *line) from(seq uint64, yield func(Entry) bool) {
 		more = more && w.before(end, yield, nil)
 		for more && n < len(l.row) && l.row[n].entries[i].Seq < end {
 			more = yield(l.row[n].entries[i])
-			if i++; i == l.row[n].last {
-				if n++; n < len(l.row) {
+			i++
+			if i == l.row[n].last {
+				n++
+				if n < len(l.row) {
 					i = l.row[n].first
 				}
 			}
@@ -530,7 +542,9 @@ func (r *readySet) look(share bool) readyView {
 			continue
 		}
 		lv := l.look(share)
-		lv.level, lv.n, lv.grouped = uint8(i), l.n, grouped
+		lv.level = uint8(i)
+		lv.n = l.n
+		lv.grouped = grouped
 		if grouped != nil {
 			lv.n += r.perLevel[i]
 		}
@@ -546,7 +560,8 @@ func (r *readySet) look(share bool) readyView {
 func (l *line) look(share bool) lineView {
 	v := lineView{returned: l.returned}
 	if c := l.packed; c != nil {
-		v.front, v.packed = c.front.look(share), c.row[c.head:]
+		v.front = c.front.look(share)
+		v.packed = c.row[c.head:]
 		if share {
 			v.packed = slices.Clone(v.packed)
 		}
@@ -575,7 +590,8 @@ func (v readyView) each(yield func(Entry) bool) {
 
 // walk goes over the line with c, with the messages of message groups in between. It returns false if a function of c did.
 func (l *lineView) walk(c lineCursor) bool {
-	c.packed, c.blocks = packedCursor{packed: l.packed}, l.blocks
+	c.packed = packedCursor{packed: l.packed}
+	c.blocks = l.blocks
 	if l.front.block != nil {
 		c.packed.front = l.front.entries()
 	}
@@ -645,6 +661,7 @@ func (c *lineCursor) inBlocks(seq uint64) bool {
 		if len(c.blocks) == 0 {
 			return true
 		}
-		c.open, c.blocks = c.blocks[0].entries(), c.blocks[1:]
+		c.open = c.blocks[0].entries()
+		c.blocks = c.blocks[1:]
 	}
 }

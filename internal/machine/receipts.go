@@ -119,7 +119,8 @@ func (s *receipts) isEmpty() bool { return s.kept == nil || btree.Len(s.kept)+bt
 
 // Receipts returns up to n receipts, from the one behind after on.
 func (m *Machine) Receipts(after Receipt, n int) (some []Receipt) {
-	if after.Queue++; m.receipts.kept != nil {
+	after.Queue++
+	if m.receipts.kept != nil {
 		btree.AscendGreaterOrEqual(m.receipts.kept, after, func(c Receipt) bool {
 			some = append(some, c)
 			return len(some) < n
@@ -139,7 +140,8 @@ const smallestReceipt = 7
 
 func decodeReceipt(r *wire.Reader) Receipt {
 	c := Receipt{Source: r.Uvarint(), Debt: Debt{debtKind(r.Byte()), r.Uvarint(), r.Uvarint(), engine.Ref(r.Uvarint())}}
-	c.Queue, c.Seen = QueueID(r.Uvarint()), r.Uvarint()
+	c.Queue = QueueID(r.Uvarint())
+	c.Seen = r.Uvarint()
 	if c.Debt.kind > owesParcel {
 		r.Fail()
 	}
@@ -155,14 +157,16 @@ func AppendTransfer(dst []byte, at Instant, c Receipt) []byte {
 func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := decodeReceipt(r), &m.receipts
 	mustDecode(CmdTransfer, r.Err())
-	if s.open(); btree.Has(s.kept, c) {
+	s.open()
+	if btree.Has(s.kept, c) {
 		return res, out
 	}
 	if floor, _ := btree.Get(s.floors, Receipt{Source: c.Source}); c.Seen < floor.Seen {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
-	if res, out = m.enqueue(ref, size, r, arrivesAgain, out); res.Answer.Code == AnswerOK {
+	res, out = m.enqueue(ref, size, r, arrivesAgain, out)
+	if res.Answer.Code == AnswerOK {
 		btree.ReplaceOrInsert(s.kept, c)
 	}
 	return res, out

@@ -91,16 +91,21 @@ func decodeReconciling(r *wire.Reader) *reconciling {
 
 // apply is Topology.declareCounted, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
 func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next *Topology, created []QueueDef, err error) {
-	c.Reconciled, c.answer, c.changed, c.replaced = Reconciled{}, nil, nil, nil
+	c.Reconciled = Reconciled{}
+	c.answer = nil
+	c.changed = nil
+	c.replaced = nil
 	if err := checkEach(ds, each, ValidateDeclarations); err != nil {
 		return had, nil, err
 	}
-	if c.Newer = had.newerThan(c.Version); c.Newer != 0 {
+	c.Newer = had.newerThan(c.Version)
+	if c.Newer != 0 {
 		c.answer = wire.AppendUvarint(appendDifferences(nil, nil, each), c.Newer)
 		return had, nil, nil
 	}
 	gone := had.undeclared(c.Pruning, ds, each)
-	if next, _, err = had.removeCounted(gone, each); err != nil {
+	next, _, err = had.removeCounted(gone, each)
+	if err != nil {
 		return had, nil, err
 	}
 	_, _, pruned := next.Size()
@@ -111,7 +116,8 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 		var differs *engine.PreconditionError
 		switch err := next.Missing([]Declaration{d}); {
 		case errors.As(err, &differs):
-			if next, err = c.update(next, d); err != nil {
+			next, err = c.update(next, d)
+			if err != nil {
 				return had, nil, err
 			}
 			c.Differences = append(c.Differences, Difference{Updated, d, differs.Fields})
@@ -120,10 +126,12 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 			c.Differences = append(c.Differences, Difference{Kind: Created, Declaration: d})
 		}
 	}
-	if next, created, err = next.declareCounted(missing, each); err != nil {
+	next, created, err = next.declareCounted(missing, each)
+	if err != nil {
 		return had, nil, err
 	}
-	if next, err = next.withVersion(c.Version); err != nil {
+	next, err = next.withVersion(c.Version)
+	if err != nil {
 		return had, nil, err
 	}
 	_, _, before := had.Size()

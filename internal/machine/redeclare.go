@@ -75,14 +75,16 @@ func (t *Topology) Missing(ds []Declaration) error {
 			err = t.MissesExchange(d)
 		case Settings:
 			have, ok := t.Named(d.Name)
-			if err = errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound); ok {
+			err = errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound)
+			if ok {
 				err = d.WithDefaults().compare(have.Settings)
 			}
 		case route.Binding:
 			err = t.MissesBinding(d)
 		case Schedule:
 			have, ok := t.Schedule(d.Name)
-			if err = errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound); ok {
+			err = errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound)
+			if ok {
 				err = d.WithDefaults().compare(have.Schedule)
 			}
 		}

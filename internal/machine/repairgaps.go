@@ -51,7 +51,9 @@ func (s *Salvager) Begin() {
 	} else {
 		s.since = 0
 	}
-	s.lost, s.known, s.certain = true, s.M.Topology.nextID, make(map[QueueID]uint64)
+	s.lost = true
+	s.known = s.M.Topology.nextID
+	s.certain = make(map[QueueID]uint64)
 	for _, q := range s.M.Order {
 		s.certain[q.Def.ID] = q.NextSeq
 		if a := &q.singleActive; q.Def.SingleActiveConsumer && a.count < math.MaxUint32-epochsLost {
@@ -83,7 +85,8 @@ func (s *Salvager) spare() {
 func (s *Salvager) Remember(state []byte, since uint64) {
 	r := wire.NewReader(state)
 	if m, _, err := readHead(&r); err == nil && r.Err() == nil && m.Role == RoleAll {
-		s.later, s.since = m, since
+		s.later = m
+		s.since = since
 	}
 }
 
@@ -229,7 +232,8 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 			return 0, out
 		}
 		kept, out = s.take(ref, 0, uint32(len(cmd)), r, out)
-		if p, _, waits = q.search(seq); !waits {
+		p, _, waits = q.search(seq)
+		if !waits {
 			return kept, out
 		}
 		if kept > 0 && p.State == StateDying {
@@ -246,7 +250,8 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 			if c.Due != a.Due && c.Next <= max(a.Due, a.Last) {
 				return 0, out // this run has happened
 			}
-			a.Due, a.Asked = c.Next, false
+			a.Due = c.Next
+			a.Asked = false
 			if c.Fire != 0 {
 				a.Last = c.Fire
 				a.Fired++
@@ -261,7 +266,8 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		mustDecode(kind, r.Done())
 		if q := m.at(x.loan.Queue); x.ack && q != nil {
 			var code uint64
-			if code, out = q.settle(x.loan, out); code == AnswerStale {
+			code, out = q.settle(x.loan, out)
+			if code == AnswerStale {
 				s.Again++
 			}
 			out = m.touch(q, out)
@@ -293,7 +299,8 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		}
 		if exact && !s.isUncertain(r) {
 			var res Applied
-			if res, out = m.Apply(ref, cmd, out); res.Kept > 0 {
+			res, out = m.Apply(ref, cmd, out)
+			if res.Kept > 0 {
 				return res.Kept, out
 			}
 		}
@@ -342,7 +349,8 @@ func (s *Salvager) take(
 		}
 		ids = append(ids, found...)
 	}
-	if e.part = part; part == 0 {
+	e.part = part
+	if part == 0 {
 		size = e.Plain(int(size))
 	}
 	for _, id := range ids {
@@ -352,8 +360,10 @@ func (s *Salvager) take(
 				continue
 			}
 			q.carried.note(&e.attributes)
-			if q.enqueue(ref, size, &e.attributes); q.status != nil {
-				if q.track(KeyOf([]byte(e.IDText()))); q.Def.Status.List {
+			q.enqueue(ref, size, &e.attributes)
+			if q.status != nil {
+				q.track(KeyOf([]byte(e.IDText())))
+				if q.Def.Status.List {
 					q.setLabel(e.label())
 				}
 			}

@@ -95,7 +95,8 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 			}
 			kept++
 		}
-		again, homeless = again+s.Again, homeless+s.Homeless
+		again = again + s.Again
+		homeless = homeless + s.Homeless
 		if t.Failed() {
 			t.Logf("replay: go test ./internal/machine -run '^TestSalvageKeepsWhatIsWhole$' -walk.seed %d", seed)
 			return

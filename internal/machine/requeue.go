@@ -131,7 +131,8 @@ func (q *Queue) allBack(c *consumer, out []Effect) []Effect {
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	for _, c := range list {
 		if q := m.at(c.Queue); q != nil {
-			if out = q.recall(c, out); q.share > 0 {
+			out = q.recall(c, out)
+			if q.share > 0 {
 				m.arm(q) // or the tick would come here only on replicas with an early timer
 			}
 		}

@@ -69,7 +69,8 @@ func (m *Machine) appendReroutes(dst []byte) []byte {
 }
 
 func (m *Machine) decodeReroutes(r *wire.Reader) {
-	m.members.confirm, m.Topology.Reroutes = r.Bool(), r.Uvarint()
+	m.members.confirm = r.Bool()
+	m.Topology.Reroutes = r.Uvarint()
 	for i := range m.members.all {
 		m.members.all[i].routes = r.Uvarint()
 	}

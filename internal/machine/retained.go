@@ -52,7 +52,8 @@ func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
 
 // end lets s go if it neither records nor remembers anything.
 func (s *switchedOff[T]) end(now Instant, entries int) (ended bool) {
-	if ended = !s.records(now) && entries == 0; ended {
+	ended = !s.records(now) && entries == 0
+	if ended {
 		*s = switchedOff[T]{}
 	}
 	return ended
@@ -92,7 +93,8 @@ func (q *Queue) retainedAfter(d *Settings) (r retained) {
 }
 
 func (q *Queue) retain(r retained) {
-	if q.retained = nil; r != (retained{}) {
+	q.retained = nil
+	if r != (retained{}) {
 		kept := r // so that r does not escape where nothing is retained
 		q.retained = &kept
 	}
@@ -123,7 +125,8 @@ func (r *retained) appendTo(dst []byte) []byte {
 }
 
 func (s *switchedOff[T]) appendTo(dst []byte, setting func(T, []byte) []byte) []byte {
-	if dst = wire.AppendVarint(dst, int64(s.until)); s.until != 0 {
+	dst = wire.AppendVarint(dst, int64(s.until))
+	if s.until != 0 {
 		dst = setting(s.was, dst)
 	}
 	return dst
@@ -141,11 +144,13 @@ func (q *Queue) decodeRetained(r *wire.Reader) {
 }
 
 func decodeSwitchedOff[T comparable](r *wire.Reader, declared T, decode func(*wire.Reader) T, valid func(T) bool) (s switchedOff[T]) {
-	if s.until = Instant(r.Varint()); s.until == 0 {
+	s.until = Instant(r.Varint())
+	if s.until == 0 {
 		return s
 	}
 	var off T
-	if s.was = decode(r); declared != off || s.was == off || !valid(s.was) {
+	s.was = decode(r)
+	if declared != off || s.was == off || !valid(s.was) {
 		r.Fail()
 		return switchedOff[T]{}
 	}

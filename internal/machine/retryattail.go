@@ -20,7 +20,8 @@ func (q *Queue) toTail(e Entry) Entry {
 	x := q.optionalOf(e)
 	q.forget(e)
 	x.first = cmp.Or(x.first, e.Seq)
-	e.Seq, e.hasOptional = q.NextSeq, true
+	e.Seq = q.NextSeq
+	e.hasOptional = true
 	x.seq = e.Seq
 	q.NextSeq++
 	q.setOptional(x)

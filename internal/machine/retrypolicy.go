@@ -45,7 +45,8 @@ func (p retryPolicy) appendTo(dst []byte) []byte {
 	if p == (retryPolicy{}) {
 		return dst
 	}
-	if dst = wire.AppendVarint(dst, int64(p.limit)); p.backoff != nil {
+	dst = wire.AppendVarint(dst, int64(p.limit))
+	if p.backoff != nil {
 		dst = p.backoff.appendTo(dst)
 	}
 	return dst
@@ -56,7 +57,8 @@ func decodeRetryPolicy(b []byte) (p retryPolicy, err error) {
 		return p, nil
 	}
 	r := wire.NewReader(b)
-	if p.limit = r.Int(); r.Len() > 0 {
+	p.limit = r.Int()
+	if r.Len() > 0 {
 		p.backoff = new(decodeBackoff(&r))
 	}
 	return p, r.Done()

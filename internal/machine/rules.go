@@ -149,7 +149,10 @@ func (m *Machine) readRules(r *wire.Reader) error {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
 			engine.ErrForeignDir, layout, rules, checkedLayout, RulesLatest)
 	}
-	m.rules, m.readsSections, m.readsJobs, m.carried = rules, layout >= sectionsLayout, layout >= jobsLayout, layout == carriedLayout
+	m.rules = rules
+	m.readsSections = layout >= sectionsLayout
+	m.readsJobs = layout >= jobsLayout
+	m.carried = layout == carriedLayout
 	if layout == checkedLayout {
 		m.carried = carried(r.Bool())
 	}

@@ -46,7 +46,8 @@ func (w *rulesWalk) settings() Settings {
 
 // command returns the next command.
 func (w *rulesWalk) command() []byte {
-	if w.now += Instant(w.IntN(1500)) * Instant(time.Millisecond); w.IntN(150) == 0 {
+	w.now += Instant(w.IntN(1500)) * Instant(time.Millisecond)
+	if w.IntN(150) == 0 {
 		w.now += Instant(RecordWhileOff)
 	}
 	consumer := ConsumerID(w.m.session)<<32 | ConsumerID(w.IntN(2))
@@ -62,8 +63,10 @@ func (w *rulesWalk) command() []byte {
 		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{walkedQueue})
 		return AppendMessage(cmd, &m, MessageID{Number: w.made}, nil)
 	case n < 62:
-		loan.Verdict, loan.Pause = oneOf(w, VerdictNack, Verdict(w.IntN(int(VerdictDone)+1))), oneOf(w, NotStarted, time.Second)
-		loan.Note, loan.Key = oneOf(w, "", "it failed", "it failed again"), KeyOf([]byte{byte(w.IntN(5))})
+		loan.Verdict = oneOf(w, VerdictNack, Verdict(w.IntN(int(VerdictDone)+1)))
+		loan.Pause = oneOf(w, NotStarted, time.Second)
+		loan.Note = oneOf(w, "", "it failed", "it failed again")
+		loan.Key = KeyOf([]byte{byte(w.IntN(5))})
 		return loan.AppendTo(nil, w.now)
 	case n < 72:
 		c := Change{Queue: walkedQueue, What: ChangeCancel, Abort: n%2 == 0}
@@ -109,7 +112,8 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 					w.loans = append(w.loans, Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
 				}
 			}
-			log, states = append(log, cmd), append(states, w.m.AppendTo(nil))
+			states = append(states, w.m.AppendTo(nil))
+			log = append(log, cmd)
 			got, _ := restored.Apply(engine.Ref(3+i), cmd, nil)
 			require.Equal(t, want, got, "seed %d, command %d", seed, i)
 			require.True(t, bytes.Equal(states[i], restored.AppendTo(nil)), "seed %d, command %d: restored", seed, i)

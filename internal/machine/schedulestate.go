@@ -243,7 +243,8 @@ func (t *Topology) updateSchedule(d Schedule) (*Topology, error) {
 	if !ok {
 		return t, errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound)
 	}
-	if d = d.WithDefaults(); d.compare(have.Schedule) == nil {
+	d = d.WithDefaults()
+	if d.compare(have.Schedule) == nil {
 		return t, nil
 	}
 	change := editor{Topology: t}
@@ -261,7 +262,8 @@ func (e *editor) removeSchedule(name string) {
 func (e *editor) writeSchedules() *btree.Tree[named[*ScheduleDef]] {
 	t := e.write()
 	if !e.ownSchedules {
-		t.scheduleNames, e.ownSchedules = btree.Clone(t.scheduleNames), true
+		t.scheduleNames = btree.Clone(t.scheduleNames)
+		e.ownSchedules = true
 	}
 	return t.scheduleNames
 }
@@ -303,7 +305,8 @@ func (e *editor) decodeSchedules(r *wire.Reader) error {
 		if _, queue := e.QueueByID(QueueID(s.ID)); queue {
 			return wire.ErrMalformed
 		}
-		last, taken[s.ID] = s.Name, true
+		last = s.Name
+		taken[s.ID] = true
 		btree.ReplaceOrInsert(e.writeSchedules(), named[*ScheduleDef]{s.Name, s})
 	}
 	return r.Err()
@@ -438,12 +441,19 @@ func (a *ScheduleState) succeed(had *ScheduleState, now, offset Instant) {
 		}
 	}
 	had = &before
-	a.Last, a.Fired, a.Skipped, a.Unroutable = had.Last, had.Fired, had.Skipped, had.Unroutable
+	a.Last = had.Last
+	a.Fired = had.Fired
+	a.Skipped = had.Skipped
+	a.Unroutable = had.Unroutable
 	switch same := a.Cron == had.Cron && a.Every == had.Every && a.TimeZone == had.TimeZone; {
 	case same || had.Due == 0:
-		a.Since, a.Due, a.Asked, a.Back = had.Since, had.Due, had.Asked, had.Back
+		a.Since = had.Since
+		a.Due = had.Due
+		a.Asked = had.Asked
+		a.Back = had.Back
 	case had.Due <= now+a.Wall(offset):
-		a.Since, a.Due = had.Due, had.Due
+		a.Since = had.Due
+		a.Due = had.Due
 	}
 	a.Back = a.Due == 0 && a.Last > a.Since
 }
@@ -479,7 +489,8 @@ func (g *schedules) ask(now Instant, out []Effect) []Effect {
 
 // look computes next and dated.
 func (g *schedules) look() {
-	g.next, g.dated = 0, false
+	g.next = 0
+	g.dated = false
 	for _, a := range g.all {
 		if a.Asked || a.Due == Never {
 			continue
@@ -516,7 +527,8 @@ func (m *Machine) fire(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	var res Applied
 	if c.Outcome == OutcomeHere {
 		var refused []Refusal
-		if refused, out = m.refusing(nil, dying{}, size, *r, out); len(refused) > 0 {
+		refused, out = m.refusing(nil, dying{}, size, *r, out)
+		if len(refused) > 0 {
 			return Applied{Answer: refusedAnswer(0, refused)}, out
 		}
 		res, out = m.enqueue(ref, size, r, arrivesDecided, out)
@@ -538,7 +550,9 @@ func (m *Machine) fire(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	case a.Back:
 		a.Last = min(a.Last, c.Next-1) // the clock on the wall shows that time again
 	}
-	a.Due, a.Asked, a.Back = c.Next, false, false
+	a.Due = c.Next
+	a.Asked = false
+	a.Back = false
 	m.schedules.look()
 	return res, m.schedules.ask(m.Now, out)
 }
@@ -562,8 +576,13 @@ func decodeScheduleStates(r *wire.Reader, t *Topology, offset Instant, timed boo
 	g.offset = offset
 	g.follow(t, 0, nil)
 	for _, a := range g.all {
-		a.Since, a.Due, a.Asked, a.Last = Instant(r.Varint()), Instant(r.Varint()), r.Bool(), Instant(r.Varint())
-		a.Fired, a.Skipped, a.Unroutable = r.Uvarint(), r.Uvarint(), r.Uvarint()
+		a.Since = Instant(r.Varint())
+		a.Due = Instant(r.Varint())
+		a.Asked = r.Bool()
+		a.Last = Instant(r.Varint())
+		a.Fired = r.Uvarint()
+		a.Skipped = r.Uvarint()
+		a.Unroutable = r.Uvarint()
 		a.Back = timed && a.Due == 0 && a.Last > a.Since
 		if a.Due == 0 && (!a.Asked || a.Last > a.Since && !a.Back) || a.Due != 0 && a.Last >= a.Due ||
 			(a.Last != 0) != (a.Fired+a.Unroutable > 0) {

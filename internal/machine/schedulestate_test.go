@@ -43,9 +43,12 @@ func TestScheduleSnapshot(t *testing.T) {
 	require.Equal(t, b, m.AppendTo(nil))
 	require.Equal(t, s.m.schedules, m.schedules)
 	for name, spoil := range map[string]func(all []*ScheduleState){
-		"forgotten":                  func(all []*ScheduleState) { all[0].Asked = false },
-		"fired before it is known":   func(all []*ScheduleState) { all[0].Last = 1 },
-		"fired since it was changed": func(all []*ScheduleState) { all[0].Last, all[0].Fired = all[0].Since+1, 1 },
+		"forgotten":                func(all []*ScheduleState) { all[0].Asked = false },
+		"fired before it is known": func(all []*ScheduleState) { all[0].Last = 1 },
+		"fired since it was changed": func(all []*ScheduleState) {
+			all[0].Last = all[0].Since + 1
+			all[0].Fired = 1
+		},
 		"fired without a count":      func(all []*ScheduleState) { all[2].Unroutable = 0 },
 		"fired after it is due":      func(all []*ScheduleState) { all[2].Last = all[2].Due },
 		"without a name":             func(all []*ScheduleState) { all[0].Name = "" },

@@ -362,13 +362,16 @@ func (a *scriptArgs) only() (only RemoveOnly) {
 
 func (s *script) definition(a *scriptArgs) Settings {
 	def := Settings{Name: a.word(1), Priorities: a.number("priorities", 0), AckDeadline: a.duration("deadline", 0)}
-	if def.GroupConcurrency = NoLimit; a.value["groups"] != "none" {
+	def.GroupConcurrency = NoLimit
+	if a.value["groups"] != "none" {
 		def.GroupConcurrency = a.number("groups", 0)
 	}
 	def.Fairness = Fairness{LowerOneIn: a.number("lower-one-in", 0), Aging: a.duration("aging", 0)}
-	def.BumpOnRedelivery, def.SingleActiveConsumer = a.has("bump"), a.has("single")
+	def.BumpOnRedelivery = a.has("bump")
+	def.SingleActiveConsumer = a.has("single")
 	def.Rate = Rate{Deliveries: a.number("rate", 0), Per: a.duration("per", 0), Burst: a.number("burst", 0)}
-	def.MaxMessages, def.MaxBytes = int64(a.number("max", 0)), int64(a.number("max-bytes", 0))
+	def.MaxMessages = int64(a.number("max", 0))
+	def.MaxBytes = int64(a.number("max-bytes", 0))
 	def.Overflow = map[string]Overflow{"drop": DropHead, "dead-letter": DeadLetterHead, "block": Block}[a.value["overflow"]]
 	switch retries := a.value["retries"]; retries {
 	case "":
@@ -390,7 +393,9 @@ func (s *script) definition(a *scriptArgs) Settings {
 			def.Retry.Max = s.duration(highest)
 		}
 	}
-	def.Retry.Factor, def.Retry.Jitter, def.Retry.AtTail = a.share("factor"), a.share("jitter"), a.has("tail")
+	def.Retry.Factor = a.share("factor")
+	def.Retry.Jitter = a.share("jitter")
+	def.Retry.AtTail = a.has("tail")
 	def.TTL = a.ttl()
 	def.DeadLetter = DeadLetter{Exchange: a.value["dead"], Discard: a.has("discard")}
 	def.Dedup = Dedup{Window: a.duration("dedup", 0), UntilDone: a.has("until-done"), MaxIDs: a.number("max-ids", 0)}
@@ -434,15 +439,19 @@ func (s *script) settle(a *scriptArgs) {
 	case "ack":
 		v.Verdict = VerdictAck
 	case "done":
-		v.Verdict, v.Key = VerdictDone, KeyOf([]byte(a.value["id"]))
+		v.Key = KeyOf([]byte(a.value["id"]))
+		v.Verdict = VerdictDone
 	case "nack":
-		v.Verdict, v.Pause = VerdictNack, a.duration("pause", -1)
+		v.Pause = a.duration("pause", -1)
+		v.Verdict = VerdictNack
 	case "reject":
 		v.Verdict = VerdictReject
 	case "release":
-		v.Verdict, v.Pause = VerdictRelease, a.duration("pause", 0)
+		v.Pause = a.duration("pause", 0)
+		v.Verdict = VerdictRelease
 	case "extend":
-		v.Verdict, v.Pause = VerdictExtend, a.duration("by", 0)
+		v.Pause = a.duration("by", 0)
+		v.Verdict = VerdictExtend
 	}
 	s.apply(v.AppendTo(nil, s.now))
 }
@@ -475,7 +484,8 @@ func (s *script) amend(a *scriptArgs) {
 	case "promote":
 		c.What = ChangePromote
 	case "priority":
-		c.What, c.Priority = ChangePriority, uint8(s.atoi(a.word(3)))
+		c.Priority = uint8(s.atoi(a.word(3)))
+		c.What = ChangePriority
 	case "replayed":
 		c.What = ChangeReplayed
 	case "edit":

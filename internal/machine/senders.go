@@ -47,7 +47,8 @@ func (s Stamp) AppendTo(dst []byte) []byte {
 // DecodeStamp reads what Stamp.AppendTo wrote, and fails r unless it is valid.
 func DecodeStamp(r *wire.Reader) Stamp {
 	s := Stamp{Sender: r.Uint64(), Seq: r.Uvarint()}
-	if s.Floor = s.Seq - r.Uvarint(); !s.Valid() {
+	s.Floor = s.Seq - r.Uvarint()
+	if !s.Valid() {
 		r.Fail()
 	}
 	return s
@@ -126,7 +127,9 @@ func (s *senders) insert(w *window) {
 	if s.byKey == nil {
 		s.byKey = make(map[windowKey]*window)
 	}
-	s.used, s.byKey[w.windowKey], w.place = true, w, s.byUse.PushBack(w)
+	s.used = true
+	s.byKey[w.windowKey] = w
+	w.place = s.byUse.PushBack(w)
 	s.weight += windowWeight + len(w.runs)
 }
 
@@ -153,7 +156,8 @@ func (s *senders) appendTo(dst []byte) []byte {
 		dst = wire.AppendUvarint(wire.AppendVarint(dst, int64(w.used)), uint64(len(w.runs)))
 		last := uint64(0)
 		for _, r := range w.runs {
-			dst, last = wire.AppendUvarint(wire.AppendUvarint(dst, r.first-last), r.end-r.first), r.end
+			dst = wire.AppendUvarint(wire.AppendUvarint(dst, r.first-last), r.end-r.first)
+			last = r.end
 		}
 	}
 	return dst
@@ -168,7 +172,8 @@ func (s *senders) decode(r *wire.Reader) {
 		for i := range w.runs {
 			gap, length := r.Uvarint(), r.Uvarint()
 			w.runs[i] = seqRun{last + gap, last + gap + length}
-			if last = w.runs[i].end; length == 0 || max(gap, length, last) > MaxStampSeq || last <= w.floor {
+			last = w.runs[i].end
+			if length == 0 || max(gap, length, last) > MaxStampSeq || last <= w.floor {
 				r.Fail()
 			}
 		}

@@ -63,7 +63,9 @@ func TestStampsAreStoredOnce(t *testing.T) {
 				require.Equal(t, AnswerFull, res.Answer.Code)
 			default:
 				require.Equal(t, Applied{Kept: 1}, res)
-				stored[key], floors[window], small = true, max(floors[window], stamp.Floor), small+queue
+				stored[key] = true
+				floors[window] = max(floors[window], stamp.Floor)
+				small = small + queue
 			}
 			switch rapid.IntRange(0, 9).Draw(t, "then") {
 			case 0:

@@ -240,7 +240,8 @@ func (q *Queue) view(ruled bool) queueView {
 		v.tail = wire.AppendUvarint(v.tail, c.turn)
 	}
 	v.tail = q.appendSingleActive(v.tail)
-	if v.tail = q.appendLoans(v.tail); ruled {
+	v.tail = q.appendLoans(v.tail)
+	if ruled {
 		v.tail = q.holds.appendTo(v.tail)
 	}
 	return v
@@ -327,7 +328,8 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		buf = wire.AppendUvarint(buf, uint64(btree.Len(q.delayed)))
 		if q.delayed != nil {
 			btree.Ascend(q.delayed, func(d delayed) bool {
-				buf, d.Ref = wire.AppendVarint(buf, int64(d.at)), q.moved.of(d.Ref)
+				buf = wire.AppendVarint(buf, int64(d.at))
+				d.Ref = q.moved.of(d.Ref)
 				buf = appendEntry(buf, &d.Entry)
 				return room()
 			})
@@ -343,14 +345,16 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				return room()
 			})
 		}
-		if buf = append(buf, q.tail...); v.sectioned {
+		buf = append(buf, q.tail...)
+		if v.sectioned {
 			(&sectionWriter{&buf, room, q.moved}).writeAll(q.sections)
 		}
 		if !room() {
 			return failed
 		}
 	}
-	if buf = append(buf, v.tail...); failed == nil && len(buf) > 0 {
+	buf = append(buf, v.tail...)
+	if failed == nil && len(buf) > 0 {
 		failed = emit(buf)
 	}
 	return failed

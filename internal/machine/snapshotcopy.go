@@ -46,19 +46,23 @@ func (s *blockSharing) push(q *Queue, e *Entry) {
 	if e.Seq == p.first.Seq {
 		s.from = r.packAll(e.Level)
 	}
-	if q.pushReady(e); e.Seq != p.last.Seq {
+	q.pushReady(e)
+	if e.Seq != p.last.Seq {
 		return
 	}
-	if s.blocks = s.blocks[1:]; s.from < 0 {
+	s.blocks = s.blocks[1:]
+	if s.from < 0 {
 		return
 	}
 	end, c, n, weight := r.packAll(e.Level), r.lines[e.Level].packed, 0, p.memory()
 	for _, own := range c.row[s.from:end] {
-		n, weight = n+own.n, weight-own.memory()
+		weight = weight - own.memory()
+		n = n + own.n
 	}
 	// The count differs if the source had requeued messages between those of the block.
 	if n == p.n && c.row[s.from].first == p.first && c.row[end-1].last == p.last {
-		c.row, r.weight = slices.Replace(c.row, s.from, end, p), r.weight+weight
+		c.row = slices.Replace(c.row, s.from, end, p)
+		r.weight = r.weight + weight
 	}
 }
 

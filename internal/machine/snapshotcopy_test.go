@@ -15,7 +15,8 @@ func TestACopySharesTheBacklog(t *testing.T) {
 	w, q := newStepWorld(t, Settings{Priorities: 3})
 	for i := range 600 {
 		m := Message{Priority: uint8(i % 2 * 2)}
-		if w.now++; i%97 == 0 {
+		w.now++
+		if i%97 == 0 {
 			m.TTL = time.Hour // such a message is not in the blocks
 		}
 		w.enqueue(q[0], &m, nil)

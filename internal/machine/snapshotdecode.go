@@ -21,7 +21,8 @@ func decodeEntry(r *wire.Reader, levels int) Entry {
 	if deliveries>>2 > math.MaxUint32 {
 		r.Fail()
 	}
-	e.Deliveries, e.hasOptional = uint32(deliveries>>2), deliveries&1 != 0
+	e.Deliveries = uint32(deliveries >> 2)
+	e.hasOptional = deliveries&1 != 0
 	if deliveries&2 != 0 {
 		part := r.Uvarint()
 		if part == 0 || part > MaxParts {
@@ -29,7 +30,8 @@ func decodeEntry(r *wire.Reader, levels int) Entry {
 		}
 		e.Part = uint8(part)
 	}
-	e.Failures, e.Level = decodeUint32(r), r.Byte()
+	e.Failures = decodeUint32(r)
+	e.Level = r.Byte()
 	if int(e.Level) >= levels {
 		r.Fail()
 		e.Level = 0
@@ -52,7 +54,8 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 	var queues []*Queue
 	switch m.Role {
 	case RoleAll, RoleMetadata:
-		if m.Topology, err = decodeTopology(&tr, TopologyLimits{}); err != nil {
+		m.Topology, err = decodeTopology(&tr, TopologyLimits{})
+		if err != nil {
 			return errtext.Errorf("snapshot: topology: %w", err)
 		}
 		m.schedules = decodeScheduleStates(r, m.Topology, m.Offset, timed)
@@ -105,7 +108,8 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	if version != snapshotVersion {
 		m.Clock = decodeClock(r)
 	}
-	if m.Shared = version == snapshotShared; m.Shared {
+	m.Shared = version == snapshotShared
+	if m.Shared {
 		m.members = decodeMembers(r)
 	}
 	if err := m.decodeDeclared(r, version != snapshotVersion); err != nil {
@@ -117,7 +121,8 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	if first&snapshotCluster != 0 {
 		m.decodeReroutes(r)
 		m.Topology.decodeGroups(r)
-		if m.receipts.decode(r); !m.clustered() {
+		m.receipts.decode(r)
+		if !m.clustered() {
 			r.Fail() // a machine would have written another version
 		}
 	}
@@ -157,7 +162,8 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 		ruled != m.ruled() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
 		r.Fail() // a machine would have written another version
 	}
-	m.readsSections, m.readsJobs = false, false
+	m.readsSections = false
+	m.readsJobs = false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}
@@ -204,7 +210,8 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 			ids++
 		}
 		if e.hasOptional {
-			if optionals++; q.optionals == nil || !btree.Has(q.optionals, optional{seq: e.Seq}) {
+			optionals++
+			if q.optionals == nil || !btree.Has(q.optionals, optional{seq: e.Seq}) {
 				r.Fail()
 				e.hasOptional = false
 			}
@@ -256,7 +263,9 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		prefetch := decodeUint32(r)
 		c.priority = decodeConsumerPriority(r)
 		flags := r.Byte()
-		c.prefetch, c.lastTag, c.turn = int32(min(prefetch, MaxPrefetch)), r.Uvarint(), r.Uvarint()
+		c.prefetch = int32(min(prefetch, MaxPrefetch))
+		c.lastTag = r.Uvarint()
+		c.turn = r.Uvarint()
 		if prefetch > MaxPrefetch || !c.setFlags(flags) || q.roster.find(c.id) != nil {
 			r.Fail()
 			return
@@ -264,7 +273,8 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		q.roster.list(c)
 	}
 	q.decodeSingleActive(r)
-	if q.decodeLoans(r, take); ruled {
+	q.decodeLoans(r, take)
+	if ruled {
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
@@ -350,7 +360,8 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 			if l.extended == nil {
 				l.extended = newExtended()
 			}
-			l.slots[h.slot].older, l.slots[h.slot].newer = noSlot, noSlot
+			l.slots[h.slot].older = noSlot
+			l.slots[h.slot].newer = noSlot
 			btree.ReplaceOrInsert(l.extended, h.extension)
 			continue
 		}

@@ -71,7 +71,8 @@ func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)
 		if s.tag != tag || r.Err() != nil {
 			continue
 		}
-		if s.decode(m, q, r, keep); !s.has(q) {
+		s.decode(m, q, r, keep)
+		if !s.has(q) {
 			r.Fail() // a machine would have left it out
 		}
 		tag = r.Byte()

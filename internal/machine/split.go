@@ -46,7 +46,9 @@ func (m *Machine) Split(now Instant, groups int) []Piece {
 	}
 	for _, q := range m.Order {
 		home := homes[q.Def.ID]
-		q.Revision, q.timer, q.scaled = t.Revision(q.Def.ID), 0, scaled{}
+		q.Revision = t.Revision(q.Def.ID)
+		q.timer = 0
+		q.scaled = scaled{}
 		home.senders.used = m.senders.used // its messages may have stamps whose windows are forgotten
 		home.carried = m.carried
 		home.add(q)

@@ -184,7 +184,8 @@ func (q *Queue) track(key IDKey) {
 // trackLoan notes that e is unacked, in a slot.
 func (q *Queue) trackLoan(e *Entry, slot SlotID) {
 	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
-		t.lent, t.slot = q.now, slot
+		t.lent = q.now
+		t.slot = slot
 		btree.ReplaceOrInsert(q.status.messages, t)
 	}
 }
@@ -196,7 +197,8 @@ func (q *Queue) conclude(e Entry, o outcome) {
 	}
 	q.noteEnd(&e)
 	if t, ok := q.status.remove(q.number(e)); ok {
-		o.key, o.at = t.key, q.now
+		o.key = t.key
+		o.at = q.now
 		q.status.remember(o)
 		if label := q.extraOf(&e).label; label != "" {
 			q.status.list(listed{o.position(), label})
@@ -239,7 +241,8 @@ func decodeWhere(r *wire.Reader) (ids []QueueID) {
 	if r.Len() == 0 {
 		return nil
 	}
-	if ids = decodeIDList(r); len(ids) == 0 {
+	ids = decodeIDList(r)
+	if len(ids) == 0 {
 		r.Fail()
 	}
 	return ids
@@ -266,7 +269,8 @@ func (s *statuses) remember(o outcome) {
 func (s *statuses) forget(key IDKey) {
 	if k, ok := btree.Delete(s.outcomeKeys, keyed{key: key}); ok {
 		o, _ := btree.Delete(s.outcomes, outcome{number: k.seq})
-		if s.bytes -= o.size(); s.listing != nil {
+		s.bytes -= o.size()
+		if s.listing != nil {
 			s.unlist(&o)
 		}
 	}
@@ -362,7 +366,8 @@ func (q *Queue) statusOf(t tracked) Status {
 	}
 	p, e, _ := q.Locate(lent)
 	s := Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
-	s.Progress, s.Shard = q.extraOf(&e).progress, q.Def.ShardName()
+	s.Progress = q.extraOf(&e).progress
+	s.Shard = q.Def.ShardName()
 	switch p.State {
 	case StateReady:
 		s.Place = 1 + q.ready.before(e.Level, e.Seq)
@@ -373,7 +378,9 @@ func (q *Queue) statusOf(t tracked) Status {
 		s.Attempts++
 	case StateDying:
 		d, _ := q.dyingMessage(e.Seq)
-		s.At, s.Reason, s.Text = d.at, d.reason, d.note
+		s.At = d.at
+		s.Reason = d.reason
+		s.Text = d.note
 	}
 	return s
 }
@@ -476,7 +483,10 @@ func (s *statuses) decode(r *wire.Reader, now Instant) {
 	before := Instant(0)
 	for range r.Count(smallestID) {
 		o := outcome{key: decodeKey(r), at: Instant(r.Varint()), attempts: decodeUint32(r)}
-		o.fate, o.reason, o.text, o.where = Fate(r.Byte()), DeathReason(r.Byte()), r.String(), r.String()
+		o.fate = Fate(r.Byte())
+		o.reason = DeathReason(r.Byte())
+		o.text = r.String()
+		o.where = r.String()
 		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || btree.Has(s.outcomeKeys, keyed{key: o.key}) {
 			r.Fail()
 			return
@@ -495,7 +505,8 @@ func (o *outcome) valid() bool {
 // checkStatus tests the invariants of statuses.
 func (q *Queue) checkStatus(updated bool) {
 	s := q.status
-	if invariant.Check((s != nil) == (q.statusMemory().Window != 0), "statuses: %v with %+v", s != nil, q.statusMemory()); s == nil {
+	invariant.Check((s != nil) == (q.statusMemory().Window != 0), "statuses: %v with %+v", s != nil, q.statusMemory())
+	if s == nil {
 		return
 	}
 	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", btree.Len(s.messages), q.Size())
@@ -511,7 +522,8 @@ func (q *Queue) checkStatus(updated bool) {
 		k, _ := btree.Get(s.outcomeKeys, keyed{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)
 		invariant.Check(o.at >= before, "statuses 3: an outcome at %d behind one at %d", o.at, before)
-		bytes, before = bytes+o.size(), o.at
+		bytes = bytes + o.size()
+		before = o.at
 	}
 	invariant.Check(bytes == s.bytes && (updated || bytes <= q.Def.Status.MaxBytes), "statuses 4: %d bytes, counted %d", bytes, s.bytes)
 }

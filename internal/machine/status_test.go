@@ -51,7 +51,8 @@ func withStatuses(cmd []byte) []byte {
 // seenByID returns the newest message with each id, and its place if it is ready. ids keeps the id with which each has come, by queue and
 // number: a walk edits that too, which no broker does.
 func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint64]string) (items map[string]Item, places map[string]int) {
-	items, places = map[string]Item{}, map[string]int{}
+	items = map[string]Item{}
+	places = map[string]int{}
 	place := 0
 	for m := range q.Messages {
 		var e Envelope
@@ -66,7 +67,8 @@ func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint
 		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
 		ids[name] = cmp.Or(ids[name], e.IDText())
 		if id := ids[name]; m.Position.Number() > items[id].Position.Number() {
-			items[id], places[id] = m, place*int(bit(m.Position.State == StateReady))
+			places[id] = place * int(bit(m.Position.State == StateReady))
+			items[id] = m
 		}
 	}
 	return items, places
@@ -80,7 +82,8 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 		w.declare()
 		w.declare()
 		for i := range 500 {
-			if w.step(); i%40 == 0 {
+			w.step()
+			if i%40 == 0 {
 				w.purge()
 			}
 		}
@@ -107,7 +110,8 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 			got, _ := first.Apply(l.ref, cmd, nil)
 			second.Apply(l.ref, cmd, nil)
 			require.Equal(t, want.Answer.Code, got.Answer.Code, at)
-			if first.Check(); i%5 == 0 || CommandKind(cmd[0]) == CmdPurge {
+			first.Check()
+			if i%5 == 0 || CommandKind(cmd[0]) == CmdPurge {
 				require.True(t, bytes.Equal(first.AppendTo(nil), second.AppendTo(nil)), at)
 			}
 			for _, q := range plain.Order[1:] { // without the parking queue
@@ -156,7 +160,8 @@ func (s *single) finish(id, result string) {
 
 func TestMachineStatusOfEachEnd(t *testing.T) {
 	reject := func(s *single, c Settle) {
-		c.Verdict, c.Note = VerdictReject, "no"
+		c.Verdict = VerdictReject
+		c.Note = "no"
 		s.apply(c.AppendTo(nil, s.now))
 	}
 	change := func(s *single, what ChangeKind, abort bool) {
@@ -172,7 +177,9 @@ func TestMachineStatusOfEachEnd(t *testing.T) {
 	}{
 		"ack": {end: func(s *single, c Settle) { c.Result = "42"; s.apply(c.AppendTo(nil, s.now)) }, want: result},
 		"inbox": {want: result, end: func(s *single, c Settle) {
-			c.Verdict, c.Key, c.Result = VerdictDone, KeyOf([]byte("a")), "42"
+			c.Key = KeyOf([]byte("a"))
+			c.Verdict = VerdictDone
+			c.Result = "42"
 			s.apply(c.AppendTo(nil, s.now))
 		}},
 		"transaction": {want: result, end: func(s *single, c Settle) {
@@ -217,13 +224,15 @@ func TestMachineStatusOfEachEnd(t *testing.T) {
 			loan := s.lend("a")
 			require.Equal(t, s.now, s.status("a").At)
 			s.now++
-			if c.end(s, loan); c.want.Fate != 0 {
+			c.end(s, loan)
+			if c.want.Fate != 0 {
 				c.want.At = s.now
 			}
 			require.Equal(t, c.want, s.status("a"))
 			m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 			require.NoError(t, err)
-			s.m, s.q = m, m.Order[1]
+			s.m = m
+			s.q = m.Order[1]
 			require.Equal(t, c.want, s.status("a"))
 		})
 	}

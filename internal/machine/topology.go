@@ -202,10 +202,13 @@ func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaratio
 			title, known, n = d.Title(), t.HasExchange(d.Name), &exchanges
 		case Settings:
 			_, known = t.Named(d.Name)
-			title, n, count = fmt.Sprintf("queue %q", d.Name), &queues, max(d.Shards, 1)
+			title = fmt.Sprintf("queue %q", d.Name)
+			n = &queues
+			count = max(d.Shards, 1)
 		case Schedule:
 			_, known = t.Schedule(d.Name)
-			title, n = fmt.Sprintf("schedule %q", d.Name), &schedules
+			title = fmt.Sprintf("schedule %q", d.Name)
+			n = &schedules
 		default:
 			continue // a binding: its exchange may come behind it
 		}
@@ -215,7 +218,8 @@ func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaratio
 			}
 			continue
 		}
-		byTitle[title], once = d, append(once, d)
+		byTitle[title] = d
+		once = append(once, d)
 		for ; !known && count > 0; count-- {
 			if err := n.add(title); err != nil {
 				return nil, err
@@ -247,14 +251,16 @@ func (t *Topology) admitBindings(
 		if seen[key] {
 			continue
 		}
-		seen[key], once = true, append(once, d)
+		seen[key] = true
+		once = append(once, d)
 		if t.HasBinding(b) {
 			continue
 		}
 		if err := bindings.add(b.Title()); err != nil {
 			return nil, err
 		}
-		if bytes += int64(len(encoded) + len(b.Note)); bytes > mostBytes {
+		bytes += int64(len(encoded) + len(b.Note))
+		if bytes > mostBytes {
 			return nil, route.TooMany(b.Title(), route.MaxBindingBytes, "bytes for all bindings")
 		}
 	}
@@ -269,7 +275,8 @@ func (t *Topology) AdmitRemoval(ds []Declaration) error {
 	for _, d := range ds {
 		if b, ok := d.(route.Binding); ok {
 			encoded = b.AppendTo(encoded[:0])
-			if bytes += int64(len(encoded)); bytes > most {
+			bytes += int64(len(encoded))
+			if bytes > most {
 				return route.TooMany(b.Title(), int(most), "bytes for the bindings of one call")
 			}
 		}
@@ -337,7 +344,8 @@ func (t *Topology) edit() editor { return editor{Topology: t, routes: t.Table.Ed
 
 func (e *editor) write() *Topology {
 	if !e.copied {
-		e.Topology, e.copied = e.clone(), true
+		e.Topology = e.clone()
+		e.copied = true
 	}
 	return e.Topology
 }

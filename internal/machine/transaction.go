@@ -84,8 +84,11 @@ func decodeTransactionHead(r *wire.Reader) (x transaction, n int) {
 	if kind > loanComesBack || first == loanResult {
 		r.Fail()
 	}
-	if x.ack = kind != loanNone; x.ack {
-		x.loan.Queue, x.loan.Consumer, x.loan.Tag = QueueID(r.Uvarint()), ConsumerID(r.Uvarint()), r.Uvarint()
+	x.ack = kind != loanNone
+	if x.ack {
+		x.loan.Queue = QueueID(r.Uvarint())
+		x.loan.Consumer = ConsumerID(r.Uvarint())
+		x.loan.Tag = r.Uvarint()
 		slot := r.Uvarint()
 		if slot > 1<<31-1 {
 			r.Fail()
@@ -100,7 +103,8 @@ func decodeTransactionHead(r *wire.Reader) (x transaction, n int) {
 			x.loan.Result = decodeResult(r)
 		}
 	}
-	if n = r.Count(1); n > MaxParts {
+	n = r.Count(1)
+	if n > MaxParts {
 		r.Fail()
 		n = 0
 	}
@@ -185,7 +189,8 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 			res.Answer.Code = AnswerGone
 			return res, out
 		case q.ledger.find(x.loan.Consumer, x.loan.Tag, x.loan.Slot) == noSlot:
-			if res.Answer.Code = AnswerStale; q.endHolds(x.loan.Consumer, x.loan.Tag, x.loan.Tag) {
+			res.Answer.Code = AnswerStale
+			if q.endHolds(x.loan.Consumer, x.loan.Tag, x.loan.Tag) {
 				out = m.touch(q, out)
 			}
 			return res, out
@@ -200,7 +205,8 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 		}
 	}
 	var refused []Refusal
-	if refused, out = m.transactionRefused(x, out); len(refused) > 0 {
+	refused, out = m.transactionRefused(x, out)
+	if len(refused) > 0 {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	if x.ack {
@@ -239,14 +245,18 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reade
 	if a.flags&flagStamp != 0 && !q.senders.add(q.Def.ID, a.stamp, q.now) {
 		return 0, out
 	}
-	if q.carried.note(a); q.dedup().on() {
+	q.carried.note(a)
+	if q.dedup().on() {
 		var again bool
-		if again, kept, out = q.repeated(ref, size, a, *r, out); again {
+		again, kept, out = q.repeated(ref, size, a, *r, out)
+		if again {
 			return kept, out
 		}
 	}
-	if q.enqueue(ref, size, a); q.status != nil {
-		if q.track(a.idKey(*r)); q.Def.Status.List {
+	q.enqueue(ref, size, a)
+	if q.status != nil {
+		q.track(a.idKey(*r))
+		if q.Def.Status.List {
 			q.setLabel(labelOf(a, *r))
 		}
 	}

@@ -71,7 +71,8 @@ func (l *ledger) fresh() SlotID {
 	if ln == nil {
 		ln = new(loan)
 	} else {
-		l.spare, ln.next = ln.next, nil
+		l.spare = ln.next
+		ln.next = nil
 		l.spares--
 	}
 	if n := len(l.free); n > 0 {
@@ -88,7 +89,8 @@ func (l *ledger) fresh() SlotID {
 // for any number of them.
 func (l *ledger) trim() {
 	if l.spares > spareLoans+l.n/8 {
-		l.spare, l.spares = nil, 0
+		l.spare = nil
+		l.spares = 0
 	}
 }
 
@@ -97,7 +99,9 @@ func (l *ledger) trim() {
 func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
 	c.lastTag++
 	ln := l.slots[s]
-	ln.holder, ln.tag, ln.deadline = c, c.lastTag, deadline
+	ln.holder = c
+	ln.tag = c.lastTag
+	ln.deadline = deadline
 	l.link(s)
 	if l.survivors != nil {
 		l.survivors.lent(s, ln.Entry)
@@ -117,7 +121,8 @@ func (l *ledger) link(s SlotID) {
 func (l *ledger) linkToHolder(s SlotID) {
 	ln := l.slots[s]
 	c := ln.holder
-	ln.olderOf, ln.newerOf = c.newest, noSlot
+	ln.olderOf = c.newest
+	ln.newerOf = noSlot
 	if c.newest == noSlot {
 		c.oldest = s
 	} else {
@@ -133,7 +138,8 @@ func (l *ledger) linkToHolder(s SlotID) {
 func (l *ledger) append(s SlotID) {
 	ln := l.slots[s]
 	ln.extended = false
-	ln.older, ln.newer = l.newest, noSlot
+	ln.older = l.newest
+	ln.newer = noSlot
 	if l.newest == noSlot {
 		l.oldest = s
 	} else {
@@ -146,8 +152,10 @@ func (l *ledger) append(s SlotID) {
 func (l *ledger) file(s SlotID, deadline Instant) {
 	makeTree(&l.extended, newExtended)
 	ln := l.slots[s]
-	ln.deadline, ln.extended = deadline, true
-	ln.older, ln.newer = noSlot, noSlot
+	ln.deadline = deadline
+	ln.extended = true
+	ln.older = noSlot
+	ln.newer = noSlot
 	btree.ReplaceOrInsert(l.extended, extension{deadline, s})
 }
 
@@ -245,7 +253,11 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
 		deadline := ln.deadline
 		e := q.ledger.end(s)
-		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
+		missed.Seq = e.Seq
+		missed.Ref = e.Ref
+		missed.Part = e.Part
+		missed.Size = e.Size
+		missed.Failures = e.Failures + 1
 		out = append(out, missed)
 		q.roster.fix(holder)
 		q.Count.TimedOut++

@@ -45,7 +45,8 @@ func TestLedgerModel(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"attach": func(t *rapid.T) {
-				if attached++; len(r.all) < 4 {
+				attached++
+				if len(r.all) < 4 {
 					r.attach(&consumer{id: attached, prefetch: 1})
 				}
 			},
@@ -63,7 +64,8 @@ func TestLedgerModel(t *testing.T) {
 				r.fix(c)
 				want := slots
 				if n := len(free); n > 0 {
-					want, free = free[n-1], free[:n-1]
+					want = free[n-1]
+					free = free[:n-1]
 				} else {
 					slots++
 				}
@@ -78,7 +80,10 @@ func TestLedgerModel(t *testing.T) {
 				free = append(free, loans[i].slot)
 				loans = slices.Delete(loans, i, i+1)
 			},
-			"give memory back": func(*rapid.T) { l.spare, l.spares = nil, 0 }, // as trim does
+			"give memory back": func(*rapid.T) {
+				l.spare = nil
+				l.spares = 0
+			}, // as trim does
 			"extend": func(t *rapid.T) {
 				i := pick(t)
 				loans[i].deadline = now + Instant(rapid.IntRange(0, 30).Draw(t, "by"))

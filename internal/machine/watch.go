@@ -21,8 +21,10 @@ func (q *Queue) Watch(on bool) {
 // left too: a long purge does not visit its messages. q must be watched, and the result is valid until the next command.
 func (q *Queue) Ended() (keys []IDKey, all bool) {
 	w := q.watch
-	keys, all = w.ended, w.purged != q.Count.Purged
-	w.ended, w.purged = w.ended[:0], q.Count.Purged
+	keys = w.ended
+	all = w.purged != q.Count.Purged
+	w.ended = w.ended[:0]
+	w.purged = q.Count.Purged
 	return keys, all
 }
 

@@ -49,10 +49,12 @@ func (s *Stopwatch) Add(begin, end, stamp machine.Instant, weight uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Duration(end-s.since).Abs() > time.Duration(exactPeriod) {
-		s.since, s.timed = end, 0
+		s.since = end
+		s.timed = 0
 		s.full.Store(0)
 	}
-	if s.timed++; s.timed >= exactEvents && weight == 1 {
+	s.timed++
+	if s.timed >= exactEvents && weight == 1 {
 		s.full.Store(int64(stamp))
 	}
 	s.h.Add(time.Duration(end-begin), weight)

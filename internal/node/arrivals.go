@@ -43,7 +43,9 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 		if err != nil {
 			return a, err
 		}
-		now[i], total, a.Messages = got.Now, total+got.Count, append(a.Messages, got.Messages...)
+		now[i] = got.Now
+		total = total + got.Count
+		a.Messages = append(a.Messages, got.Messages...)
 	}
 	slices.Reverse(a.Messages)
 	slices.SortStableFunc(a.Messages, byArrival)
@@ -69,11 +71,14 @@ func (n *Node) arrivalsOfShards(ctx context.Context, w *machine.Whole, after str
 		for j := range a.Messages {
 			bytes += len(a.Messages[j].Message.Body)
 		}
-		tokens[i], all.Messages, all.Missed = a.Next, append(all.Messages, a.Messages...), all.Missed+a.Missed
+		tokens[i] = a.Next
+		all.Messages = append(all.Messages, a.Messages...)
+		all.Missed = all.Missed + a.Missed
 		slices.SortStableFunc(all.Messages, byArrival)
 		for len(all.Messages) > limit || len(all.Messages) > 1 && bytes-len(all.Messages[0].Message.Body) >= maxArrivalBytes {
 			bytes -= len(all.Messages[0].Message.Body)
-			if all.Messages = slices.Delete(all.Messages, 0, 1); after != "" {
+			all.Messages = slices.Delete(all.Messages, 0, 1)
+			if after != "" {
 				all.Missed++
 			}
 		}

@@ -51,12 +51,14 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 	c.QueueID = def.ID
 	overlay, atEnd := n.Placement.Overlay(def.ID), c.After.State > machine.StateDying
 	if cmp.Or(c.End, c.After.Number()) > backend.TransientSeq {
-		r, overlay = overlay, nil
+		r = overlay
+		overlay = nil
 	}
 	if r != nil && !atEnd {
 		return r, nil
 	}
-	c.After, c.End = machine.FirstPosition(machine.StateReady), 0
+	c.After = machine.FirstPosition(machine.StateReady)
+	c.End = 0
 	if overlay != nil {
 		return overlay, nil
 	}
@@ -65,7 +67,8 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 		return nil, nil
 	}
 	c.QueueID++
-	if _, r, err = n.shard(queue, c.QueueID); err != nil {
+	_, r, err = n.shard(queue, c.QueueID)
+	if err != nil {
 		return nil, err
 	}
 	return r, r.Current(ctx)
@@ -87,7 +90,8 @@ func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
 	id := all[0].def.ID
 	seqs := make([]uint64, len(all))
 	for i, q := range all {
-		if seqs[i], err = q.replica.LastSeq(ctx, q.def.ID); err != nil {
+		seqs[i], err = q.replica.LastSeq(ctx, q.def.ID)
+		if err != nil {
 			return backend.Mark{}, err
 		}
 	}

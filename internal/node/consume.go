@@ -30,7 +30,8 @@ func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOpti
 }
 
 func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
-	if names = n.queuesOf(ctx, queue); check {
+	names = n.queuesOf(ctx, queue)
+	if check {
 		_, _, err = n.find(ctx, names[0], 0)
 	}
 	return names, err
@@ -64,7 +65,8 @@ func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err er
 			def, _, err = n.shard(queue, w.First)
 			count = w.Partitions
 		}
-		if first = def.ID; err == nil && def.Inbox.Window == 0 {
+		first = def.ID
+		if err == nil && def.Inbox.Window == 0 {
 			return backend.ErrNoInbox
 		}
 		return err

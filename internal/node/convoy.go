@@ -101,7 +101,8 @@ type convoy struct {
 func (cs *convoys) start(n *Node) {
 	if n.Mode.Alone() && n.Clock.IsSystem() {
 		cs.log = n.Placement.First.Local
-		cs.from, cs.each = convoyFrom, stopEach
+		cs.from = convoyFrom
+		cs.each = stopEach
 	}
 }
 
@@ -180,18 +181,25 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		at.open = n.newConvoy(at)
 	}
 	c := at.open
-	t.convoy, t.seat = c, c.n
+	t.convoy = c
+	t.seat = c.n
 	if m.ID == "" && t.made == 0 {
 		t.made = c.made + 1 + uint64(t.seat)
 	}
 	s := &c.seats[t.seat]
-	s.message, s.body, s.ctx, s.made, s.targets = *m, body, ctx, t.made, append(s.few[:0], targets...)
-	if c.n++; c.n == convoySeats {
+	s.message = *m
+	s.body = body
+	s.ctx = ctx
+	s.made = t.made
+	s.targets = append(s.few[:0], targets...)
+	c.n++
+	if c.n == convoySeats {
 		at.open = nil
 	}
 	switch {
 	case t.done != nil && c.watched == nil:
-		c.watched, t.role = t.done, watches
+		c.watched = t.done
+		t.role = watches
 	case t.seat == 0 || t.done != nil && t.done != c.watched:
 		t.role = selects
 	default:
@@ -296,14 +304,16 @@ func (c *convoy) depart(propose local.ProposeMany) {
 	c.stop.mu.Unlock()
 
 	c.mu.Lock()
-	c.departed, c.at = true, c.node.Now()
+	c.at = c.node.Now()
+	c.departed = true
 	var wanted uint64
 	for i := range c.n {
 		if !c.seats[i].abandoned {
 			wanted |= 1 << i
 		}
 	}
-	c.coming, c.refused = wanted, wanted
+	c.coming = wanted
+	c.refused = wanted
 	for range propose(c, bits.OnesCount64(wanted)) {
 		c.refused &= c.refused - 1
 	}
@@ -354,7 +364,11 @@ func (c *convoy) Done(a engine.Answer, err error) {
 func (c *convoy) leaveLocked(i int) *syncPublish {
 	s, w := &c.seats[i], c.node.newSyncPublish(&c.seats[i].message)
 	p := &w.pub
-	p.ctx, p.made, p.at, p.began, p.targets = s.ctx, s.made, c.at, c.began, append(p.few[:0], s.targets...)
+	p.ctx = s.ctx
+	p.made = s.made
+	p.at = c.at
+	p.began = c.began
+	p.targets = append(p.few[:0], s.targets...)
 	p.abandoned.Store(s.abandoned)
 	if c.alone == nil {
 		c.alone = new([convoySeats]*syncPublish)

@@ -63,7 +63,8 @@ func (l *deathLog) flush() {
 	counts := make(map[wave]int)
 	for k, t := range l.waves {
 		if t.pending > 0 {
-			counts[k], t.pending = t.pending, 0
+			counts[k] = t.pending
+			t.pending = 0
 		}
 	}
 	l.due = false

@@ -50,7 +50,8 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 		}
 		return n.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(engine.Answer) {})
 	}
-	if err = send(how, ds); replica.RefusedForSpace(err) {
+	err = send(how, ds)
+	if replica.RefusedForSpace(err) {
 		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error {
 			return send(replica.Freeing, rest)
 		})
@@ -142,7 +143,9 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 	updated := before.QueuesOf(q.Name)
 	for i, def := range updated {
 		updated[i].Settings = q.WithDefaults()
-		updated[i].Name, updated[i].Shards, updated[i].Note = def.Name, def.Shards, def.Note
+		updated[i].Name = def.Name
+		updated[i].Shards = def.Shards
+		updated[i].Note = def.Note
 	}
 	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
 	defer end()

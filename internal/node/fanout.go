@@ -53,7 +53,8 @@ func (t *tally) WaitEnded(queue machine.QueueID, stored, duplicate bool, no mach
 }
 
 func (t *tally) tookLocked(queues int, duplicate bool) {
-	if t.taken += queues; duplicate {
+	t.taken += queues
+	if duplicate {
 		t.known += queues
 	}
 }

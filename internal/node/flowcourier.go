@@ -73,13 +73,15 @@ func (c *courier) order(from, to machine.QueueID) {
 func (c *courier) hireLocked() {
 	for c.started && len(c.line) > 0 && c.running < mostCouriers {
 		route := c.line[0]
-		c.line, c.routes[route] = c.line[1:], false
+		c.line = c.line[1:]
+		c.routes[route] = false
 		c.running++
 		c.workers.Go(func() { // ends with one parcel or with c.ctx; stop waits for it
 			c.serve(route)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if c.running--; c.routes[route] {
+			c.running--
+			if c.routes[route] {
 				c.line = append(c.line, route)
 			} else {
 				delete(c.routes, route)
@@ -135,7 +137,8 @@ func (c *courier) try(route parcelRoute) error {
 	if !ok {
 		return nil
 	}
-	if err = source.Ship(c.ctx, &parcel, target); errors.Is(err, engine.ErrQueueGone) {
+	err = source.Ship(c.ctx, &parcel, target)
+	if errors.Is(err, engine.ErrQueueGone) {
 		return errors.Join(err, p.Current(c.ctx)) // the next try finds it deleted
 	}
 	return err

@@ -65,7 +65,8 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 	var few [1]machine.QueueID
 	var headers []byte
 	for i, m := range a.Messages {
-		if m.ID = machine.StepID(a.Flow, a.Steps[i].Name); i == 0 || !sameKindOnly(&m, &a.Messages[i-1]) {
+		m.ID = machine.StepID(a.Flow, a.Steps[i].Name)
+		if i == 0 || !sameKindOnly(&m, &a.Messages[i-1]) {
 			step := m
 			step.Headers = machine.WithFlowHeaders(m.Headers, map[string]any{machine.FlowHeader: a.Flow, machine.FlowRunHeader: a.Run})
 			if err := step.ValidateHeaders(""); err != nil {
@@ -74,7 +75,8 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 			headers = step.EncodedHeaders()
 		}
 		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
-		if t.Pick(targets, m.GroupID, m.ID); len(targets) == 0 {
+		t.Pick(targets, m.GroupID, m.ID)
+		if len(targets) == 0 {
 			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
 		}
 		if !checked[targets[0]] {
@@ -127,7 +129,8 @@ func (n *Node) proposeSteps(
 	for from, to := 0, 0; err == nil && (to < len(parts) || len(calls) == 0); from = to {
 		to = commandEnd(a, parts, from)
 		piece, messages := a.FlowAddition, parts[from:to]
-		piece.Steps, piece.Close = a.Steps[from:to], a.Close && to == len(parts)
+		piece.Steps = a.Steps[from:to]
+		piece.Close = a.Close && to == len(parts)
 		if a.Parent == "" {
 			piece.Before += from
 		}
@@ -140,7 +143,8 @@ func (n *Node) proposeSteps(
 		}
 		var call *replica.PendingCall
 		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
-		if call, err = home.Begin(ctx, replica.Durably, encode); err == nil {
+		call, err = home.Begin(ctx, replica.Durably, encode)
+		if err == nil {
 			calls = append(calls, call)
 		}
 	}
@@ -157,9 +161,11 @@ func (n *Node) proposeSteps(
 		case answer.Code == machine.AnswerStale:
 			failed = errFlowChanged
 		}
-		first, stored = cmp.Or(first, failed), stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
+		first = cmp.Or(first, failed)
+		stored = stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
 	}
-	if err = cmp.Or(first, err); err != nil && stored && !errors.Is(err, engine.ErrUnknownOutcome) {
+	err = cmp.Or(first, err)
+	if err != nil && stored && !errors.Is(err, engine.ErrUnknownOutcome) {
 		return backend.HalfDone(err)
 	}
 	return err
@@ -173,7 +179,8 @@ func commandEnd(a *backend.FlowAddition, parts [][]byte, from int) (to int) {
 	}
 	bytes, edges := 0, 0
 	for to = from; to < len(parts) && to-from < machine.MaxParts; to++ {
-		bytes, edges = bytes+len(parts[to]), edges+len(a.Steps[to].After)
+		bytes = bytes + len(parts[to])
+		edges = edges + len(a.Steps[to].After)
 		if to > from && (bytes > most || edges > machine.MaxStepAfter) {
 			break
 		}
@@ -205,7 +212,8 @@ func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.Fl
 	if err != nil {
 		return report, err
 	}
-	if report, err = home.Flow(ctx, q); err != nil {
+	report, err = home.Flow(ctx, q)
+	if err != nil {
 		return report, err
 	}
 	if report.Flow.State != machine.FlowRunning {

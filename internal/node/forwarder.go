@@ -148,11 +148,13 @@ func (m *move) transfer() error {
 		}
 		m.task.copied = append(m.task.copied, id)
 	}
-	if m.targets = near; len(near) > 0 {
+	m.targets = near
+	if len(near) > 0 {
 		return m.source.Log.Propose(m)
 	}
 	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
-		if dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq); tracked {
+		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
+		if tracked {
 			dst = machine.AppendTargets(dst, m.task.copied)
 		}
 		return dst
@@ -298,9 +300,11 @@ func (f *forwarder) forward(task *forwardTask) {
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}
-	m.from, m.progress = def, m.source.DyingProgress(task.Queue, task.Seq)
+	m.progress = m.source.DyingProgress(task.Queue, task.Seq)
+	m.from = def
 	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
-	if t = f.node.Routes.Load(); behind || f.node.Placement.MayLag() && (task.missed || len(m.message.MoreKeys) > 0 || m.isUnroutable(t)) {
+	t = f.node.Routes.Load()
+	if behind || f.node.Placement.MayLag() && (task.missed || len(m.message.MoreKeys) > 0 || m.isUnroutable(t)) {
 		if err := f.node.Placement.Current(f.Ctx); err != nil {
 			f.retryLater(&m.task, err)
 			return

@@ -18,7 +18,8 @@ func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend
 	def, r, err := n.find(ctx, queue, 0)
 	var got pulled
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
-		if got, err = n.get(ctx, def, r); errors.Is(err, engine.ErrQueueGone) {
+		got, err = n.get(ctx, def, r)
+		if errors.Is(err, engine.ErrQueueGone) {
 			err = engine.ErrNotFound // it was deleted meanwhile
 		}
 	}
@@ -47,7 +48,8 @@ func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica
 	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
 		if transient, durable := overlay.Foremost(def.ID), r.Foremost(def.ID); transient.Before(&durable) {
-			first, second = overlay, r
+			first = overlay
+			second = r
 		}
 	}
 	got, err := n.getFrom(ctx, def, first)
@@ -59,7 +61,8 @@ func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica
 
 // getFrom is Get from one replica: the queue's own, or its overlay.
 func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Replica) (got pulled, err error) {
-	if got.from, err = n.pullers.consumer(ctx, def, r); err == nil {
+	got.from, err = n.pullers.consumer(ctx, def, r)
+	if err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
 	}
 	return got, err
@@ -150,7 +153,8 @@ func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, r *replic
 		return p.consumer, nil
 	}
 	p = &puller{in: ps, key: key}
-	if p.consumer, err = r.Attach(ctx, def, backend.AttachOptions{}, p); err != nil {
+	p.consumer, err = r.Attach(ctx, def, backend.AttachOptions{}, p)
+	if err != nil {
 		return nil, err
 	}
 	ps.mu.Lock()

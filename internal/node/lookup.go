@@ -83,7 +83,8 @@ var errNoOverlay = errtext.Errorf("transient: %w", engine.ErrNotFound)
 func (n *Node) findMessage(ctx context.Context, l backend.Locator) (machine.QueueID, *replica.Replica, error) {
 	def, r, err := n.findMessages(ctx, l.Queue, l.QueueID)
 	if err == nil && l.Position.Number() > backend.TransientSeq {
-		if r = n.Placement.Overlay(def.ID); r == nil {
+		r = n.Placement.Overlay(def.ID)
+		if r == nil {
 			err = errNoOverlay
 		}
 	}
@@ -128,7 +129,8 @@ func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.
 	if err != nil || now.ID == def.ID {
 		return false
 	}
-	*def, *r = now, its
+	*def = now
+	*r = its
 	return true
 }
 
@@ -171,7 +173,8 @@ func (n *Node) shardsOf(w *machine.Whole) ([]located, error) {
 	all := make([]located, w.Partitions)
 	for i := range all {
 		var err error
-		if all[i].def, all[i].replica, err = n.shard(w.Name, w.First+machine.QueueID(i)); err != nil {
+		all[i].def, all[i].replica, err = n.shard(w.Name, w.First+machine.QueueID(i))
+		if err != nil {
 			return nil, engine.ErrNotFound
 		}
 	}

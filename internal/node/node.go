@@ -69,7 +69,10 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
 	n := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
-	n.Clock, n.Log, n.Guard, n.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
+	n.Clock = opts.Clock
+	n.Guard = guard.Guard{Log: opts.Log}
+	n.Log = opts.Log
+	n.Compresses = opts.Compress
 	n.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
 	n.Bodies.Init(opts.MemoryLimit)
 	n.routeCache.seed = maphash.MakeSeed()

@@ -211,7 +211,8 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
-		if err = unroutableError(&p.message); err == nil {
+		err = unroutableError(&p.message)
+		if err == nil {
 			p.node.countUnroutable(&p.message)
 			p.began = 0
 			p.finish(nil)
@@ -219,12 +220,14 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 		}
 	}
 	if err == nil {
-		p.targets, p.at = targets, p.node.Now()
+		p.at = p.node.Now()
+		p.targets = targets
 		p.began = cmp.Or(p.began, p.at)
 		var r, other *replica.Replica
 		r, err = p.node.Placement.Target(&p.message, targets[0])
 		for _, id := range targets[1:] {
-			if other, _ = p.node.Placement.Target(&p.message, id); other != r {
+			other, _ = p.node.Placement.Target(&p.message, id)
+			if other != r {
 				before.submit()
 				p.submitLegs()
 				return nil
@@ -273,7 +276,8 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if p.message.ID == "" {
 		p.made = p.node.made.Add(1)
 	}
-	if p.began = 0; p.node.Gate.Crowded() {
+	p.began = 0
+	if p.node.Gate.Crowded() {
 		p.began = p.node.Now()
 		before.submit()
 		if r, ok := p.owner.(*relayedPublish); p.impatient || ok && !r.patient {
@@ -289,7 +293,8 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		before.submit()
 		// Without Shield, a panic in ctx would leave the waiter queued at the gate.
 		if err := p.acquire(p.node.Guard.Shield(ctx)); err != nil {
-			if p.came(); errors.Is(err, backend.ErrWouldBlock) {
+			p.came()
+			if errors.Is(err, backend.ErrWouldBlock) {
 				return err
 			}
 			return p.describe(err)
@@ -314,7 +319,8 @@ func (p *publication) approach(ctx context.Context) error {
 	for _, id := range targets {
 		if r := p.node.Placement.Of(id); r != nil {
 			near, err := r.Approach(ctx, id, p.cost())
-			if p.near = near; near || err != nil {
+			p.near = near
+			if near || err != nil {
 				return err
 			}
 		}

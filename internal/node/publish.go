@@ -50,7 +50,8 @@ func (n *Node) Publish(ctx context.Context, m machine.Message) (made machine.Mes
 	}
 	made = n.messageID(t.made)
 	if t.role == sleeps { // not in a helper: each stack frame costs a cache miss when the caller wakes
-		if t.convoy.woken.Wait(); t.convoy.allStored() {
+		t.convoy.woken.Wait()
+		if t.convoy.allStored() {
 			return made, nil
 		}
 	}
@@ -75,7 +76,9 @@ func (n *Node) newSyncPublish(m *machine.Message) *syncPublish {
 	if !ok {
 		w = &syncPublish{outcome: make(chan error, 1)}
 	}
-	w.pub.node, w.pub.owner, w.pub.message = n, w, *m
+	w.pub.owner = w
+	w.pub.node = n
+	w.pub.message = *m
 	return w
 }
 
@@ -111,7 +114,10 @@ func (n *Node) AwaitRoom(ctx context.Context) error {
 func (n *Node) publishAsync(ctx context.Context, m *machine.Message, impatient bool) *backend.Confirm {
 	a := newAsyncPublish()
 	p := &a.pub
-	p.node, p.owner, p.message, p.impatient = n, a, *m, impatient
+	p.node = n
+	p.owner = a
+	p.message = *m
+	p.impatient = impatient
 	if err := p.start(ctx, nil); err != nil {
 		p.message = machine.Message{}
 		a.confirm.Resolve(err)

@@ -37,7 +37,8 @@ func (n *Node) Submit(ctx context.Context, ms []machine.Message) []backend.Submi
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &b.items[i].pub
-		if all[i].Made = p.id(); errs != nil && errs[i] != nil {
+		all[i].Made = p.id()
+		if errs != nil && errs[i] != nil {
 			all[i].Err = errs[i]
 		} else {
 			all[i].Duplicate = p.duplicate // only a publication that has its outcome may be read
@@ -52,7 +53,10 @@ func (n *Node) publishBatch(ctx context.Context, ms []machine.Message) (*publish
 	var run memoryRun
 	for i := range ms {
 		p := &b.items[i].pub
-		p.node, p.owner, p.message, p.index = n, b, ms[i], int32(i)
+		p.node = n
+		p.owner = b
+		p.message = ms[i]
+		p.index = int32(i)
 		if err := p.start(ctx, &run); err != nil {
 			b.published(p, err)
 			continue
@@ -126,7 +130,9 @@ func (r *memoryRun) add(p *publication) {
 		p.proposeTo(target)
 		return
 	}
-	r.replica, r.log, r.ps = target, log, append(r.ps, p)
+	r.replica = target
+	r.log = log
+	r.ps = append(r.ps, p)
 	if len(r.ps) == local.MemoryAtOnce {
 		r.submit()
 	}
@@ -144,5 +150,6 @@ func (r *memoryRun) submit() {
 			}
 		}
 	}
-	r.log, r.ps = nil, r.ps[:0]
+	r.log = nil
+	r.ps = r.ps[:0]
 }

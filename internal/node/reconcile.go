@@ -40,9 +40,11 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	answered := func(a engine.Answer) {
 		result, err := machine.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
-		done.Differences, done.Newer = append(done.Differences, result.Differences...), result.Newer
+		done.Differences = append(done.Differences, result.Differences...)
+		done.Newer = result.Newer
 	}
-	if err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered); replica.RefusedForSpace(err) {
+	err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered)
+	if replica.RefusedForSpace(err) {
 		var newer uint64
 		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
 			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at machine.Instant) []byte {

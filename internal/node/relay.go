@@ -35,7 +35,10 @@ func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageI
 	r := &relayedPublish{id: machine.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
 	r.patient = patient
 	p := &r.pub
-	r.id.Stamp, p.node, p.owner, p.message = &r.stamp, n, r, m
+	p.node = n
+	p.owner = r
+	r.id.Stamp = &r.stamp
+	p.message = m
 	if err := p.start(ctx, nil); errors.Is(err, backend.ErrWouldBlock) {
 		return nil
 	} else if err != nil {

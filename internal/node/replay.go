@@ -29,7 +29,8 @@ func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcom
 	moves := make([]replayMove, len(revisions))
 	for i := 0; i < len(moves) && err == nil; i++ {
 		moves[i] = replayMove{Revision: revisions[i], node: n, outcome: &outcomes[i]}
-		if err = ctx.Err(); err == nil {
+		err = ctx.Err()
+		if err == nil {
 			err = moves[i].start(ctx)
 		}
 	}
@@ -50,12 +51,14 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	var there *replica.Replica
 	back := machine.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
 	if found, _ := m.node.Routes.Load().RouteMessage(&back); len(found) == 1 {
-		target, there = found[0], m.node.Placement.Of(found[0])
+		there = m.node.Placement.Of(found[0])
+		target = found[0]
 	}
 	if there == nil {
 		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
 	}
-	if m.source, err = m.node.holderOf(m.Locator); err != nil {
+	m.source, err = m.node.holderOf(m.Locator)
+	if err != nil {
 		return err
 	}
 	now, err := m.source.Locate(ctx, m.QueueID, m.Position)
@@ -78,7 +81,9 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 // appendMessage appends the message as it was before it died.
 func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte {
 	before := m.Message
-	before.Exchange, before.RoutingKey, before.DeliverAt = m.Deaths[0].Exchange, m.Deaths[0].RoutingKey, time.Time{}
+	before.Exchange = m.Deaths[0].Exchange
+	before.RoutingKey = m.Deaths[0].RoutingKey
+	before.DeliverAt = time.Time{}
 	return machine.AppendResumed(dst, &before, body, machine.MessageID{}, m.Deaths, m.progress)
 }
 
@@ -86,7 +91,8 @@ func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte 
 func (m *replayMove) wait(ctx context.Context) error {
 	for m.call != nil {
 		a, err := m.call.Wait()
-		if m.call = nil; err == nil {
+		m.call = nil
+		if err == nil {
 			err = m.answered(ctx, a)
 		}
 		if err != nil {
@@ -124,7 +130,10 @@ func (m *replayMove) again(ctx context.Context) error {
 	case now.Err != nil:
 		m.outcome.Failure = errtext.Errorf("message %d: %w", now.Position.Number(), now.Err)
 	default:
-		m.Position, m.Ref, m.Message, m.Deaths = now.Position, now.Entry.Ref, now.Message, now.Deaths
+		m.Position = now.Position
+		m.Ref = now.Entry.Ref
+		m.Message = now.Message
+		m.Deaths = now.Deaths
 		return m.start(ctx)
 	}
 	return nil

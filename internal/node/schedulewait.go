@@ -36,7 +36,10 @@ type scheduleWait struct {
 // start begins the wait. In a cluster it begins only when this node has joined: declarations block until then, and after a restart of all
 // nodes that can take arbitrarily long.
 func (w *scheduleWait) start(s *scheduler) {
-	w.scheduler, w.limit, w.opened, w.begun = s, s.node.opts.ScheduleWait, s.node.Clock.Own(), make(chan struct{})
+	w.opened = s.node.Clock.Own()
+	w.scheduler = s
+	w.limit = s.node.opts.ScheduleWait
+	w.begun = make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
 	if s.node.Mode.Waits() {
 		go w.begin() // ends with the join or when the scheduler stops; stop waits for it
@@ -127,7 +130,8 @@ func (w *scheduleWait) wake() {
 	w.mu.Lock()
 	for _, s := range w.awaited {
 		if s.parked {
-			s.parked, parked = false, append(parked, s.id)
+			s.parked = false
+			parked = append(parked, s.id)
 		}
 	}
 	w.mu.Unlock()
@@ -155,7 +159,8 @@ func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant)
 		if d, ok := d.(machine.Schedule); ok {
 			s := cmp.Or(w.awaited[d.Name], new(awaitedSchedule))
 			s.release(now)
-			w.awaited[d.Name], parked = s, parked || s.parked
+			w.awaited[d.Name] = s
+			parked = parked || s.parked
 		}
 	}
 	if len(w.awaited) > 2*machine.MaxSchedules {
@@ -185,6 +190,7 @@ type awaitedSchedule struct {
 // release ends the wait of s, which may be nil.
 func (s *awaitedSchedule) release(at machine.Instant) {
 	if s != nil && !s.released {
-		s.released, s.until = true, at
+		s.released = true
+		s.until = at
 	}
 }

@@ -132,7 +132,8 @@ func simChange(c *sim.Command) machine.Change {
 func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
 	var p move
 	simRead(&p, read)
-	p.message.TTL, p.message.DeliverAt = 0, time.Time{}
+	p.message.TTL = 0
+	p.message.DeliverAt = time.Time{}
 	p.deaths = machine.Bury(p.deaths, machine.Death{Queue: "elsewhere", Reason: machine.ReasonRejected, Count: 1})
 	dst = machine.AppendTargets(simChange(c).AppendTo(dst, machine.Instant(c.At)), simIDs(c.Targets))
 	return machine.AppendResumed(dst, &p.message, nil, p.made, p.deaths, simProgress(c))
@@ -229,7 +230,8 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 	out.Kept = res.Kept
 	switch code := res.Answer.Code; {
 	case code >= machine.AnswerNumber:
-		out.Code, out.Number = sim.Number, code-machine.AnswerNumber
+		out.Code = sim.Number
+		out.Number = code - machine.AnswerNumber
 	case code == machine.AnswerOK:
 		if machine.CommandKind(cmd[0]) == machine.CmdTake {
 			e, err := machine.DecodeLoanEffect(res.Answer.Data)
@@ -264,7 +266,8 @@ func (s *simSystem) effects(out *sim.Outcome) {
 		case machine.EffectFree:
 			kind = sim.Free
 		case machine.EffectWake:
-			out.Woken, out.Wake = true, int64(e.At)
+			out.Woken = true
+			out.Wake = int64(e.At)
 			continue
 		case machine.EffectActive:
 			kind = sim.Active
@@ -403,7 +406,8 @@ func TestSimRepeats(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err = other.Run(seed+100, 50); err != nil { // what a runner did before must not count
+		_, err = other.Run(seed+100, 50)
+		if err != nil { // what a runner did before must not count
 			t.Fatal(err)
 		}
 		b, err := other.Run(seed, 300)
@@ -438,7 +442,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif !q.spares", "\te.Failures += 2\n\tq.Count.Failed++\n\tif !q.spares"},
 	{"the retry limit is one too low", "internal/machine/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
 	{"a message's own retry limit is ignored", "internal/machine/retrypolicy.go", "cmp.Or(q.retryPolicyOf(e).limit, ", "cmp.Or(0, "},
-	{"a dead letter loses its progress", "internal/machine/extras.go", "string(retry), string(progress)", "string(retry), string(progress[:0])"},
+	{"a dead letter loses its progress", "internal/machine/extras.go", "x.progress = string(progress)", "x.progress = string(progress[:0])"},
 	{"the concurrency is one too high", "internal/machine/joblimits.go", "q.ledger.n >= q.Def.Concurrency", "q.ledger.n > q.Def.Concurrency"},
 	{"a cancelled consumer counts as a failure", "internal/machine/requeue.go", "bit(failed)", "bit(true)"},
 	{"a lost consumer does not count", "internal/machine/requeue.go", "bit(failed)", "bit(false)"},
@@ -462,12 +466,12 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a dead message is moved twice", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\tif res.Kept > 1 {\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a move forgets its queue that is gone", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\t{\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a circle of the dead is not seen", "internal/machine/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
-	{"a moved message keeps its TTL", "internal/machine/deadroute.go", "death.TTL, m.TTL = m.TTL, 0", "death.TTL = m.TTL"},
+	{"a moved message keeps its TTL", "internal/machine/deadroute.go", "death.TTL = m.TTL\n\tm.TTL = 0\n", "death.TTL = m.TTL\n"},
 	{"a new leader orders no moves", "internal/machine/machine.go", "more && !q.dropped", "more && q.dropped"},
 	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
 	{"purged bodies are kept", "internal/machine/purge.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},
 	{"a purge takes what is on loan", "internal/machine/purge.go", "\tn := uint64(0)\n\tfor q.ready.n > 0 {", "\tn := uint64(0)\n\tfor q.ledger.n > 0 {\n\t\tout = q.gone(q.ledger.end(q.ledger.oldest), out)\n\t\tn++\n\t}\n\tfor q.ready.n > 0 {"},
-	{"a message for several queues is in the first", "internal/machine/machine.go", "Duplicates-before\n\t\tout = m.touch(q, out)\n", "Duplicates-before\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
+	{"a message for several queues is in the first", "internal/machine/machine.go", "Duplicates - before\n\t\tout = m.touch(q, out)\n", "Duplicates - before\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
 	{"a session does not end for its last consumer", "internal/machine/nodes.go", "if gone(c.id) {\n", "if gone(c.id) && len(q.roster.all) > 1 {\n"},
 	{"a consumer of an old session attaches", "internal/machine/consumerattach.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
 	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&OnlyEmpty != 0 && q.Size() > 0", "only&OnlyEmpty != 0 && q.ready.n > 0"},
@@ -483,7 +487,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a snapshot forgets a counter", "internal/machine/snapshot.go", "&c.Released, &c.TimedOut, ", "&c.Released, "},
 	{"a snapshot ends delays", "internal/machine/snapshotdecode.go", "d := delayed{at: Instant(r.Varint()), Entry: take()}", "d := delayed{at: Instant(r.Varint() &^ (1<<62 - 1)), Entry: take()}"},
 	{"a snapshot ends deadlines", "internal/machine/snapshotdecode.go", "tag: tag, deadline: deadline, extended: extended}", "tag: tag, deadline: deadline + 1, extended: extended}"},
-	{"a snapshot forgets who was served last", "internal/machine/snapshotdecode.go", "MaxPrefetch)), r.Uvarint(), r.Uvarint()", "MaxPrefetch)), r.Uvarint(), r.Uvarint()&0"},
+	{"a snapshot forgets who was served last", "internal/machine/snapshotdecode.go", "c.turn = r.Uvarint()", "c.turn = r.Uvarint() & 0"},
 	{"each command activates a consumer", "internal/machine/singleactive.go", "\tif !q.Def.SingleActiveConsumer || q.singleActive.active != nil {\n", "\tif !q.Def.SingleActiveConsumer {\n"},
 	{"one who stands by is served", "internal/machine/consumerturns.go", "c.outstanding < c.prefetch && !c.standby", "c.outstanding < c.prefetch"},
 	{"the last to come is active next", "internal/machine/singleactive.go", "c.priority > best.priority) {", "c.priority >= best.priority) {"},

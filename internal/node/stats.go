@@ -98,7 +98,8 @@ func (n *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.Q
 	shards := make([]backend.QueueStats, def.Shards)
 	for i := range shards {
 		var ok bool
-		if shards[i], ok = n.queueStats(def.ID+machine.QueueID(i), now); !ok {
+		shards[i], ok = n.queueStats(def.ID+machine.QueueID(i), now)
+		if !ok {
 			return backend.QueueStats{}, false
 		}
 	}
@@ -134,7 +135,9 @@ func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
 	for i := range states {
 		a := &states[i]
 		s := backend.ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
-		s.Waiting, s.NoRoute, s.Held = n.scheduler.blockedBy(a), n.noRoute(&a.Schedule), n.scheduler.wait.holds(a)
+		s.Waiting = n.scheduler.blockedBy(a)
+		s.NoRoute = n.noRoute(&a.Schedule)
+		s.Held = n.scheduler.wait.holds(a)
 		if a.Due == 0 { // the scheduler has not computed it yet; this may read a time zone file
 			if tt, bad := cron.New(a.Schedule, a.Since); bad == nil {
 				a.Due = cron.Decide(a, &tt, a.Since).Next

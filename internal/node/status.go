@@ -41,8 +41,10 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 		if err != nil {
 			return t, nil, err
 		}
-		if knowsAll = knowsAll && t.KnowsAll; holder == nil || supersedes(&t, &best) {
-			best, holder = t, q.replica
+		knowsAll = knowsAll && t.KnowsAll
+		if holder == nil || supersedes(&t, &best) {
+			best = t
+			holder = q.replica
 		}
 	}
 	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil

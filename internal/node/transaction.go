@@ -53,7 +53,8 @@ func (tx *transaction) run(ctx context.Context) error {
 // id returns the generated id and the stamp of message i.
 func (tx *transaction) id(i int) machine.MessageID {
 	id := tx.first
-	if id.Number += uint64(i); id.Stamp != nil {
+	id.Number += uint64(i)
+	if id.Stamp != nil {
 		stamp := *id.Stamp
 		stamp.Seq += uint64(i)
 		id.Stamp = &stamp
@@ -108,8 +109,11 @@ func (tx *transaction) commit(ctx context.Context) error {
 // try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed
 // once more.
 func (tx *transaction) try(ctx context.Context) (again bool, err error) {
-	tx.parts, tx.indexes, tx.comesBack = tx.parts[:0], tx.indexes[:0], tx.comesBack[:0]
-	tx.replica, tx.queue = tx.ack.replica, tx.ack.settle.Queue
+	tx.parts = tx.parts[:0]
+	tx.indexes = tx.indexes[:0]
+	tx.comesBack = tx.comesBack[:0]
+	tx.replica = tx.ack.replica
+	tx.queue = tx.ack.settle.Queue
 	total := int64(0)
 	for i, m := range tx.messages {
 		tx.node.startDelay(&m)
@@ -118,7 +122,8 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 			return false, backend.RefusedBy(tx.messages, i, err)
 		}
 		if part != nil {
-			tx.parts, tx.indexes = append(tx.parts, part), append(tx.indexes, i)
+			tx.parts = append(tx.parts, part)
+			tx.indexes = append(tx.indexes, i)
 			total += int64(len(part))
 		}
 	}
@@ -216,7 +221,8 @@ func (tx *transaction) encode(ctx context.Context, m *machine.Message, made mach
 		case r == nil:
 			return nil, engine.ErrQueueGone
 		case tx.replica == nil:
-			tx.replica, tx.queue = r, id
+			tx.replica = r
+			tx.queue = id
 		case tx.replica != r, r.IsGroup && tx.byChance(id):
 			return nil, backend.ErrNotAtomic
 		}

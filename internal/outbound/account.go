@@ -123,7 +123,8 @@ func (a *Account) Split(encoded []byte) (head []byte, parts []Part) {
 		}
 		*gap = bytes.Clone(before)
 		parts = append(parts, Part{Body: n.budget.Keep(n.data, n.reload)})
-		rest, gap = after, &parts[len(parts)-1].After
+		rest = after
+		gap = &parts[len(parts)-1].After
 	}
 	a.noted = nil
 	if len(parts) == 0 {

@@ -29,7 +29,8 @@ func Compress(body []byte) *machine.Compressed {
 		c.Memory = make([]byte, most)
 	}
 	c.Block = s2.Encode(c.Memory[:cap(c.Memory)], body)
-	if c.Saved = len(body) - len(c.Block); c.Saved < len(body)/minSavingShare {
+	c.Saved = len(body) - len(c.Block)
+	if c.Saved < len(body)/minSavingShare {
 		Release(c)
 		return nil
 	}
@@ -41,7 +42,8 @@ func Release(c *machine.Compressed) {
 	if c == nil {
 		return
 	}
-	if c.Block = nil; cap(c.Memory) > maxPooledBytes {
+	c.Block = nil
+	if cap(c.Memory) > maxPooledBytes {
 		c.Memory = nil
 	}
 	compressors.Put(c)

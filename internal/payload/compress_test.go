@@ -95,7 +95,8 @@ func FuzzExpand(f *testing.F) {
 	f.Add(s2.Encode(nil, make([]byte, 5000)), 4900, 5000)
 	f.Add([]byte{}, 10, 10)
 	f.Fuzz(func(t *testing.T, block []byte, saved, room int) {
-		saved, room = min(max(saved, 0), 1<<20), min(max(room, 0), 1<<20)
+		saved = min(max(saved, 0), 1<<20)
+		room = min(max(room, 0), 1<<20)
 		cmd := sample.CompressedCommand(block, saved)
 		cmd = append(make([]byte, 0, len(cmd)+room), cmd...)
 		env, err := foundIn(cmd)

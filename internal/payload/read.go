@@ -129,7 +129,8 @@ func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, p
 	if known > maxBlindRead {
 		known = 0
 	}
-	if cmd, err = r.Log.Read(ref, known, in.room(int(size)+machine.MessageRoom)); err == nil {
+	cmd, err = r.Log.Read(ref, known, in.room(int(size)+machine.MessageRoom))
+	if err == nil {
 		err = env.Find(cmd)
 	}
 	return cmd, err
@@ -139,7 +140,8 @@ func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, p
 func (r *Reader) readPart(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
 	whole, _ := transactionBuffers.Get().(*[]byte) // the pool holds nothing else
 	defer transactionBuffers.Put(whole)
-	if *whole, err = r.Log.Read(ref, 0, (*whole)[:0]); err != nil {
+	*whole, err = r.Log.Read(ref, 0, (*whole)[:0])
+	if err != nil {
 		return nil, err
 	}
 	found, err := machine.PartOf(*whole, part)
@@ -152,7 +154,8 @@ func (r *Reader) readPart(env *machine.Envelope, in *Slab, ref engine.Ref, part 
 
 func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machine.Death, err error) {
 	if len(env.Deaths) > 0 {
-		if deaths, err = machine.DecodeDeaths(env.Deaths); err != nil {
+		deaths, err = machine.DecodeDeaths(env.Deaths)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -132,9 +132,11 @@ func (h *handlerContext) context() context.Context {
 		h.done = make(chan struct{})
 		ctx, cancel := context.WithCancelCause(deadlineParent{h}) // calls deadlineParent.AfterFunc
 		h.mu.Lock()
-		h.ctx, h.cancel = ctx, cancel
+		h.ctx = ctx
+		h.cancel = cancel
 		if !h.ended && !h.deadline.After(h.clock.Time()) {
-			h.err, h.ended = context.DeadlineExceeded, true
+			h.err = context.DeadlineExceeded
+			h.ended = true
 		}
 		expired, ended, cause := h.err != nil, h.ended, h.cause
 		if !ended {
@@ -183,7 +185,8 @@ func (h *handlerContext) setDeadline(deadline time.Time) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.deadline = deadline; h.cancel != nil && !h.ended {
+	h.deadline = deadline
+	if h.cancel != nil && !h.ended {
 		h.setTimerLocked()
 	}
 }

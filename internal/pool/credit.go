@@ -67,15 +67,19 @@ const (
 // refreshLocked reads the state of the queue. It reports whether messages wait only for their message groups.
 func (c *credit) refreshLocked() (grouped bool) {
 	b, ok := c.queueState()
-	if c.backlog = 0; !ok {
+	c.backlog = 0
+	if !ok {
 		return false
 	}
-	c.backlog, c.rateOpens = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog), b.Opens
+	c.backlog = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog)
+	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
 	c.eager = len(c.p.w.lanes) == 1 || b.NoWait || c.p.w.Priority > 0
-	c.requeueCost, c.polled = 0, false
+	c.requeueCost = 0
+	c.polled = false
 	if b.Charged {
-		c.requeueCost, c.polled = 1, !c.eager && b.Refill >= minPolledRefill
+		c.requeueCost = 1
+		c.polled = !c.eager && b.Refill >= minPolledRefill
 	}
 	return b.Grouped
 }
@@ -118,7 +122,8 @@ func (c *credit) claimLocked(n int) {
 
 // dropClaimsLocked frees the handlers that wait for this queue to serve others.
 func (c *credit) dropClaimsLocked() {
-	c.backlog, c.spare = 0, c.spare+c.claims
+	c.backlog = 0
+	c.spare = c.spare + c.claims
 	c.claimLocked(-c.claims)
 }
 

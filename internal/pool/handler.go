@@ -29,7 +29,8 @@ type Job struct {
 func (w *Work) handle(l *lane, j *Job) {
 	d, timeout := j.Lease, cmp.Or(j.Timeout, w.Timeout)
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
-	if ctx.lease = d; !w.begin(ctx) {
+	ctx.lease = d
+	if !w.begin(ctx) {
 		d.abandonRemoved()
 		return // closing the consumer requeues it
 	}
@@ -123,7 +124,8 @@ func (w *Work) call(ctx context.Context, j *Job, r *result) {
 			w.Log.Error("a handler ended its goroutine", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt)
 		}
 	}()
-	if err = w.Handler(ctx, j.Delivery); err == nil {
+	err = w.Handler(ctx, j.Delivery)
+	if err == nil {
 		*r = result{verdict: machine.VerdictAck}
 	} else {
 		r.classify(err)

@@ -34,12 +34,14 @@ func (w *Work) newLane(ctx context.Context, name, queue string, signal backend.S
 	l := &lane{Receiver: Receiver{Signal: signal}, w: w, name: name}
 	opts := backend.AttachOptions{Prefetch: int32(w.Prefetch), Priority: int32(w.Priority)}
 	if p := w.pool; p != nil {
-		opts.Credit, l.allCredits = p.initial, [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
+		l.allCredits = [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
+		opts.Credit = p.initial
 	}
 	if err := l.Attach(ctx, w.Source, queue, opts, l); err != nil {
 		return nil, err
 	}
-	l.extender, l.times = newExtender(l), w.HandlerTimes(l.Info.Queue.ID)
+	l.extender = newExtender(l)
+	l.times = w.HandlerTimes(l.Info.Queue.ID)
 	return l, nil
 }
 
@@ -58,7 +60,9 @@ func (l *lane) Ended(err error) {
 	w := l.w
 	w.mu.Lock()
 	if w.lost == nil {
-		w.lost, w.lostIn, w.interrupted = err, l, len(w.running) > 0
+		w.lost = err
+		w.lostIn = l
+		w.interrupted = len(w.running) > 0
 	}
 	w.mu.Unlock()
 	w.cancelHandlers(err)

@@ -39,7 +39,9 @@ type Lease struct {
 
 // Open initializes l for a delivery whose message has the given id.
 func (l *Lease) Open(c backend.Consumer, d *backend.Delivery, id string) {
-	l.Consumer, l.Ticket, l.id = c, d.Ticket, id
+	l.Consumer = c
+	l.Ticket = d.Ticket
+	l.id = id
 	l.deadline.Store(int64(d.Deadline))
 }
 
@@ -84,7 +86,8 @@ func (l *Lease) Settle(v machine.Verdict, pause time.Duration, note string) erro
 	}
 	err := l.begin(context.Background())
 	if err == nil {
-		if err = l.Consumer.Ack(l.Ticket); err != nil {
+		err = l.Consumer.Ack(l.Ticket)
+		if err != nil {
 			l.reopen()
 		}
 	}
@@ -96,12 +99,15 @@ func (l *Lease) Send(ctx context.Context, s *backend.Settlement) error {
 	if err := l.begin(ctx); err != nil {
 		return err
 	}
-	s.Ticket, s.Note, s.Result = l.Ticket, machine.ClipNote(s.Note), l.Result.Load()
+	s.Ticket = l.Ticket
+	s.Note = machine.ClipNote(s.Note)
+	s.Result = l.Result.Load()
 	accepted, err := l.Consumer.Settle(ctx, *s)
 	if !accepted {
 		l.reopen()
 	} else if s.Verdict != machine.VerdictAck && s.Verdict != machine.VerdictDone {
-		l.verdict, l.note = s.Verdict, s.Note
+		l.verdict = s.Verdict
+		l.note = s.Note
 		l.unacked.Store(true)
 	}
 	return err

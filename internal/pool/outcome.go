@@ -23,11 +23,13 @@ func (r *result) classify(err error) {
 	var retry RetryAfter
 	switch {
 	case errors.As(err, &reject):
-		r.verdict, r.backoff = machine.VerdictReject, 0
+		r.verdict = machine.VerdictReject
+		r.backoff = 0
 	case errors.As(err, &retry):
 		r.backoff = retry.Pause
 	case errors.Is(err, backend.ErrUnknownKind): // Mux has already released it, unless that failed
-		r.verdict, r.backoff = machine.VerdictRelease, maxUnknownDelay
+		r.verdict = machine.VerdictRelease
+		r.backoff = maxUnknownDelay
 	}
 }
 
@@ -90,16 +92,19 @@ func (l *Lease) Outcome(err error) (JobEnd, error) {
 	case why.Removed():
 		return EndAborted, err
 	case why == backend.ByDeadline:
-		if r.verdict = machine.VerdictNack; err == nil {
+		r.verdict = machine.VerdictNack
+		if err == nil {
 			err = errTooLate
 		}
 	case l.unacked.Load():
-		if r.verdict = l.verdict; err == nil && l.note != "" {
+		r.verdict = l.verdict
+		if err == nil && l.note != "" {
 			err = errors.New(l.note)
 		}
 	case err != nil && l.state.Load() != leaseSettled:
 		r = result{verdict: machine.VerdictNack, backoff: -1}
-		if r.classify(err); l.lane != nil && (isClosed(l.lane.w.canceled) || l.lane.w.stopped(&r, err)) {
+		r.classify(err)
+		if l.lane != nil && (isClosed(l.lane.w.canceled) || l.lane.w.stopped(&r, err)) {
 			r.verdict = machine.VerdictRelease
 		}
 	}

@@ -26,7 +26,8 @@ func (p *pool) planLocked(last *credit) {
 		case c.lane.aside.Load():
 			c.spare = 0
 		case c.polled:
-			if c.spare = 0; idle > 0 {
+			c.spare = 0
+			if idle > 0 {
 				p.afterLocked(timerPoll, c.nextPoll(), nil)
 			}
 		case c.spare > idle:

@@ -85,7 +85,8 @@ func (p *pool) open(all shares) {
 }
 
 func (p *pool) adoptLocked(c *credit) {
-	c.lane.credits, p.credits = append(c.lane.credits, c), append(p.credits, c)
+	c.lane.credits = append(c.lane.credits, c)
+	p.credits = append(p.credits, c)
 	c.refreshLocked()
 }
 
@@ -130,7 +131,8 @@ func (p *pool) wake() { p.signal.Wake() }
 func (p *pool) take() (a assigned, ok bool) {
 	for {
 		p.mu.Lock()
-		if ok = p.taken < len(p.ready); ok {
+		ok = p.taken < len(p.ready)
+		if ok {
 			a = p.ready[p.taken]
 			p.taken++
 		}
@@ -218,7 +220,8 @@ func (p *pool) step() bool {
 		p.mu.Unlock()
 		return false
 	}
-	p.started, p.offered = p.started[:0], p.offered[:0]
+	p.started = p.started[:0]
+	p.offered = p.offered[:0]
 	for _, s := range p.shares {
 		for _, l := range s.lanes {
 			p.collectLocked(l)
@@ -233,7 +236,8 @@ func (p *pool) step() bool {
 	after := p.requeue(excess)
 	if len(p.started) > 0 {
 		p.mu.Lock()
-		p.ready, p.taken = slices.Delete(p.ready, 0, p.taken), 0
+		p.ready = slices.Delete(p.ready, 0, p.taken)
+		p.taken = 0
 		for _, a := range p.started {
 			a.after = after
 			p.ready = append(p.ready, a)
@@ -325,7 +329,8 @@ func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
 	}
 	p.timers[timer] = p.w.Clock.AfterFunc(d, func() {
 		p.mu.Lock()
-		if p.timers[timer] = nil; f != nil {
+		p.timers[timer] = nil
+		if f != nil {
 			f()
 		}
 		p.mu.Unlock()

@@ -45,7 +45,10 @@ var busyWays = map[string]struct {
 func whileBusy(t *testing.T, q bourse.Queue, f func(t *testing.T, b *bourse.Broker, p *busyPool)) {
 	for name, way := range busyWays {
 		t.Run(name, func(t *testing.T) {
-			q.Name, q.Shards, q.MaxRetries, q.AckDeadline = "q", way.shards, bourse.NoRetry, 24*time.Hour
+			q.Name = "q"
+			q.Shards = way.shards
+			q.MaxRetries = bourse.NoRetry
+			q.AckDeadline = 24 * time.Hour
 			bubble(t, bourse.Options{}, []bourse.Declaration{q, bourse.Queue{Name: "other"}}, func(t *testing.T, b *bourse.Broker) {
 				freed := make(chan struct{})
 				p := &busyPool{free: sync.OnceFunc(func() { close(freed) })}

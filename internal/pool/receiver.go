@@ -20,7 +20,8 @@ func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue stri
 	if err != nil {
 		return errtext.Errorf("subscribe to %.255q: %w", queue, err)
 	}
-	r.Consumer, r.Info = c, c.Info()
+	r.Info = c.Info()
+	r.Consumer = c
 	return nil
 }
 

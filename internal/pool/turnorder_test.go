@@ -16,7 +16,8 @@ type scriptedConsumer struct {
 
 func (c *scriptedConsumer) Peek() (backend.Delivery, bool) {
 	has := c.buffered > 0
-	c.buffered, c.arriving = c.buffered+c.arriving, 0
+	c.buffered = c.buffered + c.arriving
+	c.arriving = 0
 	return backend.Delivery{}, has
 }
 
@@ -30,7 +31,8 @@ func (c *scriptedConsumer) Take(dst []backend.Delivery, limit int) ([]backend.De
 func TestADeliveryThatArrivesDuringAPassWaitsForItsTurn(t *testing.T) {
 	due, later := &scriptedConsumer{}, &scriptedConsumer{arriving: 1}
 	first, second := &lane{Receiver: Receiver{Consumer: due}}, &lane{Receiver: Receiver{Consumer: later}}
-	first.asking, first.awaited = true, true
+	first.asking = true
+	first.awaited = true
 	order := &turns{shares: shares{{lanes: []*lane{first}, stride: 2}, {lanes: []*lane{second}, stride: 2, due: 1}}}
 	take := func() *lane {
 		l, err := order.takeLocked(new(Job))

@@ -75,7 +75,8 @@ func (t *turns) wait(ctx context.Context, last *lane, j *Job) (l *lane, err erro
 	t.free++
 	for l == nil && err == nil {
 		t.unparkLocked()
-		if l, err = t.takeLocked(j); l == nil {
+		l, err = t.takeLocked(j)
+		if l == nil {
 			t.mu.Unlock()
 			select {
 			case <-t.signal:
@@ -85,7 +86,8 @@ func (t *turns) wait(ctx context.Context, last *lane, j *Job) (l *lane, err erro
 			t.mu.Lock()
 		}
 	}
-	if t.free--; t.free == 0 && t.stop == nil && !t.closed {
+	t.free--
+	if t.free == 0 && t.stop == nil && !t.closed {
 		t.stop = t.w.Clock.AfterFunc(stallTimeout, t.parkWaiting)
 	}
 	return l, err
@@ -121,7 +123,8 @@ func (t *turns) takeLocked(j *Job) (*lane, error) {
 func (t *turns) pollLocked(l *lane, j *Job, limit int) (bool, error) {
 	ok, err := l.poll(j, limit)
 	if ok && l.taken < l.Info.Prefetch {
-		if l.taken++; l.taken == l.Info.Prefetch {
+		l.taken++
+		if l.taken == l.Info.Prefetch {
 			t.starting = slices.DeleteFunc(t.starting, func(other *lane) bool { return other == l })
 		}
 	}
@@ -136,7 +139,8 @@ func (t *turns) suspectLocked() (first *lane) {
 	for _, l := range t.starting {
 		h, ok := l.Consumer.Peek()
 		if ok && h.Failures > 0 && (first == nil || h.Failures < fewest || h.Failures == fewest && fewest%2 == 1) {
-			first, fewest = l, h.Failures
+			first = l
+			fewest = h.Failures
 		}
 	}
 	return first
@@ -160,7 +164,8 @@ func (t *turns) awaitsLocked(before shares) (awaits bool) {
 func (t *turns) awaitLocked(l *lane, f func()) {
 	end := func(returned bool) {
 		t.mu.Lock()
-		l.awaited, l.asking = false, l.asking && !returned
+		l.awaited = false
+		l.asking = l.asking && !returned
 		t.mu.Unlock()
 		t.signal.Wake()
 	}
@@ -178,7 +183,8 @@ func (t *turns) awaitLocked(l *lane, f func()) {
 func (t *turns) parkWaiting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.stop = nil; t.closed || t.free > 0 {
+	t.stop = nil
+	if t.closed || t.free > 0 {
 		return
 	}
 	for _, l := range t.w.lanes {
@@ -195,7 +201,9 @@ func (t *turns) parkWaiting() {
 func (t *turns) parkLocked(l *lane) {
 	wanted := make(chan struct{})
 	if resumed := l.park(wanted); resumed != nil {
-		l.wanted, l.resumed, t.parked = wanted, resumed, append(t.parked, l)
+		t.parked = append(t.parked, l)
+		l.wanted = wanted
+		l.resumed = resumed
 	}
 }
 
@@ -216,7 +224,8 @@ func (t *turns) close() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed = true; t.stop != nil {
+	t.closed = true
+	if t.stop != nil {
 		t.stop()
 	}
 }

@@ -36,7 +36,8 @@ func (o *turnsTaken) handle(ctx context.Context, d *bourse.Delivery) error {
 func (o *turnsTaken) take() (order string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	order, o.order = o.order, ""
+	order = o.order
+	o.order = ""
 	return order
 }
 
@@ -195,7 +196,8 @@ func TestWorkQueuesPoisonDiesAlone(t *testing.T) {
 					return takes(ctx, time.Hour)
 				}, bourse.WorkOptions{Prefetch: i / 3})
 				synctest.Wait()
-				if over = !kills.Load(); over {
+				over = !kills.Load()
+				if over {
 					require.Equal(t, []string{"poison"}, drain(t, b, bourse.ParkingQueue))
 				}
 				fs = crashed(fs)

@@ -46,6 +46,7 @@ func (all shares) servedEarly(s *share) {
 func (all shares) postpone(i int, due int64) {
 	s := all[i]
 	for s.due = due; i+1 < len(all) && all[i+1].due <= s.due; i++ {
-		all[i], all[i+1] = all[i+1], s
+		all[i] = all[i+1]
+		all[i+1] = s
 	}
 }

@@ -241,7 +241,8 @@ func (w *Work) subscribe(ctx context.Context) error {
 	for i, q := range w.Queues {
 		var err error
 		// Report a missing queue before any other one has delivered messages.
-		if all[i], err = w.Source.Resolve(ctx, q.Name, len(w.Queues) > 1); err != nil {
+		all[i], err = w.Source.Resolve(ctx, q.Name, len(w.Queues) > 1)
+		if err != nil {
 			return errtext.Errorf("work on %.255q: %w", q.Name, err)
 		}
 		lanes += len(all[i])
@@ -260,10 +261,13 @@ func (w *Work) subscribe(ctx context.Context) error {
 				_ = w.unsubscribe() // the first error says more
 				return err
 			}
-			l.share, w.lanes, order[i].lanes = order[i], append(w.lanes, l), append(order[i].lanes, l)
+			l.share = order[i]
+			w.lanes = append(w.lanes, l)
+			order[i].lanes = append(order[i].lanes, l)
 		}
 	}
-	if order.begin(); w.pool != nil {
+	order.begin()
+	if w.pool != nil {
 		w.pool.open(order)
 	} else if lanes > 1 {
 		w.turns = newTurns(w, order, signal)
@@ -290,7 +294,8 @@ func (w *Work) unsubscribe() error {
 		})
 	}
 	closing.Wait()
-	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	if len(errs) == 1 {
 		return errs[0]
 	}
 	return errors.Join(errs...)

@@ -229,7 +229,10 @@ func (ws *Workers) Drain() {
 
 // RunOnce handles the next message of a's only queue. It tries the shards of a sharded queue in order.
 func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
-	a.once, a.Pooled, a.Concurrency, a.Prefetch = true, false, 1, 1
+	a.once = true
+	a.Pooled = false
+	a.Concurrency = 1
+	a.Prefetch = 1
 	safe := ws.Guard.Shield(ctx)
 	names, err := ws.Source.Resolve(safe, a.Queues[0].Name, false)
 	if err != nil {

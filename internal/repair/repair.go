@@ -57,7 +57,8 @@ func Run(ctx context.Context, files storage.FS, shadow func() storage.FS, dir st
 	if err := r.salvage(ctx, files, dir, false); err != nil {
 		return fail(err)
 	}
-	if r.Messages, bad, err = verify(ctx, shadow(), dir); err == nil && bad > 0 {
+	r.Messages, bad, err = verify(ctx, shadow(), dir)
+	if err == nil && bad > 0 {
 		err = errtext.Errorf("%w: %d messages cannot be read", engine.ErrStorage, bad)
 	}
 	if err != nil {
@@ -89,7 +90,8 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 				return
 			}
 		}
-		if missing = missing || d.Records > 0; missing && restored {
+		missing = missing || d.Records > 0
+		if missing && restored {
 			s.Begin()
 		}
 		r.note(s.M.Topology, d)
@@ -143,13 +145,15 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	} else {
 		remember(s, how)
 	}
-	if restored = true; missing {
+	restored = true
+	if missing {
 		s.Begin()
 	}
 	if err := log.Replay(func(batch []storage.Committed) error { return replaySalvaged(ctx, s, log, batch) }); err != nil {
 		return err
 	}
-	r.Repeats, r.Parked = s.Again, s.Homeless
+	r.Repeats = s.Again
+	r.Parked = s.Homeless
 	if err := r.discard(ctx, s, log); err != nil {
 		return err
 	}
@@ -180,7 +184,8 @@ func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.
 		d := log.DamageAt(storage.Position(m.Entry.Ref))
 		loss := Loss{File: d.File, Offset: d.Offset}
 		r.Losses = slices.DeleteFunc(r.Losses, func(known Loss) bool { return known == loss })
-		loss.Queue, loss.Records = queue, 1
+		loss.Queue = queue
+		loss.Records = 1
 		for _, cmd := range d.Payloads() {
 			loss.ID = idIn(cmd, m.Entry.Part)
 		}
@@ -222,7 +227,8 @@ func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, 
 		if c.Stream > firstReplica { // 0: it is no longer known
 			return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
 		}
-		if kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0]); kept > 0 {
+		kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0])
+		if kept > 0 {
 			log.Keep(c.Pos, kept)
 		}
 		for j := range out {

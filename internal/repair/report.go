@@ -55,8 +55,11 @@ func idIn(cmd []byte, part uint8) string {
 	err := error(nil)
 	if part == 0 {
 		err = e.Find(cmd)
-	} else if cmd, err = machine.PartOf(cmd, part); err == nil {
-		err = e.FindIn(cmd)
+	} else {
+		cmd, err = machine.PartOf(cmd, part)
+		if err == nil {
+			err = e.FindIn(cmd)
+		}
 	}
 	if err != nil {
 		return ""

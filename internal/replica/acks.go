@@ -34,10 +34,14 @@ func (a *acks) fence() {
 func (a *acks) takeLocked(c *Consumer) *ackRecord {
 	rec := &ackRecord{consumer: c}
 	if n := len(a.idle); n > 0 {
-		rec, a.idle = a.idle[n-1], a.idle[:n-1]
+		rec = a.idle[n-1]
+		a.idle = a.idle[:n-1]
 	}
 	rec.uses++
-	rec.open, rec.room, rec.last, rec.list = true, max(a.room, minAckRoom), 0, rec.list[:0]
+	rec.open = true
+	rec.room = max(a.room, minAckRoom)
+	rec.last = 0
+	rec.list = rec.list[:0]
 	return rec
 }
 
@@ -66,7 +70,8 @@ type ackRecord struct {
 // add puts an ack into the record, if there is room.
 func (rec *ackRecord) add(tag uint64, slot machine.SlotID) bool {
 	n := len(rec.list)
-	if rec.list = machine.AppendAck(rec.list, tag, rec.last, slot); len(rec.list) > rec.room {
+	rec.list = machine.AppendAck(rec.list, tag, rec.last, slot)
+	if len(rec.list) > rec.room {
 		rec.list = rec.list[:n]
 		return false
 	}
@@ -116,7 +121,8 @@ func (c *Consumer) ackAsync(log *local.Log, tag uint64, slot machine.SlotID) err
 			a.mu.Unlock()
 			return nil
 		}
-		a.open, a.room = nil, min(4*rec.room, machine.MostAckRoom)
+		a.open = nil
+		a.room = min(4*rec.room, machine.MostAckRoom)
 	}
 	rec := a.takeLocked(c)
 	uses, fences := rec.uses, a.fences

@@ -19,7 +19,8 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 		}
 		var res machine.Applied
 		res, r.out = r.m.Apply(e.Ref, e.Cmd, r.out[:0])
-		e.Answer, r.index = res.Answer, e.Index
+		e.Answer = res.Answer
+		r.index = e.Index
 		if res.Kept > 0 {
 			bodies.Keep(e.Ref, res.Kept)
 		}
@@ -126,7 +127,8 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 			if r.session.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
 				continue
 			}
-			if r.timer.tick = e.At; r.timer.tick != 0 {
+			r.timer.tick = e.At
+			if r.timer.tick != 0 {
 				r.timer.tick -= r.m.Ahead
 			}
 			r.setTimerLocked()
@@ -193,7 +195,8 @@ func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect, ahead, now machi
 	c.incoming = append(c.incoming, c.deliveryOf(e, ahead))
 	c.lastTag = e.Tag
 	l := &c.incoming[len(c.incoming)-1]
-	if l.Recall = recallAt(l.Deadline, e.At-now); l.Recall < c.alarm {
+	l.Recall = recallAt(l.Deadline, e.At-now)
+	if l.Recall < c.alarm {
 		r.setAlarmLocked(c, l.Recall)
 	}
 }

@@ -47,7 +47,8 @@ type Arrivals struct {
 
 var askArrivals = newQuestion("arrivals", func(r *Replica, ctx context.Context, req ArrivalsRequest) (a Arrivals, _ error) {
 	was, bytes := req.After, 0
-	if a.Now = r.follow(req.Queue); was.Seq > a.Now.Seq || was.Count > a.Now.Count { // the queue was recreated
+	a.Now = r.follow(req.Queue)
+	if was.Seq > a.Now.Seq || was.Count > a.Now.Count { // the queue was recreated
 		was = Arrived{}
 	}
 	a.Count = a.Now.Count - was.Count
@@ -102,7 +103,8 @@ func (r *Replica) follow(id machine.QueueID) Arrived {
 			r.arrivals.queues[id] = &followed{}
 		}
 		if f := r.arrivals.queues[id]; f != nil {
-			f.until, r.arrivals.until = now+followFor, now+followFor
+			f.until = now + followFor
+			r.arrivals.until = now + followFor
 		}
 	}
 	return Arrived{q.NextSeq - 1, q.Count.Enqueued}
@@ -144,7 +146,8 @@ func (r *Replica) arrival(ctx context.Context, id machine.QueueID, seq uint64) (
 	m = backend.Browsed{Item: machine.Item{Position: machine.Position{Seq: seq}}, QueueID: id}
 	r.mu.Lock()
 	if f := r.arrivals.queues[id]; f != nil {
-		m.Entry, m.Offset = f.entries[seq%followedEntries], r.m.Offset
+		m.Entry = f.entries[seq%followedEntries]
+		m.Offset = r.m.Offset
 	}
 	if q := r.m.Queues[id]; q != nil {
 		m.Shard = q.Def.ShardName()

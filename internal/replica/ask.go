@@ -38,7 +38,8 @@ func newQuestion[A, R any](name string, run func(*Replica, context.Context, A) (
 		in := wire.NewReader(arguments)
 		var out reply[R]
 		a, err := codec.Read[A](&in)
-		if out.Err = err; err == nil {
+		out.Err = err
+		if err == nil {
 			out.Result, out.Err = run(r, ctx, a)
 		}
 		return codec.Append(nil, out)
@@ -52,12 +53,14 @@ func (q question[A, R]) ask(ctx context.Context, r *Replica, a A) (result R, err
 		moves := r.moves.Load()
 		if isGuest(moves) {
 			log, _ := r.Log.(engine.Asker) // only such a log calls Visit
-			if result, err = q.askHost(ctx, r, log, a); errors.Is(err, engine.ErrMoved) {
+			result, err = q.askHost(ctx, r, log, a)
+			if errors.Is(err, engine.ErrMoved) {
 				continue
 			}
 			return result, r.OrGone(err)
 		}
-		if result, err = q.run(r, ctx, a); r.moves.Load() == moves {
+		result, err = q.run(r, ctx, a)
+		if r.moves.Load() == moves {
 			return result, err
 		}
 	}

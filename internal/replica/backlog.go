@@ -51,22 +51,30 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	switch q := r.m.Queues[c.queue.ID]; {
 	case r.IsGuest():
 		def, _ := c.env.Routes.Load().QueueByID(c.queue.ID)
-		if b.NoWait = def.TTL == machine.NoWait; v.opens != 0 && v.opens <= c.env.Now() { // no command tells the host when a Rate opens
-			v.deliverable, v.opens = 1, 0
+		b.NoWait = def.TTL == machine.NoWait
+		if v.opens != 0 && v.opens <= c.env.Now() { // no command tells the host when a Rate opens
+			v.deliverable = 1
+			v.opens = 0
 		}
 	case q == nil:
 		return b, false
 	default:
-		v, b.NoWait = r.backlogLocked(q, from.id), q.Def.TTL == machine.NoWait
+		v = r.backlogLocked(q, from.id)
+		b.NoWait = q.Def.TTL == machine.NoWait
 		rate := q.Def.Rate
-		if b.Charged = rate.Deliveries != 0 && r.m.Rules() < machine.RulesJobs; b.Charged {
+		b.Charged = rate.Deliveries != 0 && r.m.Rules() < machine.RulesJobs
+		if b.Charged {
 			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(machine.MaxDelay)))
 		}
 		if c.merged.Load() != nil {
 			b.Next = r.foremostLocked(c.queue.ID)
 		}
 	}
-	b.Deliverable, b.Buffered, b.Unacked, b.Opens, b.Grouped = v.deliverable, from.buffered(), v.unacked, v.opens, v.grouped
+	b.Buffered = from.buffered()
+	b.Deliverable = v.deliverable
+	b.Unacked = v.unacked
+	b.Opens = v.opens
+	b.Grouped = v.grouped
 	return b, true
 }
 
@@ -89,7 +97,8 @@ func (c *Consumer) Peers() (n int, room bool) {
 	r := cmp.Or(c.Replica.Base, c.Replica)
 	r.Look(func(m *machine.Machine) {
 		if r.IsGuest() {
-			n, room = c.visitor.view.peers, c.visitor.view.room
+			n = c.visitor.view.peers
+			room = c.visitor.view.room
 		} else if q := m.Queues[c.queue.ID]; q != nil {
 			n, room = peersOf(q, c.id)
 		}

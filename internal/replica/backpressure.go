@@ -261,7 +261,8 @@ func (r *Replica) admitLocked(full *fullQueue) {
 func fitting(q *machine.Queue, sizes iter.Seq[uint32]) (n int) {
 	bytes := int64(0)
 	for size := range sizes {
-		if bytes += int64(size); q != nil && !q.HasRoom(int64(n+1), bytes) {
+		bytes += int64(size)
+		if q != nil && !q.HasRoom(int64(n+1), bytes) {
 			break
 		}
 		n++
@@ -306,7 +307,8 @@ func (r *Replica) askForRoomLocked(full *fullQueue, sizes []uint32) {
 		n, _ := askRoom.ask(ctx, r, roomFor{full.queue, sizes, true})
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if full.asking = false; r.fullQueues[full.queue] == full && !r.closing {
+		full.asking = false
+		if r.fullQueues[full.queue] == full && !r.closing {
 			r.proposeFirstLocked(full, n)
 			r.admitLocked(full)
 		}
@@ -337,7 +339,8 @@ func (r *Replica) proposeTogether(batch []*Waiter) {
 		w.publish.Pin()
 		err := errGaveUp
 		if !w.publish.Abandoned() {
-			w.first, w.body = first, r.Compress(w.message.Body)
+			w.body = r.Compress(w.message.Body)
+			w.first = first
 			body := w.body
 			err = r.Log.Propose(w)
 			payload.Release(body) // not w.body: w may have been proposed again by now

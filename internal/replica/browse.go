@@ -56,7 +56,8 @@ func (r *Replica) browse(
 	var offset machine.Instant
 	if !r.inQueue(cur.QueueID, func(q *machine.Queue) {
 		cur.End = cmp.Or(cur.End, q.NextSeq)
-		since, offset = req.Since.Last(cur.QueueID, cur.End), r.m.Offset
+		since = req.Since.Last(cur.QueueID, cur.End)
+		offset = r.m.Offset
 		items, cur.After = q.Look(cur.After.SkipTo(since), req.States, machine.BrowsePage, items)
 	}) {
 		return page, cur, engine.ErrQueueGone
@@ -76,9 +77,12 @@ func (r *Replica) browse(
 		page = append(page, backend.Browsed{Item: *item, QueueID: cur.QueueID, Offset: offset})
 		if !r.fill(&page[len(page)-1]) {
 			page = page[:len(page)-1]
-		} else if bytes += int64(item.Entry.Size); bytes >= backend.PageBytes || len(page)-before == req.Limit {
-			cur.After = item.Position
-			break
+		} else {
+			bytes += int64(item.Entry.Size)
+			if bytes >= backend.PageBytes || len(page)-before == req.Limit {
+				cur.After = item.Position
+				break
+			}
 		}
 	}
 	return page, cur, nil
@@ -131,7 +135,8 @@ func (r *Replica) locate(id machine.QueueID, p machine.Position) (m backend.Brow
 	r.inQueue(id, func(q *machine.Queue) {
 		err = engine.ErrNotFound
 		if now, _, ok := q.Locate(p); ok {
-			m, err = backend.Browsed{Item: q.ItemAt(now), QueueID: id, Offset: r.m.Offset}, nil
+			m = backend.Browsed{Item: q.ItemAt(now), QueueID: id, Offset: r.m.Offset}
+			err = nil
 		}
 	})
 	return m, err
@@ -140,10 +145,13 @@ func (r *Replica) locate(id machine.QueueID, p machine.Position) (m backend.Brow
 // fill reads the content of m, or sets m.Err. It returns false if the read failed because the message has been removed or replaced.
 func (r *Replica) fill(m *backend.Browsed) bool {
 	var err error
-	if m.Deaths, err = r.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, &m.Message); err == nil {
+	m.Deaths, err = r.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, &m.Message)
+	if err == nil {
 		return true
 	}
-	m.Message, m.Deaths, m.Err = machine.Message{}, nil, errtext.Errorf("%w: %w", backend.ErrUnreadable, err)
+	m.Err = errtext.Errorf("%w: %w", backend.ErrUnreadable, err)
+	m.Message = machine.Message{}
+	m.Deaths = nil
 	now, err := r.locate(m.QueueID, m.Position)
 	return err == nil && now.Entry.Ref == m.Entry.Ref
 }

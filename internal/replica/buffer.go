@@ -33,7 +33,8 @@ func (c *Consumer) push() {
 	switch {
 	case c.ended != nil || c.leaving != 0:
 	case c.first == len(c.buffer):
-		c.buffer, c.incoming, c.first = c.incoming, c.buffer, 0
+		c.buffer, c.incoming = c.incoming, c.buffer
+		c.first = 0
 	default:
 		if c.first > 0 && len(c.buffer)+len(c.incoming) > cap(c.buffer) {
 			c.buffer = c.buffer[:copy(c.buffer, c.buffer[c.first:])]
@@ -98,7 +99,8 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 	if j := c.merged.Load(); j != nil {
 		return c.popMerged(j, dst, limit), nil
 	}
-	if dst = c.popLocked(dst, limit); len(c.buffer) > 0 {
+	dst = c.popLocked(dst, limit)
+	if len(c.buffer) > 0 {
 		c.wake() // there is more, for another goroutine
 	}
 	return dst, nil
@@ -107,8 +109,10 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 func (c *Consumer) popLocked(dst []backend.Delivery, limit int) []backend.Delivery {
 	n := min(limit, len(c.buffer)-c.first)
 	dst = append(dst, c.buffer[c.first:c.first+n]...)
-	if c.first += n; c.first == len(c.buffer) {
-		c.buffer, c.first = c.buffer[:0], 0
+	c.first += n
+	if c.first == len(c.buffer) {
+		c.buffer = c.buffer[:0]
+		c.first = 0
 	}
 	return dst
 }
@@ -144,7 +148,8 @@ func (c *Consumer) putBack(rest []backend.Delivery) {
 	for i := range rest {
 		rest[i].Recall = machine.Never
 	}
-	c.buffer, c.first = slices.Concat(rest, c.buffer[c.first:]), 0
+	c.buffer = slices.Concat(rest, c.buffer[c.first:])
+	c.first = 0
 	slices.SortFunc(c.buffer, func(a, b backend.Delivery) int { return cmp.Compare(a.Tag, b.Tag) })
 	c.wake()
 }
@@ -158,7 +163,8 @@ func (c *Consumer) overLocked(tag uint64) bool {
 func (c *Consumer) GiveBack() {
 	c.mu.Lock()
 	rest := slices.Clone(c.buffer[c.first:])
-	c.buffer, c.first = c.buffer[:0], 0
+	c.buffer = c.buffer[:0]
+	c.first = 0
 	c.mu.Unlock()
 	for i := range rest {
 		cmd := machine.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Verdict: machine.VerdictRelease}
@@ -174,7 +180,8 @@ func (c *Consumer) GiveBack() {
 }
 
 func (c *Consumer) Peek() (first backend.Delivery, ok bool) {
-	if first, ok = c.head(); !ok {
+	first, ok = c.head()
+	if !ok {
 		if j := c.merged.Load(); j != nil {
 			return j.overlay.head()
 		}
@@ -211,7 +218,8 @@ func (c *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
 		c.mu.Lock()
 		if at, found := c.findLocked(due[i].Tag); found {
 			d := &c.buffer[at]
-			if d.Deadline = until; d.Recall != machine.Never {
+			d.Deadline = until
+			if d.Recall != machine.Never {
 				d.Recall = recallAt(until, machine.Instant(by))
 			}
 		}

@@ -133,7 +133,8 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 		return c, nil
 	}
 	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
-		if err = r.AwaitUnsealed(ctx, def.ID); err == nil {
+		err = r.AwaitUnsealed(ctx, def.ID)
+		if err == nil {
 			answer, err = r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
 		}
 	}
@@ -164,7 +165,8 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 		return nil, err
 	}
 	r.unregister(c)
-	if err = r.OrGone(err); errors.Is(err, engine.ErrQueueGone) || r.gone.Load() {
+	err = r.OrGone(err)
+	if errors.Is(err, engine.ErrQueueGone) || r.gone.Load() {
 		err = engine.ErrNotFound
 	}
 	return nil, err
@@ -181,7 +183,8 @@ func (c *Consumer) attachCommand() machine.Attach {
 func (c *Consumer) announce() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.attached = true; c.ended != nil {
+	c.attached = true
+	if c.ended != nil {
 		c.listener.Ended(c.ended)
 	}
 }
@@ -193,7 +196,8 @@ func (r *Replica) register(c *Consumer) {
 		r.endLocked(c, r.session.err)
 		return
 	}
-	r.consumers[c.id], r.consumed = c, true
+	r.consumers[c.id] = c
+	r.consumed = true
 	r.prefetch += int(c.prefetch.Load())
 }
 

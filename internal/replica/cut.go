@@ -42,11 +42,13 @@ func (r *Replica) Cut(log engine.Pinner, budget *atomic.Int64) (_ *Cut, err erro
 
 func (c *Cut) recordLocked(entries []engine.Entry) {
 	for _, e := range entries {
-		if c.broken = c.broken || c.budget.Add(-int64(len(e.Cmd)+entryBytes)) < 0; c.broken {
+		c.broken = c.broken || c.budget.Add(-int64(len(e.Cmd)+entryBytes)) < 0
+		if c.broken {
 			c.later = nil
 			return
 		}
-		e.Cmd, e.Answer.Data = bytes.Clone(e.Cmd), nil
+		e.Cmd = bytes.Clone(e.Cmd)
+		e.Answer.Data = nil
 		c.later = append(c.later, e)
 	}
 }

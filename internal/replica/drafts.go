@@ -81,14 +81,18 @@ func (r *Replica) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
 		begun, rest := false, cmd
 		if r.drive(ctx, Lazily, func() (Encoder, bool) {
 			notice := machine.Notice{Verb: machine.NoticeStep, ID: id}
-			switch lost = r.drafted == nil || r.drafted.id != id; {
+			lost = r.drafted == nil || r.drafted.id != id
+			switch {
 			case !begun:
-				notice.Verb, begun = machine.NoticeBegin, true
+				notice.Verb = machine.NoticeBegin
+				begun = true
 			case lost || r.drafted.done:
 				return nil, true
 			case len(rest) > 0:
 				n := min(len(rest), noticeBytes)
-				notice.Verb, notice.Piece, rest = machine.NoticePiece, rest[:n], rest[n:]
+				notice.Verb = machine.NoticePiece
+				notice.Piece = rest[:n]
+				rest = rest[n:]
 			}
 			return notice.AppendTo, false
 		}) != nil {
@@ -168,7 +172,8 @@ func (r *Replica) stepDraftLocked(d *draft) {
 	if d.step != nil {
 		d.step <- struct{}{}
 	} else {
-		d.step, d.paused = make(chan struct{}), make(chan bool)
+		d.step = make(chan struct{})
+		d.paused = make(chan bool)
 		m, cmd := r.m, slices.Clip(d.cmd)
 		r.goroutines.Go(func() { // ends with the work, or by dropDraftLocked
 			m.PrepareNoticed(cmd, maxRedrafts, func() {
@@ -188,7 +193,8 @@ func (r *Replica) dropDraftLocked() {
 	if d == nil {
 		return
 	}
-	if d.stop(); d.step != nil {
+	d.stop()
+	if d.step != nil {
 		close(d.step)
 	}
 	r.m.Prepare(nil, nil)

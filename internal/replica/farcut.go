@@ -73,7 +73,8 @@ func (r *Replica) releaseCut(id any) {
 		defer k.mu.Unlock()
 		k.cut.Stop()
 		k.cut.Release()
-		k.cut, k.state = nil, nil
+		k.cut = nil
+		k.state = nil
 	}
 }
 
@@ -119,7 +120,8 @@ var (
 		if k.cut.View != nil {
 			var state bytes.Buffer
 			_, _ = k.cut.View.WriteTo(&state) // it cannot fail
-			k.cut.View, k.state = nil, state.Bytes()
+			k.state = state.Bytes()
+			k.cut.View = nil
 		}
 		rest := k.state[min(max(q.Offset, 0), len(k.state)):]
 		if len(rest) == 0 {
@@ -139,7 +141,8 @@ var (
 			if err != nil || size >= cutPieceBytes {
 				break
 			}
-			all, size = append(all, cmd), size+len(cmd)
+			all = append(all, cmd)
+			size = size + len(cmd)
 		}
 		return all, nil
 	})
@@ -216,7 +219,8 @@ func (c *FarCut) Machine(ctx context.Context) (*machine.Machine, error) {
 		if err != nil {
 			return nil, err
 		}
-		state, more = append(state, piece...), len(piece) > 0
+		state = append(state, piece...)
+		more = len(piece) > 0
 	}
 	m, err := machine.ReadMachine(wire.NewReader(state), func(ref engine.Ref) { c.refs = append(c.refs, ref) })
 	slices.Sort(c.refs)
@@ -243,7 +247,8 @@ func (c *FarCut) Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, 
 		return dst, err
 	}
 	if known {
-		c.ahead, c.first = all, at
+		c.ahead = all
+		c.first = at
 	}
 	return append(dst, all[0]...), nil
 }

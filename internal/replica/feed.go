@@ -51,7 +51,8 @@ func (f *feed) Close() {
 func (r *Replica) feedLocked(e *machine.Effect) {
 	for _, f := range r.feeds {
 		if f.session == e.Consumer.Session() && f.begun {
-			if f.effects = append(f.effects, *e); len(f.effects) == 1 {
+			f.effects = append(f.effects, *e)
+			if len(f.effects) == 1 {
 				f.wake()
 			}
 		}
@@ -98,8 +99,10 @@ func (f *feed) Take(always bool) func([]byte) []byte {
 				continue
 			}
 			v := r.viewLocked(q, id)
-			if views[id] = v; v != f.told[id] {
-				n.views, always = append(n.views, v), always || v.matters(f.told[id])
+			views[id] = v
+			if v != f.told[id] {
+				always = always || v.matters(f.told[id])
+				n.views = append(n.views, v)
 			}
 			if n.first {
 				h, _ := holdingOf(q, id)
@@ -110,7 +113,9 @@ func (f *feed) Take(always bool) func([]byte) []byte {
 	if !always {
 		return nil
 	}
-	f.begun, f.effects, f.told = true, nil, views
+	f.begun = true
+	f.effects = nil
+	f.told = views
 	slices.Sort(n.queues)
 	return func(dst []byte) []byte {
 		limit := len(dst) + pushedBytes

@@ -60,7 +60,8 @@ func (r *Replica) awaitFlows(ctx context.Context, pending func(home *machine.Que
 		}
 		wait := r.flowWaits[key]
 		if wait == nil {
-			if wait = (&flowWait{woken: make(chan struct{})}); r.flowWaits == nil {
+			wait = (&flowWait{woken: make(chan struct{})})
+			if r.flowWaits == nil {
 				r.flowWaits = flowWaits{}
 			}
 			r.flowWaits[key] = wait
@@ -74,7 +75,8 @@ func (r *Replica) awaitFlows(ctx context.Context, pending func(home *machine.Que
 		case <-done:
 		}
 		r.mu.Lock()
-		if wait.callers--; wait.callers == 0 && r.flowWaits[key] == wait {
+		wait.callers--
+		if wait.callers == 0 && r.flowWaits[key] == wait {
 			delete(r.flowWaits, key)
 		}
 		r.mu.Unlock()
@@ -223,7 +225,8 @@ func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) erro
 				return errStopped
 			}
 			encode := func(dst []byte, at machine.Instant) []byte { return p.AppendTo(dst, at, c, parts) }
-			if a, _, err = to.callUnlessStopped(ctx, how, encode); err != nil {
+			a, _, err = to.callUnlessStopped(ctx, how, encode)
+			if err != nil {
 				return err
 			}
 		}
@@ -247,7 +250,8 @@ func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
 	var read engine.Ref
 	for ref, n := range p.Messages {
 		if ref != read {
-			if cmd, err = r.Log.Read(ref, 0, cmd[:0]); err != nil {
+			cmd, err = r.Log.Read(ref, 0, cmd[:0])
+			if err != nil {
 				return nil, err
 			}
 			read = ref

@@ -40,7 +40,8 @@ func (r *Replica) Visit() {
 		}
 	}
 	r.replaceLocked(r.Initial())
-	r.shared, r.feeds = false, nil
+	r.shared = false
+	r.feeds = nil
 	r.weighNothingLocked()
 	r.checkConditionsLocked()
 	r.admitAllLocked()
@@ -202,7 +203,8 @@ func (c *Consumer) storedMessage(d *backend.Delivery) ([]byte, error) {
 		next := &c.buffer[i]
 		bytes += int64(next.Size)
 		if ahead.byTag[next.Tag] == nil {
-			places, tags = append(places, place{next.Ref, next.Part}), append(tags, next.Tag)
+			places = append(places, place{next.Ref, next.Part})
+			tags = append(tags, next.Tag)
 		}
 	}
 	c.mu.Unlock()

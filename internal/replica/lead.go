@@ -125,7 +125,8 @@ func (r *Replica) leadLocked() {
 		if !r.leading || r.closing || session <= r.session.id {
 			return
 		}
-		r.session.id, r.session.consumers = session, 0
+		r.session.id = session
+		r.session.consumers = 0
 		for id, c := range r.consumers {
 			if id.Session() != session && !id.OfNode() {
 				r.endLocked(c, r.env.LostLog)

@@ -115,7 +115,9 @@ func (n *news) appendTo(dst []byte, message func(dst []byte, e *machine.Effect) 
 func decodeNews(b []byte) (n news, _ error) {
 	in := wire.NewReader(b)
 	r := &in
-	n.clock.Ahead, n.clock.Offset, n.now = machine.Instant(r.Varint()), machine.Instant(r.Varint()), machine.Instant(r.Varint())
+	n.clock.Ahead = machine.Instant(r.Varint())
+	n.clock.Offset = machine.Instant(r.Varint())
+	n.now = machine.Instant(r.Varint())
 	n.effects = decodeEach(r, leastEffectBytes, decodeEffect)
 	n.messages = make([][]byte, len(n.effects))
 	for i := range n.messages {
@@ -127,7 +129,8 @@ func decodeNews(b []byte) (n news, _ error) {
 			r.Bool(), r.Bool(),
 		}
 	})
-	n.first, n.queues = r.Bool(), decodeEach(r, 1, decodeNumber[machine.QueueID])
+	n.first = r.Bool()
+	n.queues = decodeEach(r, 1, decodeNumber[machine.QueueID])
 	n.holdings = decodeEach(r, 4, func(r *wire.Reader) holding {
 		return holding{
 			machine.ConsumerID(r.Uvarint()), r.Uvarint(),

@@ -342,8 +342,15 @@ func (r *Replica) FollowBase(id machine.QueueID) {
 
 // OverlaySettings returns the settings for the overlay of a queue. Features that need all messages of the queue are off.
 func OverlaySettings(d machine.QueueDef) machine.QueueDef {
-	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
-	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}
-	d.Fairness, d.Rate, d.Concurrency = machine.Fairness{}, machine.Rate{}, 0
+	d.MaxMessages = 0
+	d.MaxBytes = 0
+	d.Overflow = 0
+	d.Expires = 0
+	d.Dedup = machine.Dedup{}
+	d.Inbox = machine.InboxMemory{}
+	d.Status = machine.StatusMemory{}
+	d.Fairness = machine.Fairness{}
+	d.Rate = machine.Rate{}
+	d.Concurrency = 0
 	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
 }

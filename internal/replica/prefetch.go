@@ -150,7 +150,8 @@ func (c *Consumer) setPrefetch(n int32) (before int32) {
 	r := c.Replica
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if before = c.prefetch.Swap(n); r.consumers[c.id] == c {
+	before = c.prefetch.Swap(n)
+	if r.consumers[c.id] == c {
 		r.prefetch += int(n - before)
 	}
 	return before

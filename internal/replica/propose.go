@@ -63,7 +63,8 @@ type PendingCall struct {
 func (p *PendingCall) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
 
 func (p *PendingCall) Done(a engine.Answer, err error) {
-	p.answer, p.err = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
+	p.answer = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}
+	p.err = err
 	close(p.done)
 }
 

@@ -183,14 +183,16 @@ var askFinished = newQuestion("finished", (*Replica).finished)
 func (r *Replica) finished(ctx context.Context, a finishedIn) (page backend.FinishedPage, _ error) {
 	req, err := &a.Request, engine.ErrNotFound
 	r.inQueue(a.Queue, func(q *machine.Queue) {
-		if err = backend.ErrNoList; !q.Def.Status.List {
+		err = backend.ErrNoList
+		if !q.Def.Status.List {
 			return
 		}
 		found, next := q.Finished(req.Before, req.Only, req.Limit, r.nowLocked())
 		for _, f := range found {
 			page.Jobs = append(page.Jobs, backend.Finished{Finished: f, Offset: r.m.Offset})
 		}
-		page.Next, err = next, nil
+		page.Next = next
+		err = nil
 	})
 	if len(page.Jobs) > 0 {
 		err = r.AwaitDurable(ctx, page.Jobs[0].Position.At)

@@ -103,7 +103,8 @@ func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
 	}
 	var corrupt *storage.CorruptError
 	if !def.DeadLetter.Discard && errors.As(cause, &corrupt) {
-		v, pause = machine.VerdictReject, 0
+		v = machine.VerdictReject
+		pause = 0
 	}
 	note := machine.ClipNote("it cannot be read: " + cause.Error())
 	c.listener.Notify(backend.Discarding, d.Ticket)

@@ -35,7 +35,8 @@ func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
 	if c.alarm != machine.Never {
 		btree.Delete(r.alarms, alarm{c.alarm, c})
 	}
-	if c.alarm = at; at != machine.Never {
+	c.alarm = at
+	if at != machine.Never {
 		btree.ReplaceOrInsert(r.alarms, alarm{at, c})
 	}
 	r.setTimerLocked()

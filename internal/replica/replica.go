@@ -104,9 +104,11 @@ func New(env *Env, number uint64, m *machine.Machine) *Replica {
 func (r *Replica) Opened(log engine.Log) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.Log, r.Reader.Log = log, log
+	r.Log = log
+	r.Reader.Log = log
 	if l, ok := log.(*local.Log); ok {
-		r.Local, r.Reader.Store = l, l.Store()
+		r.Reader.Store = l.Store()
+		r.Local = l
 	}
 	r.meterFromLocked(nil)
 	r.reportEndingLocked()
@@ -162,7 +164,8 @@ func (r *Replica) Close(why error) error {
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
 func OpenInMemory(env *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
 	r := New(env, machine.OwnLog(id), m)
-	r.Base, r.InMemory = base, true
+	r.Base = base
+	r.InMemory = true
 	r.Lead(true)
 	r.Opened(local.NewMemoryLog(r, &env.Gate))
 	return r

@@ -24,7 +24,8 @@ func (c *Consumer) Check(t backend.Ticket) error {
 	c.mu.Unlock()
 	from.mu.Lock()
 	defer from.mu.Unlock()
-	switch ended = cmp.Or(ended, from.ended); {
+	ended = cmp.Or(ended, from.ended)
+	switch {
 	case errors.Is(ended, engine.ErrClosed):
 		return backend.ErrUnknownDelivery
 	case errors.Is(ended, backend.ErrCutOff):
@@ -139,7 +140,8 @@ type settling struct {
 }
 
 func (p *settling) set(c *Consumer, v *backend.Settlement) {
-	p.consumer, p.at = c, c.env.Now()
+	p.at = c.env.Now()
+	p.consumer = c
 	p.command = machine.Settle{
 		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note,
 	}
@@ -188,7 +190,8 @@ func (*awaitedSettling) CanWait() bool { return false }
 func (p *awaitedSettling) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
 
 func (p *awaitedSettling) Done(a engine.Answer, err error) {
-	switch p.report(err); {
+	p.report(err)
+	switch {
 	case err != nil:
 	case a.Code == machine.AnswerStale:
 		err = backend.ErrStaleDelivery
@@ -300,7 +303,8 @@ func (a *acking) propose(long bool) error {
 		c.Replica.mu.Lock()
 		step := machine.AckUpTo{Queue: c.queue.ID, Consumer: c.id, Tag: c.Replica.m.StepUpTo(c.queue.ID, c.id, a.tag)}
 		c.Replica.mu.Unlock()
-		if long = step.Tag < a.tag; long {
+		long = step.Tag < a.tag
+		if long {
 			_, err := c.Replica.Call(c.env.Mode.Lifetime(c.id), Passing, step.AppendTo)
 			long = err == nil
 		}

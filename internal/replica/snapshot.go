@@ -53,7 +53,9 @@ func (r *Replica) replaceLocked(m *machine.Machine) {
 	r.collectLocked(r.m.Order)
 	m.ForgetActivity()
 	r.dropDraftLocked()
-	r.m, r.index, r.kept = m, 0, 0
+	r.m = m
+	r.index = 0
+	r.kept = 0
 	for _, c := range r.cuts {
 		c.broken = true
 	}
@@ -91,7 +93,8 @@ func (r *Replica) resyncConsumerLocked(c *Consumer, h *holding, ahead, now machi
 	c.push()
 	c.endUnseenHoldsLocked(h.holds)
 	if r.IsGuest() {
-		c.visitor.upTo, c.visitor.alive = c.lastTag, held
+		c.visitor.upTo = c.lastTag
+		c.visitor.alive = held
 	}
 	c.keepOnly(held)
 	for i := range h.held {

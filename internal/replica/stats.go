@@ -48,7 +48,8 @@ func (r *Replica) RefreshStats(ids []machine.QueueID) {
 	maps.DeleteFunc(r.heard, func(id machine.QueueID, _ backend.QueueStats) bool { return t.Deleted(id) })
 	for i, id := range ids {
 		stats := r.heard[id]
-		if stats.Stale = true; ok && i < len(all) {
+		stats.Stale = true
+		if ok && i < len(all) {
 			stats = all[i]
 		}
 		r.heard[id] = stats
@@ -68,7 +69,9 @@ func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *bac
 	defer r.mu.Unlock()
 	heard, asked := r.heard[id]
 	*stats = heard
-	stats.Name, stats.Waiting, stats.Stale = def.Name, r.waitersLocked(id), heard.Stale || !asked
+	stats.Waiting = r.waitersLocked(id)
+	stats.Name = def.Name
+	stats.Stale = heard.Stale || !asked
 	return ok
 }
 

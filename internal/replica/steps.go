@@ -52,7 +52,8 @@ type preparation struct {
 
 // prepare does the preparations, if one of them is long. The caller must call end after the answer to its command, or after an error.
 func (r *Replica) prepare(ctx context.Context, all ...preparation) (end func(), err error) {
-	end, ctx = func() {}, r.env.Guard.Shield(ctx)
+	ctx = r.env.Guard.Shield(ctx)
+	end = func() {}
 	long := false
 	r.Look(func(*machine.Machine) { long = slices.ContainsFunc(all, func(p preparation) bool { return p.long() }) })
 	switch {
@@ -129,7 +130,8 @@ func (r *Replica) watchStepsLocked() {
 	if r.steps.count == r.m.Steps.Count || r.closing {
 		return
 	}
-	if r.steps.count = r.m.Steps.Count; r.steps.stop != nil {
+	r.steps.count = r.m.Steps.Count
+	if r.steps.stop != nil {
 		r.steps.stop()
 	}
 	r.steps.stop = r.env.Clock.AfterFunc(keepPrepared, func() { r.Look((*machine.Machine).UnprepareAll) })
@@ -244,7 +246,8 @@ var askFollows = newQuestion("follows", func(r *Replica, ctx context.Context, o 
 // awaitPlaced is Place for a guest. The hosts propose the commands, since they follow the same topology.
 func (r *Replica) awaitPlaced(ctx context.Context, o machine.Outline) bool {
 	same := false
-	if r.Look(func(*machine.Machine) { same = r.followed != nil && r.followed.Same(o) }); same {
+	r.Look(func(*machine.Machine) { same = r.followed != nil && r.followed.Same(o) })
+	if same {
 		return true
 	}
 	if ctx.Err() != nil {
@@ -275,7 +278,8 @@ func (r *Replica) Place(ctx context.Context, plan machine.Plan) bool {
 		case step == nil:
 			return true
 		case !ready:
-			if ready = ctx.Err() == nil && r.Serves(ctx) == nil; !ready {
+			ready = ctx.Err() == nil && r.Serves(ctx) == nil
+			if !ready {
 				return false
 			}
 			continue

@@ -21,7 +21,8 @@ type timer struct {
 // setTimerLocked sets the timer to the next tick, alarm or check of the clock.
 func (r *Replica) setTimerLocked() {
 	at := r.timer.tick
-	if r.timer.checks = r.m.WaitsForDay(); r.timer.checks && at != 0 && r.env.Clock.Silent() {
+	r.timer.checks = r.m.WaitsForDay()
+	if r.timer.checks && at != 0 && r.env.Clock.Silent() {
 		at = min(at, r.timer.checked+machine.Instant(clockCheckInterval))
 	}
 	if first, ok := btree.Min(r.alarms); ok && (at == 0 || first.at < at) {
@@ -37,7 +38,8 @@ func (r *Replica) setTimerLocked() {
 		r.timer.stop()
 		r.timer.stop = nil
 	}
-	if r.timer.at = at; at != 0 {
+	r.timer.at = at
+	if at != 0 {
 		r.timer.stop = r.env.Clock.AfterFunc(time.Duration(at-r.env.Now()), func() { r.onTimer(at) })
 	}
 }
@@ -50,7 +52,8 @@ func (r *Replica) onTimer(at machine.Instant) {
 	set := r.env.Clock.Correction()
 	r.mu.Lock()
 	if r.timer.at == at {
-		r.timer.at, r.timer.stop = 0, nil
+		r.timer.at = 0
+		r.timer.stop = nil
 	}
 	at = max(at, r.env.Now())
 	r.timer.checked = at

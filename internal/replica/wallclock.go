@@ -38,7 +38,8 @@ func (r *Replica) adjustClock(at machine.Instant) {
 		r.mu.Lock()
 		stale = r.session.resuming && !r.m.Shared
 		offset, _ = r.m.Behind(set)
-		if done = stale || r.closing || !r.Alone(); !done {
+		done = stale || r.closing || !r.Alone()
+		if !done {
 			since, done = r.m.PrepareWall(offset, now, each)
 		}
 		return nil, done

@@ -71,7 +71,8 @@ func init() {
 	askEnd = newQuestion("watch", func(r *Replica, ctx context.Context, m messageID) (t backend.Tracked, err error) {
 		done := make(chan struct{})
 		w := r.Watch(m.Queue, m.ID, func(result backend.Tracked, failed error) {
-			t, err = result, failed
+			t = result
+			err = failed
 			close(done)
 		})
 		defer context.AfterFunc(ctx, func() { w.Abandon(ctx.Err()) })()
@@ -124,7 +125,8 @@ func (r *Replica) unwatchLocked(w *watch) bool {
 	if _, listed := all[key][w]; !listed {
 		return false
 	}
-	if delete(all[key], w); len(all[key]) == 0 {
+	delete(all[key], w)
+	if len(all[key]) == 0 {
 		delete(all, key)
 	}
 	if len(all) == 0 {
@@ -173,7 +175,8 @@ func (r *Replica) reportLocked(over []*watch) {
 		}
 		for _, w := range over {
 			if w.err == nil && w.result.Final() && failed != nil {
-				w.result, w.err = backend.Tracked{}, failed
+				w.result = backend.Tracked{}
+				w.err = failed
 			}
 			w.done(w.result, w.err)
 		}

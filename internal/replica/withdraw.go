@@ -39,7 +39,8 @@ func (c *Consumer) unbuffer(tag uint64, why backend.Withdrawal) bool {
 func (c *Consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, taken = c.stale[tag]; taken {
+	_, taken = c.stale[tag]
+	if taken {
 		c.stale[tag] = why
 	}
 	return taken

@@ -33,7 +33,8 @@ func New(t testing.TB) *Resizer {
 		r.report.Members = append(r.report.Members,
 			engine.MemberStats{Node: node, Address: fmt.Sprintf("node%d:7000", node), State: engine.MemberUp, Role: engine.RoleVoter})
 	}
-	r.report.Members[2].State, r.report.Members[3].Role = engine.MemberDown, engine.RoleSpare
+	r.report.Members[2].State = engine.MemberDown
+	r.report.Members[3].Role = engine.RoleSpare
 	return r
 }
 

@@ -222,7 +222,8 @@ func (t *Table) Edit() Editor { return Editor{Table: t, Each: func() {}} }
 
 func (e *Editor) write() *Table {
 	if !e.copied {
-		e.Table, e.copied = e.clone(), true
+		e.Table = e.clone()
+		e.copied = true
 	}
 	return e.Table
 }
@@ -285,7 +286,8 @@ func (e *Editor) AddBinding(d Binding, most int) error {
 	}
 	var id QueueID
 	if d.Queue != "" {
-		if id = e.Target(d.Queue); id == 0 {
+		id = e.Target(d.Queue)
+		if id == 0 {
 			return errtext.Errorf("queue %q: %w", d.Queue, engine.ErrNotFound)
 		}
 	} else if !e.HasExchange(d.Destination) {
@@ -333,7 +335,8 @@ func (e *Editor) removeUnbound() {
 func (e *Editor) unbind(ex *exchange, b *binding) {
 	e.write().dropInbound(b)
 	ex = e.writeExchange(ex)
-	if ex.remove(b); ex.AutoDelete && btree.Len(ex.bindings) == 0 {
+	ex.remove(b)
+	if ex.AutoDelete && btree.Len(ex.bindings) == 0 {
 		e.unbound = append(e.unbound, ex.Name)
 	}
 }

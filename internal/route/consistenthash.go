@@ -65,7 +65,8 @@ func (ts hashTargets) pick(key string) *hashTarget {
 				continue
 			}
 			if h := Mix64(k ^ t.point); best == nil || better(h, t.weight, bestHash, best.weight) {
-				best, bestHash = t, h
+				best = t
+				bestHash = h
 			}
 		}
 	}

@@ -157,7 +157,8 @@ func naivePick(top *catalogue, key string) []string {
 	for _, name := range slices.Sorted(maps.Keys(weights)) {
 		h := Mix64(Mix64(hashString(fnvOffset, key)) ^ hashPoint(name, true))
 		if !drained[name] && (len(best) == 0 || better(h, uint64(weights[name]), bestHash, uint64(weights[best[0]]))) {
-			best, bestHash = []string{name}, h
+			best = []string{name}
+			bestHash = h
 		}
 	}
 	return best

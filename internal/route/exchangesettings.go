@@ -179,13 +179,19 @@ func (d Exchange) AppendTo(dst []byte) []byte {
 
 // DecodeExchange reads what Exchange.AppendTo wrote. It does not validate the values.
 func DecodeExchange(r *wire.Reader) (d Exchange) {
-	if d.Name = r.String(); d.Name == "" {
-		d.AutoDelete, d.Internal, d.Transient, d.Note, d.Name = r.Bool(), r.Bool(), r.Bool(), r.String(), r.String()
+	d.Name = r.String()
+	if d.Name == "" {
+		d.AutoDelete = r.Bool()
+		d.Internal = r.Bool()
+		d.Transient = r.Bool()
+		d.Note = r.String()
+		d.Name = r.String()
 		if d.AMQPField() == "" {
 			r.Fail()
 		}
 	}
-	d.Kind, d.Alternate = ExchangeKind(r.Byte()), r.String()
+	d.Kind = ExchangeKind(r.Byte())
+	d.Alternate = r.String()
 	return d
 }
 
@@ -209,16 +215,22 @@ func appendBinding[H string | []byte](dst []byte, d *Binding, headers H) []byte 
 
 // DecodeBinding reads what Binding.AppendTo wrote. It does not validate the values.
 func DecodeBinding(r *wire.Reader) (d Binding) {
-	if d.Exchange = r.String(); d.Exchange == "" {
-		if d.Note, d.Exchange = r.String(), r.String(); d.Note == "" {
+	d.Exchange = r.String()
+	if d.Exchange == "" {
+		d.Note = r.String()
+		d.Exchange = r.String()
+		if d.Note == "" {
 			r.Fail()
 		}
 	}
-	d.Queue, d.Destination, d.Key = r.String(), r.String(), r.String()
+	d.Queue = r.String()
+	d.Destination = r.String()
+	d.Key = r.String()
 	h, err := DecodeHeaders(r.Bytes())
 	if err != nil {
 		r.Fail()
 	}
-	d.Headers, d.Weight = h, r.Int()
+	d.Weight = r.Int()
+	d.Headers = h
 	return d
 }

@@ -81,7 +81,8 @@ func pairOf(name string, v *headerValue) uint64 {
 func hashEnds[S string | []byte](h uint64, s S) uint64 {
 	const end = 64
 	if len(s) > 2*end {
-		h, s = hashString(h, s[:end]), s[len(s)-end:]
+		h = hashString(h, s[:end])
+		s = s[len(s)-end:]
 	}
 	return hashString(h, s)
 }
@@ -137,7 +138,8 @@ func (x headerIndex) rarest(list []criterion) (pair uint64) {
 			n += MaxBindings
 		}
 		if least < 0 || n < least {
-			pair, least = list[i].pair, n
+			pair = list[i].pair
+			least = n
 		}
 	}
 	return pair

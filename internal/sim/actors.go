@@ -60,7 +60,10 @@ func (w *Runner) dismiss(id uint64) {
 
 // dismissAll forgets everything that a process has in memory: its consumers and the pending work of its forwarder.
 func (w *Runner) dismissAll() {
-	w.actors, w.orders, w.repeats, w.again = w.actors[:0], w.orders[:0], w.repeats[:0], w.again[:0]
+	w.actors = w.actors[:0]
+	w.orders = w.orders[:0]
+	w.repeats = w.repeats[:0]
+	w.again = w.again[:0]
 }
 
 // step lets some time pass and does one thing.
@@ -129,7 +132,8 @@ func (w *Runner) act() {
 // newSession starts the session of another leader in the same process.
 func (w *Runner) newSession() {
 	w.actors = w.actors[:0]
-	w.session, w.numbers = w.obs.session, 0
+	w.session = w.obs.session
+	w.numbers = 0
 }
 
 // at returns the time on the proposer's clock. Now and then the proposer is another node, whose clock lags.
@@ -234,20 +238,23 @@ func (w *Runner) settle() {
 		if w.one(2) {
 			i = w.rng.IntN(len(a.held))
 		}
-		h, mine = a.held[i], true
+		h = a.held[i]
+		mine = true
 	default:
 		h = hold{a.queue, uint64(w.rng.IntN(4)), int32(w.rng.IntN(4))}
 	}
 	c := Command{Kind: Settle, At: w.at(), Queue: h.queue, Consumer: a.id, Tag: h.tag, Slot: h.slot, Sync: w.one(4)}
 	if w.one(40) { // a loan of another consumer, or of none
 		b := w.anyActor()
-		if c.Consumer = b.id; len(b.held) > 0 && w.one(2) {
+		c.Consumer = b.id
+		if len(b.held) > 0 && w.one(2) {
 			c.Tag = b.held[0].tag
 		}
 		mine = false
 	}
 	if w.one(10) {
-		c.Kind, c.Message.Progress = Save, int64(len(w.steps))
+		c.Kind = Save
+		c.Message.Progress = int64(len(w.steps))
 		w.submit(&c)
 		return
 	}
@@ -305,7 +312,8 @@ func (w *Runner) attach() {
 			c.Queue = w.queueID()
 		}
 	}
-	if c.Sync = w.lasting(c.Queue); c.Sync {
+	c.Sync = w.lasting(c.Queue)
+	if c.Sync {
 		c.Rank = w.rng.IntN(3)
 	}
 	if !w.failing && w.obs.queue(c.Queue) != nil && w.actor(c.Consumer) == nil && c.Consumer>>32 == w.session {
@@ -390,7 +398,8 @@ func (w *Runner) move() {
 	if len(w.again) > 0 && w.one(3) {
 		w.report.Repeated++
 		c, cmd := w.repeats[0], w.again[0]
-		w.repeats, w.again = slices.Delete(w.repeats, 0, 1), slices.Delete(w.again, 0, 1)
+		w.repeats = slices.Delete(w.repeats, 0, 1)
+		w.again = slices.Delete(w.again, 0, 1)
 		from := len(w.log)
 		w.log = append(w.log, cmd...)
 		w.submitted(&c, from)
@@ -427,10 +436,12 @@ func (w *Runner) move() {
 	}
 	late := w.one(3) && !w.failing // by the time it is applied, its queues may be gone or another move may have done the work
 	if late || w.one(8) {
-		w.repeats, w.again = append(w.repeats, c), append(w.again, slices.Clone(w.log[from:]))
+		w.repeats = append(w.repeats, c)
+		w.again = append(w.again, slices.Clone(w.log[from:]))
 	}
 	if late {
-		w.log, w.orders = w.log[:from], append(w.orders, e)
+		w.log = w.log[:from]
+		w.orders = append(w.orders, e)
 		return
 	}
 	if w.submitted(&c, from) && w.out.Code == Gone {
@@ -487,7 +498,8 @@ func (w *Runner) delete() {
 func (w *Runner) drain() {
 	w.submit(&Command{Kind: Open, At: w.clock})
 	w.newSession()
-	w.again, w.repeats = w.again[:0], w.repeats[:0]
+	w.again = w.again[:0]
+	w.repeats = w.repeats[:0]
 	for _, v := range w.obs.order {
 		w.numbers++
 		c := Command{Kind: Attach, At: w.clock, Queue: v.id, Consumer: w.session<<32 | uint64(w.numbers), Prefetch: 1 + w.rng.IntN(20)}

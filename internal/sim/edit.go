@@ -6,7 +6,10 @@ func (w *Runner) change() {
 	c := Command{Kind: Change, At: w.at(), Queue: v.id, Change: ChangeKind(w.rng.IntN(5)), Seq: uint64(w.rng.IntN(30))}
 	if n := len(v.copies); n > 0 && !w.one(10) {
 		if m := &v.copies[w.rng.IntN(n)]; m.state != ended {
-			c.Seq, c.Ref, c.Message.Retries, c.Message.Progress = m.seq, m.ref, m.retries, m.progress
+			c.Seq = m.seq
+			c.Ref = m.ref
+			c.Message.Retries = m.retries
+			c.Message.Progress = m.progress
 		}
 	}
 	c.Queue = w.orAnyQueue(c.Queue)
@@ -87,7 +90,10 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 		r := o.reference(ref)
 		r.live++
 		r.number = c.Message.Number
-		m.ref, m.number, m.priority, m.circle = ref, c.Message.Number, 0, 0
+		m.ref = ref
+		m.number = c.Message.Number
+		m.priority = 0
+		m.circle = 0
 	case c.Change == Replay:
 		o.replay(ref, v, m, c, out)
 	}
@@ -120,7 +126,8 @@ func (o *observer) promote(v *view, m *message) {
 	if m.start > v.now || m.deliveries == 0 && m.start > m.arrived && v.life(m) == NoWait {
 		m.start = v.now
 	}
-	m.lo, m.hi = v.now, v.now
+	m.lo = v.now
+	m.hi = v.now
 	o.expireDue(v, m)
 }
 
@@ -134,7 +141,8 @@ func (o *observer) replay(ref uint64, v *view, m *message, c *Command, out *Outc
 	msg := Message{Number: m.number, Priority: m.priority, Retries: m.retries, Progress: c.Message.Progress}
 	v.count.Replayed++
 	o.end(v, m)
-	target.touched, target.now = true, o.now
+	target.touched = true
+	target.now = o.now
 	o.pass(target)
 	o.arrive(target, ref, &msg, 0)
 	o.kept(c, out, 1, 1)

@@ -105,9 +105,14 @@ type member struct {
 }
 
 func (o *observer) reset() {
-	o.now, o.session, o.lastID = 0, 0, 1
+	o.now = 0
+	o.session = 0
+	o.lastID = 1
 	clear(o.byID)
-	o.byID, o.order, o.refs, o.dirty = o.byID[:0], o.order[:0], o.refs[:0], o.dirty[:0]
+	o.byID = o.byID[:0]
+	o.order = o.order[:0]
+	o.refs = o.refs[:0]
+	o.dirty = o.dirty[:0]
 	o.add(1, Spec{Name: Parking, Levels: 1, Retries: Unlimited, Deadline: 30 * time.Minute})
 }
 
@@ -285,7 +290,8 @@ func (o *observer) finish(v *view) {
 			}
 		case lent:
 			held++
-			if at = m.deadline; at <= v.now {
+			at = m.deadline
+			if at <= v.now {
 				fail("I12", "queue %d: message %d is on loan until %d, now is %d", v.id, m.number, at, v.now)
 			}
 		case dying:
@@ -308,9 +314,13 @@ func (o *observer) finish(v *view) {
 	}
 	v.elected()
 	v.lapsed = false
-	v.count.Ready, v.count.Delayed, v.count.Unacked, v.count.Dying = ready, delayed+unsure, held, dead
+	v.count.Ready = ready
+	v.count.Delayed = delayed + unsure
+	v.count.Unacked = held
+	v.count.Dying = dead
 	if v.ended > 16 && v.ended > len(v.copies)/2 {
-		v.copies, v.ended = slices.DeleteFunc(v.copies, func(m message) bool { return m.state == ended }), 0
+		v.copies = slices.DeleteFunc(v.copies, func(m message) bool { return m.state == ended })
+		v.ended = 0
 	}
 }
 
@@ -409,7 +419,9 @@ func (o *observer) arrive(v *view, ref uint64, msg *Message, circle uint64) {
 		arrived: o.now, start: o.now, ttl: msg.TTL, circle: circle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
 	}
 	if msg.ReadyAt > o.now {
-		m.lo, m.hi, m.start = msg.ReadyAt, msg.ReadyAt, msg.ReadyAt
+		m.lo = msg.ReadyAt
+		m.hi = msg.ReadyAt
+		m.start = msg.ReadyAt
 	}
 	v.count.Enqueued++
 	m.seq = v.count.Enqueued
@@ -446,7 +458,9 @@ func (o *observer) die(v *view, m *message, why Reason) {
 		return
 	}
 	o.leave(v, m)
-	m.state, m.reason, m.ordered = dying, why, false
+	m.state = dying
+	m.reason = why
+	m.ordered = false
 }
 
 // failed returns m to the queue after a failure. m pauses for between lo and hi, or dies if it is over the retry limit.
@@ -464,7 +478,8 @@ func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
 func (o *observer) rest(v *view, m *message, lo, hi time.Duration) {
 	o.leave(v, m)
 	m.state = waiting
-	m.lo, m.hi = o.now+int64(max(lo, 0)), o.now+int64(max(hi, 0))
+	m.lo = o.now + int64(max(lo, 0))
+	m.hi = o.now + int64(max(hi, 0))
 	if m.hi <= o.now {
 		v.now = o.now
 		o.expireDue(v, m)
@@ -617,7 +632,11 @@ func (o *observer) deliver(e *Effect, taken bool) {
 	if !taken {
 		v.balanced(c)
 	}
-	m.state, m.consumer, m.tag, m.slot, m.deadline = lent, c.id, e.Tag, e.Slot, e.At
+	m.state = lent
+	m.consumer = c.id
+	m.tag = e.Tag
+	m.slot = e.Slot
+	m.deadline = e.At
 	m.deliveries++
 	v.count.Delivered++
 	c.outstanding++

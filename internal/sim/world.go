@@ -97,7 +97,8 @@ func (w *Runner) Run(seed uint64, commands int) (report Report, err error) {
 			f = &Failure{Rule: "panic", What: fmt.Sprint(p)}
 		}
 		f.Last = w.last(30)
-		report, err = w.report, f
+		report = w.report
+		err = f
 	}()
 	w.begin(seed)
 	for len(w.steps) < commands {
@@ -106,7 +107,8 @@ func (w *Runner) Run(seed uint64, commands int) (report Report, err error) {
 	w.drain()
 	w.kept(w.replay(0, len(w.steps)))
 	w.same("the whole log")
-	w.report.Runs, w.report.Commands = 1, len(w.steps)
+	w.report.Runs = 1
+	w.report.Commands = len(w.steps)
 	w.report.Trace = checksum(w.log) ^ checksum(w.scratch)
 	return w.report, nil
 }
@@ -122,10 +124,19 @@ func (w *Runner) begin(seed uint64) {
 	w.sys.Reset()
 	w.obs.reset()
 	w.report = Report{}
-	w.clock, w.wake, w.durable, w.saved, w.session = start, 0, 0, 0, 0
-	w.steps, w.log, w.effects = w.steps[:0], w.log[:0], w.effects[:0]
-	w.snapshot, w.message, w.gone = w.snapshot[:0], 0, w.gone[:0]
-	w.failing, w.epochs = false, map[string]uint64{}
+	w.clock = start
+	w.wake = 0
+	w.durable = 0
+	w.saved = 0
+	w.session = 0
+	w.steps = w.steps[:0]
+	w.log = w.log[:0]
+	w.effects = w.effects[:0]
+	w.snapshot = w.snapshot[:0]
+	w.message = 0
+	w.gone = w.gone[:0]
+	w.failing = false
+	w.epochs = map[string]uint64{}
 	w.dismissAll()
 	w.most = 10 + w.rng.IntN(60)
 	if w.one(50) {
@@ -174,7 +185,11 @@ func (w *Runner) execute(i int) *step {
 // apply applies step i for the first time, and lets the observer check it.
 func (w *Runner) apply(i int) {
 	s := w.execute(i)
-	s.code, s.number, s.kept, s.lent, s.applied = w.out.Code, w.out.Number, w.out.Kept, w.out.Lent, true
+	s.code = w.out.Code
+	s.number = w.out.Number
+	s.kept = w.out.Kept
+	s.lent = w.out.Lent
+	s.applied = true
 	s.first = len(w.effects)
 	w.effects = append(w.effects, w.out.Effects...)
 	s.last = len(w.effects)
@@ -295,7 +310,8 @@ func (w *Runner) body(ref uint64) []byte {
 // tick proposes the tick that the timer asks for.
 func (w *Runner) tick() {
 	at := max(w.clock, w.wake)
-	w.clock, w.wake = at, 0
+	w.clock = at
+	w.wake = 0
 	w.submit(&Command{Kind: Tick, At: at})
 }
 
@@ -468,7 +484,10 @@ func (w *Runner) rewind(n int) {
 	for i := range n {
 		s := &w.steps[i]
 		w.out.Clear()
-		w.out.Code, w.out.Number, w.out.Kept, w.out.Lent = s.code, s.number, s.kept, s.lent
+		w.out.Code = s.code
+		w.out.Number = s.number
+		w.out.Kept = s.kept
+		w.out.Lent = s.lent
 		w.out.Effects = append(w.out.Effects, w.effects[s.first:s.last]...)
 		w.obs.see(uint64(i+1), &s.command, &w.out)
 	}

@@ -50,7 +50,8 @@ const onlyReplica = 1
 var errPlacement = errtext.Errorf("%w: its queues are not in one log, as those of a single process are", engine.ErrForeignDir)
 
 func replay(ctx context.Context, log *storage.Log) (m *machine.Machine, err error) {
-	if m, err = restore(log); err != nil {
+	m, err = restore(log)
+	if err != nil {
 		return nil, err
 	}
 	var out []machine.Effect
@@ -61,7 +62,8 @@ func replay(ctx context.Context, log *storage.Log) (m *machine.Machine, err erro
 			if c.Stream != onlyReplica {
 				return errPlacement
 			}
-			if res, out = m.Apply(engine.Ref(c.Pos), c.Data, out[:0]); res.Kept > 0 {
+			res, out = m.Apply(engine.Ref(c.Pos), c.Data, out[:0])
+			if res.Kept > 0 {
 				log.Keep(c.Pos, res.Kept)
 			}
 			for j := range out {

@@ -101,7 +101,8 @@ func (h *crashHistory) record(kind machine.CommandKind, m *machine.Machine) {
 		h.durable = h.states
 	case machine.CmdSettle:
 		if h.syncing {
-			h.durable, h.syncing = h.states, false
+			h.durable = h.states
+			h.syncing = false
 		}
 	default:
 	}

@@ -150,7 +150,8 @@ func (r *crashRun) recover(image *storage.MemFS, durable int, all map[string]fat
 	if err == nil && r.choose.Intn(3) == 0 {
 		return r.again(b, image)
 	}
-	if err = errors.Join(err, b.Close()); err == nil {
+	err = errors.Join(err, b.Close())
+	if err == nil {
 		_, err = brokertest.Recover("d", crashLocal(image)) // what the broker has left
 	}
 	return err
@@ -170,10 +171,12 @@ func (r *crashRun) again(b *bourse.Broker, image *storage.MemFS) error {
 		d, err = b.Get(ctx, "jobs")
 	}
 	if err == nil {
-		acked, err = d.ID, d.AckSync(ctx)
+		err = d.AckSync(ctx)
+		acked = d.ID
 	}
 	crashed := image.Crash(storage.CrashModes[r.choose.Intn(len(storage.CrashModes))], r.choose.Intn)
-	if err = errors.Join(err, b.Close()); err != nil {
+	err = errors.Join(err, b.Close())
+	if err != nil {
 		return fmt.Errorf("then: %w", err)
 	}
 	for i, fs := range []*storage.MemFS{crashed, image} { // crashed, and closed
@@ -314,7 +317,8 @@ func (r *crashRun) open() error {
 		return err
 	}
 	states := &recorder{Watched: brokertest.Watched{Engine: e}, h: r.h}
-	if r.b, err = crashBroker(states, r.clock); err != nil {
+	r.b, err = crashBroker(states, r.clock)
+	if err != nil {
 		return err
 	}
 	states.on.Store(true) // nothing is being applied
@@ -400,9 +404,11 @@ func (r *crashRun) message() bourse.Message {
 	route := []string{"jobs"}
 	switch r.rng.Intn(4) {
 	case 0:
-		m.Exchange, route = "all", []string{"jobs", "side"}
+		m.Exchange = "all"
+		route = []string{"jobs", "side"}
 	case 1:
-		m.RoutingKey, route = "side", []string{"side"}
+		m.RoutingKey = "side"
+		route = []string{"side"}
 	default:
 		m.RoutingKey = "jobs"
 	}
@@ -455,7 +461,8 @@ func (r *crashRun) settle(d *bourse.Delivery) (durable bool, err error) {
 			f := all[d.ID]
 			f.final[d.Queue] = true
 			if d.Queue == "jobs" {
-				f.final["dead1"], f.final["dead2"] = true, true
+				f.final["dead1"] = true
+				f.final["dead2"] = true
 			}
 		})
 		return true, nil

@@ -48,7 +48,9 @@ func TestDamageGolden(t *testing.T) {
 		isClosed := rng.IntN(4) > 0
 		f, early, spared := closed, killed, ""
 		if !isClosed {
-			f, early, spared = killed, nil, brokertest.NewestKilled
+			f = killed
+			early = nil
+			spared = brokertest.NewestKilled
 		}
 		broken, kind, what := brokertest.DamageFiles(rng, f, early, spared)
 		if broken == nil {

@@ -118,7 +118,8 @@ func TestWorkBesideDamage(t *testing.T) {
 	defer stop()
 	got = nil
 	require.NoError(t, b.Work(working, "q", func(_ context.Context, d *bourse.Delivery) error {
-		if got = append(got, string(d.Body)); len(got) == 3 {
+		got = append(got, string(d.Body))
+		if len(got) == 3 {
 			stop()
 		}
 		return nil

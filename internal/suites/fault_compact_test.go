@@ -35,7 +35,8 @@ func TestCompactFails(t *testing.T) {
 					mu.Lock()
 					defer mu.Unlock()
 					if armed {
-						if calls++; calls == n || calls > n && forever {
+						calls++
+						if calls == n || calls > n && forever {
 							return fault
 						}
 					}
@@ -61,7 +62,8 @@ func TestCompactFails(t *testing.T) {
 					require.True(t, errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrDiskFull), "%s: %v", what, err)
 				}
 				arm(false)
-				if reached = calls >= n; reached {
+				reached = calls >= n
+				if reached {
 					points++
 				}
 				for _, fs := range []*storage.MemFS{fs, fs.Crash(storage.CrashLost, nil)} {

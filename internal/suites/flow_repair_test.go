@@ -75,7 +75,8 @@ func corruptMark(t *testing.T, files brokertest.Files, id string, reach int) (di
 	dir, found := t.TempDir(), false
 	for name, data := range files {
 		if at := bytes.Index(data, []byte(mark(id))); at >= 0 && strings.HasSuffix(name, ".log") {
-			data, found = slices.Clone(data), true
+			data = slices.Clone(data)
+			found = true
 			clear(data[max(0, at-reach) : at+8])
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
@@ -115,7 +116,9 @@ func checkRepairedFlows(t *testing.T, dir string, corrupt []string) {
 			excused[id] = true
 		}
 	}
-	excused["result"], excused["chain/a"] = true, true // it was acked
+	// it was acked
+	excused["result"] = true
+	excused["chain/a"] = true
 	runAll := func(queue string) {
 		for {
 			d, err := b.Get(ctx, queue)

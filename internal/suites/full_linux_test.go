@@ -97,7 +97,8 @@ func (r *fullRun) scatter() (kept []string) {
 	for n := 0; ; n++ {
 		m := bourse.Message{RoutingKey: "q", ID: fmt.Sprintf("%d.0.%d", r.sent, n), Body: fullBody(r.sent, n)}
 		if n%20 == 0 {
-			m.RoutingKey, m.Body = "other", m.Body[:100]
+			m.RoutingKey = "other"
+			m.Body = m.Body[:100]
 		}
 		switch err := r.b.Publish(ctx, m); {
 		case err != nil:
@@ -138,7 +139,8 @@ func (r *fullRun) take(n int, relief func()) {
 				relief = nil
 			}
 			patience.Until(r.t, func() bool {
-				if err = call(); err != nil {
+				err = call()
+				if err != nil {
 					require.ErrorIs(r.t, err, bourse.ErrDiskFull)
 				}
 				return err == nil

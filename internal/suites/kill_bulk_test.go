@@ -60,7 +60,8 @@ func (c *killChild) publishMany() {
 		n := 0
 		for confirm := range window {
 			c.must("publish many", confirm.Wait(ctx))
-			if n++; n%tell == 0 {
+			n++
+			if n%tell == 0 {
 				c.say("bulk %s", killName{c.gen, bulkMany, n - 1})
 			}
 		}

@@ -69,7 +69,8 @@ func parseKillName(s string) (k killName, err error) {
 		return k, fmt.Errorf("no name: %q", s)
 	}
 	for i, p := range []*int{&k.gen, &k.pub, &k.n} {
-		if *p, err = strconv.Atoi(parts[i]); err != nil {
+		*p, err = strconv.Atoi(parts[i])
+		if err != nil {
 			return k, err
 		}
 	}
@@ -296,7 +297,8 @@ func (c *killChild) consume(queue string, prefetch int) {
 		case h < 80:
 			c.settle(d, 'r')
 		default: // held for a while
-			if kept = append(kept, d); len(kept) == prefetch/2 {
+			kept = append(kept, d)
+			if len(kept) == prefetch/2 {
 				c.settle(kept[0], 'a')
 				kept = kept[1:]
 			}

@@ -66,7 +66,8 @@ func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (mo
 		cmd.Env = append(cmd.Env, killPointEnv+"="+drawKillPoint(rng, 40).String())
 	}
 	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	goal, limit := args.Run.Progress()+int64(1+rng.Intn(stepsPerLife*flowtest.StepBytes)), patience.Limit
 	if rng.Intn(10) == 0 { // about when it opens
 		limit = time.Duration(1+rng.Intn(30)) * time.Millisecond
@@ -86,7 +87,8 @@ func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (mo
 		case <-tick.C:
 			waits = (args.Run.Progress() < goal || aims && !args.Run.Submitting()) && !args.Run.Finished(1)
 		case <-late:
-			waits, moves = false, limit < patience.Limit
+			waits = false
+			moves = limit < patience.Limit
 		case <-ended:
 			waits = false
 		}
@@ -105,7 +107,8 @@ func TestKillFlows(t *testing.T) {
 	args, rng, points := flowArgs{Run: run, Dir: filepath.Join(t.TempDir(), "data")}, rand.New(rand.NewSource(seed)), 0
 	for moves := true; moves && !run.Finished(1); args.Gen++ {
 		var atPoint bool
-		if moves, atPoint = args.liveAndDie(t, rng, replay); atPoint {
+		moves, atPoint = args.liveAndDie(t, rng, replay)
+		if atPoint {
 			points++
 		}
 	}

@@ -161,7 +161,8 @@ func (f *killFile) call(op string) string {
 // WriteAt writes in two pieces, so that before the second is in the middle.
 func (f *killFile) WriteAt(b []byte, offset int64) (n int, err error) {
 	half := len(b) / 2
-	if n, err = f.File.WriteAt(b[:half], offset); err != nil {
+	n, err = f.File.WriteAt(b[:half], offset)
+	if err != nil {
 		return n, err
 	}
 	err = f.fs.around(f.call("write"), func() error {

@@ -119,14 +119,20 @@ func (m *killModel) read(line string) error {
 		case deliveries != s.deliveries+1:
 			return fmt.Errorf("%s of %s: %d deliveries after %d", name, queue, deliveries, s.deliveries)
 		}
-		s.deliveries, s.failures, s.open, s.nack = deliveries, failures, true, false
+		s.deliveries = deliveries
+		s.failures = failures
+		s.open = true
+		s.nack = false
 		s.loans++
 	case "verdict":
 		if _, err := fmt.Sscanf(line, "verdict %s %s %s", &queue, &name, &v); err != nil {
 			return err
 		}
 		s := m.at(queue, name)
-		s.open, s.ack, s.nack, s.reject = false, v == "a" || v == "s", v == "n", v == "r"
+		s.open = false
+		s.ack = v == "a" || v == "s"
+		s.nack = v == "n"
+		s.reject = v == "r"
 	case "acked":
 		if _, err := fmt.Sscanf(line, "acked %s %s", &queue, &name); err != nil {
 			return err
@@ -384,9 +390,11 @@ func (r *killRun) once(gen int) {
 			continue
 		}
 		if line == "opened" {
-			opened, left = true, 1+r.rng.Intn(r.most)
+			left = 1 + r.rng.Intn(r.most)
+			opened = true
 		}
-		if left--; left == 0 && !early { // and a moment later, since it is not always writing a line
+		left--
+		if left == 0 && !early { // and a moment later, since it is not always writing a line
 			defer time.AfterFunc(time.Duration(r.rng.Intn(1000))*time.Microsecond, kill).Stop()
 		}
 		require.NoError(t, r.model.read(line), r.replay)

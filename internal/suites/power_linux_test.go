@@ -140,9 +140,15 @@ func TestPower(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				m := r.model
-				all.cuts, all.recovering, all.checkpoints = all.cuts+r.cuts, all.recovering+r.recovering, all.checkpoints+r.checkpoints
-				total.confirmed, total.got, total.acked = total.confirmed+m.confirmed, total.got+m.got, total.acked+m.acked
-				total.dead, total.lost, total.found = total.dead+m.dead, total.lost+m.lost, total.found+m.found
+				all.cuts = all.cuts + r.cuts
+				all.recovering = all.recovering + r.recovering
+				all.checkpoints = all.checkpoints + r.checkpoints
+				total.confirmed = total.confirmed + m.confirmed
+				total.got = total.got + m.got
+				total.acked = total.acked + m.acked
+				total.dead = total.dead + m.dead
+				total.lost = total.lost + m.lost
+				total.found = total.found + m.found
 			})
 		}
 	})

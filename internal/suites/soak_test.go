@@ -63,7 +63,8 @@ func TestSoak(t *testing.T) {
 		n = 20_000
 	}
 	if testing.Short() || invariant.Costly { // which look at all that waits after each command
-		n, least = 1_000, 15
+		n = 1_000
+		least = 15
 	}
 	begin := time.Now()
 	var first, last vitals
@@ -73,7 +74,9 @@ func TestSoak(t *testing.T) {
 		soakRound(t, b, rng, n, &published)
 		last = rested(t, b, dir, segment)
 		if rounds < least*2/3 || time.Since(begin) < *soak/3 { // pools and slices have come to the size that they need
-			first.goroutines, first.descriptors, first.heap = last.goroutines, last.descriptors, max(first.heap, last.heap)
+			first.goroutines = last.goroutines
+			first.descriptors = last.descriptors
+			first.heap = max(first.heap, last.heap)
 		}
 	}
 	most := first.heap + first.heap/20 + 512<<10

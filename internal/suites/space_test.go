@@ -27,7 +27,10 @@ var spaceFull = flag.Bool("space.full", false, "run TestSpace with segments of t
 func TestSpace(t *testing.T) {
 	segment, constant, many, large := 1<<20, int64(8<<20), 10_000, 1<<20-4096
 	if *spaceFull {
-		segment, constant, many, large = 0, 64<<20, 1_000_000, 16<<20
+		segment = 0
+		constant = 64 << 20
+		many = 1_000_000
+		large = 16 << 20
 	} else if invariant.Costly { // which looks at all queues after each command
 		many = 4000
 	}

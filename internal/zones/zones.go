@@ -34,7 +34,8 @@ var system = time.LoadLocation
 // Load returns the time zone of that name. own reports that the system does not know it, and that it comes from the
 // table. The error says what to do if the system knows no zones at all.
 func Load(name string) (loc *time.Location, own bool, err error) {
-	if loc, err = system(name); err == nil {
+	loc, err = system(name)
+	if err == nil {
 		return loc, false, nil
 	}
 	if rule, ok := find(name); ok {

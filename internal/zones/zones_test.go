@@ -42,7 +42,8 @@ func changes(loc *time.Location) []change {
 		if end.IsZero() {
 			break
 		}
-		if at = at.Add(24 * time.Hour); end.After(at) {
+		at = at.Add(24 * time.Hour)
+		if end.After(at) {
 			at = end
 		}
 		_, offset := at.In(loc).Zone()
@@ -93,7 +94,8 @@ func ruleOf(t *testing.T, name string, file []byte) string {
 	all, regular := changes(full), changes(plain)
 	known := all
 	for len(known) > 0 && len(regular) > 0 && known[len(known)-1] == regular[len(regular)-1] {
-		known, regular = known[:len(known)-1], regular[:len(regular)-1]
+		known = known[:len(known)-1]
+		regular = regular[:len(regular)-1]
 	}
 	if len(known) == 0 {
 		return rule

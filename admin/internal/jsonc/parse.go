@@ -54,7 +54,8 @@ func Parse(text []byte, limits Limits) (root Value, warnings []string, err error
 	if failure != nil && !failure.OverLimit && p.mayNest {
 		p = parser{text: text, limits: limits, nesting: true}
 		if nested, err := p.document(); err == nil {
-			root, failure = nested, nil
+			root = nested
+			failure = nil
 		}
 	}
 	if failure != nil {
@@ -205,7 +206,8 @@ func (p *parser) space() *Error {
 
 // value skips the value at the current byte. depth is the number of lists and objects around it.
 func (p *parser) value(depth int) *Error {
-	if p.values++; p.values > p.limits.Values {
+	p.values++
+	if p.values > p.limits.Values {
 		return p.overLimit(p.at, "is beyond the limit of %d values in all", p.limits.Values)
 	}
 	switch c := p.next(); {

@@ -68,7 +68,8 @@ func (v Value) Entries() iter.Seq[Value] {
 		}
 		for rest := skipSeparators(v[1:]); rest[0] != ']'; {
 			var entry Value
-			if entry, rest = cut(rest); !yield(entry) {
+			entry, rest = cut(rest)
+			if !yield(entry) {
 				return
 			}
 		}
@@ -84,7 +85,8 @@ func (v Value) Members() iter.Seq2[string, Value] {
 		for rest := skipSeparators(v[1:]); rest[0] != '}'; {
 			var name, value Value
 			name, rest = cut(rest)
-			if value, rest = cut(rest); !yield(name.Text(), value) {
+			value, rest = cut(rest)
+			if !yield(name.Text(), value) {
 				return
 			}
 		}
@@ -146,7 +148,8 @@ func unquote(quoted []byte) []byte {
 			out = make([]byte, 0, len(text))
 		}
 		r, size := Escape(text[i:])
-		out, text = utf8.AppendRune(append(out, text[:i]...), r), text[i+size:]
+		out = utf8.AppendRune(append(out, text[:i]...), r)
+		text = text[i+size:]
 	}
 }
 

@@ -259,13 +259,17 @@ func (c *codec) long(s *string) {
 func (c *codec) bytes(b *[]byte) {
 	if c.encoding {
 		c.out = appendLong(c.out, *b)
-	} else if *b = c.in.sized(4); len(*b) == 0 {
-		*b = nil
+	} else {
+		*b = c.in.sized(4)
+		if len(*b) == 0 {
+			*b = nil
+		}
 	}
 }
 
 func (c *codec) table(t *Table) {
-	if c.bytes((*[]byte)(t)); !c.encoding {
+	c.bytes((*[]byte)(t))
+	if !c.encoding {
 		c.err = t.Validate()
 	}
 }
@@ -278,7 +282,8 @@ func (c *codec) bits(all ...*bool) {
 			packed |= 1 << i
 		}
 	}
-	if number(c, &packed, 1); !c.encoding {
+	number(c, &packed, 1)
+	if !c.encoding {
 		for i, b := range all {
 			*b = packed&(1<<i) != 0
 		}

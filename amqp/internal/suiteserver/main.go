@@ -76,7 +76,8 @@ func serve(dir string, ports [2]string) error {
 	}
 	var listeners [2]net.Listener
 	for i := range listeners {
-		if listeners[i], err = net.Listen("tcp", "127.0.0.1:"+ports[i]); err != nil {
+		listeners[i], err = net.Listen("tcp", "127.0.0.1:"+ports[i])
+		if err != nil {
 			return err
 		}
 		_, ports[i], _ = net.SplitHostPort(listeners[i].Addr().String()) // it is a TCP address

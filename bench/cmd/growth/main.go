@@ -118,7 +118,8 @@ func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 		}
 	}()
 	for i, step := range steps {
-		if all[i], err = weigh(o, t, t.count*step); err != nil {
+		all[i], err = weigh(o, t, t.count*step)
+		if err != nil {
 			return all, err
 		}
 		s, err := newSite(bourse.Options{}, t, t.count*step)
@@ -149,7 +150,8 @@ func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 			ratios = append(ratios, ratio(float64(d), float64(took[0][round])))
 		}
 		slices.Sort(ratios)
-		all[i].operation, all[i].slower = slices.Min(took[i]), ratios[len(ratios)/2]
+		all[i].operation = slices.Min(took[i])
+		all[i].slower = ratios[len(ratios)/2]
 	}
 	return all, nil
 }
@@ -174,7 +176,8 @@ func weigh(o options, t *thing, n int) (f figures, err error) {
 	if err := s.Close(); err != nil {
 		return f, err
 	}
-	if f.directory, err = bytesIn(dir); err != nil {
+	f.directory, err = bytesIn(dir)
+	if err != nil {
 		return f, err
 	}
 	begin := time.Now()

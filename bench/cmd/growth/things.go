@@ -60,7 +60,8 @@ func publish(s *site, n int, message func(i int) bourse.Message) error {
 		if m.Exchange == "" && m.RoutingKey == "" {
 			m.RoutingKey = "work"
 		}
-		if batch = append(batch, m); len(batch) == atOnce || i == n-1 {
+		batch = append(batch, m)
+		if len(batch) == atOnce || i == n-1 {
 			if err := s.PublishBatch(ctx, batch); err != nil {
 				return err
 			}
@@ -120,7 +121,8 @@ func declare(one func(i int) []bourse.Declaration) func(s *site, n int) error {
 		var ds []bourse.Declaration
 		for i := range n {
 			s.added++
-			if ds = append(ds, one(s.added)...); len(ds) >= atOnce || i == n-1 {
+			ds = append(ds, one(s.added)...)
+			if len(ds) >= atOnce || i == n-1 {
 				if err := s.Declare(ctx, ds...); err != nil {
 					return err
 				}
@@ -292,7 +294,8 @@ func request(s *site) error {
 	if err != nil {
 		return err
 	}
-	if _, err = s.Enqueue(ctx, "reply", bourse.Message{}); err == nil {
+	_, err = s.Enqueue(ctx, "reply", bourse.Message{})
+	if err == nil {
 		_, err = sub.Next(ctx)
 	}
 	return errors.Join(err, sub.Close())

@@ -68,7 +68,8 @@ func main() {
 }
 
 func run(o options) (err error) {
-	if o.config.Dir, err = bench.Dir(o.parent); err != nil {
+	o.config.Dir, err = bench.Dir(o.parent)
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.config.Dir)
@@ -121,7 +122,8 @@ func afterWarmUp[R any](n int, round func() (R, error)) ([]R, error) {
 	all := make([]R, n+1)
 	for i := range all {
 		var err error
-		if all[i], err = round(); err != nil {
+		all[i], err = round()
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -45,9 +45,11 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 		return
 	}
 	if d.first > 0 && len(d.waiting) == cap(d.waiting) {
-		d.waiting, d.first = d.waiting[:copy(d.waiting, d.waiting[d.first:])], 0
+		d.waiting = d.waiting[:copy(d.waiting, d.waiting[d.first:])]
+		d.first = 0
 	}
-	d.waiting, d.contents[keyOf(got.Ticket)] = append(d.waiting, got), content
+	d.contents[keyOf(got.Ticket)] = content
+	d.waiting = append(d.waiting, got)
 	wake := len(d.waiting)-d.first == 1
 	if d.recall == nil && !d.credit { // a pool leaves nothing in the buffer
 		d.setRecallLocked(got.Recall)
@@ -60,7 +62,9 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 
 // freeLocked notes that a delivery has left the buffer, and lets the server send more.
 func (d *consumer) freeLocked(got *backend.Delivery) {
-	if d.freed, got.Ref = d.freed+int64(got.Ref), 0; d.freed >= protocol.ConsumerWindow/4 {
+	d.freed = d.freed + int64(got.Ref)
+	got.Ref = 0
+	if d.freed >= protocol.ConsumerWindow/4 {
 		d.commandLocked(protocol.Command{Op: protocol.OpTaken, Number: d.freed})
 		d.freed = 0
 	}
@@ -69,7 +73,8 @@ func (d *consumer) freeLocked(got *backend.Delivery) {
 func (d *consumer) Take(dst []backend.Delivery, limit int) (_ []backend.Delivery, err error) {
 	d.mu.Lock()
 	if !d.credit {
-		if err = d.ended; err == nil && d.stopped != nil {
+		err = d.ended
+		if err == nil && d.stopped != nil {
 			err = engine.ErrClosed
 		}
 	}
@@ -80,7 +85,8 @@ func (d *consumer) Take(dst []backend.Delivery, limit int) (_ []backend.Delivery
 	}
 	more := d.first < len(d.waiting)
 	if !more {
-		d.waiting, d.first = d.waiting[:0], 0
+		d.waiting = d.waiting[:0]
+		d.first = 0
 	}
 	d.mu.Unlock()
 	if more || err != nil {
@@ -92,7 +98,8 @@ func (d *consumer) Take(dst []backend.Delivery, limit int) (_ []backend.Delivery
 func (d *consumer) Peek() (first backend.Delivery, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if ok = d.first < len(d.waiting); ok {
+	ok = d.first < len(d.waiting)
+	if ok {
 		first = d.waiting[d.first]
 	}
 	return first, ok
@@ -132,7 +139,9 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *machine.Messa
 func (d *consumer) PutBack(ds []backend.Delivery) {
 	d.mu.Lock()
 	ds = slices.DeleteFunc(ds, func(got backend.Delivery) bool { return d.contents[keyOf(got.Ticket)] == nil })
-	if d.waiting, d.first = slices.Concat(ds, d.waiting[d.first:]), 0; d.halted {
+	d.waiting = slices.Concat(ds, d.waiting[d.first:])
+	d.first = 0
+	if d.halted {
 		d.releaseLocked(func(*backend.Delivery) bool { return true })
 	}
 	d.mu.Unlock()
@@ -173,8 +182,10 @@ func (d *consumer) GiveBack() {
 }
 
 func (d *consumer) dropBufferLocked() {
-	d.waiting, d.first = nil, 0
-	if clear(d.contents); d.recall != nil {
+	d.waiting = nil
+	d.first = 0
+	clear(d.contents)
+	if d.recall != nil {
 		d.recall()
 	}
 }
@@ -194,7 +205,8 @@ func (d *consumer) recallOverdue() {
 	for _, got := range d.waiting[d.first:] {
 		next = min(next, got.Recall)
 	}
-	if d.recall = nil; next <= now {
+	d.recall = nil
+	if next <= now {
 		d.releaseLocked(func(*backend.Delivery) bool { return true })
 	} else if next != machine.Never {
 		d.setRecallLocked(next)
@@ -207,7 +219,8 @@ func (d *consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
 	defer d.mu.Unlock()
 	for i := d.first; i < len(d.waiting); i++ {
 		if got := &d.waiting[i]; got.Deadline <= limit {
-			got.Deadline, got.Recall = until, until-machine.Instant(by/3)
+			got.Recall = until - machine.Instant(by/3)
+			got.Deadline = until
 			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
 		}
 	}

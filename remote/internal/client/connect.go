@@ -56,7 +56,8 @@ func (c *Client) run() {
 		}
 		if err == nil {
 			began := time.Now()
-			if next = c.use(next); time.Since(began) > c.MaxBackoff {
+			next = c.use(next)
+			if time.Since(began) > c.MaxBackoff {
 				backoff = 0 // else a server that ends each session at once would be hammered
 			}
 		} else if c.ctx.Err() != nil || c.failed(err) {
@@ -114,7 +115,8 @@ func (c *Client) failed(err error) (retryNow bool) {
 		if retry {
 			return true
 		}
-		err, permanent = cmp.Or(fatal, err), fatal != nil && c.ctx.Err() == nil
+		permanent = fatal != nil && c.ctx.Err() == nil
+		err = cmp.Or(fatal, err)
 	}
 	var failed []*request
 	if permanent {
@@ -124,13 +126,17 @@ func (c *Client) failed(err error) (retryNow bool) {
 	// A shared directory has no server for a moment whenever its owner changes.
 	announce := !c.announced && (permanent || c.Unreachable == nil || time.Since(c.since) > time.Second)
 	c.announced = c.announced || announce
-	if c.trouble, c.refusal = err, nil; permanent {
-		c.refusal, failed = err, c.removeLocked(func(*request) bool { return true })
+	c.trouble = err
+	c.refusal = nil
+	if permanent {
+		failed = c.removeLocked(func(*request) bool { return true })
+		c.refusal = err
 		c.dropped.addLocked(err, failed...)
 	}
 	c.changeLocked()
 	c.mu.Unlock()
-	if fail(failed, err); announce {
+	fail(failed, err)
+	if announce {
 		c.Log.Warn("there is no connection to a server; the client keeps trying", "err", err)
 	}
 	return false
@@ -169,14 +175,16 @@ func (c *Client) connect() (*connection, error) {
 		case errors.Is(err, protocol.ErrDenied), errors.Is(err, protocol.ErrUnsupported):
 			refusals++
 		case errors.Is(err, errElsewhere):
-			if answered = slices.Insert(answered, 0, t); searched == nil {
+			answered = slices.Insert(answered, 0, t)
+			if searched == nil {
 				searched = time.AfterFunc(nearTimeout, endSearch)
 				defer searched.Stop()
 			}
 		case reached && several:
 			answered = append(answered, t)
 		}
-		if errs = append(errs, err); search.Err() != nil {
+		errs = append(errs, err)
+		if search.Err() != nil {
 			break
 		}
 	}
@@ -186,7 +194,8 @@ func (c *Client) connect() (*connection, error) {
 			return conn, nil
 		}
 	}
-	if err = errs[0]; several {
+	err = errs[0]
+	if several {
 		err = errtext.Wrap(strings.ReplaceAll(errors.Join(errs...).Error(), "\n", "; "), errors.Join(errs...))
 	}
 	if refusals == len(targets) {
@@ -238,13 +247,15 @@ func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_
 	conn := &connection{Conn: raw, target: t, sent: time.Now()}
 	stop := context.AfterFunc(ctx, func() { hangUp(raw) })
 	conn.welcome, err = greet(raw, hello)
-	if reached = err == nil; !stop() {
+	reached = err == nil
+	if !stop() {
 		err = fmt.Errorf("no answer to the hello: %w", ctx.Err())
 	}
 	if conn.welcome.Elsewhere {
 		conn.welcome.Refusal = errElsewhere
 	}
-	if err = cmp.Or(err, conn.welcome.Refusal); err != nil {
+	err = cmp.Or(err, conn.welcome.Refusal)
+	if err != nil {
 		hangUp(raw)
 		return nil, reached, errtext.Errorf("%s: %w", t.Name, err)
 	}
@@ -255,13 +266,16 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	h := protocol.Hello{
 		Version: protocol.Version, OldestVersion: protocol.Version, Name: c.Name, Key: c.Key, PID: os.Getpid(), NeedsReady: needsReady,
 	}
-	if h.Host, _ = os.Hostname(); len(os.Args) > 0 {
+	h.Host, _ = os.Hostname()
+	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h.Replaces = c.replaces; c.session != nil && resume {
-		h.Resume, h.Received = c.session.secret, c.session.link.Received()
+	h.Replaces = c.replaces
+	if c.session != nil && resume {
+		h.Received = c.session.link.Received()
+		h.Resume = c.session.secret
 	}
 	return h
 }

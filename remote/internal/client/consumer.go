@@ -88,7 +88,8 @@ func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOp
 	attach := func(s *session) (again bool, err error) {
 		d = s.newConsumer(to)
 		d.credit = opts.Credit != 0
-		if err = s.register(d); err == nil {
+		err = s.register(d)
+		if err == nil {
 			d.info, err = create(ctx, d, protocol.Attach, protocol.Attaching{Consumer: d.id, Queue: queue, Options: opts})
 		}
 		if err != nil {
@@ -125,7 +126,8 @@ func (c *Client) Get(ctx context.Context, queue string) (_ backend.Consumer, got
 	}
 	r := wire.NewReader(answer.Delivery)
 	protocol.DecodeDelivery(&r, &got)
-	d.info, d.contents[keyOf(got.Ticket)] = answer.Info, r.Rest()
+	d.contents[keyOf(got.Ticket)] = r.Rest()
+	d.info = answer.Info
 	d.settings.Store(&answer.Settings)
 	return d, got, r.Err()
 }
@@ -172,7 +174,8 @@ func (d *consumer) end(why error) {
 		d.endLocked(why)
 	}
 	d.mu.Unlock()
-	if d.s.unregister(d); tell {
+	d.s.unregister(d)
+	if tell {
 		d.listener.Ended(why)
 	}
 	d.listener.Wake()
@@ -216,7 +219,8 @@ func (d *consumer) notify(e protocol.Event) {
 	case backend.Aborted:
 		tell = d.abortLocked(e.Ticket) && tell
 	case backend.OverlayAttached:
-		tell, d.hasOverlay = tell && !d.hasOverlay, true
+		tell = tell && !d.hasOverlay
+		d.hasOverlay = true
 	case protocol.Requeued:
 		tell = false
 		d.requeuedLocked(e.Ticket)

@@ -27,7 +27,8 @@ func (c *Client) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowRep
 		return query(ctx, c, protocol.Flow, q)
 	}
 	r := newCall(protocol.WaitFlow, q)
-	r.class, r.query = watching, true
+	r.class = watching
+	r.query = true
 	return exchange[backend.FlowReport](ctx, c, r, nil)
 }
 

@@ -36,7 +36,8 @@ type tally struct {
 
 func (t *tally) add(m *machine.Message) {
 	queue := protocol.DestinationOf(m).Queue
-	if t.total++; t.lead == 0 {
+	t.total++
+	if t.lead == 0 {
 		t.queue = queue
 	}
 	if queue == t.queue {
@@ -52,7 +53,8 @@ func (c *Client) takeBusiest() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t := c.tally
-	if c.tally = (tally{}); t.total < followPublishes || t.lead < t.total-t.total/4 || c.Near != "" && c.Near != t.queue {
+	c.tally = (tally{})
+	if t.total < followPublishes || t.lead < t.total-t.total/4 || c.Near != "" && c.Near != t.queue {
 		return ""
 	}
 	return strings.Clone(t.queue) // that of a relayed publish points into its frame
@@ -84,7 +86,8 @@ func (s *session) follow() {
 		}
 		switch {
 		case at.Leader == 0 || at.Leader == at.Node || at.Pinned:
-			interval, leader = followInterval, 0
+			interval = followInterval
+			leader = 0
 		case at.Leader != leader:
 			leader = at.Leader
 		case s.moveToLeader(ctx, queue):
@@ -97,7 +100,8 @@ func (s *session) follow() {
 
 func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 	hello := s.c.hello(true, false)
-	hello.Near, hello.NeedsLeader = queue, true
+	hello.Near = queue
+	hello.NeedsLeader = true
 	conn := s.c.elsewhere(ctx, s, hello)
 	if conn == nil {
 		return false
@@ -122,7 +126,9 @@ func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 func (s *session) hold(ctx context.Context) bool {
 	c := s.c
 	r := newCall(protocol.Locate, protocol.Queue{})
-	r.bound, r.query, r.last = s, true, true
+	r.bound = s
+	r.query = true
+	r.last = true
 	if at, err := exchange[protocol.Located](ctx, c, r, nil); err != nil || at.Pinned {
 		return false
 	}

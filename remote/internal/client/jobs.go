@@ -21,7 +21,8 @@ type watch struct {
 func (w *watch) answered(_ *request, result []byte, err error) {
 	var t backend.Tracked
 	if in := wire.NewReader(result); err == nil {
-		if t, err = codec.Read[backend.Tracked](&in); err != nil {
+		t, err = codec.Read[backend.Tracked](&in)
+		if err != nil {
 			err = errtext.Errorf("the server's answer to %s: %w", w.call, err)
 		}
 	}
@@ -32,7 +33,9 @@ func (w *watch) Abandon(why error) { w.c.abandon(w.request, why) }
 
 func (c *Client) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
 	w := &watch{request: newCall(protocol.Watch, protocol.Watching{Queue: queue, ID: id}), c: c, to: done}
-	w.class, w.query, w.done = watching, true, w
+	w.done = w
+	w.class = watching
+	w.query = true
 	err := ctx.Err()
 	if err == nil {
 		err = c.submit(c.guard.Shield(ctx), w.request)

@@ -65,7 +65,8 @@ func (s *session) pong(p *protocol.Pong) {
 	if c.session != s || s.expired() { // a lease that has been seen as over stays so
 		return
 	}
-	if s.renew(min(p.Sent, time.Since(s.began))); c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
+	s.renew(min(p.Sent, time.Since(s.began)))
+	if c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
 		c.Clock.Follow(p.Now, true)
 	}
 	if !p.Health.Ready && !s.health.Ready {
@@ -80,7 +81,8 @@ func (s *session) probe(at Target) {
 	defer s.probing.Store(false)
 	c := s.c
 	hello := c.hello(false, false)
-	hello.Probes, hello.Replaces = s.secret, ""
+	hello.Probes = s.secret
+	hello.Replaces = ""
 	conn, _, err := c.attempt(c.ctx, at, hello)
 	if err != nil {
 		return

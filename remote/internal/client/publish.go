@@ -32,7 +32,9 @@ func (c *Client) stampLocked(r *request, n int) machine.MessageID {
 		c.sender = &sender{id: binary.LittleEndian.Uint64(id[:]), floor: 1}
 	}
 	s := c.sender
-	r.sender, r.stamps, r.stamp = s, n, machine.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
+	r.sender = s
+	r.stamps = n
+	r.stamp = machine.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
 	s.answered = append(s.answered, make([]bool, n)...)
 	return machine.MessageID{Instance: s.id, Number: r.stamp.Seq, Stamp: &r.stamp}
 }
@@ -47,7 +49,8 @@ func (r *request) releaseStamps() {
 		s.answered[r.stamp.Seq+i-s.floor] = true
 	}
 	for len(s.answered) > 0 && s.answered[0] {
-		s.floor, s.answered = s.floor+1, s.answered[1:]
+		s.floor = s.floor + 1
+		s.answered = s.answered[1:]
 	}
 }
 
@@ -58,8 +61,10 @@ func (c *Client) start(ctx context.Context, r *request) error {
 	if err == nil && len(m.Exchange) > route.MaxNameBytes {
 		err = engine.ErrNoExchange
 	}
-	if err = cmp.Or(err, ctx.Err()); err == nil {
-		r.class, r.payload = publishing, codec.EncodeHeaders(m.Headers)
+	err = cmp.Or(err, ctx.Err())
+	if err == nil {
+		r.payload = codec.EncodeHeaders(m.Headers)
+		r.class = publishing
 		r.bytes = protocol.PublishBytes(m, r.payload)
 		err = c.submit(ctx, r)
 	}
@@ -94,7 +99,9 @@ type asyncPublish struct {
 }
 
 func (p *asyncPublish) answered(_ *request, _ []byte, err error) {
-	p.message, p.payload = machine.Message{}, nil // the caller may keep the Confirm
+	// the caller may keep the Confirm
+	p.message = machine.Message{}
+	p.payload = nil
 	p.confirm.Resolve(err)
 }
 
@@ -111,7 +118,8 @@ func (c *Client) AwaitRoom(ctx context.Context) error {
 	for ctx = c.guard.Shield(ctx); ; {
 		c.mu.Lock()
 		fits, room := below(c.budgets[publishing], 2), c.roomLocked()
-		if c.mu.Unlock(); fits {
+		c.mu.Unlock()
+		if fits {
 			break
 		}
 		if _, changed := chans.Await(ctx, room); !changed { // Close fails all requests, which makes room
@@ -119,13 +127,16 @@ func (c *Client) AwaitRoom(ctx context.Context) error {
 		}
 	}
 	r := newCall(protocol.AwaitRoom, protocol.None{})
-	r.class, r.query = watching, true
+	r.class = watching
+	r.query = true
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
 func (c *Client) publishAsync(ctx context.Context, m *machine.Message, impatient bool) *backend.Confirm {
 	p := new(asyncPublish)
-	p.message, p.done, p.impatient = *m, p, impatient
+	p.done = p
+	p.message = *m
+	p.impatient = impatient
 	if err := c.start(c.guard.Shield(ctx), &p.request); err != nil {
 		p.answered(nil, nil, err)
 	}
@@ -143,7 +154,8 @@ type batchItem struct {
 
 func (p *batchItem) answered(_ *request, result []byte, err error) {
 	p.duplicate = err == nil && len(result) > 0
-	if p.outcome.Store(&err); p.left.Add(-1) == 0 {
+	p.outcome.Store(&err)
+	if p.left.Add(-1) == 0 {
 		close(p.all)
 	}
 }
@@ -173,7 +185,11 @@ func (c *Client) publishBatch(ctx context.Context, ms []machine.Message, reports
 	left.Store(int64(len(ms)))
 	for i := range items {
 		p := &items[i]
-		p.message, p.done, p.left, p.all, p.reports = ms[i], p, left, all, reports
+		p.done = p
+		p.message = ms[i]
+		p.left = left
+		p.all = all
+		p.reports = reports
 		if err := c.start(ctx, &p.request); err != nil {
 			p.answered(nil, nil, err)
 		} else {
@@ -238,7 +254,9 @@ func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
 
 func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.MessageID, _ bool, done backend.Outcome) backend.Abandoner {
 	p := &relayedPublish{c: c, to: done}
-	p.message, p.done, p.stamp = m, p, *id.Stamp
+	p.done = p
+	p.message = m
+	p.stamp = *id.Stamp
 	p.made = machine.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
 	if err := c.start(ctx, &p.request); err != nil {
 		done.Published(false, err)

@@ -76,7 +76,8 @@ func (c *Client) register(ctx context.Context, r *request) error {
 	c.mu.Lock()
 	for !c.admitsLocked(r) && !c.isClosing() && (r.bound == nil || r.bound == c.session) {
 		room := c.roomLocked()
-		if c.mu.Unlock(); r.impatient {
+		c.mu.Unlock()
+		if r.impatient {
 			return backend.ErrWouldBlock
 		}
 		select {
@@ -108,8 +109,10 @@ func (c *Client) register(ctx context.Context, r *request) error {
 		c.tally.add(&r.message)
 	}
 	c.lastID++
-	r.id, c.requests[c.lastID] = c.lastID, r
-	if r.reserved = r.class == publishing && !below(c.budgets[publishing], 2); r.reserved {
+	c.requests[c.lastID] = r
+	r.id = c.lastID
+	r.reserved = r.class == publishing && !below(c.budgets[publishing], 2)
+	if r.reserved {
 		c.reserveLocked(r, (*protocol.Budget).Add)
 	}
 	if r.class == calling {
@@ -152,7 +155,8 @@ func below(b protocol.Budget, share int) bool {
 func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
 	to := protocol.DestinationOf(&r.message)
 	b := c.reserved[to]
-	if change(&b, r.bytes); b.Count == 0 {
+	change(&b, r.bytes)
+	if b.Count == 0 {
 		delete(c.reserved, to)
 	} else {
 		c.reserved[to] = b
@@ -191,7 +195,8 @@ func (s *session) accepts(r *request) error {
 }
 
 func (s *session) sendLocked(r *request) {
-	if r.sent = true; r.call != "" {
+	r.sent = true
+	if r.call != "" {
 		b := wire.AppendString(wire.AppendUvarint(s.link.Begin(protocol.FrameCall), r.id), r.call)
 		s.link.End(append(b, r.payload...))
 	} else {
@@ -204,7 +209,8 @@ func (s *session) sendLocked(r *request) {
 func (c *Client) resendLocked() (failed []*request) {
 	for _, id := range slices.Sorted(maps.Keys(c.requests)) {
 		r := c.requests[id]
-		if r.unsendable = c.session.accepts(r); r.unsendable == nil {
+		r.unsendable = c.session.accepts(r)
+		if r.unsendable == nil {
 			c.session.sendLocked(r)
 		} else {
 			c.forgetLocked(r)
@@ -216,7 +222,8 @@ func (c *Client) resendLocked() (failed []*request) {
 
 func (c *Client) forgetLocked(r *request) {
 	delete(c.requests, r.id)
-	if r.releaseStamps(); r.reserved {
+	r.releaseStamps()
+	if r.reserved {
 		c.reserveLocked(r, (*protocol.Budget).Remove)
 	}
 	if r.class == calling {
@@ -349,7 +356,8 @@ const cancelTimeout = 250 * time.Millisecond
 
 // await returns the value from done. If ctx ends first it abandons the requests, and unless they are queries waits briefly for it.
 func await[T any](ctx context.Context, c *Client, done <-chan T, all ...*request) (v T, known bool) {
-	if v, known = chans.Await(ctx, done); known {
+	v, known = chans.Await(ctx, done)
+	if known {
 		return v, true
 	}
 	soon, why := true, ctx.Err()
@@ -384,7 +392,9 @@ func newCall[A, R any](call protocol.Call[A, R], args A) *request {
 func exchange[R any](ctx context.Context, c *Client, r *request, late func(error)) (result R, err error) {
 	ctx = c.guard.Shield(ctx)
 	w := make(waiter, 1)
-	if r.done, err = w, ctx.Err(); err == nil {
+	err = ctx.Err()
+	r.done = w
+	if err == nil {
 		err = c.submit(ctx, r)
 	}
 	if err != nil {
@@ -395,14 +405,16 @@ func exchange[R any](ctx context.Context, c *Client, r *request, late func(error
 		if late != nil {
 			go func() { late((<-w).err) }() // ends with the session at the latest
 		}
-		if err = c.explain(ctx.Err()); !r.query {
+		err = c.explain(ctx.Err())
+		if !r.query {
 			err = backend.HalfDone(err)
 		}
 		return result, err
 	}
 	if len(got.result) > 0 {
 		in := wire.NewReader(got.result)
-		if result, err = codec.Read[R](&in); err != nil {
+		result, err = codec.Read[R](&in)
+		if err != nil {
 			return result, backend.HalfDone(errtext.Errorf("the server's answer to %s: %w", r.call, err))
 		}
 	}

@@ -70,12 +70,14 @@ func (c *Client) use(conn *connection) (next *connection) {
 			if conn.others && next == nil {
 				ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 				next = c.elsewhere(ctx, s, c.hello(true, false))
-				if cancel(); next != nil {
+				cancel()
+				if next != nil {
 					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true})
 				}
 			}
 		case better := <-s.better:
-			if c.drop(s, ending{cause: errMoving, bye: true}); next == nil {
+			c.drop(s, ending{cause: errMoving, bye: true})
+			if next == nil {
 				next = better
 			} else {
 				better.leave()
@@ -116,7 +118,11 @@ func (c *Client) adopt(conn *connection) *session {
 		s = c.beginLocked(conn, inProcess)
 		failed = c.resendLocked()
 	}
-	s.conn, s.health, c.trouble, c.refusal, c.announced = conn, w.Health, nil, nil, false
+	s.conn = conn
+	s.health = w.Health
+	c.trouble = nil
+	c.refusal = nil
+	c.announced = false
 	s.renew(conn.sent.Sub(s.began))
 	c.changeLocked()
 	closing := c.isClosing()
@@ -144,17 +150,21 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 		lease: w.Lease, resumable: w.Resumable, began: conn.sent, consumers: map[uint64]*consumer{},
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), better: make(chan *connection),
 	}
-	s.link, s.nextPing = link.New(s.flush), s.pingInterval()
-	if s.renew(0); inProcess { // client and server are only ever suspended together
+	s.link = link.New(s.flush)
+	s.nextPing = s.pingInterval()
+	s.renew(0)
+	if inProcess { // client and server are only ever suspended together
 		s.validFor.Store(math.MaxInt64)
 	}
 	s.timer = time.AfterFunc(s.nextPing, s.tick)
-	c.session, c.replaces = s, ""
+	c.session = s
+	c.replaces = ""
 	c.accepted.Store(true)
 	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
 	c.Clock.Adopt(w.Now)
 	c.running.Go(s.write) // ends with the session
-	if c.tally = (tally{}); conn.others && slices.Contains(s.features, protocol.Locate.Name) {
+	c.tally = (tally{})
+	if conn.others && slices.Contains(s.features, protocol.Locate.Name) {
 		c.running.Go(s.follow) // ends with the session, or when Close begins
 	}
 	return s
@@ -165,7 +175,8 @@ func (s *session) write() {
 	for {
 		select {
 		case <-s.wake:
-			if s.link.Flush(); s.rest.Load() && s.rest.Swap(false) {
+			s.link.Flush()
+			if s.rest.Load() && s.rest.Swap(false) {
 				s.link.Rest()
 			}
 		case <-s.done:
@@ -200,7 +211,8 @@ func (c *Client) interrupted(s *session, conn *connection, err error) {
 
 func (c *Client) troubleLocked(err error) {
 	if c.trouble == nil {
-		c.trouble, c.since = err, time.Now()
+		c.trouble = err
+		c.since = time.Now()
 		c.changeLocked()
 	}
 }
@@ -231,7 +243,8 @@ func (c *Client) drop(s *session, how ending) {
 		c.mu.Unlock()
 		return
 	}
-	c.session, c.replaces = nil, s.secret
+	c.session = nil
+	c.replaces = s.secret
 	c.troubleLocked(how.cause)
 	s.timer.Stop()
 	now := time.Now()
@@ -251,7 +264,8 @@ func (c *Client) drop(s *session, how ending) {
 	} else if had {
 		c.Log.Warn("the session has ended, and running handlers are cancelled", "server", s.target, "err", how.cause)
 	}
-	if fail(failed, lost); how.bye {
+	fail(failed, lost)
+	if how.bye {
 		s.bye()
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(time.Second / 2))
@@ -262,7 +276,8 @@ func (c *Client) drop(s *session, how ending) {
 func (s *session) endConsumers(why error) bool {
 	s.mu.Lock()
 	all := slices.Collect(maps.Values(s.consumers))
-	if clear(s.consumers); s.ended == nil {
+	clear(s.consumers)
+	if s.ended == nil {
 		s.ended = why
 	}
 	s.mu.Unlock()

@@ -89,7 +89,8 @@ func (d *consumer) withdrawLocked(t backend.Ticket, why backend.Withdrawal) (tak
 
 // abortLocked follows withdrawLocked, and has the same result.
 func (d *consumer) abortLocked(t backend.Ticket) (taken bool) {
-	if _, taken = d.over[keyOf(t)]; taken {
+	_, taken = d.over[keyOf(t)]
+	if taken {
 		d.markLocked(t, backend.ByAbort)
 	}
 	return taken
@@ -152,7 +153,8 @@ func (d *consumer) Settle(ctx context.Context, s backend.Settlement) (accepted b
 
 // settleAtServer makes a call that ends a delivery. If the session ends before the server has the call, the delivery is stale.
 func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket, call protocol.Call[A, R], args A) (result R, err error) {
-	if err = d.Check(t); err != nil {
+	err = d.Check(t)
+	if err != nil {
 		return result, err
 	}
 	r := newCall(call, args)
@@ -216,7 +218,8 @@ func (d *consumer) AckUpTo(tag uint64) error {
 	for key, public := range d.publicTags {
 		switch {
 		case public <= tag:
-			if delete(d.publicTags, key); key.overlay {
+			delete(d.publicTags, key)
+			if key.overlay {
 				d.ackedTo[1] = max(d.ackedTo[1], key.tag)
 			}
 		case !key.overlay:
@@ -232,7 +235,8 @@ func (d *consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	done := make(chan struct{})
-	if delete(d.contents, keyOf(t)); d.ended != nil {
+	delete(d.contents, keyOf(t))
+	if d.ended != nil {
 		close(done)
 		return done
 	}

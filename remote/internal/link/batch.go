@@ -67,14 +67,18 @@ func (c *batchedConn) Read(p []byte) (n int, err error) {
 			return n, err
 		}
 		in := takeBatch()
-		if n, err = c.Conn.Read(in[:batchBytes]); n == 0 { // an error that comes with bytes comes again
+		n, err = c.Conn.Read(in[:batchBytes])
+		if n == 0 { // an error that comes with bytes comes again
 			returnBatch(in)
 			return 0, err
 		}
-		c.in, c.read, c.filled = in[:n], 0, n == batchBytes
+		c.in = in[:n]
+		c.read = 0
+		c.filled = n == batchBytes
 	}
 	n = copy(p, c.in[c.read:])
-	if c.read += n; c.read == len(c.in) {
+	c.read += n
+	if c.read == len(c.in) {
 		returnBatch(c.in)
 		c.in = nil
 	}

@@ -113,7 +113,8 @@ func (l *Link) Rest() {
 		return
 	}
 	if rest := l.out[l.acked-l.base:]; cap(l.out) > idleBytes && len(rest) < cap(l.out)/64 {
-		l.out, l.base = append([]byte(nil), rest...), l.acked
+		l.out = append([]byte(nil), rest...)
+		l.base = l.acked
 	}
 }
 
@@ -127,11 +128,13 @@ func (l *Link) Flush() {
 		return
 	}
 	if done := int(max(l.acked, l.base) - l.base); done > 0 && done >= len(l.out)/2 {
-		l.out, l.base = l.out[:copy(l.out, l.out[done:])], l.acked
+		l.out = l.out[:copy(l.out, l.out[done:])]
+		l.base = l.acked
 	}
 	if got := l.received.Load(); l.owes.Swap(false) || got-l.told >= ackBytes || got > l.told && l.written < l.endLocked() {
 		start := len(l.out)
-		l.out, l.told = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start), got
+		l.out = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start)
+		l.told = got
 		l.backlog.Add(int64(len(l.out) - start))
 	}
 	from, inChunks := l.written, l.written < l.base
@@ -186,7 +189,8 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 		l.mu.Unlock()
 		return Violation("cannot resume at byte %d", from)
 	}
-	l.conn, l.written = conn, from
+	l.conn = conn
+	l.written = from
 	_ = l.acknowledgeLocked(from) // it was written
 	l.mu.Unlock()
 	l.heard.Store(int64(time.Since(l.began)))
@@ -241,7 +245,8 @@ func (r heardReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	if l := r.l; n > 0 {
 		now := int64(time.Since(l.began))
-		if l.heard.Store(now); l.KeepAlive > 0 && now-l.wrote.Load() > int64(l.KeepAlive) && !l.owes.Swap(true) {
+		l.heard.Store(now)
+		if l.KeepAlive > 0 && now-l.wrote.Load() > int64(l.KeepAlive) && !l.owes.Swap(true) {
 			l.wake()
 		}
 	}

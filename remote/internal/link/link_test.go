@@ -25,7 +25,8 @@ func FuzzFrames(f *testing.F) {
 		in := Reader{From: iotest.HalfReader(bytes.NewReader(stream)), MaxFrame: limit}
 		for kind, body, err := in.Next(); err == nil; kind, body, err = in.Next() {
 			require.LessOrEqual(t, len(body), limit)
-			again, bodies = append(again, frame(kind, body)...), append(bodies, body)
+			again = append(again, frame(kind, body)...)
+			bodies = append(bodies, body)
 			in.Shrink()
 		}
 		require.True(t, bytes.HasPrefix(stream, again))

@@ -32,7 +32,9 @@ func (r *Reader) Next() (kind byte, body []byte, err error) {
 		return 0, nil, err
 	}
 	end := HeaderBytes + n
-	kind, body, r.block = r.block[HeaderBytes-1], r.block[HeaderBytes:end:end], r.block[end:]
+	kind = r.block[HeaderBytes-1]
+	body = r.block[HeaderBytes:end:end]
+	r.block = r.block[end:]
 	return kind, body, nil
 }
 
@@ -53,7 +55,8 @@ func (r *Reader) fill(n int) error {
 			r.block = append(wire.Unzeroed(room)[:0], r.block...)
 		}
 		got, err := r.From.Read(r.block[len(r.block):cap(r.block)])
-		if r.block = r.block[:len(r.block)+got]; got == 0 && err != nil {
+		r.block = r.block[:len(r.block)+got]
+		if got == 0 && err != nil {
 			return err
 		}
 	}
@@ -63,7 +66,8 @@ func (r *Reader) fill(n int) error {
 // Shrink drops a large block that holds nothing.
 func (r *Reader) Shrink() {
 	if len(r.block) == 0 && r.size > idleBytes {
-		r.block, r.size = nil, 0
+		r.block = nil
+		r.size = 0
 	}
 }
 

@@ -43,7 +43,8 @@ func (c *Command) AppendTo(dst []byte) []byte {
 		dst = wire.AppendVarint(dst, n)
 	}
 	dst = wire.AppendBool(wire.AppendString(append(dst, byte(c.Verdict)), c.Note), c.Sync)
-	if dst = wire.AppendBool(dst, c.Result != nil); c.Result != nil {
+	dst = wire.AppendBool(dst, c.Result != nil)
+	if c.Result != nil {
 		dst = wire.AppendString(dst, *c.Result)
 	}
 	return dst
@@ -52,10 +53,17 @@ func (c *Command) AppendTo(dst []byte) []byte {
 // Decode reads what AppendTo wrote.
 func (c *Command) Decode(body []byte) error {
 	r := wire.NewReader(body)
-	c.Op, c.Consumer, c.Ticket = Op(r.Byte()), r.Uvarint(), decodeTicket(&r)
+	c.Op = Op(r.Byte())
+	c.Consumer = r.Uvarint()
+	c.Ticket = decodeTicket(&r)
 	if c.Op != OpAck {
-		c.Pause, c.Spacing, c.Number = time.Duration(r.Varint()), time.Duration(r.Varint()), r.Varint()
-		if c.Verdict, c.Note, c.Sync = machine.Verdict(r.Byte()), r.String(), r.Bool(); r.Bool() {
+		c.Pause = time.Duration(r.Varint())
+		c.Spacing = time.Duration(r.Varint())
+		c.Number = r.Varint()
+		c.Verdict = machine.Verdict(r.Byte())
+		c.Note = r.String()
+		c.Sync = r.Bool()
+		if r.Bool() {
 			c.Result = new(r.String())
 		}
 	}
@@ -107,12 +115,20 @@ func (s *State) AppendTo(dst []byte) []byte {
 
 // DecodeState reads what State.AppendTo wrote.
 func DecodeState(r *wire.Reader) (s State) {
-	s.Epoch, s.Answered = r.Uvarint(), r.Bool()
+	s.Epoch = r.Uvarint()
+	s.Answered = r.Bool()
 	for i := range s.Backlogs {
 		b := &s.Backlogs[i]
-		b.Deliverable, b.Buffered, b.Unacked = int(r.Varint()), int(r.Varint()), int(r.Varint())
-		b.Opens, b.Refill, b.Next.Arrived = machine.Instant(r.Varint()), time.Duration(r.Varint()), machine.Instant(r.Varint())
-		b.Next.Level, b.Grouped, b.NoWait, b.Charged = r.Byte(), r.Bool(), r.Bool(), r.Bool()
+		b.Deliverable = int(r.Varint())
+		b.Buffered = int(r.Varint())
+		b.Unacked = int(r.Varint())
+		b.Opens = machine.Instant(r.Varint())
+		b.Refill = time.Duration(r.Varint())
+		b.Next.Arrived = machine.Instant(r.Varint())
+		b.Next.Level = r.Byte()
+		b.Grouped = r.Bool()
+		b.NoWait = r.Bool()
+		b.Charged = r.Bool()
 	}
 	return s
 }

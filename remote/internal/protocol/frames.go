@@ -68,10 +68,16 @@ type Budget struct{ Count, Bytes int }
 func (b *Budget) Admits(limit int) bool { return b.Count < limit && b.Bytes < MaxRequestBytes }
 
 // Add counts a request of that size.
-func (b *Budget) Add(bytes int) { b.Count, b.Bytes = b.Count+1, b.Bytes+bytes }
+func (b *Budget) Add(bytes int) {
+	b.Count = b.Count + 1
+	b.Bytes = b.Bytes + bytes
+}
 
 // Remove undoes Add.
-func (b *Budget) Remove(bytes int) { b.Count, b.Bytes = b.Count-1, b.Bytes-bytes }
+func (b *Budget) Remove(bytes int) {
+	b.Count = b.Count - 1
+	b.Bytes = b.Bytes - bytes
+}
 
 // Hello opens a connection.
 type Hello struct {

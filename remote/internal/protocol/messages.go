@@ -68,7 +68,8 @@ func appendMessage(dst []byte, m *machine.Message, headers []byte, publish bool)
 	for _, s := range [...]string{m.Exchange, m.RoutingKey, m.ID, m.GroupID} {
 		dst = wire.AppendString(dst, s)
 	}
-	if dst = wire.AppendBytes(dst, headers); timed {
+	dst = wire.AppendBytes(dst, headers)
+	if timed {
 		for _, d := range [...]time.Duration{m.TTL, m.Timeout, m.Delay} {
 			dst = wire.AppendVarint(dst, int64(d))
 		}
@@ -92,15 +93,26 @@ func decodeMessage(r *wire.Reader, m *machine.Message) {
 	if flags&^messageFlags != 0 {
 		r.Fail()
 	}
-	m.Mandatory, m.Transient, m.Priority = flags&isMandatory != 0, flags&isTransient != 0, r.Byte()
-	m.Exchange, m.RoutingKey, m.ID, m.GroupID = text(r), text(r), text(r), text(r)
-	if m.Headers = codec.DecodeHeaders(r); flags&hasTimes != 0 {
-		m.TTL, m.Timeout, m.Delay = time.Duration(r.Varint()), time.Duration(r.Varint()), time.Duration(r.Varint())
-		m.DeliverAt, m.Timestamp = codec.DecodeTime(r), codec.DecodeTime(r)
+	m.Priority = r.Byte()
+	m.Mandatory = flags&isMandatory != 0
+	m.Transient = flags&isTransient != 0
+	m.Exchange = text(r)
+	m.RoutingKey = text(r)
+	m.ID = text(r)
+	m.GroupID = text(r)
+	m.Headers = codec.DecodeHeaders(r)
+	if flags&hasTimes != 0 {
+		m.TTL = time.Duration(r.Varint())
+		m.Timeout = time.Duration(r.Varint())
+		m.Delay = time.Duration(r.Varint())
+		m.DeliverAt = codec.DecodeTime(r)
+		m.Timestamp = codec.DecodeTime(r)
 	}
 	if flags&hasRetries != 0 {
 		own, err := codec.DecodeArguments[retries](r.Bytes())
-		if m.MaxRetries, m.Retry = own.MaxRetries, own.Retry; err != nil {
+		m.MaxRetries = own.MaxRetries
+		m.Retry = own.Retry
+		if err != nil {
 			r.Fail()
 		}
 	}
@@ -131,7 +143,9 @@ func AppendPublish(dst []byte, request uint64, id machine.MessageID, m *machine.
 
 // DecodePublish reads what follows the request id of a publish.
 func DecodePublish(r *wire.Reader, m *machine.Message) (id machine.MessageID, stamp machine.Stamp) {
-	id.Instance, id.Number, stamp = r.Uint64(), r.Uvarint(), machine.DecodeStamp(r)
+	id.Instance = r.Uint64()
+	id.Number = r.Uvarint()
+	stamp = machine.DecodeStamp(r)
 	decodeMessage(r, m)
 	return id, stamp
 }
@@ -170,8 +184,11 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 		dst = wire.AppendUvarint(dst, uint64(n))
 	}
 	rare := len(c.Deaths) > 0 || c.Err != nil || m.OwnRetries() || len(m.Properties) > 0
-	if dst = wire.AppendBool(wire.AppendUvarint(append(dst, d.Level), tag), rare); rare {
-		c.MaxRetries, c.Retry, c.Properties = m.MaxRetries, m.Retry, m.Properties
+	dst = wire.AppendBool(wire.AppendUvarint(append(dst, d.Level), tag), rare)
+	if rare {
+		c.MaxRetries = m.MaxRetries
+		c.Retry = m.Retry
+		c.Properties = m.Properties
 		dst = codec.Append(dst, c)
 	}
 	return appendMessage(dst, m, headers, false)
@@ -180,17 +197,26 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 // DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
 func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
 	d.Ticket = decodeTicket(r)
-	d.Deadline, d.Recall, d.Arrived = machine.Instant(r.Uint64()), machine.Instant(r.Uint64()), machine.Instant(r.Uint64())
-	d.Size, d.Deliveries, d.Failures, d.Level = uint32(r.Uvarint()), uint32(r.Uvarint()), uint32(r.Uvarint()), r.Byte()
+	d.Deadline = machine.Instant(r.Uint64())
+	d.Recall = machine.Instant(r.Uint64())
+	d.Arrived = machine.Instant(r.Uint64())
+	d.Size = uint32(r.Uvarint())
+	d.Deliveries = uint32(r.Uvarint())
+	d.Failures = uint32(r.Uvarint())
+	d.Level = r.Byte()
 }
 
 // DecodeContent reads the rest of a delivery.
 func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err error) {
 	r := wire.NewReader(b)
-	if tag = r.Uvarint(); r.Bool() {
+	tag = r.Uvarint()
+	if r.Bool() {
 		rest := r // a copy, so that r does not escape to the heap for every message
 		c, _ = codec.Read[Content](&rest)
-		r, m.MaxRetries, m.Retry, m.Properties = rest, c.MaxRetries, c.Retry, slices.Clip(c.Properties)
+		r = rest
+		m.MaxRetries = c.MaxRetries
+		m.Retry = c.Retry
+		m.Properties = slices.Clip(c.Properties)
 	}
 	decodeMessage(&r, m)
 	return tag, c, r.Err()

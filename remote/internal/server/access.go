@@ -106,18 +106,26 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 				return err
 			}
 		}
-		own, exchange, key = Access{Action: Configure, Queue: d.Name}, d.DeadLetter.Exchange, d.DeadLetter.RoutingKey
+		own = Access{Action: Configure, Queue: d.Name}
+		exchange = d.DeadLetter.Exchange
+		key = d.DeadLetter.RoutingKey
 	case route.Exchange:
-		own, exchange = Access{Action: Configure, Exchange: d.Name}, d.Alternate
+		own = Access{Action: Configure, Exchange: d.Name}
+		exchange = d.Alternate
 	case machine.Schedule:
 		if !removes {
 			if err := c.mayAuthor(&d.Message); err != nil {
 				return err
 			}
 		}
-		own, exchange, key = Access{Action: Configure, Schedule: d.Name}, d.Message.Exchange, d.Message.RoutingKey
+		own = Access{Action: Configure, Schedule: d.Name}
+		exchange = d.Message.Exchange
+		key = d.Message.RoutingKey
 	case route.Binding: // removing it changes what its target gets, too
-		own, exchange, key, removes = Access{Action: Consume, Exchange: d.Exchange}, d.Destination, d.Queue, false
+		own = Access{Action: Consume, Exchange: d.Exchange}
+		exchange = d.Destination
+		key = d.Queue
+		removes = false
 	}
 	if err := c.may(own); err != nil || removes || exchange == "" && key == "" {
 		return err

@@ -42,7 +42,8 @@ func (c *session) backupPiece(ctx context.Context, a protocol.BackupPiece) ([]by
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.busy = false; n == 0 || err != nil {
+	b.busy = false
+	if n == 0 || err != nil {
 		b.cancel()
 		delete(c.backups, a.Backup)
 	}

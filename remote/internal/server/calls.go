@@ -239,7 +239,8 @@ func (c *session) publishAtomic(ctx context.Context, a protocol.Transaction) err
 		return engine.Invalid("Stamp", "is missing or out of range")
 	}
 	last := *a.First.Stamp
-	if last.Seq += uint64(len(a.Messages)); !last.Valid() {
+	last.Seq += uint64(len(a.Messages))
+	if !last.Valid() {
 		return engine.Invalid("Stamp", "is out of range")
 	}
 	if err := c.mayPublishAll(a.Messages); err != nil {
@@ -297,7 +298,8 @@ func (c *session) peek(ctx context.Context, l backend.Locator) (backend.Browsed,
 }
 
 func revisionOf(l backend.Locator, m *backend.Browsed) backend.Revision {
-	l.QueueID, l.Position = m.QueueID, m.Position
+	l.QueueID = m.QueueID
+	l.Position = m.Position
 	return backend.Revision{Locator: l, Ref: m.Entry.Ref, Message: m.Message, Deaths: m.Deaths}
 }
 
@@ -306,14 +308,17 @@ func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, erro
 		return false, err
 	}
 	now, err := c.peek(ctx, a.Locator)
-	if err = cmp.Or(err, now.Err); err != nil || now.Entry.Ref != a.Ref {
+	err = cmp.Or(err, now.Err)
+	if err != nil || now.Entry.Ref != a.Ref {
 		return false, err
 	}
 	if err := c.mayAuthor(&now.Message); err != nil { // the new content would appear under the old user-id
 		return false, err
 	}
 	r := revisionOf(a.Locator, &now)
-	r.Message.Body, r.Message.Headers, r.Message.Timestamp = a.Message.Body, a.Message.Headers, a.Message.Timestamp
+	r.Message.Body = a.Message.Body
+	r.Message.Headers = a.Message.Headers
+	r.Message.Timestamp = a.Message.Timestamp
 	return c.backend.Replace(ctx, r)
 }
 
@@ -338,8 +343,10 @@ func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.R
 		case m.Err != nil:
 			outcomes[i].Failure = errtext.Errorf("message %d: %w", m.Position.Number(), m.Err)
 		default:
-			if outcomes[i].Failure = c.may(Access{Action: Publish, Queue: m.Deaths[0].Queue}); outcomes[i].Failure == nil {
-				moves, places = append(moves, revisionOf(l, &m)), append(places, i)
+			outcomes[i].Failure = c.may(Access{Action: Publish, Queue: m.Deaths[0].Queue})
+			if outcomes[i].Failure == nil {
+				moves = append(moves, revisionOf(l, &m))
+				places = append(places, i)
 			}
 		}
 	}
@@ -354,7 +361,8 @@ func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page pro
 	if r.Limit < 0 || r.Cursor.After.Seq > math.MaxInt64 {
 		return page, engine.Invalid("BrowseOptions", "has a negative limit, or a position that Browse did not return")
 	}
-	if err = c.mayUse(Consume, r.Queue); err == nil {
+	err = c.mayUse(Consume, r.Queue)
+	if err == nil {
 		page.Messages, page.Next, err = c.backend.Browse(ctx, r, nil)
 	}
 	return page, err
@@ -364,7 +372,8 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	if a.Limit < 0 || a.Limit > backend.MaxArrivals {
 		return found, engine.Invalid("limit", "is %d, want 0 to %d", a.Limit, backend.MaxArrivals)
 	}
-	if err = c.mayUse(Consume, a.Queue); err != nil {
+	err = c.mayUse(Consume, a.Queue)
+	if err != nil {
 		return found, err
 	}
 	found, err = c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)

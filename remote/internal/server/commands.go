@@ -142,7 +142,8 @@ func init() {
 		return c.backend.Resolve(ctx, a.Queue, a.Check)
 	})
 	handle(protocol.FindInbox, afterPublishes, func(c *session, _ context.Context, a protocol.Queue) (in protocol.Inbox, err error) {
-		if err = c.checkLock(a.Queue); err == nil {
+		err = c.checkLock(a.Queue)
+		if err == nil {
 			in.First, in.Count, err = c.backend.FindInbox(a.Queue)
 		}
 		return in, err
@@ -200,14 +201,16 @@ func (d *consumer) ackAndPublish(ctx context.Context, a protocol.AckedTransactio
 	if !d.holds(a.Ack.Ticket) || len(a.Ack.Result) > machine.MaxResultBytes {
 		return none, errOutOfRange
 	}
-	if err = d.s.mayPublishAll(a.Messages); err == nil {
+	err = d.s.mayPublishAll(a.Messages)
+	if err == nil {
 		err = d.Check(a.Ack.Ticket)
 	}
 	if err == nil {
 		err = d.s.backend.AckAndPublish(ctx, d.Consumer, a.Ack, a.Messages)
 	}
 	if err == nil {
-		if d.s.published.Add(uint64(len(a.Messages))); d.pulled != nil {
+		d.s.published.Add(uint64(len(a.Messages)))
+		if d.pulled != nil {
 			d.s.unregister(d)
 		}
 	}

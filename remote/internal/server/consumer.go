@@ -141,7 +141,8 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 	if err != nil {
 		return info, err
 	}
-	if d.Consumer, err = c.backend.Attach(ctx, a.Queue, a.Options, d); err != nil {
+	d.Consumer, err = c.backend.Attach(ctx, a.Queue, a.Options, d)
+	if err != nil {
 		c.unregister(d)
 		return info, err
 	}
@@ -150,7 +151,9 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 	d.settings = d.info.Queue.Settings
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d.ready, c.outbox.dirty = true, append(c.outbox.dirty, d) // the answer wakes the sender
+	// the answer wakes the sender
+	c.outbox.dirty = append(c.outbox.dirty, d)
+	d.ready = true
 	return d.info, nil
 }
 
@@ -164,7 +167,8 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	}
 	var m machine.Message
 	var details backend.Details
-	if d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue); err == nil {
+	d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue)
+	if err == nil {
 		err = backend.ReadPulled(ctx, d.Consumer, &d.taken[0], func() (body []byte, err error) {
 			details, err = d.Read(&d.taken[0], new(payload.Slab), &m)
 			return m.Body, err
@@ -174,14 +178,16 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 		c.unregister(d)
 		return got, err
 	}
-	d.info, d.pulled = d.Info(), &d.taken[0].Ticket
+	d.info = d.Info()
+	d.pulled = &d.taken[0].Ticket
 	content := protocol.Content{Deaths: details.Deaths}
 	got = protocol.Got{Info: d.info, Settings: d.Settings()}
 	got.Delivery = protocol.AppendDelivery(nil, &d.taken[0], details.Tag, content, &m, codec.EncodeHeaders(m.Headers))
 	c.delivered.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if d.ready = true; got.Settings.Inbox.Window != 0 {
+	d.ready = true
+	if got.Settings.Inbox.Window != 0 {
 		c.inboxes[d.info.Queue.ID] = d.Consumer
 	}
 	return got, nil
@@ -191,7 +197,8 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 func (d *consumer) close(lost bool) error {
 	d.attaching.Lock()
 	defer d.attaching.Unlock()
-	switch d.closed.Store(true); {
+	d.closed.Store(true)
+	switch {
 	case d.pulled != nil:
 		s := backend.Settlement{Ticket: *d.pulled, Verdict: machine.VerdictRelease}
 		if lost {
@@ -254,7 +261,8 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 		c.outbox.events = append(c.outbox.events, event{d, e, t})
 	}
 	c.mu.Unlock()
-	if c.notify(); full {
+	c.notify()
+	if full {
 		c.end(ending{reason: "it does not read its events", lost: true})
 	}
 }
@@ -348,10 +356,12 @@ func (d *consumer) refresh(answered bool) {
 	state, poll := protocol.State{Epoch: d.state.Epoch}, false
 	for i := range 1 + side(d.hasOverlay.Load()) {
 		b, _ := d.Backlog(i == 1)
-		state.Backlogs[i], poll = b, poll || b.Deliverable == 0 && b.Unacked >= int(d.prefetch[i].Load())
+		poll = poll || b.Deliverable == 0 && b.Unacked >= int(d.prefetch[i].Load())
+		state.Backlogs[i] = b
 	}
 	if state != d.state || answered {
-		d.state, state.Answered = state, answered
+		d.state = state
+		state.Answered = answered
 		d.sendState(&state)
 	}
 	if poll && !d.polling.Swap(true) {

@@ -189,7 +189,8 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 }
 
 func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done machine.Reconciled, err error) {
-	if err = a.Options.Check(); err == nil && (a.Options.Prune || a.Options.Version != 0) { // both reach beyond what the call names
+	err = a.Options.Check()
+	if err == nil && (a.Options.Prune || a.Options.Version != 0) { // both reach beyond what the call names
 		err = c.may(Access{Action: Administer})
 	}
 	if err != nil {
@@ -227,7 +228,8 @@ func (c *session) follow(_ context.Context, a protocol.TopologyQuery) (u protoco
 	cache := &c.Server.topology
 	cache.mu.Lock()
 	if cache.of != t {
-		cache.of, cache.version = t, rand.Text()
+		cache.of = t
+		cache.version = rand.Text()
 	}
 	u.Version = cache.version
 	cache.mu.Unlock()

@@ -130,7 +130,8 @@ func (c *session) farewell(spare *outbox, how *ending) {
 		case <-late.C:
 			return
 		case <-c.conn.done:
-			if c.link.Flush(); how.violation { // closing with unread data would reset the connection, and could lose the reason
+			c.link.Flush()
+			if how.violation { // closing with unread data would reset the connection, and could lose the reason
 				_, _ = io.CopyN(io.Discard, c.conn, 1<<20)
 			}
 			return

@@ -83,7 +83,8 @@ func (s *Server) greet(conn *connection, local bool) error {
 		if panicked := s.guard.Call("a callback of ServerOptions.TLS", "", "", func() { err = secured.Handshake() }); panicked != nil {
 			return panicked
 		}
-		if conn.ReadWriter = secured; err != nil {
+		conn.ReadWriter = secured
+		if err != nil {
 			return err
 		}
 	}
@@ -106,12 +107,14 @@ func (s *Server) greet(conn *connection, local bool) error {
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
 		}
 	}
-	if sendWelcome(conn, welcome); welcome.Elsewhere { // not worth a warning
+	sendWelcome(conn, welcome)
+	if welcome.Elsewhere { // not worth a warning
 		return conn.raw.Close()
 	} else if err != nil {
 		return err
 	}
-	if _ = conn.raw.SetDeadline(time.Time{}); hello.Resume != c.secret {
+	_ = conn.raw.SetDeadline(time.Time{})
+	if hello.Resume != c.secret {
 		hello.Received = 0
 	}
 	s.goroutines.Go(func() { c.read(conn, hello.Received) }) // ends with the connection, which the session closes at its end
@@ -146,7 +149,8 @@ func readHello(from io.Reader) (hello protocol.Hello, err error) {
 		return hello, err
 	}
 	r := wire.NewReader(body)
-	if hello, err = codec.Read[protocol.Hello](&r); err != nil || kind != protocol.FrameHello || hello.Version < 1 {
+	hello, err = codec.Read[protocol.Hello](&r)
+	if err != nil || kind != protocol.FrameHello || hello.Version < 1 {
 		return hello, link.Violation("the connection does not begin with a hello")
 	}
 	if hello.OldestVersion > protocol.Version {

@@ -58,7 +58,8 @@ func (c *session) dropWatches() {
 	var ids []uint64
 	c.mu.Lock()
 	for id, r := range c.requests {
-		if r.dropped = r.class == watching; r.dropped {
+		r.dropped = r.class == watching
+		if r.dropped {
 			ids = append(ids, id)
 		}
 	}
@@ -72,7 +73,8 @@ func (c *session) dropWatches() {
 }
 
 func (c *session) finished(ctx context.Context, r backend.FinishedRequest) (page backend.FinishedPage, err error) {
-	if err = r.Check(); err == nil {
+	err = r.Check()
+	if err == nil {
 		err = c.mayUse(Consume, r.Queue)
 	}
 	if err != nil {

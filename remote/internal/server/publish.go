@@ -77,7 +77,9 @@ func (c *session) queueLocked(q queuedPublish) {
 		p.wake = make(chan struct{}, 1)
 		c.workers.Go(c.publishAll) // ends with c.calling
 	}
-	if p.queue, p.unstarted = append(p.queue, q), p.unstarted+1; len(p.queue) == 1 {
+	p.queue = append(p.queue, q)
+	p.unstarted = p.unstarted + 1
+	if len(p.queue) == 1 {
 		chans.Notify(p.wake)
 	}
 }
@@ -97,7 +99,8 @@ func (c *session) publishAll() {
 		if cap(batch) > keptQueue {
 			batch = nil
 		}
-		batch, p.queue = p.queue, batch[:0]
+		batch, p.queue = p.queue, batch
+		p.queue = p.queue[:0]
 		c.mu.Unlock()
 		for _, q := range batch {
 			if q.call != nil {
@@ -113,7 +116,8 @@ func (c *session) publishAll() {
 
 func (c *session) publish(with *submitter, q queuedPublish) error {
 	d, in := decodedPublish{request: q.request}, wire.NewReader(q.frame)
-	if d.id, d.stamp = protocol.DecodePublish(&in, &d.m); in.Err() != nil {
+	d.id, d.stamp = protocol.DecodePublish(&in, &d.m)
+	if in.Err() != nil {
 		return link.Violation("malformed publish")
 	}
 	if err := c.mayPublish(&d.m); err != nil {
@@ -130,7 +134,8 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 		with.ctx, with.cancel = newRequestContext(c.calling)
 	}
 	if with.claimed != d.stamp.Sender || with.sender == 0 {
-		with.claimed, with.sender = d.stamp.Sender, c.senderOf(d.stamp.Sender)
+		with.sender = c.senderOf(d.stamp.Sender)
+		with.claimed = d.stamp.Sender
 	}
 	c.mu.Lock()
 	why := d.cancelled
@@ -145,7 +150,9 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	id := machine.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
 	pending := c.backend.Relay(with.ctx, d.m, id, patient, d.request)
 	c.mu.Lock()
-	d.cancel, d.pending, why = nil, pending, d.cancelled
+	d.cancel = nil
+	d.pending = pending
+	why = d.cancelled
 	c.mu.Unlock()
 	if why != nil && pending != nil {
 		pending.Abandon(why)
@@ -165,7 +172,8 @@ func (c *session) detour(d *decodedPublish, first bool) bool {
 	if p.detours == nil {
 		p.detours = map[protocol.Destination][]decodedPublish{}
 	}
-	if p.detours[to] = append(behind, *d); !open {
+	p.detours[to] = append(behind, *d)
+	if !open {
 		c.workers.Go(func() { c.followDetour(to) }) // ends when the detour is empty, with c.calling at the latest
 	}
 	return true
@@ -175,7 +183,8 @@ func (c *session) followDetour(to protocol.Destination) {
 	for with, detours := new(submitter), c.publisher.detours; ; {
 		c.mu.Lock()
 		batch := detours[to]
-		if detours[to] = nil; len(batch) == 0 {
+		detours[to] = nil
+		if len(batch) == 0 {
 			delete(detours, to)
 			c.mu.Unlock()
 			return
@@ -205,7 +214,8 @@ func (c *session) started() {
 	p := &c.publisher
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p.unstarted, p.started = p.unstarted-1, p.started+1
+	p.unstarted = p.unstarted - 1
+	p.started = p.started + 1
 	for len(p.marks) > 0 && p.marks[0].started <= p.started {
 		close(p.marks[0].reached)
 		p.marks = p.marks[1:]
@@ -224,7 +234,8 @@ func (r *request) Published(duplicate bool, err error) {
 		r.finish(codec.Append(nil, err))
 		return
 	}
-	if r.s.published.Add(1); duplicate {
+	r.s.published.Add(1)
+	if duplicate {
 		r.finish(append(codec.Append[error](nil, nil), 1)) // to an older client this is a confirm like any other
 		return
 	}
@@ -262,7 +273,8 @@ func (p *publisher) awaitMark(c *session, mark <-chan struct{}, patience time.Du
 			p.stuckAt.Store(now + 1)
 			return
 		}
-		if before = now; await(mark, patience) {
+		before = now
+		if await(mark, patience) {
 			return
 		}
 	}

@@ -110,7 +110,8 @@ func (c *session) resume(conn *connection) bool {
 	c.mu.Lock()
 	before := c.conn
 	c.mu.Unlock()
-	if _ = before.raw.Close(); !await(before.done, c.Lease/2) {
+	_ = before.raw.Close()
+	if !await(before.done, c.Lease/2) {
 		return false
 	}
 	c.mu.Lock()
@@ -118,7 +119,8 @@ func (c *session) resume(conn *connection) bool {
 	if c.ending != nil || c.conn != before {
 		return false
 	}
-	c.conn, c.connected = conn, true
+	c.conn = conn
+	c.connected = true
 	return true
 }
 
@@ -188,11 +190,13 @@ func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
 	case !c.budgets[class].Admits(limit):
 		return nil, link.Violation("more than %d requests or %d bytes are unanswered", limit, protocol.MaxRequestBytes)
 	}
-	if c.lastID = id; c.ending != nil {
+	c.lastID = id
+	if c.ending != nil {
 		return nil, nil
 	}
 	r := &request{s: c, id: id, class: class, bytes: bytes}
-	c.accepted, c.requests[id] = id, r
+	c.accepted = id
+	c.requests[id] = r
 	c.budgets[class].Add(bytes)
 	return r, nil
 }
@@ -204,7 +208,8 @@ func (c *session) cancelRequest(id uint64, why error) {
 		c.mu.Unlock()
 		return
 	}
-	if r.cancelled = why; r.cancel != nil {
+	r.cancelled = why
+	if r.cancel != nil {
 		r.cancel(why)
 	}
 	pending := r.pending
@@ -222,8 +227,10 @@ func (r *request) finish(answer []byte) {
 		c.mu.Unlock()
 		return
 	}
-	r.answer, c.outbox.answers = answer, append(c.outbox.answers, r)
-	if delete(c.requests, r.id); len(c.requests) == 0 && c.settled != nil {
+	c.outbox.answers = append(c.outbox.answers, r)
+	r.answer = answer
+	delete(c.requests, r.id)
+	if len(c.requests) == 0 && c.settled != nil {
 		close(c.settled)
 		c.settled = nil
 	}
@@ -263,7 +270,8 @@ func (c *session) checkLease() {
 	left := c.Lease - c.link.Silence()
 	c.mu.Lock()
 	expired := left <= 0 && c.suspect
-	if c.suspect = left <= grace; c.ending == nil && !expired {
+	c.suspect = left <= grace
+	if c.ending == nil && !expired {
 		wait := left - grace
 		if c.suspect {
 			wait = grace
@@ -316,7 +324,8 @@ func (c *session) sendAnswers(all []*request) {
 	for len(all) > 0 {
 		if r := all[0]; r.answer != nil {
 			c.link.EndWith(append(wire.AppendUvarint(c.link.Begin(protocol.FrameAnswer), r.id), r.answer...), r.parts...)
-			if all = all[1:]; r.sent != nil {
+			all = all[1:]
+			if r.sent != nil {
 				r.sent()
 			}
 			continue
@@ -331,9 +340,12 @@ func (c *session) sendAnswers(all []*request) {
 
 func (c *session) stats() (_ backend.ClientStats, live bool) {
 	s := c.who
-	s.Published, s.Delivered = c.published.Load(), c.delivered.Load()
+	s.Published = c.published.Load()
+	s.Delivered = c.delivered.Load()
 	c.mu.Lock()
-	s.Address, s.Connected, s.Pending = addressOf(c.conn.raw), c.connected, c.budgets[publishing].Count
+	s.Address = addressOf(c.conn.raw)
+	s.Connected = c.connected
+	s.Pending = c.budgets[publishing].Count
 	live = c.ending == nil
 	c.mu.Unlock()
 	for _, d := range c.listConsumers(false) {

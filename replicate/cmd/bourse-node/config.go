@@ -49,7 +49,8 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 	f.StringVar(&cfg.KeyFile, "raft-key", "", "")
 	f.StringVar(&cfg.CertName, "raft-cert-name", "", "")
 	return func(dir string) (_ replicate.Config, err error) {
-		cfg.Dir, cfg.Join = dir, strings.Fields(strings.ReplaceAll(*join, ",", " "))
+		cfg.Dir = dir
+		cfg.Join = strings.Fields(strings.ReplaceAll(*join, ",", " "))
 		cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
 		switch {
 		case err != nil:

@@ -70,12 +70,14 @@ func start(t *testing.T, format string, args ...any) *process {
 	p := &process{t: t, cmd: exec.CommandContext(context.Background(), self, words[1:]...), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), "BOURSE_TEST_PROGRAM="+words[0], "BOURSE_SECRET="+secret, "BOURSE_TOKEN="+token,
 		"BOURSE_LOGIN=ops:password", "GORACE=atexit_sleep_ms=0")
-	p.cmd.Stdout, p.cmd.Stderr = p, p
+	p.cmd.Stdout = p
+	p.cmd.Stderr = p
 	must(t, p.cmd.Start())
 	go func() { _ = p.cmd.Wait(); close(p.exited) }() // the cleanup ends it and waits
 	t.Cleanup(func() {
 		_ = p.cmd.Process.Kill()
-		if <-p.exited; t.Failed() && words[1] == "serve" {
+		<-p.exited
+		if t.Failed() && words[1] == "serve" {
 			t.Logf("%v:\n%s", words, p)
 		}
 	})

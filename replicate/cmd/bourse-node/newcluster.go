@@ -25,7 +25,8 @@ cluster, and acked ones may be delivered again. Never start a node of the old cl
 func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string, err error) {
 	config, dir := defineCluster(c), c.Flags().String("dir", "", "")
 	c.DefineSecrets()
-	if from, err = c.Parse(1, most); err == nil {
+	from, err = c.Parse(1, most)
+	if err == nil {
 		cfg, err = config(*dir)
 	}
 	return cfg, from, err

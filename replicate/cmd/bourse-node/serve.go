@@ -32,12 +32,16 @@ func serve(c cli.Call) error {
 		if err != nil {
 			return s, err
 		}
-		dir, cfg.Logger = opts.Dir, opts.Logger
-		if node, err = replicate.Start(cfg); err != nil {
+		dir = opts.Dir
+		cfg.Logger = opts.Logger
+		node, err = replicate.Start(cfg)
+		if err != nil {
 			return s, withOption(err)
 		}
-		opts.Dir, opts.Engine = "", node
-		s.Facts, s.Ended = [][2]string{{"node", strconv.FormatUint(node.Node(), 10)}}, node.Removed()
+		opts.Dir = ""
+		opts.Engine = node
+		s.Facts = [][2]string{{"node", strconv.FormatUint(node.Node(), 10)}}
+		s.Ended = node.Removed()
 		if *leave > 0 {
 			s.BeforeStop = func() error { return leaveWithin(node, *leave) }
 		}

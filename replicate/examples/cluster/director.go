@@ -39,8 +39,10 @@ type process struct {
 
 func direct(story func(*director)) error {
 	d := &director{secret: rand.Text() + rand.Text(), events: make(chan func(), 1000)}
-	d.confirmed, d.done = map[string]bool{}, map[string]bool{}
-	if d.dir, d.err = os.MkdirTemp("", "cluster-example-"); d.err != nil {
+	d.confirmed = map[string]bool{}
+	d.done = map[string]bool{}
+	d.dir, d.err = os.MkdirTemp("", "cluster-example-")
+	if d.err != nil {
 		return d.err
 	}
 	defer func() { _ = os.RemoveAll(d.dir) }()
@@ -56,7 +58,8 @@ func direct(story func(*director)) error {
 	story(d)
 	err := d.err
 	for i, p := range d.instances {
-		if d.err = nil; p != nil {
+		d.err = nil
+		if p != nil {
 			d.kill(i)
 		}
 	}
@@ -76,12 +79,14 @@ func (d *director) spawn(i int, args []string) error {
 		return err
 	}
 	p := &process{cmd: exec.Command(program, args...)}
-	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "BOURSE_SECRET="+d.secret), os.Stderr
+	p.cmd.Env = append(os.Environ(), "BOURSE_SECRET="+d.secret)
+	p.cmd.Stderr = os.Stderr
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	if p.orders, err = p.cmd.StdinPipe(); err != nil {
+	p.orders, err = p.cmd.StdinPipe()
+	if err != nil {
 		return err
 	}
 	if err := p.cmd.Start(); err != nil {
@@ -95,7 +100,8 @@ func (d *director) spawn(i int, args []string) error {
 		}
 		err := p.cmd.Wait()
 		d.events <- func() {
-			if p.exited = true; err != nil && !p.killed {
+			p.exited = true
+			if err != nil && !p.killed {
 				d.err = fmt.Errorf("instance %d: %w", i, err)
 			}
 		}

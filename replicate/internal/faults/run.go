@@ -121,7 +121,8 @@ func (r *run) inflictAll() {
 			if complaint == "" {
 				break
 			}
-			if r.sayf("%s", complaint); r.has(virtual) || attempt == 3 {
+			r.sayf("%s", complaint)
+			if r.has(virtual) || attempt == 3 {
 				r.failf("after the fault %q: %s", f.name, complaint)
 			}
 		}

@@ -14,7 +14,8 @@ func running(t *testing.T, size int) *world {
 func TestAllFoundersFormWithoutWaiting(t *testing.T) {
 	w := newWorld(t, 3, 1)
 	w.start(1, 2, 3)
-	if w.settle(8); !w.healthy() { // fewer rounds than the wait takes
+	w.settle(8)
+	if !w.healthy() { // fewer rounds than the wait takes
 		t.Fatal(w)
 	}
 }
@@ -27,7 +28,8 @@ func TestMajorityWaitsForTheOthers(t *testing.T) {
 	w.start(2)
 	w.settle(8)
 	w.expect(1, Forming)
-	if w.settle(15); !w.confirm(1, 0) {
+	w.settle(15)
+	if !w.confirm(1, 0) {
 		t.Fatal(w)
 	}
 }
@@ -44,7 +46,8 @@ func TestLateFounderBesideBareMajority(t *testing.T) {
 	w.expect(3, Stranded)
 	w.kill(2)
 	w.start(1)
-	if w.settle(8); !w.confirm(1, 0) || w.running[3].stored.Generation != 0 {
+	w.settle(8)
+	if !w.confirm(1, 0) || w.running[3].stored.Generation != 0 {
 		t.Fatal(w)
 	}
 	for _, alone := range []uint64{2, 1} { // and that only once
@@ -120,17 +123,20 @@ func TestWitnessOfForkStaysOut(t *testing.T) {
 		w.settle(50)
 		w.confirm(1, 0)
 		w.kill(1)
-		if restore2(); both {
+		restore2()
+		if both {
 			restore3()
 		}
 		w.lenient = true
 		w.start(2, 3)
-		if w.settle(6); !w.confirm(2, 0) {
+		w.settle(6)
+		if !w.confirm(2, 0) {
 			t.Fatal(w)
 		}
 		w.start(1)
 		w.settle(10)
-		if w.expect(1, Excluded); w.carries(3, 1) || w.running[1].Standing(2) != Accepted || !w.confirm(2, 0) {
+		w.expect(1, Excluded)
+		if w.carries(3, 1) || w.running[1].Standing(2) != Accepted || !w.confirm(2, 0) {
 			t.Fatal(w)
 		}
 	}
@@ -179,7 +185,8 @@ func TestUpgrade(t *testing.T) {
 		upgrade := func(id uint64) {
 			w.old[id] = false
 			w.start(id)
-			if w.settle(10); !w.healthy() || !w.confirm(id, 0) {
+			w.settle(10)
+			if !w.healthy() || !w.confirm(id, 0) {
 				t.Fatal(order, w)
 			}
 		}
@@ -188,7 +195,8 @@ func TestUpgrade(t *testing.T) {
 		upgrade(order[1])
 		w.kill(order[0]) // a rollback
 		w.old[order[0]] = true
-		if w.settle(3); !w.healthy() || w.running[order[1]].stored.Generation != 1 {
+		w.settle(3)
+		if !w.healthy() || w.running[order[1]].stored.Generation != 1 {
 			t.Fatal(order, w)
 		}
 		upgrade(order[0])
@@ -204,9 +212,11 @@ func TestUpgrade(t *testing.T) {
 func TestEmptyNodesAndEarlierRelease(t *testing.T) {
 	for has, forms := range []bool{true, false} {
 		w := newWorld(t, 3, 1)
-		w.old[3], w.disks[3].has = true, has
+		w.old[3] = true
+		w.disks[3].has = has
 		w.start(1, 2)
-		if w.settle(40); w.carries(1, 2) != forms || w.carries(1, 3) != forms {
+		w.settle(40)
+		if w.carries(1, 2) != forms || w.carries(1, 3) != forms {
 			t.Fatal(w)
 		}
 	}

@@ -12,7 +12,8 @@ import (
 // their counters. For that the caller must know the members at least as well as the sender of each claim.
 func (n *Node) SetMembers(members, voters []uint64) {
 	self := n.stored.Node
-	n.members, n.electors = slices.Clone(members), append([]uint64{}, voters...)
+	n.members = slices.Clone(members)
+	n.electors = append([]uint64{}, voters...)
 	n.others = slices.DeleteFunc(slices.Sorted(slices.Values(members)), func(id uint64) bool { return id == self })
 	maps.DeleteFunc(n.views, func(id uint64, _ *view) bool { return !slices.Contains(members, id) })
 	for _, id := range n.others {
@@ -22,7 +23,8 @@ func (n *Node) SetMembers(members, voters []uint64) {
 			v.claim = n.currentClaim(v.claim)
 		}
 	}
-	n.stored, n.memory = n.current(n.stored), n.currentPeers(n.memory)
+	n.stored = n.current(n.stored)
+	n.memory = n.currentPeers(n.memory)
 }
 
 // counts reports whether a member is one of the voters.
@@ -45,7 +47,8 @@ func (n *Node) currentClaim(c *Claim) *Claim {
 
 // current returns a record without former members.
 func (n *Node) current(r Record) Record {
-	r.Marks.Told, r.Peers = onlyMembers(n, r.Marks.Told), n.currentPeers(r.Peers)
+	r.Marks.Told = onlyMembers(n, r.Marks.Told)
+	r.Peers = n.currentPeers(r.Peers)
 	return r
 }
 

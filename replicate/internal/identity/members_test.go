@@ -30,7 +30,8 @@ func TestCountersOfARemovedMemberAccuseNobody(t *testing.T) {
 			w.kill(restart...)
 			w.startWith(left, left, left...)
 			w.members = left
-			if w.settle(10); !w.healthy() {
+			w.settle(10)
+			if !w.healthy() {
 				t.Fatal(w)
 			}
 		})
@@ -64,7 +65,8 @@ func TestCopyIsDetectedAfterARemoval(t *testing.T) {
 
 func TestRemovedNodeDoesNotVote(t *testing.T) {
 	w, left := running(t, 3), []uint64{1, 2}
-	if w.startWith(left, left, 1, 2, 3); w.running[3].Votes() || w.running[1].Carries(3) || !w.running[1].Carries(2) {
+	w.startWith(left, left, 1, 2, 3)
+	if w.running[3].Votes() || w.running[1].Carries(3) || !w.running[1].Carries(2) {
 		t.Fatal(w)
 	}
 }
@@ -106,7 +108,8 @@ func TestSparesAreNoMajorityForServing(t *testing.T) {
 		p := w.running[c.up[0]]
 		p.Facts.Serving = true
 		before := p.Record().Marks.Served
-		if w.settle(10); p.Record().Marks.Served > before != c.serves {
+		w.settle(10)
+		if p.Record().Marks.Served > before != c.serves {
 			t.Errorf("nodes %v: want serving %v:%s", c.up, c.serves, w)
 		}
 	}
@@ -131,7 +134,8 @@ func TestNarrowMemoriesAccuseOnlyCopies(t *testing.T) {
 		w.kill(id)
 		w.settle(4)
 		w.startNarrow(id)
-		if w.settle(10); !w.healthy() {
+		w.settle(10)
+		if !w.healthy() {
 			t.Fatalf("after the restart of node %d:%s", id, w)
 		}
 	}
@@ -162,7 +166,8 @@ func TestNarrowMemoriesShowNoFork(t *testing.T) {
 			p := w.running[id]
 			switch dice := w.rnd.IntN(100); {
 			case p == nil:
-				if w.startWith(w.members, voters, id); dice%2 == 0 {
+				w.startWith(w.members, voters, id)
+				if dice%2 == 0 {
 					w.running[id].Narrow()
 				}
 			case dice < 1:
@@ -180,7 +185,8 @@ func TestNarrowMemoriesShowNoFork(t *testing.T) {
 			}
 		}
 		w.startWith(w.members, voters, w.members...)
-		if w.settle(10); !w.healthy() {
+		w.settle(10)
+		if !w.healthy() {
 			t.Fatalf("seed %d:%s", seed, w)
 		}
 	}

@@ -7,9 +7,11 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 	r := Record{Node: node, Dir: random()}
 	switch {
 	case used:
-		r.Phase, r.Upgraded = Member, true
+		r.Phase = Member
+		r.Upgraded = true
 	case alone:
-		r.Phase, r.Cluster = Member, random()
+		r.Cluster = random()
+		r.Phase = Member
 	}
 	return r
 }
@@ -19,11 +21,14 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 func (r Record) Pardoned() Record {
 	switch {
 	case r.Phase == Lost && r.Cause == Restored:
-		r.Phase, r.Cause, r.Witness = Member, 0, 0
+		r.Phase = Member
+		r.Cause = 0
+		r.Witness = 0
 	case r.Blank():
 		r = Record{Node: r.Node, Dir: r.Dir}
 	}
-	r.Recovering, r.Vouches = true, false
+	r.Recovering = true
+	r.Vouches = false
 	return r
 }
 
@@ -32,8 +37,10 @@ func (r Record) Pardoned() Record {
 func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
 	for _, v := range n.views {
 		if tick && v.rival != 0 {
-			if v.rivalTicks++; v.rivalTicks > rivalTicks {
-				v.rival, v.contested = 0, false
+			v.rivalTicks++
+			if v.rivalTicks > rivalTicks {
+				v.rival = 0
+				v.contested = false
 			}
 		}
 	}
@@ -43,7 +50,8 @@ func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
 	case r.Blank() && n.Probed() && n.displaced() == 0:
 		return n.nextAsBlank()
 	case r.Phase == Diverged && r.Recovering && n.soleCopy():
-		r.Phase, r.Witness = Member, 0
+		r.Phase = Member
+		r.Witness = 0
 		return r, true
 	default:
 		return r, false
@@ -61,7 +69,8 @@ func (n *Node) soleCopy() bool {
 // Stored notes that a record is durable.
 func (n *Node) Stored(r Record) {
 	before, r := n.stored, n.current(r)
-	n.stored, n.Facts.Frozen = r, false
+	n.stored = r
+	n.Facts.Frozen = false
 	if before.Phase == r.Phase && before.Dir == r.Dir {
 		for id, p := range r.Peers {
 			if heard := n.memory[id]; heard.Guest != p.Guest { // which is announced only now
@@ -71,7 +80,11 @@ func (n *Node) Stored(r Record) {
 		}
 		return
 	}
-	n.memory, n.began, n.served, n.verdict, n.Facts.Waited = r.Peers, r.Marks.Told, r.Marks.Served, nil, false
+	n.memory = r.Peers
+	n.began = r.Marks.Told
+	n.served = r.Marks.Served
+	n.verdict = nil
+	n.Facts.Waited = false
 	for _, id := range n.others {
 		if c := n.views[id].claim; c != nil {
 			n.learn(c)
@@ -83,8 +96,13 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 	r := n.stored
 	r.Peers = n.memory
 	if out := n.exclusion(); out != nil {
-		if r.Phase, r.Cause, r.Witness, r.Recovering = out.Phase, out.Cause, out.Witness, false; r.Cause == Unused {
-			r.Cluster, r.Peers = 0, nil
+		r.Phase = out.Phase
+		r.Cause = out.Cause
+		r.Witness = out.Witness
+		r.Recovering = false
+		if r.Cause == Unused {
+			r.Cluster = 0
+			r.Peers = nil
 		}
 		return r, true
 	}
@@ -107,20 +125,24 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		}
 		if c.Phase != Member && p.Dir == 0 && p.Guest == 0 {
 			p.Guest = c.Dir
-			r.Peers, due = with(r.Peers, id, p), true
+			r.Peers = with(r.Peers, id, p)
+			due = true
 		}
 		if began := c.Began[r.Node]; p.Start == c.Start && p.Marks.Told[r.Node] > began && stored.Marks.Told[r.Node] <= began {
 			due = true // Raft messages wait for that
 		}
 		if told := r.Marks.Told[id]; (tick || told == n.began[id]) && n.echoed(id) {
-			r.Marks.Told, due, n.established = with(r.Marks.Told, id, told+1), true, true
+			r.Marks.Told = with(r.Marks.Told, id, told+1)
+			due = true
+			n.established = true
 		}
 		if n.counts(id) && n.Carries(id) {
 			carried++
 		}
 	}
 	if serves && carried+own >= n.majority() && carried > 0 {
-		r.Marks.Served, due = max(r.Marks.Served+1, now), true
+		r.Marks.Served = max(r.Marks.Served+1, now)
+		due = true
 	}
 	return r, due
 }
@@ -189,7 +211,9 @@ func (n *Node) nextAsBlank() (Record, bool) {
 		if promises < n.majority() {
 			return Record{Node: r.Node, Dir: r.Dir}, n.Facts.Waited
 		}
-		if r.Phase, r.Vouches = Member, !r.Upgraded; !r.Upgraded {
+		r.Phase = Member
+		r.Vouches = !r.Upgraded
+		if !r.Upgraded {
 			r.Cluster = r.Proposal
 		}
 		r.Proposal = 0
@@ -205,10 +229,13 @@ func (n *Node) promise() (Record, bool) {
 	for _, id := range n.others {
 		switch c := n.present(id); {
 		case c != nil && c.Phase == Founding && c.Peers[r.Node].Dir == r.Dir:
-			r.Proposal, r.Upgraded, r.Peers = c.Proposal, c.Upgraded, n.informed(map[uint64]Peer{id: {Dir: c.Dir}}, c)
+			r.Peers = n.informed(map[uint64]Peer{id: {Dir: c.Dir}}, c)
+			r.Proposal = c.Proposal
+			r.Upgraded = c.Upgraded
 			return r, true
 		case c != nil:
-			r.Peers, lowest = with(r.Peers, id, Peer{Dir: c.Dir}), lowest && id > r.Node && c.Phase == Empty
+			r.Peers = with(r.Peers, id, Peer{Dir: c.Dir})
+			lowest = lowest && id > r.Node && c.Phase == Empty
 		case n.pristine(id):
 			r.Upgraded = true
 		}
@@ -292,7 +319,8 @@ func (n *Node) vouchedFor(r *Record) bool {
 	weight := 0
 	for i, id := range n.others {
 		if c := n.present(id); c != nil && c.Voting && c.Vouches && c.sameCluster(r) && c.Peers[r.Node].Guest == r.Dir {
-			if weight += 2; i == 0 {
+			weight += 2
+			if i == 0 {
 				weight++
 			}
 		}

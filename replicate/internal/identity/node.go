@@ -87,7 +87,8 @@ func New(stored Record, members []uint64, random func() uint64) *Node {
 	n.served = stored.Marks.Served
 	for _, id := range slices.Sorted(slices.Values(members)) {
 		if id != stored.Node {
-			n.others, n.views[id] = append(n.others, id), &view{}
+			n.others = append(n.others, id)
+			n.views[id] = &view{}
 		}
 	}
 	return n
@@ -100,7 +101,9 @@ func (n *Node) Record() Record { return n.stored }
 func (n *Node) Claim() Claim {
 	n.seq++
 	c := Claim{Record: n.stored, Start: n.start, Seq: n.seq, Began: n.began, Reaches: map[uint64]uint64{}, Voting: n.Votes()}
-	c.Serving, c.Admits, c.Frozen = c.Voting && n.Facts.Serving, n.Facts.Admits, n.Facts.Frozen
+	c.Serving = c.Voting && n.Facts.Serving
+	c.Admits = n.Facts.Admits
+	c.Frozen = n.Facts.Frozen
 	c.Peers = maps.Clone(n.memory)
 	for id, v := range n.views {
 		switch v.contact {
@@ -126,7 +129,8 @@ func (n *Node) Reach(node uint64, contact Contact) {
 		return
 	}
 	v.contested = contact == Earlier && v.contact == Earlier && v.rival != 0
-	if v.contact = contact; contact == Earlier {
+	v.contact = contact
+	if contact == Earlier {
 		v.claim = nil
 	}
 }
@@ -134,7 +138,8 @@ func (n *Node) Reach(node uint64, contact Contact) {
 // Overhear notes a Raft message from a member of an earlier release. pristine: the sender has never had a leader.
 func (n *Node) Overhear(node uint64, pristine bool) {
 	if v := n.views[node]; v != nil {
-		v.overheard, v.history = true, v.history || !pristine
+		v.overheard = true
+		v.history = v.history || !pristine
 	}
 }
 
@@ -146,16 +151,20 @@ func (n *Node) Hear(c *Claim, answered bool) Verdict {
 		return Duplicate
 	case answered:
 		v.contested = v.rival != 0 && v.rival != c.Start && v.resident == c.Start && v.contact == Up
-		if v.contact, v.resident = Up, c.Start; !v.contested {
+		v.contact = Up
+		v.resident = c.Start
+		if !v.contested {
 			v.rival = 0
 		}
 	case v.contact == Trying && !n.Facts.Probed:
 		return Undecided
 	case v.contact == Earlier, v.contact == Up && v.resident != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
 		if v.rival != c.Start {
-			v.rival, v.contested = c.Start, false
+			v.rival = c.Start
+			v.contested = false
 		}
-		if v.rivalTicks = 0; v.contested {
+		v.rivalTicks = 0
+		if v.contested {
 			return Duplicate
 		}
 		return Undecided
@@ -218,7 +227,8 @@ func (n *Node) learn(c *Claim) {
 		heard.Marks = heard.Marks.merged(p.Marks)
 	}
 	heard.Marks = n.narrowed(heard.Marks)
-	if n.memory = with(n.memory, c.Node, heard); !n.stored.Recovering && !c.Recovering && c.Voting {
+	n.memory = with(n.memory, c.Node, heard)
+	if !n.stored.Recovering && !c.Recovering && c.Voting {
 		n.memory = n.informed(n.memory, c)
 	}
 }
@@ -252,7 +262,9 @@ func (n *Node) informed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
 		case mine.Dir != theirs.Dir, mine.Marks.forkOf(theirs.Marks):
 			continue
 		case mine.Marks.behind(theirs.Marks) && !(theirs.Marks.Partial && n.hears(id, theirs.Start)):
-			mine.Start, mine.Marks, mine.Retired = theirs.Start, mine.Marks.merged(theirs.Marks), mine.Retired || theirs.Retired
+			mine.Marks = mine.Marks.merged(theirs.Marks)
+			mine.Start = theirs.Start
+			mine.Retired = mine.Retired || theirs.Retired
 		case theirs.Retired:
 			mine.Retired = true
 		default:

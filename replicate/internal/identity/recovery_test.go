@@ -24,7 +24,8 @@ func (w *world) pardonAll() {
 func (w *world) finishRecovery() {
 	w.t.Helper()
 	w.start(w.members...)
-	if w.settle(10); !w.confirm(3, 0) {
+	w.settle(10)
+	if !w.confirm(3, 0) {
 		w.t.Fatalf("no majority:%s", w)
 	}
 	for _, p := range w.running {
@@ -42,7 +43,8 @@ func TestVolumeFromBeforeRecoveryEvictsNobody(t *testing.T) {
 		w.recoverAll()
 		putBack()
 		w.start(id)
-		if w.settle(10); !w.confirm(1, id) {
+		w.settle(10)
+		if !w.confirm(1, id) {
 			t.Fatalf("with the old volume of node %d:%s", id, w)
 		}
 	}
@@ -54,7 +56,8 @@ func TestCorruptNodeAcceptsPardonedCopy(t *testing.T) {
 	w.settle(4)
 	restore()
 	corrupt := *w.disks[2].record
-	corrupt.Phase, corrupt.Cause = Lost, Corrupt
+	corrupt.Phase = Lost
+	corrupt.Cause = Corrupt
 	w.disks[2].record = &corrupt
 	w.recoverAll()
 }
@@ -70,7 +73,8 @@ func (w *world) fork() {
 	restore2()
 	w.lenient = true
 	w.start(1, 2)
-	if w.settle(6); !w.confirm(1, 0) {
+	w.settle(6)
+	if !w.confirm(1, 0) {
 		w.t.Fatal(w)
 	}
 }
@@ -92,9 +96,11 @@ func TestRecoveryFromDivergedNode(t *testing.T) {
 		w.wipe(1)
 		w.wipe(2)
 		w.pardonAll()
-		w.confirmed, w.lenient = w.disks[3].has, false
+		w.confirmed = w.disks[3].has
+		w.lenient = false
 		for range 300 {
-			if w.stir(true); w.carries(1, 2) && w.disks[3].record.Phase != Member {
+			w.stir(true)
+			if w.carries(1, 2) && w.disks[3].record.Phase != Member {
 				t.Fatalf("the empty nodes go on alone:%s", w)
 			}
 		}
@@ -102,7 +108,8 @@ func TestRecoveryFromDivergedNode(t *testing.T) {
 		w.finishRecovery()
 		putBack()
 		w.start(1)
-		if w.settle(10); w.disks[3].record.Dir != dir || !w.confirm(3, 1) || w.disks[1].record.Dir == forked && w.carries(3, 1) {
+		w.settle(10)
+		if w.disks[3].record.Dir != dir || !w.confirm(3, 1) || w.disks[1].record.Dir == forked && w.carries(3, 1) {
 			t.Fatal(w)
 		}
 	}
@@ -124,11 +131,13 @@ func TestPardonKeepsForksApart(t *testing.T) {
 				if round == 10 {
 					w.start(2)
 				}
-				if w.settle(1); w.carries(3, 1) || w.carries(3, 2) {
+				w.settle(1)
+				if w.carries(3, 1) || w.carries(3, 2) {
 					t.Fatalf("conflicting logs meet:%s", w)
 				}
 			}
-			if w.expect(3, Excluded); w.disks[3].record.Dir != dir || w.confirm(2, 0) == (name == "one emptied") {
+			w.expect(3, Excluded)
+			if w.disks[3].record.Dir != dir || w.confirm(2, 0) == (name == "one emptied") {
 				t.Fatal(w)
 			}
 		})
@@ -145,14 +154,16 @@ func TestNoRecoveryWithoutPlainReplicaIDs(t *testing.T) {
 			}
 			stuck := rejoined == 2
 			if diverged {
-				if w.diverge(); w.running[3].Status().Unrecoverable != stuck {
+				w.diverge()
+				if w.running[3].Status().Unrecoverable != stuck {
 					t.Fatal(rejoined, w)
 				}
 			}
 			w.wipe(1)
 			w.wipe(2)
 			w.start(1, 2)
-			if w.settle(10); w.running[1].Status().Unrecoverable != stuck || w.running[2].Status().Unrecoverable != stuck {
+			w.settle(10)
+			if w.running[1].Status().Unrecoverable != stuck || w.running[2].Status().Unrecoverable != stuck {
 				t.Fatal(rejoined, w)
 			}
 			if !stuck {

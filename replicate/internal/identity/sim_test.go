@@ -48,9 +48,11 @@ type world struct {
 
 func newWorld(t *testing.T, size int, seed uint64) *world {
 	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, uint64(size))), disks: map[uint64]*disk{}, running: map[uint64]*process{}}
-	w.cut, w.old = map[[2]uint64]bool{}, map[uint64]bool{}
+	w.cut = map[[2]uint64]bool{}
+	w.old = map[uint64]bool{}
 	for id := range uint64(size) {
-		w.members, w.disks[id+1] = append(w.members, id+1), &disk{}
+		w.members = append(w.members, id+1)
+		w.disks[id+1] = &disk{}
 	}
 	return w
 }
@@ -113,14 +115,17 @@ func (w *world) ping(p *process, to uint64) {
 // work stores a record, and rejoins if that is possible.
 func (w *world) work(p *process, tick, crash bool) {
 	w.now++
-	if p.forming++; p.Status().State != Forming {
+	p.forming++
+	if p.Status().State != Forming {
 		p.forming = 0
 	}
 	p.Facts.Waited = p.forming > 12
 	next, due := p.Next(tick, w.now)
 	if s := p.Status(); !due && s.State == Rejoinable && w.admit(p, s) {
-		next, due = p.Admitted(), true
-		p.disk.has, p.disk.bad = 0, false
+		next = p.Admitted()
+		due = true
+		p.disk.has = 0
+		p.disk.bad = false
 	}
 	if !due {
 		return
@@ -131,7 +136,8 @@ func (w *world) work(p *process, tick, crash bool) {
 	if next.Phase != p.stored.Phase {
 		p.forming = 0
 	}
-	if p.disk.record = &next; crash && w.running[p.id] == p {
+	p.disk.record = &next
+	if crash && w.running[p.id] == p {
 		w.kill(p.id)
 		return
 	}
@@ -172,7 +178,8 @@ func (w *world) confirm(leader, without uint64) bool {
 	}
 	w.confirmed++
 	for _, id := range quorum {
-		if w.disks[id].has = w.confirmed; w.running[id] != nil {
+		w.disks[id].has = w.confirmed
+		if w.running[id] != nil {
 			w.running[id].Facts.Serving = true
 			w.work(w.running[id], false, false)
 			w.running[id].Facts.Serving = false
@@ -246,7 +253,8 @@ func (w *world) heal() {
 	clear(w.cut)
 	w.start(w.members...)
 	for range 60 {
-		if w.settle(1); w.healthy() {
+		w.settle(1)
+		if w.healthy() {
 			w.settle(3)
 			if w.healthy() && w.confirm(1, 0) {
 				return
@@ -327,7 +335,8 @@ func simulate(w *world) {
 	}
 	id := w.any()
 	copied := *w.disks[id]
-	if copied.bad = true; w.rnd.IntN(2) == 0 {
+	copied.bad = true
+	if w.rnd.IntN(2) == 0 {
 		copied = disk{bad: true}
 	}
 	w.clone = w.launch(id, &copied)

@@ -43,12 +43,15 @@ func (n *Node) Status() (s Status) {
 	case n.Votes():
 		s.State = Voting
 	case r.Phase == Diverged:
-		s.State, s.Witness = Excluded, r.Witness
+		s.State = Excluded
+		s.Witness = r.Witness
 		s.Unrecoverable = n.noMajorityWithout(func(id uint64) bool { return id != r.Node && !pardonable(r.Peers[id], &Record{}) })
 	case displaced != 0 && s.Rival:
-		s.State, s.Witness = Displaced, displaced
+		s.State = Displaced
+		s.Witness = displaced
 	case r.Phase == Member && r.Recovering && accuser != 0:
-		s.State, s.Witness = Unpardoned, accuser
+		s.State = Unpardoned
+		s.Witness = accuser
 	case r.Phase == Member, displaced != 0, !n.Probed():
 		s.State = Probing
 	case r.Phase == Lost, r.Recovering, n.knowsCluster():
@@ -62,10 +65,13 @@ func (n *Node) Status() (s Status) {
 }
 
 func (n *Node) rejoinStatus(s *Status) {
-	s.State, s.Witness, s.Reached = Stranded, n.stored.Witness, true
+	s.State = Stranded
+	s.Witness = n.stored.Witness
+	s.Reached = true
 	_, voters := n.target()
 	if len(voters) < n.majority() {
-		s.Voters, s.Unrecoverable = voters, n.noMajorityWithout(n.irreplaceable)
+		s.Unrecoverable = n.noMajorityWithout(n.irreplaceable)
+		s.Voters = voters
 		return
 	}
 	if _, enters := n.firstEntry(); enters && n.stored.Blank() {
@@ -77,7 +83,8 @@ func (n *Node) rejoinStatus(s *Status) {
 	for _, id := range voters {
 		c := n.present(id)
 		if c == nil {
-			admit, overheard = append(admit, id), overheard || n.views[id].overheard
+			admit = append(admit, id)
+			overheard = overheard || n.views[id].overheard
 			continue
 		}
 		p, reaches := c.Peers[n.stored.Node], c.Reaches[n.stored.Node]
@@ -85,13 +92,17 @@ func (n *Node) rejoinStatus(s *Status) {
 			s.State = Probing
 			return
 		}
-		if claims, s.Reached = true, s.Reached && reaches == n.start; c.Admits {
+		claims = true
+		s.Reached = s.Reached && reaches == n.start
+		if c.Admits {
 			admit = append(admit, id)
 		}
 	}
 	// An earlier release admits whoever asks, and then sends to the address that it knows. So that must be the address of this process.
-	if s.Voters = voters; len(admit) > 0 && (claims || overheard) {
-		s.State, s.Voters = Rejoinable, admit
+	s.Voters = voters
+	if len(admit) > 0 && (claims || overheard) {
+		s.State = Rejoinable
+		s.Voters = admit
 	}
 }
 
@@ -143,7 +154,8 @@ func (n *Node) largestCluster() (cluster *Record, voters []uint64) {
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && c.Phase == Member {
 			if its := n.voters(&c.Record); len(its) > len(voters) {
-				cluster, voters = &c.Record, its
+				cluster = &c.Record
+				voters = its
 			}
 		}
 	}
@@ -189,10 +201,12 @@ func (n *Node) suspected(c *Claim) bool {
 func (n *Node) Admitted() Record {
 	cluster, _ := n.target()
 	r := Record{Node: n.stored.Node, Dir: n.random(), Generation: n.stored.Generation, Phase: Member}
-	r.Cluster, r.Upgraded = cluster.Cluster, cluster.Upgraded
+	r.Cluster = cluster.Cluster
+	r.Upgraded = cluster.Upgraded
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && c.sameCluster(&r) {
-			r.Generation, r.Cluster = max(r.Generation, c.Peers[r.Node].Generation), max(r.Cluster, c.Cluster)
+			r.Generation = max(r.Generation, c.Peers[r.Node].Generation)
+			r.Cluster = max(r.Cluster, c.Cluster)
 		}
 	}
 	r.Generation++
@@ -222,7 +236,8 @@ func (n *Node) Digest() (sum uint64) {
 	}
 	flags := func(all ...bool) (bits uint64) {
 		for _, set := range all {
-			if bits <<= 1; set {
+			bits <<= 1
+			if set {
 				bits++
 			}
 		}

@@ -114,7 +114,8 @@ func (g Group) Ended(complete bool, at int64) Group {
 		g.Seats = slices.DeleteFunc(slices.Clone(g.Occupied()), func(s Seat) bool { return s == g.Move.From })
 		slices.SortFunc(g.Seats, func(a, b Seat) int { return cmp.Compare(a.Node, b.Node) })
 	}
-	g.Move, g.MovedAt = nil, at
+	g.Move = nil
+	g.MovedAt = at
 	return g.next()
 }
 
@@ -176,11 +177,13 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 		switch i, known := find(next.Groups, g.ID); {
 		case len(g.Seats) == 0:
 		case !known && g.Version == 1:
-			next.Groups, changed = slices.Insert(next.Groups, i, g), true
+			next.Groups = slices.Insert(next.Groups, i, g)
+			changed = true
 		case !known || g.Version != next.Groups[i].Version+1:
 		case g.Move != nil && !g.Move.Cancelled && (next.Paused || g.deprives(needs)):
 		default:
-			next.Groups[i], changed = g, true
+			next.Groups[i] = g
+			changed = true
 		}
 	}
 	if !changed {

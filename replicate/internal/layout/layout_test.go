@@ -34,7 +34,9 @@ func newWorld(t *testing.T, nodes uint64) *world {
 		names[node+1] = membership.NameOf(node + 1)
 	}
 	w := &world{T: t, table: membership.First(1, names, names, 3), needs: []engine.Need{{Group: group}}, down: map[uint64]bool{}}
-	w.table.Replicas, w.table.Voters = 3, 1 // so that the first group has no more than the default
+	// so that the first group has no more than the default
+	w.table.Replicas = 3
+	w.table.Voters = 1
 	w.plan()
 	w.actual = membership.Group{Voters: maps.Clone(w.group().Founders), Spares: map[uint64]string{}, Removed: map[uint64]struct{}{}}
 	return w
@@ -121,7 +123,8 @@ func TestOutdatedLeadersDoNoHarm(t *testing.T) {
 				w.step(w.group())
 			}
 			g := w.group()
-			earlier, moves[int64(g.Version)] = append(earlier, g), true
+			earlier = append(earlier, g)
+			moves[int64(g.Version)] = true
 			for replica := range w.actual.Voters { // else its node would delete a replica that votes
 				require.True(t, slices.ContainsFunc(g.Occupied(), func(s Seat) bool { return s.Is(replica) }), "seed %d", seed)
 			}
@@ -166,7 +169,8 @@ func TestAMoveThatWasOvertakenIsRefused(t *testing.T) {
 
 func TestTheParkingQueueSurvivesWhatTheVotersDo(t *testing.T) {
 	w := newWorld(t, 4)
-	w.table.Replicas, w.table.Voters = 1, 3
+	w.table.Replicas = 1
+	w.table.Voters = 3
 	require.Len(t, w.rest(), 3)
 }
 

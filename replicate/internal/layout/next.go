@@ -78,7 +78,9 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 		if m := g.Move; m != nil {
 			in.Move = placement.Move{Group: g.ID, From: s.nodeOf(m.From), To: s.nodeOf(m.To), Reason: m.Reason}
 		}
-		if in.Load, in.Bytes = size.Load, size.Bytes; g.MovedAt != 0 {
+		in.Load = size.Load
+		in.Bytes = size.Bytes
+		if g.MovedAt != 0 {
 			in.MovedAt = time.UnixMilli(g.MovedAt)
 		}
 		view.Groups = append(view.Groups, in)
@@ -99,7 +101,8 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 	for _, m := range plan.Cancel {
 		if g := l.Group(m.Group).next(); !g.Move.Cancelled && !slices.Contains(plan.NoMajority, g.ID) {
 			cancelled := *g.Move
-			g.Move, cancelled.Cancelled = &cancelled, true
+			g.Move = &cancelled
+			cancelled.Cancelled = true
 			c.Groups = append(c.Groups, g)
 		}
 	}
@@ -119,7 +122,8 @@ func (s Sight) found(id uint64, nodes []uint64) Group {
 	for _, node := range nodes {
 		seat := s.seat(node, 1)
 		m, _ := s.Table.Member(node)
-		g.Seats, g.Founders[seat.Replica] = append(g.Seats, seat), m.Name
+		g.Seats = append(g.Seats, seat)
+		g.Founders[seat.Replica] = m.Name
 	}
 	return g
 }

@@ -33,7 +33,8 @@ type Seeker struct {
 func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (promise *Proposal, formed *Table) {
 	met, expect := map[uint64]string{s.Node: s.Address}, s.Expect
 	for _, o := range others {
-		met[o.Node], expect = o.Address, max(expect, o.Expect)
+		met[o.Node] = o.Address
+		expect = max(expect, o.Expect)
 	}
 	bound := func(o Seeker) bool { return o.Promise != nil && o.Promise.Cluster == s.Promise.Cluster }
 	switch p := s.Promise; {
@@ -72,7 +73,8 @@ func (p *Proposal) place(all []Seeker) {
 	}
 	p.Zones = map[uint64]string{}
 	for _, s := range all {
-		p.Replicas, p.Zones[s.Node] = max(p.Replicas, s.Replicas), s.Zone
+		p.Replicas = max(p.Replicas, s.Replicas)
+		p.Zones[s.Node] = s.Zone
 	}
 }
 
@@ -91,7 +93,8 @@ func (p *Proposal) table() *Table {
 	names, inZone, left := map[uint64]string{}, map[string]int{}, slices.Sorted(maps.Keys(p.Nodes))
 	for range p.Expect {
 		node := slices.MinFunc(left, func(a, b uint64) int { return inZone[p.Zones[a]] - inZone[p.Zones[b]] })
-		if names[node] = NameOf(node); p.Zones[node] != "" {
+		names[node] = NameOf(node)
+		if p.Zones[node] != "" {
 			inZone[p.Zones[node]]++
 		}
 		left = slices.DeleteFunc(left, func(other uint64) bool { return other == node })

@@ -50,7 +50,8 @@ func newMeeting(t *testing.T, size int, seed uint64) *meeting {
 	for _, i := range m.rnd.Perm(size) {
 		node := uint64(i + 1)
 		a := &applicant{Seeker: Seeker{Node: node, Address: addressOf(node), Expect: max(1, most-m.rnd.IntN(2))}}
-		m.all, a.sighted = append(m.all, a), map[*applicant]bool{}
+		m.all = append(m.all, a)
+		a.sighted = map[*applicant]bool{}
 	}
 	for i, a := range m.all { // small views are the hard case, so a view only grows until it overlaps each earlier one
 		a.join = []*applicant{pick(m.rnd, m.all)}
@@ -92,16 +93,19 @@ func (a *applicant) call(o *applicant) {
 	default:
 		r.others = append(r.others, o.Seeker)
 		maps.Copy(a.sighted, o.sighted)
-		a.sighted[o], o.sighted[a] = true, true
+		a.sighted[o] = true
+		o.sighted[a] = true
 	}
 }
 
 func (m *meeting) conclude(a *applicant, r *round) {
-	if a.cluster = r.cluster; a.cluster != 0 {
+	a.cluster = r.cluster
+	if a.cluster != 0 {
 		return
 	}
 	promise, formed := a.Form(r.others, !r.incomplete, func() uint64 { return m.rnd.Uint64() | 1 })
-	switch a.Promise = promise; {
+	a.Promise = promise
+	switch {
 	case formed == nil:
 		return
 	case m.formed != nil:
@@ -109,14 +113,16 @@ func (m *meeting) conclude(a *applicant, r *round) {
 	case !formed.Valid() || len(formed.Founders()) != formed.Voters || formed.Voters < a.Expect:
 		m.t.Fatalf("seed %d: node %d expects %d voters, and forms %+v", m.seed, a.Node, a.Expect, formed)
 	}
-	m.formed, a.cluster = formed, formed.Cluster
+	m.formed = formed
+	a.cluster = formed.Cluster
 }
 
 func (m *meeting) run() {
 	for range m.rnd.IntN(60 * len(m.all)) {
 		switch a, n := pick(m.rnd, m.all), m.rnd.IntN(20); {
 		case n == 0:
-			a.up, a.round = false, nil
+			a.up = false
+			a.round = nil
 			clear(a.sighted)
 		case n < 6:
 			a.up = true
@@ -129,7 +135,8 @@ func (m *meeting) run() {
 	for range 2000 * len(m.all) {
 		a := pick(m.rnd, m.all)
 		a.up = true
-		if m.step(a); !slices.ContainsFunc(m.all, func(a *applicant) bool { return a.cluster == 0 }) {
+		m.step(a)
+		if !slices.ContainsFunc(m.all, func(a *applicant) bool { return a.cluster == 0 }) {
 			return
 		}
 	}

@@ -41,7 +41,8 @@ func (t *Table) Next(seen Sight, unsettled map[uint64]bool, patience Patience) *
 	}
 	if expect := seen.commonExpect(t); expect != 0 && expect != t.Expect {
 		next := t.next()
-		next.Expect, next.Voters = expect, expect
+		next.Expect = expect
+		next.Voters = expect
 		return next
 	}
 	if i := slices.IndexFunc(t.Members, Member.changing); i >= 0 {
@@ -75,7 +76,9 @@ func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience)
 	case m.Leaving && !s.Up:
 		m.Role = Removing
 	case s.DownFor >= patience.Brief: // a voter cannot be made a spare again
-		m.Role, m.Leaving, m.Replaced = Removing, true, true
+		m.Role = Removing
+		m.Leaving = true
+		m.Replaced = true
 	default:
 		return t
 	}
@@ -99,7 +102,10 @@ func (t *Table) unsafe(m Member, seen Sight) string {
 // begin starts the most urgent change: dead members go first, then spares are promoted, and then running members go.
 func (t *Table) begin(seen Sight, patience Patience) *Table {
 	remove := func(m Member) *Table {
-		m.Role, m.Paused, m.Replaced, m.Leaving = Removing, false, m.Replaced || !m.Leaving, true
+		m.Role = Removing
+		m.Paused = false
+		m.Replaced = m.Replaced || !m.Leaving
+		m.Leaving = true
 		return t.with(m)
 	}
 	staying := len(t.nodes(Member.stays))
@@ -210,7 +216,8 @@ func (t *Table) Step(g Group, seen Sight) (next Step, unsettled []uint64) {
 			}
 			_, votes := g.Voters[replica]
 			generation := m.GenerationOf(replica)
-			switch present = present || generation >= m.Generation; {
+			present = present || generation >= m.Generation
+			switch {
 			case generation < m.Generation:
 				due(m, Drop, replica, true)
 			case generation > m.Generation: // this table is out of date

@@ -36,7 +36,8 @@ func newSite(t *testing.T, size int, seed uint64) *site {
 	s := &site{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size))), machines: map[uint64]*machine{}, lastNode: uint64(size)}
 	names := map[uint64]string{}
 	for node := uint64(1); node <= s.lastNode; node++ {
-		names[node], s.machines[node] = NameOf(node), &machine{Status: Status{Up: true, CaughtUp: true}, replica: node}
+		names[node] = NameOf(node)
+		s.machines[node] = &machine{Status: Status{Up: true, CaughtUp: true}, replica: node}
 	}
 	s.table = First(1, names, nil, size)
 	s.addGroup()
@@ -252,7 +253,8 @@ func (s *site) settle() {
 			s.align(g)
 		}
 		s.wait(testPatience.Brief)
-		if s.plan(); !s.commit(s.proposed) && s.settled() {
+		s.plan()
+		if !s.commit(s.proposed) && s.settled() {
 			return
 		}
 	}
@@ -267,7 +269,8 @@ func (s *site) run() {
 	for range len(s.table.Founders()) - s.table.Voters { // nobody is demoted, so an operator removes the surplus
 		s.remove(pick(s.rnd, s.table.nodes(Member.stays)))
 	}
-	if s.settle(); len(s.table.Founders()) != s.table.Voters {
+	s.settle()
+	if len(s.table.Founders()) != s.table.Voters {
 		s.fail("the number of voters is not the wanted one")
 	}
 }
@@ -298,8 +301,11 @@ func TestNodeThatDiesDuringItsPromotionIsRemoved(t *testing.T) {
 func TestPausedRemovalOfADeadNodeGoesFirst(t *testing.T) {
 	s := newSite(t, 3, 0)
 	one, two := s.table.Members[0], s.table.Members[1]
-	one.Role, one.Leaving = Removing, true
-	two.Role, two.Leaving, two.Paused = Removing, true, true
+	one.Role = Removing
+	one.Leaving = true
+	two.Role = Removing
+	two.Leaving = true
+	two.Paused = true
 	s.table = s.table.with(one).with(two)
 	s.lose(s.machines[two.Node], true)
 	s.settle()

@@ -169,7 +169,8 @@ func (t *Table) nodes(is func(Member) bool) (all []uint64) {
 func (t *Table) next() *Table {
 	next := *t
 	next.Version++
-	next.Members, next.Gone = slices.Clone(t.Members), slices.Clone(t.Gone)
+	next.Members = slices.Clone(t.Members)
+	next.Gone = slices.Clone(t.Gone)
 	return &next
 }
 
@@ -224,7 +225,9 @@ func (t *Table) Renew(node, ticket uint64) (*Table, error) {
 	case m.Leaving:
 		return nil, errors.New("it is being removed")
 	}
-	m.Role, m.Generation, m.Ticket = Spare, t.Version+1, ticket
+	m.Role = Spare
+	m.Generation = t.Version + 1
+	m.Ticket = ticket
 	return t.with(m), nil
 }
 
@@ -244,7 +247,8 @@ func (t *Table) WithReplicas(replicas int) (*Table, error) {
 		return t, nil
 	}
 	next := t.next()
-	if next.Replicas = replicas; t.Replicas != 0 {
+	next.Replicas = replicas
+	if t.Replicas != 0 {
 		return next, nil
 	}
 	if slices.ContainsFunc(t.Members, func(m Member) bool { return m.Role == Promoting || m.Role == Removing }) {
@@ -271,7 +275,8 @@ func (t *Table) Remove(node uint64, seen Sight) (*Table, error) {
 			return nil, UnsafeError(why)
 		}
 	}
-	m.Leaving, m.Replaced = true, false
+	m.Leaving = true
+	m.Replaced = false
 	return t.with(m), nil
 }
 

@@ -122,7 +122,8 @@ func (c *Credentials) readPairLocked() error {
 		}
 		pair.chain = append(pair.chain, parsed)
 	}
-	c.newest, c.pemText = pair, [2][]byte{cert, key}
+	c.newest = pair
+	c.pemText = [2][]byte{cert, key}
 	return nil
 }
 
@@ -138,7 +139,8 @@ func (c *Credentials) readRootsLocked() error {
 	if !roots.AppendCertsFromPEM(credential.PEM(text)) {
 		return &FileError{"CAFile", errors.New("has no certificate in PEM")}
 	}
-	c.files.roots, c.caText = roots, text
+	c.files.roots = roots
+	c.caText = text
 	return nil
 }
 
@@ -183,7 +185,8 @@ func (c *Credentials) Report() Report {
 	if err == nil {
 		_, err = verifyChain(f.own.chain, f.roots, x509.ExtKeyUsageClientAuth, now)
 	}
-	if r.Untrusted = err; err != nil {
+	r.Untrusted = err
+	if err != nil {
 		first = f.own.chain[0]
 	}
 	if expiresSoon(first, now) {
@@ -201,7 +204,8 @@ func (c *Credentials) Reverify() (closed []error) {
 			continue
 		}
 		if err := conn.verifyChain(roots, now); err != nil {
-			if conn.ended = true; conn.NetConn().Close() == nil {
+			conn.ended = true
+			if conn.NetConn().Close() == nil {
 				closed = append(closed, fmt.Errorf("%v: %w", conn.RemoteAddr(), err))
 			}
 		}
@@ -222,7 +226,8 @@ func (c *Credentials) tracked() (all []*Conn) {
 	kept := c.open[:0]
 	for _, p := range c.open {
 		if conn := p.Value(); conn != nil {
-			all, kept = append(all, conn), append(kept, p)
+			all = append(all, conn)
+			kept = append(kept, p)
 		}
 	}
 	c.open = kept

@@ -62,7 +62,8 @@ type Conn struct {
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if answered := c.Answered; answered != nil {
-		if c.Answered = nil; n > 0 {
+		c.Answered = nil
+		if n > 0 {
 			answered(nil)
 		} else if strings.Contains(alert(err), "certificate") {
 			answered(&Refusal{Ours: true, Text: alert(err) + "; check its CAFile, and the certificate of this node"})
@@ -90,7 +91,8 @@ func (c *Conn) CheckHost(host string) error {
 func (c *Conn) verifyChain(roots *x509.CertPool, now time.Time) error {
 	first, err := verifyChain(c.chain, roots, c.usage, now)
 	if err == nil {
-		c.roots, c.expires = roots, first.NotAfter
+		c.roots = roots
+		c.expires = first.NotAfter
 	}
 	return err
 }
@@ -124,7 +126,8 @@ func (c *Credentials) Client(ctx context.Context, raw net.Conn, host string) (*C
 		InsecureSkipVerify:   true, // VerifyConnection does it, since it depends on the protocol
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
 		VerifyConnection: func(state tls.ConnectionState) (err error) {
-			if own, err = c.verifyServer(conn, f, state, host); err != nil {
+			own, err = c.verifyServer(conn, f, state, host)
+			if err != nil {
 				return &Refusal{Text: err.Error()}
 			}
 			return nil
@@ -199,7 +202,8 @@ func (c *Credentials) Server(ctx context.Context, raw net.Conn, hosts []string) 
 		refused         error
 	)
 	configure := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		begun, diverges = true, c.diverges(hello.SupportedProtos)
+		diverges = c.diverges(hello.SupportedProtos)
+		begun = true
 		config := &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true}
 		s, f := c.shared(hello.SupportedProtos...), files{}
 		if s == nil {
@@ -207,14 +211,18 @@ func (c *Credentials) Server(ctx context.Context, raw net.Conn, hosts []string) 
 		}
 		switch {
 		case s != nil:
-			config.Certificates, config.NextProtos = []tls.Certificate{s.cert}, []string{s.protocol}
+			config.Certificates = []tls.Certificate{s.cert}
+			config.NextProtos = []string{s.protocol}
 		case f.own != nil:
-			config.Certificates, config.NextProtos = []tls.Certificate{f.own.Certificate}, []string{pemProtocol}
+			config.Certificates = []tls.Certificate{f.own.Certificate}
+			config.NextProtos = []string{pemProtocol}
 		default: // the handshake fails, and the client gets no certificate to guess the secret from
-			config.NextProtos, refused = []string{secretPrefix}, errors.New("it does not have the secret of this node")
+			config.NextProtos = []string{secretPrefix}
+			refused = errors.New("it does not have the secret of this node")
 		}
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			if refused = c.verifyClient(conn, s, f, state, hosts); state.NegotiatedProtocol == "" {
+			refused = c.verifyClient(conn, s, f, state, hosts)
+			if state.NegotiatedProtocol == "" {
 				return refused // an earlier release reads no reply, but logs the alert
 			}
 			return nil

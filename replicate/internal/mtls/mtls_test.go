@@ -76,7 +76,9 @@ func (ca *signed) issue(change func(*x509.Certificate)) *signed {
 }
 
 func asCA(c *x509.Certificate) {
-	c.IsCA, c.ExtKeyUsage, c.NotAfter = true, nil, today.Add(999*day)
+	c.NotAfter = today.Add(999 * day)
+	c.IsCA = true
+	c.ExtKeyUsage = nil
 }
 
 func newCA() *signed { return (*signed)(nil).issue(asCA) }
@@ -102,7 +104,9 @@ func newNode(t *testing.T, own, root *signed, secrets ...string) *node {
 	opts := Options{Secrets: secrets, Host: "node", Now: func() time.Time { return n.now }}
 	if own != nil {
 		dir := t.TempDir()
-		opts.CAFile, opts.CertFile, opts.KeyFile = filepath.Join(dir, "ca"), filepath.Join(dir, "cert"), filepath.Join(dir, "key")
+		opts.CAFile = filepath.Join(dir, "ca")
+		opts.CertFile = filepath.Join(dir, "cert")
+		opts.KeyFile = filepath.Join(dir, "key")
 		n.Credentials = &Credentials{opts: opts}
 		n.install(own, root)
 	}
@@ -212,7 +216,8 @@ func TestCheckSecret(t *testing.T) {
 func TestHosts(t *testing.T) {
 	ca := newCA()
 	own := ca.issue(func(c *x509.Certificate) {
-		c.DNSNames, c.IPAddresses = []string{"app_node_1", "*.app.internal"}, []net.IP{net.ParseIP("fe80::1"), net.IPv4(10, 0, 0, 1)}
+		c.DNSNames = []string{"app_node_1", "*.app.internal"}
+		c.IPAddresses = []net.IP{net.ParseIP("fe80::1"), net.IPv4(10, 0, 0, 1)}
 	})
 	for host, want := range map[string]string{
 		"app_node_1": "", "App_Node_1.": "", "a_1.app.internal.": "", "fe80:0::1": "", "fe80::1%eth0": "", "::ffff:10.0.0.1": "",
@@ -228,18 +233,25 @@ func TestHosts(t *testing.T) {
 func TestOwnCertificate(t *testing.T) {
 	ca := newCA()
 	for want, change := range map[string]func(*x509.Certificate){
-		"":                           func(c *x509.Certificate) { c.ExtKeyUsage, c.NotBefore = nil, today.Add(time.Minute) },
-		"common name does not count": func(c *x509.Certificate) { c.DNSNames, c.Subject.CommonName = nil, "node" },
-		"renew it":                   func(c *x509.Certificate) { c.NotAfter = today.Add(-time.Second) },
-		"not valid before":           func(c *x509.Certificate) { c.NotBefore = today.Add(time.Hour) },
-		"key usage clientAuth":       func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] },
-		"key usage serverAuth":       func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] },
+		"": func(c *x509.Certificate) {
+			c.NotBefore = today.Add(time.Minute)
+			c.ExtKeyUsage = nil
+		},
+		"common name does not count": func(c *x509.Certificate) {
+			c.DNSNames = nil
+			c.Subject.CommonName = "node"
+		},
+		"renew it":             func(c *x509.Certificate) { c.NotAfter = today.Add(-time.Second) },
+		"not valid before":     func(c *x509.Certificate) { c.NotBefore = today.Add(time.Hour) },
+		"key usage clientAuth": func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] },
+		"key usage serverAuth": func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] },
 	} {
 		says(t, "Check", newNode(t, ca.issue(change), ca).Check(), want)
 	}
 
 	moved := newNode(t, ca.issue(nil), ca)
-	moved.opts.Host, moved.opts.FormerHost = "10.0.0.9", "node"
+	moved.opts.Host = "10.0.0.9"
+	moved.opts.FormerHost = "node"
 	says(t, "a node that has moved", moved.Check(), "")
 
 	// Each node may have a CA of its own, and only the other's in its CAFile.
@@ -293,7 +305,8 @@ func TestConnectionsAreForgotten(t *testing.T) {
 	n := newNode(t, ca.issue(nil), ca)
 	says(t, "connect", connect(t, n, n).clientErr, "")
 	for end := time.Now().Add(time.Minute); len(n.tracked()) > 0; {
-		if runtime.GC(); time.Now().After(end) {
+		runtime.GC()
+		if time.Now().After(end) {
 			t.Fatal("connections that nobody holds are still tracked")
 		}
 	}
@@ -322,12 +335,14 @@ func TestEarlierRelease(t *testing.T) {
 		conn := must(n.Client(t.Context(), dialed, "node"))
 		refused := errors.New("no answer")
 		conn.Answered = func(r *Refusal) {
-			if refused = nil; r != nil {
+			refused = nil
+			if r != nil {
 				refused = r
 			}
 		}
 		got, _ := io.ReadAll(conn)
-		if says(t, "as the client", refused, want); conn.Confirmed || (string(got) == "raft") != (want == "") {
+		says(t, "as the client", refused, want)
+		if conn.Confirmed || (string(got) == "raft") != (want == "") {
 			t.Errorf("as the client: %q, confirmed: %v", got, conn.Confirmed)
 		}
 	}

@@ -44,7 +44,8 @@ func (v View) Assign(queues ...Queue) ([][]Home, error) {
 		case q.Replicas > len(a.members):
 			return nil, fmt.Errorf("%w: %d replicas need as many nodes, and there are %d", ErrTooFewNodes, q.Replicas, len(a.members))
 		}
-		a.shardsOn, a.shardsIn = map[*node]float64{}, map[*host]float64{}
+		a.shardsOn = map[*node]float64{}
+		a.shardsIn = map[*host]float64{}
 		for shard := range max(q.Shards, 1) {
 			home, err := a.assign(q.Replicas, q.NewGroup+uint64(shard))
 			if err != nil {
@@ -82,7 +83,9 @@ func newAssigner(l *layout) *assigner {
 		if g.Queues > 0 {
 			h.work = g.Load + float64(g.Queues)
 		}
-		a.hosts, work, queues = append(a.hosts, h), work+h.work, queues+g.Queues
+		a.hosts = append(a.hosts, h)
+		work = work + h.work
+		queues = queues + g.Queues
 		if g.Move != (Move{}) {
 			l.apply(g, l.node(g.Move.From), l.node(g.Move.To))
 		}
@@ -114,9 +117,13 @@ func (a *assigner) assign(replicas int, newID uint64) (Home, error) {
 		g := &group{Group: &Group{ID: newID}, size: a.typicalSize()}
 		fresh := &host{group: g, want: replicas}
 		if nodes := a.founders(g.size, replicas, a.shardsOn); nodes != nil {
-			g.on, g.majority = nodes, true
-			if choice.offer(fresh, a.rankOf(fresh, replicas)); choice.choice == fresh {
-				g.on, founders, a.hosts = nil, ids(nodes), append(a.hosts, fresh)
+			g.on = nodes
+			g.majority = true
+			choice.offer(fresh, a.rankOf(fresh, replicas))
+			if choice.choice == fresh {
+				founders = ids(nodes)
+				g.on = nil
+				a.hosts = append(a.hosts, fresh)
 				for _, n := range nodes {
 					a.apply(g, nil, n)
 				}
@@ -127,7 +134,8 @@ func (a *assigner) assign(replicas int, newID uint64) (Home, error) {
 	if h == nil {
 		return Home{}, fmt.Errorf("%w: no group with %d replicas would have a majority that is up", ErrTooFewNodes, replicas)
 	}
-	h.want, h.work = max(h.want, replicas), h.work+a.queueWork
+	h.want = max(h.want, replicas)
+	h.work = h.work + a.queueWork
 	a.shardsIn[h]++
 	for _, n := range h.on {
 		a.shardsOn[n]++

@@ -73,7 +73,8 @@ func TestShardsSpreadOverAllNodes(t *testing.T) {
 		shards, groups := make([]int, MaxNodes), map[uint64]bool{}
 		for _, h := range homes[0] {
 			nodes := h.Founders
-			if groups[h.Group] = true; nodes == nil {
+			groups[h.Group] = true
+			if nodes == nil {
 				nodes = w.group(h.Group).Replicas
 			}
 			for _, id := range nodes {
@@ -97,7 +98,8 @@ func TestEqualQueuesNeedNoMove(t *testing.T) {
 		for _, g := range w.groups {
 			g.Bytes = 0
 		}
-		if w.settle(); len(w.copies) > 0 {
+		w.settle()
+		if len(w.copies) > 0 {
 			t.Errorf("%d nodes: %v", nodes, w.copies)
 		}
 	}

@@ -50,7 +50,9 @@ func (l *layout) destination(g *group, from *node) *node {
 		}
 		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), l.crowding(n, g), l.cost(n, g.size), -n.free}
 		if f := l.fit(n, g); f != fits {
-			r[2], r[3], r[4] = 1+last(n.crowdsDisk(g)), l.displaced(n, g), float64(f)
+			r[2] = 1 + last(n.crowdsDisk(g))
+			r[3] = l.displaced(n, g)
+			r[4] = float64(f)
 		}
 		to.offer(n, r)
 	}

@@ -75,7 +75,8 @@ func (v View) layout() (*layout, error) {
 		n.departs = in.Leaving || !n.up && l.RebuildAfter > 0 && v.Now.Sub(in.AwaySince) >= l.RebuildAfter
 		n.suspect = in.Failures >= suspectAfter && v.Now.Sub(in.FailedAt) < l.Rest
 		n.disk = n.free
-		if l.byID[n.ID] = n; !n.Leaving {
+		l.byID[n.ID] = n
+		if !n.Leaving {
 			l.members = append(l.members, n)
 		}
 		if !n.departs {
@@ -102,7 +103,8 @@ func (v View) layout() (*layout, error) {
 	for _, g := range l.groups {
 		for _, n := range g.on {
 			l.account(n, g, 1)
-			n.groups, n.disk = append(n.groups, g), n.disk+g.size[bytes]
+			n.groups = append(n.groups, g)
+			n.disk = n.disk + g.size[bytes]
 		}
 	}
 	for _, n := range l.nodes {
@@ -123,7 +125,8 @@ func (l *layout) node(id uint64) *node {
 
 func (l *layout) account(n *node, g *group, sign float64) {
 	for r, size := range g.size {
-		if n.has[r] += sign * size; size > largeGroup*l.mean[r] {
+		n.has[r] += sign * size
+		if size > largeGroup*l.mean[r] {
 			n.large[r] += sign * size
 		}
 	}
@@ -138,7 +141,9 @@ func (l *layout) account(n *node, g *group, sign float64) {
 // apply changes the layout as a move will. Either node may be nil, and either step may have been taken already.
 func (l *layout) apply(g *group, from, to *node) {
 	if to != nil && !g.has(to) {
-		g.on, to.groups, to.free = append(g.on, to), append(to.groups, g), to.free-g.size[bytes]
+		g.on = append(g.on, to)
+		to.groups = append(to.groups, g)
+		to.free = to.free - g.size[bytes]
 		l.account(to, g, 1)
 	}
 	if g.has(from) {

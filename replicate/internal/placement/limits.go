@@ -181,7 +181,8 @@ func (l *layout) displaced(n *node, g *group) (most float64) {
 		slices.Sort(sizes)
 		room, shed := max(n.high[r]-g.size[r], besideHot*l.mean[r]), 0.0
 		for _, size := range sizes {
-			if room -= size; room < 0 {
+			room -= size
+			if room < 0 {
 				shed += 1 + last(size > largeGroup*l.mean[r])
 			}
 		}

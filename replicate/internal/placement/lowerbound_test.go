@@ -118,7 +118,9 @@ func cheapestAssignment(costs [][]int) (total int) {
 			for taken, displaced := range owner {
 				for column := 0; displaced >= 0 && column < len(owner); column++ {
 					if d := distance[taken] - costs[displaced][taken] + costs[displaced][column]; d < distance[column] {
-						distance[column], previous[column], changed = d, taken, true
+						distance[column] = d
+						previous[column] = taken
+						changed = true
 					}
 				}
 			}

@@ -36,7 +36,8 @@ func (v View) Plan() (Plan, error) {
 	}
 	p.require()
 	// A required move often evens out the nodes as well. And half of the slots stay free, so that a rebuild can start at once.
-	if p.slots -= l.ClusterMoves / 2; p.Waiting == 0 {
+	p.slots -= l.ClusterMoves / 2
+	if p.Waiting == 0 {
 		p.balance()
 	}
 	return p.Plan, nil
@@ -46,13 +47,15 @@ func (v View) Plan() (Plan, error) {
 func (p *planner) follow() {
 	for _, g := range p.groups {
 		if !g.majority {
-			g.busy, p.NoMajority = true, append(p.NoMajority, g.ID)
+			g.busy = true
+			p.NoMajority = append(p.NoMajority, g.ID)
 		}
 		if g.Move == (Move{}) {
 			continue
 		}
 		from, to := p.node(g.Move.From), p.node(g.Move.To)
-		switch g.busy = true; {
+		g.busy = true
+		switch {
 		case !g.mayContinue(from, to):
 			p.Cancel = append(p.Cancel, g.Move)
 		case g.majority: // or else it makes no progress, and must not hold up the others
@@ -122,7 +125,8 @@ func (p *planner) start(g *group, from, to *node, reason Reason) bool {
 	if p.slots <= 0 || p.throttled(from) || p.throttled(to) {
 		return false
 	}
-	g.busy, p.Start = true, append(p.Start, Move{g.ID, from.id(), to.id(), reason})
+	p.Start = append(p.Start, Move{g.ID, from.id(), to.id(), reason})
+	g.busy = true
 	p.occupy(from, to)
 	p.apply(g, from, to)
 	return true

@@ -52,7 +52,10 @@ func (v View) free(bytes int64, nodes ...uint64) View {
 }
 
 func (v View) failing(failures int, ago time.Duration, nodes ...uint64) View {
-	return v.with(nodes, func(n *Node) { n.Failures, n.FailedAt = failures, now.Add(-ago) })
+	return v.with(nodes, func(n *Node) {
+		n.FailedAt = now.Add(-ago)
+		n.Failures = failures
+	})
 }
 
 func (v View) with(nodes []uint64, change func(*Node)) View {
@@ -200,7 +203,8 @@ func TestSwingingLoadMovesNothingBack(t *testing.T) {
 	v := cluster("---", on(1, 1).loaded(200), on(1, 1).kept(), on(1, 2).kept(), on(1, 3).loaded(350).kept()).free(0, 3)
 	moves := 0
 	for i := range 10 {
-		v.Groups[1+i%2].Load, v.Groups[2-i%2].Load = 1300, 1150
+		v.Groups[1+i%2].Load = 1300
+		v.Groups[2-i%2].Load = 1150
 		moves += finish(t, v)
 	}
 	if moves > 1 {
@@ -219,7 +223,8 @@ func TestAnswersDependOnlyOnTheView(t *testing.T) {
 		w := newWorld(t, 1, 12, 3)
 		w.declare(w.zipf(60, 1), w.mixedReplicas)
 		for _, g := range w.groups {
-			g.Load, g.Bytes = loaded*g.Load, int64(loaded)*g.Bytes
+			g.Load = loaded * g.Load
+			g.Bytes = int64(loaded) * g.Bytes
 		}
 		for range 100 {
 			w.disturb()

@@ -30,7 +30,8 @@ func TestShardsStaySpread(t *testing.T) {
 				w.checkShares()
 				w.checkShardsOf(1)
 				if nodes > 6 { // a zone with one node left holds all shards
-					w.name, w.node(1).AwaySince = "lose a node", w.now
+					w.node(1).AwaySince = w.now
+					w.name = "lose a node"
 					w.settle()
 					w.checkReplicas()
 					w.checkShardsOf(1)

@@ -46,12 +46,14 @@ func (h *history) event(name string, happen func()) (made, least int) {
 	h.checkZones()
 	h.checkShares()
 	load, bytes := h.checkBalance("load", loadOf), h.checkBalance("bytes", bytesOf)
-	made, least = len(h.copies)-before, h.leastCopies(d)
+	least = h.leastCopies(d)
+	made = len(h.copies) - before
 	h.t.Logf("%-16s %3d copies, at least %3d; %3d rounds; busiest node: load %.2f, bytes %.2f", name, made, least, rounds, load, bytes)
 	if made < least {
 		h.fail("the lower bound is wrong: %d copies met the guarantees, and it says %d", made, least)
 	}
-	h.made, h.least = h.made+made, h.least+least
+	h.made = h.made + made
+	h.least = h.least + least
 	return made, least
 }
 
@@ -159,7 +161,8 @@ func TestOverlappingEvents(t *testing.T) {
 				w.disturb()
 				w.step()
 			}
-			w.name, w.paused = "calm", false
+			w.name = "calm"
+			w.paused = false
 			for range rebuildAfter / round { // so that the nodes that are away count as lost
 				w.step()
 			}
@@ -195,7 +198,8 @@ func (w *world) disturb() {
 	case 18, 19, 20: // aim at a move in flight
 		if i := slices.IndexFunc(w.groups, func(g *simGroup) bool { return g.Move != Move{} }); i >= 0 {
 			g = w.groups[i]
-			if n = w.node(g.Move.To); n == nil {
+			n = w.node(g.Move.To)
+			if n == nil {
 				g.Want = 5
 			} else if n.AwaySince.IsZero() {
 				n.AwaySince = w.now

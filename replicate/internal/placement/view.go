@@ -110,7 +110,8 @@ func (v View) validate() error {
 		return invalid("a group id is 0 or occurs twice")
 	}
 	for _, g := range v.Groups {
-		switch ids = append(ids[:0], g.Replicas...); {
+		ids = append(ids[:0], g.Replicas...)
+		switch {
 		case g.Want < 1:
 			return invalid("group %d wants %d replicas", g.ID, g.Want)
 		case !distinct(ids):

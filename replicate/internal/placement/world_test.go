@@ -132,7 +132,8 @@ func (w *world) view() View {
 	used := make([]int64, w.lastNode+1)
 	for i, g := range w.groups {
 		v.Groups[i] = g.Group
-		if v.Groups[i].Load *= 1 + noise*(2*w.rnd.Float64()-1); !w.majority(g.Replicas) {
+		v.Groups[i].Load *= 1 + noise*(2*w.rnd.Float64()-1)
+		if !w.majority(g.Replicas) {
 			v.Groups[i].Load = 0
 		}
 		for _, id := range g.Replicas {
@@ -183,7 +184,8 @@ func (w *world) declare(loads []float64, replicas func() int) {
 				if q.Shards > 1 {
 					g.ShardsOf = append(g.ShardsOf, q.NewGroup)
 				}
-				if g.Want = h.Want; len(g.Replicas) < q.Replicas || g.Want < q.Replicas {
+				g.Want = h.Want
+				if len(g.Replicas) < q.Replicas || g.Want < q.Replicas {
 					w.fail("too few replicas: a queue that asks for %d is put into %+v", q.Replicas, g.Group)
 				}
 				// The backlog is a minute of 1 KB messages, plus a part that does not depend on the load.
@@ -197,11 +199,15 @@ func (w *world) declare(loads []float64, replicas func() int) {
 
 func (w *world) sumQueues() {
 	for _, g := range w.groups {
-		g.Queues, g.Load, g.Bytes = 0, 0, 0
+		g.Queues = 0
+		g.Load = 0
+		g.Bytes = 0
 	}
 	for _, q := range w.queues {
 		g := q.group
-		g.Queues, g.Load, g.Bytes = g.Queues+1, g.Load+q.load, g.Bytes+q.bytes
+		g.Queues = g.Queues + 1
+		g.Load = g.Load + q.load
+		g.Bytes = g.Bytes + q.bytes
 	}
 }
 
@@ -209,7 +215,8 @@ func (w *world) sumQueues() {
 func (w *world) step() (busy bool) {
 	w.now = w.now.Add(round)
 	var err error
-	if w.plan, err = w.view().Plan(); err != nil {
+	w.plan, err = w.view().Plan()
+	if err != nil {
 		w.fail("%v", err)
 	}
 	for _, m := range w.plan.Cancel {
@@ -244,7 +251,8 @@ func (w *world) begin(m Move) {
 	case slices.Contains([]Reason{Load, Bytes, Disk, Share, Shards}, m.Reason) && w.beside(g, m.To, m.From) > w.beside(g, m.From, m.From):
 		w.fail("zones not apart after %v", m)
 	}
-	g.Move, g.copying = m, w.rnd.IntN(3)+int(g.Bytes/2e9)
+	g.copying = w.rnd.IntN(3) + int(g.Bytes/2e9)
+	g.Move = m
 }
 
 // beside counts the replicas of a group in the zone of a node, except one.
@@ -290,15 +298,19 @@ func (w *world) advance(g *simGroup) {
 		if !w.majority(g.Replicas) {
 			w.fail("majority lost by %v", m)
 		}
-		g.Move, g.MovedAt = Move{}, w.now
+		g.Move = Move{}
+		g.MovedAt = w.now
 	case !w.up(m.To):
 	case g.copying > 0:
 		g.copying--
 	case w.rnd.Float64() < failureRate:
-		g.Move, to.Failures, to.FailedAt = Move{}, to.Failures+1, w.now
+		g.Move = Move{}
+		to.Failures = to.Failures + 1
+		to.FailedAt = w.now
 		w.failures++
 	default:
-		g.Replicas, to.Failures = append(slices.Clone(g.Replicas), m.To), 0
+		g.Replicas = append(slices.Clone(g.Replicas), m.To)
+		to.Failures = 0
 		w.copies = append(w.copies, m)
 	}
 }

@@ -61,7 +61,8 @@ func (s *Store) inSteps(blocks []Block, f func(storage.Position)) {
 }
 
 func (s *Store) holdLocked(pos storage.Position) {
-	if s.log.Keep(pos, 1); s.loose[pos] > 0 {
+	s.log.Keep(pos, 1)
+	if s.loose[pos] > 0 {
 		s.loose[pos]++
 	}
 }
@@ -70,7 +71,8 @@ func (s *Store) holdLocked(pos storage.Position) {
 func (s *Store) Release(blocks ...Block) { s.inSteps(blocks, s.releaseLocked) }
 
 func (s *Store) releaseLocked(pos storage.Position) {
-	if s.log.Free(pos); s.loose[pos] > 1 {
+	s.log.Free(pos)
+	if s.loose[pos] > 1 {
 		s.loose[pos]--
 	} else {
 		delete(s.loose, pos)

@@ -30,7 +30,8 @@ func (s *Store) HoldCommitted(id raftio.NodeInfo) (blocks []Block, upTo uint64) 
 	if g == nil || g.snapshot.index > 0 && !g.snapshot.refers {
 		return nil, 0
 	}
-	blocks, upTo = slices.Clone(g.snapshot.blocks), g.snapshot.index
+	blocks = slices.Clone(g.snapshot.blocks)
+	upTo = g.snapshot.index
 	for ; upTo+1 >= g.first && upTo+1 < g.end() && upTo < g.state.Commit; upTo++ {
 		at := g.entries[upTo+1-g.first]
 		blocks = append(blocks, Block{Index: upTo + 1, Pos: at.pos, Size: at.size})

@@ -128,7 +128,8 @@ func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
 	if g == nil || g.state.Term != state.Term || g.state.Vote != state.Vote {
 		return false
 	}
-	g.state, g.ahead = state, true
+	g.state = state
+	g.ahead = true
 	return true
 }
 
@@ -153,9 +154,12 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, shard, err)
 			}
 			r := wire.NewReader(b[1:])
-			e, read = decodeEntry(&r), read+uint64(at.size)
+			e = decodeEntry(&r)
+			read = read + uint64(at.size)
 		}
-		if dst, size = append(dst, e), size+uint64(e.SizeUpperLimit()); size > most && i+1 < high {
+		size = size + uint64(e.SizeUpperLimit())
+		dst = append(dst, e)
+		if size > most && i+1 < high {
 			size = max(size, limit+1) // which says that there are more
 			if len(dst) > 1 {
 				read -= uint64(at.size) // the library drops the last one
@@ -204,7 +208,8 @@ func (s *Store) SaveSnapshots(updates []pb.Update) error {
 		}
 		n.blocks, n.refers = s.takeOffer(id)
 		err = s.write(true, groupRecord(kindSnapshot, id, n.appendTo(nil)))
-		if s.Release(n.blocks...); err != nil {
+		s.Release(n.blocks...)
+		if err != nil {
 			return err
 		}
 	}
@@ -216,13 +221,15 @@ func (s *Store) describe(of pb.Snapshot) (n snapshot, err error) {
 		n.sums, err = sumFile(of.Filepath)
 	}
 	of = withPaths(of, func(path string) string { return filepath.ToSlash(strings.TrimPrefix(path, s.opts.Root)) })
-	n.index, n.library = of.Index, pb.MustMarshal(&of)
+	n.library = pb.MustMarshal(&of)
+	n.index = of.Index
 	return n, err
 }
 
 func withPaths(n pb.Snapshot, change func(string) string) pb.Snapshot {
 	files := n.Files
-	if n.Files = nil; n.Filepath != "" {
+	n.Files = nil
+	if n.Filepath != "" {
 		n.Filepath = change(n.Filepath)
 	}
 	for _, f := range files {

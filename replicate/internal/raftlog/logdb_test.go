@@ -37,7 +37,8 @@ func TestCommitOfMembershipChange(t *testing.T) {
 			must(t, err)
 			defer func() { must(t, after.Close()) }()
 			rs, err := after.ReadRaftState(0, 0, 0)
-			if must(t, err); rs.State.Commit != c.durable || syncs != c.syncs {
+			must(t, err)
+			if rs.State.Commit != c.durable || syncs != c.syncs {
 				t.Errorf("commit index %d after %d fsyncs, want %d after %d", rs.State.Commit, syncs, c.durable, c.syncs)
 			}
 		})
@@ -51,7 +52,8 @@ func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
 	defer func() { must(t, s.Close()) }()
 	must(t, s.SaveRaftState([]pb.Update{{State: pb.State{Term: 1}, EntriesToSave: []pb.Entry{{Index: 1, Term: 1}}}}, 1))
 	got, _, err := s.IterateEntries(make([]pb.Entry, 0, 50_000), 0, 0, 0, 1, 2, 1<<20)
-	if must(t, err); len(got) != 1 || cap(got) > 2 {
+	must(t, err)
+	if len(got) != 1 || cap(got) > 2 {
 		t.Errorf("%d entries, with room for %d", len(got), cap(got))
 	}
 }
@@ -86,7 +88,8 @@ func TestAFollowerGetsOneWindow(t *testing.T) {
 	if read(applied+1) == 0 {
 		t.Error("the replica gets nothing to apply")
 	}
-	if follower = 0; read(1) > 0 || read(applied+1) == 0 {
+	follower = 0
+	if read(1) > 0 || read(applied+1) == 0 {
 		t.Error("a silent follower gets entries, or the replica gets none beside it")
 	}
 }

@@ -99,7 +99,8 @@ func (w *workload) save() error {
 		p, u, n := &next[g], pb.Update{ShardID: idOf(g).ShardID, ReplicaID: idOf(g).ReplicaID}, w.rnd.IntN(4)
 		switch what := w.rnd.IntN(20); {
 		case what < 5 || p.state.Term == 0: // a new leader, which overwrites what is not committed
-			p.state.Term, p.state.Vote = p.state.Term+1, 0
+			p.state.Term = p.state.Term + 1
+			p.state.Vote = 0
 			if n > 0 {
 				p.entries = p.entries[:p.state.Commit-p.snapshot]
 			}
@@ -107,12 +108,16 @@ func (w *workload) save() error {
 			p.state.Vote = 2
 		case what == 8: // a snapshot from another node
 			p.state.Commit += 1 + w.rnd.Uint64N(3)
-			p.snapshot, p.entries, p.bodies, u.Snapshot.Index = p.state.Commit, nil, nil, p.state.Commit
+			p.snapshot = p.state.Commit
+			p.entries = nil
+			p.bodies = nil
+			u.Snapshot.Index = p.state.Commit
 		}
 		for range n {
 			e := pb.Entry{Index: p.last() + 1, Term: p.state.Term, Key: w.rnd.Uint64()}
 			e.Cmd = bytes.Repeat(fmt.Append(nil, e.Key), w.rnd.IntN(30))
-			p.entries, u.EntriesToSave = append(slices.Clip(p.entries), e), append(u.EntriesToSave, e)
+			p.entries = append(slices.Clip(p.entries), e)
+			u.EntriesToSave = append(u.EntriesToSave, e)
 		}
 		p.state.Commit += w.rnd.Uint64N((p.last()-p.state.Commit)*2/3 + 1)
 		if p.state != w.span[0][g].state {
@@ -146,15 +151,21 @@ func (w *workload) snapshot(g int) error {
 			if err != nil {
 				return err
 			}
-			b.Pos, b.Size = put[0].Pos, put[0].Size
+			b.Pos = put[0].Pos
+			b.Size = put[0].Size
 		}
-		bodies[b.Index], held = body, append(held, b)
+		bodies[b.Index] = body
+		held = append(held, b)
 	}
 	for _, e := range p.entries[:(n+1)/2] {
 		b, _ := w.s.Hold(id, e.Index)
-		bodies[e.Index], held = e.Cmd, append(held, b)
+		bodies[e.Index] = e.Cmd
+		held = append(held, b)
 	}
-	w.held[g], p.snapshot, p.entries, p.bodies = held, p.state.Commit, p.entries[n:], bodies
+	w.held[g] = held
+	p.snapshot = p.state.Commit
+	p.entries = p.entries[n:]
+	p.bodies = bodies
 	w.s.Offer(id, held)
 	u := pb.Update{ShardID: id.ShardID, ReplicaID: id.ReplicaID, Snapshot: pb.Snapshot{Index: p.snapshot}}
 	if err := w.change(next, func() error { return w.s.SaveSnapshots([]pb.Update{u}) }); err != nil {
@@ -179,7 +190,8 @@ func (w *workload) receive(g int) error {
 			body = p.entries[b.Index-p.snapshot-1].Cmd
 		}
 		if w.rnd.IntN(3) > 0 {
-			bodies[b.Index], blocks = body, append(blocks, b)
+			bodies[b.Index] = body
+			blocks = append(blocks, b)
 		}
 	}
 	if has > p.state.Commit {
@@ -199,7 +211,10 @@ func (w *workload) receive(g int) error {
 	w.s.Expect(id, index, append(blocks, put...))
 	defer w.s.Unexpect(id)
 	next := w.span[0]
-	next[g].state.Commit, next[g].snapshot, next[g].entries, next[g].bodies = index, index, nil, bodies
+	next[g].state.Commit = index
+	next[g].snapshot = index
+	next[g].entries = nil
+	next[g].bodies = bodies
 	u := pb.Update{ShardID: id.ShardID, ReplicaID: id.ReplicaID, State: next[g].state, Snapshot: pb.Snapshot{Index: index}}
 	if err := w.change(next, func() error { return w.s.SaveRaftState([]pb.Update{u}, 1) }); err != nil {
 		return err
@@ -214,7 +229,8 @@ func (w *workload) load(g int) (p plain, err error) {
 	id := idOf(g)
 	w.held[g], p.snapshot, _ = w.s.HoldSnapshot(id)
 	rs, _ := w.s.ReadRaftState(id.ShardID, id.ReplicaID, p.snapshot)
-	p.state, p.bodies = rs.State, map[uint64][]byte{}
+	p.state = rs.State
+	p.bodies = map[uint64][]byte{}
 	for _, b := range w.held[g] {
 		record, err := w.s.Read(b, nil)
 		if err != nil {
@@ -233,7 +249,8 @@ func resume(fs storage.FS, want span, rnd *rand.Rand) (*workload, error) {
 		return nil, err
 	}
 	w := &workload{s: s, rnd: rnd}
-	if err = w.compare(want); err != nil {
+	err = w.compare(want)
+	if err != nil {
 		_ = s.Close()
 	}
 	return w, err
@@ -257,7 +274,8 @@ func (w *workload) compare(want span) error {
 		if c := p.state.Commit; c < p.snapshot || c > min(p.last(), want[1][g].state.Commit) {
 			return fmt.Errorf("group %d has committed %d: %s", g, c, p.text())
 		}
-		w.span[0][g], w.span[1][g] = p, p
+		w.span[0][g] = p
+		w.span[1][g] = p
 		references += len(w.s.group(idOf(g).ShardID, idOf(g).ReplicaID).entries) + 2*len(p.bodies)
 	}
 	if live := w.s.Stats().Live; live != int64(references) {

@@ -20,7 +20,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a step is not synced", "logdb.go", "return s.write(true, records...)", "return s.write(false, records...)"},
 	{"a snapshot is not synced", "logdb.go", "s.write(true, groupRecord(kindSnapshot,", "s.write(false, groupRecord(kindSnapshot,"},
 	{"a vote stays in memory", "logdb.go", " || g.state.Vote != state.Vote {", " {"},
-	{"a new leader truncates one entry too many", "state.go", "s.truncateLocked(g, e.index);", "s.truncateLocked(g, e.index-1);"},
+	{"a new leader truncates one entry too many", "state.go", "s.truncateLocked(g, e.index)", "s.truncateLocked(g, e.index-1)"},
 	{"a cut removes one entry too many", "state.go", "min(to-g.first+1,", "min(to-g.first+2,"},
 	{
 		"entries are removed before their snapshot", "logdb.go", "s.write(true, groupRecord(kindSnapshot,",
@@ -34,7 +34,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"entries that are not committed stand in for bodies", "incoming.go", " && upTo < g.state.Commit;", ";"},
 	{"the tail of a step that was cut off counts", "state.go", "return all[len(all)-n:]", "return all[:n]"},
 	{
-		"the tail of a former leader stays", "state.go", "\t\tif s.truncateLocked(g, e.index); e.index != g.end() {",
+		"the tail of a former leader stays", "state.go", "\t\ts.truncateLocked(g, e.index)\n\t\tif e.index != g.end() {",
 		"\t\tif e.index >= g.first && e.index < g.end() {\ng.entries = slices.Clone(g.entries)\n" +
 			"s.log.Free(g.entries[e.index-g.first].pos)\ng.entries[e.index-g.first] = e.place\ncontinue\n}\nif e.index != g.end() {",
 	},
@@ -45,7 +45,8 @@ func TestPlanted(t *testing.T) {
 	for _, m := range mistakes {
 		t.Run(m.name, func(t *testing.T) {
 			text, err := os.ReadFile(m.file)
-			if must(t, err); strings.Count(string(text), m.right) != 1 {
+			must(t, err)
+			if strings.Count(string(text), m.right) != 1 {
 				t.Fatalf("%s does not hold this once: %s", m.file, m.right)
 			}
 			if !*planted {

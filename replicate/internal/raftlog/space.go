@@ -24,7 +24,8 @@ const (
 func (s *Store) append(r *record, sync bool) error {
 	err := s.log.Append(r.shard, sync, r)
 	for left := spaceWait; left > 0 && s.opts.MakeRoom != nil && errors.Is(err, storage.ErrDiskFull); left -= spacePause {
-		if s.log.Reclaim(); left < spaceWait-time.Second { // a checkpoint may be enough
+		s.log.Reclaim()
+		if left < spaceWait-time.Second { // a checkpoint may be enough
 			s.opts.MakeRoom()
 		}
 		<-time.After(spacePause)

@@ -109,7 +109,8 @@ func decodeSnapshot(r *wire.Reader) snapshot {
 	for i := range n.blocks {
 		b.Pos += storage.Position(r.Varint())
 		b.Index += r.Uvarint()
-		b.Size, b.Note = uint32(r.Uvarint()), uint32(r.Uvarint())
+		b.Size = uint32(r.Uvarint())
+		b.Note = uint32(r.Uvarint())
 		n.blocks[i] = b
 	}
 	return n
@@ -173,7 +174,8 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 		return
 	}
 	if !pb.IsEmptyState(state) {
-		g.state, g.ahead = state, false
+		g.state = state
+		g.ahead = false
 	}
 	if r.Len() > 0 {
 		if n := decodeSnapshot(r); n.index > g.snapshot.index {
@@ -182,11 +184,13 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 		}
 	}
 	for _, e := range s.unstageLocked(int(entries)) {
-		if s.truncateLocked(g, e.index); e.index != g.end() { // behind a snapshot
+		s.truncateLocked(g, e.index)
+		if e.index != g.end() { // behind a snapshot
 			s.truncateLocked(g, 0)
 			g.first = e.index
 		}
-		g.entries, g.bytes = append(g.entries, e.place), g.bytes+int64(e.size)
+		g.entries = append(g.entries, e.place)
+		g.bytes = g.bytes + int64(e.size)
 		g.added += int64(e.size)
 	}
 }
@@ -218,7 +222,8 @@ func (s *Store) cutLocked(g *group, to uint64) {
 	if to >= g.first {
 		n := min(to-g.first+1, uint64(len(g.entries)))
 		s.freeLocked(g, g.entries[:n])
-		g.first, g.entries = g.first+n, slices.Clone(g.entries[n:])
+		g.first = g.first + n
+		g.entries = slices.Clone(g.entries[n:])
 	}
 }
 

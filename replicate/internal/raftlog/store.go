@@ -70,11 +70,14 @@ func Open(dir string, opts Options) (*Store, error) {
 
 func open(dir string, opts Options) (*Store, error) {
 	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
-	s.allowances, s.expected = map[raftio.NodeInfo]*allowance{}, map[raftio.NodeInfo]*expected{}
-	opts.Storage.Commit, opts.Storage.Logger = s.commit, cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
+	s.allowances = map[raftio.NodeInfo]*allowance{}
+	s.expected = map[raftio.NodeInfo]*expected{}
+	opts.Storage.Commit = s.commit
+	opts.Storage.Logger = cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
 	opts.CheckpointBytes = cmp.Or(opts.CheckpointBytes, 64<<20)
 	var err error
-	if s.log, err = storage.Open(dir, opts.Storage); err != nil {
+	s.log, err = storage.Open(dir, opts.Storage)
+	if err != nil {
 		return nil, err
 	}
 	s.opts = opts
@@ -91,7 +94,8 @@ func (s *Store) recover() error {
 	if found {
 		var state []byte
 		state, err = io.ReadAll(r)
-		if err = errors.Join(err, r.Close()); err == nil {
+		err = errors.Join(err, r.Close())
+		if err == nil {
 			err = s.restoreLocked(state)
 		}
 	}
@@ -143,7 +147,8 @@ func (s *Store) commit(batch []storage.Committed, err error) {
 	}
 	for i := range batch {
 		if r, ok := batch[i].Owner.(*record); ok {
-			if r.pos = batch[i].Pos; r.done != nil {
+			r.pos = batch[i].Pos
+			if r.done != nil {
 				r.done <- err
 			}
 		}

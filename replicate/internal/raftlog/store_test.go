@@ -91,7 +91,8 @@ func TestFailingCalls(t *testing.T) {
 			_ = w.s.Close()
 		}
 		after.SetCapacity(1 << 30)
-		if w, err = resume(after, w.span, w.rnd); err != nil {
+		w, err = resume(after, w.span, w.rnd)
+		if err != nil {
 			t.Fatalf("call %d: %v", call, err)
 		}
 		must(t, errors.Join(w.run(5), w.s.Close()))
@@ -111,7 +112,8 @@ func TestDamage(t *testing.T) {
 		must(t, w.run(10+rnd.IntN(60)))
 		must(t, w.s.SetNode([]byte("the last write, which may look torn")))
 		killed := fs.Crash(storage.CrashKilled, rnd.IntN)
-		if must(t, w.s.Close()); seed%2 == 0 {
+		must(t, w.s.Close())
+		if seed%2 == 0 {
 			fs = killed
 		}
 		what := damage(t, fs, rnd)
@@ -124,7 +126,8 @@ func TestDamage(t *testing.T) {
 			must(t, w.s.Close())
 		}
 	}
-	if t.Logf("%d damaged logs, %d reported, the others whole", n, told); told == 0 {
+	t.Logf("%d damaged logs, %d reported, the others whole", n, told)
+	if told == 0 {
 		t.Error("no damage has mattered")
 	}
 }
@@ -210,7 +213,8 @@ func TestPutOutlivesCheckpoint(t *testing.T) {
 	state := s.viewLocked().encode()
 	s.mu.Unlock()
 	again := &Store{log: s.log, loose: map[storage.Position]int{}}
-	if must(t, again.restoreLocked(state)); again.loose[blocks[0].Pos] != 1 {
+	must(t, again.restoreLocked(state))
+	if again.loose[blocks[0].Pos] != 1 {
 		t.Error("a replay would not follow the record when it moves")
 	}
 }
@@ -220,9 +224,11 @@ func TestAllowance(t *testing.T) {
 	var a allowance
 	now, added, read := time.Unix(1, 0), int64(0), int64(0)
 	for range 1000 {
-		now, added = now.Add(5*time.Millisecond), added+300<<10
+		now = now.Add(5 * time.Millisecond)
+		added = added + 300<<10
 		n := min(a.left(added, now), readAtOnce)
-		a.bytes, read = a.bytes-n, read+n
+		a.bytes = a.bytes - n
+		read = read + n
 	}
 	if read < 2*added || read > added*9/4 || a.left(added, now.Add(time.Second)) < readAtOnce {
 		t.Errorf("%d bytes read while %d were added; then %d allowed", read, added, a.bytes)

@@ -98,7 +98,8 @@ func (s *Store) Verify() iter.Seq2[int, error] {
 		var record []byte
 		for _, at := range slices.CompactFunc(all, func(a, b place) bool { return a.pos == b.pos }) {
 			var err error
-			if record, err = s.log.Read(at.pos, int(at.size), record[:0]); !errors.Is(err, storage.ErrGone) && !yield(int(at.size), err) {
+			record, err = s.log.Read(at.pos, int(at.size), record[:0])
+			if !errors.Is(err, storage.ErrGone) && !yield(int(at.size), err) {
 				return
 			}
 		}

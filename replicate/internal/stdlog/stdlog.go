@@ -21,7 +21,9 @@ var (
 )
 
 func init() {
-	output, prefix, flags = log.Writer(), log.Prefix(), log.Flags()
+	output = log.Writer()
+	prefix = log.Prefix()
+	flags = log.Flags()
 
 	// The library is about to panic with no more than the name of this file. There is no way around that: a process can leave a working
 	// directory that it may not search, but it cannot return to it, and relative paths would then lead elsewhere.

@@ -86,7 +86,8 @@ func main() {
 func publish(ctx context.Context, b *bourse.Broker, queue string) {
 	for n := 0; ctx.Err() == nil; n++ {
 		m := bourse.Message{ID: fmt.Sprint(os.Args[2], "-", queue, "-", n), Body: make([]byte, 2000), Priority: uint8(n % 10)}
-		if copy(m.Body, m.ID); queue == "jobs" {
+		copy(m.Body, m.ID)
+		if queue == "jobs" {
 			m.GroupID = fmt.Sprint(n % 20)
 		}
 		if _, err := b.Enqueue(ctx, queue, m); err == nil {

@@ -45,13 +45,15 @@ func (g *Group) Start(name string, cmd *exec.Cmd, quit syscall.Signal) (*Process
 		return nil, err
 	}
 	defer log.Close()
-	cmd.Dir, cmd.Stderr = g.Dir, log
+	cmd.Dir = g.Dir
+	cmd.Stderr = log
 	if cmd.Stdout == nil {
 		cmd.Stdout = log
 	}
 	// In a process group of its own, the server does not get the terminal's Ctrl-C. So it is still there when its clients close.
 	cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
-	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pdeathsig = true, quit
+	cmd.SysProcAttr.Setpgid = true
+	cmd.SysProcAttr.Pdeathsig = quit
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}

@@ -175,7 +175,8 @@ func drawMemory(r *results.Run) string {
 	least, most := math.Inf(1), 0.0
 	for _, s := range systems {
 		for _, p := range points(s) {
-			least, most = min(least, float64(p.Bytes)*mib), max(most, float64(p.Bytes)*mib)
+			least = min(least, float64(p.Bytes)*mib)
+			most = max(most, float64(p.Bytes)*mib)
 		}
 	}
 	scale := newLogScale(least, most, bottom, top)

@@ -76,8 +76,11 @@ func WriteDocs(root string, r *results.Run) error {
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if files[name] != "" {
 			err = os.WriteFile(filepath.Join(root, name), []byte(files[name]), 0o644)
-		} else if err = os.Remove(filepath.Join(root, name)); errors.Is(err, fs.ErrNotExist) {
-			err = nil
+		} else {
+			err = os.Remove(filepath.Join(root, name))
+			if errors.Is(err, fs.ErrNotExist) {
+				err = nil
+			}
 		}
 		if err != nil {
 			return err

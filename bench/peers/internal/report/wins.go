@@ -63,7 +63,8 @@ func (w *writer) wins() {
 		peer, wins := &w.run.Systems[i], map[*results.System][]string{}
 		for _, c := range contests {
 			counterpart, win := c.judge(w.run, peer)
-			if compared = compared || counterpart != nil; win != "" {
+			compared = compared || counterpart != nil
+			if win != "" {
 				wins[counterpart] = append(wins[counterpart], win)
 			}
 		}

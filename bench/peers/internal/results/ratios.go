@@ -71,7 +71,9 @@ func (ratio Ratio) In(r *Run) (Outcome, bool) {
 	if len(rounds) == 0 {
 		return o, false
 	}
-	o.Median, o.Least, o.Most = median(rounds), slices.Min(rounds), slices.Max(rounds)
+	o.Median = median(rounds)
+	o.Least = slices.Min(rounds)
+	o.Most = slices.Max(rounds)
 	return o, true
 }
 

@@ -82,7 +82,8 @@ func (p Plan) Run(ctx context.Context) (*results.Run, error) {
 			}
 		}
 	}
-	if r.Interrupted = ctx.Err() != nil; r.Interrupted {
+	r.Interrupted = ctx.Err() != nil
+	if r.Interrupted {
 		errs = append(errs, fmt.Errorf("the run was interrupted: %w", ctx.Err()))
 	}
 	return r, errors.Join(errs...)

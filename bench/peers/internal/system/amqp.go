@@ -41,10 +41,12 @@ func newAMQPClient(r *Running, urls []string, crash func() error) *amqpClient {
 
 // open returns a channel on a new connection, after prepare has succeeded on it.
 func (c *amqpClient) open(prepare func(*amqp091.Channel) error) (ch amqpChannel, err error) {
-	if ch.connection, err = amqp091.Dial(c.urls[0]); err != nil {
+	ch.connection, err = amqp091.Dial(c.urls[0])
+	if err != nil {
 		return ch, err
 	}
-	if ch.Channel, err = ch.connection.Channel(); err == nil {
+	ch.Channel, err = ch.connection.Channel()
+	if err == nil {
 		err = prepare(ch.Channel)
 	}
 	if err != nil {
@@ -101,7 +103,8 @@ func (c *amqpClient) Consume(_ context.Context, n int, _ workload.Style, handle 
 	return startEach(n, func(queue int) (func() error, error) {
 		var deliveries <-chan amqp091.Delivery
 		ch, err := c.open(func(ch *amqp091.Channel) (err error) {
-			if err = ch.Qos(workload.InFlight, 0, false); err == nil {
+			err = ch.Qos(workload.InFlight, 0, false)
+			if err == nil {
 				deliveries, err = ch.Consume(queueNames[queue], tag, false, false, false, false, nil)
 			}
 			return err
@@ -113,7 +116,8 @@ func (c *amqpClient) Consume(_ context.Context, n int, _ workload.Style, handle 
 		go func() { // ends when the consumer is cancelled or its channel closes; stop waits for it
 			var err error
 			for d := range deliveries {
-				if handle(d.Body); err == nil {
+				handle(d.Body)
+				if err == nil {
 					err = d.Ack(false)
 				}
 			}

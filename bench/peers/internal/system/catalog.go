@@ -67,7 +67,10 @@ func (r Row) asJobs() Row {
 
 // jobTwin returns the row for the job API of the same set-up.
 func (r Row) jobTwin(settings string) Row {
-	r.Name, r.Title, r.Settings, r.Workloads = r.Name+"-jobs", r.Title+", job API", settings, slices.Concat(throughputs, latencies)
+	r.Name = r.Name + "-jobs"
+	r.Title = r.Title + ", job API"
+	r.Settings = settings
+	r.Workloads = slices.Concat(throughputs, latencies)
 	if r.Beside != nil {
 		r.Beside = []string{r.Beside[0] + "-jobs"}
 	}
@@ -85,8 +88,10 @@ func bourseRows(r Row) []Row {
 func riverRows(r Row) []Row {
 	r.Settings += fmt.Sprintf("; `FetchCooldown` %v and `FetchPollInterval` %v, as in River's own benchmark; ", riverCooldown, riverPoll)
 	jobs := r.jobTwin(r.Settings + "`Insert`, 64 workers")
-	r.Title, r.Settings = r.Title+", batches", r.Settings+"`InsertManyFast` of 1,000 jobs, 1,000 workers"
-	r.Style, r.Workloads = workload.Batch, slices.Concat(throughputs, []string{results.Backlog})
+	r.Title = r.Title + ", batches"
+	r.Settings = r.Settings + "`InsertManyFast` of 1,000 jobs, 1,000 workers"
+	r.Style = workload.Batch
+	r.Workloads = slices.Concat(throughputs, []string{results.Backlog})
 	return []Row{r, jobs}
 }
 

@@ -38,7 +38,8 @@ func startNATS(n int, fsync bool) func(context.Context, *Running) (client, error
 			if err := os.WriteFile(path, []byte(natsConfig(r.group.Dir, node.name, i, ports[:n], ports[n:], fsync)), 0o600); err != nil {
 				return nil, err
 			}
-			if node.Process, err = r.group.Start(node.name, exec.Command(r.server.path, "-c", path), syscall.SIGKILL); err != nil {
+			node.Process, err = r.group.Start(node.name, exec.Command(r.server.path, "-c", path), syscall.SIGKILL)
+			if err != nil {
 				return nil, err
 			}
 			c.nodes = append(c.nodes, node)

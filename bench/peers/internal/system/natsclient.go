@@ -67,7 +67,8 @@ func (c *natsClient) Declare(ctx context.Context, n int) error {
 				return err
 			}
 			q := &c.queues[queue]
-			if q.publisher, err = c.leader(s.CachedInfo().Cluster); err == nil {
+			q.publisher, err = c.leader(s.CachedInfo().Cluster)
+			if err == nil {
 				q.consumer, err = c.leader(consumer.CachedInfo().Cluster)
 			}
 			return err

@@ -46,7 +46,8 @@ func startPostgres(ctx context.Context, r *Running) (*pgxpool.Pool, error) {
 
 	initdb := exec.CommandContext(ctx, filepath.Join(filepath.Dir(program), "initdb"),
 		"-D", data, "-U", "bench", "-A", "scram-sha-256", "--pwfile", passwordFile, "-E", "UTF8", "--no-locale", "--no-sync")
-	initdb.Dir, initdb.SysProcAttr = dir, &syscall.SysProcAttr{Credential: owner}
+	initdb.Dir = dir
+	initdb.SysProcAttr = &syscall.SysProcAttr{Credential: owner}
 	if _, err := process.Output(initdb); owner != nil && errors.Is(err, fs.ErrPermission) {
 		return nil, &MissingError{"PostgreSQL does not run as root, and the user nobody cannot reach its programs or the data directory"}
 	} else if err != nil {

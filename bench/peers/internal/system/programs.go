@@ -113,7 +113,9 @@ func (p Programs) Install(ctx context.Context, log io.Writer) (err error) {
 	run := func(name string, args ...string) {
 		fmt.Fprintln(log, name, strings.Join(args, " "))
 		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.Stdout, cmd.Stderr, cmd.Env = log, log, append(os.Environ(), "GOBIN="+filepath.Join(p.Prefix, "bin"))
+		cmd.Stdout = log
+		cmd.Stderr = log
+		cmd.Env = append(os.Environ(), "GOBIN="+filepath.Join(p.Prefix, "bin"))
 		if failure := cmd.Run(); failure != nil {
 			err = errors.Join(err, fmt.Errorf("%s: %w", name, failure))
 		}

@@ -66,7 +66,8 @@ func startRabbitMQ(n int) func(context.Context, *Running) (client, error) {
 			if err != nil {
 				return nil, err
 			}
-			if urls = append(urls, amqpURL(c.password, process.Address(ports[i]))); i == 0 {
+			urls = append(urls, amqpURL(c.password, process.Address(ports[i])))
+			if i == 0 {
 				first = p
 			}
 		}

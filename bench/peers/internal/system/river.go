@@ -106,7 +106,8 @@ func (c *riverClient[Tx]) Consume(ctx context.Context, n int, style workload.Sty
 	if style == workload.Jobs {
 		workers = workload.Workers
 	}
-	config.Queues, config.Workers = map[string]river.QueueConfig{}, river.NewWorkers()
+	config.Workers = river.NewWorkers()
+	config.Queues = map[string]river.QueueConfig{}
 	for _, name := range queueNames[:n] {
 		config.Queues[name] = river.QueueConfig{MaxWorkers: workers}
 	}

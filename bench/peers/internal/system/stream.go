@@ -25,7 +25,8 @@ func stream[C any](next func([]byte) []byte, publish func([]byte) (C, error), wa
 			return err
 		}
 		ring[n%len(ring)] = confirm
-		if n++; n >= len(ring) {
+		n++
+		if n >= len(ring) {
 			if err := wait(ring[n%len(ring)]); err != nil {
 				return err
 			}

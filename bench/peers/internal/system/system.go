@@ -56,7 +56,8 @@ type Running struct {
 func (s *Setup) Start(ctx context.Context, env Env) (_ *Running, err error) {
 	r := &Running{env: env}
 	if s.server != nil {
-		if r.server, err = env.Programs.find(ctx, s.server); err != nil {
+		r.server, err = env.Programs.find(ctx, s.server)
+		if err != nil {
 			return nil, err
 		}
 		r.Version = s.server.title + " " + r.server.version
@@ -66,7 +67,8 @@ func (s *Setup) Start(ctx context.Context, env Env) (_ *Running, err error) {
 		return nil, err
 	}
 	r.group = &process.Group{Dir: dir}
-	if r.client, err = s.start(ctx, r); err != nil {
+	r.client, err = s.start(ctx, r)
+	if err != nil {
 		return nil, errors.Join(err, r.group.Close())
 	}
 	return r, nil

@@ -33,7 +33,8 @@ func (p *probes) confirm(seq int64, started time.Time) {
 	defer p.mu.Unlock()
 	p.confirmed = append(p.confirmed, seq)
 	if !p.killed.IsZero() && started.After(p.killed) {
-		if p.after++; p.after == 1 {
+		p.after++
+		if p.after == 1 {
 			p.gap = time.Since(p.killed)
 		}
 	}
@@ -85,13 +86,15 @@ func failover(ctx context.Context, t Target, _ Options) (s results.Sample, err e
 	if err != nil {
 		return s, err
 	}
-	s.Messages, s.Seconds = len(p.confirmed), p.gap.Seconds()
+	s.Seconds = p.gap.Seconds()
+	s.Messages = len(p.confirmed)
 
 	// Counting would not do here, since a publish that failed may be stored too.
 	missing := p.confirmed
 	return s, t.consuming(ctx, 1, l.consume, func(func()) error {
 		for {
-			if missing = slices.DeleteFunc(missing, q.has); len(missing) == 0 {
+			missing = slices.DeleteFunc(missing, q.has)
+			if len(missing) == 0 {
 				return nil
 			}
 			if err := pause(ctx, 10*time.Millisecond); err != nil {

@@ -28,7 +28,8 @@ func loneConfirms(ctx context.Context, t Target, o Options) (s results.Sample, e
 	if err != nil {
 		return s, err
 	}
-	s.Messages, s.Latency = len(took), percentiles(took)
+	s.Latency = percentiles(took)
+	s.Messages = len(took)
 	return s, t.purgeAtLeast(ctx, s.Messages)
 }
 
@@ -67,7 +68,8 @@ func pacedDeliveries(ctx context.Context, t Target, o Options) (s results.Sample
 	for i := range took {
 		took[i] = time.Duration(arrived[i].Load() - sent[i].Load())
 	}
-	s.Messages, s.Latency = len(took), percentiles(took)
+	s.Latency = percentiles(took)
+	s.Messages = len(took)
 	return s, nil
 }
 

@@ -37,7 +37,8 @@ func backlog(ctx context.Context, t Target, o Options) (s results.Sample, err er
 		defer cancel()
 		_ = q.await(limited, q.total()) // the rest is checked below
 		settle()
-		s.Drain.Messages, s.Drain.Seconds = int(q.consumed.Load()), time.Since(start).Seconds()
+		s.Drain.Messages = int(q.consumed.Load())
+		s.Drain.Seconds = time.Since(start).Seconds()
 		return ctx.Err()
 	})
 	if err != nil {

@@ -64,7 +64,8 @@ func publishOnly(ctx context.Context, t Target, o Options) (s results.Sample, er
 func (t Target) purgeAtLeast(ctx context.Context, n int) error {
 	for found := 0; ; {
 		purged, err := t.Client.Purge(ctx, 0)
-		if found += purged; err == nil && found >= n {
+		found += purged
+		if err == nil && found >= n {
 			return nil
 		}
 		if err == nil {

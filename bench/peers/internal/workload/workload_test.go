@@ -59,7 +59,8 @@ func (m *memory) Stream(ctx context.Context, queue int, next func([]byte) []byte
 	for {
 		var batch [][]byte
 		for body := next(nil); body != nil; body = next(nil) {
-			if batch = append(batch, body); len(batch) == InFlight {
+			batch = append(batch, body)
+			if len(batch) == InFlight {
 				break
 			}
 		}
@@ -80,7 +81,8 @@ func (m *memory) Consume(ctx context.Context, n int, _ Style, handle func([]byte
 			for m.handleTime == 0 || pause(ctx, m.handleTime) == nil {
 				select {
 				case body := <-q:
-					if handle(body); m.repeat {
+					handle(body)
+					if m.repeat {
 						handle(body)
 					}
 				case <-ctx.Done():
