@@ -50,7 +50,7 @@ RACE_SOURCE = Architecture.*|TreesAreCompiledOnce
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
 RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_SOURCE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
-RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(/|$$)
+RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|test/sim|wire|zones))(/|$$)
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 
@@ -117,7 +117,7 @@ model:            ## machine and public API in step with naive models
 	.ci/suite . "$(MODEL_TESTS)" -sequences $(SEQUENCES)
 
 sim:              ## queues among consumers, clocks and crashes that one seed decides, judged from outside
-	.ci/suite ./internal/node "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
+	.ci/suite ./internal/embedded "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
 
 remote:           ## the semantics tests of the root package, with each broker behind a connection
 	.ci/suite . '$(REMOTE_TESTS)' -remote
@@ -126,40 +126,40 @@ fuzz:             ## every fuzz target of the module, FUZZTIME each
 	.ci/fuzz "$(strip $(FUZZTIME))" $(TARGETS) $(EXECS)
 
 soak:             ## everything at once for SOAK: memory, goroutines, descriptors and directory return to where they were
-	.ci/suite ./internal/suites '^TestSoak$$' -timeout 0 -soak $(SOAK) -v
+	.ci/suite ./internal/test/suites '^TestSoak$$' -timeout 0 -soak $(SOAK) -v
 
 idle:             ## each kind of command alone, IDLE times: directory, memory, goroutines and descriptors return to where they were
-	.ci/suite ./internal/suites '^TestIdleCommands$$' -timeout 0 -idle.commands $(IDLE) -v
+	.ci/suite ./internal/test/suites '^TestIdleCommands$$' -timeout 0 -idle.commands $(IDLE) -v
 
 space:            ## the directory at rest, with files of the usual size and a million messages passing
-	.ci/suite ./internal/suites '^TestSpace$$' -space.full -v
+	.ci/suite ./internal/test/suites '^TestSpace$$' -space.full -v
 
 ##@ Disks
 
 kill:             ## kill -9 in a loop, at random and at calls of the file system: nothing confirmed is lost
-	.ci/suite ./internal/suites "$(KILL_TESTS)" -kills $(KILLS) -flows $(GRAPHS) -v
+	.ci/suite ./internal/test/suites "$(KILL_TESTS)" -kills $(KILLS) -flows $(GRAPHS) -v
 
 flows:            ## GRAPHS random flows under kill -9, as in make kill: no step starts early, is released twice or is left waiting
-	.ci/suite ./internal/suites '^TestKillFlows$$' -timeout 0 -flows $(GRAPHS) -v
+	.ci/suite ./internal/test/suites '^TestKillFlows$$' -timeout 0 -flows $(GRAPHS) -v
 
 power:            ## the power of real file systems is cut in a loop: nothing confirmed is lost
-	.ci/suite ./internal/suites '^TestPower' -power.fs ext4 -power.cuts $(EXT4) -v
-	.ci/suite ./internal/suites '^TestPower' -power.fs xfs -power.cuts $(XFS) -v
+	.ci/suite ./internal/test/suites '^TestPower' -power.fs ext4 -power.cuts $(EXT4) -v
+	.ci/suite ./internal/test/suites '^TestPower' -power.fs xfs -power.cuts $(XFS) -v
 
 full:             ## real disks fill up, and have space again: nothing confirmed is lost, and all goes on by itself
-	.ci/suite ./internal/suites '^Test(Full$$|CopyOnWrite)' -full.fills $(FILLS) -v
+	.ci/suite ./internal/test/suites '^Test(Full$$|CopyOnWrite)' -full.fills $(FILLS) -v
 
 crash:            ## power cuts at every write and sync, of the log and of the broker
 	.ci/suite ./storage "$(CRASH_TESTS)" -crash.seeds $(SEEDS) -v
-	.ci/suite ./internal/suites "$(CRASH_TESTS)" -images $(IMAGES) -v
+	.ci/suite ./internal/test/suites "$(CRASH_TESTS)" -images $(IMAGES) -v
 
 damage:           ## damaged directories: each opens with what was written, or says which file is bad
 	.ci/suite ./storage '^TestDamage' -damage.opens $(OPENS) -v
-	.ci/suite ./internal/suites '^TestDamage' -damage.brokers $(BROKERS) -v
+	.ci/suite ./internal/test/suites '^TestDamage' -damage.brokers $(BROKERS) -v
 
 faults:           ## every call of the file system fails, in every way, or hangs: nothing that was reported is lost
 	.ci/suite ./storage "$(FAULT_TESTS)" -faults.points $(FAULTS) -v
-	.ci/suite ./internal/suites "$(FAULT_TESTS)" -faults.points $(FAULTS) -v
+	.ci/suite ./internal/test/suites "$(FAULT_TESTS)" -faults.points $(FAULTS) -v
 
 ##@ Clusters
 
@@ -208,7 +208,7 @@ planted:          ## all of them
 planted: planted-machine planted-cluster
 
 planted-machine:  ## those in the state machine, for the simulation; each takes a build
-	.ci/suite ./internal/node '^TestSimPlanted$$' -timeout 0 -sim.planted -v
+	.ci/suite ./internal/embedded '^TestSimPlanted$$' -timeout 0 -sim.planted -v
 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
@@ -282,7 +282,7 @@ growth:           ## fail if an operation gets slower where there are a hundred 
 	go run ./bench/cmd/growth -check
 
 backlog:          ## fail if BACKLOG messages of 1 KB that wait take too much memory, or an open that finds them too long
-	.ci/suite ./internal/suites '^TestBacklog$$' -backlog $(BACKLOG) $(BACKLOG_GOALS) -v
+	.ci/suite ./internal/test/suites '^TestBacklog$$' -backlog $(BACKLOG) $(BACKLOG_GOALS) -v
 
 unused:           ## fail if features that a queue does not use cost its messages anything
 	.ci/suite ./internal/machine '^TestUnused'

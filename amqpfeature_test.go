@@ -1,7 +1,7 @@
 package bourse_test
 
 // Goal: TryPublish never waits for a consumer, AwaitRoom does, and the settings of engine.FeatureAMQP are validated. Method: synctest
-// bubbles, in which a call that blocks is a deadlock. The rest of the feature is in internal/jobtest and golden_amqp_test.go.
+// bubbles, in which a call that blocks is a deadlock. The rest of the feature is in internal/test/jobtest and golden_amqp_test.go.
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
 

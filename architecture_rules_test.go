@@ -41,7 +41,9 @@ func checkImports(s *source) (found []string) {
 		foreign := local == p
 		allowed := func(list []string) bool {
 			return slices.ContainsFunc(list, func(a string) bool {
-				return local == a || strings.HasPrefix(local, a+"/") && a != "." || a == "*" && foreign
+				// A package of the root's internal/ is always named itself, since those below it are other layers.
+				below := strings.HasPrefix(local, a+"/") && a != "." && !strings.HasPrefix(a, "internal/")
+				return local == a || below || a == "*" && foreign
 			})
 		}
 		switch {
@@ -74,7 +76,7 @@ func checkBackend(s *source) (found []string) {
 		switch {
 		case pkg == "machine" && (name == "Machine" || name == "Queue"):
 			found = append(found, s.at(pos, "machine.%s is the state of a replica", name))
-		case !opens && slices.Contains([]string{"node", "admit", "local", "repair"}, pkg):
+		case !opens && slices.Contains([]string{"embedded", "admit", "localengine", "offline/repair"}, pkg):
 			found = append(found, s.at(pos, "%s.%s goes around the backend", pkg, name))
 		}
 	})
@@ -273,12 +275,12 @@ func checkFileCalls(s *source) (found []string) {
 // checkRandomness keeps math/rand to code that prints its seed.
 func checkRandomness(s *source) (found []string) {
 	// A client spreads its reconnects.
-	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") {
+	if s.isTestCode() || s.under("bench", "internal/test/sim", "remote/internal/client") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {
 		if p, _ := strconv.Unquote(spec.Path.Value); p == "math/rand" || p == "math/rand/v2" {
-			found = append(found, s.at(spec.Pos(), "import of %s outside tests, bench and internal/sim", p))
+			found = append(found, s.at(spec.Pos(), "import of %s outside tests, bench and internal/test/sim", p))
 		}
 	}
 	return found

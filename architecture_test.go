@@ -72,32 +72,32 @@ var layout = map[string]struct {
 	tests   []string // allowed in test files too
 }{
 	".": {
-		tests: slices.Concat([]string{"internal/replica", "internal/wire", "internal/invariant"}, testModules, linkedModules),
+		tests: slices.Concat([]string{"internal/embedded/replica", "internal/wire", "internal/invariant"}, testModules, linkedModules),
 		imports: []string{
 			"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/logging", "internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool", "internal/outbound",
-			"internal/node", "internal/admit", "internal/local", "internal/repair", // only to open a backend, see checkBackend
+			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", // only to open a backend, see checkBackend
 		}},
 	"internal/pool": {tests: append([]string{".", "storage"}, testModules...), imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter",
 	}},
-	"internal/node": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
+	"internal/embedded": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/invariant", "internal/logging",
-		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/local",
-		"internal/payload", "internal/replica", "internal/cluster",
+		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/localengine",
+		"internal/payload", "internal/embedded/replica", "internal/embedded/replicaset",
 	}},
-	"internal/cluster": {tests: testModules, imports: []string{
+	"internal/embedded/replicaset": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging", "internal/backend", "internal/chans",
-		"internal/local", "internal/replica", "internal/export",
+		"internal/localengine", "internal/embedded/replica", "internal/offline/export",
 	}},
-	"internal/export": {tests: testModules, imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/local", "internal/payload", "internal/cron", "internal/wire",
+	"internal/offline/export": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/localengine", "internal/payload", "internal/cron", "internal/wire",
 	}},
-	"internal/split": {imports: []string{"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local"}},
-	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
+	"internal/offline/split": {imports: []string{"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine"}},
+	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
-		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/local", "internal/payload",
+		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine", "internal/payload",
 		"internal/codec", "internal/btree", "internal/outbound",
 	}},
 	"internal/codec": {imports: []string{
@@ -107,13 +107,17 @@ var layout = map[string]struct {
 		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
 		"internal/outbound",
 	}},
-	"internal/repair": {tests: append([]string{"."}, testModules...), imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
+	// These two forward to the packages that the released versions of replicate know under their former paths.
+	"internal/export": {imports: []string{"internal/offline/export"}},
+	"internal/split":  {imports: []string{"internal/offline/split"}},
+
+	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine", "internal/payload",
 	}},
 	"internal/payload": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
 	}},
-	"internal/local": {tests: testModules, imports: []string{
+	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
 	}},
@@ -121,12 +125,12 @@ var layout = map[string]struct {
 	"internal/admit": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
 	}},
-	"internal/cron":   {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
-	"internal/clock":  {tests: append([]string{"."}, testModules...), imports: []string{"internal/machine"}},
-	"internal/meter":  {tests: testModules, imports: []string{"internal/machine"}},
-	"internal/guard":  {tests: testModules, imports: []string{"internal/errtext"}},
-	"internal/chans":  {tests: testModules},
-	"internal/sample": {imports: []string{"internal/machine"}},
+	"internal/cron":        {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
+	"internal/clock":       {tests: append([]string{"."}, testModules...), imports: []string{"internal/machine"}},
+	"internal/meter":       {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/guard":       {tests: testModules, imports: []string{"internal/errtext"}},
+	"internal/chans":       {tests: testModules},
+	"internal/test/sample": {imports: []string{"internal/machine"}},
 	"storage": {imports: []string{"internal/wire", "internal/invariant", "internal/logging", "github.com/klauspost/compress"},
 		tests: testModules},
 	"engine": {imports: []string{"internal/errtext"}},
@@ -136,21 +140,21 @@ var layout = map[string]struct {
 	"internal/route": {tests: testModules, imports: []string{
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
-	"internal/btree":      {tests: testModules, imports: []string{"github.com/google/btree"}},
-	"internal/errtext":    {tests: testModules},
-	"internal/wire":       {tests: testModules},
-	"internal/invariant":  {tests: testModules},
-	"internal/logging":    {tests: testModules},
-	"internal/zones":      {tests: testModules},
-	"internal/citest":     {},
-	"internal/crossvet":   {imports: []string{"golang.org/x/tools"}}, // a module of its own
-	"internal/sim":        {tests: testModules},
-	"internal/patience":   {imports: testModules},
-	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
-	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine", "internal/clock"}, testModules...)},
-	"internal/jobtest":    {imports: append([]string{".", "flow"}, testModules...)},
-	"internal/flowtest":   {imports: []string{".", "flow"}},
-	"internal/suites":     {tests: append(testModules, ".", "flow", "storage", "remote", "internal/machine", "internal/invariant")},
+	"internal/btree":           {tests: testModules, imports: []string{"github.com/google/btree"}},
+	"internal/errtext":         {tests: testModules},
+	"internal/wire":            {tests: testModules},
+	"internal/invariant":       {tests: testModules},
+	"internal/logging":         {tests: testModules},
+	"internal/zones":           {tests: testModules},
+	"internal/test/citest":     {},
+	"internal/test/crossvet":   {imports: []string{"golang.org/x/tools"}}, // a module of its own
+	"internal/test/sim":        {tests: testModules},
+	"internal/test/patience":   {imports: testModules},
+	"engine/enginetest":        {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
+	"internal/test/brokertest": {imports: append([]string{".", "storage", "internal/machine", "internal/clock"}, testModules...)},
+	"internal/test/jobtest":    {imports: append([]string{".", "flow"}, testModules...)},
+	"internal/test/flowtest":   {imports: []string{".", "flow"}},
+	"internal/test/suites":     {tests: append(testModules, ".", "flow", "storage", "remote", "internal/machine", "internal/invariant")},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/machine"), imports: []string{
@@ -169,12 +173,12 @@ var layout = map[string]struct {
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
-	"internal/accept":     {imports: []string{"internal/clock"}},
-	"internal/amqpnote":   {},
-	"internal/amqpuser":   {},
-	"internal/credential": {imports: []string{"storage"}, tests: testModules},
-	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
-	"internal/resizetest": {imports: []string{".", "engine"}},
+	"internal/accept":          {imports: []string{"internal/clock"}},
+	"internal/amqpnote":        {},
+	"internal/amqpuser":        {},
+	"internal/credential":      {imports: []string{"storage"}, tests: testModules},
+	"internal/test/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
+	"internal/test/resizetest": {imports: []string{".", "engine"}},
 	"internal/cli": {tests: testModules, imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
 	}},
@@ -194,19 +198,19 @@ var layout = map[string]struct {
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/faults": {below: true, imports: []string{
-		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/flowtest", "flow", "*",
+		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow", "*",
 	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
-		"internal/export", "internal/split", "internal/clock", "internal/credential", "*",
+		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",
 	}},
 }
 
 // testOnly are packages that nothing but a test may import: no user is to link them. One that
 // imports the root package is imported there by an external test (package bourse_test).
 var testOnly = []string{
-	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
-	"internal/remotetest", "internal/resizetest", "internal/flowtest",
+	"internal/test/sim", "engine/enginetest", "internal/test/brokertest", "internal/test/jobtest", "internal/test/patience", "internal/test/sample",
+	"internal/test/remotetest", "internal/test/resizetest", "internal/test/flowtest",
 	"replicate/internal/faults", "replicate/internal/simnet", "replicate/internal/bubble",
 }
 
@@ -239,8 +243,8 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test: a test file, the suite for engines, which is a package only because
 // several engines run it, what the tests of brokers share, or how tests of all packages wait.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/flowtest", "internal/patience",
-		"internal/sample", "replicate/internal/faults")
+	return s.isTest() || s.under("engine/enginetest", "internal/test/brokertest", "internal/test/jobtest", "internal/test/flowtest", "internal/test/patience",
+		"internal/test/sample", "replicate/internal/faults")
 }
 
 // under reports whether s lies in or below one of the folders.

@@ -11,12 +11,12 @@ import (
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
-	"github.com/boursemq/bourse/internal/node"
 	"github.com/boursemq/bourse/internal/pool"
 )
 
@@ -55,12 +55,12 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, errorf("open: %w", err)
 	}
 	defer logging.Flush(opts.Logger)
-	newDir := opts.Engine == nil && opts.Dir != "" && !local.HasLog(opts.Dir)
+	newDir := opts.Engine == nil && opts.Dir != "" && !localengine.HasLog(opts.Dir)
 	e := opts.Engine
 	if own, ok := e.(statsEngine); ok {
 		e = own.Engine
 	} else if e == nil {
-		e, err = local.Open(ctx, opts.Dir, local.Options{
+		e, err = localengine.Open(ctx, opts.Dir, localengine.Options{
 			DirWait: opts.DirWait, Clock: opts.Clock,
 			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
 		})
@@ -69,7 +69,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		}
 	}
 	keeper := clock.New(sourceOf(opts.Clock), opts.Logger)
-	n, err := node.Open(ctx, e, node.Options{
+	n, err := embedded.Open(ctx, e, embedded.Options{
 		Clock: keeper, Log: opts.Logger, Compress: opts.Compression == CompressAuto, ScheduleWait: opts.ScheduleWait,
 		MaxPending: opts.MaxPending, MaxPendingBytes: opts.MaxPendingBytes, MemoryLimit: opts.MemoryLimit, MaxBodyBytes: opts.MaxBodyBytes,
 		Limits: machine.TopologyLimits{Queues: opts.MaxQueues, Bindings: opts.MaxBindings, Schedules: opts.MaxSchedules},

@@ -2,7 +2,7 @@ package bourse_test
 
 // The helpers for tests in synctest bubbles. The tests of internal/pool use them too.
 
-import "github.com/boursemq/bourse/internal/brokertest"
+import "github.com/boursemq/bourse/internal/test/brokertest"
 
 var (
 	bubble      = brokertest.Bubble

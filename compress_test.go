@@ -17,12 +17,12 @@ import (
 	"github.com/klauspost/compress/s2"
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/replica"
-	"github.com/boursemq/bourse/internal/sample"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/sample"
 	"github.com/boursemq/bourse/storage"
 )
 

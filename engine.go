@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -61,7 +61,7 @@ type LocalOptions struct {
 // NewLocalEngine opens the single-process engine, which keeps all queues in one write-ahead log in dir, or in memory if dir is empty.
 // NewBroker does this itself for Options.Dir. Errors: ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage, or a *storage.CorruptError.
 func NewLocalEngine(dir string, opts LocalOptions) (Engine, error) {
-	e, err := local.Open(context.Background(), dir, local.Options{
+	e, err := localengine.Open(context.Background(), dir, localengine.Options{
 		FS: opts.FS, ReadOnly: opts.ReadOnly, Logger: opts.Logger, SegmentBytes: opts.SegmentBytes, DirWait: opts.DirWait,
 		Clock: opts.Clock, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: opts.CacheBytes,
 		CheckpointBytes: opts.CheckpointBytes,
@@ -73,6 +73,6 @@ func NewLocalEngine(dir string, opts LocalOptions) (Engine, error) {
 }
 
 // statsEngine gives a local engine a Stats method with the public type.
-type statsEngine struct{ *local.Engine }
+type statsEngine struct{ *localengine.Engine }
 
 func (e statsEngine) Stats() StorageStats { return StorageStats(e.Engine.Stats()) }

@@ -11,11 +11,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/embedded"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/node"
-	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -26,11 +26,11 @@ import (
 var Behind sync.Map
 
 // inner returns the backend of a broker in this process.
-func (b *Broker) inner() *node.Node {
+func (b *Broker) inner() *embedded.Node {
 	if far, ok := Behind.Load(b); ok {
 		b, _ = far.(*Broker)
 	}
-	n, _ := b.backend.(*node.Node)
+	n, _ := b.backend.(*embedded.Node)
 	return n
 }
 
@@ -240,7 +240,7 @@ func HasConvoys(b *Broker) bool { return b.convoyLog() != nil }
 // HoldWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
 func HoldWriter(b *Broker) (release func()) {
 	held, free := make(chan struct{}), make(chan struct{})
-	b.convoyLog().BeforeWrite(func(local.ProposeMany) { close(held); <-free })
+	b.convoyLog().BeforeWrite(func(localengine.ProposeMany) { close(held); <-free })
 	<-held
 	return func() { close(free) }
 }
@@ -269,4 +269,6 @@ func HasSlab(b *Broker, queue string) bool {
 	return !private(s.Log, "open").IsNil()
 }
 
-func (b *Broker) convoyLog() *local.Log { return *privateAs[**local.Log](b.inner(), "convoys", "log") }
+func (b *Broker) convoyLog() *localengine.Log {
+	return *privateAs[**localengine.Log](b.inner(), "convoys", "log")
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // Goal: the same as in golden_test.go, for Queue.Status, Queue.Shards, Reconcile, Abort and Message.Timeout. Method: testdata/goldenjobs is

@@ -1,6 +1,6 @@
 package bourse_test
 
-// What the tests of the public API share, so that none of them sleeps or guesses. Most of it is in internal/brokertest, which the long
+// What the tests of the public API share, so that none of them sleeps or guesses. Most of it is in internal/test/brokertest, which the long
 // suites use too; only these tests have a file system whose syncs can be held, and an engine with hooks.
 
 import (
@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/patience"
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/jobtest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/jobtest"
 )
 
 // Goal: the features for jobs are the same wherever the queues are. Method: the cases of package jobtest, which package replicate runs on

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -63,7 +63,7 @@ var errBackup = errors.New("the backup cannot be written")
 // Errors: ErrForeignDir for a backup of a newer version, ErrDiskFull, or ErrStorage. ErrStorage wraps the cause: a *storage.BackupError for
 // a corrupt or truncated backup, fs.ErrExist if dir is not empty, or the error of from or of the disk.
 func Restore(dir string, from io.Reader) error {
-	if err := local.StorageError(storage.Restore(storage.OS, dir, from)); err != nil {
+	if err := localengine.StorageError(storage.Restore(storage.OS, dir, from)); err != nil {
 		return errorf("%w", err)
 	}
 	return nil

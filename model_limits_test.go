@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // The bodies and limits of the model: two large bodies and a few small ones fit, three do not, and a huge one never does.

@@ -26,8 +26,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -650,15 +650,15 @@ var undrawn = map[string]string{
 	"Subscription.Pause":      "export_test.go",
 	"Message.Transient":       "a queue with an annex is two: semantics_transient_test.go has a model of the two as one",
 	"Broker.Backup":           "backup_test.go compares whole states",
-	"Broker.Compact":          "localengine_test.go has it beside publishers, internal/suites each call under it failing",
+	"Broker.Compact":          "localengine_test.go has it beside publishers, internal/test/suites each call under it failing",
 	"Broker.Enqueue":          "it is Publish with a name for a key: publish_test.go",
 	"Broker.Browse":           "browsed calls it",
 	"Broker.QueueStats":       "Stats is compared, and has the same source",
 	"Broker.Status":           "it only looks: status_test.go here and in the machine",
 	"Queue.Status":            "likewise",
 	"Delivery.SetResult":      "likewise",
-	"Broker.Wait":             "it is Status once that is final: internal/jobtest, wait_test.go",
-	"Broker.Finished":         "it only looks: internal/jobtest, listing_test.go in the machine",
+	"Broker.Wait":             "it is Status once that is final: internal/test/jobtest, wait_test.go",
+	"Broker.Finished":         "it only looks: internal/test/jobtest, listing_test.go in the machine",
 	"Broker.Abort":            "it is Cancel by id, with a word to the handler: status_test.go",
 	"Broker.AbortMessage":     "Abort calls it",
 	"Broker.Activity":         "it only looks: activity_test.go",
@@ -693,7 +693,7 @@ var undrawn = map[string]string{
 	"Queue.Expires":           "a lease has edges that the calls of the model would blur: queue_test.go, semantics_declare_test.go",
 	"Queue.AutoDelete":        "semantics_declare_test.go",
 	"Queue.AtomicSet":         "without effect in one process: TestSemantics in replicate",
-	"Queue.Shards":            "it is several queues of the model behind one name: partitions_test.go, internal/jobtest",
+	"Queue.Shards":            "it is several queues of the model behind one name: partitions_test.go, internal/test/jobtest",
 	"Queue.Exclusive":         "the model has one broker: queue_test.go",
 	"Options.Dir":             "the model has an engine in memory",
 	"Options.DirWait":         "the model has no directory: localengine_test.go",
@@ -714,7 +714,7 @@ var undrawn = map[string]string{
 	"Options.MaxBindings":     "refusal_test.go",
 	"Options.MaxSchedules":    "refusal_test.go",
 
-	"Broker.CurrentStats":        "for package amqp: internal/jobtest, amqpfeature_test.go",
+	"Broker.CurrentStats":        "for package amqp: internal/test/jobtest, amqpfeature_test.go",
 	"Subscription.SetPrefetch":   "likewise",
 	"SubscribeOptions.Exclusive": "likewise",
 	"Queue.DeleteOnCancel":       "likewise",

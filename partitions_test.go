@@ -2,7 +2,7 @@ package bourse_test
 
 // Goal: a queue with Shards is several queues behind a consistent-hash exchange, and stays that over crashes. Method: such an exchange
 // beside it, crashes with and without a checkpoint, and each call that takes a name. What must hold on three nodes too is in
-// internal/jobtest.
+// internal/test/jobtest.
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
 

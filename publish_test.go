@@ -18,7 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -503,7 +503,7 @@ func TestEnqueueUnknownOutcome(t *testing.T) {
 
 // Goal: below Options.MinFreeDisk publishes and declarations are refused with the figures, and all that gives space back goes on;
 // above it everything does, without a restart or a call. Method: a file system in memory with a capacity; one test on the real one,
-// where no disk is large enough. internal/suites does the same on small real disks.
+// where no disk is large enough. internal/test/suites does the same on small real disks.
 
 // openLow opens a broker with small files that leaves minFree bytes of its disk free.
 func openLow(t *testing.T, fs storage.FS, minFree int64) *bourse.Broker {

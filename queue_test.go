@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/storage"
 )

@@ -1,7 +1,7 @@
 package bourse_test
 
 // Goal: Reconcile is Declare, Update and Delete in one commit. Method: a second broker that makes those calls, crashes, and counters of
-// the work that a command does. What must hold on three nodes too is in internal/jobtest.
+// the work that a command does. What must hold on three nodes too is in internal/test/jobtest.
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/boursemq/bourse/internal/local"
-	"github.com/boursemq/bourse/internal/node"
-	"github.com/boursemq/bourse/internal/repair"
+	"github.com/boursemq/bourse/internal/embedded"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -74,7 +74,7 @@ func (l RepairLoss) String() string {
 //
 // Errors: ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage or ctx.Err(). After an error the directory is no worse than before.
 func Repair(ctx context.Context, dir string) (RepairReport, error) {
-	if err := local.RefuseNodeDir(dir); err != nil {
+	if err := localengine.RefuseNodeDir(dir); err != nil {
 		return RepairReport{}, errorf("repair: %w", err)
 	}
 	return repairOn(ctx, storage.OS, storage.Shadow, dir)
@@ -113,7 +113,7 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 			}
 		}
 	}
-	own, _ := b.backend.(*node.Node) // NewBroker opens nothing else
+	own, _ := b.backend.(*embedded.Node) // NewBroker opens nothing else
 	for err := range own.ReadHeldSteps {
 		switch {
 		case errors.Is(err, storage.ErrNoDescriptor) || ctx.Err() != nil:

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
 

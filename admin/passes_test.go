@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 // polling serves a request, and calls polled whenever the handler checks its context.

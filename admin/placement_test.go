@@ -19,8 +19,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/remotetest"
-	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/remote"
 )
 

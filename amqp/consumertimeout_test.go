@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 const timedOut = "delivery acknowledgement on channel 1 timed out. Timeout value used: 10000 ms."

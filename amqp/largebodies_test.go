@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 const (

@@ -9,7 +9,7 @@ package bench
 import (
 	"testing"
 
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 const (

@@ -5,7 +5,7 @@
 // single-process engine has one replica, in one directory; package replicate runs several Raft groups. In this package's names (OneShard,
 // ShardPerQueue, Catalogue.Shards, the parameter shard), "shard" means such a replica or Raft group. It is unrelated to Queue.Shards.
 //
-// Programs that only use a broker do not need this package. A custom engine must pass the conformance tests in internal/enginetest.
+// Programs that only use a broker do not need this package. A custom engine must pass the conformance tests in engine/enginetest.
 //
 // # Files
 //

@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 var leastRatio = flag.Float64("batch.least", 0, "fail if BenchmarkBatch has less than this share of the throughput of plain jobs")

@@ -1,7 +1,7 @@
 package flow_test
 
 // Goal: bad input gets an error that names it, and stores nothing; flows survive a restart. What must hold on every backend is in
-// internal/jobtest, and the state machine has a simulation of its own.
+// internal/test/jobtest, and the state machine has a simulation of its own.
 
 import (
 	"context"
@@ -20,10 +20,10 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/patience"
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
 

@@ -19,9 +19,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/jobtest"
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/jobtest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
 )
 

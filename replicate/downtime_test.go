@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 // Goal: after all nodes were down, timers take effect in the order in which they were due, although the queues are in different Raft

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/flowtest"
+	"github.com/boursemq/bourse/internal/test/flowtest"
 )
 
 // Goal: flows that are half way survive what moves their state: a backup, an import and a snapshot. Method: the random graphs of package

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/outbound"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 // It does not run in parallel with other tests, since they share the heap.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/boursemq/bourse/internal/jobtest"
+	"github.com/boursemq/bourse/internal/test/jobtest"
 )
 
 // Goal: the features for jobs work on three nodes as in one process. Method: the cases of package jobtest, which the root package runs in

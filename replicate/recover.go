@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/export"
+	"github.com/boursemq/bourse/internal/offline/export"
 )
 
 // ErrNotConfirmed says that the function given to Recover has declined the plan. Nothing was written.

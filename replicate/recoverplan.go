@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/export"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // ids returns the sorted ids of the messages in these states, or in any.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
 func TestMembers(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
 // placement adds the fields of a cluster that places replicas to the answers of the API.

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 var realCluster = flag.Bool("cluster", false, "run TestRealCluster, which builds a program of the module in replicate/")

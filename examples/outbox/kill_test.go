@@ -20,7 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 const childVariable = "OUTBOX_CHILD"

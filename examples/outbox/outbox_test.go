@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 var postgres = flag.String("postgres", "", "a connection `string` of key=value pairs: the tests use this server, and leave schemas in it")

@@ -1,4 +1,4 @@
-// Package backend is the interface between the API and the place where queues live. Package node implements it in this process, and
+// Package backend is the interface between the API and the place where queues live. Package embedded implements it in this process, and
 // package remote over a connection.
 //
 // A Backend carries four kinds of traffic, and an operator's calls (Maintainer):

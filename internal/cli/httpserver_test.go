@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 
 func TestFailedTLSHandshakesLogLittle(t *testing.T) {

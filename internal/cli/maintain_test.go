@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
 // reporting is a node with a fixed report. R is engine.Report, which this package may not name.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/brokertest"
-	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
 func resizable(t *testing.T) (place, *resizetest.Resizer) {

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // civil is the minute that a clock on the wall shows, counted as if the wall were in UTC.

@@ -14,7 +14,7 @@ import (
 //  2. A queue does not expire before those timers have fired and its dead letters have left (Queue.lifetimeEnd, Machine.sweep).
 //  3. A message that is late restarts the lifetime of each queue on its way that had not expired when the message was due. Its TTL in
 //     such a queue counts from its real arrival, so the queue would otherwise expire under it. Machine.keepAwaited does that where one
-//     machine has all queues, and package cluster elsewhere.
+//     machine has all queues, and package replicaset elsewhere.
 //  4. The broker forwards late dead letters by the times at which they were due (Effect.Arrived), and not to queues that had expired.
 
 // Late is how long after its time a timer counts as late, as it is after downtime, or in a process that was suspended.

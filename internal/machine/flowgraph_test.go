@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // Goal: what TestFlowSimulation is too small for, or does not judge exactly: limits, refusals, bounded work, time. Method: a flowWorld.

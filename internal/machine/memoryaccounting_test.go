@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // Goal: what a queue weighs is what it takes of the heap, whatever its messages use, and it gives that back. Method: a machine alone is

@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // Goal: the state that RulesJobs adds is the same on every replica, whether that has run through, was restored from a snapshot, or has

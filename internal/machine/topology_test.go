@@ -11,8 +11,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/wire"
 )
 

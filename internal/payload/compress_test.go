@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/sample"
+	"github.com/boursemq/bourse/internal/test/sample"
 	"github.com/boursemq/bourse/internal/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 var (

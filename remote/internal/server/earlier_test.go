@@ -15,8 +15,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/remote/internal/client"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )

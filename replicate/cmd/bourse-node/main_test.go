@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/cli"
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/remote"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/test/patience"
 )
 
 // Goal: the planner converges, meets its guarantees, and makes few moves. Method: seeded histories of the world. With -v the test prints

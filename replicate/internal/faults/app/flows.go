@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/flowtest"
+	"github.com/boursemq/bourse/internal/test/flowtest"
 )
 
 func (a *app) flows() *flowtest.Run {

@@ -1,0 +1,90 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leak the consumer
+	def, r, err := n.find(ctx, queue, 0)
+	if err == nil && opts.Exclusive {
+		err = n.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
+	}
+	var c *replica.Consumer
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
+		c, err = r.Attach(ctx, def, opts, listener)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if overlay := n.Placement.Overlay(def.ID); overlay != nil {
+		c.MergeWith(overlay)
+	}
+	return c, nil
+}
+
+func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
+	names = n.queuesOf(ctx, queue)
+	if check {
+		_, _, err = n.find(ctx, names[0], 0)
+	}
+	return names, err
+}
+
+// queuesOf returns the names that a consumer of all of a queue attaches to: the queue's own, or those of its shards.
+func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
+	all, err := n.findAll(ctx, name)
+	if w := n.Routes.Load().Whole(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
+		for i := range w.Partitions {
+			names = append(names, machine.PartitionName(name, i))
+		}
+		return names
+	}
+	if err != nil || !all[0].def.IsWhole() {
+		return []string{name} // Attach reports the error
+	}
+	first := all[0].def.ID
+	sortByNextMessage(all) // so that WorkOne takes the message that is next in the whole queue
+	for _, q := range all {
+		names = append(names, machine.PartitionName(name, int(q.def.ID-first)))
+	}
+	return names
+}
+
+func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err error) {
+	err = n.Mode.Ascertain(func() error {
+		def, err := n.queue(queue)
+		count = 1
+		if w := shardedIn(err); w != nil {
+			def, _, err = n.shard(queue, w.First)
+			count = w.Partitions
+		}
+		first = def.ID
+		if err == nil && def.Inbox.Window == 0 {
+			return backend.ErrNoInbox
+		}
+		return err
+	})
+	return first, count, err
+}
+
+func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
+	own, ok := c.(*replica.Consumer)
+	if !ok {
+		return backend.ErrUnknownDelivery
+	}
+	return own.AckAtomically(&ack, func(in *replica.Replica, settle machine.Settle) error {
+		acked := atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
+		return (&transaction{node: n, messages: ms, ack: acked}).run(ctx)
+	})
+}
+
+func (n *Node) Traits() backend.Traits {
+	return n.Mode.Traits()
+}

@@ -1,0 +1,70 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
+	id, r, err := n.findMessage(ctx, l)
+	if err != nil {
+		return err
+	}
+	how := replica.Durably
+	if c.What == machine.ChangeCancel {
+		how = replica.Freeing
+	}
+	a, err := r.Call(ctx, how, machine.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
+	return cmp.Or(err, changeError(a))
+}
+
+func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
+	if err := n.checkMessage(&rev.Message); err != nil {
+		return false, err
+	}
+	r, err := n.holderOf(rev.Locator)
+	if err != nil {
+		return false, err
+	}
+	c := machine.Change{Queue: rev.QueueID, Position: rev.Position, What: machine.ChangeEdit, Ref: rev.Ref}
+	body := r.Compress(rev.Message.Body)
+	defer payload.Release(body)
+	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+		dst = machine.AppendTargets(c.AppendTo(dst, at), nil)
+		return machine.AppendCompressed(dst, &rev.Message, body, machine.MessageID{}, rev.Deaths)
+	})
+	err = cmp.Or(err, changeError(a))
+	return err == nil && a.Code != machine.AnswerStale, err
+}
+
+// holderOf returns the replica of a message that an earlier call has returned.
+func (n *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
+	if _, _, err := n.findAgain(l.Queue, l.QueueID); err != nil {
+		return nil, err
+	}
+	if r := n.Placement.Holding(l.QueueID, l.Position.Number()); r != nil {
+		return r, nil
+	}
+	return nil, engine.ErrQueueGone
+}
+
+// changeError converts the answer to a machine.Change. AnswerStale is not an error: the caller reads the message again.
+func changeError(a engine.Answer) error {
+	switch a.Code {
+	case machine.AnswerGone:
+		return engine.ErrQueueGone
+	case machine.AnswerAbsent:
+		return engine.ErrNotFound
+	case machine.AnswerNotWaiting:
+		return backend.ErrNotWaiting
+	case machine.AnswerFull:
+		return backend.ErrQueueFull
+	}
+	return nil
+}

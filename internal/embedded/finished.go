@@ -1,0 +1,41 @@
+package embedded
+
+import (
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Finished merges the pages of all shards. It keeps only what is no older than the point where some shard has stopped looking, since the
+// next page begins there.
+func (n *Node) Finished(ctx context.Context, req backend.FinishedRequest) (page backend.FinishedPage, err error) {
+	if err := ctx.Err(); err != nil {
+		return page, err
+	}
+	all, err := n.findAllMessages(ctx, req.Queue)
+	if err != nil {
+		return page, err
+	}
+	stopAt := func(p machine.ListPosition) {
+		if p.Compare(page.Next) > 0 {
+			page.Next = p
+		}
+	}
+	for _, q := range all {
+		part, err := q.replica.Finished(ctx, q.def.ID, &req)
+		if err != nil {
+			return backend.FinishedPage{}, err
+		}
+		stopAt(part.Next)
+		page.Jobs = append(page.Jobs, part.Jobs...)
+		slices.SortFunc(page.Jobs, func(a, b backend.Finished) int { return b.Position.Compare(a.Position) })
+		if len(page.Jobs) > req.Limit {
+			page.Jobs = page.Jobs[:req.Limit]
+			stopAt(page.Jobs[req.Limit-1].Position)
+		}
+	}
+	page.Jobs = slices.DeleteFunc(page.Jobs, func(j backend.Finished) bool { return j.Position.Compare(page.Next) < 0 })
+	return page, nil
+}

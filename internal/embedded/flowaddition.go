@@ -1,0 +1,228 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// keepOpenInterval is how often a submitter that cannot store its steps restarts the timeout of its open flow.
+const keepOpenInterval = time.Minute
+
+// addition is one call of AddSteps.
+type addition struct {
+	node         *Node
+	home         *replica.Replica
+	given        *backend.FlowAddition
+	fingerprints []uint64 // of the given steps
+	checked      bool     // the log takes machine.StepChecks
+
+	// What compare has found last.
+	found  machine.Comparison
+	fresh  backend.FlowAddition // given, without the steps that the flow has
+	checks machine.StepChecks   // for fresh
+}
+
+func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addition {
+	x := &addition{node: n, home: home, given: a, checked: n.Placement.First.Rules() >= machine.RulesFlowChecks}
+	if x.checked {
+		x.fingerprints = make([]uint64, len(a.Steps))
+		for i := range a.Steps {
+			x.fingerprints[i] = machine.Fingerprint(&a.Steps[i], &a.Messages[i])
+		}
+	}
+	return x
+}
+
+// compare finds the steps that are new, and the run that they are for: that of the parent, that of the flow with their ID, or a new one.
+func (x *addition) compare(ctx context.Context) (err error) {
+	x.fresh = *x.given
+	if x.checked {
+		err = x.leaveOutStored(ctx)
+	} else if x.given.Parent == "" {
+		err = x.findRun(ctx)
+	}
+	if err == nil && x.given.Parent == "" && x.given.Resumes && (!x.found.Exists || x.found.Run != x.given.Run) {
+		err = errtext.Errorf("%w: the flow has ended and was forgotten while its steps were being added", engine.ErrPrecondition)
+	}
+	x.fresh.Resumes = x.given.Parent != "" || x.found.Exists
+	switch {
+	case x.given.Parent != "":
+	case x.found.Exists:
+		x.fresh.Run = x.found.Run
+	default:
+		x.fresh.Run = int64(replica.RandomID() >> 1)
+	}
+	return err
+}
+
+// findRun is all that compare can do while a member of the cluster lacks the feature.
+func (x *addition) findRun(ctx context.Context) error {
+	run, err := x.home.FlowRun(ctx, x.given.Flow)
+	x.found = machine.Comparison{Exists: run != nil}
+	if run != nil {
+		x.found.Run = *run
+	}
+	return err
+}
+
+func (x *addition) leaveOutStored(ctx context.Context) (err error) {
+	for {
+		x.found, err = x.home.CompareSteps(ctx, &x.given.FlowAddition, x.fingerprints)
+		if err != nil {
+			return err
+		}
+		if !x.found.Over {
+			break
+		}
+		if _, err := x.home.Call(ctx, replica.Passing, machine.AppendTick); err != nil {
+			return err
+		}
+	}
+	broker := machine.FlowBroker{MaxDoneBytes: max(machine.MinDoneStepBytes, x.node.opts.MemoryLimit), RealTime: x.node.Clock.IsSystem()}
+	x.checks = machine.StepChecks{Sum: x.found.Sum, Fingerprints: elementsAt(x.fingerprints, x.found.New), Broker: broker}
+	x.fresh.Steps = elementsAt(x.given.Steps, x.found.New)
+	x.fresh.Messages = elementsAt(x.given.Messages, x.found.New)
+	if x.given.Parent == "" {
+		x.fresh.Before += len(x.given.Steps) - len(x.fresh.Steps)
+	}
+	return nil
+}
+
+// elementsAt returns the elements at the ascending indexes.
+func elementsAt[T any](all []T, indexes []int) []T {
+	if len(indexes) == len(all) {
+		return all
+	}
+	some := make([]T, len(indexes))
+	for i, at := range indexes {
+		some[i] = all[at]
+	}
+	return some
+}
+
+// compareAgain is compare with all that was confirmed before, which this node's replica may have lacked.
+func (x *addition) compareAgain(ctx context.Context) error {
+	if err := x.home.Current(ctx); err != nil {
+		return err
+	}
+	return x.compare(ctx)
+}
+
+// begin is the first compare. It refuses an addition only by the current state.
+func (x *addition) begin(ctx context.Context) error {
+	err := x.compare(ctx)
+	if errors.Is(err, engine.ErrPrecondition) {
+		return x.compareAgain(ctx)
+	}
+	return err
+}
+
+// admit waits until the broker has room for the new steps. The caller releases bytes afterwards.
+func (x *addition) admit(ctx context.Context, bytes int64) error {
+	n := x.node
+	if x.found.Idle >= keepOpenInterval { // the steps may be refused, but their submitter is alive
+		x.keepOpen(x.fresh.Run)
+	}
+	if x.found.Open {
+		defer x.keepOpenMeanwhile(x.fresh.Run)()
+	}
+	if len(x.fresh.Steps) > 0 {
+		if err := x.home.AwaitOutboxes(ctx); err != nil {
+			return err
+		}
+	}
+	if n.Gate.Enter(bytes, x.frees()) {
+		return nil
+	}
+	if err := x.compareAgain(ctx); err != nil {
+		return err
+	}
+	return n.Gate.Acquire(n.Guard.Shield(ctx), bytes, x.frees())
+}
+
+// frees reports whether the addition must not wait for memory. A repeat takes none. Like AckAndPublish, a step must not wait for the memory
+// that only its own end can free.
+func (x *addition) frees() bool {
+	return x.given.Parent != "" || x.found.Exists && len(x.fresh.Steps) == 0
+}
+
+// keepOpen restarts the timeout of the flow by an addition without steps, which a full disk admits too.
+func (x *addition) keepOpen(run int64) {
+	empty := machine.FlowAddition{Flow: x.given.Flow, FlowSettings: x.given.FlowSettings, Run: run, Resumes: true}
+	encode := func(dst []byte, at machine.Instant) []byte { return empty.AppendTo(dst, at, nil, nil) }
+	_, _ = x.home.Begin(x.node.Over, replica.Passing, encode) // a log that fails has an outage, which restarts the timeout as well
+}
+
+// keepOpenMeanwhile calls keepOpen regularly until stop is called.
+func (x *addition) keepOpenMeanwhile(run int64) (stop func()) {
+	stopped := make(chan struct{})
+	go func() { // ends with stop, or with its proposal if one is under way; nothing waits for it
+		for {
+			due := make(chan struct{})
+			cancel := x.node.Clock.AfterFunc(keepOpenInterval, func() { close(due) })
+			select {
+			case <-due:
+				x.keepOpen(run)
+			case <-stopped:
+				cancel()
+				return
+			}
+		}
+	}()
+	return func() { close(stopped) }
+}
+
+// store proposes the new steps, and compares again whenever the flow has changed in between.
+func (x *addition) store(ctx context.Context) error {
+	partly := false // an earlier try may have stored steps
+	for {
+		err := x.try(ctx)
+		switch {
+		case errors.Is(err, errFlowChanged) && x.given.Parent != "":
+			return errtext.Errorf("%w: the flow of step %q has ended", engine.ErrPrecondition, x.given.Parent)
+		case errors.Is(err, errFlowChanged):
+			partly = partly || errors.Is(err, engine.ErrUnknownOutcome)
+			err = x.compare(ctx)
+		case errors.Is(err, backend.ErrQueueFull): // perhaps with these very steps, from a call that has just stored them
+			before := x.found.New
+			if x.compareAgain(ctx) == nil && !slices.Equal(before, x.found.New) {
+				err = nil
+			}
+		case err == nil:
+			x.logDifferent()
+			return nil
+		}
+		if err != nil && partly {
+			return backend.HalfDone(err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (x *addition) try(ctx context.Context) error {
+	parts, err := x.node.encodeSteps(ctx, &x.fresh, x.home)
+	if err != nil {
+		return err
+	}
+	var checks *machine.StepChecks
+	if x.checked {
+		checks = &x.checks
+	}
+	return x.node.proposeSteps(ctx, &x.fresh, checks, parts, x.home)
+}
+
+func (x *addition) logDifferent() {
+	if different := x.found.Different; len(different) > 0 {
+		backend.LogDifferentSteps(x.node.Log, &x.given.FlowAddition, x.given.Steps[different[0]].Name, len(different))
+	}
+}

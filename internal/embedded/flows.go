@@ -1,0 +1,249 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// flowCommandBytes limits the commands of an addition that need not be atomic, because each delivery reads the whole command of its step.
+const flowCommandBytes = 4 << 10
+
+// flowHome returns the replica that holds the flows.
+func (n *Node) flowHome(ctx context.Context) (*replica.Replica, error) {
+	_, home, err := n.find(ctx, machine.ParkingQueue, 0)
+	if err == nil {
+		err = n.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
+	}
+	return home, cmp.Or(err, ctx.Err())
+}
+
+func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
+	bytes, err := a.Check(n.opts.MaxBodyBytes, n.Clock)
+	if err != nil {
+		return err
+	}
+	home, err := n.flowHome(ctx)
+	for i := 0; i < len(a.Messages) && err == nil; i++ {
+		err = n.needFields(ctx, &a.Messages[i])
+	}
+	if err == nil && n.Mode.AnyNode() {
+		err = n.Placement.Current(ctx) // no queue refuses a step, so one for a queue that was recreated would be cancelled
+	}
+	if err != nil {
+		return err
+	}
+	x := n.newAddition(&a, home)
+	if err := x.begin(ctx); err != nil {
+		return err
+	}
+	if err := x.admit(ctx, bytes); err != nil {
+		return err
+	}
+	defer n.Gate.Release(bytes)
+	began := n.Now()
+	err = x.store(ctx)
+	n.countAtomic(len(a.Steps), began, err)
+	return err
+}
+
+// errFlowChanged means that a flow with the ID was started, extended or forgotten after the steps were compared with it. This node has
+// applied that by now.
+var errFlowChanged = errors.New("the flow has changed")
+
+// encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
+func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
+	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[machine.QueueID]bool{}
+	var all []byte
+	var few [1]machine.QueueID
+	var headers []byte
+	for i, m := range a.Messages {
+		m.ID = machine.StepID(a.Flow, a.Steps[i].Name)
+		if i == 0 || !sameKindOnly(&m, &a.Messages[i-1]) {
+			step := m
+			step.Headers = machine.WithFlowHeaders(m.Headers, map[string]any{machine.FlowHeader: a.Flow, machine.FlowRunHeader: a.Run})
+			if err := step.ValidateHeaders(""); err != nil {
+				return nil, errtext.Errorf("step %q with the two headers of its flow: %w", a.Steps[i].Name, err)
+			}
+			headers = step.EncodedHeaders()
+		}
+		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
+		t.Pick(targets, m.GroupID, m.ID)
+		if len(targets) == 0 {
+			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
+		}
+		if !checked[targets[0]] {
+			if err := n.takesSteps(ctx, t, targets[0], a.Steps[i].Name); err != nil {
+				return nil, err
+			}
+			checked[targets[0]] = true
+		}
+		if m.Timed() {
+			n.Placement.Of(targets[0]).KeepTime()
+		}
+		from, c := len(all), home.Compress(m.Body)
+		all = machine.AppendStep(machine.AppendTargets(all, targets), &m, c, headers)
+		payload.Release(c)
+		parts[i] = all[from:len(all):len(all)]
+	}
+	return parts, nil
+}
+
+// sameKindOnly reports whether two messages have one kind and timeout, and no other headers, as most jobs of a batch do.
+func sameKindOnly(a, b *machine.Message) bool {
+	kind, ok := a.Headers[machine.KindHeader].(string)
+	return ok && len(a.Headers) == 1 && len(b.Headers) == 1 && b.Headers[machine.KindHeader] == kind && a.Timeout == b.Timeout
+}
+
+// takesSteps returns why a queue cannot take the steps of a flow now.
+func (n *Node) takesSteps(ctx context.Context, t *machine.Topology, id machine.QueueID, step string) error {
+	def, _ := t.QueueByID(id)
+	r := n.Placement.Of(id)
+	switch err := backend.CheckStepQueue(&def, step); {
+	case err != nil:
+		return err
+	case r == nil:
+		return errtext.Errorf("step %q: %w", step, backend.NoQueue(def.WholeName()))
+	case !def.Limited():
+		return nil
+	}
+	if room, err := r.HasRoom(ctx, id); err != nil || room {
+		return err
+	}
+	return errtext.Errorf("step %q: queue %q: %w", step, def.WholeName(), backend.ErrQueueFull)
+}
+
+// proposeSteps proposes all commands before it waits for the first, so that they share an fsync. checks may be nil.
+func (n *Node) proposeSteps(
+	ctx context.Context, a *backend.FlowAddition, checks *machine.StepChecks, parts [][]byte, home *replica.Replica,
+) (err error) {
+	var calls []*replica.PendingCall
+	var earlier uint64 // the sum of the fingerprints in the commands so far
+	for from, to := 0, 0; err == nil && (to < len(parts) || len(calls) == 0); from = to {
+		to = commandEnd(a, parts, from)
+		piece, messages := a.FlowAddition, parts[from:to]
+		piece.Steps = a.Steps[from:to]
+		piece.Close = a.Close && to == len(parts)
+		if a.Parent == "" {
+			piece.Before += from
+		}
+		var own *machine.StepChecks
+		if checks != nil {
+			own = &machine.StepChecks{Sum: checks.Sum + earlier, Fingerprints: checks.Fingerprints[from:to], Broker: checks.Broker}
+			for _, fingerprint := range own.Fingerprints {
+				earlier += fingerprint
+			}
+		}
+		var call *replica.PendingCall
+		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
+		call, err = home.Begin(ctx, replica.Durably, encode)
+		if err == nil {
+			calls = append(calls, call)
+		}
+	}
+	var first error
+	stored := false
+	for _, call := range calls {
+		answer, failed := call.Wait()
+		switch {
+		case failed != nil:
+		case answer.Code == machine.AnswerError:
+			failed = machine.DecodeError(answer.Data)
+		case answer.Code == machine.AnswerTargetGone:
+			failed = engine.ErrQueueGone
+		case answer.Code == machine.AnswerStale:
+			failed = errFlowChanged
+		}
+		first = cmp.Or(first, failed)
+		stored = stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
+	}
+	err = cmp.Or(first, err)
+	if err != nil && stored && !errors.Is(err, engine.ErrUnknownOutcome) {
+		return backend.HalfDone(err)
+	}
+	return err
+}
+
+// commandEnd returns the end of the steps that share a command with the one at from.
+func commandEnd(a *backend.FlowAddition, parts [][]byte, from int) (to int) {
+	most := flowCommandBytes
+	if a.Atomic {
+		most = backend.MaxAtomicBytes
+	}
+	bytes, edges := 0, 0
+	for to = from; to < len(parts) && to-from < machine.MaxParts; to++ {
+		bytes = bytes + len(parts[to])
+		edges = edges + len(a.Steps[to].After)
+		if to > from && (bytes > most || edges > machine.MaxStepAfter) {
+			break
+		}
+	}
+	return to
+}
+
+func (n *Node) CancelFlow(ctx context.Context, id string) error {
+	home, err := n.flowHome(ctx)
+	if err != nil {
+		return err
+	}
+	a, err := home.Call(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendFlowCancel(dst, at, id) })
+	if err == nil && a.Code == machine.AnswerAbsent {
+		return engine.ErrNotFound
+	}
+	return err
+}
+
+// currentFlows returns the replica of the flows once it has all that was confirmed before. It needs no feature, since without the feature
+// there are no flows.
+func (n *Node) currentFlows(ctx context.Context) (*replica.Replica, error) {
+	_, home, err := n.findMessages(ctx, machine.ParkingQueue, 0)
+	return home, cmp.Or(err, ctx.Err())
+}
+
+func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, err error) {
+	home, err := n.currentFlows(ctx)
+	if err != nil {
+		return report, err
+	}
+	report, err = home.Flow(ctx, q)
+	if err != nil {
+		return report, err
+	}
+	if report.Flow.State != machine.FlowRunning {
+		err = home.AwaitDurable(ctx, report.Flow.Ended)
+	}
+	n.nameQueues(&report)
+	return report, err
+}
+
+func (n *Node) nameQueues(r *backend.FlowReport) {
+	t := n.Routes.Load()
+	for _, id := range r.Flow.Queues {
+		def, _ := t.QueueByID(id)
+		r.Names = append(r.Names, def.WholeName())
+	}
+}
+
+func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, err error) {
+	home, err := n.currentFlows(ctx)
+	if err != nil {
+		return page, err
+	}
+	page, err = home.Flows(ctx, q)
+	for i := range page.Flows {
+		n.nameQueues(&page.Flows[i])
+	}
+	return page, err
+}
+
+// ReadHeldSteps is Replica.ReadHeldSteps, for Repair: Browse does not reach those messages.
+func (n *Node) ReadHeldSteps(yield func(error) bool) {
+	n.Placement.Of(machine.ParkingID).ReadHeldSteps(yield)
+}

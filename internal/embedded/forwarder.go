@@ -1,0 +1,330 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/replicaset"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/storage"
+)
+
+// forwarder moves dead letters to their dead-letter queues. The machine requests a move with a forward effect, and keeps the message in the
+// dying state until the move is in the log.
+type forwarder struct {
+	replicaset.Background[forwardTask]
+	node  *Node
+	order deadOrder
+
+	parked atomic.Uint64 // see Stats.Parked
+	warned logging.Once[parkCause]
+}
+
+// parkCause is a queue whose dead letters are parked despite its DeadLetter, and the reason.
+type parkCause struct {
+	queue  machine.QueueID
+	reason string
+}
+
+// A move is retried with exponential backoff if a target is full or the log refuses it, for example on a full disk.
+const (
+	minMoveBackoff = time.Second
+	maxMoveBackoff = 16 * time.Second
+)
+
+// forwardTask is a forward effect with the progress made so far. It may also be a withdraw effect, which is only logged.
+type forwardTask struct {
+	machine.Effect
+	tries  int               // failed attempts
+	missed bool              // its targets were deleted, which this node's topology may not show yet
+	copied []machine.QueueID // targets in other replicas that already hold the message
+
+	expected bool            // Latecomers.Expect has prepared its targets
+	release  machine.Instant // if not 0, the task is only a round of deadOrder
+	reached  chan struct{}   // if not nil, the task is only to close it, see flush
+}
+
+// move is the engine.Proposal that moves one dead letter.
+type move struct {
+	forwarder  *forwarder
+	source     *replica.Replica
+	task       forwardTask
+	from       machine.QueueDef // the queue where the message died
+	message    machine.Message
+	body       *machine.Compressed // the body as stored in the log; nil: not compressed
+	deaths     []machine.Death
+	progress   string // encoded
+	made       machine.MessageID
+	targets    []machine.QueueID
+	parkReason string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
+}
+
+func (m *move) AppendTo(dst []byte) []byte {
+	dst = machine.AppendMove(dst, m.forwarder.node.Now(), m.task.Queue, m.task.Seq)
+	dst = machine.AppendTargets(dst, m.targets)
+	return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+}
+
+func (m *move) Durable() bool { return true }
+
+// Moves implements storage.Mover.
+func (m *move) Moves() bool { return true }
+
+// Done retries if the targets were deleted or are full, or if the outcome is unknown. That is safe because a move is idempotent.
+func (m *move) Done(a engine.Answer, err error) {
+	switch {
+	case err == nil && a.Code == machine.AnswerOK:
+		m.moved()
+	case err == nil && a.Code == machine.AnswerGone:
+		again := m.task
+		again.missed = true
+		m.forwarder.Add(again)
+	case err == nil && a.Code == machine.AnswerFull:
+		m.forwarder.retryLater(&m.task, m.forwarder.node.fullError(a))
+	case err != nil:
+		m.forwarder.refused(&m.task, err)
+	}
+}
+
+// moved counts and logs a message that has left the queue where it died.
+func (m *move) moved() {
+	if m.parkReason != "" {
+		m.forwarder.parked.Add(1)
+	}
+	what := "a message is dead-lettered"
+	if m.parkReason != "" || !m.from.DeadLetter.Leads() {
+		what = "a message is parked"
+	}
+	m.forwarder.node.deaths.died(what, m.from, m.message.ID, &m.task.Effect)
+}
+
+// warnIfParked logs that the DeadLetter of a queue does not work, once per queue and reason.
+func (m *move) warnIfParked(def machine.QueueDef) {
+	if m.parkReason == "" || !m.forwarder.warned.First(parkCause{def.ID, m.parkReason}) {
+		return
+	}
+	if def.DeadLetter.Exchange == "" {
+		m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter queue does not exist or forms a cycle",
+			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", m.parkReason)
+		return
+	}
+	m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter exchange does not route them to a queue",
+		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", m.parkReason)
+}
+
+// transfer moves the message to targets in other replicas. It first stores a copy in each, see Replica.Transfer, and then removes the
+// message from the source. Targets in the source's Raft group get the message in that last step.
+func (m *move) transfer() error {
+	var near []machine.QueueID
+	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
+	for _, id := range m.targets {
+		target := m.forwarder.node.Placement.Of(id)
+		switch {
+		case slices.Contains(m.task.copied, id):
+			continue // stored by an earlier attempt, in which another target was full
+		case target == nil:
+			return engine.ErrQueueGone
+		case target == m.source && target.IsGroup && !tracked:
+			near = append(near, id)
+			continue
+		}
+		a, err := m.source.Transfer(m.forwarder.Ctx, machine.DeadDebt(m.task.Queue, m.task.Seq), target, id, func(dst []byte) []byte {
+			return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+		})
+		if err == nil && a.Code == machine.AnswerGone {
+			err = engine.ErrQueueGone
+		}
+		if err == nil && a.Code == machine.AnswerFull {
+			err = m.forwarder.node.fullError(a)
+		}
+		if err != nil {
+			return err
+		}
+		m.task.copied = append(m.task.copied, id)
+	}
+	m.targets = near
+	if len(near) > 0 {
+		return m.source.Log.Propose(m)
+	}
+	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
+		if tracked {
+			dst = machine.AppendTargets(dst, m.task.copied)
+		}
+		return dst
+	})
+	if err == nil && a.Code == machine.AnswerOK {
+		m.moved()
+	}
+	return err
+}
+
+func (m *move) read() (err error) {
+	m.body, m.deaths, err = m.source.Reader.ReadCompressed(m.task.Ref, m.task.Part, m.task.Size, &m.message)
+	return err
+}
+
+// isUnroutable reports whether the queue has a dead-letter target that matches no queue in t.
+func (m *move) isUnroutable(t *machine.Topology) bool {
+	found, _ := t.RouteMessage(new(m.from.AsDeadLetter(m.message)))
+	return m.from.DeadLetter.Leads() && len(found) == 0
+}
+
+// route finds the queues for the dead letter and adds this death to its history.
+func (m *move) route(t *machine.Topology, def machine.QueueDef, expired ...machine.QueueID) {
+	offset := machine.Instant(m.source.Offset.Load())
+	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
+}
+
+// routeToLiving is route without the queues that have expired and still exist, since they would take the dead letter with them.
+func (m *move) routeToLiving(t *machine.Topology, def machine.QueueDef) error {
+	n := m.forwarder.node
+	message, had := m.message, m.deaths
+	var expired []machine.QueueID
+	for {
+		m.route(t, def, expired...)
+		if !m.task.expected {
+			if err := n.Placement.Latecomers.Expect(m.forwarder.Ctx, t, m.targets, m.source.BrokerTime(m.task.Arrived)); err != nil {
+				return err
+			}
+		}
+		more, err := m.expiredTargets(t)
+		if err != nil {
+			return err
+		}
+		if len(more) == 0 {
+			m.task.expected = true
+			return nil
+		}
+		expired = append(expired, more...)
+		t = n.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
+		m.message = message
+		m.deaths = had
+	}
+}
+
+func (m *move) expiredTargets(t *machine.Topology) (expired []machine.QueueID, _ error) {
+	for _, id := range m.targets {
+		if def, _ := t.QueueByID(id); def.Expires == 0 || slices.Contains(m.task.copied, id) {
+			continue
+		}
+		over, err := m.forwarder.node.Placement.Latecomers.Expired(m.forwarder.Ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if over {
+			expired = append(expired, id)
+		}
+	}
+	return expired, nil
+}
+
+// logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
+func (m *move) logMissedDeadline(def machine.QueueDef) {
+	id := ""
+	if m.read() == nil {
+		id = m.message.ID
+	}
+	m.forwarder.node.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
+}
+
+// flush returns when the tasks so far have been run once.
+func (f *forwarder) flush(ctx context.Context) {
+	reached := make(chan struct{})
+	f.Add(forwardTask{reached: reached})
+	select {
+	case <-reached:
+	case <-ctx.Done():
+	case <-f.Ctx.Done():
+	}
+}
+
+// refused retries a task that the log has refused, unless the machine will request it again.
+func (f *forwarder) refused(task *forwardTask, err error) {
+	if !replicaset.Reissued(err) {
+		f.retryLater(task, err)
+	}
+}
+
+func (f *forwarder) retryLater(task *forwardTask, err error) {
+	if f.Ctx.Err() != nil {
+		return
+	}
+	if task.tries == 0 {
+		f.node.Log.Warn("a dead letter cannot be moved now", "queue", task.Queue, "msg", task.Seq, "err", err)
+	}
+	again := *task
+	again.tries++
+	f.node.Clock.AfterFunc(min(minMoveBackoff<<min(task.tries, 10), maxMoveBackoff), func() { f.Add(again) })
+}
+
+// forward runs one task, on the forwarder's goroutine.
+func (f *forwarder) forward(task *forwardTask) {
+	if t := f.node.Routes.Load(); f.node.Placement.MayLag() && !t.Deleted(task.Queue) {
+		// The queue's replica may be ahead of this node's topology.
+		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Ctx) != nil {
+			return // the node is closing
+		}
+	}
+	t := f.node.Routes.Load()
+	m := &move{forwarder: f, task: *task, source: f.node.Placement.Holding(task.Queue, task.Seq)}
+	def, ok := t.QueueByID(task.Queue)
+	if !ok || m.source == nil {
+		return // the queue was deleted with its messages
+	}
+	if f.node.Mode.AnyNode() {
+		def = m.source.SettingsOr(def)
+	}
+	if task.Kind == machine.EffectWithdraw {
+		m.logMissedDeadline(def)
+		return
+	}
+	if !m.source.IsDying(task.Queue, task.Seq) || m.source.Elsewhere() {
+		return // a duplicate task after a leader change; the body may be gone by now
+	}
+	if err := m.read(); err != nil {
+		if !m.source.IsDying(task.Queue, task.Seq) {
+			return // it was cancelled meanwhile
+		}
+		if errors.Is(err, storage.ErrNoDescriptor) {
+			f.retryLater(&m.task, err)
+			return
+		}
+		f.node.Log.Error("a dead letter cannot be read and stays where it died",
+			"queue", def.Name, "msg", task.Seq, "err", err)
+		return
+	}
+	m.progress = m.source.DyingProgress(task.Queue, task.Seq)
+	m.from = def
+	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
+	t = f.node.Routes.Load()
+	if behind || f.node.Placement.MayLag() && (task.missed || len(m.message.MoreKeys) > 0 || m.isUnroutable(t)) {
+		if err := f.node.Placement.Current(f.Ctx); err != nil {
+			f.retryLater(&m.task, err)
+			return
+		}
+		t = f.node.Routes.Load()
+	}
+	if err := m.routeToLiving(t, def); err != nil {
+		f.retryLater(&m.task, err)
+		return
+	}
+	m.warnIfParked(def)
+	for _, id := range m.targets {
+		if f.node.Placement.Of(id) != m.source {
+			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrPaid) {
+				f.retryLater(&m.task, err)
+			}
+			return
+		}
+	}
+	if err := m.source.Log.Propose(m); err != nil {
+		f.refused(task, err)
+	}
+}

@@ -1,0 +1,176 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
+	def, r, err := n.find(ctx, queue, 0)
+	var got pulled
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
+		got, err = n.get(ctx, def, r)
+		if errors.Is(err, engine.ErrQueueGone) {
+			err = engine.ErrNotFound // it was deleted meanwhile
+		}
+	}
+	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // the queue may have been recreated with shards
+		if w := n.Routes.Load().Whole(queue); w != nil {
+			got, err = n.getFromShards(ctx, w)
+		}
+	}
+	if err != nil {
+		return nil, backend.Delivery{}, err
+	}
+	return got.from, got.Delivery, nil
+}
+
+// pulled is the result of a Get.
+type pulled struct {
+	backend.Delivery
+	from *replica.Consumer
+}
+
+func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica) (pulled, error) {
+	overlay := n.Placement.Overlay(def.ID)
+	if overlay == nil {
+		return n.getFrom(ctx, def, r)
+	}
+	first, second := r, overlay
+	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
+		if transient, durable := overlay.Foremost(def.ID), r.Foremost(def.ID); transient.Before(&durable) {
+			first = overlay
+			second = r
+		}
+	}
+	got, err := n.getFrom(ctx, def, first)
+	if errors.Is(err, backend.ErrEmpty) {
+		got, err = n.getFrom(ctx, def, second)
+	}
+	return got, err
+}
+
+// getFrom is Get from one replica: the queue's own, or its overlay.
+func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Replica) (got pulled, err error) {
+	got.from, err = n.pullers.consumer(ctx, def, r)
+	if err == nil {
+		got.Delivery, err = got.from.Pull(ctx)
+	}
+	return got, err
+}
+
+// getFromShards is Get from the first shard that has a message to deliver, in the order of sortByNextMessage.
+func (n *Node) getFromShards(ctx context.Context, w *machine.Whole) (pulled, error) {
+	all, err := n.shardsOf(w)
+	if err != nil {
+		return pulled{}, err
+	}
+	sortByNextMessage(all)
+	none := backend.ErrEmpty
+	for _, q := range all {
+		switch d, err := n.getFrom(ctx, q.def, q.replica); {
+		case errors.Is(err, backend.ErrHeldBack):
+			none = err
+		case errors.Is(err, engine.ErrQueueGone):
+			return pulled{}, engine.ErrNotFound
+		case !errors.Is(err, backend.ErrEmpty):
+			return d, err
+		}
+	}
+	return pulled{}, none
+}
+
+// sortByNextMessage orders shards as an unsharded queue would deliver their next messages: by priority, then by arrival.
+func sortByNextMessage(all []located) {
+	found := make([]backend.Delivery, len(all))
+	var asking sync.WaitGroup
+	for i, q := range all {
+		if q.replica.IsGuest() {
+			asking.Go(func() { found[i] = q.replica.Foremost(q.def.ID) }) // which waits only briefly
+		} else {
+			found[i] = q.replica.Foremost(q.def.ID)
+		}
+	}
+	asking.Wait()
+	heads := map[machine.QueueID]backend.Delivery{}
+	for i, q := range all {
+		heads[q.def.ID] = found[i]
+	}
+	slices.SortStableFunc(all, func(x, y located) int {
+		first, second := heads[x.def.ID], heads[y.def.ID]
+		return cmp.Or(cmp.Compare(second.Level, first.Level), cmp.Compare(first.Arrived, second.Arrived))
+	})
+}
+
+// pullers holds the consumers that Get uses, one per queue and one per overlay. Each is attached by the first Get, and stays until its
+// queue or the session ends.
+type pullers struct {
+	mu  sync.Mutex // guards all; leaf lock
+	all map[pullerKey]*puller
+}
+
+type pullerKey struct {
+	replica *replica.Replica
+	queue   machine.QueueID
+}
+
+// puller is the consumer of Get, and its listener.
+type puller struct {
+	backend.Signal // nil, since Get takes its message from the answer
+	in             *pullers
+	key            pullerKey
+	consumer       *replica.Consumer
+}
+
+// Ended removes the consumer, so that the next Get attaches a new one.
+func (p *puller) Ended(error) {
+	p.in.mu.Lock()
+	defer p.in.mu.Unlock()
+	if p.in.all[p.key] == p {
+		delete(p.in.all, p.key)
+	}
+}
+
+// consumer returns the consumer for a queue in a replica, and attaches it if necessary.
+func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, r *replica.Replica) (_ *replica.Consumer, err error) {
+	if def.RefusesGet() {
+		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
+	}
+	key := pullerKey{r, def.ID}
+	ps.mu.Lock()
+	p := ps.all[key]
+	ps.mu.Unlock()
+	if p != nil {
+		return p.consumer, nil
+	}
+	p = &puller{in: ps, key: key}
+	p.consumer, err = r.Attach(ctx, def, backend.AttachOptions{}, p)
+	if err != nil {
+		return nil, err
+	}
+	ps.mu.Lock()
+	other := ps.all[key]
+	if other == nil {
+		ps.all[key] = p
+	}
+	ps.mu.Unlock()
+	if other != nil {
+		// A concurrent Get has won. This consumer holds no deliveries, so nobody needs to wait for its Close.
+		go func() { _ = p.consumer.Close() }()
+		return other.consumer, nil
+	}
+	if err := p.consumer.Err(); err != nil {
+		p.Ended(err) // it ended before it was stored
+		return nil, err
+	}
+	return p.consumer, nil
+}

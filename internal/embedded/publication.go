@@ -1,0 +1,347 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// publisher gets the outcome of a publication.
+type publisher interface {
+	published(p *publication, err error) // called once; must not block
+}
+
+// publication is one message on its way into the log, and the engine.Proposal for it.
+type publication struct {
+	node    *Node
+	owner   publisher
+	message machine.Message
+	made    uint64          // the second half of its generated message id
+	at      machine.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
+	began   machine.Instant // start of the confirm latency: its first wait, or else its first at; 0: not set yet
+	targets []machine.QueueID
+	few     [2]machine.QueueID  // backs targets in the common case, to avoid an allocation
+	body    *machine.Compressed // the compressed body while p is proposed; nil: message.Body is used
+	ctx     context.Context     // the caller's; nil: the caller is no longer waiting for p to be proposed
+
+	tally        atomic.Pointer[tally] // nil if one command decides the outcome
+	index        int32                 // its position in a batch
+	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
+	duplicate    bool                  // all its queues knew its id; set before finish
+	impatient    bool                  // of TryPublish
+	near         bool                  // it counts as approaching a full queue, until came; owned by the goroutine that has p
+	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
+	mu           sync.Mutex            // guards body and headers when they are read again after submit
+}
+
+// id returns the id that the message gets if it has none.
+func (p *publication) id() machine.MessageID {
+	if r, ok := p.owner.(*relayedPublish); ok {
+		return r.id
+	}
+	return p.node.messageID(p.made)
+}
+
+func (p *publication) AppendTo(dst []byte) []byte {
+	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
+	dst = machine.AppendTargets(dst, p.targets)
+	return machine.AppendCompressed(dst, &p.message, p.body, p.id(), nil)
+}
+
+func (p *publication) Durable() bool { return true }
+
+// Wakes implements localengine.Waker.
+func (p *publication) Wakes() bool {
+	_, waits := p.owner.(*syncPublish)
+	return waits
+}
+
+// Patience implements storage.Impatient.
+func (p *publication) Patience() context.Context { return p.node.Guard.Shield(p.ctx) }
+
+func (p *publication) Done(a engine.Answer, err error) {
+	switch {
+	case err != nil || a.Code == machine.AnswerOK:
+		p.duplicate = err == nil && machine.IsDuplicate(a)
+		p.finish(err)
+	case a.Code == machine.AnswerFull:
+		t := &tally{p: p, left: 1}
+		p.tally.Store(t)
+		t.refusedBy(a)
+	default:
+		// The queues were deleted after routing. Routing again may block, so it must not run on the log's goroutine. The new goroutine ends
+		// when p is proposed or has its outcome.
+		go p.again()
+	}
+}
+
+// waitsWith returns the context that ends the waits of p at full queues. It is nil for PublishAsync and Relay, whose context counts only
+// until p is first proposed.
+func (p *publication) waitsWith() context.Context {
+	switch p.owner.(type) {
+	case *asyncPublish, *relayedPublish:
+		return nil
+	}
+	return p.ctx
+}
+
+// again routes and submits p once more. It copies body and headers, because the caller may reuse them as soon as it gives up.
+func (p *publication) again() {
+	p.ctx = p.waitsWith()
+	p.mu.Lock()
+	abandoned := p.abandoned.Load()
+	if !abandoned {
+		backend.CloneContent(&p.message)
+	}
+	p.mu.Unlock()
+	if abandoned {
+		p.finish(engine.ErrQueueGone) // the caller has given up
+		return
+	}
+	if p.node.Placement.MayLag() { // a stale topology would route it to the same deleted queues forever
+		if _, err := p.routeAgain(); err != nil {
+			p.finish(err)
+			return
+		}
+	}
+	p.submit()
+}
+
+// abandon returns body and headers to a caller that no longer waits for the outcome, and ends the waits at full queues. That may decide the
+// outcome before abandon returns: ErrQueueFull, joined with why.
+//
+// No waiter is missed: abandon sets the flag before it looks for waiters, and a waiter is listed before it reads the flag, so at least one
+// of them sees the other.
+func (p *publication) abandon(why error) {
+	p.mu.Lock()
+	p.abandoned.Store(true)
+	p.mu.Unlock()
+	t := p.tally.Load()
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	waiters := slices.Clone(t.waiters)
+	t.mu.Unlock()
+	for _, w := range waiters {
+		w.Leave(errtext.Errorf("%w: %w", backend.ErrQueueFull, why))
+	}
+}
+
+func (p *publication) finish(err error) {
+	n := p.node
+	if p.waitsForRoom {
+		p.waitsForRoom = false
+		n.Gate.FromFullQueue(p.cost())
+	} else {
+		n.Gate.Release(p.cost())
+	}
+	p.came()
+	if err == nil {
+		n.timeConfirm(n.published.Add(1), p.began)
+	} else {
+		err = p.describe(err)
+	}
+	backend.DropContent(&p.message)
+	p.ctx = nil
+	if p.tally.Load() != nil {
+		p.tally.Store(nil)
+	}
+	p.owner.published(p, err)
+}
+
+// came undoes approach: p now waits at a full queue, or will not have to.
+func (p *publication) came() {
+	if p.near {
+		p.near = false
+		p.node.Gate.Arrived(p.cost())
+	}
+}
+
+// cost returns the bytes that p counts against the in-flight limit.
+func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
+
+// describe counts p as failed, and adds its exchange and routing key to err.
+func (p *publication) describe(err error) error {
+	p.node.Meters.Failed.Add(1)
+	return backend.PublishError(&p.message, err)
+}
+
+// submit routes p and proposes it. Its owner gets the outcome, now or later.
+func (p *publication) submit() {
+	if r := p.aim(nil); r != nil {
+		p.proposeTo(r)
+	}
+}
+
+// proposeTo proposes p to the replica that has all its targets.
+func (p *publication) proposeTo(r *replica.Replica) {
+	c := r.Compress(p.message.Body)
+	p.body = c
+	err := r.Propose(p)
+	payload.Release(c) // not p.body: p may already have been reused
+	if err != nil {
+		p.proposed(err)
+	}
+}
+
+// aim routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out. To keep
+// the order of a batch, it submits before ahead of a fan-out or a wait.
+func (p *publication) aim(before *memoryRun) *replica.Replica {
+	var targets []machine.QueueID
+	var err error
+	behind := p.node.Placement.Behind() // then a queue could miss the message because its binding is not known here yet
+	if !behind {
+		targets, err = p.node.route(&p.message, p.id(), p.few[:0])
+	}
+	if behind || (len(targets) == 0 || p.message.NamesQueues()) && p.node.Placement.MayLag() {
+		before.submit()
+		targets, err = p.routeAgain()
+	}
+	if err == nil && len(targets) == 0 {
+		err = unroutableError(&p.message)
+		if err == nil {
+			p.node.countUnroutable(&p.message)
+			p.began = 0
+			p.finish(nil)
+			return nil
+		}
+	}
+	if err == nil {
+		p.at = p.node.Now()
+		p.targets = targets
+		p.began = cmp.Or(p.began, p.at)
+		var r, other *replica.Replica
+		r, err = p.node.Placement.Target(&p.message, targets[0])
+		for _, id := range targets[1:] {
+			other, _ = p.node.Placement.Target(&p.message, id)
+			if other != r {
+				before.submit()
+				p.submitLegs()
+				return nil
+			}
+		}
+		if err == nil {
+			return r
+		}
+		p.proposed(err)
+		return nil
+	}
+	p.finish(err)
+	return nil
+}
+
+func (p *publication) routeAgain() ([]machine.QueueID, error) {
+	ctx := context.Background() // nobody waits for p, so it may block until the node closes
+	if p.ctx != nil {
+		ctx = p.ctx
+	}
+	return p.node.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
+}
+
+// proposed handles the error of a proposal. After nil, Done has been or will be called.
+func (p *publication) proposed(err error) {
+	switch {
+	case errors.Is(err, engine.ErrQueueGone):
+		p.Done(engine.Answer{Code: machine.AnswerGone}, nil)
+	case err != nil:
+		p.finish(err)
+	}
+}
+
+// start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it submits the publications
+// in before, because they may be what fills the limit.
+func (p *publication) start(ctx context.Context, before *memoryRun) error {
+	if err := p.node.checkMessage(&p.message); err != nil {
+		return p.describe(err)
+	}
+	if err := ctx.Err(); err != nil {
+		return p.describe(err)
+	}
+	if err := p.node.needFields(ctx, &p.message); err != nil {
+		return p.describe(err)
+	}
+	if p.message.ID == "" {
+		p.made = p.node.made.Add(1)
+	}
+	p.began = 0
+	if p.node.Gate.Crowded() {
+		p.began = p.node.Now()
+		before.submit()
+		if r, ok := p.owner.(*relayedPublish); p.impatient || ok && !r.patient {
+			if p.approach(chans.Ended) != nil {
+				return backend.ErrWouldBlock
+			}
+		} else if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
+			return p.describe(err)
+		}
+	}
+	if !p.node.Gate.Enter(p.cost(), false) {
+		p.began = cmp.Or(p.began, p.node.Now())
+		before.submit()
+		// Without Shield, a panic in ctx would leave the waiter queued at the gate.
+		if err := p.acquire(p.node.Guard.Shield(ctx)); err != nil {
+			p.came()
+			if errors.Is(err, backend.ErrWouldBlock) {
+				return err
+			}
+			return p.describe(err)
+		}
+	}
+	p.node.startDelay(&p.message)
+	p.ctx = ctx
+	return nil
+}
+
+func (p *publication) acquire(ctx context.Context) error {
+	if p.impatient {
+		return p.node.Gate.AcquireUnlessFull(ctx, p.cost())
+	}
+	return p.node.Gate.Acquire(ctx, p.cost(), false)
+}
+
+// approach applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
+func (p *publication) approach(ctx context.Context) error {
+	// A routing error is ignored here; aim reports it.
+	targets, _ := p.node.route(&p.message, p.id(), nil)
+	for _, id := range targets {
+		if r := p.node.Placement.Of(id); r != nil {
+			near, err := r.Approach(ctx, id, p.cost())
+			p.near = near
+			if near || err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// startDelay sets DeliverAt from Delay. Delay stays set, so that a correction of the wall clock does not move that time.
+func (n *Node) startDelay(m *machine.Message) {
+	if m.Delay > 0 {
+		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
+	}
+}
+
+// timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
+func (n *Node) timeConfirm(number uint64, began machine.Instant) {
+	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
+		n.Meters.Confirms.Add(began, n.Now(), began, weight)
+	}
+}
+
+func (n *Node) messageID(number uint64) machine.MessageID {
+	return machine.MessageID{Instance: n.instance, Number: number}
+}

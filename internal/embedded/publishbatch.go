@@ -1,0 +1,155 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// publishBatch is the publisher of PublishBatch.
+type publishBatch struct {
+	items  []batchItem
+	left   atomic.Int64
+	failed atomic.Bool
+	done   chan struct{} // closed when left is 0
+}
+
+type batchItem struct {
+	pub     publication
+	outcome atomic.Pointer[error] // written once, before left is decremented; nil: not known yet
+}
+
+func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	_, errs := n.publishBatch(ctx, ms)
+	return errs
+}
+
+func (n *Node) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+	b, errs := n.publishBatch(ctx, ms)
+	all := make([]backend.Submitted, len(ms))
+	for i := range all {
+		p := &b.items[i].pub
+		all[i].Made = p.id()
+		if errs != nil && errs[i] != nil {
+			all[i].Err = errs[i]
+		} else {
+			all[i].Duplicate = p.duplicate // only a publication that has its outcome may be read
+		}
+	}
+	return all
+}
+
+func (n *Node) publishBatch(ctx context.Context, ms []machine.Message) (*publishBatch, []error) {
+	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
+	b.left.Store(int64(len(ms)))
+	var run memoryRun
+	for i := range ms {
+		p := &b.items[i].pub
+		p.node = n
+		p.owner = b
+		p.message = ms[i]
+		p.index = int32(i)
+		if err := p.start(ctx, &run); err != nil {
+			b.published(p, err)
+			continue
+		}
+		run.add(p)
+	}
+	run.submit()
+	_, known := chans.Await(ctx, b.done)
+	if known && !b.failed.Load() {
+		return b, nil
+	}
+	if !known {
+		for i := range b.items {
+			b.items[i].pub.abandon(ctx.Err())
+		}
+	}
+	return b, b.outcomes(ctx.Err())
+}
+
+// stored is the nil outcome that all stored messages point to.
+var stored error
+
+func (b *publishBatch) published(p *publication, err error) {
+	if err == nil {
+		b.items[p.index].outcome.Store(&stored)
+	} else {
+		refused := err // a copy, so that err does not escape to the heap in the usual case
+		b.items[p.index].outcome.Store(&refused)
+		b.failed.Store(true)
+	}
+	if b.left.Add(-1) == 0 {
+		close(b.done)
+	}
+}
+
+// outcomes returns a snapshot of the outcome of each message; outcomes that arrive later do not change it. For a message without an outcome
+// the error matches ErrUnknownOutcome and why.
+func (b *publishBatch) outcomes(why error) []error {
+	errs := make([]error, len(b.items))
+	for i := range errs {
+		if told := b.items[i].outcome.Load(); told != nil {
+			errs[i] = *told
+		} else {
+			errs[i] = backend.PublishError(&b.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
+		}
+	}
+	if cmp.Or(errs...) == nil {
+		return nil // the last outcome came just as the context ended
+	}
+	return errs
+}
+
+// memoryRun collects consecutive publications of a batch that go to the same in-memory log, to take its lock once for all of them.
+type memoryRun struct {
+	replica *replica.Replica
+	log     *localengine.MemoryLog // of replica; nil: the run is empty
+	ps      []engine.Proposal      // each a publication
+}
+
+// add routes p, and collects it if it goes to an in-memory log. Otherwise it proposes p at once, after the collected ones.
+func (r *memoryRun) add(p *publication) {
+	target := p.aim(r)
+	if target == nil {
+		return
+	}
+	log, _ := target.Log.(*localengine.MemoryLog)
+	if log != r.log {
+		r.submit()
+	}
+	if log == nil {
+		p.proposeTo(target)
+		return
+	}
+	r.replica = target
+	r.log = log
+	r.ps = append(r.ps, p)
+	if len(r.ps) == localengine.MemoryAtOnce {
+		r.submit()
+	}
+}
+
+// submit proposes the collected publications. c may be nil.
+func (r *memoryRun) submit() {
+	if r == nil || len(r.ps) == 0 {
+		return
+	}
+	if err := r.replica.OrGone(r.log.ProposeAll(r.ps)); err != nil {
+		for _, p := range r.ps {
+			if p, ok := p.(*publication); ok {
+				p.proposed(err)
+			}
+		}
+	}
+	r.log = nil
+	r.ps = r.ps[:0]
+}

@@ -1,0 +1,63 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
+	var purged atomic.Int64
+	err := n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+		a, err := q.replica.Purge(ctx, q.def.ID)
+		if err == nil && a.Code == machine.AnswerGone {
+			err = engine.ErrNotFound
+		}
+		if err != nil {
+			return err
+		}
+		beside, err := n.Placement.PurgeOverlay(ctx, q.def.ID)
+		purged.Add(int64(a.Code-machine.AnswerNumber) + int64(beside))
+		return err
+	})
+	return int(purged.Load()), err
+}
+
+func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
+	how := replica.Freeing // otherwise a paused queue could not be resumed and drained on a full disk
+	if paused {
+		how = replica.Durably
+	}
+	return n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+		id := q.def.ID
+		a, err := q.replica.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		if err == nil && a.Code == machine.AnswerGone {
+			err = engine.ErrNotFound
+		}
+		n.Placement.SyncOverlay(id)
+		q.replica.Finish(ctx, id)
+		return err
+	})
+}
+
+// changeAll calls change for a queue, or concurrently for all its shards. It returns the first error, which matches ErrUnknownOutcome if
+// another shard may have changed.
+func (n *Node) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
+	all, err := n.findAll(ctx, queue)
+	if err != nil {
+		return err
+	}
+	errs := n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
+	err = cmp.Or(errs...)
+	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, engine.ErrUnknownOutcome) }) {
+		return backend.HalfDone(err)
+	}
+	return err
+}

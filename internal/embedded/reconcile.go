@@ -1,0 +1,102 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
+	ds, err := n.checkReconcile(ctx, opts, ds)
+	if err != nil {
+		return done, err
+	}
+	cmd := machine.Reconcile{
+		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
+		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
+	}
+	encode := func(dst []byte, at machine.Instant) []byte {
+		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
+	}
+	// The dry run finds the long queues to prepare. The command decides again, and does whatever was not prepared itself.
+	planned, updated, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	if err != nil || opts.DryRun {
+		return planned, err
+	}
+	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
+	defer end()
+	if err != nil {
+		return done, err
+	}
+	cmd.InSteps = inSteps
+	before := n.Routes.Load()
+	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
+	answered := func(a engine.Answer) {
+		result, err := machine.DecodeReconciled(a.Data)
+		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
+		done.Differences = append(done.Differences, result.Differences...)
+		done.Newer = result.Newer
+	}
+	err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered)
+	if replica.RefusedForSpace(err) {
+		var newer uint64
+		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
+			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at machine.Instant) []byte {
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, rest)
+			}, answered)
+		})
+		done.Newer = max(done.Newer, newer)
+	}
+	if err != nil || done.Newer != 0 {
+		return done, err
+	}
+	n.scheduler.wait.declared(ds)
+	n.warnOfMissingDeadLetterTargets(before, ds)
+	if err := n.awaitUpdates(ctx, everUpdated(n.Routes.Load(), ds)); err != nil {
+		return done, backend.HalfDone(err)
+	}
+	return done, nil
+}
+
+// checkReconcile validates the call and returns the declarations for the command. It also brings this node's topology up to date.
+func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
+	err := n.CheckOpen()
+	if err == nil {
+		err = cmp.Or(ctx.Err(), n.Placement.Current(ctx))
+	}
+	if err == nil {
+		err = n.checkPlacement(ctx, ds)
+	}
+	if err == nil {
+		err = n.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
+	}
+	if err == nil && opts.Version != 0 {
+		err = n.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := n.Routes.Load()
+	keepCronSpelling(t, ds)
+	if err := n.checkSchedules(ds); err != nil {
+		return nil, err
+	}
+	return t.Distinct(ds)
+}
+
+// everUpdated returns the queues in ds that have ever been updated. A concurrent call may just have done that, and their replicas may not
+// have the new settings yet.
+func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
+	for _, d := range ds {
+		if q, ok := d.(machine.Settings); ok {
+			all = append(all, t.QueuesOf(q.Name)...)
+		}
+	}
+	return slices.DeleteFunc(all, func(def machine.QueueDef) bool { return t.Revision(def.ID) == 0 })
+}

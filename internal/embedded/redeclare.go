@@ -1,0 +1,79 @@
+package embedded
+
+import (
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+const (
+	// redeclareBytes is how much of the disk reserve redeclare may use until the log accepts a declaration again.
+	redeclareBytes = 256 << 10
+	// redeclareOverhead is the log space that one call takes in addition to its command.
+	redeclareOverhead = 256
+)
+
+// redeclare completes a call that was refused on a full disk, if the durable declarations already match ds. Programs make such calls at
+// every start, and could not drain the backlog if they failed. If anything durable would change, it returns refusal.
+//
+// Usually nothing is written. Otherwise send must propose, as replica.Freeing, a command that prunes nothing and has want.Version and the
+// declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in machine.Reconciled.
+func (n *Node) redeclare(
+	ctx context.Context, refusal error, want machine.Reconcile, ds []machine.Declaration, send func(rest []machine.Declaration) error,
+) (newer uint64, err error) {
+	if err := n.Placement.Current(ctx); err != nil {
+		return 0, err
+	}
+	rest, newer, err := n.missingTransient(refusal, want, ds)
+	if err != nil || newer != 0 {
+		return newer, err
+	}
+	t := n.Routes.Load()
+	for _, d := range ds {
+		if q, ok := d.(machine.Settings); ok && (q.Expires != 0 || q.EndsWithConsumers()) {
+			if _, exists := t.Named(q.Name); exists {
+				rest = append(rest, d)
+			}
+		}
+	}
+	raises := !t.Remembers(want.Version)
+	if raises || len(rest) > 0 {
+		if n.redeclared.Load() >= redeclareBytes {
+			return 0, refusal
+		}
+		n.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, n.opts.Limits, rest)) + redeclareOverhead))
+		if err := send(rest); err != nil {
+			return 0, err
+		}
+	}
+	if raises { // an older release of the program, on a node with free space, may have changed something before the version was stored
+		if _, _, err := n.missingTransient(refusal, want, ds); err != nil {
+			return 0, backend.HalfDone(err)
+		}
+	}
+	if n.Mode.AnyNode() { // another call may just have made the bindings
+		err = n.Mode.AwaitRoutes(ctx, t.Reroutes)
+	}
+	return 0, err
+}
+
+// missingTransient returns the transient queues and their bindings that want would create. It returns refusal if want would do more.
+func (n *Node) missingTransient(
+	refusal error, want machine.Reconcile, ds []machine.Declaration,
+) (missing []machine.Declaration, newer uint64, err error) {
+	cmd := want.AppendTo(nil, 0, n.Mode.Session(), n.opts.Limits, ds)
+	planned, _, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, cmd))
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, d := range planned.Differences {
+		missing = append(missing, d.Declaration)
+	}
+	alters := slices.ContainsFunc(planned.Differences, func(d machine.Difference) bool { return d.Kind != machine.Created })
+	if alters || len(missing) > 0 && !n.Routes.Load().Passing(missing) {
+		return nil, 0, refusal
+	}
+	return missing, planned.Newer, nil
+}

@@ -1,0 +1,166 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// replayMove is the move of one dead letter back to the queue where it died.
+type replayMove struct {
+	backend.Revision
+	node     *Node
+	source   *replica.Replica
+	call     *replica.PendingCall // not nil while the answer is outstanding
+	progress string               // encoded
+	outcome  *backend.ReplayOutcome
+}
+
+// Replay proposes all moves before it waits for the first, so that they share an fsync.
+func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
+	outcomes = make([]backend.ReplayOutcome, len(revisions))
+	moves := make([]replayMove, len(revisions))
+	for i := 0; i < len(moves) && err == nil; i++ {
+		moves[i] = replayMove{Revision: revisions[i], node: n, outcome: &outcomes[i]}
+		err = ctx.Err()
+		if err == nil {
+			err = moves[i].start(ctx)
+		}
+	}
+	for i := range moves { // also after an error, because these messages may have moved
+		switch failed := moves[i].wait(ctx); {
+		case err == nil:
+			err = failed
+		case errors.Is(failed, engine.ErrUnknownOutcome):
+			err = backend.HalfDone(err)
+		}
+	}
+	return outcomes, err
+}
+
+// start proposes the move. If the target is in another log it also completes the move.
+func (m *replayMove) start(ctx context.Context) (err error) {
+	var target machine.QueueID
+	var there *replica.Replica
+	back := machine.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
+	if found, _ := m.node.Routes.Load().RouteMessage(&back); len(found) == 1 {
+		there = m.node.Placement.Of(found[0])
+		target = found[0]
+	}
+	if there == nil {
+		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
+	}
+	m.source, err = m.node.holderOf(m.Locator)
+	if err != nil {
+		return err
+	}
+	now, err := m.source.Locate(ctx, m.QueueID, m.Position)
+	if err != nil && !errors.Is(err, engine.ErrNotFound) && !errors.Is(err, engine.ErrQueueGone) { // the move itself finds those out
+		return err
+	}
+	m.progress = now.Progress
+	body := there.Compress(m.Message.Body)
+	defer payload.Release(body)
+	if m.source != there {
+		return m.copyTo(ctx, there, target, body)
+	}
+	c := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplay, Ref: m.Ref}
+	m.call, err = m.source.Begin(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+		return m.appendMessage(machine.AppendTargets(c.AppendTo(dst, at), []machine.QueueID{target}), body)
+	})
+	return err
+}
+
+// appendMessage appends the message as it was before it died.
+func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte {
+	before := m.Message
+	before.Exchange = m.Deaths[0].Exchange
+	before.RoutingKey = m.Deaths[0].RoutingKey
+	before.DeliverAt = time.Time{}
+	return machine.AppendResumed(dst, &before, body, machine.MessageID{}, m.Deaths, m.progress)
+}
+
+// wait returns when no answer is outstanding.
+func (m *replayMove) wait(ctx context.Context) error {
+	for m.call != nil {
+		a, err := m.call.Wait()
+		m.call = nil
+		if err == nil {
+			err = m.answered(ctx, a)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// answered sets the outcome, or starts again if the message was edited after it was read.
+func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
+	switch a.Code {
+	case machine.AnswerOK:
+		m.outcome.Moved = true
+	case machine.AnswerAbsent, machine.AnswerNotWaiting:
+		m.outcome.Skipped = true
+	case machine.AnswerStale:
+		return m.again(ctx)
+	case machine.AnswerFull:
+		m.outcome.Failure = m.node.fullError(a)
+	default:
+		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.Deaths[0].Queue, engine.ErrQueueGone)
+	}
+	return nil
+}
+
+// again rereads a message that has changed, and restarts its move.
+func (m *replayMove) again(ctx context.Context) error {
+	now, err := m.node.Peek(ctx, m.Locator)
+	switch {
+	case errors.Is(err, engine.ErrNotFound):
+		m.outcome.Skipped = true
+	case err != nil:
+		return err
+	case now.Err != nil:
+		m.outcome.Failure = errtext.Errorf("message %d: %w", now.Position.Number(), now.Err)
+	default:
+		m.Position = now.Position
+		m.Ref = now.Entry.Ref
+		m.Message = now.Message
+		m.Deaths = now.Deaths
+		return m.start(ctx)
+	}
+	return nil
+}
+
+// copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
+// message in both queues.
+func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target machine.QueueID, body *machine.Compressed) error {
+	if now, err := m.source.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target cannot check this
+		return m.again(ctx)
+	}
+	debt := machine.ReplayDebt(m.QueueID, m.Position.Number(), m.Ref)
+	a, err := m.source.Transfer(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
+	switch {
+	case errors.Is(err, replica.ErrPaid):
+		return m.again(ctx)
+	case err != nil:
+		return err
+	case a.Code != machine.AnswerOK:
+		return m.answered(ctx, a)
+	}
+	remove := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplayed}
+	a, err = m.source.Call(ctx, replica.Freeing, remove.AppendTo)
+	if err != nil {
+		return backend.HalfDone(err)
+	}
+	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.node.Mode.AnyNode() // another Replay has made the same copy, and counts it
+	m.outcome.Moved = !m.outcome.Skipped
+	return nil
+}

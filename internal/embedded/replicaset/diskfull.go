@@ -1,0 +1,40 @@
+package replicaset
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+func (m *membership) Scarce() bool {
+	node, ok := m.node.(engine.Limited)
+	return ok && node.Scarce()
+}
+
+func (m *membership) Degraded() error {
+	if node, ok := m.node.(engine.Limited); ok {
+		return node.Degraded()
+	}
+	return nil
+}
+
+func (m *membership) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+	if _, limited := m.node.(engine.Limited); !limited {
+		return wait(ctx)
+	}
+	for ctx = m.env.Guard.Shield(ctx); ; {
+		try, cancel := context.WithCancel(ctx)
+		stop := m.env.Clock.AfterFunc(m.node.Lease(), cancel)
+		err := wait(try)
+		late := try.Err() != nil
+		stop()
+		cancel()
+		if err == nil || !late || ctx.Err() != nil {
+			return err
+		}
+		if full := m.Degraded(); full != nil {
+			return errtext.Errorf("%w: %w", engine.ErrNoQuorum, full)
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package replicaset
+
+import (
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// A cluster starts a feature by a command in the metadata group, which its leader proposes once the engine says that all members agree. The
+// leaders of the other groups follow the metadata group and ask no member. So a feature holds while members are down, and in groups that
+// are created later.
+
+func (m *membership) SetRules(r *replica.Replica) {
+	founds := false
+	r.Look(func(state *machine.Machine) { founds = r == m.p.First && !state.Opened() })
+	if founds && m.upgrader != nil {
+		m.upgrader.Found(m.env.Over)
+	}
+	m.raiseRules(r)
+}
+
+// raiseRules proposes newer rules for a replica that is led here, if the cluster allows them.
+func (m *membership) raiseRules(r *replica.Replica) {
+	switch have := r.Rules(); {
+	case have == machine.RulesLatest:
+	case r != m.p.First:
+		m.leaderOnly.SetRules(r)
+	default:
+		if want := machine.RulesOf(m.agreed()); want > have {
+			r.SetRules(want)
+		}
+	}
+}
+
+// Need waits until the cluster has started f. It fails at once if a member lacks f.
+func (m *membership) Need(ctx context.Context, f engine.Feature, field string) error {
+	ctx = m.env.Guard.Shield(ctx)
+	for current := false; ; current = true {
+		var started bool
+		changed := m.p.First.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
+		switch {
+		case started:
+			return m.Enter(ctx)
+		case m.upgrader == nil && f == engine.FeatureAnyNode:
+			return engine.Invalid(field, "is refused while the cluster still needs Config.Upgraded")
+		case m.upgrader == nil:
+			return cannotStart(f, field)
+		case !current: // this node may only lag
+			if err := m.p.Current(ctx); err != nil {
+				return err
+			}
+			continue
+		}
+		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
+			return &engine.FeatureError{Field: field, Feature: f, Members: lacking}
+		}
+		pause, end := m.withTimeout(machine.Instant(tickInterval)) // a member may go down before the others have agreed
+		select {
+		case <-changed:
+		case <-pause.Done():
+		case <-ctx.Done():
+		}
+		end()
+		switch {
+		case m.env.Over.Err() != nil:
+			return engine.ErrClosed
+		case ctx.Err() != nil:
+			return errtext.Errorf("%w: %s waits for the cluster to start the feature %s: %w", engine.ErrNoQuorum, field, f, ctx.Err())
+		}
+	}
+}
+
+// agreed returns the features that the leader of the metadata group may start.
+func (m *membership) agreed() []engine.Feature {
+	if m.upgrader == nil {
+		return nil
+	}
+	return m.upgrader.Agree()
+}

@@ -1,0 +1,98 @@
+package replicaset
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// leaderOnly is the mode in which only a queue's leader takes calls for it, and consumers end when the leader changes. On its own it serves
+// only third-party engines, and clusters from before engine.FeatureAnyNode until they are upgraded. The other modes embed it for its
+// defaults.
+type leaderOnly struct {
+	env *replica.Env
+	p   *Placement
+	id  machine.SessionID
+}
+
+func (*leaderOnly) Alone() bool                      { return false }
+func (*leaderOnly) AnyNode() bool                    { return false }
+func (*leaderOnly) SyncsFirst() bool                 { return false }
+func (*leaderOnly) start()                           {}
+func (*leaderOnly) stop()                            {}
+func (*leaderOnly) HandOver()                        {}
+func (*leaderOnly) Enter(context.Context) error      { return nil }
+func (*leaderOnly) AwaitEntry(context.Context) error { return nil }
+func (*leaderOnly) Waits() bool                      { return false }
+func (*leaderOnly) unsure() bool                     { return false }
+
+func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
+func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
+func (*leaderOnly) Applied(*machine.Machine, []engine.Entry, bool) bool { return false }
+func (*leaderOnly) IsNew(cmd []byte) bool                               { return cmd == nil }
+func (*leaderOnly) Leave(r *replica.Replica)                            { r.EndSession() }
+
+func (m *leaderOnly) Session() machine.SessionID                      { return m.id }
+func (*leaderOnly) NewConsumer(r *replica.Replica) machine.ConsumerID { return r.NextConsumer() }
+func (*leaderOnly) NodeSession() uint32                               { return 0 }
+func (*leaderOnly) Lifetime(machine.ConsumerID) context.Context       { return context.Background() }
+func (*leaderOnly) Holds(machine.ConsumerID, machine.Instant) bool    { return true }
+
+func (*leaderOnly) Grouping() machine.Grouping                { return machine.Grouping{} }
+func (*leaderOnly) Ascertain(look func() error) error         { return look() }
+func (*leaderOnly) confirmRoutes(uint64)                      {}
+func (*leaderOnly) AwaitRoutes(context.Context, uint64) error { return nil }
+
+func (*leaderOnly) Scarce() bool    { return false }
+func (*leaderOnly) Degraded() error { return nil }
+func (*leaderOnly) Foresee(int64)   {}
+
+func (*leaderOnly) Report(*backend.Stats, machine.Instant)       {}
+func (*leaderOnly) Locate(*replica.Replica, *backend.QueueStats) {}
+func (*leaderOnly) Traits() backend.Traits                       { return backend.Traits{} }
+
+func (m *leaderOnly) Health() backend.Health {
+	var r engine.Report
+	if monitor, ok := m.p.engine.(engine.Monitor); ok {
+		r = monitor.Report()
+	}
+	return backend.Health{
+		Live: true, Ready: r.NotReady == "", SafeToStop: r.NotSafeToStop == "", WhyNotReady: r.NotReady, WhyNotSafe: r.NotSafeToStop,
+	}
+}
+
+func (*leaderOnly) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+	return wait(ctx)
+}
+
+// awaitServing fails only with ctx, since this node may lead later or never.
+func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
+	if err := r.Serves(ctx); err != nil && ctx.Err() != nil {
+		return err
+	}
+	return nil
+}
+
+// SetRules copies the rules of the first replica to the others. It never raises those of the first, because a node of an earlier release
+// would stop at that command.
+func (m *leaderOnly) SetRules(r *replica.Replica) {
+	if want := m.p.First.Rules(); r != m.p.First && want > r.Rules() {
+		r.SetRules(want)
+	}
+}
+
+func (m *leaderOnly) Need(_ context.Context, f engine.Feature, field string) error {
+	if f == engine.FeatureAnyNode || slices.Contains(m.p.First.Features(), f) {
+		return nil
+	}
+	return cannotStart(f, field)
+}
+
+func cannotStart(f engine.Feature, field string) error {
+	return engine.Invalid(field, "needs the feature %s, which this Engine cannot start; use a newer module replicate", f)
+}

@@ -1,0 +1,179 @@
+package replicaset
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// membership is the mode of a cluster node. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode. session.go
+// describes the node's session, and time.go the cluster time.
+type membership struct {
+	leaderOnly
+	node     engine.Member   // fixed, as are all fields above listening
+	upgrader engine.Upgrader // node, if it is one; else nil
+	started  machine.Instant // on the scale of Clock.Own
+	done     chan struct{}   // closed when run has returned; nil: it was not started
+	wakeup   chan struct{}   // capacity 1; sent by wake, received by run
+	live     chan struct{}   // closed, under the first replica's lock, when its log has the time of a running cluster
+
+	listening atomic.Bool   // the first replica has caught up, so further commands are recent
+	running   atomic.Bool   // a recent command came from a node that knows the time
+	ticks     atomic.Uint64 // number of recent commands that carried a time
+	doubted   atomic.Uint32 // a session whose lease Holds has found expired
+	ready     atomic.Bool   // calls need not wait, see AwaitEntry
+	knowsTime atomic.Bool   // this node has learned the cluster time since it started
+	anyNode   atomic.Bool   // all nodes take calls
+	until     atomic.Int64  // when the lease stops being trusted, on the scale of leaseNow
+
+	traffic   traffic
+	rules     machine.Rules              // of the metadata group, as Applied last saw them; guarded by its lock
+	audited   map[uint64]machine.Receipt // by replica: where dropReceipts goes on; owned by the goroutine of audit
+	auditing  sync.WaitGroup             // that goroutine
+	audits    atomic.Bool                // it is running
+	mu        invariant.Mutex            // guards below; a leaf
+	changed   chan struct{}              // closed and replaced when ready changes
+	joined    uint32                     // the session; 0: none
+	consumers uint32                     // ids issued in the session
+	life      context.Context            // ends with the session; nil before the first
+	end       context.CancelFunc
+}
+
+const (
+	tickInterval = time.Second // between two ticks of the metadata group
+	renewAfter   = 5           // a lease is renewed when a fifth of it has passed
+)
+
+func newMembership(base leaderOnly, node engine.Member) *membership {
+	m := &membership{
+		leaderOnly: base, node: node, started: base.env.Clock.Own(), audited: map[uint64]machine.Receipt{},
+		wakeup: make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
+	}
+	m.upgrader, _ = node.(engine.Upgrader)
+	return m
+}
+
+func (m *membership) AnyNode() bool  { return m.anyNode.Load() }
+func (*membership) SyncsFirst() bool { return true }
+
+func (m *membership) Traits() backend.Traits {
+	return backend.Traits{Waits: true, Resumes: m.anyNode.Load()}
+}
+
+// awaitServing does not wait, because serving needs a quorum.
+func (*membership) awaitServing(context.Context, *replica.Replica) error { return nil }
+
+// IsNew goes by the time of cmd, because a node replays its logs after they are open.
+func (m *membership) IsNew(cmd []byte) bool {
+	return cmd != nil && machine.TimeOf(cmd) >= m.started+m.env.Clock.Skew()
+}
+
+// Lease is nonzero for a new cluster, and for an old one as soon as all its members support engine.FeatureAnyNode.
+func (m *membership) Lease(number uint64, state *machine.Machine) time.Duration {
+	anyNode := m.anyNode.Load()
+	if number == 1 {
+		anyNode = state.Shared || !state.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
+	}
+	if !anyNode {
+		return 0
+	}
+	return m.node.Lease()
+}
+
+func (m *membership) Grouping() (g machine.Grouping) {
+	if !m.anyNode.Load() || !m.p.Separate {
+		return g
+	}
+	g.Most = m.node.Groups()
+	if m.p.First.Rules() >= machine.RulesPlacement {
+		g.Replicas, _ = m.p.replicas()
+	}
+	for _, r := range m.p.All() {
+		load, _ := m.progress(r)
+		if _, stalled := m.p.hosts(r); stalled {
+			load = machine.Stalled
+		}
+		if r.IsGroup && load >= 1 {
+			g.Loads = append(g.Loads, machine.Load{Group: r.Number, Commands: uint32(load)})
+		}
+	}
+	return g
+}
+
+func (m *membership) HandOver() {
+	if node, ok := m.node.(engine.Balancer); ok {
+		node.HandOver()
+	}
+}
+
+func (m *membership) Enter(ctx context.Context) error {
+	if !m.Waits() {
+		return nil
+	}
+	return m.UnlessDegraded(ctx, m.AwaitEntry)
+}
+
+// AwaitEntry returns when this node knows whether all nodes take calls and, if so, has a session. Without a quorum it waits until ctx ends.
+func (m *membership) AwaitEntry(ctx context.Context) error {
+	for !m.ready.Load() {
+		m.mu.Lock()
+		changed, ready := m.changed, m.ready.Load()
+		m.mu.Unlock()
+		if ready {
+			break
+		}
+		select {
+		case <-changed:
+		case <-m.env.Over.Done():
+			return engine.ErrClosed
+		case <-ctx.Done():
+			if full := m.Degraded(); full != nil {
+				return errtext.Errorf("%w: %w: %w", engine.ErrNoQuorum, full, ctx.Err())
+			}
+			return errtext.Errorf("%w: %w", engine.ErrNoQuorum, ctx.Err())
+		}
+	}
+	return nil
+}
+
+func (m *membership) Waits() bool { return !m.ready.Load() }
+
+func (m *membership) setReady(ready bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ready.Store(ready)
+	close(m.changed)
+	m.changed = make(chan struct{})
+}
+
+func (m *membership) wake() {
+	chans.Notify(m.wakeup)
+}
+
+// sleep waits for d or until wake. It returns false if the broker is closing.
+func (m *membership) sleep(d time.Duration) bool {
+	ctx, end := m.withTimeout(machine.Instant(d))
+	defer end()
+	select {
+	case <-ctx.Done():
+	case <-m.wakeup:
+	}
+	return m.env.Over.Err() == nil
+}
+
+// withTimeout returns a context that ends after d on the broker's clock, or when the broker closes.
+func (m *membership) withTimeout(d machine.Instant) (ctx context.Context, end func()) {
+	ctx, cancel := context.WithCancel(m.env.Over)
+	stop := m.env.Clock.AfterFunc(time.Duration(d), cancel)
+	return ctx, func() { stop(); cancel() }
+}

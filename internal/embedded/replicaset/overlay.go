@@ -1,0 +1,135 @@
+package replicaset
+
+import (
+	"context"
+	"maps"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// replicasByQueue is immutable once it is stored, so readers need no lock.
+type replicasByQueue map[machine.QueueID]*replica.Replica
+
+// overlays are the open overlays. An overlay is a replica in memory that holds the transient messages of a durable queue, whose own replica
+// is its base.
+type overlays struct {
+	open atomic.Pointer[replicasByQueue] // nil: none. Stored under mu
+	mu   invariant.Mutex                 // taken after the lock of a base, and before that of an overlay
+}
+
+func (o *overlays) load() replicasByQueue {
+	if open := o.open.Load(); open != nil {
+		return *open
+	}
+	return nil
+}
+
+// FitsOverlay reports whether the transient message m may go to the queue's overlay. It may not if a setting spans all messages of the
+// queue.
+func FitsOverlay(d *machine.QueueDef, m *machine.Message) bool {
+	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
+		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
+		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0
+}
+
+// Overlay returns the overlay of a queue, or nil if it is not open.
+func (p *Placement) Overlay(id machine.QueueID) *replica.Replica {
+	return p.overlays.load()[id]
+}
+
+// openOverlay returns the overlay of a queue, and opens it if necessary.
+func (p *Placement) openOverlay(def machine.QueueDef, base *replica.Replica) (*replica.Replica, error) {
+	if r := p.Overlay(def.ID); r != nil {
+		return r, nil
+	}
+	r, made, err := p.makeOverlay(def, base)
+	if err != nil || !made {
+		return r, err
+	}
+	p.SyncOverlay(def.ID)
+	// Later subscriptions find the overlay by themselves, and earlier ones are found here.
+	for _, sub := range base.Subscriptions(def.ID) {
+		sub.MergeWith(r)
+	}
+	return r, nil
+}
+
+func (p *Placement) makeOverlay(def machine.QueueDef, base *replica.Replica) (r *replica.Replica, made bool, err error) {
+	p.overlays.mu.Lock()
+	defer p.overlays.mu.Unlock()
+	open := p.overlays.load()
+	if r := open[def.ID]; r != nil {
+		return r, false, nil
+	}
+	// closeOverlays is called after these conditions have changed, and waits for mu.
+	switch _, ok := p.env.Routes.Load().QueueByID(def.ID); {
+	case p.env.Closing.Load():
+		return nil, false, engine.ErrClosed
+	case !ok:
+		return nil, false, engine.ErrQueueGone
+	case !base.IsLeader():
+		return nil, false, p.env.LostLog
+	}
+	r = replica.OpenInMemory(p.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), backend.TransientSeq+1), base)
+	now := make(replicasByQueue, len(open)+1)
+	maps.Copy(now, open)
+	now[def.ID] = r
+	p.overlays.open.Store(&now)
+	return r, true, nil
+}
+
+// closeOverlays closes the overlays for which gone returns true.
+func (p *Placement) closeOverlays(why error, gone func(id machine.QueueID, r *replica.Replica) bool) {
+	p.overlays.mu.Lock()
+	defer p.overlays.mu.Unlock()
+	before := p.overlays.open.Load()
+	if before == nil {
+		return
+	}
+	stay := make(replicasByQueue, len(*before))
+	for id, r := range *before {
+		if gone(id, r) {
+			p.closeReplica(r, why)
+		} else {
+			stay[id] = r
+		}
+	}
+	if len(stay) < len(*before) {
+		p.overlays.open.Store(&stay)
+	}
+}
+
+// closeOverlaysBut closes the overlays of queues that are not in t. The broker must already route by t.
+func (p *Placement) closeOverlaysBut(t *machine.Topology) {
+	p.closeOverlays(engine.ErrQueueGone, func(id machine.QueueID, _ *replica.Replica) bool {
+		_, ok := t.QueueByID(id)
+		return !ok
+	})
+}
+
+// SyncOverlay copies the settings of a queue, and whether it is paused, to its overlay. It is called whenever one of them may have changed,
+// and may be called concurrently.
+func (p *Placement) SyncOverlay(id machine.QueueID) {
+	if r := p.Overlay(id); r != nil {
+		r.FollowBase(id)
+	}
+}
+
+// PurgeOverlay purges the overlay of a queue, and returns the number of removed messages.
+func (p *Placement) PurgeOverlay(ctx context.Context, id machine.QueueID) (int, error) {
+	r := p.Overlay(id)
+	if r == nil {
+		return 0, nil
+	}
+	a, err := r.Purge(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	invariant.Check(a.Code >= machine.AnswerNumber, "an overlay does not know its queue")
+	return int(a.Code - machine.AnswerNumber), nil
+}

@@ -1,0 +1,52 @@
+package replicaset
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (m *membership) confirmRoutes(reroutes uint64) {
+	// An error means that the log is closed, or that this node has yet to join, which confirms the routes too.
+	_ = m.p.First.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+}
+
+// AwaitRoutes waits for every node with a session. A dead node keeps its session until its lease expires.
+func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
+	if err := m.UnlessDegraded(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
+		return backend.HalfDone(err)
+	}
+	return nil
+}
+
+func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
+	for first := m.p.First; ; {
+		var done bool
+		changed := first.Look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
+		if done {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-m.env.Over.Done():
+			return engine.ErrClosed
+		case <-ctx.Done():
+			return errtext.Errorf("%w: the change is stored, but not all nodes route by it yet: %w", engine.ErrUnknownOutcome, ctx.Err())
+		}
+	}
+}
+
+// confirmEarly keeps a lagging replica from blocking binding changes on other nodes. due is the result of the previous call. If the broker
+// does not route by it yet, this node confirms it anyway, and its own publishes wait instead.
+func (p *Placement) confirmEarly(due uint64) (next uint64) {
+	if due > p.env.Routes.Load().Reroutes {
+		p.requireNewest()
+		p.Mode.confirmRoutes(due)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.newest.Reroutes
+}

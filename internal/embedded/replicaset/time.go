@@ -1,0 +1,145 @@
+package replicaset
+
+import (
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// The time of a cluster is in the log of its metadata group, whose leader proposes a tick each second. Every node derives from those how
+// far its own clock is off, so the wall clock of one node moves no deadline. Without a leader the time in the log stands still. A leader
+// that has just started therefore takes the time from the nodes that stayed up.
+
+// takeTime adopts the cluster time.
+func (m *membership) takeTime() {
+	m.p.First.Look(func(state *machine.Machine) {
+		if !m.p.First.LeadingLocked() {
+			m.env.Clock.Follow(state.Now-state.Ahead, true)
+		}
+		m.knowsTime.Store(true)
+	})
+}
+
+// reportAfter is how far the time in the log must lag a node's time to show that ticks are missing.
+const reportAfter = machine.Instant(tickInterval * 3 / 2)
+
+// reportTime proposes this node's time (local clock + skew) if the log lags it, and reports whether it did. It is called right after an
+// answer, because a report that waited for a quorum would be stale. A clock without a monotonic reading may have been set meanwhile, so it
+// reports nothing.
+func (m *membership) reportTime(skew machine.Instant) bool {
+	r, k := m.p.First, m.env.Clock
+	if !m.knowsTime.Load() || !k.Corrects() || r.IsLeader() {
+		return false
+	}
+	now, behind := k.Own()+skew, machine.Instant(0)
+	r.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
+	return behind > reportAfter && r.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
+}
+
+func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
+	if rules := state.Rules(); rules != m.rules {
+		m.rules = rules
+		changed = true
+		m.wake() // the groups that are led here follow
+	}
+	if !m.anyNode.Load() {
+		m.anyNode.Store(state.Shared)
+		m.wake()
+	}
+	if state.Shared && !leading {
+		m.env.Clock.Follow(state.Now-state.Ahead, m.ready.Load())
+	}
+	if state.Shared && leading {
+		// A deposed leader may first apply a tick that has waited for a quorum. As its only sample, that would set its time back.
+		m.env.Clock.Follow(m.env.Clock.Now(), false)
+	}
+	if state.Shared && m.listening.Load() {
+		changed = changed || !m.isLive() // for findTime
+		m.listen(entries, m.p.First.IsLeader() && !leading)
+	}
+	return changed
+}
+
+// listen looks for the time of a running cluster in the commands of the metadata group. If this node was just elected, a command may have
+// waited for a leader since an outage began, and only reports count.
+func (m *membership) listen(entries []engine.Entry, elected bool) {
+	for i := range entries {
+		cmd := entries[i].Cmd
+		if machine.KnowsTime(cmd) {
+			m.running.Store(true)
+		}
+		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.knowsTime.Load() {
+			m.env.Clock.Follow(now, true)
+			m.knowsTime.Store(true)
+		}
+		if elected || !machine.CarriesTime(cmd) {
+			continue
+		}
+		m.ticks.Add(1)
+		if !m.isLive() {
+			close(m.live)
+		} else if m.Waits() {
+			m.wake() // for join
+		}
+	}
+}
+
+// BeforeLead makes a new leader wait until it knows the time, which goes into each of its commands.
+func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait func() bool) {
+	if number != 1 {
+		if !m.Waits() {
+			return nil
+		}
+		return func() bool { return m.AwaitEntry(context.Background()) == nil }
+	}
+	m.listening.Store(true)
+	if !state.Shared || m.knowsTime.Load() {
+		return nil
+	}
+	sessions := state.SessionsBeside(m.node.Node())
+	return func() bool { return m.findTime(sessions) }
+}
+
+// findTime sets the time of a node that is elected leader of the metadata group right after its start. It returns false if the broker
+// closes.
+//
+// If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Earlier releases send no
+// report, and then the time in the log has to do. If all nodes were down, the time comes from the wall clock. That is assumed once the
+// given sessions have ended or been silent for too long, and at once if the wall clock is close to the time in the log.
+func (m *membership) findTime(sessions []uint32) bool {
+	r, k := m.p.First, m.env.Clock
+	ctx, end := m.withTimeout(m.trustPeriod())
+	defer end()
+	for m.env.Over.Err() == nil {
+		set, found := k.Correction(), true
+		changed := r.Look(func(state *machine.Machine) {
+			now := k.Now()
+			ahead := state.Resume(now, set, k.Corrects()).Ahead
+			sessions = slices.DeleteFunc(sessions, state.Over)
+			switch {
+			case m.knowsTime.Load() || !r.IsLeader():
+			case m.isLive(), m.running.Load() && ctx.Err() != nil:
+				k.Follow(state.Now-state.Ahead, true)
+				m.knowsTime.Store(true)
+			case now+ahead-state.Now <= m.trustPeriod()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
+				k.SetSkew(ahead - state.Ahead + k.Skew())
+				m.knowsTime.Store(true)
+			default:
+				found = false
+			}
+		})
+		if found {
+			return true
+		}
+		chans.Await(ctx, changed)
+	}
+	return false
+}
+
+func (m *membership) isLive() bool {
+	_, live := chans.Await(chans.Ended, m.live)
+	return live
+}

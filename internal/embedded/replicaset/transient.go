@@ -1,0 +1,66 @@
+package replicaset
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// transientQueues are the replicas of the transient queues. A program may have one for each request, so a change costs the same however
+// many there are. Changes are made under the lock of the first replica, and reads take no lock.
+type transientQueues struct {
+	byQueue sync.Map // from machine.QueueID to *replica.Replica
+	count   atomic.Int64
+	newest  machine.QueueID // the last queue that was added
+}
+
+// of returns the replica of a queue, or nil if that is not transient.
+func (t *transientQueues) of(id machine.QueueID) *replica.Replica {
+	if t.count.Load() == 0 {
+		return nil
+	}
+	found, _ := t.byQueue.Load(id)
+	r, _ := found.(*replica.Replica)
+	return r
+}
+
+func (t *transientQueues) all(yield func(machine.QueueID, *replica.Replica) bool) {
+	t.byQueue.Range(func(key, value any) bool {
+		id, _ := key.(machine.QueueID) // it holds nothing else
+		r, _ := value.(*replica.Replica)
+		return yield(id, r)
+	})
+}
+
+// followTransient opens a replica for each new transient queue of t, and closes those of deleted queues. It is called under the lock of the
+// first replica, or before anything runs.
+func (p *Placement) followTransient(t *machine.Topology) {
+	if !p.First.IsOpen() {
+		return // the log is being replayed, and this queue ended with an earlier process
+	}
+	open := &p.transientQueues
+	newer, count := t.TransientsAfter(open.newest)
+	for _, def := range newer {
+		open.byQueue.Store(def.ID, replica.OpenInMemory(p.env, def.ID, machine.NewQueueMachine(def, 1), nil))
+		open.count.Add(1)
+		open.newest = def.ID
+	}
+	end := func(id machine.QueueID) {
+		if r := open.of(id); r != nil && t.Deleted(id) {
+			p.closeReplica(r, engine.ErrQueueGone)
+			open.byQueue.Delete(id)
+			open.count.Add(-1)
+		}
+	}
+	for _, id := range t.EndedTransients() {
+		end(id)
+	}
+	if open.count.Load() > int64(count) { // one command has made several changes
+		for id := range open.all {
+			end(id)
+		}
+	}
+}

@@ -1,0 +1,41 @@
+package replicaset
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// followUngrouped opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
+// clusters that declared queues before they shared Raft groups, and third-party engines.
+func (p *Placement) followUngrouped(ctx context.Context, t *machine.Topology) (failed error) {
+	p.mu.Lock()
+	var gone []*replica.Replica
+	for id, r := range p.queues {
+		if !r.IsGroup && t.Deleted(id) {
+			gone = append(gone, r)
+			delete(p.queues, id)
+			delete(p.numbers, r.Number)
+		}
+	}
+	p.mu.Unlock()
+	for _, r := range gone {
+		failed = errors.Join(failed, r.Close(engine.ErrQueueGone))
+	}
+	for def := range t.Queues {
+		if p.Of(def.ID) != nil || t.Group(def.ID) != 0 {
+			continue
+		}
+		first := machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}
+		if err := p.open(ctx, machine.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
+			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
+			continue
+		}
+		p.put(machine.OwnLog(def.ID), def.ID)
+	}
+	return failed
+}

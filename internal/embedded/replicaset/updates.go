@@ -1,0 +1,108 @@
+package replicaset
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// PrepareUpdates prepares queues and their overlays for defs, whose defaults are filled in. inSteps goes into the command. The caller must
+// call end, also after an error.
+func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
+	var ends []func()
+	end = func() {
+		for _, end := range ends {
+			end()
+		}
+	}
+	wanted := map[*replica.Replica][]machine.QueueDef{}
+	for _, def := range defs {
+		if r := p.Of(def.ID); r != nil {
+			wanted[r] = append(wanted[r], def)
+		}
+		if r := p.Overlay(def.ID); r != nil {
+			wanted[r] = append(wanted[r], replica.OverlaySettings(def))
+		}
+	}
+	// A replica prepares for one call at a time, so all calls must take them in one order.
+	for _, r := range slices.SortedFunc(maps.Keys(wanted), func(a, b *replica.Replica) int { return cmp.Compare(a.Number, b.Number) }) {
+		endOne, err := r.PrepareUpdates(ctx, wanted[r])
+		ends = append(ends, endOne)
+		if err != nil {
+			return end, false, err
+		}
+	}
+	return end, slices.ContainsFunc(defs, p.First.EvictsMany), nil
+}
+
+// SendUpdate sends the current definition of a queue to its replica, if that is led here, and waits for the answer.
+func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, err error) {
+	t := p.env.Routes.Load()
+	def, ok := t.Queue(name)
+	r := p.Of(def.ID)
+	if !ok || r == nil {
+		return machine.AnswerGone, nil // deleted meanwhile
+	}
+	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID)}
+	distance, err := r.Distance(ctx, replica.Revised{Def: def, Revision: u.revision})
+	if err != nil {
+		return 0, err
+	}
+	how := replica.Durably
+	u.inSteps = distance.EvictsMany
+	if distance.Lacks {
+		how = replica.Freeing // see queueUpdate.Frees
+	}
+	a, err := r.Call(ctx, how, func(dst []byte, _ machine.Instant) []byte { return u.AppendTo(dst) })
+	if how == replica.Durably && replica.RefusedForSpace(err) {
+		return machine.AnswerOK, nil // the queue has the definition already
+	}
+	if errors.Is(err, engine.ErrNotLeader) {
+		return machine.AnswerOK, nil // its leader follows
+	}
+	return a.Code, err
+}
+
+// sendUpdates sends changed definitions to the replicas that are led here and lack them, as after a crash or a change of leader between the
+// update of the metadata group and that of the queue. It runs whenever the topology changes or a replica begins to lead.
+func (p *Placement) sendUpdates(t *machine.Topology) {
+	for def, revision := range t.Changes {
+		if r := p.Of(def.ID); r != nil && r.Behind(def.ID, revision) {
+			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.EvictsMany(def)}
+			if err := r.Log.Propose(u); err != nil {
+				u.Done(engine.Answer{}, err)
+			}
+		}
+	}
+}
+
+// queueUpdate proposes a queue's new definition to its replica.
+type queueUpdate struct {
+	p        *Placement
+	def      machine.QueueDef
+	revision uint64
+	inSteps  bool
+}
+
+func (u *queueUpdate) AppendTo(dst []byte) []byte {
+	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, u.p.env.Now(), u.def, u.revision), u.inSteps)
+}
+
+func (u *queueUpdate) Durable() bool { return true }
+
+// Frees is true because the metadata group has stored the change, so the queue must follow even on a full disk.
+func (u *queueUpdate) Frees() bool { return true }
+
+// Done does not retry if the replica is closed or led elsewhere: sendUpdates runs again when it is led here.
+func (u *queueUpdate) Done(_ engine.Answer, err error) {
+	u.p.SyncOverlay(u.def.ID)
+	if err != nil && !errors.Is(err, engine.ErrNotLeader) && !errors.Is(err, engine.ErrClosed) {
+		u.p.env.Clock.AfterFunc(openBackoff, u.p.wake)
+	}
+}

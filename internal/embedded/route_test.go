@@ -1,0 +1,79 @@
+package embedded
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Goal: the route cache never returns a stale route. Method: route more keys than the cache has slots, while their queues are deleted and
+// declared again, and compare with the topology.
+
+// openTestNode returns a node in memory, which is closed when the test ends.
+func openTestNode(t *testing.T) *Node {
+	log := slog.New(slog.DiscardHandler)
+	e, err := localengine.Open(t.Context(), "", localengine.Options{Logger: log})
+	require.NoError(t, err)
+	n, err := Open(t.Context(), e, Options{
+		Clock: clock.New(nil, log), Log: log,
+		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.LeastMemory,
+		Limits: machine.TopologyLimits{Queues: 1000, Bindings: 1000, Schedules: 1000},
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, n.Close()) })
+	return n
+}
+
+func TestRouteCacheFollowsTheTopology(t *testing.T) {
+	ctx := context.Background()
+	n := openTestNode(t)
+	queue := func(i int) []machine.Declaration { return []machine.Declaration{machine.Settings{Name: fmt.Sprint(i)}} }
+	route := func(name string) []machine.QueueID {
+		got, err := n.route(&machine.Message{RoutingKey: name}, machine.MessageID{}, nil)
+		require.NoError(t, err)
+		want, err := n.Routes.Load().Route("", name, nil, nil)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+		return got
+	}
+	keys := 3 * len(n.routeCache.slots)
+	first := make([][]machine.QueueID, keys)
+	for i := range keys {
+		require.Empty(t, route(fmt.Sprint(i)))
+		require.NoError(t, n.Declare(ctx, queue(i)))
+	}
+	for range 2 {
+		for i := range keys {
+			first[i] = route(fmt.Sprint(i))
+			require.Len(t, first[i], 1)
+		}
+	}
+	full := 0
+	for i := range n.routeCache.slots {
+		if n.routeCache.slots[i].Load() != nil {
+			full++
+		}
+	}
+	require.Greater(t, full, len(n.routeCache.slots)/2, "hardly any is used")
+	for i := range keys {
+		require.NoError(t, n.Delete(ctx, 0, queue(i)))
+		require.Empty(t, route(fmt.Sprint(i)))
+		if i%2 == 0 {
+			require.NoError(t, n.Declare(ctx, queue(i)))
+			require.NotEqual(t, first[i], route(fmt.Sprint(i)))
+		}
+	}
+	for i := range n.routeCache.slots { // the cache keeps no old topology alive
+		if known := n.routeCache.slots[i].Load(); known != nil {
+			require.Same(t, n.Routes.Load(), known.topology)
+		}
+	}
+}

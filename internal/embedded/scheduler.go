@@ -1,0 +1,276 @@
+package embedded
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/replicaset"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// scheduler runs schedules. The machine reports a due schedule with an effect; the scheduler evaluates its times, routes its message and
+// proposes the run. The schedule advances only when that command is in the log.
+type scheduler struct {
+	replicaset.Background[machine.ScheduleID]
+	node         *Node
+	copied       map[string]copies    // by schedule name, because Update changes the id; owned by runDue
+	unroutable   logging.Once[string] // schedules that were logged as unroutable
+	unknownZones logging.Once[string] // time zones that were logged as missing from this system
+	wait         scheduleWait
+
+	blockedMu invariant.Mutex       // guards blocked; leaf lock
+	blocked   map[string]blockedRun // by schedule name
+}
+
+// times returns the run times of a schedule. A time zone that the system does not know is logged once.
+func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
+	tt, bad := cron.New(d, since)
+	if tt.BuiltinZone && s.unknownZones.First(d.TimeZone) {
+		s.node.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
+			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
+	}
+	return tt, bad
+}
+
+// runDue handles one due schedule, on the scheduler's goroutine.
+func (s *scheduler) runDue(id *machine.ScheduleID) {
+	first := s.node.Placement.First
+	a, ahead, shown, ok := first.ScheduleState(*id)
+	if !ok || !a.Asked || first.Elsewhere() {
+		return // deleted, or a duplicate task after a leader change
+	}
+	if early := s.node.Clock.Early(a.Due); a.Cron != "" && early > 0 {
+		again := *id
+		s.node.Clock.AfterFunc(early, func() { s.Add(again) })
+		return
+	}
+	asOf, ok := s.wait.admit(&a, ahead)
+	if !ok {
+		return
+	}
+	if a.Back {
+		delete(s.copied, a.Name) // the clock was set back before these runs, so they will count as new ones
+	}
+	r := &scheduleRun{scheduler: s, name: a.Name, command: machine.Fire{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
+	tt, bad := s.times(a.Schedule, a.Since)
+	if bad != nil {
+		s.retryLater(r, zoneBackoff, bad)
+		return
+	}
+	r.command = cron.Decide(&a, &tt, asOf)
+	if r.command.Next == machine.Never {
+		s.node.Log.Warn("a schedule has no more runs", "schedule", a.Name)
+	}
+	if r.command.Outcome == machine.OutcomeHere {
+		r.body = s.node.Compress(a.Message.Body)
+		defer payload.Release(r.body) // the proposal is encoded before runDue returns
+		if err := r.route(&a); errors.Is(err, replica.ErrPaid) {
+			s.Add(*id) // this run is done, but another may be due
+			return
+		} else if err != nil {
+			s.retryLater(r, runBackoff, err)
+			return
+		}
+	}
+	if err := first.Log.Propose(r); err != nil {
+		s.refused(r, err)
+	}
+}
+
+// blockedRun is a run that is due and cannot happen now.
+type blockedRun struct {
+	schedule machine.ScheduleID
+	due      machine.Instant
+	reason   string
+}
+
+// copies lists, by the time of the run, the queues in other replicas that already have the message of an unfinished run. A run is
+// unfinished if another queue was full. There can be several, because CatchUpOne moves on to a later run, and an Update of CatchUp may
+// return to an earlier one. Losing an entry only causes a duplicate.
+type copies map[machine.Instant][]machine.QueueID
+
+// maxCopies limits the number of runs in copies.
+const maxCopies = 10_000
+
+// The backoff before a run is retried.
+const (
+	runBackoff  = time.Second // the log or a queue refused the message
+	zoneBackoff = time.Minute // the time zone is unknown
+)
+
+// scheduleRun is the engine.Proposal for one run of a schedule.
+type scheduleRun struct {
+	scheduler *scheduler
+	command   machine.Fire
+	ahead     machine.Instant // the schedule's time minus the node's; see Replica.ScheduleState, also for shown
+	shown     machine.Instant
+	name      string // of the schedule
+	message   machine.Message
+	body      *machine.Compressed // the compressed body; nil: not compressed
+	targets   []machine.QueueID
+}
+
+// AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
+// the command too early.
+func (r *scheduleRun) AppendTo(dst []byte) []byte {
+	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.Fire)-r.ahead))
+	if r.command.Outcome != machine.OutcomeHere {
+		return dst
+	}
+	return machine.AppendCompressed(machine.AppendTargets(dst, r.targets), &r.message, r.body, machine.MessageID{}, nil)
+}
+
+func (r *scheduleRun) Durable() bool { return true }
+
+// Done retries if the targets were deleted or refused the message, or if the outcome is unknown. That is safe because the command is
+// idempotent.
+func (r *scheduleRun) Done(a engine.Answer, err error) {
+	switch {
+	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
+		r.scheduler.node.Log.Warn("a schedule was late, and skips its missed runs",
+			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
+	case err != nil:
+		r.scheduler.refused(r, err)
+	case a.Code == machine.AnswerGone:
+		r.scheduler.Add(r.command.Schedule)
+	case a.Code == machine.AnswerFull:
+		r.scheduler.retryLater(r, runBackoff, r.scheduler.node.fullError(a))
+	case a.Code != machine.AnswerOK && a.Code != machine.AnswerStale:
+		r.scheduler.retryLater(r, runBackoff, errtext.Errorf("a queue refused the message with answer %d", a.Code))
+	}
+}
+
+// route builds the message of the run and finds its queues. Queues in other replicas get it at once, see Replica.Transfer.
+func (r *scheduleRun) route(a *machine.ScheduleState) error {
+	n := r.scheduler.node
+	if err := n.Placement.Settled(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
+		return err
+	}
+	r.message = a.RunMessage(r.command.Fire, r.shown)
+	targets, err := n.Routes.Load().RouteMessage(&r.message)
+	if err != nil || len(targets) == 0 {
+		r.command.Outcome = machine.OutcomeUnroutable
+		if r.scheduler.unroutable.First(a.Name) {
+			n.Log.Warn("the message of a schedule is dropped, since it is unroutable",
+				"schedule", a.Name, "exchange", a.Message.Exchange, "key", a.Message.RoutingKey)
+		}
+		return nil
+	}
+	if n.scheduler.blockedBy(a) == "" { // a run that a full queue refuses again and again must not keep that queue
+		if err := n.Placement.Latecomers.Expect(r.scheduler.Ctx, n.Routes.Load(), targets, r.command.Fire-r.ahead); err != nil {
+			return err
+		}
+	}
+	if len(r.scheduler.copied) > machine.MaxSchedules {
+		clear(r.scheduler.copied) // most of these schedules no longer exist
+	}
+	have := r.scheduler.copied[a.Name]
+	maps.DeleteFunc(have, func(fire machine.Instant, _ []machine.QueueID) bool { return fire < a.Due }) // these runs are done
+	if have == nil || len(have) >= maxCopies {
+		have = make(copies)
+		r.scheduler.copied[a.Name] = have
+	}
+	for _, id := range targets {
+		if slices.Contains(have[r.command.Fire], id) {
+			continue
+		}
+		target := n.Placement.Of(id)
+		if target == n.Placement.First {
+			r.targets = append(r.targets, id)
+			continue
+		}
+		if target == nil {
+			return engine.ErrQueueGone
+		}
+		body := r.body
+		if target.InMemory {
+			body = nil
+		}
+		debt := machine.FireDebt(a.Name, r.command.Fire)
+		answer, err := n.Placement.First.Transfer(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
+			return machine.AppendCompressed(dst, &r.message, body, machine.MessageID{}, nil)
+		})
+		if err == nil && answer.Code == machine.AnswerFull {
+			err = n.fullError(answer)
+		}
+		if err == nil && answer.Code != machine.AnswerOK {
+			err = engine.ErrQueueGone
+		}
+		if err != nil {
+			return err
+		}
+		have[r.command.Fire] = append(have[r.command.Fire], id)
+	}
+	if len(r.targets) == 0 {
+		r.command.Outcome = machine.OutcomeElsewhere
+	}
+	return nil
+}
+
+// noRoute returns why the message of a schedule is unroutable now, or "".
+func (n *Node) noRoute(s *machine.Schedule) string {
+	m := &s.Message
+	targets, err := n.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
+	switch {
+	case err != nil:
+	case len(targets) > 0:
+		return ""
+	case m.Exchange == "":
+		err = backend.NoQueue(m.RoutingKey)
+	default:
+		err = errtext.Errorf("exchange %q: no binding leads to a queue for key %q", m.Exchange, m.RoutingKey)
+	}
+	return errtext.Unnamed(err.Error())
+}
+
+// refused retries a run that the log has refused, unless the machine will request it again.
+func (s *scheduler) refused(r *scheduleRun, err error) {
+	if !replicaset.Reissued(err) {
+		s.retryLater(r, runBackoff, err)
+	}
+}
+
+func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
+	if s.node.Closing.Load() {
+		return
+	}
+	id := r.command.Schedule
+	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
+		s.node.Log.Warn("a schedule cannot run now", "schedule", r.name, "err", err)
+	}
+	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
+}
+
+// block records why a schedule cannot run, and reports whether that is new.
+func (s *scheduler) block(name string, now blockedRun) bool {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if s.blocked[name] == now {
+		return false
+	}
+	if s.blocked == nil || len(s.blocked) > machine.MaxSchedules {
+		s.blocked = make(map[string]blockedRun) // most of these schedules no longer exist
+	}
+	s.blocked[name] = now
+	return true
+}
+
+// blockedBy returns why the due run of a is blocked, or "".
+func (s *scheduler) blockedBy(a *machine.ScheduleState) string {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if h := s.blocked[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {
+		return h.reason
+	}
+	return "" // the blocked run has happened since, here or on another node
+}

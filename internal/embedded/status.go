@@ -1,0 +1,80 @@
+package embedded
+
+import (
+	"context"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
+	t, holder, err := n.track(ctx, queue, id)
+	if err == nil && durable && t.Tracks && t.Found && t.Final() {
+		err = holder.AwaitDurable(ctx, t.At)
+	}
+	return t, err
+}
+
+func (n *Node) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	t, holder, err := n.track(ctx, queue, id)
+	if err != nil || !t.Tracks || !t.Found {
+		done(t, err)
+		return backend.Over{}
+	}
+	return holder.Watch(t.QueueID, id, done)
+}
+
+// track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
+func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracked, holder *replica.Replica, err error) {
+	if err := ctx.Err(); err != nil {
+		return best, nil, err
+	}
+	all, err := n.findAllMessages(ctx, queue)
+	if err != nil {
+		return best, nil, err
+	}
+	knowsAll := true
+	for _, q := range all {
+		t, err := q.replica.Track(ctx, q.def.ID, id)
+		if err != nil {
+			return t, nil, err
+		}
+		knowsAll = knowsAll && t.KnowsAll
+		if holder == nil || supersedes(&t, &best) {
+			best = t
+			holder = q.replica
+		}
+	}
+	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
+	if best.Found && best.Fate != 0 && n.ofEarlierFlow(ctx, id, best.At+best.Offset) {
+		best.Found = false
+	}
+	return best, holder, nil
+}
+
+// ofEarlierFlow reports whether a job that has ended at a wall-clock time has the ID of a step whose flow began after that. The outcome is
+// then that of an earlier flow with the same ID. If the flows cannot be read, it stands.
+func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended machine.Instant) bool {
+	flow, step, ok := strings.Cut(id, "/")
+	home := n.Placement.Of(machine.ParkingID)
+	if !ok || home == nil || !home.MayHaveFlows() || home.Current(ctx) != nil {
+		return false
+	}
+	r, err := home.Flow(ctx, backend.FlowQuery{ID: flow, Steps: &machine.StepQuery{Names: []string{step}}})
+	return err == nil && len(r.Page.Steps) > 0 && ended < r.Flow.Began+r.Offset && !r.Page.Steps[0].State.Ran()
+}
+
+// supersedes reports whether t takes precedence over other: a message in the queue over a recorded outcome, and otherwise the later one.
+func supersedes(t, other *backend.Tracked) bool {
+	switch {
+	case !t.Found || !other.Found:
+		return t.Found
+	case (t.Fate == 0) != (other.Fate == 0):
+		return t.Fate == 0
+	case t.Fate == 0:
+		return t.Arrived+t.Offset > other.Arrived+other.Offset
+	}
+	return t.At+t.Offset > other.At+other.Offset
+}

@@ -1,0 +1,249 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/replicaset"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// atomicAck is the delivery that a transaction acks.
+type atomicAck struct {
+	replica   *replica.Replica // that delivered it; nil: the transaction acks nothing
+	settle    machine.Settle   // Queue, Consumer, Tag, Slot and Result
+	messageID string
+	diedIn    []string // names of the queues where the message died before
+}
+
+// transaction is one atomic publish on its way into a log.
+type transaction struct {
+	node     *Node
+	ack      atomicAck
+	messages []machine.Message // owned by the caller; never modified
+	first    machine.MessageID // the generated id and the stamp of the first; the others count on from there
+
+	// Each call of try resets the fields below.
+	parts     [][]byte            // the encoded messages, without the unroutable ones
+	indexes   []int               // for each part, its index in messages
+	comesBack []machine.ComesBack // see comeBack
+	replica   *replica.Replica    // that has all queues; nil: no message goes to a queue
+	queue     machine.QueueID     // the first of these queues
+	few       [2]machine.QueueID  // backs the targets of one message
+}
+
+func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+	return (&transaction{node: n, messages: ms}).run(ctx)
+}
+
+// run publishes the messages and acks the delivery, if any, in the same commit.
+func (tx *transaction) run(ctx context.Context) error {
+	began := tx.node.Now()
+	err := tx.commit(ctx)
+	tx.node.countAtomic(len(tx.messages), began, err)
+	return err
+}
+
+// id returns the generated id and the stamp of message i.
+func (tx *transaction) id(i int) machine.MessageID {
+	id := tx.first
+	id.Number += uint64(i)
+	if id.Stamp != nil {
+		stamp := *id.Stamp
+		stamp.Seq += uint64(i)
+		id.Stamp = &stamp
+	}
+	return id
+}
+
+func (tx *transaction) commit(ctx context.Context) error {
+	n := tx.node
+	bytes, err := backend.CheckAtomic(tx.messages, n.opts.MaxBodyBytes, n.Clock)
+	if err == nil {
+		err = n.CheckOpen()
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	for i := 0; i < len(tx.messages) && err == nil; i++ {
+		err = n.needFields(ctx, &tx.messages[i])
+	}
+	if err == nil {
+		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
+	}
+	if err != nil {
+		return err
+	}
+	defer n.Gate.Release(bytes)
+	if count := uint64(len(tx.messages)); tx.first.Stamp == nil {
+		tx.first = n.messageID(n.made.Add(count) - count + 1)
+	}
+	for sure := !n.Mode.AnyNode(); ; sure = true {
+		again, err := tx.try(ctx)
+		switch {
+		case errors.Is(err, backend.ErrNotAtomic) && !sure: // another node may have recreated the queues
+		case err != nil:
+			return err
+		case !again:
+			for i := range tx.messages {
+				if !slices.Contains(tx.indexes, i) {
+					n.countUnroutable(&tx.messages[i])
+				}
+			}
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		}
+		if err := n.Placement.Current(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed
+// once more.
+func (tx *transaction) try(ctx context.Context) (again bool, err error) {
+	tx.parts = tx.parts[:0]
+	tx.indexes = tx.indexes[:0]
+	tx.comesBack = tx.comesBack[:0]
+	tx.replica = tx.ack.replica
+	tx.queue = tx.ack.settle.Queue
+	total := int64(0)
+	for i, m := range tx.messages {
+		tx.node.startDelay(&m)
+		part, err := tx.encode(ctx, &m, tx.id(i))
+		if err != nil {
+			return false, backend.RefusedBy(tx.messages, i, err)
+		}
+		if part != nil {
+			tx.parts = append(tx.parts, part)
+			tx.indexes = append(tx.indexes, i)
+			total += int64(len(part))
+		}
+	}
+	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
+		return false, err
+	}
+	answer, err := tx.replica.Call(ctx, replica.Durably, tx.appendTo)
+	switch {
+	case err != nil:
+		return false, err
+	case answer.Code == machine.AnswerTargetGone:
+		return true, nil
+	case answer.Code == machine.AnswerFull:
+		if _, no, _ := machine.DecodeRefused(answer.Data); len(no) == 1 && no[0].Why == machine.RefusedWaits { // a DeleteIf is under way
+			return true, tx.replica.AwaitUnsealed(ctx, no[0].Queue)
+		}
+		return false, tx.refused(answer)
+	case answer.Code == machine.AnswerStale:
+		return false, backend.ErrStaleDelivery
+	case answer.Code == machine.AnswerGone:
+		return false, engine.ErrQueueGone
+	}
+	return false, nil
+}
+
+func (tx *transaction) appendTo(dst []byte, at machine.Instant) []byte {
+	var settle *machine.Settle
+	if tx.ack.replica != nil {
+		settle = &tx.ack.settle
+	}
+	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, tx.comesBack, tx.parts)
+}
+
+// comeBack exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that delivered the
+// message and those where it died before, all of which may remember its id. A second part with that id is a duplicate.
+func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
+	if m.ID == "" || m.ID != tx.ack.messageID {
+		return
+	}
+	t := tx.node.Routes.Load()
+	for _, id := range targets {
+		if slices.ContainsFunc(tx.comesBack, func(c machine.ComesBack) bool { return c.Queue == id }) {
+			continue
+		}
+		if id == tx.ack.settle.Queue || slices.Contains(tx.ack.diedIn, t.NameOf(id)) {
+			tx.comesBack = append(tx.comesBack, machine.ComesBack{Part: uint8(len(tx.parts) + 1), Queue: id})
+		}
+	}
+}
+
+// replicaFor returns the replica that stores m for a queue. That is the queue's own replica even if m is transient, except that a
+// transaction which acks a delivery from the queue's overlay may publish to that overlay.
+func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
+	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
+		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && replicaset.FitsOverlay(&def, m) {
+			return tx.ack.replica
+		}
+	}
+	return tx.node.Placement.Of(id)
+}
+
+// byChance reports whether a queue shares the Raft group of the first queue without being in its AtomicSet. Programs must not come to rely
+// on such a placement. A deleted queue is left for the Raft group to report.
+func (tx *transaction) byChance(id machine.QueueID) bool {
+	t := tx.node.Routes.Load()
+	first, known := t.QueueByID(tx.queue)
+	def, ok := t.QueueByID(id)
+	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet)
+}
+
+// refused converts an AnswerFull to the caller's error.
+func (tx *transaction) refused(answer engine.Answer) error {
+	_, refused, err := machine.DecodeRefused(answer.Data)
+	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
+	rejected := &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}}
+	return backend.RefusedBy(tx.messages, tx.indexes[refused[0].Turn], rejected)
+}
+
+// encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.
+func (tx *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
+	behind := tx.node.Placement.Behind() // must come before route: it says nothing about an earlier topology
+	targets, err := tx.node.route(m, made, tx.few[:0])
+	if (len(targets) == 0 || m.NamesQueues()) && tx.node.Placement.MayLag() || behind {
+		targets, err = tx.node.routeCurrent(ctx, m, made, tx.few[:0])
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case len(targets) == 0:
+		return nil, unroutableError(m)
+	}
+	for _, id := range targets {
+		r := tx.replicaFor(m, id)
+		switch {
+		case r == nil:
+			return nil, engine.ErrQueueGone
+		case tx.replica == nil:
+			tx.replica = r
+			tx.queue = id
+		case tx.replica != r, r.IsGroup && tx.byChance(id):
+			return nil, backend.ErrNotAtomic
+		}
+	}
+	if m.Timed() {
+		tx.replica.KeepTime()
+	}
+	tx.comeBack(m, targets)
+	c := tx.replica.Compress(m.Body)
+	defer payload.Release(c)
+	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, made, nil), nil
+}
+
+// countAtomic updates the metrics for a transaction that has ended with err.
+func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
+	if err != nil {
+		n.Meters.Failed.Add(uint64(messages))
+		return
+	}
+	last := n.published.Add(uint64(messages))
+	for i := range uint64(messages) {
+		n.timeConfirm(last-i, began)
+	}
+}

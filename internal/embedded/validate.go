@@ -1,0 +1,129 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) checkMessage(m *machine.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
+
+// needFields returns nil once all replicas can read m.
+func (n *Node) needFields(ctx context.Context, m *machine.Message) error {
+	switch field := m.AMQPField(); {
+	case field != "" && !n.hasAMQP.Load():
+		err := n.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
+		n.hasAMQP.Store(err == nil)
+		return err
+	case m.OwnRetries():
+		return n.needRetries(ctx, m, "")
+	}
+	return nil
+}
+
+// needRetries returns nil once all replicas can read m, which has its own retry limit or backoff. The field's name begins with prefix.
+func (n *Node) needRetries(ctx context.Context, m *machine.Message, prefix string) error {
+	if m.MaxRetries != 0 {
+		return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
+	}
+	return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.Retry")
+}
+
+// needSettings returns nil once all replicas can read d.
+func (n *Node) needSettings(ctx context.Context, d machine.Declaration) error {
+	if field := machine.AMQPField(d); field != "" {
+		return n.Mode.Need(ctx, engine.FeatureAMQP, field)
+	}
+	if q, _ := d.(machine.Settings); q.WorkflowField() != "" {
+		return n.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
+	}
+	if s, _ := d.(machine.Schedule); s.Message.OwnRetries() {
+		return n.needRetries(ctx, &s.Message, "Schedule.")
+	}
+	return nil
+}
+
+// checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
+func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+	if !n.Placement.Separate {
+		return nil
+	}
+	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		q, _ := d.(machine.Settings)
+		if field := sharedField(&q); field != "" {
+			if err := n.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
+				return err
+			}
+		}
+		if err := n.needSettings(ctx, d); err != nil {
+			return err
+		}
+		if err := n.Placement.CheckReplicas(ctx, &q); err != nil {
+			return err
+		}
+		switch {
+		case q.Transient && !n.Mode.AnyNode():
+			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
+		case q.Transient && !q.Exclusive && !q.AutoDelete:
+			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
+		case q.AtomicSet != "" && !n.Mode.AnyNode():
+			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
+		}
+	}
+	return nil
+}
+
+// sharedField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
+func sharedField(q *machine.Settings) string {
+	switch {
+	case q.Transient:
+		return "Queue.Transient"
+	case q.Shards != 0:
+		return "Queue.Shards"
+	case q.Status.Window != 0:
+		return "Queue.Status"
+	case q.AtomicSet != "":
+		return "Queue.AtomicSet"
+	}
+	return ""
+}
+
+// checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.
+func (n *Node) checkSchedules(ds []machine.Declaration) error {
+	for _, d := range ds {
+		s, ok := d.(machine.Schedule)
+		if !ok {
+			continue
+		}
+		if s.Cron != "" {
+			n.Placement.First.KeepTime()
+		}
+		now := n.Now()
+		tt, wrong := n.scheduler.times(s, now)
+		if wrong != nil && !n.hasTimes(s) {
+			return wrong
+		}
+		if wrong == nil && tt.After(now) == machine.Never {
+			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
+		}
+		var bad *engine.InvalidError
+		if err := n.checkMessage(&s.Message); errors.As(err, &bad) {
+			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasTimes reports whether s already exists with the same cron expression and time zone. They were valid when they were declared, so they
+// are accepted even if they cannot be evaluated now: programs declare their schedules at every start.
+func (n *Node) hasTimes(s machine.Schedule) bool {
+	have, ok := n.Routes.Load().Schedule(s.Name)
+	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
+}

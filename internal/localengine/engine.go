@@ -1,0 +1,78 @@
+package localengine
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Engine commits the commands of all replicas to one storage.Log. Each replica has its own stream of records in it, numbered like the
+// replica.
+type Engine struct {
+	store *storage.Log // fixed after Open, as are all fields above mu
+	log   *slog.Logger
+	every int64                // minimum bytes of log between checkpoints
+	low   storage.LowDiskError // with the directory and the minimum
+
+	inMemory bool // it has no directory
+
+	mu       sync.Mutex            // guards below, but not the atomics
+	replicas map[uint64]*Log       // the open replicas; changed when a log is opened or closed, read for each batch
+	unopened map[uint64]*recovered // the data of replicas that are not open
+	running  bool                  // the log has been replayed
+	closed   bool
+	saving   sync.WaitGroup // checkpoints that are being written
+	busy     atomic.Bool    // a checkpoint is being written
+	saved    atomic.Uint64  // checkpoints written
+	size     atomic.Int64   // bytes of the last checkpoint; the larger it is, the later the next is due
+	pins     pins           // backups and compactions that wait for the next batch
+	last     closingMark    // the checkpoint of Close
+
+	entries []engine.Entry // owned by commit; reused
+	bodies  bodies         // owned by commit
+	yielder *clock.Yielder // owned by commit
+}
+
+func (e *Engine) Placement() engine.Placement { return engine.OneShard }
+
+func (e *Engine) Close() error {
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return nil
+	}
+	e.closed = true
+	open := slices.Collect(maps.Values(e.replicas))
+	e.mu.Unlock()
+	for _, l := range open {
+		_ = l.Close()
+	}
+	e.saving.Wait()
+	e.writeFinalCheckpoint()
+	err := StorageError(e.store.Close())
+	e.endPins(engine.ErrClosed)
+	return err
+}
+
+// Stats returns the statistics of the log.
+func (e *Engine) Stats() backend.StorageStats {
+	s := e.store.Stats()
+	return backend.StorageStats{
+		Segments: s.Segments, Spares: s.Spares, Bytes: s.Bytes, References: s.Live, Records: uint64(s.Appends),
+		Syncs: uint64(s.Syncs), Written: uint64(s.Written), Checkpoints: e.saved.Load(),
+		Tail: e.store.SinceCheckpoint(), DiskFull: s.Full, DiskLow: s.Low, DiskFree: s.Free,
+	}
+}
+
+// Store returns the write-ahead log.
+func (e *Engine) Store() *storage.Log { return e.store }
+
+// Logger returns the logger that the engine was opened with.
+func (e *Engine) Logger() *slog.Logger { return e.log }

@@ -1,0 +1,139 @@
+package localengine
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Log is the engine.Log of one replica.
+type Log struct {
+	e       *Engine
+	replica uint64
+	m       engine.Machine
+	closed  atomic.Bool
+	empty   chan struct{} // capacity 1: closed, and no proposal is pending; sent by left, received by Close
+
+	_       [64]byte     // keeps pending, which changes all the time, on another cache line
+	pending atomic.Int64 // proposals that are not done
+}
+
+// Reclaim checks whether a checkpoint would free space. The queues may have been drained while the last checkpoint was being written, or
+// before the broker was opened. So whoever finds the disk full calls it, and no timer is needed.
+func (l *Log) Reclaim() {
+	if l.e.store.Reclaimable() > 0 {
+		l.e.store.Poke()
+	}
+}
+
+func (l *Log) Propose(p engine.Proposal) error {
+	// In this order: Close sets closed and then reads pending, so one of them sees the other.
+	l.pending.Add(1)
+	if l.closed.Load() {
+		l.left(1)
+		return engine.ErrClosed
+	}
+	if err := l.e.store.Append(l.replica, p.Durable(), p); err != nil {
+		l.left(1)
+		if errors.Is(err, storage.ErrDiskFull) {
+			l.Reclaim()
+		}
+		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+			return err // the caller gave up, see storage.Impatient
+		}
+		return StorageError(err)
+	}
+	return nil
+}
+
+// BeforeWrite has the log's writer call f, and reports whether it will. f may propose with its argument. Close waits for f, and for what it
+// proposes. The rules of storage.Log.BeforeWrite hold.
+func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
+	l.pending.Add(1) // before closed is read, as in Propose
+	accepted := !l.closed.Load() && l.e.store.BeforeWrite(func() {
+		defer l.left(1)
+		f(func(p engine.Proposal, n int) int {
+			n, _ = l.e.store.AppendMany(l.replica, p.Durable(), p, n) // an error comes again when the rest is proposed alone
+			l.pending.Add(int64(n))                                   // in time, since this goroutine has yet to write them
+			return n
+		})
+	})
+	if !accepted {
+		l.left(1)
+	}
+	return accepted
+}
+
+func (l *Log) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
+	return l.e.store.Read(storage.Position(ref), size, dst)
+}
+
+// Close waits for pending proposals. The engine keeps the state, so that the replica can be opened again.
+func (l *Log) Close() error {
+	l.Refuse()
+	for l.pending.Load() > 0 {
+		<-l.empty
+	}
+	l.left(0) // for a concurrent Close
+	l.e.mu.Lock()
+	defer l.e.mu.Unlock()
+	if l.e.replicas[l.replica] != l {
+		return nil // closed before
+	}
+	state, err := l.m.Snapshot()
+	if err != nil {
+		return errtext.Errorf("close replica %d: %w", l.replica, err)
+	}
+	delete(l.e.replicas, l.replica)
+	l.e.unopened[l.replica] = &recovered{closed: state}
+	return nil
+}
+
+// left records that n proposals are done.
+func (l *Log) left(n int64) {
+	if l.pending.Add(-n) == 0 && l.closed.Load() {
+		chans.Notify(l.empty)
+	}
+}
+
+// ProposeMany proposes p up to n times, and returns how often the log has taken it.
+type ProposeMany func(p engine.Proposal, n int) int
+
+// bodies passes the machine's references to message bodies on to the log. It batches them, because each call takes a lock, so its owner
+// must call flush. A message that was just applied can be read before the flush, because it is still where it was written.
+type bodies struct {
+	store   *storage.Log
+	changes []storage.Change
+}
+
+func (b *bodies) Keep(ref engine.Ref, n int) { b.add(storage.Change{Pos: storage.Position(ref), N: n}) }
+
+func (b *bodies) Free(ref engine.Ref) { b.add(storage.Change{Pos: storage.Position(ref), N: -1}) }
+
+func (b *bodies) add(c storage.Change) {
+	b.changes = append(b.changes, c)
+	if len(b.changes) >= refBatch {
+		b.flush()
+	}
+}
+
+func (b *bodies) flush() {
+	if len(b.changes) > 0 {
+		b.store.Refer(b.changes)
+		b.changes = b.changes[:0]
+	}
+}
+
+// refBatch is how many reference changes are passed to the log together.
+const refBatch = 256
+
+// Refuse makes further proposals fail with ErrClosed. It is the first step of Close.
+func (l *Log) Refuse() { l.closed.Store(true) }
+
+// Store returns the write-ahead log behind l.
+func (l *Log) Store() *storage.Log { return l.e.store }

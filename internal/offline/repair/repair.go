@@ -1,0 +1,244 @@
+package repair
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Verify opens a directory as a broker does, and counts the readable and the unreadable messages.
+type Verify func(ctx context.Context, files storage.FS, dir string) (good, bad int, err error)
+
+// Run repairs dir in files. shadow returns a copy of files whose changes stay in memory.
+func Run(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string, verify Verify) (r Report, err error) {
+	fail := func(err error) (Report, error) {
+		if !isKnown(err) {
+			err = localengine.StorageError(err)
+		}
+		if r.Kept != "" {
+			err = errtext.Errorf("%w; the old files are in %s", err, r.Kept)
+		}
+		return r, errtext.Errorf("repair: %w", err)
+	}
+	names, err := shadow().ReadDir(dir)
+	if err == nil && !slices.ContainsFunc(names, func(name string) bool { return name == "FORMAT" || strings.HasSuffix(name, ".log") }) {
+		err = errtext.Errorf("%w: there is no log in %s", engine.ErrForeignDir, dir)
+	}
+	if err != nil {
+		return fail(err)
+	}
+	var bad int
+	r.Messages, bad, err = verify(ctx, shadow(), dir)
+	switch {
+	case err == nil && bad == 0:
+		return r, nil
+	case errors.Is(err, storage.ErrNoDescriptor) || errors.Is(err, fs.ErrPermission): // no sign of corruption
+		return fail(err)
+	case err != nil && !errors.Is(err, engine.ErrStorage) && !errors.Is(err, engine.ErrForeignDir): // as a corrupt FORMAT file is
+		return fail(err)
+	}
+	// Dry run on a copy in memory, so that a directory that cannot be repaired stays as it is.
+	if err := new(Report).salvage(ctx, shadow(), dir, true); err != nil {
+		return fail(err)
+	}
+	if err := r.salvage(ctx, files, dir, false); err != nil {
+		return fail(err)
+	}
+	r.Messages, bad, err = verify(ctx, shadow(), dir)
+	if err == nil && bad > 0 {
+		err = errtext.Errorf("%w: %d messages cannot be read", engine.ErrStorage, bad)
+	}
+	if err != nil {
+		return fail(err)
+	}
+	return r, nil
+}
+
+// isKnown reports whether err is already an error of the broker or of a context.
+func isKnown(err error) bool {
+	return slices.ContainsFunc([]error{
+		engine.ErrDirInUse, engine.ErrForeignDir, engine.ErrDiskFull, engine.ErrStorage, context.Canceled, context.DeadlineExceeded,
+	}, func(known error) bool { return errors.Is(err, known) })
+}
+
+// salvage opens the log as far as it is intact, and saves the resulting state.
+func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry bool) (err error) {
+	var log *storage.Log
+	s, missing, restored := machine.NewSalvager(), false, false
+	how := &storage.Salvaging{Dry: dry, Found: func(d storage.Damage) {
+		if d.Mended {
+			r.Mended++
+			return
+		}
+		if d.Pos != 0 && restored && !missing {
+			if kept, ok := s.Stand(engine.Ref(d.Pos), d.Payloads()[0]); ok {
+				log.Keep(d.Pos, kept)
+				r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset})
+				return
+			}
+		}
+		missing = missing || d.Records > 0
+		if missing && restored {
+			s.Begin()
+		}
+		r.note(s.M.Topology, d)
+	}}
+	marks, failed := make(chan storage.Mark, 1), make(chan error, 1)
+	log, err = storage.Salvage(dir, storage.Options{
+		FS: files, SegmentBytes: salvageSegmentBytes, CacheBytes: -1, AheadBytes: -1,
+		Commit: func(_ []storage.Committed, err error) { // nothing is appended; Poke below triggers the call
+			if err != nil {
+				select {
+				case failed <- err:
+				default:
+				}
+				return
+			}
+			select {
+			case marks <- log.Mark():
+			default:
+			}
+		},
+	}, how)
+	r.Kept = how.Kept
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if closed := log.Close(); err == nil {
+			err = closed
+		}
+	}()
+	state, found, err := log.Checkpoint()
+	if err != nil {
+		return err
+	}
+	if found {
+		err = localengine.ScanCheckpoint(state, func(replica uint64, state io.Reader) error {
+			if replica != firstReplica {
+				return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
+			}
+			input, err := wire.ReaderOf(state)
+			if err != nil {
+				return err
+			}
+			s.M, err = machine.ReadMachine(input, func(ref engine.Ref) { log.Keep(storage.Position(ref), 1) })
+			return err
+		})
+		_ = state.Close() // it was only read
+		if err != nil {
+			return err
+		}
+	} else {
+		remember(s, how)
+	}
+	restored = true
+	if missing {
+		s.Begin()
+	}
+	if err := log.Replay(func(batch []storage.Committed) error { return replaySalvaged(ctx, s, log, batch) }); err != nil {
+		return err
+	}
+	r.Repeats = s.Again
+	r.Parked = s.Homeless
+	if err := r.discard(ctx, s, log); err != nil {
+		return err
+	}
+	log.Poke()
+	select {
+	case mark := <-marks:
+		return log.WriteCheckpoint(mark, localengine.CheckpointOf(firstReplica, s.M.View()))
+	case err := <-failed:
+		return err
+	}
+}
+
+// discard removes the messages that cannot be read, so that they are not reported again.
+func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.Log) error {
+	reader := payload.Reader{Log: records{log}}
+	var unopened error // a file could not be opened, which says nothing about the message
+	s.Discard(func(m *machine.Item) error {
+		if ctx.Err() != nil || unopened != nil {
+			return nil // discard returns this error below
+		}
+		_, err := reader.Read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, new(machine.Message))
+		if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "open" || errors.Is(err, storage.ErrNoDescriptor) {
+			unopened = err
+			return nil
+		}
+		return err
+	}, func(queue string, m *machine.Item) {
+		d := log.DamageAt(storage.Position(m.Entry.Ref))
+		loss := Loss{File: d.File, Offset: d.Offset}
+		r.Losses = slices.DeleteFunc(r.Losses, func(known Loss) bool { return known == loss })
+		loss.Queue = queue
+		loss.Records = 1
+		for _, cmd := range d.Payloads() {
+			loss.ID = idIn(cmd, m.Entry.Part)
+		}
+		r.Losses = append(r.Losses, loss)
+	}, func(ref engine.Ref) { log.Free(storage.Position(ref)) })
+	return cmp.Or(ctx.Err(), unopened)
+}
+
+// records reads the commands of a salvaged log.
+type records struct{ *storage.Log }
+
+func (r records) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
+	return r.Log.Read(storage.Position(ref), size, dst)
+}
+
+// remember gives s what a lost checkpoint said about queues and exchanges, as far as that can be read.
+func remember(s *machine.Salvager, how *storage.Salvaging) {
+	if len(how.Remains) == 0 {
+		return
+	}
+	_ = localengine.ScanCheckpoint(bytes.NewReader(how.Remains), func(replica uint64, state io.Reader) error { // an error is why it is lost
+		b, _ := io.ReadAll(state)
+		if replica == firstReplica {
+			s.Remember(b, how.Since)
+		}
+		return nil
+	})
+}
+
+// salvageSegmentBytes keeps the files small that a repair prepares. The next broker creates its own.
+const salvageSegmentBytes = 1 << 20
+
+// replaySalvaged applies records of the log.
+func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, batch []storage.Committed) (err error) {
+	defer localengine.RefuseNewer(&err)
+	var out []machine.Effect
+	for i := range batch {
+		c, kept := &batch[i], 0
+		if c.Stream > firstReplica { // 0: it is no longer known
+			return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
+		}
+		kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0])
+		if kept > 0 {
+			log.Keep(c.Pos, kept)
+		}
+		for j := range out {
+			if out[j].Kind == machine.EffectFree {
+				log.Free(storage.Position(out[j].Ref))
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// firstReplica is the replica in which the local engine has all queues.
+const firstReplica = 1

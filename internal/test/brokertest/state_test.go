@@ -1,0 +1,58 @@
+package brokertest_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
+)
+
+// halting is an engine that, while stopped is set, holds back until later is closed what the broker does by itself, such as ticks.
+type halting struct {
+	bourse.Engine
+	stopped atomic.Bool
+	later   chan struct{}
+}
+
+func (e *halting) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.Engine.Open(ctx, shard, m)
+	return haltingLog{log, e}, err
+}
+
+type haltingLog struct {
+	bourse.Log
+	e *halting
+}
+
+func (l haltingLog) Propose(p bourse.Proposal) error {
+	if l.e.stopped.Load() && !p.Durable() {
+		<-l.e.later
+	}
+	return l.Log.Propose(p)
+}
+
+// A log that ends behind a purge of many messages still counts them.
+func TestRecoverAfterPurge(t *testing.T) {
+	const n = 10_000
+	fs := &storage.MemFS{}
+	e := &halting{Engine: brokertest.OnFS(t, fs), later: make(chan struct{})}
+	b := brokertest.Open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "jobs"})
+	defer close(e.later)
+	batch := make([]bourse.Message, n)
+	for i := range batch {
+		batch[i].RoutingKey = "jobs"
+	}
+	require.NoError(t, b.PublishBatch(t.Context(), batch))
+	e.stopped.Store(true)
+	purged, err := b.Purge(t.Context(), "jobs")
+	require.NoError(t, err)
+	require.Equal(t, n, purged)
+	m, err := brokertest.Recover("data", bourse.LocalOptions{FS: brokertest.Crashed(fs), SegmentBytes: 64 << 10})
+	require.NoError(t, err)
+	require.Positive(t, m.SetAside(), "nothing is left to count")
+}

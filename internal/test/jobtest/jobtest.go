@@ -1,0 +1,124 @@
+// Package jobtest holds the tests of jobs that must pass wherever a broker keeps its queues: in memory, on disk and on three nodes.
+// Each file has the cases of one feature. The root package and package replicate call Run.
+package jobtest
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/patience"
+)
+
+// features has the cases of each file, by the name of its feature.
+var features = map[string]map[string]func(c *callers){}
+
+// Run runs all cases at the same time on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
+func Run(t *testing.T, brokers ...*bourse.Broker) {
+	var running sync.WaitGroup
+	for _, feature := range slices.Sorted(maps.Keys(features)) {
+		for name, run := range features[feature] {
+			running.Go(func() {
+				t.Run(feature+"/"+name, func(t *testing.T) { runCase(t, t.Name(), run, brokers) })
+			})
+		}
+	}
+	running.Wait()
+}
+
+// RunInBubble is Run without subtests, which a testing/synctest bubble does not allow.
+func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
+	var running sync.WaitGroup
+	for feature, cases := range features {
+		for name, run := range cases {
+			running.Go(func() {
+				name := strings.ReplaceAll(feature+"/"+name, " ", "_")
+				returned := false
+				defer func() {
+					if !returned {
+						t.Errorf("the case %s has failed", name)
+					}
+				}()
+				runCase(t, name, run, brokers)
+				returned = true
+			})
+		}
+	}
+	running.Wait()
+}
+
+func runCase(t *testing.T, name string, run func(*callers), brokers []*bourse.Broker) {
+	ctx, cancel := patience.Context(t.Context())
+	defer cancel()
+	run(&callers{T: t, name: name, ctx: ctx, all: brokers, q: name + ".q", r: name + ".r", x: name + ".x"})
+}
+
+// callers are the brokers of a case. Other cases use them meanwhile.
+type callers struct {
+	*testing.T
+	name string // of the case
+	ctx  context.Context
+	all  []*bourse.Broker
+	turn int
+	// Names that no other case has, for queues and exchanges.
+	q, r, x string
+}
+
+// next returns the brokers in turn, so that each call goes to another node than the one before.
+func (c *callers) next() *bourse.Broker {
+	c.turn++
+	return c.all[c.turn%len(c.all)]
+}
+
+func (c *callers) declare(ds ...bourse.Declaration) {
+	c.Helper()
+	require.NoError(c, c.next().Declare(c.ctx, ds...))
+}
+
+// enqueue returns the id of the message.
+func (c *callers) enqueue(queue string, m bourse.Message) string {
+	c.Helper()
+	id, err := c.next().Enqueue(c.ctx, queue, m)
+	require.NoError(c, err)
+	return id
+}
+
+func (c *callers) get(queue string) *bourse.Delivery {
+	c.Helper()
+	d, err := c.next().Get(c.ctx, queue)
+	require.NoError(c, err)
+	return d
+}
+
+// work starts a Work, which stops at the end of the case.
+func (c *callers) work(queue string, h bourse.Handler, opts bourse.WorkOptions) {
+	c.Helper()
+	w, err := c.next().StartWork(c.ctx, queue, h, opts)
+	require.NoError(c, err)
+	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
+}
+
+// comes waits until the figures of a queue are as ok wants them, and returns them.
+func (c *callers) comes(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
+	c.Helper()
+	b := c.next()
+	patience.Until(c, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) }, "the state of "+queue)
+	return s
+}
+
+// receive waits for a value.
+func receive[T any](c *callers, from <-chan T) (v T) {
+	c.Helper()
+	select {
+	case v = <-from:
+	case <-c.ctx.Done():
+		c.Fatal("nothing came")
+	}
+	return v
+}

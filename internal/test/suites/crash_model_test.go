@@ -1,0 +1,268 @@
+package suites_test
+
+// What TestCrashFS knows: every state that the machine went through, and what became of each message.
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
+)
+
+// crashClock moves a little with each look, so that no two commands have the same time, and by hand.
+type crashClock struct {
+	now    atomic.Int64
+	mu     sync.Mutex // guards below
+	timers map[*crashTimer]bool
+}
+
+type crashTimer struct {
+	at int64
+	f  func()
+}
+
+func newCrashClock(at int64) *crashClock {
+	c := &crashClock{timers: map[*crashTimer]bool{}}
+	c.now.Store(at)
+	return c
+}
+
+func (c *crashClock) Now() time.Time { return time.Unix(0, c.now.Add(1)) }
+
+func (c *crashClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := &crashTimer{c.now.Load() + int64(d), f}
+	c.timers[t] = true
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		had := c.timers[t]
+		delete(c.timers, t)
+		return had
+	}
+}
+
+// advance moves the clock and calls what is due.
+func (c *crashClock) advance(d time.Duration) {
+	now := c.now.Add(int64(d))
+	c.mu.Lock()
+	var due []*crashTimer
+	for t := range c.timers {
+		if t.at <= now {
+			due = append(due, t)
+			delete(c.timers, t)
+		}
+	}
+	c.mu.Unlock()
+	for _, t := range due {
+		t.f()
+	}
+}
+
+// crashHistory is the states of a machine, one after each command, and how far they are durable.
+type crashHistory struct {
+	seed maphash.Seed
+
+	mu      sync.Mutex // guards below
+	last    map[uint64]int
+	states  int
+	durable int  // index of the last state that a crash may not take back
+	syncing bool // the next settle asks for a sync
+}
+
+func newCrashHistory() *crashHistory {
+	h := &crashHistory{seed: maphash.MakeSeed(), last: map[uint64]int{}}
+	h.record(machine.CmdTick, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
+	return h
+}
+
+func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.seed, m.AppendTo(nil)) }
+
+// record takes the state after a command. These are durable before they are applied: a consumer must not see
+// what a crash can take back.
+func (h *crashHistory) record(kind machine.CommandKind, m *machine.Machine) {
+	state := h.hash(m)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.last[state] = h.states
+	switch kind {
+	case machine.CmdEnqueue, machine.CmdMove, machine.CmdDeclare, machine.CmdRemove, machine.CmdPurge, machine.CmdUpdate,
+		machine.CmdTransaction:
+		h.durable = h.states
+	case machine.CmdSettle:
+		if h.syncing {
+			h.durable = h.states
+			h.syncing = false
+		}
+	default:
+	}
+	h.states++
+}
+
+func (h *crashHistory) syncedTo() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.durable
+}
+
+// recorder is an engine that has the states of its machine recorded, from the moment that on is set.
+type recorder struct {
+	brokertest.Watched
+	h  *crashHistory
+	on atomic.Bool
+}
+
+func (r *recorder) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	r.Machine = m
+	return r.Engine.Open(ctx, shard, recordedMachine{m, r})
+}
+
+// record takes the state as it is now.
+func (r *recorder) record(kind machine.CommandKind) {
+	m, err := r.State()
+	if err != nil {
+		panic(err)
+	}
+	r.h.record(kind, m)
+}
+
+type recordedMachine struct {
+	bourse.Machine
+	r *recorder
+}
+
+func (m recordedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+	for i := range entries {
+		m.Machine.Apply(bodies, entries[i:i+1])
+		if m.r.on.Load() {
+			m.r.record(machine.CommandKind(entries[i].Cmd[0]))
+		}
+	}
+}
+
+// rawEntry is a message in a recovered log, before a broker has come to it.
+type rawEntry struct {
+	machine.Entry
+	loan bool
+}
+
+type rawKey struct {
+	queue string
+	seq   uint64
+}
+
+// recoverRaw recovers a log without a broker, checks it, and returns its state and what the queues hold.
+func recoverRaw(fs storage.FS, h *crashHistory) (state uint64, held map[rawKey]rawEntry, err error) {
+	m, err := brokertest.Recover("d", crashLocal(fs))
+	if err != nil {
+		return 0, nil, err
+	}
+	held = map[rawKey]rawEntry{}
+	for _, q := range m.Order {
+		for x := range q.Messages {
+			if state := x.Position.State; state != machine.StateDying {
+				held[rawKey{q.Def.Name, x.Entry.Seq}] = rawEntry{x.Entry, state == machine.StateUnacked}
+			}
+		}
+	}
+	return h.hash(m), held, nil
+}
+
+// fate is a message that was published.
+type fate struct {
+	route     []string
+	confirmed bool
+	touched   map[string]bool // queues where it may be gone: a verdict or a removal was begun
+	final     map[string]bool // queues where it is gone for certain
+}
+
+// fates is what became of all messages. A crash is taken under mu, so that it falls between two changes.
+type fates struct {
+	mu  sync.Mutex
+	all map[string]*fate
+}
+
+func (f *fates) change(fn func(all map[string]*fate)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fn(f.all)
+}
+
+// copyLocked returns the fates as they are now.
+func (f *fates) copyLocked() map[string]fate {
+	all := make(map[string]fate, len(f.all))
+	for id, one := range f.all {
+		c := fate{route: one.route, confirmed: one.confirmed, touched: map[string]bool{}, final: map[string]bool{}}
+		for q := range one.touched {
+			c.touched[q] = true
+		}
+		for q := range one.final {
+			c.final[q] = true
+		}
+		all[id] = c
+	}
+	return all
+}
+
+func crashBody(id string, size int) []byte {
+	return bytes.Repeat([]byte(id+" "), size/(len(id)+1)+1)
+}
+
+// checkHeld compares what a broker holds with the fates.
+func checkHeld(held map[string][]*bourse.Browsed, all map[string]fate) error {
+	where := map[string]map[string]int{} // message, queue: how often
+	for queue, list := range held {
+		for _, h := range list {
+			id := h.Message.ID
+			if where[id] == nil {
+				where[id] = map[string]int{}
+			}
+			where[id][queue]++
+			if _, known := all[id]; !known {
+				return fmt.Errorf("%s in %s was never published", id, queue)
+			}
+			if size := len(h.Message.Body) - len(id) - 1; size < 0 || !bytes.Equal(h.Message.Body, crashBody(id, size)) {
+				return fmt.Errorf("%s in %s has another body", id, queue)
+			}
+		}
+	}
+	for id, f := range all {
+		at := where[id]
+		stored := f.confirmed || len(at) > 0
+		for queue, n := range at {
+			dead := (queue == "dead1" || queue == "dead2") && slices.Contains(f.route, "jobs")
+			switch {
+			case n > 1:
+				return fmt.Errorf("%s is in %s %d times", id, queue, n)
+			case f.final[queue]:
+				return fmt.Errorf("%s has come back to %s", id, queue)
+			case !dead && !slices.Contains(f.route, queue):
+				return fmt.Errorf("%s is in %s, not of its route", id, queue)
+			}
+		}
+		isDead := at["dead1"]+at["dead2"] > 0
+		if isDead && at["jobs"] > 0 {
+			return fmt.Errorf("%s is dead, and in jobs as well", id)
+		}
+		if isDead && (at["dead1"] == 0 && !f.touched["dead1"] || at["dead2"] == 0 && !f.touched["dead2"]) {
+			return fmt.Errorf("%s is in one of its dead-letter queues: %v", id, at)
+		}
+		for _, queue := range f.route {
+			gone := f.touched[queue] || queue == "jobs" && (isDead || f.touched["dead1"] && f.touched["dead2"])
+			if stored && at[queue] == 0 && !gone {
+				return fmt.Errorf("%s is lost from %s; confirmed: %t, it is in %v", id, queue, f.confirmed, at)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,49 @@
+package suites_test
+
+// Short names for what the suites take from internal/test/brokertest, as the tests of the root package have them; and blocks that are small,
+// except where it matters how large they are.
+
+import (
+	"context"
+	"flag"
+	"os"
+	"testing"
+
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+)
+
+// goldenDir has the directories that releases have left, see golden_test.go of the root package.
+const goldenDir = "../../../testdata/golden"
+
+var (
+	ctx = context.Background()
+
+	newClock  = brokertest.NewClock
+	advance   = brokertest.Advance
+	barrier   = brokertest.Barrier
+	noLeaks   = patience.NoLeaks
+	open      = brokertest.Open
+	onFS      = brokertest.OnFS
+	crashed   = brokertest.Crashed
+	send      = brokertest.Send
+	consume   = brokertest.Consume
+	next      = brokertest.Next
+	nothing   = brokertest.Nothing
+	drain     = brokertest.Drain
+	stats     = brokertest.Stats
+	openFault = brokertest.OpenSmall
+	fillUp    = brokertest.FillUp
+	flip      = brokertest.Flip
+	stored    = brokertest.Stored
+	settled   = brokertest.Settled
+)
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if f := flag.Lookup("backlog"); f == nil || f.Value.String() == "0" { // it is for Linux only
+		machine.ShrinkBlocks()
+	}
+	os.Exit(m.Run())
+}
