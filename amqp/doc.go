@@ -5,7 +5,7 @@
 //	err = srv.Serve(l)
 //
 // AMQP clients and Go code share the broker's exchanges, queues and messages. PropertiesOf and WithProperties give Go code the AMQP
-// properties of a message. Package amqptest starts a server for a test. docs/from-rabbitmq.md lists the differences from RabbitMQ.
+// properties of a message. Package amqptest starts a server for a test. docs/amqp.md lists the differences from RabbitMQ.
 //
 // # Goroutines and locks
 //
