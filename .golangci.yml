@@ -1,6 +1,6 @@
 # The linters that may stop a change. The list is short, and each entry says what it has to
 # do with losing no message; taste is left to review. Rules that need to know this
-# repository (imports, determinism) are in architecture_test.go.
+# repository (imports, determinism) are in internal/test/architecture.
 version: "2"
 
 run:

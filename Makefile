@@ -46,11 +46,10 @@ REMOTE_TESTS  = ^Test(Semantics|Active|Length|TTL|Delay|Poison|DeadLetterToAQueu
 # The race detector leaves these out, which would take most of its time. The first work on one goroutine, or on some that share nothing. The
 # others try with many clocks and damaged files what is tried anyway. So it is with whole packages: theirs is one goroutine, or a process.
 RACE_ALONE  = Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
-RACE_SOURCE = Architecture.*|TreesAreCompiledOnce
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
-RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_SOURCE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
-RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|test/sim|wire|zones))(/|$$)
+RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
+RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|test/(architecture|sim)|wire|zones))(/|$$)
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 
@@ -114,13 +113,13 @@ cover:            ## how much of the pure files the tests reach
 
 model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/machine "$(MACHINE_TESTS)" -commands $(COMMANDS)
-	.ci/suite . "$(MODEL_TESTS)" -sequences $(SEQUENCES)
+	.ci/suite ./internal/test/api "$(MODEL_TESTS)" -sequences $(SEQUENCES)
 
 sim:              ## queues among consumers, clocks and crashes that one seed decides, judged from outside
 	.ci/suite ./internal/embedded "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
 
-remote:           ## the semantics tests of the root package, with each broker behind a connection
-	.ci/suite . '$(REMOTE_TESTS)' -remote
+remote:           ## the semantics tests of the public API, with each broker behind a connection
+	.ci/suite ./internal/test/api '$(REMOTE_TESTS)' -remote
 
 fuzz:             ## every fuzz target of the module, FUZZTIME each
 	.ci/fuzz "$(strip $(FUZZTIME))" $(TARGETS) $(EXECS)
@@ -289,8 +288,8 @@ unused:           ## fail if features that a queue does not use cost its message
 	go test -run '^$$' -bench '^BenchmarkUnused$$' ./internal/machine -unused.most 1.05
 
 poison:           ## fail if a job that always fails takes more than a place: the others keep 95 % of their rate
-	.ci/suite . '^TestPoison'
-	go test -run '^$$' -bench '^BenchmarkPoison$$' -benchtime 5s . -poison.least 0.95
+	.ci/suite ./internal/test/api '^TestPoison'
+	go test -run '^$$' -bench '^BenchmarkPoison$$' -benchtime 5s ./internal/test/api -poison.least 0.95
 
 workqueues:       ## fail if WorkQueues on three queues has less than 0.7 of the throughput of Work on one
 	go test -run '^$$' -bench '^BenchmarkWorkQueues$$' -benchtime 15x ./bench -workqueues.least 0.7

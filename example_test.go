@@ -11,10 +11,15 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
 )
+
+// ctx stands for the context of the program.
+var ctx = context.Background()
 
 // A job queue in one process. Options{Dir: "data"} would make it durable.
 func Example() {
@@ -266,7 +271,14 @@ func ExampleBroker_Enqueue() {
 // Who cannot wait any longer does not know whether the message is stored. To publish it again with the same ID is right in either
 // case, if the queue remembers ids.
 func ExampleConfirm_Wait_unknownOutcome() {
-	disk := newHeldFS() // a disk for tests, which can be made to hang
+	var hang sync.RWMutex // while it is locked, every fsync of this simulated disk hangs
+	disk := &storage.FaultFS{FS: &storage.MemFS{}, Rule: func(op, _ string, _ int) error {
+		if op == "sync" {
+			hang.RLock()
+			defer hang.RUnlock()
+		}
+		return nil
+	}}
 	engine, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: disk})
 	check(err)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: engine})
@@ -275,12 +287,12 @@ func ExampleConfirm_Wait_unknownOutcome() {
 	check(b.Declare(ctx, bourse.Queue{Name: "orders", Dedup: bourse.Dedup{Window: time.Hour}}))
 	order := bourse.Message{RoutingKey: "orders", ID: "order 17", Body: []byte("two tickets")}
 
-	disk.hold(true)
+	hang.Lock()
 	patience, cancel := context.WithTimeout(ctx, time.Millisecond)
 	defer cancel()
 	err = b.PublishAsync(ctx, order).Wait(patience)
 	fmt.Println("it may be stored, and may not:", errors.Is(err, bourse.ErrUnknownOutcome))
-	disk.hold(false)
+	hang.Unlock()
 
 	check(b.Publish(ctx, order))
 	show(b, "orders")

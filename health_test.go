@@ -3,6 +3,8 @@ package bourse
 // Goal: Health of a single process follows its log and its shutdown. Package replicate tests it in a cluster.
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,14 +13,23 @@ import (
 )
 
 func TestHealth(t *testing.T) {
-	b := openHeld(t, &storage.MemFS{})
+	var failing atomic.Bool
+	e, err := NewLocalEngine("data", LocalOptions{FS: &storage.FaultFS{FS: &storage.MemFS{}, Rule: func(op, _ string, _ int) error {
+		if op == "sync" && failing.Load() {
+			return errors.New("injected fsync failure")
+		}
+		return nil
+	}}})
+	require.NoError(t, err)
+	b, err := NewBroker(t.Context(), Options{Engine: e})
+	require.NoError(t, err)
 	require.NoError(t, b.Declare(t.Context(), Queue{Name: "q"}))
 	require.Equal(t, Health{Live: true, Ready: true, SafeToStop: true}, b.Health())
 
 	b.drain()
 	require.Equal(t, Health{Live: true, SafeToStop: true, WhyNotReady: "the broker is shutting down"}, b.Health())
 
-	b.failing.Store(true)
+	failing.Store(true)
 	require.ErrorIs(t, b.Publish(t.Context(), Message{RoutingKey: "q"}), ErrStorage)
 	require.False(t, b.Health().Live)
 	require.Contains(t, b.Health().WhyNotReady, "the log has failed")

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// goldenDir has the directories that releases have left, see golden_test.go of the root package.
+// goldenDir has the directories that releases have left, see internal/test/api/golden_test.go.
 const goldenDir = "../../../testdata/golden"
 
 var (

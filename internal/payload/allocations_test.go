@@ -1,0 +1,49 @@
+package payload_test
+
+import (
+	"cmp"
+	"runtime/debug"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/test/sample"
+)
+
+// Goal: compression takes no memory for each message. Method: means over many. Under the race detector pools lose what they are given.
+
+// TestCompressDoesNotAllocate: neither on the way in nor on the way out.
+func TestCompressDoesNotAllocate(t *testing.T) {
+	if invariant.Costly || raceDetected() {
+		t.Skip("checks and the race detector allocate")
+	}
+	body, noise := sample.Text(64<<10), sample.Noise(64<<10)
+	require.Less(t, testing.AllocsPerRun(500, func() {
+		payload.Release(payload.Compress(body))
+		payload.Release(payload.Compress(noise))
+	}), 0.2)
+	z := payload.Compress(body)
+	cmd := sample.CompressedCommand(z.Block, z.Saved)
+	memory := make([]byte, len(cmd), len(body)+200)
+	require.Less(t, testing.AllocsPerRun(500, func() {
+		copy(memory, cmd)
+		var env machine.Envelope
+		err := env.Find(memory)
+		if err == nil {
+			_, err = payload.Expand(&env, memory)
+		}
+		if err != nil || len(env.Body) != len(body) {
+			t.Error(len(env.Body), cmp.Or(err, payload.ErrCompressed))
+		}
+	}), 0.2)
+}
+
+// raceDetected reports whether the race detector is on.
+func raceDetected() bool {
+	info, _ := debug.ReadBuildInfo()
+	return info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}

@@ -1,0 +1,597 @@
+package api_test
+
+// Goal: durations follow what elapses, and times of day follow the clock on the wall, whatever that shows and whenever it is corrected.
+// Method: brokers that were run with a wrong clock are opened with a right one; and a clock moved by hand that can be set apart from what
+// elapses, with one of each that waits for time.
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+)
+
+// wallClock is a TestClock that is corrected without notice to the broker, as the clock of a computer is.
+type wallClock struct {
+	*bourse.TestClock
+	by atomic.Int64
+}
+
+func newWallClock() *wallClock { return &wallClock{TestClock: newClock()} }
+
+func (c *wallClock) Now() time.Time { return c.TestClock.Now().Add(time.Duration(c.by.Load())) }
+
+func (c *wallClock) set(by time.Duration) { c.by.Add(int64(by)) }
+
+// pass lets time elapse, from timer to timer.
+func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) {
+	c.settle(t, b)
+	limit := c.TestClock.Now().Add(d)
+	for brokertest.Step(c.TestClock, limit) {
+		c.settle(t, b)
+	}
+	c.settle(t, b)
+}
+
+// settle is barrier for a clock that shows something else than elapses.
+func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
+	for {
+		fired := brokertest.Rest(c.TestClock)
+		require.NoError(t, b.Declare(ctx))
+		busy := brokertest.Rest(c.TestClock) != fired || !atRest(b) || scheduleAtWork(b)
+		for _, q := range b.Stats().Queues {
+			busy = busy || q.Dying > 0
+		}
+		if !busy {
+			return
+		}
+		runtime.Gosched()
+	}
+}
+
+// wallOnly hides the method Elapsed, so that a broker takes every change of c.Now as elapsed time.
+func wallOnly(c *bourse.TestClock) bourse.Clock { return struct{ bourse.Clock }{c} }
+
+var day = 24 * time.Hour
+
+// After a run with a clock three days ahead, or with one that had lost its time, all that waits for time goes on at once.
+func TestClockWrongBefore(t *testing.T) {
+	for _, row := range []struct {
+		name  string
+		wrong time.Duration
+	}{{"three days ahead", 3 * day}, {"a decade ahead", 3653 * day}, {"decades behind", -30 * 365 * day}} {
+		t.Run(row.name, func(t *testing.T) {
+			dir, wrong, right := t.TempDir(), newClock(), newClock()
+			wrong.Set(wrong.Now().Add(row.wrong))
+			b := open(t, bourse.Options{Dir: dir, Clock: wrong}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "ttl"},
+				bourse.Queue{Name: "loans", AckDeadline: time.Hour}, bourse.Queue{Name: "fires"},
+				bourse.Queue{Name: "rate", Rate: bourse.Rate{Deliveries: 1, Per: time.Hour}},
+				bourse.Schedule{Name: "hourly", Cron: "@hourly", Message: bourse.Message{RoutingKey: "fires"}})
+			advance(t, b, wrong, 90*time.Minute)
+			drain(t, b, "fires")
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "ttl", TTL: day}))
+			send(t, b, "rate", "a", "b")
+			mustGet(t, b, "rate")
+			require.NoError(t, b.Close())
+
+			b = open(t, bourse.Options{Dir: dir, Clock: right, ScheduleWait: bourse.NoWait})
+			for range 10 { // what is wrong once must not be added up
+				require.NoError(t, b.Close())
+				b = open(t, bourse.Options{Dir: dir, Clock: right, ScheduleWait: bourse.NoWait})
+			}
+			advance(t, b, right, 0)
+			drain(t, b, "fires") // of the present hour, if that was due
+			send(t, b, "loans", "a")
+			d := mustGet(t, b, "loans")
+			require.Equal(t, right.Now().UTC(), d.EnqueuedAt.UTC())
+			require.Equal(t, right.Now().Add(time.Hour).UTC(), d.Deadline().UTC())
+			advance(t, b, right, time.Hour-1)
+			require.Equal(t, 1, holdsBack(t, b, "rate"))
+			require.Equal(t, []int{1, 0, 1}, []int{stats(t, b, "q").Delayed, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
+			advance(t, b, right, 1)
+			require.Equal(t, []int{1, 1, 1}, []int{stats(t, b, "q").Ready, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
+			require.Zero(t, holdsBack(t, b, "rate"))
+			require.Equal(t, []string{"hourly@2030-01-01T01:00:00Z"}, fires(t, b, "fires"))
+			advance(t, b, right, 23*time.Hour-1)
+			require.Equal(t, 1, stats(t, b, "ttl").Ready)
+			advance(t, b, right, 1)
+			require.Zero(t, stats(t, b, "ttl").Ready)
+		})
+	}
+}
+
+// corrections are by how much a clock is set.
+var corrections = []time.Duration{
+	-time.Hour, time.Hour, -20 * time.Minute, 20 * time.Minute, -3 * day, 3 * day, -20 * 365 * day, 20 * 365 * day,
+}
+
+// Each kind of wait meets each correction, in a broker that stays open, that is closed, and that is killed.
+func TestClockCorrected(t *testing.T) {
+	for i, by := range corrections {
+		for j, end := range []string{"open", "closed before", "closed after", "each in its log"} {
+			if !invariant.Costly && (i+j)%patience.Size(8, 4) > 0 {
+				continue // all are tried where there is more time
+			}
+			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
+				dir, clock, log := t.TempDir(), newWallClock(), new(logged)
+				opts := bourse.Options{Dir: dir, Clock: clock, Logger: slog.New(slog.NewTextHandler(log, nil)), ScheduleWait: bourse.NoWait}
+				if end == "each in its log" {
+					e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
+					require.NoError(t, err)
+					opts.Engine = brokertest.PerQueue(e)
+					opts.Dir = ""
+				}
+				b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "time"}, bourse.Queue{Name: "ttl"},
+					bourse.Queue{Name: "loans", AckDeadline: 3 * time.Hour}, bourse.Queue{Name: "cron"}, bourse.Queue{Name: "every"},
+					bourse.Queue{Name: "rate", Rate: bourse.Rate{Deliveries: 1, Per: 3 * time.Hour}},
+					bourse.Queue{Name: "dedup", Dedup: bourse.Dedup{Window: 3 * time.Hour}},
+					bourse.Queue{Name: "leased", Expires: 3 * time.Hour},
+					bourse.Schedule{Name: "cron", Cron: "@hourly", Message: bourse.Message{RoutingKey: "cron"}},
+					bourse.Schedule{Name: "every", Every: 3 * time.Hour, Message: bourse.Message{RoutingKey: "every"}})
+				told := func() (n int) {
+					for _, line := range log.since() {
+						n += strings.Count(line, "the clock was set")
+					}
+					return n
+				}
+				again := func() {
+					require.NoError(t, b.Close())
+					b = open(t, opts)
+				}
+				clock.pass(t, b, 30*time.Minute)
+				drain(t, b, "cron")
+				corrected := clock.Now().Add(by)
+				at := corrected.Add(3 * time.Hour)
+				publish := func(m bourse.Message) { require.NoError(t, b.Publish(ctx, m)) }
+				before := at.After(clock.Now()) && at.Sub(clock.Now()) <= bourse.MaxDelay
+				if before {
+					publish(bourse.Message{RoutingKey: "time", DeliverAt: at})
+				}
+				publish(bourse.Message{RoutingKey: "delay", Delay: 3 * time.Hour})
+				publish(bourse.Message{RoutingKey: "ttl", TTL: 3 * time.Hour})
+				publish(bourse.Message{RoutingKey: "dedup", ID: "once"})
+				send(t, b, "rate", "a", "b")
+				require.NoError(t, mustGet(t, b, "rate").Ack())
+				if end == "closed before" {
+					again()
+				}
+				clock.set(by)
+				clock.pass(t, b, 15*time.Second) // it is noticed
+				require.Equal(t, 1, told())
+				if !before {
+					publish(bourse.Message{RoutingKey: "time", DeliverAt: at})
+				}
+				if end == "closed after" {
+					again()
+				}
+				send(t, b, "loans", "a")
+				loan := mustGet(t, b, "loans")
+				require.Equal(t, clock.Now().Add(3*time.Hour).UTC(), loan.Deadline().UTC())
+				// What was late by the correction, or is missed by it, is over: now the hours come as they are.
+				drain(t, b, "cron")
+				clock.pass(t, b, 3*time.Hour-15*time.Second-1)
+				waits := func() []int {
+					return []int{
+						stats(t, b, "delay").Delayed, stats(t, b, "time").Delayed, stats(t, b, "ttl").Ready, stats(t, b, "dedup").IDs,
+						holdsBack(t, b, "rate"),
+					}
+				}
+				require.Equal(t, []int{1, 1, 1, 1, 1}, waits())
+				first := corrected.Truncate(time.Hour).Add(time.Hour)
+				var hours []string
+				for h := range 3 {
+					hours = append(hours, "cron@"+first.Add(time.Duration(h)*time.Hour).UTC().Format(time.RFC3339))
+				}
+				require.Equal(t, hours, fires(t, b, "cron"))
+				clock.pass(t, b, 1)
+				publish(bourse.Message{RoutingKey: "dedup", ID: "once"})
+				require.Equal(t, []int{0, 0, 0, 1, 0}, waits())
+				require.Equal(t, 2, stats(t, b, "dedup").Ready, "the window is over")
+				require.Equal(t, []string{"every@" + corrected.Add(150*time.Minute).UTC().Format(time.RFC3339)}, fires(t, b, "every"))
+				if _, there := b.QueueStats("leased"); end == "open" {
+					require.False(t, there)
+				}
+				clock.pass(t, b, 15*time.Second)
+				require.EqualValues(t, 1, stats(t, b, "loans").TimedOut)
+				require.Zero(t, told(), "it was told once")
+			})
+		}
+	}
+}
+
+// farClock is a wallClock that can show any year.
+type farClock struct {
+	*wallClock
+	year atomic.Int64 // 0: the right one
+}
+
+func (c *farClock) Now() time.Time {
+	if year := c.year.Load(); year != 0 {
+		return time.Date(int(year), 6, 1, 0, 0, 0, 0, time.UTC)
+	}
+	return c.wallClock.Now()
+}
+
+// A clock may show any year, while a broker is open or when it is opened. Then it is wrong, and all goes on when it is right again.
+func TestClockFarOff(t *testing.T) {
+	patience.OnlyLong(t)
+	clock := &farClock{wallClock: newWallClock()}
+	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, ScheduleWait: bourse.NoWait}
+	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},
+		bourse.Schedule{Name: "s", Cron: "@hourly", Message: bourse.Message{RoutingKey: "cron"}})
+	for _, year := range []int64{2200, 1, 2200, 9999, 1969, 2261, 1678, 2262, 2200} {
+		clock.year.Store(year)
+		clock.pass(t, b, 15*time.Second)
+		_, err := b.Enqueue(ctx, "delay", bourse.Message{Delay: time.Hour})
+		require.NoError(t, err, year)
+		require.NoError(t, b.Close(), year)
+		b = open(t, opts)
+		clock.year.Store(0)
+		clock.pass(t, b, 15*time.Second)
+		_, err = b.Purge(ctx, "cron")
+		require.NoError(t, err, year)
+		require.Zero(t, stats(t, b, "delay").Ready, year)
+		clock.pass(t, b, time.Hour)
+		require.Equal(t, 1, stats(t, b, "delay").Ready, year)
+		require.Len(t, fires(t, b, "cron"), 1, year)
+		_, err = b.Purge(ctx, "delay")
+		require.NoError(t, err, year)
+	}
+}
+
+// holdsBack is 1 if a queue that has messages hands out none now.
+func holdsBack(t *testing.T, b *bourse.Broker, queue string) int {
+	d, err := b.Get(ctx, queue)
+	if err != nil {
+		require.ErrorIs(t, err, bourse.ErrHeldBack)
+		return 1
+	}
+	require.NoError(t, d.Release(0))
+	return 0
+}
+
+// What has fired does not fire again when a clock is set back a little, and fires again when it was wrong. Of those of every hour each
+// that passes fires.
+func TestClockSetBackOverFires(t *testing.T) {
+	for _, row := range []struct {
+		by            time.Duration
+		daily, hourly []int // from when the clock is set, by hours of the first day and of the second
+	}{
+		{-2 * time.Second, []int{27}, []int{4, 5, 6}},
+		{-time.Hour, []int{27}, []int{3, 4, 5}},
+		{-2 * time.Hour, []int{27}, []int{2, 3, 4}},
+		{-2*day - time.Hour, []int{3 - 48, 3 - 24}, []int{3 - 48, 4 - 48, 5 - 48}},
+	} {
+		t.Run(row.by.String(), func(t *testing.T) {
+			clock := newWallClock()
+			start := clock.Now()
+			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "daily"}, bourse.Queue{Name: "hourly"},
+				bourse.Schedule{Name: "s", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "daily"}},
+				bourse.Schedule{Name: "t", Cron: "0 * * * *", Message: bourse.Message{RoutingKey: "hourly"}})
+			at := func(name string, hours []int) (ids []string) {
+				for _, h := range hours {
+					ids = append(ids, name+"@"+start.Add(time.Duration(h)*time.Hour).UTC().Format(time.RFC3339))
+				}
+				return ids
+			}
+			clock.pass(t, b, 3*time.Hour+time.Second)
+			require.Equal(t, at("s", []int{3}), fires(t, b, "daily"))
+			require.Equal(t, at("t", []int{1, 2, 3}), fires(t, b, "hourly"))
+			clock.set(row.by)
+			clock.pass(t, b, 3*time.Hour+time.Minute)
+			require.Equal(t, at("t", row.hourly), fires(t, b, "hourly"))
+			clock.pass(t, b, 23*time.Hour)
+			require.Equal(t, at("s", row.daily), fires(t, b, "daily"))
+		})
+	}
+}
+
+// A clock that is set while a zone is about to put its clocks forward: the time that is skipped comes when they are, as ever.
+func TestClockSetBeforeSummer(t *testing.T) {
+	clock := newWallClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "30 2 * * *",
+		TimeZone: "Europe/Berlin", Message: bourse.Message{RoutingKey: "q"}})
+	clock.set(time.Date(2030, 3, 30, 12, 0, 0, 0, time.UTC).Sub(clock.Now()))
+	clock.pass(t, b, 2*day)
+	require.Equal(t, []string{"s@2030-03-31T01:00:00Z", "s@2030-04-01T00:30:00Z"}, fires(t, b, "q"))
+}
+
+// readingClock is the system's clock by way of a program, which adds to what it shows.
+type readingClock struct{}
+
+func (readingClock) Now() time.Time { return time.Now() }
+
+func (readingClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	return time.AfterFunc(d, f).Stop
+}
+
+// The results of time.Now say both what elapses and what a clock shows.
+func TestClockOfAProgram(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{Clock: readingClock{}})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: time.Now().Add(time.Hour)}))
+		<-time.After(time.Hour - 1)
+		synctest.Wait()
+		require.Equal(t, 2, stats(t, b, "q").Delayed)
+		<-time.After(1)
+		synctest.Wait()
+		require.Equal(t, 2, stats(t, b, "q").Ready)
+		require.NoError(t, b.Close())
+	})
+}
+
+// Where nothing waits for a time of day the clock is left alone: in a test with a clock of its own years pass at once.
+func TestClockIsLeftAlone(t *testing.T) {
+	clock := newWallClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Every: 300 * day})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(time.Hour)}))
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: 200 * day, TTL: day}))
+	clock.settle(t, b)
+	rings := 0
+	for limit := clock.TestClock.Now().Add(100 * day); brokertest.Step(clock.TestClock, limit); rings++ {
+		clock.settle(t, b)
+	}
+	require.Equal(t, 1, stats(t, b, "q").Ready)
+	require.InDelta(t, time.Hour/(15*time.Second), rings, 5)
+}
+
+// To look at the clock writes nothing.
+func TestClockLooksWriteNothing(t *testing.T) {
+	clock := newWallClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "0 0 1 6 *"})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(30 * day)}))
+	clock.settle(t, b)
+	records := b.Stats().Storage.Records
+	for limit := clock.TestClock.Now().Add(day); brokertest.Step(clock.TestClock, limit); {
+		brokertest.Rest(clock.TestClock)
+	}
+	require.Equal(t, records, b.Stats().Storage.Records)
+}
+
+// A schedule that is changed while the clock is set back behind its last fire goes on from now.
+func TestClockSetBackBeforeUpdate(t *testing.T) {
+	for _, row := range []struct{ ahead, back time.Duration }{{0, time.Hour}, {10 * day, 0}} {
+		t.Run(row.ahead.String(), func(t *testing.T) {
+			clock := bourse.NewTestClock(newYear)
+			opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+			s := bourse.Schedule{Name: "s", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "q"}}
+			b := open(t, opts, bourse.Queue{Name: "q"}, s)
+			clock.Set(newYear.Add(row.ahead))
+			clock.Advance(3*time.Hour + time.Second)
+			_, err := b.Purge(ctx, "q")
+			require.NoError(t, err)
+			clock.Set(newYear.Add(clock.Elapsed() - row.back))
+			s.Cron = "*/10 * * * *"
+			require.NoError(t, b.Update(ctx, s))
+			clock.Advance(time.Hour)
+			require.Equal(t, 6, stats(t, b, "q").Ready)
+			require.NoError(t, b.Close())
+			require.NoError(t, open(t, opts).Close())
+		})
+	}
+}
+
+// The first transient message after a sleep of the computer waits as long as it says.
+func TestClockSetBeforeTransient(t *testing.T) {
+	for range 20 {
+		clock := bourse.NewTestClock(newYear)
+		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+		clock.Set(newYear.Add(8 * time.Hour))
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", TTL: time.Hour, Transient: true}))
+		clock.Advance(time.Second)
+		require.Equal(t, 1, stats(t, b, "q").Ready)
+	}
+}
+
+// What is published right after an open counts by the time of that open, also where each queue has a log of its own.
+func TestClockSetBeforeAnOpen(t *testing.T) {
+	dir, clock := t.TempDir(), newWallClock()
+	begin := func() *bourse.Broker {
+		e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
+		require.NoError(t, err)
+		return open(t, bourse.Options{Engine: brokertest.PerQueue(e), Clock: clock})
+	}
+	for range 10 {
+		b := begin()
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		clock.set(8 * time.Hour)
+		send(t, b, "q", "before")
+		require.NoError(t, b.Close())
+		b = begin()
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
+		clock.pass(t, b, time.Hour)
+		require.Equal(t, 2, stats(t, b, "q").Ready)
+		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
+		require.NoError(t, b.Close())
+	}
+}
+
+// What was delayed under a clock that was wrong then can be published again as it is.
+func TestClockSetBeforeRepublish(t *testing.T) {
+	clock := bourse.NewTestClock(newYear.Add(2 * time.Hour))
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+	clock.Set(newYear)
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Minute}))
+	clock.Advance(time.Minute)
+	require.NoError(t, b.Publish(ctx, mustGet(t, b, "q").Message))
+	require.Equal(t, 1, stats(t, b, "q").Ready)
+}
+
+// The computer has slept, and nothing has looked at the clock since.
+func TestClockSetUnseen(t *testing.T) {
+	clock := newWallClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Hour}, bourse.Queue{Name: "cron"})
+	clock.set(60*time.Hour + 30*time.Minute)
+	send(t, b, "q", "a")
+	require.Equal(t, time.Hour, mustGet(t, b, "q").Deadline().Sub(clock.Now()))
+	require.NoError(t, b.Declare(ctx, bourse.Schedule{
+		Name: "s", Cron: "@hourly", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "cron"}}))
+	clock.pass(t, b, time.Minute)
+	require.Zero(t, stats(t, b, "cron").Ready, "a new schedule has missed nothing")
+}
+
+// A test of a far future, in which a handler has its time.
+func TestClockOfAFarFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		<-time.After(102 * 366 * day)
+		b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+		send(t, b, "q", "a")
+		run, stop := context.WithCancel(ctx)
+		require.NoError(t, b.Work(run, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+			synctest.Wait()
+			require.NoError(t, ctx.Err(), "it has just begun")
+			stop()
+			return nil
+		}, bourse.WorkOptions{}))
+	})
+}
+
+// Time that has passed while no broker was open counts, behind a far clock, and over the year that tells who has lost its time.
+func TestClockCountsDowntime(t *testing.T) {
+	for name, row := range map[string]struct {
+		start time.Time
+		years int // by which a clock was wrong once
+	}{
+		"behind a far clock": {newYear, 100},
+		"into 2025":          {time.Date(2024, 12, 31, 23, 30, 0, 0, time.UTC), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, far, clock := t.TempDir(), newWallClock(), bourse.NewTestClock(row.start)
+			far.set(row.start.AddDate(row.years, 0, 0).Sub(far.Now()))
+			require.NoError(t, open(t, bourse.Options{Dir: dir, Clock: clock}, bourse.Queue{Name: "q"}).Close())
+			if row.years > 0 {
+				require.NoError(t, open(t, bourse.Options{Dir: dir, Clock: far}).Close())
+			}
+			b := open(t, bourse.Options{Dir: dir, Clock: clock})
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
+			require.NoError(t, b.Close())
+			clock.Set(clock.Now().Add(2 * time.Hour))
+			b = open(t, bourse.Options{Dir: dir, Clock: clock})
+			advance(t, b, clock, time.Second)
+			require.Equal(t, 1, stats(t, b, "q").Ready)
+		})
+	}
+}
+
+// Goal: what a test sees after Advance is what a broker would have done in that time, each thing when it was due. Method: whatever waits
+// for time, alone and in chains, in a log in memory, on disk and of a queue of its own, looked at with calls that do not wait.
+
+var newYear = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// Each kind of wait is as long as it was told, to the nanosecond.
+func TestClockAdvance(t *testing.T) {
+	for _, place := range []string{"memory", "disk", "transient queue", "transient message"} {
+		t.Run(place, func(t *testing.T) {
+			clock := bourse.NewTestClock(newYear)
+			opts := bourse.Options{Clock: clock}
+			if place != "memory" {
+				opts.Dir = t.TempDir()
+			}
+			b := open(t, opts)
+			queue := func(q bourse.Queue) {
+				q.Transient = place == "transient queue"
+				require.NoError(t, b.Declare(ctx, q))
+			}
+			publish := func(m bourse.Message) {
+				m.Transient = place == "transient message"
+				require.NoError(t, b.Publish(ctx, m))
+			}
+			// until is what comes about when d has passed, and no earlier.
+			until := func(d time.Duration, what func() bool) {
+				t.Helper()
+				clock.Advance(d - 1)
+				require.False(t, what())
+				clock.Advance(1)
+				require.True(t, what())
+			}
+			ready := func(queue string, n int) func() bool { return func() bool { return stats(t, b, queue).Ready == n } }
+
+			queue(bourse.Queue{Name: "delay"})
+			publish(bourse.Message{RoutingKey: "delay", Delay: 24 * time.Hour})
+			until(24*time.Hour, ready("delay", 1))
+			mustGet(t, b, "delay")
+
+			queue(bourse.Queue{Name: "ttl"})
+			publish(bourse.Message{RoutingKey: "ttl", TTL: time.Hour})
+			until(time.Hour, ready("ttl", 0))
+
+			queue(bourse.Queue{Name: "retry", Retry: bourse.Backoff{Min: time.Minute, Max: time.Hour}, MaxRetries: 2})
+			publish(bourse.Message{RoutingKey: "retry"})
+			require.NoError(t, mustGet(t, b, "retry").Nack()) // which does not wait
+			until(time.Minute, ready("retry", 1))
+			require.NoError(t, mustGet(t, b, "retry").Nack())
+			until(2*time.Minute, ready("retry", 1))
+			require.NoError(t, mustGet(t, b, "retry").Nack())
+			clock.Advance(0)
+			require.Equal(t, 1, stats(t, b, bourse.ParkingQueue).Ready, "it has come where the dead go")
+
+			queue(bourse.Queue{Name: "deadline", AckDeadline: time.Minute})
+			publish(bourse.Message{RoutingKey: "deadline"})
+			late := mustGet(t, b, "deadline")
+			require.Equal(t, clock.Now().Add(time.Minute), late.Deadline().UTC())
+			until(time.Minute, func() bool { return stats(t, b, "deadline").TimedOut == 1 })
+			require.Error(t, late.AckSync(ctx))
+			require.Equal(t, 1, mustGet(t, b, "deadline").Failures)
+
+			waiting, err := b.Subscribe(ctx, "delay", bourse.SubscribeOptions{})
+			require.NoError(t, err)
+			publish(bourse.Message{RoutingKey: "delay", Delay: time.Hour})
+			clock.Advance(time.Hour)
+			require.NoError(t, next(t, waiting).Ack())
+		})
+	}
+}
+
+// A message expires, goes to another queue and expires there too, while schedules fire all the time.
+func TestClockAdvanceChains(t *testing.T) {
+	clock := bourse.NewTestClock(newYear)
+	b := open(t, bourse.Options{Dir: t.TempDir(), Clock: clock}, bourse.Exchange{Name: "dead"},
+		bourse.Queue{Name: "first", DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
+		bourse.Queue{Name: "second", TTL: time.Minute}, bourse.Binding{Exchange: "dead", Queue: "second", Key: "first"},
+		bourse.Queue{Name: "hours"}, bourse.Schedule{Name: "h", Cron: "@hourly", Message: bourse.Message{RoutingKey: "hours"}},
+		bourse.Queue{Name: "ticks"}, bourse.Schedule{Name: "t", Every: 7 * time.Minute, Message: bourse.Message{RoutingKey: "ticks"}})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "first", TTL: 10 * time.Second}))
+	clock.Advance(70*time.Second - 1)
+	require.Equal(t, 1, stats(t, b, "second").Ready)
+	clock.Advance(1)
+	require.Equal(t, 0, stats(t, b, "second").Ready)
+	clock.Advance(4*time.Hour - 70*time.Second)
+	require.Equal(t, []string{"h@2030-01-01T01:00:00Z", "h@2030-01-01T02:00:00Z", "h@2030-01-01T03:00:00Z", "h@2030-01-01T04:00:00Z"},
+		fires(t, b, "hours"))
+	require.Equal(t, 4*60/7, stats(t, b, "ticks").Ready)
+	for _, s := range b.Stats().Schedules {
+		require.Zero(t, s.Skipped, s.Name)
+	}
+}
+
+// A correction moves what has a time of day, and nothing else.
+func TestClockSet(t *testing.T) {
+	clock := bourse.NewTestClock(newYear)
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "date"}, bourse.Queue{Name: "cron"},
+		bourse.Schedule{Name: "s", Cron: "0 12 * * *", Message: bourse.Message{RoutingKey: "cron"}})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "delay", Delay: time.Hour}))
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "date", DeliverAt: newYear.Add(time.Hour)}))
+	clock.Set(newYear.Add(2 * time.Hour))
+	require.Equal(t, []int{0, 1, 0}, []int{stats(t, b, "delay").Ready, stats(t, b, "date").Ready, stats(t, b, "cron").Ready})
+	clock.Set(newYear.Add(11 * time.Hour))
+	clock.Advance(time.Hour - 1)
+	require.Equal(t, []int{0, 1, 0}, []int{stats(t, b, "delay").Ready, stats(t, b, "date").Ready, stats(t, b, "cron").Ready})
+	clock.Advance(1)
+	require.Equal(t, []int{1, 1, 1}, []int{stats(t, b, "delay").Ready, stats(t, b, "date").Ready, stats(t, b, "cron").Ready})
+}

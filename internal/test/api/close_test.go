@@ -1,0 +1,724 @@
+package api_test
+
+// Goal: the life cycle of brokers, subscriptions and workers has no moment in which a caller waits for ever, an
+// outcome is left to chance, or a message is counted wrong. Method: each test is one that failed once. Where it
+// takes two goroutines to meet, the meeting is repeated in a synctest bubble, in which a lost wake-up is a
+// deadlock that the bubble reports, or is forced by a file system whose syncs are held.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Close of a subscription waited for a detach that the broker's Close had done in its place.
+func TestSubscriptionCloseAfterBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+		require.NoError(t, err)
+		worked := make(chan error, 1)
+		go func() { worked <- b.Work(ctx, "q", acks, bourse.WorkOptions{}) }()
+		synctest.Wait()
+		require.NoError(t, b.Close())
+		require.NoError(t, s.Close())
+		require.NoError(t, s.Close())
+		<-worked
+	})
+}
+
+func acks(context.Context, *bourse.Delivery) error { return nil }
+
+// An attach that came into the log behind the detach of Close left a consumer that nobody ended: what it held counted
+// as failed when the broker was opened again.
+func TestSubscribeWhileClosing(t *testing.T) {
+	fs := new(storage.MemFS)
+	synctest.Test(t, func(t *testing.T) {
+		var held chan struct{} // not nil: the next proposal waits for it
+		subscribed := make(chan error, 1)
+		gone := make(chan struct{})
+		e := &hookedEngine{Engine: onFS(t, fs), closing: func() { <-gone }}
+		e.propose = func() {
+			if c := held; c != nil {
+				held = nil
+				<-c
+			}
+		}
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		send(t, b, "q", "a", "b")
+		release := make(chan struct{})
+		held = release
+		go func() {
+			defer close(gone)
+			s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
+			for err == nil {
+				_, err = s.Next(ctx)
+			}
+			subscribed <- err
+		}()
+		synctest.Wait() // its attach is held
+		closed := make(chan error, 1)
+		go func() { closed <- b.Close() }()
+		synctest.Wait() // Close is as far as it gets
+		close(release)
+		require.NoError(t, <-closed)
+		require.ErrorIs(t, <-subscribed, bourse.ErrClosed)
+		_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+		require.ErrorIs(t, err, bourse.ErrClosed)
+	})
+	b := open(t, bourse.Options{Engine: onFS(t, fs)})
+	q := stats(t, b, "q")
+	require.Equal(t, 2, q.Ready)
+	require.Zero(t, q.Failed)
+	require.Equal(t, q.Delivered, q.Released)
+}
+
+// One step makes at most 4096 messages due. What it left was not woken for, since the wake had the same time as the
+// one before, and stayed until something else touched the queue.
+func TestManyDueAtOnce(t *testing.T) {
+	const n = 9000
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock},
+		bourse.Queue{Name: "q", MaxRetries: bourse.NoLimit, AckDeadline: time.Second, Retry: bourse.Backoff{Min: time.Second}})
+	ms := make([]bourse.Message, n)
+	for i := range ms {
+		ms[i].RoutingKey = "q"
+	}
+	require.NoError(t, b.PublishBatch(ctx, ms))
+	s := consume(t, b, "q", bourse.MaxPrefetch)
+	require.Equal(t, n, stats(t, b, "q").Unacked)
+	for taken := 0; taken < n; { // what nobody takes goes back before
+		batch, err := s.NextBatch(ctx, n)
+		require.NoError(t, err)
+		taken += len(batch)
+	}
+	advance(t, b, clock, time.Second)
+	require.EqualValues(t, n, stats(t, b, "q").TimedOut)
+	require.Equal(t, n, stats(t, b, "q").Delayed)
+	advance(t, b, clock, time.Second)
+	require.Equal(t, n, stats(t, b, "q").Unacked)
+}
+
+// With an outcome and an ended context at hand the answer was drawn by lot: a batch of which nothing was proposed
+// said half of the time that its outcome was unknown.
+func TestKnownOutcomeWins(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	for range 64 {
+		err := b.PublishBatch(ended, []bourse.Message{{RoutingKey: "q"}, {RoutingKey: "q"}})
+		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
+		var batch *bourse.BatchError
+		require.ErrorAs(t, err, &batch)
+		require.Len(t, batch.Errs, 2)
+		require.ErrorIs(t, batch.Errs[1], context.Canceled)
+
+		c := b.PublishAsync(ctx, bourse.Message{RoutingKey: "q"})
+		<-c.Done()
+		require.NoError(t, c.Wait(ended))
+	}
+	require.Equal(t, 64, stats(t, b, "q").Ready)
+	s := consume(t, b, "q", 1)
+	d := next(t, s)
+	for range 64 {
+		err := d.AckSync(ended)
+		require.ErrorIs(t, err, context.Canceled)
+		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
+	}
+	require.NoError(t, d.AckSync(ctx)) // nothing was said before
+}
+
+// Two wait, a message comes, and the one that receives the signal leaves since its context has ended: the other slept
+// on beside a full buffer.
+func TestLeavingWakesAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+		require.NoError(t, err)
+		got := make(chan error, 2)
+		go func() { _, err := s.Next(&endsAfterWait{Context: ctx}); got <- err }()
+		synctest.Wait() // it stands first in line
+		go func() { _, err := s.Next(ctx); got <- err }()
+		synctest.Wait()
+		start := time.Now()
+		send(t, b, "q", "a")
+		left, served := <-got, <-got // either may be heard first
+		if left == nil {
+			left, served = served, left
+		}
+		require.ErrorIs(t, left, context.Canceled)
+		require.NoError(t, served)
+		require.Zero(t, time.Since(start), "the message came by its deadline only")
+		require.NoError(t, b.Close())
+	})
+}
+
+// endsAfterWait is a context that ends in the moment in which its owner is woken by something else.
+type endsAfterWait struct {
+	context.Context
+	asked bool
+}
+
+func (c *endsAfterWait) Err() error {
+	if c.asked {
+		return context.Canceled
+	}
+	c.asked = true
+	return nil
+}
+
+// Brokers shared a pool of channels. One that was made in a synctest bubble came out of it elsewhere, which is fatal.
+func TestBubblesShareNothing(t *testing.T) {
+	for range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			require.NoError(t, err)
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+			send(t, b, "q", "a", "b", "c")
+			require.NoError(t, b.Close())
+		})
+	}
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "a")
+}
+
+// Close detached the consumers one after the other, and what one gave back was lent to the next: each loan more
+// made a message look redelivered.
+func TestCloseLendsNothing(t *testing.T) {
+	fs := new(storage.MemFS)
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
+	for _, body := range []string{"1", "2", "3", "4"} {
+		send(t, b, "q", body)
+	}
+	for range 3 {
+		consume(t, b, "q", 2)
+	}
+	require.NoError(t, b.Close())
+	b = open(t, bourse.Options{Engine: onFS(t, fs)})
+	require.EqualValues(t, 4, stats(t, b, "q").Delivered)
+	s := consume(t, b, "q", 4)
+	for range 4 {
+		require.Equal(t, 2, next(t, s).Deliveries)
+	}
+}
+
+// A local engine that was passed in Options.Engine counted no failure for what was on loan at a crash.
+func TestCrashCountsWithOwnEngine(t *testing.T) {
+	fs := new(storage.MemFS)
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "lent", "waiting")
+	next(t, consume(t, b, "q", 1))
+
+	b = open(t, bourse.Options{Engine: onFS(t, crashed(fs))})
+	require.EqualValues(t, 1, stats(t, b, "q").Failed)
+	s := consume(t, b, "q", 2)
+	d := next(t, s)
+	require.Equal(t, "lent", string(d.Body))
+	require.Equal(t, []int{2, 1}, []int{d.Deliveries, d.Failures})
+	require.True(t, d.Redelivered())
+	d = next(t, s)
+	require.Equal(t, "waiting", string(d.Body))
+	require.Equal(t, []int{1, 0}, []int{d.Deliveries, d.Failures})
+}
+
+// A timestamp that nanoseconds in 64 bits do not hold was accepted, and came back as another.
+func TestTimestampOutOfRange(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	for _, year := range []int{1600, 1678, 1969, 2261, 2262, 3000} {
+		at := time.Date(year, 12, 31, 23, 59, 59, 999, time.UTC)
+		err := b.Publish(ctx, bourse.Message{RoutingKey: "q", Timestamp: at})
+		if year < 1678 || year > 2261 {
+			var invalid *bourse.InvalidError
+			require.ErrorAs(t, err, &invalid)
+			require.Equal(t, "Message.Timestamp", invalid.Field)
+			continue
+		}
+		require.NoError(t, err)
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.True(t, at.Equal(d.Timestamp), "%v came back as %v", at, d.Timestamp)
+		require.NoError(t, d.Ack())
+	}
+}
+
+// The context of a handler ended AckDeadline after the handler started, not at the deadline, which runs while the
+// message waits for a handler.
+func TestHandlerEndsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 10 * time.Second}))
+		send(t, b, "q", "first", "second")
+		var waited []time.Duration
+		stop, end := context.WithCancel(ctx)
+		err = b.Work(stop, "q", func(ctx context.Context, d *bourse.Delivery) error {
+			if string(d.Body) == "first" {
+				<-time.After(4 * time.Second) // virtual: the other waits in the buffer of the subscription
+				return nil
+			}
+			start := time.Now()
+			<-ctx.Done()
+			waited = append(waited, time.Since(start))
+			require.True(t, time.Now().Equal(d.Deadline()))
+			end()
+			return nil
+		}, bourse.WorkOptions{Concurrency: 1, Prefetch: 2})
+		require.NoError(t, err)
+		require.Equal(t, []time.Duration{6 * time.Second}, waited)
+		require.NoError(t, b.Close())
+	})
+}
+
+// A publish that gave up waiting for room left those behind it waiting that would have fitted.
+func TestGivingUpLetsOthersIn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := newHeldFS()
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), MaxPendingBytes: 100})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		fs.hold(true)
+		first := b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 60)})
+		giving, up := context.WithCancel(ctx)
+		confirms := make(chan *bourse.Confirm, 2)
+		go func() { confirms <- b.PublishAsync(giving, bourse.Message{RoutingKey: "q", Body: make([]byte, 60)}) }()
+		synctest.Wait()
+		go func() { confirms <- b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 40)}) }()
+		synctest.Wait()
+		require.Empty(t, confirms, "both wait")
+		up()
+		synctest.Wait()
+		require.Len(t, confirms, 2, "one gave up, and the other fits")
+		gaveUp, letIn := <-confirms, <-confirms
+		if gaveUp.Err() == nil { // they came in either order
+			gaveUp, letIn = letIn, gaveUp
+		}
+		require.ErrorIs(t, gaveUp.Err(), context.Canceled)
+		fs.hold(false)
+		require.NoError(t, letIn.Wait(ctx))
+		require.NoError(t, first.Wait(ctx))
+		require.NoError(t, b.Close())
+	})
+}
+
+// Work on a broker that was closed under it returned nil or ErrClosed, as it happened.
+func TestWorkTellsCloseFromShutdown(t *testing.T) {
+	for i := range 100 {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			require.NoError(t, err)
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+			worked := make(chan error, 1)
+			go func() { worked <- b.Work(ctx, "q", acks, bourse.WorkOptions{Concurrency: 3}) }()
+			synctest.Wait()
+			if i%2 == 0 {
+				require.NoError(t, b.Close())
+				require.ErrorIs(t, <-worked, bourse.ErrClosed)
+			} else {
+				require.NoError(t, b.Shutdown(ctx))
+				require.NoError(t, <-worked)
+			}
+			require.ErrorIs(t, b.Work(ctx, "q", acks, bourse.WorkOptions{}), bourse.ErrClosed)
+		})
+	}
+}
+
+var _ = []any{errors.Is, fmt.Sprint, new(sync.Mutex), synctest.Wait, time.Second, context.Background, storage.OS, require.Equal}
+
+// A message that cannot be read was the end of its batch: what NextBatch had taken behind it stayed on loan, unseen, until
+// its deadline, and AckUpTo settled it.
+func TestNextBatchAfterReadError(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Engine: unreadableEngine{onFS(t, new(storage.MemFS))}, Clock: clock}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "1", "2", "unreadable", "4", "5", "6")
+	s := consume(t, b, "q", 6)
+	barrier(t, b, nil)
+	batch, err := s.NextBatch(ctx, 5)
+	require.ErrorIs(t, err, bourse.ErrStorage)
+	require.Equal(t, []string{"1", "2"}, bodies(batch))
+	require.ErrorIs(t, s.AckUpTo(4), bourse.ErrUnknownDelivery) // not handed over
+	require.NoError(t, s.AckUpTo(0))
+	barrier(t, b, nil)
+	require.Equal(t, 4, stats(t, b, "q").Unacked)
+	batch, err = s.NextBatch(ctx, 2)
+	require.NoError(t, err)
+	require.Equal(t, []string{"4", "5"}, bodies(batch))
+	advance(t, b, clock, bourse.DefaultDeadline) // takes back what waits, and then what was returned and what cannot be read
+	require.ErrorIs(t, batch[0].Ack(), bourse.ErrStaleDelivery)
+	for _, want := range []string{"6", "", "4", "5"} {
+		d, err := s.Next(ctx)
+		if want == "" {
+			require.ErrorIs(t, err, bourse.ErrStorage)
+			continue
+		}
+		require.NoError(t, err)
+		failures := 1
+		if want == "6" {
+			failures = 0
+		}
+		require.Equal(t, []any{want, 2, failures}, []any{string(d.Body), d.Deliveries, d.Failures})
+		require.NoError(t, d.Ack())
+	}
+	barrier(t, b, clock)
+	require.Equal(t, 1, stats(t, b, "q").Unacked)
+}
+
+func bodies(ds []*bourse.Delivery) (texts []string) {
+	for _, d := range ds {
+		texts = append(texts, string(d.Body))
+	}
+	return texts
+}
+
+// unreadableEngine cannot read commands that end with the word.
+type unreadableEngine struct{ bourse.Engine }
+
+func (e unreadableEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.Engine.Open(ctx, shard, m)
+	return unreadableLog{log}, err
+}
+
+type unreadableLog struct{ bourse.Log }
+
+func (l unreadableLog) Read(ref bourse.Ref, size int, dst []byte) ([]byte, error) {
+	cmd, err := l.Log.Read(ref, size, dst)
+	if err == nil && bytes.HasSuffix(cmd, []byte("unreadable")) {
+		err = errors.New("bad sector")
+	}
+	return cmd, err
+}
+
+// The consumers behind Get outlived their queues, one for each that was ever asked; and after a change of the leader Get
+// went on with one that the new session did not know, and found the broker closed for ever.
+func TestGetForgets(t *testing.T) {
+	e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}
+	b := open(t, bourse.Options{Engine: e})
+	for range 3 {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		send(t, b, "q", "a")
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.Equal(t, 1, getConsumers(b))
+		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
+		require.Zero(t, getConsumers(b))
+		require.ErrorIs(t, d.Ack(), bourse.ErrQueueGone)
+		_, err = b.Get(ctx, "q")
+		require.ErrorIs(t, err, bourse.ErrNotFound)
+	}
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	send(t, b, "q", "a")
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	e.machine.Lead(false)
+	require.Zero(t, getConsumers(b))
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrNotLeader)
+	e.machine.Lead(true)
+	again, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.Equal(t, d.ID, again.ID)
+	require.ErrorIs(t, d.Ack(), bourse.ErrNotLeader)
+	require.NoError(t, again.AckSync(ctx))
+}
+
+// leadEngine lets a test tell the machine of the one shard who leads.
+type leadEngine struct {
+	bourse.Engine
+	machine bourse.Machine
+}
+
+func (e *leadEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	e.machine = m
+	return e.Engine.Open(ctx, shard, m)
+}
+
+// A tick that was refused on a full disk was never proposed again: what was due then waited until something else happened.
+func TestTickOnFullDisk(t *testing.T) {
+	clock := newClock()
+	e := &fullEngine{Engine: onFS(t, new(storage.MemFS))}
+	b := open(t, bourse.Options{Engine: e, Clock: clock}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "a")
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.NackAfter(time.Minute))
+	barrier(t, b, clock)
+	e.full.Store(true)
+	brokertest.Step(clock, clock.Now().Add(time.Minute))
+	brokertest.Rest(clock)
+	e.full.Store(false)
+	require.Equal(t, 1, stats(t, b, "q").Delayed)
+	advance(t, b, clock, time.Second)
+	require.Equal(t, 1, stats(t, b, "q").Ready)
+}
+
+// fullEngine refuses every proposal while it is full.
+type fullEngine struct {
+	bourse.Engine
+	full atomic.Bool
+}
+
+func (e *fullEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.Engine.Open(ctx, shard, m)
+	return fullLog{log, e}, err
+}
+
+type fullLog struct {
+	bourse.Log
+	e *fullEngine
+}
+
+func (l fullLog) Propose(p bourse.Proposal) error {
+	if l.e.full.Load() {
+		return bourse.ErrDiskFull
+	}
+	return l.Log.Propose(p)
+}
+
+// Subscribe gave up while the disk hung, and its consumer came to be when that went on: it must not keep the messages. The same holds for
+// the other calls that attach one, and for a message that Get did not wait for.
+func TestGivingUpLeavesNoConsumer(t *testing.T) {
+	gives := map[string]func(ctx context.Context, b *bourse.Broker) error{
+		"Subscribe": func(ctx context.Context, b *bourse.Broker) error {
+			_, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+			return err
+		},
+		"Work": func(ctx context.Context, b *bourse.Broker) error { return b.Work(ctx, "q", acks, bourse.WorkOptions{}) },
+		"Get": func(ctx context.Context, b *bourse.Broker) error {
+			_, err := b.Get(ctx, "q")
+			return err
+		},
+	}
+	for _, c := range []struct {
+		call   string
+		queue  bourse.Queue
+		warm   bool // a Get before: its consumer is there already
+		loaned int  // times that the messages were lent, at most
+	}{
+		{"Subscribe", bourse.Queue{}, false, 2},
+		{"Subscribe", bourse.Queue{SingleActiveConsumer: true}, false, 2},
+		{"Work", bourse.Queue{}, false, 2},
+		{"Get", bourse.Queue{}, false, 1},
+		{"Get", bourse.Queue{}, true, 2},
+	} {
+		t.Run(fmt.Sprintf("%s, %t, %t", c.call, c.queue.SingleActiveConsumer, c.warm), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fs := newHeldFS()
+				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+				require.NoError(t, err)
+				defer func() { // after a failure
+					fs.hold(false)
+					_ = b.Close()
+				}()
+				c.queue.Name = "q"
+				require.NoError(t, b.Declare(ctx, c.queue))
+				if c.warm {
+					_, err := b.Get(ctx, "q")
+					require.ErrorIs(t, err, bourse.ErrEmpty)
+				}
+				before := stats(t, b, "q").Consumers
+				send(t, b, "q", "a", "b", "c")
+				fs.hold(true)
+				last := b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: []byte("d")}) // what comes behind it waits for its sync
+				giving, up := context.WithCancel(ctx)
+				gave := make(chan error, 1)
+				go func() { gave <- gives[c.call](giving, b) }()
+				synctest.Wait()
+				require.Empty(t, gave, "it waits for the disk")
+				up()
+				if err := <-gave; c.call != "Work" { // which was told to end
+					require.ErrorIs(t, err, context.Canceled)
+				}
+				fs.hold(false)
+				require.NoError(t, last.Wait(ctx))
+				synctest.Wait()
+				q := stats(t, b, "q")
+				require.Equal(t, []int{before, 4, 0}, []int{q.Consumers, q.Ready, q.Unacked})
+				s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+				require.NoError(t, err)
+				for _, body := range []string{"a", "b", "c", "d"} {
+					d := next(t, s)
+					require.Equal(t, body, string(d.Body))
+					require.Zero(t, d.Failures)
+					require.LessOrEqual(t, d.Deliveries, c.loaned)
+					require.NoError(t, d.Ack())
+				}
+				require.NoError(t, b.Close())
+			})
+		})
+	}
+}
+
+// Goal: a verdict that returned nil stands, whatever ends at that moment. Method: the verdict is held where its loan is known to be open
+// and the log does not have it yet, until whoever ends the subscription has come as far as he can; then many verdicts that race with
+// ends of all kinds, on the local engine as it is.
+
+// turnpike holds the next proposal after stop, until open.
+type turnpike struct {
+	armed atomic.Bool
+	open  chan struct{}
+}
+
+func (p *turnpike) pass() {
+	if p.armed.CompareAndSwap(true, false) {
+		<-p.open
+	}
+}
+
+func TestVerdictsBeforeAnEnd(t *testing.T) {
+	const body = "a"
+	verdicts := map[string]struct {
+		give func(s *bourse.Subscription, d *bourse.Delivery) error
+		want string // what is in the queue after it, with failures, and in the parking queue
+	}{
+		"Ack":      {func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Ack() }, ""},
+		"AckSync":  {func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.AckSync(ctx) }, ""},
+		"AckUpTo":  {func(s *bourse.Subscription, d *bourse.Delivery) error { return s.AckUpTo(d.Tag) }, ""},
+		"Nack":     {func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Nack() }, "q 1"},
+		"Reject":   {func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Reject("no") }, bourse.ParkingQueue + " 0"},
+		"publish":  {func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.AckAndPublish(ctx) }, ""},
+		"auto ack": {nil, ""},
+	}
+	ends := map[string]func(b *bourse.Broker, s *bourse.Subscription) error{
+		"Close":        func(_ *bourse.Broker, s *bourse.Subscription) error { return s.Close() },
+		"Broker.Close": func(b *bourse.Broker, _ *bourse.Subscription) error { return b.Close() },
+		"Shutdown":     func(b *bourse.Broker, _ *bourse.Subscription) error { return b.Shutdown(ctx) },
+	}
+	for verdict, c := range verdicts {
+		for end, stop := range ends {
+			t.Run(verdict+" and "+end, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					fs, pike := new(storage.MemFS), &turnpike{open: make(chan struct{})}
+					b, err := bourse.NewBroker(ctx, bourse.Options{Engine: &hookedEngine{onFS(t, fs), pike.pass, func() {}}})
+					require.NoError(t, err)
+					require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+					send(t, b, "q", body)
+					s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{AutoAck: c.give == nil})
+					require.NoError(t, err)
+					synctest.Wait()
+					given := make(chan error, 1)
+					if c.give == nil {
+						pike.armed.Store(true)
+						go func() { _, err := s.Next(ctx); given <- err }()
+					} else {
+						d := next(t, s)
+						pike.armed.Store(true)
+						go func() { given <- c.give(s, d) }()
+					}
+					synctest.Wait() // the verdict is held
+					require.False(t, pike.armed.Load())
+					ended := make(chan error, 1)
+					go func() { ended <- stop(b, s) }()
+					synctest.Wait() // that has come as far as it can
+					close(pike.open)
+					require.NoError(t, <-ended)
+					settled := <-given == nil
+					require.NoError(t, b.Close())
+
+					b, err = bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+					require.NoError(t, err)
+					synctest.Wait() // what is dead is parked
+					got := ""
+					for _, queue := range []string{"q", bourse.ParkingQueue} {
+						if d, err := b.Get(ctx, queue); err == nil {
+							got += fmt.Sprint(queue, " ", d.Failures)
+						}
+					}
+					if settled {
+						assert.Equal(t, c.want, got)
+					} else {
+						assert.Equal(t, "q 0", got)
+					}
+					require.NoError(t, b.Close())
+				})
+			})
+		}
+	}
+}
+
+// Acks of the local engine go into the log together, and those on transient messages into another one.
+func TestAcksRaceWithEnds(t *testing.T) {
+	const rounds, each = 300, 8
+	for name, transient := range map[string]bool{"durable": false, "transient": true} {
+		t.Run(name, func(t *testing.T) {
+			b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+			var acked sync.Map
+			for round := range rounds {
+				ms := make([]bourse.Message, each)
+				for i := range ms {
+					ms[i] = bourse.Message{RoutingKey: "q", ID: fmt.Sprint(round, ".", i), Transient: transient}
+				}
+				require.NoError(t, b.PublishBatch(ctx, ms))
+				s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: each})
+				require.NoError(t, err)
+				var consumers sync.WaitGroup
+				taken := make(chan struct{}, each)
+				for range 2 {
+					consumers.Go(func() {
+						for d, err := range s.All(ctx) {
+							if !assert.NoError(t, err) {
+								return
+							}
+							if _, again := acked.Load(d.ID); again {
+								t.Errorf("%s was acked, and came again", d.ID)
+							}
+							select {
+							case taken <- struct{}{}:
+							default: // what came back from before is more
+							}
+							if d.Ack() == nil {
+								acked.Store(d.ID, true)
+							}
+						}
+					})
+				}
+				for range 1 + round%each { // Close comes in the middle
+					<-taken
+				}
+				require.NoError(t, s.Close())
+				consumers.Wait()
+			}
+			for d, err := b.Get(ctx, "q"); err == nil; d, err = b.Get(ctx, "q") {
+				if _, again := acked.Load(d.ID); again {
+					t.Errorf("%s was acked, and is there", d.ID)
+				}
+			}
+		})
+	}
+}
+
+// A Next after Close, such as the last one of All, attaches nobody.
+func TestNextAfterClose(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	transient := bourse.Message{RoutingKey: "q", Transient: true}
+	require.NoError(t, b.Publish(ctx, transient))
+	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
+	require.NoError(t, err)
+	require.NoError(t, next(t, s).AckSync(ctx))
+	send(t, b, "q", "durable")
+	for d, err := range s.All(ctx) {
+		require.NoError(t, err)
+		require.NoError(t, d.AckSync(ctx))
+		require.NoError(t, s.Close()) // enough
+	}
+	require.NoError(t, b.Publish(ctx, transient))
+	q := stats(t, b, "q")
+	require.Equal(t, []int{1, 0}, []int{q.Ready, q.Unacked}, "nobody consumes")
+}

@@ -1,0 +1,47 @@
+package api_test
+
+// Goal: an operator's changes of the members reach the engine, and their progress and refusals come back. Method: a made-up cluster.
+// replicate/cmd/bourse-node has the same with real nodes.
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/resizetest"
+)
+
+func TestChangingMembers(t *testing.T) {
+	ctx, cluster := t.Context(), resizetest.New(t)
+	b := brokertest.Open(t, bourse.Options{Engine: cluster}, bourse.Queue{Name: "q"})
+	require.NoError(t, b.SetVoters(ctx, 5))
+	require.NoError(t, b.RemoveNode(ctx, 3))
+	c := b.Stats().Cluster
+	require.Equal(t, []any{5, engine.RoleSpare}, []any{c.Voters, c.Members[3].Role})
+	require.Contains(t, c.Members[2].Change, "being removed")
+
+	require.EqualError(t, b.RemoveNode(ctx, 2), "bourse: remove node 2: the change would cost the majority: node 3 is down")
+	require.ErrorIs(t, b.RemoveNode(ctx, 9), bourse.ErrNotFound)
+	require.ErrorIs(t, b.SetVoters(ctx, 4), bourse.ErrInvalid)
+
+	patience.Until(t, func() bool { return len(b.Stats().Cluster.Nodes) == 1 })
+	cluster.Drop(1)
+	require.Empty(t, b.Stats().Cluster.Nodes, "its session outlasts a removed member")
+
+	require.NoError(t, b.Close())
+	require.ErrorIs(t, b.RemoveNode(ctx, 4), bourse.ErrClosed)
+	require.ErrorIs(t, b.SetVoters(ctx, 3), bourse.ErrClosed)
+}
+
+func TestSingleProcessHasNoMembers(t *testing.T) {
+	b := brokertest.Open(t, bourse.Options{})
+	for _, err := range []error{b.RemoveNode(t.Context(), 1), b.SetVoters(t.Context(), 3)} {
+		var invalid *bourse.InvalidError
+		require.ErrorAs(t, err, &invalid)
+		require.Contains(t, invalid.Reason, "not a cluster")
+	}
+}

@@ -1,0 +1,60 @@
+package api_test
+
+// Goal: a program starts and consumes on a full disk, and its declarations cannot fill the reserve. Method: a file system that reports
+// no free space.
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
+)
+
+type crowdedFS struct {
+	storage.FS
+	full atomic.Bool
+}
+
+func (c *crowdedFS) Free(string) (int64, error) {
+	if c.full.Load() {
+		return 0, nil
+	}
+	return 1 << 40, nil
+}
+
+func TestProgramStartsOnFullDisk(t *testing.T) {
+	fs, clock := &crowdedFS{FS: new(storage.MemFS)}, newClock()
+	start := func() *bourse.Broker {
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 64 << 10})
+		require.NoError(t, err)
+		return open(t, bourse.Options{Engine: e, Clock: clock})
+	}
+	b := start()
+	brokertest.Install(ctx, t, b)
+	brokertest.Send(t, b, "q", "job")
+	require.NoError(t, b.Close())
+	fs.full.Store(true)
+	b = start()
+	brokertest.StartOnFullDisk(ctx, t, b)
+
+	expiring := brokertest.Program()[3]
+	for range 3 {
+		advance(t, b, clock, 40*time.Minute)
+		require.NoError(t, b.Declare(ctx, expiring), "the queue has expired")
+	}
+	var err error
+	for version := uint64(5); err == nil; version++ {
+		require.Less(t, version, uint64(2000), "the reserve has no limit")
+		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Version: version})
+	}
+	require.ErrorIs(t, err, bourse.ErrDiskFull)
+	before := b.Stats().Storage.Records
+	require.NoError(t, b.Declare(ctx, brokertest.Program()[:3]...))
+	require.Empty(t, reconcile(t, b, bourse.ReconcileOptions{}, brokertest.Program()[:3]...))
+	require.Equal(t, before, b.Stats().Storage.Records)
+}

@@ -1,0 +1,146 @@
+package api_test
+
+// What the tests of the public API share, so that none of them sleeps or guesses. Most of it is in internal/test/brokertest, which the long
+// suites use too; only these tests have a file system whose syncs can be held, and an engine with hooks.
+
+import (
+	"context"
+	"flag"
+	"sync"
+	"testing"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/storage"
+)
+
+// repositoryRoot is the path from this package to the root of the repository, which has the golden data.
+const repositoryRoot = "../../.."
+
+type lookContext = brokertest.LookContext
+
+var (
+	ctx = context.Background()
+
+	newClock  = brokertest.NewClock
+	advance   = brokertest.Advance
+	barrier   = brokertest.Barrier
+	noLeaks   = patience.NoLeaks
+	open      = brokertest.Open
+	onFS      = brokertest.OnFS
+	crashed   = brokertest.Crashed
+	send      = brokertest.Send
+	consume   = brokertest.Consume
+	next      = brokertest.Next
+	nothing   = brokertest.Nothing
+	drain     = brokertest.Drain
+	stats     = brokertest.Stats
+	openFault = brokertest.OpenSmall
+	fillUp    = brokertest.FillUp
+	flip      = brokertest.Flip
+	stored    = brokertest.Stored
+	settled   = brokertest.Settled
+
+	// These are for tests in synctest bubbles.
+	bubble      = brokertest.Bubble
+	elapse      = brokertest.Elapse
+	takes       = brokertest.Takes
+	queuesLike  = brokertest.QueuesLike
+	backlog     = brokertest.Backlog
+	startQueues = brokertest.StartQueues
+)
+
+func init() {
+	brokertest.Resting = atRest
+	flag.BoolFunc("remote", "reach the brokers that brokertest.Open makes through package remote", func(string) error {
+		throughRemote = true
+		brokertest.Wrap = func(far *bourse.Broker, opts bourse.Options) (*bourse.Broker, error) {
+			near, err := remotetest.Through(far, opts)
+			behind.Store(near, far)
+			return near, err
+		}
+		return nil
+	})
+}
+
+var throughRemote bool
+
+// inProcessOnly skips a test under the flag -remote.
+func inProcessOnly(t *testing.T, why string) {
+	if throughRemote {
+		t.Skip(why)
+	}
+}
+
+// heldFS is a file system in memory whose syncs wait while it is held.
+type heldFS struct {
+	*storage.MemFS
+	mu   sync.Mutex
+	free sync.Cond
+	held bool
+}
+
+func newHeldFS() *heldFS {
+	f := &heldFS{MemFS: new(storage.MemFS)}
+	f.free.L = &f.mu
+	return f
+}
+
+func (f *heldFS) hold(on bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.held = on
+	f.free.Broadcast()
+}
+
+func (f *heldFS) Create(name string) (storage.File, error) {
+	file, err := f.MemFS.Create(name)
+	return heldFile{file, f}, err
+}
+
+func (f *heldFS) Open(name string) (storage.File, error) {
+	file, err := f.MemFS.Open(name)
+	return heldFile{file, f}, err
+}
+
+type heldFile struct {
+	storage.File
+	fs *heldFS
+}
+
+func (f heldFile) Sync() error {
+	f.fs.mu.Lock()
+	for f.fs.held {
+		f.fs.free.Wait()
+	}
+	f.fs.mu.Unlock()
+	return f.File.Sync()
+}
+
+// hookedEngine calls propose before every proposal and closing before the log is closed.
+type hookedEngine struct {
+	bourse.Engine
+	propose, closing func()
+}
+
+func (e *hookedEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.Engine.Open(ctx, shard, m)
+	return hookedLog{log, e}, err
+}
+
+type hookedLog struct {
+	bourse.Log
+	e *hookedEngine
+}
+
+func (l hookedLog) Propose(p bourse.Proposal) error {
+	l.e.propose()
+	return l.Log.Propose(p)
+}
+
+func (l hookedLog) Close() error {
+	l.e.closing()
+	return l.Log.Close()
+}

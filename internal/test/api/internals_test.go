@@ -1,0 +1,319 @@
+package api_test
+
+import (
+	"context"
+	"encoding/binary"
+	"flag"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/offline/repair"
+	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/storage"
+)
+
+// This file gives the tests access to what the public API does not show. It reaches the backend through backend.PartsOf, and private
+// fields by reflection, so a renamed field fails only when a test runs.
+
+// behind maps the clients that the flag -remote makes to the brokers of their servers.
+var behind sync.Map
+
+// nodeOf returns the backend of a broker in this process.
+func nodeOf(b *bourse.Broker) *embedded.Node {
+	if far, ok := behind.Load(b); ok {
+		b, _ = far.(*bourse.Broker)
+	}
+	n, _ := backend.PartsOf(b).Backend.(*embedded.Node)
+	return n
+}
+
+// private returns a field of another package's struct by its path, so that no package has to export something for these tests alone.
+func private(of any, path ...string) reflect.Value {
+	v := reflect.ValueOf(of)
+	for _, name := range path {
+		v = reflect.Indirect(v).FieldByName(name)
+	}
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
+}
+
+// privateAs returns the address of such a field as a T.
+func privateAs[T any](of any, path ...string) T {
+	v, _ := private(of, path...).Addr().Interface().(T)
+	return v
+}
+
+// replicaOf returns the replica that has a queue, and the id of the queue.
+func replicaOf(b *bourse.Broker, queue string) (*replica.Replica, machine.QueueID) {
+	def, _ := nodeOf(b).Routes.Load().Queue(queue)
+	return nodeOf(b).Placement.Of(def.ID), def.ID
+}
+
+func encodedTopology(b *bourse.Broker) []byte { return nodeOf(b).Routes.Load().AppendTo(nil) }
+
+// getConsumers is how many queues a consumer for Get is kept for.
+func getConsumers(b *bourse.Broker) int {
+	mu := privateAs[sync.Locker](nodeOf(b), "pullers", "mu")
+	mu.Lock()
+	defer mu.Unlock()
+	return private(nodeOf(b), "pullers", "all").Len()
+}
+
+// atRest reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
+// logged has come to the handler then.
+func atRest(b *bourse.Broker) bool {
+	busy := anySchedule(b, func(a *machine.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
+	for _, s := range nodeOf(b).Placement.All() {
+		s.Look(func(*machine.Machine) {
+			for _, full := range private(s, "fullQueues").Seq2() {
+				busy = busy || full.Elem().FieldByName("flying").Int() > 0
+			}
+		})
+	}
+	if !busy {
+		logging.Flush(backend.PartsOf(b).Log)
+	}
+	return !busy
+}
+
+func anySchedule(b *bourse.Broker, is func(*machine.ScheduleState, bourse.ScheduleStats) bool) bool {
+	states, _ := nodeOf(b).Placement.First.ScheduleStates()
+	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool {
+		return slices.ContainsFunc(states, func(a machine.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
+	})
+}
+
+// stopScheduler leaves schedules as they are when they have just been declared.
+func stopScheduler(b *bourse.Broker) {
+	privateAs[interface{ Stop() }](nodeOf(b), "scheduler", "Background").Stop()
+}
+
+// scheduleAtWork reports whether a schedule is at work. One whose run is held until the program declares it is not.
+func scheduleAtWork(b *bourse.Broker) bool {
+	return anySchedule(b, func(a *machine.ScheduleState, s bourse.ScheduleStats) bool { return a.Asked && !s.Held })
+}
+
+// transientOverlays is how many queues have one.
+func transientOverlays(b *bourse.Broker) (n int) {
+	for _, s := range nodeOf(b).Placement.All() {
+		if s.Base != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// consumerOf returns the consumer behind a subscription of a broker in this process.
+func consumerOf(s *bourse.Subscription) *replica.Consumer {
+	c, _ := privateAs[*pool.Receiver](s, "from").Consumer.(*replica.Consumer)
+	return c
+}
+
+// routesTo reports whether the broker routes to a queue of that name.
+func routesTo(b *bourse.Broker, queue string) bool {
+	_, ok := nodeOf(b).Routes.Load().Queue(queue)
+	return ok
+}
+
+// awaitServed waits until consumers can attach to every queue that is led here.
+func awaitServed(ctx context.Context, b *bourse.Broker) {
+	for _, s := range nodeOf(b).Placement.All() {
+		_ = s.Serves(ctx) // an error: it is led elsewhere
+	}
+}
+
+// blockedPublishers is what is at the doors of full queues or near them, and how many stand outside. At rest there are none, and no doors.
+func blockedPublishers(b *bourse.Broker) (near int64, outside, doors int) {
+	near, outside = nodeOf(b).Gate.Crowd()
+	for _, s := range nodeOf(b).Placement.All() {
+		s.Look(func(*machine.Machine) { doors += private(s, "fullQueues").Len() })
+	}
+	return near, outside, doors
+}
+
+// accountedBytes is what the budget counts of messages and ids.
+func accountedBytes(b *bourse.Broker) int64 {
+	m := nodeOf(b).Gate.Usage()
+	return m.Waiting + m.Transient + m.IDs
+}
+
+// rewriting reports whether what is in testdata is to be made anew.
+func rewriting() bool { return *rewriteGolden }
+
+var rewriteGolden = flag.Bool("rewrite", false, "make the answers beside the golden directories anew")
+
+// laterCommands are commands that a later version could have written, by what is new in them.
+func laterCommands(queue string, b *bourse.Broker) map[string][]byte {
+	def, _ := nodeOf(b).Routes.Load().Queue(queue)
+	m := machine.AppendMessage(nil, &machine.Message{Body: []byte("later")}, machine.MessageID{Instance: 1, Number: 2}, nil)
+	flags, n := binary.Uvarint(m)
+	enqueue := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []machine.QueueID{def.ID})
+	ds := []machine.Declaration{machine.Settings{Name: "later"}}
+	declare := machine.AppendDeclare(nil, 1, 0, machine.TopologyLimits{}, ds)
+	declare[len(declare)-len(machine.AppendDeclarations(nil, ds))]++
+	return map[string][]byte{
+		"a kind":                  machine.AppendHeader(nil, 200, 1),
+		"a flag of a message":     append(binary.AppendUvarint(enqueue, flags|(machine.FlagsKnown+1)), m[n:]...),
+		"a version of a declare":  declare,
+		"more behind a command":   append(machine.AppendTick(nil, 1), 1),
+		"a verdict on a delivery": machine.Settle{Queue: def.ID, Verdict: machine.VerdictDone + 1}.AppendTo(nil, 1),
+	}
+}
+
+// homeOf returns the number of the segment that m was first written to, and the offset of its record there.
+func homeOf(m *bourse.Browsed) (segment, offset int) {
+	ref := private(m, "ref").Uint()
+	return int(ref >> 32), int(uint32(ref))
+}
+
+// locationOf returns the queue's id and the position that m was browsed at.
+func locationOf(m *bourse.Browsed) (machine.QueueID, machine.Position) {
+	return *privateAs[*machine.QueueID](m, "id"), *privateAs[*machine.Position](m, "position")
+}
+
+// converted returns declarations as a Broker passes them to its backend.
+func converted(t *testing.T, declarations ...bourse.Declaration) []machine.Declaration {
+	var recorder declareRecorder
+	b, _ := backend.NewBroker(&recorder, nil, nil).(*bourse.Broker)
+	require.NoError(t, b.Declare(t.Context(), declarations...))
+	return recorder.declared
+}
+
+// settingsOf is converted for one queue.
+func settingsOf(t *testing.T, q bourse.Queue) machine.Settings {
+	return converted(t, q)[0].(machine.Settings)
+}
+
+// declareRecorder is a backend that only records the argument of Declare.
+type declareRecorder struct {
+	backend.Backend
+	declared []machine.Declaration
+}
+
+func (r *declareRecorder) Declare(_ context.Context, ds []machine.Declaration) error {
+	r.declared = ds
+	return nil
+}
+
+// repairOn is Repair on a file system of which shadow gives a copy.
+func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (bourse.RepairReport, error) {
+	report, err := repair.OnFS(ctx, files, shadow, dir)
+	return report.(bourse.RepairReport), err
+}
+
+// TestMain makes blocks small, but where it matters how large they are.
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
+		machine.ShrinkBlocks()
+	}
+	os.Exit(m.Run())
+}
+
+// unprepared is how many messages of a queue its commands have gone over themselves.
+func unprepared(b *bourse.Broker, queue string) (n int) {
+	s, id := replicaOf(b, queue)
+	s.Look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
+	return n
+}
+
+// undrafted is how many declarations and bindings commands have gone over themselves.
+func undrafted(b *bourse.Broker) (n int) {
+	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { n = m.Undrafted() })
+	return n
+}
+
+// commandCount returns the index of the last command of the first shard.
+func commandCount(b *bourse.Broker) (n int) {
+	s := nodeOf(b).Placement.First
+	s.Look(func(*machine.Machine) { n = int(private(s, "index").Uint()) })
+	return n
+}
+
+// meteredQueues returns for how many queues figures are kept.
+func meteredQueues(b *bourse.Broker) int {
+	return max(nodeOf(b).Meters.Queues.Len(), handlerMeters(b).Len())
+}
+
+// handlerMeters returns the histograms of the run times of handlers.
+func handlerMeters(b *bourse.Broker) *meter.Handlers {
+	return privateAs[*meter.Handlers](b, "handlers")
+}
+
+// setUntimed switches the histograms of confirms and of a queue off, or on again.
+func setUntimed(b *bourse.Broker, queue string, off bool) {
+	s, id := replicaOf(b, queue)
+	nodeOf(b).Meters.Confirms.Off.Store(off)
+	handlerMeters(b).Stopwatch(nodeOf(b).Known(), id).Off.Store(off)
+	s.Look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
+}
+
+// alwaysBatch lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
+func alwaysBatch(b *bourse.Broker) { private(nodeOf(b), "convoys", "from").SetInt(0) }
+
+// alwaysStripe lets convoys use several stops as soon as there are several callers. Call it before b is used.
+func alwaysStripe(b *bourse.Broker) { private(nodeOf(b), "convoys", "each").SetInt(1) }
+
+// stripesInUse is how many stops callers go to.
+func stripesInUse(b *bourse.Broker) int {
+	return int(privateAs[*atomic.Uint32](nodeOf(b), "convoys", "served").Load())
+}
+
+// forgetStripe makes the caller draw another stop, as if it ran on another processor.
+func forgetStripe(b *bourse.Broker) {
+	for privateAs[*sync.Pool](nodeOf(b), "convoys", "numbers").Get() != nil {
+		continue
+	}
+}
+
+// batchesPublishes reports whether a Publish can take a convoy.
+func batchesPublishes(b *bourse.Broker) bool { return batchLog(b) != nil }
+
+// holdWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
+func holdWriter(b *bourse.Broker) (release func()) {
+	held, free := make(chan struct{}), make(chan struct{})
+	batchLog(b).BeforeWrite(func(localengine.ProposeMany) { close(held); <-free })
+	<-held
+	return func() { close(free) }
+}
+
+// slotsTaken is how many seats are taken in the convoys that are open.
+func slotsTaken(b *bourse.Broker) (n int) {
+	stops := private(nodeOf(b), "convoys", "stops")
+	for i := range stops.Len() {
+		at := stops.Index(i).Addr().Interface()
+		mu := privateAs[sync.Locker](at, "mu")
+		mu.Lock()
+		if !private(at, "open").IsNil() {
+			n += int(private(at, "open", "n").Int())
+		}
+		mu.Unlock()
+	}
+	return n
+}
+
+// refuseProposals makes the log refuse as it does during Close.
+func refuseProposals(b *bourse.Broker) { batchLog(b).Refuse() }
+
+// hasSlab reports whether a transient queue has taken a slab for its commands.
+func hasSlab(b *bourse.Broker, queue string) bool {
+	s, _ := replicaOf(b, queue)
+	return !private(s.Log, "open").IsNil()
+}
+
+func batchLog(b *bourse.Broker) *localengine.Log {
+	return *privateAs[**localengine.Log](nodeOf(b), "convoys", "log")
+}

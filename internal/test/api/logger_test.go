@@ -1,0 +1,516 @@
+package api_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: who looks at the log learns which message died of what, and what failed if they ask for Debug; a million of them are a few lines.
+// Method: messages that die in every way, and a clock that tells how many more there were.
+
+func TestDeathsAreTold(t *testing.T) {
+	l, clock := new(logged), newClock()
+	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))},
+		bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"}, bourse.Binding{Exchange: "dead", Queue: "graves"},
+		bourse.Queue{Name: "mail", MaxRetries: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
+		bourse.Queue{Name: "kept", MaxMessages: 1, Overflow: bourse.DeadLetterHead, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
+		bourse.Queue{Name: "plain", AckDeadline: time.Minute, MaxRetries: bourse.NoRetry},
+		bourse.Queue{Name: "lost", MaxRetries: bourse.NoRetry, DeadLetter: bourse.DeadLetter{Discard: true}})
+	put := func(m bourse.Message) { require.NoError(t, b.Publish(ctx, m)) }
+	get := func(queue string) *bourse.Delivery {
+		d, err := b.Get(ctx, queue)
+		require.NoError(t, err)
+		return d
+	}
+	told := func(lines ...string) {
+		t.Helper()
+		for i, line := range lines {
+			lines[i] = "level=WARN msg=" + line
+		}
+		require.Equal(t, lines, l.told(t, b))
+	}
+
+	put(bourse.Message{RoutingKey: "mail", ID: "m1"})
+	require.NoError(t, get("mail").Nack())
+	require.Empty(t, l.told(t, b), "it comes again")
+	require.NoError(t, get("mail").Nack())
+	told(`"a message is dead-lettered" queue=mail id=m1 attempt=2 reason=delivery_limit err=""`)
+	put(bourse.Message{RoutingKey: "mail", ID: "m2"})
+	require.NoError(t, get("mail").Reject("no such address"))
+	told(`"a message is dead-lettered" queue=mail id=m2 attempt=1 reason=rejected err="no such address"`)
+	put(bourse.Message{RoutingKey: "mail", ID: "m3", TTL: time.Second})
+	advance(t, b, clock, time.Second)
+	told(`"a message is dead-lettered" queue=mail id=m3 attempt=0 reason=expired err=""`)
+	put(bourse.Message{RoutingKey: "kept", ID: "k1"})
+	put(bourse.Message{RoutingKey: "kept", ID: "k2"})
+	told(`"a message is dead-lettered" queue=kept id=k1 attempt=0 reason=maxlen err=""`)
+	put(bourse.Message{RoutingKey: "plain", ID: "p1"})
+	get("plain")
+	advance(t, b, clock, time.Minute)
+	told(`"a message is parked" queue=plain id=p1 attempt=1 reason=delivery_limit err="no verdict before the deadline"`)
+	put(bourse.Message{RoutingKey: "lost", ID: "l1"})
+	require.NoError(t, get("lost").Nack())
+	told(`"a message is dropped, since its queue discards dead letters" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
+}
+
+// A wave of deaths has a line for each of the first, then one a minute with how many more there were, and at last one at the end.
+func TestManyDeathsAreCounted(t *testing.T) {
+	l, clock := new(logged), newClock()
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	die := func(n int) {
+		for i := range n {
+			send(t, b, "q", fmt.Sprint(i))
+			d, err := b.Get(ctx, "q")
+			require.NoError(t, err)
+			require.NoError(t, d.Reject("no"))
+		}
+	}
+	const alone = 10
+	const more = `level=WARN msg="more messages died" queue=q reason=rejected count=`
+	die(500)
+	lines := l.told(t, b)
+	require.Len(t, lines, alone)
+	advance(t, b, clock, time.Minute)
+	require.Equal(t, []string{fmt.Sprint(more, 500-alone)}, l.told(t, b))
+	die(7)
+	require.Empty(t, l.told(t, b))
+	advance(t, b, clock, time.Minute)
+	require.Equal(t, []string{more + "7"}, l.told(t, b))
+	advance(t, b, clock, time.Minute+1)
+	die(alone + 3)
+	require.Len(t, l.told(t, b), alone, "another wave")
+	require.NoError(t, b.Close())
+	require.Equal(t, []string{more + "3"}, l.since())
+}
+
+// A queue that does not pause loses in a moment what an outage of a moment fails. It is told once, with the cure.
+func TestQueueWithoutPauseIsTold(t *testing.T) {
+	l, clock := new(logged), newClock()
+	limited := func(name string, retries int, retry bourse.Backoff) bourse.Queue {
+		return bourse.Queue{Name: name, MaxRetries: retries, Retry: retry}
+	}
+	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))},
+		limited("weak", 2, bourse.Backoff{}), limited("slow", 2, bourse.Backoff{}),
+		limited("pausing", 2, bourse.Backoff{Min: 1}), limited("once", bourse.NoRetry, bourse.Backoff{}))
+	die := func(queue string, apart time.Duration) (told []string) {
+		for range 6 {
+			send(t, b, queue, "x")
+			for stats(t, b, queue).Ready+stats(t, b, queue).Delayed > 0 {
+				advance(t, b, clock, 1)
+				d, err := b.Get(ctx, queue)
+				require.NoError(t, err)
+				require.NoError(t, d.Nack())
+				barrier(t, b, clock)
+			}
+			advance(t, b, clock, apart)
+		}
+		for _, line := range l.told(t, b) {
+			if !strings.Contains(line, " attempt=") {
+				told = append(told, line)
+			}
+		}
+		return told
+	}
+	require.Equal(t, []string{`level=WARN msg="a queue loses messages within a second, since it has no retry backoff" ` +
+		`queue=weak cure="Queue.Retry: bourse.DefaultBackoff"`}, die("weak", time.Second/4))
+	require.Empty(t, die("weak", 0), "it was told")
+	require.Empty(t, die("slow", time.Second))
+	require.Empty(t, die("pausing", 0))
+	require.Empty(t, die("once", 0), "a pause would not help")
+}
+
+func TestMissedDeadlineIsTold(t *testing.T) {
+	l, clock := new(logged), newClock()
+	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))},
+		bourse.Queue{Name: "q", AckDeadline: time.Minute})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "m1"}))
+	for i := range 2 {
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		advance(t, b, clock, time.Minute)
+		var lines []string
+		patience.Until(t, func() bool { lines = append(lines, l.told(t, b)...); return len(lines) > 0 })
+		require.Equal(t, []string{fmt.Sprintf(`level=DEBUG msg="a deadline was missed" queue=q id=m1 attempt=%d`, i+1)}, lines)
+		require.ErrorIs(t, d.AckSync(ctx), bourse.ErrStaleDelivery)
+	}
+}
+
+type quietFailure struct{}
+
+func (*quietFailure) Error() string { return "quiet" }
+
+// What goes on failing without a death is told once, with what to do: a nil pointer as error, and a handler that takes longer than its
+// deadline, so that its work is done again and again.
+func TestUselessWorkIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := new(logged)
+		b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))},
+			bourse.Queue{Name: "nil", Retry: bourse.DefaultBackoff}, bourse.Queue{Name: "slow", AckDeadline: time.Minute})
+		work := func(queue string, h func(attempt int) error) {
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: queue, ID: "m"}))
+			run, stop := context.WithCancel(ctx)
+			defer stop()
+			require.NoError(t, b.Work(run, queue, func(_ context.Context, d *bourse.Delivery) error {
+				if d.Failures == 2 {
+					stop()
+					return nil
+				}
+				return h(d.Failures + 1)
+			}, bourse.WorkOptions{}))
+		}
+		work("nil", func(int) error {
+			var nobody *quietFailure
+			return nobody
+		})
+		const hollow = `level=WARN msg="a handler returned a nil pointer as its error, which counts as a failure: return nil itself" `
+		require.Equal(t, []string{hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`}, l.told(t, b))
+		work("slow", func(int) error {
+			<-time.After(time.Minute + time.Second/2)
+			return nil
+		})
+		const late = `level=WARN msg="a handler finished after the ack deadline, and its message was requeued" queue=slow id=m attempt=`
+		const cure = ` cure="WorkOptions.AutoExtend, or a longer Queue.AckDeadline"`
+		require.Equal(t, []string{late + "1" + cure, late + "2" + cure}, l.told(t, b))
+	})
+}
+
+// A schedule that does nothing says so: once if no queue gets its message, and each time that it passes over what it has missed.
+func TestIdleScheduleIsTold(t *testing.T) {
+	l, clock := new(logged), newClock()
+	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
+	b := open(t, opts, bourse.Queue{Name: "mail"},
+		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}},
+		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
+	advance(t, b, clock, 3*time.Hour)
+	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
+	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.told(t, b))
+	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "astray"}))
+	require.NoError(t, b.Close())
+	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
+	}
+	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
+	barrier(t, b, clock)
+	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5 ` +
+		`cure=Schedule.CatchUp`}, l.told(t, b))
+}
+
+// Goal: a log handler may do what it likes, and the broker that logs to it goes on. Method: handlers that block, panic, and use the broker,
+// each called for what the broker finds out where nobody else could wait: on the goroutine that applies its log.
+
+// handling is a log handler that only calls a function, which gets the message.
+type handling func(text string)
+
+func (h handling) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
+
+func (h handling) WithAttrs([]slog.Attr) slog.Handler { return h }
+
+func (h handling) WithGroup(string) slog.Handler { return h }
+
+func (h handling) Handle(_ context.Context, r slog.Record) error {
+	h(r.Message)
+	return nil
+}
+
+// cramped has a queue whose dead letters find no room, which is logged on the goroutine that applies the log.
+var cramped = []bourse.Declaration{
+	bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
+	bourse.Queue{Name: "small", MaxMessages: 1}, bourse.Binding{Exchange: "dead", Queue: "small"},
+	bourse.Queue{Name: "alerts"},
+}
+
+const noRoom = "a dead letter cannot be moved now"
+
+// cramp has a dead letter find no room.
+func cramp(t *testing.T, b *bourse.Broker) {
+	send(t, b, "small", "x")
+	send(t, b, "q", "dead")
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.Reject("no"))
+}
+
+func TestLogHandlerPublishes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var at atomic.Pointer[bourse.Broker]
+		b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(handling(func(text string) {
+			if b := at.Load(); b != nil {
+				_ = b.Publish(ctx, bourse.Message{RoutingKey: "alerts", Body: []byte(text)})
+			}
+		}))})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, cramped...))
+		at.Store(b)
+		cramp(t, b)
+		s, err := b.Subscribe(ctx, "alerts", bourse.SubscribeOptions{})
+		require.NoError(t, err)
+		for {
+			d := next(t, s)
+			require.NoError(t, d.Ack())
+			if string(d.Body) == noRoom {
+				break
+			}
+		}
+		require.NoError(t, b.Close())
+	})
+}
+
+// A handler that closes the broker has done so when it returns.
+func TestLogHandlerCloses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var at atomic.Pointer[bourse.Broker]
+		closed := make(chan error, 1)
+		b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(handling(func(text string) {
+			if b := at.Load(); b != nil && text == noRoom {
+				closed <- b.Close()
+			}
+		}))})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, cramped...))
+		at.Store(b)
+		cramp(t, b)
+		require.NoError(t, <-closed)
+		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}), bourse.ErrClosed)
+	})
+}
+
+func TestLogHandlerBlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		blocked, release := make(chan struct{}), make(chan struct{})
+		handler := handling(func(text string) {
+			if text == noRoom {
+				close(blocked)
+				<-release
+			}
+		})
+		fs := new(storage.MemFS)
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 64 << 10, CheckpointBytes: 256 << 10,
+			Logger: slog.New(handler), MinFreeDisk: 1 << 20})
+		require.NoError(t, err)
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e, Logger: slog.New(handler)})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, cramped...))
+		cramp(t, b)
+		<-blocked
+
+		body := strings.Repeat("x", 10_000)
+		for i := range 100 { // several files of the log
+			send(t, b, "alerts", body, fmt.Sprint(i))
+		}
+		fs.SetCapacity(fs.Used()) // the log has something to say too
+		for b.Publish(ctx, bourse.Message{RoutingKey: "alerts", Body: []byte(body)}) == nil {
+			continue
+		}
+		fs.SetCapacity(0)
+		for b.Publish(ctx, bourse.Message{RoutingKey: "alerts", Body: []byte(body)}) != nil {
+			synctest.Wait() // the log looks for space after a refusal
+		}
+		require.NotEmpty(t, drain(t, b, "alerts"))
+		require.NoError(t, b.Compact(ctx))
+		start := time.Now()
+		require.NoError(t, b.Close())
+		require.LessOrEqual(t, time.Since(start), 2*time.Second, "of the bubble, for each of two loggers")
+		close(release)
+	})
+}
+
+// Whatever a handler has missed is counted, and told by the next record that it gets.
+func TestLogRecordsDropped(t *testing.T) {
+	l, release := new(logged), make(chan struct{})
+	text := slog.NewTextHandler(l, nil)
+	b := open(t, bourse.Options{Logger: slog.New(slowly{text, release})})
+	const strays = 3000
+	for i := range strays {
+		send(t, b, fmt.Sprint("stray", i), "x")
+	}
+	dropped := b.Stats().LogDropped
+	require.Greater(t, dropped, uint64(strays/2))
+	close(release)
+	lines := l.told(t, b)
+	require.Len(t, lines, strays-int(dropped)+1)
+	require.Equal(t, fmt.Sprintf(
+		`level=WARN msg="log records are missing, since their handler is slower than they come" count=%d`, dropped),
+		lines[len(lines)-1])
+	require.Equal(t, dropped, b.Stats().LogDropped)
+}
+
+// slowly is a handler that begins when it is released.
+type slowly struct {
+	slog.Handler
+	release chan struct{}
+}
+
+func (s slowly) Handle(ctx context.Context, r slog.Record) error {
+	<-s.release
+	return s.Handler.Handle(ctx, r)
+}
+
+// The panic of a handler is its own affair. What was logged before Close has come when that returns.
+func TestLogHandlerPanics(t *testing.T) {
+	l := new(logged)
+	text := slog.NewTextHandler(l, nil)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.New(panicky{text})})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, cramped...))
+	cramp(t, b)
+	barrierless := func() bool { return b.Stats().LogDropped > 0 }
+	patience.Until(t, barrierless)
+	send(t, b, "mial", "x")
+	require.NoError(t, b.Close())
+	lines := l.since()
+	require.Len(t, lines, 2)
+	require.Contains(t, lines[0], `msg="the log handler panicked" err="no pipe"`)
+	require.Contains(t, lines[1], "queue=mial")
+}
+
+// panicky is a handler that cannot bear one message.
+type panicky struct{ slog.Handler }
+
+func (p panicky) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == noRoom {
+		panic("no pipe")
+	}
+	return p.Handler.Handle(ctx, r)
+}
+
+// Goal: whoever sets up a dead-letter exchange that leads nowhere is told so, when the queue is declared and when the first message
+// dies, and not once for each message. Method: what the Logger got, after each step.
+
+// logged is the warnings of a broker so far.
+type logged struct {
+	mu   sync.Mutex // guards text
+	text strings.Builder
+}
+
+func (l *logged) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+// told returns what b has logged since the last call, without the time.
+func (l *logged) told(t *testing.T, b *bourse.Broker) []string {
+	barrier(t, b, nil)
+	require.NoError(t, b.Declare(ctx)) // a death is told behind the command that takes the message out of its queue
+	atRest(b)                          // the handler has had all
+	return l.since()
+}
+
+func (l *logged) since() (lines []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for line := range strings.Lines(l.text.String()) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		lines = append(lines, rest)
+	}
+	l.text.Reset()
+	return lines
+}
+
+func TestDeadEndsAreTold(t *testing.T) {
+	l := new(logged)
+	q := bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
+	round := bourse.Queue{Name: "round", DeadLetter: bourse.DeadLetter{Exchange: "loop"}, MaxRetries: bourse.NoRetry}
+	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, q,
+		round, bourse.Exchange{Name: "loop", Kind: bourse.Fanout}, bourse.Binding{Exchange: "loop", Queue: "round"},
+		bourse.Queue{Name: "plain"})
+	const declared = `level=WARN msg="a queue was declared whose dead-letter exchange does not exist" queue=q exchange=dead`
+	require.Equal(t, []string{declared}, l.told(t, b))
+	require.NoError(t, b.Declare(ctx, q))
+	require.Empty(t, l.told(t, b), "it was there")
+
+	told := func() []string { // but for the line that each death has
+		return slices.DeleteFunc(l.told(t, b), func(line string) bool { return strings.Contains(line, " attempt=") })
+	}
+	die := func(queue string, verdict func(*bourse.Delivery) error) {
+		send(t, b, queue, "a", "b", "c")
+		for range 3 {
+			d, err := b.Get(ctx, queue)
+			require.NoError(t, err)
+			require.NoError(t, verdict(d))
+		}
+		barrier(t, b, nil)
+	}
+	parkedSoFar := func(n uint64) { // the last may have left its queue and not be counted yet
+		patience.Until(t, func() bool { return b.Stats().Parked >= n })
+		require.Equal(t, n, b.Stats().Parked)
+	}
+	reject := func(d *bourse.Delivery) error { return d.Reject("no") }
+	const parked = `level=WARN msg="dead letters are parked, since their dead-letter exchange does not route them to a queue" `
+	die("q", reject)
+	require.Equal(t, []string{parked + "queue=q exchange=dead reason=unroutable"}, told())
+	parkedSoFar(3)
+	die("round", (*bourse.Delivery).Nack)
+	require.Equal(t, []string{parked + "queue=round exchange=loop reason=cycle"}, told())
+	parkedSoFar(6)
+
+	// An exchange without bindings is no better than none, and that was said. A queue without an exchange means it.
+	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "dead", Kind: bourse.Fanout}))
+	die("q", reject)
+	die("plain", reject)
+	parkedSoFar(9)
+	require.EqualValues(t, 12, stats(t, b, bourse.ParkingQueue).Ready)
+
+	require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "dead", Queue: "plain"}))
+	die("q", reject)
+	parkedSoFar(9)
+	require.Empty(t, told())
+
+	// A queue for the dead that does not exist, or is the one where they die.
+	direct := bourse.Queue{Name: "direct", DeadLetter: bourse.DeadLetter{RoutingKey: "graev"}}
+	require.NoError(t, b.Declare(ctx, direct, bourse.Queue{Name: "grave"},
+		bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "grave"}}))
+	const noQueue = `level=WARN msg="a queue was declared whose dead-letter queue does not exist" queue=`
+	require.Equal(t, []string{noQueue + "direct key=graev"}, told())
+	die("direct", reject)
+	const parkedBy = `level=WARN msg="dead letters are parked, since their dead-letter queue does not exist or forms a cycle" queue=`
+	require.Equal(t, []string{parkedBy + "direct key=graev reason=unroutable"}, told())
+	die("right", reject)
+	parkedSoFar(12)
+	require.Equal(t, 3, stats(t, b, "grave").Ready)
+	right := bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "right"}, MaxRetries: bourse.NoRetry}
+	require.NoError(t, b.Update(ctx, right))
+	require.Empty(t, told())
+	die("right", (*bourse.Delivery).Nack)
+	require.Equal(t, []string{parkedBy + "right key=right reason=cycle"}, told())
+	right.DeadLetter.RoutingKey = "evarg"
+	require.NoError(t, b.Update(ctx, right))
+	require.Equal(t, []string{noQueue + "right key=evarg"}, told())
+	parkedSoFar(15)
+
+	// From a log of its own it comes by a copy, and counts as well.
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true, DeadLetter: bourse.DeadLetter{Exchange: "none"}}))
+	die("t", reject)
+	require.Len(t, told(), 2)
+	parkedSoFar(18)
+}
+
+// A message for a queue that is none is confirmed, as in AMQP, unless it is mandatory. The name may be a mistake.
+func TestStraysAreTold(t *testing.T) {
+	l := new(logged)
+	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Exchange{Name: "e"})
+	const stray = `level=WARN msg="a message is dropped, since there is no queue of that name" queue=`
+	for range 2 {
+		send(t, b, "mial", "a")
+		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "mali"}, {Exchange: "e"}}))
+		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "mlai", Mandatory: true}), bourse.ErrUnroutable)
+	}
+	require.Equal(t, []string{stray + "mial", stray + "mali"}, l.told(t, b))
+	require.EqualValues(t, 6, b.Stats().Unroutable)
+}

@@ -1,0 +1,153 @@
+package api_test
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: the budget counts what there is, and the in-flight limit keeps to it whoever comes and goes at once. Method: publishers and a
+// consumer at the in-flight limit alone, with a look at the sums at every step; a memory log whose figures are compared with what it has.
+
+// What the budget counts is what the queues weigh, also once loans came back at a start, and when queues are gone.
+func TestBudgetFollowsQueues(t *testing.T) {
+	ctx := context.Background()
+	fs := &storage.MemFS{}
+	open := func() *bourse.Broker {
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs})
+		require.NoError(t, err)
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+		require.NoError(t, err)
+		return b
+	}
+	weighs := func(b *bourse.Broker, least int64) {
+		t.Helper()
+		s := nodeOf(b).Placement.All()[0] // there is one
+		patience.Until(t, func() bool {   // the session that gives loans back is opened beside
+			sum, same := int64(0), false
+			s.Look(func(m *machine.Machine) {
+				for _, q := range m.Queues {
+					sum += q.Weight().Messages
+				}
+				same = sum == nodeOf(b).Gate.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
+			})
+			return sum >= least && same
+		})
+	}
+	b := open()
+	for _, name := range []string{"a", "b"} {
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: name}))
+		for range 3 {
+			require.NoError(t, b.PublishBatch(ctx, make100(name)))
+		}
+	}
+	weighs(b, 600*machine.EntryBytes)
+	s, err := b.Subscribe(ctx, "a", bourse.SubscribeOptions{Prefetch: 200})
+	require.NoError(t, err)
+	_, err = s.Next(ctx)
+	require.NoError(t, err)
+	weighs(b, 400*machine.EntryBytes+200*machine.LoanBytes)
+	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
+	require.NoError(t, b.Close())
+	fs = image
+	b = open()
+	patience.Until(t, func() bool { return mustStats(t, b, "a").Ready == 300 })
+	weighs(b, 600*machine.EntryBytes)
+	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "b"}))
+	weighs(b, 300*machine.EntryBytes)
+	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "a"}))
+	weighs(b, 0)
+	require.Zero(t, b.Stats().Memory.Waiting)
+	require.NoError(t, b.Close())
+}
+
+// Goal: what it costs to take a deep backlog, which is no longer in memory, with acks. Method: so many messages of 1 KiB are published
+// to a broker on disk, and then drained in two ways, without a publisher beside them. Compare with bench/floor.go on the same disk.
+
+func BenchmarkDrain(b *testing.B) {
+	for _, how := range []struct {
+		name  string
+		drain func(ctx context.Context, b *testing.B, s *bourse.Subscription, n int)
+	}{
+		{"NextBatch", func(ctx context.Context, b *testing.B, s *bourse.Subscription, n int) {
+			for n > 0 {
+				batch, err := s.NextBatch(ctx, 256)
+				require.NoError(b, err)
+				n -= len(batch)
+				require.NoError(b, s.AckUpTo(batch[len(batch)-1].Tag))
+			}
+		}},
+		{"Next", func(ctx context.Context, b *testing.B, s *bourse.Subscription, n int) {
+			for range n {
+				d, err := s.Next(ctx)
+				require.NoError(b, err)
+				require.NoError(b, d.Ack())
+			}
+		}},
+	} {
+		b.Run(how.name, func(b *testing.B) {
+			ctx := context.Background()
+			broker, err := bourse.NewBroker(ctx, bourse.Options{Dir: b.TempDir()})
+			require.NoError(b, err)
+			require.NoError(b, broker.Declare(ctx, bourse.Queue{Name: "deep"}))
+			batch := make([]bourse.Message, 1000)
+			for i := range batch {
+				batch[i] = bourse.Message{RoutingKey: "deep", Body: make([]byte, 1024)}
+			}
+			for left := b.N; left > 0; left -= len(batch) {
+				require.NoError(b, broker.PublishBatch(ctx, batch[:min(left, len(batch))]))
+			}
+			s, err := broker.Subscribe(ctx, "deep", bourse.SubscribeOptions{Prefetch: 1024})
+			require.NoError(b, err)
+			runtime.GC()
+			b.SetBytes(1024)
+			b.ReportAllocs()
+			b.ResetTimer()
+			how.drain(ctx, b, s, b.N)
+			b.StopTimer()
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "messages/s")
+			require.NoError(b, broker.Close())
+		})
+	}
+}
+
+// Callers of Publish that share a context and take no convoy get their own outcomes, and give up with the context.
+func TestPublishersShareAContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(context.Background(), bourse.Options{})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, b.Close()) }()
+		const publishers, room = 128, 5000
+		require.NoError(t, b.Declare(context.Background(), bourse.Queue{Name: "q", MaxMessages: room, Overflow: bourse.Block}))
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		var confirmed atomic.Int64
+		ends := make(chan error, publishers)
+		for range publishers {
+			go func() { // ends with ctx
+				for ; ; confirmed.Add(1) {
+					if err := b.Publish(ctx, bourse.Message{RoutingKey: "q", Transient: true}); err != nil { // no convoy takes a transient message
+						ends <- err
+						return
+					}
+				}
+			}()
+		}
+		synctest.Wait()
+		require.Empty(t, ends)
+		cancel()
+		for range publishers {
+			require.ErrorIs(t, <-ends, context.Canceled)
+		}
+		require.EqualValues(t, room, confirmed.Load())
+	})
+}

@@ -1,0 +1,187 @@
+package api_test
+
+import (
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: say which publishes are repetitions, for model_test.go. Method: one list of ids for each queue, searched from end to end.
+
+// refID is an id that a queue remembers.
+type refID struct {
+	id    string
+	e     *refEntry
+	until time.Time
+	made  *string // of a generated id, see refMessage
+}
+
+func (k refID) is(id string) bool { return id != "" && (k.id == id || k.made != nil && *k.made == id) }
+
+// refMemory is the setting by which a queue keeps ids. That is the last one that was not switched off.
+type refMemory[T comparable] struct {
+	last T
+	off  time.Time // since when; zero: it is on
+}
+
+func (m *refMemory[T]) set(to T, now time.Time) {
+	var none T
+	if to != none {
+		m.last = to
+		m.off = time.Time{}
+	} else if m.off.IsZero() {
+		m.off = now
+	}
+}
+
+func (m *refMemory[T]) records(now time.Time) bool {
+	var none T
+	return m.last != none && (m.off.IsZero() || now.Sub(m.off) < 24*time.Hour)
+}
+
+// limitKnown forgets ids above the limit, the generated ones first.
+func (q *refQueue) limitKnown() {
+	for len(q.known) > q.dedup.last.MaxIDs {
+		i := max(slices.IndexFunc(q.known, func(k refID) bool { return k.id == "" }), 0)
+		q.known = slices.Delete(q.known, i, i+1)
+		q.count.Forgotten++
+	}
+}
+
+// repeats reports whether q has m already, and does to the waiting message what duplicates do.
+func (q *refQueue) repeats(m *refMessage, now time.Time) bool {
+	i := q.knows(m, now)
+	if i < 0 {
+		return false
+	}
+	q.count.Duplicates++
+	if e := q.known[i].e; slices.Contains(q.ready, e) || slices.Contains(q.delayed, e) {
+		switch q.Dedup.OnDuplicate {
+		case bourse.ReplaceWaiting:
+			e.m = m
+		case bourse.DebounceWaiting:
+			e.m = m
+			q.debounce(e, now)
+		case bourse.BumpWaiting:
+			e.level = max(e.level, min(int(m.Priority), q.Priorities-1))
+		}
+	}
+	return true
+}
+
+// knows is which of the known ids m has; less than 0: none.
+func (q *refQueue) knows(m *refMessage, now time.Time) int {
+	if len(m.deaths) > 0 || q.Dedup == (bourse.Dedup{}) {
+		return -1
+	}
+	return slices.IndexFunc(q.known, func(k refID) bool {
+		started := q.Dedup.UntilStarted && (q.isLent(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
+		return k.is(m.ID) && q.remembers(k, now) && !started
+	})
+}
+
+func (q *refQueue) remembers(k refID, now time.Time) bool {
+	if q.dedup.last.Window > 0 {
+		return now.Before(k.until)
+	}
+	return q.isLent(k.e) || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
+}
+
+func (q *refQueue) isLent(e *refEntry) bool {
+	return slices.ContainsFunc(q.loans, func(l *refLoan) bool { return l.refEntry == e })
+}
+
+// remember keeps the id of the message of e, which has just come.
+func (q *refQueue) remember(e *refEntry, now time.Time) {
+	m := e.m
+	if len(m.deaths) > 0 || !q.dedup.records(now) {
+		return
+	}
+	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) || k.is(m.ID) })
+	q.known = append(q.known, refID{m.ID, e, now.Add(q.dedup.last.Window), m.made})
+	q.limitKnown()
+}
+
+// rememberAnew makes what is remembered follow an update: ids stay while the way to remember is the same, for the new window from
+// when their messages came.
+func (q *refQueue) rememberAnew(now time.Time) {
+	was := q.dedup.last
+	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) })
+	q.dedup.set(q.Dedup, now)
+	to := q.dedup.last
+	if (was.Window > 0) != (to.Window > 0) || was.UntilDone != to.UntilDone || was.UntilStarted != to.UntilStarted {
+		q.known = nil
+	}
+	for i := range q.known {
+		q.known[i].until = q.known[i].until.Add(to.Window - was.Window)
+	}
+	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) })
+	q.limitKnown()
+}
+
+// record keeps the id of a message that was done, if q has an inbox.
+func (q *refQueue) record(id string, now time.Time) {
+	if q.Inbox.Window == 0 {
+		return
+	}
+	q.count.Done++
+	q.done = slices.DeleteFunc(q.done, func(k refID) bool { return !now.Before(k.until) })
+	if q.seen(id, now) {
+		return
+	}
+	if len(q.done) == q.Inbox.MaxIDs {
+		q.done = q.done[1:]
+		q.count.Forgotten++
+	}
+	q.done = append(q.done, refID{id: id, until: now.Add(q.Inbox.Window)})
+}
+
+func (q *refQueue) seen(id string, now time.Time) bool {
+	return slices.ContainsFunc(q.done, func(k refID) bool { return k.id == id && now.Before(k.until) })
+}
+
+// done ends d in the inbox of its queue. Without one, an ack is as good.
+func (s *sequence) done(d held) error {
+	inbox, err := s.b.Inbox(d.consumer.q.Name)
+	if d.consumer.q != s.ref.queue(d.Queue) || d.consumer.q.Inbox.Window == 0 {
+		return d.AckSync(ctx)
+	}
+	require.NoError(s.t, err)
+	return inbox.Done(ctx, d.Delivery)
+}
+
+// seen compares what the inbox says of d.
+func (s *sequence) seen(d *bourse.Delivery, q *refQueue) {
+	inbox, err := s.b.Inbox(q.Name)
+	if q.Inbox.Window == 0 {
+		require.ErrorIs(s.t, err, bourse.ErrInvalid)
+		return
+	}
+	require.NoError(s.t, err)
+	seen, err := inbox.Seen(ctx, d)
+	if q != s.ref.queue(q.Name) {
+		require.ErrorIs(s.t, err, bourse.ErrQueueGone)
+		return
+	}
+	require.NoError(s.t, err)
+	require.Equal(s.t, q.seen(d.ID, s.clock.Now()), seen)
+}
+
+// redefinedInbox gives what is in the inbox the window that q has now, from when it was done.
+func (q *refQueue) redefinedInbox(now time.Time) {
+	was := q.inbox.last
+	q.inbox.set(q.Inbox, now)
+	over := func(k refID) bool { return !now.Before(k.until) }
+	q.done = slices.DeleteFunc(q.done, over)
+	for i := range q.done {
+		q.done[i].until = q.done[i].until.Add(q.inbox.last.Window - was.Window)
+	}
+	q.done = slices.DeleteFunc(q.done, over)
+	for len(q.done) > q.inbox.last.MaxIDs {
+		q.done = q.done[1:]
+		q.count.Forgotten++
+	}
+}

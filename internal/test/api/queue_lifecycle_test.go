@@ -1,0 +1,352 @@
+package api_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: an exclusive queue belongs to the session that declared it, by SEMANTICS 6. Method: a broker beside the commands of another
+// one, as a log with several proposers would bring them, and each call that a queue can be named in.
+
+func TestSemanticsExclusive(t *testing.T) {
+	ctx := context.Background()
+	fs := &storage.MemFS{}
+	start := func() *bourse.Broker {
+		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs})
+		require.NoError(t, err)
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "open", Transient: true}))
+		return b
+	}
+	b := start()
+	// stranger proposes what another broker would.
+	stranger := func(encode func(dst []byte, at machine.Instant, session machine.SessionID) []byte) error {
+		a, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+			return encode(dst, at, nodeOf(b).Mode.Session()+2)
+		})
+		require.NoError(t, err)
+		if a.Code == machine.AnswerError {
+			return machine.DecodeError(a.Data)
+		}
+		require.Equal(t, machine.AnswerOK, a.Code)
+		return nil
+	}
+	declares := func(declarations ...bourse.Declaration) error {
+		ds := converted(t, declarations...)
+		return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
+			return machine.AppendDeclare(dst, at, session, machine.TopologyLimits{}, ds)
+		})
+	}
+	mine := bourse.Queue{Name: "mine", Transient: true, Exclusive: true}
+	theirs := bourse.Queue{Name: "theirs", Transient: true, Exclusive: true, Inbox: bourse.InboxMemory{Window: time.Hour}}
+	require.NoError(t, b.Declare(ctx, mine, bourse.Binding{Exchange: "e", Queue: "mine"}))
+	require.NoError(t, declares(theirs, bourse.Binding{Exchange: "e", Queue: "theirs"}))
+
+	// The owner sees no difference, and declares it again.
+	require.NoError(t, b.Declare(ctx, mine, bourse.Binding{Exchange: "e", Queue: "mine"}))
+	require.NoError(t, declares(theirs))
+	require.NoError(t, b.Check(mine))
+	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "theirs", Mandatory: true}))
+	d, err := b.Get(ctx, "mine")
+	require.NoError(t, err)
+	require.NoError(t, d.Ack())
+	shared := mine
+	shared.TTL = time.Hour
+	require.NoError(t, b.Update(ctx, shared))
+	require.NoError(t, b.Update(ctx, mine))
+	_, err = b.Purge(ctx, "mine")
+	require.NoError(t, err)
+
+	var differs *bourse.PreconditionError
+	require.ErrorAs(t, b.Declare(ctx, bourse.Queue{Name: "mine", Transient: true}), &differs)
+	require.Equal(t, []bourse.FieldDiff{{Field: "Exclusive", Have: "true", Want: "false"}}, differs.Fields)
+
+	// Others are locked out, whatever they want.
+	for name, f := range map[string]func() error{
+		"declare":            func() error { return b.Declare(ctx, theirs) },
+		"declare, different": func() error { return b.Declare(ctx, bourse.Queue{Name: "theirs"}) },
+		"check":              func() error { return b.Check(theirs) },
+		"bind":               func() error { return b.Declare(ctx, bourse.Binding{Exchange: "e", Queue: "theirs", Key: "k"}) },
+		"unbind":             func() error { return b.Delete(ctx, bourse.Binding{Exchange: "e", Queue: "theirs"}) },
+		"update":             func() error { return b.Update(ctx, bourse.Queue{Name: "theirs", Transient: true, Exclusive: true}) },
+		"delete":             func() error { return b.Delete(ctx, bourse.Queue{Name: "open"}, theirs) },
+		"purge":              func() error { _, err := b.Purge(ctx, "theirs"); return err },
+		"pause":              func() error { return b.Pause(ctx, "theirs") },
+		"resume":             func() error { return b.Resume(ctx, "theirs") },
+		"subscribe":          func() error { _, err := b.Subscribe(ctx, "theirs", bourse.SubscribeOptions{}); return err },
+		"get":                func() error { _, err := b.Get(ctx, "theirs"); return err },
+		"inbox":              func() error { _, err := b.Inbox("theirs"); return err },
+		"find":               func() error { _, err := b.Find(ctx, "theirs", "id"); return err },
+		"browse": func() error {
+			for _, err := range b.Browse(ctx, "theirs", bourse.BrowseOptions{}) {
+				return err
+			}
+			return nil
+		},
+		"work": func() error {
+			return b.Work(ctx, "theirs", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+		},
+		"another's declare": func() error { return declares(mine) },
+		"another's bind":    func() error { return declares(bourse.Binding{Exchange: "e", Queue: "mine", Key: "k"}) },
+		"another's update": func() error {
+			return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
+				return machine.AppendUpdate(dst, at, session, settingsOf(t, shared))
+			})
+		},
+		"another's delete": func() error {
+			return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
+				return machine.AppendRemove(dst, at, session, 0, converted(t, bourse.Queue{Name: "open"}, mine))
+			})
+		},
+	} {
+		require.ErrorIs(t, f(), bourse.ErrLocked, name)
+	}
+	require.ErrorContains(t, b.Declare(ctx, theirs), `queue "theirs": locked`)
+	require.NoError(t, b.Check(mine, bourse.Queue{Name: "open", Transient: true}), "what was refused changed nothing")
+	s, _ := b.QueueStats("theirs")
+	require.Equal(t, 2, s.Ready)
+
+	// With the declaration goes the lock: of another queue of that name somebody else is the owner.
+	require.NoError(t, b.Delete(ctx, mine))
+	require.NoError(t, declares(mine))
+	require.ErrorIs(t, b.Declare(ctx, mine), bourse.ErrLocked)
+
+	// The state with its owners comes through a checkpoint, and is gone with the session.
+	var state []byte
+	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
+	m, err := machine.DecodeMachine(state, func(bourse.Ref) {})
+	require.NoError(t, err)
+	def, _ := m.Topology.Queue("theirs")
+	require.Equal(t, nodeOf(b).Mode.Session()+2, m.Topology.Owner(def.ID))
+	owned := 0
+	for def := range m.Topology.Queues {
+		if m.Topology.Owner(def.ID) != 0 {
+			owned++
+		}
+	}
+	require.Equal(t, 2, owned)
+	require.NoError(t, b.Close())
+	b = start()
+	for _, q := range []bourse.Queue{mine, theirs} {
+		require.ErrorIs(t, b.Check(q), bourse.ErrNotFound)
+		require.NoError(t, b.Declare(ctx, q))
+	}
+	require.NoError(t, b.Close())
+}
+
+// Goal: a queue that ends is gone for whoever uses it, wherever its catalogue and its shard are led. Method: an engine with a log for each
+// queue that loses one of both.
+
+// deposed is an engine with a log for each queue whose catalogue another node leads while away is set.
+type deposed struct {
+	perQueue
+	away atomic.Bool
+}
+
+func (e *deposed) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.perQueue.Open(ctx, shard, m)
+	if shard == 1 {
+		log = deposedLog{log, &e.away}
+	}
+	return log, err
+}
+
+type deposedLog struct {
+	bourse.Log
+	away *atomic.Bool
+}
+
+func (l deposedLog) Propose(p bourse.Proposal) error {
+	if l.away.Load() {
+		return bourse.ErrNotLeader
+	}
+	return l.Log.Propose(p)
+}
+
+// Where another node leads the catalogue that node deletes the queue; until then it is ending here and lets nobody in. What
+// failed in between is made up for when it is led here.
+func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
+	ctx := context.Background()
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: &storage.MemFS{}})
+	require.NoError(t, err)
+	catalogue := &deposed{perQueue: perQueue{e}}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: catalogue})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
+	def, _ := nodeOf(b).Routes.Load().Queue("q")
+	own := nodeOf(b).Placement.Of(def.ID)
+	catalogue.away.Store(true)
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+		return machine.AppendTick(dst, at+machine.Instant(bourse.MaxDelay))
+	})
+	require.NoError(t, err)
+	life, err := own.Life(ctx, def.ID)
+	require.NoError(t, err)
+	require.Equal(t, machine.EndsUnused, life.Ending)
+	require.NoError(t, nodeOf(b).On.Retire(ctx, def.ID))
+	require.NoError(t, b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
+	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}), "it may still be kept")
+
+	catalogue.away.Store(false)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}), "which keeps it")
+	again, _ := nodeOf(b).Routes.Load().Queue("q")
+	require.Equal(t, def.ID, again.ID)
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.AckSync(ctx))
+
+	catalogue.away.Store(true)
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+		return machine.AppendTick(dst, at+2*machine.Instant(bourse.MaxDelay))
+	})
+	require.NoError(t, err)
+	catalogue.away.Store(false)
+	nodeOf(b).On.Led() // as when it begins to be led here
+	for b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
+		require.NoError(t, b.Declare(ctx))
+	}
+	require.Nil(t, nodeOf(b).Placement.Of(def.ID))
+	require.NoError(t, b.Close())
+}
+
+// A call that finds the log of a transient queue closed, since its queue is gone, says so, and a publish to others beside it goes on.
+func TestLaneIsGone(t *testing.T) {
+	ctx := context.Background()
+	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"}, bourse.Queue{Name: "q", Transient: true},
+		bourse.Binding{Exchange: "e", Queue: "kept"}, bourse.Binding{Exchange: "e", Queue: "q"}))
+	d, err := b.Get(ctx, "kept")
+	require.ErrorIs(t, err, bourse.ErrEmpty)
+	require.Nil(t, d)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrEmpty)
+	def, _ := nodeOf(b).Routes.Load().Queue("q")
+	require.NoError(t, nodeOf(b).Placement.Of(def.ID).Close(bourse.ErrQueueGone)) // the topology still has it, as it has for a moment
+	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
+	kept, _ := b.QueueStats("kept")
+	require.Equal(t, 1, kept.Ready)
+	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	_, err = b.Purge(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrQueueGone)
+	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
+	require.NoError(t, b.Close())
+}
+
+// A declare that finds a queue on its way out, since its last consumer has left, ends it and makes another.
+func TestDeclareEndsWhatWasLeft(t *testing.T) {
+	ctx := context.Background()
+	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	require.NoError(t, err)
+	privateAs[interface{ Stop() }](nodeOf(b).Placement, "Expirer", "Background").Stop()
+	q := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}
+	require.NoError(t, b.Declare(ctx, q))
+	was, _ := nodeOf(b).Routes.Load().Queue("q")
+	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	require.NoError(t, err)
+	_, err = consumerOf(s).Replica.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+		return machine.Detach{Queue: was.ID, Consumer: consumerOf(s).Info().ID}.AppendTo(dst, at)
+	})
+	require.NoError(t, err)
+	require.NoError(t, b.Check(q), "nobody has told the catalogue")
+	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	require.NoError(t, b.Declare(ctx, q))
+	is, _ := nodeOf(b).Routes.Load().Queue("q")
+	require.NotEqual(t, was.ID, is.ID)
+	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	require.NoError(t, err)
+	require.NoError(t, b.Close())
+}
+
+// Calls that go over a long queue do that before their command, so that the log is not held up. A replay comes to the same state.
+func TestLongQueueIsPrepared(t *testing.T) {
+	const n = 4500
+	for _, where := range []string{"durable", "transient queue", "transient messages"} {
+		t.Run(where, func(t *testing.T) {
+			ctx, fs := context.Background(), &storage.MemFS{}
+			clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+			start := func(fs storage.FS) *bourse.Broker {
+				e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 1 << 20})
+				require.NoError(t, err)
+				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e, Clock: clock})
+				require.NoError(t, err)
+				t.Cleanup(func() { require.NoError(t, b.Close()) })
+				return b
+			}
+			b := start(fs)
+			q := bourse.Queue{Name: "q", Priorities: 4, Transient: where == "transient queue"}
+			require.NoError(t, b.Declare(ctx, q))
+			ms := make([]bourse.Message, n)
+			for i := range ms {
+				ms[i] = bourse.Message{RoutingKey: "q", Priority: uint8(i % 4), Transient: where == "transient messages"}
+				if i%3 == 0 {
+					ms[i].DeliverAt = clock.Now().Add(time.Hour)
+				}
+			}
+			require.NoError(t, b.PublishBatch(ctx, ms))
+			def, _ := nodeOf(b).Routes.Load().Queue("q")
+			expect := func(b *bourse.Broker, ready, delayed int64) {
+				t.Helper()
+				clock.Advance(0)
+				is, _ := b.QueueStats("q")
+				require.EqualValues(t, ready, is.Ready)
+				require.EqualValues(t, delayed, is.Delayed)
+			}
+
+			q.Priorities = 2
+			q.TTL = 24 * time.Hour
+			over, cancel := context.WithCancel(ctx)
+			cancel()
+			require.ErrorIs(t, b.Update(over, q), context.Canceled)
+			require.NoError(t, b.Update(ctx, q))
+			expect(b, n-n/3, n/3)
+			clock.Set(clock.Now().Add(2 * time.Hour))
+			expect(b, n, 0)
+			missed := 0
+			for _, s := range nodeOf(b).Placement.All() {
+				s.Look(func(m *machine.Machine) {
+					if q := m.Queues[def.ID]; q != nil {
+						missed += q.Unprepared()
+					}
+				})
+			}
+			require.Zero(t, missed, "commands went over so many messages")
+			if where == "transient messages" {
+				return // limits do not count them
+			}
+
+			q.MaxMessages = 10
+			q.Overflow = bourse.DropHead
+			require.NoError(t, b.Update(ctx, q))
+			s := nodeOf(b).Placement.Of(def.ID)
+			var version byte
+			s.Look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
+			require.NotZero(t, version&8, "the queue does not evict in steps")
+			expect(b, n, 0)
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1}))
+			expect(b, 10, 0)
+			if where == "durable" {
+				expect(start(fs.Crash(storage.CrashKept, func(int) int { return 0 })), 10, 0)
+			}
+		})
+	}
+}

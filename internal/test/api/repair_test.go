@@ -1,0 +1,743 @@
+package api_test
+
+// Goal: a damaged directory opens after Repair, nothing is missing that is whole, and nothing is left that cannot be read. Method: brokers
+// that were killed, and the golden directories, of which a part is damaged that a seed draws. The test knows which bytes it changed, so
+// it knows which messages may be missing: those whose record these are in. Also a repair that is cut off at each of its calls.
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+var (
+	repairs    = flag.Int("repair.count", patience.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
+	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: that of patience.Seed")
+)
+
+type files = brokertest.Files
+
+// repaired is Repair in memory.
+func repaired(fs *storage.MemFS) (bourse.RepairReport, error) {
+	return repairOn(ctx, fs, func() storage.FS { return crashed(fs) }, "data")
+}
+
+// offDisk is the reverse, without directories below.
+func offDisk(t *testing.T, fs storage.FS) files { return offDiskIn(t, fs, "data") }
+
+func offDiskIn(t *testing.T, fs storage.FS, dir string) files {
+	names, err := fs.ReadDir(dir)
+	require.NoError(t, err)
+	f := files{}
+	for _, name := range names {
+		file, err := fs.Open(filepath.Join(dir, name))
+		if err != nil {
+			continue // a directory
+		}
+		size, err := file.Size()
+		require.NoError(t, err)
+		f[name] = make([]byte, size)
+		_, err = file.ReadAt(f[name], 0)
+		if size > 0 {
+			require.NoError(t, err)
+		}
+		require.NoError(t, file.Close())
+	}
+	return f
+}
+
+// wholeIn is the bodies of all messages, by queue. Each can be read.
+func wholeIn(t *testing.T, fs storage.FS, what string) map[string][]string {
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: newClock()})
+	require.NoError(t, err, what)
+	defer func() { require.NoError(t, b.Close(), what) }()
+	all := map[string][]string{}
+	for _, q := range b.Stats().Queues {
+		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
+			require.NoError(t, err, what)
+			all[q.Name] = append(all[q.Name], string(m.Body))
+		}
+	}
+	return all
+}
+
+// killedWith is what a broker leaves that was killed after it had these messages in "q".
+func killedWith(t *testing.T, bodies []string) *storage.MemFS {
+	fs := new(storage.MemFS)
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
+	send(t, b, "q", bodies...)
+	return crashed(fs)
+}
+
+// opens opens a broker on a copy of fs and closes it.
+func opens(fs *storage.MemFS) error {
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: crashed(fs)})
+	if err != nil {
+		return err
+	}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+	if err != nil {
+		return errors.Join(err, e.Close())
+	}
+	return b.Close()
+}
+
+func numberedBodies(n int) (bodies []string) {
+	for i := range n {
+		bodies = append(bodies, fmt.Sprintf("message %02d.", i))
+	}
+	return bodies
+}
+
+// One flipped bit among a hundred messages costs nothing, and a spoilt record only itself.
+func TestRepairOneOfAHundred(t *testing.T) {
+	bodies := numberedBodies(100)
+	left := killedWith(t, bodies)
+
+	fs := crashed(left)
+	flip(t, fs, bodies[42])
+	_, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+	require.ErrorIs(t, err, bourse.ErrStorage)
+	require.Equal(t, 1, strings.Count(err.Error(), "bourse repair"), err)
+	r, err := repaired(fs)
+	require.NoError(t, err)
+	require.Equal(t, []int{100, 1, 0}, []int{r.Messages, r.Mended, len(r.Losses)})
+	require.Equal(t, bodies, wholeIn(t, fs, "one bit")["q"])
+
+	f := offDisk(t, left)
+	for name, b := range f {
+		if i := bytes.Index(b, []byte(bodies[42])); i >= 0 {
+			copy(b[i:], "MESSAGE")
+			f[name] = b
+		}
+	}
+	fs = f.Disk(t)
+	r, err = repaired(fs)
+	require.NoError(t, err)
+	require.Equal(t, []int{99, 0, 1}, []int{r.Messages, r.Mended, len(r.Losses)})
+	require.Equal(t, "q", r.Losses[0].Queue)
+	require.NotEmpty(t, r.Losses[0].ID)
+	require.Equal(t, slices.Delete(slices.Clone(bodies), 42, 43), wholeIn(t, fs, "a record")["q"])
+	kept, err := fs.ReadDir(r.Kept)
+	require.NoError(t, err)
+	require.Contains(t, kept, "FORMAT")
+
+	before := offDisk(t, fs)
+	r, err = repaired(fs)
+	require.NoError(t, err)
+	require.Equal(t, []any{99, 0, ""}, []any{r.Messages, len(r.Losses), r.Kept})
+	require.Equal(t, before, offDisk(t, fs), "there is nothing more to do")
+}
+
+// What was acked stays acked, though the body of a message before it is lost. With one publish less, consumers would have got other
+// messages, and these acks would remove those.
+func TestRepairBesideAcks(t *testing.T) {
+	fs := new(storage.MemFS)
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
+	bodies := numberedBodies(20)
+	send(t, b, "q", bodies[:10]...)
+	s := consume(t, b, "q", 2)
+	left := slices.Clone(bodies)
+	ack := func() {
+		d := next(t, s)
+		require.NoError(t, d.AckSync(ctx))
+		left = slices.DeleteFunc(left, func(body string) bool { return body == string(d.Body) })
+	}
+	for i := range 10 {
+		ack()
+		send(t, b, "q", bodies[10+i])
+	}
+	for range 6 { // up to those that came between the acks
+		ack()
+	}
+	require.Len(t, left, 4)
+	image := offDisk(t, crashed(fs))
+	for _, spoilt := range bodies {
+		f := files{}
+		for name, b := range image {
+			f[name] = bytes.Replace(b, []byte(spoilt), []byte("MESSAGE MM."), 1)
+		}
+		disk := f.Disk(t)
+		r, err := repaired(disk)
+		require.NoError(t, err, spoilt)
+		want := slices.DeleteFunc(slices.Clone(left), func(body string) bool { return body == spoilt })
+		require.Equal(t, want, wholeIn(t, disk, spoilt)["q"], spoilt)
+		require.Len(t, r.Losses, 1)
+		require.Equal(t, len(left)-len(want), r.Losses[0].Records, "%s: %v", spoilt, r.Losses[0])
+		require.Zero(t, r.Repeats)
+	}
+
+	// Without the header of a record nothing is known of what came after it: acked messages come again, and none is missing.
+	for _, spoilt := range bodies {
+		f := files{}
+		for name, b := range image {
+			f[name] = slices.Clone(b)
+			if i := bytes.Index(b, []byte(spoilt)); i >= 0 {
+				clear(f[name][i-100 : i])
+			}
+		}
+		disk := f.Disk(t)
+		r, err := repaired(disk)
+		require.NoError(t, err, spoilt)
+		require.NotEmpty(t, r.Losses, spoilt)
+		have := wholeIn(t, disk, spoilt)["q"]
+		for _, body := range left {
+			if i := slices.Index(bodies, spoilt) - slices.Index(bodies, body); i != 0 && i != 1 { // the zeros reach into the one before
+				require.Contains(t, have, body, "without %s", spoilt)
+			}
+		}
+	}
+}
+
+// A message that cannot be read keeps no broker from opening. It is reported once, and then it is gone.
+func TestRepairUnreadable(t *testing.T) {
+	fs := new(storage.MemFS)
+	stored(t, fs, bourse.Queue{Name: "q"}, "first", "broken", "third")
+	disk := spoilt(t, offDisk(t, fs), "broken")
+	r, err := repaired(disk)
+	require.NoError(t, err)
+	require.Len(t, r.Losses, 1)
+	require.Equal(t, []any{"q", 1}, []any{r.Losses[0].Queue, r.Losses[0].Records})
+	require.Len(t, r.Losses[0].ID, 32)
+	require.Equal(t, []string{"first", "third"}, wholeIn(t, disk, "repaired")["q"])
+	r, err = repaired(disk)
+	require.NoError(t, err)
+	require.Equal(t, bourse.RepairReport{Messages: 2}, r)
+}
+
+// mixed is a broker with all that can happen to a message, killed at some time.
+func mixed(t *testing.T, rng *rand.Rand) *storage.MemFS {
+	fs := new(storage.MemFS)
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{
+		FS: fs, SegmentBytes: 4 << 10, CheckpointBytes: int64(4+rng.IntN(40)) << 10,
+	})
+	require.NoError(t, err)
+	b := open(t, bourse.Options{Engine: e},
+		bourse.Queue{Name: "a", MaxRetries: 1}, bourse.Queue{Name: "b", MaxMessages: 100_000},
+		bourse.Exchange{Name: "all", Kind: bourse.Fanout},
+		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"})
+	sa, sb := consume(t, b, "a", 3), consume(t, b, "b", 1)
+	for i := range 60 + rng.IntN(150) {
+		body := fmt.Appendf(nil, "<%04d>%s", i, strings.Repeat("x", rng.IntN(100)))
+		m := bourse.Message{RoutingKey: []string{"a", "b"}[rng.IntN(2)], Body: body}
+		switch rng.IntN(8) {
+		case 0:
+			m.Exchange = "all"
+		case 1:
+			m.Delay = time.Hour
+		}
+		require.NoError(t, b.Publish(ctx, m))
+		for _, s := range []*bourse.Subscription{sa, sb} {
+			if rng.IntN(3) > 0 {
+				continue
+			}
+			d, err := s.Next(&lookContext{Context: ctx})
+			if err != nil {
+				continue
+			}
+			switch rng.IntN(6) {
+			case 0:
+				require.NoError(t, d.Nack())
+			case 1:
+				require.NoError(t, d.AckAndPublish(ctx, bourse.Message{RoutingKey: "b", Body: fmt.Appendf(nil, "<%04d>", 1000+i)}))
+			case 2:
+				require.NoError(t, d.Reject("no"))
+			default:
+				require.NoError(t, d.AckSync(ctx))
+			}
+		}
+		if rng.IntN(40) == 0 {
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: fmt.Sprintf("q%d", i)}))
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: fmt.Sprintf("q%d", i), Body: fmt.Appendf(nil, "<%04d>", 2000+i)}))
+		}
+	}
+	return crashed(fs)
+}
+
+// name is what a body begins with, and the length of all names.
+const nameLength = 6
+
+func TestRepairDrawn(t *testing.T) {
+	seed := *repairSeed
+	if seed == 0 {
+		seed = uint64(patience.Seed())
+	}
+	refused, missing, again := 0, 0, 0
+	for n := 0; n < *repairs; seed++ {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		left := mixed(t, rng)
+		want := wholeIn(t, crashed(left), "whole")
+		clean := offDisk(t, left)
+		for range 10 {
+			n++
+			what := fmt.Sprintf("go test -run '^TestRepairDrawn$' ./internal/test/api -repair.seed %d -repair.count 1", seed)
+			missed, extra, damaged := repairDrawn(t, rng, clean, want, what)
+			missing = missing + missed
+			again = again + extra
+			if damaged {
+				refused++
+			}
+		}
+	}
+	require.NotZero(t, refused)
+	fmt.Printf("repair: %d directories, %d were written anew, %d damaged messages lost, %d came again, 0 whole ones lost\n",
+		*repairs, refused, missing, again)
+}
+
+// repairDrawn damages a copy of clean, repairs it, and looks for what is whole.
+func repairDrawn(t *testing.T, rng *rand.Rand, clean files, want map[string][]string, what string) (missing, again int, refused bool) {
+	f, names := files{}, []string(nil)
+	for name, b := range clean {
+		f[name] = slices.Clone(b)
+		if strings.HasSuffix(name, ".log") && len(bytes.Trim(b, "\x00")) > 0 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	name := names[rng.IntN(len(names))]
+	used := len(bytes.TrimRight(f[name], "\x00"))
+	from := rng.IntN(used)
+	to := min(from+1+rng.IntN(600), used)
+	switch rng.IntN(4) {
+	case 0, 1:
+		to = from + 1
+		f[name][from] ^= 1 << rng.IntN(8)
+	case 2:
+		clear(f[name][from:to])
+	case 3:
+		for i := from; i < to; i++ {
+			f[name][i] = byte(rng.Uint32())
+		}
+	}
+	what = fmt.Sprintf("%s: %s, %d to %d", what, name, from, to)
+	fs := f.Disk(t)
+	r, err := repaired(fs)
+	require.NoError(t, err, what)
+	have := wholeIn(t, fs, what)
+	everywhere := slices.Concat(have["a"], have["b"], have[bourse.ParkingQueue])
+	for q, list := range have {
+		if q != "a" && q != "b" && q != bourse.ParkingQueue {
+			everywhere = append(everywhere, list...)
+		}
+	}
+	for _, list := range want {
+		for _, body := range list {
+			if slices.Contains(everywhere, body) {
+				continue
+			}
+			missing++
+			// It may be missing only if what was changed is in its record, and then the report says so.
+			near := false
+			for file, b := range clean {
+				for i := 0; file == name && i < len(b); i++ {
+					k := bytes.Index(b[i:], []byte(body[:nameLength]))
+					if k < 0 {
+						break
+					}
+					i += k
+					near = near || from < i+len(body)+8 && to > i-150
+				}
+			}
+			require.True(t, near, "%s: %s is whole, and missing: %+v", what, body[:nameLength], r)
+			if r.Kept != "" { // else it was written last, and reads as a write that the crash cut off
+				require.NotEmpty(t, r.Losses, what)
+			}
+		}
+	}
+	return missing, max(0, len(everywhere)+missing-len(slices.Concat(want["a"], want["b"], want[bourse.ParkingQueue]))), r.Kept != ""
+}
+
+// goldenMessage is one of a golden directory, in text, and where it was written.
+type goldenMessage struct {
+	queue, text     string
+	segment, offset int
+}
+
+// goldenMessages opens a copy of f, and fails if a message cannot be read.
+func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, f.Disk(t)), Clock: newClock()})
+	require.NoError(t, err, what)
+	defer func() { require.NoError(t, b.Close(), what) }()
+	for _, q := range b.Stats().Queues {
+		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
+			require.NoError(t, err, what)
+			g := goldenMessage{queue: q.Name, text: fmt.Sprintf("%+v %+v", m.Message, m.Deaths)}
+			g.segment, g.offset = homeOf(m)
+			all = append(all, g)
+		}
+	}
+	return all
+}
+
+// Whatever is wrong with a directory of an earlier release, it opens afterwards, with each message that is whole as it was. One flipped
+// bit changes nothing at all.
+func TestRepairGolden(t *testing.T) {
+	seed := *repairSeed
+	if seed == 0 {
+		seed = uint64(patience.Seed())
+	}
+	counts, parked := map[string]int{}, 0
+	for n := 0; n < *repairs; seed++ {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		name, spared := "closed", ""
+		if rng.IntN(2) == 0 {
+			// what is damaged there may be what was written last, and is cut off
+			name = "killed"
+			spared = brokertest.NewestKilled
+		}
+		f := brokertest.ReadFiles(t, filepath.Join(goldenDir, name))
+		broken, kind, what := brokertest.DamageFiles(rng, f, nil, spared)
+		if broken == nil || kind == "swap" || kind == "stale" {
+			continue
+		}
+		n++
+		counts[kind]++
+		what = fmt.Sprintf("go test -run '^TestRepairGolden$' ./internal/test/api -repair.seed %d -repair.count 1: %s, %s", seed, name, what)
+		fs := broken.Disk(t)
+		r, err := repaired(fs)
+		format := strings.TrimPrefix(string(broken["FORMAT"]), "bourse log, format ")
+		if format == "3\n" || format == "5\n" || format == "9\n" {
+			require.ErrorIs(t, err, bourse.ErrForeignDir, what)
+			continue // it reads as one of a later release
+		}
+		require.NoError(t, err, what)
+		if kind == "flip" {
+			want, err := brokertest.PictureOf(t, f, what)
+			require.NoError(t, err, what)
+			got, err := brokertest.PictureOf(t, offDisk(t, fs), what)
+			require.NoError(t, err, what)
+			require.Equal(t, want, got, "%s: %+v", what, r)
+			continue
+		}
+		parked += r.Parked
+		var changed string
+		from, to := 0, 0
+		for file, b := range f {
+			if have, ok := broken[file]; !ok || !bytes.Equal(b, have) {
+				changed = file
+				to = len(b)
+				for from < len(have) && have[from] == b[from] {
+					from++
+				}
+				for len(have) == len(b) && have[to-1] == b[to-1] {
+					to--
+				}
+			}
+		}
+		got := goldenMessages(t, offDisk(t, fs), what)
+		for _, m := range goldenMessages(t, f, what) {
+			if slices.ContainsFunc(got, func(g goldenMessage) bool {
+				return g.text == m.text && (g.queue == m.queue || g.queue == bourse.ParkingQueue)
+			}) {
+				continue
+			}
+			file := fmt.Sprintf("%016d.log", m.segment)
+			at := f[file]
+			moved := at == nil || m.offset+24 > len(at) || int(at[m.offset+16]) != m.segment
+			inside := false
+			if !moved { // which may be a part of what is there
+				end := m.offset + 48 + int(binary.LittleEndian.Uint32(at[m.offset+4:]))
+				inside = file == changed && from < end && to > m.offset
+			}
+			require.True(t, inside || moved && strings.HasSuffix(changed, ".log"), "%s\n%+v\nis missing: %+v", what, m, r)
+			require.NotEmpty(t, r.Losses, what)
+		}
+	}
+	fmt.Printf("repair: %d golden directories %v, %d messages parked, 0 whole ones lost\n", *repairs, counts, parked)
+}
+
+// If the end of a checkpoint is lost, its queues are still known.
+func TestRepairTornCheckpoint(t *testing.T) {
+	f := brokertest.ReadFiles(t, filepath.Join(goldenDir, "closed"))
+	want := goldenMessages(t, f, "whole")
+	for name, b := range f {
+		if strings.HasSuffix(name, ".ckpt") {
+			clear(b[len(b)-200:])
+		}
+	}
+	fs := f.Disk(t)
+	r, err := repaired(fs)
+	require.NoError(t, err)
+	require.Zero(t, r.Parked)
+	got := goldenMessages(t, offDisk(t, fs), "repaired")
+	for _, m := range want {
+		require.True(t, slices.ContainsFunc(got, func(g goldenMessage) bool { return g.text == m.text && g.queue == m.queue }), "%+v", m)
+	}
+}
+
+// A repair that is cut off at any call, or has no space from there on, can be made again, and loses nothing: the old files are there, and
+// what opens is complete.
+func TestRepairCutOff(t *testing.T) {
+	bodies := numberedBodies(10)
+	left := new(storage.MemFS)
+	stored(t, left, bourse.Queue{Name: "q"}, bodies[:5]...)
+	b := open(t, bourse.Options{Engine: onFS(t, left)})
+	send(t, b, "q", bodies[5:]...)
+	left = crashed(left)
+	whole := slices.Delete(slices.Clone(bodies), 7, 8)
+	for _, cause := range []error{errors.New("cut off"), syscall.ENOSPC} {
+		f := offDisk(t, left)
+		maps.DeleteFunc(f, func(name string, _ []byte) bool { // these hold nothing
+			return name == "reserve" || strings.HasSuffix(name, ".tmp")
+		})
+		for name, b := range f {
+			f[name] = bytes.Replace(b, []byte(bodies[7]), []byte("MESSAGE MM."), 1)
+			if strings.HasSuffix(name, ".ckpt") && !errors.Is(cause, syscall.ENOSPC) {
+				clear(b[len(b)-30:])
+			}
+		}
+		for n := 1; ; n++ {
+			if testing.Short() && n%8 > 0 || !invariant.Costly && n%patience.Size(12, 4) > 0 {
+				continue // all are tried where there is more time
+			}
+			disk := f.Disk(t)
+			require.NoError(t, disk.SyncDir("data"))
+			disk = disk.Crash(storage.CrashKept, func(int) int { return 0 })
+			cut := &storage.FaultFS{FS: disk, Rule: func(op, _ string, call int) error {
+				takes := op == "create" || op == "write" || op == "allocate" || op == "mkdir"
+				if call >= n && (takes || !errors.Is(cause, syscall.ENOSPC)) {
+					return cause
+				}
+				return nil
+			}}
+			r, err := repairOn(ctx, cut, func() storage.FS { return crashed(disk) }, "data")
+			if err != nil && errors.Is(cause, syscall.ENOSPC) {
+				// A write where there was space already is a fault of the disk.
+				require.True(t, errors.Is(err, bourse.ErrDiskFull) || errors.Is(err, bourse.ErrStorage), "call %d: %v", n, err)
+			}
+			if err != nil && r.Kept != "" {
+				require.ErrorContains(t, err, r.Kept)
+			}
+			for _, mode := range []storage.CrashMode{storage.CrashKept, storage.CrashLost} {
+				what := fmt.Sprintf("%v at call %d, %v", cause, n, mode)
+				after := disk.Crash(mode, func(int) int { return 0 })
+				now, kept := offDisk(t, after), files{}
+				if names, err := after.ReadDir("data/damaged-1"); err == nil && slices.Contains(names, "FORMAT") {
+					kept = offDiskIn(t, after, "data/damaged-1")
+				}
+				for name, b := range f {
+					require.True(t, bytes.Equal(b, now[name]) || bytes.Equal(b, kept[name]), "%s: %s is not there any more", what, name)
+				}
+				if opens(after) == nil {
+					require.Equal(t, whole, wholeIn(t, crashed(after), what)["q"], what)
+				}
+				_, again := repaired(after)
+				require.NoError(t, again, what)
+				require.Equal(t, whole, wholeIn(t, after, "again")["q"], what)
+			}
+			if err == nil && cut.Calls() < n {
+				break
+			}
+		}
+	}
+}
+
+// spoilt is a directory in which text is something else wherever it is first in a file.
+func spoilt(t *testing.T, f files, text string) *storage.MemFS {
+	changed, found := files{}, false
+	for name, b := range f {
+		changed[name] = bytes.Replace(b, []byte(text), bytes.ToUpper([]byte(text)), 1)
+		found = found || !bytes.Equal(b, changed[name])
+	}
+	require.True(t, found, "%q is not there", text)
+	return changed.Disk(t)
+}
+
+// Messages whose queue is not known are parked until it is declared again, and go there by name from then on.
+func TestRepairWithoutDeclaration(t *testing.T) {
+	fs := new(storage.MemFS)
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "the queue"}, bourse.Queue{Name: "another"})
+	send(t, b, "the queue", "1", "2", "3")
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "another"}))
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "the queue"}))
+	send(t, b, "the queue", "4", "5")
+	send(t, b, "another", "6")
+	disk := spoilt(t, offDisk(t, crashed(fs)), "the queue")
+	r, err := repaired(disk)
+	require.NoError(t, err)
+	require.Equal(t, []int{6, 3}, []int{r.Messages, r.Parked})
+	require.Equal(t, map[string][]string{bourse.ParkingQueue: {"1", "2", "3"}, "the queue": {"4", "5"}, "another": {"6"}},
+		wholeIn(t, disk, "a declaration"))
+}
+
+// What is no record is damaged as well.
+func TestRepairOtherFiles(t *testing.T) {
+	bodies := numberedBodies(10)
+	fs := new(storage.MemFS)
+	stored(t, fs, bourse.Queue{Name: "q"}, bodies...)
+	clean := offDisk(t, fs)
+	for name, b := range clean {
+		if len(bytes.Trim(b, "\x00")) == 0 {
+			continue
+		}
+		for _, change := range []func([]byte) []byte{
+			func(b []byte) []byte { b[len(b)/2] ^= 4; return b },
+			func(b []byte) []byte { b[9] ^= 0x41; return b },
+			func(b []byte) []byte { clear(b[:min(len(b), 64)]); return b },
+			func([]byte) []byte { return nil },
+		} {
+			f := files{}
+			for other, b := range clean {
+				f[other] = slices.Clone(b)
+			}
+			f[name] = change(f[name])
+			if f[name] == nil {
+				delete(f, name)
+			}
+			disk := f.Disk(t)
+			err := opens(disk)
+			if err != nil {
+				require.Equal(t, 1, strings.Count(err.Error(), "bourse repair"), "%s: %v", name, err)
+			}
+			_, err = repaired(disk)
+			require.NoError(t, err, name)
+			whole := wholeIn(t, disk, name)
+			if f[name] == nil && strings.HasSuffix(name, ".log") {
+				continue // with all that was in it
+			}
+			require.Subset(t, append(whole["q"], whole[bourse.ParkingQueue]...), bodies, name)
+		}
+	}
+}
+
+// A message that its consumer acked and put back in one commit is there after a repair, also if the damage lies before that commit.
+func TestRepairKeepsWhatCameBack(t *testing.T) {
+	for _, from := range []string{"q", "failed"} {
+		t.Run(from, func(t *testing.T) {
+			fs := new(storage.MemFS)
+			b := open(t, bourse.Options{Engine: onFS(t, fs)},
+				bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}, DeadLetter: bourse.DeadLetter{RoutingKey: "failed"}},
+				bourse.Queue{Name: "failed"}, bourse.Queue{Name: "other", MaxMessages: 100})
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "job", Body: []byte("the job")}))
+			if from == "failed" {
+				require.NoError(t, mustGet(t, b, "q").Reject("no"))
+				barrier(t, b, nil)
+			}
+			d := mustGet(t, b, from)
+			send(t, b, "other", "spoilt one.")
+			again := d.Message
+			again.Exchange = ""
+			again.RoutingKey = "q"
+			require.NoError(t, d.AckAndPublish(ctx, again))
+			disk := spoilt(t, offDisk(t, crashed(fs)), "spoilt one.")
+			_, err := repaired(disk)
+			require.NoError(t, err)
+			require.Contains(t, wholeIn(t, disk, "repaired")["q"], "the job")
+		})
+	}
+}
+
+// Goal: a repair that is cut off, or meets a passing error, takes nothing away from the next one. Method: a directory of which one thing is
+// left in a single place, and a cut in each write.
+
+// moved is a directory whose first files are gone: what is left of them was copied to others, and only the checkpoint has the queue.
+func moved(t *testing.T) (disk *storage.MemFS, bodies []string) {
+	disk = new(storage.MemFS)
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: disk, SegmentBytes: 4 << 10})
+	require.NoError(t, err)
+	b := open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "jobs"})
+	for i := range 60 {
+		send(t, b, "jobs", fmt.Sprint(i, rand.New(rand.NewPCG(uint64(i), 0)).Perm(100)))
+	}
+	s := consume(t, b, "jobs", 60)
+	for i := range 60 {
+		if d := next(t, s); i%10 > 0 {
+			require.NoError(t, d.AckSync(ctx))
+		} else {
+			bodies = append(bodies, string(d.Body))
+		}
+	}
+	require.NoError(t, s.Close())
+	require.NoError(t, b.Compact(ctx))
+	require.NoError(t, b.Close())
+	return crashed(disk), bodies
+}
+
+// A power cut while a directory is repaired loses nothing, and the next repair knows what the first one knew.
+func TestRepairAgainAfterPowerCut(t *testing.T) {
+	disk, bodies := moved(t)
+	f := offDisk(t, disk)
+	for name, b := range f {
+		if strings.HasSuffix(name, ".ckpt") {
+			clear(b[len(b)-12:])
+		}
+	}
+	// Compaction runs in the background, and now and then leaves an old copy of a message, which any repair then brings back.
+	undisturbed := f.Disk(t)
+	_, err := repaired(undisturbed)
+	require.NoError(t, err)
+	want := wholeIn(t, undisturbed, "without a cut")["jobs"]
+	require.Subset(t, want, bodies)
+	for n := 1; ; n++ {
+		disk, writes := f.Disk(t), 0
+		cut := &storage.FaultFS{FS: disk, Rule: func(op, name string, _ int) error {
+			if op == "write" && filepath.Dir(name) == "data" {
+				writes++
+			}
+			switch {
+			case writes == n && op == "write":
+				return storage.ErrShortWrite
+			case writes >= n:
+				return errors.New("the power is off")
+			}
+			return nil
+		}}
+		_, err := repairOn(ctx, cut, func() storage.FS { return crashed(disk) }, "data")
+		disk = crashed(disk)
+		r, again := repaired(disk)
+		require.NoError(t, again)
+		left := wholeIn(t, disk, "again")
+		require.Len(t, append(left["jobs"], left[bourse.ParkingQueue]...), len(want), "cut off in write %d: %v", n, r.Losses)
+		require.ElementsMatch(t, want, left["jobs"], "cut off in write %d", n)
+		if err == nil {
+			return
+		}
+	}
+}
+
+// A checkpoint that cannot be opened now is not corrupt.
+func TestRepairWithoutDescriptors(t *testing.T) {
+	disk, bodies := moved(t)
+	b := open(t, bourse.Options{Engine: onFS(t, disk)})
+	send(t, b, "jobs", "spoilt", "whole", "last")
+	f := offDisk(t, crashed(disk))
+	for n := 1; n <= 6; n++ {
+		disk, opens := spoilt(t, f, "spoilt"), 0
+		busy := &storage.FaultFS{FS: disk, Rule: func(op, name string, _ int) error {
+			if op == "open" && strings.HasSuffix(name, ".ckpt") {
+				opens++
+				if opens == n {
+					return &os.PathError{Op: op, Path: name, Err: syscall.EMFILE}
+				}
+			}
+			return nil
+		}}
+		r, err := repairOn(ctx, busy, func() storage.FS { return crashed(disk) }, "data")
+		if err != nil {
+			r, err = repaired(disk)
+		}
+		require.NoError(t, err)
+		require.Len(t, r.Losses, 1, "open %d", n)
+		want := append(bodies[:len(bodies):len(bodies)], "whole", "last")
+		require.ElementsMatch(t, want, wholeIn(t, disk, "repaired")["jobs"], "open %d", n)
+	}
+}

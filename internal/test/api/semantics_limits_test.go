@@ -1,0 +1,708 @@
+package api_test
+
+// Goal: what a full queue does is what SEMANTICS 9, 4 and 10 say of length, through the public API. Method: a case for each rule,
+// with queues of a few messages; backpressure_test.go has what publishers see that wait.
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+// requireFull checks that err is a refusal by exactly these queues, and that so many others have stored the message.
+func requireFull(t require.TestingT, err error, stored int, queues ...string) {
+	require.ErrorIs(t, err, bourse.ErrQueueFull)
+	var rejected *bourse.RejectedError
+	require.ErrorAs(t, err, &rejected)
+	require.Equal(t, stored, rejected.Stored)
+	var names []string
+	for _, r := range rejected.Refusals {
+		names = append(names, r.Queue)
+		require.ErrorContains(t, err, fmt.Sprintf("queue %q", r.Queue))
+	}
+	require.Equal(t, queues, names)
+}
+
+func publish(b *bourse.Broker, queue, body string) error {
+	return b.Publish(ctx, bourse.Message{RoutingKey: queue, Body: []byte(body)})
+}
+
+func TestLengthRejects(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxMessages: 2})
+	send(t, b, "q", "a", "b")
+	requireFull(t, publish(b, "q", "c"), 0, "q")
+	requireFull(t, b.PublishAsync(ctx, bourse.Message{RoutingKey: "q"}).Wait(ctx), 0, "q")
+	err := b.PublishBatch(ctx, []bourse.Message{{RoutingKey: "q"}, {RoutingKey: "q"}})
+	require.ErrorIs(t, err, bourse.ErrQueueFull)
+	require.ErrorContains(t, err, "2 of 2 messages not stored")
+	st := stats(t, b, "q")
+	require.Equal(t, []int64{2, 2}, []int64{st.Length, st.MaxMessages})
+	require.EqualValues(t, 4, st.Rejected)
+	require.EqualValues(t, 2, st.Enqueued)
+	require.EqualValues(t, 2, b.Stats().Storage.References, "nothing of what was refused is kept")
+	require.EqualValues(t, 2, b.Stats().Published)
+
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	send(t, b, "q", "c") // what is on loan does not count
+	requireFull(t, publish(b, "q", "d"), 0, "q")
+	require.NoError(t, d.Nack()) // a requeue may exceed the limit, and nothing goes for it
+	barrier(t, b, nil)
+	require.EqualValues(t, 3, stats(t, b, "q").Length)
+	requireFull(t, publish(b, "q", "d"), 0, "q")
+	require.Equal(t, []string{"a", "b", "c"}, drain(t, b, "q"))
+	send(t, b, "q", "d")
+}
+
+// What is delayed counts, from its publish on.
+func TestLengthCountsDelayed(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2})
+	later := bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(time.Hour)}
+	require.NoError(t, b.Publish(ctx, later))
+	send(t, b, "q", "a")
+	requireFull(t, publish(b, "q", "b"), 0, "q")
+	requireFull(t, b.Publish(ctx, later), 0, "q")
+	require.Equal(t, []string{"a"}, drain(t, b, "q"))
+	require.EqualValues(t, 1, stats(t, b, "q").Length)
+	n, err := b.Purge(ctx, "q")
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	require.Zero(t, stats(t, b, "q").Length)
+}
+
+// The default is that the others keep the message.
+func TestLengthOfSeveralTargets(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "a", MaxMessages: 1},
+		bourse.Queue{Name: "b"}, bourse.Queue{Name: "c", MaxMessages: 1}, bourse.Binding{Exchange: "e", Queue: "a"},
+		bourse.Binding{Exchange: "e", Queue: "b"}, bourse.Binding{Exchange: "e", Queue: "c"})
+	m := bourse.Message{Exchange: "e"}
+	send(t, b, "a", "x")
+	requireFull(t, b.Publish(ctx, m), 2, "a")
+	requireFull(t, b.Publish(ctx, m), 1, "a", "c")
+	require.Equal(t, 2, stats(t, b, "b").Ready)
+	require.Equal(t, 1, stats(t, b, "c").Ready)
+}
+
+func TestLengthInBytes(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxBytes: 1000}, bourse.Queue{Name: "last", MaxBytes: 1000,
+		Overflow: bourse.DropHead}, bourse.Queue{Name: "any"})
+	body := func(n int) string { return strings.Repeat("x", n) }
+	send(t, b, "any", body(400))
+	require.InDelta(t, 450, stats(t, b, "any").LengthBytes, 20, "body, names and id")
+	send(t, b, "q", body(400), body(400))
+	requireFull(t, publish(b, "q", body(200)), 0, "q")
+	send(t, b, "q", body(20)) // a smaller one still fits
+	for _, queue := range []string{"q", "last"} {
+		err := publish(b, queue, body(1000)) // never fits
+		var invalid *bourse.InvalidError
+		require.ErrorAs(t, err, &invalid)
+		require.Equal(t, "Message.Body", invalid.Field)
+		require.ErrorContains(t, err, fmt.Sprintf("queue %q", queue))
+		require.NotErrorIs(t, err, bourse.ErrQueueFull)
+	}
+	send(t, b, "last", body(100), body(300), body(301), body(800)) // several go for one
+	require.Equal(t, []string{body(800)}, drain(t, b, "last"))
+	require.EqualValues(t, 3, stats(t, b, "last").Evicted)
+	require.EqualValues(t, 1, stats(t, b, "last").Rejected)
+}
+
+func TestLengthDropsHead(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Priorities: 3, MaxMessages: 3, Overflow: bourse.DropHead})
+	put := func(body string, priority uint8) {
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: priority, Body: []byte(body)}))
+	}
+	put("a", 1)
+	put("b", 2)
+	put("c", 1)
+	put("d", 0) // alone in the lowest level: goes itself
+	put("e", 2) // the oldest of level 1 goes
+	put("f", 2) // then the other
+	put("g", 2)
+	require.Equal(t, []string{"e", "f", "g"}, drain(t, b, "q"))
+	st := stats(t, b, "q")
+	require.Equal(t, []uint64{7, 4, 4, 4, 0}, []uint64{st.Enqueued, st.Evicted, st.Dead, st.Discarded, st.Rejected}, "dropped and counted")
+	require.Zero(t, b.Stats().Storage.References)
+	require.Zero(t, stats(t, b, bourse.ParkingQueue).Ready)
+}
+
+// A message that a consumer takes at once needs no room, and one that comes back takes none.
+func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.DropHead,
+		Retry: bourse.Backoff{Min: time.Minute}})
+	s := consume(t, b, "q", 3)
+	send(t, b, "q", "a", "b")
+	require.NoError(t, next(t, s).Nack())
+	require.NoError(t, next(t, s).Nack())
+	barrier(t, b, clock)
+	require.EqualValues(t, 2, stats(t, b, "q").Length)
+	send(t, b, "q", "c")
+	require.Equal(t, "c", string(next(t, s).Body))
+	require.Zero(t, stats(t, b, "q").Evicted)
+	require.NoError(t, s.Close())
+	barrier(t, b, clock)
+	require.EqualValues(t, 3, stats(t, b, "q").Length)
+	send(t, b, "q", "d") // now it has to wait: what is ready goes first, from the oldest on, and that ends with itself
+	require.EqualValues(t, 2, stats(t, b, "q").Evicted)
+	require.Equal(t, 2, stats(t, b, "q").Delayed)
+}
+
+// If nothing is ready the delayed message that is due last goes.
+func TestLengthDropsDelayed(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.DropHead})
+	for i, after := range []time.Duration{3, 1, 4, 2} {
+		m := bourse.Message{RoutingKey: "q", Body: []byte(fmt.Sprint(i)), DeliverAt: clock.Now().Add(after * time.Hour)}
+		require.NoError(t, b.Publish(ctx, m))
+	}
+	advance(t, b, clock, 5*time.Hour)
+	require.Equal(t, []string{"1", "3"}, drain(t, b, "q"))
+}
+
+func TestLengthDeadLetters(t *testing.T) {
+	for _, overflow := range []bourse.Overflow{bourse.DropHead, bourse.DeadLetterHead} {
+		t.Run(overflow.String(), func(t *testing.T) {
+			b := open(t, bourse.Options{}, bourse.Queue{Name: "dead"},
+				bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"},
+				bourse.Queue{Name: "q", MaxMessages: 2, Overflow: overflow, DeadLetter: bourse.DeadLetter{Exchange: "dlx"}})
+			send(t, b, "q", "a", "b", "c", "d", "e")
+			barrier(t, b, nil)
+			require.Equal(t, []string{"d", "e"}, drain(t, b, "q"))
+			for _, want := range []string{"a", "b", "c"} { // in the order in which they went
+				d, err := b.Get(ctx, "dead")
+				require.NoError(t, err)
+				require.Equal(t, want, string(d.Body))
+				require.Equal(t, []string{"q/maxlen/1"}, deaths(d))
+				require.Zero(t, d.Failures)
+			}
+			st := stats(t, b, "q")
+			require.Equal(t, []uint64{3, 3, 0}, []uint64{st.Evicted, st.Dead, st.Discarded})
+		})
+	}
+}
+
+// A dead letter whose target is full stays where it died, counts there and is brought again, at longer and longer
+// intervals. Others go on.
+func TestLengthOfDeadLetterQueue(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "dlx"}, bourse.Queue{Name: "narrow", MaxMessages: 1},
+		bourse.Queue{Name: "wide"}, bourse.Binding{Exchange: "dlx", Queue: "narrow", Key: "narrow"},
+		bourse.Binding{Exchange: "dlx", Queue: "wide", Key: "narrow"}, bourse.Binding{Exchange: "dlx", Queue: "wide", Key: "wide"},
+		bourse.Exchange{Name: "in", Kind: bourse.Fanout}, bourse.Binding{Exchange: "in", Queue: "q"},
+		bourse.Queue{Name: "q", MaxMessages: 2, DeadLetter: bourse.DeadLetter{Exchange: "dlx"}})
+	reject := func(key string) {
+		require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "in", RoutingKey: key, Body: []byte(key)}))
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Reject("no"))
+	}
+	rest := func() {
+		for range 3 {
+			brokertest.Rest(clock)
+			require.NoError(t, b.Declare(ctx))
+		}
+	}
+	waitFor := func(done func() bool) {
+		for !done() {
+			rest()
+		}
+	}
+	retrySet := func(after time.Duration) func() bool {
+		return func() bool { return brokertest.DueWithin(clock, after) }
+	}
+	send(t, b, "narrow", "x")
+	reject("narrow")
+	reject("wide")
+	waitFor(func() bool { return stats(t, b, "wide").Ready == 1 && retrySet(time.Second)() })
+	require.Equal(t, 1, stats(t, b, "q").Dying, "in none of its targets before all have room")
+	require.Zero(t, stats(t, b, "narrow").Rejected)
+	require.EqualValues(t, 1, stats(t, b, "q").Length)
+	send(t, b, "q", "y")
+	requireFull(t, publish(b, "q", "z"), 0, "q")
+
+	brokertest.Step(clock, clock.Now().Add(time.Second))
+	waitFor(retrySet(2 * time.Second))
+	require.Equal(t, 1, stats(t, b, "q").Dying)
+	require.Equal(t, []string{"x"}, drain(t, b, "narrow"))
+	brokertest.Step(clock, clock.Now().Add(2*time.Second-1))
+	rest()
+	require.Equal(t, 1, stats(t, b, "q").Dying)
+	brokertest.Step(clock, clock.Now().Add(1))
+	waitFor(func() bool { return stats(t, b, "q").Dying == 0 })
+	require.Equal(t, 1, stats(t, b, "narrow").Ready)
+	require.Equal(t, 2, stats(t, b, "wide").Ready)
+}
+
+// Dead letters evict where a publish would.
+func TestLengthOfDeadLetterQueueThatDrops(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "dead", MaxMessages: 1, Overflow: bourse.DropHead},
+		bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"},
+		bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dlx"}})
+	send(t, b, "q", "a", "b")
+	for range 2 {
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Reject("no"))
+	}
+	barrier(t, b, nil)
+	require.EqualValues(t, 1, stats(t, b, "dead").Evicted)
+	require.Equal(t, []string{"b"}, drain(t, b, "dead"))
+}
+
+// A dead letter that is larger than its target may be waits until nothing else is there. It is not lost, and not stuck.
+func TestLengthOfLargeDeadLetter(t *testing.T) {
+	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.DropHead, bourse.Block} {
+		t.Run(overflow.String(), func(t *testing.T) {
+			clock := newClock()
+			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "dead", MaxBytes: 200, Overflow: overflow},
+				bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"},
+				bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dlx"}})
+			send(t, b, "dead", "x")
+			send(t, b, "q", strings.Repeat("y", 500))
+			d, err := b.Get(ctx, "q")
+			require.NoError(t, err)
+			require.NoError(t, d.Reject("no"))
+			for !brokertest.DueWithin(clock, time.Second) {
+				require.NoError(t, b.Declare(ctx))
+			}
+			require.Equal(t, []string{"x"}, drain(t, b, "dead"))
+			brokertest.Step(clock, clock.Now().Add(time.Second))
+			barrier(t, b, clock)
+			require.Equal(t, 1, stats(t, b, "dead").Ready)
+			require.Len(t, drain(t, b, "dead"), 1)
+		})
+	}
+}
+
+// A replay is refused by a full queue, and an edit by one that has no room for what the message grows by.
+func TestLengthOfReplayAndEdit(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxMessages: 1}, bourse.Queue{Name: "narrow", MaxBytes: 200})
+	send(t, b, "q", "a")
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.Reject("no"))
+	barrier(t, b, nil)
+	send(t, b, "q", "b")
+	done, err := b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{})
+	require.NoError(t, err)
+	require.Equal(t, []int{0, 1}, []int{done.Moved, done.Failed})
+	require.ErrorIs(t, done.Failures[0].Err, bourse.ErrQueueFull)
+	require.Zero(t, stats(t, b, "q").Rejected)
+	require.Equal(t, []string{"b"}, drain(t, b, "q"))
+	done, err = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{})
+	require.NoError(t, err)
+	require.Equal(t, 1, done.Moved)
+	require.Equal(t, []string{"a"}, drain(t, b, "q"))
+
+	send(t, b, "narrow", "short")
+	edit := func(size int) error {
+		for m, err := range b.Browse(ctx, "narrow", bourse.BrowseOptions{}) {
+			require.NoError(t, err)
+			return b.Edit(ctx, m.Locator, func(m *bourse.Message) error { m.Body = make([]byte, size); return nil })
+		}
+		return nil
+	}
+	require.ErrorIs(t, edit(300), bourse.ErrQueueFull)
+	require.NoError(t, edit(100))
+	require.Len(t, drain(t, b, "narrow")[0], 100)
+}
+
+// A transaction is taken as a whole or not at all, and does not wait; a refusal leaves the loan as it is.
+func TestLengthOfBundle(t *testing.T) {
+	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.Block} {
+		b := open(t, bourse.Options{}, bourse.Queue{Name: "in"}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: overflow},
+			bourse.Queue{Name: "last", MaxMessages: 1, Overflow: bourse.DropHead})
+		send(t, b, "in", "x")
+		d, err := b.Get(ctx, "in")
+		require.NoError(t, err)
+		m := bourse.Message{RoutingKey: "q"}
+		unrouted := bourse.Message{RoutingKey: "nowhere"}
+		err = d.AckAndPublish(ctx, bourse.Message{RoutingKey: "in"}, unrouted, m, m, m)
+		requireFull(t, err, 0, "q")
+		var atomic *bourse.AtomicError
+		require.ErrorAs(t, err, &atomic)
+		require.Equal(t, 4, atomic.Index, "the first that does not fit")
+		require.Equal(t, []int{0, 1, 0}, []int{stats(t, b, "in").Ready, stats(t, b, "in").Unacked, stats(t, b, "q").Ready})
+		last := func(body string) bourse.Message { return bourse.Message{RoutingKey: "last", Body: []byte(body)} }
+		require.NoError(t, d.AckAndPublish(ctx, m, m, last("a"), last("b")))
+		require.EqualValues(t, 2, stats(t, b, "q").Length)
+		require.Equal(t, []string{"b"}, drain(t, b, "last"))
+		require.EqualValues(t, 1, stats(t, b, "last").Evicted)
+	}
+}
+
+// Limits and counters survive a restart, and so does what is over the limit.
+func TestLengthAfterRestart(t *testing.T) {
+	fs := new(storage.MemFS)
+	noLeaks(t)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.DropHead}))
+	send(t, b, "q", "a", "b")
+	for range 2 { // from a log, and from a checkpoint
+		fs = crashed(fs)
+		require.NoError(t, b.Close())
+		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+		require.NoError(t, err)
+		require.EqualValues(t, 1, stats(t, b, "q").Length)
+	}
+	require.EqualValues(t, 1, stats(t, b, "q").Evicted)
+	send(t, b, "q", "c")
+	require.EqualValues(t, 2, stats(t, b, "q").Evicted)
+	require.Equal(t, []string{"c"}, drain(t, b, "q"))
+	require.NoError(t, b.Close())
+}
+
+// Whatever many publishers do at once, a limit holds at every moment, and is reached.
+func TestLengthIsExact(t *testing.T) {
+	const publishers, each, limit = 16, 200, 25
+	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.DropHead, bourse.Block} {
+		t.Run(overflow.String(), func(t *testing.T) {
+			b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxMessages: limit, Overflow: overflow})
+			var over atomic.Int64
+			done := make(chan struct{})
+			var observer sync.WaitGroup
+			observer.Go(func() { // ends with done
+				for {
+					select {
+					case <-done:
+						return
+					default:
+						over.Store(max(over.Load(), stats(t, b, "q").Length))
+					}
+				}
+			})
+			stored := make([][]string, publishers)
+			var group sync.WaitGroup
+			for p := range publishers {
+				group.Go(func() {
+					for i := range each {
+						body := fmt.Sprintf("%02d %03d", p, i)
+						if err := publish(b, "q", body); err != nil {
+							requireFull(t, err, 0, "q")
+							continue
+						}
+						stored[p] = append(stored[p], body)
+					}
+				})
+			}
+			taken := make([][]string, publishers)
+			take := func(want int) {
+				s := consume(t, b, "q", 10)
+				for range want {
+					d := next(t, s)
+					var p int
+					_, err := fmt.Sscanf(string(d.Body), "%d", &p)
+					require.NoError(t, err)
+					taken[p] = append(taken[p], string(d.Body))
+					require.NoError(t, d.Ack())
+				}
+				require.NoError(t, s.Close())
+			}
+			if overflow == bourse.Block {
+				take(publishers * each)
+				group.Wait()
+				require.Equal(t, stored, taken, "all, and those of each publisher in order")
+			} else {
+				group.Wait()
+				require.EqualValues(t, limit, stats(t, b, "q").Length)
+				if overflow == bourse.RejectPublish {
+					require.Len(t, slices.Concat(stored...), limit)
+				} else {
+					require.EqualValues(t, publishers*each-limit, stats(t, b, "q").Evicted)
+				}
+			}
+			close(done)
+			observer.Wait()
+			require.LessOrEqual(t, over.Load(), int64(limit))
+		})
+	}
+}
+
+// Goal: SEMANTICS 9 on TTL and 11 on delays, row by row, as a user sees them. Method: as in timers_test.go, each row with the
+// system's clock in a bubble and with one moved by hand, to one nanosecond before an instant and to it.
+
+// sendWith publishes one message to queue.
+func sendWith(t require.TestingT, b *bourse.Broker, queue, body string, m bourse.Message) {
+	m.RoutingKey = queue
+	m.Body = []byte(body)
+	require.NoError(t, b.Publish(ctx, m))
+}
+
+// The shorter of both TTLs counts.
+func TestTTLEffective(t *testing.T) {
+	for _, c := range []struct{ queue, message, want time.Duration }{
+		{time.Minute, 0, time.Minute},
+		{0, time.Minute, time.Minute},
+		{time.Minute, time.Hour, time.Minute},
+		{time.Hour, time.Minute, time.Minute},
+		{time.Minute, time.Minute, time.Minute},
+		{0, 1, 1},
+		{bourse.MaxDelay, bourse.MaxDelay - 1, bourse.MaxDelay - 1},
+	} {
+		t.Run(fmt.Sprintf("%v %v", c.queue, c.message), func(t *testing.T) {
+			bothClocks(t, bourse.Queue{Name: "q", TTL: c.queue}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+				sendWith(t, b, "q", "m", bourse.Message{TTL: c.message})
+				pass(c.want - 1)
+				require.Equal(t, 1, stats(t, b, "q").Ready)
+				pass(1)
+				require.Zero(t, stats(t, b, "q").Ready)
+				require.EqualValues(t, 1, stats(t, b, "q").Expired)
+				_, err := b.Get(ctx, "q")
+				require.ErrorIs(t, err, bourse.ErrEmpty)
+			})
+		})
+	}
+}
+
+// A message on loan does not expire; what comes back keeps its time, and dies at once if that is over.
+func TestTTLOnLoan(t *testing.T) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		send(t, b, "q", "early", "late", "acked")
+		s := consume(t, b, "q", 3)
+		early := next(t, s)
+		pass(30 * time.Second)
+		require.NoError(t, s.Close()) // all come back
+		require.ErrorIs(t, early.Ack(), bourse.ErrUnknownDelivery)
+		s = consume(t, b, "q", 3)
+		early, late, acked := next(t, s), next(t, s), next(t, s)
+		pass(time.Minute)
+		require.Zero(t, stats(t, b, "q").Expired)
+		require.NoError(t, late.Release(0))
+		require.NoError(t, early.Nack())
+		require.NoError(t, acked.AckSync(ctx))
+		pass(0)
+		require.Equal(t, []uint64{2, 2, 1}, []uint64{stats(t, b, "q").Expired, stats(t, b, "q").Discarded, stats(t, b, "q").Acked})
+	})
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		send(t, b, "q", "m")
+		s := consume(t, b, "q", 1)
+		d := next(t, s)
+		pass(10 * time.Second)
+		require.NoError(t, s.Close())
+		require.ErrorIs(t, d.Ack(), bourse.ErrUnknownDelivery)
+		pass(50*time.Second - 1)
+		require.Equal(t, 1, stats(t, b, "q").Ready)
+		pass(1)
+		require.EqualValues(t, 1, stats(t, b, "q").Expired)
+	})
+}
+
+// NoWait is delivery to a consumer with room in the same step, or death.
+func TestTTLNoWait(t *testing.T) {
+	for name, def := range map[string]struct {
+		queue   bourse.Queue
+		message bourse.Message
+	}{
+		"queue":   {queue: bourse.Queue{Name: "q", TTL: bourse.NoWait}},
+		"message": {bourse.Queue{Name: "q", TTL: time.Hour}, bourse.Message{TTL: bourse.NoWait}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bothClocks(t, def.queue, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+				sendWith(t, b, "q", "nobody", def.message)
+				require.EqualValues(t, 1, stats(t, b, "q").Expired)
+				s := consume(t, b, "q", 1)
+				sendWith(t, b, "q", "a", def.message)
+				sendWith(t, b, "q", "no room", def.message)
+				d := next(t, s)
+				require.Equal(t, "a", string(d.Body))
+				require.EqualValues(t, 2, stats(t, b, "q").Expired)
+				require.NoError(t, d.Nack()) // it would have to wait now
+				pass(0)
+				require.EqualValues(t, 3, stats(t, b, "q").Expired)
+				require.Equal(t, []int{0, 0, 0}, []int{stats(t, b, "q").Ready, stats(t, b, "q").Unacked, stats(t, b, "q").Delayed})
+			})
+		})
+	}
+}
+
+// A message expires wherever it stands: behind those that stay, in any level, and without consumers.
+func TestTTLAnyPosition(t *testing.T) {
+	q := bourse.Queue{Name: "q", Priorities: 10}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		for i := range 300 {
+			m := bourse.Message{Priority: uint8(i % 10)}
+			if i%3 == 0 {
+				m.TTL = time.Duration(1+i%7) * time.Second
+			}
+			sendWith(t, b, "q", fmt.Sprint(i), m)
+		}
+		gone := 0
+		for s := range 7 {
+			for i := 0; i < 300; i += 3 {
+				if i%7 == s {
+					gone++
+				}
+			}
+			pass(time.Second)
+			require.EqualValues(t, gone, stats(t, b, "q").Expired, "after %d s", s+1)
+		}
+		require.Len(t, drain(t, b, "q"), 200)
+	})
+}
+
+// The dead-letter queue gets the expired in the order in which they expired, without their TTL, which the history notes; the TTL
+// of that queue counts afresh.
+func TestTTLDeadLetter(t *testing.T) {
+	q := bourse.Queue{Name: "q", Priorities: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "d", TTL: time.Hour},
+			bourse.Binding{Exchange: "dead", Queue: "d"}))
+		sendWith(t, b, "q", "third", bourse.Message{TTL: 3 * time.Second, Priority: 2})
+		sendWith(t, b, "q", "first", bourse.Message{TTL: time.Second, Priority: 1})
+		sendWith(t, b, "q", "second", bourse.Message{TTL: 2 * time.Second})
+		pass(time.Minute)
+		s := consume(t, b, "d", 3)
+		for i, want := range []string{"first", "second", "third"} {
+			d := next(t, s)
+			require.Equal(t, want, string(d.Body))
+			require.Zero(t, d.TTL)
+			require.Len(t, d.Deaths, 1)
+			death := d.Deaths[0]
+			require.Equal(t, []any{"q", bourse.ReasonExpired, 1, 0}, []any{death.Queue, death.Reason, death.Count, death.Failures})
+			require.Equal(t, time.Duration(i+1)*time.Second, death.TTL)
+			require.Equal(t, death.First, d.EnqueuedAt)
+			require.NoError(t, d.Release(0))
+		}
+		require.NoError(t, s.Close())
+		pass(time.Hour - time.Minute + time.Second - 1)
+		require.Equal(t, 3, stats(t, b, "d").Ready)
+		pass(1)
+		require.Equal(t, 2, stats(t, b, "d").Ready)
+	})
+}
+
+// A delayed message is not ready before its time, and its TTL counts from then. It takes its place by its arrival.
+func TestDelay(t *testing.T) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		s := consume(t, b, "q", 10)
+		sendWith(t, b, "q", "delayed", bourse.Message{Delay: time.Hour})
+		require.Equal(t, []int{0, 1, 0}, []int{stats(t, b, "q").Ready, stats(t, b, "q").Delayed, stats(t, b, "q").Unacked})
+		pass(time.Hour - 1)
+		require.Equal(t, 1, stats(t, b, "q").Delayed)
+		pass(1)
+		d := next(t, s)
+		require.Equal(t, time.Hour, d.DeliverAt.Sub(d.EnqueuedAt))
+		require.Zero(t, d.Delay)
+		require.NoError(t, d.Ack())
+	})
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		sendWith(t, b, "q", "delayed", bourse.Message{Delay: time.Hour, TTL: 10 * time.Second})
+		pass(time.Hour - time.Second)
+		send(t, b, "q", "behind")
+		pass(time.Second)
+		got, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.Equal(t, "delayed", string(got.Body), "it arrived first")
+		require.NoError(t, got.Release(0))
+		pass(10*time.Second - 1)
+		require.Zero(t, stats(t, b, "q").Expired)
+		pass(1)
+		require.EqualValues(t, 1, stats(t, b, "q").Expired)
+	})
+	bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		sendWith(t, b, "q", "past", bourse.Message{DeliverAt: time.Unix(1, 0)})
+		require.Equal(t, 1, stats(t, b, "q").Ready)
+		sendWith(t, b, "q", "no wait", bourse.Message{Delay: time.Second, TTL: bourse.NoWait})
+		pass(time.Second)
+		require.EqualValues(t, 1, stats(t, b, "q").Expired)
+	})
+}
+
+// What is due while nothing runs happens once when the broker is opened again; nothing happens early.
+func TestDelayWhileDown(t *testing.T) {
+	fs := &storage.MemFS{}
+	clock := newClock()
+	b := open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock}, bourse.Queue{Name: "q"})
+	sendWith(t, b, "q", "soon", bourse.Message{Delay: time.Minute})
+	sendWith(t, b, "q", "later", bourse.Message{Delay: 3 * time.Hour})
+	sendWith(t, b, "q", "expires", bourse.Message{TTL: time.Minute})
+	require.NoError(t, b.Close())
+	require.Zero(t, brokertest.Pending(clock))
+	brokertest.Step(clock, clock.Now().Add(2*time.Hour))
+	b = open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock})
+	barrier(t, b, clock)
+	require.Equal(t, []string{"soon"}, drain(t, b, "q"))
+	require.EqualValues(t, 1, stats(t, b, "q").Expired)
+	advance(t, b, clock, time.Hour-1)
+	require.Empty(t, drain(t, b, "q"))
+	advance(t, b, clock, 1)
+	require.Equal(t, []string{"later"}, drain(t, b, "q"))
+}
+
+// A computer's clock that goes back holds the broker's still; it makes nothing early, and nothing later than it went back.
+func TestDelayClockBack(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: wallOnly(clock)}, bourse.Queue{Name: "q"})
+	sendWith(t, b, "q", "m", bourse.Message{Delay: time.Minute})
+	advance(t, b, clock, 30*time.Second)
+	brokertest.Skip(clock, -10*time.Second)
+	advance(t, b, clock, 40*time.Second-1)
+	require.Equal(t, 1, stats(t, b, "q").Delayed)
+	advance(t, b, clock, 1)
+	require.Equal(t, []string{"m"}, drain(t, b, "q"))
+}
+
+// 100,000 delays from a second to seven months, on a clock moved by hand: none early, none late, each once.
+func TestDelayMany(t *testing.T) {
+	inProcessOnly(t, "a barrier does not wait for more deliveries than a connection carries at once")
+	n := patience.Size(2_000, 20_000)
+	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
+		n = 2_000
+	}
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+	rng := rand.New(rand.NewPCG(1, 1))
+	const longest = 7 * 30 * 24 * time.Hour
+	batch := make([]bourse.Message, 0, 1000)
+	var before, after runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&before)
+	for range n / cap(batch) {
+		batch = batch[:0]
+		for range cap(batch) {
+			delay := time.Second + time.Duration(rng.Int64N(int64(longest-time.Second)))
+			batch = append(batch, bourse.Message{RoutingKey: "q", Delay: delay.Truncate(time.Minute) + time.Second})
+		}
+		require.NoError(t, b.PublishBatch(ctx, batch))
+	}
+	require.Equal(t, n, stats(t, b, "q").Delayed)
+	runtime.GC()
+	runtime.ReadMemStats(&after)
+	// The bodies are in the log, which is in memory here: about 100 bytes each. What is held beside it is bounded.
+	// It may be less than before: what other tests left in pools goes with the second collection.
+	require.Less(t, int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(n)*1000, "bytes for each delayed message")
+	s := consume(t, b, "q", bourse.MaxPrefetch)
+	seen := 0
+	for seen < n {
+		pass := 12 * time.Hour
+		barrier(t, b, clock)
+		brokertest.Step(clock, clock.Now().Add(pass))
+		barrier(t, b, clock)
+		now := clock.Now()
+		for range stats(t, b, "q").Unacked {
+			d := next(t, s)
+			require.False(t, d.DeliverAt.After(now), "early by %v", d.DeliverAt.Sub(now))
+			require.LessOrEqual(t, now.Sub(d.DeliverAt), pass)
+			require.Equal(t, 1, d.Deliveries)
+			require.NoError(t, d.Ack())
+			seen++
+		}
+	}
+	require.Equal(t, 0, stats(t, b, "q").Delayed)
+}

@@ -1,0 +1,725 @@
+package api_test
+
+// Goal: everything that waits for time waits on the broker's clock and happens at the very instant that is
+// promised, no earlier and no later. Method: the same promises twice. In a synctest bubble the system clock is
+// virtual, so sleeping to one nanosecond before an instant, and to the instant, is exact and costs nothing; that
+// the bubble's time moves at all shows that every goroutine of the broker is blocked for good and none polls. With
+// a clock moved by hand the bubble is not needed, and a broker whose clock stands still does nothing.
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+// passing moves the time of a broker and lets everything happen that is due by then.
+type passing func(d time.Duration)
+
+// bothClocks runs test with the system's clock in a bubble and with one moved by hand.
+func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing)) {
+	t.Run("system", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			require.NoError(t, err)
+			require.NoError(t, b.Declare(ctx, q))
+			test(t, b, nil, elapse)
+			require.NoError(t, b.Close())
+		})
+	})
+	t.Run("by hand", func(t *testing.T) {
+		clock := newClock()
+		b := open(t, bourse.Options{Clock: clock}, q)
+		test(t, b, clock, func(d time.Duration) { advance(t, b, clock, d) })
+		require.NoError(t, b.Close())
+		// A handler that Work has left behind stops its own when it returns.
+		patience.Until(t, func() bool { return brokertest.Pending(clock) == 0 }, "timers that outlive the broker")
+	})
+}
+
+func TestTimeDeadline(t *testing.T) {
+	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Minute, MaxRetries: 1}, func(t *testing.T, b *bourse.Broker,
+		_ *bourse.TestClock, pass passing) {
+		send(t, b, "q", "a", "b")
+		s := consume(t, b, "q", 2)
+		a, c := next(t, s), next(t, s)
+		require.Equal(t, time.Minute, a.Deadline().Sub(a.EnqueuedAt))
+		pass(time.Minute - 1)
+		require.Zero(t, stats(t, b, "q").TimedOut)
+		require.NoError(t, c.Ack()) // at the last moment
+		pass(1)
+		require.EqualValues(t, 1, stats(t, b, "q").TimedOut)
+		require.ErrorIs(t, a.Ack(), bourse.ErrStaleDelivery)
+		a = next(t, s)
+		require.Equal(t, []int{2, 1}, []int{a.Deliveries, a.Failures})
+		pass(time.Minute) // once more than MaxRetries: dead
+		d, err := b.Get(ctx, bourse.ParkingQueue)
+		require.NoError(t, err)
+		require.Equal(t, bourse.ReasonDeliveryLimit, d.Deaths[0].Reason)
+		require.Contains(t, d.Deaths[0].Note, "deadline")
+		require.Zero(t, stats(t, b, "q").Unacked)
+	})
+}
+
+func TestTimeExtend(t *testing.T) {
+	q := bourse.Queue{Name: "q", AckDeadline: time.Minute}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		send(t, b, "q", "a", "b")
+		s := consume(t, b, "q", 2)
+		a, c := next(t, s), next(t, s)
+		require.NoError(t, a.Extend(time.Hour)) // later
+		require.NoError(t, c.Extend(time.Second))
+		pass(time.Second - 1)
+		require.Zero(t, stats(t, b, "q").TimedOut)
+		pass(1) // sooner
+		require.EqualValues(t, 1, stats(t, b, "q").TimedOut)
+		require.ErrorIs(t, c.Extend(time.Second), bourse.ErrStaleDelivery)
+		c = next(t, s)
+		require.Equal(t, "b", string(c.Body))
+		require.NoError(t, c.Ack())
+		for range 3 {
+			pass(time.Hour - time.Second - 1)
+			require.NoError(t, a.Extend(time.Hour))
+		}
+		pass(time.Hour - 1)
+		require.EqualValues(t, 1, stats(t, b, "q").TimedOut)
+		pass(1)
+		require.EqualValues(t, 2, stats(t, b, "q").TimedOut)
+	})
+}
+
+func TestTimeBackoff(t *testing.T) {
+	q := bourse.Queue{Name: "q", MaxRetries: 5, Retry: bourse.Backoff{Min: time.Second, Max: 5 * time.Second}}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
+		send(t, b, "q", "a")
+		s := consume(t, b, "q", 1)
+		for i, pause := range []time.Duration{1, 2, 4, 5, 5} {
+			d := next(t, s)
+			require.Equal(t, i, d.Failures)
+			require.NoError(t, d.Nack())
+			pass(pause*time.Second - 1)
+			require.Equal(t, 1, stats(t, b, "q").Delayed)
+			pass(1)
+			require.Equal(t, 1, stats(t, b, "q").Unacked)
+		}
+		require.NoError(t, next(t, s).Nack())
+		nothing(t, b, clock, s)
+		require.EqualValues(t, 1, stats(t, b, "q").Dead)
+	})
+}
+
+func TestTimeDelays(t *testing.T) {
+	q := bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
+		send(t, b, "q", "a", "b", "c", "d")
+		s := consume(t, b, "q", 4)
+		a, c, d, e := next(t, s), next(t, s), next(t, s), next(t, s)
+		require.NoError(t, a.NackAfter(3*time.Second))
+		require.NoError(t, c.Release(2*time.Second))
+		require.NoError(t, d.NackAfter(0)) // at once, whatever Retry says
+		require.NoError(t, e.Nack())       // after Retry
+		got := func(body string, failures int) {
+			t.Helper()
+			d := next(t, s)
+			require.Equal(t, []any{body, failures, 2}, []any{string(d.Body), d.Failures, d.Deliveries})
+			require.NoError(t, d.Ack())
+			nothing(t, b, clock, s)
+		}
+		got("c", 1)
+		pass(2*time.Second - 1)
+		nothing(t, b, clock, s)
+		pass(1)
+		got("b", 0)
+		pass(time.Second - 1)
+		nothing(t, b, clock, s)
+		pass(1)
+		got("a", 1)
+		pass(time.Hour)
+		got("d", 1)
+	})
+}
+
+// What comes back from a delay stands at its old place.
+func TestTimeDelayedAreEarly(t *testing.T) {
+	bothClocks(t, bourse.Queue{Name: "q", Priorities: 2}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+		send(t, b, "q", "1", "2", "3")
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1, Body: []byte("high")}))
+		for _, after := range []time.Duration{3, 2, 1} { // high, 1 and 2
+			d, err := b.Get(ctx, "q")
+			require.NoError(t, err)
+			require.NoError(t, d.Release(after*time.Second))
+		}
+		pass(time.Second)
+		require.Equal(t, 2, stats(t, b, "q").Ready)
+		pass(2 * time.Second)
+		send(t, b, "q", "4")
+		require.Equal(t, []string{"high", "1", "2", "3", "4"}, drain(t, b, "q"))
+	})
+}
+
+func TestTimeWorkTimeout(t *testing.T) {
+	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Hour, MaxRetries: bourse.NoRetry},
+		func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
+			send(t, b, "q", "a")
+			started, causes, worked := make(chan struct{}), make(chan error, 1), make(chan error, 1)
+			stop, end := context.WithCancel(ctx)
+			go func() {
+				worked <- b.Work(stop, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+					close(started)
+					<-ctx.Done()
+					causes <- ctx.Err()
+					return ctx.Err()
+				}, bourse.WorkOptions{Timeout: time.Minute})
+			}()
+			<-started
+			pass(time.Minute - 1)
+			require.Empty(t, causes)
+			pass(1)
+			require.ErrorIs(t, <-causes, context.DeadlineExceeded)
+			end()
+			require.NoError(t, <-worked)
+			barrier(t, b, clock)
+			require.EqualValues(t, 1, stats(t, b, bourse.ParkingQueue).Enqueued, "the error counts as a failure")
+		})
+}
+
+// A handler whose ctx ends with the grace has a second to return. Only one that does not is reported.
+func TestTimeWorkGrace(t *testing.T) {
+	for name, deaf := range map[string]bool{"heeds its ctx": false, "is deaf": true} {
+		t.Run(name, func(t *testing.T) {
+			bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
+				send(t, b, "q", "a", "b", "c")
+				started, told, heard, worked := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan error, 1)
+				stop, end := context.WithCancel(ctx)
+				go func() {
+					worked <- b.Work(stop, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+						close(started)
+						<-ctx.Done()
+						close(told)
+						if deaf {
+							<-heard
+						}
+						return errors.New("too late to count")
+					}, bourse.WorkOptions{Grace: time.Minute, Prefetch: 2})
+				}()
+				timers := func(n int) { // that many are set: Work is as far as that
+					for clock != nil && brokertest.Pending(clock) < n {
+						barrier(t, b, clock)
+					}
+				}
+				<-started
+				end()
+				timers(3)                        // wake, timeout, and now grace
+				for stats(t, b, "q").Ready < 2 { // what no handler has begun goes back at once
+					barrier(t, b, clock)
+				}
+				pass(time.Minute - 1)
+				require.Empty(t, worked)
+				require.Equal(t, 1, stats(t, b, "q").Unacked)
+				pass(1)
+				<-told
+				if deaf {
+					timers(2) // wake, and the last second
+					pass(time.Second - 1)
+					require.Empty(t, worked)
+					pass(1)
+					require.ErrorContains(t, <-worked, "handlers still run: the grace period of 1m0s is over")
+					close(heard)
+				} else {
+					require.NoError(t, <-worked)
+				}
+				barrier(t, b, clock)
+				q := stats(t, b, "q")
+				require.Equal(t, []int{3, 0, 0}, []int{q.Ready, q.Unacked, int(q.Failed)}, "%+v", q)
+				require.EqualValues(t, 2, q.Released)
+			})
+		})
+	}
+}
+
+// The standard library copies the error of a context to those that are derived from it, and goes by its deadline.
+func TestTimeHandlerContext(t *testing.T) {
+	for name, c := range map[string]struct {
+		opts        bourse.WorkOptions
+		first, then time.Duration // until the deadline of ctx: before Extend(20 * time.Minute) and after
+	}{
+		"the delivery's": {bourse.WorkOptions{}, 10 * time.Minute, 20 * time.Minute},
+		"Timeout":        {bourse.WorkOptions{Timeout: time.Minute}, time.Minute, time.Minute},
+		"Timeout, later": {bourse.WorkOptions{Timeout: 15 * time.Minute}, 15 * time.Minute, 15 * time.Minute},
+		"AutoExtend":     {bourse.WorkOptions{Timeout: time.Hour, AutoExtend: true}, time.Hour, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bothClocks(t, bourse.Queue{Name: "q", AckDeadline: 10 * time.Minute}, func(t *testing.T, b *bourse.Broker,
+				clock *bourse.TestClock, pass passing) {
+				type key struct{}
+				now := time.Now
+				if clock != nil {
+					now = clock.Now
+				}
+				send(t, b, "q", "a")
+				handled, worked := make(chan []context.Context), make(chan error, 1)
+				stop, end := context.WithCancel(context.WithValue(ctx, key{}, "value"))
+				go func() {
+					worked <- b.Work(stop, "q", func(ctx context.Context, d *bourse.Delivery) error {
+						if d.Deliveries > 1 {
+							return nil // it came back, and was taken just before the end
+						}
+						start := now()
+						until, ok := ctx.Deadline()
+						assert.True(t, ok)
+						assert.Equal(t, c.first, until.Sub(start))
+						assert.NoError(t, d.Extend(20*time.Minute))
+						until, _ = ctx.Deadline()
+						assert.Equal(t, c.then, until.Sub(start))
+
+						cancelled, cancel := context.WithCancel(ctx)
+						defer cancel()
+						limited, cancel := context.WithTimeout(context.WithValue(cancelled, key{}, 1), 10000*time.Hour)
+						defer cancel()
+						assert.Equal(t, "value", cancelled.Value(key{}))
+						handled <- []context.Context{ctx, cancelled, limited}
+						<-stop.Done()
+						return nil
+					}, c.opts)
+				}()
+				contexts := <-handled
+				pass(c.then - 1)
+				for _, each := range contexts {
+					require.NoError(t, each.Err())
+				}
+				pass(1)
+				for _, each := range contexts {
+					<-each.Done()
+					require.Equal(t, context.DeadlineExceeded, each.Err())
+					require.Equal(t, context.DeadlineExceeded, context.Cause(each))
+				}
+				end()
+				require.NoError(t, <-worked)
+			})
+		})
+	}
+}
+
+// A broker whose clock stands still neither polls nor sets timers one after the other.
+func TestTimeStandsStill(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
+	require.Zero(t, brokertest.Pending(clock))
+	send(t, b, "q", "a", "b")
+	require.Zero(t, brokertest.Pending(clock), "ready messages wait for no time")
+	s := consume(t, b, "q", 2)
+	require.Equal(t, 1, brokertest.Pending(clock), "one timer, however many loans")
+	require.NoError(t, next(t, s).AckSync(ctx))
+	require.NoError(t, next(t, s).AckSync(ctx))
+	records := b.Stats().Storage.Records
+	for limit := clock.Now().Add(time.Hour); brokertest.Step(clock, limit); {
+		brokertest.Rest(clock)
+	}
+	barrier(t, b, clock)
+	require.Zero(t, brokertest.Pending(clock), "nothing is due any more")
+	require.LessOrEqual(t, b.Stats().Storage.Records-records, uint64(2), "one tick, and what the test asks itself")
+}
+
+// A clock that is set back makes nothing early, and does not stop the broker.
+func TestTimeSetBack(t *testing.T) {
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: wallOnly(clock)}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "a")
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.Release(time.Minute))
+	barrier(t, b, clock)
+	brokertest.Skip(clock, -time.Hour)
+	send(t, b, "q", "b")
+	require.Equal(t, []string{"b"}, drain(t, b, "q"))
+	advance(t, b, clock, time.Hour+time.Minute-1)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrEmpty)
+	advance(t, b, clock, 1)
+	require.Equal(t, []string{"a"}, drain(t, b, "q"))
+}
+
+// Delays go on over a restart by the time that has passed meanwhile.
+func TestTimeOverRestart(t *testing.T) {
+	clock, dir := newClock(), t.TempDir()
+	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
+	send(t, b, "q", "a", "b")
+	for _, after := range []time.Duration{time.Minute, time.Hour} {
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Release(after))
+	}
+	require.NoError(t, b.Close())
+	brokertest.Step(clock, clock.Now().Add(2*time.Minute))
+	b = open(t, bourse.Options{Clock: clock, Dir: dir})
+	require.Equal(t, []int{1, 1}, []int{stats(t, b, "q").Ready, stats(t, b, "q").Delayed}, "one was due while nobody looked")
+	advance(t, b, clock, 58*time.Minute-1)
+	require.Equal(t, 1, stats(t, b, "q").Delayed)
+	advance(t, b, clock, 1)
+	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
+}
+
+// Goal: with AutoExtend a handler may run as long as Timeout says, whatever the deadline, and not longer; one that is fast
+// costs nothing. Method: handlers that run for hours of a bubble's or of a hand clock's time, and the counters of queue and log.
+
+// inBubble works on "q", with a deadline of three minutes, in a bubble. The handler ends the Work by calling end.
+func inBubble(t *testing.T, opts bourse.WorkOptions, bodies []string, h func(t *testing.T, b *bourse.Broker, ctx context.Context,
+	d *bourse.Delivery, end func()) error) (after bourse.QueueStats) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 3 * time.Minute}))
+		send(t, b, "q", bodies...)
+		stop, end := context.WithCancel(ctx)
+		opts.AutoExtend = true
+		require.NoError(t, b.Work(stop, "q", func(ctx context.Context, d *bourse.Delivery) error { return h(t, b, ctx, d, end) }, opts))
+		after = stats(t, b, "q")
+		require.NoError(t, b.Close())
+	})
+	return after
+}
+
+func TestAutoExtendKeepsTheLoan(t *testing.T) {
+	q := inBubble(t, bourse.WorkOptions{}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, ctx context.Context, d *bourse.Delivery,
+		end func()) error {
+		start := time.Now()
+		for range 5 * 60 * 4 { // looked at every quarter of a minute
+			left := time.Until(d.Deadline())
+			assert.Greater(t, left, 90*time.Second-1, "after %v", time.Since(start))
+			assert.LessOrEqual(t, left, 3*time.Minute)
+			assert.NoError(t, ctx.Err())
+			<-time.After(15 * time.Second)
+			synctest.Wait()
+		}
+		end()
+		return nil
+	})
+	require.Equal(t, []uint64{1, 1, 0}, []uint64{q.Acked, q.Delivered, q.TimedOut})
+}
+
+func TestAutoExtendEndsWithTimeout(t *testing.T) {
+	var handled []int
+	q := inBubble(t, bourse.WorkOptions{Timeout: time.Hour}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, ctx context.Context,
+		d *bourse.Delivery, end func()) error {
+		start := time.Now()
+		handled = append(handled, d.Failures)
+		if d.Failures == 2 {
+			end()
+			return nil
+		}
+		<-ctx.Done()
+		assert.Equal(t, time.Hour, time.Since(start))
+		assert.ErrorIs(t, context.Cause(ctx), context.DeadlineExceeded)
+		if d.Failures == 1 {
+			<-time.After(time.Hour) // it does not listen
+			assert.ErrorIs(t, d.Ack(), bourse.ErrStaleDelivery)
+		}
+		return ctx.Err() // the first result counts
+	})
+	require.Equal(t, []int{0, 1, 2}, handled)
+	require.Equal(t, []uint64{1, 2, 1}, []uint64{q.Acked, q.Failed, q.TimedOut})
+}
+
+// The loan of a handler that does not end with its ctx is over within one deadline.
+func TestAutoExtendLosesTheDeaf(t *testing.T) {
+	inBubble(t, bourse.WorkOptions{Timeout: time.Hour}, []string{"a"}, func(t *testing.T, b *bourse.Broker, ctx context.Context,
+		d *bourse.Delivery, end func()) error {
+		if d.Deliveries > 1 {
+			end()
+			return nil
+		}
+		<-ctx.Done()
+		synctest.Wait() // the end may fall on the instant of an extension
+		lost := time.Until(d.Deadline())
+		assert.LessOrEqual(t, lost, 3*time.Minute)
+		<-time.After(lost - 1)
+		synctest.Wait()
+		assert.Zero(t, stats(t, b, "q").TimedOut)
+		<-time.After(1)
+		synctest.Wait()
+		if !assert.EqualValues(t, 1, stats(t, b, "q").TimedOut) {
+			end() // it does not come again
+		}
+		return nil
+	})
+}
+
+// Unless Timeout says otherwise, a handler may run for a day.
+func TestAutoExtendDefault(t *testing.T) {
+	inBubble(t, bourse.WorkOptions{}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, ctx context.Context, _ *bourse.Delivery,
+		end func()) error {
+		start := time.Now()
+		<-ctx.Done()
+		assert.Equal(t, 24*time.Hour, time.Since(start))
+		end()
+		return nil
+	})
+}
+
+// What the handler extends itself is not cut, and goes on from there.
+func TestAutoExtendAfterExtend(t *testing.T) {
+	q := inBubble(t, bourse.WorkOptions{}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, _ context.Context, d *bourse.Delivery,
+		end func()) error {
+		assert.NoError(t, d.Extend(time.Hour))
+		until := d.Deadline()
+		<-time.After(57*time.Minute + 59*time.Second)
+		assert.Equal(t, until, d.Deadline())
+		<-time.After(2 * time.Second)
+		synctest.Wait()
+		assert.Equal(t, until.Add(time.Minute), d.Deadline())
+		<-time.After(time.Hour)
+		end()
+		return nil
+	})
+	require.Equal(t, []uint64{1, 0}, []uint64{q.Acked, q.TimedOut})
+}
+
+// What waits for a handler is extended too, however long.
+func TestAutoExtendOfWhatWaits(t *testing.T) {
+	var started []string
+	q := inBubble(t, bourse.WorkOptions{Prefetch: 3}, []string{"a", "b", "c"}, func(t *testing.T, b *bourse.Broker, _ context.Context,
+		d *bourse.Delivery, end func()) error {
+		started = append(started, string(d.Body))
+		assert.Greater(t, time.Until(d.Deadline()), 90*time.Second-1)
+		<-time.After(time.Hour)
+		assert.Equal(t, 4-len(started), stats(t, b, "q").Unacked)
+		if len(started) == 3 {
+			end()
+		}
+		return nil
+	})
+	require.Equal(t, []string{"a", "b", "c"}, started)
+	require.Equal(t, []uint64{3, 3, 0}, []uint64{q.Acked, q.Delivered, q.TimedOut})
+}
+
+// All handlers of a Work share one timer, and one that returns within a third of the deadline leaves nothing in the log.
+func TestAutoExtendIsCheap(t *testing.T) {
+	const n = 8
+	run := func(t *testing.T, auto bool) (timers int, records uint64) {
+		clock := newClock()
+		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
+		for range n {
+			send(t, b, "q", "a")
+		}
+		before := b.Stats().Storage.Records
+		started, ended, worked := make(chan struct{}, n), make(chan struct{}), make(chan error, 1)
+		stop, end := context.WithCancel(ctx)
+		go func() {
+			worked <- b.Work(stop, "q", func(context.Context, *bourse.Delivery) error {
+				started <- struct{}{}
+				<-ended
+				return nil
+			}, bourse.WorkOptions{Concurrency: n, Prefetch: n, AutoExtend: auto})
+		}()
+		for range n {
+			<-started
+		}
+		for limit := clock.Now().Add(20*time.Second - 1); brokertest.Step(clock, limit); {
+			brokertest.Rest(clock)
+		}
+		timers = brokertest.Pending(clock)
+		records = b.Stats().Storage.Records - before // the acks may share some
+		close(ended)
+		for stats(t, b, "q").Acked < n {
+			barrierless(t, b)
+		}
+		end()
+		require.NoError(t, <-worked)
+		require.Equal(t, 1, brokertest.Pending(clock), "but for the queue's")
+		return timers, records
+	}
+	timers, records := run(t, false)
+	more, same := run(t, true)
+	require.Equal(t, timers+1, more, "one timer extends all, and without AutoExtend there is none")
+	require.Equal(t, records, same)
+}
+
+// barrierless lets others run, without a command in the log.
+func barrierless(t *testing.T, b *bourse.Broker) {
+	t.Helper()
+	require.NoError(t, b.Check())
+	runtime.Gosched()
+}
+
+// crammedLog has no room for what does not give some back.
+type crammedLog struct {
+	bourse.Log
+	full *atomic.Bool
+}
+
+func (l crammedLog) Propose(p bourse.Proposal) error {
+	if frees, ok := p.(interface{ Frees() bool }); l.full.Load() && (!ok || !frees.Frees()) {
+		return bourse.ErrDiskFull
+	}
+	return l.Log.Propose(p)
+}
+
+type crammedEngine struct {
+	bourse.Engine
+	full atomic.Bool
+}
+
+func (e *crammedEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	log, err := e.Engine.Open(ctx, shard, m)
+	return crammedLog{log, &e.full}, err
+}
+
+// An extension that finds the disk full is tried again before the loan ends.
+func TestAutoExtendOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+		require.NoError(t, err)
+		e := &crammedEngine{Engine: local}
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 3 * time.Minute}))
+		send(t, b, "q", "a")
+		stop, end := context.WithCancel(ctx)
+		require.NoError(t, b.Work(stop, "q", func(ctx context.Context, d *bourse.Delivery) error {
+			<-time.After(30 * time.Second)
+			e.full.Store(true)
+			<-time.After(115 * time.Second)
+			assert.Equal(t, 35*time.Second, time.Until(d.Deadline()))
+			e.full.Store(false)
+			<-time.After(25 * time.Second)
+			synctest.Wait()
+			assert.Greater(t, time.Until(d.Deadline()), 2*time.Minute)
+			assert.NoError(t, ctx.Err())
+			end()
+			return nil
+		}, bourse.WorkOptions{AutoExtend: true}))
+		require.EqualValues(t, 1, stats(t, b, "q").Acked)
+		require.NoError(t, b.Close())
+	})
+}
+
+// A Work that stops goes on extending what still runs, until its grace is over.
+func TestAutoExtendInTheGrace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Minute}))
+		send(t, b, "q", "a")
+		worked := make(chan error, 1)
+		go func() {
+			worked <- b.Work(ctx, "q", func(context.Context, *bourse.Delivery) error {
+				<-time.After(time.Hour)
+				return nil
+			}, bourse.WorkOptions{AutoExtend: true, Grace: 2 * time.Hour})
+		}()
+		<-time.After(time.Second)
+		require.NoError(t, b.Shutdown(ctx))
+		require.NoError(t, <-worked)
+	})
+}
+
+// In the last second of a Work too, so that a handler that does not heed its ctx costs its message no retry.
+func TestAutoExtendToTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{})
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: 100 * time.Millisecond}))
+		send(t, b, "q", "a")
+		stop, end := context.WithCancel(ctx)
+		require.ErrorContains(t, b.Work(stop, "q", func(context.Context, *bourse.Delivery) error {
+			end()
+			<-time.After(time.Minute)
+			return nil
+		}, bourse.WorkOptions{AutoExtend: true}), "handlers still run")
+		q := stats(t, b, "q")
+		require.Equal(t, []uint64{1, 0, 0}, []uint64{q.Released, q.Failed, q.TimedOut})
+		require.NoError(t, b.Close())
+		<-time.After(time.Minute)
+	})
+}
+
+// An Update changes the deadline under a Work, which looks as often as the new one asks.
+func TestAutoExtendFollowsAnUpdate(t *testing.T) {
+	for _, deadline := range []time.Duration{time.Minute, 5 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := bourse.NewBroker(ctx, bourse.Options{})
+			require.NoError(t, err)
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
+			stop, end := context.WithCancel(ctx)
+			worked := make(chan error, 1)
+			go func() {
+				worked <- b.Work(stop, "q", func(ctx context.Context, d *bourse.Delivery) error {
+					for range 1000 {
+						<-time.After(deadline / 50)
+						synctest.Wait()
+						assert.Greater(t, time.Until(d.Deadline()), deadline/2-1)
+						assert.LessOrEqual(t, time.Until(d.Deadline()), deadline)
+					}
+					return ctx.Err()
+				}, bourse.WorkOptions{AutoExtend: true, Timeout: bourse.MaxAckDeadline})
+			}()
+			synctest.Wait()
+			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", AckDeadline: deadline}))
+			send(t, b, "q", "a", "b")
+			require.Eventually(t, func() bool { return stats(t, b, "q").Acked == 2 }, 20*24*time.Hour, time.Hour)
+			end()
+			require.NoError(t, <-worked)
+			require.Equal(t, []uint64{2, 0}, []uint64{stats(t, b, "q").Delivered, stats(t, b, "q").TimedOut})
+			require.NoError(t, b.Close())
+		})
+	}
+}
+
+// Calls on thousands of deliveries go in steps, and are done when they return. A crash finds the same steps in the log.
+func TestLargePrefetchGoesInSteps(t *testing.T) {
+	const n = 5000
+	clock, fs := bourse.NewTestClock(time.Now()), new(storage.MemFS)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, n)))
+	var s *bourse.Subscription
+	subscribe := func() (err error) { s, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: n}); return err }
+	inSteps := func(least, unacked int, call func() error) {
+		t.Helper()
+		before := commandCount(b)
+		require.NoError(t, call())
+		require.EqualValues(t, unacked, stats(t, b, "q").Unacked)
+		require.GreaterOrEqual(t, commandCount(b)-before, least)
+	}
+	inSteps(5, n, subscribe)
+	inSteps(5, 0, s.Close)
+	require.NoError(t, errors.Join(b.Pause(ctx, "q"), subscribe()))
+	inSteps(5, n, func() error { return b.Resume(ctx, "q") })
+	for range n - 1 {
+		next(t, s)
+	}
+	last := next(t, s)
+	inSteps(3, 1, func() error { return errors.Join(s.AckUpTo(n-2), last.AckSync(ctx)) })
+	require.EqualValues(t, 1, stats(t, open(t, bourse.Options{Clock: clock, Engine: onFS(t, crashed(fs))}), "q").Ready)
+}
+
+// More messages expire at once than a command can end. No consumer gets one of the rest.
+func TestManyExpiredAreNotDelivered(t *testing.T) {
+	clock := &silentTimers{bourse.NewTestClock(time.Now())}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", TTL: time.Minute}))
+	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, 9000)))
+	clock.Advance(time.Hour)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrEmpty)
+}
+
+type silentTimers struct{ *bourse.TestClock }
+
+func (*silentTimers) AfterFunc(time.Duration, func()) func() bool { return func() bool { return true } }

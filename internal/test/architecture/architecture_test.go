@@ -1,0 +1,475 @@
+package architecture_test
+
+// Goal: imports go one way, the state machine is deterministic, and the clock and the file system are used only where a test can replace
+// them. Method: every Go file and go.mod of the repository is read once, and each rule (rules_test.go) is a function from a file to
+// findings. TestArchitecture runs the rules over the repository. TestArchitectureCatches (planted_test.go) runs each rule over sources with
+// a planted violation, and over sources that only resemble a violation.
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"go/ast"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+const modulePath = "github.com/boursemq/bourse"
+
+// pureFolders hold what has no I/O, clock, goroutine or randomness: what it computes must be equal on every replica and after every
+// restart.
+var pureFolders = []string{"internal/machine", "internal/route"}
+
+// pureImports is all that pure files may import. The list is closed because a ban would
+// have to know every package with a clock, a lock or a random seed (hash/maphash has one).
+var pureImports = []string{
+	"bytes", "cmp", "container/list", "crypto/sha256", "encoding/binary", "encoding/hex",
+	"errors", "fmt", "hash/crc32", "hash/fnv", "io", "iter", "maps", "math",
+	"math/bits",
+	"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "unsafe",
+	modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
+	modulePath + "/internal/btree",
+	modulePath + "/internal/wire",
+	modulePath + "/internal/invariant",
+}
+
+// pureTime is what pure files may use of package time: a length of time, never a point in it.
+var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"}
+
+// calendarFiles may hold a time.Time, and make one from the numbers in a command: it is a
+// value type of headers, a field of declarations and a part of the history of the dead, and
+// it names the run of a schedule. None of them asks what time it is: time.Now is as closed to them as to the others.
+var calendarFiles = []string{
+	"internal/route/headers.go", "internal/machine/queuesettings.go", "internal/machine/deathhistory.go",
+	"internal/machine/messageencoding.go", "internal/machine/messagecheck.go", "internal/machine/deadroute.go",
+	"internal/machine/schedulestate.go",
+}
+
+// Modules by who may use them. linkedModules is all that a program with a broker links.
+var (
+	linkedModules = []string{"github.com/google/btree", "github.com/klauspost/compress", "github.com/robfig/cron/v3"}
+	testModules   = []string{"github.com/stretchr/testify", "pgregory.net/rapid", "github.com/anishathalye/porcupine", "go.uber.org/goleak"}
+)
+
+// layout says what the packages in each folder may import beyond the standard library. The longest matching folder counts, and a folder
+// that is not listed may hold no Go file. Packages of this repository are written without the module path: "." is the root package, and
+// "./..." is any of them. "*" is any other module.
+var layout = map[string]struct {
+	below   bool     // the entry holds for the folders below too
+	imports []string // allowed in all files
+	tests   []string // allowed in test files too
+}{
+	".": {
+		tests: testModules,
+		imports: []string{
+			"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/logging", "internal/backend",
+			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
+			"internal/outbound",
+			// These only serve to open a backend; see checkBackend.
+			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
+		}},
+	"internal/pool": {tests: append([]string{".", "storage"}, testModules...), imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
+		"internal/guard", "internal/meter",
+	}},
+	"internal/embedded": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/invariant", "internal/logging",
+		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/localengine",
+		"internal/payload", "internal/embedded/replica", "internal/embedded/replicaset",
+	}},
+	"internal/embedded/replicaset": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging", "internal/backend", "internal/chans",
+		"internal/localengine", "internal/embedded/replica", "internal/offline/export",
+	}},
+	"internal/offline/export": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/localengine", "internal/payload", "internal/cron",
+		"internal/wire",
+	}},
+	"internal/offline/split": {imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine",
+	}},
+	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
+		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine", "internal/payload",
+		"internal/codec", "internal/btree", "internal/outbound",
+	}},
+	"internal/codec": {imports: []string{
+		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
+	}},
+	"internal/backend": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
+		"internal/outbound",
+	}},
+	// These two forward to the packages that the released versions of replicate know under their former paths.
+	"internal/export": {imports: []string{"internal/offline/export"}},
+	"internal/split":  {imports: []string{"internal/offline/split"}},
+
+	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine", "internal/payload",
+	}},
+	"internal/payload": {tests: append([]string{"internal/invariant"}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
+	}},
+	"internal/localengine": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/logging",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
+	}},
+	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
+	"internal/admit": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
+	}},
+	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
+	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/machine"}},
+	"internal/meter": {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/guard": {tests: testModules, imports: []string{"internal/errtext"}},
+	"internal/chans": {tests: testModules},
+	"storage": {imports: []string{"internal/wire", "internal/invariant", "internal/logging", "github.com/klauspost/compress"},
+		tests: testModules},
+	"engine": {imports: []string{"internal/errtext"}},
+	"internal/machine": {tests: testModules, imports: []string{
+		"engine", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+	}},
+	"internal/route": {tests: testModules, imports: []string{
+		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+	}},
+	"internal/btree":     {tests: testModules, imports: []string{"github.com/google/btree"}},
+	"internal/errtext":   {tests: testModules},
+	"internal/wire":      {tests: testModules},
+	"internal/invariant": {tests: testModules},
+	"internal/logging":   {tests: testModules},
+	"internal/zones":     {tests: testModules},
+	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
+		tests: append(testModules, "boursetest", "remote", "storage")},
+	"admin": {tests: append(testModules, "storage", "remote", "internal/machine"), imports: []string{
+		".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "internal/outbound", "admin/internal",
+		"internal/amqpuser",
+	}},
+	"remote": {below: true, tests: append([]string{"admin", "amqp", "flow", "remote", "storage"}, testModules...), imports: []string{
+		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
+		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
+	}},
+	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
+		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		"internal/backend", "internal/machine", // for the ack deadline of a delivery
+	}},
+
+	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
+	"internal/test":          {below: true, imports: append([]string{"./..."}, testModules...), tests: linkedModules},
+	"internal/test/sim":      {tests: testModules},                      // judges the state machine without sharing code with it
+	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
+	"engine/enginetest":      {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
+
+	// A module of its own: it needs RabbitMQ's Go client.
+	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
+
+	"internal/accept":     {imports: []string{"internal/clock"}},
+	"internal/amqpnote":   {},
+	"internal/amqpuser":   {},
+	"internal/credential": {imports: []string{"storage"}, tests: testModules},
+	"internal/cli": {tests: testModules, imports: []string{
+		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
+	}},
+	"admin/internal":    {below: true, tests: append([]string{"admin/internal"}, testModules...)},
+	"boursetest":        {imports: []string{".", "flow"}, tests: testModules},
+	"admin/browsertest": {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
+	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
+		tests: append(testModules, "boursetest")},
+	"cmd":                {below: true, imports: []string{"internal/cli"}},
+	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
+	"otelbourse":         {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
+	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
+	"examples/outbox":    {imports: []string{".", "*"}}, // a module of its own: it needs a database
+	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "replicate"}},
+	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
+	// A module of its own: it needs the clients of the peers that we compare with.
+	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
+	// The fault harness asks the backend whether its process has opened a shared directory itself.
+	"replicate/internal/faults": {below: true, imports: []string{
+		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow", "*",
+	}},
+	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
+		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
+		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",
+	}},
+}
+
+// forTestsOnly reports whether only test code may import the package in a folder, so that no user's program links it. That holds for
+// everything under internal/test, in any module, and for the folders in otherTestPackages.
+func forTestsOnly(folder string) bool {
+	return strings.Contains("/"+folder+"/", "/internal/test/") || slices.Contains(otherTestPackages, folder)
+}
+
+// otherTestPackages serve only tests, although they are not under internal/test.
+var otherTestPackages = []string{
+	"engine/enginetest", // public, for the tests of custom engines
+	"replicate/internal/faults", "replicate/internal/simnet", "replicate/internal/bubble",
+}
+
+// Calls that have one home each, so that tests can put a clock and a disk of
+// their own in their place.
+var (
+	clockCalls = []string{"Now", "Sleep", "After", "NewTimer", "AfterFunc", "Tick", "NewTicker", "Since", "Until"}
+	fileCalls  = []string{
+		"Chdir", "Chmod", "Chown", "Chtimes", "CopyFS", "Create", "CreateTemp", "DirFS", "Lchown", "Link", "Lstat", "Mkdir", "MkdirAll",
+		"MkdirTemp", "NewFile", "Open", "OpenFile", "OpenInRoot", "OpenRoot", "Pipe", "ReadDir", "ReadFile", "Readlink", "Remove",
+		"RemoveAll", "Rename", "Stat", "Symlink", "Truncate", "WriteFile",
+	}
+)
+
+// source is one file of the repository.
+type source struct {
+	path string // from the root of the repository, with slashes
+	text string
+	fset *token.FileSet // nil if it is not Go, and so are the fields below
+	file *ast.File
+	info *types.Info // of pure files only
+}
+
+func (s *source) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
+
+func (s *source) isPure() bool { return slices.Contains(pureFolders, s.dir()) && !s.isTest() }
+
+func (s *source) dir() string { return path.Dir(s.path) }
+
+// isTestCode reports whether s is part of a test, and so may import packages for tests and use the real clock and file system. The
+// simulator is not: a seed must replay its runs, so it follows the rules of the code that it simulates.
+func (s *source) isTestCode() bool {
+	return s.isTest() || s.under("engine/enginetest", "replicate/internal/faults") ||
+		strings.Contains("/"+s.path, "/internal/test/") && !s.under("internal/test/sim")
+}
+
+// under reports whether s lies in or below one of the folders.
+func (s *source) under(folders ...string) bool {
+	return slices.ContainsFunc(folders, func(f string) bool { return strings.HasPrefix(s.path, f+"/") })
+}
+
+// at makes a finding of a place in s.
+func (s *source) at(pos token.Pos, format string, args ...any) string {
+	return s.line(s.fset.Position(pos).Line, format, args...)
+}
+
+func (s *source) line(n int, format string, args ...any) string {
+	return fmt.Sprintf("%s:%d: %s", s.path, n, fmt.Sprintf(format, args...))
+}
+
+// selectors calls f for each use of an imported package, such as time.Now.
+func (s *source) selectors(f func(pkg, name string, pos token.Pos)) {
+	names := map[string]string{}
+	for _, spec := range s.file.Imports {
+		p, _ := strconv.Unquote(spec.Path.Value)
+		name := path.Base(p)
+		if spec.Name != nil {
+			name = spec.Name.Name
+		}
+		names[name] = p
+	}
+	ast.Inspect(s.file, func(n ast.Node) bool {
+		if sel, ok := n.(*ast.SelectorExpr); ok {
+			if x, ok := sel.X.(*ast.Ident); ok && names[x.Name] != "" {
+				f(names[x.Name], sel.Sel.Name, sel.Pos())
+			}
+		}
+		return true
+	})
+}
+
+// rule finds what breaks it in a file.
+type rule struct {
+	name  string
+	check func(*source) []string
+}
+
+var rules = []rule{
+	{"imports", goOnly(checkImports)},
+	{"go.mod", checkGoMod},
+	{"backend", goOnly(checkBackend)},
+	{"pure files", goOnly(checkPure)},
+	{"map order", goOnly(checkMapOrder)},
+	{"clock", goOnly(checkClock)},
+	{"file calls", goOnly(checkFileCalls)},
+	{"randomness", goOnly(checkRandomness)},
+}
+
+func goOnly(check func(*source) []string) func(*source) []string {
+	return func(s *source) []string {
+		if s.file == nil {
+			return nil
+		}
+		return check(s)
+	}
+}
+
+// TestMain runs the tests in the root of the repository, to which all paths are relative.
+func TestMain(m *testing.M) {
+	if err := os.Chdir("../../.."); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
+
+func TestArchitecture(t *testing.T) {
+	files := readSources(t)
+	typeCheckPure(t, files)
+	for _, r := range rules {
+		t.Run(r.name, func(t *testing.T) {
+			for _, s := range files {
+				for _, finding := range r.check(s) {
+					t.Error(finding)
+				}
+			}
+		})
+	}
+	t.Run("linked modules", func(t *testing.T) {
+		for _, m := range linkedBy(t, ".") {
+			if !slices.Contains(linkedModules, m) {
+				t.Errorf("a program with a broker links module %s", m)
+			}
+		}
+	})
+}
+
+// readSources returns the Go files of the repository with their syntax, and its go.mod files.
+func readSources(t *testing.T) []*source {
+	t.Helper()
+	var files []*source
+	seen := map[string]bool{}
+	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
+		p = filepath.ToSlash(p)
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && p != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata"):
+			return fs.SkipDir
+		case !d.Type().IsRegular() || path.Ext(p) != ".go" && d.Name() != "go.mod":
+			return nil
+		}
+		text, err := os.ReadFile(p)
+		if err != nil {
+			return err
+		}
+		s, err := newSource(p, string(text))
+		files = append(files, s)
+		seen[p] = true
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !seen["go.mod"] || !seen["broker.go"] {
+		t.Fatal("go.mod or broker.go is not here: the test does not see the repository")
+	}
+	return files
+}
+
+func newSource(p, text string) (*source, error) {
+	s := &source{path: p, text: text}
+	if path.Ext(p) != ".go" {
+		return s, nil
+	}
+	var err error
+	s.fset = token.NewFileSet()
+	s.file, err = parser.ParseFile(s.fset, p, text, parser.SkipObjectResolution)
+	return s, err
+}
+
+// listed is what the go command says about one package.
+type listed struct {
+	ImportPath, Export string
+	GoFiles            []string
+	Module             *struct{ Path string }
+}
+
+func goList(t *testing.T, args ...string) []listed {
+	t.Helper()
+	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Export,GoFiles,Module"}, args...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list %v: %v", args, err)
+	}
+	var all []listed
+	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
+		var l listed
+		if err := dec.Decode(&l); err == io.EOF {
+			return all
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, l)
+	}
+}
+
+// linkedBy returns the other modules that a package links.
+func linkedBy(t *testing.T, pkg string) []string {
+	t.Helper()
+	var modules []string
+	for _, l := range goList(t, "-deps", pkg) {
+		if l.Module != nil && l.Module.Path != modulePath && !slices.Contains(modules, l.Module.Path) {
+			modules = append(modules, l.Module.Path)
+		}
+	}
+	return modules
+}
+
+// exportData returns a lookup of what packages export, and the Go files of the last of them.
+// It comes from the build cache, where the build of this test has put most of it.
+func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files []string) {
+	t.Helper()
+	exports := map[string]string{}
+	for _, l := range goList(t, append([]string{"-export", "-deps"}, packages...)...) {
+		// dependencies come first
+		exports[l.ImportPath] = l.Export
+		files = l.GoFiles
+	}
+	return func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) }, files
+}
+
+// typeCheckPure gives types to the pure files.
+func typeCheckPure(t *testing.T, files []*source) {
+	t.Helper()
+	for _, folder := range pureFolders {
+		lookup, names := exportData(t, "./"+folder)
+		var pkg []*source
+		for _, s := range files {
+			if s.dir() == folder && slices.Contains(names, path.Base(s.path)) {
+				pkg = append(pkg, s)
+			}
+		}
+		if err := typeCheck(pkg, lookup); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// typeCheck gives types to the files of one package.
+func typeCheck(pkg []*source, lookup importer.Lookup) error {
+	fset := token.NewFileSet() // one for all of them, as go/types asks
+	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
+	var parsed []*ast.File
+	for _, s := range pkg {
+		var err error
+		s.fset = fset
+		s.info = info
+		s.file, err = parser.ParseFile(fset, s.path, s.text, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		parsed = append(parsed, s.file)
+	}
+	conf := types.Config{Importer: importer.ForCompiler(fset, "gc", lookup)}
+	_, err := conf.Check(modulePath, fset, parsed, info)
+	return err
+}

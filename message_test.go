@@ -1,0 +1,57 @@
+package bourse
+
+import (
+	"reflect"
+	"testing"
+	"unsafe"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// Goal: Message.plain may convert without copying, and a block of deliveries wastes little. Method: the fields by reflection, and the
+// allocator's rounding by append.
+
+func TestMessageLayout(t *testing.T) {
+	var alike func(a, b reflect.Type)
+	alike = func(a, b reflect.Type) {
+		switch {
+		case a == b:
+		case a.Kind() == reflect.Pointer && b.Kind() == reflect.Pointer:
+			alike(a.Elem(), b.Elem())
+		default:
+			require.Equal(t, a.NumField(), b.NumField(), a)
+			for i := range a.NumField() {
+				require.Equal(t, a.Field(i).Name, b.Field(i).Name)
+				alike(a.Field(i).Type, b.Field(i).Type)
+			}
+		}
+	}
+	alike(reflect.TypeFor[Message](), reflect.TypeFor[machine.Message]())
+}
+
+func TestDeliveryBlockFillsItsSizeClass(t *testing.T) {
+	block := append([]Delivery(nil), make([]Delivery, blockDeliveries)...)
+	require.Equal(t, blockDeliveries, cap(block), "a Delivery has %d bytes", unsafe.Sizeof(Delivery{}))
+}
+
+// Deliveries of one block are apart; one with a large body has no neighbours.
+func TestDeliveryBlocks(t *testing.T) {
+	var in space
+	deliveries := make(map[*Delivery]bool)
+	for i := range 100 {
+		d := in.delivery(payload.MostInSlab)
+		require.Zero(t, d.Tag)
+		require.Nil(t, d.b)
+		d.Tag = uint64(i)
+		d.b = new(Broker)
+		deliveries[d] = true
+	}
+	require.Len(t, deliveries, 100)
+	var large *Delivery // where it escapes to
+	alone := testing.AllocsPerRun(100, func() { large = in.delivery(payload.MostInSlab + 1) })
+	require.Zero(t, large.Tag)
+	require.InDelta(t, 1, alone, 0.1)
+}
