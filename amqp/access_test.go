@@ -39,7 +39,7 @@ var publicCertificate = sync.OnceValue(func() []tls.Certificate {
 	return selfSigned(system, x509.Certificate{Subject: pkix.Name{CommonName: "admin"}})
 })
 
-// presenting connects to a server that admits every user, and reports their names.
+// presenting connects with the certificates in own to a server that admits every user. The names of the users arrive on the channel.
 func presenting(t *testing.T, own []tls.Certificate, clientCAs *x509.CertPool) (_ *peer, users <-chan string) {
 	l, names := newPipes(), make(chan string, 1)
 	login := func(_ context.Context, c Credentials) (Access, error) {

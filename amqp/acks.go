@@ -7,18 +7,18 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// verdict is a way to settle a delivery.
+// verdict says how a delivery is settled: by an ack, a requeue or a reject.
 type verdict uint8
 
 const (
 	ack        verdict = iota
-	ackDurably         // and wait for the fsync
-	retry              // requeue as a failure
-	release            // requeue without one
+	ackDurably         // ack, and wait until the ack is fsynced
+	retry              // requeue, and count a failure
+	release            // requeue, without counting a failure
 	reject
 )
 
-// refusal returns the verdict of basic.nack and basic.reject.
+// refusal returns the settlement that basic.nack or basic.reject asks for with its requeue flag.
 func refusal(requeue bool) verdict {
 	if requeue {
 		return retry
@@ -56,13 +56,13 @@ func (ch *channel) onRecover(m *frame.Method) error {
 	ch.conn.mu.Lock()
 	all := ch.takeLocked(ch.ledger.upTo(nil, 0))
 	if m.ID == frame.BasicRecover {
-		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // before the redeliveries
+		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // must reach the client before the redeliveries
 	}
 	ch.conn.mu.Unlock()
 	return ch.applyAll(all, release)
 }
 
-// takeLocked removes deliveries from the ledger and from the prefetch counts. The caller has to settle them.
+// takeLocked removes deliveries from the channel's unacked deliveries and from the prefetch counts. The caller has to settle them.
 func (ch *channel) takeLocked(tags []uint64) []unacked {
 	all := make([]unacked, len(tags))
 	for i, tag := range tags {
@@ -96,7 +96,7 @@ func (ch *channel) applyAll(all []unacked, v verdict) (first error) {
 func (ch *channel) apply(u unacked, v verdict) (err error) {
 	d := u.delivery
 	if v != ack && v != ackDurably {
-		if len(ch.unsettled) == 0 || len(ch.unsettled) >= 1024 { // a channel that only consumes never awaits them
+		if len(ch.unsettled) == 0 || len(ch.unsettled) >= 1024 { // bounded, since a channel that only consumes never empties it
 			ch.unsettled = map[string]bool{}
 		}
 		ch.unsettled[d.Queue] = true
@@ -121,11 +121,11 @@ func (ch *channel) apply(u unacked, v verdict) (err error) {
 	return err
 }
 
-// buryTimeout ends the wait for dead letters that do not leave their queue, as when their target is full.
+// buryTimeout limits the wait for dead letters to leave their queue. They can be stuck, for example when the target queue is full.
 const buryTimeout = 2 * time.Second
 
-// awaitSettlements returns when what the channel has requeued is back in its queue, and what it has rejected is dead-lettered. After an
-// error there is nothing to wait for, and the next call of the broker reports the cause.
+// awaitSettlements waits until the messages that the channel has requeued are back in their queues, and those that it has rejected are
+// dead-lettered. It ignores errors: there is nothing to wait for then, and the next call of the broker reports the cause.
 func (ch *channel) awaitSettlements() {
 	if len(ch.unsettled) == 0 {
 		return

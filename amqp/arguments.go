@@ -12,12 +12,12 @@ import (
 	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
-// arguments reads the table of a method. It keeps the first error for finish.
+// arguments reads the argument table of a method. It keeps the first error, which finish returns.
 type arguments struct {
 	table frame.Table
 	of    resource
 	read  []string
-	note  amqpnote.Note // gets the arguments that have no effect
+	note  amqpnote.Note // records the arguments that have no effect
 	err   error
 }
 
@@ -63,7 +63,7 @@ func (a *arguments) millis(name string, least int64, most time.Duration) (time.D
 	return time.Duration(n) * time.Millisecond, ok
 }
 
-// finish returns the first error. RabbitMQ accepts arguments that it does not know, so those are only logged and noted.
+// finish returns the first error. RabbitMQ accepts unknown arguments, so these are only logged and recorded in the note.
 func (a *arguments) finish(s *Server) error {
 	for name, v := range a.table.All() {
 		if a.err == nil && !slices.Contains(a.read, string(name)) {
@@ -78,16 +78,16 @@ func (a *arguments) finish(s *Server) error {
 type declaredQueue struct {
 	bourse.Queue
 	typ                      string
-	durable, autoDelete      bool // as the client said
-	hasLimit, hasAckDeadline bool // MaxRetries and AckDeadline come from arguments
+	durable, autoDelete      bool // the flags as the client sent them
+	hasLimit, hasAckDeadline bool // whether an argument has set MaxRetries, and AckDeadline
 }
 
-// queueOf converts a queue.declare.
+// queueOf converts a queue.declare to a queue, and checks the permissions that its dead-letter exchange needs.
 func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error) {
 	q := declaredQueue{durable: m.Durable, autoDelete: m.AutoDelete}
 	q.Name = r.name
 	q.Exclusive = m.Exclusive
-	// A cluster has no transient queue without an end.
+	// In a cluster, only a queue that is exclusive or auto-delete can be transient. Any other queue is stored as durable.
 	q.Transient = m.Exclusive || !m.Durable && (m.AutoDelete || !c.vhost.clustered())
 	q.DeleteOnCancel = m.AutoDelete && !q.Transient
 	q.AutoDelete = m.AutoDelete && q.Transient
@@ -95,7 +95,7 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 	q.readRetries(&args, m)
 	q.readLimits(&args)
 	c.readDeadLetter(&q.Queue, &args)
-	q.AllowGet = q.SingleActiveConsumer && q.typ == "classic" // RabbitMQ's quorum queues refuse it too
+	q.AllowGet = q.SingleActiveConsumer && q.typ == "classic" // RabbitMQ's quorum queues also refuse basic.get then
 	args.note = amqpnote.Note{Type: q.typ, Durable: &m.Durable, Digest: digestOf(q.settings(&q.Queue))}
 	err := args.finish(c.server)
 	q.Note = args.note.String()
@@ -170,14 +170,14 @@ func (c *connection) readDeadLetter(q *bourse.Queue, args *arguments) {
 	}
 }
 
-// setting is the value of an argument as it is compared, and shown in errors.
+// setting is an argument with its value, in the form in which it is compared and shown in errors.
 type setting struct {
 	arg   string
 	value any
 }
 
-// settings converts the settings of a queue to arguments. Those that have a default are included only if the client has given them.
-// Their names, order and forms are part of the stored Note.Digest.
+// settings converts the settings of a queue to arguments. An argument that has a default is included only if the client has sent it. The
+// names, order and formats must not change, because the stored Note.Digest is computed from them.
 func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 	only := func(given bool, value any) any {
 		if given {
@@ -204,11 +204,14 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 	}
 }
 
-// compare returns an error if the existing queue differs in something that AMQP can say. So a queue from Go keeps its other settings.
+// compare returns an error if the existing queue differs from q in a setting that AMQP can express. Other settings are ignored, so a queue
+// that was declared in Go keeps them.
 func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
 	said := amqpnote.Parse(have.Note)
 	durable := !have.Transient
-	if said.Durable != nil { // an exclusive queue is always stored as transient, and in a cluster one that is not auto-delete as durable
+	// Queue.Transient does not always reflect the client's flag: an exclusive queue is always transient, and in a cluster any other queue
+	// that is not auto-delete is durable.
+	if said.Durable != nil {
 		durable = *said.Durable
 	}
 	switch autoDelete := have.AutoDelete || have.DeleteOnCancel; {

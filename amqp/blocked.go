@@ -8,14 +8,14 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// A connection that publishes while the broker has no room is blocked: the reader tells the client why, and waits. Connections that only
-// consume are not affected, and their acks make the room.
+// A connection that publishes while the broker is full is blocked: its reader sends connection.blocked with the reason, and waits.
+// Connections that only consume are not affected, and their acks free the space.
 
 // diskRetry is how long a blocked publish waits for disk space before it is tried again. A message may be too large for what is left, and a
 // cluster may have room in some of its Raft groups only.
 const diskRetry = 250 * time.Millisecond
 
-// errBudget is the reason for a block that comes from the server's budget, and not from the broker.
+// errBudget is the reason when a connection is blocked by the server's memory budget, and not by the broker.
 var errBudget = errors.New("the budget for unfinished messages is used up")
 
 // publish passes m to the broker once there is room for it.
@@ -36,8 +36,8 @@ func (c *connection) publish(m *bourse.Message) *bourse.Confirm {
 	}
 }
 
-// refusedForSpace reports whether a full disk has kept a message out of all its queues. A node that is too full to follow its cluster is
-// not meant: its clients have to go elsewhere.
+// refusedForSpace reports whether a full disk has kept a message out of all its queues. It is false if the node is too full to follow its
+// cluster, because the clients of such a node should move to another node instead of waiting.
 func refusedForSpace(err error) bool {
 	return err != nil && errors.Is(err, bourse.ErrDiskFull) && !isAny(err, bourse.ErrUnknownOutcome, bourse.ErrNoQuorum)
 }
@@ -72,7 +72,7 @@ func (c *connection) block(why error) (unblock func()) {
 	return func() { set(false, &frame.Method{ID: frame.ConnectionUnblocked}) }
 }
 
-// probe writes to a blocked client. The reader does not notice now if that goes away, but the writer does.
+// probe sends a heartbeat to a blocked client. A blocked reader cannot notice that the client has gone, but a write fails.
 func (c *connection) probe() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

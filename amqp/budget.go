@@ -11,20 +11,21 @@ import (
 // budget limits the memory of the unfinished messages and open transactions of all connections. A reader reserves memory before it
 // allocates it, and waits if there is none.
 //
-// A connection that waits keeps what it has, and only its later frames can free that. With one pool, all connections could therefore wait
-// for each other. So there are three sources of memory:
+// A connection keeps its memory while it waits, and only its later frames can free that memory. With a single pool, the connections could
+// therefore deadlock. So there are three sources of memory:
 //
 //  1. The first bytes of each connection are free. A small message never waits, and never takes the lock.
 //  2. The shared pool is handed out in order of arrival.
 //  3. The first connection that does not fit into the pool gets the overdraft. It leaves the pool, and never waits, until it fits again.
 //
-// Whenever somebody waits, the connection with the overdraft can thus go on. If it does not, the monitor closes it; see stalled.
+// Whenever a connection waits, the one with the overdraft can therefore make progress. If it makes none, the monitor closes it; see
+// stalled.
 type budget struct {
 	limits budgetLimits // fixed
 
-	mu        sync.Mutex // guards below, and account.charged; leaf lock
-	shared    int64      // the charges of all accounts but overdrawn; at most limits.shared
-	overdrawn *account   // nil: the overdraft is available, and nobody waits
+	mu        sync.Mutex // guards the fields below, and account.charged; leaf lock
+	shared    int64      // sum of the charges of all accounts except overdrawn; at most limits.shared
+	overdrawn *account   // the account with the overdraft; if nil, no connection waits
 	peak      int64      // the highest charge of overdrawn
 	waiters   []*claim   // in order of arrival
 	// stalledFor is how long the waiters have seen no progress.
@@ -34,7 +35,8 @@ type budget struct {
 // budgetLimits are in bytes.
 type budgetLimits struct {
 	free, shared int64
-	// The frames of a connection arrive in one order, so waiting cannot help a client that exceeds these two.
+	// A client that exceeds connection or transaction gets an error. Waiting could not help, since the frames that would free its memory
+	// come after the frame that waits.
 	connection, transaction int64
 }
 
@@ -45,14 +47,14 @@ func newBudget(maxBodyBytes int) *budget {
 	}}
 }
 
-// account is the part of the budget that one connection has.
+// account tracks the memory that one connection has reserved.
 type account struct {
 	conn    *connection // fixed
-	held    int64       // owned by the reader
-	charged int64       // what held exceeds the free bytes by
+	held    int64       // reserved bytes; owned by the reader
+	charged int64       // max(0, held - limits.free)
 }
 
-// claim is a wait for more bytes.
+// claim is a request for memory that is waiting to be granted.
 type claim struct {
 	account *account
 	bytes   int64
@@ -62,7 +64,7 @@ type claim struct {
 // chargeFor returns the charge of an account that holds that many bytes.
 func (b *budget) chargeFor(held int64) int64 { return max(0, held-b.limits.free) }
 
-// take charges a with n more bytes. If that has to wait, it returns the claim.
+// take charges n more bytes to a. It returns nil if they are granted at once, and otherwise a claim to wait for.
 func (b *budget) take(a *account, n int64) *claim {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -95,7 +97,7 @@ func (b *budget) grantLocked(a *account, n int64) bool {
 	return true
 }
 
-// give takes n bytes off the charge of a.
+// give returns n bytes of a's charge to the budget, and grants the waiting claims that now fit.
 func (b *budget) give(a *account, n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -123,7 +125,7 @@ func (b *budget) serveLocked() {
 	b.waiters = slices.Delete(b.waiters, 0, served)
 }
 
-// withdraw ends a wait. It returns false if the claim has been granted.
+// withdraw cancels a waiting claim. It returns false if the claim has already been granted.
 func (b *budget) withdraw(w *claim) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -136,10 +138,11 @@ func (b *budget) withdraw(w *claim) bool {
 	return true
 }
 
-// stalled is told how much time has passed since its last call. It returns the connection with the overdraft if others have waited for
-// overdraftTimeout, during which none of them was served and the overdraft has not grown. The overdraft is limited, so every wait ends.
+// stalled returns the connection with the overdraft if it has kept others waiting for overdraftTimeout, and otherwise nil. elapsed is the
+// time since the last call. The timeout restarts when a claim is granted or the overdraft reaches a new peak. The overdraft is limited, so
+// every wait ends.
 //
-// The time does not run while that connection waits for the broker's memory or disk, because the others could not publish either.
+// The timeout does not run while that connection waits for the broker's memory or disk, because the others could not publish either.
 func (b *budget) stalled(elapsed time.Duration) *connection {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -170,7 +173,8 @@ func (c *connection) reserve(n int64) error {
 	return nil
 }
 
-// awaitClaim returns false if the connection ends first. The client hears only of a long wait, since there may be one for each frame.
+// awaitClaim waits until w is granted, and returns false if the connection ends first. Only a long wait sends connection.blocked, since
+// there can be a short wait for every frame.
 func (c *connection) awaitClaim(w *claim) bool {
 	brief, cancel := c.timers.within(c.ctx, briefWait)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// scaledSite is a site whose budget has unit bytes for each MiB of the real one.
+// scaledSite is a test server with a scaled-down budget: each MiB of the real limits is unit bytes.
 type scaledSite struct {
 	*site
 	pipes *pipes
@@ -46,11 +46,11 @@ func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s 
 
 func (s scaledSite) connect() *peer {
 	p := newPeer(s.t, s.pipes.dial()).open(hello{})
-	p.socket.SetDeadline(time.Now().Add(15 * time.Minute)) // longer than any test lets pass
+	p.socket.SetDeadline(time.Now().Add(15 * time.Minute)) // longer than any test advances the clock
 	return p
 }
 
-// message returns the frames of a publish to jobs: the method with the header, and then 16 for each unit.
+// message returns the frames of a publish to the queue jobs: the method with the header, and then 16 body frames for each unit.
 func (s scaledSite) message(p *peer, units int) [][]byte {
 	start := (&method{ID: frame.BasicPublish, RoutingKey: "jobs"}).Append(nil, p.channel)
 	frames := [][]byte{frame.AppendHeader(start, p.channel, uint64(units*s.unit), persistent.Append(nil))}
@@ -62,7 +62,7 @@ func (s scaledSite) message(p *peer, units int) [][]byte {
 	return frames
 }
 
-// stream writes frames in the background, once the earlier stream has ended. It returns when the server has read all that it will for now.
+// stream writes frames in the background, once after is closed. It returns when the server has stopped reading for now.
 func stream(p *peer, after <-chan struct{}, frames [][]byte) <-chan struct{} {
 	done := make(chan struct{})
 	go func() { // ends with the socket at the latest; the bubble waits
@@ -80,7 +80,8 @@ func stream(p *peer, after <-chan struct{}, frames [][]byte) <-chan struct{} {
 	return done
 }
 
-// interleaved returns a message on each of that many new channels, with their frames in turn, as clients with concurrent publishes send.
+// interleaved opens that many channels, and returns the frames of one message on each. The frames are interleaved, as they are from a
+// client that publishes concurrently.
 func (s scaledSite) interleaved(p *peer, channels, units int) (frames [][]byte) {
 	var messages [][][]byte
 	for i := range channels {
@@ -94,7 +95,7 @@ func (s scaledSite) interleaved(p *peer, channels, units int) (frames [][]byte) 
 	return frames
 }
 
-// openTransaction leaves that many messages of 9 units uncommitted. Seven are nearly the limit.
+// openTransaction leaves that many messages of 9 units uncommitted. Seven messages come close to the limit of a transaction.
 func (s scaledSite) openTransaction(messages int) *peer {
 	p := s.connect()
 	p.call(method{ID: frame.TxSelect}, frame.TxSelectOk)
@@ -236,7 +237,7 @@ func TestOverdraftMayWaitForTheBroker(t *testing.T) {
 	})
 }
 
-// No wait could help these two: only the client's later frames would free the memory.
+// Waiting could not help in these two cases, since only the client's later frames would free the memory.
 func TestLimitsOfOneConnection(t *testing.T) {
 	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
 		p := s.openTransaction(7)

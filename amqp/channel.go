@@ -18,28 +18,30 @@ type channel struct {
 	id    uint16
 	pumps sync.WaitGroup
 
-	incoming   incoming // this group of fields is owned by the reader
-	lastQueue  string   // what an empty queue name means
-	prefetch   int      // for consumers that start later; 0: no limit
+	// These fields are owned by the reader.
+	incoming   incoming
+	lastQueue  string // the last declared queue, which an empty queue name stands for
+	prefetch   int    // for consumers that start later; 0: no limit
 	confirming bool
 	published  uint64          // publishes since confirm.select
 	tx         *transaction    // nil unless tx.select was called
 	unsettled  map[string]bool // queues that may not have applied a nack or a reject yet
-	confirmer  bool            // it has been started
+	confirmer  bool            // the confirmer goroutine has been started
 
-	closing   bool // this group is guarded by connection.mu; nothing more is sent on the channel
+	// These fields are guarded by connection.mu. Once closing is set, nothing more is sent on the channel.
+	closing   bool
 	tornDown  bool // set by the reader; no more publishes follow
 	consumers map[string]*consumer
-	sources   map[*source]bool // all that are not closed, including those of cancelled consumers
+	sources   map[*source]bool // all open sources, including those of cancelled consumers
 	replies   *consumer        // the consumer of direct replies
 	ledger    ledger
 	timeout   consumerTimeout
 	shared    int       // the prefetch of all consumers together; 0: no limit
 	consumed  int       // unacked deliveries of consumers
 	waiting   []*source // pumps that wait for an ack
-	publishes []publish // for the confirmer
+	publishes []publish // publishes that the confirmer has not taken yet
 	pending   int       // unconfirmed publishes
-	toConfirm sync.Cond // publishes has grown, or tornDown is set
+	toConfirm sync.Cond // signalled when publishes grows or tornDown is set
 }
 
 func newChannel(c *connection, id uint16) *channel {
@@ -63,7 +65,7 @@ func (ch *channel) send(m *frame.Method) {
 	ch.sendLocked(m)
 }
 
-// answer sends the reply to a method that has the flag no-wait.
+// answer sends reply, unless the request has its no-wait flag set.
 func (ch *channel) answer(to, reply *frame.Method) {
 	if !to.NoWait {
 		ch.send(reply)
@@ -91,7 +93,7 @@ func (ch *channel) onFrame(head frame.Head, payload []byte) (err error) {
 	if e.endsConnection() {
 		return e
 	}
-	// The client may act as soon as it has the close, so its deliveries are requeued first.
+	// The client may react as soon as it receives channel.close, so its deliveries are requeued first.
 	first := ch.silence()
 	ch.tearDown(false)
 	if first {
@@ -120,7 +122,7 @@ func (ch *channel) onMethod(m *frame.Method) error {
 		m.Exchange = lineEnds.Replace(m.Exchange)
 		m.Destination = lineEnds.Replace(m.Destination)
 	}
-	// The methods of a channel take effect in order, but the broker publishes and settles in the background.
+	// The methods of a channel must take effect in order, but the broker publishes and settles in the background. Wait for it.
 	ch.awaitConfirms()
 	if m.ID != frame.BasicQos && m.ID != frame.TxCommit {
 		ch.awaitSettlements()
@@ -128,7 +130,7 @@ func (ch *channel) onMethod(m *frame.Method) error {
 	return handle(ch, m)
 }
 
-// lineEnds are removed from the names in declarations, as RabbitMQ does. A name that was read from a file often has one.
+// lineEnds removes CR and LF from the names in declarations, as RabbitMQ does. A name that was read from a file often ends in a newline.
 var lineEnds = strings.NewReplacer("\r", "", "\n", "")
 
 var handlers = map[frame.ID]func(*channel, *frame.Method) error{
@@ -191,7 +193,7 @@ func (ch *channel) remove() {
 	delete(ch.conn.channels, ch.id)
 }
 
-// silence stops all output of the channel, and reports whether it was open.
+// silence stops all output of the channel, and reports whether the channel was still open.
 func (ch *channel) silence() (wasOpen bool) {
 	ch.conn.mu.Lock()
 	defer ch.conn.mu.Unlock()
@@ -224,8 +226,8 @@ func (ch *channel) fail(err error, failed frame.ID) {
 	ch.failLocked(e, failed, nil)
 }
 
-// failLocked sends channel.close, unless that has happened, and requeues what the channel holds. The reader would do that only with the
-// channel's next frame, which a client that hangs never sends. report runs without the lock, and may be nil.
+// failLocked sends channel.close, unless the channel is already closing, and requeues its unacked deliveries. The reader would requeue them
+// only at the channel's next frame, which a client that hangs never sends. report, if not nil, runs afterwards without the lock.
 func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	ch.sendLocked(e.method(frame.ChannelClose, failed))
 	if !ch.silenceLocked() {
@@ -235,7 +237,8 @@ func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	for s := range ch.sources {
 		sources = append(sources, s)
 	}
-	// It ends with the answers of the broker. tearDown waits for it, and only after it has silenced the channel.
+	// This goroutine ends when the broker has answered. tearDown waits for it, but first marks the channel as closing, so that none can
+	// start during the wait.
 	ch.pumps.Go(func() {
 		ch.abandon(sources)
 		if report != nil {
@@ -244,7 +247,8 @@ func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	})
 }
 
-// abandon is the part of tearDown that needs nothing which the reader owns. Only overdue deliveries count a failure.
+// abandon is the part of tearDown that can run outside the reader: it closes the sources and requeues the unacked deliveries. Only an
+// overdue delivery counts as a failure.
 func (ch *channel) abandon(sources []*source) {
 	for _, s := range sources {
 		<-s.done
@@ -252,7 +256,7 @@ func (ch *channel) abandon(sources []*source) {
 	c := ch.conn
 	c.mu.Lock()
 	all := slices.Clone(ch.ledger.entries)
-	ch.takeLocked(ch.ledger.upTo(nil, 0)) // those of an open transaction stay until the reader rolls it back
+	ch.takeLocked(ch.ledger.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
 	c.mu.Unlock()
 	now := ch.timeout.clock.Now()
 	for _, u := range all {
@@ -271,8 +275,8 @@ func (ch *channel) abandon(sources []*source) {
 	}
 }
 
-// tearDown ends the consumers, requeues all unacked deliveries, and drops what is uncommitted. If the client is lost, the deliveries that
-// it may have received count as failures, since they may be what killed it.
+// tearDown ends the consumers, requeues all unacked deliveries, and rolls back an open transaction. lost means that the client has
+// vanished. The deliveries that it may have received then count as failures, since one of them may have crashed it.
 func (ch *channel) tearDown(lost bool) {
 	if ch.tornDown {
 		return
@@ -301,13 +305,13 @@ func (ch *channel) tearDown(lost bool) {
 	for _, u := range all {
 		if lost && u.offset < started {
 			_ = ch.apply(u, retry) // the connection is gone, so there is nobody to tell
-		} else if u.source == nil || u.source.consumer.endsQueue { // a cancel would let another consumer overtake these
+		} else if u.source == nil || u.source.consumer.endsQueue { // after a cancel, another consumer could overtake these
 			_ = ch.apply(u, release) // if the broker has failed, it requeues at its next start
 		}
 	}
 	for _, s := range sources {
 		s.leave()
-		s.close() // which requeues the rest
+		s.close() // requeues the remaining deliveries
 	}
 	if !lost {
 		ch.awaitSettlements()

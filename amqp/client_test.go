@@ -1,6 +1,7 @@
 package amqp
 
-// The client of all tests. It has one thread and hides nothing: a test sends frames, and says which frame must come next.
+// This file has the AMQP client of all tests. It is single-threaded and hides nothing: a test sends frames, and says which frame must come
+// next.
 
 import (
 	"bufio"
@@ -58,7 +59,7 @@ func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *site
 	return &site{t, b, server, l.Addr().String()}
 }
 
-// charged returns what the connections have of the budget, beyond their free bytes.
+// charged returns the bytes that all connections have reserved in the budget, not counting their free bytes.
 func charged(s *Server) int64 {
 	b := s.budget
 	b.mu.Lock()
@@ -87,12 +88,12 @@ type peer struct {
 	t        testing.TB
 	socket   net.Conn
 	in       *bufio.Reader
-	channel  uint16 // for all that it sends
+	channel  uint16 // the channel of every frame that it sends
 	frameMax int
 	hello    method // connection.start
 }
 
-// hello is how a peer logs in. The zero value works.
+// hello holds the parameters with which a peer logs in. The zero value works.
 type hello struct {
 	mechanism, response, vhost, product string
 	tune                                method
@@ -192,7 +193,7 @@ func (r received) header(name string) frame.Value {
 	return v
 }
 
-// next skips heartbeats.
+// next returns the next method from the server, and skips heartbeats.
 func (p *peer) next() (r received) {
 	p.t.Helper()
 	head, payload := p.frame()
@@ -337,7 +338,7 @@ func (p *peer) delivered(bodies ...string) (last received) {
 	return last
 }
 
-// table takes names and values in turn.
+// table builds a field table from alternating names and values.
 func table(fields ...any) frame.Table {
 	t := frame.Table{}
 	for i := 0; i < len(fields); i += 2 {

@@ -5,11 +5,11 @@ import (
 	"reflect"
 )
 
-// trustsSystemRoots reports whether the certificate of a client was verified without ClientCAs. Package tls then takes the roots of the
-// system, from which anybody can get a certificate.
+// trustsSystemRoots reports whether a client's certificate was verified without ClientCAs. Package tls then uses the system's root CAs,
+// from which anybody can get a certificate.
 //
-// A listener does not reveal its settings, and the verified chain does not tell either, since a company's own CA may be among those roots.
-// So this reads the settings that the handshake has used from the connection. A test fails if a release of Go moves them.
+// A listener does not expose its tls.Config, and the verified chain is no evidence, since a company's own CA may be among the system's
+// roots. So this function reads the connection's private config by reflection. A test fails if a Go release moves that field.
 func trustsSystemRoots(conn *tls.Conn) bool {
 	if len(conn.ConnectionState().VerifiedChains) == 0 {
 		return false

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// publish is a message that the broker has not confirmed yet.
+// publish is a publish whose outcome has not been reported to the client yet.
 type publish struct {
 	confirm  *bourse.Confirm
 	tag      uint64 // 0 outside confirm mode
@@ -16,7 +16,7 @@ type publish struct {
 	returned *returned // nil unless the message is mandatory
 }
 
-// returned is what basic.return needs.
+// returned holds the parts of a message that basic.return needs.
 type returned struct {
 	routingKey   string
 	stored, body []byte
@@ -27,12 +27,12 @@ type outcome uint8
 
 const (
 	accepted   outcome = iota
-	unroutable         // a return if the message is mandatory, and an ack
-	refused            // a nack
+	unroutable         // basic.return if the message is mandatory, then basic.ack
+	refused            // basic.nack
 )
 
-// judge converts the error of a publish. If the channel has no confirms, a message that may be lost is an exception, since nothing else
-// would tell the client. A full queue is not: dropping the message is what its owner has asked for.
+// judge converts the error of a publish to its outcome, and to an exception if one is due. Outside confirm mode, a message that may be lost
+// causes an exception, since nothing else would tell the client. A full queue causes none: it is configured to drop the message.
 func (ch *channel) judge(exchange string, err error, confirming bool) (outcome, error) {
 	if err == nil {
 		return accepted, nil
@@ -46,14 +46,14 @@ func (ch *channel) judge(exchange string, err error, confirming bool) (outcome, 
 		return refused, nil
 	case errors.Is(err, bourse.ErrUnknownOutcome):
 		return refused, err
-	case errors.Is(err, bourse.ErrQueueGone): // its other queues have not stored it either
+	case errors.Is(err, bourse.ErrQueueGone): // the other queues have not stored the message either
 		return refused, refuse(notFound, "a queue was deleted during the publish")
 	case isAny(err, bourse.ErrUnroutable, bourse.ErrNotFound):
 		return unroutable, nil
 	case invalid != nil && invalid.Field == "Message.Exchange":
 		return refused, refuse(accessRefused, "cannot publish to internal %v", ch.conn.vhost.exchange(exchange))
 	case errors.Is(err, bourse.ErrNoExchange):
-		if _, ok := builtIn[exchange]; ok { // it is declared by its first binding
+		if _, ok := builtIn[exchange]; ok { // a built-in exchange is created only with its first binding
 			return unroutable, nil
 		}
 		return refused, ch.conn.vhost.exchange(exchange).missing()
@@ -80,7 +80,7 @@ func (ch *channel) awaitConfirms() {
 	}
 }
 
-// confirm is the confirmer. It awaits the publishes in order.
+// confirm is the confirmer goroutine. It waits for the publishes in order, and reports their outcomes to the client.
 func (ch *channel) confirm() {
 	c := ch.conn
 	var batch []publish
@@ -99,19 +99,19 @@ func (ch *channel) confirm() {
 			select {
 			case <-rest[0].confirm.Done():
 			case <-c.ctx.Done():
-				return // the broker completes them all the same
+				return // the broker still completes the publishes
 			}
 			rest = rest[ch.report(rest):]
 		}
 		clear(batch)
 		if cap(batch) > 64 && len(batch) < cap(batch)/8 {
-			batch = nil // a burst is over
+			batch = nil // free the memory of a burst
 		}
 	}
 }
 
-// report tells the client about the first publish, which is done. If that was a success, one ack also covers the successes that follow it.
-// It returns how many publishes it has reported.
+// report sends the client the outcome of publishes[0], which must be done. If it has succeeded, one ack also covers the successful
+// publishes that follow it. The result is the number of publishes reported.
 func (ch *channel) report(publishes []publish) int {
 	c, first := ch.conn, &publishes[0]
 	n, bytes := 1, first.bytes

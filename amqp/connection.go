@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/accept"
 )
 
-// The ways in which reading ends, other than with an exception.
+// These errors end the reader without an AMQP exception.
 var (
 	errGoodbye    = errors.New("the client has sent connection.close")
 	errHangUp     = errors.New("nothing more is to be said")
@@ -30,19 +30,26 @@ var (
 
 const readBufferBytes = 16 << 10
 
-// connection is one socket.
+// connection is the AMQP connection of one client.
+//
+// A connection has two goroutines: the reader, which executes all methods in order, and the writer. A channel that publishes adds a
+// confirmer, which awaits its confirms, and each subscription of a consumer adds a pump, which forwards its deliveries. The mutex mu
+// guards what they share. It is never held during a call of the broker or of the socket that can block. While it is held, only the
+// consumer timeout takes other locks: those of the clock and of a consumer.
 type connection struct {
-	server *Server // this group of fields is fixed before the goroutines start
+	// These fields are set before the goroutines start, and do not change.
+	server *Server
 	timers timers
 	socket net.Conn
 	name   string
 	since  time.Time
-	slot   *accept.Handshake // among the connections that have not logged in
-	// ctx ends when the connection starts to close, and delivering ends then or with Shutdown.
+	slot   *accept.Handshake // its place among the connections that have not logged in yet
+	// ctx ends when the connection starts to close. delivering ends at the same time, or earlier when Shutdown begins.
 	ctx, delivering        context.Context
 	cancel, stopDelivering context.CancelFunc
 
-	vhost      *vhost // this group is fixed after the handshake
+	// These fields do not change after the handshake.
+	vhost      *vhost
 	broker     *bourse.Broker
 	user       string
 	access     Access
@@ -53,17 +60,18 @@ type connection struct {
 	frameMax   int
 	heartbeat  time.Duration // 0: none; set under mu, for the writer
 
-	in       *bufio.Reader // this group is owned by the reader
-	large    []byte        // for a frame that does not fit into in
-	method   frame.Method  // the last method read
+	// These fields are owned by the reader.
+	in       *bufio.Reader
+	large    []byte       // buffer for a frame that is larger than readBufferBytes
+	method   frame.Method // the last method read
 	account  account
 	tornDown bool
 
 	goroutines sync.WaitGroup // the writer, and the confirmers of the channels
 	brokerFull atomic.Bool    // the reader waits for the broker's memory or disk
 
-	mu           sync.Mutex // guards below, and the shared fields of channels, consumers and sources
-	changed      sync.Cond  // confirms are done, output is written, deliveries are settled, or ctx has ended
+	mu           sync.Mutex // guards the fields below, and the shared fields of channels, consumers and sources
+	changed      sync.Cond  // broadcast when confirms are done, output is written, deliveries are settled, or ctx ends
 	out          output
 	channels     map[uint16]*channel // changed by the reader only
 	consumers    int
@@ -72,8 +80,8 @@ type connection struct {
 	pendingBytes int
 	blocked      bool // the reader waits for room in the broker
 	busy         bool // the reader is executing a frame
-	deaf         bool // the reader discards all but connection.close and close-ok
-	closing      bool // connection.close is sent, and nothing else may be
+	deaf         bool // the reader discards everything except connection.close and close-ok
+	closing      bool // connection.close has been sent, and nothing may follow it
 	stopTimer    func() bool
 	stopBeat     func() bool
 }
@@ -99,7 +107,8 @@ func (c *connection) call() (context.Context, context.CancelFunc) {
 	return c.timers.within(c.ctx, callTimeout)
 }
 
-// timedReader reads the socket. Only the time within a read counts as silence, and not the time during which the server does not listen.
+// timedReader reads the socket with the heartbeat timeout. The deadline restarts with each read, so that time in which the server was not
+// reading does not count against the client.
 type timedReader struct{ c *connection }
 
 func (r timedReader) Read(b []byte) (int, error) {
@@ -109,7 +118,7 @@ func (r timedReader) Read(b []byte) (int, error) {
 	return r.c.socket.Read(b)
 }
 
-// serve is the reader.
+// serve is the reader goroutine. It runs the handshake, executes frames until the connection ends, and cleans up.
 func (c *connection) serve() {
 	c.goroutines.Go(c.write) // ends with abort; awaited below
 	err := guarded(c.handshake)
@@ -117,7 +126,7 @@ func (c *connection) serve() {
 		c.slot.End()
 		err = guarded(c.readFrames)
 	} else {
-		defer c.slot.End() // a refused client counts until it is gone
+		defer c.slot.End() // a refused client keeps its slot until it has disconnected
 	}
 	for !isAny(err, errGoodbye, errHangUp, errLost, errUnreadable) {
 		e := exceptionOf(err)
@@ -142,7 +151,7 @@ func (c *connection) serve() {
 	c.beginClosingLocked()
 	c.flushLocked()
 	c.mu.Unlock()
-	if errors.Is(err, errGoodbye) { // some clients take an EOF for a failure if it comes before they have closed the socket
+	if errors.Is(err, errGoodbye) { // some clients report an error if they see EOF before they have closed the socket
 		_ = c.socket.SetReadDeadline(c.timers.now().Add(lingerTimeout)) // if the socket is closed, the read says so
 		_, _ = io.CopyN(io.Discard, c.socket, 1<<20)
 	}
@@ -161,7 +170,7 @@ func (c *connection) serve() {
 	}
 }
 
-// guarded turns a panic into an error, so that one in Options.Login or Access ends only its connection.
+// guarded calls f and turns a panic into an error, so that a panic in Options.Login or Access ends only one connection.
 func guarded(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -216,7 +225,7 @@ func (c *connection) readFrames() error {
 		closing := c.closing
 		c.mu.Unlock()
 		if closing {
-			c.tearDown(false) // now, because the client may never answer
+			c.tearDown(false) // do not wait for close-ok, which may never come
 		}
 		head, payload, err := c.readFrame()
 		if err != nil {
@@ -257,7 +266,7 @@ func (c *connection) onConnectionFrame(head frame.Head, payload []byte, deaf boo
 	case err == nil && id == frame.ConnectionClose:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		for c.pending > 0 && c.ctx.Err() == nil { // so close-ok means that all publishes are stored
+		for c.pending > 0 && c.ctx.Err() == nil { // close-ok then means that all publishes are stored
 			c.changed.Wait()
 		}
 		return errGoodbye
@@ -282,7 +291,7 @@ func (c *connection) openChannel(head frame.Head, payload []byte) error {
 	switch err := c.method.Decode(payload); {
 	case err != nil:
 		return err
-	case c.method.ID == frame.ChannelCloseOk: // the answer to a close that has crossed the client's
+	case c.method.ID == frame.ChannelCloseOk: // both sides closed the channel at the same time
 		return nil
 	case c.method.ID != frame.ChannelOpen:
 		return refuse(channelError, "expected 'channel.open'")
@@ -297,7 +306,7 @@ func (c *connection) openChannel(head frame.Head, payload []byte) error {
 	return nil
 }
 
-// send queues a method of the connection itself.
+// send queues a method unless the connection is closing. Unlike channel.send, it also works for a channel that is closing.
 func (c *connection) send(channel uint16, m *frame.Method) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -306,7 +315,7 @@ func (c *connection) send(channel uint16, m *frame.Method) {
 	}
 }
 
-// close sends connection.close, unless that has happened. Any goroutine may call it. The reader does the rest.
+// close sends connection.close, unless the connection is already closing. Any goroutine may call it. The reader then cleans up.
 func (c *connection) close(e *exception, failed frame.ID) {
 	c.mu.Lock()
 	first := !c.closing
@@ -333,7 +342,7 @@ func (c *connection) logRefusal(message string, args ...any) {
 	c.server.refusals.Warn(message, append([]any{"connection", c.name}, args...)...)
 }
 
-// beginClosingLocked ends all waits and deliveries, and limits the time that the client may take from now on.
+// beginClosingLocked ends all waits and deliveries, and starts the timer that aborts the connection after closeTimeout.
 func (c *connection) beginClosingLocked() {
 	if c.stopTimer == nil {
 		c.stopTimer = c.timers.after(closeTimeout, c.abort)
@@ -360,7 +369,8 @@ func (c *connection) abort() {
 	}
 }
 
-// cut is abort for a reason that is not the client's fault.
+// cut closes the connection when the time for a shutdown is over. Unlike abort, it sends connection.close first, so that the client's
+// deliveries do not count as failures.
 func (c *connection) cut() {
 	c.close(&exception{code: connectionForced, words: shutdownWords}, 0)
 	c.timers.after(cutTimeout, c.abort)
@@ -391,7 +401,7 @@ func (c *connection) tearDown(lost bool) {
 		return
 	}
 	c.tornDown = true
-	c.stopDelivering() // first, or one channel would get what another one requeues
+	c.stopDelivering() // first, or one channel would receive the messages that another requeues
 	for _, ch := range slices.Collect(maps.Values(c.channels)) {
 		ch.tearDown(lost)
 	}

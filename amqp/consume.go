@@ -25,21 +25,22 @@ func randomName() string { return rand.Text()[:22] }
 
 // consumer is an AMQP consumer.
 type consumer struct {
-	channel   *channel // this group of fields is fixed after onConsume
+	// These fields do not change after onConsume.
+	channel   *channel
 	tag       string
 	queue     string
 	targets   []string // the queue, or its shards
-	endsQueue bool     // the queue has DeleteOnCancel
+	endsQueue bool     // the queue has DeleteOnCancel, so cancelling its last consumer deletes it
 	noAck     bool
 	exclusive bool
-	direct    bool // of replyQueue
+	direct    bool // it consumes replyQueue (direct reply-to)
 	priority  int
 	prefetch  int       // 0: no limit
 	sources   []*source // one for each target
 
 	window    int  // owned by the reader: the prefetch of the subscriptions
 	unacked   int  // guarded by connection.mu
-	cancelled bool // likewise; by the client
+	cancelled bool // the client has sent basic.cancel; guarded by connection.mu
 }
 
 func (ch *channel) onConsume(m *frame.Method) error {
@@ -92,7 +93,7 @@ func (ch *channel) onConsume(m *frame.Method) error {
 	return nil
 }
 
-// locate sets what depends on the queue and on the arguments of basic.consume.
+// locate looks up the queue of a basic.consume, and sets the fields of k that depend on the queue and on the method's arguments.
 func (k *consumer) locate(m *frame.Method) error {
 	c := k.channel.conn
 	q, r, err := k.channel.useQueue(m.Queue, mayRead)
@@ -120,7 +121,8 @@ func (k *consumer) locate(m *frame.Method) error {
 	return args.finish(c.server)
 }
 
-// wantedWindow returns the prefetch that k's subscriptions need. Only the reader changes channel.shared.
+// wantedWindow returns the prefetch that k's subscriptions need. It runs on the reader, which alone changes channel.shared, so it takes no
+// lock.
 func (k *consumer) wantedWindow() int {
 	if k.noAck {
 		return noAckWindow
@@ -137,7 +139,7 @@ func (ch *channel) removeConsumerLocked(k *consumer) {
 	for _, s := range k.sources {
 		s.stop()
 	}
-	ch.waiting = wakeAll(ch.waiting) // so that it keeps no stopped source
+	ch.waiting = wakeAll(ch.waiting) // removes the stopped sources from the list
 }
 
 func (ch *channel) onCancel(m *frame.Method) error {
@@ -163,7 +165,7 @@ func (ch *channel) onQos(m *frame.Method) error {
 	if m.PrefetchSize != 0 {
 		return refuse(notImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
-	// Celery means the whole channel, and says so only to a server that is named RabbitMQ.
+	// Celery wants its prefetch to apply to the whole channel, but sets the global flag only if the server calls itself RabbitMQ.
 	if !m.Global && (c.client.product != "py-amqp" || c.server.opts.Product == "RabbitMQ") {
 		ch.prefetch = int(m.PrefetchCount)
 		ch.send(&frame.Method{ID: frame.BasicQosOk})
@@ -186,7 +188,7 @@ func (ch *channel) onQos(m *frame.Method) error {
 	return nil
 }
 
-// resize follows a change of the channel's prefetch.
+// resize updates the prefetch of k's subscriptions after the channel's prefetch has changed.
 func (k *consumer) resize() error {
 	want := k.wantedWindow()
 	if want == k.window {
@@ -196,7 +198,7 @@ func (k *consumer) resize() error {
 	ctx, cancel := k.channel.conn.call()
 	defer cancel()
 	for _, s := range k.sources {
-		// The pump reports the end of a subscription.
+		// If the subscription has ended, its pump reports that.
 		if err := s.subscription.SetPrefetch(ctx, want); err != nil && !isAny(err, bourse.ErrQueueGone, bourse.ErrClosed) {
 			return err
 		}
@@ -256,7 +258,7 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 	} else {
 		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
 	}
-	// the client may hold the delivery for days
+	// Free the message's memory, since the client may leave the delivery unacked for days.
 	d.Message = bourse.Message{Transient: d.Transient}
 	d.Deaths = nil
 	if noAck {

@@ -1,7 +1,8 @@
 package amqp
 
-// Goal: consumers get what their prefetch allows, and each way of settling or cancelling has RabbitMQ's effect. Method: raw frames. That
-// nothing more is delivered is shown by the broker's counts, or in a synctest bubble once all goroutines are at rest.
+// Goal: consumers get what their prefetch allows, and each way of settling or cancelling has the same effect as in RabbitMQ. Method: raw
+// frames. To show that nothing more is delivered, tests check the broker's counts, or wait in a synctest bubble until all goroutines are
+// idle.
 
 import (
 	"maps"
@@ -55,7 +56,7 @@ func TestDiscardOption(t *testing.T) {
 	require.Equal(t, []int{0, 0}, []int{p.ready("q"), p.ready(bourse.ParkingQueue)})
 }
 
-// gets expects exactly n deliveries. It needs a bubble.
+// gets expects exactly n deliveries. It must run in a synctest bubble.
 func (p *peer) gets(n int) {
 	p.t.Helper()
 	for range n {

@@ -12,14 +12,15 @@ import (
 // consumerTimeout closes a channel when one of its deliveries misses its ack deadline. The broker requeues that delivery, but AMQP has no
 // way to tell the client. On an open channel it would get the message again while it still holds the first copy, and run both.
 //
-// It has one timer, for the earliest deadline as of the last look at the ledger, so an ack costs nothing. It is guarded by connection.mu.
+// There is one timer, set to the earliest deadline at the last scan of the unacked deliveries, so an ack does not touch it. The fields are
+// guarded by connection.mu.
 type consumerTimeout struct {
 	clock *clock.Keeper   // the broker's; fixed
 	due   machine.Instant // machine.Never without a timer
 	stop  func() bool
 }
 
-// clockMargin is more than the clock of the node that leads a queue can be ahead of this one.
+// clockMargin is an upper bound on how far the clock of a queue's leader can be ahead of this node's clock.
 const clockMargin = machine.Instant(time.Second)
 
 // watchDeadlineLocked makes the timer fire no later than at.
@@ -84,11 +85,11 @@ func (ch *channel) timeOutLocked(queue string, timeout time.Duration) {
 	})
 }
 
-// waitedShare is the part of its timeout that a delivery may spend in the server before it gets a new deadline.
+// waitedShare limits how long a delivery may wait in the server: after 1/waitedShare of its timeout, it gets a new deadline.
 const waitedShare = 20
 
-// hasWaited reports whether d has lost a notable part of its timeout. Its deadline counts from when the queue assigned it, and a client's
-// time must count from when it is sent.
+// hasWaited reports whether d has spent more than 1/waitedShare of its timeout in the server. The deadline counts from when the queue
+// assigned d, but the client's time must count from when d is sent.
 func (ch *channel) hasWaited(d *bourse.Delivery) bool {
 	u := backend.UnackedOf(d)
 	timeout := u.Consumer.AckDeadline()

@@ -54,7 +54,8 @@ func (e *exception) Error() string { return codeNames[e.code] + " - " + e.words 
 // endsConnection reports whether closing the channel is not enough.
 func (e *exception) endsConnection() bool { return e.code == connectionForced || e.code >= frameError }
 
-// method returns the close that reports e. Some clients fail on a text that is not UTF-8, as one cut within a character would be.
+// method returns the channel.close or connection.close that reports e. The text is truncated at a character boundary, because some clients
+// fail on invalid UTF-8.
 func (e *exception) method(id, failed frame.ID) *frame.Method {
 	text := e.Error()
 	text = strings.ToValidUTF8(text[:min(len(text), frame.MaxShort)], "")
@@ -78,7 +79,7 @@ func (r resource) inequivalent(arg string, received, current any) error {
 	return refuse(preconditionFailed, "inequivalent arg '%s' for %v: received '%v' but current is '%v'", arg, r, received, current)
 }
 
-// explain converts an error of the broker about r. Nil stays nil.
+// explain converts a broker's error about r to the matching AMQP exception. Nil and other errors are returned unchanged.
 func (r resource) explain(err error) error {
 	switch {
 	case err == nil:
@@ -104,7 +105,7 @@ func isAny(err error, targets ...error) bool {
 	return false
 }
 
-// exceptionOf converts any error. The texts of faults stay in the log, because they name files and nodes.
+// exceptionOf converts any error to an exception. The text of an internal error goes only to the log, because it names files and nodes.
 func exceptionOf(err error) *exception {
 	if e, ok := errors.AsType[*exception](err); ok {
 		return e

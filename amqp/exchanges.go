@@ -16,8 +16,8 @@ var exchangeTypes = map[string]bourse.ExchangeKind{
 	"x-consistent-hash": bourse.ConsistentHash,
 }
 
-// builtIn are the exchanges that always exist for clients. The broker gets one with its first binding, so a program whose clients do not
-// use them never sees them.
+// builtIn lists the exchanges that always exist for clients. Each is created in the broker with its first binding, so a program whose
+// clients do not use them never sees them.
 var builtIn = map[string]bourse.ExchangeKind{
 	"amq.direct": bourse.Direct, "amq.fanout": bourse.Fanout, "amq.topic": bourse.Topic, "amq.headers": bourse.HeadersMatch,
 	"amq.match": bourse.HeadersMatch,
@@ -31,7 +31,8 @@ func reservedName(r resource) error {
 	return refuse(accessRefused, "%s name '%s' contains reserved prefix 'amq.*'", r.kind, r.name)
 }
 
-// lookUpExchange is findExchange with the built-in exchanges. It returns the declaration that such an exchange still needs, if any.
+// lookUpExchange is like findExchange, but also finds the built-in exchanges. For a built-in exchange that the broker does not have yet, it
+// also returns the declaration that creates it.
 func (v *vhost) lookUpExchange(name string) (bourse.Exchange, []bourse.Declaration, error) {
 	x, err := v.findExchange(name)
 	if kind, ok := builtIn[name]; ok && errors.Is(err, bourse.ErrNoExchange) {
@@ -64,7 +65,7 @@ func (ch *channel) onExchangeDeclare(m *frame.Method) (err error) {
 	return r.explain(err)
 }
 
-// exchangeOf converts an exchange.declare.
+// exchangeOf converts an exchange.declare to an exchange, and checks the permissions that its alternate exchange needs.
 func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange, err error) {
 	args, typ := arguments{table: m.Table, of: r}, m.Type
 	if typ == amqpnote.Delayed {
@@ -116,7 +117,8 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	case err != nil:
 		return err
 	default:
-		// This node may not know yet that an exchange has gone with the queue of its last binding.
+		// In a cluster, an auto-delete exchange is declared again: this node may not know yet that it was deleted with its last bound
+		// queue.
 		if err := compareExchange(r, x, have); err != nil || !have.AutoDelete || !v.clustered() {
 			return err
 		}
@@ -127,7 +129,7 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) {
 		return err
 	}
-	if have, ok := v.broker.Exchange(r.name); ok { // somebody else may have been faster
+	if have, ok := v.broker.Exchange(r.name); ok { // a concurrent declaration may have won
 		return cmp.Or(compareExchange(r, x, have), err)
 	}
 	return err
@@ -183,7 +185,7 @@ func (ch *channel) onExchangeDelete(m *frame.Method) error {
 	return r.explain(err)
 }
 
-// onExchangeBind is exchange.bind and exchange.unbind.
+// onExchangeBind handles exchange.bind and exchange.unbind.
 func (ch *channel) onExchangeBind(m *frame.Method) error {
 	c := ch.conn
 	target, unbind := c.vhost.exchange(m.Destination), m.ID == frame.ExchangeUnbind
@@ -209,7 +211,7 @@ func (ch *channel) onExchangeBind(m *frame.Method) error {
 	return err
 }
 
-// onQueueBind is queue.bind and queue.unbind.
+// onQueueBind handles queue.bind and queue.unbind.
 func (ch *channel) onQueueBind(m *frame.Method) error {
 	c := ch.conn
 	if m.Exchange == "" {
@@ -243,7 +245,7 @@ func (ch *channel) onQueueBind(m *frame.Method) error {
 	return err
 }
 
-// bind declares b, together with the built-in exchanges that it is the first to need.
+// bind declares b. If b is the first binding of a built-in exchange, it declares that exchange too.
 func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, with []bourse.Declaration) error {
 	from := c.vhost.exchange(b.Exchange)
 	x, unborn, err := c.vhost.lookUpExchange(b.Exchange)

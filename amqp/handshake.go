@@ -17,7 +17,7 @@ import (
 var capabilities = strings.Fields(`publisher_confirms exchange_exchange_bindings basic.nack consumer_cancel_notify connection.blocked
 	consumer_priorities authentication_failure_close per_consumer_qos direct_reply_to`)
 
-// client is what a client has said about itself.
+// client holds the client properties from connection.start-ok.
 type client struct {
 	name, product string
 	cancelNotify  bool // it understands basic.cancel
@@ -60,7 +60,7 @@ func (c *connection) handshake() error {
 	if c.vhost == nil {
 		return refuse(notAllowed, "vhost %s not found", login.VHost)
 	}
-	if err := c.vhost.trouble(); err != nil { // so that a client with several addresses tries the next
+	if err := c.vhost.trouble(); err != nil { // refuse, so that a client with several addresses tries the next
 		return exceptionOf(err)
 	}
 	c.broker = c.vhost.broker
@@ -78,11 +78,11 @@ func (c *connection) handshake() error {
 	return nil
 }
 
-// greet applies the rule for plaintext, and reads the protocol header.
+// greet runs the TLS handshake or checks that plaintext is allowed, and reads the protocol header.
 func (c *connection) greet(login *Credentials) error {
 	if secured, ok := c.socket.(*tls.Conn); ok {
 		if err := secured.HandshakeContext(c.ctx); err != nil {
-			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a probe only connects
+			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a health probe connects and sends nothing
 				c.logRefusal("a TLS handshake for AMQP failed", "err", err)
 			}
 			return errHangUp

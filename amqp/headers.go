@@ -16,16 +16,17 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// The limits of copiedHeaders. They are part of the format of the stored properties, and so do not follow those of the broker.
+// These are the limits of copiedHeaders. They are part of the format of the stored properties, so they must not change when the broker's
+// limits do.
 const (
 	maxCopies      = 60
 	copyBudget     = 60 << 10 // leaves room for Go code to add a few headers
-	copyExtraBytes = 16       // what a copy takes besides its name and value, at most
+	copyExtraBytes = 16       // upper bound on the size of a copied header besides its name and value
 )
 
-// copiedHeaders iterates over the headers of a publish that are copied to Message.Headers, for routing and for Go code. They are, in their
-// order on the wire, those that have a valid name and a type that headerValue converts, and that fit the limits. Of equal names only the
-// first counts. Names that begin with "bourse." control the broker, so a client can set only the kind of a job.
+// copiedHeaders iterates, in wire order, over the headers of a publish that are copied to Message.Headers for routing and for Go code. A
+// header is copied if it has a valid name and a type that headerValue converts, and fits the limits. If a name occurs twice, only the first
+// counts. Names that begin with "bourse." control the broker, so they are skipped, except for the kind of a job.
 func copiedHeaders(headers frame.Table) iter.Seq2[[]byte, frame.Value] {
 	return func(yield func([]byte, frame.Value) bool) {
 		var space [maxCopies][]byte
@@ -76,7 +77,7 @@ func headerValue(v frame.Value) (any, bool) {
 	return nil, false
 }
 
-// fieldValue converts a header that the broker has returned.
+// fieldValue converts a value of Message.Headers to an AMQP value.
 func fieldValue(value any) frame.Value {
 	switch value := value.(type) {
 	case bool:
@@ -97,7 +98,7 @@ func fieldValue(value any) frame.Value {
 	return frame.Value{Type: 'V'}
 }
 
-// sameValue reports whether value is what headerValue makes of v.
+// sameValue reports whether value equals the result of headerValue(v).
 func sameValue(v frame.Value, value any) bool {
 	switch value := value.(type) {
 	case bool:
@@ -119,7 +120,7 @@ func sameValue(v frame.Value, value any) bool {
 	return false
 }
 
-// mergeHeaders applies to the headers of a publish what Go code has since changed, deleted or added in current.
+// mergeHeaders returns the published headers, updated with what Go code has since changed, deleted or added in current.
 func mergeHeaders(published frame.Table, current map[string]any) (_ frame.Table, changed bool) {
 	expected := 0
 	for name, v := range copiedHeaders(published) {
@@ -149,7 +150,8 @@ func mergeHeaders(published frame.Table, current map[string]any) (_ frame.Table,
 	return merged, true
 }
 
-// visibleDeaths leaves out why a copy of d was parked, unless d is that copy. RabbitMQ has no such entries, and clients count by the first.
+// visibleDeaths returns the deaths of d to show in x-death. Entries that record why a copy of the message was parked are left out, unless d
+// is that copy. RabbitMQ has no such entries, and clients count their retries by the first entry.
 func visibleDeaths(d *bourse.Delivery) []bourse.Death {
 	parked := func(death bourse.Death) bool {
 		return death.Reason == bourse.ReasonCycle || death.Reason == bourse.ReasonUnroutable

@@ -12,19 +12,19 @@ type unacked struct {
 	tag      uint64
 	delivery *bourse.Delivery // nil once it is settled
 	source   *source          // nil for basic.get
-	offset   uint64           // of its first byte in the connection's output
+	offset   uint64           // position of its first byte in the connection's output
 	held     bool             // an open transaction has settled it
 }
 
-// ledger holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they are the majority. A ring that
-// is indexed by tag would grow without bound behind one delivery that is never settled.
+// ledger holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list. A
+// ring buffer indexed by tag would grow without bound behind one delivery that is never settled.
 type ledger struct {
 	lastTag uint64
 	entries []unacked
 	holes   int
 }
 
-// find returns nil if there is no such delivery. The result is valid until the ledger changes.
+// find returns the delivery with that tag, or nil. The result is valid until the list changes.
 func (l *ledger) find(tag uint64) *unacked {
 	i, found := 0, len(l.entries) > 0 && l.entries[0].tag == tag // most clients ack in order
 	if !found {
@@ -36,7 +36,7 @@ func (l *ledger) find(tag uint64) *unacked {
 	return &l.entries[i]
 }
 
-// upTo appends the tags up to last that are not held. 0 means all.
+// upTo appends the tags up to and including last, except those that a transaction holds. A last of 0 means all tags.
 func (l *ledger) upTo(tags []uint64, last uint64) []uint64 {
 	for i := range l.entries {
 		u := &l.entries[i]

@@ -53,7 +53,7 @@ func Users(passwords map[string]string) func(context.Context, Credentials) (Acce
 	}
 }
 
-// permission is one of the predicates of Access, by its name in errors.
+// permission names one of the predicates of Access. Its value appears in error texts.
 type permission string
 
 const (
@@ -77,7 +77,8 @@ func (a *Access) allows(p permission, name string) bool {
 
 var shardPrefix = strings.TrimSuffix(bourse.ShardName("", 0), ".0")
 
-// declaredName returns the name that permissions apply to. A shard has those of its queue, or its name would be a way around them.
+// declaredName returns the name that permissions apply to. For a shard that is the name of its queue; otherwise a client could use the
+// shard's name to bypass them.
 func (r resource) declaredName() string {
 	rest, isShard := strings.CutPrefix(r.name, shardPrefix)
 	if dot := strings.LastIndexByte(rest, '.'); isShard && dot >= 0 && r.kind == "queue" {
@@ -97,7 +98,7 @@ func (c *connection) permit(p permission, r resource) error {
 	return refuse(accessRefused, "%s access to %v refused for user '%s'", p, r, c.user)
 }
 
-// permitLook is permit for a passive declare, for which any permission is enough.
+// permitLook is like permit, for a passive declare. Any of the three permissions is enough.
 func (c *connection) permitLook(r resource) error {
 	if c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
 		return nil

@@ -47,9 +47,9 @@ func digestOf(settings []setting) string {
 	return strconv.FormatUint(h.Sum64(), 36)
 }
 
-// compareSettings returns an error for the first argument that differs from the present setting. As with RabbitMQ's policies, a setting
-// from Go must not lock out clients. So the arguments that created the object always match, and a client may omit any argument of an
-// object that no client has created.
+// compareSettings returns an error for the first argument in want that differs from the current setting in have. As with RabbitMQ's
+// policies, changing a setting in Go must not lock out clients. So the arguments that created the queue or exchange always match, and a
+// client may omit any argument if no client has created it.
 func compareSettings(r resource, n amqpnote.Note, want, have []setting) error {
 	if n.Digest == digestOf(want) {
 		return nil

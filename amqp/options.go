@@ -16,7 +16,7 @@ import (
 // Options configure a Server. Only Login is required.
 type Options struct {
 	// Login authenticates a client and returns its permissions; see Users. Any error refuses the client, and is logged but not sent. It is
-	// called concurrently, and ctx ends with the time for the handshake.
+	// called concurrently, and ctx ends when the handshake times out.
 	Login func(ctx context.Context, c Credentials) (Access, error)
 	// AllowPlaintext serves peers without TLS at any address. By default only those on loopback or a Unix socket are served, and others
 	// are disconnected before they send a password.
@@ -30,7 +30,7 @@ type Options struct {
 	// Product and Version are what the server tells clients about itself. The defaults are "bourse" and its version.
 	Product, Version string
 	// Logger receives refused logins, protocol errors, and arguments that have no effect. Nil disables logging. Its handler is called on
-	// the goroutines of connections. Of the refusals before a login, it gets ten at once and then one a second.
+	// the goroutines of connections. Warnings about clients that have not logged in are limited to a burst of ten, and then one a second.
 	Logger *slog.Logger
 
 	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default. The client decides.
@@ -57,15 +57,16 @@ const (
 	stallTimeout      = time.Minute            // for a write, without heartbeats
 	missedHeartbeats  = 3
 
-	// Unfinished messages and open transactions; see budget. The last two sizes grow by what MaxBodyBytes exceeds its default.
+	// These sizes bound unfinished messages and open transactions; see budget. If MaxBodyBytes exceeds its default, the last two grow by
+	// the difference.
 	freeBudgetBytes       = 256 << 10
 	sharedBudgetBytes     = 256 << 20
 	connectionBudgetBytes = 512 << 20
 	transactionBytes      = 64 << 20
-	briefWait             = time.Second      // for the budget, without connection.blocked
+	briefWait             = time.Second      // a longer wait for the budget sends connection.blocked
 	overdraftTimeout      = 30 * time.Second // for a connection that keeps the others waiting
 
-	// Unconfirmed publishes of a connection, beyond which it is not read.
+	// The reader pauses while a connection has this many unconfirmed publishes, or bytes in them.
 	maxPending      = 4096
 	maxPendingBytes = 16 << 20
 )

@@ -10,11 +10,11 @@ import (
 type outgoing struct {
 	delivery   *bourse.Delivery
 	properties []byte
-	body       *outbound.Body // in place of delivery.Body if that is large; else nil
+	body       *outbound.Body // replaces delivery.Body if the body is large; otherwise nil
 }
 
-// prepare encodes the properties of d, and moves a large body from account, under which d was read, to the broker's budget. Properties
-// cannot span frames, so a delivery whose properties do not fit fails.
+// prepare encodes the properties of d. A large body moves from account, which was charged when d was read, to the broker's budget.
+// Properties cannot span frames, so if they do not fit into one, prepare nacks d and returns an error.
 func (ch *channel) prepare(d *bourse.Delivery, account *outbound.Account) (outgoing, error) {
 	out := outgoing{delivery: d, properties: encodeProperties(&d.Message, visibleDeaths(d))}
 	if limit := ch.conn.frameMax; len(out.properties)+frame.HeaderOverhead > limit {
@@ -28,8 +28,8 @@ func (ch *channel) prepare(d *bourse.Delivery, account *outbound.Account) (outgo
 	return out, nil
 }
 
-// requeue gives up a delivery that is not going to be sent.
+// requeue returns a delivery that will not be sent to its queue.
 func (o *outgoing) requeue() {
 	o.body.Release()
-	_ = o.delivery.Release(0) // an error means that the broker has done it
+	_ = o.delivery.Release(0) // an error means that the broker has already requeued it
 }

@@ -11,31 +11,32 @@ import (
 )
 
 const (
-	// maxDeliveryBytes is the unwritten output at which consumers wait.
+	// maxDeliveryBytes is the amount of unwritten output at which deliveries pause.
 	maxDeliveryBytes = 256 << 10
-	// maxReplyBytes is the unwritten output other than deliveries at which the reader waits. Deliveries must not stop the reader: a client
-	// with one thread does not read while it writes.
+	// maxReplyBytes is the amount of unwritten output, not counting deliveries, at which the reader pauses. Deliveries must not pause the
+	// reader, or it would deadlock with a single-threaded client, which does not read while it writes.
 	maxReplyBytes = 4 << 20
-	// largeBodyBytes is the size from which a body frame is written from where it is, and not copied.
+	// largeBodyBytes is the size from which a body frame is written in place, instead of being copied to the write buffer.
 	largeBodyBytes = 16 << 10
-	// writeBytes is about the most that one write takes, so that a slow client is not mistaken for a stalled one.
+	// writeBytes is the approximate limit on one write. Each write has its own deadline, so a slow client is not mistaken for a stalled
+	// one.
 	writeBytes = 256 << 10
 )
 
 // output is the write buffer of a connection. connection.mu guards it. Offsets count the bytes since the start of the connection.
 type output struct {
-	ready      sync.Cond // for the writer: there is a batch, or dead is set
-	batch      *batch    // nil if nothing waits
+	ready      sync.Cond // wakes the writer when there is a batch or dead is set
+	batch      *batch    // nil if nothing is waiting to be written
 	queued     uint64    // offset after the last frame
 	started    uint64    // offset up to which the writer has begun to write
-	written    uint64    // offset up to which it is done, including the acks of no-ack deliveries
-	lastBeat   uint64    // queued at the last heartbeat tick
+	written    uint64    // offset up to which it has written, and acked the no-ack deliveries
+	lastBeat   uint64    // the value of queued at the last heartbeat tick
 	replyBytes int
 	waiting    []*source // pumps that wait for room
 	dead       bool      // the socket is closed
 }
 
-// batch is the frames of one write.
+// batch holds the frames that the writer takes at one time.
 type batch struct {
 	bytes      []byte
 	large      []insertion
@@ -44,7 +45,8 @@ type batch struct {
 	replyBytes int
 }
 
-// insertion is a piece of a body that belongs before batch.bytes[at]. It is body, or else size bytes of from.
+// insertion is a piece of a large body, to be written just before batch.bytes[at]. The piece is body or, if from is set, the size bytes at
+// offset in from.
 type insertion struct {
 	at   int
 	body []byte
@@ -53,7 +55,8 @@ type insertion struct {
 	offset, size int
 }
 
-// stages hold the pieces of an outbound.Body during a write, so that a client that does not read keeps only these in memory.
+// stages pools the buffers that hold pieces of an outbound.Body during a write. A client that does not read pins only one such buffer in
+// memory, and not the whole body.
 var stages = sync.Pool{New: func() any { return new([frameMax]byte) }}
 
 // batches are pooled, so that an idle connection has no write buffer.
@@ -132,14 +135,14 @@ func (o *output) countContentLocked(m *frame.Method, n int) {
 
 func (o *output) hasRoomLocked() bool { return o.queued-o.written < maxDeliveryBytes }
 
-// flushLocked waits until all that is queued is written, or known not to be.
+// flushLocked waits until all queued output is written or the socket is closed.
 func (c *connection) flushLocked() {
 	for end := c.out.queued; c.out.written < end && !c.out.dead; {
 		c.changed.Wait()
 	}
 }
 
-// write is the writer. It takes whatever has accumulated during the last write, so it needs no timer to batch.
+// write is the writer goroutine. It takes whatever has accumulated during the last write, so it needs no timer to batch.
 func (c *connection) write() {
 	o := &c.out
 	c.mu.Lock()
@@ -240,7 +243,8 @@ func (c *connection) writeBatch(b *batch) bool {
 		stage = stage[:len(stage)+large.size]
 		piece := stage[len(stage)-large.size:]
 		if _, err := large.from.ReadAt(piece, int64(large.offset)); err != nil {
-			// A message cannot be left unfinished. The client never gets this close, which keeps its deliveries from counting a failure.
+			// AMQP cannot abort a half-sent message, so the connection has to end. The client never receives this close; it only keeps the
+			// client's deliveries from counting as failures.
 			c.close(&exception{code: connectionForced, words: "a message was removed while it was being sent", cause: err}, 0)
 			return false
 		}
@@ -255,7 +259,7 @@ func (c *connection) writeBatch(b *batch) bool {
 
 const heartbeatFrame = "\x08\x00\x00\x00\x00\x00\x00\xce"
 
-// beat sends a heartbeat if nothing else was sent since its last call, and repeats that each half interval.
+// beat sends a heartbeat if nothing else was sent since its last call. It schedules itself again after half the heartbeat interval.
 func (c *connection) beat() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

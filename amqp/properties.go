@@ -10,13 +10,13 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// A message keeps its AMQP properties in Message.Properties. That is a format, which later releases must read:
+// A message keeps its AMQP properties in Message.Properties. They are stored, so later releases must be able to read this format:
 //
 //	version (1 byte) | the property flags and the property list of a content header, as on the wire
 //
-// Version 1 is from a client. It includes the rules of setProperties and copiedHeaders, by which a delivery tells what Go code has changed.
-// Version 2 is from WithProperties, and has only the properties that have no field in Message. A value that does not parse belongs to
-// another protocol, and is not delivered.
+// Version 1 comes from a client. The rules of setProperties and copiedHeaders are part of it, because a delivery uses them to detect what
+// Go code has changed. Version 2 comes from WithProperties, and has only the properties that have no field in Message. A value that does
+// not parse belongs to another protocol, and is not passed to clients.
 const (
 	fromClient = 1
 	fromGo     = 2
@@ -96,7 +96,7 @@ func setDelay(m *bourse.Message, v frame.Value) error {
 	return nil
 }
 
-// encodeProperties returns the properties of m for a client. As a rule they are the stored bytes.
+// encodeProperties returns the encoded properties of m for a client. Usually these are the stored bytes, unchanged.
 func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 	var p frame.Properties
 	encoded := storedProperties(m, &p)
@@ -115,8 +115,8 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 	return p.Append(nil)
 }
 
-// mergeFields sets the properties whose fields in m have other values, as after an edit, or in a dead letter, which has lost its TTL. The
-// ID that the broker generates for a client's message is no change.
+// mergeFields updates the properties that differ from the fields of m, for example after an edit, or in a dead letter, which has lost its
+// TTL. An ID that the broker has generated for a client's message does not count as a difference.
 func mergeFields(p *frame.Properties, m *bourse.Message, ofGo bool) (changed bool) {
 	if id := p[frame.MessageID]; string(id) != m.ID && m.ID != "" && (ofGo || isName(id)) {
 		p[frame.MessageID] = []byte(m.ID)
@@ -143,7 +143,7 @@ func mergeFields(p *frame.Properties, m *bourse.Message, ofGo bool) (changed boo
 	return changed
 }
 
-// expirationOf rounds up, because "0" means bourse.NoWait.
+// expirationOf formats a TTL in milliseconds. It rounds up, because "0" means bourse.NoWait.
 func expirationOf(ttl time.Duration) string {
 	return strconv.FormatInt((ttl + time.Millisecond - 1).Milliseconds(), 10)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// awkward has all that Message.Headers cannot hold, or would change.
+// awkward returns properties with every kind of value that Message.Headers cannot hold or would change.
 func awkward() frame.Properties {
 	headers := table("z", "first", "narrow", frame.Value{Type: 's', Data: []byte{0xff, 0xfe}}, "void", nil, "z", "second", "", "no name",
 		"\x00", 1, "array", frame.Array(frame.Text("a"), frame.Nested(table("k", nil))), "nan", math.NaN(), "bytes", []byte{},
@@ -57,7 +57,7 @@ func TestPropertiesComeBackByteForByte(t *testing.T) {
 	}
 }
 
-// TestStoredForm must never change: it is what release after release finds on disk.
+// TestStoredForm must never change: it fixes the format that every later release will find on disk.
 func TestStoredForm(t *testing.T) {
 	const stored = "\x01" + "\xb8\xc0" + "\x01t" + "\x00\x00\x00\x0a" + "\x01ns\x00\x07" + "\x01vV" + "\x00V" + "\x02" + "\x05" + "\x02id" +
 		"\x00\x00\x00\x00\x00\x00\x01\x00"

@@ -11,7 +11,7 @@ import (
 
 // incoming is the message that a channel is receiving.
 type incoming struct {
-	want     frame.Type // the next frame; 0: a method
+	want     frame.Type // type of the next frame; 0 if a method is expected
 	message  bourse.Message
 	size     int // of the body, as announced
 	received int
@@ -19,10 +19,10 @@ type incoming struct {
 	reserved int64
 }
 
-// minPieceBytes is the least that is allocated for a piece of a body, so that tiny frames do not cost more than is reserved for them.
+// minPieceBytes is the smallest allocation for a piece of a body. Without it, tiny frames would cost more memory than is reserved for them.
 const minPieceBytes = 512
 
-// messageBytes is about what a message takes in memory besides its properties and body, and headerBytes what each header adds.
+// messageBytes estimates the memory of a message without its properties and body. headerBytes estimates what each header adds.
 const (
 	messageBytes = 1 << 10
 	headerBytes  = 96
@@ -35,7 +35,7 @@ func (ch *channel) onPublish(m *frame.Method) error {
 	if err := ch.conn.permit(mayWrite, ch.conn.vhost.exchange(m.Exchange)); err != nil {
 		return err
 	}
-	// A requester that has gone is no error of the responder.
+	// A direct reply is never returned: it is not the responder's fault if the requester has gone.
 	reply := m.Exchange == "" && strings.HasPrefix(m.RoutingKey, replyPrefix)
 	ch.incoming = incoming{
 		want: frame.TypeHeader, message: bourse.Message{Exchange: m.Exchange, RoutingKey: m.RoutingKey, Mandatory: m.Mandatory && !reply},
@@ -43,7 +43,7 @@ func (ch *channel) onPublish(m *frame.Method) error {
 	return nil
 }
 
-// onContent takes the frame that follows basic.publish or an earlier part of its message.
+// onContent handles a content header or body frame that follows basic.publish.
 func (ch *channel) onContent(t frame.Type, payload []byte) (err error) {
 	in := &ch.incoming
 	switch {
@@ -123,7 +123,8 @@ func (ch *channel) onHeader(payload []byte) error {
 	return setProperties(&in.message, &p)
 }
 
-// readRouting acts on the properties that say where m and its reply go, and when. It reports whether it has changed p.
+// readRouting applies the properties that affect routing: the headers CC, BCC and x-delay, and reply-to. It reports whether it has changed
+// p.
 func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed bool, err error) {
 	c, hidden := ch.conn, false
 	for name, v := range frame.Table(p[frame.Headers]).All() {
@@ -155,7 +156,7 @@ func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed 
 	return true, nil
 }
 
-// onBody keeps a piece of the body. Memory is reserved for what has arrived, and not by the announced size.
+// onBody stores a piece of the body. It reserves memory for the bytes that have arrived, and not for the announced size.
 func (ch *channel) onBody(payload []byte) error {
 	in := &ch.incoming
 	missing := in.size - in.received
@@ -172,7 +173,7 @@ func (ch *channel) onBody(payload []byte) error {
 		return err
 	}
 	if len(payload) == in.size {
-		in.message.Body = bytes.Clone(payload) // which does not zero the memory first
+		in.message.Body = bytes.Clone(payload) // unlike make, Clone does not zero the memory first
 		return nil
 	}
 	in.pieces = append(in.pieces, append(make([]byte, 0, room), payload...))
@@ -193,7 +194,7 @@ func (ch *channel) publish(in *incoming) error {
 	c.mu.Unlock()
 
 	p.confirm = c.publish(m)
-	if err := p.confirm.Err(); err != nil { // what is known at once stops the publishes that follow
+	if err := p.confirm.Err(); err != nil { // an immediate exception must stop the publishes that follow
 		if _, err := ch.judge(p.exchange, err, ch.confirming); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ func numbers(n int) (all []string) {
 	return all
 }
 
-// afterPowerCut returns the bodies in the queue jobs, if all that is not fsynced were lost now.
+// afterPowerCut returns the bodies that the queue jobs would hold if all data that is not fsynced were lost now.
 func afterPowerCut(t *testing.T, fs *storage.MemFS) []string {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: brokertest.OnFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
 	require.NoError(t, err)

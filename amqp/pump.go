@@ -9,18 +9,20 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// source is one subscription of a consumer. Closing a subscription requeues its deliveries, while those of an AMQP consumer outlive its
-// cancel. So a source is first stopped, then cancelled once its pump has ended, and closed when its last delivery is settled.
+// source is one broker subscription of a consumer. Closing a subscription requeues its deliveries, but in AMQP unacked deliveries outlive
+// basic.cancel. So a source ends in three steps: it is stopped, it is cancelled once its pump has ended, and it is closed when its last
+// delivery is settled.
 type source struct {
-	consumer     *consumer // this group of fields is fixed
+	// These fields do not change once the pump has started.
+	consumer     *consumer
 	subscription *bourse.Subscription
 	ctx          context.Context
 	stop         context.CancelFunc
 	wake         chan struct{} // capacity 1; sent by wakeAll, received by the pump, never closed
 	done         chan struct{} // closed when the pump has ended
 
-	retired bool // owned by the reader
-	behind  bool // owned by the pump: it has waited, so the next deliveries may have waited too
+	retired bool // the consumer is cancelled and the pump has ended; owned by the reader
+	behind  bool // the pump has waited, so the next deliveries may have waited too; owned by the pump
 	unacked int  // guarded by connection.mu
 }
 
@@ -64,7 +66,7 @@ func (k *consumer) startLocked() {
 	}
 }
 
-// pump forwards deliveries to the client.
+// pump is the goroutine that forwards the deliveries of s to the client.
 func (s *source) pump() {
 	defer close(s.done)
 	ch := s.consumer.channel
@@ -75,13 +77,13 @@ func (s *source) pump() {
 		s.onQueueGone()
 	case err != nil:
 		ch.fail(err, 0)
-	case c.server.running.Err() != nil: // the client may take long to settle; otherwise the reader ends the subscription next
-		_ = s.subscription.Drain(ended) // stops the prefetching, and requeues what is prefetched
+	case c.server.running.Err() != nil: // Shutdown may wait long for the client's acks; in other cases the reader closes s next
+		_ = s.subscription.Drain(ended) // stops prefetching, and requeues the prefetched messages
 	}
 }
 
-// forward sends deliveries while turnLocked returns true. It takes them one by one, so that at most one body waits beyond the write buffer.
-// A large one is read within the broker's budget, which can drop it while it waits.
+// forward sends deliveries while turnLocked returns true. It takes them one by one, so that at most one body waits outside the write
+// buffer. A large body is charged to the broker's budget, which can evict it from memory while it waits.
 func (s *source) forward(ctx context.Context, turnLocked func() bool) {
 	k, ch := s.consumer, s.consumer.channel
 	c := ch.conn
@@ -113,8 +115,8 @@ func (s *source) forward(ctx context.Context, turnLocked func() bool) {
 	c.mu.Unlock()
 }
 
-// awaitSendLocked waits for the turn again, since another pump may have used the room while d was read. It releases the lock meanwhile.
-// alive is false if d has missed its deadline during a wait.
+// awaitSendLocked waits again until s may send, since another pump may have used up the room while d was read. It releases the lock while
+// it waits. turn is false if the pump has to end, and alive is false if d has missed its deadline during a wait.
 func (s *source) awaitSendLocked(d *bourse.Delivery, turnLocked func() bool) (turn, alive bool) {
 	k, ch := s.consumer, s.consumer.channel
 	for restarted := false; ; restarted = true {
@@ -137,7 +139,7 @@ func (s *source) awaitSendLocked(d *bourse.Delivery, turnLocked func() bool) (tu
 	}
 }
 
-// next returns false if no delivery follows. account is that of ctx.
+// next returns the next delivery, or false if the pump has to end. account must be the account that ctx carries.
 func (s *source) next(ctx context.Context, account *outbound.Account) (out outgoing, ok bool) {
 	ch := s.consumer.channel
 	for {
@@ -163,7 +165,8 @@ func (s *source) next(ctx context.Context, account *outbound.Account) (out outgo
 	}
 }
 
-// atLimitLocked reports whether a prefetch holds k back. As in RabbitMQ, that of the channel does so also if k does not ack.
+// atLimitLocked reports whether k has reached its own prefetch or the channel's. As in RabbitMQ, the channel's prefetch also holds back a
+// no-ack consumer.
 func (k *consumer) atLimitLocked() bool {
 	ch := k.channel
 	return k.prefetch > 0 && k.unacked >= k.prefetch || ch.shared > 0 && ch.consumed >= ch.shared && !k.direct
@@ -239,7 +242,8 @@ func (s *source) onQueueGone() {
 	}
 }
 
-// retire follows basic.cancel. It waits for the pumps, which are stopped, and leaves only the unacked deliveries of k.
+// retire completes a basic.cancel. It waits for k's pumps, which must have been stopped, and ends the subscriptions. A subscription with
+// unacked deliveries is only cancelled, and stays open until they are settled.
 func (k *consumer) retire() (first error) {
 	c := k.channel.conn
 	ctx, cancel := c.call()
@@ -259,8 +263,8 @@ func (k *consumer) retire() (first error) {
 	return first
 }
 
-// finish sends up to n deliveries that the queue has given to s, as for the channel's earlier publishes and acks. RabbitMQ delivers these
-// before cancel-ok, and a requeue would mark them as redelivered.
+// finish sends up to n deliveries that the queue has already assigned to s, for example because of the channel's earlier publishes and
+// acks. RabbitMQ delivers these before cancel-ok, and a requeue would mark them as redelivered.
 func (s *source) finish(n int) {
 	turns := 2 * n // forward asks before and after it takes a delivery
 	s.forward(new(noWait), func() bool {
@@ -269,8 +273,8 @@ func (s *source) finish(n int) {
 	})
 }
 
-// leave deletes a durable auto-delete queue if s, whose channel has ended, was its last consumer. A shutdown is not the consumer's decision
-// to leave, so the queue survives that.
+// leave cancels s after its channel has ended, which deletes a durable auto-delete queue if s was its last consumer. During a shutdown of
+// the server it does nothing: the consumer has not chosen to leave, so the queue must survive.
 func (s *source) leave() {
 	k := s.consumer
 	c := k.channel.conn

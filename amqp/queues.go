@@ -58,7 +58,7 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 			r.name = "amq.gen-" + randomName()
 		}
 		err = c.permit(mayConfigure, r)
-		for again := err == nil; again; again = errors.Is(err, bourse.ErrNotFound) { // somebody has just deleted it
+		for again := err == nil; again; again = errors.Is(err, bourse.ErrNotFound) { // retry after a concurrent delete
 			err = c.declareQueue(r, m)
 			if err == nil {
 				stats, err = c.countQueue(r.name)
@@ -69,7 +69,7 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 		return r.explain(err)
 	}
 	ch.lastQueue = r.name
-	if shards := len(stats.Shards); shards > 0 { // a consumer subscribes to each
+	if shards := len(stats.Shards); shards > 0 { // a consumer subscribes to every shard
 		stats.Consumers = (stats.Consumers + shards - 1) / shards
 	}
 	ch.answer(m, &frame.Method{
@@ -88,7 +88,7 @@ func (c *connection) countQueue(name string) (bourse.QueueStats, error) {
 	return c.broker.CurrentStats(ctx, name)
 }
 
-// renewQueue restarts the Expires of a queue, which a passive declare does in RabbitMQ.
+// renewQueue restarts the Expires timer of a queue, as a passive declare does in RabbitMQ.
 func (c *connection) renewQueue(name string) error {
 	defer c.vhost.lockName(name)()
 	q, ok := c.broker.Queue(name)
@@ -116,7 +116,7 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 		if !errors.Is(err, bourse.ErrPrecondition) {
 			return err
 		}
-		have, err = v.findQueue(c, r.name) // Go code or another node was faster
+		have, err = v.findQueue(c, r.name) // Go code or another node has just created it
 	}
 	if err == nil {
 		err = want.compare(r, have)
@@ -166,7 +166,7 @@ func (ch *channel) onQueueDelete(m *frame.Method) error {
 	return nil
 }
 
-// deleteQueue returns the number of ready messages that the queue had.
+// deleteQueue deletes a queue, and returns the number of ready messages that it had.
 func (c *connection) deleteQueue(name string, only bourse.DeleteOnly) (int, error) {
 	defer c.vhost.lockName(name)()
 	stats, err := c.countQueue(name)

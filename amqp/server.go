@@ -18,7 +18,8 @@ import (
 
 // Server serves brokers to AMQP clients. It is safe for concurrent use.
 type Server struct {
-	opts       Options // this group of fields is fixed after NewServer
+	// These fields do not change after NewServer.
+	opts       Options
 	timers     timers
 	vhosts     map[string]*vhost
 	handshakes *accept.Handshakes
@@ -28,12 +29,12 @@ type Server struct {
 	running    context.Context // ends when Shutdown begins
 	stop       context.CancelFunc
 
-	goroutines sync.WaitGroup // of all connections, and the monitor; grows only under mu while running
+	goroutines sync.WaitGroup // all connections, and the monitor; added to only under mu, before Shutdown
 
-	mu          sync.Mutex // guards below; leaf lock
+	mu          sync.Mutex // guards the fields below; leaf lock
 	listeners   map[*net.Listener]bool
 	connections map[*connection]bool // true once the handshake is done
-	opened      int                  // how many of them are true
+	opened      int                  // number of connections whose handshake is done
 	accepted    uint64
 	warned      map[string]bool
 }
@@ -159,8 +160,8 @@ func (s *Server) openConnections() (all []*connection) {
 }
 
 // Shutdown stops the server gracefully. It closes the listeners and stops all deliveries. Each connection is closed with the reply code 320
-// once its deliveries are settled and its publishes confirmed. If ctx ends first, the remaining connections are cut, their unacked messages
-// are requeued without counting a failure, and the error matches ctx.Err().
+// once its deliveries are settled and its publishes confirmed. If ctx ends first, the remaining connections are closed at once, their
+// unacked messages are requeued without counting a failure, and the error matches ctx.Err().
 //
 // A client may hold a delivery for ever, so ctx should have a deadline. Shutdown returns when all goroutines of the server have ended.
 func (s *Server) Shutdown(ctx context.Context) error {
@@ -201,14 +202,14 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 const (
 	monitorInterval = 250 * time.Millisecond
-	slowTicks       = 20 // for what is due every five seconds
+	slowTicks       = 20 // some checks run only at every 20th tick, which is every five seconds
 )
 
 const stalledWords = "other publishers have waited too long for the memory that the unfinished messages and transactions of this " +
 	"connection hold; commit sooner"
 
-// monitor watches for what no call reports to an idle connection: that the broker is closed or has lost its cluster, that an exclusive
-// queue has expired, and that others wait for the connection's memory.
+// monitor polls for the conditions that an idle connection would not learn of from a call: the broker is closed or has lost its cluster, an
+// exclusive queue has expired, or other connections are waiting for this connection's memory.
 func (s *Server) monitor() {
 	for tick := 1; s.timers.pause(s.running, monitorInterval); tick++ {
 		if c := s.budget.stalled(monitorInterval); c != nil {

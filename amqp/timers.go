@@ -38,14 +38,15 @@ func (t timers) poll(ctx context.Context, done func() bool) {
 	}
 }
 
-// ended is a context that has ended, for starting a call without waiting for it.
+// ended is a context that is already cancelled. It starts a call without waiting for its result.
 var ended = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// noWait is a context that ends when a call begins to wait for it. It is for one goroutine.
+// noWait is a context that is cancelled as soon as a call starts to wait on it, which makes the call non-blocking. It is not safe for
+// concurrent use.
 type noWait struct{ waited bool }
 
 func (*noWait) Deadline() (time.Time, bool) { return time.Time{}, false }

@@ -8,14 +8,14 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// transaction is what a channel has done since its last commit. The broker sees none of it before the next one.
+// transaction holds the publishes and settlements of a channel since its last commit. The broker sees them only at the next commit.
 type transaction struct {
 	messages    []bourse.Message
 	settlements []settlement
 	reserved    int64
 }
 
-// settlement is an uncommitted ack, nack or reject. Its delivery stays in the ledger, marked as held.
+// settlement is an uncommitted ack, nack or reject. Its delivery stays among the channel's unacked deliveries, marked as held.
 type settlement struct {
 	tag     uint64
 	verdict verdict
@@ -83,7 +83,7 @@ func (ch *channel) commitPublishes() error {
 		err := c.broker.PublishAtomic(c.ctx, tx.messages)
 		separately := isAny(err, bourse.ErrNotAtomic, bourse.ErrQueueGone) && !errors.Is(err, bourse.ErrUnknownOutcome)
 		if one, ok := errors.AsType[*bourse.AtomicError](err); ok && !separately {
-			// None is stored. An unroutable message is left out, and anything else fails the transaction.
+			// No message was stored. If the one at fault is unroutable, try again without it. Any other cause fails the transaction.
 			i := one.Index
 			if err := ch.commitOutcome(i, one.Err); err != nil {
 				return err
@@ -110,7 +110,8 @@ func (ch *channel) commitPublishes() error {
 	return nil
 }
 
-// commitOutcome returns message i to the client if that is due, and the error if the message fails the transaction.
+// commitOutcome handles the result of publishing message i of the transaction. It sends basic.return if that is due, and returns an error
+// if the transaction has to fail.
 func (ch *channel) commitOutcome(i int, cause error) error {
 	m := &ch.tx.messages[i]
 	switch how, err := ch.judge(m.Exchange, cause, false); {
@@ -126,7 +127,8 @@ func (ch *channel) commitOutcome(i int, cause error) error {
 	return nil
 }
 
-// commitSettlements returns when the acks are durable. A log is ordered, so it waits only for the last ack that goes to each.
+// commitSettlements applies the settlements of the transaction, and returns when its acks are durable. A log is ordered, so it waits only
+// for the last ack in each log.
 func (ch *channel) commitSettlements() error {
 	settlements := ch.tx.settlements
 	ch.tx.settlements = nil

@@ -11,19 +11,21 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// temporarySet is the Queue.AtomicSet of the queues of a cluster that end by themselves. They then share a Raft group, and are created in
-// milliseconds.
+// temporarySet is the Queue.AtomicSet of a cluster's transient, auto-delete and expiring queues. It puts them into one Raft group, so that
+// each is created in milliseconds.
 const temporarySet = "amqp.temporary"
 
-// vhost is a broker, with the connections that own its exclusive queues. To the broker they all belong to itself.
+// vhost is a virtual host: a broker, and the connections that own its exclusive queues. The broker knows nothing of connections, and sees
+// itself as the owner of all these queues.
 type vhost struct {
-	server *Server // this group of fields is fixed
+	// These fields do not change.
+	server *Server
 	name   string
 	broker *bourse.Broker
 	node   uint64 // 0 unless the broker is in a cluster
 
-	// names serialize the creation and deletion of the queues whose names hash to them, so that owners changes with the broker. They are
-	// held during calls of the broker, one at a time, and taken before mu.
+	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
+	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
 	names [64]sync.Mutex
 
 	mu     sync.Mutex // guards owners; leaf lock
@@ -36,15 +38,15 @@ func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
 
 func (v *vhost) clustered() bool { return v.node != 0 }
 
-// trouble returns why the clients of v have to go elsewhere, or nil. A node that has lost its lease has lost its consumers and exclusive
-// queues too, while one that only waits for a leader has not.
+// trouble returns the reason why the clients of v should connect to another node, or nil. A node that has lost its lease has also lost its
+// consumers and exclusive queues. A node that only waits for a leader still has them, and keeps its clients.
 func (v *vhost) trouble() error {
 	leased := func(n bourse.NodeStats) bool { return n.Node == v.node && n.Lease > 0 }
 	switch health := v.broker.Health(); {
 	case !health.Live:
 		return bourse.ErrClosed
 	case health.Ready:
-	case !v.clustered(): // it shuts down, or is a client of package remote without its server
+	case !v.clustered(): // the broker is shutting down, or is a client of package remote that has lost its server
 		return &exception{code: connectionForced, words: unavailableWords, cause: errors.New(health.WhyNotReady)}
 	case !slices.ContainsFunc(v.broker.Stats().Cluster.Nodes, leased):
 		return bourse.ErrNoQuorum
@@ -102,7 +104,7 @@ func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	ctx, cancel := c.call()
 	defer cancel()
 	err := v.broker.Declare(ctx, q)
-	// After an error that is no refusal the queue may exist, and then it must go with its connection.
+	// Unless the declaration was clearly refused, the queue may exist, and must then be deleted with its connection.
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()
 		v.owners[q.Name] = c
@@ -149,7 +151,7 @@ func (v *vhost) forgetIfGone(queue string) {
 	}
 }
 
-// sweep finds the exclusive queues that went without the server's doing, such as by Queue.Expires.
+// sweep forgets the owners of exclusive queues that were deleted without the server's knowledge, for example by Queue.Expires.
 func (v *vhost) sweep() {
 	v.mu.Lock()
 	names := slices.Collect(maps.Keys(v.owners))
@@ -161,7 +163,7 @@ func (v *vhost) sweep() {
 	}
 }
 
-// findExchange is findQueue for an exchange. The error matches bourse.ErrNoExchange.
+// findExchange returns the exchange with that name. If there is none, the error matches bourse.ErrNoExchange.
 func (v *vhost) findExchange(name string) (bourse.Exchange, error) {
 	x, ok := v.broker.Exchange(name)
 	if !ok && v.clustered() {

@@ -42,7 +42,7 @@ func URL(t testing.TB, b *bourse.Broker) string {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }() // ends with Shutdown; the cleanup waits
 	t.Cleanup(func() {
-		_ = server.Shutdown(t.Context()) // that context has ended, so the connections that the test has left are cut
+		_ = server.Shutdown(t.Context()) // the test's context has ended, so open connections are closed at once
 		check(<-served)
 	})
 	return "amqp://test:" + password + "@" + l.Addr().String() + "/%2F"

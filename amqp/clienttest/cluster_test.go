@@ -41,7 +41,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// What one node has declared or removed holds at the next request to another node.
+// A declaration or deletion at one node is visible to the next request at any other node.
 func testTopology(t *testing.T, name string, a, b, c *node) {
 	declarer, publisher, getter := a.connect(t), b.confirming(t), c.connect(t)
 	returns := publisher.NotifyReturn(make(chan amqp091.Return, 1))

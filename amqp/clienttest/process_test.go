@@ -100,7 +100,7 @@ func freeAddress(t *testing.T) string {
 	return ""
 }
 
-// poll is patience.Until for a condition that costs a request.
+// poll is like patience.Until, for a condition that takes a request to check.
 func poll(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	pace := time.Tick(25 * time.Millisecond)

@@ -54,7 +54,7 @@ type node struct {
 	args, env                 []string
 }
 
-// nodes are a single process, or a cluster.
+// nodes is either a single process or the members of a cluster.
 type nodes []*node
 
 func newNode(t *testing.T, name, pkg string) *node {
@@ -109,7 +109,7 @@ func (n *node) ask(t *testing.T, path string, answer any) bool {
 	return response.StatusCode == http.StatusOK && json.NewDecoder(response.Body).Decode(answer) == nil
 }
 
-// awaitHealth returns when every node serves, and a cluster can spare any of them.
+// awaitHealth waits until every node is ready and, in a cluster, safe to stop.
 func (all nodes) awaitHealth(t *testing.T) {
 	t.Helper()
 	for _, n := range all {

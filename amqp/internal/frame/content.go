@@ -12,7 +12,7 @@ import (
 const (
 	basicClass  = 60
 	headerBytes = 12
-	// HeaderOverhead is what a content header frame takes besides its properties.
+	// HeaderOverhead is the size of a content header frame without its properties.
 	HeaderOverhead = Overhead + headerBytes
 )
 

@@ -1,7 +1,7 @@
 // Package frame encodes and decodes AMQP 0-9-1: frames, methods, content headers and field tables, with RabbitMQ's field types.
 //
-// It does no I/O. Decoding works in place: a Table, a Value and the fields of Properties point into the input. Nothing is allocated by a
-// length that the peer has only claimed, and the strings of a Method are the only allocations at all.
+// It does no I/O. Decoding works in place: a Table, a Value and the fields of Properties point into the input. The only allocations are the
+// strings of a Method, and none is sized by a length that the peer has merely claimed.
 //
 // A frame is, in big-endian order:
 //
@@ -105,10 +105,10 @@ func (c *cursor) take(n uint64) []byte {
 // number reads an unsigned integer of that many bytes.
 func (c *cursor) number(bytes uint64) uint64 { return numberOf(c.take(bytes)) }
 
-// sized reads bytes that follow their length, which itself takes lengthBytes.
+// sized reads a length prefix of lengthBytes, and then that many bytes.
 func (c *cursor) sized(lengthBytes uint64) []byte { return c.take(c.number(lengthBytes)) }
 
-// exact reports whether the reads took all bytes and no more.
+// exact reports whether the reads have consumed the whole payload and no more.
 func (c *cursor) exact() bool { return !c.short && len(c.rest) == 0 }
 
 func numberOf(b []byte) (n uint64) {

@@ -9,7 +9,7 @@ import (
 // ErrUnknownMethod is the error for an ID that this package does not know. It matches ErrMalformed.
 var ErrUnknownMethod = fmt.Errorf("%w: unknown method", ErrMalformed)
 
-// Method is any method with its arguments. The method layout lists the fields that each ID has; the others mean nothing.
+// Method is any method with its arguments. Method.layout lists the fields that each ID uses; the other fields are ignored.
 type Method struct {
 	ID ID
 
@@ -37,7 +37,7 @@ type Method struct {
 
 	Major, Minor uint8
 	Mechanism    string // in connection.start, a list
-	Locale       string // likewise
+	Locale       string // in connection.start, a list
 	Secret       []byte // a challenge, a response or a new secret
 	VHost        string
 	ChannelMax   uint16
@@ -46,7 +46,8 @@ type Method struct {
 }
 
 // Decode reads the payload of a method frame. It sets only the fields of that method, and keeps a string that already has the right value.
-// So a Method that is reused allocates nothing for a run of publishes to one address. Table and Secret point into payload.
+// A reused Method therefore allocates nothing for consecutive publishes with the same exchange and routing key. Table and Secret point into
+// payload.
 func (m *Method) Decode(payload []byte) error {
 	c := codec{in: cursor{rest: payload}}
 	m.ID = ID(c.in.number(4))
@@ -212,7 +213,7 @@ type codec struct {
 	encoding bool
 	out      []byte
 	in       cursor
-	err      error // of a table
+	err      error // set if a decoded table is invalid
 }
 
 func number[T ~uint8 | ~uint16 | ~uint32 | ~uint64](c *codec, n *T, bytes int) {
@@ -223,13 +224,13 @@ func number[T ~uint8 | ~uint16 | ~uint32 | ~uint64](c *codec, n *T, bytes int) {
 	}
 }
 
-// ticket is the reserved number with which many methods begin.
+// ticket writes or skips the reserved number with which many methods begin.
 func (c *codec) ticket() {
 	var unused uint16
 	number(c, &unused, 2)
 }
 
-// reserved is a reserved string, whose length takes lengthBytes.
+// reserved writes or skips a reserved string, whose length prefix has lengthBytes.
 func (c *codec) reserved(lengthBytes int) {
 	if c.encoding {
 		c.out = appendNumber(c.out, 0, lengthBytes)
@@ -274,7 +275,7 @@ func (c *codec) table(t *Table) {
 	}
 }
 
-// bits is one byte of flags, from the lowest bit up.
+// bits writes or reads one byte of flags, from the lowest bit up.
 func (c *codec) bits(all ...*bool) {
 	var packed uint8
 	for i, b := range all {

@@ -63,7 +63,7 @@ func serve(dir string, ports [2]string) error {
 	if err != nil {
 		return err
 	}
-	// The suites have this login compiled in, and that of amqp091-go skips tests for any other product.
+	// The suites have this login compiled in. The suite of amqp091-go skips tests unless the product is RabbitMQ.
 	guest, impersonator := amqp.Users(map[string]string{"guest": "guest"}), new(atomic.Bool)
 	login := func(ctx context.Context, c amqp.Credentials) (amqp.Access, error) {
 		access, err := guest(ctx, c)
@@ -84,7 +84,7 @@ func serve(dir string, ports [2]string) error {
 	}
 	fmt.Println(ports[0], ports[1])
 	done := make(chan error, 3)
-	// These three end with the process.
+	// These three goroutines end with the process.
 	go func() { done <- server.Serve(listeners[0]) }()
 	go func() { done <- http.Serve(listeners[1], management(b, server, impersonator)) }()
 	go func() { _, err := io.Copy(io.Discard, os.Stdin); done <- err }()
@@ -120,7 +120,7 @@ func management(b *bourse.Broker, server *amqp.Server, impersonator *atomic.Bool
 	return mux
 }
 
-// setAlarm really fills the broker's memory, or frees it.
+// setAlarm raises the memory alarm by filling the broker's memory, or clears it by freeing that memory.
 func setAlarm(ctx context.Context, b *bourse.Broker, on bool) error {
 	ballast := bourse.Queue{Name: "suiteserver.ballast", Transient: true}
 	if !on {
@@ -131,7 +131,7 @@ func setAlarm(ctx context.Context, b *bourse.Broker, on bool) error {
 	err := b.Declare(ctx, ballast)
 	filling, stop := context.WithCancel(ctx)
 	defer stop()
-	go func() { // ends with filling; the last publish blocks, so it cannot look itself
+	go func() { // ends with filling; needed because the last publish blocks and cannot check the memory
 		for filling.Err() == nil && !b.Stats().Memory.Full {
 		}
 		stop()
