@@ -61,7 +61,7 @@ func (b *Broker) check(err error) {
 	}
 }
 
-// settle returns when the broker has done all that was asked of it, such as moving dead letters.
+// settle waits until the broker has finished its background work, such as moving dead letters.
 func (b *Broker) settle() { b.Clock.Advance(0) }
 
 // browse returns the messages of a queue.
@@ -74,7 +74,7 @@ func (b *Broker) browse(queue string, opts bourse.BrowseOptions) (all []*bourse.
 	return all
 }
 
-// stats returns the figures of a queue, which must exist.
+// stats returns the statistics of a queue, which must exist.
 func (b *Broker) stats(queue string) bourse.QueueStats {
 	b.t.Helper()
 	s, ok := b.QueueStats(queue)
@@ -88,5 +88,5 @@ func (b *Broker) stats(queue string) bourse.QueueStats {
 	return s
 }
 
-// held is how many messages a queue has, in any state.
+// held returns the number of messages in a queue, in any state.
 func held(s *bourse.QueueStats) int { return s.Ready + s.Unacked + s.Delayed + s.Dying }

@@ -1,7 +1,7 @@
 package boursetest_test
 
-// Goal: a test that uses this package runs what is due at its time, ends whatever its jobs do, and says what was there when it fails.
-// Method: brokers with a testing.TB that keeps the text of Fatalf.
+// Goal: package boursetest runs each job when it is due, ends whatever the jobs do, and shows the actual state when it fails a test.
+// Method: brokers with a testing.TB that records the text of Fatalf.
 
 import (
 	"context"
@@ -33,7 +33,7 @@ func put(t *testing.T, b *boursetest.Broker, queue, body string, m bourse.Messag
 	require.NoError(t, err)
 }
 
-// story is each run as "body queue time", with its attempt if it has failed.
+// story formats each run as "body queue time", with its attempt if it has failed.
 func story(runs []boursetest.Run) (all []string) {
 	for _, r := range runs {
 		text := fmt.Sprintf("%s %s %v", r.Body, r.Queue, r.At.Sub(start))

@@ -12,16 +12,16 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// history is the messages that were seen in a queue.
+// history records the messages that have been seen in a queue.
 type history struct {
-	all      []*bourse.Browsed // by arrival
-	places   map[string]int    // in all, by identity
-	mark     bourse.Mark       // all before it have been looked for
-	enqueued uint64            // QueueStats.Enqueued at that time
-	repeated uint64            // and Duplicates, which may replace a message
+	all      []*bourse.Browsed // in order of arrival
+	places   map[string]int    // index in all, by sequence number and ID
+	mark     bourse.Mark       // the messages before this mark have been read
+	enqueued uint64            // QueueStats.Enqueued when mark was taken
+	repeated uint64            // QueueStats.Duplicates at that time; a duplicate may replace a message
 }
 
-// note adds the messages that are new in any queue to its history.
+// note adds the new messages of every queue to its history.
 func (b *Broker) note() {
 	b.t.Helper()
 	b.settle()
@@ -32,11 +32,11 @@ func (b *Broker) note() {
 	}
 }
 
-// noteQueue is note for one queue. With again it also reads the messages that it knows, which may have been changed.
+// noteQueue updates the history of one queue. If again is set, it also reads the known messages again, since they may have changed.
 func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 	b.t.Helper()
 	h := b.history[s.Name]
-	if h == nil || s.Enqueued < h.enqueued { // it was deleted and declared again
+	if h == nil || s.Enqueued < h.enqueued { // the queue is new, or was deleted and declared again
 		h = &history{places: map[string]int{}}
 		b.history[s.Name] = h
 	}
@@ -148,7 +148,7 @@ func (b *Broker) RequireEmpty(queues ...string) {
 	}
 }
 
-// contents lists what these queues hold, or all if there are no names. It is empty if they are.
+// contents lists the messages in the named queues, or in all queues if none is named. It returns "" if there are no messages.
 func (b *Broker) contents(queues []string) (text string) {
 	b.t.Helper()
 	for _, s := range b.Stats().Queues {
@@ -159,7 +159,7 @@ func (b *Broker) contents(queues []string) (text string) {
 	return text
 }
 
-// seen lists what was published to any queue, since a message that is missed in one is often in another.
+// seen lists what was published to any queue, since a message that is missing from one queue has often gone to another.
 func (b *Broker) seen() (text string) {
 	for _, queue := range slices.Sorted(maps.Keys(b.history)) {
 		if all := b.history[queue].all; len(all) > 0 {
@@ -172,7 +172,7 @@ func (b *Broker) seen() (text string) {
 	return text
 }
 
-// lines shows the first of all, each in a line of its own.
+// lines formats the first 20 elements of all, one on each line.
 func lines[T any](all []T, show func(T) string) string {
 	const most = 20
 	if len(all) == 0 {

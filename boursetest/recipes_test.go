@@ -1,7 +1,7 @@
 package boursetest_test
 
-// Goal: each recipe of README.md and docs/jobs.md does what its text says. Method: its lines stand in a test here as they are printed,
-// and TestEachRecipeHasATest fails for one that does not.
+// Goal: each recipe of README.md and docs/jobs.md does what its text says. Method: a test here contains the recipe's lines verbatim, and
+// TestEachRecipeHasATest fails for a recipe without one.
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func recipe(t *testing.T, lines func() error) {
 	require.NoError(t, lines())
 }
 
-// logs makes slog.Default write to the result, for the time of a test.
+// logs redirects slog.Default to the returned builder until the test ends.
 func logs(t *testing.T) *strings.Builder {
 	text, before := new(strings.Builder), slog.Default()
 	slog.SetDefault(slog.New(slog.NewTextHandler(text, nil)))
@@ -262,7 +262,7 @@ func TestRecipeShards(t *testing.T) {
 	require.True(t, slices.ContainsFunc(s.Shards, func(shard bourse.QueueStats) bool { return shard.Acked == 2 }))
 }
 
-// lostConfirm stores the first job, and says that it cannot tell.
+// lostConfirm stores the first job, but reports that the outcome is unknown.
 type lostConfirm struct {
 	*boursetest.Broker
 	calls int

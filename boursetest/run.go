@@ -39,7 +39,7 @@ func (r Run) String() string {
 // handler is the handler of one queue.
 type handler struct {
 	queue string
-	h     bourse.Handler // within its middleware
+	h     bourse.Handler // wrapped in its middleware
 	opts  bourse.WorkOptions
 }
 
@@ -104,7 +104,7 @@ func (b *Broker) RunFor(d time.Duration) []Run {
 // moveTo moves the clock forward to at, and at least by a nanosecond.
 func (b *Broker) moveTo(at time.Time) { b.Clock.Advance(max(at.Sub(b.Clock.Now()), 1)) }
 
-// runReady runs jobs until none is ready, and appends them to runs. With known a job of an unknown kind fails the test.
+// runReady runs jobs until none is ready, and appends them to runs. If known is set, a job of an unknown kind fails the test.
 func (b *Broker) runReady(runs []Run, known bool) []Run {
 	b.t.Helper()
 	if len(b.handlers) == 0 {
@@ -134,7 +134,7 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 	return runs
 }
 
-// errNoReturn is the Run.Err of a handler that has no result. The broker logs a panic with its stack.
+// errNoReturn is the Run.Err of a handler that did not return. The broker logs a panic with its stack.
 var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
 
 // runOne runs the next job of a queue, if there is one.
@@ -174,7 +174,7 @@ func clone(m bourse.Message) bourse.Message {
 	return m
 }
 
-// nextJob returns when a queue with a handler may have the next job ready, by the messages that there are now.
+// nextJob returns the earliest time at which one of the current messages may become ready in a queue that has a handler.
 func (b *Broker) nextJob() (next time.Time, ok bool) {
 	b.t.Helper()
 	due := func(at time.Time) {
@@ -195,7 +195,7 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 			}
 		}
 		first := bourse.BrowseOptions{States: []bourse.State{bourse.StateDelayed}, Limit: 1}
-		if s.Transient > 0 || len(s.Shards) > 0 { // each part has an order of its own
+		if s.Transient > 0 || len(s.Shards) > 0 { // transient messages and shards are each sorted separately
 			first.Limit = 0
 		}
 		for _, m := range b.browse(h.queue, first) {
@@ -210,7 +210,7 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 	return next, ok
 }
 
-// nextFire returns when the next schedule fires, or limit if that is earlier.
+// nextFire returns the time of the next run of any schedule, or limit if that is earlier.
 func (b *Broker) nextFire(limit time.Time) time.Time {
 	for _, s := range b.Stats().Schedules {
 		if s.Next.After(b.Clock.Now()) && s.Next.Before(limit) {
