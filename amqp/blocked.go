@@ -71,12 +71,3 @@ func (c *connection) block(why error) (unblock func()) {
 	set(true, &frame.Method{ID: frame.ConnectionBlocked, Text: reason})
 	return func() { set(false, &frame.Method{ID: frame.ConnectionUnblocked}) }
 }
-
-// probe sends a heartbeat to a blocked client. A blocked reader cannot notice that the client has gone, but a write fails.
-func (c *connection) probe() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.blocked && !c.closing {
-		c.out.appendRawLocked(heartbeatFrame)
-	}
-}

@@ -107,17 +107,6 @@ func (c *connection) call() (context.Context, context.CancelFunc) {
 	return c.timers.within(c.ctx, callTimeout)
 }
 
-// timedReader reads the socket with the heartbeat timeout. The deadline restarts with each read, so that time in which the server was not
-// reading does not count against the client.
-type timedReader struct{ c *connection }
-
-func (r timedReader) Read(b []byte) (int, error) {
-	if c := r.c; c.heartbeat > 0 {
-		_ = c.socket.SetReadDeadline(c.timers.now().Add(missedHeartbeats * c.heartbeat)) // if the socket is closed, Read says so
-	}
-	return r.c.socket.Read(b)
-}
-
 // serve is the reader goroutine. It runs the handshake, executes frames until the connection ends, and cleans up.
 func (c *connection) serve() {
 	c.goroutines.Go(c.write) // ends with abort; awaited below

@@ -1,14 +1,10 @@
 package amqp
 
 import (
-	"cmp"
 	"crypto/rand"
-	"math"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/outbound"
 )
 
 const (
@@ -121,15 +117,6 @@ func (k *consumer) locate(m *frame.Method) error {
 	return args.finish(c.server)
 }
 
-// wantedWindow returns the prefetch that k's subscriptions need. It runs on the reader, which alone changes channel.shared, so it takes no
-// lock.
-func (k *consumer) wantedWindow() int {
-	if k.noAck {
-		return noAckWindow
-	}
-	return min(cmp.Or(k.prefetch, bourse.MaxPrefetch), cmp.Or(k.channel.shared, bourse.MaxPrefetch))
-}
-
 func (ch *channel) removeConsumerLocked(k *consumer) {
 	delete(ch.consumers, k.tag)
 	ch.conn.consumers--
@@ -158,119 +145,4 @@ func (ch *channel) onCancel(m *frame.Method) error {
 	}
 	ch.answer(m, &frame.Method{ID: frame.BasicCancelOk, ConsumerTag: m.ConsumerTag})
 	return nil
-}
-
-func (ch *channel) onQos(m *frame.Method) error {
-	c := ch.conn
-	if m.PrefetchSize != 0 {
-		return refuse(notImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
-	}
-	// Celery wants its prefetch to apply to the whole channel, but sets the global flag only if the server calls itself RabbitMQ.
-	if !m.Global && (c.client.product != "py-amqp" || c.server.opts.Product == "RabbitMQ") {
-		ch.prefetch = int(m.PrefetchCount)
-		ch.send(&frame.Method{ID: frame.BasicQosOk})
-		return nil
-	}
-	c.mu.Lock()
-	ch.shared = int(m.PrefetchCount)
-	ch.sendLocked(&frame.Method{ID: frame.BasicQosOk})
-	ch.waiting = wakeAll(ch.waiting)
-	var consumers []*consumer
-	for _, k := range ch.consumers {
-		consumers = append(consumers, k)
-	}
-	c.mu.Unlock()
-	for _, k := range consumers {
-		if err := k.resize(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// resize updates the prefetch of k's subscriptions after the channel's prefetch has changed.
-func (k *consumer) resize() error {
-	want := k.wantedWindow()
-	if want == k.window {
-		return nil
-	}
-	k.window = want
-	ctx, cancel := k.channel.conn.call()
-	defer cancel()
-	for _, s := range k.sources {
-		// If the subscription has ended, its pump reports that.
-		if err := s.subscription.SetPrefetch(ctx, want); err != nil && !isAny(err, bourse.ErrQueueGone, bourse.ErrClosed) {
-			return err
-		}
-	}
-	return nil
-}
-
-func (ch *channel) onGet(m *frame.Method) error {
-	c := ch.conn
-	q, r, err := ch.useQueue(m.Queue, mayRead)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := c.call()
-	defer cancel()
-	var account outbound.Account
-	defer account.Release()
-	d, err := c.broker.Get(outbound.WithAccount(ctx, &account), q.Name)
-	if isAny(err, bourse.ErrEmpty, bourse.ErrHeldBack) {
-		ch.send(&frame.Method{ID: frame.BasicGetEmpty})
-		return nil
-	} else if err != nil {
-		return r.explain(err)
-	}
-	out, err := ch.prepare(d, &account)
-	if err != nil {
-		return err
-	}
-	account.Release()
-	stats, _ := c.broker.QueueStats(q.Name)
-	c.mu.Lock()
-	ch.checkRedeliveryLocked(d)
-	open := ch.openLocked()
-	if open {
-		ch.deliverLocked(&frame.Method{ID: frame.BasicGetOk, Messages: count32(stats.Ready)}, &out, nil, m.NoAck)
-	}
-	c.mu.Unlock()
-	if !open {
-		out.requeue()
-	}
-	return nil
-}
-
-func count32(n int) uint32 { return uint32(min(int64(n), math.MaxUint32)) }
-
-// deliverLocked completes and sends m, which is basic.deliver or basic.get-ok, and records the delivery.
-func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, noAck bool) {
-	c, d := ch.conn, out.delivery
-	ch.ledger.lastTag++
-	m.Redelivered = d.Redelivered()
-	m.DeliveryTag = ch.ledger.lastTag
-	m.Exchange = d.Exchange
-	m.RoutingKey = d.RoutingKey
-	offset := c.out.queued
-	if out.body == nil {
-		c.out.appendContentLocked(ch.id, m, out.properties, d.Body, c.frameMax)
-	} else {
-		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
-	}
-	// Free the message's memory, since the client may leave the delivery unacked for days.
-	d.Message = bourse.Message{Transient: d.Transient}
-	d.Deaths = nil
-	if noAck {
-		c.out.batch.noAck = append(c.out.batch.noAck, d)
-		return
-	}
-	ch.ledger.entries = append(ch.ledger.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
-	ch.watchDeadlineLocked(backend.UnackedOf(d).Deadline)
-	c.unacked++
-	if from != nil {
-		from.unacked++
-		from.consumer.unacked++
-		ch.consumed++
-	}
 }

@@ -7,9 +7,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"strings"
-
-	"github.com/boursemq/bourse"
 )
 
 // Credentials are what a client presents to Options.Login.
@@ -51,57 +48,4 @@ func Users(passwords map[string]string) func(context.Context, Credentials) (Acce
 		}
 		return Access{Configure: all, Write: all, Read: all}, nil
 	}
-}
-
-// permission names one of the predicates of Access. Its value appears in error texts.
-type permission string
-
-const (
-	mayConfigure permission = "configure"
-	mayWrite     permission = "write"
-	mayRead      permission = "read"
-)
-
-func (a *Access) allows(p permission, name string) bool {
-	var allow func(string) bool
-	switch p {
-	case mayConfigure:
-		allow = a.Configure
-	case mayWrite:
-		allow = a.Write
-	case mayRead:
-		allow = a.Read
-	}
-	return allow != nil && allow(name)
-}
-
-var shardPrefix = strings.TrimSuffix(bourse.ShardName("", 0), ".0")
-
-// declaredName returns the name that permissions apply to. For a shard that is the name of its queue; otherwise a client could use the
-// shard's name to bypass them.
-func (r resource) declaredName() string {
-	rest, isShard := strings.CutPrefix(r.name, shardPrefix)
-	if dot := strings.LastIndexByte(rest, '.'); isShard && dot >= 0 && r.kind == "queue" {
-		return rest[:dot]
-	}
-	return r.name
-}
-
-// permit returns nil if the connection has the permission for r.
-func (c *connection) permit(p permission, r resource) error {
-	if r.kind == "exchange" && r.name == "" {
-		r.name = "amq.default"
-	}
-	if c.access.allows(p, r.declaredName()) {
-		return nil
-	}
-	return refuse(accessRefused, "%s access to %v refused for user '%s'", p, r, c.user)
-}
-
-// permitLook is like permit, for a passive declare. Any of the three permissions is enough.
-func (c *connection) permitLook(r resource) error {
-	if c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
-		return nil
-	}
-	return c.permit(mayConfigure, r)
 }

@@ -256,19 +256,3 @@ func (c *connection) writeBatch(b *batch) bool {
 	}
 	return ok
 }
-
-const heartbeatFrame = "\x08\x00\x00\x00\x00\x00\x00\xce"
-
-// beat sends a heartbeat if nothing else was sent since its last call. It schedules itself again after half the heartbeat interval.
-func (c *connection) beat() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.heartbeat == 0 || c.ctx.Err() != nil {
-		return
-	}
-	if c.out.queued == c.out.lastBeat {
-		c.out.appendRawLocked(heartbeatFrame)
-	}
-	c.stopBeat = c.timers.after(c.heartbeat/2, c.beat)
-	c.out.lastBeat = c.out.queued
-}

@@ -3,6 +3,7 @@ package amqp
 import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -32,4 +33,35 @@ func (ch *channel) prepare(d *bourse.Delivery, account *outbound.Account) (outgo
 func (o *outgoing) requeue() {
 	o.body.Release()
 	_ = o.delivery.Release(0) // an error means that the broker has already requeued it
+}
+
+// deliverLocked completes and sends m, which is basic.deliver or basic.get-ok, and records the delivery.
+func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, noAck bool) {
+	c, d := ch.conn, out.delivery
+	ch.ledger.lastTag++
+	m.Redelivered = d.Redelivered()
+	m.DeliveryTag = ch.ledger.lastTag
+	m.Exchange = d.Exchange
+	m.RoutingKey = d.RoutingKey
+	offset := c.out.queued
+	if out.body == nil {
+		c.out.appendContentLocked(ch.id, m, out.properties, d.Body, c.frameMax)
+	} else {
+		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
+	}
+	// Free the message's memory, since the client may leave the delivery unacked for days.
+	d.Message = bourse.Message{Transient: d.Transient}
+	d.Deaths = nil
+	if noAck {
+		c.out.batch.noAck = append(c.out.batch.noAck, d)
+		return
+	}
+	ch.ledger.entries = append(ch.ledger.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
+	ch.watchDeadlineLocked(backend.UnackedOf(d).Deadline)
+	c.unacked++
+	if from != nil {
+		from.unacked++
+		from.consumer.unacked++
+		ch.consumed++
+	}
 }

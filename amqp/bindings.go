@@ -1,0 +1,138 @@
+package amqp
+
+import (
+	"cmp"
+	"errors"
+	"strconv"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/frame"
+)
+
+// onExchangeBind handles exchange.bind and exchange.unbind.
+func (ch *channel) onExchangeBind(m *frame.Method) error {
+	c := ch.conn
+	target, unbind := c.vhost.exchange(m.Destination), m.ID == frame.ExchangeUnbind
+	if m.Exchange == "" || m.Destination == "" {
+		return errDefaultExchange
+	}
+	if err := cmp.Or(c.permit(mayWrite, target), c.permit(mayRead, c.vhost.exchange(m.Exchange))); err != nil {
+		return err
+	}
+	binding, reply := bourse.Binding{Exchange: m.Exchange, Destination: m.Destination, Key: m.RoutingKey}, frame.ExchangeBindOk
+	var err error
+	if unbind {
+		err = c.unbind(binding, m.Table)
+		reply = frame.ExchangeUnbindOk
+	} else if _, unborn, missing := c.vhost.lookUpExchange(target.name); missing != nil {
+		err = target.explain(missing)
+	} else {
+		err = c.bind(binding, m.Table, target, unborn)
+	}
+	if err == nil {
+		ch.answer(m, &frame.Method{ID: reply})
+	}
+	return err
+}
+
+// onQueueBind handles queue.bind and queue.unbind.
+func (ch *channel) onQueueBind(m *frame.Method) error {
+	c := ch.conn
+	if m.Exchange == "" {
+		return errDefaultExchange
+	}
+	if err := c.permit(mayRead, c.vhost.exchange(m.Exchange)); err != nil {
+		return err
+	}
+	q, target, err := ch.useQueue(m.Queue, mayWrite)
+	binding := bourse.Binding{Exchange: m.Exchange, Queue: q.Name, Key: m.RoutingKey}
+	if m.Queue == "" && m.RoutingKey == "" {
+		binding.Key = q.Name
+	}
+	if m.ID == frame.QueueBind {
+		if err == nil {
+			err = c.bind(binding, m.Table, target, nil)
+		}
+		if err == nil {
+			ch.answer(m, &frame.Method{ID: frame.QueueBindOk})
+		}
+		return err
+	}
+	if err == nil {
+		err = c.unbind(binding, m.Table)
+	} else if target.name != "" && exceptionOf(err).code == notFound {
+		err = nil
+	}
+	if err == nil {
+		ch.send(&frame.Method{ID: frame.QueueUnbindOk})
+	}
+	return err
+}
+
+// bind declares b. If b is the first binding of a built-in exchange, it declares that exchange too.
+func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, with []bourse.Declaration) error {
+	from := c.vhost.exchange(b.Exchange)
+	x, unborn, err := c.vhost.lookUpExchange(b.Exchange)
+	if err == nil {
+		err = c.completeBinding(&b, x.Kind, args)
+	}
+	if err != nil {
+		return from.explain(err)
+	}
+	ctx, cancel := c.call()
+	defer cancel()
+	err = c.broker.Declare(ctx, append(append(with, unborn...), b)...)
+	if errors.Is(err, bourse.ErrNoExchange) {
+		return from.missing()
+	}
+	return target.explain(err)
+}
+
+// unbind deletes b. A binding that does not exist is no error.
+func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
+	x, err := c.vhost.findExchange(b.Exchange)
+	if err == nil {
+		err = c.completeBinding(&b, x.Kind, args)
+	}
+	if err == nil {
+		ctx, cancel := c.call()
+		defer cancel()
+		err = c.broker.Delete(ctx, b)
+	}
+	if isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange) {
+		return nil
+	}
+	return err
+}
+
+// completeBinding sets the fields of b that depend on the kind of its exchange.
+func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind, args frame.Table) error {
+	r := c.vhost.exchange(b.Exchange)
+	if kind == bourse.ConsistentHash {
+		weight, err := strconv.Atoi(b.Key)
+		if err != nil || weight < 1 || weight > bourse.MaxWeight {
+			return refuse(preconditionFailed, "the binding key '%s' of %v is not a weight from 1 to %d", b.Key, r, bourse.MaxWeight)
+		}
+		b.Key = ""
+		b.Weight = weight
+	}
+	if kind != bourse.HeadersMatch {
+		idle := arguments{table: args, of: r}
+		err := idle.finish(c.server)
+		b.Note = idle.note.String()
+		return err
+	}
+	for name, v := range args.All() {
+		value, ok := headerValue(v)
+		switch {
+		case !ok && v.Type != 'V':
+			return refuse(preconditionFailed, "invalid arg '%s' for a binding of %v: this type cannot be matched", name, r)
+		case len(b.Headers) == bourse.MaxHeaders:
+			return refuse(preconditionFailed, "a binding of %v has more than %d arguments", r, bourse.MaxHeaders)
+		case b.Headers == nil:
+			b.Headers = map[string]any{}
+		}
+		b.Headers[string(name)] = value
+	}
+	return nil
+}

@@ -1,0 +1,47 @@
+package amqp
+
+import (
+	"math"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/outbound"
+)
+
+func (ch *channel) onGet(m *frame.Method) error {
+	c := ch.conn
+	q, r, err := ch.useQueue(m.Queue, mayRead)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.call()
+	defer cancel()
+	var account outbound.Account
+	defer account.Release()
+	d, err := c.broker.Get(outbound.WithAccount(ctx, &account), q.Name)
+	if isAny(err, bourse.ErrEmpty, bourse.ErrHeldBack) {
+		ch.send(&frame.Method{ID: frame.BasicGetEmpty})
+		return nil
+	} else if err != nil {
+		return r.explain(err)
+	}
+	out, err := ch.prepare(d, &account)
+	if err != nil {
+		return err
+	}
+	account.Release()
+	stats, _ := c.broker.QueueStats(q.Name)
+	c.mu.Lock()
+	ch.checkRedeliveryLocked(d)
+	open := ch.openLocked()
+	if open {
+		ch.deliverLocked(&frame.Method{ID: frame.BasicGetOk, Messages: count32(stats.Ready)}, &out, nil, m.NoAck)
+	}
+	c.mu.Unlock()
+	if !open {
+		out.requeue()
+	}
+	return nil
+}
+
+func count32(n int) uint32 { return uint32(min(int64(n), math.MaxUint32)) }

@@ -1,0 +1,37 @@
+package amqp
+
+const heartbeatFrame = "\x08\x00\x00\x00\x00\x00\x00\xce"
+
+// beat sends a heartbeat if nothing else was sent since its last call. It schedules itself again after half the heartbeat interval.
+func (c *connection) beat() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.heartbeat == 0 || c.ctx.Err() != nil {
+		return
+	}
+	if c.out.queued == c.out.lastBeat {
+		c.out.appendRawLocked(heartbeatFrame)
+	}
+	c.stopBeat = c.timers.after(c.heartbeat/2, c.beat)
+	c.out.lastBeat = c.out.queued
+}
+
+// timedReader reads the socket with the heartbeat timeout. The deadline restarts with each read, so that time in which the server was not
+// reading does not count against the client.
+type timedReader struct{ c *connection }
+
+func (r timedReader) Read(b []byte) (int, error) {
+	if c := r.c; c.heartbeat > 0 {
+		_ = c.socket.SetReadDeadline(c.timers.now().Add(missedHeartbeats * c.heartbeat)) // if the socket is closed, Read says so
+	}
+	return r.c.socket.Read(b)
+}
+
+// probe sends a heartbeat to a blocked client. A blocked reader cannot notice that the client has gone, but a write fails.
+func (c *connection) probe() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.blocked && !c.closing {
+		c.out.appendRawLocked(heartbeatFrame)
+	}
+}
