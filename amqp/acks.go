@@ -7,40 +7,40 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
 
-// verdict says how a delivery is settled: by an ack, a requeue or a reject.
-type verdict uint8
+// settlement says how a delivery is settled: by an ack, a requeue or a reject.
+type settlement uint8
 
 const (
-	ack        verdict = iota
-	ackDurably         // ack, and wait until the ack is fsynced
-	retry              // requeue, and count a failure
-	release            // requeue, without counting a failure
+	ack        settlement = iota
+	ackDurably            // ack, and wait until the ack is fsynced
+	retry                 // requeue, and count a failure
+	release               // requeue, without counting a failure
 	reject
 )
 
-// refusal returns the settlement that basic.nack or basic.reject asks for with its requeue flag.
-func refusal(requeue bool) verdict {
+// nackSettlement returns the settlement that basic.nack or basic.reject asks for with its requeue flag.
+func nackSettlement(requeue bool) settlement {
 	if requeue {
 		return retry
 	}
 	return reject
 }
 
-func (ch *channel) onSettle(tag uint64, multiple bool, v verdict) error {
+func (ch *channel) onSettle(tag uint64, multiple bool, v settlement) error {
 	c := ch.conn
 	c.mu.Lock()
-	if u := ch.ledger.find(tag); (u == nil || u.held) && (tag != 0 || !multiple) {
+	if u := ch.unacked.find(tag); (u == nil || u.held) && (tag != 0 || !multiple) {
 		c.mu.Unlock()
 		return refuse(preconditionFailed, "unknown delivery tag %d", tag)
 	}
 	tags := []uint64{tag}
 	if multiple {
-		tags = ch.ledger.upTo(nil, tag)
+		tags = ch.unacked.upTo(nil, tag)
 	}
 	if ch.tx != nil {
 		for _, tag := range tags {
-			ch.ledger.find(tag).held = true
-			ch.tx.settlements = append(ch.tx.settlements, settlement{tag, v})
+			ch.unacked.find(tag).held = true
+			ch.tx.settlements = append(ch.tx.settlements, txSettlement{tag, v})
 		}
 		tags = nil
 	}
@@ -54,7 +54,7 @@ func (ch *channel) onRecover(m *frame.Method) error {
 		return refuse(notImplemented, "requeue=false")
 	}
 	ch.conn.mu.Lock()
-	all := ch.takeLocked(ch.ledger.upTo(nil, 0))
+	all := ch.takeLocked(ch.unacked.upTo(nil, 0))
 	if m.ID == frame.BasicRecover {
 		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // must reach the client before the redeliveries
 	}
@@ -66,7 +66,7 @@ func (ch *channel) onRecover(m *frame.Method) error {
 func (ch *channel) takeLocked(tags []uint64) []unacked {
 	all := make([]unacked, len(tags))
 	for i, tag := range tags {
-		all[i] = ch.ledger.take(tag)
+		all[i] = ch.unacked.take(tag)
 		if s := all[i].source; s != nil {
 			s.unacked--
 			s.consumer.unacked--
@@ -81,7 +81,7 @@ func (ch *channel) takeLocked(tags []uint64) []unacked {
 	return all
 }
 
-func (ch *channel) applyAll(all []unacked, v verdict) (first error) {
+func (ch *channel) applyAll(all []unacked, v settlement) (first error) {
 	for _, u := range all {
 		if err := ch.apply(u, v); first == nil {
 			first = err
@@ -93,7 +93,7 @@ func (ch *channel) applyAll(all []unacked, v verdict) (first error) {
 
 // apply settles a delivery in the broker. It is no error if the broker has already ended the delivery, by its ack deadline or with its
 // queue: the message is then redelivered or gone, and the client could not have known.
-func (ch *channel) apply(u unacked, v verdict) (err error) {
+func (ch *channel) apply(u unacked, v settlement) (err error) {
 	d := u.delivery
 	if v != ack && v != ackDurably {
 		if len(ch.unsettled) == 0 || len(ch.unsettled) >= 1024 { // bounded, since a channel that only consumes never empties it
@@ -121,8 +121,8 @@ func (ch *channel) apply(u unacked, v verdict) (err error) {
 	return err
 }
 
-// buryTimeout limits the wait for dead letters to leave their queue. They can be stuck, for example when the target queue is full.
-const buryTimeout = 2 * time.Second
+// deadLetterTimeout limits the wait for dead letters to leave their queue. They can be stuck, for example when the target queue is full.
+const deadLetterTimeout = 2 * time.Second
 
 // awaitSettlements waits until the messages that the channel has requeued are back in their queues, and those that it has rejected are
 // dead-lettered. It ignores errors: there is nothing to wait for then, and the next call of the broker reports the cause.
@@ -131,7 +131,7 @@ func (ch *channel) awaitSettlements() {
 		return
 	}
 	c := ch.conn
-	ctx, cancel := c.timers.within(c.ctx, buryTimeout)
+	ctx, cancel := c.timers.within(c.ctx, deadLetterTimeout)
 	defer cancel()
 	for queue := range ch.unsettled {
 		if before, err := c.broker.CurrentStats(ctx, queue); err == nil && before.Dying > 0 {

@@ -46,18 +46,18 @@ func (a *arguments) flag(name string) bool {
 	return v.True()
 }
 
-func (a *arguments) number(name string, least, most int64) (int64, bool) {
+func (a *arguments) number(name string, lowest, highest int64) (int64, bool) {
 	v, ok := a.get(name)
 	n, isInt := v.Int()
-	if ok && (!isInt || n < least || n > most) {
-		a.refuse(name, "not an integer from %d to %d", least, most)
+	if ok && (!isInt || n < lowest || n > highest) {
+		a.refuse(name, "not an integer from %d to %d", lowest, highest)
 		return 0, false
 	}
 	return n, ok
 }
 
-func (a *arguments) millis(name string, least int64, most time.Duration) (time.Duration, bool) {
-	n, ok := a.number(name, least, most.Milliseconds())
+func (a *arguments) millis(name string, lowest int64, highest time.Duration) (time.Duration, bool) {
+	n, ok := a.number(name, lowest, highest.Milliseconds())
 	return time.Duration(n) * time.Millisecond, ok
 }
 

@@ -24,10 +24,10 @@ func (ch *channel) onExchangeBind(m *frame.Method) error {
 	if unbind {
 		err = c.unbind(binding, m.Table)
 		reply = frame.ExchangeUnbindOk
-	} else if _, unborn, missing := c.vhost.lookUpExchange(target.name); missing != nil {
+	} else if _, undeclared, missing := c.vhost.lookUpExchange(target.name); missing != nil {
 		err = target.explain(missing)
 	} else {
-		err = c.bind(binding, m.Table, target, unborn)
+		err = c.bind(binding, m.Table, target, undeclared)
 	}
 	if err == nil {
 		ch.answer(m, &frame.Method{ID: reply})
@@ -72,7 +72,7 @@ func (ch *channel) onQueueBind(m *frame.Method) error {
 // bind declares b. If b is the first binding of a built-in exchange, it declares that exchange too.
 func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, with []bourse.Declaration) error {
 	from := c.vhost.exchange(b.Exchange)
-	x, unborn, err := c.vhost.lookUpExchange(b.Exchange)
+	x, undeclared, err := c.vhost.lookUpExchange(b.Exchange)
 	if err == nil {
 		err = c.completeBinding(&b, x.Kind, args)
 	}
@@ -81,7 +81,7 @@ func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, w
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	err = c.broker.Declare(ctx, append(append(with, unborn...), b)...)
+	err = c.broker.Declare(ctx, append(append(with, undeclared...), b)...)
 	if errors.Is(err, bourse.ErrNoExchange) {
 		return from.missing()
 	}

@@ -34,7 +34,7 @@ type channel struct {
 	consumers map[string]*consumer
 	sources   map[*source]bool // all open sources, including those of cancelled consumers
 	replies   *consumer        // the consumer of direct replies
-	ledger    ledger
+	unacked   unackedList
 	timeout   consumerTimeout
 	shared    int       // the prefetch of all consumers together; 0: no limit
 	consumed  int       // unacked deliveries of consumers
@@ -94,7 +94,7 @@ func (ch *channel) onFrame(head frame.Head, payload []byte) (err error) {
 		return e
 	}
 	// The client may react as soon as it receives channel.close, so its deliveries are requeued first.
-	first := ch.silence()
+	first := ch.markClosing()
 	ch.tearDown(false)
 	if first {
 		ch.conn.send(ch.id, e.method(frame.ChannelClose, m.ID))
@@ -109,9 +109,9 @@ func (ch *channel) onMethod(m *frame.Method) error {
 	case frame.BasicAck:
 		return ch.onSettle(m.DeliveryTag, m.Multiple, ack)
 	case frame.BasicNack:
-		return ch.onSettle(m.DeliveryTag, m.Multiple, refusal(m.Requeue))
+		return ch.onSettle(m.DeliveryTag, m.Multiple, nackSettlement(m.Requeue))
 	case frame.BasicReject:
-		return ch.onSettle(m.DeliveryTag, false, refusal(m.Requeue))
+		return ch.onSettle(m.DeliveryTag, false, nackSettlement(m.Requeue))
 	}
 	handle := handlers[m.ID]
 	if handle == nil {
@@ -193,14 +193,14 @@ func (ch *channel) remove() {
 	delete(ch.conn.channels, ch.id)
 }
 
-// silence stops all output of the channel, and reports whether the channel was still open.
-func (ch *channel) silence() (wasOpen bool) {
+// markClosing stops all output of the channel, and reports whether the channel was still open.
+func (ch *channel) markClosing() (wasOpen bool) {
 	ch.conn.mu.Lock()
 	defer ch.conn.mu.Unlock()
-	return ch.silenceLocked()
+	return ch.markClosingLocked()
 }
 
-func (ch *channel) silenceLocked() (wasOpen bool) {
+func (ch *channel) markClosingLocked() (wasOpen bool) {
 	wasOpen = !ch.closing
 	ch.closing = true
 	ch.timeout.stopLocked()
@@ -215,7 +215,7 @@ func (ch *channel) fail(err error, failed frame.ID) {
 	e := exceptionOf(err)
 	if e.code == internalError && !errors.Is(err, bourse.ErrStorage) { // a client of package remote has lost its session
 		e.code = connectionForced
-		e.words = unavailableWords
+		e.reason = unavailableReason
 	}
 	if e.endsConnection() {
 		ch.conn.close(e, failed)
@@ -230,7 +230,7 @@ func (ch *channel) fail(err error, failed frame.ID) {
 // only at the channel's next frame, which a client that hangs never sends. report, if not nil, runs afterwards without the lock.
 func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	ch.sendLocked(e.method(frame.ChannelClose, failed))
-	if !ch.silenceLocked() {
+	if !ch.markClosingLocked() {
 		return
 	}
 	var sources []*source
@@ -255,8 +255,8 @@ func (ch *channel) abandon(sources []*source) {
 	}
 	c := ch.conn
 	c.mu.Lock()
-	all := slices.Clone(ch.ledger.entries)
-	ch.takeLocked(ch.ledger.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
+	all := slices.Clone(ch.unacked.entries)
+	ch.takeLocked(ch.unacked.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
 	c.mu.Unlock()
 	now := ch.timeout.clock.Now()
 	for _, u := range all {
@@ -285,7 +285,7 @@ func (ch *channel) tearDown(lost bool) {
 	c.mu.Lock()
 	ch.tornDown = true
 	ch.toConfirm.Signal()
-	ch.silenceLocked()
+	ch.markClosingLocked()
 	c.mu.Unlock()
 	ch.pumps.Wait()
 	ch.dropIncoming()
@@ -299,7 +299,7 @@ func (ch *channel) tearDown(lost bool) {
 	for s := range ch.sources {
 		sources = append(sources, s)
 	}
-	all, started := ch.takeLocked(ch.ledger.upTo(nil, 0)), c.out.started
+	all, started := ch.takeLocked(ch.unacked.upTo(nil, 0)), c.out.started
 	c.mu.Unlock()
 
 	for _, u := range all {

@@ -31,9 +31,10 @@ const (
 	refused            // basic.nack
 )
 
-// judge converts the error of a publish to its outcome, and to an exception if one is due. Outside confirm mode, a message that may be lost
-// causes an exception, since nothing else would tell the client. A full queue causes none: it is configured to drop the message.
-func (ch *channel) judge(exchange string, err error, confirming bool) (outcome, error) {
+// classifyPublish converts the error of a publish to its outcome, and to an exception if one is due. Outside confirm mode, a message that
+// may be lost causes an exception, since nothing else would tell the client. A full queue causes none: it is configured to drop the
+// message.
+func (ch *channel) classifyPublish(exchange string, err error, confirming bool) (outcome, error) {
 	if err == nil {
 		return accepted, nil
 	}
@@ -115,7 +116,7 @@ func (ch *channel) confirm() {
 func (ch *channel) report(publishes []publish) int {
 	c, first := ch.conn, &publishes[0]
 	n, bytes := 1, first.bytes
-	how, err := ch.judge(first.exchange, first.confirm.Err(), first.tag != 0)
+	how, err := ch.classifyPublish(first.exchange, first.confirm.Err(), first.tag != 0)
 	if err != nil {
 		ch.fail(err, frame.BasicPublish)
 	}

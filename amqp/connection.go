@@ -22,10 +22,10 @@ import (
 
 // These errors end the reader without an AMQP exception.
 var (
-	errGoodbye    = errors.New("the client has sent connection.close")
-	errHangUp     = errors.New("nothing more is to be said")
-	errLost       = errors.New("the socket has failed or timed out")
-	errUnreadable = errors.New("the input cannot be split into frames")
+	errClientClosed = errors.New("the client has sent connection.close")
+	errDisconnect   = errors.New("nothing more is to be said")
+	errLost         = errors.New("the socket has failed or timed out")
+	errUnreadable   = errors.New("the input cannot be split into frames")
 )
 
 const readBufferBytes = 16 << 10
@@ -70,20 +70,20 @@ type connection struct {
 	goroutines sync.WaitGroup // the writer, and the confirmers of the channels
 	brokerFull atomic.Bool    // the reader waits for the broker's memory or disk
 
-	mu           sync.Mutex // guards the fields below, and the shared fields of channels, consumers and sources
-	changed      sync.Cond  // broadcast when confirms are done, output is written, deliveries are settled, or ctx ends
-	out          output
-	channels     map[uint16]*channel // changed by the reader only
-	consumers    int
-	unacked      int
-	pending      int // unconfirmed publishes
-	pendingBytes int
-	blocked      bool // the reader waits for room in the broker
-	busy         bool // the reader is executing a frame
-	deaf         bool // the reader discards everything except connection.close and close-ok
-	closing      bool // connection.close has been sent, and nothing may follow it
-	stopTimer    func() bool
-	stopBeat     func() bool
+	mu            sync.Mutex // guards the fields below, and the shared fields of channels, consumers and sources
+	changed       sync.Cond  // broadcast when confirms are done, output is written, deliveries are settled, or ctx ends
+	out           output
+	channels      map[uint16]*channel // changed by the reader only
+	consumers     int
+	unacked       int
+	pending       int // unconfirmed publishes
+	pendingBytes  int
+	blocked       bool // the reader waits for room in the broker
+	busy          bool // the reader is executing a frame
+	discarding    bool // the reader discards everything except connection.close and close-ok
+	closing       bool // connection.close has been sent, and nothing may follow it
+	stopTimer     func() bool
+	stopHeartbeat func() bool
 }
 
 func newConnection(s *Server, socket net.Conn) *connection {
@@ -110,19 +110,19 @@ func (c *connection) call() (context.Context, context.CancelFunc) {
 // serve is the reader goroutine. It runs the handshake, executes frames until the connection ends, and cleans up.
 func (c *connection) serve() {
 	c.goroutines.Go(c.write) // ends with abort; awaited below
-	err := guarded(c.handshake)
+	err := recoverPanic(c.handshake)
 	if err == nil {
 		c.slot.End()
-		err = guarded(c.readFrames)
+		err = recoverPanic(c.readFrames)
 	} else {
 		defer c.slot.End() // a refused client keeps its slot until it has disconnected
 	}
-	for !isAny(err, errGoodbye, errHangUp, errLost, errUnreadable) {
+	for !isAny(err, errClientClosed, errDisconnect, errLost, errUnreadable) {
 		e := exceptionOf(err)
 		c.close(e, c.method.ID)
 		err = errUnreadable
 		if e.code != frameError {
-			err = guarded(c.readFrames) // until close-ok
+			err = recoverPanic(c.readFrames) // until close-ok
 		}
 	}
 	c.mu.Lock()
@@ -134,13 +134,13 @@ func (c *connection) serve() {
 	c.tearDown(lost)
 	c.server.remove(c)
 	c.mu.Lock()
-	if errors.Is(err, errGoodbye) {
+	if errors.Is(err, errClientClosed) {
 		c.out.appendMethodLocked(0, &frame.Method{ID: frame.ConnectionCloseOk})
 	}
 	c.beginClosingLocked()
 	c.flushLocked()
 	c.mu.Unlock()
-	if errors.Is(err, errGoodbye) { // some clients report an error if they see EOF before they have closed the socket
+	if errors.Is(err, errClientClosed) { // some clients report an error if they see EOF before they have closed the socket
 		_ = c.socket.SetReadDeadline(c.timers.now().Add(lingerTimeout)) // if the socket is closed, the read says so
 		_, _ = io.CopyN(io.Discard, c.socket, 1<<20)
 	}
@@ -154,13 +154,13 @@ func (c *connection) serve() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stopTimer()
-	if c.stopBeat != nil {
-		c.stopBeat()
+	if c.stopHeartbeat != nil {
+		c.stopHeartbeat()
 	}
 }
 
-// guarded calls f and turns a panic into an error, so that a panic in Options.Login or Access ends only one connection.
-func guarded(f func() error) (err error) {
+// recoverPanic calls f and turns a panic into an error, so that a panic in Options.Login or Access ends only one connection.
+func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
@@ -205,7 +205,7 @@ func (c *connection) readFrames() error {
 	for {
 		c.mu.Lock()
 		c.busy = false
-		if c.deaf {
+		if c.discarding {
 			c.changed.Broadcast()
 		}
 		for c.out.replyBytes > maxReplyBytes && c.ctx.Err() == nil {
@@ -221,18 +221,18 @@ func (c *connection) readFrames() error {
 			return err
 		}
 		c.mu.Lock()
-		deaf := c.deaf
+		discarding := c.discarding
 		ch := c.channels[head.Channel]
-		c.busy = !deaf
+		c.busy = !discarding
 		channelClosing := ch != nil && ch.closing
 		c.mu.Unlock()
 		switch {
-		case head.Type == frame.TypeHeartbeat && head.Channel != 0 && !deaf:
+		case head.Type == frame.TypeHeartbeat && head.Channel != 0 && !discarding:
 			err = refuse(unexpectedFrame, "heartbeat on channel %d", head.Channel)
 		case head.Type == frame.TypeHeartbeat:
 		case head.Channel == 0:
-			err = c.onConnectionFrame(head, payload, deaf)
-		case deaf:
+			err = c.onConnectionFrame(head, payload, discarding)
+		case discarding:
 		case ch == nil:
 			err = c.openChannel(head, payload)
 		case channelClosing:
@@ -246,7 +246,7 @@ func (c *connection) readFrames() error {
 	}
 }
 
-func (c *connection) onConnectionFrame(head frame.Head, payload []byte, deaf bool) error {
+func (c *connection) onConnectionFrame(head frame.Head, payload []byte, discarding bool) error {
 	err := refuse(unexpectedFrame, "content on channel 0")
 	if head.Type == frame.TypeMethod {
 		err = c.method.Decode(payload)
@@ -258,10 +258,10 @@ func (c *connection) onConnectionFrame(head frame.Head, payload []byte, deaf boo
 		for c.pending > 0 && c.ctx.Err() == nil { // close-ok then means that all publishes are stored
 			c.changed.Wait()
 		}
-		return errGoodbye
-	case err == nil && id == frame.ConnectionCloseOk && deaf:
-		return errHangUp
-	case deaf:
+		return errClientClosed
+	case err == nil && id == frame.ConnectionCloseOk && discarding:
+		return errDisconnect
+	case discarding:
 		return nil
 	case err != nil:
 		return err
@@ -337,7 +337,7 @@ func (c *connection) beginClosingLocked() {
 		c.stopTimer = c.timers.after(closeTimeout, c.abort)
 	}
 	c.closing = true
-	c.deaf = true
+	c.discarding = true
 	c.cancel()
 	c.changed.Broadcast()
 }
@@ -346,7 +346,7 @@ func (c *connection) beginClosingLocked() {
 func (c *connection) abort() {
 	c.mu.Lock()
 	c.out.dead = true
-	c.deaf = true
+	c.discarding = true
 	c.cancel()
 	c.changed.Broadcast()
 	c.out.ready.Signal()
@@ -358,11 +358,11 @@ func (c *connection) abort() {
 	}
 }
 
-// cut closes the connection when the time for a shutdown is over. Unlike abort, it sends connection.close first, so that the client's
-// deliveries do not count as failures.
-func (c *connection) cut() {
-	c.close(&exception{code: connectionForced, words: shutdownWords}, 0)
-	c.timers.after(cutTimeout, c.abort)
+// forceClose closes the connection when the time for a shutdown is over. Unlike abort, it sends connection.close first, so that the
+// client's deliveries do not count as failures.
+func (c *connection) forceClose() {
+	c.close(&exception{code: connectionForced, reason: shutdownReason}, 0)
+	c.timers.after(forceCloseTimeout, c.abort)
 }
 
 // drain closes the connection once its deliveries are settled and its publishes confirmed. Consumers get no basic.cancel, because clients
@@ -373,14 +373,14 @@ func (c *connection) drain() {
 	for c.unacked > 0 && c.ctx.Err() == nil {
 		c.changed.Wait()
 	}
-	c.deaf = true
+	c.discarding = true
 	for (c.busy || c.pending > 0) && c.ctx.Err() == nil {
 		c.changed.Wait()
 	}
 	gone := c.out.dead
 	c.mu.Unlock()
 	if !gone {
-		c.close(&exception{code: connectionForced, words: shutdownWords}, 0)
+		c.close(&exception{code: connectionForced, reason: shutdownReason}, 0)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestLogin(t *testing.T) {
 	p := s.connect()
 	product, _ := p.hello.Table.Get("product")
 	require.Equal(t, []string{"bourse", "PLAIN AMQPLAIN"}, []string{product.Text(), p.hello.Mechanism})
-	s.dial().open(hello{mechanism: "AMQPLAIN", response: string(table("LOGIN", "ann", "PASSWORD", "secret"))}).goodbye()
+	s.dial().open(hello{mechanism: "AMQPLAIN", response: string(table("LOGIN", "ann", "PASSWORD", "secret"))}).closeConnection()
 
 	for _, h := range []hello{
 		{response: "\x00ann\x00wrong"}, {response: "\x00guest\x00guest"}, {response: "\x00nobody\x00"}, {response: "ann"},
@@ -63,13 +63,13 @@ func TestLogin(t *testing.T) {
 		p.send(method{ID: frame.ConnectionCloseOk})
 		p.ends()
 	}
-	for words, h := range map[string]hello{
+	for reason, h := range map[string]hello{
 		"vhost other not found": {vhost: "other"},
 		"frame_max = 4095":      {tune: method{FrameMax: 4095}},
 		"frame_max = 131073":    {tune: method{FrameMax: frameMax + 1}},
 		"channel_max = 2048":    {tune: method{ChannelMax: 2048}},
 	} {
-		require.Regexp(t, "^NOT_ALLOWED - .*"+words, s.dial().logIn(h).Text)
+		require.Regexp(t, "^NOT_ALLOWED - .*"+reason, s.dial().logIn(h).Text)
 	}
 	other := s.dial()
 	other.write([]byte("GET / HTTP/1.1\r\n\r\n"))
@@ -108,7 +108,7 @@ func TestVHostsAndPermissions(t *testing.T) {
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "ann.x", Type: "direct"}, frame.ExchangeDeclareOk)
 	require.NoError(t, shop.Check(bourse.Exchange{Name: "ann.x", Transient: true}))
 	require.Empty(t, root.Declarations())
-	for words, ms := range map[string][]method{
+	for reason, ms := range map[string][]method{
 		"configure access to queue 'secret'": {
 			{ID: frame.QueueDeclare, Queue: "secret"}, {ID: frame.QueueDeclare, Queue: "secret", Passive: true},
 			{ID: frame.QueueDelete, Queue: "secret"},
@@ -136,7 +136,7 @@ func TestVHostsAndPermissions(t *testing.T) {
 		},
 	} {
 		for _, m := range ms {
-			p.refused(m, accessRefused, words+" in vhost 'shop' refused for user 'ann'")
+			p.refused(m, accessRefused, reason+" in vhost 'shop' refused for user 'ann'")
 		}
 	}
 }
@@ -177,7 +177,7 @@ func TestPlaintextOnlyOnLoopback(t *testing.T) {
 	serveOn(t, b, Options{}, strict)
 	newPeer(t, strict.dial()).ends()
 	serveOn(t, b, Options{AllowPlaintext: true}, lax)
-	newPeer(t, lax.dial()).open(hello{}).goodbye()
+	newPeer(t, lax.dial()).open(hello{}).closeConnection()
 }
 
 func TestTLSAndExternal(t *testing.T) {
@@ -212,7 +212,7 @@ func TestTLSAndExternal(t *testing.T) {
 }
 
 func TestBadFramesEndTheirConnectionOnly(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	bystander := s.connect()
 	on := func(channel uint16, m method) string { return string(m.Append(nil, channel)) }
 	publish := on(1, method{ID: frame.BasicPublish, RoutingKey: "jobs"})
@@ -260,7 +260,7 @@ func TestBadFramesEndTheirConnectionOnly(t *testing.T) {
 }
 
 func TestClosingChannelDiscardsFrames(t *testing.T) {
-	p := newSite(t, jobs).connect()
+	p := newTestServer(t, jobs).connect()
 	p.send(method{ID: frame.BasicGet, Queue: "missing"})
 	p.enqueue("jobs", "discarded")
 	p.send(method{ID: frame.ChannelClose})
@@ -280,7 +280,7 @@ func TestConnectionAndConsumerLimits(t *testing.T) {
 	s.connect()
 }
 
-func inBubble(t *testing.T, f func(t *testing.T, s *site, l *pipes)) {
+func inBubble(t *testing.T, f func(t *testing.T, s *testServer, l *pipes)) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
 		require.NoError(t, err)
@@ -292,7 +292,7 @@ func inBubble(t *testing.T, f func(t *testing.T, s *site, l *pipes)) {
 }
 
 func TestClientClosesItsSocketFirst(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *site, l *pipes) {
+	inBubble(t, func(t *testing.T, _ *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.call(method{ID: frame.ConnectionClose}, frame.ConnectionCloseOk)
 		before := time.Now()
@@ -302,7 +302,7 @@ func TestClientClosesItsSocketFirst(t *testing.T) {
 }
 
 func TestRefusedLoginOfAClientWithoutCapabilities(t *testing.T) {
-	p := newSite(t).dial()
+	p := newTestServer(t).dial()
 	p.write([]byte(frame.Protocol))
 	p.expect(frame.ConnectionStart)
 	p.send(method{ID: frame.ConnectionStartOk, Mechanism: "PLAIN", Secret: []byte("\x00ann\x00wrong")})
@@ -310,7 +310,7 @@ func TestRefusedLoginOfAClientWithoutCapabilities(t *testing.T) {
 }
 
 func TestShutdownTellsAClientThatHoldsADelivery(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.enqueue("jobs", "x")
 		p.get("jobs")
@@ -343,7 +343,7 @@ func TestImpersonation(t *testing.T) {
 }
 
 func TestHeartbeats(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{tune: method{Heartbeat: 10}})
 		brokertest.Elapse(time.Millisecond) // so that no two timers are due at once
 		for range 20 {
@@ -360,7 +360,7 @@ func TestHeartbeats(t *testing.T) {
 }
 
 func TestStalledClientIsDropped(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		newPeer(t, l.dial()).open(hello{}).consume(method{Queue: "jobs", NoAck: true})
 		brokertest.Send(t, s.broker, "jobs", "never read")
 		brokertest.Elapse(stallTimeout - time.Second)
@@ -372,7 +372,7 @@ func TestStalledClientIsDropped(t *testing.T) {
 }
 
 func TestHandshakesAreLimited(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		start := time.Now()
 		first := newPeer(t, l.dial())
 		for range maxHandshakes - 1 {
@@ -390,7 +390,7 @@ func TestHandshakesAreLimited(t *testing.T) {
 }
 
 func TestShutdownWaitsForAcks(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	p.qos(1, false)
 	p.consume(method{Queue: "jobs"})
@@ -409,21 +409,21 @@ func TestShutdownWaitsForAcks(t *testing.T) {
 
 func TestHowAConnectionEndsDecidesAboutFailures(t *testing.T) {
 	for name, c := range map[string]struct {
-		end      func(*site, *peer)
+		end      func(*testServer, *peer)
 		failures int
 	}{
-		"close":   {func(_ *site, p *peer) { p.goodbye() }, 0},
-		"channel": {func(_ *site, p *peer) { p.call(method{ID: frame.ChannelClose}, frame.ChannelCloseOk) }, 0},
-		"lost":    {func(_ *site, p *peer) { p.socket.Close() }, 1},
-		"cut":     {func(s *site, _ *peer) { require.ErrorIs(s.t, s.server.Shutdown(ended), context.Canceled) }, 0},
-		"drop": {func(s *site, p *peer) {
+		"close":   {func(_ *testServer, p *peer) { p.closeConnection() }, 0},
+		"channel": {func(_ *testServer, p *peer) { p.call(method{ID: frame.ChannelClose}, frame.ChannelCloseOk) }, 0},
+		"lost":    {func(_ *testServer, p *peer) { p.socket.Close() }, 1},
+		"cut":     {func(s *testServer, _ *peer) { require.ErrorIs(s.t, s.server.Shutdown(ended), context.Canceled) }, 0},
+		"drop": {func(s *testServer, p *peer) {
 			require.ErrorIs(s.t, s.server.Drop("other"), bourse.ErrNotFound)
 			require.NoError(s.t, s.server.Drop(s.server.Connections()[0].Name))
 			p.dropped(connectionForced, "operator")
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, jobs)
+			s := newTestServer(t, jobs)
 			p := s.connect()
 			p.enqueue("jobs", "got", "consumed")
 			p.get("jobs")
@@ -441,7 +441,7 @@ func TestHowAConnectionEndsDecidesAboutFailures(t *testing.T) {
 }
 
 func TestClosedBrokerEndsConnections(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	idle, consuming := s.connect(), s.connect()
 	consuming.consume(method{Queue: "jobs"})
 	require.NoError(t, s.broker.Close())

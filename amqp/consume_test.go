@@ -23,7 +23,7 @@ import (
 func init() { patience.SeedRapid() }
 
 func TestAcksNacksAndRecover(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	p.call(method{ID: frame.BasicGet, Queue: "jobs"}, frame.BasicGetEmpty)
 	p.enqueue("jobs", numbers(5)...)
@@ -67,7 +67,7 @@ func (p *peer) gets(n int) {
 }
 
 func TestPrefetchPerConsumer(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.enqueue("jobs", numbers(20)...)
 		p.qos(2, false)
@@ -85,7 +85,7 @@ func TestPrefetchPerConsumer(t *testing.T) {
 
 func TestPrefetchPerChannel(t *testing.T) {
 	for product, global := range map[string]bool{"any": true, "py-amqp": false} {
-		inBubble(t, func(t *testing.T, s *site, l *pipes) {
+		inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 			p := newPeer(t, l.dial()).open(hello{product: product})
 			p.declare(method{Queue: "q", AutoDelete: true})
 			p.enqueue("q", numbers(300)...)
@@ -111,7 +111,7 @@ func TestPrefetchPerChannel(t *testing.T) {
 }
 
 func TestUnackedDeliveriesOutliveACancel(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	tag := p.consume(method{Queue: "jobs"})
 	p.enqueue("jobs", "running")
@@ -127,7 +127,7 @@ func TestUnackedDeliveriesOutliveACancel(t *testing.T) {
 }
 
 func TestCancelComesAfterTheDeliveriesOfEarlierPublishes(t *testing.T) {
-	p := newSite(t, jobs).connect()
+	p := newTestServer(t, jobs).connect()
 	for range 50 {
 		tag := p.consume(method{Queue: "jobs", NoAck: true})
 		var all []byte
@@ -141,7 +141,7 @@ func TestCancelComesAfterTheDeliveriesOfEarlierPublishes(t *testing.T) {
 }
 
 func TestPrefetchOfTheChannelHoldsBackConsumersWithoutAcks(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *site, l *pipes) {
+	inBubble(t, func(t *testing.T, _ *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.declare(method{Queue: "q"})
 		p.qos(1, true)
@@ -157,7 +157,7 @@ func TestPrefetchOfTheChannelHoldsBackConsumersWithoutAcks(t *testing.T) {
 }
 
 func TestSingleActiveConsumer(t *testing.T) {
-	s := newSite(t)
+	s := newTestServer(t)
 	first, second := s.connect(), s.connect()
 	first.declare(method{Queue: "q", Table: table("x-single-active-consumer", true)})
 	first.qos(1, false)
@@ -173,7 +173,7 @@ func TestSingleActiveConsumer(t *testing.T) {
 }
 
 func TestCancelUnderLoadNeitherLosesNorRepeats(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	const count = 3000
 	p.enqueue("jobs", numbers(count)...)
@@ -194,7 +194,7 @@ func TestCancelUnderLoadNeitherLosesNorRepeats(t *testing.T) {
 }
 
 func TestDeletedQueueCancelsItsConsumers(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	p.qos(1, false)
 	p.consume(method{Queue: "jobs", ConsumerTag: "c", Exclusive: true})
@@ -208,21 +208,21 @@ func TestDeletedQueueCancelsItsConsumers(t *testing.T) {
 }
 
 func TestExclusiveConsumer(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	first, second := s.connect(), s.connect()
-	const words = "queue 'jobs' in vhost '/' in exclusive use"
+	const reason = "queue 'jobs' in vhost '/' in exclusive use"
 	tag := first.consume(method{Queue: "jobs", Exclusive: true})
-	second.refused(method{ID: frame.BasicConsume, Queue: "jobs"}, accessRefused, words)
+	second.refused(method{ID: frame.BasicConsume, Queue: "jobs"}, accessRefused, reason)
 	first.call(method{ID: frame.BasicCancel, ConsumerTag: tag}, frame.BasicCancelOk)
 	second.consume(method{Queue: "jobs"})
-	first.refused(method{ID: frame.BasicConsume, Queue: "jobs", Exclusive: true}, accessRefused, words)
-	second.goodbye()
+	first.refused(method{ID: frame.BasicConsume, Queue: "jobs", Exclusive: true}, accessRefused, reason)
+	second.closeConnection()
 	brokertest.Consume(t, s.broker, "jobs", 1)
-	first.refused(method{ID: frame.BasicConsume, Queue: "jobs", Exclusive: true}, accessRefused, words)
+	first.refused(method{ID: frame.BasicConsume, Queue: "jobs", Exclusive: true}, accessRefused, reason)
 }
 
 func TestConsumerPriority(t *testing.T) {
-	p := newSite(t, jobs).connect()
+	p := newTestServer(t, jobs).connect()
 	p.consume(method{Queue: "jobs", ConsumerTag: "low"})
 	p.consume(method{Queue: "jobs", ConsumerTag: "high", Table: table("x-priority", 5)})
 	p.on(2).refused(method{ID: frame.BasicConsume, Queue: "jobs", Table: table("x-priority", nil)}, preconditionFailed, "x-priority")
@@ -233,7 +233,7 @@ func TestConsumerPriority(t *testing.T) {
 }
 
 func TestShardedQueue(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		sharded := bourse.Queue{Name: "q", Shards: 4}
 		require.NoError(t, s.broker.Declare(ctx, sharded))
 		p := newPeer(t, l.dial()).open(hello{})
@@ -252,7 +252,7 @@ func TestShardedQueue(t *testing.T) {
 }
 
 func TestSlowConsumerLeavesTheBacklogInTheBroker(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.consume(method{Queue: "jobs"})
 		brokertest.Send(t, s.broker, "jobs", slices.Repeat([]string{strings.Repeat("x", maxDeliveryBytes/4)}, 20)...)
@@ -263,7 +263,7 @@ func TestSlowConsumerLeavesTheBacklogInTheBroker(t *testing.T) {
 }
 
 func TestDirectReplyTo(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p, responder := s.connect(), s.connect()
 	p.refused(method{ID: frame.BasicConsume, Queue: replyQueue}, preconditionFailed, "reply consumer cannot acknowledge")
 	p.consume(method{Queue: replyQueue, NoAck: true})
@@ -292,9 +292,9 @@ func TestDirectReplyTo(t *testing.T) {
 	responder.refused(method{ID: frame.QueueDeclare, Queue: address, Passive: true}, notFound, "no queue")
 }
 
-func TestLedger(t *testing.T) {
+func TestUnackedList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var l ledger
+		var l unackedList
 		model := map[uint64]bool{}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
 			if tag := rapid.Uint64Range(0, l.lastTag+1).Draw(t, "tag"); model[tag] {

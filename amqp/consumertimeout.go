@@ -62,7 +62,7 @@ func (ch *channel) checkDeadlinesLocked() {
 		return
 	}
 	now, next := ch.timeout.clock.Now(), machine.Never
-	for _, entry := range ch.ledger.entries {
+	for _, entry := range ch.unacked.entries {
 		if entry.delivery == nil {
 			continue
 		}

@@ -19,8 +19,8 @@ import (
 const timedOut = "delivery acknowledgement on channel 1 timed out. Timeout value used: 10000 ms."
 
 // withTimeout runs f with a client that has declared the queues "a" and "b", whose timeout is ten seconds.
-func withTimeout(t *testing.T, f func(t *testing.T, s *site, p *peer)) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+func withTimeout(t *testing.T, f func(t *testing.T, s *testServer, p *peer)) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		for _, name := range []string{"a", "b"} {
 			p.declare(method{Queue: name, Durable: true, Table: table("x-consumer-timeout", 10_000)})
@@ -30,7 +30,7 @@ func withTimeout(t *testing.T, f func(t *testing.T, s *site, p *peer)) {
 }
 
 // failures returns the failures of the messages of a queue, by body.
-func (s *site) failures(queue string) map[string]int {
+func (s *testServer) failures(queue string) map[string]int {
 	all := map[string]int{}
 	for m, err := range s.broker.Browse(ctx, queue, bourse.BrowseOptions{}) {
 		require.NoError(s.t, err)
@@ -59,7 +59,7 @@ func TestConsumerTimeoutClosesTheChannel(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withTimeout(t, func(t *testing.T, s *site, p *peer) {
+			withTimeout(t, func(t *testing.T, s *testServer, p *peer) {
 				other := p.on(2)
 				brokertest.Send(t, s.broker, "jobs", "has time")
 				p.get("jobs") // its deadline is later, although it is the older delivery
@@ -79,7 +79,7 @@ func TestConsumerTimeoutClosesTheChannel(t *testing.T) {
 }
 
 func TestAHungConsumerStopsTakingMessages(t *testing.T) {
-	withTimeout(t, func(t *testing.T, s *site, p *peer) {
+	withTimeout(t, func(t *testing.T, s *testServer, p *peer) {
 		p.qos(2, false)
 		p.consume(method{Queue: "a"})
 		brokertest.Send(t, s.broker, "a", "first")
@@ -96,7 +96,7 @@ func TestAHungConsumerStopsTakingMessages(t *testing.T) {
 }
 
 func TestARedeliveryDoesNotOvertakeTheTimeout(t *testing.T) {
-	withTimeout(t, func(t *testing.T, s *site, p *peer) {
+	withTimeout(t, func(t *testing.T, s *testServer, p *peer) {
 		p.consume(method{Queue: "a"})
 		brokertest.Send(t, s.broker, "a", "late")
 		p.delivered("late")
@@ -109,7 +109,7 @@ func TestARedeliveryDoesNotOvertakeTheTimeout(t *testing.T) {
 }
 
 func TestAcksInTimeKeepTheChannelOpen(t *testing.T) {
-	withTimeout(t, func(t *testing.T, s *site, p *peer) {
+	withTimeout(t, func(t *testing.T, s *testServer, p *peer) {
 		p.qos(1, true)
 		p.consume(method{Queue: "a"})
 		p.consume(method{Queue: "b"})

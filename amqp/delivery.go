@@ -38,9 +38,9 @@ func (o *outgoing) requeue() {
 // deliverLocked completes and sends m, which is basic.deliver or basic.get-ok, and records the delivery.
 func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, noAck bool) {
 	c, d := ch.conn, out.delivery
-	ch.ledger.lastTag++
+	ch.unacked.lastTag++
 	m.Redelivered = d.Redelivered()
-	m.DeliveryTag = ch.ledger.lastTag
+	m.DeliveryTag = ch.unacked.lastTag
 	m.Exchange = d.Exchange
 	m.RoutingKey = d.RoutingKey
 	offset := c.out.queued
@@ -56,7 +56,7 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 		c.out.batch.noAck = append(c.out.batch.noAck, d)
 		return
 	}
-	ch.ledger.entries = append(ch.ledger.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
+	ch.unacked.entries = append(ch.unacked.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
 	ch.watchDeadlineLocked(backend.UnackedOf(d).Deadline)
 	c.unacked++
 	if from != nil {

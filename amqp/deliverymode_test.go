@@ -42,7 +42,7 @@ func TestNonPersistentMessagesSurviveARestart(t *testing.T) {
 	for _, queue := range durable {
 		s.until(queue, len(want), 0)
 	}
-	p.goodbye()
+	p.closeConnection()
 	require.NoError(t, s.broker.Close())
 
 	s = serveBroker(t, brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, fs)}), Options{})

@@ -40,16 +40,16 @@ var codeNames = map[code]string{
 
 // exception is an error that the client gets in channel.close or connection.close. Clients match on the texts, so they are RabbitMQ's.
 type exception struct {
-	code  code
-	words string
-	cause error // for the log only
+	code   code
+	reason string
+	cause  error // for the log only
 }
 
 func refuse(c code, format string, args ...any) error {
-	return &exception{code: c, words: fmt.Sprintf(format, args...)}
+	return &exception{code: c, reason: fmt.Sprintf(format, args...)}
 }
 
-func (e *exception) Error() string { return codeNames[e.code] + " - " + e.words }
+func (e *exception) Error() string { return codeNames[e.code] + " - " + e.reason }
 
 // endsConnection reports whether closing the channel is not enough.
 func (e *exception) endsConnection() bool { return e.code == connectionForced || e.code >= frameError }
@@ -110,41 +110,41 @@ func exceptionOf(err error) *exception {
 	if e, ok := errors.AsType[*exception](err); ok {
 		return e
 	}
-	e := &exception{code: internalError, words: "the broker has failed; see its log", cause: err}
+	e := &exception{code: internalError, reason: "the broker has failed; see its log", cause: err}
 	switch {
 	case errors.Is(err, frame.ErrUnknownMethod):
-		e.words = err.Error()
+		e.reason = err.Error()
 		e.code = notImplemented
 	case errors.Is(err, frame.ErrWrongClass):
-		e.words = err.Error()
+		e.reason = err.Error()
 		e.code = unexpectedFrame
 	case errors.Is(err, frame.ErrMalformed):
-		e.words = err.Error()
+		e.reason = err.Error()
 		e.code = frameError
 	case errors.Is(err, bourse.ErrStorage):
 	case errors.Is(err, bourse.ErrDiskFull):
 		e.code = resourceError
-		e.words = "the disk is full"
+		e.reason = "the disk is full"
 	case errors.Is(err, bourse.ErrClosed):
 		e.code = connectionForced
-		e.words = shutdownWords
+		e.reason = shutdownReason
 	case isAny(err, bourse.ErrNoQuorum, bourse.ErrNotLeader):
 		e.code = connectionForced
-		e.words = "this node cannot reach a majority of the cluster"
+		e.reason = "this node cannot reach a majority of the cluster"
 	case isAny(err, bourse.ErrUnknownOutcome, context.Canceled):
 		e.code = connectionForced
-		e.words = "the broker did not answer, and the outcome is unknown"
+		e.reason = "the broker did not answer, and the outcome is unknown"
 	case errors.Is(err, bourse.ErrOldMember):
 		e.code = connectionForced
-		e.words = "a node of the cluster runs a release without AMQP; upgrade all nodes"
+		e.reason = "a node of the cluster runs a release without AMQP; upgrade all nodes"
 	case isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrTooMany, bourse.ErrQueueFull):
-		e.words = strings.TrimPrefix(err.Error(), "bourse: ")
+		e.reason = strings.TrimPrefix(err.Error(), "bourse: ")
 		e.code = preconditionFailed
 	}
 	return e
 }
 
 const (
-	shutdownWords    = "broker forced connection closure with reason 'shutdown'"
-	unavailableWords = "the broker is not available"
+	shutdownReason    = "broker forced connection closure with reason 'shutdown'"
+	unavailableReason = "the broker is not available"
 )

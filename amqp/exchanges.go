@@ -48,7 +48,7 @@ func (ch *channel) onExchangeDeclare(m *frame.Method) (err error) {
 	case m.Exchange == "":
 		err = errDefaultExchange
 	case m.Passive:
-		err = c.permitLook(r)
+		err = c.permitPassive(r)
 		if err == nil {
 			_, _, err = c.vhost.lookUpExchange(r.name)
 		}

@@ -60,7 +60,7 @@ func (c *connection) handshake() error {
 	if c.vhost == nil {
 		return refuse(notAllowed, "vhost %s not found", login.VHost)
 	}
-	if err := c.vhost.trouble(); err != nil { // refuse, so that a client with several addresses tries the next
+	if err := c.vhost.unavailable(); err != nil { // refuse, so that a client with several addresses tries the next
 		return exceptionOf(err)
 	}
 	c.broker = c.vhost.broker
@@ -74,7 +74,7 @@ func (c *connection) handshake() error {
 		return err
 	}
 	c.send(0, &frame.Method{ID: frame.ConnectionOpenOk})
-	c.beat()
+	c.sendHeartbeat()
 	return nil
 }
 
@@ -85,22 +85,22 @@ func (c *connection) greet(login *Credentials) error {
 			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a health probe connects and sends nothing
 				c.logRefusal("a TLS handshake for AMQP failed", "err", err)
 			}
-			return errHangUp
+			return errDisconnect
 		}
 		if trustsSystemRoots(secured) {
 			c.server.warnOnce("AMQP clients with a certificate are refused, since the listener would accept one from any public CA",
 				"set ClientCAs in its tls.Config", resource{kind: "listener", name: c.socket.LocalAddr().String()})
-			return errHangUp
+			return errDisconnect
 		}
 		state := secured.ConnectionState()
 		login.TLS = &state
 	} else if !c.server.opts.AllowPlaintext && !isLocal(login.Peer) {
 		c.logRefusal("refused an AMQP connection without TLS", "cure", "TLS, or Options.AllowPlaintext")
-		return errHangUp
+		return errDisconnect
 	}
 	var header [len(frame.Protocol)]byte
 	if _, err := io.ReadFull(c.in, header[:]); err != nil {
-		return errHangUp
+		return errDisconnect
 	}
 	if string(header[:]) != frame.Protocol {
 		c.mu.Lock()
@@ -137,7 +137,7 @@ func (c *connection) expect(id frame.ID) error {
 		case err != nil:
 			return err
 		case c.method.ID == frame.ConnectionClose:
-			return errGoodbye
+			return errClientClosed
 		case c.method.ID != id:
 			return refuse(commandInvalid, "expected method %v, got %v", id, c.method.ID)
 		}
@@ -199,9 +199,9 @@ func (c *connection) start(login *Credentials) error {
 func (c *connection) refuseLogin(mechanism string, cause error) error {
 	if !c.client.loginNotify {
 		c.logRefusal("refused an AMQP login", "user", c.user, "err", cause)
-		return errHangUp
+		return errDisconnect
 	}
-	return &exception{code: accessRefused, words: "Login was refused using authentication mechanism " + mechanism, cause: cause}
+	return &exception{code: accessRefused, reason: "Login was refused using authentication mechanism " + mechanism, cause: cause}
 }
 
 func (c *connection) login(login Credentials) (err error) {
@@ -211,7 +211,7 @@ func (c *connection) login(login Credentials) (err error) {
 	case c.server.logins <- struct{}{}:
 		defer func() { <-c.server.logins }()
 	case <-c.ctx.Done():
-		return errHangUp
+		return errDisconnect
 	}
 	c.access, err = c.server.opts.Login(c.ctx, login)
 	if err != nil {

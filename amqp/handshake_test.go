@@ -21,7 +21,7 @@ import (
 )
 
 func TestIdleSocketsDoNotDelayLogins(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *site, l *pipes) {
+	inBubble(t, func(t *testing.T, _ *testServer, l *pipes) {
 		start := time.Now()
 		for i := range 300 {
 			p := newPeer(t, l.dial())

@@ -24,25 +24,25 @@ var ctx = context.Background()
 
 type method = frame.Method
 
-// site is a broker with a server on loopback.
-type site struct {
+// testServer is a broker with a server on loopback.
+type testServer struct {
 	t       testing.TB
 	broker  *bourse.Broker
 	server  *Server
 	address string
 }
 
-func newSite(t testing.TB, ds ...bourse.Declaration) *site {
+func newTestServer(t testing.TB, ds ...bourse.Declaration) *testServer {
 	return serveBroker(t, brokertest.Open(t, bourse.Options{}, ds...), Options{})
 }
 
-func serveBroker(t testing.TB, b *bourse.Broker, opts Options) *site {
+func serveBroker(t testing.TB, b *bourse.Broker, opts Options) *testServer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	return serveOn(t, b, opts, l)
 }
 
-func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *site {
+func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *testServer {
 	if opts.Login == nil {
 		opts.Login = Users(map[string]string{"ann": "secret"})
 	}
@@ -56,7 +56,7 @@ func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *site
 		require.Zero(t, charged(server), "all reserved memory is given back")
 		require.Empty(t, server.vhosts["/"].owners)
 	})
-	return &site{t, b, server, l.Addr().String()}
+	return &testServer{t, b, server, l.Addr().String()}
 }
 
 // charged returns the bytes that all connections have reserved in the budget, not counting their free bytes.
@@ -71,7 +71,7 @@ func charged(s *Server) int64 {
 }
 
 // until waits until the queue has these numbers of ready and unacked messages.
-func (s *site) until(queue string, ready, unacked int) {
+func (s *testServer) until(queue string, ready, unacked int) {
 	s.t.Helper()
 	patience.Until(s.t, func() bool {
 		stats, _ := s.broker.QueueStats(queue)
@@ -79,7 +79,7 @@ func (s *site) until(queue string, ready, unacked int) {
 	}, "the counts of", queue)
 }
 
-func (s *site) has(queue string) bool {
+func (s *testServer) has(queue string) bool {
 	_, ok := s.broker.Queue(queue)
 	return ok
 }
@@ -105,14 +105,14 @@ func newPeer(t testing.TB, socket net.Conn) *peer {
 	return &peer{t: t, socket: socket, in: bufio.NewReader(socket), frameMax: frameMax}
 }
 
-func (s *site) dial() *peer {
+func (s *testServer) dial() *peer {
 	socket, err := net.Dial("tcp", s.address)
 	require.NoError(s.t, err)
 	return newPeer(s.t, socket)
 }
 
 // connect returns a peer whose channel 1 is open.
-func (s *site) connect() *peer { return s.dial().open(hello{}) }
+func (s *testServer) connect() *peer { return s.dial().open(hello{}) }
 
 func (p *peer) open(h hello) *peer {
 	p.t.Helper()
@@ -236,28 +236,28 @@ func (p *peer) quiet() {
 }
 
 // closed expects the server to close the channel, and opens it again.
-func (p *peer) closed(c code, words string) received {
+func (p *peer) closed(c code, reason string) received {
 	p.t.Helper()
 	r := p.expect(frame.ChannelClose)
 	require.Equal(p.t, c, code(r.Code), r.Text)
-	require.Contains(p.t, r.Text, words)
+	require.Contains(p.t, r.Text, reason)
 	p.send(method{ID: frame.ChannelCloseOk})
 	p.on(p.channel)
 	return r
 }
 
-func (p *peer) refused(m method, c code, words string) {
+func (p *peer) refused(m method, c code, reason string) {
 	p.t.Helper()
 	p.send(m)
-	require.Equal(p.t, m.ID, p.closed(c, words).Failed)
+	require.Equal(p.t, m.ID, p.closed(c, reason).Failed)
 }
 
 // dropped expects the server to close the connection.
-func (p *peer) dropped(c code, words string) {
+func (p *peer) dropped(c code, reason string) {
 	p.t.Helper()
 	r := p.expect(frame.ConnectionClose)
 	require.Equal(p.t, c, code(r.Code), r.Text)
-	require.Contains(p.t, r.Text, words)
+	require.Contains(p.t, r.Text, reason)
 	p.socket.Write((&method{ID: frame.ConnectionCloseOk}).Append(nil, 0)) // after a frame error the server need not listen
 	p.ends()
 }
@@ -269,7 +269,7 @@ func (p *peer) ends() {
 	p.socket.Close()
 }
 
-func (p *peer) goodbye() {
+func (p *peer) closeConnection() {
 	p.call(method{ID: frame.ConnectionClose}, frame.ConnectionCloseOk)
 	p.socket.Close()
 }

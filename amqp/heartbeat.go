@@ -2,18 +2,19 @@ package amqp
 
 const heartbeatFrame = "\x08\x00\x00\x00\x00\x00\x00\xce"
 
-// beat sends a heartbeat if nothing else was sent since its last call. It schedules itself again after half the heartbeat interval.
-func (c *connection) beat() {
+// sendHeartbeat sends a heartbeat if nothing else was sent since its last call. It schedules itself again after half the heartbeat
+// interval.
+func (c *connection) sendHeartbeat() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.heartbeat == 0 || c.ctx.Err() != nil {
 		return
 	}
-	if c.out.queued == c.out.lastBeat {
+	if c.out.queued == c.out.lastHeartbeat {
 		c.out.appendRawLocked(heartbeatFrame)
 	}
-	c.stopBeat = c.timers.after(c.heartbeat/2, c.beat)
-	c.out.lastBeat = c.out.queued
+	c.stopHeartbeat = c.timers.after(c.heartbeat/2, c.sendHeartbeat)
+	c.out.lastHeartbeat = c.out.queued
 }
 
 // timedReader reads the socket with the heartbeat timeout. The deadline restarts with each read, so that time in which the server was not

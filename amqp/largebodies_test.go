@@ -23,7 +23,7 @@ const (
 )
 
 // withSmallLimit serves a broker whose budget has room for two large bodies. It has a fanout "all" to the queues "0" and so on.
-func withSmallLimit(t *testing.T, f func(t *testing.T, s *site, connect func() *peer)) {
+func withSmallLimit(t *testing.T, f func(t *testing.T, s *testServer, connect func() *peer)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, bourse.Options{MemoryLimit: 8 << 20}, jobs, bourse.Exchange{Name: "all", Kind: bourse.Fanout})
 		for i := range crowd {
@@ -47,7 +47,7 @@ func TestLargeDeliveriesShareABudget(t *testing.T) {
 		{name: "get", ask: frame.BasicGet, answer: frame.BasicGetOk},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			withSmallLimit(t, func(t *testing.T, s *site, connect func() *peer) {
+			withSmallLimit(t, func(t *testing.T, s *testServer, connect func() *peer) {
 				bodies := []string{string(brokertest.Noise(0, largeBytes))}
 				peers := []*peer{connect()}
 				for i := 1; i < crowd; i++ {
@@ -93,7 +93,7 @@ func TestLargeDeliveriesShareABudget(t *testing.T) {
 }
 
 func TestADroppedBodyThatIsGoneEndsItsConnection(t *testing.T) {
-	withSmallLimit(t, func(t *testing.T, s *site, connect func() *peer) {
+	withSmallLimit(t, func(t *testing.T, s *testServer, connect func() *peer) {
 		body := string(brokertest.Noise(0, 2*largeBytes))
 		require.NoError(t, s.broker.Declare(ctx, bourse.Queue{Name: "brief", Transient: true}))
 		brokertest.Send(t, s.broker, "jobs", "small")

@@ -97,8 +97,8 @@ func (b *budget) grantLocked(a *account, n int64) bool {
 	return true
 }
 
-// give returns n bytes of a's charge to the budget, and grants the waiting claims that now fit.
-func (b *budget) give(a *account, n int64) {
+// release returns n bytes of a's charge to the budget, and grants the waiting claims that now fit.
+func (b *budget) release(a *account, n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	a.charged -= n
@@ -195,7 +195,7 @@ func (c *connection) awaitClaim(w *claim) bool {
 func (c *connection) unreserve(n int64) {
 	b, a := c.server.budget, &c.account
 	if less := b.chargeFor(a.held) - b.chargeFor(a.held-n); less > 0 {
-		b.give(a, less)
+		b.release(a, less)
 	}
 	a.held -= n
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// scaledSite is a test server with a scaled-down budget: each MiB of the real limits is unit bytes.
-type scaledSite struct {
-	*site
+// scaledServer is a test server with a scaled-down budget: each MiB of the real limits is unit bytes.
+type scaledServer struct {
+	*testServer
 	pipes *pipes
 	unit  int
 }
 
-func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s scaledSite)) {
+func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s scaledServer)) {
 	unit := patience.Size(32<<10, 1<<20)
 	if opts.MemoryLimit != 0 { // a message above that limit would wait until the queue is empty
 		unit = 32 << 10
@@ -35,7 +35,7 @@ func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s 
 		t.Cleanup(func() { b.Close() })
 		require.NoError(t, b.Declare(ctx, jobs))
 		l := newPipes()
-		s := scaledSite{serveOn(t, b, Options{AllowPlaintext: true}, l), l, unit}
+		s := scaledServer{serveOn(t, b, Options{AllowPlaintext: true}, l), l, unit}
 		limits := &s.server.budget.limits
 		for _, limit := range []*int64{&limits.free, &limits.shared, &limits.connection, &limits.transaction} {
 			*limit /= int64(1 << 20 / unit)
@@ -44,14 +44,14 @@ func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s 
 	})
 }
 
-func (s scaledSite) connect() *peer {
+func (s scaledServer) connect() *peer {
 	p := newPeer(s.t, s.pipes.dial()).open(hello{})
 	p.socket.SetDeadline(time.Now().Add(15 * time.Minute)) // longer than any test advances the clock
 	return p
 }
 
 // message returns the frames of a publish to the queue jobs: the method with the header, and then 16 body frames for each unit.
-func (s scaledSite) message(p *peer, units int) [][]byte {
+func (s scaledServer) message(p *peer, units int) [][]byte {
 	start := (&method{ID: frame.BasicPublish, RoutingKey: "jobs"}).Append(nil, p.channel)
 	frames := [][]byte{frame.AppendHeader(start, p.channel, uint64(units*s.unit), persistent.Append(nil))}
 	const framesPerUnit = 16
@@ -82,7 +82,7 @@ func stream(p *peer, after <-chan struct{}, frames [][]byte) <-chan struct{} {
 
 // interleaved opens that many channels, and returns the frames of one message on each. The frames are interleaved, as they are from a
 // client that publishes concurrently.
-func (s scaledSite) interleaved(p *peer, channels, units int) (frames [][]byte) {
+func (s scaledServer) interleaved(p *peer, channels, units int) (frames [][]byte) {
 	var messages [][][]byte
 	for i := range channels {
 		messages = append(messages, s.message(p.on(uint16(2+i)), units))
@@ -96,7 +96,7 @@ func (s scaledSite) interleaved(p *peer, channels, units int) (frames [][]byte) 
 }
 
 // openTransaction leaves that many messages of 9 units uncommitted. Seven messages come close to the limit of a transaction.
-func (s scaledSite) openTransaction(messages int) *peer {
+func (s scaledServer) openTransaction(messages int) *peer {
 	p := s.connect()
 	p.call(method{ID: frame.TxSelect}, frame.TxSelectOk)
 	for range messages {
@@ -111,7 +111,7 @@ func TestSimultaneousLargePublishes(t *testing.T) {
 		"on many connections": {30, 1}, "on one connection": {1, 30}, "on several channels of several connections": {4, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+			withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 				start := time.Now()
 				var peers []*peer
 				var finish []func() <-chan struct{}
@@ -140,7 +140,7 @@ func TestSimultaneousLargePublishes(t *testing.T) {
 }
 
 func TestOpenTransactionsHoldUpNobody(t *testing.T) {
-	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 		start := time.Now()
 		var open []*peer
 		for range 4 {
@@ -162,7 +162,7 @@ func TestOpenTransactionsHoldUpNobody(t *testing.T) {
 }
 
 // exhaust fills the shared budget with open transactions, and returns a further one that has the overdraft, and a publisher that waits.
-func (s scaledSite) exhaust() (overdrawn, waiting *peer) {
+func (s scaledServer) exhaust() (overdrawn, waiting *peer) {
 	for range 4 {
 		s.openTransaction(7)
 	}
@@ -175,7 +175,7 @@ func (s scaledSite) exhaust() (overdrawn, waiting *peer) {
 }
 
 func TestExhaustedBudget(t *testing.T) {
-	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 		overdrawn, waiting := s.exhaust()
 		start := time.Now()
 		small := s.connect()
@@ -198,7 +198,7 @@ func TestExhaustedBudget(t *testing.T) {
 }
 
 func TestStalledOverdraftIsClosed(t *testing.T) {
-	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 		start := time.Now()
 		overdrawn, waiting := s.exhaust()
 		for range 25 { // heartbeats are no progress
@@ -213,7 +213,7 @@ func TestStalledOverdraftIsClosed(t *testing.T) {
 }
 
 func TestWaitingPublisherGoesAway(t *testing.T) {
-	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 		overdrawn, waiting := s.exhaust()
 		waiting.socket.Close()
 		brokertest.Elapse(time.Minute)
@@ -223,7 +223,7 @@ func TestWaitingPublisherGoesAway(t *testing.T) {
 }
 
 func TestOverdraftMayWaitForTheBroker(t *testing.T) {
-	withScaledBudget(t, bourse.Options{MemoryLimit: 8 << 20}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{MemoryLimit: 8 << 20}, func(t *testing.T, s scaledServer) {
 		require.NoError(t, s.broker.Declare(ctx, bourse.Queue{Name: "ballast", Transient: true}))
 		overdrawn, waiting := s.exhaust()
 		brokertest.Send(t, s.broker, "ballast", strings.Repeat("x", 8<<20))
@@ -239,14 +239,14 @@ func TestOverdraftMayWaitForTheBroker(t *testing.T) {
 
 // Waiting could not help in these two cases, since only the client's later frames would free the memory.
 func TestLimitsOfOneConnection(t *testing.T) {
-	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledSite) {
+	withScaledBudget(t, bourse.Options{}, func(t *testing.T, s scaledServer) {
 		p := s.openTransaction(7)
 		<-stream(p, nil, s.message(p, 2))
 		p.closed(contentTooLarge, "commit more often")
 
 		<-stream(p, nil, s.interleaved(p, 52, 10))
-		refusal := p.expect(frame.ChannelClose)
-		require.Contains(t, refusal.Text, "fewer channels")
+		nackSettlement := p.expect(frame.ChannelClose)
+		require.Contains(t, nackSettlement.Text, "fewer channels")
 		p.quiet()
 		synctest.Wait()
 		require.Equal(t, 51, brokertest.Stats(t, s.broker, "jobs").Ready)
@@ -254,7 +254,7 @@ func TestLimitsOfOneConnection(t *testing.T) {
 }
 
 func TestBodyInFramesOfOneByte(t *testing.T) {
-	p := newSite(t, jobs).connect()
+	p := newTestServer(t, jobs).connect()
 	body := strings.Repeat("0123456", 200)
 	p.frameMax = frame.Overhead + 1
 	p.enqueue("jobs", body)

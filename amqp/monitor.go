@@ -7,7 +7,7 @@ const (
 	slowTicks       = 20 // some checks run only at every 20th tick, which is every five seconds
 )
 
-const stalledWords = "other publishers have waited too long for the memory that the unfinished messages and transactions of this " +
+const stalledReason = "other publishers have waited too long for the memory that the unfinished messages and transactions of this " +
 	"connection hold; commit sooner"
 
 // monitor polls for the conditions that an idle connection would not learn of from a call: the broker is closed or has lost its cluster, an
@@ -15,17 +15,17 @@ const stalledWords = "other publishers have waited too long for the memory that 
 func (s *Server) monitor() {
 	for tick := 1; s.timers.pause(s.running, monitorInterval); tick++ {
 		if c := s.budget.stalled(monitorInterval); c != nil {
-			c.close(&exception{code: resourceError, words: stalledWords}, 0)
+			c.close(&exception{code: resourceError, reason: stalledReason}, 0)
 		}
-		trouble := map[*vhost]error{}
+		unavailable := map[*vhost]error{}
 		for _, v := range s.vhosts {
-			trouble[v] = v.trouble()
-			if trouble[v] == nil && tick%slowTicks == 0 {
+			unavailable[v] = v.unavailable()
+			if unavailable[v] == nil && tick%slowTicks == 0 {
 				v.sweep()
 			}
 		}
 		for _, c := range s.openConnections() {
-			if err := trouble[c.vhost]; err != nil {
+			if err := unavailable[c.vhost]; err != nil {
 				c.close(exceptionOf(err), 0)
 			} else if tick%slowTicks == 0 {
 				c.probe()

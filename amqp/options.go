@@ -51,7 +51,7 @@ const (
 	handshakeFrameMax = 8 << 10
 	handshakeTimeout  = 10 * time.Second
 	closeTimeout      = 5 * time.Second        // for the answer to connection.close
-	cutTimeout        = 100 * time.Millisecond // for writing connection.close when the time for a shutdown is over
+	forceCloseTimeout = 100 * time.Millisecond // for writing connection.close when the time for a shutdown is over
 	lingerTimeout     = time.Second            // for the client to close its socket after connection.close-ok
 	callTimeout       = time.Minute            // for a call of the broker other than a publish, which may wait for a quorum
 	stallTimeout      = time.Minute            // for a write, without heartbeats

@@ -51,8 +51,8 @@ func (c *connection) permit(p permission, r resource) error {
 	return refuse(accessRefused, "%s access to %v refused for user '%s'", p, r, c.user)
 }
 
-// permitLook is like permit, for a passive declare. Any of the three permissions is enough.
-func (c *connection) permitLook(r resource) error {
+// permitPassive is like permit, for a passive declare. Any of the three permissions is enough.
+func (c *connection) permitPassive(r resource) error {
 	if c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
 		return nil
 	}

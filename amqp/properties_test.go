@@ -49,7 +49,7 @@ func TestPropertiesComeBackByteForByte(t *testing.T) {
 		p.publish(method{RoutingKey: "jobs"}, properties, "")
 		p.expect(frame.BasicAck)
 	}
-	p.goodbye()
+	p.closeConnection()
 	require.NoError(t, s.broker.Close())
 	p = serveBroker(t, brokertest.Open(t, bourse.Options{Dir: dir, Preallocate: 1}), Options{}).connect()
 	for _, properties := range all {
@@ -65,7 +65,7 @@ func TestStoredForm(t *testing.T) {
 		RoutingKey: "jobs", ID: "id", Priority: 5, Timestamp: time.Unix(256, 0),
 		Properties: []byte(stored), Headers: map[string]any{"n": int64(7)},
 	}
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	require.NoError(t, s.broker.Publish(ctx, want))
 	r := p.get("jobs")
@@ -92,7 +92,7 @@ func TestStoredForm(t *testing.T) {
 }
 
 func TestHeadersChangedInGoWin(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	narrow, array := frame.Value{Type: 'B', Data: []byte{1}}, frame.Array(frame.Text("a"))
 	p.publish(method{RoutingKey: "jobs"}, frame.Properties{
@@ -112,7 +112,7 @@ func TestHeadersChangedInGoWin(t *testing.T) {
 }
 
 func TestFieldsChangedInGoWin(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	with := func(id string, priority byte, seconds uint64) frame.Properties {
 		all := frame.Properties{frame.MessageID: []byte(id), frame.Priority: {priority}, frame.Expiration: []byte("7200000")}
@@ -142,7 +142,7 @@ func TestFieldsChangedInGoWin(t *testing.T) {
 }
 
 func TestMessageFromGo(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	at := time.Unix(1000, 0)
 	require.NoError(t, s.broker.Publish(ctx, bourse.Message{
 		RoutingKey: "jobs", ID: "id", Priority: 3, TTL: time.Hour, Timestamp: at,
@@ -167,7 +167,7 @@ func TestMessageFromGo(t *testing.T) {
 func TestKindsCrossOver(t *testing.T) {
 	type email struct{ To string }
 	welcome := bourse.Kind[email]{Name: "welcome", Queue: "mail"}
-	s := newSite(t, bourse.Queue{Name: "mail", Status: bourse.StatusMemory{Window: time.Hour}})
+	s := newTestServer(t, bourse.Queue{Name: "mail", Status: bourse.StatusMemory{Window: time.Hour}})
 	p := s.connect()
 	p.declare(method{Queue: "mail", Durable: true})
 
@@ -201,7 +201,7 @@ func TestKindsCrossOver(t *testing.T) {
 }
 
 func TestXDeath(t *testing.T) {
-	p := newSite(t).connect()
+	p := newTestServer(t).connect()
 	p.declare(method{Queue: "work", Durable: true, Table: table("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "wait")})
 	p.declare(method{Queue: "wait", Durable: true, Table: table("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "work")})
 	forged := frame.Array(frame.Nested(table("count", 9, "queue", "work", "reason", "rejected")))
@@ -225,7 +225,7 @@ func TestXDeath(t *testing.T) {
 }
 
 func TestOnlyTheParkedCopyShowsACycle(t *testing.T) {
-	p := newSite(t, jobs, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
+	p := newTestServer(t, jobs, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
 		bourse.Queue{Name: "q", TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 		bourse.Binding{Exchange: "dead", Queue: "q"}, bourse.Binding{Exchange: "dead", Queue: "jobs"}).connect()
 	p.enqueue("q", "x")
@@ -236,7 +236,7 @@ func TestOnlyTheParkedCopyShowsACycle(t *testing.T) {
 }
 
 func TestCopiesByHeader(t *testing.T) {
-	p := newSite(t, jobs, bourse.Queue{Name: "blind"}, bourse.Exchange{Name: "dead"}, bourse.Queue{Name: "morgue"},
+	p := newTestServer(t, jobs, bourse.Queue{Name: "blind"}, bourse.Exchange{Name: "dead"}, bourse.Queue{Name: "morgue"},
 		bourse.Queue{Name: "copy", DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 		bourse.Binding{Exchange: "dead", Queue: "morgue", Key: "blind"}).connect()
 	cc := frame.Array(frame.Text("copy"), frame.Int(1), frame.Text("jobs"))

@@ -195,7 +195,7 @@ func (ch *channel) publish(in *incoming) error {
 
 	p.confirm = c.publish(m)
 	if err := p.confirm.Err(); err != nil { // an immediate exception must stop the publishes that follow
-		if _, err := ch.judge(p.exchange, err, ch.confirming); err != nil {
+		if _, err := ch.classifyPublish(p.exchange, err, ch.confirming); err != nil {
 			return err
 		}
 	}

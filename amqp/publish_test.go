@@ -63,7 +63,7 @@ func TestDeliveryModesKeepTheirOrder(t *testing.T) {
 }
 
 func TestReturnsAndNacks(t *testing.T) {
-	p := newSite(t, bourse.Queue{Name: "full", MaxMessages: 1}).connect()
+	p := newTestServer(t, bourse.Queue{Name: "full", MaxMessages: 1}).connect()
 	p.confirms()
 	properties := frame.Properties{frame.AppID: []byte("app")}
 	p.publish(method{RoutingKey: "nowhere", Mandatory: true}, properties, "back")
@@ -82,8 +82,8 @@ func TestReturnsAndNacks(t *testing.T) {
 }
 
 func TestRefusedPublishes(t *testing.T) {
-	p, longKey := newSite(t, jobs).connect(), frame.Array(frame.Text(strings.Repeat("k", 256)))
-	for words, properties := range map[string]frame.Properties{
+	p, longKey := newTestServer(t, jobs).connect(), frame.Array(frame.Text(strings.Repeat("k", 256)))
+	for reason, properties := range map[string]frame.Properties{
 		"invalid expiration 'x'":  {frame.Expiration: []byte("x")},
 		"invalid expiration '-1'": {frame.Expiration: []byte("-1")},
 		"user_id property set to 'bob' but authenticated user was 'ann'": {frame.UserID: []byte("bob")},
@@ -92,7 +92,7 @@ func TestRefusedPublishes(t *testing.T) {
 		"limited to 256 keys":                                            {frame.Headers: table("CC", longKey)},
 	} {
 		p.publish(method{Exchange: "amq.direct", RoutingKey: "jobs"}, properties, "body")
-		p.closed(preconditionFailed, words)
+		p.closed(preconditionFailed, reason)
 	}
 	p.publish(method{RoutingKey: "a\x00"}, persistent, "")
 	p.closed(preconditionFailed, "control character")
@@ -126,7 +126,7 @@ func TestFullDisk(t *testing.T) {
 }
 
 func TestBodiesOfAllSizes(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	for _, limit := range []uint32{frame.MinMax, frameMax} {
 		p := s.dial().open(hello{tune: method{FrameMax: limit}})
 		p.consume(method{Queue: "jobs", NoAck: true})
@@ -135,13 +135,13 @@ func TestBodiesOfAllSizes(t *testing.T) {
 			p.enqueue("jobs", body)
 			require.True(t, body == p.expect(frame.BasicDeliver).body, "%d bytes", size)
 		}
-		p.goodbye()
+		p.closeConnection()
 	}
 	require.Empty(t, brokertest.Drain(t, s.broker, "jobs"))
 }
 
 func TestMemoryGrowsWithWhatArrives(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	for channel := range uint16(100) {
 		announcing := p.on(2 + channel)
@@ -184,7 +184,7 @@ func TestBlockedConnection(t *testing.T) {
 }
 
 func TestUnconfirmedPublishesAreBounded(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		require.NoError(t, s.broker.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}))
 		p := newPeer(t, l.dial()).open(hello{})
 		message := string(p.encode(method{RoutingKey: "full"}, persistent, ""))

@@ -143,12 +143,12 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 // compare returns an error if the existing queue differs from q in a setting that AMQP can express. Other settings are ignored, so a queue
 // that was declared in Go keeps them.
 func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
-	said := amqpnote.Parse(have.Note)
+	note := amqpnote.Parse(have.Note)
 	durable := !have.Transient
 	// Queue.Transient does not always reflect the client's flag: an exclusive queue is always transient, and in a cluster any other queue
 	// that is not auto-delete is durable.
-	if said.Durable != nil {
-		durable = *said.Durable
+	if note.Durable != nil {
+		durable = *note.Durable
 	}
 	switch autoDelete := have.AutoDelete || have.DeleteOnCancel; {
 	case q.Exclusive != have.Exclusive:
@@ -157,10 +157,10 @@ func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
 		return r.inequivalent("durable", q.durable, durable)
 	case q.autoDelete != autoDelete:
 		return r.inequivalent("auto_delete", q.autoDelete, autoDelete)
-	case said.Type != "" && q.typ != said.Type:
-		return r.inequivalent("x-queue-type", q.typ, said.Type)
+	case note.Type != "" && q.typ != note.Type:
+		return r.inequivalent("x-queue-type", q.typ, note.Type)
 	}
-	return compareSettings(r, said, q.settings(&q.Queue), q.settings(&have))
+	return compareSettings(r, note, q.settings(&q.Queue), q.settings(&have))
 }
 
 // absent is how errors show an argument that is not set. It equals no string.

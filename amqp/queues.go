@@ -45,7 +45,7 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 	case m.Passive:
 		r, err = ch.queueNamed(m.Queue)
 		if err == nil {
-			err = c.permitLook(r)
+			err = c.permitPassive(r)
 		}
 		if err == nil {
 			stats, err = c.countQueue(r.name)

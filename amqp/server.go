@@ -128,7 +128,7 @@ func (s *Server) open(c *connection) error {
 	defer s.mu.Unlock()
 	switch {
 	case s.running.Err() != nil:
-		return refuse(connectionForced, shutdownWords)
+		return refuse(connectionForced, shutdownReason)
 	case s.opened >= s.opts.MaxConnections:
 		return refuse(notAllowed, "connection refused: the limit of %d connections is reached", s.opts.MaxConnections)
 	}
@@ -186,7 +186,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		defer close(cut)
 		for _, c := range s.openConnections() {
 			late.Store(true)
-			c.cut()
+			c.forceClose()
 		}
 	})
 	draining.Wait()
@@ -246,7 +246,7 @@ func (s *Server) Connections() (all []Connection) {
 func (s *Server) Drop(name string) error {
 	for _, c := range s.openConnections() {
 		if c.name == name {
-			c.close(&exception{code: connectionForced, words: "closed by an operator"}, 0)
+			c.close(&exception{code: connectionForced, reason: "closed by an operator"}, 0)
 			return nil
 		}
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 func TestQueueArguments(t *testing.T) {
-	s := newSite(t)
+	s := newTestServer(t)
 	p := s.connect()
 	all := table("x-message-ttl", frame.Value{Type: 's', Data: []byte{1, 0}}, "x-expires", int64(1<<33), "x-max-length", 5,
 		"x-max-priority", 9, "x-single-active-consumer", true, "x-dead-letter-exchange", "dead", "x-dead-letter-routing-key", "k",
@@ -28,7 +28,9 @@ func TestQueueArguments(t *testing.T) {
 		want bourse.Queue
 	}{
 		{method{Durable: true}, bourse.Queue{Name: "plain", MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline}},
-		{method{Table: table("x-message-ttl", 0, "x-expires", nil)}, bourse.Queue{Name: "brief", Transient: true, TTL: bourse.NoWait, MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline}},
+		{method{Table: table("x-message-ttl", 0, "x-expires", nil)},
+			bourse.Queue{Name: "brief", Transient: true, TTL: bourse.NoWait,
+				MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline}},
 		{method{Durable: true, Table: table("x-queue-type", "quorum")}, bourse.Queue{Name: "quorum", AckDeadline: bourse.MaxAckDeadline}},
 		{method{Durable: true, Table: all}, bourse.Queue{
 			Name: "all", TTL: 256 * time.Millisecond, Expires: 1 << 33 * time.Millisecond, MaxMessages: 5, MaxBytes: 900, Priorities: 10,
@@ -42,7 +44,7 @@ func TestQueueArguments(t *testing.T) {
 		p.declare(c.m)
 		require.NoError(t, s.broker.Check(c.want))
 	}
-	for words, args := range map[string]frame.Table{
+	for reason, args := range map[string]frame.Table{
 		"streams are not supported":    table("x-queue-type", "stream"),
 		"must be durable":              table("x-queue-type", "quorum"),
 		"'x-max-length' for queue 'q'": table("x-max-length", 0),
@@ -51,7 +53,7 @@ func TestQueueArguments(t *testing.T) {
 		"'reject-publish-dlx' is not":  table("x-overflow", "reject-publish-dlx"),
 		"no_dlx_defined":               table("x-dead-letter-routing-key", "k"),
 	} {
-		p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: args}, preconditionFailed, words)
+		p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: args}, preconditionFailed, reason)
 	}
 	for want, args := range map[bourse.DeadLetter]frame.Table{
 		{Exchange: "amq.direct", EmptyKey: true}: table("x-dead-letter-exchange", "amq.direct", "x-dead-letter-routing-key", ""),
@@ -76,7 +78,7 @@ func TestQueueArguments(t *testing.T) {
 func TestSettingsFromGoDoNotLockOutClients(t *testing.T) {
 	q := bourse.Queue{Name: "q", TTL: time.Minute, Priorities: 2, Note: `{"policy":["x-message-ttl"]}`}
 	x := bourse.Exchange{Name: "x", Alternate: "rest"}
-	s := newSite(t, q, x)
+	s := newTestServer(t, q, x)
 	p := s.connect()
 	p.declare(method{Queue: "q", Durable: true})
 	p.declare(method{Queue: "q", Durable: true, Table: table("x-max-priority", 1, "x-message-ttl", 90000)})
@@ -109,7 +111,7 @@ func TestArgumentsWithoutEffectAreLogged(t *testing.T) {
 	p := s.connect()
 	p.declare(method{Queue: "a", Table: table("x-queue-mode", "lazy")})
 	p.declare(method{Queue: "b", Table: table("x-queue-mode", "lazy")})
-	p.goodbye()
+	p.closeConnection()
 	require.NoError(t, s.server.Shutdown(ctx))
 	require.Equal(t, 1, strings.Count(log.String(), "\n"), log.String())
 	require.Contains(t, log.String(), `has no effect" detail=x-queue-mode queue=a`)
@@ -133,7 +135,7 @@ func TestDeclaringAgainKeepsSettingsAndRestartsExpiry(t *testing.T) {
 }
 
 func TestExclusiveQueue(t *testing.T) {
-	s := newSite(t, bourse.Queue{Name: "of-go", Transient: true, Exclusive: true})
+	s := newTestServer(t, bourse.Queue{Name: "of-go", Transient: true, Exclusive: true})
 	owner, other := s.connect(), s.connect()
 	name := owner.declare(method{Exclusive: true, Durable: true}).Queue
 	require.True(t, strings.HasPrefix(name, "amq.gen-"), name)
@@ -150,7 +152,7 @@ func TestExclusiveQueue(t *testing.T) {
 	other.enqueue(name, "anyone may publish")
 	other.quiet()
 	require.Equal(t, "anyone may publish", owner.get("").body)
-	owner.goodbye()
+	owner.closeConnection()
 	require.False(t, s.has(name))
 
 	other.declare(method{Queue: "mine", Exclusive: true})
@@ -159,7 +161,7 @@ func TestExclusiveQueue(t *testing.T) {
 }
 
 func TestAutoDeleteQueue(t *testing.T) {
-	s := newSite(t)
+	s := newTestServer(t)
 	p := s.connect()
 	for _, durable := range []bool{false, true} {
 		p.declare(method{Queue: "q", Durable: durable, AutoDelete: true})
@@ -178,12 +180,12 @@ func TestAutoDeleteQueue(t *testing.T) {
 	require.True(t, s.has("q"), "a durable queue survives a shutdown")
 	next := serveBroker(t, s.broker, Options{}).connect()
 	next.consume(method{Queue: "q"})
-	next.goodbye()
+	next.closeConnection()
 	require.False(t, s.has("q"), "and is still auto-delete afterwards")
 }
 
 func TestDeleteAndPurge(t *testing.T) {
-	s := newSite(t)
+	s := newTestServer(t)
 	p := s.connect()
 	for _, durable := range []bool{false, true} {
 		p.declare(method{Queue: "q", Durable: durable})
@@ -193,7 +195,7 @@ func TestDeleteAndPurge(t *testing.T) {
 		other := s.connect()
 		other.consume(method{Queue: "q"})
 		p.refused(method{ID: frame.QueueDelete, Queue: "q", IfUnused: true}, preconditionFailed, "queue 'q' in vhost '/' in use")
-		other.goodbye()
+		other.closeConnection()
 		p.enqueue("q", "c")
 		require.EqualValues(t, 1, p.call(method{ID: frame.QueueDelete, Queue: "q", IfUnused: true}, frame.QueueDeleteOk).Messages)
 		p.call(method{ID: frame.QueueDelete, Queue: "q"}, frame.QueueDeleteOk)
@@ -202,7 +204,7 @@ func TestDeleteAndPurge(t *testing.T) {
 }
 
 func TestExchangesAndBindings(t *testing.T) {
-	s := newSite(t, jobs)
+	s := newTestServer(t, jobs)
 	p := s.connect()
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "amq.match", Passive: true}, frame.ExchangeDeclareOk)
 	p.publish(method{Exchange: "amq.topic", Mandatory: true}, persistent, "no binding yet")
@@ -230,16 +232,17 @@ func TestExchangesAndBindings(t *testing.T) {
 	require.NoError(t, s.broker.Check(bourse.Binding{Exchange: "hash", Queue: "jobs", Weight: 7}))
 
 	for _, c := range []struct {
-		m     method
-		code  code
-		words string
+		m      method
+		code   code
+		reason string
 	}{
 		{method{ID: frame.ExchangeDeclare, Exchange: "y", Passive: true}, notFound, "no exchange 'y' in vhost '/'"},
 		{method{ID: frame.ExchangeDeclare, Exchange: "y", Type: "t"}, preconditionFailed, "unknown exchange type 't'"},
 		{method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "topic", Durable: true, Internal: true}, preconditionFailed, "'internal'"},
 		{method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "direct"}, preconditionFailed, "received 'direct' but current is 'topic'"},
 		{method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "topic"}, preconditionFailed, "inequivalent arg 'durable'"},
-		{method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "topic", Durable: true, Table: table("alternate-exchange", "y")}, preconditionFailed, "inequivalent arg 'alternate-exchange'"},
+		{method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "topic", Durable: true, Table: table("alternate-exchange", "y")},
+			preconditionFailed, "inequivalent arg 'alternate-exchange'"},
 		{method{ID: frame.ExchangeDeclare, Exchange: "amq.y", Type: "direct"}, accessRefused, "reserved prefix"},
 		{method{ID: frame.ExchangeDeclare, Type: "direct"}, accessRefused, "not permitted on the default exchange"},
 		{method{ID: frame.ExchangeDelete, Exchange: "amq.topic"}, accessRefused, "deletion of system exchange"},
@@ -249,14 +252,15 @@ func TestExchangesAndBindings(t *testing.T) {
 		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "y"}, notFound, "no exchange 'y'"},
 		{method{ID: frame.QueueBind, Queue: "q", Exchange: "x"}, notFound, "no queue 'q'"},
 		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "hash", RoutingKey: "101"}, preconditionFailed, "not a weight"},
-		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "amq.match", Table: table("k", frame.Array())}, preconditionFailed, "cannot be matched"},
+		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "amq.match", Table: table("k", frame.Array())},
+			preconditionFailed, "cannot be matched"},
 	} {
-		p.refused(c.m, c.code, c.words)
+		p.refused(c.m, c.code, c.reason)
 	}
 }
 
 func TestInternalExchange(t *testing.T) {
-	p := newSite(t, jobs).connect()
+	p := newTestServer(t, jobs).connect()
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "fanout", Internal: true}, frame.ExchangeDeclareOk)
 	p.call(method{ID: frame.ExchangeBind, Exchange: "amq.fanout", Destination: "x"}, frame.ExchangeBindOk)
 	p.call(method{ID: frame.QueueBind, Queue: "jobs", Exchange: "x"}, frame.QueueBindOk)
@@ -267,7 +271,7 @@ func TestInternalExchange(t *testing.T) {
 }
 
 func TestAutoDeleteExchange(t *testing.T) {
-	s := newSite(t, bourse.Exchange{Name: "of-go"})
+	s := newTestServer(t, bourse.Exchange{Name: "of-go"})
 	p := s.connect()
 	exists := func(name string) bool { _, ok := s.broker.Exchange(name); return ok }
 	for _, name := range []string{"outer", "inner"} {
@@ -281,12 +285,12 @@ func TestAutoDeleteExchange(t *testing.T) {
 	}
 	p.call(method{ID: frame.QueueUnbind, Queue: "q", Exchange: "inner", RoutingKey: "a"}, frame.QueueUnbindOk)
 	require.True(t, exists("inner"))
-	p.goodbye()
+	p.closeConnection()
 	require.Equal(t, []bool{false, false, true}, []bool{exists("outer"), exists("inner"), exists("of-go")})
 }
 
 func TestAutoDeleteExchangeFollowsAnExpiredQueue(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *site, l *pipes) {
+	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
 		p := newPeer(t, l.dial()).open(hello{})
 		p.call(method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "direct", AutoDelete: true}, frame.ExchangeDeclareOk)
 		p.declare(method{Table: table("x-expires", 1001)})

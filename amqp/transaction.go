@@ -11,14 +11,14 @@ import (
 // transaction holds the publishes and settlements of a channel since its last commit. The broker sees them only at the next commit.
 type transaction struct {
 	messages    []bourse.Message
-	settlements []settlement
+	settlements []txSettlement
 	reserved    int64
 }
 
-// settlement is an uncommitted ack, nack or reject. Its delivery stays among the channel's unacked deliveries, marked as held.
-type settlement struct {
-	tag     uint64
-	verdict verdict
+// txSettlement is an uncommitted ack, nack or reject. Its delivery stays among the channel's unacked deliveries, marked as held.
+type txSettlement struct {
+	tag        uint64
+	settlement settlement
 }
 
 func (ch *channel) onTxSelect(*frame.Method) error {
@@ -51,7 +51,7 @@ func (ch *channel) rollBack() {
 	}
 	ch.conn.mu.Lock()
 	for _, s := range tx.settlements {
-		ch.ledger.find(s.tag).held = false
+		ch.unacked.find(s.tag).held = false
 	}
 	ch.conn.mu.Unlock()
 	ch.conn.unreserve(tx.reserved)
@@ -114,7 +114,7 @@ func (ch *channel) commitPublishes() error {
 // if the transaction has to fail.
 func (ch *channel) commitOutcome(i int, cause error) error {
 	m := &ch.tx.messages[i]
-	switch how, err := ch.judge(m.Exchange, cause, false); {
+	switch how, err := ch.classifyPublish(m.Exchange, cause, false); {
 	case err != nil:
 		return err
 	case how == refused:
@@ -147,14 +147,14 @@ func (ch *channel) commitSettlements() error {
 	}
 	seen := map[log]bool{}
 	for i, u := range slices.Backward(all) {
-		if l := (log{u.source, u.delivery.Queue, u.delivery.Transient}); settlements[i].verdict == ack && !seen[l] {
+		if l := (log{u.source, u.delivery.Queue, u.delivery.Transient}); settlements[i].settlement == ack && !seen[l] {
 			seen[l] = true
-			settlements[i].verdict = ackDurably
+			settlements[i].settlement = ackDurably
 		}
 	}
 	var first error
 	for i, u := range all {
-		if err := ch.apply(u, settlements[i].verdict); first == nil {
+		if err := ch.apply(u, settlements[i].settlement); first == nil {
 			first = err
 		}
 	}

@@ -16,16 +16,16 @@ type unacked struct {
 	held     bool             // an open transaction has settled it
 }
 
-// ledger holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list. A
-// ring buffer indexed by tag would grow without bound behind one delivery that is never settled.
-type ledger struct {
+// unackedList holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list.
+// A ring buffer indexed by tag would grow without bound behind one delivery that is never settled.
+type unackedList struct {
 	lastTag uint64
 	entries []unacked
 	holes   int
 }
 
 // find returns the delivery with that tag, or nil. The result is valid until the list changes.
-func (l *ledger) find(tag uint64) *unacked {
+func (l *unackedList) find(tag uint64) *unacked {
 	i, found := 0, len(l.entries) > 0 && l.entries[0].tag == tag // most clients ack in order
 	if !found {
 		i, found = slices.BinarySearchFunc(l.entries, tag, func(u unacked, tag uint64) int { return cmp.Compare(u.tag, tag) })
@@ -37,7 +37,7 @@ func (l *ledger) find(tag uint64) *unacked {
 }
 
 // upTo appends the tags up to and including last, except those that a transaction holds. A last of 0 means all tags.
-func (l *ledger) upTo(tags []uint64, last uint64) []uint64 {
+func (l *unackedList) upTo(tags []uint64, last uint64) []uint64 {
 	for i := range l.entries {
 		u := &l.entries[i]
 		if last != 0 && u.tag > last {
@@ -51,7 +51,7 @@ func (l *ledger) upTo(tags []uint64, last uint64) []uint64 {
 }
 
 // take removes a delivery, which must exist.
-func (l *ledger) take(tag uint64) unacked {
+func (l *unackedList) take(tag uint64) unacked {
 	entry := l.find(tag)
 	u := *entry
 	*entry = unacked{tag: tag}

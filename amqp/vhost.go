@@ -38,16 +38,16 @@ func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
 
 func (v *vhost) clustered() bool { return v.node != 0 }
 
-// trouble returns the reason why the clients of v should connect to another node, or nil. A node that has lost its lease has also lost its
-// consumers and exclusive queues. A node that only waits for a leader still has them, and keeps its clients.
-func (v *vhost) trouble() error {
+// unavailable returns the reason why the clients of v should connect to another node, or nil. A node that has lost its lease has also lost
+// its consumers and exclusive queues. A node that only waits for a leader still has them, and keeps its clients.
+func (v *vhost) unavailable() error {
 	leased := func(n bourse.NodeStats) bool { return n.Node == v.node && n.Lease > 0 }
 	switch health := v.broker.Health(); {
 	case !health.Live:
 		return bourse.ErrClosed
 	case health.Ready:
 	case !v.clustered(): // the broker is shutting down, or is a client of package remote that has lost its server
-		return &exception{code: connectionForced, words: unavailableWords, cause: errors.New(health.WhyNotReady)}
+		return &exception{code: connectionForced, reason: unavailableReason, cause: errors.New(health.WhyNotReady)}
 	case !slices.ContainsFunc(v.broker.Stats().Cluster.Nodes, leased):
 		return bourse.ErrNoQuorum
 	}

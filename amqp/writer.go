@@ -25,15 +25,15 @@ const (
 
 // output is the write buffer of a connection. connection.mu guards it. Offsets count the bytes since the start of the connection.
 type output struct {
-	ready      sync.Cond // wakes the writer when there is a batch or dead is set
-	batch      *batch    // nil if nothing is waiting to be written
-	queued     uint64    // offset after the last frame
-	started    uint64    // offset up to which the writer has begun to write
-	written    uint64    // offset up to which it has written, and acked the no-ack deliveries
-	lastBeat   uint64    // the value of queued at the last heartbeat tick
-	replyBytes int
-	waiting    []*source // pumps that wait for room
-	dead       bool      // the socket is closed
+	ready         sync.Cond // wakes the writer when there is a batch or dead is set
+	batch         *batch    // nil if nothing is waiting to be written
+	queued        uint64    // offset after the last frame
+	started       uint64    // offset up to which the writer has begun to write
+	written       uint64    // offset up to which it has written, and acked the no-ack deliveries
+	lastHeartbeat uint64    // the value of queued at the last heartbeat tick
+	replyBytes    int
+	waiting       []*source // pumps that wait for room
+	dead          bool      // the socket is closed
 }
 
 // batch holds the frames that the writer takes at one time.
@@ -55,9 +55,9 @@ type insertion struct {
 	offset, size int
 }
 
-// stages pools the buffers that hold pieces of an outbound.Body during a write. A client that does not read pins only one such buffer in
-// memory, and not the whole body.
-var stages = sync.Pool{New: func() any { return new([frameMax]byte) }}
+// stagingBuffers pools the buffers that hold pieces of an outbound.Body during a write. A client that does not read pins only one such
+// buffer in memory, and not the whole body.
+var stagingBuffers = sync.Pool{New: func() any { return new([frameMax]byte) }}
 
 // batches are pooled, so that an idle connection has no write buffer.
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -195,19 +195,19 @@ func (b *batch) recycle() {
 
 func (c *connection) writeBatch(b *batch) bool {
 	c.mu.Lock()
-	patience := cmp.Or(missedHeartbeats*c.heartbeat, stallTimeout)
+	timeout := cmp.Or(missedHeartbeats*c.heartbeat, stallTimeout)
 	c.mu.Unlock()
 	var pieces net.Buffers
-	var stage []byte // the part that is in use
+	var staging []byte // the part that is in use
 	size, ok := 0, true
 	flush := func() {
-		ok = ok && c.socket.SetWriteDeadline(c.timers.now().Add(patience)) == nil
+		ok = ok && c.socket.SetWriteDeadline(c.timers.now().Add(timeout)) == nil
 		if ok {
 			_, err := pieces.WriteTo(c.socket)
 			ok = err == nil
 		}
 		pieces = nil
-		stage = stage[:0]
+		staging = staging[:0]
 		size = 0
 	}
 	add := func(all []byte) {
@@ -222,9 +222,9 @@ func (c *connection) writeBatch(b *batch) bool {
 		}
 	}
 	if len(b.bodies) > 0 {
-		memory, _ := stages.Get().(*[frameMax]byte) // the pool holds nothing else
-		defer stages.Put(memory)
-		stage = memory[:0]
+		memory, _ := stagingBuffers.Get().(*[frameMax]byte) // the pool holds nothing else
+		defer stagingBuffers.Put(memory)
+		staging = memory[:0]
 	}
 	from := 0
 	for _, large := range b.large {
@@ -234,18 +234,18 @@ func (c *connection) writeBatch(b *batch) bool {
 			add(large.body)
 			continue
 		}
-		if len(stage)+large.size > cap(stage) {
+		if len(staging)+large.size > cap(staging) {
 			flush()
 		}
 		if !ok {
 			return false
 		}
-		stage = stage[:len(stage)+large.size]
-		piece := stage[len(stage)-large.size:]
+		staging = staging[:len(staging)+large.size]
+		piece := staging[len(staging)-large.size:]
 		if _, err := large.from.ReadAt(piece, int64(large.offset)); err != nil {
 			// AMQP cannot abort a half-sent message, so the connection has to end. The client never receives this close; it only keeps the
 			// client's deliveries from counting as failures.
-			c.close(&exception{code: connectionForced, words: "a message was removed while it was being sent", cause: err}, 0)
+			c.close(&exception{code: connectionForced, reason: "a message was removed while it was being sent", cause: err}, 0)
 			return false
 		}
 		add(piece)

@@ -88,5 +88,5 @@ func (b *Broker) stats(queue string) bourse.QueueStats {
 	return s
 }
 
-// held returns the number of messages in a queue, in any state.
-func held(s *bourse.QueueStats) int { return s.Ready + s.Unacked + s.Delayed + s.Dying }
+// messageCount returns the number of messages in a queue, in any state.
+func messageCount(s *bourse.QueueStats) int { return s.Ready + s.Unacked + s.Delayed + s.Dying }

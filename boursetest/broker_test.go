@@ -33,8 +33,8 @@ func put(t *testing.T, b *boursetest.Broker, queue, body string, m bourse.Messag
 	require.NoError(t, err)
 }
 
-// story formats each run as "body queue time", with its attempt if it has failed.
-func story(runs []boursetest.Run) (all []string) {
+// formatRuns formats each run as "body queue time", with its attempt if it has failed.
+func formatRuns(runs []boursetest.Run) (all []string) {
 	for _, r := range runs {
 		text := fmt.Sprintf("%s %s %v", r.Body, r.Queue, r.At.Sub(start))
 		if r.Err != nil {
@@ -87,12 +87,12 @@ func TestRunAllRunsEachJobAtItsTime(t *testing.T) {
 	require.Equal(t, []string{
 		"bad a 0s failed 1", "1 rate 0s", "bad a 1m0s failed 2", "bad b 1m0s", "2 rate 1h0m0s", "later b 2h0m0s", "fire b 3h0m0s",
 		"at b 4h0m0s", "expired b 5h0m0s",
-	}, story(b.RunAll()))
+	}, formatRuns(b.RunAll()))
 	require.Equal(t, 5*time.Hour, b.Clock.Elapsed())
 	b.RequirePublished("b", "later", "at", "bad", "fire", "expired")
 	b.RequireEmpty("a", "b", "rate", "wait")
 
-	require.Equal(t, []string{"fire b 6h0m0s", "fire b 9h0m0s"}, story(b.RunFor(4*time.Hour)))
+	require.Equal(t, []string{"fire b 6h0m0s", "fire b 9h0m0s"}, formatRuns(b.RunFor(4*time.Hour)))
 	require.Empty(t, b.RunFor(time.Minute))
 	require.Equal(t, 9*time.Hour+time.Minute, b.Clock.Elapsed())
 }
@@ -109,7 +109,7 @@ func TestRunAllGoesOnAfterAPanic(t *testing.T) {
 		return nil
 	}, none)
 	put(t, b, "q", "first", bourse.Message{})
-	require.Equal(t, []string{"first q 0s failed 1", "first q 0s", "second q 0s failed 1", "second q 0s"}, story(b.RunAll()))
+	require.Equal(t, []string{"first q 0s failed 1", "first q 0s", "second q 0s failed 1", "second q 0s"}, formatRuns(b.RunAll()))
 	b.RequirePublished("q", "first", "second")
 }
 
@@ -140,7 +140,7 @@ func TestRunAllWithShards(t *testing.T) {
 	}
 	put(t, b, "q", "1", bourse.Message{GroupID: "same"})
 	put(t, b, "q", "2", bourse.Message{GroupID: "same"})
-	require.Equal(t, []string{"1 q 0s", "2 q 1m0s", "a q 1h0m0s", "b q 2h0m0s", "c q 3h0m0s", "d q 4h0m0s"}, story(b.RunAll()))
+	require.Equal(t, []string{"1 q 0s", "2 q 1m0s", "a q 1h0m0s", "b q 2h0m0s", "c q 3h0m0s", "d q 4h0m0s"}, formatRuns(b.RunAll()))
 	require.Len(t, b.Published("q"), 6)
 }
 

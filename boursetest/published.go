@@ -14,30 +14,31 @@ import (
 
 // history records the messages that have been seen in a queue.
 type history struct {
-	all      []*bourse.Browsed // in order of arrival
-	places   map[string]int    // index in all, by sequence number and ID
-	mark     bourse.Mark       // the messages before this mark have been read
-	enqueued uint64            // QueueStats.Enqueued when mark was taken
-	repeated uint64            // QueueStats.Duplicates at that time; a duplicate may replace a message
+	all        []*bourse.Browsed // in order of arrival
+	indexes    map[string]int    // index in all, by sequence number and ID
+	mark       bourse.Mark       // the messages before this mark have been read
+	enqueued   uint64            // QueueStats.Enqueued when mark was taken
+	duplicates uint64            // QueueStats.Duplicates at that time; a duplicate may replace a message
 }
 
-// note adds the new messages of every queue to its history.
-func (b *Broker) note() {
+// updateHistory adds the new messages of every queue to its history.
+func (b *Broker) updateHistory() {
 	b.t.Helper()
 	b.settle()
 	for _, s := range b.Stats().Queues {
-		if h := b.history[s.Name]; h == nil || h.enqueued != s.Enqueued || h.repeated != s.Duplicates {
-			b.noteQueue(&s, h != nil && h.repeated != s.Duplicates)
+		if h := b.history[s.Name]; h == nil || h.enqueued != s.Enqueued || h.duplicates != s.Duplicates {
+			b.updateQueueHistory(&s, h != nil && h.duplicates != s.Duplicates)
 		}
 	}
 }
 
-// noteQueue updates the history of one queue. If again is set, it also reads the known messages again, since they may have changed.
-func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
+// updateQueueHistory updates the history of one queue. If again is set, it also reads the known messages again, since they may have
+// changed.
+func (b *Broker) updateQueueHistory(s *bourse.QueueStats, again bool) *history {
 	b.t.Helper()
 	h := b.history[s.Name]
 	if h == nil || s.Enqueued < h.enqueued { // the queue is new, or was deleted and declared again
-		h = &history{places: map[string]int{}}
+		h = &history{indexes: map[string]int{}}
 		b.history[s.Name] = h
 	}
 	opts := bourse.BrowseOptions{Since: h.mark}
@@ -53,15 +54,15 @@ func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 	})
 	for _, m := range found {
 		identity := fmt.Sprint(m.Seq, " ", m.ID)
-		if i, known := h.places[identity]; known {
+		if i, known := h.indexes[identity]; known {
 			h.all[i] = m
 		} else {
-			h.places[identity] = len(h.all)
+			h.indexes[identity] = len(h.all)
 			h.all = append(h.all, m)
 		}
 	}
 	h.enqueued = s.Enqueued
-	h.repeated = s.Duplicates
+	h.duplicates = s.Duplicates
 	return h
 }
 
@@ -73,9 +74,9 @@ func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 // between two inspections. The test fails if one of its own consumers has acked messages before they were seen.
 func (b *Broker) Published(queue string) []bourse.Message {
 	b.t.Helper()
-	b.note()
+	b.updateHistory()
 	s := b.stats(queue)
-	h := b.noteQueue(&s, true)
+	h := b.updateQueueHistory(&s, true)
 	if unseen := s.Enqueued - uint64(len(h.all)); unseen > s.Cancelled+s.Purged+s.Dead && s.Acked > 0 {
 		b.t.Fatalf("boursetest: %d messages of %q were consumed before they could be seen: use Handle and RunAll in place of Work",
 			unseen, queue)
@@ -139,7 +140,7 @@ func (b *Broker) RequirePublished(queue string, bodies ...string) {
 // dead-letter queues.
 func (b *Broker) RequireEmpty(queues ...string) {
 	b.t.Helper()
-	b.note()
+	b.updateHistory()
 	for _, queue := range queues {
 		b.stats(queue)
 	}
@@ -152,8 +153,8 @@ func (b *Broker) RequireEmpty(queues ...string) {
 func (b *Broker) contents(queues []string) (text string) {
 	b.t.Helper()
 	for _, s := range b.Stats().Queues {
-		if held(&s) > 0 && (len(queues) == 0 || slices.Contains(queues, s.Name)) {
-			text += fmt.Sprintf("\n%q holds:%s", s.Name, lines(b.browse(s.Name, bourse.BrowseOptions{}), describeHeld))
+		if messageCount(&s) > 0 && (len(queues) == 0 || slices.Contains(queues, s.Name)) {
+			text += fmt.Sprintf("\n%q holds:%s", s.Name, lines(b.browse(s.Name, bourse.BrowseOptions{}), describeMessage))
 		}
 	}
 	return text
@@ -195,7 +196,7 @@ func describe(m *bourse.Message) string {
 	return fmt.Sprintf("%#.200q", m.Body)
 }
 
-func describeHeld(m *bourse.Browsed) string {
+func describeMessage(m *bourse.Browsed) string {
 	text := describe(&m.Message) + ", " + m.State.String()
 	if m.State == bourse.StateDelayed {
 		text += " until " + timeText(m.ReadyAt)

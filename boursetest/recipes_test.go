@@ -77,7 +77,7 @@ func TestRecipeTypedJobInAnHour(t *testing.T) {
 	})
 	b.Handle("mail", acks, none)
 	runs := b.RunAll()
-	require.Equal(t, []string{`"ann@example.com" mail 1h0m0s`}, story(runs))
+	require.Equal(t, []string{`"ann@example.com" mail 1h0m0s`}, formatRuns(runs))
 	require.Equal(t, time.Minute, runs[0].Timeout)
 }
 
@@ -89,7 +89,7 @@ func TestRecipeEachNight(t *testing.T) {
 	})
 	b.Handle("mail", acks, none)
 	require.Empty(t, b.RunAll())
-	require.Equal(t, []string{" mail 3h0m0s", " mail 27h0m0s"}, story(b.RunFor(48*time.Hour)))
+	require.Equal(t, []string{" mail 3h0m0s", " mail 27h0m0s"}, formatRuns(b.RunFor(48*time.Hour)))
 }
 
 func TestRecipeTwoQueuesWithALog(t *testing.T) {
@@ -128,7 +128,7 @@ func TestRecipeKinds(t *testing.T) {
 		return err
 	})
 	runs := b.RunAll()
-	require.Equal(t, []string{`{"To":"ann@example.com"} mail 0s`, "17 mail 1h0m0s"}, story(runs))
+	require.Equal(t, []string{`{"To":"ann@example.com"} mail 0s`, "17 mail 1h0m0s"}, formatRuns(runs))
 	require.Equal(t, []any{runs[0].ID, uint8(1)}, []any{runs[1].Headers["after"], runs[1].Priority})
 }
 
@@ -194,7 +194,7 @@ func TestRecipeTimeout(t *testing.T) {
 		b.Clock.Advance(2*time.Hour - time.Duration(d.Failures)) // the second attempt is just in time
 		return ctx.Err()
 	}, bourse.WorkOptions{Timeout: time.Minute})
-	require.Equal(t, []string{"long mail 0s failed 1", "long mail 2h0m0s"}, story(b.RunAll()))
+	require.Equal(t, []string{"long mail 0s failed 1", "long mail 2h0m0s"}, formatRuns(b.RunAll()))
 	b.RequireEmpty()
 }
 
@@ -219,7 +219,7 @@ func TestRecipeMiddleware(t *testing.T) {
 	})
 	put(t, b.Broker, "mail", "stray", bourse.Message{})
 	put(t, b.Broker, "mail", "slow", bourse.Message{Headers: map[string]any{"tenant": 7}})
-	require.Equal(t, []string{"stray mail 0s failed 1", "slow mail 0s failed 1", "slow mail 1m0s"}, story(b.RunAll()))
+	require.Equal(t, []string{"stray mail 0s failed 1", "slow mail 0s failed 1", "slow mail 1m0s"}, formatRuns(b.RunAll()))
 	b.RequirePublished(bourse.ParkingQueue, "stray")
 	require.Contains(t, log.String(), `took=1m0s err="context deadline exceeded"`)
 	k := b.Activity().Kinds[0]
@@ -241,7 +241,7 @@ func TestRecipeReconcile(t *testing.T) {
 	require.Contains(t, log.String(), `update queue \"mail\": MaxRetries from 20 to 5`)
 	require.Contains(t, log.String(), `remove schedule \"old\"`)
 	b.Handle("mail", acks, none)
-	require.Equal(t, []string{" mail 7h0m0s"}, story(b.RunFor(24*time.Hour)))
+	require.Equal(t, []string{" mail 7h0m0s"}, formatRuns(b.RunFor(24*time.Hour)))
 }
 
 func TestRecipeShards(t *testing.T) {
@@ -257,7 +257,7 @@ func TestRecipeShards(t *testing.T) {
 		return err
 	})
 	put(t, b.Broker, "orders", "second", bourse.Message{GroupID: "customer-42"})
-	require.Equal(t, []string{"first orders 0s", "second orders 0s"}, story(b.RunAll()))
+	require.Equal(t, []string{"first orders 0s", "second orders 0s"}, formatRuns(b.RunAll()))
 	s, _ := b.QueueStats("orders")
 	require.True(t, slices.ContainsFunc(s.Shards, func(shard bourse.QueueStats) bool { return shard.Acked == 2 }))
 }

@@ -79,7 +79,7 @@ func (b *Broker) RunAll() []Run {
 			b.t.Fatalf("boursetest: jobs are still pending after the clock was advanced %d times; use RunFor to limit the time%s",
 				moves, b.contents(nil))
 		}
-		b.moveTo(b.nextFire(next))
+		b.moveTo(b.nextScheduleRun(next))
 	}
 }
 
@@ -97,7 +97,7 @@ func (b *Broker) RunFor(d time.Duration) []Run {
 		if !ok || next.After(end) {
 			next = end
 		}
-		b.moveTo(b.nextFire(next))
+		b.moveTo(b.nextScheduleRun(next))
 	}
 }
 
@@ -110,7 +110,7 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 	if len(b.handlers) == 0 {
 		b.t.Fatalf("boursetest: no queue has a handler: call Handle first%s", b.contents(nil))
 	}
-	b.note()
+	b.updateHistory()
 	for more := true; more; {
 		more = false
 		for _, h := range b.handlers {
@@ -120,7 +120,7 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 			}
 			runs = append(runs, r)
 			more = true
-			b.note()
+			b.updateHistory()
 			switch {
 			case known && errors.Is(r.Err, bourse.ErrUnknownKind):
 				b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
@@ -210,8 +210,8 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 	return next, ok
 }
 
-// nextFire returns the time of the next run of any schedule, or limit if that is earlier.
-func (b *Broker) nextFire(limit time.Time) time.Time {
+// nextScheduleRun returns the time of the next run of any schedule, or limit if that is earlier.
+func (b *Broker) nextScheduleRun(limit time.Time) time.Time {
 	for _, s := range b.Stats().Schedules {
 		if s.Next.After(b.Clock.Now()) && s.Next.Before(limit) {
 			limit = s.Next
