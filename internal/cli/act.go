@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// outcome is what the API says of an action on all messages that match.
+// outcome is the API's response to an action on all matching messages.
 type outcome struct {
 	Matched  int  `json:"matched"`
 	Done     int  `json:"done"`
@@ -51,7 +51,7 @@ without a scan if the queue has Queue.Status.
 
 func abort(c *call) error { return c.act("aborted", nil) }
 
-// abortByID is abort with an ID.
+// abortByID runs bourse abort with an ID.
 func (c *call) abortByID(queue, id string, yes bool) error {
 	check := func(api *client) (bool, error) {
 		if api.offline {
@@ -63,7 +63,7 @@ func (c *call) abortByID(queue, id string, yes bool) error {
 				return false, fmt.Errorf("no message of %s matches", plain(queue))
 			}
 		}
-		if !strings.Contains(id, "/") { // it is no step
+		if !strings.Contains(id, "/") { // only the ID of a flow's step contains a slash
 			return true, nil
 		}
 		return true, c.confirmFlows(api, queue, url.Values{"step": {id}}, yes)
@@ -76,7 +76,8 @@ func (c *call) abortByID(queue, id string, yes bool) error {
 	})
 }
 
-// act is replay, cancel and abort. rate is nil for the last two, which have none, and no default queue either.
+// act runs bourse replay, cancel or abort. done is the verb of the report, such as "replayed". rate is nil for cancel and abort, which have
+// neither -rate nor a default queue.
 func (c *call) act(done string, rate *int) error {
 	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
 	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
@@ -100,7 +101,7 @@ func (c *call) act(done string, rate *int) error {
 	}
 	queue := append(c.args, bourse.ParkingQueue)[0]
 	one, err := c.oneBySeq(*seq, filter)
-	switch selected := one != "" || len(filter) > len(filter["until"]); { // a mark alone selects nothing, so it goes with -all
+	switch selected := one != "" || len(filter) > len(filter["until"]); { // -until alone is no filter, so it needs -all
 	case err != nil:
 		return err
 	case rate != nil && slices.ContainsFunc(filter["state"], func(s string) bool { return s == "unacked" || s == "dying" }):
@@ -111,7 +112,7 @@ func (c *call) act(done string, rate *int) error {
 		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
 	}
 	query := ofQueue(queue, filter)
-	if c.given("limit") { // 0 would be all, which nobody who computes a limit means
+	if c.given("limit") { // reject 0: the API reads it as "all", which a script that computes a limit never means
 		err = within("limit", *limit, 1, 1e9)
 		query.Set("limit", strconv.Itoa(*limit))
 	}
@@ -207,7 +208,7 @@ func (api *client) matching(queue, one string, filter url.Values, replay, exact 
 		if err := api.getKnown(path, query, "scanned", &page); err != nil {
 			return 0, "", err
 		}
-		if replay { // it skips a message that has never died
+		if replay { // a replay skips messages that are not dead letters
 			page.Matched = page.OtherDeaths
 			for _, d := range page.Deaths {
 				page.Matched += d.Count
@@ -235,7 +236,7 @@ func (c *call) reportDryRun(n int, mark, done string) error {
 	return err
 }
 
-// tell prints what an action has done, also if err has ended it.
+// tell prints the result of an action, even if err has ended the action early.
 func (c *call) tell(o outcome, done string, err error) error {
 	line := counted(o.Done, "message") + " " + done
 	if o.Skipped > 0 {
@@ -286,7 +287,7 @@ func purge(c *call) error {
 	})
 }
 
-// pauseQueue is pause and resume.
+// pauseQueue runs bourse pause and bourse resume.
 func pauseQueue(c *call) error {
 	if err := c.target(1, 1); err != nil {
 		return err

@@ -36,7 +36,7 @@ const (
 	benchBacklog = 256 << 20
 )
 
-// load is what bench is asked to do.
+// load holds the options of bourse bench.
 type load struct {
 	Publishers int    `json:"publishers"`
 	Consumers  int    `json:"consumers"`
@@ -49,7 +49,7 @@ type load struct {
 	parent     string
 }
 
-// measured is the result of bench.
+// measured is the result of bourse bench.
 type measured struct {
 	load
 	Machine        string      `json:"machine"`
@@ -107,7 +107,7 @@ func bench(c *call) error {
 	return m.print(c)
 }
 
-// bytesOf reads -size.
+// bytesOf parses the value of -size.
 func bytesOf(text string) (int, error) {
 	if n, ok := parseBytes(text); ok && n <= bourse.DefaultBodyBytes {
 		return int(n), nil
@@ -115,7 +115,7 @@ func bytesOf(text string) (int, error) {
 	return 0, fmt.Errorf("-size is %q, want 0 to 16MiB, such as 200, 4KiB or 1MB", text)
 }
 
-// benchRun is a bench under way.
+// benchRun is the state of a running benchmark.
 type benchRun struct {
 	load
 	b     *bourse.Broker
@@ -168,7 +168,7 @@ func (l load) measure(c *call) (m measured, err error) {
 	for _, s := range subscriptions {
 		others.Go(func() { r.consume(ctx, s) }) // ends with ctx
 	}
-	others.Go(func() { r.progress(ctx, c) }) // likewise
+	others.Go(func() { r.progress(ctx, c) }) // ends with ctx
 	for range l.Publishers {
 		publishers.Go(func() { r.publish(ctx, publishing) }) // ends with publishing, or with the last message
 	}
@@ -196,8 +196,8 @@ func (l load) measure(c *call) (m measured, err error) {
 	return m, err
 }
 
-// turn waits until the next message may go, and returns the time from which its latency counts. woke is when this publisher
-// last had to sleep: a timer that is late is not the broker's fault, and all other lateness is.
+// turn waits until the next message may be published, and returns the time from which its latency counts. woke is when this publisher last
+// woke from a sleep. A late timer is not the broker's fault and does not count; every other delay does.
 func (r *benchRun) turn(publishing context.Context, woke *time.Duration) (from time.Duration, ok bool) {
 	n := r.begun.Add(1) - 1
 	if r.messages > 0 && n >= r.messages || publishing.Err() != nil {
@@ -239,7 +239,7 @@ func (r *benchRun) publish(ctx, publishing context.Context) {
 		r.toConfirm.add(time.Since(r.start) - from)
 		r.confirmed.Add(1)
 	}
-	window := make(chan unconfirmed, max(0, r.Inflight-2)) // each of its ends holds one more
+	window := make(chan unconfirmed, max(0, r.Inflight-2)) // the sender and the receiver each hold one more
 	var waiter sync.WaitGroup
 	waiter.Go(func() { // ends when window is closed
 		for u := range window {

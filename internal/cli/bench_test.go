@@ -1,7 +1,7 @@
 package cli
 
-// Goal: bench does the load that it is asked for, counts it rightly, and leaves nothing behind. Method: small runs whose
-// counts are known, and a rate under the clock of testing/synctest. No test judges a speed.
+// Goal: bourse bench generates the requested load, counts it correctly, and leaves no files behind. Method: small runs with known counts,
+// and a fixed rate under the clock of testing/synctest. No test asserts a speed.
 
 import (
 	"context"
@@ -48,7 +48,7 @@ func TestBenchKeepsItsRate(t *testing.T) {
 	})
 }
 
-// Messages that were due during a stall count from when they were due.
+// The latency of a message that was due during a stall counts from its due time.
 func TestBenchCountsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &benchRun{load: load{Rate: 10}, start: time.Now()}

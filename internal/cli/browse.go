@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// shown is a message as the API has it.
+// shown is a message in a response of the API.
 type shown struct {
 	Ref, Seq, State, Exchange string
 	Kind, Shard, Flow, Step   string
@@ -47,7 +47,7 @@ type shown struct {
 	Error     string
 }
 
-// preview is the beginning of the body, on one line.
+// preview returns the beginning of the body, on one line.
 func (m shown) preview() string {
 	switch {
 	case m.Error != "":
@@ -60,7 +60,7 @@ func (m shown) preview() string {
 
 func (m shown) lastError() string { return m.LastError + string(m.LastErrorBase64) }
 
-// trouble is the last error of m in its queue, or else the cause of its latest death, on one line.
+// trouble returns the last error of m in its queue, or else the cause of its latest dead-lettering, on one line.
 func (m shown) trouble() string {
 	text := m.lastError()
 	if text == "" && len(m.Deaths) > 0 {
@@ -70,7 +70,7 @@ func (m shown) trouble() string {
 	return cmp.Or(shortened(harmless(text), 60), "-")
 }
 
-// previewBytes is how much of a body is asked for with each message.
+// previewBytes returns how many bytes of each body to request.
 func (c *call) previewBytes() string {
 	if c.json {
 		return "65536"
@@ -92,7 +92,8 @@ func isGone(err error) bool {
 	return ok && (refused.Type == "not_found" || refused.Type == "queue_gone")
 }
 
-// printMessage prints m as a line of JSON, with its queue and its whole body. If m has left meanwhile, body_truncated stays.
+// printMessage prints m as a line of JSON, with its queue and its whole body. If m has left the queue before its body could be fetched, the
+// line keeps body_truncated.
 func (c *call) printMessage(api *client, queue string, m kept[shown]) error {
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(m.text, &fields); err != nil {
@@ -126,11 +127,11 @@ type listing struct {
 	withQueue bool
 	limit     int // 0: none
 	count     int
-	cut       bool // more messages match
+	cut       bool // the limit was reached, and more messages match
 	table     table
 }
 
-// limitFlag defines -limit, and returns what reads it. People get a screenful, and scripts all.
+// limitFlag defines -limit, and returns a function that reads its value. The default is 50 for a table, and no limit with -json.
 func (c *call) limitFlag() func() (int, error) {
 	limit := c.flags.Int("limit", 50, "")
 	return func() (int, error) {
@@ -201,7 +202,7 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 	return nil
 }
 
-// end prints what is left, also after err, which it returns.
+// end flushes the table, even after an error, and returns err or else the error of the flush.
 func (l *listing) end(err error) error {
 	if l.table.w != nil {
 		err = first(err, l.table.flush())
@@ -348,7 +349,7 @@ func find(c *call) error {
 	})
 }
 
-// scanAll also asks the queues that are listed as empty, since the list may be a second old.
+// scanAll scans all queues. It includes those that are listed as empty, since the list may be a second old.
 func (l *listing) scanAll(api *client, filter url.Values) error {
 	queues, err := api.queues("name", allQueues)
 	for _, q := range queues {

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// steering are the commands that work on a running program or on a directory, and bench.
+// steering lists the commands that use the HTTP API, of a running program or on a directory. It also has bench, which shares their options.
 var steering = map[string]func(*call) error{
 	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
@@ -23,26 +23,26 @@ var steering = map[string]func(*call) error{
 	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow,
 }
 
-// standalone are the commands that reach no other broker, and so have none of sharedFlags.
+// standalone lists the commands that contact no other broker, and so have none of sharedFlags.
 var standalone = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
 
-// console is what a command has of its process.
+// console holds the context and the standard streams of a command.
 type console struct {
-	ctx       context.Context // ends with an interrupt
+	ctx       context.Context // ends on an interrupt
 	in        io.Reader
 	out, errs io.Writer
 }
 
-// call is one run of a command of steering, standalone or servedMaintenance.
+// call is one invocation of a command from steering, standalone or servedMaintenance, or of a Program.
 type call struct {
 	console
-	program *Program // nil: bourse
+	program *Program // nil for the program bourse
 	name    string
 	flags   *flag.FlagSet
-	args    []string // after parse: those that are no options
-	status  int      // if there is no error
+	args    []string // after parse, only the positional arguments
+	status  int      // the exit status if the command returns no error
 
-	credentials map[source]string // those that were read, since a file may be a pipe
+	credentials map[source]string // a cache, since a file may be a pipe that can be read only once
 
 	at      string
 	login   []string
@@ -52,7 +52,7 @@ type call struct {
 	dir     string // set by target if there is no -at
 }
 
-// sharedFlags may also stand before the command. The value says whether the option takes one.
+// sharedFlags lists the options that may also come before the command. The map's value is true if the option takes a value.
 var sharedFlags = map[string]bool{"at": true, "H": true, "token-file": true, "timeout": true, "json": false}
 
 // shared reports whether arg is one of sharedFlags, and whether the next argument is its value.
@@ -94,7 +94,8 @@ func steer(con console, name string, command func(*call) error, args []string) i
 	if standalone[name] == nil {
 		c.flags.StringVar(&c.at, "at", "", "")
 		c.flags.String(tokenSource.option, "", "")
-		c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil }) // package flag would print a refused value
+		// The value is validated later, because an error from package flag would print it, credentials included.
+		c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil })
 		c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
 		c.flags.BoolVar(&c.json, "json", false, "")
 	}
@@ -128,7 +129,7 @@ func (c *call) run(command func(*call) error) int {
 	return unknown
 }
 
-// parse reads the options, which may stand between the other arguments. After -- there are none.
+// parse parses the options, which may be mixed with the positional arguments. Everything after -- is positional.
 func (c *call) parse() error {
 	var others []string
 	makeStrict(c.flags)
@@ -162,7 +163,8 @@ func (c *call) given(name string) (is bool) {
 	return is
 }
 
-// target parses the command line. It takes the directory from the arguments unless there is -at, and counts the others.
+// target parses the command line. Without -at it takes the first argument as the directory. It checks that the number of remaining
+// arguments is in the given range.
 func (c *call) target(least, most int) error {
 	if err := c.parse(); err != nil {
 		return err
@@ -195,7 +197,7 @@ func (c *call) operands(least, most int) error {
 	return nil
 }
 
-// within checks the value of an option.
+// within returns an error if the value of an option is out of range.
 func within[T cmp.Ordered](name string, value, least, most T) error {
 	if value < least || value > most {
 		return fmt.Errorf("-%s is %v, want %v to %v", name, value, least, most)
@@ -203,7 +205,7 @@ func within[T cmp.Ordered](name string, value, least, most T) error {
 	return nil
 }
 
-// first returns the first error that is one.
+// first returns the first error that is not nil.
 func first(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {

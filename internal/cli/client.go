@@ -21,27 +21,28 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-// client calls admin.Handler: that of a running program, or one in this process that serves a closed directory or a connection.
+// client is a client of the HTTP API of admin.Handler. The handler is that of a running program, or runs in this process on a closed
+// directory or on a connection of package remote.
 type client struct {
 	ctx       context.Context
-	transport http.RoundTripper // not an http.Client, which would follow a redirect and take the login along
-	base      string            // without login and last slash
+	transport http.RoundTripper // not an http.Client, which would follow redirects with the credentials
+	base      string            // the URL without credentials and trailing slash
 	where     string            // for errors
 	login     http.Header
 	timeout   time.Duration // of a request; 0: none
 	offline   bool          // the command has opened the directory itself, so nothing else changes it
 }
 
-// mostAnswerBytes is more than the largest body takes.
+// mostAnswerBytes limits the size of a response. It leaves room for the largest message body.
 const mostAnswerBytes = 2 * bourse.MaxBodyBytes
 
-// reading runs f on the program, or on a shadow of the directory, so that the directory stays as it is.
+// reading runs f on the running program, or on the directory opened read-only, so that the directory does not change.
 func (c *call) reading(f func(*client) error) error {
 	return c.reach(bourse.LocalOptions{ReadOnly: true}, f)
 }
 
-// changing runs check, and then f unless check returns false or an error. On a directory check gets a shadow, so the directory is
-// opened for writing only if there is something to do.
+// changing runs check, and then f unless check returns false or an error. For check a directory is opened read-only, so it is opened for
+// writing only if there is something to do.
 func (c *call) changing(check func(*client) (bool, error), f func(*client) error) error {
 	needed := false
 	err := c.reading(func(api *client) (err error) {
@@ -107,7 +108,8 @@ func (h inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var headerLine = regexp.MustCompile(`^([\w!#$%&'*+.^|~-]+):[ \t]*([^\x00-\x1f\x7f]*)$`)
 
-// aim reads -at and the login. Its errors repeat neither, since a password may be anywhere in what is wrong.
+// aim parses -at and the credentials, and returns a transport for that address. Its errors quote neither, since a password may be anywhere
+// in a malformed value.
 func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 	if len(headers) == 0 {
 		headers = strings.FieldsFunc(os.Getenv("BOURSE_HEADER"), func(r rune) bool { return r == '\n' || r == '\r' })
@@ -124,7 +126,7 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 	transport := &http.Transport{DialContext: dialer.DialContext, TLSHandshakeTimeout: dialer.Timeout}
 	if socket, ok := strings.CutPrefix(at, "unix:"); ok && socket != "" {
 		socket = strings.TrimPrefix(socket, "//")
-		if i := strings.LastIndex(socket, ":/"); i > 1 { // not the colon of a drive
+		if i := strings.LastIndex(socket, ":/"); i > 1 { // not the colon of a Windows drive letter
 			api.base = api.base + strings.TrimRight(socket[i+1:], "/")
 			socket = socket[:i]
 		}
@@ -147,13 +149,13 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 		password, _ := u.User.Password()
 		(&http.Request{Header: api.login}).SetBasicAuth(u.User.Username(), password)
 	}
-	api.base = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/") // the address of the page may have a fragment
+	api.base = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/") // drops the fragment of a web UI address
 	api.where = api.base
 	transport.Proxy = http.ProxyFromEnvironment
 	return transport, nil
 }
 
-// refusal is an error of the API.
+// refusal is an error response of the API.
 type refusal struct {
 	Type    string `json:"type"`
 	Message string `json:"message"`
@@ -175,7 +177,7 @@ func isAway(err error) bool {
 // errUnreachable means that no answer has come.
 var errUnreachable = errors.New("no answer")
 
-// ofQueue returns the query of a request whose path has - for the name of a queue.
+// ofQueue returns the query that names a queue, for a request whose path has "-" in place of the name.
 func ofQueue(queue string, more url.Values) url.Values {
 	query := url.Values{"name": {queue}}
 	maps.Copy(query, more)
@@ -186,7 +188,8 @@ func (api *client) get(path string, query url.Values, answer any) error {
 	return api.call(http.MethodGet, path, query, nil, answer)
 }
 
-// call makes a request. answer is nil if none is expected, a *[]byte for a body as it is, and else gets the JSON.
+// call makes a request. If answer is nil, no response body is expected. A *[]byte receives the raw body, and any other value the decoded
+// JSON.
 func (api *client) call(method, path string, query url.Values, body []byte, answer any) error {
 	ctx, cancel := limited(api.ctx, api.timeout)
 	defer cancel()
@@ -224,7 +227,7 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 	return api.decode(method, response.StatusCode, text, answer)
 }
 
-// decode never repeats what a server other than admin.Handler says, since that may repeat the login.
+// decode converts a response. Its errors never quote a server other than admin.Handler, whose text might echo the credentials.
 func (api *client) decode(method string, status int, text []byte, answer any) error {
 	if raw, ok := answer.(*[]byte); ok && status == http.StatusOK {
 		*raw = text
@@ -259,7 +262,8 @@ func (api *client) foreign(said string) error {
 	return fmt.Errorf("%s, which is not a response of admin.Handler: check the prefix in -at", said)
 }
 
-// getKnown is get for an answer that has the field key. So JSON of another server is not taken for an empty broker.
+// getKnown is like get, but requires the response to have the field key. Without that check, the JSON of some other server would look like
+// an empty broker.
 func (api *client) getKnown(path string, query url.Values, key string, answer any) error {
 	var text json.RawMessage
 	if err := api.get(path, query, &text); err != nil {
@@ -272,7 +276,7 @@ func (api *client) getKnown(path string, query url.Values, key string, answer an
 	return nil
 }
 
-// kept is a value together with the JSON that it was read from, which is what -json prints.
+// kept holds a decoded value together with its original JSON, which -json prints.
 type kept[T any] struct {
 	v    T
 	text json.RawMessage
@@ -285,8 +289,9 @@ func (k *kept[T]) UnmarshalJSON(text []byte) error {
 
 func (k kept[T]) MarshalJSON() ([]byte, error) { return k.text, nil }
 
-// follow calls step until the command is interrupted, with a pause in between. After the first step it outlasts a restart of the program
-// at -at. A directory that has lost its owner may never get another, so there it returns the error.
+// follow calls step repeatedly, with a pause in between, until the command is interrupted. Once the first step has succeeded, it retries
+// while the program at -at restarts. For a directory it returns the error instead, since a directory that has lost its owner may never get
+// another.
 func (c *call) follow(every time.Duration, step func() (more bool, err error)) error {
 	for began, lost := false, false; ; began = true {
 		more, err := step()

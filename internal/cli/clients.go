@@ -105,7 +105,7 @@ func (c *call) printClients(all []kept[clientRow], now time.Time) error {
 	return first(err, t.flush())
 }
 
-// clientID excludes what would change the path of a request.
+// clientID matches valid IDs. It excludes characters that would change the path of a request.
 var clientID = regexp.MustCompile(`^[\w-]+$`)
 
 func disconnect(c *call) error {

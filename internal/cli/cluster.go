@@ -53,7 +53,7 @@ type clusterView struct {
 	Stopped     []string
 }
 
-// clusterMember has nil for what is not known.
+// clusterMember is a member in the response of GET /cluster. A nil field is unknown.
 type clusterMember struct {
 	Node, Address, State string
 	Role, Change         string
@@ -67,7 +67,7 @@ type clusterMember struct {
 }
 
 const (
-	askAgain    = 250 * time.Millisecond // the pause of -wait
+	askAgain    = 250 * time.Millisecond // the interval at which -wait polls
 	longestWait = 1000 * time.Hour
 )
 
@@ -100,7 +100,7 @@ func cluster(c *call) error {
 		return err
 	}
 	return c.reading(func(api *client) error {
-		if *wait > 0 && !c.given("timeout") { // or a program that hangs would hold a hook far beyond its time
+		if *wait > 0 && !c.given("timeout") { // or a program that hangs would block a preStop hook far beyond -wait
 			api.timeout = min(api.timeout, max(*wait, 5*time.Second))
 		}
 		if *probe != "" {
@@ -110,7 +110,7 @@ func cluster(c *call) error {
 	})
 }
 
-// until calls ask until it returns true, the time is over or the command is interrupted. Failing to get an answer counts as false.
+// until calls ask until it returns true, wait has passed or the command is interrupted. It also retries if the broker does not answer.
 func (c *call) until(wait time.Duration, ask func() (bool, error)) (ok bool, err error) {
 	for end := time.Now().Add(wait); ; {
 		ok, err = ask()
@@ -170,7 +170,8 @@ func (c *call) members(api *client, wait time.Duration) error {
 	return c.printCluster(view.v)
 }
 
-// printReadinessOnly prints the answer of GET /cluster without the probes that a connection answers for itself, and not for its server.
+// printReadinessOnly prints the response of GET /cluster with only the readiness probe. Over a connection of package remote, the other
+// probes would describe this process and not the server.
 func (c *call) printReadinessOnly(text json.RawMessage) error {
 	var view map[string]json.RawMessage
 	var health struct {
@@ -210,7 +211,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 	}
 	if h := v.Health; h != nil {
 		say("ready: %s", yesOr(h.Ready, h.WhyNotReady))
-		if !c.dials() { // a connection does not carry it
+		if !c.dials() { // package remote does not transmit this probe
 			say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
 		}
 	} else if v.Clustered {
@@ -248,7 +249,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 	t := newTable(c.out)
 	zoned := slices.ContainsFunc(members, func(m clusterMember) bool { return m.Zone != "" })
 	row := func(role, replicas, zone any, cells ...any) {
-		if resizable { // fixed members all vote, and scripts count their columns
+		if resizable { // otherwise all members vote, and scripts rely on the old columns
 			cells = slices.Insert(cells, 3, role)
 		}
 		if v.placed() {
@@ -276,7 +277,7 @@ func yesOr(yes bool, whyNot string) string {
 	return "no, " + whyNot
 }
 
-// known writes a figure, or "-" if there is none.
+// known formats an optional value, or returns "-" if it is nil.
 func known[T any](figure *T, write func(T) string) string {
 	if figure == nil {
 		return "-"

@@ -1,7 +1,7 @@
 package cli
 
-// Goal: bourse cluster prints what a node reports as text, and its exit status suits a probe. Method: a single broker, and fixed answers
-// in the place of a node. TestRealCluster of admin/browsertest runs it against real nodes.
+// Goal: bourse cluster prints what a node reports as text, and its exit status suits a probe. Method: a single broker, and canned responses
+// in place of a node. TestRealCluster of admin/browsertest runs it against real nodes.
 
 import (
 	"fmt"

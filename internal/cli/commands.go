@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Main is the program bourse.
+// Main runs the program bourse, and exits.
 func Main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // Exit statuses.
@@ -86,7 +86,7 @@ func runOn(con console, args []string) int {
 	return status
 }
 
-// failed prints why a command failed. It removes the name bourse from the error, since the line begins with that.
+// failed prints why a command failed. It removes the prefix "bourse: " from the error, since the line already begins with it.
 func failed(errs io.Writer, command string, err error) {
 	_, _ = fmt.Fprintf(errs, "bourse: %s: %s\n", command, strings.TrimPrefix(err.Error(), "bourse: "))
 }
@@ -103,12 +103,12 @@ func (o *options) register(flags *flag.FlagSet) {
 	flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")
 }
 
-// commands are the commands that take one directory.
+// commands lists the commands that take one directory.
 var commands = map[string]func(ctx context.Context, dir string, o options, out io.Writer) (int, error){
 	"check": check, "stats": looking(stats), "dump": looking(dump), "compact": compact, "repair": repair,
 }
 
-// looking returns a command that runs f on a shadow of the directory.
+// looking returns a command that runs f through look.
 func looking(f func(context.Context, *bourse.Broker, options, io.Writer) (int, error)) func(context.Context, string, options,
 	io.Writer) (int, error) {
 	return func(ctx context.Context, dir string, o options, out io.Writer) (int, error) {
@@ -116,18 +116,18 @@ func looking(f func(context.Context, *bourse.Broker, options, io.Writer) (int, e
 	}
 }
 
-// look runs f on a shadow of the directory, or on its owner.
+// look runs f on the directory opened read-only or, if the directory is shared and in use, through its owner.
 func look(ctx context.Context, dir string, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
 	return use(ctx, dir, bourse.LocalOptions{ReadOnly: true}, f)
 }
 
-// use is open for a directory that may be shared and in use.
+// use is like open, but if the directory is shared and in use, it runs f through the owner.
 func use(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
 	return openOrJoin(ctx, dir, func() (int, error) { return open(ctx, dir, as, f) },
 		func(conn *connection) (int, error) { return conn.run(ctx, f) })
 }
 
-// alone explains ErrDirInUse for a command that cannot work through a connection.
+// alone adds advice to ErrDirInUse, for a command that cannot work through a connection.
 func alone(err error) error {
 	if errors.Is(err, bourse.ErrDirInUse) {
 		return fmt.Errorf("%w; %s: stop every process that uses it", err, needsFiles)
@@ -135,7 +135,8 @@ func alone(err error) error {
 	return err
 }
 
-// refuseNodeDir names the program for the directory of a cluster node, which it knows by the log of either of replicate's stores.
+// refuseNodeDir returns an error that points to bourse-node if dir belongs to a cluster node. It recognizes such a directory by the files
+// of either of the Raft log stores of package replicate.
 func refuseNodeDir(dir string) error {
 	has := func(name string) bool {
 		_, err := os.Lstat(filepath.Join(dir, name))
@@ -162,7 +163,7 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 	engine, err := bourse.NewLocalEngine(dir, as)
 	var b *bourse.Broker
 	if err == nil {
-		// Only the program knows whether its schedules are still wanted, so their runs are left to it.
+		// Only the program knows whether its schedules are still wanted, so the CLI does not run them.
 		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
 	}
 	if err != nil {
@@ -175,7 +176,7 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 	return status, err
 }
 
-// check prints what the log has cut off, and then reads every message.
+// check runs bourse check. It prints what was truncated from the log's tail, and then reads every message.
 func check(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
 	var told notes
 	as := bourse.LocalOptions{ReadOnly: true, Logger: slog.New(&told)}
@@ -262,8 +263,8 @@ func scheduleLine(next string, s bourse.ScheduleStats) string {
 	return line
 }
 
-// plain returns a name as it is, or quoted if a reader could take it for another one: it has characters that do not show,
-// or spaces that do not show as such.
+// plain returns name unchanged, or quoted if it could be mistaken for another name: if it has unprintable characters, or leading, trailing
+// or repeated spaces.
 func plain(name string) string {
 	quoted := strconv.Quote(name)
 	if len(quoted) == len(name)+2 && strings.Join(strings.Fields(name), " ") == name {

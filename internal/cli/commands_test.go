@@ -1,7 +1,7 @@
 package cli
 
-// Goal: the command shows what is in a directory, tells damage from what it cannot know, and writes nothing. Method: directories that a
-// broker has left, whole, damaged, in use and of others; their bytes before and after.
+// Goal: the CLI shows what is in a directory, distinguishes corruption from other errors, and writes nothing. Method: directories that are
+// intact, corrupt, in use or not a broker's; their bytes are compared before and after.
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ import (
 
 var ctx = context.Background()
 
-// filled is the directory of a broker that has been closed.
+// filled returns the directory of a closed broker that holds some messages.
 func filled(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -102,8 +102,7 @@ func TestDump(t *testing.T) {
 	require.Equal(t, []any{"bad", "rejected", "no"}, []any{dead[0].ID, dead[0].Deaths[0].Reason, dead[0].Deaths[0].Note})
 }
 
-// A byte that has changed in a body is found by name, and the rest is shown.
-// A queue with shards is one queue, and each of its messages is there once.
+// A queue with shards is shown as one queue, and each of its messages appears once.
 func TestShards(t *testing.T) {
 	dir := t.TempDir()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
@@ -159,7 +158,7 @@ func TestUnknown(t *testing.T) {
 	}
 }
 
-// files is what is in a directory.
+// files returns the contents of the files in a directory, by name.
 func files(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)

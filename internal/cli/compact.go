@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// compact makes the directory small, and prints its size before and after.
+// compact runs bourse compact, and prints the size of the directory before and after.
 func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
 	before, err := sizeOf(dir)
 	if err != nil {

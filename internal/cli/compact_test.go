@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: compact makes a directory small, changes nothing of what is in it, and says what it could not do. Method: a directory with as much
-// garbage as a broker at rest leaves; what dump shows before and after; the refusals of the other commands.
+// Goal: bourse compact shrinks a directory, keeps all its messages, and reports what it could not do. Method: a directory with as much
+// garbage as an idle broker leaves; the output of dump before and after; the same errors as for the other commands.
 
 func TestCompact(t *testing.T) {
 	dir := t.TempDir()

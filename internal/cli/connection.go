@@ -19,24 +19,25 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-// These are variables for the tests.
+// These are variables so that tests can shorten them.
 var (
-	// dirWait is how long a command waits for a locked directory to become free or to answer, as it does when its owner changes.
+	// dirWait is how long a command waits for a locked directory to become free or for its owner to answer. Both are briefly impossible
+	// while the owner changes.
 	dirWait = time.Second
-	// reconnectWait is how long a command goes on without a connection. It is less than the five seconds after which Broker.Stats and
-	// the like give up and return nothing.
+	// reconnectWait is how long a command tolerates a lost connection. It is less than the five seconds after which Broker.Stats and
+	// similar calls give up and return nothing.
 	reconnectWait = 3 * time.Second
 )
 
 const connectionPoll = 25 * time.Millisecond
 
-// connection is a broker in another process, reached through package remote. That package waits for a server for as long as it takes,
-// whereas a command has to end. It is not safe for concurrent use.
+// connection is a broker in another process, reached through package remote. That package waits for a server indefinitely, so this type
+// adds the timeouts that a command needs. It is not safe for concurrent use.
 type connection struct {
 	b       *bourse.Broker
 	where   string              // for errors
 	reached bool                // a server has answered at least once
-	handler func() http.Handler // makes it once
+	handler func() http.Handler // creates the handler on first use
 }
 
 func newConnection(b *bourse.Broker, where string) *connection {
@@ -52,7 +53,7 @@ func isServed(at string) bool {
 	return len(all) > 0 && !slices.ContainsFunc(all, other) && !strings.HasPrefix(at, "unix:")
 }
 
-// isShared reports whether the value of -at names a directory or its socket. Any other socket is taken for one that serves HTTP.
+// isShared reports whether the value of -at names a shared directory or its socket. Any other socket is assumed to serve HTTP.
 func isShared(at string) bool {
 	path, ok := strings.CutPrefix(at, "unix:")
 	if !ok {
@@ -65,7 +66,7 @@ func isShared(at string) bool {
 // dials reports whether -at is an address of package remote, and not of admin.Handler.
 func (c *call) dials() bool { return isServed(c.at) || isShared(c.at) }
 
-// dial connects to -at. Like remote.Dial, it succeeds if no server answers.
+// dial connects to -at. Like remote.Dial, it succeeds even if no server answers.
 func (c *call) dial() (*connection, error) {
 	if isServed(c.at) && c.token == "" { // it is read once, since the file may be a pipe
 		var err error
@@ -98,8 +99,8 @@ func limited(ctx context.Context, timeout time.Duration) (context.Context, conte
 	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("-timeout of %v has expired", timeout))
 }
 
-// openOrJoin calls offline, and if that finds the directory in use, calls joined with a connection to its owner. The command never
-// becomes the owner that others connect to: it would impose its default limits on them, and leave again at once.
+// openOrJoin calls offline, and if that finds the directory in use, calls joined with a connection to its owner. The command never becomes
+// an owner that others connect to: it would impose its default limits on them, and then exit at once.
 func openOrJoin(ctx context.Context, dir string, offline func() (int, error), joined func(*connection) (int, error)) (int, error) {
 	for began := time.Now(); ; {
 		status, inUse := offline()
@@ -139,7 +140,7 @@ func (conn *connection) trouble() error {
 	return nil
 }
 
-// watch returns a context that also ends when the connection has been lost for reconnectWait. It fails if there has never been one.
+// watch returns a context that also ends when the connection has been lost for reconnectWait. It fails if no server has ever been reached.
 func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func(), _ error) {
 	if err := conn.trouble(); err != nil && !conn.reached {
 		return nil, nil, err
@@ -160,14 +161,14 @@ func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func
 
 var errSilent = errors.New("the broker has stopped answering")
 
-// answers reports whether the server still answers. If it does not, the calls without an error, such as Broker.Stats, have returned
-// nothing, which must not be shown as an empty broker.
+// answers reports whether the server still answers. If it does not, calls that have no error result, such as Broker.Stats, may have
+// returned zero values, which must not be shown as an empty broker.
 func (conn *connection) answers() bool {
 	_, ok := conn.b.QueueStats(bourse.ParkingQueue)
 	return ok
 }
 
-// run calls f with the broker, and ends it if the connection is lost.
+// run calls f with the broker, and cancels f if the connection is lost.
 func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
 	ctx, stop, err := conn.watch(ctx)
 	if err != nil {
@@ -182,7 +183,8 @@ func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse
 	return status, err
 }
 
-// statsOf is Broker.Stats with an error. Every broker has ParkingQueue, so no queues means no answer.
+// statsOf is like Broker.Stats, but fails if the server has not answered. Every broker has ParkingQueue, so a result without queues means
+// no answer.
 func statsOf(b *bourse.Broker) (bourse.Stats, error) {
 	all := b.Stats()
 	if len(all.Queues) == 0 {
@@ -199,7 +201,7 @@ func (conn *connection) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	defer stop()
 	done := make(chan *http.Response, 1)
-	// It ends with ctx, or in a call without a context when the connection is closed. Nothing waits for it then.
+	// The goroutine ends with ctx or, if it is in a call without a context, when the connection is closed. Nothing waits for it then.
 	go func() { done <- conn.respond(r.WithContext(ctx)) }()
 	select {
 	case response := <-done:
@@ -211,7 +213,7 @@ func (conn *connection) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, first(context.Cause(ctx), errSilent)
 }
 
-// respond returns nil if there is no response that can be trusted.
+// respond serves r, and returns nil if the connection was lost and the response cannot be trusted.
 func (conn *connection) respond(r *http.Request) *http.Response {
 	for ctx := r.Context(); ; {
 		if conn.trouble() == nil {

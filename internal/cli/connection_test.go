@@ -1,7 +1,7 @@
 package cli
 
-// Goal: commands work on a shared directory in use and on a served address, and end with a clear result when the other process goes
-// away. Method: a broker from remote.Share or behind remote.NewServer on a loopback port; the tests of steer_test.go run on both too.
+// Goal: commands work on a shared directory in use and on a served address, and end with a clear result when the other process goes away.
+// Method: a broker from remote.Share or behind remote.NewServer on a loopback port. The tests in apicommands_test.go also run on both.
 
 import (
 	"context"
@@ -25,7 +25,8 @@ import (
 
 const testSecret = "a secret of the tests, which is long enough"
 
-// TestMain is the CLI itself in the processes of serve_unix_test.go. No test depends on how long a wait is, unless it sets the wait.
+// TestMain runs the CLI itself in the child processes of serve_unix_test.go. No test depends on the length of a wait, unless it sets that
+// wait.
 func TestMain(m *testing.M) {
 	if os.Getenv("BOURSE_CLI_CHILD") != "" {
 		Main()
@@ -84,7 +85,7 @@ func connected(t *testing.T, f func(*testing.T, place)) {
 	t.Run("served", func(t *testing.T) { f(t, dialled(t, filled(t))) })
 }
 
-// deadEnd is an address that hangs up on everybody.
+// deadEnd returns an address that closes every connection at once.
 func deadEnd(t *testing.T) string {
 	l := loopback(t)
 	go func() { // ends with l
@@ -101,7 +102,7 @@ func saved(t *testing.T, content string) string {
 	return name
 }
 
-// begun runs a command in the background. Its result waits for the end.
+// begun runs a command in the background. The returned function waits for its exit status.
 func begun(t *testing.T, args ...string) (out *screen, result func() int) {
 	interrupted, cancel := context.WithCancel(ctx)
 	out, status := &screen{}, make(chan int, 1)
@@ -198,7 +199,7 @@ func TestWaitsForALockedDirectory(t *testing.T) {
 	}
 }
 
-// heldWriter holds up a command at its first output.
+// heldWriter blocks a command at its first output.
 type heldWriter struct {
 	reached, release chan struct{}
 	once             sync.Once
@@ -264,7 +265,7 @@ func TestOwnerExitsDuringMaintenance(t *testing.T) {
 	require.Empty(t, files(t, to))
 }
 
-// Without an answer Broker.Stats returns nothing, and no error.
+// Without an answer from the server, Broker.Stats returns zero values and no error.
 func TestNoAnswerIsNoEmptyBroker(t *testing.T) {
 	p := sharing(t, filled(t))
 	b, err := remote.Dial(ctx, "unix:"+p.dir, remote.Options{})

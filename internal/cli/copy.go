@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// copies are the commands that make a copy: a backup, or a directory from a backup.
+// copies lists the commands that write a backup or restore one.
 var copies = map[string]func(args []string, errs io.Writer) int{"backup": backup, "restore": restore}
 
 func twoNames(command string, args []string, errs io.Writer) bool {
@@ -40,7 +40,7 @@ func backup(args []string, errs io.Writer) int {
 	return status
 }
 
-// writeBackup gives the file its name only when it is complete and durable. An existing file is not replaced.
+// writeBackup writes to a temporary file, and renames it only when it is complete and fsynced. It does not replace an existing file.
 func writeBackup(to string, write func(io.Writer) error) (int, error) {
 	if s, err := os.Stat(to); err == nil && s.IsDir() {
 		to = filepath.Join(to, "bourse-backup.tar")
@@ -103,8 +103,8 @@ func restore(args []string, errs io.Writer) int {
 	return statusOf(err)
 }
 
-// statusOf returns the exit status for an error. A lack of permission or of file descriptors, or a directory that is not empty, says
-// nothing about the data.
+// statusOf returns the exit status for an error. A missing permission, a lack of file descriptors or a directory that is not empty is no
+// sign of corruption.
 func statusOf(err error) int {
 	unrelated := errors.Is(err, fs.ErrPermission) || noDescriptor(err) || errors.Is(err, fs.ErrExist)
 	if errors.Is(err, bourse.ErrStorage) && !unrelated {
@@ -118,7 +118,7 @@ func noDescriptor(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// syncDir makes the names in dir durable.
+// syncDir fsyncs dir, which makes the names in it durable.
 func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // Windows cannot sync a directory

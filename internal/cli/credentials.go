@@ -35,7 +35,7 @@ var (
 
 func (s source) String() string { return s.variable + " or -" + s.option }
 
-// origin names the place that credential reads.
+// origin returns the name of the option or variable from which credential reads s.
 func (c *call) origin(s source) string {
 	if c.given(s.option) {
 		return "-" + s.option
@@ -45,8 +45,8 @@ func (c *call) origin(s source) string {
 
 const maxCredentialBytes = 64 << 10
 
-// credential returns the content of a source as it is, or "" if there is none. Its errors do not repeat the file name, which may be the
-// credential by mistake.
+// credential returns the unmodified content of a source, or "" if there is none. Its errors do not quote the file name, since a user may
+// have passed the credential itself by mistake.
 func (c *call) credential(s source) (string, error) {
 	if !c.given(s.option) {
 		if text := os.Getenv(s.variable); !credential.IsBlank(text) {
@@ -75,7 +75,7 @@ func (c *call) credential(s source) (string, error) {
 	return text, nil
 }
 
-// secret is credential for a secret, which it validates.
+// secret reads a secret from s, and validates it.
 func (c *call) secret(s source) (string, error) {
 	content, err := c.credential(s)
 	secret := credential.SecretInFile(content)
@@ -88,8 +88,8 @@ func (c *call) secret(s source) (string, error) {
 	return secret, nil
 }
 
-// refuseMistake refuses a secret that is probably not the intended one, before dir is created. For a directory that exists, the server
-// warns.
+// refuseMistake refuses a secret that is probably not the intended one, but only if dir holds no data yet. For an existing directory the
+// server logs a warning instead.
 func (c *call) refuseMistake(secret, dir string) error {
 	mistake := credential.Mistake(secret)
 	if mistake == nil {

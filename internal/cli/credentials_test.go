@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// asSaved returns the contents of files that all hold an ASCII text.
+// asSaved returns the ways in which editors and shells may save an ASCII text.
 func asSaved(text string) []string {
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(text+"\r\n", ""), "\x00") + "\x00"
 	return []string{text, text + "\n", text + "\r\n", "\ufeff" + text + "\r\n\r\n", utf16}

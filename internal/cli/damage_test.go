@@ -18,8 +18,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a byte that has changed on disk costs no more than it must, and is said. Method: directories of a broker, with such a byte below
-// the newest checkpoint, behind it, and in the last write before a crash.
+// Goal: a corrupt byte on disk loses no more data than it must, and is reported. Method: directories with such a byte before the newest
+// checkpoint, after it, and in the last write before a crash.
 
 // small opens a broker in dir, with small files.
 func small(t *testing.T, dir string) *bourse.Broker {
@@ -39,7 +39,7 @@ func publish(t *testing.T, b *bourse.Broker, bodies ...string) {
 	}
 }
 
-// spoil changes a byte of text wherever it is in the log, and returns the last file that has it.
+// spoil corrupts one byte of text wherever it occurs in the log, and returns the last file that contains it.
 func spoil(t *testing.T, dir, text string) (file string) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.log"))
@@ -57,7 +57,8 @@ func spoil(t *testing.T, dir, text string) (file string) {
 	return file
 }
 
-// copyLive copies a directory that a broker has open, as a process leaves it that is killed. What goes meanwhile was temporary.
+// copyLive copies a directory that a broker has open, which gives what a killed process would leave. Files that vanish during the copy were
+// temporary.
 func copyLive(t *testing.T, from, to string) {
 	t.Helper()
 	entries, err := os.ReadDir(from)
@@ -76,7 +77,7 @@ func TestDamageBelowCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	b := small(t, dir)
 	publish(t, b, "first", "second", "third")
-	require.NoError(t, b.Compact(ctx)) // which writes one
+	require.NoError(t, b.Compact(ctx)) // writes a checkpoint
 	require.NoError(t, b.Close())
 	file := spoil(t, dir, "second")
 
@@ -118,8 +119,8 @@ func TestDamageBehindCheckpoint(t *testing.T) {
 	}
 }
 
-// A byte of the last write before a crash. If the process was killed when it had nothing to do, that is damage. If the power failed, nobody
-// can tell it from a write that was cut off, so check says what is left out.
+// A byte of the last write before a crash is corrupt. If the process was idle when it was killed, that is corruption. After a power failure
+// it cannot be told from a torn write, so bourse check reports what was truncated.
 func TestDamageInTail(t *testing.T) {
 	dir := t.TempDir()
 	b := small(t, dir)
@@ -130,7 +131,7 @@ func TestDamageInTail(t *testing.T) {
 		return left, spoil(t, left, "last")
 	}
 	left, file := leave()
-	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has said that all is durable
+	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has recorded that all is durable
 		status, _, errs := bourseOn("check", left)
 		if status == damaged {
 			require.Contains(t, errs, file+" is corrupt at offset ")

@@ -51,7 +51,7 @@ func definitions(c *call) error {
 	return errors.New("want import FILE, or export without -amqp, -dry-run and -create; see bourse help definitions")
 }
 
-// complete is the check of -strict.
+// complete returns an error if -strict is set and an exchange, queue, binding or list of entries was left out.
 func complete(strict bool, omissions []admin.Omission) error {
 	for _, o := range omissions {
 		if strict && o.Setting == "" && (o.Kind == "exchange" || o.Kind == "queue" || o.Kind == "binding" || o.Kind == "entries") {
@@ -61,7 +61,7 @@ func complete(strict bool, omissions []admin.Omission) error {
 	return nil
 }
 
-// importReport is the answer of the API.
+// importReport is the response of POST /definitions.
 type importReport struct {
 	VHost     string           `json:"vhost"`
 	Exchanges int              `json:"exchanges"`
@@ -120,7 +120,7 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 	return err
 }
 
-// onNew runs f on a broker that it makes in dir, or in memory.
+// onNew runs f on a new broker in dir, or in memory if dir is empty.
 func (c *call) onNew(dir string, f func(*client) error) error {
 	b, err := bourse.NewBroker(c.ctx, bourse.Options{Dir: dir})
 	if err != nil {
@@ -183,7 +183,7 @@ func (c *call) exportDefinitions(query url.Values, strict bool) error {
 	return nil
 }
 
-// writeNew writes a file that does not exist yet, and leaves no half one.
+// writeNew writes a file that must not exist yet. After an error it removes the partial file.
 func writeNew(name string, text []byte) error {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666)
 	if err != nil {
@@ -192,7 +192,7 @@ func writeNew(name string, text []byte) error {
 	_, err = f.Write(text)
 	err = first(err, f.Sync(), f.Close())
 	if err != nil {
-		_ = os.Remove(name) // err says more
+		_ = os.Remove(name) // err is the more useful error
 	}
 	return err
 }

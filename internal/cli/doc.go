@@ -1,5 +1,5 @@
-// Package cli is the program bourse, whose commands cmd/bourse documents. It is a package so that bourse-node, which links the Raft library
-// and therefore lives in the module of package replicate, can be made of the same parts; see Program.
+// Package cli implements the program bourse, whose commands are documented in cmd/bourse. It is a package so that bourse-node can reuse it;
+// see Program. That program links Dragonboat, and therefore lives in the module of package replicate.
 //
 // Most commands are clients of the HTTP API of package admin. For a directory or a connection, that API runs in this process.
 package cli

@@ -28,7 +28,7 @@ Headers are strings, numbers and booleans. Where that does not show the type of 
   float   a floating-point number that looks like an integer, or is "NaN", "+Inf" or "-Inf"
 `
 
-// message is one line of dump.
+// message is one line of the output of bourse dump.
 type message struct {
 	Queue       string            `json:"queue"`
 	Seq         uint64            `json:"seq"`
@@ -90,7 +90,7 @@ func lineOf(m *bourse.Browsed, err error) message {
 	return line
 }
 
-// text returns b as a string or, if it is not UTF-8, as bytes, which JSON has in Base64.
+// text returns b as a string if it is valid UTF-8, and otherwise as bytes, which JSON encodes in Base64.
 func text(b []byte) (string, []byte) {
 	if utf8.Valid(b) {
 		return string(b), nil
@@ -98,7 +98,7 @@ func text(b []byte) (string, []byte) {
 	return "", b
 }
 
-// headers returns headers as JSON can hold them, and the types that do not show there, see dumpHelp.
+// headers converts headers to values that JSON can hold. types names the types that the JSON does not reveal; see dumpHelp.
 func headers(all map[string]any) (values map[string]any, types map[string]string) {
 	values = make(map[string]any, len(all))
 	types = make(map[string]string)
@@ -173,8 +173,8 @@ func dump(ctx context.Context, b *bourse.Broker, o options, out io.Writer) (int,
 	return status, nil
 }
 
-// escaped returns JSON without the control characters that package json leaves as they are: delete, and those from
-// U+0080, one of which begins the commands of some terminals.
+// escaped escapes the control characters that package json leaves as they are: DEL, and U+0080 to U+009F, one of which starts an escape
+// sequence on some terminals.
 func escaped(line []byte) []byte {
 	var out []byte
 	for {

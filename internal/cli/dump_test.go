@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: dump shows every message, shows different ones differently, and sends no command to a terminal. Method: values that JSON does not
-// have, each beside those that it could be taken for.
+// Goal: bourse dump shows every message, shows different values differently, and sends no escape sequence to a terminal. Method: values
+// that JSON cannot represent, each next to the values that it could be mistaken for.
 
 // mustDump returns the lines of a dump by their fields.
 func mustDump(t *testing.T, dir string) (lines []map[string]json.RawMessage) {
@@ -82,7 +82,7 @@ func TestDumpHeaders(t *testing.T) {
 		shown := string(lines[i]["headers"]) + string(lines[i]["header_types"])
 		require.NotContains(t, seen, shown, "%T %v", v, v)
 		seen[shown] = v
-		// What JSON can hold is in headers as package json writes it.
+		// A value that JSON can hold appears in headers as package json writes it.
 		want, err := json.Marshal(map[string]any{"h": v})
 		if s, ok := v.(string); err == nil && !strings.ContainsFunc(string(want), unicode.IsControl) && (!ok || utf8.ValidString(s)) {
 			require.Equal(t, string(want), string(lines[i]["headers"]), "%T %v", v, v)
@@ -94,7 +94,7 @@ func TestDumpHeaders(t *testing.T) {
 	require.Contains(t, out, `"headers":{"h":"\u009b2J"}}`)
 }
 
-// The level and the time of arrival do not tell the priority and the timestamp that the publisher gave.
+// The level and the arrival time do not reveal the priority and the timestamp that the publisher set, so these have fields of their own.
 func TestDumpPriorityAndTimestamp(t *testing.T) {
 	at := time.Date(2001, 2, 3, 4, 5, 6, 7, time.UTC)
 	dir := t.TempDir()
@@ -114,7 +114,7 @@ func TestDumpPriorityAndTimestamp(t *testing.T) {
 	require.NotContains(t, lines[1], "timestamp")
 }
 
-// Bodies, and what consumers say of them, may be any bytes.
+// Bodies, and the notes and errors from consumers, may be any bytes.
 func TestDumpTexts(t *testing.T) {
 	texts := []string{"a\xff", "a\ufffd", "Yf8=", "\x1b]0;x\a", "\u0085", "plain"}
 	dir := t.TempDir()
@@ -153,7 +153,7 @@ func TestDumpTexts(t *testing.T) {
 	}
 }
 
-// Names that look alike are told apart, and others are as they are.
+// Names that look alike are quoted, and other names are not.
 func TestStatsNames(t *testing.T) {
 	names := map[string]string{
 		"jobs": "jobs", "jobs\u200b": `"jobs\u200b"`, " jobs": `" jobs"`, "jobs ": `"jobs "`, `"jobs"`: `"\"jobs\""`,

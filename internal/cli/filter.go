@@ -25,7 +25,7 @@ const filterHelp = `Filters; a message must match all of them:
   -until MARK            it was already in the queue at the -dry-run that printed MARK
 `
 
-// filterFlags defines the options that select messages. They fill the query that it returns.
+// filterFlags defines the options that select messages. Parsing them fills the returned query.
 func (c *call) filterFlags() url.Values {
 	query := url.Values{}
 	for option, parameter := range map[string]string{
@@ -33,7 +33,7 @@ func (c *call) filterFlags() url.Values {
 		"died-in": "died_in", "older": "min_age_ms", "newer": "max_age_ms", "waiting": "waiting", "until": "until", "kind": "kind",
 	} {
 		c.flags.Func(option, "", func(value string) error {
-			if value == "" { // as from a variable of the shell that is not set
+			if value == "" { // probably an unset shell variable
 				return errors.New("it is empty")
 			}
 			if strings.HasSuffix(parameter, "_ms") {
@@ -50,7 +50,7 @@ func (c *call) filterFlags() url.Values {
 	return query
 }
 
-// oneBySeq checks -seq, which selects one message by itself.
+// oneBySeq validates -seq, and returns the API path of the message that it selects, or "" without -seq.
 func (c *call) oneBySeq(seq uint64, filter url.Values) (path string, err error) {
 	switch {
 	case !c.given("seq"):

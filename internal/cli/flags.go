@@ -51,7 +51,7 @@ func (v *strictValue) String() string {
 	return v.Getter.String()
 }
 
-// makeStrict wraps the options that take one value. Those of FlagSet.Func are no Getters, and may be repeated.
+// makeStrict wraps the options that take one value in strictValue. Options from FlagSet.Func are not Getters, and may still be repeated.
 func makeStrict(flags *flag.FlagSet) {
 	flags.VisitAll(func(f *flag.Flag) {
 		if getter, ok := f.Value.(flag.Getter); ok {
@@ -77,7 +77,7 @@ func parseBytes(text string) (int64, bool) {
 	return 0, false
 }
 
-// milliseconds writes a non-negative duration as the API takes it. A float64 would round long ones.
+// milliseconds formats a non-negative duration for the API. It avoids float64, which would round long durations.
 func milliseconds(d time.Duration) string {
 	return strings.TrimSuffix(strings.TrimRight(fmt.Sprintf("%d.%06d", d/time.Millisecond, d%time.Millisecond), "0"), ".")
 }

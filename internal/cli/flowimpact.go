@@ -5,13 +5,13 @@ import (
 	"net/url"
 )
 
-// mostNamedFlows is how many flows a warning names.
+// mostNamedFlows limits the number of flows that a warning names.
 const mostNamedFlows = 10
 
 const yesHelp = `  -yes      do not ask on a terminal if this ends a flow; the warning is printed in any case
 `
 
-// warnOfFlows says what removing the messages that query selects would do to flows. It reports whether it has said anything.
+// warnOfFlows prints what removing the messages that query selects would do to flows. It reports whether it has printed a warning.
 func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned bool, _ error) {
 	query = ofQueue(queue, query)
 	effects, unchecked := map[string]string{}, false
@@ -22,7 +22,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 			Next, Mark string
 		}
 		err := api.getKnown("/queues/-/flows", query, "flows", &page)
-		if _, refused := errors.AsType[*refusal](err); refused { // by an older release, or while the flows have no leader
+		if _, refused := errors.AsType[*refusal](err); refused { // an older release, or the flows have no leader
 			c.note("warning: it is unknown whether this ends a flow: %v", err)
 			return true, nil
 		}
@@ -54,7 +54,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 	return len(effects) > 0 || unchecked, nil
 }
 
-// confirmFlows is warnOfFlows before a removal. A person at a terminal has to confirm a warning, and a script goes on.
+// confirmFlows calls warnOfFlows before a removal. On a terminal the user has to confirm a warning; a script continues.
 func (c *call) confirmFlows(api *client, queue string, query url.Values, yes bool) error {
 	warned, err := c.warnOfFlows(api, queue, query)
 	if warned && !yes && isTerminal(c.in) && isTerminal(c.errs) && !(Call{c}).Confirmed("yes") {

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 )
 
-// flowRow is a flow as the API has it.
+// flowRow is a flow in a response of the API.
 type flowRow struct {
 	ID, Name, State         string
 	Started, Ended, Expires string
@@ -23,7 +23,7 @@ type flowRow struct {
 	DeadLetterQueues        []string `json:"dead_letter_queues"`
 }
 
-// stepRow is a step as the API has it.
+// stepRow is a step in a response of the API.
 type stepRow struct {
 	job
 	Name, Queue string
@@ -32,7 +32,7 @@ type stepRow struct {
 	Dropped     bool   `json:"result_dropped"`
 }
 
-// plainList joins names.
+// plainList joins names with commas, and quotes them where needed.
 func plainList(names []string) string {
 	all := make([]string, len(names))
 	for i, name := range names {

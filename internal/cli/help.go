@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// verb is what usage and help print about a command.
+// verb holds the usage and help texts of a command.
 type verb struct {
 	name string
 	args string
-	does string // one line
+	does string // a one-line summary
 	more string // only for help NAME; may be empty
 }
 
@@ -155,7 +155,7 @@ func printed(text string, out, errs io.Writer) int {
 	return well
 }
 
-// version prints the version, as far as the build information contains it.
+// version prints the version from the build information.
 func version(program string, out, errs io.Writer) int {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

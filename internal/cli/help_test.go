@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Whoever asks gets an answer where answers go, and no error.
+// Help that was asked for goes to stdout, with exit status 0.
 func TestHelp(t *testing.T) {
 	for _, args := range [][]string{{"help"}, {"-h"}, {"-help"}, {"--help"}} {
 		status, out, errs := bourseOn(args...)
@@ -56,7 +56,7 @@ func TestVersion(t *testing.T) {
 	require.Equal(t, "v0.1.0, commit abc with changes, go1.26.0", versionOf(info))
 }
 
-// What is no command is told which there are.
+// An unknown command is answered with the list of commands.
 func TestNoSuchCommand(t *testing.T) {
 	for _, args := range [][]string{{"mend"}, {"help", "mend"}, {"--check"}, {"mend", "-queue"}} {
 		status, out, errs := bourseOn(args...)

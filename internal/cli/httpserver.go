@@ -18,7 +18,8 @@ func newHTTPServer(logger *slog.Logger) *http.Server {
 	}
 }
 
-// httpLog takes the log lines of an http.Server. That writes one for each failed TLS handshake, and quotes what the peer has sent.
+// httpLog receives the log lines of an http.Server. It limits the lines about failed TLS handshakes, since the server writes one for each
+// and quotes what the peer has sent.
 type httpLog struct {
 	log      *slog.Logger
 	refusals *accept.Refusals

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// job is the status of a job as the API has it.
+// job is the status of a job in a response of the API.
 type job struct {
 	ID                              string `json:"message_id"`
 	State, Since, Due, Reason, Note string
@@ -25,7 +25,7 @@ type job struct {
 	ResultBase64                    []byte `json:"result_base64"`
 }
 
-// progress is what a handler has saved, or nil.
+// progress is the progress that a handler has saved. Its methods accept nil.
 type progress struct {
 	Done, Total      int64
 	Checkpoint       string
@@ -49,7 +49,7 @@ func (p *progress) checkpoint() string {
 	return p.Checkpoint + string(p.CheckpointBase64)
 }
 
-// outcome is the result or the error of j, on one line.
+// outcome returns the result or the error of j, on one line.
 func (j job) outcome() string {
 	text := j.Result + string(j.ResultBase64) + j.Note + string(j.NoteBase64)
 	if j.Reason != "" {
@@ -58,7 +58,7 @@ func (j job) outcome() string {
 	return cmp.Or(shortened(harmless(text), 60), "-")
 }
 
-// ofJob returns the query of a request whose path has - for both the queue and the id.
+// ofJob returns the query that names a job, for a request whose path has "-" in place of both the queue and the ID.
 func ofJob(queue, id string) url.Values { return ofQueue(queue, url.Values{"job": {id}}) }
 
 const statusHelp = `  -wait TIME  wait up to this long for the job to end; the exit status is then 0 only if the job is done
@@ -90,10 +90,10 @@ func jobStatus(c *call) error {
 	})
 }
 
-// await repeats a long poll until ask reports the end, or the polls have waited for wait in all. In a closed directory nothing runs, so
-// there it asks once.
+// await repeats a long poll until ask reports the end, or the polls have taken wait in total. Nothing runs in a closed directory, so there
+// it asks only once.
 func (api *client) await(wait time.Duration, query url.Values, ask func(url.Values) (ended bool, err error)) error {
-	longest := 20 * time.Second // less than proxies allow
+	longest := 20 * time.Second // below the usual timeouts of proxies
 	if api.timeout > 0 {
 		longest = min(longest, api.timeout/2+1)
 	}

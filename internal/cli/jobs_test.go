@@ -94,7 +94,7 @@ func TestJobs(t *testing.T) {
 	})
 }
 
-// The wait outlasts one request, and the list one page.
+// The wait takes more than one request, and the list more than one page.
 func TestWaitAndPages(t *testing.T) {
 	b, polls := opened(t, t.TempDir()), 0
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}))

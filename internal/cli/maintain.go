@@ -10,10 +10,10 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// servedMaintenance are the forms with -at of the maintenance commands that need a broker, but not its files.
+// servedMaintenance lists the maintenance commands that also work with -at, because they need a broker but not its files.
 var servedMaintenance = map[string]func(*call) error{"dump": dumpServed, "compact": compactServed, "backup": backupServed}
 
-// needsFiles is why the other maintenance commands have no such form.
+// needsFiles tells the user why the other maintenance commands do not work with -at.
 const needsFiles = "this command needs the files to itself, so it works only on a closed directory"
 
 // maintain parses the command line, which has n arguments, and runs f on the broker at -at.
@@ -48,8 +48,8 @@ func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, err
 
 var errGaveUp = errors.New("the command has given up waiting")
 
-// followReadiness says why a command waits for a server that is not ready, such as a node without a majority. The result stops that, and
-// returns the reason at that moment, or at the end of ctx; "": the server was ready, or did not answer.
+// followReadiness tells the user when the command is waiting for a server that is not ready, such as a node without a majority. stop ends
+// the reporting, and returns the last reason seen, or "" if the server was ready or did not answer.
 func (c *call) followReadiness(ctx context.Context, conn *connection) (stop func() string) {
 	ctx, cancel := context.WithCancel(ctx)
 	last := make(chan string)

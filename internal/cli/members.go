@@ -126,7 +126,7 @@ func (c *call) setVoters(api *client, v clusterView) error {
 	return c.report(map[string]int{"voters": n}, "%s", v.votersLine())
 }
 
-// votersLine compares the voters with their wanted number, and says what closes a gap.
+// votersLine compares the number of voters with the wanted number, and says what to do about a difference.
 func (v clusterView) votersLine() string {
 	want, voters, spares := *v.Voters, 0, 0
 	for _, m := range v.Members {

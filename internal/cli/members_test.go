@@ -1,7 +1,7 @@
 package cli
 
-// Goal: bourse cluster remove and voters change the members, follow the progress, and name each refusal. Method: a made-up cluster.
-// replicate/cmd/bourse-node has the same with real nodes.
+// Goal: bourse cluster remove and voters change the members, follow the progress, and explain each refusal. Method: a fake cluster.
+// replicate/cmd/bourse-node tests the same with real nodes.
 
 import (
 	"testing"

@@ -1,7 +1,7 @@
 package cli
 
-// Goal: serve starts neither with a secret nor with logins other than those that were meant, and a directory that has run with such a
-// secret keeps its tokens. Package credential tests the forms.
+// Goal: bourse serve refuses a secret or logins that were probably saved by mistake, but a directory that has already run with such a
+// secret keeps its tokens. Package credential tests the kinds of mistakes.
 
 import (
 	"flag"

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 )
 
-// harmless returns text in which all that does not show as itself is written as in a Go string. So it is one line, has no
-// command for a terminal, and does not change the direction of writing.
+// harmless escapes all unprintable characters in text as in a Go string. The result is one line, has no terminal escape sequences, and
+// cannot change the writing direction.
 func harmless(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {
@@ -35,7 +35,7 @@ var (
 	tokenText = regexp.MustCompile(`bourse1_[\w-]{40,}`)
 )
 
-// withoutLogins removes tokens from text, and user and password from its addresses.
+// withoutLogins removes tokens from text, and the user and password from its URLs.
 func withoutLogins(text string) string {
 	return tokenText.ReplaceAllString(userinfo.ReplaceAllString(text, "://"), "TOKEN")
 }
@@ -48,15 +48,15 @@ func shortened(text string, n int) string {
 	return text
 }
 
-// say prints a line of the result.
+// say prints a line to stdout.
 func (c *call) say(format string, args ...any) error {
 	_, err := fmt.Fprintln(c.out, harmless(fmt.Sprintf(format, args...)))
 	return err
 }
 
-// note prints a line that is no part of the result.
+// note prints a line to stderr.
 func (c *call) note(format string, args ...any) {
-	_, _ = fmt.Fprintln(c.errs, harmless(fmt.Sprintf(format, args...))) // there is no other place to say it
+	_, _ = fmt.Fprintln(c.errs, harmless(fmt.Sprintf(format, args...))) // there is nowhere to report the error
 }
 
 // printJSON prints v as one line.
@@ -68,7 +68,7 @@ func (c *call) printJSON(v any) error {
 	return err
 }
 
-// report prints the outcome of a command: v with -json, and else the line.
+// report prints the result of a command: v as JSON with -json, and otherwise the formatted line.
 func (c *call) report(v any, format string, args ...any) error {
 	if c.json {
 		return c.printJSON(v)
@@ -97,7 +97,7 @@ func (t table) row(cells ...any) {
 
 func (t table) flush() error { return t.w.Flush() }
 
-// age writes milliseconds for people.
+// age formats milliseconds as a short duration, such as 3h05m.
 func age(ms float64) string {
 	switch d := time.Duration(ms * float64(time.Millisecond)); {
 	case d >= 48*time.Hour:
@@ -110,7 +110,7 @@ func age(ms float64) string {
 	return fmt.Sprintf("%.0fms", max(ms, 0))
 }
 
-// amount writes a number of bytes for people.
+// amount formats a number of bytes, such as 1.5 MiB.
 func amount(bytes int64) string {
 	x, unit := float64(bytes), 0
 	for ; x >= 1024 && unit < 4; unit++ {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// queryFlags defines options that are parameters of the same name, and that the API checks. They fill the query that it returns.
+// queryFlags defines options that become query parameters of the same name, which the API validates. Parsing them fills the returned query.
 func (c *call) queryFlags(names ...string) url.Values {
 	query := url.Values{}
 	for _, name := range names {
@@ -74,7 +74,7 @@ func (l *listing) print(item any, heads, cells []any) error {
 	return nil
 }
 
-// localTime writes a time of the API for people, or - if there is none.
+// localTime formats a time from the API in the local time zone, or returns "-" if there is none.
 func localTime(text string) string {
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {

@@ -32,7 +32,7 @@ func (h *histogram) add(d time.Duration) {
 	h.counts[shift<<bucketBits+int(n>>shift)].Add(1)
 }
 
-// percentiles are never below the true ones: each is the upper end of its bucket.
+// percentiles returns the upper ends of the buckets that hold the percentiles, so no value is below the true one.
 func (h *histogram) percentiles() percentiles {
 	var total int64
 	for i := range h.counts {

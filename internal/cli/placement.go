@@ -112,7 +112,7 @@ func (v clusterView) replicasLine() string {
 	return line
 }
 
-// mostStopped limits the names in stoppedLine.
+// mostStopped limits the number of queues that stoppedLine names.
 const mostStopped = 50
 
 func (v clusterView) stoppedLine() string {

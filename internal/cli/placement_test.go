@@ -1,6 +1,6 @@
 package cli
 
-// Goal: the CLI shows where queues are stored, and rebalances, lists, pauses and resumes moves. Method: fixed answers in the place of a
+// Goal: the CLI shows where queues are stored, and rebalances, lists, pauses and resumes moves. Method: canned responses in place of a
 // node, and the real API for the refusals.
 
 import (

@@ -14,17 +14,17 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Program is another program than bourse with the same conventions: options, credentials, signals, help and exit statuses.
+// Program is a command-line program that shares the conventions of bourse: options, credentials, signals, help and exit statuses.
 type Program struct {
 	Name     string
-	Does     string // one line, which follows the name
+	Does     string // a one-line summary, which follows the name
 	Commands []Command
 }
 
 // Command is a command of a Program.
 type Command struct {
 	Name, Args string
-	Does       string // one line
+	Does       string // a one-line summary
 	More       string // only for help NAME
 	Run        func(Call) error
 }
@@ -106,16 +106,16 @@ func (c *call) usageLine() string {
 	return c.program.line(c.program.command(c.name))
 }
 
-// Call is one run of a Command. It is not safe for concurrent use.
+// Call is one invocation of a Command. It is not safe for concurrent use.
 type Call struct{ c *call }
 
-// Context ends with SIGINT or SIGTERM.
+// Context returns a context that ends on SIGINT or SIGTERM.
 func (c Call) Context() context.Context { return c.c.ctx }
 
-// Flags is where a command defines its options, before Parse, Serve or Dump.
+// Flags returns the set in which a command defines its options, before it calls Parse, Serve or Dump.
 func (c Call) Flags() *flag.FlagSet { return c.c.flags }
 
-// Parse reads the options, and returns the other arguments, of which there must be least to most.
+// Parse parses the options, and returns the positional arguments. Their number must be in the given range.
 func (c Call) Parse(least, most int) ([]string, error) {
 	err := first(c.c.parse(), c.c.operands(least, most))
 	return c.c.args, err
@@ -177,10 +177,10 @@ func (c Call) Secrets() (secret, previous string, err error) {
 	return secret, previous, err
 }
 
-// Serve is bourse serve for the broker that open returns. It defines -dir and the options of ServeHelp, and parses the command line.
+// Serve runs bourse serve with the broker that open returns. It defines -dir and the options of ServeHelp, and parses the command line.
 func (c Call) Serve(open func(bourse.Options) (Served, error)) error { return c.c.serve(open) }
 
-// WriteBackup is bourse backup for the archive that write produces.
+// WriteBackup stores the archive that write produces, as bourse backup does.
 func (c Call) WriteBackup(to string, write func(io.Writer) error) error {
 	_, err := writeBackup(to, write)
 	return err
@@ -191,7 +191,7 @@ const DumpHelp = "  -queue NAME   only messages of this queue\n" +
 	"  -state STATE  only messages in this state: ready, delayed, unacked or dying\n" +
 	"  -limit N      at most N messages of each queue; 0: all\n" + dumpHelp
 
-// Dump is bourse dump for a directory that export can write as a backup. It parses the command line, and restores the backup into a
+// Dump runs bourse dump on a directory that export can write as a backup. It parses the command line, and restores the backup into a
 // temporary directory.
 func (c Call) Dump(export func(dir string, to io.Writer) error) error {
 	var o options

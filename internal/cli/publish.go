@@ -42,7 +42,7 @@ func publishOne(c *call) error {
 	if err := c.target(1, 2); err != nil {
 		return err
 	}
-	if c.given("id") && *id == "" { // as from a shell variable that is not set; a generated id would defeat Dedup
+	if c.given("id") && *id == "" { // probably an unset shell variable; a generated id would defeat Dedup
 		return errors.New("-id is empty; leave it out to let the broker generate an id")
 	}
 	if c.given("kind") {
@@ -95,7 +95,8 @@ func publishOne(c *call) error {
 		} else {
 			_, err = api.queue(c.args[0])
 		}
-		if err == nil && len(body) == 0 && len(c.args) == 1 && !c.given("file") { // as under cron, or after a command that failed
+		// Empty input is probably a mistake, as under cron or in a pipe after a command that failed.
+		if err == nil && len(body) == 0 && len(c.args) == 1 && !c.given("file") {
 			err = errors.New(`there is no body, and the standard input is empty; to publish an empty message pass "" as BODY`)
 		}
 		return true, err
@@ -115,7 +116,7 @@ func publishOne(c *call) error {
 	})
 }
 
-// headersOf reads the values of -header. Its errors do not repeat one, which may be a login that was meant for -H.
+// headersOf parses the values of -header. Its errors do not quote a value, which may be a credential that was meant for -H.
 func headersOf(lines []string) (map[string]any, error) {
 	headers := map[string]any{}
 	for _, line := range lines {

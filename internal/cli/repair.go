@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// repair repairs a damaged directory and prints what is lost. The status is damaged if anything is.
+// repair runs bourse repair, and prints what was lost. If anything was, the exit status reports corruption.
 func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
 	if err := refuseNodeDir(dir); err != nil {
 		return unknown, err

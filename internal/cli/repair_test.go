@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A directory that does not open does after repair, which says what is lost.
+// A directory that does not open opens after bourse repair, which reports what was lost.
 func TestRepair(t *testing.T) {
 	in, dir := t.TempDir(), t.TempDir()
 	b := small(t, in)

@@ -47,7 +47,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	if err != nil {
 		return err
 	}
-	// The ports come first: if one is taken, no directory is created, and no running broker is joined.
+	// Bind the ports first, so that a port that is in use fails the command before it creates a directory or joins a running broker.
 	var clients, web net.Listener
 	if cfg.listen != nil {
 		clients, err = net.ListenTCP("tcp", cfg.listen)
@@ -61,7 +61,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 		if err != nil {
 			return fmt.Errorf("%w; choose another address with -http", err)
 		}
-		defer func() { _ = web.Close() }() // likewise
+		defer func() { _ = web.Close() }() // its server may have closed it
 	}
 	if err := cfg.amqp.listen(); err != nil {
 		return err
@@ -70,13 +70,13 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	log := slog.New(slog.NewTextHandler(c.errs, &slog.HandlerOptions{Level: cfg.logLevel}))
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
-	cfg.broker.ScheduleWait = bourse.NoWait // a restart of this process is no deploy of the program that declares them
+	cfg.broker.ScheduleWait = bourse.NoWait // restarting this process is not a deploy of the schedules' program
 	served, err := open(cfg.broker)
 	if err != nil && c.ctx.Err() != nil {
 		log.Info("stopped before the directory was open")
 		return nil
 	} else if err != nil {
-		if statusOf(err) == damaged { // no other status is kept, since the caller may take the error for a regular end
+		if statusOf(err) == damaged { // keep no other status, since the caller may treat the error as a normal exit
 			c.status = damaged
 		}
 		return err
@@ -109,7 +109,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	}
 
 	stopAMQP() // its clients need the broker for their last acks
-	// The broker goes next, so that the probes answer until it is closed, and so that requests that wait for it end.
+	// The broker stops before the HTTP server, so that the probes answer until it is closed, and requests that wait for it can end.
 	err = errors.Join(err, b.Shutdown(context.Background()))
 	ctx, cancel := context.WithTimeout(context.Background(), httpStopTimeout)
 	defer cancel()
@@ -122,7 +122,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	return err
 }
 
-// await returns when it is time to shut the broker down.
+// await blocks until the broker has to shut down: after a signal, a server's failure or the broker's own end.
 func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan error) error {
 	select {
 	case err := <-failure:
@@ -141,7 +141,7 @@ func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan 
 	return nil
 }
 
-// announce prints what is served where, and why the rest is not.
+// announce prints the address of each service, or the reason why it is off.
 func (cfg *serveConfig) announce(c *call, facts [][2]string, clients, web net.Listener) error {
 	tcp, ui := "off, because "+cfg.whyNoListen, "off, because "+cfg.whyNoUI
 	metrics, probes := ui, ui
@@ -174,7 +174,7 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, clients, web net.Li
 	return t.flush()
 }
 
-// routes returns all that serve offers over HTTP. The readiness probe fails once running has ended.
+// routes returns the handler for everything that bourse serve offers over HTTP. The readiness probe fails once running has ended.
 func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, login string) http.Handler {
 	mux, health := http.NewServeMux(), admin.Health(b)
 	ready := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -199,7 +199,7 @@ func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, lo
 	return mux
 }
 
-// requireLogin is basic authentication. It compares hashes, so that its timing reveals neither the login nor its length.
+// requireLogin adds basic authentication to next. It compares hashes, so that its timing reveals neither the login nor its length.
 func requireLogin(login string, next http.Handler) http.Handler {
 	want := sha256.Sum256([]byte(login))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -20,9 +20,9 @@ const amqpStopTimeout = 10 * time.Second
 
 var amqpLoginsSource = source{"amqp-logins-file", "BOURSE_AMQP_LOGINS"}
 
-// amqpConfig is the AMQP listener of serve.
+// amqpConfig holds the options and the state of the AMQP listener of bourse serve.
 type amqpConfig struct {
-	given, cert, key  string // the options
+	given, cert, key  string // the values of -amqp, -amqp-cert and -amqp-key
 	insecure, discard bool
 
 	address   *net.TCPAddr // nil: off

@@ -164,9 +164,9 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 	return nil
 }
 
-// resolved looks up a name once, so that the address that is checked is the one that is bound.
+// resolved resolves a listen address once, so that the address that is checked is the one that is bound.
 func resolved(option, address string) (*net.TCPAddr, error) {
-	if !hostAndPort.MatchString(address) { // an empty one would mean all interfaces
+	if !hostAndPort.MatchString(address) { // an empty address would mean all interfaces
 		return nil, fmt.Errorf("-%s is %q, want HOST:PORT, :PORT for all interfaces, or off", option, address)
 	}
 	a, err := net.ResolveTCPAddr("tcp", address)

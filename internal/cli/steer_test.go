@@ -1,8 +1,8 @@
 package cli
 
-// Goal: each steering command does the same to a running program and to a closed directory, changes only what was selected, and
-// lets neither a login nor a command for the terminal out. Method: one broker behind admin.Handler on a loopback port, on a
-// unix socket, or closed; afterwards the broker itself is asked what it holds.
+// Goal: each command that uses the HTTP API does the same to a running program and to a closed directory, changes only what was selected,
+// and prints neither credentials nor terminal escape sequences. Method: one broker behind admin.Handler on a loopback port, on a Unix
+// socket, or closed; afterwards the test checks the broker's contents.
 
 import (
 	"bytes"
@@ -35,7 +35,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// place is a broker as the tool reaches it.
+// place is a broker, with the way in which the CLI reaches it.
 type place struct {
 	t       *testing.T
 	dir, at string
@@ -204,7 +204,7 @@ func TestChanging(t *testing.T) {
 	})
 }
 
-// What is refused, or has nothing to do, does not even open the directory for writing.
+// A command that is refused, or has nothing to do, does not even open the directory for writing.
 func TestNothingChanges(t *testing.T) {
 	everywhere(t, func(t *testing.T, p place) {
 		var before map[string]string
@@ -255,7 +255,7 @@ func TestNoDirectoryByATypo(t *testing.T) {
 	}
 }
 
-// Listings and actions go beyond one answer of the API, and bodies beyond one preview.
+// Listings and actions take more than one response of the API, and bodies are longer than a preview.
 func TestAllThatMatch(t *testing.T) {
 	p, large := running(t, t.TempDir()), strings.Repeat("é", 700_000)
 	require.NoError(t, p.b.Declare(ctx, bourse.Queue{Name: "q"}))

@@ -61,7 +61,7 @@ func (c *call) printArrival(api *client, queue string, m kept[shown]) error {
 	if c.json {
 		return c.printMessage(api, queue, m)
 	}
-	at, _ := time.Parse(time.RFC3339, m.v.EnqueuedAt) // the API writes no other
+	at, _ := time.Parse(time.RFC3339, m.v.EnqueuedAt) // the API always sends this format
 	return c.say("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq, plain(m.v.ID), plain(m.v.RoutingKey),
 		amount(m.v.Size), m.v.preview())
 }

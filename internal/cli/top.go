@@ -29,7 +29,7 @@ type queueRow struct {
 	Totals                                              struct{ Published, Acked, Dead uint64 }
 }
 
-// picture is what stats and top show.
+// picture holds the data that bourse stats and bourse top show.
 type picture struct {
 	Overview kept[struct {
 		Now               time.Time
@@ -49,7 +49,7 @@ type picture struct {
 	}] `json:"schedules,omitzero"`
 }
 
-// queues returns the first queues in an order, at most limit.
+// queues returns up to limit queues, sorted by order.
 func (api *client) queues(order string, limit int) (all []kept[queueRow], err error) {
 	for all = []kept[queueRow]{}; len(all) < limit; {
 		var page struct {
@@ -84,7 +84,7 @@ func (p picture) head(out io.Writer, mostProblems int) error {
 		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, counted(o.DeadLetters, "dead letter"),
 		amount(o.Memory.Used), amount(o.Memory.Limit), amount(o.Disk.Bytes))
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
-		if problem.Reporter != "" { // the text of a problem of the cluster does not name its kind
+		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
 			problem.Text = problem.Kind + ": " + problem.Text
 		}
 		lines.line("%s", harmless(problem.Severity+": "+problem.Text))
@@ -107,8 +107,8 @@ func (q queueRow) problems() string {
 	return cmp.Or(strings.Join(q.Problems, ","), "-")
 }
 
-// queueTable starts a table of the queues, and returns the function that adds a row. If queues are stored on some of the nodes only,
-// those are the last column, since scripts count the others.
+// queueTable starts a table of the queues, and returns a function that adds a row. If queues are stored on only some of the nodes, a column
+// lists those nodes. It comes last, because scripts rely on the positions of the others.
 func (p picture) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
 	placed := slices.ContainsFunc(p.Queues, func(q kept[queueRow]) bool { return len(q.v.Nodes) > 0 })
 	if placed {
@@ -123,7 +123,7 @@ func (p picture) queueTable(out io.Writer, heads ...any) (table, func(q queueRow
 	}
 }
 
-// overview is stats with -at or -json.
+// overview runs bourse stats with -at or -json.
 func overview(c *call) error {
 	if err := c.target(0, 0); err != nil {
 		return err
@@ -166,7 +166,7 @@ const topHelp = `  -every TIME  refresh interval; default 2s, at least 100ms
 Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.
 `
 
-// redraws reports whether out takes the commands that clear a screen.
+// redraws reports whether out is a terminal that understands the escape sequences that clear the screen.
 func redraws(out io.Writer) bool {
 	return isTerminal(out) && os.Getenv("TERM") != "dumb" && (runtime.GOOS != "windows" || os.Getenv("WT_SESSION") != "")
 }
@@ -189,7 +189,7 @@ func top(c *call) error {
 				return false, err
 			}
 			shown++
-			more := !api.offline && shown != *count // a closed directory does not change, and its program could not start meanwhile
+			more := !api.offline && shown != *count // a closed directory does not change, and staying would lock its program out
 			if c.json {
 				return more, c.printJSON(p)
 			}
@@ -216,7 +216,7 @@ func (p picture) draw(screen *bytes.Buffer) {
 	o := p.Overview.v
 	fmt.Fprintf(screen, "%s  per second: %s in, %s acked, %s failed, %s dead\n", o.Now.Local().Format(time.TimeOnly),
 		rate(o.Rates.Published), rate(o.Rates.Acked), rate(o.Rates.Failed), rate(o.Rates.Dead))
-	_ = p.head(screen, 4) // a buffer takes all
+	_ = p.head(screen, 4) // writing to a buffer cannot fail
 	t, add := p.queueTable(screen, "queue", "ready", "unacked", "delayed", "consumers", "in/s", "acked/s", "failed/s", "oldest",
 		"problems")
 	for _, row := range p.Queues {
@@ -224,5 +224,5 @@ func (p picture) draw(screen *bytes.Buffer) {
 		add(q, shortened(plain(q.Name), 40), q.Ready, q.Unacked, q.Delayed, q.Consumers, rate(q.Rates.Published), rate(q.Rates.Acked),
 			rate(q.Rates.Failed), q.oldest(), q.problems())
 	}
-	_ = t.flush() // likewise
+	_ = t.flush() // writing to a buffer cannot fail
 }
