@@ -15,17 +15,6 @@ import (
 	"time"
 )
 
-// steering lists the commands that use the HTTP API, of a running program or on a directory. It also has bench, which shares their options.
-var steering = map[string]func(*call) error{
-	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
-	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
-	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
-	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow,
-}
-
-// standalone lists the commands that contact no other broker, and so have none of sharedFlags.
-var standalone = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
-
 // console holds the context and the standard streams of a command.
 type console struct {
 	ctx       context.Context // ends on an interrupt

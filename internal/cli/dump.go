@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"strconv"
@@ -186,4 +187,16 @@ func escaped(line []byte) []byte {
 		out = fmt.Appendf(append(out, line[:i]...), `\u%04x`, r)
 		line = line[i+n:]
 	}
+}
+
+type options struct {
+	queue string
+	state string
+	limit int
+}
+
+func (o *options) register(flags *flag.FlagSet) {
+	flags.StringVar(&o.queue, "queue", "", "only messages of this queue")
+	flags.StringVar(&o.state, "state", "", "only messages in this state")
+	flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")
 }

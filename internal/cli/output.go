@@ -140,3 +140,25 @@ func isTerminal(stream any) bool {
 	null, err := os.Stat(os.DevNull)
 	return err != nil || !os.SameFile(info, null)
 }
+
+// plain returns name unchanged, or quoted if it could be mistaken for another name: if it has unprintable characters, or leading, trailing
+// or repeated spaces.
+func plain(name string) string {
+	quoted := strconv.Quote(name)
+	if len(quoted) == len(name)+2 && strings.Join(strings.Fields(name), " ") == name {
+		return name
+	}
+	return quoted
+}
+
+// printer prints lines until an error occurs.
+type printer struct {
+	out io.Writer
+	err error
+}
+
+func (p *printer) line(format string, args ...any) {
+	if p.err == nil {
+		_, p.err = fmt.Fprintf(p.out, format+"\n", args...)
+	}
+}

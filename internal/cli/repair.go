@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 
@@ -43,16 +42,4 @@ func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, err
 		return damaged, nil
 	}
 	return well, nil
-}
-
-// printer prints lines until an error occurs.
-type printer struct {
-	out io.Writer
-	err error
-}
-
-func (p *printer) line(format string, args ...any) {
-	if p.err == nil {
-		_, p.err = fmt.Fprintf(p.out, format+"\n", args...)
-	}
 }

@@ -313,3 +313,9 @@ func (c *call) follow(every time.Duration, step func() (more bool, err error)) e
 		}
 	}
 }
+
+func (api *client) queue(name string) (queueRow, error) {
+	var answer struct{ Queue queueRow }
+	err := api.getKnown("/queues/-", ofQueue(name, nil), "settings", &answer)
+	return answer.Queue, err
+}

@@ -5,18 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
-	"syscall"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/storage"
 )
-
-// copies lists the commands that write a backup or restore one.
-var copies = map[string]func(args []string, errs io.Writer) int{"backup": backup, "restore": restore}
 
 func twoNames(command string, args []string, errs io.Writer) bool {
 	if len(args) != 2 {
@@ -101,21 +96,6 @@ func restore(args []string, errs io.Writer) int {
 	}
 	failed(errs, "restore", alone(err))
 	return statusOf(err)
-}
-
-// statusOf returns the exit status for an error. A missing permission, a lack of file descriptors or a directory that is not empty is no
-// sign of corruption.
-func statusOf(err error) int {
-	unrelated := errors.Is(err, fs.ErrPermission) || noDescriptor(err) || errors.Is(err, fs.ErrExist)
-	if errors.Is(err, bourse.ErrStorage) && !unrelated {
-		return damaged
-	}
-	return unknown
-}
-
-// noDescriptor reports whether err means that the process or the system has no file descriptor left.
-func noDescriptor(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 // syncDir fsyncs dir, which makes the names in it durable.

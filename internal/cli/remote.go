@@ -99,36 +99,6 @@ func limited(ctx context.Context, timeout time.Duration) (context.Context, conte
 	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("-timeout of %v has expired", timeout))
 }
 
-// openOrJoin calls offline, and if that finds the directory in use, calls joined with a connection to its owner. The command never becomes
-// an owner that others connect to: it would impose its default limits on them, and then exit at once.
-func openOrJoin(ctx context.Context, dir string, offline func() (int, error), joined func(*connection) (int, error)) (int, error) {
-	for began := time.Now(); ; {
-		status, inUse := offline()
-		if !errors.Is(inUse, bourse.ErrDirInUse) {
-			return status, inUse
-		}
-		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{})
-		if err != nil {
-			return unknown, err
-		}
-		conn := newConnection(b, dir)
-		trouble := conn.trouble()
-		if trouble == nil {
-			defer conn.close()
-			conn.reached = true
-			return joined(conn)
-		}
-		conn.close()
-		if strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
-			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
-		}
-		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
-			return unknown, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
-				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
-		}
-	}
-}
-
 // close ignores the error, because each call has reported its own outcome.
 func (conn *connection) close() { _ = conn.b.Close() }
 

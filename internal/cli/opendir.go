@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote"
+)
+
+// looking returns a command that runs f through look.
+func looking(f func(context.Context, *bourse.Broker, options, io.Writer) (int, error)) func(context.Context, string, options,
+	io.Writer) (int, error) {
+	return func(ctx context.Context, dir string, o options, out io.Writer) (int, error) {
+		return look(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, o, out) })
+	}
+}
+
+// look runs f on the directory opened read-only or, if the directory is shared and in use, through its owner.
+func look(ctx context.Context, dir string, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
+	return use(ctx, dir, bourse.LocalOptions{ReadOnly: true}, f)
+}
+
+// use is like open, but if the directory is shared and in use, it runs f through the owner.
+func use(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
+	return openOrJoin(ctx, dir, func() (int, error) { return open(ctx, dir, as, f) },
+		func(conn *connection) (int, error) { return conn.run(ctx, f) })
+}
+
+// alone adds advice to ErrDirInUse, for a command that cannot work through a connection.
+func alone(err error) error {
+	if errors.Is(err, bourse.ErrDirInUse) {
+		return fmt.Errorf("%w; %s: stop every process that uses it", err, needsFiles)
+	}
+	return err
+}
+
+// refuseNodeDir returns an error that points to bourse-node if dir belongs to a cluster node. It recognizes such a directory by the files
+// of either of the Raft log stores of package replicate.
+func refuseNodeDir(dir string) error {
+	has := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	}
+	if has("FORMAT") || !has("raft+log") && !has("dragonboat.ds") {
+		return nil
+	}
+	return fmt.Errorf("%s is the directory of a cluster node: reach a running node with -at, and use bourse-node for a stopped one "+
+		"(to get it: git clone https://github.com/boursemq/bourse && go install -C bourse/replicate ./cmd/bourse-node)", dir)
+}
+
+// open opens the directory, which must exist, and runs f. Without an error it returns the status of f.
+func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (
+	status int, err error) {
+	if err := refuseNodeDir(dir); err != nil {
+		return unknown, err
+	}
+	if _, err := os.Stat(filepath.Join(dir, "FORMAT")); errors.Is(err, os.ErrPermission) {
+		return unknown, fmt.Errorf("%w; run this as the user who owns %s", err, dir)
+	} else if err != nil {
+		return unknown, fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
+	}
+	engine, err := bourse.NewLocalEngine(dir, as)
+	var b *bourse.Broker
+	if err == nil {
+		// Only the program knows whether its schedules are still wanted, so the CLI does not run them.
+		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
+	}
+	if err != nil {
+		return statusOf(err), err
+	}
+	status, err = f(ctx, b)
+	if closed := b.Close(); closed != nil && err == nil {
+		return unknown, closed
+	}
+	return status, err
+}
+
+// openOrJoin calls offline, and if that finds the directory in use, calls joined with a connection to its owner. The command never becomes
+// an owner that others connect to: it would impose its default limits on them, and then exit at once.
+func openOrJoin(ctx context.Context, dir string, offline func() (int, error), joined func(*connection) (int, error)) (int, error) {
+	for began := time.Now(); ; {
+		status, inUse := offline()
+		if !errors.Is(inUse, bourse.ErrDirInUse) {
+			return status, inUse
+		}
+		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{})
+		if err != nil {
+			return unknown, err
+		}
+		conn := newConnection(b, dir)
+		trouble := conn.trouble()
+		if trouble == nil {
+			defer conn.close()
+			conn.reached = true
+			return joined(conn)
+		}
+		conn.close()
+		if strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
+			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
+		}
+		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
+			return unknown, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
+				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
+		}
+	}
+}

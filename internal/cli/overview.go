@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"cmp"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+type rates struct{ Published, Delivered, Acked, Failed, Dead float64 }
+
+type queueRow struct {
+	Name                                                string
+	Ready, Unacked, Delayed, Dying, Messages, Consumers int64
+	Bytes                                               int64
+	Oldest                                              float64 `json:"oldest_ms"`
+	Paused, Stale                                       bool
+	Problems, Nodes                                     []string
+	Rates                                               rates
+	Totals                                              struct{ Published, Acked, Dead uint64 }
+}
+
+// picture holds the data that bourse stats and bourse top show.
+type picture struct {
+	Overview kept[struct {
+		Now               time.Time
+		Queues, Consumers int
+		Messages          struct{ Ready, Unacked, Delayed int64 }
+		DeadLetters       int64 `json:"dead_letters"`
+		Problems          []struct{ Kind, Severity, Text, Reporter string }
+		Memory            struct{ Used, Limit int64 }
+		Disk              struct{ Bytes int64 }
+		Rates             rates
+	}] `json:"overview"`
+	Queues    []kept[queueRow] `json:"queues"`
+	Schedules []kept[struct {
+		Name, Next                 string
+		Fired, Skipped, Unroutable uint64
+		NoRoute                    string `json:"no_route"`
+	}] `json:"schedules,omitzero"`
+}
+
+// queues returns up to limit queues, sorted by order.
+func (api *client) queues(order string, limit int) (all []kept[queueRow], err error) {
+	for all = []kept[queueRow]{}; len(all) < limit; {
+		var page struct {
+			Total  int
+			Queues []kept[queueRow]
+		}
+		query := url.Values{"sort": {order}, "offset": {strconv.Itoa(len(all))}, "limit": {strconv.Itoa(min(limit-len(all), 10_000))}}
+		if err := api.getKnown("/queues", query, "queues", &page); err != nil {
+			return nil, err
+		}
+		all = append(all, page.Queues...)
+		if len(page.Queues) == 0 || len(all) >= page.Total {
+			break
+		}
+	}
+	return all, nil
+}
+
+const allQueues = bourse.MaxQueues + 1 // with ParkingQueue
+
+func (api *client) picture(order string, limit int) (p picture, err error) {
+	err = api.getKnown("/overview", nil, "problems", &p.Overview)
+	if err == nil {
+		p.Queues, err = api.queues(order, limit)
+	}
+	return p, err
+}
+
+func (p picture) head(out io.Writer, mostProblems int) error {
+	o, lines := p.Overview.v, printer{out: out}
+	lines.line("%s, %s; %d ready, %d unacked, %d delayed, %s; memory %s of %s, disk %s", counted(o.Queues, "queue"),
+		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, counted(o.DeadLetters, "dead letter"),
+		amount(o.Memory.Used), amount(o.Memory.Limit), amount(o.Disk.Bytes))
+	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
+		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
+			problem.Text = problem.Kind + ": " + problem.Text
+		}
+		lines.line("%s", harmless(problem.Severity+": "+problem.Text))
+	}
+	lines.line("")
+	return lines.err
+}
+
+func (q queueRow) oldest() string {
+	if q.Ready == 0 {
+		return "-"
+	}
+	return age(q.Oldest)
+}
+
+func (q queueRow) problems() string {
+	if q.Stale {
+		q.Problems = append(slices.Clip(q.Problems), "stale")
+	}
+	return cmp.Or(strings.Join(q.Problems, ","), "-")
+}
+
+// queueTable starts a table of the queues, and returns a function that adds a row. If queues are stored on only some of the nodes, a column
+// lists those nodes. It comes last, because scripts rely on the positions of the others.
+func (p picture) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
+	placed := slices.ContainsFunc(p.Queues, func(q kept[queueRow]) bool { return len(q.v.Nodes) > 0 })
+	if placed {
+		heads = append(heads, "nodes")
+	}
+	t := newTable(out, heads...)
+	return t, func(q queueRow, cells ...any) {
+		if placed {
+			cells = append(cells, cmp.Or(strings.Join(q.Nodes, ","), "all"))
+		}
+		t.row(cells...)
+	}
+}
