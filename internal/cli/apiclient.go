@@ -21,9 +21,9 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-// client is a client of the HTTP API of admin.Handler. The handler is that of a running program, or runs in this process on a closed
+// apiClient is a client of the HTTP API of admin.Handler. The handler is that of a running program, or runs in this process on a closed
 // directory or on a connection of package remote.
-type client struct {
+type apiClient struct {
 	ctx       context.Context
 	transport http.RoundTripper // not an http.Client, which would follow redirects with the credentials
 	base      string            // the URL without credentials and trailing slash
@@ -33,30 +33,30 @@ type client struct {
 	offline   bool          // the command has opened the directory itself, so nothing else changes it
 }
 
-// mostAnswerBytes limits the size of a response. It leaves room for the largest message body.
-const mostAnswerBytes = 2 * bourse.MaxBodyBytes
+// maxResponseBytes limits the size of a response. It leaves room for the largest message body.
+const maxResponseBytes = 2 * bourse.MaxBodyBytes
 
 // reading runs f on the running program, or on the directory opened read-only, so that the directory does not change.
-func (c *call) reading(f func(*client) error) error {
-	return c.reach(bourse.LocalOptions{ReadOnly: true}, f)
+func (c *call) reading(f func(*apiClient) error) error {
+	return c.withAPI(bourse.LocalOptions{ReadOnly: true}, f)
 }
 
 // changing runs check, and then f unless check returns false or an error. For check a directory is opened read-only, so it is opened for
 // writing only if there is something to do.
-func (c *call) changing(check func(*client) (bool, error), f func(*client) error) error {
+func (c *call) changing(check func(*apiClient) (bool, error), f func(*apiClient) error) error {
 	needed := false
-	err := c.reading(func(api *client) (err error) {
+	err := c.reading(func(api *apiClient) (err error) {
 		needed, err = check(api)
 		return err
 	})
 	if err != nil || !needed {
 		return err
 	}
-	return c.reach(bourse.LocalOptions{}, f)
+	return c.withAPI(bourse.LocalOptions{}, f)
 }
 
-func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
-	api := &client{ctx: c.ctx, base: "http://localhost", where: c.dir, timeout: c.timeout}
+func (c *call) withAPI(as bourse.LocalOptions, f func(*apiClient) error) error {
+	api := &apiClient{ctx: c.ctx, base: "http://localhost", where: c.dir, timeout: c.timeout}
 	switch {
 	case c.dials():
 		conn, err := c.dial()
@@ -68,7 +68,7 @@ func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 		api.where = c.at
 		return f(api)
 	case c.dir == "":
-		transport, err := api.aim(c.at, c.login)
+		transport, err := api.connect(c.at, c.login)
 		if err != nil {
 			return err
 		}
@@ -80,14 +80,14 @@ func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 		return open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
 			api.transport = inProcess{admin.Handler(b, admin.Options{})}
 			api.offline = true
-			return well, f(api)
+			return exitOK, f(api)
 		})
 	}, func(conn *connection) (int, error) {
 		api.transport = conn
-		return well, f(api)
+		return exitOK, f(api)
 	})
-	if status == damaged {
-		c.status = damaged
+	if status == exitCorrupt {
+		c.status = exitCorrupt
 	}
 	return err
 }
@@ -108,9 +108,9 @@ func (h inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var headerLine = regexp.MustCompile(`^([\w!#$%&'*+.^|~-]+):[ \t]*([^\x00-\x1f\x7f]*)$`)
 
-// aim parses -at and the credentials, and returns a transport for that address. Its errors quote neither, since a password may be anywhere
-// in a malformed value.
-func (api *client) aim(at string, headers []string) (*http.Transport, error) {
+// connect parses -at and the credentials, and returns a transport for that address. Its errors quote neither, since a password may be
+// anywhere in a malformed value.
+func (api *apiClient) connect(at string, headers []string) (*http.Transport, error) {
 	if len(headers) == 0 {
 		headers = strings.FieldsFunc(os.Getenv("BOURSE_HEADER"), func(r rune) bool { return r == '\n' || r == '\r' })
 	}
@@ -155,22 +155,22 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 	return transport, nil
 }
 
-// refusal is an error response of the API.
-type refusal struct {
+// apiError is an error response of the API.
+type apiError struct {
 	Type    string `json:"type"`
 	Message string `json:"message"`
 	Field   string `json:"field"`
 	result  json.RawMessage
 }
 
-func (r *refusal) Error() string { return r.Message }
+func (r *apiError) Error() string { return r.Message }
 
 // forbids reports whether the login was accepted, but does not allow the request.
-func (r *refusal) forbids() bool { return r.Type == "read_only" || r.Type == "denied" }
+func (r *apiError) forbids() bool { return r.Type == "read_only" || r.Type == "denied" }
 
-// isAway reports whether err means that the broker does not answer at present, as during a restart.
-func isAway(err error) bool {
-	refused, ok := errors.AsType[*refusal](err)
+// isUnavailable reports whether err means that the broker does not answer at present, as during a restart.
+func isUnavailable(err error) bool {
+	refused, ok := errors.AsType[*apiError](err)
 	return errors.Is(err, errUnreachable) || ok && (refused.Type == "closed" || refused.Type == "disconnected")
 }
 
@@ -184,14 +184,14 @@ func ofQueue(queue string, more url.Values) url.Values {
 	return query
 }
 
-func (api *client) get(path string, query url.Values, answer any) error {
+func (api *apiClient) get(path string, query url.Values, answer any) error {
 	return api.call(http.MethodGet, path, query, nil, answer)
 }
 
 // call makes a request. If answer is nil, no response body is expected. A *[]byte receives the raw body, and any other value the decoded
 // JSON.
-func (api *client) call(method, path string, query url.Values, body []byte, answer any) error {
-	ctx, cancel := limited(api.ctx, api.timeout)
+func (api *apiClient) call(method, path string, query url.Values, body []byte, answer any) error {
+	ctx, cancel := withTimeout(api.ctx, api.timeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, api.base+path, bytes.NewReader(body))
 	if err != nil {
@@ -208,11 +208,11 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 	response, err := api.transport.RoundTrip(request)
 	var text []byte
 	if err == nil {
-		text, err = io.ReadAll(io.LimitReader(response.Body, mostAnswerBytes+1))
+		text, err = io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
 		_ = response.Body.Close() // it was only read
 	}
 	if err != nil {
-		err = fmt.Errorf("%w from %s: %w", errUnreachable, api.where, first(context.Cause(ctx), err))
+		err = fmt.Errorf("%w from %s: %w", errUnreachable, api.where, firstError(context.Cause(ctx), err))
 		if errors.Is(err, io.EOF) && strings.HasPrefix(api.where, "http://") {
 			err = fmt.Errorf("%w; if that is the port for clients, leave out http://", err)
 		}
@@ -221,14 +221,14 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 		}
 		return err
 	}
-	if len(text) > mostAnswerBytes {
-		return fmt.Errorf("the answer of %s has more than %d bytes", api.where, mostAnswerBytes)
+	if len(text) > maxResponseBytes {
+		return fmt.Errorf("the answer of %s has more than %d bytes", api.where, maxResponseBytes)
 	}
 	return api.decode(method, response.StatusCode, text, answer)
 }
 
 // decode converts a response. Its errors never quote a server other than admin.Handler, whose text might echo the credentials.
-func (api *client) decode(method string, status int, text []byte, answer any) error {
+func (api *apiClient) decode(method string, status int, text []byte, answer any) error {
 	if raw, ok := answer.(*[]byte); ok && status == http.StatusOK {
 		*raw = text
 		return nil
@@ -237,7 +237,7 @@ func (api *client) decode(method string, status int, text []byte, answer any) er
 		return nil
 	}
 	var problem struct {
-		Error  *refusal        `json:"error"`
+		Error  *apiError       `json:"error"`
 		Result json.RawMessage `json:"result"`
 	}
 	ours := json.Unmarshal(text, &problem) == nil && problem.Error != nil && problem.Error.Type != "" && problem.Error.Message != ""
@@ -258,13 +258,13 @@ func (api *client) decode(method string, status int, text []byte, answer any) er
 	return api.foreign(said)
 }
 
-func (api *client) foreign(said string) error {
+func (api *apiClient) foreign(said string) error {
 	return fmt.Errorf("%s, which is not a response of admin.Handler: check the prefix in -at", said)
 }
 
 // getKnown is like get, but requires the response to have the field key. Without that check, the JSON of some other server would look like
 // an empty broker.
-func (api *client) getKnown(path string, query url.Values, key string, answer any) error {
+func (api *apiClient) getKnown(path string, query url.Values, key string, answer any) error {
 	var text json.RawMessage
 	if err := api.get(path, query, &text); err != nil {
 		return err
@@ -276,18 +276,18 @@ func (api *client) getKnown(path string, query url.Values, key string, answer an
 	return nil
 }
 
-// kept holds a decoded value together with its original JSON, which -json prints.
-type kept[T any] struct {
+// withJSON holds a decoded value together with its original JSON, which -json prints.
+type withJSON[T any] struct {
 	v    T
 	text json.RawMessage
 }
 
-func (k *kept[T]) UnmarshalJSON(text []byte) error {
+func (k *withJSON[T]) UnmarshalJSON(text []byte) error {
 	k.text = bytes.Clone(text)
 	return json.Unmarshal(text, &k.v)
 }
 
-func (k kept[T]) MarshalJSON() ([]byte, error) { return k.text, nil }
+func (k withJSON[T]) MarshalJSON() ([]byte, error) { return k.text, nil }
 
 // follow calls step repeatedly, with a pause in between, until the command is interrupted. Once the first step has succeeded, it retries
 // while the program at -at restarts. For a directory it returns the error instead, since a directory that has lost its owner may never get
@@ -298,7 +298,7 @@ func (c *call) follow(every time.Duration, step func() (more bool, err error)) e
 		switch {
 		case c.ctx.Err() != nil:
 			return nil
-		case began && c.dir == "" && isAway(err):
+		case began && c.dir == "" && isUnavailable(err):
 			if !lost {
 				c.note("%v; trying again", err)
 			}
@@ -314,7 +314,7 @@ func (c *call) follow(every time.Duration, step func() (more bool, err error)) e
 	}
 }
 
-func (api *client) queue(name string) (queueRow, error) {
+func (api *apiClient) queue(name string) (queueRow, error) {
 	var answer struct{ Queue queueRow }
 	err := api.getKnown("/queues/-", ofQueue(name, nil), "settings", &answer)
 	return answer.Queue, err

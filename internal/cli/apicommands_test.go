@@ -35,8 +35,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// place is a broker, with the way in which the CLI reaches it.
-type place struct {
+// testBroker is a broker, with the way in which the CLI reaches it.
+type testBroker struct {
 	t       *testing.T
 	dir, at string
 	b       *bourse.Broker // nil if the directory is closed
@@ -55,47 +55,47 @@ func served(t *testing.T, h http.Handler) string {
 	return server.URL
 }
 
-func running(t *testing.T, dir string) place {
+func running(t *testing.T, dir string) testBroker {
 	b, mux := opened(t, dir), http.NewServeMux()
 	mux.Handle("/ops/queues/", http.StripPrefix("/ops/queues", admin.Handler(b, admin.Options{})))
-	return place{t, dir, served(t, mux) + "/ops/queues", b}
+	return testBroker{t, dir, served(t, mux) + "/ops/queues", b}
 }
 
 // everywhere runs f on the directory of filled: closed, running, shared and served.
-func everywhere(t *testing.T, f func(*testing.T, place)) {
-	t.Run("closed", func(t *testing.T) { f(t, place{t: t, dir: filled(t)}) })
+func everywhere(t *testing.T, f func(*testing.T, testBroker)) {
+	t.Run("closed", func(t *testing.T) { f(t, testBroker{t: t, dir: filled(t)}) })
 	t.Run("running", func(t *testing.T) { f(t, running(t, filled(t))) })
 	connected(t, f)
 }
 
-func (p place) args(args []string) []string {
+func (p testBroker) args(args []string) []string {
 	if p.at != "" {
 		return append([]string{"-at", p.at}, args...)
 	}
 	return slices.Insert(slices.Clone(args), 1, p.dir)
 }
 
-func (p place) run(in string, args ...string) (status int, out, errs string) {
+func (p testBroker) run(in string, args ...string) (status int, out, errs string) {
 	var o, e bytes.Buffer
 	status = runOn(console{ctx, strings.NewReader(in), &o, &e}, p.args(args))
 	return status, o.String(), e.String()
 }
 
-func (p place) ok(args ...string) string {
+func (p testBroker) ok(args ...string) string {
 	p.t.Helper()
 	status, out, errs := p.run("", args...)
-	require.Equal(p.t, well, status, "%v: %s", args, errs)
+	require.Equal(p.t, exitOK, status, "%v: %s", args, errs)
 	return out
 }
 
-func (p place) fails(why string, args ...string) {
+func (p testBroker) fails(why string, args ...string) {
 	p.t.Helper()
 	status, _, errs := p.run("", args...)
-	require.Equal(p.t, unknown, status, args)
+	require.Equal(p.t, exitError, status, args)
 	require.Contains(p.t, errs, why, args)
 }
 
-func (p place) with(f func(*bourse.Broker)) {
+func (p testBroker) with(f func(*bourse.Broker)) {
 	if p.b == nil {
 		p.b = opened(p.t, p.dir)
 		defer p.b.Close()
@@ -103,7 +103,7 @@ func (p place) with(f func(*bourse.Broker)) {
 	f(p.b)
 }
 
-func (p place) messages(queue string) (all []*bourse.Browsed) {
+func (p testBroker) messages(queue string) (all []*bourse.Browsed) {
 	p.with(func(b *bourse.Broker) {
 		for m, err := range b.Browse(ctx, queue, bourse.BrowseOptions{}) {
 			require.NoError(p.t, err)
@@ -113,7 +113,7 @@ func (p place) messages(queue string) (all []*bourse.Browsed) {
 	return all
 }
 
-func (p place) ids(queue string) (ids []string) {
+func (p testBroker) ids(queue string) (ids []string) {
 	for _, m := range p.messages(queue) {
 		ids = append(ids, m.ID)
 	}
@@ -132,7 +132,7 @@ func column(t *testing.T, out, field string) (values []any) {
 }
 
 func TestLooking(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		if p.b == nil {
 			before := files(t, p.dir)
 			defer func() { require.Equal(t, before, files(t, p.dir), "it only reads") }()
@@ -172,7 +172,7 @@ func TestLooking(t *testing.T) {
 }
 
 func TestChanging(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		require.Equal(t, "1 message replayed\n", p.ok("replay", "-died-in", "mail"))
 		require.Equal(t, []string{"bad"}, p.ids("mail"))
 		require.Equal(t, []any{1.0}, column(t, p.ok("cancel", "jobs", "-state", "delayed", "-json"), "done"))
@@ -189,7 +189,7 @@ func TestChanging(t *testing.T) {
 		require.Equal(t, "it\n", p.ok("publish", "jobs", "-id", "it", "-priority", "2", "-group", "g", "-ttl", "2h", "-header", "s=a=b",
 			"-header", "n:=9007199254740993", "-header", "yes:=true", "--", "-body"))
 		status, _, errs := p.run("\x00\xff\r\n", "publish", "jobs", "-delay", "1h")
-		require.Equal(t, well, status, errs)
+		require.Equal(t, exitOK, status, errs)
 		m := p.messages("jobs")
 		require.Len(t, m, 2)
 		require.Equal(t, []any{"-body", 2, "g", "2h0m0s", map[string]any{"s": "a=b", "n": int64(9007199254740993), "yes": true}},
@@ -206,7 +206,7 @@ func TestChanging(t *testing.T) {
 
 // A command that is refused, or has nothing to do, does not even open the directory for writing.
 func TestNothingChanges(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		var before map[string]string
 		if p.b == nil {
 			before = files(t, p.dir)
@@ -240,17 +240,17 @@ func TestNoDirectoryByATypo(t *testing.T) {
 	parent := t.TempDir()
 	for _, dir := range []string{parent, filepath.Join(parent, "dtaa")} {
 		for _, args := range []string{"publish q x", "pause q", "purge -all q", "cancel -all q", "replay -all", "top", "tail q", "find x"} {
-			place{t: t, dir: dir}.fails("not the directory of a broker", strings.Fields(args)...)
+			testBroker{t: t, dir: dir}.fails("not the directory of a broker", strings.Fields(args)...)
 		}
 		status, _, errs := bourseOn("definitions", "import", "-vhost", "shop", rabbitFile, dir)
-		require.Equal(t, unknown, status)
+		require.Equal(t, exitError, status)
 		require.Contains(t, errs, "-create makes one")
 	}
 	require.Empty(t, files(t, parent))
-	place{t: t, dir: running(t, filled(t)).dir}.fails("-at reaches a running program", "pause", "jobs")
+	testBroker{t: t, dir: running(t, filled(t)).dir}.fails("-at reaches a running program", "pause", "jobs")
 	for _, args := range [][]string{{"top"}, {"-at", "", "top"}, {"-json"}, {"-at"}, {"-json", "compact", parent}} {
 		status, _, errs := bourseOn(args...)
-		require.Equal(t, unknown, status, args)
+		require.Equal(t, exitError, status, args)
 		require.Regexp(t, "-at", errs, args)
 	}
 }
@@ -280,7 +280,7 @@ func TestReplayThatFails(t *testing.T) {
 
 func TestNoCommandsForTheTerminal(t *testing.T) {
 	const name, hostile = "../a?b#\u202e%2F", "\x1b]0;x\a\x1b[2J\u009b2J\r\n\tfake\x7f"
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		p.with(func(b *bourse.Broker) {
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: name}, bourse.Exchange{Name: "h", Kind: bourse.HeadersMatch},
 				bourse.Binding{Exchange: "h", Queue: name, Headers: map[string]any{"h": hostile}}))
@@ -369,19 +369,19 @@ func TestLogin(t *testing.T) {
 		{[]string{as("s3cret"), "stats"}, "no command"},
 	} {
 		status, out, errs := bourseOn(c.args...)
-		require.Equal(t, c.why == "", status == well, "%v: %s", c.args, errs)
+		require.Equal(t, c.why == "", status == exitOK, "%v: %s", c.args, errs)
 		require.Contains(t, errs, c.why)
 		require.NotContains(t, out+errs, "s3cret", c.args)
 	}
 	require.False(t, redirected.Load())
 	t.Setenv("BOURSE_HEADER", "X-Token: s3cret\n")
-	place{t: t, at: address}.ok("stats")
+	testBroker{t: t, at: address}.ok("stats")
 }
 
 // A wrong prefix may lead to a page that answers everything.
 func TestAnotherServer(t *testing.T) {
 	for _, answer := range []string{"<html>", "{}", "null", ""} {
-		p := place{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) }))}
+		p := testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, answer) }))}
 		for _, args := range []string{"stats", "top", "browse q", "tail q", "pause q", "purge -all q", "publish q x", "replay -all",
 			"definitions export", "definitions import -"} {
 			p.fails("check the prefix", strings.Fields(args)...)
@@ -428,7 +428,7 @@ func started(t *testing.T, args ...string) (out *screen, shows func(string), int
 		patience.Until(t, func() bool { return len(status) > 0 || strings.Contains(out.String(), text) }, text)
 		require.Contains(t, out.String(), text)
 	}
-	return out, shows, func() { cancel(); require.Equal(t, well, <-status, out.String()) }
+	return out, shows, func() { cancel(); require.Equal(t, exitOK, <-status, out.String()) }
 }
 
 func TestTailAndTopFollow(t *testing.T) {
@@ -460,7 +460,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	require.Equal(t, []any{303, uint64(0)}, []any{q.Ready, q.Delivered}, "tail takes nothing")
 
 	require.NoError(t, b.Close())
-	closed := place{t: t, dir: dir}
+	closed := testBroker{t: t, dir: dir}
 	require.Equal(t, 10, strings.Count(closed.ok("tail", "jobs"), "\n"), "it ends, so that the program can start")
 	require.Len(t, column(t, closed.ok("top", "-json"), "queues"), 1)
 }
@@ -475,17 +475,17 @@ func TestDefinitions(t *testing.T) {
 		require.Equal(t, want, status, errs)
 		return out + errs
 	}
-	require.Contains(t, tool(unknown, "import", rabbitFile, dir, "-create"), `choose one of ["/" "shop"]`)
-	require.Contains(t, tool(unknown, "import", rabbitFile, dir, "-create", "-vhost", "shop", "-strict"), `exchange "lottery"`)
-	require.Contains(t, tool(well, "import", rabbitFile, dir, "-create", "-vhost", "shop", "-dry-run"), "would be imported")
-	require.Contains(t, tool(unknown, "import", rabbitFile, "-vhost", "shop"), "nothing is imported yet")
-	require.Contains(t, tool(well, "import", rabbitFile, "-vhost", "shop", "-dry-run"), `queue "events": left out: there are no streams`)
+	require.Contains(t, tool(exitError, "import", rabbitFile, dir, "-create"), `choose one of ["/" "shop"]`)
+	require.Contains(t, tool(exitError, "import", rabbitFile, dir, "-create", "-vhost", "shop", "-strict"), `exchange "lottery"`)
+	require.Contains(t, tool(exitOK, "import", rabbitFile, dir, "-create", "-vhost", "shop", "-dry-run"), "would be imported")
+	require.Contains(t, tool(exitError, "import", rabbitFile, "-vhost", "shop"), "nothing is imported yet")
+	require.Contains(t, tool(exitOK, "import", rabbitFile, "-vhost", "shop", "-dry-run"), `queue "events": left out: there are no streams`)
 	require.NoDirExists(t, dir)
-	require.Contains(t, tool(well, "import", rabbitFile, dir, "-create", "-vhost", "shop"), "9 exchanges, 23 queues and 15 bindings")
-	tool(well, "import", rabbitFile, dir, "-vhost", "shop")
+	require.Contains(t, tool(exitOK, "import", rabbitFile, dir, "-create", "-vhost", "shop"), "9 exchanges, 23 queues and 15 bindings")
+	tool(exitOK, "import", rabbitFile, dir, "-vhost", "shop")
 	export := filepath.Join(t.TempDir(), "export.json")
-	require.Contains(t, tool(well, "export", dir, export), `queue "mail", MaxRetries: left out`)
-	require.Contains(t, tool(unknown, "export", dir, export), "exists")
+	require.Contains(t, tool(exitOK, "export", dir, export), `queue "mail", MaxRetries: left out`)
+	require.Contains(t, tool(exitError, "export", dir, export), "exists")
 	text, err := os.ReadFile(export)
 	require.NoError(t, err)
 
@@ -501,13 +501,13 @@ func TestDefinitions(t *testing.T) {
 		wide = append(wide, byte(unit), byte(unit>>8))
 	}
 	status, out, errs := p.run(string(wide), "definitions", "import", "-", "-json")
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.Equal(t, []any{22.0}, column(t, out, "queues"), "all but the transient one")
 	require.Equal(t, string(text), p.ok("definitions", "export"))
 }
 
 func TestRetryingJobs(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		p.with(func(b *bourse.Broker) {
 			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}}))
 			require.NoError(t, b.PublishBatch(ctx, []bourse.Message{{RoutingKey: "q", ID: "failed"}, {RoutingKey: "q", Delay: time.Hour}}))

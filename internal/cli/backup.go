@@ -24,13 +24,13 @@ func twoNames(command string, args []string, errs io.Writer) bool {
 // backup writes a backup of a directory.
 func backup(args []string, errs io.Writer) int {
 	if !twoNames("backup", args, errs) {
-		return unknown
+		return exitError
 	}
-	status, err := look(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
+	status, err := useReadOnly(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
 		return writeBackup(args[1], func(w io.Writer) error { return b.Backup(ctx, w) })
 	})
 	if err != nil {
-		failed(errs, "backup", err)
+		printFailure(errs, "backup", err)
 	}
 	return status
 }
@@ -41,12 +41,12 @@ func writeBackup(to string, write func(io.Writer) error) (int, error) {
 		to = filepath.Join(to, "bourse-backup.tar")
 	}
 	if _, err := os.Lstat(to); err == nil {
-		return unknown, fmt.Errorf("%s already exists", to)
+		return exitError, fmt.Errorf("%s already exists", to)
 	}
 	temp := to + ".tmp"
 	f, err := createNew(temp)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	err = write(io.NewOffsetWriter(f, 0))
 	if err == nil {
@@ -60,7 +60,7 @@ func writeBackup(to string, write func(io.Writer) error) (int, error) {
 		err = syncDir(filepath.Dir(to))
 	}
 	if err == nil {
-		return well, nil
+		return exitOK, nil
 	}
 	_ = os.Remove(temp) // it is incomplete, or gone already
 	return statusOf(err), err
@@ -84,7 +84,7 @@ func createNew(name string) (storage.File, error) {
 // restore creates a directory from a backup.
 func restore(args []string, errs io.Writer) int {
 	if !twoNames("restore", args, errs) {
-		return unknown
+		return exitError
 	}
 	f, err := os.Open(args[0])
 	if err == nil {
@@ -92,9 +92,9 @@ func restore(args []string, errs io.Writer) int {
 		_ = f.Close() // it was only read
 	}
 	if err == nil {
-		return well
+		return exitOK
 	}
-	failed(errs, "restore", alone(err))
+	printFailure(errs, "restore", explainDirInUse(err))
 	return statusOf(err)
 }
 

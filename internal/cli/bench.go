@@ -36,8 +36,8 @@ const (
 	benchBacklog = 256 << 20
 )
 
-// load holds the options of bourse bench.
-type load struct {
+// benchOptions holds the options of bourse bench.
+type benchOptions struct {
 	Publishers int    `json:"publishers"`
 	Consumers  int    `json:"consumers"`
 	Size       int    `json:"size"`
@@ -49,9 +49,9 @@ type load struct {
 	parent     string
 }
 
-// measured is the result of bourse bench.
-type measured struct {
-	load
+// benchResult is the result of bourse bench.
+type benchResult struct {
+	benchOptions
 	Machine        string      `json:"machine"`
 	Ended          string      `json:"ended"` // duration, messages, backlog or interrupt
 	Confirmed      int64       `json:"confirmed"`
@@ -64,7 +64,7 @@ type measured struct {
 }
 
 func bench(c *call) error {
-	var l load
+	var l benchOptions
 	c.flags.IntVar(&l.Publishers, "publishers", 1, "")
 	c.flags.IntVar(&l.Consumers, "consumers", 1, "")
 	size := c.flags.String("size", "1KiB", "")
@@ -85,9 +85,9 @@ func bench(c *call) error {
 		return errors.New("-timeout has no effect here; -duration limits the run")
 	}
 	l.Size, err = bytesOf(*size)
-	err = first(c.operands(0, 0), err, within("publishers", l.Publishers, 1, 10_000), within("consumers", l.Consumers, 0, 10_000),
-		within("rate", l.Rate, 0, 1e9), within("inflight", l.Inflight, 1, 10_000), within("messages", l.messages, 0, 1e15),
-		within("duration", l.duration, 0, 1000*time.Hour))
+	err = firstError(c.operands(0, 0), err, checkRange("publishers", l.Publishers, 1, 10_000), checkRange("consumers", l.Consumers, 0, 10_000),
+		checkRange("rate", l.Rate, 0, 1e9), checkRange("inflight", l.Inflight, 1, 10_000), checkRange("messages", l.messages, 0, 1e15),
+		checkRange("duration", l.duration, 0, 1000*time.Hour))
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func bytesOf(text string) (int, error) {
 
 // benchRun is the state of a running benchmark.
 type benchRun struct {
-	load
+	benchOptions
 	b     *bourse.Broker
 	body  []byte
 	start time.Time
@@ -128,23 +128,23 @@ type benchRun struct {
 	toConfirm, toDelivery      histogram
 }
 
-func (l load) measure(c *call) (m measured, err error) {
+func (l benchOptions) measure(c *call) (m benchResult, err error) {
 	var opts bourse.Options
 	if l.Durability != "memory" {
 		opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-")
 		if err != nil {
 			return m, fmt.Errorf("-dir: %w", err)
 		}
-		defer func() { err = first(err, os.RemoveAll(opts.Dir)) }()
+		defer func() { err = firstError(err, os.RemoveAll(opts.Dir)) }()
 	}
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(c.ctx)) // an interrupt only ends the publishing
 	defer fail(nil)
-	r := &benchRun{load: l, body: make([]byte, l.Size), fail: fail}
+	r := &benchRun{benchOptions: l, body: make([]byte, l.Size), fail: fail}
 	r.b, err = bourse.NewBroker(ctx, opts)
 	if err != nil {
 		return m, err
 	}
-	defer func() { err = first(err, r.b.Close()) }()
+	defer func() { err = firstError(err, r.b.Close()) }()
 	if err := r.b.Declare(ctx, bourse.Queue{Name: benchQueue, Transient: l.Durability == "transient"}); err != nil {
 		return m, err
 	}
@@ -173,7 +173,7 @@ func (l load) measure(c *call) (m measured, err error) {
 		publishers.Go(func() { r.publish(ctx, publishing) }) // ends with publishing, or with the last message
 	}
 	publishers.Wait()
-	m = measured{load: l, Confirmed: r.confirmed.Load(), PublishSeconds: time.Since(r.start).Seconds(), Ended: "duration"}
+	m = benchResult{benchOptions: l, Confirmed: r.confirmed.Load(), PublishSeconds: time.Since(r.start).Seconds(), Ended: "duration"}
 	for l.Consumers > 0 && r.consumed.Load() < m.Confirmed && pause(ctx, time.Millisecond) {
 	}
 	m.ConsumeSeconds = time.Since(r.start).Seconds()
@@ -196,9 +196,9 @@ func (l load) measure(c *call) (m measured, err error) {
 	return m, err
 }
 
-// turn waits until the next message may be published, and returns the time from which its latency counts. woke is when this publisher last
-// woke from a sleep. A late timer is not the broker's fault and does not count; every other delay does.
-func (r *benchRun) turn(publishing context.Context, woke *time.Duration) (from time.Duration, ok bool) {
+// awaitNext waits until the next message may be published, and returns the time from which its latency counts. woke is when this publisher
+// last woke from a sleep. A late timer is not the broker's fault and does not count; every other delay does.
+func (r *benchRun) awaitNext(publishing context.Context, woke *time.Duration) (from time.Duration, ok bool) {
 	n := r.begun.Add(1) - 1
 	if r.messages > 0 && n >= r.messages || publishing.Err() != nil {
 		return 0, false
@@ -250,7 +250,7 @@ func (r *benchRun) publish(ctx, publishing context.Context) {
 	defer close(window)
 	var woke time.Duration
 	for {
-		from, ok := r.turn(publishing, &woke)
+		from, ok := r.awaitNext(publishing, &woke)
 		if !ok {
 			return
 		}
@@ -292,7 +292,7 @@ func (r *benchRun) progress(ctx context.Context, c *call) {
 	}
 }
 
-func (m measured) print(c *call) error {
+func (m benchResult) print(c *call) error {
 	p := printer{out: c.out}
 	rate := "unlimited"
 	if m.Rate > 0 {
@@ -311,7 +311,7 @@ func (m measured) print(c *call) error {
 	if m.Consumers > 0 {
 		row("publish to delivery", m.Consumed, m.ConsumeSeconds, m.ToDelivery)
 	}
-	p.err = first(p.err, t.flush())
+	p.err = firstError(p.err, t.flush())
 	if m.Durability == "disk" {
 		p.line("\n%d fsyncs in %.1f s", m.Syncs, m.ConsumeSeconds)
 	}

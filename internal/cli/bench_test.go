@@ -15,11 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func benched(t *testing.T, options string) (m measured) {
+func benched(t *testing.T, options string) (m benchResult) {
 	t.Helper()
 	dir := t.TempDir()
 	var out strings.Builder
-	require.Equal(t, well, steer(console{ctx, nil, &out, io.Discard}, "bench", bench,
+	require.Equal(t, exitOK, runCommand(console{ctx, nil, &out, io.Discard}, "bench", bench,
 		append(strings.Fields(options), "-json", "-dir", dir)))
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &m))
 	require.Empty(t, files(t, dir))
@@ -36,7 +36,7 @@ func TestBench(t *testing.T) {
 	for _, options := range []string{"-size 17MiB", "-size 1x", "-size 0.5", "-publishers 0", "-rate -1", "-durability fast", "somewhere",
 		"-at unix:none", "-dir none/none"} {
 		status, _, errs := bourseOn(strings.Fields("bench -messages 1 " + options)...)
-		require.Equal(t, unknown, status, options)
+		require.Equal(t, exitError, status, options)
 		require.Regexp(t, strings.Fields(options)[0]+"|too many", errs)
 	}
 }
@@ -51,11 +51,11 @@ func TestBenchKeepsItsRate(t *testing.T) {
 // The latency of a message that was due during a stall counts from its due time.
 func TestBenchCountsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &benchRun{load: load{Rate: 10}, start: time.Now()}
+		r := &benchRun{benchOptions: benchOptions{Rate: 10}, start: time.Now()}
 		pause(ctx, time.Second)
 		var woke time.Duration
 		for i := range 12 {
-			from, _ := r.turn(context.Background(), &woke)
+			from, _ := r.awaitNext(context.Background(), &woke)
 			require.InDelta(t, time.Duration(i)*100*time.Millisecond, from, 10)
 		}
 	})

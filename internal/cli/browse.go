@@ -27,13 +27,13 @@ func browse(c *call) error {
 	n, errLimit := limit()
 	switch {
 	case err != nil || errLimit != nil:
-		return first(err, errLimit)
+		return firstError(err, errLimit)
 	case *raw && (one == "" || c.json):
 		return errors.New("-raw needs -seq, and no -json")
 	case *raw && isTerminal(c.out):
 		return errors.New("-raw does not write to a terminal, which would interpret escape sequences in the body: redirect the output")
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		if one != "" {
 			return c.showOne(api, one, *raw)
 		}
@@ -46,15 +46,15 @@ func browse(c *call) error {
 	})
 }
 
-func (c *call) showOne(api *client, path string, raw bool) error {
+func (c *call) showOne(api *apiClient, path string, raw bool) error {
 	queue := c.args[0]
-	var message kept[shown]
+	var message withJSON[apiMessage]
 	if err := api.getKnown(path, ofQueue(queue, nil), "seq", &message); err != nil {
 		return err
 	}
 	m := message.v
 	if m.Error != "" {
-		c.status = damaged
+		c.status = exitCorrupt
 		return errors.New(m.Error)
 	}
 	if c.json {
@@ -70,42 +70,42 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 	}
 	t := newTable(c.out)
 	for _, field := range [][2]any{
-		{"queue", plain(queue)}, {"seq", m.Seq}, {"id", plain(m.ID)}, {"state", m.State}, {"exchange", plain(m.Exchange)},
-		{"routing key", plain(m.RoutingKey)}, {"group", plain(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
-		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", amount(m.Size)},
-		{"kind", plain(m.Kind)}, {"shard", plain(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
+		{"queue", quoteName(queue)}, {"seq", m.Seq}, {"id", quoteName(m.ID)}, {"state", m.State}, {"exchange", quoteName(m.Exchange)},
+		{"routing key", quoteName(m.RoutingKey)}, {"group", quoteName(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
+		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", formatBytes(m.Size)},
+		{"kind", quoteName(m.Kind)}, {"shard", quoteName(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
 		{"max retries", string(m.MaxRetries)}, {"backoff", string(m.Retry)}, {"progress", m.Progress.counts()},
-		{"checkpoint", m.Progress.checkpoint()}, {"flow", plain(m.Flow)}, {"step", plain(m.Step)},
+		{"checkpoint", m.Progress.checkpoint()}, {"flow", quoteName(m.Flow)}, {"step", quoteName(m.Step)},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])
 		}
 	}
 	for _, key := range m.MoreKeys {
-		t.row("further key", plain(key))
+		t.row("further key", quoteName(key))
 	}
 	if len(m.Properties) > 0 {
-		t.row("properties", amount(int64(len(m.Properties)))+"; -json shows them")
+		t.row("properties", formatBytes(int64(len(m.Properties)))+"; -json shows them")
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
-		t.row("header", plain(name)+" = "+string(m.Headers[name]))
+		t.row("header", quoteName(name)+" = "+string(m.Headers[name]))
 	}
 	for _, d := range m.Deaths {
-		t.row("died", fmt.Sprintf("%s in %s, %s, last at %s: %s", d.Reason, plain(d.Queue), counted(d.Count, "time"), d.Last,
+		t.row("died", fmt.Sprintf("%s in %s, %s, last at %s: %s", d.Reason, quoteName(d.Queue), counted(d.Count, "time"), d.Last,
 			cmp.Or(d.Note, string(d.NoteBase64), "no note")))
 	}
-	return first(t.flush(), c.printBody(body))
+	return firstError(t.flush(), c.printBody(body))
 }
 
 // printBody prints a body or a result below its table: as lines of text, or as a hex dump.
 func (c *call) printBody(body []byte) error {
-	err := c.say("")
+	err := c.printLine("")
 	s, binary := text(body)
 	if binary != nil {
 		s = hex.Dump(binary)
 	}
 	for line := range strings.Lines(s) {
-		err = first(err, c.say("%s", strings.TrimSuffix(line, "\n")))
+		err = firstError(err, c.printLine("%s", strings.TrimSuffix(line, "\n")))
 	}
 	return err
 }

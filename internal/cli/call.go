@@ -22,7 +22,7 @@ type console struct {
 	out, errs io.Writer
 }
 
-// call is one invocation of a command from steering, standalone or servedMaintenance, or of a Program.
+// call is one invocation of a command from apiCommands, standaloneCommands or remoteMaintenance, or of a Program.
 type call struct {
 	console
 	program *Program // nil for the program bourse
@@ -31,7 +31,7 @@ type call struct {
 	args    []string // after parse, only the positional arguments
 	status  int      // the exit status if the command returns no error
 
-	credentials map[source]string // a cache, since a file may be a pipe that can be read only once
+	credentials map[credentialSource]string // a cache, since a file may be a pipe that can be read only once
 
 	at      string
 	login   []string
@@ -44,8 +44,8 @@ type call struct {
 // sharedFlags lists the options that may also come before the command. The map's value is true if the option takes a value.
 var sharedFlags = map[string]bool{"at": true, "H": true, "token-file": true, "timeout": true, "json": false}
 
-// shared reports whether arg is one of sharedFlags, and whether the next argument is its value.
-func shared(arg string) (is, takes bool) {
+// isSharedFlag reports whether arg is one of sharedFlags, and whether the next argument is its value.
+func isSharedFlag(arg string) (is, takes bool) {
 	name, _, has := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
 	takes, is = sharedFlags[name]
 	return is && arg[0] == '-', takes && !has
@@ -54,7 +54,7 @@ func shared(arg string) (is, takes bool) {
 // commandFirst moves the command before the options that precede it. It returns nil if there is no command.
 func commandFirst(args []string) []string {
 	for i := 0; i < len(args); i++ {
-		is, takes := shared(args[i])
+		is, takes := isSharedFlag(args[i])
 		if !is {
 			return slices.Concat(args[i:i+1], args[:i], args[i+1:])
 		}
@@ -68,7 +68,7 @@ func commandFirst(args []string) []string {
 // usesAPI reports whether the arguments of a command are meant for a running program, or ask for its JSON.
 func usesAPI(args []string) bool {
 	return slices.ContainsFunc(args, func(arg string) bool {
-		is, _ := shared(arg)
+		is, _ := isSharedFlag(arg)
 		return is || isURL(arg)
 	})
 }
@@ -77,10 +77,10 @@ func isURL(arg string) bool {
 	return strings.HasPrefix(arg, "http://") || strings.HasPrefix(arg, "https://")
 }
 
-// steer runs a command until it ends or is interrupted, and returns the exit status.
-func steer(con console, name string, command func(*call) error, args []string) int {
+// runCommand runs a command until it ends or is interrupted, and returns the exit status.
+func runCommand(con console, name string, command func(*call) error, args []string) int {
 	c := newCall(con, name, args)
-	if standalone[name] == nil {
+	if standaloneCommands[name] == nil {
 		c.flags.StringVar(&c.at, "at", "", "")
 		c.flags.String(tokenSource.option, "", "")
 		// The value is validated later, because an error from package flag would print it, credentials included.
@@ -112,10 +112,10 @@ func (c *call) run(command func(*call) error) int {
 		return c.status
 	}
 	c.note("%s: %s: %s", c.programName(), c.name, strings.TrimPrefix(withoutLogins(err.Error()), "bourse: "))
-	if refusal, ok := errors.AsType[*refusal](err); c.status == damaged || ok && refusal.Type == "storage" {
-		return damaged
+	if refusal, ok := errors.AsType[*apiError](err); c.status == exitCorrupt || ok && refusal.Type == "storage" {
+		return exitCorrupt
 	}
-	return unknown
+	return exitError
 }
 
 // parse parses the options, which may be mixed with the positional arguments. Everything after -- is positional.
@@ -144,7 +144,7 @@ func (c *call) parse() error {
 	if c.given(tokenSource.option) && !isServed(c.at) {
 		return errors.New("-token-file is for -at HOST:PORT; the HTTP API takes -H, and a directory needs no token")
 	}
-	return within("timeout", c.timeout, 0, 1000*time.Hour)
+	return checkRange("timeout", c.timeout, 0, 1000*time.Hour)
 }
 
 func (c *call) given(name string) (is bool) {
@@ -186,16 +186,16 @@ func (c *call) operands(least, most int) error {
 	return nil
 }
 
-// within returns an error if the value of an option is out of range.
-func within[T cmp.Ordered](name string, value, least, most T) error {
+// checkRange returns an error if the value of an option is out of range.
+func checkRange[T cmp.Ordered](name string, value, least, most T) error {
 	if value < least || value > most {
 		return fmt.Errorf("-%s is %v, want %v to %v", name, value, least, most)
 	}
 	return nil
 }
 
-// first returns the first error that is not nil.
-func first(errs ...error) error {
+// firstError returns the first error that is not nil.
+func firstError(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {
 			return err

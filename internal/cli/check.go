@@ -11,22 +11,24 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// notes is a slog.Handler that keeps the warnings of a log as text, one a line. The zero value is empty. It ignores
+// warningLog is a slog.Handler that keeps the warnings of a log as text, one a line. The zero value is empty. It ignores
 // errors of the log, since check finds these by reading all messages.
-type notes struct {
+type warningLog struct {
 	mu    sync.Mutex
 	lines strings.Builder
 }
 
-func (n *notes) text() string {
+func (n *warningLog) text() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.lines.String()
 }
 
-func (n *notes) Enabled(_ context.Context, level slog.Level) bool { return level == slog.LevelWarn }
+func (n *warningLog) Enabled(_ context.Context, level slog.Level) bool {
+	return level == slog.LevelWarn
+}
 
-func (n *notes) Handle(_ context.Context, r slog.Record) error {
+func (n *warningLog) Handle(_ context.Context, r slog.Record) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lines.WriteString("note: " + r.Message)
@@ -38,20 +40,20 @@ func (n *notes) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func (n *notes) WithAttrs([]slog.Attr) slog.Handler { return n }
-func (n *notes) WithGroup(string) slog.Handler      { return n }
+func (n *warningLog) WithAttrs([]slog.Attr) slog.Handler { return n }
+func (n *warningLog) WithGroup(string) slog.Handler      { return n }
 
 // check runs bourse check. It prints what was truncated from the log's tail, and then reads every message.
-func check(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
-	var told notes
+func check(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
+	var told warningLog
 	as := bourse.LocalOptions{ReadOnly: true, Logger: slog.New(&told)}
 	status, err := open(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		if _, err := io.WriteString(out, told.text()); err != nil {
-			return unknown, err
+			return exitError, err
 		}
 		return readAll(ctx, b, out)
 	})
-	return status, alone(err)
+	return status, explainDirInUse(err)
 }
 
 func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
@@ -64,21 +66,21 @@ func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) 
 				messages++
 				size += int64(len(m.Body))
 			case m == nil || noDescriptor(err):
-				return unknown, err
+				return exitError, err
 			default:
 				bad++
 				if _, err := fmt.Fprintln(out, err); err != nil {
-					return unknown, err
+					return exitError, err
 				}
 			}
 		}
 	}
 	_, err := fmt.Fprintf(out, "%d queues, %d messages with %d bytes of bodies, %d damaged\n", len(queues), messages, size, bad)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	if bad > 0 {
-		return damaged, nil
+		return exitCorrupt, nil
 	}
-	return well, nil
+	return exitOK, nil
 }

@@ -33,12 +33,12 @@ type clientRow struct {
 }
 
 // clients returns all clients, oldest first, and the time of the broker.
-func (api *client) clients() (all []kept[clientRow], now time.Time, err error) {
+func (api *apiClient) clients() (all []withJSON[clientRow], now time.Time, err error) {
 	for {
 		var page struct {
 			Total   int
 			Now     time.Time
-			Clients []kept[clientRow]
+			Clients []withJSON[clientRow]
 		}
 		query := url.Values{"offset": {strconv.Itoa(len(all))}, "limit": {"10000"}}
 		if err := api.getKnown("/clients", query, "clients", &page); err != nil {
@@ -55,7 +55,7 @@ func listClients(c *call) error {
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		all, now, err := api.clients()
 		switch {
 		case err != nil:
@@ -64,22 +64,22 @@ func listClients(c *call) error {
 			return errors.New("the token may not list the clients; it needs the permission remote.Administer")
 		case c.json:
 			for _, one := range all {
-				err = first(err, c.printJSON(one))
+				err = firstError(err, c.printJSON(one))
 			}
 			return err
 		case len(all) == 0:
-			return c.say("no clients")
+			return c.printLine("no clients")
 		}
 		return c.printClients(all, now)
 	})
 }
 
-func (c *call) printClients(all []kept[clientRow], now time.Time) error {
+func (c *call) printClients(all []withJSON[clientRow], now time.Time) error {
 	cell := func(text string) string {
 		if text == "" {
 			return "-"
 		}
-		return plain(text)
+		return quoteName(text)
 	}
 	t := newTable(c.out, "id", "name", "address", "program", "host", "pid", "state", "age", "published", "delivered", "consumers")
 	consumers := 0
@@ -90,19 +90,19 @@ func (c *call) printClients(all []kept[clientRow], now time.Time) error {
 			state = "reconnecting"
 		}
 		t.row(v.ID, cell(v.Name), cell(v.Address), cell(shortened(v.Program, 40)), cell(shortened(v.Host, 64)), v.PID, state,
-			age(float64(now.Sub(v.Since).Milliseconds())), v.Published, v.Delivered, len(v.Consumers))
+			formatAge(float64(now.Sub(v.Since).Milliseconds())), v.Published, v.Delivered, len(v.Consumers))
 	}
 	if err := t.flush(); err != nil || consumers == 0 {
 		return err
 	}
-	err := c.say("")
+	err := c.printLine("")
 	t = newTable(c.out, "client", "consumer", "queue", "prefetch", "unacked")
 	for _, row := range all {
 		for _, consumer := range row.v.Consumers {
-			t.row(row.v.ID, consumer.ID, plain(consumer.Queue), consumer.Prefetch, consumer.Unacked)
+			t.row(row.v.ID, consumer.ID, quoteName(consumer.Queue), consumer.Prefetch, consumer.Unacked)
 		}
 	}
-	return first(err, t.flush())
+	return firstError(err, t.flush())
 }
 
 // clientID matches valid IDs. It excludes characters that would change the path of a request.
@@ -117,9 +117,9 @@ func disconnect(c *call) error {
 	if !clientID.MatchString(id) {
 		return none
 	}
-	return c.reading(func(api *client) error { // a closed directory has no clients, so it need not be writable
+	return c.reading(func(api *apiClient) error { // a closed directory has no clients, so it need not be writable
 		err := api.call(http.MethodDelete, "/clients/"+id, nil, nil, nil)
-		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "not_found" {
+		if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "not_found" {
 			return none
 		} else if err != nil {
 			return err

@@ -21,9 +21,9 @@ import (
 func TestClients(t *testing.T) {
 	shared := sharing(t, filled(t))
 	tcp := shared.listening(loopback(t), nil)
-	web := place{t: t, at: served(t, admin.Handler(shared.b, admin.Options{}))}
+	web := testBroker{t: t, at: served(t, admin.Handler(shared.b, admin.Options{}))}
 	require.Equal(t, "no clients\n", web.ok("clients"))
-	for _, p := range []place{web, shared, tcp} {
+	for _, p := range []testBroker{web, shared, tcp} {
 		worker := remoteWorker(t, tcp.at)
 		_, err := worker.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)

@@ -48,7 +48,7 @@ type clusterView struct {
 	}
 
 	Replicas    *int // nil from an earlier release
-	Moves       []kept[clusterMove]
+	Moves       []withJSON[clusterMove]
 	MovesPaused bool `json:"moves_paused"`
 	Stopped     []string
 }
@@ -67,15 +67,15 @@ type clusterMember struct {
 }
 
 const (
-	askAgain    = 250 * time.Millisecond // the interval at which -wait polls
-	longestWait = 1000 * time.Hour
+	pollInterval = 250 * time.Millisecond // the interval at which -wait polls
+	maxWait      = 1000 * time.Hour
 )
 
 // cluster shows or changes the members and replicas of a cluster, or runs a probe.
 func cluster(c *call) error {
 	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
 	noWait := c.flags.Bool("no-wait", false, "")
-	if err := first(c.parse(), within("wait", *wait, 0, longestWait)); err != nil {
+	if err := firstError(c.parse(), checkRange("wait", *wait, 0, maxWait)); err != nil {
 		return err
 	}
 	if !c.given("at") {
@@ -99,7 +99,7 @@ func cluster(c *call) error {
 	if err := c.operands(0, 0); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		if *wait > 0 && !c.given("timeout") { // or a program that hangs would block a preStop hook far beyond -wait
 			api.timeout = min(api.timeout, max(*wait, 5*time.Second))
 		}
@@ -114,14 +114,14 @@ func cluster(c *call) error {
 func (c *call) until(wait time.Duration, ask func() (bool, error)) (ok bool, err error) {
 	for end := time.Now().Add(wait); ; {
 		ok, err = ask()
-		passing := err == nil || isAway(err)
-		if ok || !passing || !time.Now().Before(end) || !pause(c.ctx, askAgain) {
+		passing := err == nil || isUnavailable(err)
+		if ok || !passing || !time.Now().Before(end) || !pause(c.ctx, pollInterval) {
 			return ok, err
 		}
 	}
 }
 
-func (c *call) probe(api *client, name string, wait time.Duration) error {
+func (c *call) probe(api *apiClient, name string, wait time.Duration) error {
 	var result struct {
 		OK     bool   `json:"ok"`
 		Reason string `json:"reason,omitempty"`
@@ -130,7 +130,7 @@ func (c *call) probe(api *client, name string, wait time.Duration) error {
 		result.OK = false
 		result.Reason = ""
 		err := api.getKnown("/health/"+name, nil, "ok", &result)
-		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "unhealthy" {
+		if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "unhealthy" {
 			result.Reason = refused.Message
 			err = nil
 		}
@@ -144,23 +144,23 @@ func (c *call) probe(api *client, name string, wait time.Duration) error {
 		return err
 	}
 	if !result.OK {
-		c.status = unwell
+		c.status = exitUnhealthy
 	}
 	return c.report(result, "%s", cmp.Or(result.Reason, strings.ReplaceAll(name, "-", " ")))
 }
 
-func (c *call) members(api *client, wait time.Duration) error {
-	var view kept[clusterView]
+func (c *call) members(api *apiClient, wait time.Duration) error {
+	var view withJSON[clusterView]
 	ok, err := c.until(wait, func() (bool, error) {
-		view = kept[clusterView]{}
+		view = withJSON[clusterView]{}
 		err := api.getKnown("/cluster", nil, "clustered", &view)
-		return err == nil && view.v.well(), err
+		return err == nil && view.v.healthy(), err
 	})
 	if err != nil {
 		return err
 	}
 	if !ok {
-		c.status = unwell
+		c.status = exitUnhealthy
 	}
 	if c.json && c.dials() {
 		return c.printReadinessOnly(view.text)
@@ -191,7 +191,7 @@ func (c *call) printReadinessOnly(text json.RawMessage) error {
 	return c.printJSON(view)
 }
 
-func (v clusterView) well() bool {
+func (v clusterView) healthy() bool {
 	if v.Voters != nil && len(v.Members) < *v.Voters || len(v.Stopped) > 0 {
 		return false
 	}
@@ -200,7 +200,7 @@ func (v clusterView) well() bool {
 }
 
 func (c *call) printCluster(v clusterView) (err error) {
-	say := func(format string, args ...any) { err = first(err, c.say(format, args...)) }
+	say := func(format string, args ...any) { err = firstError(err, c.printLine(format, args...)) }
 	switch {
 	case !v.Clustered:
 		say("this broker is a single process, not a member of a cluster")
@@ -262,12 +262,12 @@ func (c *call) printCluster(v clusterView) (err error) {
 	}
 	row("role", "replicas", "zone", "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
 	for _, m := range members {
-		lag := known(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
+		lag := formatOptional(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
 		row(cmp.Or(m.Role, "-"), m.Replicas, cmp.Or(m.Zone, "-"),
-			m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), known(m.LastContact, age), leads[m.Node], lag,
-			known(m.DiskFree, amount), known(m.DiskTotal, amount), cmp.Or(strings.Join(m.Features, ","), "-"))
+			m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), formatOptional(m.LastContact, formatAge), leads[m.Node], lag,
+			formatOptional(m.DiskFree, formatBytes), formatOptional(m.DiskTotal, formatBytes), cmp.Or(strings.Join(m.Features, ","), "-"))
 	}
-	return first(err, t.flush())
+	return firstError(err, t.flush())
 }
 
 func yesOr(yes bool, whyNot string) string {
@@ -277,8 +277,8 @@ func yesOr(yes bool, whyNot string) string {
 	return "no, " + whyNot
 }
 
-// known formats an optional value, or returns "-" if it is nil.
-func known[T any](figure *T, write func(T) string) string {
+// formatOptional formats an optional value, or returns "-" if it is nil.
+func formatOptional[T any](figure *T, write func(T) string) string {
 	if figure == nil {
 		return "-"
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-func answering(t *testing.T, text string) place {
-	return place{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }))}
+func answering(t *testing.T, text string) testBroker {
+	return testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }))}
 }
 
 func TestClusterTable(t *testing.T) {
@@ -27,7 +27,7 @@ func TestClusterTable(t *testing.T) {
 		`"health":{"ready":true,"why_not_safe":"node 2 is down"}}`
 	p := answering(t, answer)
 	status, out, _ := p.run("", "cluster")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.Equal(t, `seen from node 1; node 2 leads the metadata group; 0 queues without a leader
 ready: yes
 safe to stop: no, node 2 is down
@@ -38,7 +38,7 @@ node  address   state  last contact  leads  lag  disk free  disk size  features
 2     b\x1b[2J  down   -             0      -    -          -          -
 `, out)
 	status, out, _ = p.run("", "cluster", "-json")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.JSONEq(t, answer, out)
 
 	out = answering(t, `{"clustered":true,"node":"1","leader":"1","nodes":[{"node":"1","leads":4}]}`).ok("cluster")
@@ -55,7 +55,7 @@ func TestClusterProbe(t *testing.T) {
 	p.fails("want live, ready or safe-to-stop", "cluster", "-probe", "")
 	p.fails("-wait is", "cluster", "-wait", "-1s")
 	p.fails("too many", "cluster", "ready")
-	place{t: t, dir: p.dir}.fails("-at", "cluster")
+	testBroker{t: t, dir: p.dir}.fails("-at", "cluster")
 
 	closed := opened(t, t.TempDir())
 	require.NoError(t, closed.Close())
@@ -75,11 +75,11 @@ func TestClusterProbe(t *testing.T) {
 	defer server.Close()
 	p.at = server.URL
 	status, out, _ := p.run("", "cluster", "-probe", "ready", "-json")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.JSONEq(t, `{"ok":false,"reason":"not ready: the broker is closed"}`, out)
 	require.Equal(t, "ready\n", p.ok("cluster", "-probe", "ready", "-wait", "1h"))
 	status, out, _ = p.run("", "cluster", "-probe", "live", "-wait", "1ms")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.Contains(t, out, "no answer")
 	p.fails("no answer", "cluster")
 }

@@ -24,7 +24,7 @@ func (c *call) changeMembers(wait time.Duration, noWait bool) error {
 	if err := c.operands(2, 2); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		var v clusterView
 		switch err := api.getKnown("/cluster", nil, "clustered", &v); {
 		case err != nil:
@@ -60,7 +60,7 @@ func (v clusterView) member(name string) (clusterMember, error) {
 	return clusterMember{}, fmt.Errorf("%s is the address of the nodes %s; name one by its id", name, strings.Join(ids, " and "))
 }
 
-func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait bool) error {
+func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait bool) error {
 	m, err := v.member(c.args[1])
 	if err == nil {
 		err = api.call(http.MethodDelete, "/cluster/members/"+m.Node, nil, nil, nil)
@@ -75,7 +75,7 @@ func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait boo
 		return result(false, "is being removed; bourse cluster shows the progress")
 	}
 	if !c.given("wait") {
-		wait = longestWait
+		wait = maxWait
 	}
 	asked, told, silent := v.Node, "", false
 	done, err := c.until(wait, func() (bool, error) {
@@ -85,10 +85,10 @@ func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait boo
 		switch i := slices.IndexFunc(now.Members, func(o clusterMember) bool { return o.Node == m.Node }); {
 		case c.ctx.Err() != nil:
 			return false, nil
-		case isAway(err) && asked == m.Node:
+		case isUnavailable(err) && asked == m.Node:
 			silent = true
 			return true, nil
-		case isAway(err):
+		case isUnavailable(err):
 			progress = "trying again: " + withoutLogins(err.Error())
 		case err != nil || i < 0:
 			return err == nil, err
@@ -110,11 +110,11 @@ func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait boo
 	case done:
 		return result(true, "is removed")
 	}
-	c.status = unwell
+	c.status = exitUnhealthy
 	return result(false, "is not removed yet; the removal continues, and bourse cluster shows the progress")
 }
 
-func (c *call) setVoters(api *client, v clusterView) error {
+func (c *call) setVoters(api *apiClient, v clusterView) error {
 	n, err := strconv.Atoi(c.args[1])
 	if err != nil {
 		return fmt.Errorf("the number of voters is %q, want 1, 3, 5 or 7", c.args[1])

@@ -14,15 +14,15 @@ import (
 	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
-func resizable(t *testing.T) (place, *resizetest.Resizer) {
+func resizable(t *testing.T) (testBroker, *resizetest.Resizer) {
 	cluster := resizetest.New(t)
 	b := brokertest.Open(t, bourse.Options{Engine: cluster})
-	return place{t: t, b: b, at: served(t, admin.Handler(b, admin.Options{}))}, cluster
+	return testBroker{t: t, b: b, at: served(t, admin.Handler(b, admin.Options{}))}, cluster
 }
 
 func TestClusterRemove(t *testing.T) {
 	p, cluster := resizable(t)
-	out, result := begun(t, "cluster", "remove", "node3:7000", "-at", p.at)
+	out, result := runInBackground(t, "cluster", "remove", "node3:7000", "-at", p.at)
 	out.await(t, "node 3: being removed: 0 of 2")
 	cluster.Progress(3, "being removed: 1 of 2 Raft groups done")
 	out.await(t, "node 3: being removed: 1 of 2")
@@ -30,20 +30,20 @@ func TestClusterRemove(t *testing.T) {
 	require.Regexp(t, `(?s)3 voters and 1 spare; 3 wanted\n.*node 3: being removed: 1 of 2.*node4:7000 +up +spare`, table)
 	require.NotContains(t, out.String(), "is removed")
 	cluster.Drop(3)
-	require.Equal(t, well, result())
+	require.Equal(t, exitOK, result())
 	require.Contains(t, out.String(), "node 3 at node3:7000 is removed\n")
 
 	require.JSONEq(t, `{"node":"4","removed":false}`, p.ok("cluster", "remove", "4", "-no-wait", "-json"))
 	status, text, _ := p.run("", "cluster", "remove", "4", "-wait", "1ms")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.Contains(t, text, "is not removed yet")
 	status, _, _ = p.run("", "cluster")
-	require.Equal(t, unwell, status, "a change is running")
+	require.Equal(t, exitUnhealthy, status, "a change is running")
 
-	out, result = begun(t, "cluster", "remove", "1", "-at", p.at)
+	out, result = runInBackground(t, "cluster", "remove", "1", "-at", p.at)
 	out.await(t, "node 1: being removed")
 	require.NoError(t, p.b.Close())
-	require.Equal(t, well, result())
+	require.Equal(t, exitOK, result())
 	require.Contains(t, out.String(), "has accepted its removal and has stopped")
 }
 

@@ -33,7 +33,7 @@ func (c *call) placeReplicas() error {
 	if !rebalances && len(c.args) == 2 && c.args[1] != "pause" && c.args[1] != "resume" {
 		return fmt.Errorf("moves is followed by %q, want pause, resume or nothing", c.args[1])
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		var v clusterView
 		switch err := api.getKnown("/cluster", nil, "clustered", &v); {
 		case err != nil:
@@ -51,7 +51,7 @@ func (c *call) placeReplicas() error {
 	})
 }
 
-func (c *call) rebalance(api *client, v clusterView) error {
+func (c *call) rebalance(api *apiClient, v clusterView) error {
 	n, err := strconv.Atoi(c.args[1])
 	if err != nil {
 		return fmt.Errorf("the number of replicas is %q, want 1, 3 or 5", c.args[1])
@@ -66,7 +66,7 @@ func (c *call) rebalance(api *client, v clusterView) error {
 	return c.report(map[string]int{"replicas": n}, "queues have %s by default; %s", counted(n, "replica"), next)
 }
 
-func (c *call) pauseMoves(api *client, verb string) error {
+func (c *call) pauseMoves(api *apiClient, verb string) error {
 	if err := api.call(http.MethodPost, "/cluster/moves/"+verb, nil, nil, nil); err != nil {
 		return err
 	}
@@ -80,13 +80,13 @@ func (c *call) pauseMoves(api *client, verb string) error {
 func (c *call) printMoves(v clusterView) error {
 	if c.json {
 		return c.printJSON(map[string]any{
-			"replicas": v.Replicas, "moves_paused": v.MovesPaused, "moves": append([]kept[clusterMove]{}, v.Moves...),
+			"replicas": v.Replicas, "moves_paused": v.MovesPaused, "moves": append([]withJSON[clusterMove]{}, v.Moves...),
 		})
 	}
-	if err := c.say("%s", v.replicasLine()); err != nil || len(v.Moves) == 0 {
+	if err := c.printLine("%s", v.replicasLine()); err != nil || len(v.Moves) == 0 {
 		return err
 	}
-	err := c.say("")
+	err := c.printLine("")
 	t := newTable(c.out, "group", "from", "to", "reason", "since", "details")
 	for _, row := range v.Moves {
 		m, since := row.v, "-"
@@ -95,7 +95,7 @@ func (c *call) printMoves(v clusterView) error {
 		}
 		t.row(m.Group, cmp.Or(m.From, "-"), cmp.Or(m.To, "-"), m.Reason, since, m.Text)
 	}
-	return first(err, t.flush())
+	return firstError(err, t.flush())
 }
 
 // placed reports whether each queue is stored on some of the nodes only.
@@ -112,15 +112,15 @@ func (v clusterView) replicasLine() string {
 	return line
 }
 
-// mostStopped limits the number of queues that stoppedLine names.
-const mostStopped = 50
+// maxStoppedNames limits the number of queues that stoppedLine names.
+const maxStoppedNames = 50
 
 func (v clusterView) stoppedLine() string {
 	var names []string
-	for _, name := range v.Stopped[:min(len(v.Stopped), mostStopped)] {
-		names = append(names, plain(name))
+	for _, name := range v.Stopped[:min(len(v.Stopped), maxStoppedNames)] {
+		names = append(names, quoteName(name))
 	}
-	if more := len(v.Stopped) - mostStopped; more > 0 {
+	if more := len(v.Stopped) - maxStoppedNames; more > 0 {
 		names = append(names, fmt.Sprintf("and %d more, which -json lists", more))
 	}
 	return fmt.Sprintf("%s stopped: %s", counted(len(v.Stopped), "queue"), strings.Join(names, ", "))

@@ -20,7 +20,7 @@ import (
 func TestClusterRebalanceAndPause(t *testing.T) {
 	var view atomic.Value
 	posted := make(chan string, 1)
-	p := place{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	p := testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			fmt.Fprint(w, view.Load())
 			return
@@ -72,7 +72,7 @@ func TestPlacedClusterTables(t *testing.T) {
 		`{"node":"2","address":"b:1","state":"up","role":"spare","replicas":0}],`+
 		`"moves":[{"group":"7","to":"2","reason":"raise","text":"too few"}]}`)
 	status, out, _ := p.run("", "cluster")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.Contains(t, out, `
 3 replicas by default; 1 move running; moves are paused, so lost replicas are not rebuilt
 2 queues stopped: mail, "a\x1b[2J"
@@ -95,7 +95,7 @@ func TestQueueNodes(t *testing.T) {
 			`{"name":"b","nodes":["2"],"stale":true,"problems":["paused"]}]}`,
 	}
 	answer := func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, answers["/"+path.Base(r.URL.Path)]) }
-	p := place{t: t, at: served(t, http.HandlerFunc(answer))}
+	p := testBroker{t: t, at: served(t, http.HandlerFunc(answer))}
 	for _, out := range []string{p.ok("stats"), p.ok("top", "-count", "1")} {
 		require.Regexp(t, `problems +nodes\na .* - +1,4,7\nb .* paused,stale +2\n`, out)
 	}

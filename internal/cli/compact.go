@@ -12,33 +12,33 @@ import (
 )
 
 // compact runs bourse compact, and prints the size of the directory before and after.
-func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
+func compact(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
 	before, err := sizeOf(dir)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	status, err := use(ctx, dir, bourse.LocalOptions{}, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		err := b.Compact(ctx)
 		if err != nil {
 			return statusOf(err), err // after corruption, everything that could be copied was copied
 		}
-		return well, nil
+		return exitOK, nil
 	})
 	if err != nil {
 		return status, err
 	}
 	after, err := sizeOf(dir)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	return printSizes(out, before, after)
 }
 
 func printSizes(out io.Writer, before, after int64) (int, error) {
 	if _, err := fmt.Fprintf(out, "%d bytes on disk before, %d now\n", before, after); err != nil {
-		return unknown, err
+		return exitError, err
 	}
-	return well, nil
+	return exitOK, nil
 }
 
 // sizeOf returns the sum of the file sizes in dir.

@@ -44,19 +44,19 @@ func TestCompact(t *testing.T) {
 	require.NoError(t, b.Close())
 	dump := func() string {
 		status, out, errs := bourseOn("dump", dir)
-		require.Equal(t, well, status, errs)
+		require.Equal(t, exitOK, status, errs)
 		return out
 	}
 	before, size0 := dump(), mustSize(t, dir)
 	status, out, errs := bourseOn("compact", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	size1 := mustSize(t, dir)
 	require.Equal(t, fmt.Sprintf("%d bytes on disk before, %d now\n", size0, size1), out)
 	require.Less(t, size1, size0)
 	require.Less(t, size1, int64(live)*9/8+(2<<20))
 	require.Equal(t, before, dump())
 	status, _, errs = bourseOn("compact", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.InDelta(t, size1, mustSize(t, dir), 1<<20, "there is nothing more to do")
 	require.Equal(t, before, dump())
 }
@@ -73,13 +73,13 @@ func TestCompactRefused(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	require.NoError(t, err)
 	status, _, errs := bourseOn("compact", dir)
-	require.Equal(t, unknown, status)
+	require.Equal(t, exitError, status)
 	require.Contains(t, errs, "in use")
 	require.NoError(t, b.Close())
 	empty := t.TempDir()
 	for _, args := range [][]string{{"compact"}, {"compact", dir, dir}, {"compact", empty}, {"compact", filepath.Join(dir, "none")}} {
 		status, _, errs := bourseOn(args...)
-		require.Equal(t, unknown, status, args)
+		require.Equal(t, exitError, status, args)
 		require.NotEmpty(t, errs, args)
 	}
 	require.Empty(t, files(t, empty), "nothing is put into it")

@@ -39,8 +39,8 @@ func publish(t *testing.T, b *bourse.Broker, bodies ...string) {
 	}
 }
 
-// spoil corrupts one byte of text wherever it occurs in the log, and returns the last file that contains it.
-func spoil(t *testing.T, dir, text string) (file string) {
+// corruptText corrupts one byte of text wherever it occurs in the log, and returns the last file that contains it.
+func corruptText(t *testing.T, dir, text string) (file string) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	require.NoError(t, err)
@@ -79,19 +79,19 @@ func TestDamageBelowCheckpoint(t *testing.T) {
 	publish(t, b, "first", "second", "third")
 	require.NoError(t, b.Compact(ctx)) // writes a checkpoint
 	require.NoError(t, b.Close())
-	file := spoil(t, dir, "second")
+	file := corruptText(t, dir, "second")
 
 	status, out, errs := bourseOn("check", dir)
-	require.Equal(t, damaged, status, errs)
+	require.Equal(t, exitCorrupt, status, errs)
 	require.Contains(t, out, "message 2: ")
 	require.Contains(t, out, file+" is corrupt at offset ")
 	require.Contains(t, out, "2 queues, 2 messages with 10 bytes of bodies, 1 damaged\n")
 
 	status, out, _ = bourseOn("dump", dir)
-	require.Equal(t, damaged, status)
+	require.Equal(t, exitCorrupt, status)
 	var bodies []string
 	for line := range strings.Lines(out) {
-		var m message
+		var m dumpLine
 		require.NoError(t, json.Unmarshal([]byte(line), &m))
 		require.Equal(t, m.Seq == 2, m.Error != "")
 		bodies = append(bodies, m.Body)
@@ -100,7 +100,7 @@ func TestDamageBelowCheckpoint(t *testing.T) {
 
 	to := t.TempDir()
 	status, _, errs = bourseOn("backup", dir, to)
-	require.Equal(t, damaged, status)
+	require.Equal(t, exitCorrupt, status)
 	require.Contains(t, errs, file+" is corrupt at offset ")
 	require.Empty(t, files(t, to), "there is no half of a backup")
 }
@@ -111,10 +111,10 @@ func TestDamageBehindCheckpoint(t *testing.T) {
 	publish(t, b, "first", "second", "third")
 	copyLive(t, in, dir) // Close writes a checkpoint
 	require.NoError(t, b.Close())
-	file := spoil(t, dir, "second")
+	file := corruptText(t, dir, "second")
 	for _, command := range []string{"check", "dump", "stats"} {
 		status, _, errs := bourseOn(command, dir)
-		require.Equal(t, damaged, status, command)
+		require.Equal(t, exitCorrupt, status, command)
 		require.Contains(t, errs, file+" is corrupt at offset ")
 	}
 }
@@ -128,12 +128,12 @@ func TestDamageInTail(t *testing.T) {
 	leave := func() (left, file string) { // as a killed process does
 		left = t.TempDir()
 		copyLive(t, dir, left)
-		return left, spoil(t, left, "last")
+		return left, corruptText(t, left, "last")
 	}
 	left, file := leave()
 	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has recorded that all is durable
 		status, _, errs := bourseOn("check", left)
-		if status == damaged {
+		if status == exitCorrupt {
 			require.Contains(t, errs, file+" is corrupt at offset ")
 			break
 		}
@@ -147,7 +147,7 @@ func TestDamageInTail(t *testing.T) {
 	clear(content[end:])
 	require.NoError(t, os.WriteFile(file, content, 0o600))
 	status, out, errs := bourseOn("check", left)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	note, rest, _ := strings.Cut(out, "\n")
 	require.Equal(t, "2 queues, 1 messages with 5 bytes of bodies, 0 damaged\n", rest)
 	_, where, found := strings.Cut(note, "end of the log, file "+file+", ")

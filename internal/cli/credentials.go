@@ -22,21 +22,21 @@ NAME identifies the client in bourse clients and in remote.ServerOptions.Authori
 the same token. It is valid for as long as the server has that secret.
 `
 
-// source is where a credential comes from: the file that an option names, or else the environment. No option takes the credential
+// credentialSource is where a credential comes from: the file that an option names, or else the environment. No option takes the credential
 // itself, since the command line shows in the process list.
-type source struct{ option, variable string }
+type credentialSource struct{ option, variable string }
 
 var (
-	tokenSource    = source{"token-file", "BOURSE_TOKEN"}
-	secretSource   = source{"secret-file", "BOURSE_SECRET"}
-	previousSource = source{"previous-secret-file", "BOURSE_PREVIOUS_SECRET"}
-	loginSource    = source{"login-file", "BOURSE_LOGIN"}
+	tokenSource    = credentialSource{"token-file", "BOURSE_TOKEN"}
+	secretSource   = credentialSource{"secret-file", "BOURSE_SECRET"}
+	previousSource = credentialSource{"previous-secret-file", "BOURSE_PREVIOUS_SECRET"}
+	loginSource    = credentialSource{"login-file", "BOURSE_LOGIN"}
 )
 
-func (s source) String() string { return s.variable + " or -" + s.option }
+func (s credentialSource) String() string { return s.variable + " or -" + s.option }
 
 // origin returns the name of the option or variable from which credential reads s.
-func (c *call) origin(s source) string {
+func (c *call) origin(s credentialSource) string {
 	if c.given(s.option) {
 		return "-" + s.option
 	}
@@ -47,7 +47,7 @@ const maxCredentialBytes = 64 << 10
 
 // credential returns the unmodified content of a source, or "" if there is none. Its errors do not quote the file name, since a user may
 // have passed the credential itself by mistake.
-func (c *call) credential(s source) (string, error) {
+func (c *call) credential(s credentialSource) (string, error) {
 	if !c.given(s.option) {
 		if text := os.Getenv(s.variable); !credential.IsBlank(text) {
 			return text, nil
@@ -69,14 +69,14 @@ func (c *call) credential(s source) (string, error) {
 		return "", fmt.Errorf("the file of -%s is empty", s.option)
 	}
 	if c.credentials == nil {
-		c.credentials = map[source]string{}
+		c.credentials = map[credentialSource]string{}
 	}
 	c.credentials[s] = text
 	return text, nil
 }
 
 // secret reads a secret from s, and validates it.
-func (c *call) secret(s source) (string, error) {
+func (c *call) secret(s credentialSource) (string, error) {
 	content, err := c.credential(s)
 	secret := credential.SecretInFile(content)
 	if err != nil || secret == "" {
@@ -104,17 +104,17 @@ func (c *call) refuseMistake(secret, dir string) error {
 }
 
 func printSecret(c *call) error {
-	if err := first(c.parse(), c.operands(0, 0)); err != nil {
+	if err := firstError(c.parse(), c.operands(0, 0)); err != nil {
 		return err
 	}
 	var secret [32]byte
 	_, _ = rand.Read(secret[:]) // it never fails
-	return c.say("%s", hex.EncodeToString(secret[:]))
+	return c.printLine("%s", hex.EncodeToString(secret[:]))
 }
 
 func printToken(c *call) error {
 	c.flags.String(secretSource.option, "", "")
-	if err := first(c.parse(), c.operands(1, 1)); err != nil {
+	if err := firstError(c.parse(), c.operands(1, 1)); err != nil {
 		return err
 	}
 	secret, err := c.secret(secretSource)
@@ -132,5 +132,5 @@ func printToken(c *call) error {
 		c.note("warning: the secret in %s %v. The token is valid only at a server that has the same mistake",
 			c.origin(secretSource), mistake)
 	}
-	return c.say("%s", token)
+	return c.printLine("%s", token)
 }

@@ -19,12 +19,12 @@ func asSaved(text string) []string {
 func TestSecretAndToken(t *testing.T) {
 	printed := func(args ...string) string {
 		status, out, errs := bourseOn(args...)
-		require.Equal(t, []any{well, ""}, []any{status, errs}, args)
+		require.Equal(t, []any{exitOK, ""}, []any{status, errs}, args)
 		return strings.TrimSuffix(out, "\n")
 	}
 	refused := func(why string, args ...string) {
 		status, out, errs := bourseOn(args...)
-		require.Equal(t, []any{unknown, ""}, []any{status, out}, args)
+		require.Equal(t, []any{exitError, ""}, []any{status, out}, args)
 		require.Contains(t, errs, why)
 		require.NotContains(t, errs, testSecret)
 	}

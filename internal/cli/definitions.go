@@ -51,8 +51,8 @@ func definitions(c *call) error {
 	return errors.New("want import FILE, or export without -amqp, -dry-run and -create; see bourse help definitions")
 }
 
-// complete returns an error if -strict is set and an exchange, queue, binding or list of entries was left out.
-func complete(strict bool, omissions []admin.Omission) error {
+// checkStrict returns an error if -strict is set and an exchange, queue, binding or list of entries was left out.
+func checkStrict(strict bool, omissions []admin.Omission) error {
 	for _, o := range omissions {
 		if strict && o.Setting == "" && (o.Kind == "exchange" || o.Kind == "queue" || o.Kind == "binding" || o.Kind == "entries") {
 			return fmt.Errorf("-strict: %v", o)
@@ -89,7 +89,7 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 		return err
 	}
 	var report importReport
-	rehearse := func(api *client) (bool, error) {
+	rehearse := func(api *apiClient) (bool, error) {
 		query.Set("dry_run", "true")
 		defer query.Del("dry_run")
 		if err := api.call(http.MethodPost, "/definitions", query, file, &report); err != nil {
@@ -98,15 +98,15 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 		if !report.DryRun {
 			return false, api.foreign(api.where + " answers with JSON")
 		}
-		return !dry, complete(strict, report.Omissions)
+		return !dry, checkStrict(strict, report.Omissions)
 	}
-	declare := func(api *client) error { return api.call(http.MethodPost, "/definitions", query, file, &report) }
+	declare := func(api *apiClient) error { return api.call(http.MethodPost, "/definitions", query, file, &report) }
 	if _, missing := os.Stat(filepath.Join(c.dir, "FORMAT")); !alone && (c.dir == "" || missing == nil) {
 		err = c.changing(rehearse, declare)
 	} else if !alone && !create {
 		err = fmt.Errorf("%s is not the directory of a broker: %w; -create makes one", c.dir, missing)
 	} else {
-		err = c.onNew("", func(api *client) error { _, err := rehearse(api); return err })
+		err = c.onNew("", func(api *apiClient) error { _, err := rehearse(api); return err })
 		if err == nil && !alone && !dry {
 			err = c.onNew(c.dir, declare)
 		}
@@ -121,13 +121,13 @@ func (c *call) importDefinitions(query url.Values, strict, dry, create bool) err
 }
 
 // onNew runs f on a new broker in dir, or in memory if dir is empty.
-func (c *call) onNew(dir string, f func(*client) error) error {
+func (c *call) onNew(dir string, f func(*apiClient) error) error {
 	b, err := bourse.NewBroker(c.ctx, bourse.Options{Dir: dir})
 	if err != nil {
 		return err
 	}
-	err = f(&client{ctx: c.ctx, base: "http://localhost", where: dir, transport: inProcess{admin.Handler(b, admin.Options{})}})
-	return first(err, b.Close())
+	err = f(&apiClient{ctx: c.ctx, base: "http://localhost", where: dir, transport: inProcess{admin.Handler(b, admin.Options{})}})
+	return firstError(err, b.Close())
 }
 
 func (c *call) printImport(r importReport) (err error) {
@@ -135,13 +135,13 @@ func (c *call) printImport(r importReport) (err error) {
 		return c.printJSON(r)
 	}
 	for _, o := range r.Omissions {
-		err = first(err, c.say("%v", o))
+		err = firstError(err, c.printLine("%v", o))
 	}
 	done := "imported"
 	if r.DryRun {
 		done = "would be imported"
 	}
-	return first(err, c.say("vhost %s: %s, %s and %s %s, with %s", plain(r.VHost), counted(r.Exchanges, "exchange"),
+	return firstError(err, c.printLine("vhost %s: %s, %s and %s %s, with %s", quoteName(r.VHost), counted(r.Exchanges, "exchange"),
 		counted(r.Queues, "queue"), counted(r.Bindings, "binding"), done, counted(len(r.Omissions), "note")))
 }
 
@@ -156,14 +156,14 @@ func (c *call) exportDefinitions(query url.Values, strict bool) error {
 		Definitions json.RawMessage  `json:"definitions,omitempty"`
 		Omissions   []admin.Omission `json:"omissions"`
 	}
-	err := c.reading(func(api *client) error { return api.getKnown("/definitions", query, "definitions", &answer) })
+	err := c.reading(func(api *apiClient) error { return api.getKnown("/definitions", query, "definitions", &answer) })
 	var indented, file bytes.Buffer
-	err = first(err, complete(strict, answer.Omissions), json.Indent(&indented, answer.Definitions, "", "  "))
+	err = firstError(err, checkStrict(strict, answer.Omissions), json.Indent(&indented, answer.Definitions, "", "  "))
 	if err != nil {
 		return err
 	}
 	for line := range bytes.Lines(indented.Bytes()) {
-		file.Write(append(escaped(bytes.TrimSuffix(line, []byte("\n"))), '\n'))
+		file.Write(append(escapeJSON(bytes.TrimSuffix(line, []byte("\n"))), '\n'))
 	}
 	if len(c.args) == 2 && c.args[1] != "-" {
 		err = writeNew(c.args[1], file.Bytes())
@@ -190,7 +190,7 @@ func writeNew(name string, text []byte) error {
 		return err
 	}
 	_, err = f.Write(text)
-	err = first(err, f.Sync(), f.Close())
+	err = firstError(err, f.Sync(), f.Close())
 	if err != nil {
 		_ = os.Remove(name) // err is the more useful error
 	}

@@ -1,7 +1,7 @@
 package cli
 
 // Goal: `bourse definitions` imports into a directory that already has declarations, and -strict sees every way to lose one.
-// Method: the command runs on temporary directories. TestDefinitions in steer_test.go has the exports of a real RabbitMQ.
+// Method: the command runs on temporary directories. TestDefinitions in apicommands_test.go has the exports of a real RabbitMQ.
 
 import (
 	"os"
@@ -37,7 +37,7 @@ func TestDefinitionsExportImportsIntoItsDirectory(t *testing.T) {
 	dir := declaredDirectory(t, bourse.Queue{Name: "jobs", Priorities: 3, MaxRetries: 4, Retry: bourse.DefaultBackoff})
 	for _, args := range [][]string{{"definitions", "export", dir}, {"definitions", "export", dir, "-json"}} {
 		_, export, _ := bourseOn(args...)
-		require.Contains(t, importStrictly(t, well, export, dir), "1 queue and 0 bindings imported, with 0 notes")
+		require.Contains(t, importStrictly(t, exitOK, export, dir), "1 queue and 0 bindings imported, with 0 notes")
 		_, again, _ := bourseOn(args...)
 		require.Equal(t, export, again)
 	}
@@ -45,11 +45,11 @@ func TestDefinitionsExportImportsIntoItsDirectory(t *testing.T) {
 
 func TestDefinitionsStrictInADirectory(t *testing.T) {
 	dir := declaredDirectory(t, bourse.Queue{Name: "jobs"})
-	require.Contains(t, importStrictly(t, well, `{"bindings": [ // the queue is in the directory
+	require.Contains(t, importStrictly(t, exitOK, `{"bindings": [ // the queue is in the directory
 		{"source": "amq.topic", "destination": "jobs", "destination_type": "queue", "routing_key": "#"},
 	]}`, dir), "1 binding imported")
-	require.Contains(t, importStrictly(t, unknown, `{"queues":[{"name":"lost"}],"queues":[{"name":"kept"}]}`, dir), "another list")
-	require.Contains(t, importStrictly(t, unknown, `{"queues":[],"bindigs":[{"source":"a"}]}`, dir), "bindigs")
-	require.Contains(t, importStrictly(t, unknown, `{"definitions":{"queues":[]},"queues ":[{"name":"a"}]}`, dir), "queues ")
-	importStrictly(t, well, `{"queues":[],"bindigs":[],"comment":["by hand"],"limits":{"max-queues":1}}`, dir)
+	require.Contains(t, importStrictly(t, exitError, `{"queues":[{"name":"lost"}],"queues":[{"name":"kept"}]}`, dir), "another list")
+	require.Contains(t, importStrictly(t, exitError, `{"queues":[],"bindigs":[{"source":"a"}]}`, dir), "bindigs")
+	require.Contains(t, importStrictly(t, exitError, `{"definitions":{"queues":[]},"queues ":[{"name":"a"}]}`, dir), "queues ")
+	importStrictly(t, exitOK, `{"queues":[],"bindigs":[],"comment":["by hand"],"limits":{"max-queues":1}}`, dir)
 }

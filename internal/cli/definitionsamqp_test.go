@@ -125,7 +125,7 @@ func declareOverAMQP(t *testing.T, address, text string) {
 }
 
 // servingAMQP returns a new broker, and the address of its AMQP listener.
-func servingAMQP(t *testing.T) (place, string) {
+func servingAMQP(t *testing.T) (testBroker, string) {
 	p := running(t, t.TempDir())
 	server, err := amqp.NewServer(p.b, amqp.Options{Login: amqp.Users(map[string]string{"ann": "password"})})
 	require.NoError(t, err)

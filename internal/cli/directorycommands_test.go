@@ -58,14 +58,14 @@ func TestCheck(t *testing.T) {
 	dir := filled(t)
 	before := files(t, dir)
 	status, out, errs := bourseOn("check", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.Equal(t, "3 queues, 4 messages with 6 bytes of bodies, 0 damaged\n", out)
 	require.Equal(t, before, files(t, dir), "it only reads")
 }
 
 func TestStats(t *testing.T) {
 	status, out, errs := bourseOn("stats", filled(t))
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	var rows [][]string
 	for line := range strings.Lines(out) {
 		rows = append(rows, strings.Fields(line))
@@ -78,11 +78,11 @@ func TestStats(t *testing.T) {
 
 func TestDump(t *testing.T) {
 	dir := filled(t)
-	lines := func(args ...string) (all []message) {
+	lines := func(args ...string) (all []dumpLine) {
 		status, out, errs := bourseOn(append(append([]string{"dump"}, args...), dir)...)
-		require.Equal(t, well, status, errs)
+		require.Equal(t, exitOK, status, errs)
 		for line := range strings.Lines(out) {
-			var m message
+			var m dumpLine
 			require.NoError(t, json.Unmarshal([]byte(line), &m))
 			all = append(all, m)
 		}
@@ -134,7 +134,7 @@ func TestDamage(t *testing.T) {
 	}
 	require.True(t, spoilt)
 	status, out, errs := bourseOn("check", dir)
-	require.Equal(t, damaged, status)
+	require.Equal(t, exitCorrupt, status)
 	require.Contains(t, out+errs, ".log")
 }
 
@@ -144,7 +144,7 @@ func TestUnknown(t *testing.T) {
 	require.NoError(t, err)
 	status, _, errs := bourseOn("check", dir)
 	require.NoError(t, b.Close())
-	require.Equal(t, unknown, status)
+	require.Equal(t, exitError, status)
 	require.Contains(t, errs, "in use")
 	require.Equal(t, 1, strings.Count(errs, "bourse: "), errs)
 	for _, args := range [][]string{
@@ -152,7 +152,7 @@ func TestUnknown(t *testing.T) {
 		{"dump", "-state", "gone", dir}, {"dump", "-queue", "none", dir}, {"dump", "-limit", "-1", dir}, {"stats", "-queue", "jobs", dir},
 	} {
 		status, _, errs := bourseOn(args...)
-		require.Equal(t, unknown, status, args)
+		require.Equal(t, exitError, status, args)
 		require.NotEmpty(t, errs, args)
 		require.LessOrEqual(t, strings.Count(errs, "bourse: "), 1, errs)
 	}
@@ -181,7 +181,7 @@ func TestNodeDirectoryNamesItsProgram(t *testing.T) {
 			{"publish", dir, "q", "x"}, {"serve", "-http", "off", "-dir", dir},
 		} {
 			status, _, errs := bourseOn(args...)
-			require.Equal(t, unknown, status, args)
+			require.Equal(t, exitError, status, args)
 			require.Contains(t, errs, "go install -C bourse/replicate ./cmd/bourse-node", args)
 		}
 		require.Len(t, files(t, dir), 1)

@@ -29,8 +29,8 @@ Headers are strings, numbers and booleans. Where that does not show the type of 
   float   a floating-point number that looks like an integer, or is "NaN", "+Inf" or "-Inf"
 `
 
-// message is one line of the output of bourse dump.
-type message struct {
+// dumpLine is one line of the output of bourse dump.
+type dumpLine struct {
 	Queue       string            `json:"queue"`
 	Seq         uint64            `json:"seq"`
 	State       string            `json:"state"`
@@ -68,8 +68,8 @@ type death struct {
 	NoteBase64 []byte `json:",omitempty"`
 }
 
-func lineOf(m *bourse.Browsed, err error) message {
-	line := message{
+func lineOf(m *bourse.Browsed, err error) dumpLine {
+	line := dumpLine{
 		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
 		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
 		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
@@ -133,12 +133,12 @@ var states = map[string]bourse.State{
 }
 
 // dump prints messages as lines of JSON.
-func dump(ctx context.Context, b *bourse.Broker, o options, out io.Writer) (int, error) {
+func dump(ctx context.Context, b *bourse.Broker, o dumpOptions, out io.Writer) (int, error) {
 	browse := bourse.BrowseOptions{Limit: o.limit}
 	if o.state != "" {
 		state, ok := states[o.state]
 		if !ok {
-			return unknown, fmt.Errorf("-state is %q, want ready, delayed, unacked or dying", o.state)
+			return exitError, fmt.Errorf("-state is %q, want ready, delayed, unacked or dying", o.state)
 		}
 		browse.States = []bourse.State{state}
 	}
@@ -146,37 +146,37 @@ func dump(ctx context.Context, b *bourse.Broker, o options, out io.Writer) (int,
 	if o.queue == "" {
 		all, err := statsOf(b)
 		if err != nil {
-			return unknown, err
+			return exitError, err
 		}
 		names = nil
 		for _, q := range all.Queues {
 			names = append(names, q.Name)
 		}
 	}
-	status := well
+	status := exitOK
 	for _, name := range names {
 		for m, err := range b.Browse(ctx, name, browse) {
 			if m == nil {
-				return unknown, err
+				return exitError, err
 			}
 			if err != nil {
-				status = damaged
+				status = exitCorrupt
 			}
 			line, err := json.Marshal(lineOf(m, err))
 			if err != nil {
-				return unknown, err
+				return exitError, err
 			}
-			if _, err := out.Write(append(escaped(line), '\n')); err != nil {
-				return unknown, err
+			if _, err := out.Write(append(escapeJSON(line), '\n')); err != nil {
+				return exitError, err
 			}
 		}
 	}
 	return status, nil
 }
 
-// escaped escapes the control characters that package json leaves as they are: DEL, and U+0080 to U+009F, one of which starts an escape
+// escapeJSON escapes the control characters that package json leaves as they are: DEL, and U+0080 to U+009F, one of which starts an escape
 // sequence on some terminals.
-func escaped(line []byte) []byte {
+func escapeJSON(line []byte) []byte {
 	var out []byte
 	for {
 		i := bytes.IndexFunc(line, unicode.IsControl)
@@ -189,13 +189,13 @@ func escaped(line []byte) []byte {
 	}
 }
 
-type options struct {
+type dumpOptions struct {
 	queue string
 	state string
 	limit int
 }
 
-func (o *options) register(flags *flag.FlagSet) {
+func (o *dumpOptions) register(flags *flag.FlagSet) {
 	flags.StringVar(&o.queue, "queue", "", "only messages of this queue")
 	flags.StringVar(&o.state, "state", "", "only messages in this state")
 	flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")

@@ -24,7 +24,7 @@ import (
 func mustDump(t *testing.T, dir string) (lines []map[string]json.RawMessage) {
 	t.Helper()
 	status, out, errs := bourseOn("dump", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.True(t, utf8.ValidString(out))
 	require.Equal(t, -1, strings.IndexFunc(out, func(r rune) bool { return r != '\n' && unicode.IsControl(r) }), "a control character")
 	for line := range strings.Lines(out) {
@@ -44,7 +44,7 @@ func TestDumpLastError(t *testing.T) {
 }
 
 func TestPropertiesAndMoreKeysAreShown(t *testing.T) {
-	p := place{t: t, dir: declaredDirectory(t, bourse.Queue{Name: "q"})}
+	p := testBroker{t: t, dir: declaredDirectory(t, bourse.Queue{Name: "q"})}
 	p.with(func(b *bourse.Broker) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", MoreKeys: []string{"a", "b"}, Properties: []byte{0xff}}))
 	})
@@ -167,7 +167,7 @@ func TestStatsNames(t *testing.T) {
 	}
 	require.NoError(t, b.Close())
 	status, out, errs := bourseOn("stats", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	for _, shown := range names {
 		require.Regexp(t, `(?m)^ *`+regexp.QuoteMeta(shown)+`  +0 `, out)
 		require.Contains(t, out, "schedule "+shown+": next ")

@@ -142,28 +142,28 @@ func TestServiceOpensAfterRoot(t *testing.T) {
 	}{"its own directory": {serviceUser, 0o700}, "a world-writable volume": {0, 0o777}} {
 		t.Run(name, func(t *testing.T) {
 			dir, home := volumeOf(t, c.user, c.user, c.mode), volumeOf(t, serviceUser, serviceUser, 0o700)
-			service.run(t, well, "fill", dir, "3")
+			service.run(t, exitOK, "fill", dir, "3")
 			require.NoError(t, os.Remove(filepath.Join(dir, "LOCK")))
 			corruptFirst(t, dir)
-			root.run(t, damaged, "repair", dir)
-			root.run(t, well, "publish", dir, "q", "by root")
-			root.run(t, well, "compact", dir)
-			root.run(t, well, "backup", dir, home)
-			service.run(t, well, "drain", dir, "3")
-			service.run(t, damaged, "check", filepath.Join(dir, "damaged-1"))
+			root.run(t, exitCorrupt, "repair", dir)
+			root.run(t, exitOK, "publish", dir, "q", "by root")
+			root.run(t, exitOK, "compact", dir)
+			root.run(t, exitOK, "backup", dir, home)
+			service.run(t, exitOK, "drain", dir, "3")
+			service.run(t, exitCorrupt, "check", filepath.Join(dir, "damaged-1"))
 
 			backup := filepath.Join(home, "bourse-backup.tar")
-			root.run(t, well, "restore", backup, filepath.Join(home, "by", "root"))
-			service.run(t, well, "drain", filepath.Join(home, "by", "root"), "3")
+			root.run(t, exitOK, "restore", backup, filepath.Join(home, "by", "root"))
+			service.run(t, exitOK, "drain", filepath.Join(home, "by", "root"), "3")
 		})
 	}
 }
 
 func TestServiceRestoresBackupOfRoot(t *testing.T) {
 	service, home := process{User: serviceUser}, volumeOf(t, serviceUser, serviceUser, 0o700)
-	service.run(t, well, "fill", filepath.Join(home, "data"), "1")
-	process{}.run(t, well, "backup", filepath.Join(home, "data"), home)
-	service.run(t, well, "restore", filepath.Join(home, "bourse-backup.tar"), filepath.Join(home, "restored"))
+	service.run(t, exitOK, "fill", filepath.Join(home, "data"), "1")
+	process{}.run(t, exitOK, "backup", filepath.Join(home, "data"), home)
+	service.run(t, exitOK, "restore", filepath.Join(home, "bourse-backup.tar"), filepath.Join(home, "restored"))
 }
 
 func TestGroupTakesTurns(t *testing.T) {
@@ -173,10 +173,10 @@ func TestGroupTakesTurns(t *testing.T) {
 		below string
 	}{{0o770, ""}, {0o775, ""}, {0o770, "data"}, {0o777 | fs.ModeSetgid, "data"}} {
 		dir := filepath.Join(volumeOf(t, 0, sharedGroup, c.mode), c.below)
-		one.run(t, well, "fill", dir, "3")
-		other.run(t, well, "fill", dir, "3")
-		one.run(t, well, "drain", dir, "6")
-		other.run(t, well, "drain", dir, "0")
+		one.run(t, exitOK, "fill", dir, "3")
+		other.run(t, exitOK, "fill", dir, "3")
+		one.run(t, exitOK, "drain", dir, "6")
+		other.run(t, exitOK, "drain", dir, "0")
 		eachFile(t, dir, func(path string) error {
 			info, err := os.Stat(path)
 			require.NoError(t, err)
@@ -198,32 +198,32 @@ func TestErrorNamesTheRemedy(t *testing.T) {
 		{0, otherUser, 0o770, "chgrp -R 54323 %[1]q && chmod -R g+rwX %[1]q"},
 	} {
 		dir := volumeOf(t, c.user, sharedGroup, c.mode)
-		service.run(t, well, "fill", dir, "1")
+		service.run(t, exitOK, "fill", dir, "1")
 		eachFile(t, dir, func(path string) error { return os.Chown(path, c.left, c.left) })
 		eachFile(t, dir, func(path string) error { return os.Chmod(path, 0o600) })
 		remedy := fmt.Sprintf(c.remedy, dir)
 		for _, args := range [][]string{{"publish", dir, "q", "text"}, {"repair", dir}, {"check", dir}} {
-			out := service.run(t, unknown, args...)
+			out := service.run(t, exitError, args...)
 			require.Contains(t, out, fmt.Sprintf("belongs to user %d and group %[1]d with mode 0600", c.left))
 			require.Contains(t, out, remedy)
 		}
 		require.NoError(t, exec.Command("sh", "-c", remedy).Run())
-		service.run(t, well, "drain", dir, "1")
+		service.run(t, exitOK, "drain", dir, "1")
 	}
 }
 
 func TestFewDescriptors(t *testing.T) {
 	few, dir, copies := process{Descriptors: 24}, t.TempDir(), t.TempDir()
-	few.run(t, well, "fill", dir, "60")
+	few.run(t, exitOK, "fill", dir, "60")
 	segments, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	require.NoError(t, err)
 	require.Greater(t, len(segments), 48)
-	require.Contains(t, few.run(t, well, "check", dir), "60 messages")
-	few.run(t, well, "backup", dir, copies)
-	few.run(t, well, "restore", filepath.Join(copies, "bourse-backup.tar"), filepath.Join(copies, "restored"))
-	few.run(t, well, "drain", filepath.Join(copies, "restored"), "60")
+	require.Contains(t, few.run(t, exitOK, "check", dir), "60 messages")
+	few.run(t, exitOK, "backup", dir, copies)
+	few.run(t, exitOK, "restore", filepath.Join(copies, "bourse-backup.tar"), filepath.Join(copies, "restored"))
+	few.run(t, exitOK, "drain", filepath.Join(copies, "restored"), "60")
 	corruptFirst(t, dir)
-	few.run(t, damaged, "repair", dir)
-	few.run(t, well, "compact", dir)
-	few.run(t, well, "drain", dir, "59")
+	few.run(t, exitCorrupt, "repair", dir)
+	few.run(t, exitOK, "compact", dir)
+	few.run(t, exitOK, "drain", dir, "59")
 }

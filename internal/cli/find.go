@@ -27,7 +27,7 @@ func find(c *call) error {
 	if len(filter) == 0 {
 		return errors.New("pass an id, or a filter such as -text; see bourse help find")
 	}
-	return c.reading(func(api *client) (err error) {
+	return c.reading(func(api *apiClient) (err error) {
 		l := &listing{call: c, limit: n, withQueue: true}
 		if c.given("queue") {
 			err = l.scan(api, *only, filter)
@@ -42,10 +42,10 @@ func find(c *call) error {
 }
 
 // scanAll scans all queues. It includes those that are listed as empty, since the list may be a second old.
-func (l *listing) scanAll(api *client, filter url.Values) error {
+func (l *listing) scanAll(api *apiClient, filter url.Values) error {
 	queues, err := api.queues("name", allQueues)
 	for _, q := range queues {
-		if err := l.scan(api, q.v.Name, filter); l.cut || err != nil && !isGone(err) {
+		if err := l.scan(api, q.v.Name, filter); l.truncated || err != nil && !isGone(err) {
 			return err
 		}
 	}

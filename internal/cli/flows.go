@@ -32,11 +32,11 @@ type stepRow struct {
 	Dropped     bool   `json:"result_dropped"`
 }
 
-// plainList joins names with commas, and quotes them where needed.
-func plainList(names []string) string {
+// quoteNames joins names with commas, and quotes them where needed.
+func quoteNames(names []string) string {
 	all := make([]string, len(names))
 	for i, name := range names {
-		all[i] = plain(name)
+		all[i] = quoteName(name)
 	}
 	return strings.Join(all, ", ")
 }
@@ -54,7 +54,7 @@ func listFlows(c *call) error {
 	return listPages(c, limit, "/flows", query, "flows", heads, func(f flowRow) []any {
 		n := f.Counts
 		return []any{
-			localTime(f.Started), plain(f.ID), cmp.Or(plain(f.Name), "-"), f.State,
+			localTime(f.Started), quoteName(f.ID), cmp.Or(quoteName(f.Name), "-"), f.State,
 			n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled,
 		}
 	})
@@ -65,13 +65,13 @@ const flowHelp = `  -wait TIME  wait up to this long for the flow to end; the ex
 
 func showFlow(c *call) error {
 	wait := c.flags.Duration("wait", 0, "")
-	if err := first(c.target(1, 1), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
+	if err := firstError(c.target(1, 1), checkRange("wait", *wait, 0, 1000*time.Hour)); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
-		var answer kept[flowRow]
+	return c.reading(func(api *apiClient) error {
+		var answer withJSON[flowRow]
 		err := api.await(*wait, url.Values{"flow": c.args}, func(query url.Values) (bool, error) {
-			answer = kept[flowRow]{}
+			answer = withJSON[flowRow]{}
 			err := api.getKnown("/flows/-", query, "counts", &answer)
 			return answer.v.State != "running", err
 		})
@@ -86,7 +86,7 @@ func showFlow(c *call) error {
 	})
 }
 
-func (c *call) printFlow(answer kept[flowRow]) error {
+func (c *call) printFlow(answer withJSON[flowRow]) error {
 	if c.json {
 		return c.printJSON(answer)
 	}
@@ -99,8 +99,8 @@ func (c *call) printFlow(answer kept[flowRow]) error {
 	steps := fmt.Sprintf("%d: %d waiting, %d active, %d done, %d dead, %d cancelled",
 		n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled)
 	for _, field := range [][2]string{
-		{"id", plain(f.ID)}, {"name", plain(f.Name)}, {"state", f.State}, {"steps", steps}, {"on a dead step", f.OnDead},
-		{"queues", plainList(f.Queues)}, {"dead letters in", plainList(f.DeadLetterQueues)}, {"started", f.Started}, {"ended", f.Ended},
+		{"id", quoteName(f.ID)}, {"name", quoteName(f.Name)}, {"state", f.State}, {"steps", steps}, {"on a dead step", f.OnDead},
+		{"queues", quoteNames(f.Queues)}, {"dead letters in", quoteNames(f.DeadLetterQueues)}, {"started", f.Started}, {"ended", f.Ended},
 		{"kept until", f.Expires},
 	} {
 		if field[1] != "" {
@@ -126,15 +126,15 @@ func listSteps(c *call) error {
 	query["flow"] = c.args
 	heads := []any{"step", "state", "queue", "kind", "after", "result"}
 	return listPages(c, limit, "/flows/-/steps", query, "steps", heads, func(s stepRow) []any {
-		after, outcome := plainList(s.After), s.outcome()
+		after, outcome := quoteNames(s.After), s.outcome()
 		if after == "" && s.AddedBy != "" {
-			after = "added by " + plain(s.AddedBy)
+			after = "added by " + quoteName(s.AddedBy)
 		}
 		if s.Dropped {
 			outcome = "(dropped)"
 		}
 		return []any{
-			plain(s.Name), s.State, cmp.Or(plain(s.Queue), "-"), cmp.Or(plain(s.Kind), "-"), cmp.Or(shortened(after, 40), "-"), outcome,
+			quoteName(s.Name), s.State, cmp.Or(quoteName(s.Queue), "-"), cmp.Or(quoteName(s.Kind), "-"), cmp.Or(shortened(after, 40), "-"), outcome,
 		}
 	})
 }
@@ -144,18 +144,18 @@ func cancelFlow(c *call) error {
 		return err
 	}
 	id, query := c.args[0], url.Values{"flow": c.args}
-	check := func(api *client) (bool, error) {
+	check := func(api *apiClient) (bool, error) {
 		var f flowRow
 		err := api.getKnown("/flows/-", query, "counts", &f)
 		if err == nil && f.State != "running" {
-			return false, c.report(map[string]any{"flow": id, "cancelled": false}, "%s has already ended: %s", plain(id), f.State)
+			return false, c.report(map[string]any{"flow": id, "cancelled": false}, "%s has already ended: %s", quoteName(id), f.State)
 		}
 		return true, err
 	}
-	return c.changing(check, func(api *client) error {
+	return c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodPost, "/flows/-/cancel", query, nil, nil); err != nil {
 			return err
 		}
-		return c.report(map[string]any{"flow": id, "cancelled": true}, "%s is being cancelled", plain(id))
+		return c.report(map[string]any{"flow": id, "cancelled": true}, "%s is being cancelled", quoteName(id))
 	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestFlows(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		p.with(func(b *bourse.Broker) {
 			kind := bourse.Kind[int]{Name: "send", Queue: "mail"}
 			_, err := flow.Start(ctx, b, flow.Flow{ID: "f", Name: "import\u202e", Steps: flow.Chain(
@@ -22,7 +22,7 @@ func TestFlows(t *testing.T) {
 			var d *bourse.Delivery
 			next := func() bool { d, err = b.Get(ctx, "mail"); return err == nil }
 			patience.Until(t, next)
-			require.NoError(t, first(d.SetResult([]byte("ok\x1b")), d.Ack()))
+			require.NoError(t, firstError(d.SetResult([]byte("ok\x1b")), d.Ack()))
 			patience.Until(t, next)
 			require.NoError(t, d.Reject("no"))
 			patience.Until(t, func() bool { s, err := flow.Get(ctx, b, "f"); return err == nil && s.Counts.Dead == 1 })

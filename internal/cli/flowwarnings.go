@@ -5,14 +5,14 @@ import (
 	"net/url"
 )
 
-// mostNamedFlows limits the number of flows that a warning names.
-const mostNamedFlows = 10
+// maxNamedFlows limits the number of flows that a warning names.
+const maxNamedFlows = 10
 
 const yesHelp = `  -yes      do not ask on a terminal if this ends a flow; the warning is printed in any case
 `
 
 // warnOfFlows prints what removing the messages that query selects would do to flows. It reports whether it has printed a warning.
-func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned bool, _ error) {
+func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warned bool, _ error) {
 	query = ofQueue(queue, query)
 	effects, unchecked := map[string]string{}, false
 	for {
@@ -22,7 +22,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 			Next, Mark string
 		}
 		err := api.getKnown("/queues/-/flows", query, "flows", &page)
-		if _, refused := errors.AsType[*refusal](err); refused { // an older release, or the flows have no leader
+		if _, refused := errors.AsType[*apiError](err); refused { // an older release, or the flows have no leader
 			c.note("warning: it is unknown whether this ends a flow: %v", err)
 			return true, nil
 		}
@@ -34,7 +34,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 				continue
 			}
 			effects[f.ID] = f.Effect
-			if len(effects) <= mostNamedFlows {
+			if len(effects) <= maxNamedFlows {
 				c.note("warning: %s", f.Text)
 			}
 		}
@@ -45,7 +45,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 		query.Set("after", page.Next)
 		query.Set("until", page.Mark)
 	}
-	if more := len(effects) - mostNamedFlows; more > 0 {
+	if more := len(effects) - maxNamedFlows; more > 0 {
 		c.note("warning: This also cancels, fails or blocks %s.", counted(more, "more flow"))
 	}
 	if unchecked {
@@ -55,7 +55,7 @@ func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned 
 }
 
 // confirmFlows calls warnOfFlows before a removal. On a terminal the user has to confirm a warning; a script continues.
-func (c *call) confirmFlows(api *client, queue string, query url.Values, yes bool) error {
+func (c *call) confirmFlows(api *apiClient, queue string, query url.Values, yes bool) error {
 	warned, err := c.warnOfFlows(api, queue, query)
 	if warned && !yes && isTerminal(c.in) && isTerminal(c.errs) && !(Call{c}).Confirmed("yes") {
 		return errors.New("nothing was changed")
@@ -64,7 +64,7 @@ func (c *call) confirmFlows(api *client, queue string, query url.Values, yes boo
 }
 
 // stepQuery returns the query of warnOfFlows for the message at a path.
-func (api *client) stepQuery(queue, path string) (url.Values, error) {
+func (api *apiClient) stepQuery(queue, path string) (url.Values, error) {
 	var m struct {
 		ID string `json:"message_id"`
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 func TestCommandsWarnOfFlows(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		for _, command := range []string{
 			"abort mail ID/1", "abort mail -id ID/1", "cancel mail -id ID/2 -yes", "cancel mail -seq SEQ",
 			"cancel mail -all", "purge mail -all",
@@ -44,7 +44,7 @@ func TestCommandsWarnOfFlows(t *testing.T) {
 
 			var both bytes.Buffer
 			args := strings.Fields(strings.NewReplacer("ID", id, "SEQ", fmt.Sprint(seq)).Replace(command))
-			require.Equal(t, well, runOn(console{ctx, strings.NewReader(""), &both, &both}, p.args(args)), &both)
+			require.Equal(t, exitOK, runOn(console{ctx, strings.NewReader(""), &both, &both}, p.args(args)), &both)
 			require.True(t, strings.HasPrefix(both.String(), warning), "%s: %s", command, &both)
 			p.with(func(b *bourse.Broker) {
 				s, err := flow.Wait(ctx, b, id)

@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// verb holds the usage and help texts of a command.
-type verb struct {
+// commandHelp holds the usage and help texts of a command.
+type commandHelp struct {
 	name string
 	args string
 	does string // a one-line summary
 	more string // only for help NAME; may be empty
 }
 
-var verbs = []verb{
+var helpTexts = []commandHelp{
 	{"check", "DIR", "verifies every message, and reports corruption and any log tail truncated after a crash", ""},
 	{"stats", "DIR", "prints statistics for queues, schedules, disk and memory",
 		"With -at it also shows consumers, the age of the oldest message, and problems.\n"},
@@ -73,31 +73,31 @@ change DIR, and modifying commands open DIR as a broker does, so overdue message
 do not run; their missed runs are left to the program.
 `
 
-// servedHelp explains the options of servedMaintenance.
+// servedHelp explains the options of remoteMaintenance.
 const servedHelp = `  -at HOST:PORT  instead of DIR, the address of bourse serve or remote.NewServer
   -token-file F  a file with a token from bourse token; default: the environment variable BOURSE_TOKEN
   -timeout TIME  with -at, for the whole command; default: none
 If bourse serve or remote.Share has DIR open, the command goes through that process.
 `
 
-// verbNamed returns the zero verb if there is no such command.
-func verbNamed(name string) verb {
-	if i := slices.IndexFunc(verbs, func(v verb) bool { return v.name == name }); i >= 0 {
-		return verbs[i]
+// helpFor returns the help of the named command, or the zero value if there is no such command.
+func helpFor(name string) commandHelp {
+	if i := slices.IndexFunc(helpTexts, func(v commandHelp) bool { return v.name == name }); i >= 0 {
+		return helpTexts[i]
 	}
-	return verb{}
+	return commandHelp{}
 }
 
 // statuses explains the exit status.
 const statuses = "The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the\n" +
 	"directory is not a broker's, is in use and not shared, or the command line is invalid.\n"
 
-func (v verb) line() string { return strings.TrimSpace("bourse " + v.name + " " + v.args) }
+func (v commandHelp) line() string { return strings.TrimSpace("bourse " + v.name + " " + v.args) }
 
 // usage returns one line for each command. It is printed after an error.
 func usage() string {
 	var b strings.Builder
-	for i, v := range verbs {
+	for i, v := range helpTexts {
 		b.WriteString([]string{"usage: ", "       "}[min(i, 1)] + v.line() + "\n")
 	}
 	return b.String() + "       bourse -at ADDRESS COMMAND ...  for a running program, instead of DIR; see bourse help\n"
@@ -113,12 +113,12 @@ func help(args []string, out, errs io.Writer) int {
 	text := "bourse inspects, backs up and repairs a broker's data directory, manages a running broker, and runs one by itself.\n\n"
 	switch len(args) {
 	case 0:
-		for _, v := range verbs {
+		for _, v := range helpTexts {
 			text += "  " + v.line() + "\n      " + v.does + "\n"
 		}
 		text += "\nOptions of stats, and of the commands from top to cluster:\n" + atHelp + "\n" + statuses
 	case 1:
-		v := verbNamed(args[0])
+		v := helpFor(args[0])
 		if v.name == "" {
 			return noSuch(args[0], errs)
 		}
@@ -126,30 +126,30 @@ func help(args []string, out, errs io.Writer) int {
 		if v.more != "" {
 			text += "\n" + v.more
 		}
-		if steering[v.name] != nil && v.name != "bench" {
+		if apiCommands[v.name] != nil && v.name != "bench" {
 			text += "\n" + atHelp
-		} else if servedMaintenance[v.name] != nil {
+		} else if remoteMaintenance[v.name] != nil {
 			text += "\n" + servedHelp
-		} else if commands[v.name] != nil || copies[v.name] != nil {
+		} else if dirCommands[v.name] != nil || backupCommands[v.name] != nil {
 			text += "\nIt needs the files to itself, so no other process may have DIR open.\n"
 		}
 	default:
 		_, _ = fmt.Fprintf(errs, "bourse: help: want one command, got %d\n%s", len(args), usage())
-		return unknown
+		return exitError
 	}
-	return printed(text, out, errs)
+	return printText(text, out, errs)
 }
 
 // noSuch refuses an unknown command and lists the known ones.
 func noSuch(name string, errs io.Writer) int {
 	_, _ = fmt.Fprintf(errs, "bourse: there is no command %q\n%s", withoutLogins(name), usage())
-	return unknown
+	return exitError
 }
 
-func printed(text string, out, errs io.Writer) int {
+func printText(text string, out, errs io.Writer) int {
 	if _, err := io.WriteString(out, text); err != nil {
 		_, _ = fmt.Fprintf(errs, "bourse: %v\n", err)
-		return unknown
+		return exitError
 	}
-	return well
+	return exitOK
 }

@@ -12,19 +12,19 @@ import (
 func TestHelp(t *testing.T) {
 	for _, args := range [][]string{{"help"}, {"-h"}, {"-help"}, {"--help"}} {
 		status, out, errs := bourseOn(args...)
-		require.Equal(t, well, status, args)
+		require.Equal(t, exitOK, status, args)
 		require.Empty(t, errs, args)
-		for name := range commands {
+		for name := range dirCommands {
 			require.Contains(t, out, "bourse "+name+" ", args)
 		}
-		for name := range copies {
+		for name := range backupCommands {
 			require.Contains(t, out, "bourse "+name+" ", args)
 		}
 	}
-	for _, v := range verbs {
+	for _, v := range helpTexts {
 		for _, args := range [][]string{{"help", v.name}, {"--help", v.name}} {
 			status, out, errs := bourseOn(args...)
-			require.Equal(t, well, status, args)
+			require.Equal(t, exitOK, status, args)
 			require.Empty(t, errs, args)
 			require.True(t, strings.HasPrefix(out, v.line()+"\n"), out)
 			require.Contains(t, out, v.does)
@@ -33,7 +33,7 @@ func TestHelp(t *testing.T) {
 			continue
 		}
 		status, out, errs := bourseOn(v.name, "-h")
-		require.Equal(t, well, status, v.name)
+		require.Equal(t, exitOK, status, v.name)
 		require.Empty(t, errs, v.name)
 		require.Contains(t, out, v.does)
 	}
@@ -46,7 +46,7 @@ func TestHelp(t *testing.T) {
 func TestVersion(t *testing.T) {
 	for _, arg := range []string{"version", "-version", "--version"} {
 		status, out, errs := bourseOn(arg)
-		require.Equal(t, well, status, arg)
+		require.Equal(t, exitOK, status, arg)
 		require.Empty(t, errs, arg)
 		require.True(t, strings.HasPrefix(out, "bourse ") && strings.Contains(out, "go1."), out)
 	}
@@ -60,14 +60,14 @@ func TestVersion(t *testing.T) {
 func TestNoSuchCommand(t *testing.T) {
 	for _, args := range [][]string{{"mend"}, {"help", "mend"}, {"--check"}, {"mend", "-queue"}} {
 		status, out, errs := bourseOn(args...)
-		require.Equal(t, unknown, status, args)
+		require.Equal(t, exitError, status, args)
 		require.Empty(t, out, args)
 		require.Contains(t, errs, "there is no command", args)
-		for _, v := range verbs {
+		for _, v := range helpTexts {
 			require.Contains(t, errs, v.line(), args)
 		}
 	}
 	status, _, errs := bourseOn("help", "check", "stats")
-	require.Equal(t, unknown, status)
+	require.Equal(t, exitError, status)
 	require.Contains(t, errs, "want one command")
 }

@@ -26,7 +26,7 @@ func TestOptionsAreNotIgnored(t *testing.T) {
 	p.fails("would change", "publish", "mail", "x", "-header", "n:=9007199254740993.0")
 	p.fails("-id is empty", "publish", "mail", "x", "-id", "")
 	p.fails("such as 90s, 1h30m or 7d", "publish", "mail", "x", "-delay", "7")
-	place{t: t, dir: filled(t)}.fails("-header NAME=VALUE", "publish", "mail", "x", "-H", "tenant: acme")
+	testBroker{t: t, dir: filled(t)}.fails("-header NAME=VALUE", "publish", "mail", "x", "-H", "tenant: acme")
 	require.Empty(t, p.ids("mail"))
 	require.Len(t, p.ids("jobs"), 3)
 
@@ -68,7 +68,7 @@ func TestOversizeBody(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		status := runOn(console{ctx, endless{}, io.Discard, &errs}, p.args([]string{"publish", "mail", "-file", source}))
 		runtime.ReadMemStats(&after)
-		require.Equal(t, unknown, status)
+		require.Equal(t, exitError, status)
 		require.Less(t, after.TotalAlloc-before.TotalAlloc, most, source)
 		require.Contains(t, errs.String(), "the input has more than 25165824 bytes")
 	}

@@ -55,7 +55,7 @@ func (j job) outcome() string {
 	if j.Reason != "" {
 		text = strings.TrimSuffix(j.Reason+": "+text, ": ")
 	}
-	return cmp.Or(shortened(harmless(text), 60), "-")
+	return cmp.Or(shortened(escapeText(text), 60), "-")
 }
 
 // ofJob returns the query that names a job, for a request whose path has "-" in place of both the queue and the ID.
@@ -69,13 +69,13 @@ The queue must have Queue.Status. The exit status is 2 if the id is unknown.
 
 func jobStatus(c *call) error {
 	wait := c.flags.Duration("wait", 0, "")
-	if err := first(c.target(2, 2), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
+	if err := firstError(c.target(2, 2), checkRange("wait", *wait, 0, 1000*time.Hour)); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
-		var answer kept[job]
+	return c.reading(func(api *apiClient) error {
+		var answer withJSON[job]
 		err := api.await(*wait, ofJob(c.args[0], c.args[1]), func(query url.Values) (bool, error) {
-			answer = kept[job]{}
+			answer = withJSON[job]{}
 			err := api.getKnown("/queues/-/jobs/-", query, "state", &answer)
 			return answer.v.State != "waiting" && answer.v.State != "running", err
 		})
@@ -92,7 +92,7 @@ func jobStatus(c *call) error {
 
 // await repeats a long poll until ask reports the end, or the polls have taken wait in total. Nothing runs in a closed directory, so there
 // it asks only once.
-func (api *client) await(wait time.Duration, query url.Values, ask func(url.Values) (ended bool, err error)) error {
+func (api *apiClient) await(wait time.Duration, query url.Values, ask func(url.Values) (ended bool, err error)) error {
 	longest := 20 * time.Second // below the usual timeouts of proxies
 	if api.timeout > 0 {
 		longest = min(longest, api.timeout/2+1)
@@ -109,15 +109,15 @@ func (api *client) await(wait time.Duration, query url.Values, ask func(url.Valu
 	}
 }
 
-func (c *call) printJob(answer kept[job]) error {
+func (c *call) printJob(answer withJSON[job]) error {
 	if c.json {
 		return c.printJSON(answer)
 	}
 	j, t := answer.v, newTable(c.out)
 	for _, field := range [][2]any{
-		{"id", plain(j.ID)}, {"state", j.State}, {"since", j.Since}, {"attempt", j.Attempt}, {"place", j.Place}, {"due", j.Due},
+		{"id", quoteName(j.ID)}, {"state", j.State}, {"since", j.Since}, {"attempt", j.Attempt}, {"place", j.Place}, {"due", j.Due},
 		{"last error", j.LastError + string(j.LastErrorBase64)}, {"reason", j.Reason}, {"note", j.Note + string(j.NoteBase64)},
-		{"dead letter in", plainList(j.Where)}, {"shard", plain(j.Shard)}, {"progress", j.Progress.counts()},
+		{"dead letter in", quoteNames(j.Where)}, {"shard", quoteName(j.Shard)}, {"progress", j.Progress.counts()},
 		{"checkpoint", j.Progress.checkpoint()},
 	} {
 		if field[1] != "" && field[1] != 0 {
@@ -125,7 +125,7 @@ func (c *call) printJob(answer kept[job]) error {
 		}
 	}
 	if result := append(j.ResultBase64, j.Result...); len(result) > 0 {
-		return first(t.flush(), c.printBody(result))
+		return firstError(t.flush(), c.printBody(result))
 	}
 	return t.flush()
 }
@@ -146,6 +146,6 @@ func finished(c *call) error {
 	query.Set("name", c.args[0])
 	heads := []any{"finished", "id", "kind", "state", "attempts", "result"}
 	return listPages(c, limit, "/queues/-/jobs", query, "jobs", heads, func(j job) []any {
-		return []any{localTime(j.Since), plain(j.ID), cmp.Or(plain(j.Kind), "-"), j.State, j.Attempt, j.outcome()}
+		return []any{localTime(j.Since), quoteName(j.ID), cmp.Or(quoteName(j.Kind), "-"), j.State, j.Attempt, j.outcome()}
 	})
 }

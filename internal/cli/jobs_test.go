@@ -18,7 +18,7 @@ import (
 )
 
 // withJobs declares the queue "work", with one job that is done, one that is dead and two that wait.
-func (p place) withJobs() {
+func (p testBroker) withJobs() {
 	p.with(func(b *bourse.Broker) {
 		require.NoError(p.t, b.Declare(ctx, bourse.Queue{
 			Name: "work", Status: bourse.StatusMemory{Window: time.Hour, List: true}, Dedup: bourse.Dedup{UntilDone: true},
@@ -29,14 +29,14 @@ func (p place) withJobs() {
 		}
 		d, err := b.Get(ctx, "work")
 		require.NoError(p.t, err)
-		require.NoError(p.t, first(d.SetResult([]byte("sent\x1b[2J\n2")), d.AckSync(ctx)))
+		require.NoError(p.t, firstError(d.SetResult([]byte("sent\x1b[2J\n2")), d.AckSync(ctx)))
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
 		require.NoError(p.t, d.Reject("no\x1b[2J"))
 		patience.Until(p.t, func() bool { s, err := b.Status(ctx, "work", "bad"); return err == nil && len(s.Where) > 0 })
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
-		require.NoError(p.t, first(d.SaveProgress(ctx, bourse.Progress{Done: 3, Total: 9, Checkpoint: []byte("row\x1b")}), d.Release(0)))
+		require.NoError(p.t, firstError(d.SaveProgress(ctx, bourse.Progress{Done: 3, Total: 9, Checkpoint: []byte("row\x1b")}), d.Release(0)))
 		patience.Until(p.t, func() bool {
 			s, err := b.Status(ctx, "work", "next")
 			return err == nil && s.State == bourse.JobWaiting
@@ -45,7 +45,7 @@ func (p place) withJobs() {
 }
 
 func TestJobs(t *testing.T) {
-	everywhere(t, func(t *testing.T, p place) {
+	everywhere(t, func(t *testing.T, p testBroker) {
 		p.withJobs()
 		require.Regexp(t, `(?s)state +done\n.*attempt +1\n\nsent\\x1b\[2J\n2\n$`, p.ok("status", "work", "good"))
 		require.Regexp(t, `(?s)state +dead\n.*note +no\\x1b\[2J\ndead letter in +bourse.parked\n$`, p.ok("status", "work", "bad"))
@@ -86,7 +86,7 @@ func TestJobs(t *testing.T) {
 		p.fails("pass a filter", "abort", "work")
 		p.fails("cannot be combined", "abort", "work", "next", "-dry-run")
 		status, _, _ := p.run("", "abort", "work", "good")
-		require.Equal(t, unknown, status)
+		require.Equal(t, exitError, status)
 		require.Equal(t, "1 message aborted\n", p.ok("abort", "work", "next"))
 		require.Equal(t, "1 message aborted\n", p.ok("abort", "work", "-kind", "push"))
 		require.Equal(t, []string{"last"}, p.ids("work"))
@@ -99,7 +99,7 @@ func TestWaitAndPages(t *testing.T) {
 	b, polls := opened(t, t.TempDir()), 0
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}))
 	h := admin.Handler(b, admin.Options{})
-	p := place{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	p := testBroker{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
 		if query.Has("wait_ms") {
 			polls++
@@ -107,7 +107,7 @@ func TestWaitAndPages(t *testing.T) {
 				query.Del("wait_ms") // the poll ends at once, as if its time were up
 			} else {
 				d, err := b.Get(ctx, "q")
-				assert.NoError(t, first(err, d.SetResult([]byte("42")), d.Ack()))
+				assert.NoError(t, firstError(err, d.SetResult([]byte("42")), d.Ack()))
 			}
 		} else if strings.HasSuffix(r.URL.Path, "/jobs") {
 			query.Set("limit", "1")

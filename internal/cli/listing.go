@@ -25,15 +25,15 @@ func listPages[T any](c *call, limit func() (int, error), path string, query url
 	if err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		return readPages(&listing{call: c, limit: n}, api, path, query, key, heads, cells)
 	})
 }
 
-func readPages[T any](l *listing, api *client, path string, query url.Values, key string, heads []any, cells func(T) []any) error {
-	for !l.cut {
+func readPages[T any](l *listing, api *apiClient, path string, query url.Values, key string, heads []any, cells func(T) []any) error {
+	for !l.truncated {
 		var page map[string]json.RawMessage
-		var items []kept[T]
+		var items []withJSON[T]
 		if err := api.getKnown(path, query, key, &page); err != nil {
 			return l.end(err)
 		}
@@ -41,8 +41,8 @@ func readPages[T any](l *listing, api *client, path string, query url.Values, ke
 			return l.end(err)
 		}
 		for _, item := range items {
-			l.cut = l.limit > 0 && l.count == l.limit
-			if l.cut {
+			l.truncated = l.limit > 0 && l.count == l.limit
+			if l.truncated {
 				break
 			}
 			if err := l.print(item, heads, cells(item.v)); err != nil {
@@ -92,7 +92,7 @@ type listing struct {
 	withQueue bool
 	limit     int // 0: none
 	count     int
-	cut       bool // the limit was reached, and more messages match
+	truncated bool // the limit was reached, and more messages match
 	table     table
 }
 
@@ -103,12 +103,12 @@ func (c *call) limitFlag() func() (int, error) {
 		if c.json && !c.given("limit") {
 			return 0, nil
 		}
-		return *limit, within("limit", *limit, 0, 1e9)
+		return *limit, checkRange("limit", *limit, 0, 1e9)
 	}
 }
 
 // scan lists the messages of a queue that match.
-func (l *listing) scan(api *client, queue string, filter url.Values) error {
+func (l *listing) scan(api *apiClient, queue string, filter url.Values) error {
 	query := ofQueue(queue, filter)
 	query.Set("preview", l.previewBytes())
 	for {
@@ -117,15 +117,15 @@ func (l *listing) scan(api *client, queue string, filter url.Values) error {
 			query.Set("limit", strconv.Itoa(min(l.limit-l.count+1, 1000)))
 		}
 		var page struct {
-			Messages []kept[shown]
+			Messages []withJSON[apiMessage]
 			Next     string
 		}
 		if err := api.getKnown("/queues/-/messages", query, "messages", &page); err != nil {
 			return err
 		}
 		for _, m := range page.Messages {
-			l.cut = l.limit > 0 && l.count == l.limit
-			if l.cut {
+			l.truncated = l.limit > 0 && l.count == l.limit
+			if l.truncated {
 				return nil
 			}
 			if err := l.add(api, queue, m); err != nil {
@@ -139,11 +139,11 @@ func (l *listing) scan(api *client, queue string, filter url.Values) error {
 	}
 }
 
-func (l *listing) add(api *client, queue string, message kept[shown]) error {
+func (l *listing) add(api *apiClient, queue string, message withJSON[apiMessage]) error {
 	m := message.v
 	l.count++
 	if m.Error != "" {
-		l.status = damaged
+		l.status = exitCorrupt
 	}
 	if l.json {
 		return l.printMessage(api, queue, message)
@@ -157,8 +157,9 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "kind", "failures", "error", "size", "body"}[skip:]...)
 	}
 	cells := []any{
-		plain(queue), m.Seq, strings.TrimSpace(m.State + " " + m.Progress.counts()), age(m.Age), plain(m.ID), cmp.Or(plain(m.Kind), "-"),
-		m.Failures, m.trouble(), amount(m.Size), m.preview(),
+		quoteName(queue), m.Seq, strings.TrimSpace(m.State + " " + m.Progress.counts()), formatAge(m.Age), quoteName(m.ID),
+		cmp.Or(quoteName(m.Kind), "-"),
+		m.Failures, m.errorText(), formatBytes(m.Size), m.preview(),
 	}
 	l.table.row(cells[skip:]...)
 	if l.count%1000 == 0 {
@@ -170,9 +171,9 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 // end flushes the table, even after an error, and returns err or else the error of the flush.
 func (l *listing) end(err error) error {
 	if l.table.w != nil {
-		err = first(err, l.table.flush())
+		err = firstError(err, l.table.flush())
 	}
-	if l.cut {
+	if l.truncated {
 		l.note("there are more than these %d; -limit 0 shows all", l.limit)
 	}
 	return err

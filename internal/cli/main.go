@@ -19,10 +19,10 @@ func Main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // Exit statuses.
 const (
-	well    = 0
-	damaged = 1
-	unwell  = 1 // of bourse cluster
-	unknown = 2
+	exitOK        = 0
+	exitCorrupt   = 1
+	exitUnhealthy = 1 // of bourse cluster
+	exitError     = 2
 )
 
 func run(args []string, out, errs io.Writer) int {
@@ -34,7 +34,7 @@ func runOn(con console, args []string) int {
 	args = commandFirst(args)
 	if len(args) == 0 {
 		_, _ = io.WriteString(errs, usage())
-		return unknown
+		return exitError
 	}
 	switch args[0] {
 	case "help", "-h", "-help", "--help":
@@ -46,24 +46,24 @@ func runOn(con console, args []string) int {
 		return help(args[:1], out, errs)
 	}
 	switch name, rest := args[0], args[1:]; {
-	case standalone[name] != nil:
-		return steer(con, name, standalone[name], rest)
-	case steering[name] != nil && (name != "stats" || usesAPI(rest)):
-		return steer(con, name, steering[name], rest)
-	case usesAPI(rest) && servedMaintenance[name] != nil:
-		return steer(con, name, servedMaintenance[name], rest)
-	case usesAPI(rest) && (copies[name] != nil || commands[name] != nil):
-		failed(errs, name, errors.New(needsFiles+", and supports neither -at nor -json"))
-		return unknown
+	case standaloneCommands[name] != nil:
+		return runCommand(con, name, standaloneCommands[name], rest)
+	case apiCommands[name] != nil && (name != "stats" || usesAPI(rest)):
+		return runCommand(con, name, apiCommands[name], rest)
+	case usesAPI(rest) && remoteMaintenance[name] != nil:
+		return runCommand(con, name, remoteMaintenance[name], rest)
+	case usesAPI(rest) && (backupCommands[name] != nil || dirCommands[name] != nil):
+		printFailure(errs, name, errors.New(needsFiles+", and supports neither -at nor -json"))
+		return exitError
 	}
-	if copying := copies[args[0]]; copying != nil {
+	if copying := backupCommands[args[0]]; copying != nil {
 		return copying(args[1:], errs)
 	}
-	command, ok := commands[args[0]]
+	command, ok := dirCommands[args[0]]
 	if !ok {
 		return noSuch(args[0], errs)
 	}
-	var o options
+	var o dumpOptions
 	flags := flag.NewFlagSet(args[0], flag.ContinueOnError)
 	flags.SetOutput(errs)
 	flags.Usage = func() { _, _ = io.WriteString(errs, usage()) }
@@ -71,51 +71,52 @@ func runOn(con console, args []string) int {
 		o.register(flags)
 	}
 	if flags.Parse(args[1:]) != nil {
-		return unknown
+		return exitError
 	}
 	if flags.NArg() != 1 {
 		_, _ = fmt.Fprintf(errs, "bourse: %s: want one directory, got %d\n%s", args[0], flags.NArg(), usage())
-		return unknown
+		return exitError
 	}
 	status, err := command(context.Background(), flags.Arg(0), o, out)
 	if err != nil {
-		failed(errs, args[0], err)
+		printFailure(errs, args[0], err)
 	}
 	return status
 }
 
-// failed prints why a command failed. It removes the prefix "bourse: " from the error, since the line already begins with it.
-func failed(errs io.Writer, command string, err error) {
+// printFailure prints why a command failed. It removes the prefix "bourse: " from the error, since the line already begins with it.
+func printFailure(errs io.Writer, command string, err error) {
 	_, _ = fmt.Fprintf(errs, "bourse: %s: %s\n", command, strings.TrimPrefix(err.Error(), "bourse: "))
 }
 
-// commands lists the commands that take one directory.
-var commands = map[string]func(ctx context.Context, dir string, o options, out io.Writer) (int, error){
-	"check": check, "stats": looking(stats), "dump": looking(dump), "compact": compact, "repair": repair,
+// dirCommands lists the commands that take one directory.
+var dirCommands = map[string]func(ctx context.Context, dir string, o dumpOptions, out io.Writer) (int, error){
+	"check": check, "stats": readOnlyCommand(stats), "dump": readOnlyCommand(dump), "compact": compact, "repair": repair,
 }
 
-// steering lists the commands that use the HTTP API, of a running program or on a directory. It also has bench, which shares their options.
-var steering = map[string]func(*call) error{
-	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
+// apiCommands lists the commands that use the HTTP API, of a running program or on a directory. It also has bench, which shares their
+// options.
+var apiCommands = map[string]func(*call) error{
+	"stats": statsFromAPI, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
 	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow,
 }
 
-// standalone lists the commands that contact no other broker, and so have none of sharedFlags.
-var standalone = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
+// standaloneCommands lists the commands that contact no other broker, and so have none of sharedFlags.
+var standaloneCommands = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
 
-// copies lists the commands that write a backup or restore one.
-var copies = map[string]func(args []string, errs io.Writer) int{"backup": backup, "restore": restore}
+// backupCommands lists the commands that write a backup or restore one.
+var backupCommands = map[string]func(args []string, errs io.Writer) int{"backup": backup, "restore": restore}
 
 // statusOf returns the exit status for an error. A missing permission, a lack of file descriptors or a directory that is not empty is no
 // sign of corruption.
 func statusOf(err error) int {
 	unrelated := errors.Is(err, fs.ErrPermission) || noDescriptor(err) || errors.Is(err, fs.ErrExist)
 	if errors.Is(err, bourse.ErrStorage) && !unrelated {
-		return damaged
+		return exitCorrupt
 	}
-	return unknown
+	return exitError
 }
 
 // noDescriptor reports whether err means that the process or the system has no file descriptor left.

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// shown is a message in a response of the API.
-type shown struct {
+// apiMessage is a message in a response of the API.
+type apiMessage struct {
 	Ref, Seq, State, Exchange string
 	Kind, Shard, Flow, Step   string
 	ID                        string  `json:"message_id"`
@@ -45,26 +45,26 @@ type shown struct {
 }
 
 // preview returns the beginning of the body, on one line.
-func (m shown) preview() string {
+func (m apiMessage) preview() string {
 	switch {
 	case m.Error != "":
 		return "(" + m.Error + ")"
 	case m.Base64 != nil:
 		return shortened("hex "+hex.EncodeToString(m.Base64), 60)
 	}
-	return shortened(harmless(m.Body), 60)
+	return shortened(escapeText(m.Body), 60)
 }
 
-func (m shown) lastError() string { return m.LastError + string(m.LastErrorBase64) }
+func (m apiMessage) lastError() string { return m.LastError + string(m.LastErrorBase64) }
 
-// trouble returns the last error of m in its queue, or else the cause of its latest dead-lettering, on one line.
-func (m shown) trouble() string {
+// errorText returns the last error of m in its queue, or else the cause of its latest dead-lettering, on one line.
+func (m apiMessage) errorText() string {
 	text := m.lastError()
 	if text == "" && len(m.Deaths) > 0 {
 		d := m.Deaths[0]
 		text = strings.TrimSuffix(d.Reason+" in "+d.Queue+": "+d.Note+string(d.NoteBase64), ": ")
 	}
-	return cmp.Or(shortened(harmless(text), 60), "-")
+	return cmp.Or(shortened(escapeText(text), 60), "-")
 }
 
 // previewBytes returns how many bytes of each body to request.
@@ -76,7 +76,7 @@ func (c *call) previewBytes() string {
 }
 
 // wholeBody returns the body of m, and fetches it if m has only its beginning.
-func (api *client) wholeBody(queue string, m shown) (body []byte, err error) {
+func (api *apiClient) wholeBody(queue string, m apiMessage) (body []byte, err error) {
 	if !m.Truncated {
 		return append(m.Base64, m.Body...), nil
 	}
@@ -85,13 +85,13 @@ func (api *client) wholeBody(queue string, m shown) (body []byte, err error) {
 }
 
 func isGone(err error) bool {
-	refused, ok := errors.AsType[*refusal](err)
+	refused, ok := errors.AsType[*apiError](err)
 	return ok && (refused.Type == "not_found" || refused.Type == "queue_gone")
 }
 
 // printMessage prints m as a line of JSON, with its queue and its whole body. If m has left the queue before its body could be fetched, the
 // line keeps body_truncated.
-func (c *call) printMessage(api *client, queue string, m kept[shown]) error {
+func (c *call) printMessage(api *apiClient, queue string, m withJSON[apiMessage]) error {
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(m.text, &fields); err != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// outcome is the API's response to an action on all matching messages.
-type outcome struct {
+// actionResult is the API's response to an action on all matching messages.
+type actionResult struct {
 	Matched  int  `json:"matched"`
 	Done     int  `json:"done"`
 	Skipped  int  `json:"skipped"`
@@ -40,27 +40,27 @@ if -id or -seq matches nothing.
 
 const removalHelp = yesHelp + actionHelp
 
-func replay(c *call) error { return c.act("replayed", c.flags.Int("rate", 0, "")) }
+func replay(c *call) error { return c.runAction("replayed", c.flags.Int("rate", 0, "")) }
 
-func cancel(c *call) error { return c.act("cancelled", nil) }
+func cancel(c *call) error { return c.runAction("cancelled", nil) }
 
 const abortHelp = `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
 without a scan if the queue has Queue.Status.
 
 ` + removalHelp
 
-func abort(c *call) error { return c.act("aborted", nil) }
+func abort(c *call) error { return c.runAction("aborted", nil) }
 
 // abortByID runs bourse abort with an ID.
 func (c *call) abortByID(queue, id string, yes bool) error {
-	check := func(api *client) (bool, error) {
+	check := func(api *apiClient) (bool, error) {
 		if api.offline {
 			n, _, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
 			if err != nil {
 				return false, err
 			}
 			if n == 0 {
-				return false, fmt.Errorf("no message of %s matches", plain(queue))
+				return false, fmt.Errorf("no message of %s matches", quoteName(queue))
 			}
 		}
 		if !strings.Contains(id, "/") { // only the ID of a flow's step contains a slash
@@ -68,17 +68,17 @@ func (c *call) abortByID(queue, id string, yes bool) error {
 		}
 		return true, c.confirmFlows(api, queue, url.Values{"step": {id}}, yes)
 	}
-	return c.changing(check, func(api *client) error {
+	return c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodPost, "/queues/-/jobs/-/abort", ofJob(queue, id), nil, nil); err != nil {
 			return err
 		}
-		return c.tell(outcome{Matched: 1, Done: 1, Complete: true}, "aborted", nil)
+		return c.printActionResult(actionResult{Matched: 1, Done: 1, Complete: true}, "aborted", nil)
 	})
 }
 
-// act runs bourse replay, cancel or abort. done is the verb of the report, such as "replayed". rate is nil for cancel and abort, which have
-// neither -rate nor a default queue.
-func (c *call) act(done string, rate *int) error {
+// runAction runs bourse replay, cancel or abort. done is the verb of the report, such as "replayed". rate is nil for cancel and abort,
+// which have neither -rate nor a default queue.
+func (c *call) runAction(done string, rate *int) error {
 	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
 	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
 	least, most, yes := 1, 1, false
@@ -113,11 +113,11 @@ func (c *call) act(done string, rate *int) error {
 	}
 	query := ofQueue(queue, filter)
 	if c.given("limit") { // reject 0: the API reads it as "all", which a script that computes a limit never means
-		err = within("limit", *limit, 1, 1e9)
+		err = checkRange("limit", *limit, 1, 1e9)
 		query.Set("limit", strconv.Itoa(*limit))
 	}
 	if rate != nil && *rate != 0 {
-		err = first(err, within("rate", *rate, 1, 1e9))
+		err = firstError(err, checkRange("rate", *rate, 1, 1e9))
 		query.Set("rate", strconv.Itoa(*rate))
 	} else if rate == nil && *all {
 		query.Set("all", "true")
@@ -125,7 +125,7 @@ func (c *call) act(done string, rate *int) error {
 	if err != nil {
 		return err
 	}
-	check := func(api *client) (bool, error) {
+	check := func(api *apiClient) (bool, error) {
 		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
 		if n == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
 			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
@@ -143,22 +143,22 @@ func (c *call) act(done string, rate *int) error {
 		case err != nil:
 			return false, err
 		case n == 0 && filter.Has("id"):
-			return false, fmt.Errorf("no message of %s matches", plain(queue))
+			return false, fmt.Errorf("no message of %s matches", quoteName(queue))
 		case *dry:
 			if *limit > 0 {
 				n = min(n, *limit)
 			}
 			return false, c.reportDryRun(n, mark, done)
 		case n == 0:
-			return false, c.tell(outcome{Complete: true}, done, nil)
+			return false, c.printActionResult(actionResult{Complete: true}, done, nil)
 		}
 		return true, nil
 	}
-	return c.changing(check, func(api *client) (err error) {
+	return c.changing(check, func(api *apiClient) (err error) {
 		if !c.given("timeout") {
 			api.timeout = 0
 		}
-		var o outcome
+		var o actionResult
 		switch {
 		case one == "":
 			err = api.call(http.MethodPost, "/queues/-/"+c.name, query, nil, &o)
@@ -166,23 +166,23 @@ func (c *call) act(done string, rate *int) error {
 			err = api.call(http.MethodPost, one+"/replay", ofQueue(queue, nil), nil, &o)
 		case c.name == "abort":
 			err = api.call(http.MethodPost, one+"/abort", ofQueue(queue, nil), nil, nil)
-			o = outcome{Matched: 1, Done: 1, Complete: true}
+			o = actionResult{Matched: 1, Done: 1, Complete: true}
 		default:
 			err = api.call(http.MethodDelete, one, ofQueue(queue, nil), nil, nil)
-			o = outcome{Matched: 1, Done: 1, Complete: true}
+			o = actionResult{Matched: 1, Done: 1, Complete: true}
 		}
-		if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || json.Unmarshal(refused.result, &o) != nil) {
+		if refused, ok := errors.AsType[*apiError](err); err != nil && (!ok || json.Unmarshal(refused.result, &o) != nil) {
 			return err
 		}
-		return c.tell(o, done, err)
+		return c.printActionResult(o, done, err)
 	})
 }
 
 // matching counts the messages that an action would change, and returns the mark of the queue at the start of the count. Unless exact,
 // it stops at the first message.
-func (api *client) matching(queue, one string, filter url.Values, replay, exact bool) (n int, mark string, err error) {
+func (api *apiClient) matching(queue, one string, filter url.Values, replay, exact bool) (n int, mark string, err error) {
 	if one != "" {
-		var m shown
+		var m apiMessage
 		err := api.getKnown(one, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &m)
 		if exact && replay && (len(m.Deaths) == 0 || m.State != "ready" && m.State != "delayed") {
 			return 0, "", err
@@ -236,8 +236,8 @@ func (c *call) reportDryRun(n int, mark, done string) error {
 	return err
 }
 
-// tell prints the result of an action, even if err has ended the action early.
-func (c *call) tell(o outcome, done string, err error) error {
+// printActionResult prints the result of an action, even if err has ended the action early.
+func (c *call) printActionResult(o actionResult, done string, err error) error {
 	line := counted(o.Done, "message") + " " + done
 	if o.Skipped > 0 {
 		line += fmt.Sprintf(", %d skipped: already gone or, for a replay, unacked or not dead letters", o.Skipped)
@@ -246,9 +246,9 @@ func (c *call) tell(o outcome, done string, err error) error {
 		line += "; -limit is reached"
 	}
 	for _, f := range o.Failures {
-		c.note("message %s, id %s: %s", f.Seq, plain(f.ID), f.Message)
+		c.note("message %s, id %s: %s", f.Seq, quoteName(f.ID), f.Message)
 	}
-	err = first(err, c.report(o, "%s", line))
+	err = firstError(err, c.report(o, "%s", line))
 	if err == nil && o.Failed > 0 {
 		return fmt.Errorf("%s failed", counted(o.Failed, "message"))
 	}

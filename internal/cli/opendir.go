@@ -14,16 +14,17 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-// looking returns a command that runs f through look.
-func looking(f func(context.Context, *bourse.Broker, options, io.Writer) (int, error)) func(context.Context, string, options,
+// readOnlyCommand returns a command that runs f through useReadOnly.
+func readOnlyCommand(f func(context.Context, *bourse.Broker, dumpOptions, io.Writer) (int, error)) func(context.Context, string,
+	dumpOptions,
 	io.Writer) (int, error) {
-	return func(ctx context.Context, dir string, o options, out io.Writer) (int, error) {
-		return look(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, o, out) })
+	return func(ctx context.Context, dir string, o dumpOptions, out io.Writer) (int, error) {
+		return useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, o, out) })
 	}
 }
 
-// look runs f on the directory opened read-only or, if the directory is shared and in use, through its owner.
-func look(ctx context.Context, dir string, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
+// useReadOnly runs f on the directory opened read-only or, if the directory is shared and in use, through its owner.
+func useReadOnly(ctx context.Context, dir string, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
 	return use(ctx, dir, bourse.LocalOptions{ReadOnly: true}, f)
 }
 
@@ -33,8 +34,8 @@ func use(ctx context.Context, dir string, as bourse.LocalOptions, f func(context
 		func(conn *connection) (int, error) { return conn.run(ctx, f) })
 }
 
-// alone adds advice to ErrDirInUse, for a command that cannot work through a connection.
-func alone(err error) error {
+// explainDirInUse adds advice to ErrDirInUse, for a command that cannot work through a connection.
+func explainDirInUse(err error) error {
 	if errors.Is(err, bourse.ErrDirInUse) {
 		return fmt.Errorf("%w; %s: stop every process that uses it", err, needsFiles)
 	}
@@ -59,12 +60,12 @@ func refuseNodeDir(dir string) error {
 func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (
 	status int, err error) {
 	if err := refuseNodeDir(dir); err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	if _, err := os.Stat(filepath.Join(dir, "FORMAT")); errors.Is(err, os.ErrPermission) {
-		return unknown, fmt.Errorf("%w; run this as the user who owns %s", err, dir)
+		return exitError, fmt.Errorf("%w; run this as the user who owns %s", err, dir)
 	} else if err != nil {
-		return unknown, fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
+		return exitError, fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
 	}
 	engine, err := bourse.NewLocalEngine(dir, as)
 	var b *bourse.Broker
@@ -77,7 +78,7 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 	}
 	status, err = f(ctx, b)
 	if closed := b.Close(); closed != nil && err == nil {
-		return unknown, closed
+		return exitError, closed
 	}
 	return status, err
 }
@@ -92,10 +93,10 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 		}
 		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{})
 		if err != nil {
-			return unknown, err
+			return exitError, err
 		}
 		conn := newConnection(b, dir)
-		trouble := conn.trouble()
+		trouble := conn.disconnectCause()
 		if trouble == nil {
 			defer conn.close()
 			conn.reached = true
@@ -103,10 +104,10 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 		}
 		conn.close()
 		if strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
-			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
+			return exitError, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
 		}
 		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
-			return unknown, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
+			return exitError, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
 				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 	"unicode/utf8"
 )
 
-// harmless escapes all unprintable characters in text as in a Go string. The result is one line, has no terminal escape sequences, and
+// escapeText escapes all unprintable characters in text as in a Go string. The result is one line, has no terminal escape sequences, and
 // cannot change the writing direction.
-func harmless(text string) string {
+func escapeText(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {
 		r, n := utf8.DecodeRuneInString(text)
@@ -48,22 +48,22 @@ func shortened(text string, n int) string {
 	return text
 }
 
-// say prints a line to stdout.
-func (c *call) say(format string, args ...any) error {
-	_, err := fmt.Fprintln(c.out, harmless(fmt.Sprintf(format, args...)))
+// printLine prints a line to stdout.
+func (c *call) printLine(format string, args ...any) error {
+	_, err := fmt.Fprintln(c.out, escapeText(fmt.Sprintf(format, args...)))
 	return err
 }
 
 // note prints a line to stderr.
 func (c *call) note(format string, args ...any) {
-	_, _ = fmt.Fprintln(c.errs, harmless(fmt.Sprintf(format, args...))) // there is nowhere to report the error
+	_, _ = fmt.Fprintln(c.errs, escapeText(fmt.Sprintf(format, args...))) // there is nowhere to report the error
 }
 
 // printJSON prints v as one line.
 func (c *call) printJSON(v any) error {
 	line, err := json.Marshal(v)
 	if err == nil {
-		_, err = c.out.Write(append(escaped([]byte(strings.ToValidUTF8(string(line), "\ufffd"))), '\n'))
+		_, err = c.out.Write(append(escapeJSON([]byte(strings.ToValidUTF8(string(line), "\ufffd"))), '\n'))
 	}
 	return err
 }
@@ -73,7 +73,7 @@ func (c *call) report(v any, format string, args ...any) error {
 	if c.json {
 		return c.printJSON(v)
 	}
-	return c.say(format, args...)
+	return c.printLine(format, args...)
 }
 
 // table prints aligned columns.
@@ -90,15 +90,15 @@ func newTable(out io.Writer, heads ...any) table {
 func (t table) row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		texts[i] = harmless(fmt.Sprint(cell))
+		texts[i] = escapeText(fmt.Sprint(cell))
 	}
 	_, _ = io.WriteString(t.w, strings.Join(texts, "\t")+"\n") // flush returns the error
 }
 
 func (t table) flush() error { return t.w.Flush() }
 
-// age formats milliseconds as a short duration, such as 3h05m.
-func age(ms float64) string {
+// formatAge formats milliseconds as a short duration, such as 3h05m.
+func formatAge(ms float64) string {
 	switch d := time.Duration(ms * float64(time.Millisecond)); {
 	case d >= 48*time.Hour:
 		return fmt.Sprintf("%dd", d/(24*time.Hour))
@@ -110,8 +110,8 @@ func age(ms float64) string {
 	return fmt.Sprintf("%.0fms", max(ms, 0))
 }
 
-// amount formats a number of bytes, such as 1.5 MiB.
-func amount(bytes int64) string {
+// formatBytes formats a number of bytes, such as 1.5 MiB.
+func formatBytes(bytes int64) string {
 	x, unit := float64(bytes), 0
 	for ; x >= 1024 && unit < 4; unit++ {
 		x /= 1024
@@ -141,9 +141,9 @@ func isTerminal(stream any) bool {
 	return err != nil || !os.SameFile(info, null)
 }
 
-// plain returns name unchanged, or quoted if it could be mistaken for another name: if it has unprintable characters, or leading, trailing
-// or repeated spaces.
-func plain(name string) string {
+// quoteName returns name unchanged, or quoted if it could be mistaken for another name: if it has unprintable characters, or leading,
+// trailing or repeated spaces.
+func quoteName(name string) string {
 	quoted := strconv.Quote(name)
 	if len(quoted) == len(name)+2 && strings.Join(strings.Fields(name), " ") == name {
 		return name

@@ -25,9 +25,9 @@ type queueRow struct {
 	Totals                                              struct{ Published, Acked, Dead uint64 }
 }
 
-// picture holds the data that bourse stats and bourse top show.
-type picture struct {
-	Overview kept[struct {
+// brokerOverview holds the data that bourse stats and bourse top show.
+type brokerOverview struct {
+	Overview withJSON[struct {
 		Now               time.Time
 		Queues, Consumers int
 		Messages          struct{ Ready, Unacked, Delayed int64 }
@@ -37,8 +37,8 @@ type picture struct {
 		Disk              struct{ Bytes int64 }
 		Rates             rates
 	}] `json:"overview"`
-	Queues    []kept[queueRow] `json:"queues"`
-	Schedules []kept[struct {
+	Queues    []withJSON[queueRow] `json:"queues"`
+	Schedules []withJSON[struct {
 		Name, Next                 string
 		Fired, Skipped, Unroutable uint64
 		NoRoute                    string `json:"no_route"`
@@ -46,11 +46,11 @@ type picture struct {
 }
 
 // queues returns up to limit queues, sorted by order.
-func (api *client) queues(order string, limit int) (all []kept[queueRow], err error) {
-	for all = []kept[queueRow]{}; len(all) < limit; {
+func (api *apiClient) queues(order string, limit int) (all []withJSON[queueRow], err error) {
+	for all = []withJSON[queueRow]{}; len(all) < limit; {
 		var page struct {
 			Total  int
-			Queues []kept[queueRow]
+			Queues []withJSON[queueRow]
 		}
 		query := url.Values{"sort": {order}, "offset": {strconv.Itoa(len(all))}, "limit": {strconv.Itoa(min(limit-len(all), 10_000))}}
 		if err := api.getKnown("/queues", query, "queues", &page); err != nil {
@@ -66,7 +66,7 @@ func (api *client) queues(order string, limit int) (all []kept[queueRow], err er
 
 const allQueues = bourse.MaxQueues + 1 // with ParkingQueue
 
-func (api *client) picture(order string, limit int) (p picture, err error) {
+func (api *apiClient) overview(order string, limit int) (p brokerOverview, err error) {
 	err = api.getKnown("/overview", nil, "problems", &p.Overview)
 	if err == nil {
 		p.Queues, err = api.queues(order, limit)
@@ -74,16 +74,16 @@ func (api *client) picture(order string, limit int) (p picture, err error) {
 	return p, err
 }
 
-func (p picture) head(out io.Writer, mostProblems int) error {
+func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 	o, lines := p.Overview.v, printer{out: out}
 	lines.line("%s, %s; %d ready, %d unacked, %d delayed, %s; memory %s of %s, disk %s", counted(o.Queues, "queue"),
 		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, counted(o.DeadLetters, "dead letter"),
-		amount(o.Memory.Used), amount(o.Memory.Limit), amount(o.Disk.Bytes))
+		formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), formatBytes(o.Disk.Bytes))
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
 		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
 			problem.Text = problem.Kind + ": " + problem.Text
 		}
-		lines.line("%s", harmless(problem.Severity+": "+problem.Text))
+		lines.line("%s", escapeText(problem.Severity+": "+problem.Text))
 	}
 	lines.line("")
 	return lines.err
@@ -93,7 +93,7 @@ func (q queueRow) oldest() string {
 	if q.Ready == 0 {
 		return "-"
 	}
-	return age(q.Oldest)
+	return formatAge(q.Oldest)
 }
 
 func (q queueRow) problems() string {
@@ -105,8 +105,8 @@ func (q queueRow) problems() string {
 
 // queueTable starts a table of the queues, and returns a function that adds a row. If queues are stored on only some of the nodes, a column
 // lists those nodes. It comes last, because scripts rely on the positions of the others.
-func (p picture) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
-	placed := slices.ContainsFunc(p.Queues, func(q kept[queueRow]) bool { return len(q.v.Nodes) > 0 })
+func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
+	placed := slices.ContainsFunc(p.Queues, func(q withJSON[queueRow]) bool { return len(q.v.Nodes) > 0 })
 	if placed {
 		heads = append(heads, "nodes")
 	}

@@ -38,7 +38,7 @@ func (p *Program) run(con console, args []string) int {
 	switch {
 	case len(args) == 0:
 		_, _ = io.WriteString(con.errs, p.overview())
-		return unknown
+		return exitError
 	case args[0] == "help" || asksForHelp(args):
 		return p.help(args[1:], con)
 	case strings.TrimLeft(args[0], "-") == "version":
@@ -52,8 +52,8 @@ func (p *Program) run(con console, args []string) int {
 	c.program = p
 	return c.run(func(c *call) error {
 		err := command.Run(Call{c})
-		if err != nil && statusOf(err) == damaged && !errors.Is(err, os.ErrNotExist) { // a mistyped path is no corruption
-			c.status = damaged
+		if err != nil && statusOf(err) == exitCorrupt && !errors.Is(err, os.ErrNotExist) { // a mistyped path is no corruption
+			c.status = exitCorrupt
 		}
 		return err
 	})
@@ -81,15 +81,15 @@ func (p *Program) overview() string {
 
 func (p *Program) help(args []string, con console) int {
 	if len(args) == 0 {
-		return printed(p.overview(), con.out, con.errs)
+		return printText(p.overview(), con.out, con.errs)
 	}
 	name := strings.Join(args, " ")
 	c := p.command(name)
 	if c.Run == nil {
 		_, _ = fmt.Fprintf(con.errs, "%s: there is no command %q\n%s", p.Name, withoutLogins(name), p.overview())
-		return unknown
+		return exitError
 	}
-	return printed(p.line(c)+"\n\n"+c.Name+" "+c.Does+".\n\n"+c.More, con.out, con.errs)
+	return printText(p.line(c)+"\n\n"+c.Name+" "+c.Does+".\n\n"+c.More, con.out, con.errs)
 }
 
 func (c *call) programName() string {
@@ -101,7 +101,7 @@ func (c *call) programName() string {
 
 func (c *call) usageLine() string {
 	if c.program == nil {
-		return verbNamed(c.name).line()
+		return helpFor(c.name).line()
 	}
 	return c.program.line(c.program.command(c.name))
 }
@@ -117,14 +117,14 @@ func (c Call) Flags() *flag.FlagSet { return c.c.flags }
 
 // Parse parses the options, and returns the positional arguments. Their number must be in the given range.
 func (c Call) Parse(least, most int) ([]string, error) {
-	err := first(c.c.parse(), c.c.operands(least, most))
+	err := firstError(c.c.parse(), c.c.operands(least, most))
 	return c.c.args, err
 }
 
 // Print writes lines of the result, with control characters escaped.
 func (c Call) Print(text string) (err error) {
 	for line := range strings.Lines(text) {
-		err = first(err, c.c.say("%s", strings.TrimSuffix(line, "\n")))
+		err = firstError(err, c.c.printLine("%s", strings.TrimSuffix(line, "\n")))
 	}
 	return err
 }
@@ -133,7 +133,7 @@ func (c Call) Print(text string) (err error) {
 func (c Call) Note(format string, args ...any) { c.c.note(format, args...) }
 
 // FoundCorruption makes the exit status 1.
-func (c Call) FoundCorruption() { c.c.status = damaged }
+func (c Call) FoundCorruption() { c.c.status = exitCorrupt }
 
 // Open opens a file for reading. "-" is stdin.
 func (c Call) Open(name string) (io.ReadCloser, error) {
@@ -194,7 +194,7 @@ const DumpHelp = "  -queue NAME   only messages of this queue\n" +
 // Dump runs bourse dump on a directory that export can write as a backup. It parses the command line, and restores the backup into a
 // temporary directory.
 func (c Call) Dump(export func(dir string, to io.Writer) error) error {
-	var o options
+	var o dumpOptions
 	o.register(c.c.flags)
 	args, err := c.Parse(1, 1)
 	if err != nil {
@@ -218,11 +218,11 @@ func (c Call) Dump(export func(dir string, to io.Writer) error) error {
 	}()
 	err = export(args[0], w)
 	w.CloseWithError(err)
-	err = first(err, <-restored)
+	err = firstError(err, <-restored)
 	if err == nil {
 		var status int
-		status, err = looking(dump)(c.c.ctx, temp, o, c.c.out)
-		if status == damaged {
+		status, err = readOnlyCommand(dump)(c.c.ctx, temp, o, c.c.out)
+		if status == exitCorrupt {
 			c.FoundCorruption()
 		}
 	}

@@ -50,8 +50,8 @@ func publishOne(c *call) error {
 		lines = append(lines, bourse.KindHeader+"="+*kind)
 	}
 	headers, err := headersOf(lines)
-	err = first(err, within("priority", *priority, 0, 255), within("delay", *delay, 0, bourse.MaxDelay),
-		within("ttl", *ttl, 0, bourse.MaxDelay))
+	err = firstError(err, checkRange("priority", *priority, 0, 255), checkRange("delay", *delay, 0, bourse.MaxDelay),
+		checkRange("ttl", *ttl, 0, bourse.MaxDelay))
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func publishOne(c *call) error {
 	if err != nil {
 		return err
 	}
-	check := func(api *client) (_ bool, err error) {
+	check := func(api *apiClient) (_ bool, err error) {
 		if *exchange != "" {
 			err = api.getKnown("/exchanges/-", url.Values{"name": {*exchange}}, "type", &struct{}{})
 		} else {
@@ -99,8 +99,8 @@ func publishOne(c *call) error {
 		}
 		return true, err
 	}
-	return c.changing(check, func(api *client) error {
-		var answer kept[struct {
+	return c.changing(check, func(api *apiClient) error {
+		var answer withJSON[struct {
 			ID        string `json:"message_id"`
 			Duplicate bool
 		}]
@@ -125,13 +125,13 @@ func headersOf(lines []string) (map[string]any, error) {
 		name, typed := strings.CutSuffix(name, ":")
 		switch {
 		case headers[name] != nil:
-			return nil, fmt.Errorf("-header %s is given twice", plain(name))
+			return nil, fmt.Errorf("-header %s is given twice", quoteName(name))
 		case !typed:
 			headers[name] = value
 		case value == "true" || value == "false" || json.Valid([]byte(value)) && strings.IndexAny(value, "-0123456789") == 0:
 			headers[name] = json.RawMessage(value)
 		default:
-			return nil, fmt.Errorf("-header %s:= wants a number, true or false", plain(name))
+			return nil, fmt.Errorf("-header %s:= wants a number, true or false", quoteName(name))
 		}
 	}
 	return headers, nil

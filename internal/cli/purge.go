@@ -12,19 +12,19 @@ func purge(c *call) error {
 		return err
 	}
 	queue := c.args[0]
-	check := func(api *client) (bool, error) {
+	check := func(api *apiClient) (bool, error) {
 		q, err := api.queue(queue)
 		if err == nil {
 			err = c.confirmFlows(api, queue, url.Values{"state": {"ready", "delayed"}}, *yes || !*all)
 		}
 		if err == nil && !*all {
 			err = fmt.Errorf("this would permanently delete %s of %s: pass -all, which also deletes later arrivals",
-				counted(q.Ready+q.Delayed, "message"), plain(queue))
+				counted(q.Ready+q.Delayed, "message"), quoteName(queue))
 		}
 		return true, err
 	}
-	return c.changing(check, func(api *client) error {
-		var answer kept[struct{ Purged int }]
+	return c.changing(check, func(api *apiClient) error {
+		var answer withJSON[struct{ Purged int }]
 		if err := api.call(http.MethodPost, "/queues/-/purge", ofQueue(queue, nil), nil, &answer); err != nil {
 			return err
 		}

@@ -78,7 +78,7 @@ func (c *call) dial() (*connection, error) {
 				"; for the HTTP API write -at http://HOST:PORT/PREFIX")
 		}
 	}
-	ctx, cancel := limited(c.ctx, c.timeout)
+	ctx, cancel := withTimeout(c.ctx, c.timeout)
 	defer cancel()
 	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token})
 	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok && invalid.Field == "Options.Token" {
@@ -91,8 +91,8 @@ func (c *call) dial() (*connection, error) {
 	return newConnection(b, c.at), nil
 }
 
-// limited returns a context that ends after the value of -timeout.
-func limited(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+// withTimeout returns a context that ends after the value of -timeout.
+func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return context.WithCancel(ctx)
 	}
@@ -102,8 +102,8 @@ func limited(ctx context.Context, timeout time.Duration) (context.Context, conte
 // close ignores the error, because each call has reported its own outcome.
 func (conn *connection) close() { _ = conn.b.Close() }
 
-// trouble returns why there is no connection, or nil. A server that is not ready, such as a node without a quorum, still answers.
-func (conn *connection) trouble() error {
+// disconnectCause returns why there is no connection, or nil. A server that is not ready, such as a node without a quorum, still answers.
+func (conn *connection) disconnectCause() error {
 	if why, ok := strings.CutPrefix(conn.b.Health().WhyNotReady, "not connected to a server: "); ok {
 		return errors.New(strings.TrimPrefix(why, conn.where+": "))
 	}
@@ -112,14 +112,14 @@ func (conn *connection) trouble() error {
 
 // watch returns a context that also ends when the connection has been lost for reconnectWait. It fails if no server has ever been reached.
 func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func(), _ error) {
-	if err := conn.trouble(); err != nil && !conn.reached {
+	if err := conn.disconnectCause(); err != nil && !conn.reached {
 		return nil, nil, err
 	}
 	conn.reached = true
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func(wait time.Duration) { // ends with ctx; nothing waits for it
 		for last := time.Now(); pause(ctx, connectionPoll); {
-			if err := conn.trouble(); err == nil {
+			if err := conn.disconnectCause(); err == nil {
 				last = time.Now()
 			} else if time.Since(last) >= wait {
 				cancel(fmt.Errorf("the broker has stopped or cannot be reached, and no other process has taken over (%w)", err))
@@ -129,7 +129,7 @@ func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func
 	return ctx, func() { cancel(nil) }, nil
 }
 
-var errSilent = errors.New("the broker has stopped answering")
+var errNoResponse = errors.New("the broker has stopped answering")
 
 // answers reports whether the server still answers. If it does not, calls that have no error result, such as Broker.Stats, may have
 // returned zero values, which must not be shown as an empty broker.
@@ -142,13 +142,13 @@ func (conn *connection) answers() bool {
 func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
 	ctx, stop, err := conn.watch(ctx)
 	if err != nil {
-		return unknown, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, err)
+		return exitError, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, err)
 	}
 	defer stop()
 	defer context.AfterFunc(ctx, conn.close)() // for the calls that take no context
 	status, err := f(ctx, conn.b)
-	if err != nil && ctx.Err() != nil || errors.Is(err, errSilent) {
-		return unknown, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, first(context.Cause(ctx), err))
+	if err != nil && ctx.Err() != nil || errors.Is(err, errNoResponse) {
+		return exitError, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, firstError(context.Cause(ctx), err))
 	}
 	return status, err
 }
@@ -158,7 +158,7 @@ func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse
 func statsOf(b *bourse.Broker) (bourse.Stats, error) {
 	all := b.Stats()
 	if len(all.Queues) == 0 {
-		return all, errSilent
+		return all, errNoResponse
 	}
 	return all, nil
 }
@@ -180,13 +180,13 @@ func (conn *connection) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	case <-ctx.Done():
 	}
-	return nil, first(context.Cause(ctx), errSilent)
+	return nil, firstError(context.Cause(ctx), errNoResponse)
 }
 
 // respond serves r, and returns nil if the connection was lost and the response cannot be trusted.
 func (conn *connection) respond(r *http.Request) *http.Response {
 	for ctx := r.Context(); ; {
-		if conn.trouble() == nil {
+		if conn.disconnectCause() == nil {
 			response, _ := inProcess{conn.handler()}.RoundTrip(r) // it has no errors
 			failed := response.StatusCode >= http.StatusInternalServerError
 			switch {
@@ -194,7 +194,7 @@ func (conn *connection) respond(r *http.Request) *http.Response {
 				return nil
 			case r.Method != http.MethodGet:
 				return response
-			case failed && conn.trouble() != nil: // ask the next server
+			case failed && conn.disconnectCause() != nil: // ask the next server
 			case conn.answers():
 				return response
 			default:

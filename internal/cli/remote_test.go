@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("BOURSE_CLI_CHILD") != "" {
 		Main()
 	}
-	for _, s := range []source{tokenSource, secretSource, previousSource, loginSource} {
+	for _, s := range []credentialSource{tokenSource, secretSource, previousSource, loginSource} {
 		os.Unsetenv(s.variable)
 	}
 	dirWait = 0
@@ -45,11 +45,11 @@ func setWait(t *testing.T, wait *time.Duration, to time.Duration) {
 	*wait = to
 }
 
-func sharing(t *testing.T, dir string) place {
+func sharing(t *testing.T, dir string) testBroker {
 	b, err := remote.Share(ctx, bourse.Options{Dir: dir})
 	require.NoError(t, err)
 	t.Cleanup(func() { b.Close() })
-	return place{t: t, dir: dir, b: b}
+	return testBroker{t: t, dir: dir, b: b}
 }
 
 func tokenOf(t *testing.T, secret, name string) string {
@@ -66,7 +66,7 @@ func loopback(t *testing.T) net.Listener {
 }
 
 // listening serves p.b on l, and puts a token into the environment.
-func (p place) listening(l net.Listener, authorize func(remote.Access) bool) place {
+func (p testBroker) listening(l net.Listener, authorize func(remote.Access) bool) testBroker {
 	server, err := remote.NewServer(p.b, remote.ServerOptions{Secret: testSecret, Authorize: authorize})
 	require.NoError(p.t, err)
 	go server.Serve(l) // ends when the broker closes
@@ -75,18 +75,18 @@ func (p place) listening(l net.Listener, authorize func(remote.Access) bool) pla
 	return p
 }
 
-func dialled(t *testing.T, dir string) place {
-	return place{t: t, dir: dir, b: opened(t, dir)}.listening(loopback(t), nil)
+func dialled(t *testing.T, dir string) testBroker {
+	return testBroker{t: t, dir: dir, b: opened(t, dir)}.listening(loopback(t), nil)
 }
 
 // connected runs f on the directory of filled, shared and served.
-func connected(t *testing.T, f func(*testing.T, place)) {
+func connected(t *testing.T, f func(*testing.T, testBroker)) {
 	t.Run("shared", func(t *testing.T) { f(t, sharing(t, filled(t))) })
 	t.Run("served", func(t *testing.T) { f(t, dialled(t, filled(t))) })
 }
 
-// deadEnd returns an address that closes every connection at once.
-func deadEnd(t *testing.T) string {
+// closingAddress returns an address that closes every connection at once.
+func closingAddress(t *testing.T) string {
 	l := loopback(t)
 	go func() { // ends with l
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
@@ -102,8 +102,8 @@ func saved(t *testing.T, content string) string {
 	return name
 }
 
-// begun runs a command in the background. The returned function waits for its exit status.
-func begun(t *testing.T, args ...string) (out *screen, result func() int) {
+// runInBackground runs a command in the background. The returned function waits for its exit status.
+func runInBackground(t *testing.T, args ...string) (out *screen, result func() int) {
 	interrupted, cancel := context.WithCancel(ctx)
 	out, status := &screen{}, make(chan int, 1)
 	go func() { status <- runOn(console{interrupted, nil, out, out}, args) }() // the cleanup ends it and waits
@@ -120,7 +120,7 @@ func (s *screen) await(t *testing.T, text string) {
 }
 
 func TestMaintenanceThroughAConnection(t *testing.T) {
-	connected(t, func(t *testing.T, p place) {
+	connected(t, func(t *testing.T, p testBroker) {
 		require.Equal(t, []any{"bad", "first", "second", "third"}, column(t, p.ok("dump"), "id"))
 		require.Regexp(t, `^\d+ bytes on disk before, \d+ now\n$`, p.ok("compact"))
 		require.NotZero(t, p.b.Stats().Storage.Checkpoints, "the owner has compacted")
@@ -128,8 +128,8 @@ func TestMaintenanceThroughAConnection(t *testing.T) {
 		p.ok("backup", to)
 		p.fails("already exists", "backup", to)
 		status, _, errs := bourseOn("restore", filepath.Join(to, "bourse-backup.tar"), restored)
-		require.Equal(t, well, status, errs)
-		require.Equal(t, []string{"first", "second", "third"}, place{t: t, dir: restored}.ids("jobs"))
+		require.Equal(t, exitOK, status, errs)
+		require.Equal(t, []string{"first", "second", "third"}, testBroker{t: t, dir: restored}.ids("jobs"))
 
 		p.fails("needs the files to itself", "check")
 		p.fails("needs the files to itself", "repair")
@@ -160,13 +160,13 @@ func TestSharedDirectoryGetsNoFiles(t *testing.T) {
 		p.ok(strings.Fields(args)...)
 	}
 	for _, at := range []string{"unix:" + p.dir, "unix:" + filepath.Join(p.dir, "bourse.sock")} {
-		require.Contains(t, place{t: t, at: at}.ok("stats"), "jobs")
+		require.Contains(t, testBroker{t: t, at: at}.ok("stats"), "jobs")
 	}
 	require.Equal(t, before, names())
 }
 
 func TestDirectoryThatIsNotShared(t *testing.T) {
-	p := place{t: t, dir: running(t, filled(t)).dir}
+	p := testBroker{t: t, dir: running(t, filled(t)).dir}
 	for _, args := range []string{"stats", "dump", "compact", "top", "publish jobs x", "backup " + t.TempDir()} {
 		p.fails("directory is in use", strings.Fields(args)...)
 		p.fails("remote.Share", strings.Fields(args)...)
@@ -189,11 +189,11 @@ func TestWaitsForALockedDirectory(t *testing.T) {
 			}
 			return open(ctx, dir, bourse.LocalOptions{}, func(context.Context, *bourse.Broker) (int, error) {
 				require.Equal(t, "offline", next)
-				return well, nil
+				return exitOK, nil
 			})
 		}, func(*connection) (int, error) {
 			require.Equal(t, "joined", next)
-			return well, nil
+			return exitOK, nil
 		})
 		require.NoError(t, err)
 	}
@@ -215,19 +215,19 @@ func TestServiceStartsDuringACommand(t *testing.T) {
 	out, status := &heldWriter{reached: make(chan struct{}), release: make(chan struct{})}, make(chan int, 1)
 	go func() { status <- run([]string{"publish", dir, "mail", "-id", "early", "x"}, out, io.Discard) }() // the test waits for it
 	<-out.reached
-	service, _ := begun(t, "serve", "-dir", dir, "-http", "off")
+	service, _ := runInBackground(t, "serve", "-dir", dir, "-http", "off")
 	service.await(t, "opening the directory")
 	close(out.release)
-	require.Equal(t, well, <-status)
+	require.Equal(t, exitOK, <-status)
 	service.await(t, "readiness:")
-	require.Contains(t, place{t: t, dir: dir}.ok("browse", "mail"), "early")
+	require.Contains(t, testBroker{t: t, dir: dir}.ok("browse", "mail"), "early")
 }
 
 // blockedPublish begins a publish to the queue "full", and returns when it waits for room.
-func (p place) blockedPublish() (out *screen, result func() int) {
+func (p testBroker) blockedPublish() (out *screen, result func() int) {
 	require.NoError(p.t, p.b.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}))
 	p.ok("publish", "full", "fits")
-	out, result = begun(p.t, "publish", p.dir, "full", "-id", "waits", "x", "-timeout", "0")
+	out, result = runInBackground(p.t, "publish", p.dir, "full", "-id", "waits", "x", "-timeout", "0")
 	patience.Until(p.t, func() bool {
 		return slices.ContainsFunc(p.b.Stats().Clients, func(c bourse.ClientStats) bool { return c.Pending > 0 })
 	})
@@ -237,13 +237,13 @@ func (p place) blockedPublish() (out *screen, result func() int) {
 func TestOwnerExits(t *testing.T) {
 	setWait(t, &reconnectWait, 0)
 	p := sharing(t, filled(t))
-	tail, tailResult := begun(t, "tail", p.dir, "jobs", "-timeout", "0")
-	top, topResult := begun(t, "top", p.dir, "-every", "100ms", "-timeout", "0")
+	tail, tailResult := runInBackground(t, "tail", p.dir, "jobs", "-timeout", "0")
+	top, topResult := runInBackground(t, "top", p.dir, "-every", "100ms", "-timeout", "0")
 	blocked, blockedResult := p.blockedPublish()
 	tail.await(t, "third")
 	top.await(t, "jobs")
 	require.NoError(t, p.b.Close())
-	require.Equal(t, []int{unknown, unknown, unknown}, []int{tailResult(), topResult(), blockedResult()})
+	require.Equal(t, []int{exitError, exitError, exitError}, []int{tailResult(), topResult(), blockedResult()})
 	for _, out := range []*screen{tail, top, blocked} {
 		require.Contains(t, out.String(), "no answer from "+p.dir+": the broker has stopped")
 	}
@@ -255,11 +255,11 @@ func TestOwnerExitsDuringMaintenance(t *testing.T) {
 	setWait(t, &reconnectWait, 0)
 	p, to := sharing(t, filled(t)), t.TempDir()
 	patience.Within("the backup", func() {
-		status, err := look(ctx, p.dir, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		status, err := useReadOnly(ctx, p.dir, func(ctx context.Context, b *bourse.Broker) (int, error) {
 			require.NoError(t, p.b.Close())
 			return writeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
 		})
-		require.Equal(t, unknown, status)
+		require.Equal(t, exitError, status)
 		require.ErrorContains(t, err, "the broker has stopped")
 	})
 	require.Empty(t, files(t, to))
@@ -274,11 +274,11 @@ func TestNoAnswerIsNoEmptyBroker(t *testing.T) {
 	conn.handler = func() http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { conn.close(); io.WriteString(w, "{}") })
 	}
-	api := &client{ctx: ctx, base: "http://localhost", transport: conn}
+	api := &apiClient{ctx: ctx, base: "http://localhost", transport: conn}
 	require.ErrorIs(t, api.get("/overview", nil, &struct{}{}), errUnreachable)
-	for _, command := range []func(context.Context, *bourse.Broker, options, io.Writer) (int, error){stats, dump} {
-		_, err = command(ctx, b, options{}, io.Discard)
-		require.ErrorIs(t, err, errSilent)
+	for _, command := range []func(context.Context, *bourse.Broker, dumpOptions, io.Writer) (int, error){stats, dump} {
+		_, err = command(ctx, b, dumpOptions{}, io.Discard)
+		require.ErrorIs(t, err, errNoResponse)
 	}
 }
 
@@ -312,19 +312,19 @@ func TestPublishOutlastsAGapBetweenOwners(t *testing.T) {
 	d, err := p.b.Get(ctx, "full")
 	require.NoError(t, err)
 	require.NoError(t, d.Ack())
-	require.Equal(t, well, result(), out.String())
+	require.Equal(t, exitOK, result(), out.String())
 	require.Equal(t, []string{"waits"}, p.ids("full"))
 }
 
 func TestServedAddress(t *testing.T) {
-	p, dead := dialled(t, filled(t)), deadEnd(t)
+	p, dead := dialled(t, filled(t)), closingAddress(t)
 	token := os.Getenv("BOURSE_TOKEN")
-	place{t: t, at: dead + "," + p.at + ","}.ok("stats")
+	testBroker{t: t, at: dead + "," + p.at + ","}.ok("stats")
 	for _, args := range []string{"stats", "tail jobs", "dump", "publish jobs x", "cluster"} {
-		place{t: t, at: dead}.fails("no answer from "+dead, strings.Fields(args)...)
+		testBroker{t: t, at: dead}.fails("no answer from "+dead, strings.Fields(args)...)
 	}
 	status, _, _ := bourseOn("cluster", "-at", dead, "-probe", "ready")
-	require.Equal(t, unwell, status)
+	require.Equal(t, exitUnhealthy, status)
 	require.Equal(t, "ready\n", p.ok("cluster", "-probe", "ready"))
 	p.fails("needs the HTTP address", "cluster", "-probe", "safe-to-stop")
 	require.NotContains(t, p.ok("cluster")+p.ok("cluster", "-json"), "safe")
@@ -335,7 +335,7 @@ func TestServedAddress(t *testing.T) {
 		p.ok("-token-file", saved(t, content), "pause", "jobs")
 	}
 	status = runOn(console{ctx, strings.NewReader(token), io.Discard, io.Discard}, p.args([]string{"resume", "jobs", "-token-file", "-"}))
-	require.Equal(t, well, status, "the token is read once")
+	require.Equal(t, exitOK, status, "the token is read once")
 
 	t.Setenv("BOURSE_TOKEN", "")
 	for why, args := range map[string][]string{
@@ -349,16 +349,16 @@ func TestServedAddress(t *testing.T) {
 		"-H is for the HTTP API":                           {"stats", "-H", "Authorization: " + token},
 	} {
 		status, out, errs := p.run("", args...)
-		require.Equal(t, unknown, status, why)
+		require.Equal(t, exitError, status, why)
 		require.Contains(t, errs, why)
 		require.NotContains(t, out+errs, token[:60], why)
 		require.NotContains(t, out+errs, testSecret, why)
 	}
-	place{t: t, dir: p.dir}.fails("-token-file is for -at HOST:PORT", "top", "-token-file", saved(t, token))
+	testBroker{t: t, dir: p.dir}.fails("-token-file is for -at HOST:PORT", "top", "-token-file", saved(t, token))
 }
 
 func TestTokenWithoutPermission(t *testing.T) {
-	p := place{t: t, b: opened(t, filled(t))}.listening(loopback(t), func(a remote.Access) bool { return a.Action == remote.Connect })
+	p := testBroker{t: t, b: opened(t, filled(t))}.listening(loopback(t), func(a remote.Access) bool { return a.Action == remote.Connect })
 	p.ok("stats")
 	to := t.TempDir()
 	for _, args := range []string{"publish jobs x", "browse jobs", "compact", "backup " + to} {

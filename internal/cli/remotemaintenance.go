@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// servedMaintenance lists the maintenance commands that also work with -at, because they need a broker but not its files.
-var servedMaintenance = map[string]func(*call) error{"dump": dumpServed, "compact": compactServed, "backup": backupServed}
+// remoteMaintenance lists the maintenance commands that also work with -at, because they need a broker but not its files.
+var remoteMaintenance = map[string]func(*call) error{"dump": dumpServed, "compact": compactServed, "backup": backupServed}
 
 // needsFiles tells the user why the other maintenance commands do not work with -at.
 const needsFiles = "this command needs the files to itself, so it works only on a closed directory"
@@ -36,12 +36,12 @@ func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, err
 	if !c.given("timeout") {
 		c.timeout = 0
 	}
-	ctx, cancel := limited(c.ctx, c.timeout)
+	ctx, cancel := withTimeout(c.ctx, c.timeout)
 	defer cancel()
 	lastReason := c.followReadiness(ctx, conn)
 	c.status, err = conn.run(ctx, f)
 	if why := lastReason(); why != "" && errors.Is(err, errUnreachable) {
-		return fmt.Errorf("%s answers, but is not ready (%w): %s", conn.where, first(context.Cause(ctx), errGaveUp), why)
+		return fmt.Errorf("%s answers, but is not ready (%w): %s", conn.where, firstError(context.Cause(ctx), errGaveUp), why)
 	}
 	return err
 }
@@ -75,7 +75,7 @@ func (c *call) followReadiness(ctx context.Context, conn *connection) (stop func
 }
 
 func dumpServed(c *call) error {
-	var o options
+	var o dumpOptions
 	o.register(c.flags)
 	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) { return dump(ctx, b, o, c.out) })
 }
@@ -97,13 +97,13 @@ func compactServed(c *call) error {
 		}
 		after, err := statsOf(b)
 		if err != nil {
-			return unknown, err
+			return exitError, err
 		}
 		if before.Storage.Bytes == 0 && after.Storage.Bytes == 0 { // a node of a cluster does not report its size
 			if _, err := fmt.Fprintln(c.out, "compacted"); err != nil {
-				return unknown, err
+				return exitError, err
 			}
-			return well, nil
+			return exitOK, nil
 		}
 		return printSizes(c.out, before.Storage.Bytes, after.Storage.Bytes)
 	})

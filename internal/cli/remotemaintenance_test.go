@@ -29,7 +29,7 @@ func TestMaintenanceAtANodeThatIsNotReady(t *testing.T) {
 	node := resizetest.New(t)
 	report := node.Report()
 	report.NotReady = "it reaches no majority"
-	p := place{t: t, b: brokertest.Open(t, bourse.Options{Engine: withReport(node, report)})}.listening(loopback(t), nil)
+	p := testBroker{t: t, b: brokertest.Open(t, bourse.Options{Engine: withReport(node, report)})}.listening(loopback(t), nil)
 	interrupted, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out := &screen{}
@@ -37,12 +37,12 @@ func TestMaintenanceAtANodeThatIsNotReady(t *testing.T) {
 		return c.maintain(0, func(ctx context.Context, _ *bourse.Broker) (int, error) {
 			out.await(t, "which is not ready: it reaches no majority")
 			cancel()
-			return unknown, ctx.Err() // as Backup does without a majority
+			return exitError, ctx.Err() // as Backup does without a majority
 		})
 	}
-	servedMaintenance["wait"] = command
-	defer delete(servedMaintenance, "wait")
-	require.Equal(t, unknown, runOn(console{interrupted, nil, out, out}, []string{"wait", "-at", p.at}))
+	remoteMaintenance["wait"] = command
+	defer delete(remoteMaintenance, "wait")
+	require.Equal(t, exitError, runOn(console{interrupted, nil, out, out}, []string{"wait", "-at", p.at}))
 	require.Contains(t, out.String(), p.at+" answers, but is not ready")
 	require.NotContains(t, out.String(), "no answer")
 }
@@ -55,8 +55,8 @@ func TestImportedDirectoryIsNamed(t *testing.T) {
 		{"check", dir}, {"stats", dir}, {"dump", dir}, {"compact", dir}, {"repair", dir}, {"backup", dir, t.TempDir()},
 		{"pause", dir, "jobs"}, {"serve", "-dir", dir},
 	} {
-		out, result := begun(t, args...)
-		require.Equal(t, unknown, result(), args)
+		out, result := runInBackground(t, args...)
+		require.Equal(t, exitError, result(), args)
 		require.Contains(t, out.String(), "a cluster has imported", args)
 	}
 }

@@ -9,13 +9,13 @@ import (
 )
 
 // repair runs bourse repair, and prints what was lost. If anything was, the exit status reports corruption.
-func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
+func repair(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
 	if err := refuseNodeDir(dir); err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	r, err := bourse.Repair(ctx, dir)
 	if err != nil {
-		return unknown, alone(err)
+		return exitError, explainDirInUse(err)
 	}
 	p := printer{out: out}
 	for _, loss := range r.Losses {
@@ -36,10 +36,10 @@ func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, err
 		p.line("it opens, with %d whole messages; the old files are in %s", r.Messages, r.Kept)
 	}
 	if p.err != nil {
-		return unknown, p.err
+		return exitError, p.err
 	}
 	if slices.ContainsFunc(r.Losses, func(loss bourse.RepairLoss) bool { return loss.Records > 0 }) {
-		return damaged, nil
+		return exitCorrupt, nil
 	}
-	return well, nil
+	return exitOK, nil
 }

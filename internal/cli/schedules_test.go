@@ -27,21 +27,21 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 
 	for _, args := range [][]string{{"publish", dir, "mail", "body"}, {"compact", dir}} {
 		status, _, errs := bourseOn(args...)
-		require.Equal(t, well, status, errs)
+		require.Equal(t, exitOK, status, errs)
 	}
 	status, out, errs := bourseOn("stats", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.Regexp(t, `schedule new: next .*, fired 0, skipped 0; reaches no queue: queue "mial": not found\n`, out)
 	require.Regexp(t, `schedule old: next .*, fired 0, skipped 0, dropped 2; reaches no queue: queue "mial": not found\n`, out)
 	require.Regexp(t, `schedule right: next 200[12].*, fired 0, skipped 0\n`, out)
 
 	status, out, errs = bourseOn("stats", "-json", dir)
-	require.Equal(t, well, status, errs)
+	require.Equal(t, exitOK, status, errs)
 	require.Contains(t, out, "schedule_unroutable")
 
 	b, err = bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
-	out = place{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
+	out = testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
 	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: queue "mial": not found\n`, out)
 }

@@ -71,8 +71,8 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 		log.Info("stopped before the directory was open")
 		return nil
 	} else if err != nil {
-		if statusOf(err) == damaged { // keep no other status, since the caller may treat the error as a normal exit
-			c.status = damaged
+		if statusOf(err) == exitCorrupt { // keep no other status, since the caller may treat the error as a normal exit
+			c.status = exitCorrupt
 		}
 		return err
 	}

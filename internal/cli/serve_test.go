@@ -41,7 +41,7 @@ func announced(t *testing.T, out *screen) map[string]string {
 }
 
 func serving(t *testing.T, args ...string) map[string]string {
-	out, _ := begun(t, append([]string{"serve"}, args...)...)
+	out, _ := runInBackground(t, append([]string{"serve"}, args...)...)
 	return announced(t, out)
 }
 
@@ -92,7 +92,7 @@ func TestServe(t *testing.T) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "jobs"}))
 		require.NoError(t, b.Close())
 	}
-	require.Regexp(t, `(?s)of 64.0 MiB.*jobs +2 `, place{t: t, dir: dir}.ok("top", "-count", "1"), "the directory is shared")
+	require.Regexp(t, `(?s)of 64.0 MiB.*jobs +2 `, testBroker{t: t, dir: dir}.ok("top", "-count", "1"), "the directory is shared")
 
 	ui, base := at["web UI"], strings.TrimSuffix(at["web UI"], "/admin/")
 	for _, url := range []string{ui, ui + "queues/jobs/messages", ui + "health/ready", base, base + "/health/../admin/queues"} {
@@ -101,11 +101,11 @@ func TestServe(t *testing.T) {
 		}
 		require.Equal(t, http.StatusOK, statusAt(t, url, "ops:pass:word"), url)
 	}
-	place{t: t, at: strings.Replace(ui, "//", "//ops:pass:word@", 1)}.ok("pause", "jobs")
+	testBroker{t: t, at: strings.Replace(ui, "//", "//ops:pass:word@", 1)}.ok("pause", "jobs")
 	_, metrics := fetch(t, nil, at["metrics"], "")
 	require.Contains(t, metrics, `queue="jobs"`)
 	for _, probe := range []string{"live", "ready", "safe-to-stop"} {
-		place{t: t, at: base}.ok("cluster", "-probe", probe)
+		testBroker{t: t, at: base}.ok("cluster", "-probe", probe)
 	}
 }
 
@@ -118,7 +118,7 @@ func TestServeWithoutCredentials(t *testing.T) {
 	for _, login := range []string{"", ":"} {
 		require.Equal(t, http.StatusNotFound, statusAt(t, strings.Replace(at["metrics"], "/metrics", "/admin/queues", 1), login))
 	}
-	place{t: t, dir: dir}.ok("publish", "jobs", "x")
+	testBroker{t: t, dir: dir}.ok("publish", "jobs", "x")
 }
 
 func TestServeHTTPS(t *testing.T) {
@@ -194,7 +194,7 @@ func TestServeCannotStart(t *testing.T) {
 		"not defined: -at":                  {"-dir", dir, "-http", "off", "-at", anyPort},
 	} {
 		status, out, errs := bourseOn(append([]string{"serve"}, args...)...)
-		require.Equal(t, []any{unknown, ""}, []any{status, out})
+		require.Equal(t, []any{exitError, ""}, []any{status, out})
 		require.Contains(t, errs, why)
 		require.NoDirExists(t, dir)
 	}

@@ -59,17 +59,17 @@ func TestServeStopsCleanly(t *testing.T) {
 	for _, signal := range []os.Signal{syscall.SIGINT, syscall.SIGTERM} {
 		dir := filled(t)
 		s := spawned(t, dir)
-		place{t: t, at: s.at["clients"]}.ok("publish", "mail", "-id", "held", "x")
+		testBroker{t: t, at: s.at["clients"]}.ok("publish", "mail", "-id", "held", "x")
 		worker, err := remoteWorker(t, "unix:"+dir).Get(ctx, "mail")
 		require.NoError(t, err)
 		require.Equal(t, "held", worker.ID)
 
 		require.NoError(t, s.cmd.Process.Signal(signal))
 		patience.Until(t, s.hasExited)
-		require.Equal(t, well, s.cmd.ProcessState.ExitCode(), s.log.String())
+		require.Equal(t, exitOK, s.cmd.ProcessState.ExitCode(), s.log.String())
 		require.Contains(t, s.log.String(), "level=INFO msg=stopped")
 		require.NoFileExists(t, filepath.Join(dir, "bourse.sock"))
-		m := place{t: t, dir: dir}.messages("mail")[0]
+		m := testBroker{t: t, dir: dir}.messages("mail")[0]
 		require.Equal(t, []any{"held", bourse.StateReady, 0}, []any{m.ID, m.State, m.Failures})
 	}
 }
@@ -81,7 +81,7 @@ func TestServeIsNotReadyWhileItStops(t *testing.T) {
 	s.log.await(t, "stopping")
 	require.Equal(t, http.StatusServiceUnavailable, statusAt(t, s.at["readiness"], ""))
 	require.Equal(t, http.StatusServiceUnavailable, statusAt(t, s.at["web UI"]+"health/ready", "ops:s3cret"))
-	place{t: t, at: s.at["clients"]}.ok("publish", "jobs", "it still serves")
+	testBroker{t: t, at: s.at["clients"]}.ok("publish", "jobs", "it still serves")
 
 	patience.Until(t, func() bool { s.cmd.Process.Signal(syscall.SIGTERM); return s.hasExited() }) // two close signals may count as one
 	require.Equal(t, "signal: terminated", s.cmd.ProcessState.String())
@@ -91,17 +91,17 @@ func TestServeIsKilled(t *testing.T) {
 	setWait(t, &reconnectWait, 0)
 	dir := filled(t)
 	s := spawned(t, dir)
-	onDir, result := begun(t, "tail", dir, "jobs")
-	onAddress, _ := begun(t, "tail", "-at", "unix:"+dir, "jobs")
+	onDir, result := runInBackground(t, "tail", dir, "jobs")
+	onAddress, _ := runInBackground(t, "tail", "-at", "unix:"+dir, "jobs")
 	onDir.await(t, "third")
 	onAddress.await(t, "third")
 	require.NoError(t, s.cmd.Process.Kill())
-	require.Equal(t, unknown, result())
+	require.Equal(t, exitError, result())
 	require.Contains(t, onDir.String(), "the broker has stopped")
 	onAddress.await(t, "trying again")
 
 	<-s.exited
-	place{t: t, dir: dir}.ok("publish", "jobs", "-id", "offline", "the socket is stale")
-	place{t: t, at: spawned(t, dir).at["clients"]}.ok("publish", "jobs", "-id", "restarted", "x")
+	testBroker{t: t, dir: dir}.ok("publish", "jobs", "-id", "offline", "the socket is stale")
+	testBroker{t: t, at: spawned(t, dir).at["clients"]}.ok("publish", "jobs", "-id", "restarted", "x")
 	onAddress.await(t, "restarted")
 }

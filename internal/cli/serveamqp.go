@@ -18,7 +18,7 @@ import (
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.
 const amqpStopTimeout = 10 * time.Second
 
-var amqpLoginsSource = source{"amqp-logins-file", "BOURSE_AMQP_LOGINS"}
+var amqpLoginsSource = credentialSource{"amqp-logins-file", "BOURSE_AMQP_LOGINS"}
 
 // amqpConfig holds the options and the state of the AMQP listener of bourse serve.
 type amqpConfig struct {
@@ -51,7 +51,7 @@ func (a *amqpConfig) read(c *call) (err error) {
 		}
 		return nil
 	}
-	a.address, err = resolved("amqp", a.given)
+	a.address, err = resolveAddress("amqp", a.given)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (a *amqpConfig) read(c *call) (err error) {
 		return err
 	}
 	if c.given("amqp-cert") || c.given("amqp-key") {
-		a.tls, err = certified("amqp", a.cert, a.key)
+		a.tls, err = loadTLSConfig("amqp", a.cert, a.key)
 	} else if !a.address.IP.IsLoopback() && !a.insecure {
 		err = fmt.Errorf("-amqp %s is not a loopback address, so passwords would cross the network in plaintext: "+
 			"pass -amqp-cert and -amqp-key, or -insecure-amqp", a.given)

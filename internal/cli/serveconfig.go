@@ -60,7 +60,7 @@ type serveConfig struct {
 func (c *call) serveConfig() (cfg serveConfig, err error) {
 	c.flags.StringVar(&cfg.broker.Dir, "dir", "", "")
 	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", "127.0.0.1:8080", "")
-	for _, s := range []source{secretSource, previousSource, loginSource} {
+	for _, s := range []credentialSource{secretSource, previousSource, loginSource} {
 		c.flags.String(s.option, "", "")
 	}
 	cert, key := c.flags.String("http-cert", "", ""), c.flags.String("http-key", "", "")
@@ -85,8 +85,8 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", *memory)
 		}
 	}
-	err = first(c.operands(0, 0), within("lease", cfg.server.Lease, 100*time.Millisecond, time.Hour),
-		within("stop-delay", cfg.stopDelay, 0, time.Hour))
+	err = firstError(c.operands(0, 0), checkRange("lease", cfg.server.Lease, 100*time.Millisecond, time.Hour),
+		checkRange("stop-delay", cfg.stopDelay, 0, time.Hour))
 	if err == nil {
 		err = cfg.readListen(c, *listen)
 	}
@@ -97,7 +97,7 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 		err = cfg.amqp.read(c)
 	}
 	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
-		cfg.tls, err = certified("http", *cert, *key)
+		cfg.tls, err = loadTLSConfig("http", *cert, *key)
 	}
 	if err == nil && cfg.login != "" && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !*insecure {
 		err = fmt.Errorf("-http %s is not a loopback address, so the login would cross the network in plaintext: "+
@@ -124,7 +124,7 @@ func (cfg *serveConfig) readListen(c *call, address string) (err error) {
 	}
 	switch {
 	case cfg.server.Secret != "":
-		cfg.listen, err = resolved("listen", address)
+		cfg.listen, err = resolveAddress("listen", address)
 	case cfg.server.PreviousSecret != "":
 		err = fmt.Errorf("%s needs the new secret in %v", c.origin(previousSource), secretSource)
 	case c.given("listen"):
@@ -140,7 +140,7 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 		cfg.whyNoUI = "-http is off"
 		return nil
 	}
-	cfg.http, err = resolved("http", address)
+	cfg.http, err = resolveAddress("http", address)
 	if err != nil || noUI {
 		cfg.whyNoUI = "-no-ui is set"
 		return err
@@ -164,8 +164,8 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 	return nil
 }
 
-// resolved resolves a listen address once, so that the address that is checked is the one that is bound.
-func resolved(option, address string) (*net.TCPAddr, error) {
+// resolveAddress resolves a listen address once, so that the address that is checked is the one that is bound.
+func resolveAddress(option, address string) (*net.TCPAddr, error) {
 	if !hostAndPort.MatchString(address) { // an empty address would mean all interfaces
 		return nil, fmt.Errorf("-%s is %q, want HOST:PORT, :PORT for all interfaces, or off", option, address)
 	}
@@ -176,7 +176,7 @@ func resolved(option, address string) (*net.TCPAddr, error) {
 	return a, nil
 }
 
-func certified(option, certFile, keyFile string) (*tls.Config, error) {
+func loadTLSConfig(option, certFile, keyFile string) (*tls.Config, error) {
 	if certFile == "" || keyFile == "" {
 		return nil, fmt.Errorf("-%[1]s-cert and -%[1]s-key need each other", option)
 	}

@@ -39,7 +39,7 @@ func TestServeKeepsAMistakenSecretOfADirectoryThatExists(t *testing.T) {
 	const secret = "BOURSE_SECRET=" + testSecret
 	file := saved(t, secret+"\n")
 	status, token, errs := bourseOn("token", "worker", "-secret-file", file)
-	require.Equal(t, []any{well, tokenOf(t, secret, "worker") + "\n"}, []any{status, token})
+	require.Equal(t, []any{exitOK, tokenOf(t, secret, "worker") + "\n"}, []any{status, token})
 	require.Contains(t, errs, "name of a variable")
 
 	out, shows, interrupt := started(t, "serve", "-dir", filled(t), "-http", "off", "-listen", anyPort, "-secret-file", file)

@@ -11,25 +11,25 @@ import (
 )
 
 // stats prints a table of the queues.
-func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, error) {
+func stats(_ context.Context, b *bourse.Broker, _ dumpOptions, out io.Writer) (int, error) {
 	all, err := statsOf(b)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprintln(w, "queue\tready\tdelayed\tdying\tbytes\tenqueued\tacked\tdead\t") // Flush returns the error
 	for _, q := range all.Queues {
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t\n",
-			plain(q.Name), q.Ready, q.Delayed, q.Dying, q.Bytes, q.Enqueued, q.Acked, q.Dead)
+			quoteName(q.Name), q.Ready, q.Delayed, q.Dying, q.Bytes, q.Enqueued, q.Acked, q.Dead)
 	}
 	if err := w.Flush(); err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	disk, memory := all.Storage, all.Memory
 	_, err = fmt.Fprintf(out, "%d bytes on disk in %d files, %d bytes of memory for messages and ids\n",
 		disk.Bytes, disk.Segments+disk.Spares, memory.Waiting+memory.IDs)
 	if err != nil {
-		return unknown, err
+		return exitError, err
 	}
 	for _, s := range all.Schedules {
 		next := s.Next.String()
@@ -37,15 +37,15 @@ func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, 
 			next = "never"
 		}
 		if _, err := fmt.Fprintln(out, scheduleLine(next, s)); err != nil {
-			return unknown, err
+			return exitError, err
 		}
 	}
-	return well, nil
+	return exitOK, nil
 }
 
 // scheduleLine describes a schedule whose next run is at next.
 func scheduleLine(next string, s bourse.ScheduleStats) string {
-	line := fmt.Sprintf("schedule %s: next %s, fired %d, skipped %d", plain(s.Name), next, s.Fired, s.Skipped)
+	line := fmt.Sprintf("schedule %s: next %s, fired %d, skipped %d", quoteName(s.Name), next, s.Fired, s.Skipped)
 	if s.Unroutable > 0 {
 		line += fmt.Sprintf(", dropped %d", s.Unroutable)
 	}
@@ -55,13 +55,13 @@ func scheduleLine(next string, s bourse.ScheduleStats) string {
 	return line
 }
 
-// overview runs bourse stats with -at or -json.
-func overview(c *call) error {
+// statsFromAPI runs bourse stats with -at or -json.
+func statsFromAPI(c *call) error {
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
-		p, err := api.picture("name", allQueues)
+	return c.reading(func(api *apiClient) error {
+		p, err := api.overview("name", allQueues)
 		if err == nil {
 			err = api.get("/schedules", nil, &struct{ Schedules any }{&p.Schedules})
 		}
@@ -76,12 +76,12 @@ func overview(c *call) error {
 			"dead", "problems")
 		for _, row := range p.Queues {
 			q := row.v
-			add(q, plain(q.Name), q.Ready, q.Unacked, q.Delayed, q.Dying, amount(q.Bytes), q.Consumers, q.oldest(), q.Totals.Published,
+			add(q, quoteName(q.Name), q.Ready, q.Unacked, q.Delayed, q.Dying, formatBytes(q.Bytes), q.Consumers, q.oldest(), q.Totals.Published,
 				q.Totals.Acked, q.Totals.Dead, q.problems())
 		}
-		err = first(err, t.flush())
+		err = firstError(err, t.flush())
 		for _, s := range p.Schedules {
-			err = first(err, c.say("%s", scheduleLine(cmp.Or(s.v.Next, "never"), bourse.ScheduleStats{
+			err = firstError(err, c.printLine("%s", scheduleLine(cmp.Or(s.v.Next, "never"), bourse.ScheduleStats{
 				Name: s.v.Name, Fired: s.v.Fired, Skipped: s.v.Skipped, Unroutable: s.v.Unroutable, NoRoute: s.v.NoRoute,
 			})))
 		}

@@ -20,15 +20,15 @@ func tail(c *call) error {
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
-	if err := first(within("n", *n, 0, 256), within("count", *count, 0, 1e9)); err != nil {
+	if err := firstError(checkRange("n", *n, 0, 256), checkRange("count", *count, 0, 1e9)); err != nil {
 		return err
 	}
 	queue, printed := c.args[0], 0
 	query := ofQueue(queue, url.Values{"limit": {strconv.Itoa(*n)}, "preview": {c.previewBytes()}})
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		return c.follow(200*time.Millisecond, func() (bool, error) {
 			var page struct {
-				Messages []kept[shown]
+				Messages []withJSON[apiMessage]
 				Missed   uint64
 				Next     string
 			}
@@ -54,14 +54,15 @@ func tail(c *call) error {
 	})
 }
 
-func (c *call) printArrival(api *client, queue string, m kept[shown]) error {
+func (c *call) printArrival(api *apiClient, queue string, m withJSON[apiMessage]) error {
 	if m.v.Error != "" {
-		c.status = damaged
+		c.status = exitCorrupt
 	}
 	if c.json {
 		return c.printMessage(api, queue, m)
 	}
 	at, _ := time.Parse(time.RFC3339, m.v.EnqueuedAt) // the API always sends this format
-	return c.say("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq, plain(m.v.ID), plain(m.v.RoutingKey),
-		amount(m.v.Size), m.v.preview())
+	return c.printLine("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq, quoteName(m.v.ID),
+		quoteName(m.v.RoutingKey),
+		formatBytes(m.v.Size), m.v.preview())
 }

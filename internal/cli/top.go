@@ -29,14 +29,14 @@ func top(c *call) error {
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	if err := first(within("every", *every, 100*time.Millisecond, 24*time.Hour), within("n", *n, 1, allQueues),
-		within("count", *count, 0, 1e9)); err != nil {
+	if err := firstError(checkRange("every", *every, 100*time.Millisecond, 24*time.Hour), checkRange("n", *n, 1, allQueues),
+		checkRange("count", *count, 0, 1e9)); err != nil {
 		return err
 	}
-	return c.reading(func(api *client) error {
+	return c.reading(func(api *apiClient) error {
 		shown := 0
 		return c.follow(*every, func() (bool, error) {
-			p, err := api.picture(*order, *n)
+			p, err := api.overview(*order, *n)
 			if err != nil {
 				return false, err
 			}
@@ -58,7 +58,7 @@ func top(c *call) error {
 	})
 }
 
-func (p picture) draw(screen *bytes.Buffer) {
+func (p brokerOverview) draw(screen *bytes.Buffer) {
 	rate := func(x float64) string {
 		if x > 0 && x < 10 {
 			return fmt.Sprintf("%.1f", x)
@@ -73,7 +73,7 @@ func (p picture) draw(screen *bytes.Buffer) {
 		"problems")
 	for _, row := range p.Queues {
 		q := row.v
-		add(q, shortened(plain(q.Name), 40), q.Ready, q.Unacked, q.Delayed, q.Consumers, rate(q.Rates.Published), rate(q.Rates.Acked),
+		add(q, shortened(quoteName(q.Name), 40), q.Ready, q.Unacked, q.Delayed, q.Consumers, rate(q.Rates.Published), rate(q.Rates.Acked),
 			rate(q.Rates.Failed), q.oldest(), q.problems())
 	}
 	_ = t.flush() // writing to a buffer cannot fail

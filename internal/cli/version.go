@@ -9,9 +9,9 @@ import (
 func version(program string, out, errs io.Writer) int {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return printed(program+", unknown version\n", out, errs)
+		return printText(program+", unknown version\n", out, errs)
 	}
-	return printed(program+" "+versionOf(info)+"\n", out, errs)
+	return printText(program+" "+versionOf(info)+"\n", out, errs)
 }
 
 func versionOf(info *debug.BuildInfo) string {
