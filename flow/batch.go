@@ -27,10 +27,10 @@ type Batch struct {
 	id     string
 	jobs   int
 	closed bool
-	since  machine.Instant // the last flush, or the first Add; 0: neither has happened
+	since  machine.Instant // time of the last flush, or of the first Add; 0 before either
 }
 
-// flushInterval is how long Add lets jobs gather.
+// flushInterval is the longest time for which Add collects jobs before it stores them.
 const flushInterval = machine.Instant(time.Second)
 
 // NewBatch returns a Batch with the settings and callbacks of f, which must have no Steps. It stores nothing yet.
@@ -72,7 +72,7 @@ func (b *Batch) Add(ctx context.Context, job Job) error {
 	return b.describe(err)
 }
 
-// Flush stores the buffered jobs, and restarts OpenTimeout. Call it if the next job may be long in coming.
+// Flush stores the buffered jobs, and restarts OpenTimeout. Call it if the next job may not come for a long time.
 func (b *Batch) Flush(ctx context.Context) error { return b.describe(b.flush(ctx)) }
 
 func (b *Batch) flush(ctx context.Context) error {
@@ -83,7 +83,7 @@ func (b *Batch) flush(ctx context.Context) error {
 	return err
 }
 
-// Close stores the buffered jobs and says that there are no more. A batch without jobs runs its callbacks at once. Do not call Close if the
+// Close stores the buffered jobs and marks the batch as complete. A batch without jobs runs its callbacks at once. Do not call Close if the
 // source of the jobs has failed, or the flow would succeed without the rest: call Cancel, or submit the batch again.
 func (b *Batch) Close(ctx context.Context) error {
 	b.closed = true

@@ -18,7 +18,7 @@ import (
 var leastRatio = flag.Float64("batch.least", 0, "fail if BenchmarkBatch has less than this share of the throughput of plain jobs")
 
 // BenchmarkBatch compares the end-to-end throughput of 100,000 jobs in a batch with that of plain jobs, on disk. The plain jobs are
-// published with PublishBatch in groups as large as those of a Batch. Both take turns, and the ratio is the median of all rounds.
+// published with PublishBatch in groups as large as those of a Batch. The two alternate, and the ratio is the median of all rounds.
 func BenchmarkBatch(b *testing.B) {
 	for name, opts := range map[string]bourse.WorkOptions{"default": {Concurrency: 16}, "prefetch": {Concurrency: 16, Prefetch: 256}} {
 		b.Run(name, func(b *testing.B) {

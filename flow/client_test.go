@@ -1,6 +1,6 @@
 package flow_test
 
-// Goal: calls of a client that block at the memory limit hold up none of the calls that free memory.
+// Goal: a client's calls that block at the memory limit do not hold up its calls that free memory.
 
 import (
 	"context"

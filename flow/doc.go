@@ -8,9 +8,9 @@
 //		flow.NewStep("publish", Publish, album, "resize", "scan"),
 //	}})
 //
-// A step is an ordinary job of a bourse.Kind, which the handlers of its queue run with the queue's retries, limits and dead-lettering. The
-// broker stores the whole flow, and holds each step back until the steps before it have ended. The commit of the last ack releases it,
-// exactly once and whatever crashes. No process has to stay up to drive a flow.
+// A step is an ordinary job of a bourse.Kind. The handlers of its queue run it, with the queue's retries, limits and dead-lettering. The
+// broker stores the whole flow, and holds each step back until the steps before it have ended. The commit of the last of their acks
+// releases the step exactly once, even across crashes. No process has to stay up to drive a flow.
 //
 // Like any job, a step may run more than once, so its handler must be idempotent. A handler reads the results of earlier steps with Result
 // and Results, and extends its flow with Add.

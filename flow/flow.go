@@ -23,14 +23,14 @@ const (
 	MaxIDBytes       = 100
 	MaxStepNameBytes = 154
 	MaxBodyBytes     = 16 << 20 // of one step, if Options.MaxBodyBytes allows that much
-	// MaxResultBytes limits the results of one flow together. A step whose result does not fit is done all the same, but Result and Results
+	// MaxResultBytes limits the results of one flow together. A step whose result does not fit still counts as done, but Result and Results
 	// return ErrResultDropped for it. Each result is also limited by bourse.MaxResultBytes.
 	MaxResultBytes = 64 << 20
 	// MaxEndedBytes limits the memory of all flows that have ended. Beyond it, the flow whose retention ends first is forgotten early.
 	MaxEndedBytes = 128 << 20
-	// MaxDoneBytes limits the memory of the done steps of all running flows, with their results, unless Options.MemoryLimit is higher: then
-	// that is the limit. Beyond it, the flow that has been stuck for longest forgets its done steps and goes on; see Status.Forgotten.
-	// Neither ended flows nor done steps count against Options.MemoryLimit.
+	// MaxDoneBytes limits the memory that the done steps of all running flows take, with their results. If Options.MemoryLimit is higher,
+	// that is the limit instead. Beyond the limit, the flow that has been stuck for longest forgets its done steps and keeps running; see
+	// Status.Forgotten. Neither ended flows nor done steps count against Options.MemoryLimit.
 	MaxDoneBytes = 128 << 20
 
 	DefaultRetention = 24 * time.Hour
@@ -40,11 +40,11 @@ const (
 	OpenTimeout = time.Hour
 )
 
-// Header is the message header that holds the ID of a step's flow. A second header, "bourse.flow.run", tells that flow from a later one
-// with the same ID.
+// Header is the message header that holds the ID of a step's flow. A second header, "bourse.flow.run", distinguishes that flow from a later
+// one with the same ID.
 const Header = "bourse.flow"
 
-// The names that the callbacks have among the steps. Other steps cannot have them.
+// These are the step names of the callbacks. Other steps cannot use them.
 const (
 	OnSuccess = "OnSuccess"
 	OnEnd     = "OnEnd"
@@ -62,7 +62,7 @@ type Flow struct {
 	Steps []Step
 
 	// OnSuccess runs when all steps have succeeded. OnEnd runs when all steps have ended in any way, also after Cancel. Both are optional,
-	// and neither waits for the other. The flow ends when they have.
+	// and neither waits for the other. The flow ends when both have ended.
 	OnSuccess, OnEnd Job
 
 	// OnDead says what happens when a step is dead-lettered.
@@ -75,13 +75,13 @@ type Flow struct {
 type Policy uint8
 
 const (
-	// WaitForReplay holds back the steps behind the dead step until bourse.Broker.Replay has returned it to its queue and it has succeeded.
-	// Other steps go on. If a step ends without a dead letter, because its queue discards those or because it was aborted or purged, there
-	// is nothing to replay, and the rest is cancelled.
+	// WaitForReplay holds back the steps that depend on the dead step until bourse.Broker.Replay has returned it to its queue and it has
+	// succeeded. Other steps keep running. If a step ends without a dead letter, because its queue discards dead letters or because it was
+	// aborted or purged, there is nothing to replay, and the rest is cancelled.
 	WaitForReplay Policy = iota
 	// CancelRest cancels all steps that have not ended, as Cancel does, and the flow fails.
 	CancelRest
-	// Continue releases the steps behind the dead step, which find no result for it. The flow fails in the end.
+	// Continue releases the steps that depend on the dead step; they find no result for it. The flow ends as failed.
 	Continue
 )
 
@@ -145,13 +145,14 @@ func Chain(steps ...Step) []Step {
 
 // Start stores a flow durably, releases the steps that wait for nothing, and returns the flow's ID.
 //
-// Nothing is stored after an *bourse.InvalidError, which a cycle or an unknown name in After causes, after bourse.ErrNotFound for a queue
-// that does not exist, or after ErrQueueFull. Like Publish, Start blocks while Options.MemoryLimit is reached. A repeat of steps that are
-// stored needs room neither there nor in their queues.
+// Nothing is stored if the error is a *bourse.InvalidError (for example for a cycle, or an unknown name in After), bourse.ErrNotFound for a
+// queue that does not exist, or ErrQueueFull. Like Publish, Start blocks while Options.MemoryLimit is reached. Repeating steps that are
+// already stored needs no room, either in memory or in their queues.
 //
-// ErrPrecondition means that a flow with other steps, arguments or settings has the ID. All that is stored of a job is compared, except
-// what differs between two attempts: trace headers, values of type time.Time, and a Delay, TTL or Timeout that is not a whole number of
-// milliseconds, since it was computed. Of steps that an earlier release has stored, less is known.
+// ErrPrecondition means that the ID belongs to a flow with other steps, arguments or settings. Everything that is stored of a job is
+// compared, except what can differ between two attempts: trace headers, values of type time.Time, and a Delay, TTL or Timeout that is not a
+// whole number of milliseconds, which suggests that it was computed from the clock. Steps that an earlier release has stored are compared
+// in less detail.
 //
 // A flow of up to 255 steps and 4 MiB is stored in one commit. A larger one takes several, and its first steps may run meanwhile. If the
 // error matches bourse.ErrUnknownOutcome, some or all steps may be stored, and the ID is returned too: call Start again with that ID.
@@ -223,7 +224,7 @@ func stepOf(d *bourse.Delivery) (id, step string, err error) {
 	return id, step, nil
 }
 
-// newSubmission gives f an ID if it has none, and begins with its callbacks, so that a flow which is abandoned has them.
+// newSubmission gives f an ID if it has none, and starts the submission with the callbacks, so that even an abandoned flow has them.
 func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 	if f.ID == "" {
 		f.ID = rand.Text()

@@ -1,7 +1,7 @@
 package flow_test
 
-// Goal: bad input gets an error that names it, and stores nothing; flows survive a restart. What must hold on every backend is in
-// internal/test/jobtest, and the state machine has a simulation of its own.
+// Goal: invalid input gets an error that names it, and stores nothing; flows survive a restart. The tests that must pass on every backend
+// are in internal/test/jobtest, and the state machine has a simulation of its own.
 
 import (
 	"context"
@@ -180,7 +180,7 @@ func TestWaitEnds(t *testing.T) {
 	})
 }
 
-// More calls of a client wait for a flow than its session may have other calls, and the step that ends it is still served.
+// A client has more calls waiting for a flow than its budget for ordinary calls allows, and the step that ends the flow is still served.
 func TestWaitsLeaveRoomForCalls(t *testing.T) {
 	const waits = 300
 	ctx, b := t.Context(), brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q"})
@@ -274,7 +274,7 @@ func liveHeap() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// A million jobs of a batch take at most 100 MB, together with their places in the queue and the caches of the log.
+// A million jobs of a batch take at most 100 MB, including their entries in the queue and the caches of the log.
 func TestBatchMemory(t *testing.T) {
 	patience.OnlyLong(t)
 	const n = 1_000_000

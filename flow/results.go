@@ -83,7 +83,8 @@ func flowOf(b *bourse.Broker, d *bourse.Delivery) (*ownFlow, error) {
 	return &ownFlow{b: b, id: id, step: step, run: machine.RunOf(d.Headers)}, err
 }
 
-// page is Steps. A replayed dead letter can outlive its flow, and must not read a later flow with the same ID.
+// page is like Steps, but checks that the flow is still the same one. A replayed dead letter can outlive its flow, and must not read a
+// later flow with the same ID.
 func (f *ownFlow) page(ctx context.Context, opts StepOptions) (StepPage, error) {
 	r, err := stepReport(ctx, f.b, f.id, opts)
 	if err != nil {
@@ -97,8 +98,8 @@ func (f *ownFlow) page(ctx context.Context, opts StepOptions) (StepPage, error) 
 	return pageOf(&r), nil
 }
 
-// eachBefore visits the steps in the After of the delivery's step, and all that they have added. complete is false if some of them may have
-// been forgotten.
+// eachBefore visits the steps that the delivery's step lists in After, and all steps that those have added. complete is false if the flow
+// may have forgotten some of them.
 func (f *ownFlow) eachBefore(ctx context.Context, visit func(*StepStatus) error) (complete bool, err error) {
 	self, err := f.find(ctx, f.step)
 	if err != nil {

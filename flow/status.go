@@ -104,8 +104,8 @@ func Get(ctx context.Context, b *bourse.Broker, id string) (Status, error) {
 	return get(ctx, b, backend.FlowQuery{ID: id})
 }
 
-// Wait blocks until a flow has ended, and then is Get. It does not poll, and works in any process or node. A flow that has failed or was
-// cancelled is no error: see Status.State.
+// Wait blocks until a flow has ended, and returns its status as Get does. It does not poll, and works in any process or node. A flow that
+// has failed or was cancelled is not an error: see Status.State.
 func Wait(ctx context.Context, b *bourse.Broker, id string) (Status, error) {
 	return get(ctx, b, backend.FlowQuery{ID: id, Wait: true})
 }
@@ -153,7 +153,7 @@ func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error)
 	return Page{}, errtext.Errorf("list flows: %w", err)
 }
 
-// maskOf returns a bit for each index at which all has state.
+// maskOf returns a bit mask of the indexes at which all equals state.
 func maskOf[S ~string](field string, all []S, state S) (mask uint8, err error) {
 	for i, s := range all {
 		if s == state {

@@ -1,7 +1,7 @@
 package flow_test
 
-// Goal: neither time, nor memory, nor corruption makes a flow lose jobs or stop others. Method: a broker on a file system in memory, in a
-// bubble where it matters.
+// Goal: timeouts, memory limits and corruption neither make a flow lose jobs nor let it block other flows. Method: a broker on an in-memory
+// file system, in a synctest bubble where time matters.
 
 import (
 	"bytes"
@@ -26,7 +26,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// logged collects a log.
+// logged collects log output. It is safe for concurrent use.
 type logged struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -235,7 +235,7 @@ func TestRunsOfAnIDStayApart(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 }
 
-// The record with the steps that a running step has added is corrupt, and the end of that step is intact.
+// The log record with the steps that a running step has added is corrupt, and the record of that step's end is intact.
 func TestRepairRunsNoFanInWithoutItsSteps(t *testing.T) {
 	text := bourse.Kind[string]{Name: "text", Queue: "q"}
 	for name, end := range map[string]func(*bourse.Delivery) error{

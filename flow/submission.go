@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// submission sends steps to the backend, as many in a call as that takes.
+// submission sends steps to the backend, in as few calls as the backend's limits allow.
 type submission struct {
 	backend.Parts
 	next   backend.FlowAddition // the steps that are not sent yet
@@ -26,7 +26,7 @@ type submission struct {
 	stored bool                 // an earlier call has stored steps
 }
 
-// parts returns a step as the backend takes it. The delay is the step's, since it starts with the release.
+// parts converts a step to the backend's form. The delay moves from the message to the step, since it starts when the step is released.
 func (step *Step) parts() (machine.NewStep, machine.Message) {
 	m := *backend.MessageOf(step.Job.message)
 	n := machine.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
@@ -37,7 +37,7 @@ func (step *Step) parts() (machine.NewStep, machine.Message) {
 	return n, m
 }
 
-// check returns what is wrong with a step by itself.
+// check validates a step without regard to the other steps.
 func (s *submission) check(step *Step) error {
 	err := step.Job.err
 	if step.Job.message == nil {
@@ -57,7 +57,7 @@ func (s *submission) check(step *Step) error {
 	return nil
 }
 
-// size estimates what a step takes in a call.
+// size estimates the encoded size of a step in bytes.
 func (step *Step) size() int {
 	m := step.Job.message
 	n := 64 + len(m.Body) + len(m.Properties) + len(m.GroupID) + len(step.Name)
@@ -72,7 +72,7 @@ func (step *Step) size() int {
 	return n
 }
 
-// full reports whether the steps so far have to be sent before another is added.
+// full reports whether the buffered steps have to be sent before step is added.
 func (s *submission) full(step *Step) bool {
 	return len(s.next.Steps) == backend.MaxAddedSteps || len(s.next.Steps) > 0 && s.bytes+step.size() > backend.MaxAddedBytes
 }
@@ -84,7 +84,7 @@ func (s *submission) add(step *Step) {
 	s.next.Messages = append(s.next.Messages, m)
 }
 
-// send keeps the steps after an error, so that it can be repeated.
+// send sends the buffered steps. After an error it keeps them, so that the call can be repeated.
 func (s *submission) send(ctx context.Context, last bool) error {
 	s.next.Close = last && s.next.Parent == ""
 	if err := s.Backend.AddSteps(ctx, s.next); err != nil {
@@ -107,7 +107,8 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	return nil
 }
 
-// pinRun keeps the further steps out of a later flow with the same ID. If the flow cannot be read, the next call tries again.
+// pinRun ties the remaining steps to the current run of the flow, so that they cannot go to a later flow with the same ID. If the flow
+// cannot be read, the next call tries again.
 func (s *submission) pinRun(ctx context.Context) {
 	if r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow}); err == nil {
 		s.next.Run = r.Flow.Run
@@ -115,7 +116,7 @@ func (s *submission) pinRun(ctx context.Context) {
 	}
 }
 
-// sendGraph checks all steps, and sends them so that each follows those that it waits for.
+// sendGraph validates all steps, and sends them in topological order.
 func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 	if len(steps)+len(s.next.Steps) > MaxSteps {
 		return errtext.Errorf("%w: %d steps, the limit is %d with the callbacks", bourse.ErrTooMany, len(steps), MaxSteps)
@@ -154,10 +155,10 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 	return err
 }
 
-// checkParent returns why d cannot add steps. The flow itself knows only whether its step has ended, and not which delivery runs it.
+// checkParent returns an error if d cannot add steps. The flow knows only whether its step has ended, and not which delivery runs it.
 func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps []Step) error {
 	if _, err := d.Progress(ctx); err != nil { // it asks the queue whether d is still unacked
-		return cmp.Or(errors.Unwrap(err), err) // without "read the progress of"
+		return cmp.Or(errors.Unwrap(err), err) // drops the prefix "read the progress of"
 	}
 	r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow, Steps: &machine.StepQuery{Names: []string{s.next.Parent}}})
 	if err != nil {
@@ -175,7 +176,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 	return nil
 }
 
-// wholeName returns the name of a queue, also for the name of one of its shards.
+// wholeName returns the name of the declared queue, given that name or the name of one of its shards.
 func (s *submission) wholeName(queue string) string {
 	t, _ := s.Backend.Topology()
 	if def, ok := t.Named(queue); ok {
@@ -184,8 +185,8 @@ func (s *submission) wholeName(queue string) string {
 	return queue
 }
 
-// digest identifies the steps of f, and is never 0. It leaves out headers and times, which differ between two attempts to start a flow if
-// they carry a trace or follow from the clock.
+// digest returns a hash of the steps of f, which is never 0. It leaves out headers and times, because trace headers and clock readings
+// differ between two attempts to start the same flow.
 func digest(f *Flow) uint64 {
 	var sum uint64
 	var b []byte
@@ -196,14 +197,14 @@ func digest(f *Flow) uint64 {
 				b = fmt.Appendf(b[:0], "%q %q %q %q ", step.Name, m.RoutingKey, m.Kind(), slices.Sorted(slices.Values(step.After)))
 				b = append(b, m.Body...)
 				h := sha256.Sum256(b)
-				sum += binary.BigEndian.Uint64(h[:]) // a sum, since steps that come from a map have another order each time
+				sum += binary.BigEndian.Uint64(h[:]) // a sum ignores the order, which varies if the steps come from a map
 			}
 		}
 	}
 	return sum | 1
 }
 
-// checkQueues finds a wrong queue before the first of several calls. The backend checks only the steps of each call.
+// checkQueues validates the queues of all steps before the first of several calls. The backend checks only the steps of each call.
 func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
 	seen := map[string]bool{}
 	for i := range steps {
@@ -225,8 +226,8 @@ func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
 	return nil
 }
 
-// sortSteps returns the indexes of the steps in their own order, except that each comes behind those that it waits for. With more, After
-// may name steps of an earlier call.
+// sortSteps returns the indexes of the steps in topological order, and otherwise keeps their order. If more is set, After may name steps of
+// an earlier call.
 func sortSteps(steps []Step, more bool) (order []int, err error) {
 	index := make(map[string]int, len(steps))
 	for i := range steps {
@@ -241,7 +242,7 @@ func sortSteps(steps []Step, more bool) (order []int, err error) {
 	const unseen, onPath, placed = 0, 1, 2
 	type visit struct{ step, next int }
 	marks := make([]byte, len(steps))
-	var path []visit // and no recursion, since a chain may have a million steps
+	var path []visit // an explicit stack, since a chain may have a million steps
 	for first := range steps {
 		if marks[first] == unseen {
 			path = append(path, visit{step: first})
