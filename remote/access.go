@@ -25,8 +25,8 @@ const (
 	Impersonate Action = "impersonate"
 )
 
-// Access is a question for ServerOptions.Authorize. For Connect, Administer and Impersonate the last three fields are empty, and otherwise
-// one is set.
+// Access is the request that ServerOptions.Authorize decides. For Connect, Administer and Impersonate the last three fields are empty, and
+// otherwise one of them is set.
 type Access struct {
 	Client string // the name in its token, or that of its certificate; empty only on a Unix socket
 	Action Action

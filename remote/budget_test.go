@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: however many calls of a client block, its consumers can go on. Blocked flows are tested in package flow.
+// Goal: a client's consumers keep working however many of its calls block.
 
 import (
 	"context"

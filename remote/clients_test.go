@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: what belongs to one client: its entry in Stats, its exclusive queues, and its backups.
+// Goal: the state that belongs to one client works as documented: its entry in Stats, its exclusive queues, and its backups.
 
 import (
 	"bytes"
@@ -67,7 +67,7 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 	})
 }
 
-// The client gives up its session before the server does, and is back while the server still has the queue.
+// The client gives up its session before the server does, and reconnects while the server still has the queue.
 func TestAnExclusiveQueueCanBeDeclaredAgainAtOnce(t *testing.T) {
 	inBubble(t, func(s *site) {
 		slow, connects := make(chan struct{}), 0

@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: Close and Shutdown of a client say when they drop publishes, and Shutdown takes as long as its context allows: no more, no less.
+// Goal: Close and Shutdown of a client report the publishes that they drop, and Shutdown waits exactly as long as its context allows.
 
 import (
 	"context"
@@ -25,7 +25,7 @@ var outages = map[string]func(s *site) (heal func()){
 	},
 }
 
-// byeTime is how long a server has after the context of Shutdown has ended.
+// byeTime is how long the client still waits for its server after the context of Shutdown has ended.
 const byeTime = 250 * time.Millisecond
 
 func publishAsync(c *bourse.Broker, n int) (confirms []*bourse.Confirm) {

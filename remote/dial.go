@@ -50,8 +50,8 @@ type Options struct {
 // and moves to another if that dies or is not ready. A client without consumers that publishes mostly to one queue also moves to the
 // leader of that queue, if the cluster stores each queue on some of its nodes.
 //
-// Dial tries each server once, within ctx. If none can be reached it still succeeds, so that a client may start before its server: it
-// keeps trying, calls wait, and Broker.Health says why. Closing the broker closes only this client.
+// Dial tries each server once, within ctx. If none can be reached it still succeeds, so that a client may start before its server: it keeps
+// trying, calls wait, and Broker.Health reports why. Closing the broker closes only this client.
 //
 // Errors: a *bourse.InvalidError, ErrDenied, ErrUnsupported, or ErrDisconnected with ctx.Err().
 func Dial(ctx context.Context, address string, opts Options) (*bourse.Broker, error) {
@@ -76,7 +76,7 @@ func Dial(ctx context.Context, address string, opts Options) (*bourse.Broker, er
 	return b, nil
 }
 
-// connect starts a client, and waits as client.Client.Await does.
+// connect starts a client, and waits for its connection as client.Client.Await does.
 func connect(ctx context.Context, cfg client.Config, firstAttempt bool) (*bourse.Broker, error) {
 	c := client.New(cfg)
 	if err := c.Await(ctx, firstAttempt); err != nil {
@@ -86,10 +86,10 @@ func connect(ctx context.Context, cfg client.Config, firstAttempt bool) (*bourse
 	return b, nil
 }
 
-// dialer turns the argument of Dial into targets.
+// dialer turns the address that Dial was given into the servers to try.
 type dialer struct {
 	socket    string   // the path of a Unix socket, or of its directory
-	addresses []string // otherwise
+	addresses []string // host:port of each server, if socket is empty
 	tls       *tls.Config
 	custom    func(ctx context.Context, network, address string) (net.Conn, error)
 	guard     guard.Guard
@@ -121,7 +121,7 @@ func (d *dialer) secure(opts *Options, cfg *client.Config) (err error) {
 		if err != nil {
 			return engine.Invalid("Options.Token", "%v", err)
 		}
-		if d.socket == "" { // it would go out unencrypted, to a server that does not ask for it
+		if d.socket == "" { // a Unix socket is not encrypted, and its server needs no token
 			d.tls = token.ClientConfig()
 			cfg.Name = token.Name
 			cfg.Key = token.Key

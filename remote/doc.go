@@ -1,5 +1,6 @@
 // Package remote lets a process use a broker that runs in another process, through the same *bourse.Broker. Kinds, Work, Status, package
-// admin and traces work unchanged. It needs only the standard library, so a worker links no Raft library even if its servers are a cluster.
+// admin and traces work unchanged. It needs only the standard library, so a worker does not link Dragonboat, the Raft library, even if its
+// servers are a cluster.
 //
 // Processes on one host share a directory, as they would an SQLite database:
 //

@@ -1,7 +1,7 @@
 package remote_test
 
-// Goal: a client finds a node of its queue, and a move loses, repeats, reorders and ends nothing. Method: five servers of one broker, each
-// of which claims to be another node, in a synctest bubble.
+// Goal: a client finds a node that stores its queue, and a move to another node loses, repeats, reorders and ends nothing. Method: five
+// servers of one broker, each of which claims to be a different node, in a synctest bubble.
 
 import (
 	"context"
@@ -105,7 +105,7 @@ func (p *placed) client(addresses, near string) *bourse.Broker {
 	return c
 }
 
-// clientAway returns a client of all nodes that is not at node 5.
+// clientAway returns a client that knows all nodes and is connected to one other than node 5.
 func (p *placed) clientAway() *bourse.Broker {
 	p.down.Store(5)
 	defer p.down.Store(0)

@@ -1,7 +1,7 @@
 package remote_test
 
-// What the tests share: a server that can crash and restart on a disk in memory, and a network in memory that can fail. Both work in a
-// synctest bubble, so leases and backoffs take no time.
+// This file has what the tests share: a server on an in-memory disk that can crash and restart, and an in-memory network that can fail.
+// Both work in a synctest bubble, so leases and backoffs take no real time.
 
 import (
 	"context"
@@ -24,7 +24,7 @@ import (
 
 var ctx = context.Background()
 
-// site is a server with its network.
+// site is a server with its disk and its network.
 type site struct {
 	*testing.T
 	opts   remote.ServerOptions
@@ -36,13 +36,13 @@ type site struct {
 	mu      sync.Mutex
 	pipes   *remotetest.Pipes // nil: connections are refused
 	conns   []*faultyConn
-	deaf    atomic.Bool // what the server sends is lost
+	deaf    atomic.Bool // drop everything that the server sends
 	budget  func() int  // bytes after which a new connection breaks; nil: never
 	dialled int
 	rate    atomic.Int64 // bytes per second of each connection and direction; 0: no limit
 }
 
-// inBubble runs f with a site that is not started yet.
+// inBubble runs f in a synctest bubble, with a server that is not started yet.
 func inBubble(t *testing.T, f func(s *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		f(&site{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)})
@@ -72,7 +72,7 @@ func (s *site) serve() {
 	s.pipes = pipes
 }
 
-// cut breaks all connections. With refuse no new ones succeed until the function that it returns is called.
+// cut breaks all connections. If refuse is set, new connections fail until the returned function is called.
 func (s *site) cut(refuse bool) (heal func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *site) cut(refuse bool) (heal func()) {
 	}
 }
 
-// crash ends the server as a kill does: the clients hear nothing more, and the disk keeps what was written.
+// crash ends the server as a kill does: the clients receive nothing more, and the disk keeps what was written.
 func (s *site) crash() {
 	s.cut(true)
 	synctest.Wait()
@@ -153,7 +153,7 @@ type faultyConn struct {
 	left atomic.Int64
 }
 
-// spend returns how many of n bytes still pass.
+// spend returns how many of n bytes may pass before the connection breaks.
 func (c *faultyConn) spend(n int) int { return n + int(max(min(c.left.Add(-int64(n)), 0), -int64(n))) }
 
 func (c *faultyConn) pace(n int) {
@@ -200,7 +200,8 @@ type running struct {
 	*bourse.Delivery
 }
 
-// holdJobs starts a Work whose handlers report themselves and then wait for the end of their context. acks gets what an ack then returns.
+// holdJobs starts a Work whose handlers send themselves on started, and then wait for the end of their context. Each then acks, and sends
+// the result on acks.
 func holdJobs(t *testing.T, b *bourse.Broker, queue string) (started <-chan running, acks <-chan error, w *bourse.Worker) {
 	jobs, acked := make(chan running, 100), make(chan error, 100)
 	working, stop := context.WithCancel(ctx)

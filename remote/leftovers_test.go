@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: a handler that ignores the end of its session still counts against Concurrency, and neither Work nor Shutdown forgets it.
+// Goal: a handler that ignores the end of its session still counts against Concurrency, and Work and Shutdown still wait for it.
 
 import (
 	"context"

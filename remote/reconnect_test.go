@@ -1,7 +1,7 @@
 package remote_test
 
-// Goal: what a client sees when its connection, its session or its server ends. Method: the site of harness_test.go. The fault harness in
-// module replicate does the same with real processes.
+// Goal: a client behaves as documented when its connection, its session or its server ends. Method: the server and network of
+// harness_test.go. The fault harness in module replicate does the same with real processes.
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 	})
 }
 
-// The server stores the publishes, but its confirms are lost. The next one gets them again.
+// The server stores the publishes, but its confirms are lost. The client resends them to the next server.
 func TestAResentPublishIsStoredOnce(t *testing.T) {
 	for name, end := range map[string]func(s *site){
 		"from the log":      (*site).crash,
@@ -107,7 +107,7 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 	}
 }
 
-// A publish that is blocked holds the floor of its sender. The others go on, and are still stored once.
+// A blocked publish keeps its sender's floor from advancing. Later publishes still proceed, and are stored once.
 func TestABlockedPublishDoesNotLimitTheOthers(t *testing.T) {
 	patience.OnlyLong(t)
 	inBubble(t, func(s *site) {
@@ -189,7 +189,7 @@ func TestASlowLinkKeepsItsLease(t *testing.T) {
 	})
 }
 
-// A restarted server holds a schedule until a program declares it. A client that has done so before need not repeat it.
+// A restarted server holds back a schedule until a program declares it. A client that has declared it before need not do so again.
 func TestSchedulesOfAClientRunAfterARestart(t *testing.T) {
 	inBubble(t, func(s *site) {
 		every := func(name string) bourse.Schedule {
@@ -246,7 +246,7 @@ func TestALostClientsJobsFailOnce(t *testing.T) {
 	})
 }
 
-// After each of these the Work goes on. Only a crash counts a failure.
+// Work continues after each of these events. Only a crash counts a failure.
 func TestWorkOutlivesItsSession(t *testing.T) {
 	for name, c := range map[string]struct {
 		end      func(s *site)

@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: what a client goes on using without a new request ends within a lease once Authorize refuses it, and nothing else does.
+// Goal: consumers, watches and sessions end within one lease once Authorize refuses them, and nothing else ends.
 
 import (
 	"sync/atomic"

@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: a text that is a secret only by mistake is refused for a new directory, and keeps its tokens in one that exists.
+// Goal: a secret that was probably passed by mistake is refused for a new directory, and keeps its tokens valid for an existing one.
 
 import (
 	"log/slog"

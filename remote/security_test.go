@@ -286,7 +286,7 @@ func TestARefusedClientIsToldAndCanComeBack(t *testing.T) {
 	})
 }
 
-// Connections that say nothing, or nonsense, are bounded in number and keep no client out.
+// Connections that send nothing, or garbage, are limited in number and keep no client out.
 func TestStrangersKeepNobodyOut(t *testing.T) {
 	inBubble(t, func(s *site) {
 		s.start()

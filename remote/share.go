@@ -22,7 +22,7 @@ import (
 const (
 	// defaultDirWait is longer than an owner takes to recover a large directory.
 	defaultDirWait = time.Minute
-	// takeoverBackoff bounds how long a directory has no owner while some process could take it.
+	// takeoverBackoff is the longest time between two attempts to take over a directory that has lost its owner.
 	takeoverBackoff = 40 * time.Millisecond
 )
 
@@ -34,8 +34,8 @@ const (
 // over goes through the socket, which costs some throughput. It keeps to the directory that it has joined, even if a symbolic link in the
 // path changes.
 //
-// If the directory is in use by a process that does not answer on the socket, because it has called NewBroker or is still recovering,
-// Share waits for opts.DirWait, by default one minute, and then fails with bourse.ErrDirInUse. Other errors are those of NewBroker.
+// If the directory is in use by a process that does not answer on the socket, because it has called NewBroker or is still recovering, Share
+// waits for opts.DirWait, by default one minute, and then fails with bourse.ErrDirInUse. Other errors are those of NewBroker.
 func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if opts.Dir == "" {
 		return nil, errtext.Errorf("share: %w", engine.Invalid("Options.Dir", "is empty, and only a directory can be shared"))
@@ -59,7 +59,7 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	return b, nil
 }
 
-// guest is a process that has joined a directory, and takes it over when it has no owner.
+// guest is the state of a process that has joined a shared directory. It takes the directory over when that has no owner.
 type guest struct {
 	opts      bourse.Options
 	dir       *sharedDir
@@ -138,11 +138,12 @@ func (g *guest) close() error {
 	return nil
 }
 
-// relock makes an idle owner write to its log, which then creates a deleted lock file again. Only that file keeps earlier releases out.
+// relock makes an idle owner write to its log, which recreates a deleted lock file. Only that file keeps earlier releases out of the
+// directory.
 func relock(b *bourse.Broker) {
 	ctx, cancel := context.WithTimeout(context.Background(), socketCheckInterval)
 	defer cancel()
-	_ = b.Declare(ctx) // the listener calls again
+	_ = b.Declare(ctx) // after a failure the listener calls relock again
 }
 
 // own opens the directory, and serves it until the broker is closed.

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a shared directory keeps its one owner if somebody deletes what looks stale in it. Method: as in share_test.go.
+// Goal: a shared directory keeps a single owner even if somebody deletes the files in it that look stale. Method: as in share_test.go.
 func TestADeletedLockMakesNoSecondOwner(t *testing.T) {
 	for _, names := range [][]string{{"LOCK"}, {"LOCK", "bourse.sock"}} {
 		dir := t.TempDir()

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// socketName is the socket of a shared directory. Package storage does not take it for data.
+	// socketName is the name of the socket in a shared directory. Package storage ignores that file.
 	socketName = "bourse.sock"
 	// lockName is the lock file of package storage.
 	lockName = "LOCK"
-	// maxSocketPath is what all systems allow.
+	// maxSocketPath is the length of a socket path that all systems allow.
 	maxSocketPath = 100
 )
 
@@ -66,21 +66,21 @@ func dialSocket(ctx context.Context, path string) (conn net.Conn, err error) {
 	return conn, err
 }
 
-// socketCheckInterval is how soon an owner replaces a socket that was deleted, for example by a cleaner of temporary files.
+// socketCheckInterval is how often an owner checks whether its socket was deleted, for example by a cleaner of temporary files.
 const socketCheckInterval = 500 * time.Millisecond
 
 // socketListener keeps a socket in a directory whose lock this process holds, and removes it when it is closed.
 type socketListener struct {
-	dir    *sharedDir // fixed, like root and relock
+	dir    *sharedDir // dir, root and relock do not change
 	root   *os.Root
 	relock func() // makes the owner create its lock file again
 
-	mu     sync.Mutex // guards below; leaf lock
+	mu     sync.Mutex // guards the fields below; leaf lock
 	inner  *net.UnixListener
 	closed bool
 }
 
-// listenIn creates the socket of a directory. Any socket that is there belongs to a dead owner.
+// listenIn creates the socket of a directory. An existing socket belongs to a dead owner, and is replaced.
 func listenIn(path string, relock func()) (net.Listener, error) {
 	dir, err := openSharedDir(path)
 	if err != nil {
@@ -117,12 +117,12 @@ func (l *socketListener) listenLocked() error {
 	if err != nil {
 		return fmt.Errorf("create its socket: %w", err)
 	}
-	inner.SetUnlinkOnClose(false) // it would go by the alias
+	inner.SetUnlinkOnClose(false) // unlinking would use the temporary short path
 	if err := grantLikeLock(l.root); err != nil {
 		return errors.Join(err, l.remove(), inner.Close())
 	}
 	if l.inner != nil {
-		_ = l.inner.Close() // nobody can reach it
+		_ = l.inner.Close() // its socket file is gone
 	}
 	l.inner = inner
 	return nil
@@ -146,7 +146,7 @@ func (l *socketListener) Addr() net.Addr { return l.current().Addr() }
 func (l *socketListener) Accept() (net.Conn, error) {
 	for {
 		inner := l.current()
-		_ = inner.SetDeadline(time.Now().Add(socketCheckInterval)) // if it is closed, Accept says so
+		_ = inner.SetDeadline(time.Now().Add(socketCheckInterval)) // if the listener is closed, Accept reports it
 		if conn, err := inner.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
 		}

@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// grantLikeLock gives the socket the owner and mode of the directory's lock file, so that it admits exactly those who could open the
-// directory themselves. A command that root runs thus does not lock the service out.
+// grantLikeLock gives the socket the owner and mode of the directory's lock file, so that it admits exactly those users who could open the
+// directory themselves. A command that root runs therefore does not lock the service out.
 func grantLikeLock(root *os.Root) error {
 	lock, err := root.Lstat(lockName)
 	if errors.Is(err, fs.ErrNotExist) { // it was deleted along with the socket

@@ -10,8 +10,8 @@ import (
 // errDirGone means that no path to a sharedDir is known any more.
 var errDirGone = errors.New("the directory was removed or moved while it was shared; restart this process")
 
-// sharedDir is a directory that is known by its identity. By the time of a takeover its path may lead elsewhere, as a deploy's symbolic
-// link does, and opening that would put an empty broker in the place of the one that has the jobs.
+// sharedDir identifies a directory by an open file, and not by its path. By the time of a takeover the path may lead elsewhere, as the
+// symbolic link of a deploy does, and opening it would replace the broker that has the jobs with an empty one.
 type sharedDir struct {
 	open *os.File
 	real string // without symbolic links

@@ -34,8 +34,8 @@ func serverTLS(own *tls.Config, hasSecret bool) (*tls.Config, error) {
 	return base, nil
 }
 
-// checkClientCAs refuses settings under which a certificate admits a client although no CA was named. Package tls would verify it with
-// the roots of the system, from which anybody can get one.
+// checkClientCAs refuses settings under which a client certificate is accepted although no CA was named. Package tls would verify it
+// against the system's root CAs, from which anybody can get a certificate.
 func checkClientCAs(field string, cfg *tls.Config, hasSecret bool) error {
 	admits := cfg.ClientAuth == tls.RequireAndVerifyClientCert || cfg.ClientAuth == tls.VerifyClientCertIfGiven && !hasSecret
 	if admits && cfg.ClientCAs == nil {

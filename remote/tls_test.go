@@ -22,7 +22,7 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-// selfSigned is valid in a bubble too. It is added to trusted.
+// selfSigned returns a certificate that is also valid at the time of a synctest bubble, and adds it to trusted.
 func selfSigned(trusted *x509.CertPool, template x509.Certificate) []tls.Certificate {
 	public, private, _ := ed25519.GenerateKey(nil)
 	template.NotAfter = time.Now().AddDate(100, 0, 0)

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// Goal: waits for jobs keep no other call out, cost the server no goroutine, and outlast their connection and their server. Method: a site
-// in a bubble.
+// Goal: waiting for a job keeps no other call out, costs the server no goroutine, and survives the loss of a connection or a server.
+// Method: a test server in a synctest bubble.
 
 var withStatus = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}}
 
@@ -46,7 +46,7 @@ func TestWaitsKeepNoCallOut(t *testing.T) {
 		id, err := b.Enqueue(ctx, "q", bourse.Message{})
 		require.NoError(s, err)
 
-		// Those that are given up leave nothing behind at the server, or the next ones would be over its limit.
+		// Cancelled waits must leave nothing behind at the server, or the next ones would exceed its limit.
 		brief, cancel := context.WithCancel(ctx)
 		waitFor(brief, b, id, protocol.MaxCalls)
 		cancel()

@@ -1,9 +1,9 @@
 // Package auth derives the identity of a server and the tokens of its clients from one secret. The derivations are part of the protocol,
 // and never change.
 //
-// The server's TLS key comes from the secret. A token holds the public half, which the client pins, and a key that is an HMAC of the
-// client's name. The client sends that key only after TLS has proved the server. Neither part leads back to the secret, so a client can
-// pose neither as the server nor as another client, and cannot join a cluster that uses the same secret.
+// The server's TLS key is derived from the secret. A token holds the public half of that key, which the client pins, and a client key,
+// which is an HMAC of the client's name. The client sends its key only after TLS has authenticated the server. Neither part reveals the
+// secret, so a client cannot impersonate the server or another client, and cannot join a cluster that uses the same secret.
 //
 // A token is tokenPrefix and then, in URL-safe base64:
 //
@@ -48,13 +48,13 @@ const (
 var ErrOtherServer = errors.New("the server has another secret than the one that this token was made from, or its own certificate, " +
 	"which needs Options.TLS")
 
-// Secret is what a server derives from its secret.
+// Secret holds the keys that a server derives from its secret.
 type Secret struct {
 	server ed25519.PrivateKey
 	tokens []byte
 }
 
-// NewSecret returns an error if text cannot be a secret. The error never contains text.
+// NewSecret derives the keys from text. It returns an error if text is not a valid secret. The error never contains text.
 func NewSecret(text string) (*Secret, error) {
 	if err := credential.CheckServerSecret(text); err != nil {
 		return nil, err
@@ -75,10 +75,10 @@ func (s *Secret) keyOf(name string) []byte {
 	return mac.Sum(nil)
 }
 
-// Accepts reports whether key is from the token of that name.
+// Accepts reports whether key is the client key for that name.
 func (s *Secret) Accepts(name string, key []byte) bool { return hmac.Equal(s.keyOf(name), key) }
 
-// CheckName returns why name cannot be the name of a client.
+// CheckName returns an error if name is not a valid client name.
 func CheckName(name string) error {
 	if name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 		return fmt.Errorf("is %.64q, want 1 to %d bytes of text without control characters", name, maxNameBytes)
@@ -114,7 +114,8 @@ func ParseToken(text string) (*Token, error) {
 	return &Token{Name: string(b[keys:end]), Key: b[ed25519.PublicKeySize:keys], server: b[:ed25519.PublicKeySize]}, nil
 }
 
-// protocolOf names a key in ALPN, so that a server with two secrets presents the one that the client expects.
+// protocolOf returns the ALPN protocol name for a server key. A client offers it, so that a server with two secrets presents the right
+// certificate.
 func protocolOf(server ed25519.PublicKey) string { return "bourse-" + hex.EncodeToString(server[:8]) }
 
 // ServerConfig returns the TLS settings of a server with these secrets. Certificates carry no names or meaningful dates: clients pin the

@@ -7,16 +7,17 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// share is the part of the budget of calls that a call may use. Some calls block at the server until consumers have made progress, so they
-// must never use up what consumers need. A server knows only the whole budget, which is why this works with every release.
+// share is the class of a call, which decides how much of the session's budget for calls it may use. Some calls block at the server until
+// consumers have made progress, so they must never use up the part that consumers need. Only the client enforces the shares, and the server
+// checks just the total, so this works with servers of every release.
 //
 //	all calls                256 calls, 32 MiB
 //	  other than consuming   192 calls, 24 MiB
 //	    submitting           128 calls,  6 MiB
 //	    draining              32 calls
 //
-// As in protocol.Budget, a call of any size is admitted while less is unanswered. The submitters' bytes leave room for one more step of
-// backend.MaxStepBodyBytes.
+// As in protocol.Budget, a call of any size is admitted while the unanswered bytes are below the limit. The limit for submitting calls
+// leaves room for one more step of backend.MaxStepBodyBytes.
 type share byte
 
 const (
@@ -41,8 +42,8 @@ const (
 
 // callShares counts the unanswered calls of each share.
 type callShares struct {
-	// slots has a semaphore for each share that blocks; it is fixed. Thousands of callers may wait there, and unlike at Client.room an
-	// answer wakes only the first of them.
+	// slots has a semaphore for each share whose calls block at the server, and does not change. Thousands of callers may be waiting, and
+	// an answer wakes only the first of them, whereas Client.room would wake them all.
 	slots [draining + 1]chan struct{}
 
 	other, submitted protocol.Budget // guarded by Client.mu
@@ -55,7 +56,7 @@ func newCallShares() callShares {
 	return s
 }
 
-// takeSlot waits until the share of r has a slot for it, if that share has slots. After nil, freeSlot must follow.
+// takeSlot waits for a slot in the share of r, if that share has slots. If it returns nil, the caller must call freeSlot later.
 func (c *Client) takeSlot(ctx context.Context, r *request) error {
 	slots := c.shares.slots[r.share]
 	if slots == nil {
@@ -97,7 +98,7 @@ func (s *callShares) countLocked(r *request, change func(*protocol.Budget, int))
 	}
 }
 
-// bind makes r a call that only s can answer.
+// bind ties r to the session s: it is not resent in another session, and counts as a consumer's call.
 func (r *request) bind(s *session) {
 	r.bound = s
 	r.share = consuming

@@ -14,13 +14,13 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// buffer holds the deliveries that have arrived and are not read yet. Delivery.Ref is the size of its frame.
+// buffer holds the deliveries that have arrived and have not been read yet. Here Delivery.Ref holds the size of a delivery's frame.
 type buffer struct {
-	waiting  []backend.Delivery // waiting[first:] are not taken
+	waiting  []backend.Delivery // the deliveries from waiting[first] on have not been taken yet
 	first    int
-	contents map[deliveryKey][]byte // the rest of the frame, which the goroutine that reads it decodes
-	freed    int64                  // bytes that have left waiting, of which the server does not know yet
-	halted   bool                   // Stop has emptied the buffer for good
+	contents map[deliveryKey][]byte // the undecoded rest of each frame; Read decodes it
+	freed    int64                  // bytes that have left the buffer and are not yet reported to the server
+	halted   bool                   // Stop has emptied the buffer, and it stays empty
 	recall   func() bool            // stops the timer of recallOverdue; nil: none is set
 }
 
@@ -60,7 +60,7 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 	}
 }
 
-// freeLocked notes that a delivery has left the buffer, and lets the server send more.
+// freeLocked records that a delivery has left the buffer. After a quarter of the window it tells the server, which may then send more.
 func (d *consumer) freeLocked(got *backend.Delivery) {
 	d.freed = d.freed + int64(got.Ref)
 	got.Ref = 0
@@ -90,7 +90,7 @@ func (d *consumer) Take(dst []backend.Delivery, limit int) (_ []backend.Delivery
 	}
 	d.mu.Unlock()
 	if more || err != nil {
-		d.listener.Wake() // for another goroutine
+		d.listener.Wake() // wakes the next goroutine that waits for a delivery
 	}
 	return dst, err
 }
@@ -114,7 +114,7 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *machine.Messa
 	if !got.Overlay {
 		d.lastRead = max(d.lastRead, got.Tag)
 	}
-	if !ok && !d.pulled { // it was withdrawn, and nobody else will end its hold on a message group
+	if !ok && !d.pulled { // the delivery was withdrawn; only this command frees its message group
 		d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: got.Ticket}})
 	}
 	d.mu.Unlock()
@@ -224,7 +224,7 @@ func (d *consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
 			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
 		}
 	}
-	if !d.credit && d.first < len(d.waiting) { // the server holds deliveries back only while this buffer is full
+	if !d.credit && d.first < len(d.waiting) { // the server holds back deliveries only while this buffer is full
 		d.commandLocked(protocol.Command{Op: protocol.OpExtendWaiting, Settlement: backend.Settlement{Pause: by}, Number: int64(limit)})
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// Purge may run twice, which equals one purge at the later time. Only its count is then too low.
+// Purge may be resent and run twice, which has the effect of one purge at the later time. Only the returned count is then too low.
 func (c *Client) Purge(ctx context.Context, queue string) (int, error) {
 	return change(ctx, c, protocol.Purge, protocol.Queue{Queue: queue})
 }
@@ -59,7 +59,7 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 	content := machine.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
 	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
 	replaced, err := exchange[bool](ctx, c, r, nil)
-	if err == nil && !replaced && !r.doubted.IsZero() { // the change may be this one, which the caller would then apply twice
+	if err == nil && !replaced && !r.doubted.IsZero() { // a resent call may have seen its own change, which must not be applied twice
 		err = backend.HalfDone(protocol.ErrDisconnected)
 	}
 	return replaced, err
@@ -103,7 +103,7 @@ func (c *Client) SetVoters(ctx context.Context, voters int) error {
 	return errorOf(change(ctx, c, protocol.SetVoters, protocol.Voters{Voters: voters}))
 }
 
-// Backup starts again in a new session only if it has written nothing yet.
+// Backup writes a backup to w. If the session is lost, it starts again in a new session, but only if it has written nothing yet.
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	return c.inSession(ctx, func(s *session) (again bool, err error) {
 		a := protocol.BackupPiece{Backup: c.consumerIDs.Add(1), First: true}
@@ -123,7 +123,8 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// inSession calls f with the current session, waiting for one if necessary. It repeats that if the session is lost and f allows it.
+// inSession calls f with the current session, and waits for one if necessary. If the session is lost and f returns again, it calls f with
+// the next session.
 func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, err error)) error {
 	for {
 		if err := c.Await(ctx, false); err != nil {
@@ -138,8 +139,9 @@ func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, er
 	}
 }
 
-// despiteRefusals makes a call that starts a consumer. It waits while servers turn away a client that they have accepted before: a deploy
-// with a wrong secret is rolled back, and a Work that had ended meanwhile would leave a healthy process that consumes nothing.
+// despiteRefusals makes a call that starts a consumer. If servers refuse a client that they have accepted before, it waits and retries. A
+// deploy with a wrong secret is usually rolled back, and a Work that had returned meanwhile would leave a healthy process that consumes
+// nothing.
 func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
 	for ctx = c.guard.Shield(ctx); ; {
 		c.mu.Lock()
@@ -167,7 +169,7 @@ func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], ar
 	return exchange[R](ctx, s.c, r, nil)
 }
 
-// post is ask in the background.
+// post is like ask, but runs in the background and drops the result.
 func post[A, R any](s *session, call protocol.Call[A, R], args A) {
 	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
 }
@@ -183,7 +185,7 @@ func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names [
 func (c *Client) resolve(ctx context.Context, args protocol.Resolving) ([]string, error) {
 	r := newCall(protocol.Resolve, args)
 	r.query = true
-	r.share = consuming // a Work begins with it
+	r.share = consuming // every Work starts with this call
 	return exchange[[]string](ctx, c, r, nil)
 }
 
@@ -213,10 +215,11 @@ func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (bac
 	return query(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable})
 }
 
-// glanceTimeout is how long the calls without a context and without an error wait for a server.
+// glanceTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
 const glanceTimeout = 5 * time.Second
 
-// glance is query for such a call. The time counts from the loss of the connection, so that a page of several calls waits only once.
+// glance is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that makes
+// several such calls waits only once.
 func glance[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
 	deadline := time.Now()
 	c.mu.Lock()
@@ -257,10 +260,11 @@ func (c *Client) Consumers(queue string) []machine.ConsumerStats {
 	return all
 }
 
-// topologyCache is the topology that a server last sent. It is fetched on demand: pushing each change would cost every client its size.
+// topologyCache holds the topology that a server last sent. It is fetched on demand, since pushing it would send the whole topology to
+// every client on every change.
 type topologyCache struct {
 	last  atomic.Pointer[knownTopology]
-	stale atomic.Bool // a consumer has heard of a change
+	stale atomic.Bool // a consumer was told of a change
 }
 
 type knownTopology struct {
@@ -268,7 +272,7 @@ type knownTopology struct {
 	version string
 }
 
-// ownSession owns the exclusive queues of this client, in its copy of the topology.
+// ownSession is the owner of this client's exclusive queues in its copy of the topology.
 const ownSession = ^machine.SessionID(0)
 
 func (c *Client) Topology() (*machine.Topology, machine.SessionID) {

@@ -34,8 +34,8 @@ type Config struct {
 	Clock      *clock.Keeper
 	Log        *slog.Logger
 
-	// SameHost means that no network lies between the client and its server. That server ends the lease only of a client that does not run,
-	// so the client can wait for a suspended server without cancelling its handlers.
+	// SameHost means that no network lies between the client and its server. The server then lets a lease expire only if the client's
+	// process is not running, so the client can wait for a suspended server without cancelling its handlers.
 	SameHost bool
 	// Unreachable, if set, is called when no server has answered. An error fails all calls until a later attempt succeeds.
 	Unreachable func(context.Context) (retryNow bool, err error)
@@ -47,16 +47,17 @@ type Config struct {
 
 // Client implements backend.Backend.
 type Client struct {
-	Config  // fixed, like all fields before maxBodyBytes
+	// The fields up to maxBodyBytes do not change after New.
+	Config
 	guard   guard.Guard
-	ctx     context.Context // ends when Close gives up
+	ctx     context.Context // cancelled when Close stops waiting for the server
 	cancel  context.CancelFunc
 	closing chan struct{} // closed under mu when Close begins
 	running sync.WaitGroup
 	servers backend.Servers
 
-	maxBodyBytes atomic.Int64 // of the last server
-	accepted     atomic.Bool  // it has had a session
+	maxBodyBytes atomic.Int64 // the limit of the most recent server
+	accepted     atomic.Bool  // a server has accepted this client at least once
 	consumerIDs  atomic.Uint64
 	topology     topologyCache
 	schedules    scheduleNames
@@ -64,20 +65,20 @@ type Client struct {
 
 	mu        sync.Mutex
 	session   *session // nil: there is none
-	replaces  string   // the secret of the last session, if its server may still have it
+	replaces  string   // the secret of the previous session, if its server may still have it
 	trouble   error    // why there is no connection; nil while there is one
 	since     time.Time
-	refusal   error         // trouble that waiting will not cure
+	refusal   error         // set if the servers refuse the client, so that waiting will not help
 	changed   chan struct{} // closed and replaced when one of the fields above changes
 	lastID    uint64
 	requests  map[uint64]*request
 	budgets   [3]protocol.Budget                       // by request.class
 	reserved  map[protocol.Destination]protocol.Budget // see admitsLocked
-	room      chan struct{}                            // closed when a budget falls; nil if nothing waits for that
+	room      chan struct{}                            // closed when a request leaves a budget; nil if nothing is waiting
 	sender    *sender
 	tally     tally
 	dropped   droppedPublishes
-	announced bool // the log says that there is trouble
+	announced bool // the loss of the connection has been logged
 }
 
 var errNotYet = errors.New("no attempt has ended yet")
@@ -100,8 +101,8 @@ func (c *Client) changeLocked() {
 	c.changed = make(chan struct{})
 }
 
-// Await returns nil when the client is connected, or with firstAttempt when an attempt has found no server. Otherwise it returns the
-// refusal of a server, or when ctx ends why there is no connection.
+// Await waits until the client is connected, and returns nil. With firstAttempt it also returns nil once an attempt has found no server. If
+// the servers refuse the client, it returns their error. If ctx ends first, the error says why there is no connection.
 func (c *Client) Await(ctx context.Context, firstAttempt bool) error {
 	ctx = c.guard.Shield(ctx)
 	for {
@@ -135,7 +136,7 @@ func (c *Client) isClosing() bool {
 	}
 }
 
-// Health is live whatever the state of a server in another process, since restarting this one would not help.
+// Health reports the client as live whatever the state of a server in another process, since restarting this process would not help.
 func (c *Client) Health() backend.Health {
 	if c.Own != nil {
 		if h, ok := c.Own(); ok && !h.Live {

@@ -15,16 +15,16 @@ import (
 // closeTimeout is how long Close waits for a server to complete the accepted publishes and to end the session.
 const closeTimeout = 5 * time.Second
 
-// droppedPublishes counts the publishes that fail because the client closes. A program need not look at the Confirm of each, since in one
-// process Close completes them all. Client.mu guards it.
+// droppedPublishes counts the publishes that fail because the client closes, so that Close can report them. A program may never check each
+// Confirm, since an in-process broker completes them all in Close. Client.mu guards it.
 type droppedPublishes struct {
 	counting bool // Shutdown or Close has begun
 	count    int
-	doubtful int   // of those, how many may be stored
-	cause    error // of the first
+	doubtful int   // how many of them may have been stored
+	cause    error // the error of the first one
 }
 
-// addLocked counts those of the requests that are publishes whose callers have not left. They fail with err.
+// addLocked counts the publishes among the requests that fail with err, except those that their callers have abandoned.
 func (d *droppedPublishes) addLocked(err error, failed ...*request) {
 	for _, r := range failed {
 		if !d.counting || r.class != publishing || r.abandoned {
@@ -55,8 +55,8 @@ func (d *droppedPublishes) errorLocked() error {
 var errNoRoom = errtext.Errorf("%w while they waited for room at the server; Shutdown waits for that until its context ends",
 	engine.ErrClosed)
 
-// cancelledByByeLocked notes that the server has answered the publish r with err, if the reason is that the client has closed. The caller
-// of a synchronous publish gets that error itself, as in one process.
+// cancelledByByeLocked counts the asynchronous publish r as dropped if the server has failed it with err because the client has closed. The
+// caller of a synchronous publish gets the error itself, as with an in-process broker.
 func (s *session) cancelledByByeLocked(r *request, err error) {
 	_, async := r.done.(*asyncPublish)
 	switch {
@@ -86,11 +86,11 @@ func (c *Client) Flush(ctx context.Context) {
 			return
 		}
 	}
-	// A synchronous publish may stay blocked, and Close then fails it as in one process. It only needs a server that answers.
+	// A synchronous publish may stay blocked, and Close then fails it, as an in-process broker does. So wait only until a server answers.
 	if others {
 		_, _ = c.resolve(ctx, protocol.Resolving{})
 	}
-	// The answer follows the acks of the subscriptions. They are worth waiting for only as long as their session lasts.
+	// This answer comes after the server has applied the acks of the subscriptions. There is no point in waiting beyond their session.
 	if s := c.current(); s != nil && s.hasConsumers() {
 		_, _ = ask(ctx, s, protocol.Resolve, protocol.Resolving{})
 	}
@@ -102,7 +102,7 @@ func (s *session) hasConsumers() bool {
 	return len(s.consumers) > 0
 }
 
-// unconfirmed returns the asynchronous publishes that have no outcome yet, and whether a caller waits for any other publish.
+// unconfirmed returns the asynchronous publishes that have no outcome yet, and whether a caller is waiting for a synchronous publish.
 func (c *Client) unconfirmed() (confirms []*backend.Confirm, others bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,8 +116,8 @@ func (c *Client) unconfirmed() (confirms []*backend.Confirm, others bool) {
 	return confirms, others
 }
 
-// LimitClose implements backend.Flusher. After the end of ctx the server still gets cancelTimeout, since a client that left without its
-// bye would count as lost, and its deliveries as failed.
+// LimitClose implements backend.Flusher. After ctx has ended, the server still gets cancelTimeout to receive the bye frame. Without that
+// frame the client would count as lost, and its deliveries as failed.
 func (c *Client) LimitClose(ctx context.Context) (stop func() (cutShort bool)) {
 	ended := c.guard.Shield(ctx).Done()
 	stopped := make(chan struct{})

@@ -28,11 +28,11 @@ const (
 	firstBackoff = 2 * time.Millisecond
 )
 
-// connection is one whose handshake has succeeded.
+// connection is a connection to a server whose handshake has succeeded.
 type connection struct {
 	net.Conn
 	target  Target
-	others  bool // there are other servers
+	others  bool // the client knows other servers too
 	sent    time.Time
 	welcome protocol.Welcome
 }
@@ -58,7 +58,7 @@ func (c *Client) run() {
 			began := time.Now()
 			next = c.use(next)
 			if time.Since(began) > c.MaxBackoff {
-				backoff = 0 // else a server that ends each session at once would be hammered
+				backoff = 0 // reset only after a lasting session, or a server that ends each at once would be hammered
 			}
 		} else if c.ctx.Err() != nil || c.failed(err) {
 			continue
@@ -72,7 +72,7 @@ func (c *Client) run() {
 	}
 }
 
-// jittered returns between half and all of d, so that clients do not all return or move at once.
+// jittered returns a random duration between d/2 and d, so that clients do not all reconnect or move at once.
 func jittered(d time.Duration) time.Duration { return d/2 + rand.N(d/2) }
 
 func (c *Client) sleep(d time.Duration) {
@@ -89,7 +89,8 @@ func (c *Client) sleep(d time.Duration) {
 	}
 }
 
-// needsServer is false once the client is closing and has nothing left to send. With resume, the last acks of a session count.
+// needsServer reports whether the client should keep connecting. It is false once the client is closing and has no publishes left to send.
+// With resume it is also true while there is a session, whose last acks may be unsent.
 func (c *Client) needsServer(resume bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +103,7 @@ func (c *Client) current() *session {
 	return c.session
 }
 
-// refused marks the error of an attempt that another attempt would get too.
+// refused wraps the error of a connection attempt that would fail again, such as a wrong token.
 type refused struct{ error }
 
 func (r refused) Unwrap() error { return r.error }
@@ -144,7 +145,8 @@ func (c *Client) failed(err error) (retryNow bool) {
 
 var errElsewhere = errors.New("another node is nearer to the queue")
 
-// connect tries each server once: first that of the session. It prefers one that stores Near, and then one that is ready.
+// connect tries each server once, starting with that of the current session. It prefers a server that stores the queue Near, and then one
+// that is ready.
 func (c *Client) connect() (*connection, error) {
 	ctx, cancel := c.attemptContext()
 	defer cancel()
@@ -204,7 +206,7 @@ func (c *Client) connect() (*connection, error) {
 	return nil, err
 }
 
-// attemptContext ends when the client is closed and needs no server any more.
+// attemptContext returns a context that ends when the client is closing and no longer needs a server.
 func (c *Client) attemptContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	go func() { // ends with ctx
@@ -233,13 +235,13 @@ func (c *Client) elsewhere(ctx context.Context, s *session, hello protocol.Hello
 	return nil
 }
 
-// attempt does the handshake with one server. reached is true if that has answered.
+// attempt dials one server and does the handshake. reached is true if the server has answered, even with a refusal.
 func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	raw, err := t.Dial(ctx)
 	if op, ok := err.(*net.OpError); ok && op.Op == "dial" { //nolint:errorlint // a wrapper's text must stay
-		err = op.Err // without the address once more
+		err = op.Err // the address is added below
 	}
 	if err != nil {
 		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
@@ -285,7 +287,8 @@ func greet(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err error) 
 		return w, err
 	}
 	kind, body, err := link.ReadOne(conn, protocol.MaxWelcomeBytes)
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // in TLS 1.3 this is how a certificate is refused
+	// This is how TLS 1.3 reports a refused client certificate.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return w, fmt.Errorf("%w: %w", protocol.ErrDenied, err)
 	} else if err != nil {
 		return w, err

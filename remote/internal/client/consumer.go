@@ -17,13 +17,14 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// consumer implements backend.Consumer. What a pool asks about its queue is answered from the last State, without a round trip.
+// consumer implements backend.Consumer. It answers a pool's questions about its queue from the last protocol.State, without a round trip.
 type consumer struct {
-	s        *session // fixed, like all fields before settings
+	// The fields up to settings do not change.
+	s        *session
 	id       uint64
 	listener backend.Listener
 	credit   bool // a pool controls the prefetch
-	pulled   bool // it holds the delivery of one Get, of which the server sends no events
+	pulled   bool // it holds the delivery of one Get, for which the server sends no events
 	done     chan struct{}
 	info     backend.ConsumerInfo // written before Attach returns
 
@@ -31,16 +32,16 @@ type consumer struct {
 	epoch    atomic.Uint64
 	resized  atomic.Int32 // the prefetch after a Resize; 0: there was none
 	drained  atomic.Bool
-	once     sync.Once // of Close
-	err      error     // its result
+	once     sync.Once // runs Close once
+	err      error     // the result of Close
 
-	mu sync.Mutex // guards below; held while a command is queued, so that none follows the close
+	mu sync.Mutex // guards the fields below; held while a command is queued, so that none follows the close
 	buffer
 	ledger
 	backlogs   [2]backend.Backlog
 	hasOverlay bool
-	attached   bool          // the listener may hear of the end
-	ended, why error         // as in package replica: ended becomes ErrClosed with Close, and why is its first value
+	attached   bool          // Attach has returned, so the listener is told of the end
+	ended, why error         // as in package replica: why is the first cause, and ended becomes ErrClosed with Close
 	stopped    chan struct{} // nil until Stop
 }
 
@@ -71,7 +72,7 @@ func (s *session) unregister(d *consumer) {
 	delete(s.consumers, d.id)
 }
 
-// create makes the call that creates d at the server. If the caller has left when that succeeds, d is closed again.
+// create makes the call that creates d at the server. If the call succeeds after ctx has ended, d is closed again.
 func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
 	r.bind(d.s)
@@ -111,7 +112,8 @@ func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOp
 	return d, nil
 }
 
-// Get does not register its consumer, which may never be settled. Check looks at the session instead.
+// Get fetches one delivery. It does not register the consumer with the session, since the delivery may never be settled. Check looks at the
+// session instead.
 func (c *Client) Get(ctx context.Context, queue string) (_ backend.Consumer, got backend.Delivery, _ error) {
 	var d *consumer
 	var answer protocol.Got
@@ -165,7 +167,7 @@ func (d *consumer) endLocked(why error) {
 	d.requeues = nil
 }
 
-// end ends the consumer other than by its Close.
+// end ends the consumer for a reason other than its own Close.
 func (d *consumer) end(why error) {
 	d.mu.Lock()
 	first := d.ended == nil
@@ -259,7 +261,8 @@ func (d *consumer) StandAside(aside bool) error {
 	return errorOf(ask(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
 }
 
-// Peers gives up soon, because a pool may hold a lock. Its answer only decides whether to hand messages to other consumers.
+// Peers gives up after a second, because a pool may hold a lock during the call. The answer only decides whether to hand messages to other
+// consumers.
 func (d *consumer) Peers() (n int, room bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -344,7 +347,8 @@ func (d *consumer) Drain(ctx context.Context) error {
 	return cmp.Or(d.Err(), err)
 }
 
-// awaitSettled waits for acks, which must not wait behind it.
+// awaitSettled waits until all deliveries are settled. The call counts as a watch or as a draining call, so that it cannot use up the
+// budget that the acks need.
 func (d *consumer) awaitSettled(ctx context.Context) error {
 	r := newCall(protocol.WatchDrain, protocol.Consumer{Consumer: d.id})
 	r.bound = d.s

@@ -6,9 +6,9 @@
 //     are idempotent, or report an unknown outcome.
 //   - Consumers end with their session, before the server can give their deliveries to others. Package pool then attaches new ones.
 //
-// Its goroutines are Client.run, which connects, and for each session a writer and the reader of its connection, and with several servers
-// session.follow. The reader calls the listeners of consumers, without a lock. The lock order is Client.mu or consumer.mu, and then the
-// link's.
+// Client.run is the goroutine that connects. Each session adds a writer, the reader of its connection and, if there are several servers,
+// session.follow. The reader calls the listeners of consumers without holding a lock. The lock order is Client.mu or consumer.mu, and then
+// the link's.
 //
 // Files:
 //   - client.go: the Client and its health

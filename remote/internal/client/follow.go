@@ -13,25 +13,26 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// A client that publishes mostly to one queue moves its session to the leader of that queue, which saves each message a hop. A move must
-// not be noticed, so it happens only while the session has nothing that would end with it, and nothing that would have to be resent:
+// A client that publishes mostly to one queue moves its session to the leader of that queue, which saves each message a hop. The program
+// must not notice a move, so it happens only while the session has nothing that would end with it, and nothing that would have to be
+// resent:
 //
 //  1. The client opens a session at the leader. It knows no node's address, so it asks each of its servers (Hello.NeedsLeader).
 //  2. It sends Locate as its last request in the old session, and holds back all later ones.
 //  3. When the answer is not Pinned and all earlier requests are answered, it drops the old session. The new one sends what was held back.
 //
-// If step 3 does not come soon, the old session sends what was held back, and goes on.
+// If step 3 does not happen within holdTimeout, the old session sends what was held back, and stays in use.
 const (
-	followInterval    = 10 * time.Second // the least time over which publishes are counted
-	maxFollowInterval = 10 * time.Minute // after moves that have failed
-	followPublishes   = 100              // fewer in an interval are not worth a move
+	followInterval    = 10 * time.Second // the shortest period over which publishes are counted
+	maxFollowInterval = 10 * time.Minute // the limit of the backoff after failed moves
+	followPublishes   = 100              // fewer publishes in an interval are not worth a move
 	holdTimeout       = 250 * time.Millisecond
 )
 
-// tally finds the queue that gets most publishes, by the majority vote of Boyer and Moore. Client.mu guards it.
+// tally finds the queue that gets the most publishes, with the Boyer-Moore majority vote. Client.mu guards it.
 type tally struct {
 	queue       string // "" stands for all exchanges
-	lead, total int    // queue has had at least lead of the publishes
+	lead, total int    // queue has received at least lead of the total publishes
 }
 
 func (t *tally) add(m *machine.Message) {
@@ -47,8 +48,8 @@ func (t *tally) add(m *machine.Message) {
 	}
 }
 
-// takeBusiest starts a new count. It returns the queue that has had nearly all publishes, or "": 7 of 8 always suffice, and fewer than 3 of
-// 4 never do.
+// takeBusiest returns the queue that has received nearly all publishes, or "", and starts a new count. A share of 7/8 is always enough, and
+// less than 3/4 never is.
 func (c *Client) takeBusiest() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +58,7 @@ func (c *Client) takeBusiest() string {
 	if t.total < followPublishes || t.lead < t.total-t.total/4 || c.Near != "" && c.Near != t.queue {
 		return ""
 	}
-	return strings.Clone(t.queue) // that of a relayed publish points into its frame
+	return strings.Clone(t.queue) // the name in a relayed publish points into its frame
 }
 
 // follow moves the session when the same other node has led the busiest queue at the end of two intervals in a row.
@@ -122,7 +123,8 @@ func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 	return false
 }
 
-// hold keeps new requests from being sent. It reports whether the session can then end without any effect.
+// hold stops sending new requests, and waits for the answers to earlier ones. It reports whether the session can then end without side
+// effects.
 func (s *session) hold(ctx context.Context) bool {
 	c := s.c
 	r := newCall(protocol.Locate, protocol.Queue{})
@@ -147,7 +149,8 @@ func (s *session) hold(ctx context.Context) bool {
 	}
 }
 
-// awaitsAnswerLocked leaves out the watches, which last as long as jobs do, and which the next session simply continues.
+// awaitsAnswerLocked reports whether a sent request is unanswered. It ignores watches, which last as long as their jobs, and which the next
+// session simply continues.
 func (c *Client) awaitsAnswerLocked() bool {
 	for _, r := range c.requests {
 		if r.sent && r.class != watching {
@@ -175,9 +178,9 @@ func (s *session) release() {
 
 var errMoving = errors.New("the client is moving to the leader of its queue")
 
-// leave ends a session that was never used, so that its server does not list it for a lease.
+// leave ends a session that was never used, so that its server does not keep it until the lease expires.
 func (conn *connection) leave() {
 	_ = conn.SetWriteDeadline(time.Now().Add(holdTimeout))
-	_, _ = conn.Write(link.Finish(link.AppendHeader(nil, protocol.FrameBye), 0)) // otherwise the lease ends it
+	_, _ = conn.Write(link.Finish(link.AppendHeader(nil, protocol.FrameBye), 0)) // if this fails, the lease ends the session
 	hangUp(conn.Conn)
 }

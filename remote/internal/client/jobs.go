@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// watch is the request of a Watch. It is a query, so the next session gets it again.
+// watch is the request of a Watch. It is a query, so it is resent in the next session.
 type watch struct {
 	*request
 	c  *Client

@@ -9,24 +9,26 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// Fractions of the lease. The last quarter is the margin by which handlers are cancelled before the server requeues their jobs.
+// The timeouts are fractions of the lease. The client uses only three quarters of it, so that its handlers are cancelled before the server
+// requeues their jobs.
 func (s *session) pingInterval() time.Duration { return s.lease / 5 }
 func (s *session) maxSilence() time.Duration   { return s.lease * 2 / 5 }
 func (s *session) renew(sent time.Duration) {
 	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.lease*3/4)))
 }
 
-// expired reports whether the lease may be over. A process that was suspended finds that out here before its timer fires.
+// expired reports whether the lease may have expired. A process that was suspended finds out here, before its timer fires.
 func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
 
 func (s *session) expiry() ending {
 	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
 }
 
-// silence is why the client hangs up. The error of the reader would only say that the connection is closed.
+// silence returns the error for a connection that the client closes because the server does not answer. The reader's own error would only
+// say that the connection is closed.
 func (s *session) silence() error { return errtext.Errorf("%s: the server does not answer", s.target) }
 
-// tick pings the server, gives up a silent connection, and ends the session with its lease.
+// tick pings the server, closes a connection that has gone silent, and ends the session when its lease expires.
 func (s *session) tick() {
 	c := s.c
 	if s.expired() {
@@ -62,7 +64,7 @@ func (s *session) pong(p *protocol.Pong) {
 	c := s.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.session != s || s.expired() { // a lease that has been seen as over stays so
+	if c.session != s || s.expired() { // a lease that has once been seen as expired stays expired
 		return
 	}
 	s.renew(min(p.Sent, time.Since(s.began)))
@@ -75,8 +77,8 @@ func (s *session) pong(p *protocol.Pong) {
 	s.health = p.Health
 }
 
-// probe renews the lease over a second connection, while a ping or its pong waits behind a large message on a slow link. That bytes
-// arrive is no proof of a lease, since the server may have written them long ago.
+// probe renews the lease over a second connection, while a ping or its pong is stuck behind a large message on a slow link. Arriving bytes
+// do not prove that the lease is valid, since the server may have written them long ago.
 func (s *session) probe(at Target) {
 	defer s.probing.Store(false)
 	c := s.c

@@ -16,15 +16,16 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// sender issues stamps, and knows the oldest that is still unanswered. Client.mu guards it.
+// sender issues the stamps by which queues deduplicate resent publishes. floor is the oldest sequence number that is still unanswered.
+// Client.mu guards it.
 type sender struct {
 	id       uint64
 	floor    uint64
 	answered []bool // for each sequence number from floor on
 }
 
-// stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish holds the floor, and queues
-// remember all that is above it. So after half of the span the client continues as a new sender.
+// stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish keeps the floor from advancing,
+// and queues must remember every stamp above the floor. So after half of machine.MaxStampSpan the client continues as a new sender.
 func (c *Client) stampLocked(r *request, n int) machine.MessageID {
 	if c.sender == nil || len(c.sender.answered) > machine.MaxStampSpan/2 {
 		var id [8]byte
@@ -99,7 +100,7 @@ type asyncPublish struct {
 }
 
 func (p *asyncPublish) answered(_ *request, _ []byte, err error) {
-	// the caller may keep the Confirm
+	// Free the message, since the caller may keep the Confirm.
 	p.message = machine.Message{}
 	p.payload = nil
 	p.confirm.Resolve(err)
@@ -239,7 +240,7 @@ func (c *Client) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
 	return int(c.maxBodyBytes.Load()), err
 }
 
-// relayedPublish is the publish of a client of this process, which keeps its own stamp.
+// relayedPublish is a publish that this process forwards for one of its own clients. It keeps that client's stamp.
 type relayedPublish struct {
 	request
 	c  *Client

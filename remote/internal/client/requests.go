@@ -34,7 +34,7 @@ type request struct {
 	done  outcome
 
 	reserved  bool // it counts in Client.reserved
-	impatient bool // of TryPublish
+	impatient bool // from TryPublish: fail instead of waiting for room
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -45,16 +45,16 @@ type request struct {
 	message machine.Message
 	made    machine.MessageID // of a publish
 	stamp   machine.Stamp
-	sender  *sender // nil unless this client has made the stamp
-	stamps  int     // how many
+	sender  *sender // nil unless this client has issued the stamp
+	stamps  int     // the number of stamps
 
 	sent       bool      // in the current session
-	doubted    time.Time // since when an earlier session may have carried it out; zero: none has
-	abandoned  bool      // its caller has left, so it is not sent again
+	doubted    time.Time // when a session ended that may have carried it out; zero if none did
+	abandoned  bool      // its caller has stopped waiting, so it is not resent
 	unsendable error
 }
 
-// outcome receives the answer to a request, once and without a lock. It must not block.
+// outcome receives the answer to a request. It is called once, without a lock, and must not block.
 type outcome interface {
 	answered(r *request, result []byte, err error)
 }
@@ -71,7 +71,7 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 	return err
 }
 
-// register is submit for a request that has its slot.
+// register is the part of submit that runs once the request has its slot.
 func (c *Client) register(ctx context.Context, r *request) error {
 	c.mu.Lock()
 	for !c.admitsLocked(r) && !c.isClosing() && (r.bound == nil || r.bound == c.session) {
@@ -134,8 +134,9 @@ func (c *Client) roomLocked() <-chan struct{} {
 	return c.room
 }
 
-// admitsLocked keeps half of the budget of publishes in reserve, of which each destination gets a little. Otherwise publishes that are
-// blocked at a full queue could take it all, and the handlers that drain that queue could not publish.
+// admitsLocked reports whether the budgets have room for r. Half of the budget for publishes is a reserve, of which each destination may
+// use only a small part. Otherwise publishes that are blocked at a full queue could take the whole budget, and the handlers that drain that
+// queue could not publish.
 func (c *Client) admitsLocked(r *request) bool {
 	all := c.budgets[r.class]
 	switch r.class {
@@ -147,7 +148,7 @@ func (c *Client) admitsLocked(r *request) bool {
 	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.DestinationOf(&r.message)], 256)
 }
 
-// below reports whether b is less than that share of the budget of publishes.
+// below reports whether b is less than 1/share of the budget for publishes.
 func below(b protocol.Budget, share int) bool {
 	return b.Count < protocol.MaxPublishes/share && b.Bytes < protocol.MaxRequestBytes/share
 }
@@ -163,7 +164,7 @@ func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
 	}
 }
 
-// explain adds to the error of a context why there is no connection, if there is none.
+// explain adds the reason for a missing connection to the error of a context. With a connection it returns the error unchanged.
 func (c *Client) explain(why error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -173,7 +174,7 @@ func (c *Client) explain(why error) error {
 	return why
 }
 
-// accepts returns why the server cannot take r.
+// accepts returns an error if the server cannot take r.
 func (s *session) accepts(r *request) error {
 	const idAndName = 64
 	switch {
@@ -259,7 +260,7 @@ func fail(all []*request, err error) {
 	}
 }
 
-// fail is finish for an error that no server has described.
+// fail finishes r with an error that did not come from a server.
 func (r *request) fail(err error) {
 	if r.call == "" {
 		err = backend.PublishError(&r.message, err)
@@ -267,8 +268,8 @@ func (r *request) fail(err error) {
 	r.finish(nil, err)
 }
 
-// finish passes on the outcome. A request that an earlier session may have carried out cannot claim that nothing has changed, unless the
-// error would have been the same there. A queue that has stored a publish does not refuse it later.
+// finish reports the outcome of r. If an earlier session may have carried r out, an error becomes an unknown outcome, unless that session
+// would have given the same error. This includes rejections, because a queue that has stored a publish does not refuse its resend.
 func (r *request) finish(result []byte, err error) {
 	if err != nil && !r.doubted.IsZero() && !r.query {
 		_, rejected := errors.AsType[*backend.RejectedError](err)
@@ -301,7 +302,7 @@ func (s *session) answer(id uint64, result []byte, err error) {
 	switch {
 	case r == nil:
 	case r.call == "" && !r.abandoned && s.saidBye.Load() && wasBlocked(err):
-		r.fail(engine.ErrClosed) // as in one process, and not what the server has cancelled it with
+		r.fail(engine.ErrClosed) // as an in-process broker does, instead of the server's cancellation error
 	default:
 		r.finish(result, err)
 	}
@@ -328,8 +329,8 @@ func (s *session) confirm(ids *wire.Reader) {
 	}
 }
 
-// abandon gives the message of r back to a caller whose context has ended, and asks the server to stop. The outcome still comes. It reports
-// whether that can be soon.
+// abandon is called when the context of r's caller has ended. It drops r's reference to the message, and asks the server to cancel r. The
+// outcome is still reported. The result says whether it can be expected soon.
 func (c *Client) abandon(r *request, why error) (soon bool) {
 	c.mu.Lock()
 	if c.requests[r.id] != r {
@@ -351,17 +352,19 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 	return true
 }
 
-// cancelTimeout is how long a caller whose context has ended waits to learn that nothing was changed, as at a full queue.
+// cancelTimeout is how long a caller whose context has ended waits for the server to confirm that nothing was changed, for example at a
+// full queue.
 const cancelTimeout = 250 * time.Millisecond
 
-// await returns the value from done. If ctx ends first it abandons the requests, and unless they are queries waits briefly for it.
+// await returns the value from done. If ctx ends first, it abandons the requests and, unless they are queries, waits up to cancelTimeout
+// for the value.
 func await[T any](ctx context.Context, c *Client, done <-chan T, all ...*request) (v T, known bool) {
 	v, known = chans.Await(ctx, done)
 	if known {
 		return v, true
 	}
 	soon, why := true, ctx.Err()
-	for _, r := range slices.Backward(all) { // so that none takes the place of an earlier one
+	for _, r := range slices.Backward(all) { // newest first, so that a later request cannot take the place of a cancelled one
 		soon = c.abandon(r, why) && !r.query && soon
 	}
 	if !soon {
@@ -378,7 +381,7 @@ type reply struct {
 	err    error
 }
 
-// waiter is the outcome of a request whose caller waits.
+// waiter receives the outcome of a request whose caller is blocked on it.
 type waiter chan reply
 
 func (w waiter) answered(_ *request, result []byte, err error) { w <- reply{result, err} }
@@ -388,7 +391,8 @@ func newCall[A, R any](call protocol.Call[A, R], args A) *request {
 	return &request{class: calling, bytes: len(payload), call: call.Name, payload: payload}
 }
 
-// exchange submits a call and decodes its result. If ctx ends first, late gets the error that the server then sends; it may be nil.
+// exchange submits a call and decodes its result. If ctx ends first, late, unless it is nil, is called with the error that the server
+// eventually sends.
 func exchange[R any](ctx context.Context, c *Client, r *request, late func(error)) (result R, err error) {
 	ctx = c.guard.Shield(ctx)
 	w := make(waiter, 1)

@@ -9,8 +9,9 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// scheduleNames are the schedules that this process has declared. A broker holds its schedules after a start until a program declares them,
-// and a program does not know that its server has restarted. Declaring them again would bring back those that were deleted meanwhile.
+// scheduleNames records the schedules that this process has declared, so that it can release them at a restarted server. After a start, a
+// broker holds back its schedules until a program declares them, but the program does not know that its server has restarted. Only the
+// names are sent, because declaring the schedules again would bring back those that were deleted meanwhile.
 type scheduleNames struct {
 	mu  sync.Mutex // leaf lock
 	all map[string]bool
@@ -19,7 +20,7 @@ type scheduleNames struct {
 func (n *scheduleNames) add(names []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.all == nil || len(n.all) > 2*machine.MaxSchedules { // most of them are deleted, and forgetting one only delays its run
+	if n.all == nil || len(n.all) > 2*machine.MaxSchedules { // most are deleted by now, and forgetting one only delays its run
 		n.all = map[string]bool{}
 	}
 	for _, name := range names {
@@ -27,7 +28,7 @@ func (n *scheduleNames) add(names []string) {
 	}
 }
 
-// declared notes the schedules among ds if err is nil, and returns err.
+// declared records the schedules among ds if err is nil, and returns err.
 func (n *scheduleNames) declared(err error, ds ...machine.Declaration) error {
 	for _, d := range ds {
 		if s, ok := d.(machine.Schedule); ok && err == nil {

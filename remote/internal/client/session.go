@@ -23,7 +23,8 @@ import (
 
 // session is the client's side of a session with one server.
 type session struct {
-	c         *Client // fixed, like all fields before validFor
+	// The fields up to validFor do not change.
+	c         *Client
 	secret    string
 	target    string
 	features  []string
@@ -34,28 +35,29 @@ type session struct {
 	link      *link.Link
 	wake      chan struct{}    // capacity 1: the writer has work
 	unready   chan struct{}    // capacity 1: the server has not been ready for a while
-	better    chan *connection // unbuffered, from follow to use: a session to continue in
+	better    chan *connection // unbuffered; follow sends use a connection to move to
 	done      chan struct{}    // closed when the session has been dropped
 
-	validFor atomic.Int64 // from began; until then the server has not given its deliveries to others
-	rest     atomic.Bool  // for link.Link.Rest
+	validFor atomic.Int64 // time from began until which the server will not give the session's deliveries to others
+	rest     atomic.Bool  // the writer has to call link.Link.Rest
 	saidBye  atomic.Bool
 	probing  atomic.Bool
 
-	conn     *connection // guarded by Client.mu, like the next four
+	// These five fields are guarded by Client.mu.
+	conn     *connection
 	health   backend.Health
 	timer    *time.Timer
 	nextPing time.Duration
 	holds    bool // new requests are not sent, see hold
 
-	mu        sync.Mutex // guards below; leaf lock
+	mu        sync.Mutex // guards the fields below; leaf lock
 	consumers map[uint64]*consumer
-	ended     error // of all consumers
+	ended     error // the error with which all consumers have ended
 }
 
 func (s *session) flush() { chans.Notify(s.wake) }
 
-// use runs a session on conn until that fails. It returns the connection to a better server if it has found one.
+// use runs a session on conn until the connection ends. If it has found a better server, it returns the connection to that server.
 func (c *Client) use(conn *connection) (next *connection) {
 	s := c.adopt(conn)
 	if s == nil {
@@ -95,7 +97,8 @@ func (c *Client) use(conn *connection) (next *connection) {
 	}
 }
 
-// adopt resumes the session or begins a new one, whichever the server has done. It returns nil if the session has just been dropped.
+// adopt resumes the current session or begins a new one, depending on what the server has done. It returns nil if the server has resumed a
+// session that the client has just dropped.
 func (c *Client) adopt(conn *connection) *session {
 	w := &conn.welcome
 	if old := c.current(); old != nil && old.secret != w.Session {
@@ -170,7 +173,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	return s
 }
 
-// write is the writer. At the end it sends what is left, which may be acks that a server still takes.
+// write is the writer goroutine. When the session ends it flushes once more, since the server may still accept the last acks.
 func (s *session) write() {
 	for {
 		select {
@@ -217,8 +220,8 @@ func (c *Client) troubleLocked(err error) {
 	}
 }
 
-// lostError ends the consumers of a session, and the calls that depend on them. It matches backend.ErrCutOff, at which a Work subscribes
-// again.
+// lostError is the error of the consumers of a lost session, and of the calls that depend on them. It matches backend.ErrCutOff, which
+// makes a Work subscribe again.
 type lostError struct{ cause error }
 
 func (e lostError) Error() string {
@@ -232,11 +235,11 @@ func (lostError) Is(target error) bool {
 // ending says how a session is dropped.
 type ending struct {
 	cause error
-	bye   bool          // tell the server
-	end   *protocol.End // from the server
+	bye   bool          // send the server a bye frame
+	end   *protocol.End // the server's last frame, if it has ended the session
 }
 
-// drop ends s, which may be nil or over. Its requests wait for the next session, unless they depend on its consumers.
+// drop ends s, which may be nil or have ended already. Its requests wait for the next session, unless they depend on its consumers.
 func (c *Client) drop(s *session, how ending) {
 	c.mu.Lock()
 	if s == nil || c.session != s {
@@ -272,7 +275,7 @@ func (c *Client) drop(s *session, how ending) {
 	close(s.done)
 }
 
-// endConsumers ends all consumers, and any later ones. It reports whether there were some.
+// endConsumers ends all consumers of s, and refuses new ones. It reports whether there were any.
 func (s *session) endConsumers(why error) bool {
 	s.mu.Lock()
 	all := slices.Collect(maps.Values(s.consumers))
@@ -311,7 +314,7 @@ func (s *session) handle(kind byte, body []byte) error {
 	return nil
 }
 
-// handleRare is apart from handle because decoding by name moves its reader to the heap.
+// handleRare handles the infrequent frames. It is separate from handle because package codec makes the wire.Reader escape to the heap.
 func (s *session) handleRare(kind byte, body []byte) error {
 	r := wire.NewReader(body)
 	switch kind {

@@ -13,15 +13,15 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// ledger is what a consumer knows of the deliveries that it has handed out. Its maps are nil until they are needed.
+// ledger tracks the deliveries that a consumer has handed out. Its maps are nil until they are needed.
 type ledger struct {
-	over     map[deliveryKey]backend.Withdrawal // ended by the queue; NotWithdrawn: ended for a reason that the client does not know
-	ackedTo  [2]uint64                          // by AckUpTo, in the queue and in its overlay
-	lastRead uint64                             // the highest tag in the queue itself
+	over     map[deliveryKey]backend.Withdrawal // deliveries that the queue has ended; NotWithdrawn if the client does not know why
+	ackedTo  [2]uint64                          // the highest tags acked by AckUpTo, in the queue and in its overlay
+	lastRead uint64                             // the highest tag read from the queue itself, not from its overlay
 	requeues map[deliveryKey]chan struct{}
 
 	// With an overlay, the tags that users see differ from those of the tickets.
-	publicTags map[deliveryKey]uint64 // of the unsettled deliveries for which they differ
+	publicTags map[deliveryKey]uint64 // only for unsettled deliveries whose tags differ
 }
 
 var errAborted = errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
@@ -66,14 +66,14 @@ func (d *consumer) markLocked(t backend.Ticket, why backend.Withdrawal) {
 	delete(d.publicTags, keyOf(t))
 }
 
-// forsake notes that the queue may no longer count a delivery.
+// forsake records that the queue may have ended a delivery.
 func (d *consumer) forsake(t backend.Ticket) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.markLocked(t, d.over[keyOf(t)])
 }
 
-// withdrawLocked ends a delivery, and reports whether it had been taken.
+// withdrawLocked ends a delivery that the queue has withdrawn, and reports whether it had already been taken from the buffer.
 func (d *consumer) withdrawLocked(t backend.Ticket, why backend.Withdrawal) (taken bool) {
 	key := keyOf(t)
 	if _, unread := d.contents[key]; unread {
@@ -87,7 +87,7 @@ func (d *consumer) withdrawLocked(t backend.Ticket, why backend.Withdrawal) (tak
 	return true
 }
 
-// abortLocked follows withdrawLocked, and has the same result.
+// abortLocked marks a delivery as aborted. It is called after withdrawLocked, and also reports whether the delivery had been taken.
 func (d *consumer) abortLocked(t backend.Ticket) (taken bool) {
 	_, taken = d.over[keyOf(t)]
 	if taken {
@@ -138,7 +138,8 @@ func (d *consumer) send(op protocol.Op, s backend.Settlement) error {
 	return err
 }
 
-// Settle asks the server about a delivery of Get, since only that knows whether the delivery has ended.
+// Settle acks, nacks or rejects a delivery. It waits for the server if s.Sync is set, and for a delivery of Get, since only the server
+// knows whether that has ended.
 func (d *consumer) Settle(ctx context.Context, s backend.Settlement) (accepted bool, err error) {
 	if !s.Sync && !d.pulled {
 		err = d.send(protocol.OpSettle, s)
@@ -171,7 +172,7 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 	return result, err
 }
 
-// staleIfLost returns ErrStaleDelivery in place of the error of a call that its session has not lived to carry out.
+// staleIfLost converts the error of a call to ErrStaleDelivery if the session was lost before the call was carried out.
 func staleIfLost(err error) error {
 	if _, lost := errors.AsType[lostError](err); lost && !errors.Is(err, engine.ErrUnknownOutcome) {
 		return backend.ErrStaleDelivery
@@ -255,7 +256,7 @@ func (d *consumer) requeuedLocked(t backend.Ticket) {
 	}
 }
 
-// Extend counts from now. The server counts from a little later, so the handler's deadline comes first.
+// Extend returns a deadline that counts from now. The server starts counting a little later, so the handler's deadline always comes first.
 func (d *consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
 	s := backend.Settlement{Ticket: t, Pause: by}
 	if d.pulled {

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// batchBytes is the most that one system call moves.
+// batchBytes is the most that one system call reads or writes.
 const batchBytes = 128 << 10
 
 // recordBytes is the largest content of a TLS record.
@@ -21,8 +21,8 @@ func takeBatch() []byte {
 
 func returnBatch(b []byte) { batches.Put((*[batchBytes]byte)(b[:batchBytes])) }
 
-// Secured is a TLS connection that moves several records with one system call. Package tls makes one for each record, which took a
-// quarter of the CPU time of a busy connection. The buffers are held only while data flows.
+// Secured is a TLS connection that reads and writes several records with one system call. Package tls makes one call for each record, which
+// took a quarter of the CPU time of a busy connection. The buffers are held only while data flows.
 type Secured struct {
 	*tls.Conn
 	raw *batchedConn
@@ -52,7 +52,7 @@ type batchedConn struct {
 	net.Conn
 
 	in     []byte // a batch, or nil
-	read   int    // of in
+	read   int    // bytes of in that have been returned
 	filled bool   // the last read filled its buffer, so more is probably waiting
 
 	mu  sync.Mutex // guards out, and is held while writing: the reader of a TLS connection may write too
@@ -68,7 +68,7 @@ func (c *batchedConn) Read(p []byte) (n int, err error) {
 		}
 		in := takeBatch()
 		n, err = c.Conn.Read(in[:batchBytes])
-		if n == 0 { // an error that comes with bytes comes again
+		if n == 0 { // an error that comes with data is repeated by the next read
 			returnBatch(in)
 			return 0, err
 		}

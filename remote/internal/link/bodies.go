@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// chunk is a stretch of the stream that ends with a large body. The link does not copy such a body, so that its budget can drop it.
+// chunk is a part of the stream that ends with a large body. The link does not copy such a body, so that the broker's budget can evict it
+// from memory.
 type chunk struct {
 	offset uint64
 	head   []byte
@@ -19,7 +20,8 @@ type chunk struct {
 
 func (c *chunk) end() uint64 { return c.offset + uint64(len(c.head)+c.body.Len()) }
 
-// EndWith is End for a frame that continues with parts. The link owns them from now on. It must be called on the goroutine of Flush.
+// EndWith is like End, for a frame that continues with parts. The link takes ownership of them. It must be called on the goroutine that
+// calls Flush.
 func (l *Link) EndWith(b []byte, parts ...outbound.Part) int {
 	defer l.mu.Unlock()
 	start := len(l.out)

@@ -33,7 +33,8 @@ const (
 	// HeaderBytes is the size of a frame without its body.
 	HeaderBytes = 5
 	kindAck     = 0
-	// ackBytes is how much is received before an acknowledgement is sent by itself. Otherwise it rides on the next write.
+	// ackBytes is the number of received bytes that triggers an acknowledgement of its own. Below it, the acknowledgement is piggybacked on
+	// the next write.
 	ackBytes = 128 << 10
 	// idleBytes is the size of the buffers that an idle link keeps.
 	idleBytes = 1 << 10
@@ -44,27 +45,27 @@ type Link struct {
 	// KeepAlive, if set before the first Run, makes the link acknowledge bytes that arrive when it has written nothing for that long.
 	// Otherwise a peer that sends a large frame over a slow connection would hear nothing.
 	KeepAlive time.Duration
-	// Broken must be set before EndWith is used. Flush calls it if a body cannot be read, so that the stream cannot continue.
+	// Broken must be set before EndWith is used. Flush calls it if a body cannot be read, which means that the stream cannot continue.
 	Broken func(error)
 
-	chunks []chunk // the stream before base, as far as it is not acknowledged; owned by the goroutine of Flush
+	chunks []chunk // the unacknowledged stream before base; owned by the goroutine of Flush
 
 	wake  func() // fixed, like began
 	began time.Time
 
 	heard    atomic.Int64  // time from began to the last read
-	wrote    atomic.Int64  // likewise, to the last write
+	wrote    atomic.Int64  // time from began to the last write
 	received atomic.Uint64 // bytes of the frames that were handled
 	backlog  atomic.Int64  // bytes that are not acknowledged
-	owes     atomic.Bool   // an acknowledgement, because of KeepAlive
+	owes     atomic.Bool   // KeepAlive has made an acknowledgement due
 	idle     atomic.Bool   // Rest was called, and the reader has not dropped its buffer yet
 
-	mu      sync.Mutex // guards below; leaf lock
+	mu      sync.Mutex // guards the fields below; leaf lock
 	out     []byte     // the stream from the offset base on; only Flush moves bytes within it
 	base    uint64
 	acked   uint64
 	written uint64 // on the current connection
-	told    uint64 // received, as of the last acknowledgement
+	told    uint64 // the value of received in the last acknowledgement
 	conn    io.Writer
 }
 
@@ -98,13 +99,13 @@ func (l *Link) End(b []byte) int {
 // Backlog returns the number of queued bytes that the peer has not acknowledged.
 func (l *Link) Backlog() int64 { return l.backlog.Load() }
 
-// Received returns the offset at which the peer must resume. It does not change unless Run is running.
+// Received returns the offset at which the peer must resume. It changes only while Run is running.
 func (l *Link) Received() uint64 { return l.received.Load() }
 
 // Silence returns the time since the peer was last heard.
 func (l *Link) Silence() time.Duration { return time.Since(l.began) - time.Duration(l.heard.Load()) }
 
-// Rest releases the buffers that a burst has grown. It is called now and then, on the goroutine of Flush.
+// Rest shrinks the buffers after a burst. The owner calls it from time to time, on the goroutine that calls Flush.
 func (l *Link) Rest() {
 	l.idle.Store(true)
 	l.mu.Lock()
@@ -118,7 +119,7 @@ func (l *Link) Rest() {
 	}
 }
 
-// Flush writes the queued frames, if there is a connection. After a failed write it waits for the next one.
+// Flush writes the queued frames, if there is a connection. After a failed write they stay queued for the next connection.
 func (l *Link) Flush() {
 	l.releaseChunks()
 	l.mu.Lock()
@@ -145,7 +146,7 @@ func (l *Link) Flush() {
 		return
 	}
 	if l.KeepAlive > 0 {
-		l.wrote.Store(l.heard.Load()) // near enough, and no call of the clock
+		l.wrote.Store(l.heard.Load()) // close enough, and saves reading the clock
 	}
 	var err error
 	if inChunks {
@@ -191,7 +192,7 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 	}
 	l.conn = conn
 	l.written = from
-	_ = l.acknowledgeLocked(from) // it was written
+	_ = l.acknowledgeLocked(from) // cannot fail: from has just become written
 	l.mu.Unlock()
 	l.heard.Store(int64(time.Since(l.began)))
 	l.wake()
@@ -229,13 +230,13 @@ func (l *Link) handleAck(body []byte) error {
 	before := l.backlog.Load()
 	err := l.acknowledgeLocked(offset)
 	l.mu.Unlock()
-	if before >= ackBytes { // below that no owner waits for room
+	if before >= ackBytes { // with a smaller backlog, no owner is waiting for room
 		l.wake()
 	}
 	return err
 }
 
-// heardReader notes every read, so that a peer in the middle of a large frame does not count as silent.
+// heardReader records the time of every read, so that a peer in the middle of a large frame does not count as silent.
 type heardReader struct {
 	l    *Link
 	from io.Reader

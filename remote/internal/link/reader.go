@@ -7,15 +7,16 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// maxBlockBytes is the size of the blocks that a busy Reader cuts its frames from. A body that is kept keeps its block.
+// maxBlockBytes is the size of the blocks into which a busy Reader reads. Frames point into a block, so keeping one body keeps the whole
+// block in memory.
 const maxBlockBytes = 64 << 10
 
 // Reader parses frames. It reads ahead, and never reuses memory, so messages can point into their frames.
 type Reader struct {
 	From     io.Reader
-	MaxFrame int // of a body; it is checked before memory is allocated
+	MaxFrame int // the limit on a frame's body, checked before memory is allocated
 
-	block []byte // read and not returned yet; its capacity is the room for more
+	block []byte // bytes read but not yet returned; its spare capacity takes the next read
 	size  int    // of the last block
 }
 
@@ -63,7 +64,7 @@ func (r *Reader) fill(n int) error {
 	return nil
 }
 
-// Shrink drops a large block that holds nothing.
+// Shrink frees a large block if it is empty.
 func (r *Reader) Shrink() {
 	if len(r.block) == 0 && r.size > idleBytes {
 		r.block = nil

@@ -132,9 +132,9 @@ type (
 	Replaying struct{ Moves []backend.Locator }
 
 	Located struct {
-		Node, Leader uint64 // the server's node, and the leader of the queue; 0: no node is nearer to the queue than another
-		// Pinned says that something would end with the session, such as a consumer or an exclusive queue, or that an earlier call may
-		// still create that.
+		Node, Leader uint64 // the server's node and the queue's leader; 0 if no node is nearer to the queue than another
+		// Pinned is set if ending the session would end something else too, such as a consumer or an exclusive queue, or if a running call
+		// may still create such a thing.
 		Pinned bool
 	}
 

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Op is what a Command does: the method of backend.Consumer with that name, unless a comment says otherwise.
+// Op is the operation of a Command. Unless a comment says otherwise, it is the method of backend.Consumer with that name.
 type Op byte
 
 // The values of Op.
@@ -25,7 +25,7 @@ const (
 	OpTaken         Op = 10 // Number more bytes of deliveries have left the client's buffer, see ConsumerWindow
 )
 
-// Command is a call of a consumer that has no answer. A server carries out commands in order, and before any later request.
+// Command is a consumer's operation that gets no answer. A server carries out commands in order, and before any later request.
 type Command struct {
 	Op       Op
 	Consumer uint64
@@ -91,7 +91,7 @@ func DecodeEvent(r *wire.Reader) Event {
 	return Event{Consumer: r.Uvarint(), What: backend.Event(r.Byte()), Ticket: decodeTicket(r), Why: backend.Withdrawal(r.Byte())}
 }
 
-// State is what a pool of handlers reads about its queue without waiting. A client keeps the latest.
+// State is a snapshot of a consumer's queue, which a pool of handlers reads without a round trip. A client keeps the latest.
 type State struct {
 	Epoch    uint64
 	Backlogs [2]backend.Backlog // of the queue and of its overlay

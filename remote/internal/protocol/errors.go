@@ -2,7 +2,7 @@ package protocol
 
 import "github.com/boursemq/bourse/internal/backend"
 
-// The errors that package remote adds. It documents them.
+// These are the errors that package remote exports and documents.
 var (
 	ErrDisconnected = backend.ErrDisconnected
 	ErrDenied       = backend.ErrDenied

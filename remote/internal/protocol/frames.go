@@ -7,13 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Version is the version of the protocol. It rises only if the two sides can no longer be told apart by features.
+// Version is the version of the protocol. It rises only for a change that features cannot negotiate.
 const Version = 1
 
-// FeatureJobs is among Welcome.Features if the server reads hasRetries in a publish, and says which publishes were duplicates.
+// FeatureJobs is among Welcome.Features if the server understands the flag hasRetries in a publish, and reports which publishes were
+// duplicates.
 const FeatureJobs = "jobs"
 
-// FeatureAMQP is among Welcome.Features if the server reads hasProperties in a publish.
+// FeatureAMQP is among Welcome.Features if the server understands the flag hasProperties in a publish.
 const FeatureAMQP = "amqp"
 
 // The kinds of frames that a client sends. A request is a publish or a call. Requests have ascending ids, and each gets one answer.
@@ -41,7 +42,7 @@ const (
 	FrameEnd      = 74 // End
 )
 
-// Limits of a session. A client keeps to them, and a server ends the session of one that does not.
+// These are the limits of a session. A server ends the session of a client that exceeds them.
 const (
 	MaxHelloBytes   = 4 << 10
 	MaxWelcomeBytes = 64 << 10
@@ -50,15 +51,16 @@ const (
 
 	MaxPublishes = 16384 // unanswered
 	MaxCalls     = 256   // unanswered, without transactions, which count as publishes
-	MaxWatches   = 16384 // unanswered; they are apart from the calls, which they would otherwise keep out for as long as jobs run
-	// MaxRequestBytes applies to publishes, calls and watches separately. A request of any size is admitted while less is unanswered.
+	MaxWatches   = 16384 // unanswered; counted apart from calls, which they would otherwise block for as long as jobs run
+	// MaxRequestBytes applies to publishes, calls and watches separately. A request of any size is admitted while the unanswered bytes are
+	// below this limit.
 	MaxRequestBytes = 32 << 20
 
 	// ConsumerWindow is how many bytes of deliveries a server sends ahead of what a consumer has taken, whatever its prefetch.
 	ConsumerWindow = 4 << 20
 )
 
-// MaxFrameBytes is the size of the largest frame that a server with that limit on bodies reads.
+// MaxFrameBytes returns the size of the largest frame that a server reads, given its limit on message bodies.
 func MaxFrameBytes(maxBodyBytes int) int { return maxBodyBytes + 32<<20 }
 
 // Budget counts the unanswered requests of one kind.
@@ -84,7 +86,7 @@ type Hello struct {
 	Version, OldestVersion int
 	Features               []string
 
-	Name string // from the token, like Key
+	Name string // from the token, as is Key
 	Key  []byte
 
 	Program, Host string
@@ -93,7 +95,7 @@ type Hello struct {
 	Resume   string // the Welcome.Session to continue; if the server does not have it, a new session begins
 	Received uint64 // with Resume, see link.Link.Received
 	Replaces string // a session that the client has given up, so the server need not wait for its lease
-	Probes   string // a session whose Welcome.Silence the client asks for; the connection then ends
+	Probes   string // a session whose Welcome.Silence the client wants to know; the connection then ends
 
 	NeedsReady bool // refuse a new session unless the broker is ready, because the client knows other servers
 	// Near names a queue. A server whose node does not store it refuses a new session with Welcome.Elsewhere. With NeedsLeader, so does one
@@ -110,11 +112,11 @@ type Welcome struct {
 	Version  int
 	Features []string // the names of the calls that the server knows, FeatureJobs and FeatureAMQP
 
-	Session  string // secret
+	Session  string // the session's ID, which must be kept secret
 	Received uint64
 	Lease    time.Duration
 	Silence  time.Duration // for Hello.Probes: how much of the lease has passed
-	// Resumable is false on a Unix socket, where a connection only ends with a process. Its session then ends at once.
+	// Resumable is false on a Unix socket, where a connection ends only when a process does. The session then ends at once.
 	Resumable bool
 
 	MaxBodyBytes int

@@ -29,7 +29,7 @@ const (
 	messageFlags = 1<<iota - 1
 )
 
-// messageOverhead is more than a publish takes apart from its names, headers and body.
+// messageOverhead is an upper bound on the size of a publish without its names, headers and body.
 const messageOverhead = 160
 
 // retries is the retry limit and the backoff of a message.
@@ -38,7 +38,7 @@ type retries struct {
 	Retry      *machine.Backoff
 }
 
-// retriesOverhead is more than valid retries take.
+// retriesOverhead is an upper bound on the encoded size of a valid retries value.
 const retriesOverhead = 256 + 10*machine.MaxPauses
 
 // PublishBytes is an upper bound for the size of a publish frame.
@@ -162,13 +162,13 @@ func decodeTicket(r *wire.Reader) backend.Ticket {
 	return backend.Ticket{Tag: tag, Slot: machine.SlotID(slot), Overlay: r.Bool()}
 }
 
-// Content is the result of backend.Receiver.Read. Only a few messages have a history, an error or their own retries, so these are
-// encoded by name. So are properties, since an older client must be able to skip them and the retries.
+// Content holds the rare parts of a delivery: a dead-letter history, a read error, and the message's own retries. They are encoded by field
+// name. So are the properties, because an older client must be able to skip them, like the retries.
 type Content struct {
 	Deaths []machine.Death
 	Err    error
 
-	MaxRetries int // AppendDelivery takes these three from the message, and DecodeContent puts them there
+	MaxRetries int // AppendDelivery copies these three fields from the message, and DecodeContent back to it
 	Retry      *machine.Backoff
 	Properties []byte
 }

@@ -31,7 +31,7 @@ type Access struct {
 	Queue, Exchange, Schedule string
 }
 
-// permit returns ErrDenied unless the hook allows a. A hook that panics allows nothing.
+// permit returns ErrDenied unless the Authorize hook allows a. A hook that panics allows nothing.
 func (s *Server) permit(a Access) error {
 	allowed := s.Authorize == nil
 	if !allowed {
@@ -53,13 +53,13 @@ func (s *Server) permit(a Access) error {
 	return errtext.Errorf("%w: client %q may not %s; see ServerOptions.Authorize", protocol.ErrDenied, a.Client, what)
 }
 
-// may is permit for the client of the session.
+// may calls permit for the client of this session.
 func (c *session) may(a Access) error {
 	a.Client = c.who.Name
 	return c.permit(a)
 }
 
-// mayUse checks an action on a queue, which must not be exclusive to somebody else.
+// mayUse checks the permission for an action on a queue, and that the queue is not exclusive to another client.
 func (c *session) mayUse(action Action, queue string) error {
 	if err := c.may(Access{Action: action, Queue: queue}); err != nil {
 		return err
@@ -95,7 +95,8 @@ func (c *session) mayPublishTo(exchange, key string) error {
 	return c.may(Access{Action: Publish, Queue: key})
 }
 
-// mayDeclare checks what a declaration names, and unless it is removed, where it would send messages.
+// mayDeclare checks the permission on what d declares. Unless removes is set, it also checks the permission to publish to wherever d would
+// send messages.
 func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 	var own Access
 	var exchange, key string
@@ -121,7 +122,7 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 		own = Access{Action: Configure, Schedule: d.Name}
 		exchange = d.Message.Exchange
 		key = d.Message.RoutingKey
-	case route.Binding: // removing it changes what its target gets, too
+	case route.Binding: // removing a binding also changes what its target receives
 		own = Access{Action: Consume, Exchange: d.Exchange}
 		exchange = d.Destination
 		key = d.Queue
@@ -133,8 +134,8 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 	return c.mayPublishTo(exchange, key)
 }
 
-// mayRedirect checks a call that updates what exists. Whoever changes where the dead letters of a queue go, or the unroutable messages of
-// an exchange, could read or drop those messages, and so needs Consume.
+// mayRedirect checks a call that updates existing queues or exchanges. A client that redirects the dead letters of a queue, or the
+// unroutable messages of an exchange, could read or drop those messages, and so needs Consume.
 func (c *session) mayRedirect(ctx context.Context, ds []machine.Declaration) error {
 	var t *machine.Topology
 	for _, d := range ds {

@@ -28,7 +28,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// guardedClient is a rawClient whose server has a hook, and which keeps the answers.
+// guardedClient is a rawClient whose server has an Authorize hook. It records the answers.
 type guardedClient struct {
 	*rawClient
 	allow    atomic.Pointer[func(Access) bool]
@@ -137,7 +137,7 @@ func needs[A, R any](call protocol.Call[A, R], args A, all ...Access) permission
 	return hides(call, args, func(*guardedClient, R) bool { return false }, all...)
 }
 
-// hides is needs for a call that succeeds without the permissions, but leaves something out.
+// hides is like needs, for a call that succeeds without the permissions but leaves something out of its result.
 func hides[A, R any](call protocol.Call[A, R], args A, hidden func(*guardedClient, R) bool, all ...Access) permissionCase {
 	return permissionCase{request: call.Name, needs: all, refused: func(c *guardedClient) bool {
 		result, err := ask(c, call, args)
@@ -309,7 +309,7 @@ func administers[A any](call protocol.Call[A, protocol.None], args A) permission
 	}}
 }
 
-// eitherCases need Publish or Consume. Their needs list the queues.
+// eitherCases returns the cases that need either Publish or Consume. Their needs list the queues.
 func eitherCases() []permissionCase {
 	hidden := func(_ *guardedClient, page backend.FlowsPage) bool {
 		return !slices.ContainsFunc(page.Flows, func(f backend.FlowReport) bool { return f.Flow.ID == "open" })

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxBackups       = 4 // of a session at a time; each pins the files of the log
+	maxBackups       = 4 // concurrent backups of a session; each pins the files of the log
 	backupPieceBytes = 256 << 10
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// handler runs a call. It returns the answer, or an error if the arguments are malformed.
+// handler describes how to run a call. run returns the encoded answer, or an error if the arguments are malformed.
 type handler struct {
 	run   func(ctx context.Context, c *session, args []byte) ([]byte, error)
 	order order
@@ -30,19 +30,20 @@ type handler struct {
 type order byte
 
 const (
-	// atOnce is for consumers, which must not depend on a blocked publisher.
+	// atOnce calls do not wait. The calls of consumers use it, since they must not depend on a blocked publisher.
 	atOnce order = iota
-	// afterPublishes sees the earlier publishes of the client, as in one process, unless the publisher is blocked.
+	// afterPublishes calls wait for the client's earlier publishes and so see them, as with an in-process broker. They do not wait for a
+	// publisher that is blocked.
 	afterPublishes
-	// largeResult is afterPublishes, and also waits until few such results are unsent.
+	// largeResult calls are like afterPublishes, and also wait for one of the resultSlots.
 	largeResult
-	// asPublish waits for earlier publishes however long they are blocked, and counts as one.
+	// asPublish calls wait for earlier publishes however long those are blocked, and count against the budget for publishes.
 	asPublish
-	// asWatch is afterPublishes for the calls that wait for the end of a job, a flow or a drain, which have a budget of their own.
+	// asWatch calls are like afterPublishes, but have a budget of their own. They wait for the end of a job, a flow or a drain.
 	asWatch
 )
 
-// publisherPatience is how long a call waits for a publisher that makes no progress.
+// publisherPatience is how long a call waits for earlier publishes that make no progress.
 const publisherPatience = 100 * time.Millisecond
 
 var handlers = map[string]handler{}
@@ -65,14 +66,14 @@ func handle[A, R any](call protocol.Call[A, R], order order, f func(*session, co
 	}}
 }
 
-// handleAction is handle for a call without a result.
+// handleAction is like handle, for a call without a result.
 func handleAction[A any](call protocol.Call[A, protocol.None], order order, f func(*session, context.Context, A) error) {
 	handle(call, order, func(c *session, ctx context.Context, args A) (protocol.None, error) {
 		return protocol.None{}, f(c, ctx, args)
 	})
 }
 
-// handleAdministration is handleAction for a call that needs the permission Administer.
+// handleAdministration is like handleAction, for a call that needs the permission Administer.
 func handleAdministration[A any](call protocol.Call[A, protocol.None], order order, f func(*session, context.Context, A) error) {
 	handleAction(call, order, func(c *session, ctx context.Context, args A) error {
 		if err := c.may(Access{Action: Administer}); err != nil {
@@ -224,7 +225,7 @@ func init() {
 		return c.backend.AwaitRoom(ctx)
 	})
 	handle(protocol.Activity, largeResult, func(c *session, _ context.Context, a protocol.Queues) (backend.Activity, error) {
-		if len(a.Queues) > machine.MaxQueues { // a result is far larger than a name, and a name may be repeated
+		if len(a.Queues) > machine.MaxQueues { // bound the result, which is far larger than the names, by removing repeats
 			a.Queues = slices.Compact(slices.Sorted(slices.Values(a.Queues)))
 		}
 		return c.backend.Activity(a.Queues), nil
@@ -263,7 +264,7 @@ func (c *session) mayPublishAll(ms []machine.Message) error {
 	return nil
 }
 
-// mayLocate checks access to the queue of a locator, and that a command can hold its position.
+// mayLocate checks the permission on the queue of a locator, and that the locator's position can be stored in a command.
 func (c *session) mayLocate(l backend.Locator) error {
 	if !l.Position.Storable() {
 		return engine.Invalid("Locator", "is not one that Browse returned")
@@ -322,7 +323,7 @@ func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, erro
 	return c.backend.Replace(ctx, r)
 }
 
-// maxMoves bounds a Replay, for which the server reads all messages at once.
+// maxMoves limits the messages in one Replay, since the server reads them all at once.
 const maxMoves = 64
 
 func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.ReplayOutcome, error) {
@@ -385,7 +386,7 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	return found, err
 }
 
-// mayTrack admits publishers too, who want to know what became of their jobs.
+// mayTrack checks the permission to look up a job. Publishers have it too, since they want to know what became of their jobs.
 func (c *session) mayTrack(queue string) error {
 	if c.mayUse(Publish, queue) == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// command carries out a command of a consumer, on the reader. It blocks only while the log is full.
+// command carries out a command of a consumer. It runs on the reader goroutine, and blocks only while the log is full.
 func (c *session) command(body []byte) error {
 	var cmd protocol.Command
 	if cmd.Decode(body) != nil {
@@ -20,7 +20,7 @@ func (c *session) command(body []byte) error {
 	}
 	d := c.find(cmd.Consumer)
 	if d == nil {
-		return nil // the session is ending, and has closed it
+		return nil // the session is ending, and has closed the consumer
 	}
 	if !d.permits(&cmd) {
 		return link.Violation("command %d is unknown, or has arguments that are out of range", cmd.Op)
@@ -61,7 +61,7 @@ func (c *session) command(body []byte) error {
 	return nil
 }
 
-// permits reports whether the API could have made cmd. Anything else might not decode when the log is applied.
+// permits reports whether the Go API could have produced cmd. Any other command might fail to decode when the log is applied.
 func (d *consumer) permits(cmd *protocol.Command) bool {
 	if d.pulled != nil {
 		return false
@@ -87,7 +87,7 @@ func (d *consumer) permits(cmd *protocol.Command) bool {
 	return false
 }
 
-// holds reports whether t may be a delivery that the client has got.
+// holds reports whether t can be the ticket of a delivery that was sent to the client.
 func (d *consumer) holds(t backend.Ticket) bool {
 	if d.pulled != nil {
 		return t == *d.pulled
@@ -103,7 +103,8 @@ func (d *consumer) canSettle(s *backend.Settlement) bool {
 		s.Note == machine.ClipNote(s.Note) && (s.Result == nil || len(*s.Result) <= machine.MaxResultBytes)
 }
 
-// reportUnsettled tells the client if a delivery is still unacked. It hears in other ways of one that has ended.
+// reportUnsettled tells the client if settling has failed and the delivery is still unacked. The client learns in other ways of a delivery
+// that has ended.
 func (d *consumer) reportUnsettled(t backend.Ticket, err error) {
 	if err != nil && !errors.Is(err, backend.ErrStaleDelivery) && !errors.Is(err, backend.ErrUnknownDelivery) {
 		d.Notify(backend.NotSettled, t)
@@ -112,8 +113,8 @@ func (d *consumer) reportUnsettled(t backend.Ticket, err error) {
 
 var errOutOfRange = engine.Invalid("Delivery", "is not one of this consumer, or an argument is out of range")
 
-// handleConsumer is handle for a call of the consumer that id names. Only calls with anyKind are allowed for the consumer of a Get, which
-// all clients share.
+// handleConsumer is like handle, for a call on the consumer that id returns. Behind the consumer of a Get is one backend consumer that all
+// clients share, so only calls with anyKind are allowed on it.
 func handleConsumer[A, R any](
 	call protocol.Call[A, R], anyKind bool, id func(A) uint64, f func(*consumer, context.Context, A) (R, error),
 ) {
@@ -126,7 +127,7 @@ func handleConsumer[A, R any](
 	})
 }
 
-// handleWait is for the calls that name a consumer and only wait.
+// handleWait is like handleConsumer, for a call that has no other argument and no result.
 func handleWait(call protocol.Call[protocol.Consumer, protocol.None], f func(*consumer, context.Context) error) {
 	handleConsumer(call, false, consumerOf, func(d *consumer, ctx context.Context, _ protocol.Consumer) (protocol.None, error) {
 		return protocol.None{}, f(d, ctx)

@@ -21,40 +21,43 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// consumer is a consumer of a client, and the listener of its counterpart in the backend.
+// consumer is the server's side of a client's consumer. It is also the backend.Listener of the corresponding consumer in the backend.
 type consumer struct {
-	s      *session // fixed, like id and credit
+	// These three fields do not change.
+	s      *session
 	id     uint64
 	credit bool // the client controls the prefetch
 
-	backend.Consumer                    // fixed once ready is set, like the next three
-	bodies           backend.BodySource // the same consumer; nil if the backend is in another process
-	info             backend.ConsumerInfo
-	pulled           *backend.Ticket // the only delivery, for a Get; all clients share the backend's consumer
-	ready            bool            // guarded by session.mu
+	// These four fields do not change once ready is set.
+	backend.Consumer
+	bodies backend.BodySource // the same consumer; nil if the backend is in another process
+	info   backend.ConsumerInfo
+	pulled *backend.Ticket // the only delivery of a Get, whose backend consumer all clients share
+	ready  bool            // guarded by session.mu
 
-	dirty      atomic.Bool      // it is in the outbox, or not ready yet
+	dirty      atomic.Bool      // it is in the session's outbox, or not ready yet
 	answered   atomic.Bool      // for State.Answered
-	hasOverlay atomic.Bool      // OverlayAttached has come
+	hasOverlay atomic.Bool      // the event OverlayAttached has arrived
 	closed     atomic.Bool      // the client has closed it
-	untaken    atomic.Int64     // bytes, see protocol.ConsumerWindow
-	prefetch   [2]atomic.Int32  // with credit, of the queue and of its overlay
-	lastTag    [2]atomic.Uint64 // likewise, of the last delivery that was sent
+	untaken    atomic.Int64     // bytes sent that the client has not taken; see protocol.ConsumerWindow
+	prefetch   [2]atomic.Int32  // for the queue and its overlay; only with credit
+	lastTag    [2]atomic.Uint64 // of the last delivery sent, for the queue and its overlay
 
 	sent atomic.Pointer[chan struct{}] // see awaitSent
 
-	// attaching orders StandAside before the close. A prefetch is an attach command, which would bring the consumer back.
+	// attaching keeps StandAside from running during or after close. StandAside changes the prefetch with an attach command, which would
+	// bring a closed consumer back.
 	attaching sync.Mutex
 
-	// Owned by the sender.
+	// These fields are owned by the sender.
 	taken    [1]backend.Delivery
 	state    protocol.State
 	settings machine.Settings
 	polling  atomic.Bool
-	told     bool // of its end
+	told     bool // the client has been told that the consumer has ended
 	stopped  bool // it gets no more deliveries; a further Take would only wake it again
 
-	awaitedBytes int64 // the size of the delivery for which it is in session.waiting; else 0
+	awaitedBytes int64 // the size of the delivery for which it waits in session.waiting, or 0
 }
 
 // side is 1 for the overlay of a queue, and otherwise 0.
@@ -65,7 +68,7 @@ func side(overlay bool) int {
 	return 0
 }
 
-// register reserves an id. The consumer stays invisible until enable.
+// register reserves a consumer id. find does not return the consumer until ready is set.
 func (c *session) register(id uint64, credit int32) (*consumer, error) {
 	d := &consumer{s: c, id: id, credit: credit != 0}
 	d.dirty.Store(true)
@@ -89,7 +92,7 @@ func (c *session) register(id uint64, credit int32) (*consumer, error) {
 	return d, nil
 }
 
-// dropEndedPulls forgets the deliveries of Get that the client has left to expire.
+// dropEndedPulls forgets the deliveries of Get that have ended without being settled by the client.
 func (c *session) dropEndedPulls() {
 	for _, d := range c.listConsumers(true) {
 		if d.Check(*d.pulled) != nil {
@@ -106,7 +109,7 @@ func (c *session) unregister(d *consumer) {
 	}
 }
 
-// find returns nil if the client has no such consumer, or no longer.
+// find returns the consumer with that id, or nil if it does not exist or is not ready.
 func (c *session) find(id uint64) *consumer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +119,7 @@ func (c *session) find(id uint64) *consumer {
 	return nil
 }
 
-// listConsumers returns those of Get, or the others, oldest first.
+// listConsumers returns the consumers of Get if pulled is set, and otherwise the subscribed consumers, oldest first.
 func (c *session) listConsumers(pulled bool) (all []*consumer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,7 +154,7 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 	d.settings = d.info.Queue.Settings
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// the answer wakes the sender
+	// There is no need to wake the sender, since the answer to this call does.
 	c.outbox.dirty = append(c.outbox.dirty, d)
 	d.ready = true
 	return d.info, nil
@@ -193,7 +196,7 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	return got, nil
 }
 
-// close requeues the deliveries of d, with a failure if its client is lost.
+// close requeues the deliveries of d. They count a failure if the client is lost.
 func (d *consumer) close(lost bool) error {
 	d.attaching.Lock()
 	defer d.attaching.Unlock()
@@ -233,7 +236,8 @@ type event struct {
 	ticket backend.Ticket
 }
 
-// maxEvents is more than the deliveries of several full prefetches. Only a client that has stopped reading gets that far.
+// maxEvents limits the unsent events of a session. It exceeds several full prefetches, so only a client that has stopped reading reaches
+// it.
 const maxEvents = 1 << 19
 
 // Notify implements backend.Listener.
@@ -247,7 +251,7 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 			d.Wake()
 		}
 		return
-	case backend.OverlayAttached: // it must precede a delivery of this round, so the delivery itself tells the client too
+	case backend.OverlayAttached: // a delivery may overtake this event, so the delivery tells the client too
 		d.hasOverlay.Store(true)
 	}
 	c := d.s
@@ -276,10 +280,10 @@ func (e *event) send() {
 	d.s.link.End(frame.AppendTo(d.s.link.Begin(protocol.FrameEvent)))
 }
 
-// roundBytes is how much one consumer sends before the others, and the answers, have their turn.
+// roundBytes is how much one consumer may send before the other consumers and the answers get their turn.
 const roundBytes = 64 << 10
 
-// send sends the deliveries of d that fit, and then its state.
+// send sends as many deliveries of d as fit, and then its state.
 func (d *consumer) send() {
 	d.dirty.Store(false)
 	if sent := d.sent.Load(); sent != nil {
@@ -297,7 +301,7 @@ func (d *consumer) send() {
 			break
 		}
 		got, err := d.Take(d.taken[:0], 1)
-		d.stopped = errors.Is(err, engine.ErrClosed) // Err has any other error
+		d.stopped = errors.Is(err, engine.ErrClosed) // any other error is reported by Err below
 		if len(got) == 0 {
 			break
 		}
@@ -306,7 +310,7 @@ func (d *consumer) send() {
 		} else {
 			sent += d.deliver(&got[0], slab)
 		}
-		slab.Rewind() // the link has a copy; fewer collections matter, since each scans the stacks of all clients
+		slab.Rewind() // the link has a copy; reuse saves garbage collections, which scan the stacks of all clients
 	}
 	slabs.Put(slab)
 	if err := d.Err(); err != nil && !d.closed.Load() {
@@ -322,7 +326,7 @@ func (d *consumer) send() {
 var slabs = sync.Pool{New: func() any { return new(payload.Slab) }}
 
 func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int) {
-	d.sendEpoch() // it may have become the active one just now
+	d.sendEpoch() // the consumer may just have become the active one
 	var m machine.Message
 	details, err := d.Read(got, slab, &m)
 	if err != nil && !errors.Is(err, backend.ErrUnreadable) {
@@ -333,7 +337,7 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 	var large *outbound.Body
 	if len(m.Body) >= outbound.Large && d.bodies != nil {
 		large = d.bodies.Budget().Keep(m.Body, d.bodies.Reloader(got))
-		m.Body = nil // it is the end of the frame
+		m.Body = nil // the body is the last part of the frame, and is appended below
 	}
 	b := wire.AppendUvarint(c.link.Begin(protocol.FrameDelivery), d.id)
 	b = protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers)
@@ -347,8 +351,8 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 	return bytes
 }
 
-// pollInterval is how often an empty queue is checked for a consumer without room. No event says that a message has arrived there, and the
-// client's pool needs to know in order to keep to the weights of its queues.
+// pollInterval is how often an empty queue is checked for a consumer whose prefetch is used up. No event reports that a message has arrived
+// in that case, but the client's pool has to know, in order to keep to the weights of its queues.
 const pollInterval = 50 * time.Millisecond
 
 // refresh sends the state of the queue if it has changed.
@@ -383,7 +387,8 @@ func (d *consumer) sendState(s *protocol.State) {
 	d.s.link.End(s.AppendTo(wire.AppendUvarint(d.s.link.Begin(protocol.FrameState), d.id)))
 }
 
-// sendSettings tells the consumers whose queues have been updated. It runs before each delivery and answer, and with every ping.
+// sendSettings sends the new settings to the consumers whose queues have been updated. It runs before each round of deliveries and answers,
+// and with every ping.
 func (c *session) sendSettings() {
 	t := c.backend.Known()
 	if t == c.topology {

@@ -63,11 +63,11 @@ func (c *session) mayDeclareAll(ds []machine.Declaration, removes bool) error {
 	return c.checkLocks(ds)
 }
 
-// exclusiveTimeout bounds a change of exclusive queues, which only a cluster without a quorum makes wait.
+// exclusiveTimeout limits the wait for declaring or deleting exclusive queues. Only a cluster without a quorum takes that long.
 const exclusiveTimeout = 10 * time.Second
 
-// declare checks ds and calls change, which may create them. To the log an exclusive queue belongs to the server's broker, so the session
-// notes which are its own. It must learn the outcome for that, so the client cannot cancel such a change.
+// declare checks ds and calls change, which may create them. In the log an exclusive queue belongs to the server's broker, so the session
+// records which ones belong to its client. For that it must learn the outcome, so the client cannot cancel such a change.
 func (c *session) declare(ctx context.Context, ds []machine.Declaration, change func(context.Context) error) error {
 	var exclusive []string
 	for _, d := range ds {
@@ -190,7 +190,7 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 
 func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done machine.Reconciled, err error) {
 	err = a.Options.Check()
-	if err == nil && (a.Options.Prune || a.Options.Version != 0) { // both reach beyond what the call names
+	if err == nil && (a.Options.Prune || a.Options.Version != 0) { // both affect declarations that the call does not name
 		err = c.may(Access{Action: Administer})
 	}
 	if err != nil {
@@ -216,7 +216,7 @@ func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
 	return c.backend.Delete(ctx, a.Only, a.All)
 }
 
-// topologyCache names the current topology, so that a client fetches it only when it has changed.
+// topologyCache assigns a version to the current topology, so that a client fetches it only when it has changed.
 type topologyCache struct {
 	mu      sync.Mutex
 	of      *machine.Topology

@@ -4,12 +4,12 @@
 // A client has a session, which outlives its connections and ends with its lease. A session has these goroutines:
 //
 //   - The reader, one for each connection, carries out the commands of consumers in order, and hands requests to the others.
-//   - The publisher submits publishes in order. It is apart from the reader so that backpressure holds up no ack and no ping.
+//   - The publisher submits publishes in order. It is separate from the reader, so that backpressure does not delay acks and pings.
 //   - Each call has a goroutine of its own.
-//   - The sender (session.run) writes everything. It sends deliveries and events before the answers that came after them, so a client sees
-//     the effects of a call when that returns, as in one process. It does nothing while the client is behind, which bounds memory.
+//   - The sender (session.run) writes everything. It sends deliveries and events before any later answer, so a client sees the effects of
+//     a call when the call returns, as with an in-process broker. It pauses while the client is behind, which bounds memory.
 //
-// Server.mu and session.mu are leaves. The backend's listeners take session.mu, so no backend call is made under it.
+// Server.mu and session.mu are leaf locks. The backend's listeners take session.mu, so the backend is never called while it is held.
 //
 // Files:
 //   - server.go: listeners, sessions and shutdown

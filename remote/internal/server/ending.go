@@ -23,9 +23,9 @@ type ending struct {
 }
 
 const (
-	// finishTimeout is how long an orderly end waits for requests. Those that remain are blocked, and their client resends them.
+	// finishTimeout is how long an orderly end waits for running requests. Any that remain are blocked, and their client resends them.
 	finishTimeout = 200 * time.Millisecond
-	// farewellTimeout is how long a client has to take the last frame, send its last acks and close the connection.
+	// farewellTimeout is how long a client has to read the End frame, send its last acks and close the connection.
 	farewellTimeout = time.Second
 	// byeTimeout bounds each wait for the publishes of a closing client.
 	byeTimeout = 2 * time.Second
@@ -43,7 +43,7 @@ func (c *session) end(how ending) bool {
 	return true
 }
 
-// wind gives the requests in flight their time, while the sender still runs.
+// wind gives the requests in flight time to finish, while the sender still runs.
 func (c *session) wind(how *ending) {
 	defer close(c.over)
 	c.dropWatches()
@@ -78,7 +78,7 @@ func (c *session) cancelRequests() {
 	c.mu.Lock()
 	ids := slices.Sorted(maps.Keys(c.requests))
 	c.mu.Unlock()
-	for _, id := range slices.Backward(ids) { // so that none takes the place of an earlier one
+	for _, id := range slices.Backward(ids) { // newest first, so that a later request cannot take the place of a cancelled one
 		c.cancelRequest(id, engine.ErrClosed)
 	}
 }
@@ -90,8 +90,8 @@ func (c *session) hangUp() {
 	_ = conn.raw.Close()
 }
 
-// finishSession is the last step of the sender. A live client hears of the end before its deliveries can go to others, so that its handlers
-// are cancelled first. A closing client hears of it afterwards, so that its Close returns when they are requeued.
+// finishSession is the last step of the sender. A live client is told of the end before its deliveries can go to other consumers, so that
+// its handlers are cancelled first. A closing client is told afterwards, so that its Close returns only when they are requeued.
 func (c *session) finishSession(spare *outbox) {
 	how := c.ending
 	if how.bye {
@@ -126,7 +126,7 @@ func (c *session) farewell(spare *outbox, how *ending) {
 	for {
 		c.link.Flush()
 		select {
-		case <-c.wake: // the reader of a new connection may only now have given it to the link
+		case <-c.wake: // the reader may only now have attached a new connection to the link
 		case <-late.C:
 			return
 		case <-c.conn.done:

@@ -25,19 +25,19 @@ import (
 )
 
 const (
-	// maxHandshakes bounds the memory that strangers can make the server use.
+	// maxHandshakes limits the connections that have not authenticated yet, and so the memory that they can use.
 	maxHandshakes    = 256
 	handshakeTimeout = 10 * time.Second
-	// relayTimeout is how long a new client waits for a cluster to agree on the feature that it needs. It then tries again.
+	// relayTimeout is how long a new client waits for a cluster to enable the feature that clients need. The client then tries again.
 	relayTimeout = 2 * time.Second
-	// replaceTimeout bounds the wait for the end of a client's previous session, which only a cluster without a quorum makes long.
+	// replaceTimeout limits the wait for the end of a client's previous session. Only a cluster without a quorum takes that long.
 	replaceTimeout = 1500 * time.Millisecond
 )
 
 // connection is an authenticated connection of a session.
 type connection struct {
 	io.ReadWriter
-	raw  net.Conn      // closing it does not wait to write a TLS alert
+	raw  net.Conn      // below TLS, so closing it does not block on writing an alert
 	done chan struct{} // closed when its reader has ended
 }
 
@@ -47,7 +47,7 @@ func (s *Server) accept(raw net.Conn, local bool) {
 		_ = raw.Close()
 		return
 	}
-	// The goroutine ends with the handshake. The reader gets a new one, because TLS has left this one with a large stack.
+	// This goroutine ends with the handshake. The reader gets a new one, because the TLS handshake has grown this one's stack.
 	s.goroutines.Go(func() {
 		defer slot.End()
 		defer context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })()
@@ -59,7 +59,7 @@ func (s *Server) accept(raw net.Conn, local bool) {
 	})
 }
 
-// warnOfRefusal logs why a handshake has failed. A port probe is not worth a record.
+// warnOfRefusal logs why a handshake has failed. It ignores port probes, which send nothing.
 func (s *Server) warnOfRefusal(conn net.Conn, err error) {
 	if !errors.Is(err, io.EOF) && s.ctx.Err() == nil {
 		s.refusals.Warn("a connection was refused", "address", addressOf(conn), "err", err)
@@ -121,12 +121,12 @@ func (s *Server) greet(conn *connection, local bool) error {
 	return nil
 }
 
-// sendWelcome ignores an error, which the reader gets too.
+// sendWelcome writes a Welcome. It ignores a write error, since the next read fails too.
 func sendWelcome(to io.Writer, w protocol.Welcome) {
 	_, _ = to.Write(link.Finish(codec.Append(link.AppendHeader(nil, protocol.FrameWelcome), w), 0))
 }
 
-// probe does not renew the lease: a session whose own connection is dead must end.
+// probe answers a Hello with Probes. It does not renew the lease: a session whose own connection is dead must end.
 func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 	s.mu.Lock()
 	c := s.sessions[hello.Probes]
@@ -214,7 +214,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	s.sessions[c.secret] = c
 	s.goroutines.Go(c.run) // ends with the session
 	if s.Authorize != nil {
-		s.goroutines.Go(c.keepAuthorized) // likewise
+		s.goroutines.Go(c.keepAuthorized) // ends with the session
 	}
 	return c, nil
 }

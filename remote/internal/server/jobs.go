@@ -20,13 +20,14 @@ func init() {
 	handleConsumer(protocol.Progress, true, progressing, (*consumer).progress)
 }
 
-// pendingWatch is request.pending for a Watch. It names the queue, whose permission reauthorize asks for again.
+// pendingWatch is the request.pending of a Watch. It records the queue, so that reauthorize can check the permission again.
 type pendingWatch struct {
 	backend.Abandoner
 	queue string
 }
 
-// watch starts a Watch, and leaves its answer to the backend. So a client that waits for thousands of jobs has no goroutine here.
+// watch starts a Watch, which the backend answers through a callback. So a client that waits for thousands of jobs needs no goroutines
+// here.
 func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	answer := func(t backend.Tracked, err error) { r.finish(codec.Append(codec.Append(nil, err), t)) }
 	a, err := codec.DecodeArguments[protocol.Watching](encoded)
@@ -52,8 +53,8 @@ func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	}
 }
 
-// dropWatches ends the watches of a session that is ending. They would never settle by themselves, and an answer would keep the client from
-// resending them to the next server.
+// dropWatches cancels the watches of a session that is ending, without answering them. They would not end by themselves, and an answer
+// would keep the client from resending them to the next server.
 func (c *session) dropWatches() {
 	var ids []uint64
 	c.mu.Lock()

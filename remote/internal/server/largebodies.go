@@ -9,15 +9,16 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// waitingLine has the consumers of a session whose next delivery is large, and waits for room in the broker's outbound.Budget or in the
-// link. The delivery stays in the backend meanwhile, and the sender goes on with everything else. It is owned by the sender.
+// waitingLine queues the consumers of a session whose next delivery is large and has to wait for room, in the broker's outbound.Budget or
+// in the link. The delivery stays in the backend meanwhile, and the sender continues with everything else. It is owned by the sender.
 type waitingLine struct {
 	consumers []*consumer
 	room      *outbound.Reservation // requested for the first consumer; may be nil
 	served    *consumer             // the consumer that may use room now
 }
 
-// deliverLarge is deliver for a large message. Without room it returns the delivery to the backend, and puts d in line.
+// deliverLarge is like deliver, for a large message. If there is no room, it returns the delivery to the backend and puts d in the waiting
+// line.
 func (d *consumer) deliverLarge(got []backend.Delivery, slab *payload.Slab) (bytes int) {
 	line, size := &d.s.waiting, int64(got[0].Size)
 	var room *outbound.Reservation
@@ -38,8 +39,8 @@ func (d *consumer) deliverLarge(got []backend.Delivery, slab *payload.Slab) (byt
 	return d.deliver(&got[0], slab)
 }
 
-// serveWaiting lets the consumers in line send, as far as there is room. A session asks for room only while its link can take a message, so
-// a client that has stopped reading does not hold up the line of the budget.
+// serveWaiting lets the consumers in the waiting line send, as far as there is room. A session requests room only while its link can take a
+// message, so a client that has stopped reading does not block the other sessions that wait for the budget.
 func (c *session) serveWaiting() {
 	line := &c.waiting
 	for len(line.consumers) > 0 && c.link.Backlog() < maxBacklog {
@@ -60,8 +61,8 @@ func (c *session) serveWaiting() {
 	}
 }
 
-// awaitSent returns when the sender has sent what d has in its buffer, as far as the client has room for it. Answers otherwise overtake a
-// delivery that waits in line, and WorkOne would take its queue for empty.
+// awaitSent waits until the sender has sent the deliveries in d's buffer, as far as the client has room for them. Otherwise an answer could
+// overtake a delivery in the waiting line, and WorkOne would conclude that its queue is empty.
 func (d *consumer) awaitSent(ctx context.Context) error {
 	sent := make(chan struct{})
 	if !d.sent.CompareAndSwap(nil, &sent) {
@@ -84,10 +85,11 @@ func (d *consumer) reportSent(sent *chan struct{}) {
 	}
 }
 
-// answerCopies is how often a body is copied until it is in an answer: Get encodes a delivery, and then the result that holds it.
+// answerCopies is the number of times that a body is copied on its way into an answer: Get encodes a delivery, and then the result that
+// holds it.
 const answerCopies = 2
 
-// releaseBodies frees the room of a session whose sender has ended.
+// releaseBodies returns a session's large bodies to the broker's budget, once its sender has ended.
 func (c *session) releaseBodies() {
 	c.link.Close()
 	c.waiting.room.Release()
@@ -101,7 +103,8 @@ func (c *session) releaseBodies() {
 	}
 }
 
-// bodyGone ends a session whose stream cannot continue. The client reconnects, and its deliveries count no failure.
+// bodyGone ends a session whose stream cannot continue because a large body can no longer be read. The client reconnects, and its
+// deliveries count no failure.
 func (c *session) bodyGone(err error) {
 	if c.end(ending{reason: err.Error()}) {
 		c.log.Warn("ending the session of a client", "client", c.who.ID, "name", c.who.Name, "err", err)

@@ -23,7 +23,7 @@ func (s *Server) place(queue string) (node, leader uint64, nodes []uint64) {
 	return s.node.Load(), stats.Leader, stats.Nodes
 }
 
-// isNear reports whether this node is one that the hello asks for.
+// isNear reports whether this node satisfies Near and NeedsLeader of the hello.
 func (s *Server) isNear(hello *protocol.Hello) bool {
 	node, leader, nodes := s.place(hello.Near)
 	if hello.NeedsLeader {
@@ -36,7 +36,7 @@ func (c *session) locate(_ context.Context, a protocol.Queue) (protocol.Located,
 	node, leader, _ := c.place(a.Queue)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	calls := 0 // this one, and those that may be about to pin the session
+	calls := 0 // counts this call too; any other may be about to pin the session
 	for _, r := range c.requests {
 		if r.class == calling {
 			calls++

@@ -22,15 +22,16 @@ import (
 type publisher struct {
 	wake chan struct{} // capacity 1; nil until the goroutine runs
 
-	queue     []queuedPublish // guarded by session.mu, like the next three
-	unstarted int             // publishes that are queued, or that the backend has not taken yet
+	// queue, unstarted, started and marks are guarded by session.mu.
+	queue     []queuedPublish
+	unstarted int // publishes that are queued, or that the backend has not taken yet
 	started   uint64
 	marks     []publishMark
 
-	stuckAt atomic.Uint64 // started plus 1, when a wait for the publisher last timed out
+	stuckAt atomic.Uint64 // started + 1 at the time when a wait for the publisher last timed out
 
-	// detours has the publishes to destinations with a full queue, at which too many wait already. Each has a goroutine, so that handlers
-	// can still publish elsewhere and so drain that queue. It is guarded by session.mu.
+	// detours holds, by destination, the publishes that would block at a full queue where too many are waiting already. Each destination
+	// has a goroutine of its own, so that handlers can still publish elsewhere and thus drain that queue. It is guarded by session.mu.
 	detours map[protocol.Destination][]decodedPublish
 }
 
@@ -38,7 +39,7 @@ type publisher struct {
 type submitter struct {
 	ctx             *requestContext
 	cancel          func(error)
-	claimed, sender uint64        // the last result of senderOf
+	claimed, sender uint64        // the last argument and result of senderOf
 	stamp           machine.Stamp // a local variable would escape through the backend's interface
 }
 
@@ -55,7 +56,7 @@ type queuedPublish struct {
 	call  func() // starts the transaction
 }
 
-// publishMark is closed when that many publishes have been started.
+// publishMark has a channel that is closed when that many publishes have been started.
 type publishMark struct {
 	started uint64
 	reached chan struct{}
@@ -84,7 +85,7 @@ func (c *session) queueLocked(q queuedPublish) {
 	}
 }
 
-// keptQueue is the capacity up to which the memory of a publisher's queue is reused, and so stays with an idle client.
+// keptQueue is the largest capacity of a publisher's queue that is reused. That memory stays allocated while the client is idle.
 const keptQueue = 512
 
 func (c *session) publishAll() {
@@ -128,7 +129,7 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 	return nil
 }
 
-// submit hands d to the backend. Without patient it returns false in place of blocking at a full queue.
+// submit hands d to the backend. Unless patient is set, it returns false instead of blocking at a full queue.
 func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool {
 	if with.ctx == nil || with.ctx.Err() != nil {
 		with.ctx, with.cancel = newRequestContext(c.calling)
@@ -160,7 +161,8 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	return pending != nil
 }
 
-// detour queues d behind the blocked publishes to its destination. It returns false if there are none, unless d is to be the first.
+// detour queues d behind the blocked publishes to its destination. If there are none it returns false, unless first is set, which starts a
+// new queue.
 func (c *session) detour(d *decodedPublish, first bool) bool {
 	p, to := &c.publisher, protocol.DestinationOf(&d.m)
 	c.mu.Lock()
@@ -196,11 +198,11 @@ func (c *session) followDetour(to protocol.Destination) {
 	}
 }
 
-// senderOf binds a sender to the client's name. Generated message ids reveal senders, and a client that used another's could make the
-// queues drop that one's publishes as duplicates.
+// senderOf derives the sender of a stamp from the client's name and the sender that it claims. Generated message ids reveal senders, and a
+// client that used another client's sender could make the queues drop that client's publishes as duplicates.
 //
-// A client on a Unix socket that may do everything keeps its sender. It may be a server that has bound it already, and whose client
-// resends to this process directly.
+// A client on a Unix socket with all permissions keeps its sender. It may be a relaying server that has derived the sender already, and
+// whose own client later resends to this process directly.
 func (c *session) senderOf(claimed uint64) uint64 {
 	if c.local && c.Authorize == nil {
 		return claimed
@@ -242,7 +244,8 @@ func (r *request) Published(duplicate bool, err error) {
 	r.finish(nil)
 }
 
-// markLocked returns a channel that is closed when the backend has all publishes so far. It is closed at once if the publisher is stuck.
+// markLocked returns a channel that is closed when the backend has taken all publishes received so far. If the publisher is stuck, the
+// channel is already closed.
 func (p *publisher) markLocked() <-chan struct{} {
 	if p.unstarted == 0 || p.stuckAt.Load() == p.started+1 {
 		return chans.Closed
@@ -255,7 +258,7 @@ func (p *publisher) markLocked() <-chan struct{} {
 	return m.reached
 }
 
-// await returns when the backend has all publishes so far, or has not taken one for the time of patience.
+// await waits until the backend has taken all publishes received so far, or has taken none for the length of the timeout.
 func (p *publisher) await(c *session, patience time.Duration) {
 	c.mu.Lock()
 	p.stuckAt.Store(0)
@@ -280,7 +283,8 @@ func (p *publisher) awaitMark(c *session, mark <-chan struct{}, patience time.Du
 	}
 }
 
-// requestContext ends with the error of the client's context, so that the errors of the backend match what they would in that process.
+// requestContext ends with the same error as the client's context, so that the backend returns the errors that it would in the client's
+// process.
 type requestContext struct{ context.Context }
 
 func newRequestContext(parent context.Context) (*requestContext, func(why error)) {
@@ -288,10 +292,11 @@ func newRequestContext(parent context.Context) (*requestContext, func(why error)
 	return &requestContext{ctx}, cancel
 }
 
-// Value hides the inner context. Package context would cancel a derived one through it, always with context.Canceled.
+// Value hides the inner context. Otherwise package context would find it, and cancel derived contexts through it, always with
+// context.Canceled.
 func (*requestContext) Value(any) any { return nil }
 
-// AfterFunc spares a derived context its goroutine.
+// AfterFunc lets package context watch this context without starting a goroutine for each derived one.
 func (c *requestContext) AfterFunc(f func()) (stop func() bool) {
 	return context.AfterFunc(c.Context, f)
 }

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// maxResults is how many large results a session builds, or has unsent, at a time.
+	// maxResults limits the large results that a session is building or has not sent yet.
 	maxResults = 4
-	// resultPatience is how long a call may run before it counts as waiting.
+	// resultPatience is how long a call may run before it is assumed to be blocked, and gives up its session slot.
 	resultPatience = time.Second
 )
 
 // resultSlots bounds the memory of the large results of one session.
 //
 // A call on a queue whose Raft group has no quorum waits until its context ends. It must not hold up a Get from another queue, or the
-// handlers that read results of their flow. So each call has two slots: one of its queue until its answer is sent, and one of the session,
-// which it gives up early if it is still running after resultPatience.
+// handlers that read results of their flow. So each call takes two slots. It holds a slot of its queue until its answer is sent. It also
+// holds a slot of the session, but gives that up early if it is still running after resultPatience.
 type resultSlots struct {
 	session chan struct{} // a semaphore; fixed
 
@@ -38,7 +38,8 @@ func newResultSlots() *resultSlots {
 	return &resultSlots{session: make(chan struct{}, maxResults), queues: map[string]*queueSlots{}}
 }
 
-// take waits for the slots of a call on a queue. The caller must call built when it has the result, and sent when that has left.
+// take waits for the two slots of a call on a queue. The caller must call built when it has the result, and sent when the result has been
+// sent.
 func (s *resultSlots) take(ctx context.Context, queue string) (built, sent func(), err error) {
 	q := s.join(queue)
 	select {

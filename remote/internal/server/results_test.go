@@ -1,6 +1,6 @@
 package server
 
-// Goal: the slots of large results bound memory, except for calls that only wait, and nothing is left of them afterwards.
+// Goal: the slots for large results bound memory, except for calls that only wait, and are all freed afterwards.
 
 import (
 	"context"

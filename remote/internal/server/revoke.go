@@ -9,15 +9,16 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// keepAuthorized calls reauthorize twice per lease until the session is over. The hook is user code, so neither the sender nor the timer of
-// the lease waits for it.
+// keepAuthorized calls reauthorize twice per lease until the session is over. It has its own goroutine because the hook is user code, which
+// must not block the sender or the lease timer.
 func (c *session) keepAuthorized() {
 	for !await(c.over, c.Lease/2) {
 		c.reauthorize()
 	}
 }
 
-// reauthorize asks again for the permissions that the session goes on using without a new request, and ends what has lost them.
+// reauthorize checks again the permissions that the session keeps using without new requests: those of its connection, consumers and
+// watches. It ends whatever has lost its permission.
 func (c *session) reauthorize() {
 	consumers := slices.Concat(c.listConsumers(false), c.listConsumers(true))
 	watches := map[string][]uint64{}
@@ -54,8 +55,8 @@ func (c *session) reauthorize() {
 		}
 	}
 
-	// Connect comes last. If the hook has just begun to refuse everything, as when its database is down, the session must end and not its
-	// consumers: a Work waits for a new session, but returns if only its queue is refused.
+	// Connect is checked last. If the hook has just begun to refuse everything, for example because its database is down, the session must
+	// end and not its consumers: a Work waits for a new session, but returns if only its queue is refused.
 	if err := c.may(Access{Action: Connect}); err != nil {
 		if c.end(ending{reason: err.Error(), orderly: true}) {
 			c.log.Warn("a client may no longer connect, and its session ends", "client", c.who.ID, "name", c.who.Name)
@@ -67,7 +68,7 @@ func (c *session) reauthorize() {
 	}
 }
 
-// remembered returns a function that calls check once for each queue.
+// remembered memoizes check, so that it is called once for each queue.
 func remembered(check func(queue string) error) func(queue string) error {
 	answers := map[string]error{}
 	return func(queue string) error {
@@ -80,7 +81,8 @@ func remembered(check func(queue string) error) func(queue string) error {
 	}
 }
 
-// revoke ends d, and requeues its deliveries without a failure. It does not wait for the sender, which a client can hold up by not reading.
+// revoke ends d, and requeues its deliveries without counting a failure. It does not wait for the sender, which a client can block by not
+// reading.
 func (d *consumer) revoke(why error) {
 	c := d.s
 	if c.find(d.id) != d {

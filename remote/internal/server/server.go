@@ -32,7 +32,8 @@ type Config struct {
 
 // Server is remote.Server.
 type Server struct {
-	Config  // fixed, like all fields before mu
+	// The fields before mu do not change after New.
+	Config
 	backend backend.Backend
 	clock   *clock.Keeper
 	log     *slog.Logger
@@ -42,11 +43,11 @@ type Server struct {
 	undo    []func()
 	done    chan struct{} // closed when all goroutines have ended
 
-	goroutines   sync.WaitGroup // added to under mu while ctx is live, or by one of them
+	goroutines   sync.WaitGroup // added to under mu before Shutdown, or by a goroutine that it counts
 	handshakes   *accept.Handshakes
 	refusals     *accept.Refusals
 	maxBodyBytes atomic.Int64  // 0 until the backend can relay
-	node         atomic.Uint64 // of the cluster; 0 until place needs it
+	node         atomic.Uint64 // this node's ID in the cluster; 0 until place needs it
 	topology     topologyCache
 	exclusive    chan struct{} // capacity 1: held while an exclusive queue is declared or deleted
 
@@ -68,7 +69,7 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 	remove, ok := of.BeforeClose(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
-		_ = s.Shutdown(ctx) // what is left ends with the backend
+		_ = s.Shutdown(ctx) // sessions that remain end with the backend
 	})
 	if !ok {
 		s.cancel()
@@ -81,7 +82,7 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 // closeTimeout bounds how long a broker's Close waits for sessions whose calls hang, as in a cluster without a quorum.
 const closeTimeout = 3 * time.Second
 
-// enter counts a goroutine, unless the server is shutting down.
+// enter adds one to s.goroutines. It returns false instead if the server is shutting down.
 func (s *Server) enter() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,18 +18,19 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// maxBacklog is how many unacknowledged bytes stop the sender. It limits throughput to that much per round trip.
+// maxBacklog is the number of unacknowledged bytes at which the sender pauses. It limits throughput to that much per round trip.
 const maxBacklog = 1 << 20
 
-// session is one client, from its first connection until it closes or its lease ends.
+// session is the server's state for one client, from its first connection until it closes or its lease expires.
 type session struct {
-	*Server // fixed, like all fields before mu
+	// The fields before mu do not change after newSession.
+	*Server
 	secret  string
 	who     backend.ClientStats
 	local   bool // on a Unix socket
 	link    *link.Link
 	wake    chan struct{} // capacity 1: the sender has work
-	over    chan struct{} // closed when the session has nothing more to send, see wind
+	over    chan struct{} // closed when the session has nothing more to send; see wind
 	gone    chan struct{} // closed when its consumers and exclusive queues have ended
 	results *resultSlots
 	calling context.Context
@@ -47,19 +48,19 @@ type session struct {
 	lease     *time.Timer
 	suspect   bool // the last check of the lease found it nearly over
 	ending    *ending
-	lastID    uint64 // of a request
-	accepted  uint64 // of the last request that was not ignored
+	lastID    uint64 // the id of the last request
+	accepted  uint64 // the id of the last request that was not ignored
 	requests  map[uint64]*request
 	budgets   [3]protocol.Budget // by request.class
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
 	outbox    outbox
 	consumers map[uint64]*consumer
 	owned     map[machine.QueueID]string           // its exclusive queues
-	inboxes   map[machine.QueueID]backend.Consumer // of Get, for the queues with an inbox
+	inboxes   map[machine.QueueID]backend.Consumer // the consumers behind Get, for the queues that have an inbox
 	backups   map[uint64]*backup
 }
 
-// outbox is what waits for the sender.
+// outbox holds the work that is waiting for the sender.
 type outbox struct {
 	dirty   []*consumer
 	events  []event
@@ -84,7 +85,8 @@ type request struct {
 	parts  []outbound.Part // the rest of an answer that has large bodies
 	sent   func()          // called when the answer has left the outbox; may be nil
 
-	cancel    func(why error) // guarded by session.mu, like the fields below; nil: not possible now
+	// The remaining fields are guarded by session.mu. cancel is nil while the request cannot be cancelled through a context.
+	cancel    func(why error)
 	pending   backend.Abandoner
 	cancelled error
 	dropped   bool // it gets no answer, see dropWatches
@@ -98,7 +100,7 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 	}
 	c.link = link.New(c.notify)
 	c.link.Broken = c.bodyGone
-	c.link.KeepAlive = s.Lease / 4 // longer than between two pings
+	c.link.KeepAlive = s.Lease / 4 // longer than the interval between pings
 	c.calling, c.abort = context.WithCancel(context.Background())
 	return c
 }
@@ -129,7 +131,7 @@ func (c *session) read(conn *connection, from uint64) {
 	defer close(conn.done)
 	err := c.link.Run(conn, from, protocol.MaxFrameBytes(int(c.maxBodyBytes.Load())), c.handle)
 	if errors.Is(err, link.ErrProtocol) {
-		c.violated(err) // the sender says why, and then closes the connection
+		c.violated(err) // the sender tells the client why, and then closes the connection
 		return
 	}
 	_ = conn.raw.Close()
@@ -181,7 +183,8 @@ func (c *session) handle(kind byte, body []byte) error {
 	return nil
 }
 
-// admitLocked registers a request. It returns nil without an error if the session is ending: End tells the client to resend it.
+// admitLocked registers a request. If the session is ending it returns nil without an error, and the End frame tells the client to resend
+// the request.
 func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
 	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls, watching: protocol.MaxWatches}[class]
 	switch {
@@ -241,7 +244,7 @@ func (r *request) finish(answer []byte) {
 	}
 }
 
-// run is the sender.
+// run is the sender goroutine.
 func (c *session) run() {
 	c.log.Debug("a client has connected", "client", c.who.ID, "name", c.who.Name, "address", c.who.Address)
 	c.mu.Lock()
@@ -263,8 +266,8 @@ func (c *session) run() {
 	}
 }
 
-// checkLease ends the session if the client has been silent for a whole lease. That takes two checks in a row: if this process was
-// suspended, the client's pings are still unread at the first.
+// checkLease ends the session if the client has been silent for a whole lease. It takes two checks in a row to decide that, because if this
+// process was suspended, the client's pings are still unread at the first check.
 func (c *session) checkLease() {
 	grace := c.Lease / 10
 	left := c.Lease - c.link.Silence()
@@ -284,7 +287,7 @@ func (c *session) checkLease() {
 	}
 }
 
-// send empties the outbox into the link. spare lends its memory to the next outbox.
+// send empties the outbox into the link. The memory of spare is reused for the next outbox.
 func (c *session) send(spare *outbox) {
 	c.mu.Lock()
 	if !c.connected { // a delivery that stays in the backend counts no failure if the client is gone
@@ -305,7 +308,7 @@ func (c *session) send(spare *outbox) {
 	for _, d := range box.dirty {
 		d.send()
 	}
-	c.serveWaiting() // for those that have just got in line
+	c.serveWaiting() // for the consumers that have just joined the line
 	c.sendAnswers(box.answers)
 	if box.ping != nil {
 		pong := protocol.Pong{Sent: *box.ping, Now: c.clock.Now(), Health: c.backend.Health()}
