@@ -37,6 +37,7 @@ type Broker struct {
 	kinds        kindMeters
 	resultless   logging.Once[string]    // queues without Status for which WithResult has warned
 	unique       logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
+	noBackoff    *logging.Once[string]   // queues whose missing retry backoff has been warned about
 	unknownKinds unknownKinds
 
 	mu     sync.Mutex       // guards the fields below; leaf lock
@@ -79,6 +80,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	}
 	b := brokerOn(n, keeper, opts.Logger)
 	b.newDir = newDir
+	b.noBackoff = n.NoBackoffWarnings()
 	if member, ok := e.(engine.Resizer); ok {
 		member.OnRemoval(b.Shutdown)
 	}
@@ -88,9 +90,10 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 // brokerOn puts the API in front of any backend.
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
+	b.noBackoff = new(logging.Once[string])
 	b.workers = &pool.Workers{
 		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining, Closed: make(chan struct{}),
-		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob,
+		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked,
 	}
 	return b
 }

@@ -2,7 +2,7 @@
 // needs only a directory, and no server. Package replicate adds a Raft cluster behind the same API.
 //
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Logger: slog.Default()})
-//	err = b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})
+//	err = b.Declare(ctx, bourse.JobQueue("mail"))
 //	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
 //	err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8})
 //

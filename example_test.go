@@ -29,7 +29,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer b.Close()
-	if err := b.Declare(ctx, bourse.Queue{Name: "hello", Retry: bourse.DefaultBackoff}); err != nil {
+	if err := b.Declare(ctx, bourse.JobQueue("hello")); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := b.Enqueue(ctx, "hello", bourse.Message{Body: []byte("world")}); err != nil {
@@ -44,6 +44,43 @@ func Example() {
 		log.Fatal(err)
 	}
 	// Output: hello world
+}
+
+// A job fails during an outage, and succeeds at its third attempt. The test clock skips the backoff in between.
+func ExampleJobQueue() {
+	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	check(err)
+	defer b.Close()
+
+	mail := bourse.JobQueue("mail")
+	mail.Status = bourse.StatusMemory{Window: time.Hour} // any field can be changed
+	check(b.Declare(ctx, mail))
+	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: []byte("welcome")})
+	check(err)
+
+	send := func(_ context.Context, d *bourse.Delivery) error {
+		if d.Failures < 2 {
+			return errors.New("connection refused")
+		}
+		return nil
+	}
+	for range 3 {
+		check(b.WorkOne(ctx, "mail", send, bourse.WorkOptions{}))
+		status, err := b.Status(ctx, "mail", id)
+		check(err)
+		if status.State == bourse.JobDone {
+			fmt.Println("done at attempt", status.Attempt)
+			break
+		}
+		backoff := status.Due.Sub(clock.Now())
+		fmt.Printf("%s; retry in about %v\n", status.LastError, backoff.Round(time.Second))
+		clock.Advance(backoff)
+	}
+	// Output:
+	// connection refused; retry in about 1s
+	// connection refused; retry in about 2s
+	// done at attempt 3
 }
 
 // memory opens a broker in memory with declarations. The examples below start with it.
@@ -257,7 +294,7 @@ func ExampleBroker_PublishAsync() {
 
 // Enqueue returns an error where there is no queue of that name, so that no job is lost by a typo.
 func ExampleBroker_Enqueue() {
-	b := memory(bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})
+	b := memory(bourse.JobQueue("mail"))
 	defer b.Close()
 	id, err := b.Enqueue(ctx, "mail", bourse.Message{ID: "welcome-17", Body: []byte("welcome")})
 	fmt.Println(id, err)

@@ -98,7 +98,13 @@ func (d *Delivery) isStep() bool {
 
 // Nack reports that the delivery failed. The message is retried after the backoff of Queue.Retry, or dead-lettered if it has exceeded
 // Queue.MaxRetries. It keeps its position in the queue unless Backoff.AtTail is set.
-func (d *Delivery) Nack() error { return d.settle("nack", machine.VerdictNack, -1, "") }
+func (d *Delivery) Nack() error {
+	err := d.settle("nack", machine.VerdictNack, -1, "")
+	if err == nil {
+		d.warnIfRetriesBurned()
+	}
+	return err
+}
 
 // NackAfter is Nack with an explicit backoff of at most MaxDelay, which overrides Queue.Retry.
 func (d *Delivery) NackAfter(pause time.Duration) error {

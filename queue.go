@@ -8,7 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default.
+// Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default. For background
+// jobs, start from JobQueue.
 type Queue struct {
 	Name string
 	// Priorities is the number of priority levels, from 1 (the default) to MaxPriorities. A message with priority p waits at level min(p,
@@ -31,7 +32,8 @@ type Queue struct {
 	// and NoLimit.
 	MaxRetries int
 	// Retry is the backoff before each retry. The default is none, so even a short outage of a handler's dependency uses up MaxRetries.
-	// DefaultBackoff outlasts an outage of half an hour, and Backoff{Min: time.Second, Max: time.Hour} one of nine hours.
+	// Options.Logger then gets one warning for the queue. DefaultBackoff outlasts an outage of half an hour, and the backoff of JobQueue
+	// an outage of three days.
 	Retry Backoff
 	// AckDeadline, also known as the visibility timeout, is how long a delivery may stay unacked before it counts as a failure and is
 	// requeued. The default is DefaultDeadline and the maximum MaxAckDeadline. For prefetched messages, see Subscription.

@@ -24,9 +24,9 @@ type Backoff struct {
 	AtTail bool
 }
 
-// DefaultBackoff is an exponential backoff that suits most jobs. It starts at 100 ms, doubles with each failure, and with jitter stays
-// below 5 minutes. With DefaultRetries, a message outlasts an outage of half an hour. A queue uses it only if you set it as Queue.Retry.
-// The variable is shared by the whole program, so modify a copy.
+// DefaultBackoff is an exponential backoff for messages that should be retried soon. It starts at 100 ms, doubles with each failure, and
+// with jitter stays below 5 minutes. With DefaultRetries, a message outlasts an outage of half an hour; JobQueue retries for days. A queue
+// uses DefaultBackoff only if you set it as Queue.Retry. The variable is shared by the whole program, so modify a copy.
 var DefaultBackoff = Backoff{Min: 100 * time.Millisecond, Max: 4 * time.Minute, Jitter: 0.2}
 
 // Limits of a Backoff.

@@ -245,6 +245,12 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	return err
 }
 
+// jobNacked implements pool.Workers.Nacked.
+func jobNacked(j *pool.Job) {
+	d, _ := j.Delivery.(*Delivery) // readJob makes nothing else
+	d.warnIfRetriesBurned()
+}
+
 // MaxQueueWeight is the highest weight of a queue in WorkQueues.
 const MaxQueueWeight = 1_000_000
 

@@ -15,7 +15,7 @@ import (
 // count per minute.
 type deathLog struct {
 	node      *Node
-	noBackoff logging.Once[machine.QueueID] // queues that burst has warned about
+	noBackoff logging.Once[string] // names of the queues whose missing backoff has been warned about
 
 	mu     sync.Mutex // guards below; leaf lock
 	waves  map[wave]*waveCount
@@ -87,11 +87,15 @@ func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
 	before := l.bursts[def.ID]
 	l.bursts[def.ID] = [...]machine.Instant{before[1], e.At}
 	l.mu.Unlock()
-	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.ID) {
+	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.WholeName()) {
 		l.node.Log.Warn("a queue loses messages within a second, since it has no retry backoff", "queue", def.Name,
 			"cure", "Queue.Retry: bourse.DefaultBackoff")
 	}
 }
+
+// NoBackoffWarnings returns the names of the queues whose missing retry backoff has been warned about. The Broker warns about single jobs
+// and the Node about bursts of deaths. They share this set, so that a queue gets one warning.
+func (n *Node) NoBackoffWarnings() *logging.Once[string] { return &n.deaths.noBackoff }
 
 // wave identifies the deaths in one queue for one reason. A wave ends after flushEvery without a death.
 type wave struct {

@@ -83,6 +83,9 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	switch {
 	case err == nil && (r.verdict == machine.VerdictNack || r.verdict == machine.VerdictReject):
 		w.Log.Debug("a handler failed", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
+		if r.backoff < 0 {
+			w.Nacked(j)
+		}
 	case err != nil && !errors.Is(err, backend.ErrUnknownDelivery):
 		// ErrUnknownDelivery means that the handler settled the delivery itself. ErrStaleDelivery and ErrClosed mean that the delivery has
 		// ended: the message is elsewhere by now, and this result does not count.

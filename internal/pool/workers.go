@@ -34,6 +34,8 @@ type Workers struct {
 	HandlerTimes func(machine.QueueID) *meter.Stopwatch
 	// Read reads the message of a delivery into j, and fails as backend.Receiver.Read does.
 	Read func(c backend.Consumer, d *backend.Delivery, j *Job) error
+	// Nacked is called after a job has failed, unless its handler has settled it or chosen its backoff.
+	Nacked func(j *Job)
 
 	handlers atomic.Int64 // slots.total
 

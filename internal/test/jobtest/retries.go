@@ -34,6 +34,15 @@ func (c *callers) find(queue, id string) *bourse.Browsed {
 func init() {
 	hourly := &bourse.Backoff{Min: time.Hour, Max: 2 * time.Hour, Factor: 1.5, Jitter: 0.1}
 	features["retries"] = map[string]func(c *callers){
+		"a JobQueue": func(c *callers) {
+			c.declare(bourse.JobQueue(c.q))
+			c.declare(bourse.JobQueue(c.q)) // as the next process does when it starts
+			declared, _ := c.next().Queue(c.q)
+			require.Equal(c, bourse.Backoff{Min: time.Second, Max: 24 * time.Hour, Factor: 2, Jitter: 0.2}, declared.Retry)
+			c.enqueue(c.q, bourse.Message{})
+			require.NoError(c, c.get(c.q).Nack())
+			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Failed == 1 && s.Dead == 0 })
+		},
 		"several limits in one queue": func(c *callers) {
 			c.withDeadLetters(bourse.Queue{MaxRetries: 2})
 			type attempt struct {

@@ -1,0 +1,54 @@
+package bourse
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// JobQueue returns the declaration of a queue for background jobs. A plain Queue retries a failed message at once, as RabbitMQ does, so a
+// short outage of a database uses up all its retries. A JobQueue retries for days:
+//
+//   - Retry is an exponential backoff with 20% jitter. It starts at 1 second, doubles with each failure, and stops growing at 24 hours.
+//     The first ten retries take about 17 minutes.
+//   - MaxRetries is DefaultRetries, 20. The last retry comes after about 4.5 days, and never sooner than 3.5.
+//
+// All other fields have the defaults of Queue:
+//
+//   - The queue is durable, and has no length limit and no TTL, so no job is dropped.
+//   - A job that is rejected or has used up its retries moves to ParkingQueue, and stays there until you Replay or Cancel it.
+//   - A job that runs for longer than DefaultDeadline, 30 minutes, fails and is retried. See WorkOptions.AutoExtend for longer jobs.
+//   - Dedup and Status are off, since they take memory for each job.
+//
+// Change any field of the result before you pass it to Declare or Reconcile. A job in backoff holds up the later jobs of its
+// Message.GroupID, so with message groups consider fewer retries or BackoffFreesGroup.
+func JobQueue(name string) Queue {
+	// Declare refuses a queue that exists with other settings, so a release that changed these values would stop programs from starting.
+	return Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
+}
+
+// fewRetries is the most retries that make sense without a backoff. So few are a choice: they bridge a glitch or a crash, not an outage.
+const fewRetries = 3
+
+// warnIfRetriesBurned logs a warning, once per queue, if the nack of d has used up many retries that had no backoff. It is called only
+// after a nack that left the backoff to the queue, so a handler that chooses its own with RetryAfter or NackAfter causes no warning.
+func (d *Delivery) warnIfRetriesBurned() {
+	if d.Failures <= fewRetries || !d.LastAttempt() {
+		return
+	}
+	queue := d.lease.Consumer.Settings()
+	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
+	if delays(backoff) || !d.b.noBackoff.First(queue.WholeName()) {
+		return
+	}
+	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
+		"queue", queue.WholeName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1, "cure", "bourse.JobQueue, or Queue.Retry")
+}
+
+// delays reports whether b delays any retry.
+func delays(b *machine.Backoff) bool {
+	return b.Min > 0 || slices.ContainsFunc(b.Pauses, func(p time.Duration) bool { return p > 0 })
+}
