@@ -4,6 +4,7 @@
 // # Files
 //
 //   - markdown.go, wins.go: the tables; where a peer wins
+//   - summary.go: the shorter tables of the manual
 //   - format.go: numbers, tables and paragraphs
 //   - progress.go: the lines that a run prints
 //   - charts.go, svg.go: the charts; their canvas, colours and scales

@@ -30,10 +30,11 @@ const (
 // file must not exist. r is nil if there are no results.
 func Docs(root string, r *results.Run) (map[string]string, error) {
 	var drawn map[string]string
-	var performance, readme string
+	var full, performance, readme string
 	if r != nil {
 		drawn = charts(r)
-		performance = "\n" + markdown(r, drawn)
+		full = "\n" + markdown(r, drawn)
+		performance = "\n" + summary(r, drawn)
 	}
 	if drawn[throughputChart] != "" {
 		readme = fmt.Sprintf("\n![%s](docs/%s/%s)\n\n", throughputAlt, chartDir, throughputChart)
@@ -42,7 +43,7 @@ func Docs(root string, r *results.Run) (map[string]string, error) {
 	for _, name := range []string{throughputChart, cpuChart, confirmChart, deliveryChart, memoryChart} {
 		files[path.Join("docs", chartDir, name)] = drawn[name]
 	}
-	for name, generated := range map[string]string{"docs/performance.md": performance, "README.md": readme} {
+	for name, generated := range map[string]string{"bench/README.md": full, "docs/performance.md": performance, "README.md": readme} {
 		text, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return nil, err

@@ -20,15 +20,16 @@ func Ratios(r *results.Run) string {
 	return w.String()
 }
 
-// writer writes the sections of a report. Their headings differ from all others in docs/performance.md, which keeps its anchors stable.
+// writer writes the sections of a report. Their headings differ from all others in the same page, which keeps its anchors stable.
 type writer struct {
 	page
-	run    *results.Run
-	charts map[string]string // by file name; those that the report can show
+	run       *results.Run
+	charts    map[string]string // by file name; those that the report can show
+	chartPath string            // the folder of the charts, relative to the page
 }
 
 func markdown(r *results.Run, charts map[string]string) string {
-	w := &writer{run: r, charts: charts}
+	w := &writer{run: r, charts: charts, chartPath: "../docs/" + chartDir}
 	w.table([][]string{
 		{"Machine", r.Machine},
 		{"Command", fmt.Sprintf("`%s` in bench/peers, on %s", r.Command, r.Date)},
@@ -45,7 +46,7 @@ func markdown(r *results.Run, charts map[string]string) string {
 
 func (w *writer) chart(name, alt string) {
 	if w.charts[name] != "" {
-		fmt.Fprintf(w, "![%s](%s/%s)\n\n", alt, chartDir, name)
+		fmt.Fprintf(w, "![%s](%s/%s)\n\n", alt, w.chartPath, name)
 	}
 }
 
@@ -150,6 +151,9 @@ func (w *writer) backlog() {
 	w.table(rows, "System", "Filled", "Fill, messages/s", "Drained", "Drain, messages/s", "Peak memory, MiB", "Growth, bytes per message")
 }
 
+const failoverMethod = "The time runs from SIGKILL of the leader's process to the first confirm of a later publish. The client is " +
+	"connected to another node, and starts a publish every 2 ms."
+
 func (w *writer) failover() {
 	rows := w.rows(func(s *results.System) []string {
 		confirmed := 0
@@ -160,8 +164,7 @@ func (w *writer) failover() {
 		return []string{number(s.Median(results.Failover, results.Seconds) * milli), spread(rounds, milli), count(confirmed)}
 	}, results.Failover)
 	if w.section(rows, "Failover compared") {
-		w.paragraph("The time runs from SIGKILL of the leader's process to the first confirm of a later publish. The client is connected " +
-			"to another node, and starts a publish every 2 ms.")
+		w.paragraph(failoverMethod)
 		w.table(rows, "System", "Median, ms", "All rounds, ms", "Messages confirmed, and all consumed")
 	}
 }

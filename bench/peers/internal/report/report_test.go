@@ -96,14 +96,22 @@ func TestWriteDocs(t *testing.T) {
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "bench", "peers"), 0o700))
 	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "docs", "performance.md"), []byte(page), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "bench", "README.md"), []byte(page), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), nil, 0o600))
 	r := madeUpRun()
+	r.Machine = "abacus, commit 0123abcd"
 	require.ErrorContains(t, WriteDocs(root, r), "README.md lacks the lines")
 
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), []byte(page), 0o600))
 	require.NoError(t, WriteDocs(root, r))
 	require.Regexp(t, `^before\n<!--.*\n\n!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
-	require.Contains(t, read("docs/performance.md"), "(peers/memory.svg)")
+	require.Contains(t, read("bench/README.md"), "(../docs/peers/memory.svg)")
+	require.Contains(t, read("docs/performance.md"), "(peers/throughput.svg)")
+	require.Contains(t, read("docs/performance.md"), "| **<bourse-amqp>** | – | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
+	for _, forContributors := range []string{"missed", "0123abcd", "W2"} {
+		require.Contains(t, read("bench/README.md"), forContributors)
+		require.NotContains(t, read("docs/performance.md"), forContributors)
+	}
 	saved, err := results.Load(filepath.Join(root, ResultsFile))
 	require.NoError(t, err)
 	files, err := Docs(root, saved)
@@ -118,7 +126,7 @@ func TestWriteDocs(t *testing.T) {
 	}
 	require.NoError(t, WriteDocs(root, r))
 	require.NoFileExists(t, filepath.Join(root, "docs", "peers", "memory.svg"))
-	require.NotContains(t, read("docs/performance.md"), "memory.svg")
+	require.NotContains(t, read("bench/README.md"), "memory.svg")
 
 	r.Systems[0].Failed = "lost a message"
 	require.ErrorContains(t, WriteDocs(root, r), "bourse-amqp has failed")
