@@ -56,7 +56,7 @@ func TestClusterAnswers(t *testing.T) {
 	overview.has(t, `{"problem_counts.at_risk":1,"problem_counts.disk_full":1,"problem_counts.memory_full":1}`)
 	for _, kind := range engine.ProblemKinds() {
 		require.Contains(t, metricFile(t, "page/views/problems.js"), "\n  "+kind+": {")
-		require.Contains(t, metricFile(t, "../docs/admin.md"), "`"+kind+"`")
+		require.Contains(t, metricFile(t, "../docs/cluster-troubleshooting.md"), "`"+kind+"`")
 	}
 }
 

@@ -38,7 +38,10 @@ func TestEachRecipeHasATest(t *testing.T) {
 		return strings.ReplaceAll(string(text), "\r\n", "\n")
 	}
 	source := read("recipes_test.go")
-	for _, page := range []string{"../README.md", "../docs/jobs.md"} {
+	pages := []string{
+		"../README.md", "../docs/jobs.md", "../docs/workers.md", "../docs/schedules.md", "../docs/declarations.md", "../docs/shards.md",
+	}
+	for _, page := range pages {
 		recipes, missing := untested(read(page), source)
 		require.Positive(t, recipes, page)
 		for _, recipe := range missing {

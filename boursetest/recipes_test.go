@@ -1,7 +1,7 @@
 package boursetest_test
 
-// Goal: each recipe of README.md and docs/jobs.md does what its text says. Method: a test here contains the recipe's lines verbatim, and
-// TestEachRecipeHasATest fails for a recipe without one.
+// Goal: each recipe of README.md and of the manual's pages on jobs does what its text says. Method: a test here contains the recipe's lines
+// verbatim, and TestEachRecipeHasATest fails for a recipe without one.
 
 import (
 	"context"
@@ -102,6 +102,30 @@ func TestRecipeTwoQueuesWithALog(t *testing.T) {
 	})
 	require.Equal(t, map[string]int{"mail": 6, "bulk": 2}, begun)
 	require.Equal(t, 8, strings.Count(log.String(), "job done"))
+}
+
+func TestRecipeFirstJob(t *testing.T) {
+	b, body := recipeBroker{boursetest.New(t)}, []byte("hello")
+	send := func(_ context.Context, d *bourse.Delivery) error {
+		if d.Failures == 0 {
+			return errors.New("the mail server is down")
+		}
+		return nil
+	}
+	recipe(t, func() (err error) {
+		if err := b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff}); err != nil {
+			return err
+		}
+		if _, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body}); err != nil {
+			return err
+		}
+		err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8}) // nil acks the job, and an error retries it
+		return err
+	})
+	runs := b.RunAll()
+	require.Len(t, runs, 2)
+	require.True(t, runs[1].At.After(runs[0].At), "the retry waits for a backoff")
+	b.RequireEmpty()
 }
 
 func TestRecipeKinds(t *testing.T) {
@@ -446,14 +470,20 @@ func TestRecipeProgress(t *testing.T) {
 	recipe(t, func() (err error) {
 		err = b.Work(ctx, "imports", func(ctx context.Context, d *bourse.Delivery) error {
 			p, err := d.Progress(ctx) // zero in the first attempt
-			for p.Total = 100; err == nil && p.Done < p.Total; {
-				err = importPage(p.Done)
-				if err == nil {
-					p.Done++
-					err = d.SaveProgress(ctx, p)
+			if err != nil {
+				return err
+			}
+			p.Total = 100
+			for p.Done < p.Total {
+				if err := importPage(p.Done); err != nil {
+					return err
+				}
+				p.Done++
+				if err := d.SaveProgress(ctx, p); err != nil {
+					return err
 				}
 			}
-			return err
+			return nil
 		}, bourse.WorkOptions{})
 		return err
 	})
