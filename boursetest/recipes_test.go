@@ -113,7 +113,7 @@ func TestRecipeFirstJob(t *testing.T) {
 		return nil
 	}
 	recipe(t, func() (err error) {
-		if err := b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff}); err != nil {
+		if err := b.Declare(ctx, bourse.JobQueue("mail")); err != nil {
 			return err
 		}
 		if _, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body}); err != nil {
