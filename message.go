@@ -29,7 +29,8 @@ type Message struct {
 	ID       string
 	Priority uint8 // see Queue.Priorities
 	// Transient keeps the message in memory only, even in a durable queue, so it is confirmed without an fsync. It is lost when the broker
-	// closes or crashes, or when its queue gets a new leader. If it is dead-lettered, it is stored durably.
+	// closes or crashes, or with a custom Engine when its queue gets a new leader. If it is dead-lettered, it is stored durably. A cluster
+	// of package replicate ignores Transient, and replicates and fsyncs the message like any other.
 	//
 	// Transient and durable messages share one delivery order: by priority level, then by arrival. Options.MaxBodyBytes limits each
 	// transient message, and Options.MemoryLimit their total.

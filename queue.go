@@ -58,7 +58,7 @@ type Queue struct {
 	Dedup Dedup
 	// Transient keeps the queue's messages in memory only, so a confirm does not imply durability. Declaring, binding or deleting the queue
 	// writes a few bytes to the log, without an fsync. The queue, its messages and its bindings are gone when the broker closes or crashes.
-	// A cluster replicates a transient queue like any other, and requires AutoDelete or Exclusive to define its lifetime.
+	// A cluster instead replicates and fsyncs a transient queue like any other, and requires AutoDelete or Exclusive to end it.
 	Transient bool
 	// Inbox enables Broker.Inbox for idempotent consumers. It is off by default.
 	Inbox InboxMemory
@@ -206,7 +206,7 @@ type Dedup struct {
 	// OnDuplicate determines what a duplicate does to the original while that is ready or delayed. An unacked message never changes,
 	// because its consumer may already have read it.
 	OnDuplicate DuplicateAction
-	// MaxIDs limits the number of remembered IDs, at about 150 bytes of memory each: DefaultDedupIDs by default, at most MaxDedupIDs.
+	// MaxIDs limits the number of remembered IDs, at about 110 bytes of memory each: DefaultDedupIDs by default, at most MaxDedupIDs.
 	// Beyond the limit the oldest ID is evicted, generated IDs first, and counted in QueueStats.Forgotten. Refusing new messages instead
 	// would stall a busy queue for a whole Window.
 	MaxIDs int

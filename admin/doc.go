@@ -10,7 +10,7 @@
 //
 // Health and Metrics expose no message content, and are meant to be mounted without authentication.
 //
-// The API is documented in docs/admin.md, and in the OpenAPI specification that Handler serves as openapi.json.
+// docs/admin.md introduces the API. The OpenAPI specification, which Handler serves as openapi.json, has every route and field.
 //
 // # Files
 //

@@ -77,8 +77,8 @@ type Config struct {
 	// Neither Dir nor a directory above it may be renamed while the node runs.
 	Dir string
 
-	// RTT is the time unit of Raft. The leader sends a heartbeat each RTT, and after 10 to 20 RTT without one there is an
-	// election. From 10 ms to 1 s; default 50 ms.
+	// RTT is the time unit of Raft. An election starts after 10 to 20 RTT without a heartbeat. A leader sends one every 3 RTT, or every
+	// RTT if every node stores every queue. From 10 ms to 1 s; default 50 ms.
 	RTT time.Duration
 	// SnapshotBytes is the log size that triggers a snapshot of a Raft group. Default 64 MiB. For a group with a long backlog the
 	// threshold is 8 × the size of its last snapshot, if that is more.

@@ -30,7 +30,7 @@ func TestBudgetShares(t *testing.T) {
 	var b memoryLimit
 	b.open(DefaultMemory)
 	require.Greater(t, b.high, int64(9_000_000*(machine.EntryBytes+machine.RecordBytes)),
-		"the default is for nine million messages")
+		"the default holds nine million messages even if no block of the backlog is packed")
 	require.Greater(t, b.high, 7_000_000*(machine.ReturnedBytes+machine.RecordBytes), "and for seven million that have come back")
 }
 
