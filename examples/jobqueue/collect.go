@@ -59,6 +59,7 @@ func (c *collector) read(ctx context.Context, queue string) error {
 		return err
 	}
 	c.wg.Go(func() { // ends with ctx, by close, which waits
+		defer sub.Close()
 		for n := 1; err == nil; n++ {
 			var d *bourse.Delivery
 			d, err = sub.Next(ctx)
@@ -71,6 +72,9 @@ func (c *collector) read(ctx context.Context, queue string) error {
 			}
 			if n%bourse.MaxPrefetch == 0 {
 				sub, err = c.b.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: bourse.MaxPrefetch})
+				if err == nil {
+					defer sub.Close()
+				}
 			}
 		}
 		if ctx.Err() == nil {
@@ -83,7 +87,7 @@ func (c *collector) read(ctx context.Context, queue string) error {
 	return nil
 }
 
-// close stops the readers. Their unacked messages return to the queues when the broker closes.
+// close stops the readers. They close their subscriptions, which requeues their unacked messages.
 func (c *collector) close() {
 	c.stop()
 	c.wg.Wait()

@@ -6,6 +6,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -102,6 +103,9 @@ func TestKilledRunsFindTheSame(t *testing.T) {
 			t.Errorf("%q is not in\n%s", part, out)
 		}
 	}
+	if strings.Contains(out, "WARN") {
+		t.Errorf("a run that went well has warned:\n%s", out)
+	}
 
 	dir := filepath.Join(t.TempDir(), "data")
 	killed, kills := true, 0
@@ -128,6 +132,27 @@ func TestKilledRunsFindTheSame(t *testing.T) {
 	again, _ := runChild(t, folder, dir, 0, 0)
 	if strings.Contains(again, "resuming") || totals(t, again) != want {
 		t.Errorf("the run after that did not start afresh:\n%s", again)
+	}
+}
+
+// A run that is killed while it cleans up leaves results, but no bookmark. The next run does not count them.
+func TestLeftoversWithoutABookmarkAreDiscarded(t *testing.T) {
+	ctx := t.Context()
+	dir := filepath.Join(t.TempDir(), "data")
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	leftovers := []bourse.Message{
+		{RoutingKey: "jobs", Body: []byte(`{"path":"old.go"}`)},
+		{RoutingKey: "results", Body: []byte(`{"path":"older.go"}`)},
+	}
+	if err := errors.Join(b.Declare(ctx, topology...), b.PublishBatch(ctx, leftovers), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	out, _ := runChild(t, makeFolder(t), dir, 0, 0)
+	if !strings.Contains(out, "total    87 files parsed, 3 failed") || !strings.Contains(out, "queue    90 jobs, ") {
+		t.Errorf("the leftovers are counted:\n%s", out)
 	}
 }
 

@@ -163,8 +163,25 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 	if err := report(out, b, c, opts, show, started); err != nil {
 		return err
 	}
-	// This deletes the queues with their messages in one step. The next run starts from the beginning.
-	return b.Delete(context.WithoutCancel(ctx), topology...)
+
+	// Acking the bookmark ends the run: from then on the next run starts from the beginning, even if this one is killed while it cleans up.
+	ctx = context.WithoutCancel(ctx)
+	if err := p.at.AckSync(ctx); err != nil {
+		return err
+	}
+	c.close()
+	return deleteQueues(ctx, b)
+}
+
+// deleteQueues removes what a finished run has left. It purges the queues first, because the broker warns of a queue that is deleted with
+// messages in it, which is usually a mistake.
+func deleteQueues(ctx context.Context, b *bourse.Broker) error {
+	for _, queue := range []string{"jobs", "results", "failed"} {
+		if _, err := b.Purge(ctx, queue); err != nil {
+			return err
+		}
+	}
+	return b.Delete(ctx, topology...)
 }
 
 // paused returns a clearer error if the run was interrupted, and err if it failed.

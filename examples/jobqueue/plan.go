@@ -88,6 +88,15 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 		}
 		return p, nil
 	}
+	// If there were jobs but there is no bookmark, the last run finished and was killed while it cleaned up.
+	if jobs, _ := b.QueueStats("jobs"); jobs.Enqueued > 0 {
+		if err := deleteQueues(ctx, b); err != nil {
+			return nil, err
+		}
+		if err := b.Declare(ctx, topology...); err != nil {
+			return nil, err
+		}
+	}
 	p.mark = bookmark{Folder: opts.folder, Urgent: opts.urgent}
 	if p.mark.Folder == "" {
 		folder, err := standardLibrary()
