@@ -1,7 +1,7 @@
 package examples_test
 
-// Goal: the service in shop/ stays as short as the README says, and stops cleanly. Method: its lines are counted, and it runs as a
-// process on a free port of loopback. These tests stand outside of the folder, since they are about the example and no part of it.
+// Goal: the service in shop/ stays as short as the README says, and stops cleanly. Method: its lines are counted, and it runs as a process
+// on a free port of loopback. These tests are outside the folder, since they are not part of the example.
 
 import (
 	"bufio"

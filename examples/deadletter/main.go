@@ -40,9 +40,9 @@ func main() {
 	}()
 	dead, err := b.Subscribe(ctx, "failed", bourse.SubscribeOptions{})
 	check(err)
-	d, err := dead.Next(ctx) // waits for the first
+	d, err := dead.Next(ctx) // waits for the first dead letter
 	check(err)
-	why := d.Deaths[0] // the newest
+	why := d.Deaths[0] // the most recent death comes first
 	fmt.Printf("%s died in %s of %s after %d failures: %s\n", d.Body, why.Queue, why.Reason, why.Failures, why.Note)
 	check(dead.Close()) // its unacked messages return to the queue
 	repaired.Store(true)

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/flow"
 )
 
-type part struct{ From, To int } // rows of the file
+type part struct{ From, To int } // a range of rows
 
 var (
 	split  = bourse.Kind[string]{Name: "split", Queue: "imports"}

@@ -10,11 +10,11 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// outcome is how the job of one file ended.
+// outcome records how the job of one file ended.
 type outcome struct {
 	result
-	place int           // among the results, from 1 in the order of their arrival; 0: it failed
-	death *bourse.Death // how it failed
+	place int           // position among the results in order of arrival, from 1; 0 if it failed
+	death *bourse.Death // why it failed
 }
 
 // collector reads the queues results and failed. It acks nothing before the end, so a killed run loses no
@@ -22,12 +22,12 @@ type outcome struct {
 type collector struct {
 	b     *bourse.Broker
 	found chan *bourse.Delivery // sent by the readers, received by collect and until; never closed
-	ended chan error            // a reader failed; capacity 1
+	ended chan error            // receives the error of a reader; capacity 1
 	stop  context.CancelFunc    // ends the readers
 	wg    sync.WaitGroup        // of the readers
 
 	files   map[string]outcome // by path
-	results int                // arrived, repetitions included
+	results int                // the number of results received, including duplicates
 }
 
 // openCollector collects the messages of earlier runs and starts to read new ones.
@@ -105,7 +105,7 @@ func (c *collector) collect(ctx context.Context, tick <-chan time.Time, worked c
 	case err := <-c.ended:
 		return err
 	case err := <-worked:
-		worked <- nil // for run, which waits for it too
+		worked <- nil // put a value back for run, which receives from worked too
 		return err
 	case <-ctx.Done():
 		return ctx.Err()

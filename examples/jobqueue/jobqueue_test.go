@@ -1,8 +1,7 @@
 package main
 
-// Goal: a run that is killed again and again, while it queues and while it works, finds the same as
-// one that is left alone, and a run after that starts afresh. Method: the test binary runs itself as
-// the program, over a small folder with files that do not parse, and the totals are compared.
+// Goal: a run that is killed repeatedly, while it enqueues and while it works, gets the same totals as an undisturbed run, and the next run
+// starts afresh. Method: the test binary runs itself as the program, over a small folder with some files that do not parse.
 
 import (
 	"context"
@@ -58,7 +57,7 @@ func runChild(t *testing.T, folder, dir string, done, queued int) (out string, k
 // totals is the part of the output that must not depend on how often the program was killed.
 func totals(t *testing.T, out string) string {
 	t.Helper()
-	// Without what the last failure was: it may have been a kill.
+	// Leave out the text of the last failure, which may have been a kill.
 	lines := regexp.MustCompile(`(?m)^(failed .*?:|(total|sha256) .*$)`).FindAllString(out, -1)
 	if len(lines) < 3 {
 		t.Fatalf("no totals in\n%s", out)
@@ -156,7 +155,7 @@ func TestLeftoversWithoutABookmarkAreDiscarded(t *testing.T) {
 	}
 }
 
-// However many have died, each is counted, and can be listed.
+// Every dead letter is counted and can be listed, however many there are.
 func TestAllTheDeadAreTold(t *testing.T) {
 	var failed []outcome
 	for i := range 45 {
@@ -182,7 +181,7 @@ func TestAllTheDeadAreTold(t *testing.T) {
 	}
 }
 
-// A folder that is none is refused before anything is kept, and one that has gone does not block the directory without a word.
+// A path that is not a folder is refused before anything is stored. If the folder of an unfinished run has gone, the error names a remedy.
 func TestFolderIsNone(t *testing.T) {
 	folder, dir := makeFolder(t), filepath.Join(t.TempDir(), "data")
 	var opts options

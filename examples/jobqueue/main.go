@@ -106,7 +106,7 @@ func isFolder(name string) error {
 	return err
 }
 
-// run does what is left to do, and prints the totals when all is done.
+// run does the remaining work, and prints the totals when all of it is done.
 func run(ctx context.Context, opts options, out io.Writer) (err error) {
 	started := time.Now()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: opts.dir, Logger: slog.Default()})
@@ -159,7 +159,7 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 	if err != nil {
 		return paused(ctx, c, p, err)
 	}
-	opts.urgent = p.mark.Urgent // of an earlier run, maybe
+	opts.urgent = p.mark.Urgent // may come from an earlier run
 	if err := report(out, b, c, opts, show, started); err != nil {
 		return err
 	}
@@ -201,5 +201,5 @@ func killMyself() {
 	if err != nil {
 		panic(err)
 	}
-	select {} // the signal is on its way
+	select {} // wait for the signal to arrive
 }

@@ -108,7 +108,7 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 	return p, p.move(ctx)
 }
 
-// standardLibrary is the folder with the source of the Go standard library.
+// standardLibrary returns the folder with the source of the Go standard library.
 func standardLibrary() (string, error) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {

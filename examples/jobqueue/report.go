@@ -37,7 +37,7 @@ func newProgress(out io.Writer, total, done int) *progress {
 	return p
 }
 
-// now is the number of jobs done in this run.
+// now returns the number of jobs done in this run.
 func (p *progress) now() int { return p.done - p.before }
 
 func (p *progress) rate() float64 {
@@ -104,7 +104,7 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 	fmt.Fprintf(out, "total    %s files parsed, %s failed; %s functions, %s lines\n",
 		number(parsed), number(len(failed)), number(functions), number(lines))
 	fmt.Fprintf(out, "sha256   %x of all paths and sums\n", sum.Sum(nil))
-	// Counters of a queue survive restarts, so these are of all runs.
+	// The counters of a queue survive restarts, so these cover all runs.
 	fmt.Fprintf(out, "queue    %s jobs, %s deliveries: %s redelivered after a failure or a kill\n",
 		number(int(jobs.Enqueued)), number(int(jobs.Delivered)), number(int(jobs.Delivered-jobs.Enqueued)))
 	fmt.Fprintf(out, "time     %.1f s, %s jobs in this run, %.0f jobs/s\n", time.Since(started).Seconds(),

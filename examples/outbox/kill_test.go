@@ -2,7 +2,7 @@ package main
 
 // Goal: wherever the process dies, each committed order has one job and its points once, and no other job exists. Method: a child process
 // uses the database through a driver that counts steps: one before and one after each begin, statement, commit and rollback. The calls of
-// the broker lie between them. At a given step the child kills itself, as kill -9 does. Then the test opens what is left.
+// the broker lie between them. At a given step the child kills itself, as kill -9 does. The test then opens the data that it has left.
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 type child struct {
 	Site     site
 	KillAt   int  // the number of the step, from 1; 0: none
-	Together bool // orders, relay and worker run at the same time; else one after the other, with the same steps each time
+	Together bool // run orders, relay and worker concurrently; otherwise in sequence, with the same steps each time
 }
 
 func (c child) main() {
@@ -115,7 +115,7 @@ func TestKillAtEveryStep(t *testing.T) {
 	}
 }
 
-// Each child finds what the one before has left, so these kills also meet the recovery, and calls of the broker that are under way.
+// Each child starts on the data of the previous one, so these kills also hit the recovery, and calls of the broker that are in progress.
 func TestKillAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	at := newSite(t)
@@ -129,7 +129,8 @@ func TestKillAgainAndAgain(t *testing.T) {
 	require.Equal(t, orders, jobs)
 }
 
-// The rows are published and not deleted. Behind the window the queue takes them again, and only the table done keeps the points right.
+// The rows are published but not deleted. After the dedup window the queue accepts them again, and only the table done keeps the points
+// right.
 func TestDownTime(t *testing.T) {
 	t.Parallel()
 	all, _ := child{Site: newSite(t)}.run(t)
@@ -143,7 +144,7 @@ func TestDownTime(t *testing.T) {
 	}
 }
 
-// ahead is a clock that runs, and shows a later time.
+// ahead is a running clock that shows a later time.
 type ahead time.Duration
 
 func (a ahead) Now() time.Time { return time.Now().Add(time.Duration(a)) }
@@ -172,7 +173,7 @@ func (s *stepping) step(name string) {
 	}
 }
 
-// around is the step before a call, and returns the one after it.
+// around counts the step before a call, and returns a function that counts the step after it.
 func (s *stepping) around(call string) (after func()) {
 	s.step("before " + call)
 	return func() { s.step("after " + call) }

@@ -45,12 +45,13 @@ func main() {
 	check(errors.Join(b.Close(), db.Close()))
 }
 
-// sqliteSource asks for a sync at each commit. Without it a power cut could take back an order whose job is in the queue.
+// sqliteSource returns a data source name that fsyncs each commit. Without that, a power cut could roll back an order whose job is already
+// in the queue.
 func sqliteSource(dir string) string {
 	return filepath.Join(dir, "shop.db") + "?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)"
 }
 
-// serve places the orders while the relay and the worker run, and returns when no job is left. A real service would go on.
+// serve places the orders while the relay and the worker run, and returns when no job is left. A real service would keep running.
 func (s *shop) serve(ctx context.Context, orders ...order) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	var running sync.WaitGroup

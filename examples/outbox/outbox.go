@@ -1,6 +1,6 @@
 package main
 
-// The outbox. This file knows nothing of the shop, and is the one to copy.
+// This file is the outbox. It knows nothing of the shop, so you can copy it.
 
 import (
 	"bytes"
@@ -30,18 +30,18 @@ var outboxSchema = []string{
 	`CREATE TABLE IF NOT EXISTS done (queue TEXT, id TEXT, created BIGINT NOT NULL, PRIMARY KEY (queue, id))`,
 }
 
-// dedup is for each queue that the relay publishes to. Only rows that were published and not yet deleted come again, and they are among
-// the newest. So the window is as long as it can be, to outlast a down time, and few ids are enough.
+// dedup is the setting for each queue that the relay publishes to. The only rows that are published twice are those that were not yet
+// deleted, and they are among the newest. So few ids are enough, and the window is as long as possible, to outlast a downtime.
 var dedup = bourse.Dedup{Window: bourse.MaxDedupWindow, MaxIDs: 100_000}
 
 // Messages are stored with gob, which keeps the types of their headers.
 func init() { gob.Register(time.Time{}) }
 
 // addJob adds m to tx, and returns its id. The job exists if and only if tx commits. m may come from Kind.Message. Its Delay counts from
-// when the relay publishes it. The column route is for people who look into the table.
+// when the relay publishes it. The column route is only for people who inspect the table.
 //
-// The id is random unless m has one, which no other job may ever have. A counter may give a number again: SQLite's rowid does when the
-// table was empty, and a sequence after a restore. The queue would take that job for a duplicate, and drop it.
+// The id is random unless m has one, which must be unique forever. Do not use a counter, which can repeat a number: SQLite's rowid does
+// once the table is empty, and a sequence does after a restore. The queue would take the new job for a duplicate, and drop it.
 func addJob(ctx context.Context, tx *sql.Tx, m bourse.Message) (id string, err error) {
 	var encoded bytes.Buffer
 	if err := gob.NewEncoder(&encoded).Encode(m); err != nil {
@@ -66,7 +66,7 @@ func newRelay(db *sql.DB, b *bourse.Broker) *relay {
 	return &relay{db: db, b: b, woken: make(chan struct{}, 1)}
 }
 
-// wake tells the relay that a transaction with jobs has committed. Without it they wait for up to a second.
+// wake tells the relay that a transaction with jobs has committed. Without this call, the jobs wait for up to a second.
 func (r *relay) wake() {
 	select {
 	case r.woken <- struct{}{}:
@@ -91,8 +91,8 @@ func (r *relay) run(ctx context.Context) {
 	}
 }
 
-// move publishes one batch of rows, and then deletes those that the broker has confirmed. A crash in between publishes them again, with
-// the same ids. more says that it is worth calling again at once.
+// move publishes one batch of rows, and then deletes those that the broker has confirmed. After a crash in between they are published
+// again, with the same ids. more reports whether further rows may be waiting.
 func (r *relay) move(ctx context.Context) (more bool, err error) {
 	jobs, err := r.read(ctx)
 	if err != nil || len(jobs) == 0 {
@@ -106,12 +106,12 @@ func (r *relay) move(ctx context.Context) (more bool, err error) {
 		}
 		outcomes = batch.Errs
 	}
-	var refusal error // the first one
+	var refusal error // the first refused job's error
 	err = transact(ctx, r.db, func(tx *sql.Tx) error {
 		for i, job := range jobs {
 			statement := `DELETE FROM outbox WHERE id = $1`
 			if outcomes[i] != nil {
-				// The row stays, and goes behind the others: a queue that is full or missing holds up no other.
+				// The row stays, and sorts after the others, so that a full or missing queue does not hold up the other queues.
 				statement = `UPDATE outbox SET refusals = refusals + 1 WHERE id = $1`
 			}
 			if _, err := tx.ExecContext(ctx, statement, job.ID); err != nil {
@@ -128,8 +128,8 @@ func (r *relay) move(ctx context.Context) (more bool, err error) {
 	return more && err == nil, errors.Join(err, refusal)
 }
 
-// read returns the oldest rows. It does not remember how far it came: transactions commit in another order than they insert, so a row
-// may appear that is older than those already moved.
+// read returns the oldest rows. It keeps no cursor, because transactions may commit in a different order than they insert: a row can appear
+// that is older than those already moved.
 func (r *relay) read(ctx context.Context) (jobs []bourse.Message, err error) {
 	rows, err := r.db.QueryContext(ctx, `SELECT id, message FROM outbox ORDER BY refusals, created LIMIT $1`, batchRows)
 	if err != nil {
@@ -145,17 +145,17 @@ func (r *relay) read(ctx context.Context) (jobs []bourse.Message, err error) {
 		var job bourse.Message
 		if err := gob.NewDecoder(bytes.NewReader(encoded)).Decode(&job); err != nil {
 			slog.Error("cannot decode an outbox row", "id", id, "err", err)
-			job = bourse.Message{} // which no queue takes, so the row stays
+			job = bourse.Message{} // no queue takes this message, so the row stays
 		}
 		job.ID = id
-		job.Mandatory = true // else a job for a queue that does not exist is confirmed and dropped
+		job.Mandatory = true // otherwise a job for a missing queue would be confirmed and dropped
 		jobs = append(jobs, job)
 	}
 	return jobs, rows.Err()
 }
 
-// once is for handlers: it runs f in a transaction, unless one has committed for this job before. A job comes again if the process dies
-// between that commit and the ack, or if its row was published again when the queue had forgotten the id.
+// once makes a handler idempotent: it runs f in a transaction, unless such a transaction has already committed for this job. A job is
+// redelivered if the process dies between that commit and the ack, or if its row is published again after the queue has forgotten the id.
 func once(ctx context.Context, db *sql.DB, d *bourse.Delivery, f func(*sql.Tx) error) error {
 	return transact(ctx, db, func(tx *sql.Tx) error {
 		result, err := tx.ExecContext(ctx, `INSERT INTO done (queue, id, created) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING`,
@@ -170,7 +170,7 @@ func once(ctx context.Context, db *sql.DB, d *bourse.Delivery, f func(*sql.Tx) e
 	})
 }
 
-// transact runs f in a transaction, and commits that if f returns nil.
+// transact runs f in a transaction, and commits it if f returns nil.
 func transact(ctx context.Context, db *sql.DB, f func(*sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -1,6 +1,6 @@
 package main
 
-// Goal: the relay loses no row and doubles none, in the cases that need no crash. Method: a real database and a broker. The database is
+// Goal: the relay loses no row and duplicates none, in the cases that need no crash. Method: a real database and a broker. The database is
 // SQLite, or with -postgres that server: `make outbox-postgres` starts one.
 
 import (
@@ -24,7 +24,7 @@ import (
 
 var postgres = flag.String("postgres", "", "a connection `string` of key=value pairs: the tests use this server, and leave schemas in it")
 
-// A site is where a shop keeps its data.
+// A site says where a shop keeps its data.
 type site struct{ Driver, Source, Broker string }
 
 func newSite(t *testing.T) site {
@@ -87,8 +87,8 @@ func (s *shop) sums(t *testing.T, query string) map[string]int64 {
 	return sums
 }
 
-// finish does what is left, and requires that the points are those of the orders. It returns how many orders there are, and how many
-// jobs the queue has ever taken.
+// finish runs the remaining jobs, and requires that the points match the orders. It returns the number of orders, and the number of jobs
+// that the queue has ever accepted.
 func (s *shop) finish(t *testing.T) (orders, jobs int64) {
 	t.Helper()
 	ctx, cancel := patience.Context(t.Context())
@@ -197,7 +197,7 @@ func TestRefusedRowsStayAndHoldUpNoOther(t *testing.T) {
 	require.Equal(t, batchRows, q.Ready)
 }
 
-// The row before it is damaged, and stays.
+// The row before it is corrupt, and stays.
 func TestMessageArrivesWholeInEachQueue(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t).open(t, nil), t.Context()

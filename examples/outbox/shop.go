@@ -1,6 +1,6 @@
 package main
 
-// The shop: each order has a job, which credits the customer with points.
+// This file is the shop. Each order has a job, which credits the customer with points.
 
 import (
 	"context"
@@ -58,7 +58,7 @@ func (s *shop) place(ctx context.Context, o order) error {
 	})
 }
 
-// credit does the job of an order. It adds, so it must not happen twice.
+// credit handles the job of an order. Adding points is not idempotent, so it uses once.
 func (s *shop) credit(ctx context.Context, o order, d *bourse.Delivery) error {
 	return once(ctx, s.db, d, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, `INSERT INTO points (customer, total) VALUES ($1, $2)
@@ -67,7 +67,7 @@ func (s *shop) credit(ctx context.Context, o order, d *bourse.Delivery) error {
 	})
 }
 
-// work does jobs until ctx ends.
+// work runs jobs until ctx ends.
 func (s *shop) work(ctx context.Context) error {
 	return s.b.Work(ctx, "points", bourse.Mux(placed.Handle(s.credit)), bourse.WorkOptions{})
 }

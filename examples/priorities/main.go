@@ -27,7 +27,7 @@ func main() {
 	check(b.PublishBatch(ctx, letters))
 
 	working, stop := context.WithCancel(ctx)
-	sent := 0 // by one handler at a time
+	sent := 0 // needs no lock, since one handler runs at a time
 	send := func(ctx context.Context, d *bourse.Delivery) error {
 		sent++
 		if sent <= 5 || sent > len(letters) {
@@ -42,7 +42,7 @@ func main() {
 		}
 		return nil
 	}
-	// Prefetched messages stay with the worker, ahead of an urgent one. So this worker takes one message at a time.
+	// Prefetched messages would be handled before an urgent one that arrives later. So this worker takes one message at a time.
 	check(b.Work(working, "mail", send, bourse.WorkOptions{Prefetch: 1}))
 	check(b.Close())
 }

@@ -3,8 +3,8 @@
 //	python3 -m pip install pika
 //	go run ./examples/python
 //
-// The service embeds the broker and serves it over AMQP. Retries and job status work as with a handler in Go. The service starts the
-// worker only to keep the demonstration in one command: all that the worker needs is the URL.
+// The service embeds the broker and serves it over AMQP. Retries and job status work as with a handler in Go. The service starts the worker
+// only to keep the demonstration in one command: all that the worker needs is the URL.
 package main
 
 import (

@@ -97,7 +97,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 
 	server := newServer(routes(b, c.password))
 	served := make(chan error, 1)
-	// server.Shutdown ends it, and ctx ends the demo. run waits for both.
+	// server.Shutdown ends the server, and ctx ends the demo. run waits for both.
 	var background sync.WaitGroup
 	background.Go(func() { served <- server.Serve(listener) })
 	if c.demo {
@@ -111,7 +111,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	case err = <-served:
 	}
 
-	// The workers take no more jobs, and those that run have ten seconds. The broker closes last, since requests still publish.
+	// The workers take no more jobs, and running jobs have ten seconds to finish. The broker closes last, since requests still publish.
 	stop()
 	ending, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -121,7 +121,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 }
 
 // newServer bounds how long a slow or silent client holds a connection and its buffers. There is no WriteTimeout, because a paced replay
-// answers only when it is done.
+// responds only when it is done.
 func newServer(h http.Handler) *http.Server {
 	return &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute}
 }
@@ -163,7 +163,7 @@ func routes(b *bourse.Broker, password string) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// protect stands for the login of your service. A password needs TLS in front of it, anywhere but on loopback.
+// protect stands in for the login of your service. Anywhere but on loopback, a password needs TLS in front of it.
 func protect(password string, next http.Handler) http.Handler {
 	want := sha256.Sum256([]byte(password))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -171,7 +171,8 @@ func protect(password string, next http.Handler) http.Handler {
 		got := sha256.Sum256([]byte(given))
 		switch {
 		case password == "" && !isLoopback((&url.URL{Host: r.Host}).Hostname()):
-			// Another site can point its own name at 127.0.0.1, and browsers then take this service for that site.
+			// This guards against DNS rebinding: another site can point its own name at 127.0.0.1, and browsers then treat this service as
+			// that site.
 			http.Error(w, "use a loopback address, or set ADMIN_PASSWORD", http.StatusForbidden)
 		case password != "" && subtle.ConstantTimeCompare(got[:], want[:]) != 1:
 			w.Header().Set("WWW-Authenticate", `Basic realm="admin"`)
@@ -200,7 +201,7 @@ func welcome(ctx context.Context, b *bourse.Broker, to string) (id string, err e
 
 // The rest is the demo. In a copy, replace pretendToSend and remove demo.
 
-// pretendToSend stands for a mail server. It refuses the first mail to each address at full.example.
+// pretendToSend stands in for a mail server. It refuses the first mail to each address at full.example.
 func pretendToSend() func(context.Context, letter) error {
 	var refused sync.Map
 	return func(_ context.Context, l letter) error {
@@ -214,7 +215,7 @@ func pretendToSend() func(context.Context, letter) error {
 	}
 }
 
-// demo signs up three addresses whose mails die, and then a few good ones each second.
+// demo signs up three addresses whose mails are dead-lettered, and then a few good ones each second.
 func demo(ctx context.Context, b *bourse.Broker) {
 	ticker := time.NewTicker(300 * time.Millisecond)
 	defer ticker.Stop()

@@ -14,7 +14,7 @@ type ledger struct {
 }
 
 type entry struct {
-	round    int   // in which the web process confirmed the job: 1 or 2
+	round    int   // the round in which the web process confirmed the job: 1 or 2
 	started  []int // the worker of each run
 	finished bool  // a handler has run to its end
 	done     bool  // according to the broker

@@ -5,7 +5,7 @@
 // The web process has the broker's directory, and the workers reach it through package remote. The program kills a worker and then the
 // web process, restarts the web process, and accounts for every confirmed job. It exits with status 1 if one is not done.
 //
-// Copy job.go, web.go and worker.go. The demonstration is in supervise.go, process.go and ledger.go.
+// Copy job.go, web.go and worker.go. The other files only run the demonstration.
 package main
 
 import (
@@ -40,7 +40,8 @@ func run(ctx context.Context, args []string) error {
 	return fmt.Errorf("unexpected arguments %q", args)
 }
 
-// whileSupervised ends when the supervisor does, even if that is killed: the supervisor holds the other end of standard input.
+// whileSupervised returns a context that ends when the supervisor does, even if that is killed: the supervisor holds the other end of
+// standard input.
 func whileSupervised(ctx context.Context) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() { // ends with the process at the latest

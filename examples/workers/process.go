@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 )
 
-// process is this program in another role.
+// process is a child process, which runs this program in another role.
 type process struct {
 	cmd    *exec.Cmd
 	killed atomic.Bool

@@ -18,7 +18,7 @@ import (
 
 const jobsPerRound = 100
 
-// supervisor starts and kills the processes, and plays the users of the web process.
+// supervisor starts and kills the processes, and sends the requests of the web process's users.
 type supervisor struct {
 	fail      context.CancelCauseFunc
 	config    webConfig

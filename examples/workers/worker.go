@@ -19,7 +19,7 @@ func worker(ctx context.Context, address, token string) error {
 	return b.Work(ctx, mailQueue.Name, bourse.Mux(welcome.Handle(sendWelcome)), bourse.WorkOptions{Concurrency: 4})
 }
 
-// sendWelcome stands for a call to a mail service. After a crash a job can run again, so a real one passes d.ID as the idempotency key.
+// sendWelcome stands in for a call to a mail service. After a crash a job can run again, so a real one passes d.ID as the idempotency key.
 func sendWelcome(ctx context.Context, s signup, d *bourse.Delivery) error {
 	fmt.Println("started", d.ID, s.Email)
 	select {
