@@ -7,13 +7,4 @@
 // The trace context is propagated in the traceparent header. It is stored with the message, so it survives retries, restarts,
 // dead-lettering and replays. Spans follow version 1.44.0 of the semantic conventions for messaging; docs/monitoring.md lists them with
 // their attributes.
-//
-// # Files
-//
-//   - send.go: producer spans
-//   - process.go: consumer spans
-//   - settle.go: spans for acks, nacks and rejects
-//   - headers.go: context propagation in message headers
-//   - span.go: Wrap, its options, and what all spans share
-//   - doc.go: this overview
 package otelbourse

@@ -43,13 +43,13 @@ func (h headers) Keys() []string {
 	return names
 }
 
-// extract returns ctx with what m carries, and without a span of its own. The span context is not valid if m has none.
+// extract returns ctx with the trace context of m in place of ctx's own span. The span context is invalid if m has none.
 func (b *Broker) extract(ctx context.Context, m *bourse.Message) (context.Context, trace.SpanContext) {
 	ctx = b.opts.Propagator.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), headers(m.Headers))
 	return ctx, trace.SpanContextFromContext(ctx)
 }
 
-// origin returns the creation context of m; it is not valid if there is none.
+// origin returns the span context in which m was created. It is invalid if m has none.
 func (b *Broker) origin(m *bourse.Message) trace.SpanContext {
 	if len(m.Headers) == 0 {
 		return trace.SpanContext{}
@@ -58,8 +58,8 @@ func (b *Broker) origin(m *bourse.Message) trace.SpanContext {
 	return origin
 }
 
-// inject gives m a copy of its headers with the context of ctx. If the limits of headers leave no room for all of it m gets traceparent
-// alone, or else nothing: a message is worth more than its trace.
+// inject gives m a copy of its headers with the trace context of ctx added. If that would exceed the limits on headers, m gets only
+// traceparent, or else nothing: the message matters more than its trace.
 func (b *Broker) inject(ctx context.Context, m *bourse.Message) {
 	fields := propagation.MapCarrier{}
 	b.opts.Propagator.Inject(ctx, fields)
@@ -71,7 +71,7 @@ func (b *Broker) inject(ctx context.Context, m *bourse.Message) {
 	}
 }
 
-// add gives m these headers too, if they fit.
+// add adds fields to the headers of m, and reports whether they fit.
 func add(m *bourse.Message, fields propagation.MapCarrier) bool {
 	all := make(map[string]any, len(m.Headers)+len(fields))
 	maps.Copy(all, m.Headers)

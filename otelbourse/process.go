@@ -49,12 +49,13 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h bourse.Handler, op
 	return b.Broker.WorkOne(ctx, queue, h, b.tracedWithin(ctx, trace.SpanContextFromContext(ctx), opts))
 }
 
-// traced puts the spans around the middleware of opts, which then has their context, and whose result is the one that counts.
+// traced returns opts with tracing as the outermost middleware. The other middleware then runs inside the span, and the span records their
+// result.
 func (b *Broker) traced(work context.Context, opts bourse.WorkOptions) bourse.WorkOptions {
 	return b.tracedWithin(work, trace.SpanContext{}, opts)
 }
 
-// tracedWithin is traced for handlers that run in the scope of the span around, if that is valid.
+// tracedWithin is like traced, for handlers that run inside the span around, if that is valid.
 func (b *Broker) tracedWithin(work context.Context, around trace.SpanContext, opts bourse.WorkOptions) bourse.WorkOptions {
 	opts.Middleware = bourse.Chain(func(h bourse.Handler) bourse.Handler { return b.handler(work, around, h) }, opts.Middleware.Wrap)
 	return opts
@@ -81,7 +82,7 @@ func (b *Broker) ProcessBatch(ctx context.Context, ds []*bourse.Delivery, f func
 	return within(ctx, span, f)
 }
 
-// facts are what spans say about a delivery. They are a copy, because a handler may change the delivery.
+// facts holds what spans record about a delivery. It is a copy, because a handler may change the delivery.
 type facts struct {
 	queue      destination
 	origin     trace.SpanContext
@@ -122,7 +123,8 @@ func (b *Broker) batch(ds []*bourse.Delivery) operation {
 	return op
 }
 
-// process begins the span of one message. If that becomes a child of the message's context it links to the span of ctx.
+// process starts the "process" span of one message. If the span becomes a child of the message's trace context, it links to the span in
+// ctx.
 func (b *Broker) process(ctx context.Context, f facts, m *bourse.Message) (context.Context, trace.Span) {
 	op, around := f.operation(), trace.SpanFromContext(ctx)
 	op.name = "process"
@@ -138,7 +140,7 @@ func (b *Broker) process(ctx context.Context, f facts, m *bourse.Message) (conte
 	return b.start(ctx, op)
 }
 
-// within calls f, and ends the span however f ends.
+// within calls f, and ends the span whether f returns, panics or calls runtime.Goexit.
 func within(ctx context.Context, span trace.Span, f func(context.Context) error) error {
 	returned := false
 	defer func() {
@@ -156,7 +158,7 @@ func within(ctx context.Context, span trace.Span, f func(context.Context) error)
 			semconv.ExceptionMessage(clean(text, mostErrorBytes)), semconv.ExceptionStacktrace(string(debug.Stack()))))
 		fail(span, "panic", "panic: "+text)
 		span.End()
-		panic(p) // its stack still has the frames of the first
+		panic(p) // the stack still has the frames of the original panic
 	}()
 	err := f(ctx)
 	returned = true
@@ -172,11 +174,11 @@ func aborted(ctx context.Context) bool { return context.Cause(ctx) == bourse.Err
 
 func printed(p any) (text string) {
 	text = fmt.Sprintf("a %T", p)
-	defer func() { _ = recover() }() // package fmt lets a panic through that comes while it prints another
+	defer func() { _ = recover() }() // package fmt re-panics if printing a panic value panics too
 	return fmt.Sprint(p)
 }
 
-// handling is the key of an *atomic.Bool in the context of a handler: its delivery was settled through Broker.
+// handling is a key in the context of a handler. Its value is an *atomic.Bool that is set once the delivery is settled through Broker.
 type handling struct{ d *bourse.Delivery }
 
 // handler returns h with spans. work is the context of its Work.
@@ -189,14 +191,14 @@ func (b *Broker) handler(work context.Context, around trace.SpanContext, h bours
 			switch {
 			case settled.Load():
 			case returned && err == nil:
-				// Work would ack it in a moment. Here the result is known, and Work finds it settled or gets the same error.
+				// Ack here, so that the span can record the result. Work then finds the delivery settled, or gets the same error.
 				switch failed := d.Ack(); {
 				case errors.Is(failed, bourse.ErrAborted):
 					b.mark(ctx, "abort", f)
 				case !errors.Is(failed, bourse.ErrUnknownDelivery):
 					_ = b.settle(ctx, "ack", f.operation(), func(context.Context) error { return failed })
 				}
-			default: // Work settles it, since only that keeps the error for the history of deaths
+			default: // let Work settle it, which alone keeps the error for the dead-letter history
 				b.mark(ctx, verdict(work, limit, err), f)
 			}
 		}()

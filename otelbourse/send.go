@@ -84,7 +84,7 @@ func destinationOf(m *bourse.Message) destination {
 	return destination{name: cleanName(cmp.Or(m.Exchange, m.RoutingKey)), isExchange: m.Exchange != ""}
 }
 
-// send begins the span of one message.
+// send starts the "send" span of one message.
 func (b *Broker) send(ctx context.Context, m *bourse.Message) (context.Context, trace.Span) {
 	op := operation{
 		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindProducer,
@@ -110,7 +110,7 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindClient, destination: destinationOf(&ms[0]),
 		attributes: []attribute.KeyValue{semconv.MessagingBatchMessageCount(len(ms))},
 	}
-	var bare []*bourse.Message // those that get the context of the span "send"
+	var bare []*bourse.Message // the messages that get the context of the "send" span
 	for i := range ms {
 		m := &ms[i]
 		to, origin := destinationOf(m), b.origin(m)
@@ -135,7 +135,7 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 	return end(span, publish(ctx, ms))
 }
 
-// create gives m the context of a span of its own.
+// create records a "create" span for m, and injects its context into m.
 func (b *Broker) create(ctx context.Context, m *bourse.Message) trace.SpanContext {
 	ctx, span := b.start(ctx, operation{
 		name: "create", class: semconv.MessagingOperationTypeCreate, kind: trace.SpanKindProducer,

@@ -74,12 +74,12 @@ func (b *Broker) settle(ctx context.Context, name string, op operation, settle f
 	return end(span, settle(ctx))
 }
 
-// mark makes the span of a settlement that the broker carries out by itself.
+// mark records a span for a settlement that Work carries out itself.
 func (b *Broker) mark(ctx context.Context, name string, f facts) {
 	_ = b.settle(ctx, name, f.operation(), func(context.Context) error { return nil })
 }
 
-// noteSettled tells the Work of ctx, if there is one, that the result of its handler will not count. It returns err.
+// noteSettled records in ctx that d is settled, so that the handler's result gets no second span. It returns err.
 func noteSettled(ctx context.Context, d *bourse.Delivery, err error) error {
 	over := err == nil || errors.Is(err, bourse.ErrUnknownOutcome) || errors.Is(err, bourse.ErrStaleDelivery)
 	if settled, ok := ctx.Value(handling{d}).(*atomic.Bool); ok && over {
@@ -88,7 +88,7 @@ func noteSettled(ctx context.Context, d *bourse.Delivery, err error) error {
 	return err
 }
 
-// The types of the errors that tell Work what to do. Package bourse does not export them.
+// These are the types of the errors that tell Work how to settle a delivery. Package bourse does not export them.
 var (
 	rejection  = reflect.TypeOf(bourse.Reject(nil))
 	retryAfter = reflect.TypeOf(bourse.RetryAfter(nil, 0))
@@ -100,15 +100,15 @@ func isVerdict(err error) bool {
 
 func wraps(err error, t reflect.Type) bool { return errors.As(err, reflect.New(t).Interface()) }
 
-// verdict names what Work does with a delivery whose handler has not succeeded. err is nil after a panic. work is the context of
-// the Work, and limit that of the handler.
+// verdict returns the name of the settlement that Work applies when a handler has not succeeded. err is nil after a panic. work is the
+// context of the Work, and limit that of the handler.
 func verdict(work, limit context.Context, err error) (name string) {
 	name = "nack"
-	defer func() { _ = recover() }() // in a method of err, which is a failure for Work too
+	defer func() { _ = recover() }() // a method of err may panic, which Work also treats as a failure
 	switch {
 	case aborted(limit):
 		return "abort"
-	case errors.Is(limit.Err(), context.Canceled): // the grace is over, or the subscription is
+	case errors.Is(limit.Err(), context.Canceled): // the grace period or the subscription has ended
 		return "release"
 	case errors.Is(err, bourse.ErrUnknownKind):
 		return "release"

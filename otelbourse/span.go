@@ -10,7 +10,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later ones rename messaging.system, which backends look for
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later versions rename messaging.system, which backends look for
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/boursemq/bourse"
@@ -100,7 +100,8 @@ func (b *Broker) start(ctx context.Context, op operation) (context.Context, trac
 	return b.tracer.Start(ctx, name, trace.WithSpanKind(op.kind), trace.WithAttributes(all...), trace.WithLinks(op.links...))
 }
 
-// lookUp reports whether the lifetime of a destination is known, and whether the broker deletes it by itself. It never deletes an exchange.
+// lookUp reports whether the destination is known to exist, and whether the broker deletes it automatically. An exchange always counts as
+// known and not temporary.
 func (b *Broker) lookUp(to destination) (known, temporary bool) {
 	if to.isExchange {
 		return true, false
@@ -127,15 +128,15 @@ func (b *Broker) about(m *bourse.Message) []attribute.KeyValue {
 	return all
 }
 
-// cleanName makes a name fit for a span, also one that the broker is about to refuse. Exporters refuse a whole batch of spans
-// for one text that is not UTF-8.
+// cleanName truncates a name and makes it valid UTF-8, even one that the broker is about to refuse. Exporters reject a whole batch of spans
+// for one invalid string.
 func cleanName(s string) string { return clean(s, bourse.MaxNameBytes) }
 
 func clean(s string, most int) string { return strings.ToValidUTF8(s[:min(len(s), most)], "\uFFFD") }
 
 const mostErrorBytes = 4096
 
-// end ends a span with the result of its operation, and returns that.
+// end ends a span with the result of its operation, and returns err.
 func end(span trace.Span, err error) error {
 	if err != nil && span.IsRecording() && !unknownKind(err) {
 		class, text := describe(err)
@@ -145,9 +146,9 @@ func end(span trace.Span, err error) error {
 	return err
 }
 
-// unknownKind reports whether a Mux has put a message back, which is no failure.
+// unknownKind reports whether a Mux has requeued a message of an unknown kind, which is not a failure.
 func unknownKind(err error) (is bool) {
-	defer func() { _ = recover() }() // in a method of err
+	defer func() { _ = recover() }() // a method of err may panic
 	return errors.Is(err, bourse.ErrUnknownKind)
 }
 
@@ -175,7 +176,7 @@ var errorTypes = []struct {
 func describe(err error) (class, text string) {
 	class = fmt.Sprintf("%T", err)
 	text = class
-	defer func() { _ = recover() }() // Work meets the same panic, and logs it
+	defer func() { _ = recover() }() // Work runs into the same panic, and logs it
 	text = err.Error()
 	for _, known := range errorTypes {
 		if errors.Is(err, known.err) {

@@ -1,7 +1,7 @@
 package otelbourse_test
 
-// Goal: the spans of a message are those of the conventions, hang together, and say what the broker really did; and tracing changes nothing
-// for the message. Method: real brokers and the SDK's exporter in memory.
+// Goal: the spans of a message follow the conventions, are connected, and show what the broker really did; and tracing does not change the
+// message. Method: real brokers and the SDK's in-memory exporter.
 
 import (
 	"context"
@@ -84,7 +84,7 @@ func (t *traced) get(queue string) *bourse.Delivery {
 	return d
 }
 
-// work runs h until all is at rest.
+// work runs h until all goroutines are idle.
 func (t *traced) work(queue string, h bourse.Handler) {
 	ctx, stop := context.WithCancel(t.ctx)
 	w, err := t.b.StartWork(ctx, queue, h, bourse.WorkOptions{})
@@ -303,7 +303,7 @@ func TestOptions(t *testing.T) {
 	})
 }
 
-// A handler's result has the span of what the broker does with it, and the broker does what it would do without spans.
+// The result of a handler gets a span for the broker's settlement, and the broker settles as it would without tracing.
 func TestResultsOfHandlers(t *testing.T) {
 	refused := &fs.PathError{Op: "open", Path: "p", Err: fs.ErrPermission}
 	for name, c := range map[string]struct {
