@@ -1,6 +1,6 @@
 //go:build ignore
 
-// The tag keeps the Raft library out of go.mod. `make watermill-cluster` names this file, in a workspace with that library.
+// The tag keeps Dragonboat out of go.mod. `make watermill-cluster` names this file, in a workspace that has Dragonboat.
 
 package watermillbourse_test
 

@@ -7,11 +7,4 @@
 // A topic is a routing key of the exchange "watermill". Each consumer group has one queue per topic, such as billing@orders. A group
 // receives every message published after its first Subscribe or SubscribeInitialize, and the group's subscribers compete for these
 // messages. See docs/watermill.md for ordering.
-//
-// # Files
-//
-//   - publisher.go, subscriber.go: Publisher and Subscriber
-//   - message.go: conversion between watermill's messages and bourse's
-//   - broker.go: the Broker interface
-//   - doc.go: this overview
 package watermillbourse

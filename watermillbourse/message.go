@@ -38,7 +38,8 @@ func toBourse(topic string, msg *message.Message) (bourse.Message, error) {
 	return m, nil
 }
 
-// fromBourse also takes what other publishers have sent: headers of any type become text.
+// fromBourse converts a delivery to a watermill message. The delivery may come from another kind of publisher, so headers of any type
+// become text.
 func fromBourse(ctx context.Context, d *bourse.Delivery) *message.Message {
 	msg := message.NewMessageWithContext(context.WithValue(ctx, deliveryKey{}, d), d.ID, d.Body)
 	for name, value := range d.Headers {

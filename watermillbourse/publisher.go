@@ -61,7 +61,7 @@ func (p *Publisher) publish(topic string, msg *message.Message) error {
 		return err
 	}
 	ctx := msg.Context()
-	if Delivery(msg) != nil { // watermill's Timeout has ended it when PoisonQueue publishes
+	if Delivery(msg) != nil { // watermill's Timeout has already cancelled it when PoisonQueue publishes
 		ctx = context.WithoutCancel(ctx)
 	}
 	if err := p.b.Publish(ctx, m); !errors.Is(err, bourse.ErrNoExchange) {

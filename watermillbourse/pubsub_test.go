@@ -1,6 +1,6 @@
 package watermillbourse_test
 
-// Goal: what the comments promise and watermill's suite does not look at. Method: a broker in memory, in a bubble of testing/synctest.
+// Goal: test what the doc comments promise and watermill's suite does not cover. Method: an in-memory broker in a synctest bubble.
 
 import (
 	"context"
@@ -261,7 +261,7 @@ func TestUnreadMessageDoesNotFail(t *testing.T) {
 	})
 }
 
-// That is what PoisonQueue does around the middleware Timeout.
+// PoisonQueue does this when it wraps the middleware Timeout.
 func TestReceivedMessageIsPublishedAfterItsContext(t *testing.T) {
 	inBubble(t, watermillbourse.SubscriberOptions{}, func(c bubble) {
 		c.publish("1")

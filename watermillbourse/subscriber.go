@@ -36,7 +36,7 @@ type Subscriber struct {
 
 	life    context.Context // ends with Close
 	end     context.CancelFunc
-	mu      sync.Mutex // orders the end of life and additions to running
+	mu      sync.Mutex // keeps Subscribe from adding to running after Close
 	running sync.WaitGroup
 }
 
@@ -70,7 +70,7 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 func (s *Subscriber) declare(ctx context.Context, topic string) error {
 	queue := s.opts.Queue
 	switch {
-	case strings.Contains(s.opts.ConsumerGroup, "@"): // two groups could have one queue
+	case strings.Contains(s.opts.ConsumerGroup, "@"): // two groups could otherwise get the same queue name
 		return &bourse.InvalidError{Field: "SubscriberOptions.ConsumerGroup", Reason: `must not contain "@"`}
 	case queue.Name != "":
 		return &bourse.InvalidError{Field: "SubscriberOptions.Queue.Name", Reason: "must be empty: it is set to ConsumerGroup@topic"}
@@ -121,7 +121,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		err := sub.follow(w)
 		finish()
 		if err != nil && s.opts.Logger != nil {
-			defer func() { _ = recover() }() // nobody could be told of a logger that panics
+			defer func() { _ = recover() }() // there is nowhere to report a logger that panics
 			s.opts.Logger.Error("Subscription ended unexpectedly", err, watermill.LogFields{"topic": topic, "queue": s.Queue(topic)})
 		}
 	}()
@@ -144,8 +144,8 @@ type subscription struct {
 	topic string
 	ctx   context.Context // ends when the subscription is to end
 
-	// A Work waits for its handlers only for a limited time, so one may be late for the channel.
-	outMu sync.RWMutex // guards below; handlers share it
+	// A Work waits for its handlers only for a limited time, so a handler may still try to send when the channel is closed.
+	outMu sync.RWMutex // guards the fields below; handlers take the read lock
 	out   chan *message.Message
 	ended bool
 }
@@ -157,8 +157,8 @@ func (s *subscription) start() (*bourse.Worker, error) {
 	return s.b.StartWork(s.ctx, s.Queue(s.topic), s.handle, s.opts.Work)
 }
 
-// follow waits for the end of w, and starts another Work if the broker has ended it and is open again. It returns why the subscription
-// has ended by itself.
+// follow waits for w to end, and starts another Work if the broker has ended it and has been reopened. It returns the error that ended the
+// subscription, or nil if ctx did.
 func (s *subscription) follow(w *bourse.Worker) (err error) {
 	for err == nil && s.ctx.Err() == nil {
 		<-w.Done()
@@ -183,7 +183,8 @@ func (s *subscription) handle(ctx context.Context, d *bourse.Delivery) error {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	msg := fromBourse(msgCtx, d)
-	// At the deadline the message would have failed. It may have used two thirds of that in the prefetch.
+	// Wait for a receiver for at most a quarter of the ack deadline, so that an unread message is released before it would fail. It may
+	// have used two thirds of the deadline in the prefetch buffer.
 	patient := bourse.Timeout(cmp.Or(s.opts.Queue.AckDeadline, bourse.DefaultDeadline) / 4)
 	received := false
 	_ = patient(func(ctx context.Context, _ *bourse.Delivery) error { received = s.send(ctx, msg); return nil })(msgCtx, d)
@@ -218,7 +219,7 @@ func (s *subscription) send(ctx context.Context, msg *message.Message) (received
 	}
 }
 
-// closeChannel is called after the end of ctx, which lets go of all that send.
+// closeChannel is called after ctx has ended, which unblocks all senders.
 func (s *subscription) closeChannel() {
 	s.outMu.Lock()
 	defer s.outMu.Unlock()

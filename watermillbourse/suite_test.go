@@ -1,8 +1,8 @@
 package watermillbourse_test
 
-// Goal: watermill's universal suite passes in each way of keeping an order, wherever the queues are. Method: the suite, in its full size
-// unless -short is given. Its command that restarts the service is this program, which asks the test to close its brokers and open them
-// again. cluster_test.go runs the same on three nodes.
+// Goal: watermill's universal suite passes in each ordering mode, wherever the queues are. Method: the suite, at full size unless -short is
+// given. Its command for restarting the service is this program, which asks the test to close its brokers and open them again.
+// cluster_test.go runs the same on three nodes.
 
 import (
 	"context"
@@ -39,10 +39,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A mode is a way to keep an order.
+// A mode is a way to keep messages in order.
 type mode struct {
 	name          string
-	oneSubscriber bool // the order holds only for one; else the suite tries it with ten
+	oneSubscriber bool // the order holds only for one subscriber; otherwise the suite uses ten
 	queue         bourse.Queue
 	prepare       func(*message.Message, *bourse.Message) error
 }
@@ -138,14 +138,14 @@ func (s *service) listen(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// pubSub takes the nodes in turn.
+// pubSub uses the nodes round-robin.
 func (s *service) pubSub(t *testing.T, m mode, group string) (message.Publisher, message.Subscriber) {
 	next := func() *node { return s.nodes[s.turn.Add(1)%int64(len(s.nodes))] }
 	prepare := m.prepare
 	if strings.Contains(t.Name(), "/TestReconnect/") {
 		t.Cleanup(func() { patience.Until(t, func() bool { return s.restarts.Load() == 2 }, "both restarts") })
-		// With a delay the restarts find messages in the queue. And the test reads its list of what it has published as soon as the last
-		// message has come, without waiting for the goroutine that adds it.
+		// The delay makes the restarts find messages in the queue. It also hides a race in the suite, which reads its list of published
+		// messages as soon as the last one has arrived, without waiting for the goroutine that adds it.
 		prepare = func(from *message.Message, to *bourse.Message) error {
 			to.Delay = time.Second
 			if m.prepare != nil {
