@@ -2,9 +2,9 @@
 
 package bench
 
-// Goal: no change adds an allocation to the path of a message unnoticed. Method: each style runs over many messages
-// on a warm broker, and what the whole process allocated meanwhile is divided by their number. Nothing is timed, so the test
-// holds on any machine; what batches allocate for themselves is less than the margin of one tenth. The race detector makes pools forget.
+// Goal: no change adds an allocation to the path of a message unnoticed. Method: each style runs over many messages on a warm broker, and
+// the allocations of the whole process are divided by the number of messages. Nothing is timed, so the test holds on any machine. What
+// batches allocate for themselves is within the margin of one tenth. The race detector is excluded, because it makes sync.Pool drop items.
 
 import (
 	"testing"
@@ -14,7 +14,7 @@ import (
 
 const (
 	allocMessages = 20_000
-	allocAlone    = 2000 // of W4, which waits for a sync each time
+	allocAlone    = 2000 // messages of W4, which waits for an fsync each time
 	allocMargin   = 0.1
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Goal: a round with a deep queue does what its figures say. Method: after it, each message of the floor was stored and acked once,
-// and nothing waits in the broker; a second round finds the place of the first.
+// Goal: a round with a deep queue does what its figures claim. Method: afterwards each message of the floor was stored and acked once, and
+// the broker has no backlog; a second round reuses the space of the first.
 func TestBacklog(t *testing.T) {
 	b := openForTest(t, Config{Messages: floorMessages, Duration: 20 * time.Millisecond})
 	var all Backlogs

@@ -89,7 +89,7 @@ type bareQueue struct {
 	b      *bareLog
 	signal chan struct{} // capacity 1: ready has messages, or the queue is closed
 
-	mu     sync.Mutex // guards below
+	mu     sync.Mutex // guards the fields below
 	ready  []bareMessage
 	closed bool
 }
@@ -143,7 +143,7 @@ func (q *bareQueue) ack() {
 	l.work.Signal()
 }
 
-// The bare log's side of the scenarios.
+// The functions below are the bare log's side of the scenarios.
 
 func (b *Bench) barePublish(l limit) (int, []time.Duration, error) {
 	p := b.bare.publisher()

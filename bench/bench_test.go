@@ -1,9 +1,8 @@
 package bench
 
-// Goal: the figures of the scenarios with the tool that every Go programmer has. Method: b.N messages go through the
-// broker in three parts, with as many through the floor and the bare log around each part, off the clock; msgs/s and
-// the rest are the broker's, and the ratios compare it with the two. Before all that, one part goes through each side
-// unmeasured. Set BOURSE_BENCH_DIR to put the log on a disk of your choice.
+// Goal: the scenarios are available as Go benchmarks. Method: b.N messages go through the broker in three parts. Around each part, as many
+// go through the floor and the bare log, with the timer stopped. msgs/s and the other metrics are the broker's, and the ratios compare it
+// with the two baselines. One unmeasured part through each side comes first. Set BOURSE_BENCH_DIR to put the log on a disk of your choice.
 
 import (
 	"fmt"
@@ -13,7 +12,7 @@ import (
 	"time"
 )
 
-// opened is what all benchmarks share, so that files are prepared once.
+// opened returns the Bench that all benchmarks share, so that files are prepared once.
 var opened = sync.OnceValues(func() (*Bench, error) {
 	dir, err := Dir(os.Getenv("BOURSE_BENCH_DIR"))
 	if err != nil {
@@ -109,7 +108,7 @@ func benchmarkScenario(b *testing.B, shared *Bench, s Scenario) {
 	for _, round := range rounds {
 		took += round.Broker.Elapsed
 	}
-	b.ReportMetric(float64(took)/float64(b.N), "ns/op") // without the collection of garbage before each part
+	b.ReportMetric(float64(took)/float64(b.N), "ns/op") // excludes the garbage collection before each part
 	b.ReportMetric(r.Ratio(), "of-floor")
 	b.ReportMetric(median(rounds, Round.BareRatio), "of-bare-log")
 	b.ReportMetric(r.broker(Sample.AllocsPerMessage), "allocs/msg")

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// The broker's side of the scenarios.
+// This file has the broker's side of the scenarios.
 
 // confirms is a ring of the latest confirms of one goroutine. It limits the unconfirmed publishes to InFlight.
 type confirms struct {

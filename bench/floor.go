@@ -6,8 +6,8 @@
 // every message is delivered with its own copy of the body and acked individually. The floor has no routing, priorities, tracking of
 // unacked deliveries or recovery. The ratio to the floor shows the broker's overhead.
 //
-// The bare log (bare.go) is less than a queue. It uses the same log, but only counts confirms, delivers all ready messages at once, and
-// overwrites old records. It shows the cost of disk I/O and checksums alone.
+// The bare log is less than a queue. It uses the same log, but only counts confirms, delivers all ready messages at once, and overwrites
+// old records. It shows the cost of disk I/O and checksums alone.
 //
 //	go test -bench . ./bench
 //	go run ./bench/cmd/w
@@ -153,7 +153,7 @@ func (o *outcomes) wait() error {
 	return nil
 }
 
-// The floor's side of the scenarios.
+// The functions below are the floor's side of the scenarios.
 
 func (b *Bench) floorPublish(l limit) (int, []time.Duration, error) {
 	n, err := b.publishToFloor(nil, l)

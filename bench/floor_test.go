@@ -1,8 +1,8 @@
 package bench
 
-// Goal: the floor does what it is measured for. Method: after runs of a known number of messages the file is read back:
-// each publish and each ack must be there once, whole, and nothing of a run overwritten; and a run that is too long for
-// the file ends where the file does.
+// Goal: the floor really does the work that it is measured for. Method: after runs of a known number of messages the file is read back.
+// Each publish and each ack must be there once and intact, with nothing of the run overwritten. A run that is too long for the file must
+// end with the file.
 
 import (
 	"bytes"
@@ -38,7 +38,7 @@ func TestFloorStores(t *testing.T) {
 				t.Fatalf("%d messages, want %d", sample.Messages, floorMessages)
 			}
 			published, acked := make(map[uint64]int), make(map[uint64]int)
-			// Acks are not waited for: they are there with the next record that is.
+			// Nothing waits for acks to be fsynced, so publish one more record and wait for that.
 			if err := <-b.floor.publish(nil, b.body); err != nil {
 				t.Fatal(err)
 			}

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: show for how long a call on a long queue holds up others. Method: a broker in memory, so that no disk is in the figure, and a
-// publisher to another queue, whose slowest publish counts.
+// Goal: measure how long a call on a long queue stalls other queues. Method: an in-memory broker, so that the figure excludes the disk, and
+// a publisher to another queue, whose slowest publish is the result.
 
 var heldUpMessages = flag.Int("heldup.messages", 1_000_000, "messages that wait in BenchmarkHeldUp")
 

@@ -21,12 +21,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // and one sync store many records, and the next batch fills during the sync. M is the value that tell receives when a
 // record is on disk. The methods may be called concurrently.
 type groupLog[M any] struct {
-	file    *os.File                  // fixed after openLog, like the next three
+	file    *os.File                  // file, size, tell and stopped do not change after openLog
 	size    int64                     // of the file; at its end the log starts over
 	tell    func(told []M, err error) // called by write; err is how the write or the sync ended
 	stopped chan struct{}             // closed by write
 
-	mu      sync.Mutex // guards below
+	mu      sync.Mutex // guards the fields below
 	work    sync.Cond  // write waits until open has records or closing is set
 	open    *logBatch[M]
 	idle    *logBatch[M] // for reuse

@@ -101,7 +101,7 @@ type window struct {
 
 	_         [64]byte
 	published atomic.Int64
-	seen      int64 // owned by the publisher: an earlier acked
+	seen      int64 // an earlier value of acked; owned by the publisher
 	_         [64]byte
 	acked     atomic.Int64
 	_         [64]byte

@@ -1,7 +1,7 @@
 package bench
 
-// Goal: what package remote costs. Method: this test binary starts itself again as a server, a crowd of idle clients or the owner of
-// a shared directory. Each figure is the median of rounds that alternate with their reference.
+// Goal: measure the overhead of package remote. Method: this test binary starts itself again as a server, as many idle clients or as the
+// owner of a shared directory. Each figure is the median of rounds that alternate with their baseline.
 
 import (
 	"bufio"
@@ -33,7 +33,8 @@ const (
 	idleClients  = 1000
 )
 
-// playRole is the main function of a child process. It prints one line when it is ready, and one for each line of input. It ends with that.
+// playRole is the main function of a child process. It prints one line when it is ready, and one for each line of input. It returns when
+// the input ends.
 func playRole(role, argument string) error {
 	ctx := context.Background()
 	var brokers []*bourse.Broker

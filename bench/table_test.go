@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Goal: a table says in each column what its head says. Method: one round with figures that can be told apart, for each kind of table.
+// Goal: each column of a table shows what its heading says. Method: one round with distinct figures, for each kind of table.
 func TestTables(t *testing.T) {
 	sample := Sample{Messages: 10, Elapsed: time.Second, Processor: 70 * time.Microsecond, Allocs: 30, P50: time.Millisecond}
 	round := []Round{{Floor: sample, Broker: sample, Bare: sample}}

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: show what Work costs beyond Next and Ack. Method: both drain the same backlog in turn, with the same prefetch and with nothing to
-// do for a message. Figures are medians of the rounds.
+// Goal: measure what Work costs beyond Next and Ack. Method: both drain the same backlog alternately, with the same prefetch and empty
+// handlers. Figures are medians of the rounds.
 
 func BenchmarkWork(b *testing.B) {
 	const messages, prefetch = 100_000, 1000

@@ -1,7 +1,7 @@
 package main
 
-// Goal: the command works from its flags to its report. Method: it runs on bourse and the floor with tiny rounds, and starts real
-// servers of bourse. No figure is judged, only that it is there.
+// Goal: the command works from its flags to its report. Method: it runs on bourse and the floor with tiny rounds, and starts real servers
+// of bourse. The test checks that each figure is present, not its value.
 
 import (
 	"bytes"

@@ -47,19 +47,19 @@ func main() {
 // steps are the sizes, as multiples of the first.
 var steps = [...]int{1, 10, 100}
 
-// allowed is by how much an operation, or the memory or log of one thing, may grow over all steps.
+// allowed is the factor by which the time of an operation, or the memory or log of one object, may grow over all steps.
 const allowed = 1.25
 
-// allowedInTrees is the same for an operation on search trees. With a million elements they are half as deep again as with ten thousand,
-// and no longer fit into the processor's cache.
+// allowedInTrees replaces allowed for operations on search trees. With a million elements a tree is 1.5 times as deep as with ten thousand,
+// and no longer fits into the CPU cache.
 const allowedInTrees = 2
 
-// figures are what was measured at one size.
+// figures holds the measurements at one size.
 type figures struct {
-	operation time.Duration // of one, in the fastest round
-	slower    float64       // the median, over the rounds, of its time as a multiple of that at the first size
-	memory    float64       // bytes of heap for each thing
-	log       float64       // bytes of log for each thing
+	operation time.Duration // time of one operation, in the fastest round
+	slower    float64       // median over the rounds of that time, divided by the time at the first size
+	memory    float64       // bytes of heap for each object
+	log       float64       // bytes of log for each object
 	directory int64         // bytes of its files after Close
 	open      time.Duration
 }
@@ -108,8 +108,8 @@ func mark(r float64) string {
 	return fmt.Sprintf("%.2f", r)
 }
 
-// measure fills a broker for each size. Operations are timed in brokers without a disk, whose syncs would hide what the broker does, in
-// turns, so that a noisy machine hurts all sizes alike. Sizes are compared within a round, since the fastest one is a matter of luck.
+// measure fills a broker for each size. Operations are timed on in-memory brokers, since fsyncs would hide the broker's own work. The sizes
+// alternate, so that a noisy machine affects all alike, and are compared within a round, since the fastest round is a matter of luck.
 func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 	var sites []*site
 	defer func() {
@@ -156,7 +156,7 @@ func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 	return all, nil
 }
 
-// weigh returns what n things take of the memory and the log, and how long it takes to open a broker with them.
+// weigh measures the memory and the log that n objects take, and the time to open a broker that has them.
 func weigh(o options, t *thing, n int) (f figures, err error) {
 	dir, err := os.MkdirTemp(o.dir, "growth")
 	if err != nil {
@@ -204,7 +204,7 @@ func bytesIn(dir string) (n int64, err error) {
 func heapBytes() int64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // the first one may leave what a pool has dropped
+	runtime.GC() // sync.Pool takes two collections to empty
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }

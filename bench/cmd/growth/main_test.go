@@ -7,7 +7,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: each thing can be added, used and brought back, so that its figures are about what they say. Method: all of them in small.
+// Goal: each kind of object can be added, operated on and restored, so that its figures measure what they claim. Method: all kinds, at a
+// small size.
 func TestThings(t *testing.T) {
 	for _, thing := range things {
 		s, err := newSite(bourse.Options{}, &thing, 3)

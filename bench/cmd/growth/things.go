@@ -12,24 +12,24 @@ import (
 
 var ctx = context.Background()
 
-// site is a broker with things in it. The queue "work" is empty but for what a thing puts there.
+// site is a broker that is filled with objects of one kind. Its queue "work" holds only what that kind puts there.
 type site struct {
 	*bourse.Broker
-	n     int // things
-	added int // things ever added, by which they are named
+	n     int // the number of objects
+	added int // the number of objects ever added, from which they get their names
 	ready []*bourse.Subscription
 }
 
-// thing is a kind of things that there can be many of.
+// thing is a kind of object that a broker can have many of, such as messages or bindings.
 type thing struct {
 	name    string
-	count   int  // at the first step
+	count   int  // the number of objects at the first step
 	inTrees bool // they are kept in search trees, see allowedInTrees
 	queue   bourse.Queue
 	setup   []bourse.Declaration
-	fill    func(s *site, n int) error       // adds n of them
-	operate func(s *site) (n int, err error) // does n operations beside them
-	restore func(s *site) error              // brings back what operate took; it is not timed
+	fill    func(s *site, n int) error       // adds n objects
+	operate func(s *site) (n int, err error) // runs n operations
+	restore func(s *site) error              // restores what operate has removed; it is not timed
 }
 
 func newSite(opts bourse.Options, t *thing, n int) (*site, error) {
@@ -51,7 +51,7 @@ func newSite(opts bourse.Options, t *thing, n int) (*site, error) {
 // atOnce is how many messages are published together.
 const atOnce = 1000
 
-// publish adds n messages to "work", which message makes from a number.
+// publish publishes n messages, which message builds from a number. By default they go to "work".
 func publish(s *site, n int, message func(i int) bourse.Message) error {
 	batch := make([]bourse.Message, 0, atOnce)
 	for i := range n {
@@ -72,7 +72,7 @@ func publish(s *site, n int, message func(i int) bourse.Message) error {
 	return nil
 }
 
-// waiting fills "work" with messages.
+// waiting returns a fill function that gives "work" a backlog.
 func waiting(message func(i int) bourse.Message) func(s *site, n int) error {
 	return func(s *site, n int) error { return publish(s, n, message) }
 }
@@ -80,7 +80,7 @@ func waiting(message func(i int) bourse.Message) func(s *site, n int) error {
 // cycles is how many operations are timed together.
 const cycles = 200
 
-// cycle publishes a message, takes the next one and acks it, some times.
+// cycle returns an operation that publishes a message, gets the next one and acks it.
 func cycle(message func(i int) bourse.Message) func(s *site) (int, error) {
 	return repeated(func(s *site) error {
 		s.added++
@@ -99,7 +99,7 @@ func cycle(message func(i int) bourse.Message) func(s *site) (int, error) {
 	})
 }
 
-// repeated times cycles calls of one operation together.
+// repeated returns a function that calls operation cycles times.
 func repeated(operation func(s *site) error) func(s *site) (int, error) {
 	return func(s *site) (int, error) {
 		for range cycles {
@@ -115,7 +115,7 @@ func plain(int) bourse.Message { return bourse.Message{} }
 
 func nothing(*site) error { return nil }
 
-// declare adds things that are declared, some at a time.
+// declare returns a fill function that declares objects, in batches.
 func declare(one func(i int) []bourse.Declaration) func(s *site, n int) error {
 	return func(s *site, n int) error {
 		var ds []bourse.Declaration
@@ -136,7 +136,7 @@ func declare(one func(i int) []bourse.Declaration) func(s *site, n int) error {
 
 func name(i int) string { return fmt.Sprintf("thing-%07d", i) }
 
-// emptied times one call that takes all messages away. They are brought back between the rounds.
+// emptied returns an operation of one call that removes all messages. refilled restores them between the rounds.
 func emptied(call func(s *site) error) func(s *site) (int, error) {
 	return func(s *site) (int, error) { return 1, call(s) }
 }
@@ -147,7 +147,7 @@ func refilled(s *site) error {
 	if err := s.Declare(ctx, bourse.Queue{Name: "work"}); err != nil {
 		return err
 	}
-	defer runtime.GC() // or the collection of this garbage would fall into the one call that is timed next
+	defer runtime.GC() // or this garbage would be collected during the next timed call
 	return publish(s, n, plain)
 }
 
@@ -199,7 +199,7 @@ var things = []thing{
 	},
 	{
 		name: "evictions", count: 10_000, restore: nothing,
-		fill: func(s *site, n int) error { // and the queue is full then
+		fill: func(s *site, n int) error { // leaves the queue full
 			if err := publish(s, n, plain); err != nil {
 				return err
 			}
@@ -269,7 +269,7 @@ func subscribe(s *site, n int) error {
 	return nil
 }
 
-// inTurns gives one consumer after the other a message, which it settles with ack.
+// inTurns returns an operation that delivers a message to each consumer in turn, which settles it with ack.
 func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site) (int, error) {
 	return repeated(func(s *site) error {
 		if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
@@ -285,7 +285,7 @@ func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site)
 	})
 }
 
-// request makes a queue for one answer, which comes at once.
+// request declares a reply queue, and sends and receives one reply.
 func request(s *site) error {
 	if err := s.Declare(ctx, bourse.Queue{Name: "reply", Transient: true, AutoDelete: true}); err != nil {
 		return err

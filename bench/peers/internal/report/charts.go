@@ -42,10 +42,10 @@ func charts(r *results.Run) map[string]string {
 	return all
 }
 
-// leastPace is the throughput in W5 below which a system is left out of the chart, since its latency is for another load.
+// leastPace is the throughput in W5 below which a system is left out of the chart, since its latency was measured at a different load.
 const leastPace = 900
 
-// ranking is the systems that have a figure, in groups with the same number of nodes, and the best of each group first.
+// ranking holds the systems that have a figure, grouped by their number of nodes, with the best of each group first.
 type ranking [][]*results.System
 
 func rank(r *results.Run, workload string, m results.Metric, higherWins bool) (groups ranking) {

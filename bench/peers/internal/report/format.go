@@ -46,7 +46,7 @@ func exact(v float64) string {
 	return strconv.FormatFloat(v, 'g', 6, 64)
 }
 
-// Factors from the units of package results.
+// These factors convert from the units of package results.
 const (
 	milli = 1e3
 	micro = 1e6

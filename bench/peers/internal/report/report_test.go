@@ -1,6 +1,6 @@
 package report
 
-// Goal: the report says what the results say. Method: made-up results with round numbers.
+// Goal: the report matches the results. Method: fake results with round numbers.
 
 import (
 	"encoding/xml"

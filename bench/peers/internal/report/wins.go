@@ -10,7 +10,7 @@ import (
 // margin is the factor by which a figure must be better to count as a win.
 const margin = 1.1
 
-// contest is a figure in which a peer can win.
+// contest is a metric in which a peer can beat bourse.
 type contest struct {
 	title, workload string
 	metric          results.Metric

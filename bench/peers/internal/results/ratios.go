@@ -44,7 +44,7 @@ var Ratios = []Ratio{
 // Outcome is a ratio in one run. It is computed for each round, so that a slow phase of the machine affects both sides.
 type Outcome struct {
 	Median, Least, Most float64
-	Over                *System // the system that counts below the line
+	Over                *System // the system that is the denominator
 	Lacking             []string
 }
 

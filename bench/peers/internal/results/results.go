@@ -34,7 +34,7 @@ type Run struct {
 	Interrupted bool `json:"interrupted,omitempty"` // some systems have fewer rounds than planned, or none
 }
 
-// Role says whose a system is.
+// Role says whether a system is the floor, bourse or a peer.
 type Role string
 
 // The roles.

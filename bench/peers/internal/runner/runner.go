@@ -100,7 +100,7 @@ func (p Plan) Machine() (string, error) {
 	return m.String(), err
 }
 
-// visit starts a set-up, runs tasks on it and stops it. It notes in r why that did not work.
+// visit starts a set-up, runs tasks on it and stops it. If that fails, it records the reason in r.
 func (p Plan) visit(ctx context.Context, r *results.Run, setup *system.Setup, round int, tasks []task) error {
 	if len(tasks) == 0 || ctx.Err() != nil {
 		return nil

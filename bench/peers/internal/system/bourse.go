@@ -64,7 +64,7 @@ func (n node) open(ctx context.Context) (*bourse.Broker, error) {
 	}
 	engine, err := replicate.Start(replicate.Config{
 		Dir: n.Dir, NodeID: n.ID, RaftAddress: n.Members[n.ID], Members: n.Members, Secret: n.Secret, InsecureLoopback: n.Secret == "",
-		KeepLeaders: true, // or a client could find itself at the leader in the middle of a round
+		KeepLeaders: true, // otherwise a client could end up at the leader in the middle of a round
 	})
 	if err != nil {
 		return nil, err

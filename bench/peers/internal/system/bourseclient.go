@@ -13,7 +13,7 @@ import (
 // consumer at the other, which is the longest way for a message.
 type bourseClient struct {
 	running *Running
-	brokers []*bourse.Broker // by node ID, less 1
+	brokers []*bourse.Broker // indexed by node ID - 1
 	leaders []int            // for each queue that was declared, the index of its leader in brokers
 }
 

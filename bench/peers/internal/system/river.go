@@ -33,7 +33,7 @@ func (riverArgs) Kind() string { return "bench" }
 type riverClient[Tx any] struct {
 	driver   riverdriver.Driver[Tx]
 	inserter *river.Client[Tx]
-	vacuum   string // makes an empty table of jobs as good as new
+	vacuum   string // the statement that restores an emptied table of jobs to its initial state
 	close    func() error
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/bench/peers/internal/workload"
 )
 
-// Setup is something that can be started, such as a cluster of three NATS servers.
+// Setup is a configuration that can be started, such as a cluster of three NATS servers.
 type Setup struct {
 	Rows   []Row
 	server *server // nil: it needs no other program

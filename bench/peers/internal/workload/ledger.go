@@ -35,7 +35,7 @@ var (
 type ledger struct {
 	run    uint64
 	queues []*tally
-	over   atomic.Bool // publishers are to stop
+	over   atomic.Bool // tells the publishers to stop
 }
 
 // tally is the ledger of one queue. The publishers' and the consumers' fields are in separate cache lines, so that the bookkeeping costs

@@ -22,7 +22,7 @@ const (
 	Pace      = 1000 // messages per second in W5
 )
 
-// patience ends the wait for messages that a system has lost.
+// patience limits the wait for messages that a system may have lost.
 const patience = 2 * time.Minute
 
 // Style is a way to use a system.
