@@ -2,60 +2,13 @@ package otelbourse
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strings"
 
-	"go.opentelemetry.io/otel"
+	"github.com/boursemq/bourse"
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later versions rename messaging.system, which backends look for
 	"go.opentelemetry.io/otel/trace"
-
-	"github.com/boursemq/bourse"
 )
-
-// Options configures Wrap. The zero value is ready to use.
-type Options struct {
-	// TracerProvider creates the spans. Default: the global provider, even if it is set after Wrap.
-	TracerProvider trace.TracerProvider
-	// Propagator injects and extracts the headers. Default: W3C Trace Context only. The global propagator is not used, because it could
-	// store baggage with every message.
-	Propagator propagation.TextMapPropagator
-	// LinksOnly keeps consumer spans out of the publisher's trace; they only link to it. Use it for messages that wait for hours. By
-	// default the "process" span of a single message is also a child of the sending span, unless Process or WorkOne is called inside
-	// another span, which is then the parent.
-	LinksOnly bool
-	// MessageAsParent makes the sending span the parent of "process" even inside another span; "process" then links to that other span.
-	// It has no effect with LinksOnly.
-	MessageAsParent bool
-	// BodySize adds the attribute messaging.message.body.size, which the conventions make opt-in.
-	BodySize bool
-	// NoCreateSpans omits the "create" span for each message of a batch. All messages then carry the context of the "send" span.
-	NoCreateSpans bool
-}
-
-// Broker is a bourse.Broker with tracing. A method named like one of bourse.Broker or bourse.Delivery has the same contract. The promoted
-// methods of bourse.Broker create no spans. All methods may be called concurrently.
-//
-// The caller's messages and header maps are never modified.
-type Broker struct {
-	*bourse.Broker
-	opts   Options
-	tracer trace.Tracer
-}
-
-// Wrap returns a traced view of b. Calls made directly on b are not traced.
-func Wrap(b *bourse.Broker, opts Options) *Broker {
-	if opts.TracerProvider == nil {
-		opts.TracerProvider = otel.GetTracerProvider()
-	}
-	if opts.Propagator == nil {
-		opts.Propagator = propagation.TraceContext{}
-	}
-	return &Broker{b, opts, opts.TracerProvider.Tracer("github.com/boursemq/bourse/otelbourse", trace.WithSchemaURL(semconv.SchemaURL))}
-}
 
 // Attributes that the conventions leave to each system.
 const (
@@ -133,58 +86,3 @@ func (b *Broker) about(m *bourse.Message) []attribute.KeyValue {
 func cleanName(s string) string { return clean(s, bourse.MaxNameBytes) }
 
 func clean(s string, most int) string { return strings.ToValidUTF8(s[:min(len(s), most)], "\uFFFD") }
-
-const mostErrorBytes = 4096
-
-// end ends a span with the result of its operation, and returns err.
-func end(span trace.Span, err error) error {
-	if err != nil && span.IsRecording() && !unknownKind(err) {
-		class, text := describe(err)
-		fail(span, class, text)
-	}
-	span.End()
-	return err
-}
-
-// unknownKind reports whether a Mux has requeued a message of an unknown kind, which is not a failure.
-func unknownKind(err error) (is bool) {
-	defer func() { _ = recover() }() // a method of err may panic
-	return errors.Is(err, bourse.ErrUnknownKind)
-}
-
-func fail(span trace.Span, class, text string) {
-	span.SetAttributes(semconv.ErrorTypeKey.String(class))
-	span.SetStatus(codes.Error, clean(text, mostErrorBytes))
-}
-
-// errorTypes are the values of error.type for the errors of a broker. The first that matches counts.
-var errorTypes = []struct {
-	err  error
-	name string
-}{
-	{bourse.ErrAborted, "aborted"}, // before ErrStaleDelivery, which comes with it
-	{bourse.ErrUnknownOutcome, "unknown_outcome"}, {bourse.ErrInvalid, "invalid"}, {bourse.ErrUnroutable, "unroutable"},
-	{bourse.ErrNotFound, "not_found"}, {bourse.ErrNoExchange, "no_exchange"}, {bourse.ErrQueueFull, "queue_full"},
-	{bourse.ErrMemoryFull, "memory_full"}, {bourse.ErrDiskFull, "disk_full"}, {bourse.ErrQueueGone, "queue_gone"},
-	{bourse.ErrStaleDelivery, "stale_delivery"}, {bourse.ErrUnknownDelivery, "unknown_delivery"}, {bourse.ErrAutoAck, "auto_ack"},
-	{bourse.ErrNotAtomic, "not_atomic"}, {bourse.ErrTooMany, "too_many"}, {bourse.ErrNoQuorum, "no_quorum"},
-	{bourse.ErrNotLeader, "not_leader"}, {bourse.ErrStorage, "storage"}, {bourse.ErrClosed, "closed"},
-	{context.DeadlineExceeded, "timeout"}, {context.Canceled, "canceled"},
-}
-
-// describe returns the error.type and the text of err. If a method of err panics, both are its Go type.
-func describe(err error) (class, text string) {
-	class = fmt.Sprintf("%T", err)
-	text = class
-	defer func() { _ = recover() }() // Work runs into the same panic, and logs it
-	text = err.Error()
-	for _, known := range errorTypes {
-		if errors.Is(err, known.err) {
-			return known.name, text
-		}
-	}
-	for isVerdict(err) {
-		err = errors.Unwrap(err)
-	}
-	return semconv.ErrorType(err).Value.AsString(), text
-}
