@@ -24,12 +24,12 @@ type bareMessage struct {
 }
 
 func openBare(dir string, sizes recordSizes) (*bareLog, error) {
-	log, err := openLog(dir, "bare", bareBytes, tellBare)
+	log, err := openLog(dir, "bare", bareBytes, completeBare)
 	return &bareLog{log, sizes}, err
 }
 
-// tellBare confirms and delivers messages. It handles consecutive messages of the same publisher and queue together.
-func tellBare(ms []bareMessage, err error) {
+// completeBare confirms and delivers messages. It handles consecutive messages of the same publisher and queue together.
+func completeBare(ms []bareMessage, err error) {
 	if err != nil {
 		panic(err) // the bare log has no way to return an error to a publisher
 	}
@@ -71,7 +71,7 @@ func (p *barePublisher) publish(to *bareQueue, body []byte) {
 	l.mu.Lock()
 	l.seq++
 	l.appendLocked(p.b.sizes.publish, l.seq, body)
-	l.open.told = append(l.open.told, bareMessage{p, to, body})
+	l.open.waiters = append(l.open.waiters, bareMessage{p, to, body})
 	l.mu.Unlock()
 	l.work.Signal()
 	p.sent++

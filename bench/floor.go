@@ -8,7 +8,7 @@ import (
 
 const (
 	floorPerSecond = 2 << 30 // file size for each second of a run; the run ends early if the file is full
-	floorMost      = 4 << 30 // maximum file size, except for a larger backlog
+	floorMaxBytes  = 4 << 30 // maximum file size, except for a larger backlog
 )
 
 // errFull ends a run when the file of the floor is full.
@@ -40,17 +40,17 @@ func (c Config) logBytes(sizes recordSizes) int64 {
 	if c.Messages > 0 {
 		return int64(c.Messages)*int64(sizes.publish+sizes.ack) + bufferAtOnce
 	}
-	return min(int64(c.Duration.Seconds()*floorPerSecond), floorMost)
+	return min(int64(c.Duration.Seconds()*floorPerSecond), floorMaxBytes)
 }
 
 // openFloor creates a floor with a file of cfg.logBytes.
 func openFloor(cfg Config, sizes recordSizes) (*floor, error) {
-	log, err := openLog(cfg.Dir, "floor", cfg.logBytes(sizes), tellFloor)
+	log, err := openLog(cfg.Dir, "floor", cfg.logBytes(sizes), completeFloor)
 	return &floor{log: log, sizes: sizes}, err
 }
 
-// tellFloor sends the outcome of each publish, and delivers the message if it is stored.
-func tellFloor(ms []floorMessage, err error) {
+// completeFloor sends the outcome of each publish, and delivers the message if it is stored.
+func completeFloor(ms []floorMessage, err error) {
 	for _, m := range ms {
 		m.done <- err
 		switch {
@@ -79,7 +79,7 @@ func (f *floor) publish(to chan delivery, body []byte) chan error {
 	l.seq++
 	m.message.seq = l.seq
 	l.appendLocked(f.sizes.publish, l.seq, body)
-	l.open.told = append(l.open.told, m)
+	l.open.waiters = append(l.open.waiters, m)
 	l.mu.Unlock()
 	l.work.Signal()
 	return m.done
@@ -100,7 +100,7 @@ func (f *floor) end(to chan delivery) <-chan error {
 	done, l := make(chan error, 1), f.log
 	l.mu.Lock()
 	l.appendLocked(logHeader, 0, nil)
-	l.open.told = append(l.open.told, floorMessage{done: done, to: to, last: to != nil})
+	l.open.waiters = append(l.open.waiters, floorMessage{done: done, to: to, last: to != nil})
 	l.mu.Unlock()
 	l.work.Signal()
 	return done

@@ -21,7 +21,7 @@ func OpenFloorLog(dir string, size int64, payload int) (*FloorLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	log, err := openLog(dir, "floor", size, tellFloor)
+	log, err := openLog(dir, "floor", size, completeFloor)
 	if err != nil {
 		return nil, err
 	}

@@ -18,13 +18,13 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // groupLog appends records to one preallocated file, whose blocks were all written before. It commits in groups: one write
-// and one sync store many records, and the next batch fills during the sync. M is the value that tell receives when a
+// and one sync store many records, and the next batch fills during the sync. M is the value that complete receives when a
 // record is on disk. The methods may be called concurrently.
 type groupLog[M any] struct {
-	file    *os.File                  // file, size, tell and stopped do not change after openLog
-	size    int64                     // of the file; at its end the log starts over
-	tell    func(told []M, err error) // called by write; err is how the write or the sync ended
-	stopped chan struct{}             // closed by write
+	file     *os.File                     // file, size, complete and stopped do not change after openLog
+	size     int64                        // of the file; at its end the log starts over
+	complete func(waiters []M, err error) // called by write; err is how the write or the sync ended
+	stopped  chan struct{}                // closed by write
 
 	mu      sync.Mutex // guards the fields below
 	work    sync.Cond  // write waits until open has records or closing is set
@@ -41,13 +41,13 @@ type groupLog[M any] struct {
 type recordSizes struct{ publish, ack int }
 
 type logBatch[M any] struct {
-	buf  []byte
-	told []M   // passed to tell after the sync; if empty, the batch is written but not synced
-	at   int64 // where it goes
+	buf     []byte
+	waiters []M   // passed to complete after the sync; if empty, the batch is written but not synced
+	at      int64 // where it goes
 }
 
 // openLog creates a file in dir and writes all its blocks.
-func openLog[M any](dir, name string, size int64, tell func([]M, error)) (*groupLog[M], error) {
+func openLog[M any](dir, name string, size int64, complete func([]M, error)) (*groupLog[M], error) {
 	file, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func openLog[M any](dir, name string, size int64, tell func([]M, error)) (*group
 		file.Close()
 		return nil, fmt.Errorf("prepare %s: %w", name, err)
 	}
-	l := &groupLog[M]{file: file, size: size, tell: tell, stopped: make(chan struct{})}
+	l := &groupLog[M]{file: file, size: size, complete: complete, stopped: make(chan struct{})}
 	l.open = &logBatch[M]{}
 	l.idle = &logBatch[M]{}
 	l.work.L = &l.mu
@@ -114,7 +114,7 @@ func (l *groupLog[M]) appendLocked(size int, seq uint64, body []byte) {
 	binary.LittleEndian.PutUint32(r, crc32.Checksum(r[4:], castagnoli))
 }
 
-// write writes one batch after another. It syncs a batch if told is not empty, and then calls tell. Meanwhile the next batch fills.
+// write writes one batch after another. It syncs a batch if it has waiters, and then calls complete. Meanwhile the next batch fills.
 func (l *groupLog[M]) write() {
 	defer close(l.stopped)
 	for {
@@ -137,10 +137,10 @@ func (l *groupLog[M]) write() {
 		if err == nil {
 			err = l.flush(b)
 		}
-		l.tell(b.told, err)
-		clear(b.told)
+		l.complete(b.waiters, err)
+		clear(b.waiters)
 		b.buf = b.buf[:0]
-		b.told = b.told[:0]
+		b.waiters = b.waiters[:0]
 		l.mu.Lock()
 		l.idle = b
 		l.err = err
@@ -149,7 +149,7 @@ func (l *groupLog[M]) write() {
 }
 
 func (l *groupLog[M]) flush(b *logBatch[M]) error {
-	if _, err := l.file.WriteAt(b.buf, b.at); err != nil || len(b.told) == 0 {
+	if _, err := l.file.WriteAt(b.buf, b.at); err != nil || len(b.waiters) == 0 {
 		return err
 	}
 	return datasync(l.file)

@@ -18,8 +18,8 @@ func datasync(f *os.File) error {
 	}
 }
 
-// processorTime returns the user and system time of this process.
-func processorTime() time.Duration {
+// cpuTime returns the user and system time of this process.
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0

@@ -10,8 +10,8 @@ import (
 
 func datasync(f *os.File) error { return f.Sync() }
 
-// processorTime is not available on this system. Tables print it as 0.
-func processorTime() time.Duration { return 0 }
+// cpuTime is not available on this system. Tables print it as 0.
+func cpuTime() time.Duration { return 0 }
 
 func fileSystem(string) string { return "unknown" }
 

@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/boursemq/bourse"
 	"go.opentelemetry.io/otel/codes"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later versions rename messaging.system, which backends look for
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/boursemq/bourse"
 )
 
-const mostErrorBytes = 4096
+const maxErrorBytes = 4096
 
 // end ends a span with the result of its operation, and returns err.
 func end(span trace.Span, err error) error {
@@ -31,7 +32,7 @@ func unknownKind(err error) (is bool) {
 
 func fail(span trace.Span, class, text string) {
 	span.SetAttributes(semconv.ErrorTypeKey.String(class))
-	span.SetStatus(codes.Error, clean(text, mostErrorBytes))
+	span.SetStatus(codes.Error, clean(text, maxErrorBytes))
 }
 
 // errorTypes are the values of error.type for the errors of a broker. The first that matches counts.
@@ -60,7 +61,7 @@ func describe(err error) (class, text string) {
 			return known.name, text
 		}
 	}
-	for isVerdict(err) {
+	for isSettlementError(err) {
 		err = errors.Unwrap(err)
 	}
 	return semconv.ErrorType(err).Value.AsString(), text

@@ -67,7 +67,7 @@ func (b *Broker) tracedWithin(work context.Context, around trace.SpanContext, op
 // The span links to the span that sent the message. Its parent is the span in ctx if there is one, and otherwise the sending span. See
 // Options.MessageAsParent and Options.LinksOnly.
 func (b *Broker) Process(ctx context.Context, d *bourse.Delivery, f func(context.Context) error) error {
-	ctx, span := b.process(ctx, b.factsOf(d), &d.Message)
+	ctx, span := b.process(ctx, b.infoOf(d), &d.Message)
 	return within(ctx, span, f)
 }
 
@@ -82,22 +82,22 @@ func (b *Broker) ProcessBatch(ctx context.Context, ds []*bourse.Delivery, f func
 	return within(ctx, span, f)
 }
 
-// facts holds what spans record about a delivery. It is a copy, because a handler may change the delivery.
-type facts struct {
+// deliveryInfo holds what spans record about a delivery. It is a copy, because a handler may change the delivery.
+type deliveryInfo struct {
 	queue      destination
 	origin     trace.SpanContext
 	attributes []attribute.KeyValue
 }
 
-func (b *Broker) factsOf(d *bourse.Delivery) facts {
-	all := append(b.about(&d.Message), deliveriesKey.Int(d.Deliveries), failuresKey.Int(d.Failures))
+func (b *Broker) infoOf(d *bourse.Delivery) deliveryInfo {
+	all := append(b.messageAttributes(&d.Message), deliveriesKey.Int(d.Deliveries), failuresKey.Int(d.Failures))
 	if len(d.Deaths) > 0 {
 		all = append(all, deathQueueKey.String(d.Deaths[0].Queue), deathReasonKey.String(d.Deaths[0].Reason))
 	}
-	return facts{destination{name: cleanName(d.Queue)}, b.origin(&d.Message), all[:len(all):len(all)]}
+	return deliveryInfo{destination{name: cleanName(d.Queue)}, b.origin(&d.Message), all[:len(all):len(all)]}
 }
 
-func (f facts) operation() operation {
+func (f deliveryInfo) operation() operation {
 	op := operation{destination: f.queue, attributes: f.attributes}
 	if f.origin.IsValid() {
 		op.links = []trace.Link{{SpanContext: f.origin}}
@@ -109,7 +109,7 @@ func (f facts) operation() operation {
 func (b *Broker) batch(ds []*bourse.Delivery) operation {
 	op := operation{attributes: []attribute.KeyValue{semconv.MessagingBatchMessageCount(len(ds))}}
 	for i, d := range ds {
-		f := b.factsOf(d)
+		f := b.infoOf(d)
 		if i == 0 {
 			op.destination = f.queue
 		} else if f.queue != op.destination {
@@ -125,7 +125,7 @@ func (b *Broker) batch(ds []*bourse.Delivery) operation {
 
 // process starts the "process" span of one message. If the span becomes a child of the message's trace context, it links to the span in
 // ctx.
-func (b *Broker) process(ctx context.Context, f facts, m *bourse.Message) (context.Context, trace.Span) {
+func (b *Broker) process(ctx context.Context, f deliveryInfo, m *bourse.Message) (context.Context, trace.Span) {
 	op, around := f.operation(), trace.SpanFromContext(ctx)
 	op.name = "process"
 	op.class = semconv.MessagingOperationTypeProcess
@@ -155,7 +155,7 @@ func within(ctx context.Context, span trace.Span, f func(context.Context) error)
 		}
 		text := printed(p)
 		span.AddEvent(semconv.ExceptionEventName, trace.WithAttributes(semconv.ExceptionType(fmt.Sprintf("%T", p)),
-			semconv.ExceptionMessage(clean(text, mostErrorBytes)), semconv.ExceptionStacktrace(string(debug.Stack()))))
+			semconv.ExceptionMessage(clean(text, maxErrorBytes)), semconv.ExceptionStacktrace(string(debug.Stack()))))
 		fail(span, "panic", "panic: "+text)
 		span.End()
 		panic(p) // the stack still has the frames of the original panic
@@ -184,7 +184,7 @@ type handling struct{ d *bourse.Delivery }
 // handler returns h with spans. work is the context of its Work.
 func (b *Broker) handler(work context.Context, around trace.SpanContext, h bourse.Handler) bourse.Handler {
 	return func(limit context.Context, d *bourse.Delivery) (err error) {
-		f, settled := b.factsOf(d), new(atomic.Bool)
+		f, settled := b.infoOf(d), new(atomic.Bool)
 		ctx, span := b.process(trace.ContextWithSpanContext(limit, around), f, &d.Message)
 		returned := false
 		defer func() {
@@ -199,7 +199,7 @@ func (b *Broker) handler(work context.Context, around trace.SpanContext, h bours
 					_ = b.settle(ctx, "ack", f.operation(), func(context.Context) error { return failed })
 				}
 			default: // let Work settle it, which alone keeps the error for the dead-letter history
-				b.mark(ctx, verdict(work, limit, err), f)
+				b.mark(ctx, settlementName(work, limit, err), f)
 			}
 		}()
 		err = within(context.WithValue(ctx, handling{d}, settled), span, func(ctx context.Context) error { return h(ctx, d) })

@@ -88,7 +88,7 @@ func destinationOf(m *bourse.Message) destination {
 func (b *Broker) send(ctx context.Context, m *bourse.Message) (context.Context, trace.Span) {
 	op := operation{
 		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindProducer,
-		destination: destinationOf(m), attributes: b.about(m),
+		destination: destinationOf(m), attributes: b.messageAttributes(m),
 	}
 	if origin := b.origin(m); origin.IsValid() {
 		op.kind = trace.SpanKindClient
@@ -125,7 +125,7 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 		if !origin.IsValid() {
 			origin = b.create(ctx, m)
 		}
-		link := trace.Link{SpanContext: origin, Attributes: append(b.about(m), semconv.MessagingDestinationName(to.name))}
+		link := trace.Link{SpanContext: origin, Attributes: append(b.messageAttributes(m), semconv.MessagingDestinationName(to.name))}
 		op.links = append(op.links, link)
 	}
 	ctx, span := b.start(ctx, op)
@@ -139,7 +139,7 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 func (b *Broker) create(ctx context.Context, m *bourse.Message) trace.SpanContext {
 	ctx, span := b.start(ctx, operation{
 		name: "create", class: semconv.MessagingOperationTypeCreate, kind: trace.SpanKindProducer,
-		destination: destinationOf(m), attributes: b.about(m),
+		destination: destinationOf(m), attributes: b.messageAttributes(m),
 	})
 	defer span.End()
 	b.inject(ctx, m)

@@ -63,7 +63,7 @@ func (b *Broker) AckBatch(ctx context.Context, ds []*bourse.Delivery) error {
 }
 
 func (b *Broker) settleOne(ctx context.Context, name string, d *bourse.Delivery, settle func(context.Context) error) error {
-	return noteSettled(ctx, d, b.settle(ctx, name, b.factsOf(d).operation(), settle))
+	return noteSettled(ctx, d, b.settle(ctx, name, b.infoOf(d).operation(), settle))
 }
 
 func (b *Broker) settle(ctx context.Context, name string, op operation, settle func(context.Context) error) error {
@@ -75,7 +75,7 @@ func (b *Broker) settle(ctx context.Context, name string, op operation, settle f
 }
 
 // mark records a span for a settlement that Work carries out itself.
-func (b *Broker) mark(ctx context.Context, name string, f facts) {
+func (b *Broker) mark(ctx context.Context, name string, f deliveryInfo) {
 	_ = b.settle(ctx, name, f.operation(), func(context.Context) error { return nil })
 }
 
@@ -94,15 +94,15 @@ var (
 	retryAfter = reflect.TypeOf(bourse.RetryAfter(nil, 0))
 )
 
-func isVerdict(err error) bool {
+func isSettlementError(err error) bool {
 	return reflect.TypeOf(err) == rejection || reflect.TypeOf(err) == retryAfter
 }
 
 func wraps(err error, t reflect.Type) bool { return errors.As(err, reflect.New(t).Interface()) }
 
-// verdict returns the name of the settlement that Work applies when a handler has not succeeded. err is nil after a panic. work is the
-// context of the Work, and limit that of the handler.
-func verdict(work, limit context.Context, err error) (name string) {
+// settlementName returns the name of the settlement that Work applies when a handler has not succeeded. err is nil after a panic. work is
+// the context of the Work, and limit that of the handler.
+func settlementName(work, limit context.Context, err error) (name string) {
 	name = "nack"
 	defer func() { _ = recover() }() // a method of err may panic, which Work also treats as a failure
 	switch {

@@ -4,10 +4,11 @@ import (
 	"context"
 	"strings"
 
-	"github.com/boursemq/bourse"
 	"go.opentelemetry.io/otel/attribute"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later versions rename messaging.system, which backends look for
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/boursemq/bourse"
 )
 
 // Attributes that the conventions leave to each system.
@@ -63,8 +64,8 @@ func (b *Broker) lookUp(to destination) (known, temporary bool) {
 	return ok, q.Exclusive || q.AutoDelete || q.DeleteOnCancel || q.Expires > 0
 }
 
-// about returns the attributes of one message.
-func (b *Broker) about(m *bourse.Message) []attribute.KeyValue {
+// messageAttributes returns the attributes of one message.
+func (b *Broker) messageAttributes(m *bourse.Message) []attribute.KeyValue {
 	all := make([]attribute.KeyValue, 0, 12)
 	if b.opts.BodySize {
 		all = append(all, semconv.MessagingMessageBodySize(len(m.Body)))

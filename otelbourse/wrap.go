@@ -1,11 +1,12 @@
 package otelbourse
 
 import (
-	"github.com/boursemq/bourse"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0" // later versions rename messaging.system, which backends look for
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/boursemq/bourse"
 )
 
 // Options configures Wrap. The zero value is ready to use.

@@ -185,9 +185,9 @@ func (s *subscription) handle(ctx context.Context, d *bourse.Delivery) error {
 	msg := fromBourse(msgCtx, d)
 	// Wait for a receiver for at most a quarter of the ack deadline, so that an unread message is released before it would fail. It may
 	// have used two thirds of the deadline in the prefetch buffer.
-	patient := bourse.Timeout(cmp.Or(s.opts.Queue.AckDeadline, bourse.DefaultDeadline) / 4)
+	withTimeout := bourse.Timeout(cmp.Or(s.opts.Queue.AckDeadline, bourse.DefaultDeadline) / 4)
 	received := false
-	_ = patient(func(ctx context.Context, _ *bourse.Delivery) error { received = s.send(ctx, msg); return nil })(msgCtx, d)
+	_ = withTimeout(func(ctx context.Context, _ *bourse.Delivery) error { received = s.send(ctx, msg); return nil })(msgCtx, d)
 	if !received {
 		return d.Release(0) // nobody has seen it, so it has not failed
 	}

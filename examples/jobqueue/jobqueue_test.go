@@ -87,7 +87,7 @@ func makeFolder(t *testing.T) string {
 	return folder
 }
 
-func TestKilledRunsFindTheSame(t *testing.T) {
+func TestKilledRunsGetTheSameTotals(t *testing.T) {
 	folder := makeFolder(t)
 	out, _ := runChild(t, folder, filepath.Join(t.TempDir(), "data"), 0, 0)
 	want := totals(t, out)
@@ -156,7 +156,7 @@ func TestLeftoversWithoutABookmarkAreDiscarded(t *testing.T) {
 }
 
 // Every dead letter is counted and can be listed, however many there are.
-func TestAllTheDeadAreTold(t *testing.T) {
+func TestAllDeadLettersAreReported(t *testing.T) {
 	var failed []outcome
 	for i := range 45 {
 		death := bourse.Death{Reason: bourse.ReasonDeliveryLimit, Failures: 4}
@@ -172,8 +172,9 @@ func TestAllTheDeadAreTold(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", &groups, want)
 	}
 	listDead(&first, failed, false)
-	if n := strings.Count(first.String(), "failed   "); n != few || !strings.HasSuffix(first.String(), " and 25 more, which -all lists\n") {
-		t.Errorf("%d are listed:\n%s", n, &first)
+	listed := strings.Count(first.String(), "failed   ")
+	if listed != maxListed || !strings.HasSuffix(first.String(), " and 25 more, which -all lists\n") {
+		t.Errorf("%d are listed:\n%s", listed, &first)
 	}
 	listDead(&all, failed, true)
 	if n := strings.Count(all.String(), "failed   "); n != len(failed) || !strings.Contains(all.String(), "44.go: died of ") {
@@ -182,7 +183,7 @@ func TestAllTheDeadAreTold(t *testing.T) {
 }
 
 // A path that is not a folder is refused before anything is stored. If the folder of an unfinished run has gone, the error names a remedy.
-func TestFolderIsNone(t *testing.T) {
+func TestFolderIsMissingOrAFile(t *testing.T) {
 	folder, dir := makeFolder(t), filepath.Join(t.TempDir(), "data")
 	var opts options
 	opts.workers = 1

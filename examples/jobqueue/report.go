@@ -72,7 +72,7 @@ func (p *progress) end() {
 // report prints the combined results of all runs.
 func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *progress, started time.Time) error {
 	urgent := opts.urgent
-	var functions, lines, parsed, first, last, hurried int
+	var functions, lines, parsed, first, last, urgentFiles int
 	var failed []outcome
 	sum := sha256.New()
 	for _, file := range slices.Sorted(maps.Keys(c.files)) {
@@ -88,7 +88,7 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 			return err
 		}
 		if urgent != "" && isUrgent(urgent, file) {
-			hurried++
+			urgentFiles++
 			last = max(last, o.place)
 			if first == 0 || o.place < first {
 				first = o.place
@@ -97,7 +97,7 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 	}
 	if urgent != "" {
 		fmt.Fprintf(out, "urgent   %s files match %s; they were results %s to %s of %s\n",
-			number(hurried), urgent, number(first), number(last), number(c.results))
+			number(urgentFiles), urgent, number(first), number(last), number(c.results))
 	}
 	listDead(out, failed, opts.all)
 	jobs, _ := b.QueueStats("jobs")
@@ -113,13 +113,13 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 	return nil
 }
 
-const few = 20 // number of dead letters that are listed without -all
+const maxListed = 20 // number of dead letters that are listed without -all
 
 // listDead prints each dead letter, or the first few.
 func listDead(out io.Writer, failed []outcome, all bool) {
 	for i, o := range failed {
-		if i == few && !all {
-			fmt.Fprintf(out, "         and %s more, which -all lists\n", number(len(failed)-few))
+		if i == maxListed && !all {
+			fmt.Fprintf(out, "         and %s more, which -all lists\n", number(len(failed)-maxListed))
 			return
 		}
 		fmt.Fprintf(out, "failed   %s: died of %s after %s", o.Path, o.death.Reason, failures(o.death.Failures))

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// ledger is the supervisor's record of every job. It is safe for concurrent use.
-type ledger struct {
+// jobLog is the supervisor's record of every job. It is safe for concurrent use.
+type jobLog struct {
 	mu   sync.Mutex
 	jobs map[string]*entry // by ID
 }
@@ -20,7 +20,7 @@ type entry struct {
 	done     bool  // according to the broker
 }
 
-func (l *ledger) update(id string, change func(*entry)) {
+func (l *jobLog) update(id string, change func(*entry)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.jobs[id] == nil {
@@ -30,7 +30,7 @@ func (l *ledger) update(id string, change func(*entry)) {
 }
 
 // report prints the totals. It returns an error unless the broker and a worker agree that each job is done.
-func (l *ledger) report(out io.Writer) error {
+func (l *jobLog) report(out io.Writer) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var done, workerKilled, webKilled, stalled int

@@ -75,7 +75,7 @@ func TestInterrupt(t *testing.T) {
 
 func TestLostJobIsAnError(t *testing.T) {
 	for _, e := range []entry{{round: 1}, {round: 1, done: true}, {round: 2, started: []int{2}, finished: true}} {
-		l := ledger{jobs: map[string]*entry{"lost": &e, "fine": {round: 1, started: []int{1, 2}, finished: true, done: true}}}
+		l := jobLog{jobs: map[string]*entry{"lost": &e, "fine": {round: 1, started: []int{1, 2}, finished: true, done: true}}}
 		require.EqualError(t, l.report(io.Discard), "1 confirmed jobs are not done")
 	}
 }

@@ -24,7 +24,7 @@ type supervisor struct {
 	config    webConfig
 	processes []*process
 	pending   []string // the IDs of confirmed jobs whose outcome is not known yet
-	ledger    ledger
+	jobLog    jobLog
 }
 
 func supervise(ctx context.Context) (err error) {
@@ -39,7 +39,7 @@ func supervise(ctx context.Context) (err error) {
 	defer fail(nil)
 
 	s := &supervisor{
-		fail: fail, ledger: ledger{jobs: map[string]*entry{}},
+		fail: fail, jobLog: jobLog{jobs: map[string]*entry{}},
 		config: webConfig{dir: dir, http: "127.0.0.1:0", broker: "127.0.0.1:0", secret: rand.Text() + rand.Text()},
 	}
 	err = s.run(ctx)
@@ -49,7 +49,7 @@ func supervise(ctx context.Context) (err error) {
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	return s.ledger.report(os.Stdout)
+	return s.jobLog.report(os.Stdout)
 }
 
 func (s *supervisor) run(ctx context.Context) error {
@@ -117,7 +117,7 @@ func (s *supervisor) startWorker(n int, running *atomic.Int32) (*process, error)
 		return nil, err
 	}
 	p, err := start(s.fail, "BOURSE_TOKEN="+token, func(words []string) {
-		s.ledger.update(words[1], func(e *entry) {
+		s.jobLog.update(words[1], func(e *entry) {
 			if words[0] == "started" {
 				e.started = append(e.started, n)
 				running.Add(1)
@@ -139,7 +139,7 @@ func (s *supervisor) signUp(ctx context.Context, round, n int) error {
 		return err
 	}
 	s.pending = append(s.pending, id)
-	s.ledger.update(id, func(e *entry) { e.round = round })
+	s.jobLog.update(id, func(e *entry) { e.round = round })
 	return nil
 }
 
@@ -154,7 +154,7 @@ func (s *supervisor) awaitOutcomes(ctx context.Context) error {
 		case err != nil:
 			return err
 		case status.State == bourse.JobDone:
-			s.ledger.update(s.pending[0], func(e *entry) { e.done = true })
+			s.jobLog.update(s.pending[0], func(e *entry) { e.done = true })
 		case status.State != bourse.JobDead && status.State != bourse.JobCancelled:
 			<-poll.C
 			continue

@@ -69,7 +69,7 @@ func run(o options, out io.Writer) error {
 	// Flush returns the errors of w.
 	_, _ = fmt.Fprintln(w, "things\tcount\toperation\tgrows\tmemory each\tgrows\tlog each\tdirectory\topen\teach grows\t")
 	var over []string
-	for _, t := range things {
+	for _, t := range objectKinds {
 		if o.only != "" && !slices.Contains(strings.Split(o.only, ","), t.name) {
 			continue
 		}
@@ -110,19 +110,19 @@ func mark(r float64) string {
 
 // measure fills a broker for each size. Operations are timed on in-memory brokers, since fsyncs would hide the broker's own work. The sizes
 // alternate, so that a noisy machine affects all alike, and are compared within a round, since the fastest round is a matter of luck.
-func measure(o options, t *thing) (all [len(steps)]figures, err error) {
-	var sites []*site
+func measure(o options, t *objectKind) (all [len(steps)]figures, err error) {
+	var sites []*fixture
 	defer func() {
 		for _, s := range sites {
 			err = errors.Join(err, s.Close())
 		}
 	}()
 	for i, step := range steps {
-		all[i], err = weigh(o, t, t.count*step)
+		all[i], err = measureFootprint(o, t, t.count*step)
 		if err != nil {
 			return all, err
 		}
-		s, err := newSite(bourse.Options{}, t, t.count*step)
+		s, err := newFixture(bourse.Options{}, t, t.count*step)
 		if err != nil {
 			return all, err
 		}
@@ -156,14 +156,14 @@ func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 	return all, nil
 }
 
-// weigh measures the memory and the log that n objects take, and the time to open a broker that has them.
-func weigh(o options, t *thing, n int) (f figures, err error) {
+// measureFootprint measures the memory and the log that n objects take, and the time to open a broker that has them.
+func measureFootprint(o options, t *objectKind, n int) (f figures, err error) {
 	dir, err := os.MkdirTemp(o.dir, "growth")
 	if err != nil {
 		return f, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	s, err := newSite(bourse.Options{Dir: dir}, t, 0)
+	s, err := newFixture(bourse.Options{Dir: dir}, t, 0)
 	if err != nil {
 		return f, err
 	}

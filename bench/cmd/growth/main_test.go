@@ -9,31 +9,31 @@ import (
 
 // Goal: each kind of object can be added, operated on and restored, so that its figures measure what they claim. Method: all kinds, at a
 // small size.
-func TestThings(t *testing.T) {
-	for _, thing := range things {
-		s, err := newSite(bourse.Options{}, &thing, 3)
+func TestObjectKinds(t *testing.T) {
+	for _, objectKind := range objectKinds {
+		s, err := newFixture(bourse.Options{}, &objectKind, 3)
 		if err != nil {
-			t.Fatal(thing.name, err)
+			t.Fatal(objectKind.name, err)
 		}
 		for range 2 {
 			before := held(s)
-			if n, err := thing.operate(s); err != nil || n == 0 {
-				t.Fatal(thing.name, n, err)
+			if n, err := objectKind.operate(s); err != nil || n == 0 {
+				t.Fatal(objectKind.name, n, err)
 			}
-			if err := thing.restore(s); err != nil {
-				t.Fatal(thing.name, err)
+			if err := objectKind.restore(s); err != nil {
+				t.Fatal(objectKind.name, err)
 			}
 			if after := held(s); after != before {
-				t.Errorf("%s: %d messages before a round, %d after it", thing.name, before, after)
+				t.Errorf("%s: %d messages before a round, %d after it", objectKind.name, before, after)
 			}
 		}
 		if err := s.Close(); err != nil {
-			t.Error(thing.name, err)
+			t.Error(objectKind.name, err)
 		}
 	}
 }
 
-func held(s *site) (n int) {
+func held(s *fixture) (n int) {
 	for _, q := range s.Stats().Queues {
 		n += q.Ready + q.Delayed + q.Dying
 	}

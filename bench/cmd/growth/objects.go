@@ -12,32 +12,32 @@ import (
 
 var ctx = context.Background()
 
-// site is a broker that is filled with objects of one kind. Its queue "work" holds only what that kind puts there.
-type site struct {
+// fixture is a broker that is filled with objects of one kind. Its queue "work" holds only what that kind puts there.
+type fixture struct {
 	*bourse.Broker
 	n     int // the number of objects
 	added int // the number of objects ever added, from which they get their names
 	ready []*bourse.Subscription
 }
 
-// thing is a kind of object that a broker can have many of, such as messages or bindings.
-type thing struct {
+// objectKind is a kind of object that a broker can have many of, such as messages or bindings.
+type objectKind struct {
 	name    string
 	count   int  // the number of objects at the first step
 	inTrees bool // they are kept in search trees, see allowedInTrees
 	queue   bourse.Queue
 	setup   []bourse.Declaration
-	fill    func(s *site, n int) error       // adds n objects
-	operate func(s *site) (n int, err error) // runs n operations
-	restore func(s *site) error              // restores what operate has removed; it is not timed
+	fill    func(s *fixture, n int) error       // adds n objects
+	operate func(s *fixture) (n int, err error) // runs n operations
+	restore func(s *fixture) error              // restores what operate has removed; it is not timed
 }
 
-func newSite(opts bourse.Options, t *thing, n int) (*site, error) {
+func newFixture(opts bourse.Options, t *objectKind, n int) (*fixture, error) {
 	b, err := bourse.NewBroker(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
-	s := &site{Broker: b}
+	s := &fixture{Broker: b}
 	t.queue.Name = "work"
 	if err := b.Declare(ctx, append([]bourse.Declaration{t.queue}, t.setup...)...); err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func newSite(opts bourse.Options, t *thing, n int) (*site, error) {
 const atOnce = 1000
 
 // publish publishes n messages, which message builds from a number. By default they go to "work".
-func publish(s *site, n int, message func(i int) bourse.Message) error {
+func publish(s *fixture, n int, message func(i int) bourse.Message) error {
 	batch := make([]bourse.Message, 0, atOnce)
 	for i := range n {
 		s.added++
@@ -72,17 +72,17 @@ func publish(s *site, n int, message func(i int) bourse.Message) error {
 	return nil
 }
 
-// waiting returns a fill function that gives "work" a backlog.
-func waiting(message func(i int) bourse.Message) func(s *site, n int) error {
-	return func(s *site, n int) error { return publish(s, n, message) }
+// backlogOf returns a fill function that gives "work" a backlog.
+func backlogOf(message func(i int) bourse.Message) func(s *fixture, n int) error {
+	return func(s *fixture, n int) error { return publish(s, n, message) }
 }
 
 // cycles is how many operations are timed together.
 const cycles = 200
 
 // cycle returns an operation that publishes a message, gets the next one and acks it.
-func cycle(message func(i int) bourse.Message) func(s *site) (int, error) {
-	return repeated(func(s *site) error {
+func cycle(message func(i int) bourse.Message) func(s *fixture) (int, error) {
+	return repeated(func(s *fixture) error {
 		s.added++
 		m := message(s.added)
 		if m.Exchange == "" {
@@ -100,8 +100,8 @@ func cycle(message func(i int) bourse.Message) func(s *site) (int, error) {
 }
 
 // repeated returns a function that calls operation cycles times.
-func repeated(operation func(s *site) error) func(s *site) (int, error) {
-	return func(s *site) (int, error) {
+func repeated(operation func(s *fixture) error) func(s *fixture) (int, error) {
+	return func(s *fixture) (int, error) {
 		for range cycles {
 			if err := operation(s); err != nil {
 				return 0, err
@@ -113,11 +113,11 @@ func repeated(operation func(s *site) error) func(s *site) (int, error) {
 
 func plain(int) bourse.Message { return bourse.Message{} }
 
-func nothing(*site) error { return nil }
+func nothing(*fixture) error { return nil }
 
 // declare returns a fill function that declares objects, in batches.
-func declare(one func(i int) []bourse.Declaration) func(s *site, n int) error {
-	return func(s *site, n int) error {
+func declare(one func(i int) []bourse.Declaration) func(s *fixture, n int) error {
+	return func(s *fixture, n int) error {
 		var ds []bourse.Declaration
 		for i := range n {
 			s.added++
@@ -137,11 +137,11 @@ func declare(one func(i int) []bourse.Declaration) func(s *site, n int) error {
 func name(i int) string { return fmt.Sprintf("thing-%07d", i) }
 
 // emptied returns an operation of one call that removes all messages. refilled restores them between the rounds.
-func emptied(call func(s *site) error) func(s *site) (int, error) {
-	return func(s *site) (int, error) { return 1, call(s) }
+func emptied(call func(s *fixture) error) func(s *fixture) (int, error) {
+	return func(s *fixture) (int, error) { return 1, call(s) }
 }
 
-func refilled(s *site) error {
+func refilled(s *fixture) error {
 	n := s.n
 	s.n = 0
 	if err := s.Declare(ctx, bourse.Queue{Name: "work"}); err != nil {
@@ -151,33 +151,33 @@ func refilled(s *site) error {
 	return publish(s, n, plain)
 }
 
-var things = []thing{
+var objectKinds = []objectKind{
 	{
-		name: "messages", count: 10_000, fill: waiting(plain), operate: cycle(plain), restore: nothing,
+		name: "messages", count: 10_000, fill: backlogOf(plain), operate: cycle(plain), restore: nothing,
 	},
 	{
 		name: "delayed", count: 10_000, inTrees: true, restore: nothing, operate: cycle(plain),
-		fill: waiting(func(i int) bourse.Message { return bourse.Message{Delay: time.Hour + time.Duration(i)} }),
+		fill: backlogOf(func(i int) bourse.Message { return bourse.Message{Delay: time.Hour + time.Duration(i)} }),
 	},
 	{
-		name: "ttls", count: 10_000, inTrees: true, restore: nothing, operate: cycle(ttl), fill: waiting(ttl),
+		name: "ttls", count: 10_000, inTrees: true, restore: nothing, operate: cycle(ttl), fill: backlogOf(ttl),
 	},
 	{
-		name: "groups", count: 10_000, inTrees: true, restore: nothing, operate: cycle(group), fill: waiting(group),
+		name: "groups", count: 10_000, inTrees: true, restore: nothing, operate: cycle(group), fill: backlogOf(group),
 	},
 	{
-		name: "ids", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: waiting(identified),
+		name: "ids", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: backlogOf(identified),
 		queue: bourse.Queue{Dedup: bourse.Dedup{Window: time.Hour}},
 	},
 	{
-		name: "statuses", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: waiting(identified),
+		name: "statuses", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: backlogOf(identified),
 		queue: bourse.Queue{Status: bourse.StatusMemory{Window: time.Hour}},
 	},
 	{
 		name: "dead letters", count: 1000, restore: nothing, operate: cycle(plain),
 		queue: bourse.Queue{DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
 		setup: []bourse.Declaration{bourse.Queue{Name: "dead"}},
-		fill: func(s *site, n int) error {
+		fill: func(s *fixture, n int) error {
 			if err := publish(s, n, plain); err != nil {
 				return err
 			}
@@ -199,13 +199,13 @@ var things = []thing{
 	},
 	{
 		name: "evictions", count: 10_000, restore: nothing,
-		fill: func(s *site, n int) error { // leaves the queue full
+		fill: func(s *fixture, n int) error { // leaves the queue full
 			if err := publish(s, n, plain); err != nil {
 				return err
 			}
 			return s.Update(ctx, bourse.Queue{Name: "work", MaxMessages: int64(s.n), Overflow: bourse.DropHead})
 		},
-		operate: repeated(func(s *site) error {
+		operate: repeated(func(s *fixture) error {
 			return s.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "work"}, {RoutingKey: "work"}})
 		}),
 	},
@@ -240,24 +240,24 @@ var things = []thing{
 	},
 	{
 		name: "consumers", count: 10, fill: subscribe, restore: nothing,
-		operate: inTurns(func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Ack() }),
+		operate: roundRobin(func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Ack() }),
 	},
 	{
 		name: "ackupto", count: 10, fill: subscribe, restore: nothing,
-		operate: inTurns(func(s *bourse.Subscription, d *bourse.Delivery) error { return s.AckUpTo(d.Tag) }),
+		operate: roundRobin(func(s *bourse.Subscription, d *bourse.Delivery) error { return s.AckUpTo(d.Tag) }),
 	},
 	{
-		name: "purge", count: 10_000, fill: waiting(plain), restore: refilled,
-		operate: emptied(func(s *site) error { _, err := s.Purge(ctx, "work"); return err }),
+		name: "purge", count: 10_000, fill: backlogOf(plain), restore: refilled,
+		operate: emptied(func(s *fixture) error { _, err := s.Purge(ctx, "work"); return err }),
 	},
 	{
-		name: "delete", count: 10_000, fill: waiting(plain), restore: refilled,
-		operate: emptied(func(s *site) error { return s.Delete(ctx, bourse.Queue{Name: "work"}) }),
+		name: "delete", count: 10_000, fill: backlogOf(plain), restore: refilled,
+		operate: emptied(func(s *fixture) error { return s.Delete(ctx, bourse.Queue{Name: "work"}) }),
 	},
 }
 
 // subscribe adds n consumers.
-func subscribe(s *site, n int) error {
+func subscribe(s *fixture, n int) error {
 	for range n {
 		sub, err := s.Subscribe(ctx, "work", bourse.SubscribeOptions{Prefetch: 1})
 		if err != nil {
@@ -269,9 +269,9 @@ func subscribe(s *site, n int) error {
 	return nil
 }
 
-// inTurns returns an operation that delivers a message to each consumer in turn, which settles it with ack.
-func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site) (int, error) {
-	return repeated(func(s *site) error {
+// roundRobin returns an operation that delivers a message to each consumer in turn, which settles it with ack.
+func roundRobin(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*fixture) (int, error) {
+	return repeated(func(s *fixture) error {
 		if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
 			return err
 		}
@@ -286,7 +286,7 @@ func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site)
 }
 
 // request declares a reply queue, and sends and receives one reply.
-func request(s *site) error {
+func request(s *fixture) error {
 	if err := s.Declare(ctx, bourse.Queue{Name: "reply", Transient: true, AutoDelete: true}); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func failover(ctx context.Context, t Target, _ Options) (s results.Sample, err e
 	if err != nil {
 		return s, err
 	}
-	l := newLedger(1, MaxMessages)
+	l := newTracker(1, MaxMessages)
 	q := l.queues[0]
 	var p probes
 	var publishes sync.WaitGroup

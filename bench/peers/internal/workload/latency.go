@@ -11,7 +11,7 @@ import (
 
 // loneConfirms is W4.
 func loneConfirms(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
-	q := newLedger(1, 0).queues[0]
+	q := newTracker(1, 0).queues[0]
 	var took []time.Duration
 	var body []byte
 	err = t.measure(&s, func() error {
@@ -37,7 +37,7 @@ func loneConfirms(ctx context.Context, t Target, o Options) (s results.Sample, e
 // keep the pace therefore shows a lower throughput as well as a higher latency.
 func pacedDeliveries(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
 	n := max(1, int(2*o.Duration.Seconds()*Pace))
-	l, epoch := newLedger(1, n), time.Now()
+	l, epoch := newTracker(1, n), time.Now()
 	sent, arrived := make([]atomic.Int64, n), make([]atomic.Int64, n) // since epoch
 	handle := func(body []byte) {
 		if q, seq := l.identify(body); q != nil {
@@ -46,7 +46,7 @@ func pacedDeliveries(ctx context.Context, t Target, o Options) (s results.Sample
 		}
 	}
 	next := make(chan time.Time, 1) // when the next message is due; only the publisher that has taken it sleeps on a timer
-	pace := func(_ context.Context, _ *tally, seq int64) {
+	pace := func(_ context.Context, _ *queueTracker, seq int64) {
 		due := <-next
 		time.Sleep(time.Until(due))
 		next <- due.Add(time.Second / Pace)

@@ -16,14 +16,14 @@ const backlogSteps = 10
 // the queue.
 func backlog(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
 	debug.FreeOSMemory() // for an embedded system, whose process has run others before
-	l := newLedger(1, o.Backlog)
+	l := newTracker(1, o.Backlog)
 	q := l.queues[0]
 	s.Memory = []results.Point{{Bytes: t.Meter.Memory()}}
 	for step := 1; step <= backlogSteps && !l.over.Load(); step++ {
 		q.issued.Store(q.total())
 		q.limit = int64(o.Backlog) * int64(step) / backlogSteps
 		left := o.Limit - time.Duration(s.Seconds*float64(time.Second))
-		if err := t.measure(&s, func() error { return t.publishFor(ctx, l, left, func(context.Context, *tally, int64) {}) }); err != nil {
+		if err := t.measure(&s, func() error { return t.publishFor(ctx, l, left, func(context.Context, *queueTracker, int64) {}) }); err != nil {
 			return s, err
 		}
 		s.Messages = l.total()

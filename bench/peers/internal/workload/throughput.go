@@ -12,7 +12,7 @@ import (
 
 // publish publishes to all queues of l in the target's style, until l issues no more. It calls before ahead of each message, and returns
 // when all messages are confirmed.
-func (t Target) publish(ctx context.Context, l *ledger, before func(ctx context.Context, q *tally, seq int64)) error {
+func (t Target) publish(ctx context.Context, l *tracker, before func(ctx context.Context, q *queueTracker, seq int64)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for queue, q := range l.queues {
 		next := func(reuse []byte) []byte {
@@ -45,15 +45,16 @@ func (t Target) publish(ctx context.Context, l *ledger, before func(ctx context.
 }
 
 // publishFor is publish with a time limit.
-func (t Target) publishFor(ctx context.Context, l *ledger, d time.Duration, before func(context.Context, *tally, int64)) error {
+func (t Target) publishFor(ctx context.Context, l *tracker, d time.Duration, before func(context.Context, *queueTracker, int64)) error {
 	defer time.AfterFunc(d, func() { l.over.Store(true) }).Stop()
 	return t.publish(ctx, l, before)
 }
 
 // publishOnly is W1. A slow system would take far longer to drain the queue than to fill it, so the check is by the queue's length.
 func publishOnly(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
-	l := newLedger(1, MaxMessages)
-	if err := t.measure(&s, func() error { return t.publishFor(ctx, l, o.Duration, func(context.Context, *tally, int64) {}) }); err != nil {
+	l := newTracker(1, MaxMessages)
+	unthrottled := func(context.Context, *queueTracker, int64) {}
+	if err := t.measure(&s, func() error { return t.publishFor(ctx, l, o.Duration, unthrottled) }); err != nil {
 		return s, err
 	}
 	s.Messages = l.total()
@@ -89,11 +90,11 @@ func pause(ctx context.Context, d time.Duration) error {
 // endToEnd returns W2 or W3. The time runs until the last message is handled.
 func endToEnd(queues int) func(context.Context, Target, Options) (results.Sample, error) {
 	return func(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
-		l, batch := newLedger(queues, MaxMessages/queues), int64(1)
+		l, batch := newTracker(queues, MaxMessages/queues), int64(1)
 		if t.Style == Batch {
 			batch = InFlight
 		}
-		throttle := func(ctx context.Context, q *tally, seq int64) { l.throttle(ctx, q, seq, batch) }
+		throttle := func(ctx context.Context, q *queueTracker, seq int64) { l.throttle(ctx, q, seq, batch) }
 		err = t.consuming(ctx, queues, l.consume, func(settle func()) error {
 			return t.measure(&s, func() error {
 				defer settle()

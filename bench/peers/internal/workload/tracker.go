@@ -31,16 +31,16 @@ var (
 	}()
 )
 
-// ledger numbers the messages of one run and records which of them were consumed. Its methods may be called concurrently.
-type ledger struct {
+// tracker numbers the messages of one run and records which of them were consumed. Its methods may be called concurrently.
+type tracker struct {
 	run    uint64
-	queues []*tally
+	queues []*queueTracker
 	over   atomic.Bool // tells the publishers to stop
 }
 
-// tally is the ledger of one queue. The publishers' and the consumers' fields are in separate cache lines, so that the bookkeeping costs
-// little even at a million messages per second.
-type tally struct {
+// queueTracker is the part of a tracker for one queue. The publishers' and the consumers' fields are in separate cache lines, so that the
+// bookkeeping costs little even at a million messages per second.
+type queueTracker struct {
 	header uint64
 	limit  int64           // of issued
 	seen   []atomic.Uint64 // a bit for each sequence number
@@ -57,11 +57,11 @@ type tally struct {
 	_        [64]byte
 }
 
-// newLedger returns a ledger that issues at most limit messages for each queue.
-func newLedger(queues, limit int) *ledger {
-	l := &ledger{run: uint64(uint16(lastRun.Add(1)))}
+// newTracker returns a tracker that issues at most limit messages for each queue.
+func newTracker(queues, limit int) *tracker {
+	l := &tracker{run: uint64(uint16(lastRun.Add(1)))}
 	for q := range queues {
-		l.queues = append(l.queues, &tally{
+		l.queues = append(l.queues, &queueTracker{
 			header: l.run<<runShift | uint64(q)<<queueShift, limit: int64(limit),
 			seen: make([]atomic.Uint64, limit/64+1), signal: make(chan struct{}, 1), gate: make(chan struct{}, 1),
 		})
@@ -71,7 +71,7 @@ func newLedger(queues, limit int) *ledger {
 
 // issue returns the next sequence number of a queue, or false if the publisher is to stop. The first one is always issued, so that even
 // the shortest run measures something.
-func (l *ledger) issue(t *tally) (int64, bool) {
+func (l *tracker) issue(t *queueTracker) (int64, bool) {
 	if l.over.Load() && t.issued.Load() > 0 {
 		return 0, false
 	}
@@ -79,9 +79,9 @@ func (l *ledger) issue(t *tally) (int64, bool) {
 	return seq, seq < t.limit
 }
 
-func (t *tally) total() int64 { return min(t.issued.Load(), t.limit) }
+func (t *queueTracker) total() int64 { return min(t.issued.Load(), t.limit) }
 
-func (l *ledger) total() (n int) {
+func (l *tracker) total() (n int) {
 	for _, t := range l.queues {
 		n += int(t.total())
 	}
@@ -89,7 +89,7 @@ func (l *ledger) total() (n int) {
 }
 
 // body returns the body of a message, in reuse unless that is nil.
-func (t *tally) body(seq int64, reuse []byte) []byte {
+func (t *queueTracker) body(seq int64, reuse []byte) []byte {
 	if reuse == nil {
 		reuse = slices.Clone(template)
 	}
@@ -100,7 +100,7 @@ func (t *tally) body(seq int64, reuse []byte) []byte {
 }
 
 // identify returns the queue and the sequence number of a body. It returns nil for a truncated body, and for a leftover of an earlier run.
-func (l *ledger) identify(body []byte) (*tally, int64) {
+func (l *tracker) identify(body []byte) (*queueTracker, int64) {
 	var header [headerBytes / 2]byte
 	if len(body) != BodyBytes {
 		return nil, 0
@@ -117,13 +117,13 @@ func (l *ledger) identify(body []byte) (*tally, int64) {
 }
 
 // consume records a delivery.
-func (l *ledger) consume(body []byte) {
+func (l *tracker) consume(body []byte) {
 	if t, seq := l.identify(body); t != nil {
 		t.consume(seq)
 	}
 }
 
-func (t *tally) consume(seq int64) {
+func (t *queueTracker) consume(seq int64) {
 	if bit := uint64(1) << (seq % 64); t.seen[seq/64].Or(bit)&bit != 0 {
 		return
 	}
@@ -135,10 +135,10 @@ func (t *tally) consume(seq int64) {
 	}
 }
 
-func (t *tally) has(seq int64) bool { return t.seen[seq/64].Load()&(1<<(seq%64)) != 0 }
+func (t *queueTracker) has(seq int64) bool { return t.seen[seq/64].Load()&(1<<(seq%64)) != 0 }
 
 // await blocks until n messages are consumed. Only one goroutine may wait at a time.
-func (t *tally) await(ctx context.Context, n int64) error {
+func (t *queueTracker) await(ctx context.Context, n int64) error {
 	t.wanted.Store(n)
 	for t.consumed.Load() < n {
 		select {
@@ -151,7 +151,7 @@ func (t *tally) await(ctx context.Context, n int64) error {
 }
 
 // awaitAll blocks until every message that was issued is consumed.
-func (l *ledger) awaitAll(ctx context.Context) error {
+func (l *tracker) awaitAll(ctx context.Context) error {
 	for _, t := range l.queues {
 		if err := t.await(ctx, t.total()); err != nil {
 			return err
@@ -166,7 +166,7 @@ const maxLead = 10_000
 // throttle blocks the publisher of a message while the consumers are far behind, or until ctx ends. The permitted lead grows with what
 // they have consumed, so that a slow system is not left with minutes of work at the end of a run. It never blocks within a batch, whose
 // messages have not been sent yet.
-func (l *ledger) throttle(ctx context.Context, t *tally, seq, batch int64) {
+func (l *tracker) throttle(ctx context.Context, t *queueTracker, seq, batch int64) {
 	if seq < t.allowed.Load() {
 		return
 	}

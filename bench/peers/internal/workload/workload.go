@@ -22,8 +22,8 @@ const (
 	Pace      = 1000 // messages per second in W5
 )
 
-// patience limits the wait for messages that a system may have lost.
-const patience = 2 * time.Minute
+// lossTimeout limits the wait for messages that a system may have lost.
+const lossTimeout = 2 * time.Minute
 
 // Style is a way to use a system.
 type Style int
@@ -121,7 +121,7 @@ func Named(name string) (Workload, bool) {
 
 // Prepare declares the queues that Run needs.
 func (w Workload) Prepare(ctx context.Context, t Target) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, lossTimeout)
 	defer cancel()
 	if err := t.Client.Declare(ctx, w.queues); err != nil {
 		return fmt.Errorf("%s: declare: %w", w.Name, err)
@@ -131,7 +131,7 @@ func (w Workload) Prepare(ctx context.Context, t Target) error {
 
 // Run measures one round, and leaves the queues empty. It fails if a confirmed message is missing.
 func (w Workload) Run(ctx context.Context, t Target, o Options) (results.Sample, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*o.Duration+2*o.Limit+patience)
+	ctx, cancel := context.WithTimeout(ctx, 2*o.Duration+2*o.Limit+lossTimeout)
 	defer cancel()
 	s, err := w.run(ctx, t, o)
 	// A system may keep finished jobs, or requeue a message whose ack was under way when its consumer stopped.
