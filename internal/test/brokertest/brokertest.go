@@ -1,5 +1,5 @@
-// Package brokertest holds the helpers that tests of brokers share, so that no test sleeps or guesses. They are ways to move a TestClock
-// timer by timer, a barrier that returns when everything proposed so far has happened, and calls that must succeed. Only tests
+// Package brokertest holds the helpers that tests of brokers share, so that no test sleeps or guesses. It has functions that advance a
+// TestClock timer by timer, a barrier that waits for everything proposed so far, and wrappers for calls that must succeed. Only tests
 // import the package.
 package brokertest
 
@@ -18,8 +18,8 @@ import (
 
 var ctx = context.Background()
 
-// Resting reports whether b is idle apart from the work that Stats shows. The tests of the root package can see more of a broker and
-// replace this function. Theirs finds publishes that have waited for room and are about to enter their queue.
+// Resting reports whether b is idle apart from the work that Stats shows. Tests that can see more of a broker replace this function with
+// one that also finds publishes that have waited for room and are about to enter their queue.
 var Resting = func(*bourse.Broker) bool { return true }
 
 // Barrier returns when b has finished everything that this goroutine requested and everything that the clock started. By then no message
@@ -47,7 +47,7 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) {
 }
 
 // firing reports whether a schedule is due and still publishing. Without a clock it returns false: a synctest bubble waits for schedules
-// itself. A run that is held until the program declares its schedule does not count.
+// itself. A run that is held back until the program declares its schedule does not count.
 func firing(b *bourse.Broker, clock *bourse.TestClock) bool {
 	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held }
 	return clock != nil && slices.ContainsFunc(b.Stats().Schedules, due)
@@ -66,7 +66,7 @@ func Open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.B
 	return b
 }
 
-// Wrap is applied to each broker of Open. The tests of the root package can set it to put another backend in between.
+// Wrap is applied to each broker of Open. Tests can set it to put another backend in between.
 var Wrap = func(b *bourse.Broker, _ bourse.Options) (*bourse.Broker, error) { return b, nil }
 
 // OnFS returns a local engine with small files on fs. The file system may outlive the engine.

@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// NewestKilled is the file of the golden directory "killed" that was written last. Damage in this file may be a write that the process
-// had not finished when it died, so recovery cuts the damaged part off.
+// NewestKilled is the file of the golden directory "killed" that was written last. Corruption in this file may be a torn write from when
+// the process died, so recovery truncates the corrupt part.
 const NewestKilled = "0000000000000021.log"
 
 // Files is the content of a directory: the bytes of each file by its name.
@@ -94,8 +94,8 @@ func PictureOf(t *testing.T, f Files, what string) (*Picture, error) {
 	return p, nil
 }
 
-// DamageFiles damages a copy of f at random, but never the file spared. It returns nil if the chosen damage changes nothing. early is the
-// same directory at an earlier time.
+// DamageFiles corrupts a copy of f at random, but never the file spared. It returns nil if the chosen corruption changes nothing. early is
+// the same directory at an earlier time.
 func DamageFiles(rng *rand.Rand, f, early Files, spared string) (broken Files, kind, what string) {
 	names := []string{}
 	broken = Files{}

@@ -81,8 +81,8 @@ func Stored(t *testing.T, fs storage.FS, q bourse.Queue, bodies ...string) {
 	require.NoError(t, b.Close())
 }
 
-// Leave publishes n messages to "q". Of each group of every messages it leaves the first unacked and acks the others. It returns the ids
-// of the messages that stay.
+// Leave publishes n messages to "q", and acks all of them except the first of each group of every messages. It returns the ids of the
+// messages that stay.
 func Leave(t *testing.T, b *bourse.Broker, n, every int) (stay []string) {
 	t.Helper()
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: n})

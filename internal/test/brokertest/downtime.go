@@ -105,7 +105,7 @@ func DowntimeCases() []DowntimeCase {
 	}}
 }
 
-// Prepare does what comes before the downtime.
+// Prepare declares and publishes what the case needs before the downtime.
 func (c *DowntimeCase) Prepare(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	require.NoError(t, b.Declare(ctx, c.Declare...))
 	for _, m := range c.Publish {
@@ -117,7 +117,7 @@ func (c *DowntimeCase) Prepare(ctx context.Context, t *testing.T, b *bourse.Brok
 	}
 }
 
-// Result returns what b has in the place of Want and Gone. It uses no queue.
+// Result returns the actual values in b, to be compared with Want and Gone. It does not count as a use of any queue.
 func (c *DowntimeCase) Result(b *bourse.Broker) (have map[string][]string, gone []string) {
 	have = map[string][]string{}
 	for queue, want := range c.Want {

@@ -10,11 +10,11 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Pairs times a round with something and one without it in each iteration of b, in alternating order. It reports the median and the
-// quartiles of the share of the rate that is left, and in how many pairs the round with it was the slower one. Of 20 pairs chance makes
-// that 6 to 14 in 96 % of all runs.
+// Pairs benchmarks the cost of a feature. Each iteration of b times a round with the feature and one without, in alternating order. It
+// reports the median and the quartiles of the throughput with the feature as a share of that without, and the number of pairs in which the
+// feature was slower. Out of 20 pairs, chance alone gives 6 to 14 in 96 % of all runs.
 //
-// Each side of a pair is the sum of so many turns, taken alternately, so that what else the machine does hits both alike.
+// Each side of a pair is the sum of turns rounds, taken alternately, so that other load on the machine affects both alike.
 func Pairs(b *testing.B, messages, turns int, round func(with bool)) {
 	round(true) // to warm up
 	var shares, rates []float64
@@ -43,7 +43,7 @@ func Pairs(b *testing.B, messages, turns int, round func(with bool)) {
 	b.ReportMetric(float64(slower), "slower")
 }
 
-// Pass publishes so many messages of 100 bytes to a queue with PublishAsync, while a subscription acks them.
+// Pass publishes that many messages of 100 bytes to a queue with PublishAsync, while a subscription acks them.
 func Pass(t testing.TB, b *bourse.Broker, queue string, messages int) {
 	sub, err := b.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: 4096})
 	require.NoError(t, err)

@@ -43,8 +43,8 @@ func References(b *bourse.Broker) error {
 	}
 }
 
-// Recover recovers a local log without a broker and returns the resulting state. It returns an error if the log does not count exactly the
-// references that the queues hold, and those of a purge that it has not worked off. It panics if the state breaks an invariant.
+// Recover recovers a local log without a broker and returns the resulting state. It returns an error unless the log counts exactly the
+// references that the queues hold, plus those of an unfinished purge. It panics if the state breaks an invariant.
 func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
 	e, err := bourse.NewLocalEngine(dir, opts)
 	if err != nil {

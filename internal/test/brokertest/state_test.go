@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// halting is an engine that, while stopped is set, holds back until later is closed what the broker does by itself, such as ticks.
+// halting is an engine that can hold back the broker's own commands, such as ticks. While stopped is set, they wait until later is closed.
 type halting struct {
 	bourse.Engine
 	stopped atomic.Bool
@@ -36,7 +36,7 @@ func (l haltingLog) Propose(p bourse.Proposal) error {
 	return l.Log.Propose(p)
 }
 
-// A log that ends behind a purge of many messages still counts them.
+// If a log ends right after a purge of many messages, it still counts their references.
 func TestRecoverAfterPurge(t *testing.T) {
 	const n = 10_000
 	fs := &storage.MemFS{}

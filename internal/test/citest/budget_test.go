@@ -2,8 +2,8 @@
 
 package citest
 
-// Goal: a step that has outgrown its budget fails the run, and no machine, cache or skipped step does so by chance. Method: .ci/budget
-// judges invented timings, and the scheduler runs steps that only burn CPU time.
+// Goal: a step that exceeds its budget fails the run, and a slow machine, a cold cache or a skipped step does not fail it by chance.
+// Method: .ci/budget checks fake timings, and the scheduler runs steps that only burn CPU time.
 
 import (
 	"fmt"

@@ -148,9 +148,11 @@ func TestRun(t *testing.T) {
 		{"403 for another reason", "", answers{raft + ".zip": status(http.StatusForbidden, "Log in first.")}, failed},
 		{"a server error", "", answers{raft + ".zip": status(http.StatusBadGateway, "This module version is not available.")}, failed},
 		{"a network error beside a refusal", "", answers{raft + ".zip": refuse, gossip + ".zip": hangUp}, failed},
-		{"a checksum mismatch beside a refusal", "", answers{raft + ".zip": refuse, gossip + ".zip": tamper}, "checksum mismatch(?s:.*)" + failed},
+		{"a checksum mismatch beside a refusal", "", answers{raft + ".zip": refuse, gossip + ".zip": tamper},
+			"checksum mismatch(?s:.*)" + failed},
 		{"go.mod is not tidy", "sed -i /gossip/d replicate/r.go", nil, failed},
-		{"a test fails beside a refusal", "sed -i 's/(\\*testing.T) {}/(t *testing.T) { t.Fail() }/' root_test.go", answers{raft + ".zip": refuse}, `--- FAIL: TestRoot(?s:.*)=== FAILED: tests\n$`},
+		{"a test fails beside a refusal", "sed -i 's/(\\*testing.T) {}/(t *testing.T) { t.Fail() }/' root_test.go",
+			answers{raft + ".zip": refuse}, `--- FAIL: TestRoot(?s:.*)=== FAILED: tests\n$`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -187,11 +189,15 @@ func (r repository) check(before string, cases []scriptCase) {
 
 func TestScheduler(t *testing.T) {
 	newRepository(t).check(prelude, []scriptCase{
-		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - - "" cat pipe; step b cpu - - "" cp go.mod pipe; run_steps`, false, "2 steps passed"},
-		{"a step waits for the one that it follows", `step a cpu - - "" true; step b wait - - a true; run_steps`, false, `a: passed.*\n=== b: started`},
-		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - - "" f; step b cpu - - a true; run_steps`, true, "not started: b\n=== FAILED: a"},
+		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - - "" cat pipe; step b cpu - - "" cp go.mod pipe; run_steps`, false,
+			"2 steps passed"},
+		{"a step waits for the one that it follows", `step a cpu - - "" true; step b wait - - a true; run_steps`, false,
+			`a: passed.*\n=== b: started`},
+		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - - "" f; step b cpu - - a true; run_steps`, true,
+			"not started: b\n=== FAILED: a"},
 		{"only a download can be refused", `step a cpu - - "" exit 75; run_steps`, true, "FAILED: a"},
-		{"a step needs each of its modules", `step get wait - m "" exit 75; download_of[m]=get; step a cpu - "l m" "" false; run_steps a`, false, "NOT RUN.*: get a\n$"},
+		{"a step needs each of its modules", `step get wait - m "" exit 75; download_of[m]=get; step a cpu - "l m" "" false; run_steps a`,
+			false, "NOT RUN.*: get a\n$"},
 		{"an unknown step is an error", `step a cpu - - "" true; run_steps a b`, true, "there is no step b"},
 	})
 }

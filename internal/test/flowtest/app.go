@@ -22,7 +22,7 @@ type Run struct {
 	Seed   uint64
 	Graphs int
 
-	// Pause is the time between two polls of the application. The default is short, which is costly while hours pass in virtual time.
+	// Pause is the interval at which the application polls. The default is short, which is costly while hours pass in virtual time.
 	Pause time.Duration
 	// Admit, if set, returns when a graph may be submitted, or when ctx has ended.
 	Admit func(ctx context.Context, graph int) `json:"-"`
@@ -34,7 +34,7 @@ type Run struct {
 
 const (
 	handlers     = 8
-	submitters   = 6 // and so many flows of one process run at once
+	submitters   = 6 // also the number of flows that one process runs at once
 	defaultPause = 20 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ func (r *Run) graph(number int) *graph {
 	return drawn
 }
 
-// repeat calls f until it returns true or ctx ends, and reports which.
+// repeat calls f until it returns true or ctx ends, and reports whether f has returned true.
 func repeat(ctx context.Context, f func() bool) bool { return repeatEvery(ctx, defaultPause, f) }
 
 func (r *Run) repeat(ctx context.Context, f func() bool) bool {
@@ -74,8 +74,8 @@ func declarations() (all []bourse.Declaration) {
 	return all
 }
 
-// Serve starts the application on b, as one of so many processes. It goes on from where the journal ends, and submits the graphs whose
-// number modulo parts is part. stop returns when the application has ended.
+// Serve starts the application on b, as process number part of parts. It continues from where the journal ends, and submits the graphs
+// whose number modulo parts is part. stop returns when the application has ended.
 func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	weights := map[string]int{}
@@ -83,7 +83,7 @@ func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (sto
 		weights[q.Name] = 1
 	}
 	var all sync.WaitGroup
-	all.Go(func() { // it and the following end with ctx; stop waits for them
+	all.Go(func() { // this goroutine and those that it starts end with ctx; stop waits for them
 		if !r.repeat(ctx, func() bool { return b.Declare(ctx, declarations()...) == nil }) {
 			return
 		}
@@ -155,7 +155,7 @@ func impossible(err error) bool {
 func (r *Run) submit(ctx context.Context, b *bourse.Broker, g *graph) bool {
 	r.record(flowsFile, event{Kind: submitting, Graph: g.number})
 	err := g.start(ctx, b)
-	if err == nil && g.number%7 == 0 { // as a caller does who has lost the answer
+	if err == nil && g.number%7 == 0 { // as a caller does that has lost the response
 		err = g.start(ctx, b)
 	}
 	switch {
@@ -268,7 +268,8 @@ func (g *graph) act(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, s
 	if s.failsOnce && d.Failures == 0 {
 		return errPlanned
 	}
-	// A step that has ended is refused. If any other is, the oracle misses the added steps.
+	// flow.Add is refused for a step that has ended. If it is wrongly refused for another step, the oracle reports the added steps as
+	// missing.
 	if err := flow.Add(ctx, b, d, g.flowSteps(s.adds)...); err != nil && !errors.Is(err, bourse.ErrPrecondition) {
 		return err
 	}

@@ -26,7 +26,7 @@ var Queues = []bourse.Queue{
 
 const stoppingQueues = 2
 
-// step is what a step is and what its handler does, in the order of the last four fields.
+// step describes a step of a graph. The last four fields say what its handler does, in that order.
 type step struct {
 	name, queue string
 	after       []*step
@@ -37,7 +37,7 @@ type step struct {
 	failsOnce bool
 	adds      []*step
 	cancels   bool
-	deaths    int // it is rejected until it has been dead-lettered so often
+	deaths    int // it is rejected until it has been dead-lettered this many times
 }
 
 type graph struct {
@@ -54,11 +54,11 @@ type graph struct {
 
 const idPrefix = "graph"
 
-// drawGraph takes shape and policy from the number, so that a short run has them all.
+// drawGraph generates a random graph. Its shape and policy follow from number, so that even a short run has them all.
 func drawGraph(seed uint64, number int) *graph {
 	rng := rand.New(rand.NewPCG(seed, uint64(number)))
 	g := &graph{number: number, id: idPrefix + strconv.Itoa(number), policy: flow.Policy(number % 3), byName: map[string]*step{}}
-	adding := 10 // one in so many steps adds steps
+	adding := 10 // one step in this many adds further steps
 	switch {
 	case number%40 == 18: // more than one commit
 		g.submitted = g.drawSteps(rng, nil, 256+rng.IntN(100), anyEarlier)
@@ -189,7 +189,7 @@ func (g *graph) awaited(s *step) []*step {
 
 func kindIn(queue string) bourse.Kind[string] { return bourse.Kind[string]{Name: "step", Queue: queue} }
 
-// args differ from step to step, so that a handler notices the body of another.
+// args returns the arguments of a step. They differ from step to step, so that a handler notices if it gets the body of another.
 func (g *graph) args(s *step) string { return g.id + "/" + s.name + strings.Repeat("-", s.padding) }
 
 func (g *graph) job(s *step) flow.Job {

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// The files of a journal. All processes append to the same ones, so the order of the lines is the order in time. Submitters read their file
-// at every start, so the many events of handlers are kept apart.
+// These are the files of a journal. All processes append to the same files, so the lines are in chronological order. Submitters read their
+// file at every start, so the many events of handlers go to a separate one.
 const (
 	flowsFile = "flows"
 	stepsFile = "steps"
@@ -25,7 +25,7 @@ const (
 	submitted  eventKind = "submitted"  // all steps are confirmed
 	refused    eventKind = "refused"    // the flow had stopped before all steps were stored
 	ended      eventKind = "ended"      // Wait has returned the state in Text
-	wrong      eventKind = "wrong"      // an error that must not be
+	wrong      eventKind = "wrong"      // an error that must never occur
 
 	// In stepsFile.
 	began     eventKind = "began"     // the first thing that a handler does
@@ -42,17 +42,17 @@ type event struct {
 	Deaths   int               `json:",omitzero"` // how often the message had been dead-lettered
 	Delivery int               `json:",omitzero"` // Delivery.Deliveries
 	Saw      map[string]string `json:",omitzero"` // the results that the handler has read at its start, by step
-	Maybe    bool              `json:",omitzero"` // it happened during a backup, which may not know of it
+	Maybe    bool              `json:",omitzero"` // it happened during a backup, which may not contain it
 }
 
-// line begins with the line break, since kill -9 can cut the previous write short.
+// line encodes e. It begins with the newline, since kill -9 can truncate the previous write.
 func (e event) line() []byte {
 	text, err := json.Marshal(e)
 	must(err)
 	return append([]byte{'\n'}, text...)
 }
 
-// must is for errors of the journal, without which a run means nothing.
+// must panics on an error of the journal, without which a run means nothing.
 func must(err error) {
 	if err != nil {
 		panic(fmt.Errorf("flowtest: %w", err))

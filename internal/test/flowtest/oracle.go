@@ -11,19 +11,20 @@ import (
 	"github.com/boursemq/bourse/flow"
 )
 
-// A step that runs again after a crash is a redelivery, which is allowed. A second release is another message: its Deliveries begin at 1
-// again, and it counts in QueueStats.Enqueued and Acked. EnqueuedAt cannot tell them apart, since it varies between the nodes of a cluster.
+// A step that runs again after a crash is a redelivery, which is allowed. A second release would be a new message: its Deliveries would
+// begin at 1 again, and it would count in QueueStats.Enqueued and Acked. EnqueuedAt cannot distinguish the two, since it varies between the
+// nodes of a cluster.
 //
-// Each attempt of a step has another result. So the results tell which attempt was acked, and that attempt must have ended, by the order of
-// the journal, before any attempt of a dependent step began. The dependent step must also have read that very result.
+// Each attempt of a step has a different result. So the results show which attempt was acked, and by the order of the journal that attempt
+// must have ended before any attempt of a dependent step began. The dependent step must also have read exactly that result.
 
-// Report is the verdict on a run.
+// Report is the result of checking a run.
 type Report struct {
 	Wrong []string // empty if all is well
 
 	Graphs, Done, Failed, Cancelled int
 	Resubmitted                     int // calls of Start, and batches, that were repeated after a crash or an error
-	Steps, Added                    int // that were stored, with the callbacks; those of them that a step has added
+	Steps, Added                    int // steps that were stored, including callbacks; and those of them that a step has added
 	Redelivered, Replayed           int // attempts
 }
 
@@ -46,7 +47,7 @@ func (s *span) add(least, most int) {
 
 type queueBounds struct{ enqueued, acked, dead span }
 
-// placed is an event with its place in the journal.
+// placed is an event with its position in the journal.
 type placed struct {
 	event
 	at int
@@ -63,8 +64,8 @@ func (o *oracle) fail(format string, args ...any) {
 	}
 }
 
-// Check judges a run whose application is still running. It waits until the queues are empty, and for nothing else: call it when the run is
-// Finished, or when it hangs.
+// Check verifies a run whose application is still running. It waits until the queues are empty, and for nothing else: call it when the run
+// is Finished, or when it hangs.
 func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
 	o := &oracle{bounds: map[string]*queueBounds{}}
 	for _, q := range Queues {
@@ -102,7 +103,8 @@ func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
 
 type counters struct{ held, enqueued, acked, dead, cancelled int }
 
-// awaitEmpty returns the counters once all queues are empty. It looks twice, since a dead letter may move between two looks at queues.
+// awaitEmpty returns the counters once all queues are empty. It needs two equal readings, since a dead letter may move from one queue to
+// another during a reading.
 func awaitEmpty(ctx context.Context, b *bourse.Broker) (last map[string]counters, err error) {
 	names := []string{bourse.ParkingQueue}
 	for _, q := range Queues {
@@ -112,7 +114,7 @@ func awaitEmpty(ctx context.Context, b *bourse.Broker) (last map[string]counters
 		before, held := last, 0
 		last = map[string]counters{}
 		for _, name := range names {
-			// Unlike QueueStats, Browse waits until this node is current. An error counts as a message, so that the look is repeated.
+			// Unlike QueueStats, Browse waits until this node is up to date. An error counts as a message, so that the reading is repeated.
 			b.Browse(ctx, name, bourse.BrowseOptions{})(func(*bourse.Browsed, error) bool {
 				held++
 				return false
@@ -152,7 +154,7 @@ func (o *oracle) checkCounters(all map[string]counters) {
 	}
 }
 
-// judge is the oracle at one flow.
+// judge checks one flow for the oracle.
 type judge struct {
 	*oracle
 	*graph
@@ -188,10 +190,10 @@ func (j *judge) read(ctx context.Context, b *bourse.Broker) (err error) {
 	}
 }
 
-// diesForGood reports whether the first death of s ends it.
+// diesForGood reports whether s ends when it is first dead-lettered.
 func (g *graph) diesForGood(s *step) bool { return s.deaths > 0 && g.policy != flow.WaitForReplay }
 
-// outcome follows from the graph alone.
+// outcome returns the expected final state of the flow, which follows from the graph alone.
 func (g *graph) outcome() (state flow.State, succeeds bool) {
 	switch {
 	case slices.ContainsFunc(g.steps, func(s *step) bool { return s.cancels }):
@@ -268,7 +270,7 @@ func (j *judge) allowedStates(s *step, succeeds bool) []flow.StepState {
 	return allowed
 }
 
-// end returns the place in the journal after which s may have ended in its flow, or false if it has no attempt that fits its state.
+// end returns the position in the journal after which s may have ended in its flow, or false if no attempt matches its state.
 func (j *judge) end(s *step) (at int, ok bool) {
 	for _, e := range j.events[s.name] {
 		state := j.states[s.name]
@@ -315,14 +317,14 @@ func (j *judge) checkStep(s *step, state flow.StepState) {
 		bounds.enqueued.add(s.deaths+1, s.deaths+1)
 		bounds.acked.add(1, 1)
 		bounds.dead.add(s.deaths, s.deaths)
-	default: // it may have been withdrawn in any of its lives; after a replay it may have been acked as a plain job
+	default: // it may have been withdrawn before any of its deaths; after a replay it may have been acked as a plain job
 		bounds.enqueued.add(len(lives), s.deaths+1)
 		bounds.acked.add(0, min(s.deaths, 1))
 		bounds.dead.add(max(0, len(lives)-1), s.deaths)
 	}
 }
 
-// checkDependencies judges an event of s by the steps that s waits for.
+// checkDependencies checks an event of s against the steps that s waits for.
 func (j *judge) checkDependencies(s *step, e placed) {
 	awaited, want := j.awaited(s), map[string]string{}
 	if s.parent != nil {

@@ -24,7 +24,7 @@ func Block(ctx context.Context, b *bourse.Broker) error {
 // Unblock undoes Block.
 func Unblock(ctx context.Context, b *bourse.Broker) error { return b.Resume(ctx, blockedQueue) }
 
-// AwaitBlocked returns when some steps are done, and some wait behind the queue that Block has paused. Few seeds never get there.
+// AwaitBlocked returns when some steps are done, and some wait behind the queue that Block has paused. A few seeds never get there.
 func AwaitBlocked(ctx context.Context, b *bourse.Broker) error {
 	repeat(ctx, func() bool {
 		page, _ := flow.List(ctx, b, flow.ListOptions{State: flow.Running})

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// abortRunning aborts one of two jobs that run, from another node.
+// abortRunning aborts one of two running jobs, from another node.
 func (c *callers) abortRunning(q bourse.Queue, m bourse.Message) (id string) {
 	q.Name = c.q
 	c.declare(q)
@@ -24,7 +24,7 @@ func (c *callers) abortRunning(q bourse.Queue, m bourse.Message) (id string) {
 	}, bourse.WorkOptions{Concurrency: 2})
 	other, id := c.enqueue(c.q, m), c.enqueue(c.q, m)
 	require.ElementsMatch(c, []string{other, id}, []string{receive(c, began), receive(c, began)})
-	c.next() // that has the Work
+	c.next() // skips the node that has the Work
 	require.NoError(c, c.next().Abort(c.ctx, c.q, id))
 	require.ErrorIs(c, receive(c, ended), bourse.ErrAborted)
 

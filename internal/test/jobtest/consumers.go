@@ -37,7 +37,7 @@ func (c *callers) enqueueAll(queue string, ids ...string) {
 	}
 }
 
-// counts requires that every broker has these numbers now.
+// counts requires that every broker reports these numbers now.
 func (c *callers) counts(queue string, ready, unacked, consumers int) {
 	c.Helper()
 	for _, b := range c.all {

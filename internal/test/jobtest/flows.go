@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// flows is a case with two queues, whose handlers are functions by step name. A step without one returns its argument plus the results of
-// the steps before it.
+// flows is a case with two queues, whose handlers are looked up by step name. A step without a handler returns its argument plus the
+// results of the steps before it.
 type flows struct {
 	*callers
 	inQ, inR bourse.Kind[int]
@@ -71,7 +71,7 @@ func identity(_ context.Context, _ *bourse.Broker, n int, _ *bourse.Delivery) (i
 	return n, nil
 }
 
-// rejectsOnce dies, and succeeds when it is replayed.
+// rejectsOnce rejects its job, and succeeds when the job is replayed.
 func rejectsOnce(_ context.Context, _ *bourse.Broker, n int, d *bourse.Delivery) (int, error) {
 	if len(d.Deaths) == 0 {
 		return 0, bourse.Reject(errors.New("bad row"))

@@ -1,5 +1,5 @@
-// Package jobtest holds the tests of jobs that must pass wherever a broker keeps its queues: in memory, on disk and on three nodes.
-// Each file has the cases of one feature. The root package and package replicate call Run.
+// Package jobtest holds the tests of jobs that must pass wherever a broker keeps its queues: in memory, on disk and on three nodes. Each
+// file has the cases of one feature. The tests of each backend call Run.
 package jobtest
 
 import (
@@ -59,7 +59,7 @@ func runCase(t *testing.T, name string, run func(*callers), brokers []*bourse.Br
 	run(&callers{T: t, name: name, ctx: ctx, all: brokers, q: name + ".q", r: name + ".r", x: name + ".x"})
 }
 
-// callers are the brokers of a case. Other cases use them meanwhile.
+// callers holds the brokers of a case. Other cases use them at the same time.
 type callers struct {
 	*testing.T
 	name string // of the case
@@ -70,7 +70,7 @@ type callers struct {
 	q, r, x string
 }
 
-// next returns the brokers in turn, so that each call goes to another node than the one before.
+// next returns the brokers round-robin, so that each call goes to a different node than the one before.
 func (c *callers) next() *bourse.Broker {
 	c.turn++
 	return c.all[c.turn%len(c.all)]
@@ -104,7 +104,7 @@ func (c *callers) work(queue string, h bourse.Handler, opts bourse.WorkOptions) 
 	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
 }
 
-// comes waits until the figures of a queue are as ok wants them, and returns them.
+// comes waits until the statistics of a queue satisfy ok, and returns them.
 func (c *callers) comes(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()

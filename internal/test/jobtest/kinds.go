@@ -29,7 +29,7 @@ func enqueueKind[T any](c *callers, k bourse.Kind[T], v T) string {
 	return id
 }
 
-// reachesWhoKnowsIt has two Works that do not know a kind, and that the queue prefers to the one that does.
+// reachesWhoKnowsIt checks that a job reaches the Work that knows its kind, although the queue prefers two Works that do not.
 func reachesWhoKnowsIt(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
 	known := bourse.Kind[int]{Name: "new", Queue: c.q}
@@ -44,7 +44,7 @@ func reachesWhoKnowsIt(c *callers) {
 	require.Zero(c, s.Failed+s.Dead)
 }
 
-// refusedWithoutItsQueue publishes a job for a queue that does not exist in every way.
+// refusedWithoutItsQueue checks that every way to publish refuses a job for a queue that does not exist.
 func refusedWithoutItsQueue(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Inbox: bourse.InboxMemory{Window: time.Hour}})
 	typo := bourse.Kind[int]{Name: "n", Queue: c.r}

@@ -64,7 +64,7 @@ func init() {
 		"a rate for each group": func(c *callers) {
 			q := bourse.Queue{Name: c.q, GroupConcurrency: bourse.NoLimit, GroupRate: bourse.Rate{Deliveries: 2, Per: 24 * time.Hour}}
 			c.declare(q)
-			for range 2 { // the group ends in between, and its bucket does not
+			for range 2 { // the group is empty in between, but its rate limit persists
 				c.enqueue(c.q, bourse.Message{GroupID: "a"})
 				require.NoError(c, c.get(c.q).AckSync(c.ctx))
 			}

@@ -53,7 +53,7 @@ func (c *callers) refusedField(err error, field string) {
 	require.Equal(c, field, differs.Fields[0].Field)
 }
 
-// keepsOrder has several Works with several handlers each, and the first attempt at every third message fails.
+// keepsOrder checks the order within groups, with several Works of several handlers each. The first attempt at every third message fails.
 func keepsOrder(c *callers) {
 	const keys, each = 12, 9
 	c.declare(bourse.Queue{Name: c.q, Shards: 3, Retry: bourse.Backoff{Min: time.Millisecond, Max: time.Millisecond}})
@@ -180,7 +180,7 @@ func keepsItsShards(c *callers) {
 	require.Equal(c, []string{c.enqueue(c.q, bourse.Message{})}, c.idsIn(c.q, bourse.BrowseOptions{}))
 }
 
-// reachesShards sends messages of one group by each way that there is.
+// reachesShards sends messages of one group through every way to publish.
 func reachesShards(c *callers) {
 	m := bourse.Message{GroupID: "key"}
 	fire := bourse.Schedule{Name: c.q, Every: time.Second, Message: bourse.Message{RoutingKey: c.q, GroupID: m.GroupID}}

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// pruning removes only what is of this case.
+// pruning returns options that prune only the declarations of this case.
 func (c *callers) pruning() bourse.ReconcileOptions {
 	return bourse.ReconcileOptions{Prune: true, PrunePrefix: c.name + "."}
 }
@@ -24,7 +24,7 @@ func (c *callers) reconcile(opts bourse.ReconcileOptions, ds ...bourse.Declarati
 	return c.linesOf(changes)
 }
 
-// linesOf leaves the name of the case out.
+// linesOf formats changes as lines, without the name of the case.
 func (c *callers) linesOf(changes []bourse.Change) (lines []string) {
 	for _, change := range changes {
 		lines = append(lines, strings.ReplaceAll(change.String(), c.name+".", ""))
@@ -38,7 +38,7 @@ func (c *callers) matches(ds []bourse.Declaration) {
 	dry := c.pruning()
 	dry.DryRun = true
 	for _, b := range c.all {
-		changes, err := b.Reconcile(c.ctx, dry, ds...) // after it the node is current
+		changes, err := b.Reconcile(c.ctx, dry, ds...) // this brings the node up to date
 		require.NoError(c, err)
 		require.Empty(c, changes)
 		require.NoError(c, b.Check(ds...))
@@ -77,7 +77,7 @@ var toNewer = []string{
 	`remove schedule "q-sweep"`,
 }
 
-// startTogether makes six equal calls at once, and returns the changes of all. then runs as soon as a call has returned.
+// startTogether makes six equal calls at once, and returns all their changes. It calls then as soon as a call has returned.
 func (c *callers) startTogether(ds []bourse.Declaration, then func(*bourse.Broker) error) (lines []string) {
 	changes, errs := make([][]bourse.Change, 6), make([]error, 6)
 	var calls sync.WaitGroup

@@ -17,7 +17,7 @@ func (c *callers) publish(m bourse.Message) {
 	require.NoError(c, c.next().Publish(c.ctx, m))
 }
 
-// await is get for a message that is on its way.
+// await is like get, but waits for a message that is on its way.
 func (c *callers) await(queue string) *bourse.Delivery {
 	c.Helper()
 	c.comes(queue, func(s bourse.QueueStats) bool { return s.Ready > 0 })

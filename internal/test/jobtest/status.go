@@ -14,8 +14,8 @@ import (
 
 var forAnHour = bourse.StatusMemory{Window: time.Hour}
 
-// status asks each node. All must say the same. It returns Due apart, and no Since. The times move when a cluster corrects its clock, which
-// may come between two nodes: then it asks again.
+// status asks each node for the status of a job, and requires that all agree. It returns Due separately, and clears Since. If a cluster
+// corrects its clock between two nodes' answers, the times differ, and it asks again.
 func (c *callers) status(queue, id string) (s bourse.Status, due time.Time) {
 	c.Helper()
 	patience.Until(c, func() (same bool) {
@@ -45,7 +45,7 @@ func (c *callers) statusIs(queue, id string, want bourse.Status) {
 	require.Equal(c, want, got)
 }
 
-// statusComes is statusIs for what no call waits for.
+// statusComes waits until the status satisfies ok, for changes that no call waits for.
 func (c *callers) statusComes(queue, id string, ok func(bourse.Status) bool) bourse.Status {
 	c.Helper()
 	b := c.next()

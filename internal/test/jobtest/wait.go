@@ -17,7 +17,8 @@ type waited struct {
 	err error
 }
 
-// doneWatcher reports when Wait first looks at its Done. In one process the broker has the wait by then, and else it is about to.
+// doneWatcher is a context that reports when Wait first calls its Done. By then an in-process broker has registered the wait, and any other
+// is about to.
 type doneWatcher struct {
 	context.Context
 	asked chan struct{}

@@ -45,7 +45,7 @@ func init() {
 				}
 				return nil
 			}, bourse.WorkOptions{Prefetch: 40})
-			// The first handler waits until the Work has all jobs. A slow log would otherwise cost its queue turns.
+			// The first handler waits until the Work has all jobs. Otherwise a queue with a slow log would lose turns.
 			for range c.all {
 				c.comes(c.q, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
 			}

@@ -8,9 +8,9 @@ import (
 	"strconv"
 )
 
-// Seed returns the seed for a test that draws its cases. It is positive, and the test prints it. It is the same in every run, so that a
-// plain go test tries the same cases as the last one, and fresh with the build tag long. The environment variable BOURSE_TEST_SEED
-// overrides both: it is a seed to replay, or "fresh".
+// Seed returns the seed for a randomized test. It is positive, and the test prints it. It is the same in every run, so that a plain go test
+// always tries the same cases, but random with the build tag long. The environment variable BOURSE_TEST_SEED overrides both: it is a seed
+// to replay, or "fresh".
 func Seed() int64 {
 	given := os.Getenv("BOURSE_TEST_SEED")
 	switch {

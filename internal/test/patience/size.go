@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Size returns how much a test should try: long with the build tag long, and else short. A newcomer's first
-// go test should not take more than two minutes.
+// Size returns the size of a test: long with the build tag long, and otherwise short. A newcomer's first go test should not take more than
+// two minutes.
 func Size(short, long int) int {
 	if isLong {
 		return long

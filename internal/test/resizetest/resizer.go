@@ -1,4 +1,4 @@
-// Package resizetest has a made-up cluster whose members change, for the tests that cannot import package replicate.
+// Package resizetest has a fake cluster whose members change, for the tests that cannot import package replicate.
 package resizetest
 
 import (
@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// Resizer is node 1 of a made-up cluster. Its log is in memory. It has the voters 1 to 3, of which 3 is down, and the spare 4.
-// Node N has the address nodeN:7000. A removal lasts until the test ends it.
+// Resizer is node 1 of a fake cluster. Its log is in memory. It has the voters 1 to 3, of which 3 is down, and the spare 4. Node N has the
+// address nodeN:7000. A removal lasts until the test ends it.
 type Resizer struct {
 	bourse.Engine
 
@@ -67,7 +67,7 @@ func (r *Resizer) Remove(_ context.Context, node uint64) error {
 	return nil
 }
 
-// SetVoters promotes nobody.
+// SetVoters records the number of voters, but promotes no member.
 func (r *Resizer) SetVoters(_ context.Context, voters int) error {
 	if voters < 1 || voters > 7 || voters%2 == 0 {
 		return engine.Invalid("voters", "is %d, want 1, 3, 5 or 7", voters)

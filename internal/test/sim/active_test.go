@@ -2,7 +2,7 @@ package sim
 
 import "testing"
 
-// Goal and method as in observer_test.go, for queues with a single active consumer.
+// The goal and method are those of observer_test.go, for queues with a single active consumer.
 
 const (
 	clara = 1<<32 | 3 // of queue 4, prefetch 1
@@ -20,7 +20,7 @@ func active(consumer, epoch uint64) Effect {
 	return Effect{Kind: Active, Queue: 4, Consumer: consumer, Seq: 4<<32 | epoch}
 }
 
-// leave ends clara, whose loan comes back.
+// leave detaches clara, whose unacked message is requeued.
 func (h *history) leave(effects ...Effect) {
 	h.do(Command{Kind: Detach, Queue: 4, Consumer: clara}, Outcome{Effects: effects})
 }

@@ -17,10 +17,10 @@ type actor struct {
 	queue uint64
 	kind  behaviour
 	held  []hold
-	lost  []hold // loans it no longer holds, perhaps without knowing
+	lost  []hold // deliveries that it no longer holds, perhaps without knowing
 }
 
-// hold is a loan from the consumer's point of view.
+// hold is an unacked delivery from the consumer's point of view.
 type hold struct {
 	queue, tag uint64
 	slot       int32
@@ -31,12 +31,12 @@ type behaviour byte
 
 const (
 	good   behaviour = iota // acks
-	flaky                   // any verdict
+	flaky                   // settles in any way
 	broken                  // always fails
 	asleep                  // lets deadlines pass
 )
 
-// lose takes a loan from a.
+// lose removes an unacked delivery from a.
 func (a *actor) lose(tag uint64) {
 	if i := slices.IndexFunc(a.held, func(h hold) bool { return h.tag == tag }); i >= 0 {
 		a.lost = append(a.lost, a.held[i])
@@ -212,13 +212,13 @@ func (w *Runner) publishOne() {
 	}
 	for _, id := range c.Targets {
 		if v := w.obs.queue(id); v != nil && v.spec.Retry.Jitter > 0 {
-			c.Message.TTL = 0 // with jitter, only the system knows the pause, and the expiry would depend on it
+			c.Message.TTL = 0 // with jitter, only the system knows the backoff, and the expiry would depend on it
 		}
 	}
 	w.submit(&c)
 }
 
-// settle proposes a consumer's verdict on a loan that it holds, or once held, or never held.
+// settle proposes that a consumer settles a delivery that it holds, once held, or never held.
 func (w *Runner) settle() {
 	if len(w.actors) == 0 {
 		w.attach()
@@ -244,7 +244,7 @@ func (w *Runner) settle() {
 		h = hold{a.queue, uint64(w.rng.IntN(4)), int32(w.rng.IntN(4))}
 	}
 	c := Command{Kind: Settle, At: w.at(), Queue: h.queue, Consumer: a.id, Tag: h.tag, Slot: h.slot, Sync: w.one(4)}
-	if w.one(40) { // a loan of another consumer, or of none
+	if w.one(40) { // a delivery of another consumer, or of none
 		b := w.anyActor()
 		c.Consumer = b.id
 		if len(b.held) > 0 && w.one(2) {
@@ -301,7 +301,7 @@ func (w *Runner) attach() {
 	c := Command{Kind: Attach, At: w.at(), Queue: v.id}
 	c.Prefetch = [...]int{0, 1, 1, 2, 3, 5, 20}[w.rng.IntN(7)]
 	switch {
-	case len(v.consumers) > 0 && w.one(3) || len(v.consumers) > 4: // another prefetch
+	case len(v.consumers) > 0 && w.one(3) || len(v.consumers) > 4: // changes the prefetch
 		c.Consumer = v.consumers[w.rng.IntN(len(v.consumers))].id
 	case w.one(20) && w.session > 0: // of an earlier session
 		c.Consumer = (w.session-1)<<32 | 1
@@ -393,7 +393,7 @@ func (w *Runner) purge() {
 	}
 }
 
-// move carries out one of the orders to move a dead message. An order may be abandoned and retried later, or be proposed twice.
+// move carries out one of the pending moves of dead letters. A move may be abandoned and retried later, or be proposed twice.
 func (w *Runner) move() {
 	if len(w.again) > 0 && w.one(3) {
 		w.report.Repeated++
@@ -422,7 +422,7 @@ func (w *Runner) move() {
 		w.orders = append(w.orders[:i], w.orders[i+1:]...)
 	}
 	if m == nil || m.state != dying {
-		return // its queue was deleted, or the order came twice
+		return // its queue was deleted, or the move was requested twice
 	}
 	dead := w.body(e.Ref)
 	at, from := w.at(), len(w.log)

@@ -38,7 +38,7 @@ func (w *Runner) change() {
 func (o *observer) changed(ref uint64, c *Command, out *Outcome) {
 	v := o.queue(c.Queue)
 	if v == nil {
-		return // command has judged the answer
+		return // observer.command has checked the answer
 	}
 	i := 0
 	for i < len(out.Effects) && o.wasDue(v, &out.Effects[i]) {
@@ -100,8 +100,8 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 	return told
 }
 
-// wasDue reports whether e results from something that was due in v before the command itself. That is a loan past its deadline, a
-// message that died of that or expired, or a body that is no longer needed.
+// wasDue reports whether e results from something that was due in v before the command itself: a delivery past its deadline, a message that
+// was dead-lettered for that or has expired, or a body that is no longer needed.
 func (o *observer) wasDue(v *view, e *Effect) bool {
 	switch {
 	case e.Kind == Free:

@@ -35,13 +35,13 @@ type view struct {
 	copies    []message
 	ended     int // how many of copies have ended
 	consumers []member
-	ids       map[uint64]int64 // message ids, each with the time before which the queue takes no other message with it
+	ids       map[uint64]int64 // message ids, each with the end of its dedup window
 	turn      uint64
 	active    uint64 // the single active consumer; 0: none
 	due       int64  // when something will be due here; 0: never
 	count     Counts
 	touched   bool // this command concerns the queue
-	lapsed    bool // a message that must not wait ended with this command
+	lapsed    bool // a message with the TTL NoWait has expired with this command
 }
 
 // repeats reports whether v has taken a message with that id within its window. If not, it remembers the id from now on.
@@ -60,7 +60,7 @@ func (v *view) repeats(key uint64, now int64) bool {
 type state byte
 
 const (
-	waiting state = iota // ready from hi on, not ready before lo
+	waiting state = iota // ready from hi on, and not before lo
 	lent
 	dying
 	ended
@@ -74,7 +74,7 @@ type message struct {
 	level      uint8
 	state      state
 	reason     Reason
-	ordered    bool // dying: its move was ordered
+	ordered    bool // if dying: its move has been requested
 	arrived    int64
 	start      int64 // its TTL counts from here
 	ttl        time.Duration
@@ -88,8 +88,8 @@ type message struct {
 	retries    int // Message.Retries
 	progress   int64
 	seq        uint64 // of its arrival here, from 1
-	// circle has a bit for each queue where the message died since a consumer last rejected it. The bits come from queue names, since a
-	// deleted queue may be declared again.
+	// circle has a bit for each queue where the message was dead-lettered since a consumer last rejected it, to detect cycles. The bits
+	// come from queue names, since a deleted queue may be declared again.
 	circle uint64
 }
 
@@ -177,7 +177,7 @@ func (o *observer) see(ref uint64, c *Command, out *Outcome) {
 	case c.Kind == Change:
 		o.changed(ref, c, out)
 	case c.Kind == Take && out.Code == OK:
-		// Messages that were due came back before this loan was made. Deliveries to other consumers were made after it.
+		// Overdue messages were requeued before this delivery was made. Deliveries to other consumers were made after it.
 		for i := range out.Effects {
 			if out.Effects[i].Kind != Deliver {
 				o.effect(&out.Effects[i])
@@ -324,7 +324,7 @@ func (o *observer) finish(v *view) {
 	}
 }
 
-// saturated reports whether v has as many messages on loan as it may.
+// saturated reports whether v has reached its limit of unacked messages.
 func (v *view) saturated() bool {
 	n := 0
 	for i := range v.consumers {
@@ -374,7 +374,7 @@ func (o *observer) agree(v *view, sys System) {
 		return
 	}
 	want := v.count
-	for i := range v.copies { // some may be ready or delayed: only the system knows the pause after jitter
+	for i := range v.copies { // some may be ready or delayed: only the system knows the backoff after jitter
 		if m := &v.copies[i]; m.state == waiting && m.lo <= v.now && m.hi > v.now && got.Ready > want.Ready {
 			want.Ready++
 			want.Delayed--
@@ -446,7 +446,7 @@ func (o *observer) leave(v *view, m *message) {
 	}
 }
 
-// die marks m as dead in v, or ends it if v drops such messages.
+// die marks m as a dead letter in v, or ends it if v discards dead letters.
 func (o *observer) die(v *view, m *message, why Reason) {
 	v.count.Dead++
 	if why == Expired {
@@ -463,7 +463,7 @@ func (o *observer) die(v *view, m *message, why Reason) {
 	m.ordered = false
 }
 
-// failed returns m to the queue after a failure. m pauses for between lo and hi, or dies if it is over the retry limit.
+// failed requeues m after a failure, with a backoff between lo and hi. If m is over the retry limit, it is dead-lettered instead.
 func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
 	m.failures++
 	v.count.Failed++
@@ -474,7 +474,7 @@ func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
 	o.rest(v, m, lo, hi)
 }
 
-// rest returns m to the queue. m is ready again after a pause between lo and hi.
+// rest requeues m. It is ready again after a backoff between lo and hi.
 func (o *observer) rest(v *view, m *message, lo, hi time.Duration) {
 	o.leave(v, m)
 	m.state = waiting
@@ -486,7 +486,7 @@ func (o *observer) rest(v *view, m *message, lo, hi time.Duration) {
 	}
 }
 
-// pause returns the shortest and the longest pause that the queue's retry policy allows for m after its next failure.
+// pause returns the shortest and the longest backoff that the queue's retry policy allows for m after its next failure.
 func (v *view) pause(m *message) (lo, hi time.Duration) {
 	r, n := &v.spec.Retry, int(m.failures)+1
 	d := r.Min
@@ -510,7 +510,7 @@ func (v *view) member(id uint64) *member {
 	return nil
 }
 
-// loan returns the message that the consumer holds under that tag, or nil.
+// loan returns the unacked message that the consumer holds under that tag, or nil.
 func (v *view) loan(consumer, tag uint64) *message {
 	return v.find(func(m *message) bool { return m.state == lent && m.consumer == consumer && m.tag == tag })
 }
@@ -520,7 +520,7 @@ func (v *view) copyOf(ref uint64) *message {
 	return v.find(func(m *message) bool { return m.ref == ref })
 }
 
-// withdraw checks the effect that takes a loan back.
+// withdraw checks the effect that requeues a delivery at its ack deadline.
 func (o *observer) withdraw(e *Effect) {
 	v := o.alive(e)
 	m := v.loan(e.Consumer, e.Tag)
@@ -538,14 +538,14 @@ func (o *observer) withdraw(e *Effect) {
 	o.failed(v, m, lo, hi)
 }
 
-// forward checks the order to move a dead message.
+// forward checks the effect that requests the move of a dead letter.
 func (o *observer) forward(e *Effect) {
 	v := o.alive(e)
 	m := v.copyOf(e.Ref)
 	if m == nil {
 		fail("I10", "queue %d: the order to move what lies at %d, which is not there", v.id, e.Ref)
 	}
-	if m.state == waiting && m.hi <= v.now && v.touched && v.life(m) == NoWait { // the order comes before finish has expired the message
+	if m.state == waiting && m.hi <= v.now && v.touched && v.life(m) == NoWait { // the effect comes before finish has expired the message
 		o.die(v, m, Expired)
 		v.lapsed = true
 	}
@@ -573,7 +573,7 @@ func circleBit(name string) uint64 {
 	return 1 << (h % 64)
 }
 
-// destinations returns the ids of the queues that a dead message of v must go to.
+// destinations returns the ids of the queues that a dead letter of v must go to.
 func (o *observer) destinations(v *view, m *message) (dst []uint64) {
 	circle := false
 	for _, t := range o.order {
@@ -591,7 +591,7 @@ func (o *observer) destinations(v *view, m *message) (dst []uint64) {
 	return dst
 }
 
-// deliver checks a loan. If taken is set, the consumer asked for the message, and its prefetch does not matter.
+// deliver checks a delivery. If taken is set, the consumer asked for the message, and its prefetch does not matter.
 func (o *observer) deliver(e *Effect, taken bool) {
 	v := o.alive(e)
 	m := v.copyOf(e.Ref)
@@ -658,8 +658,8 @@ func (o *observer) ranked(v *view, m *message) {
 	}
 }
 
-// balanced checks that c is the next consumer to serve. Of the consumers with room, that is the one with the fewest messages on loan;
-// among equals, the one that was served longest ago.
+// balanced checks that c is the next consumer to serve. Of the consumers with room, that is the one with the fewest unacked messages; among
+// equals, the one that was served longest ago.
 func (v *view) balanced(c *member) {
 	for i := range v.consumers {
 		x := &v.consumers[i]
@@ -672,7 +672,7 @@ func (v *view) balanced(c *member) {
 	}
 }
 
-// ordered checks the effects at a start. There must be a new order to move each dead message, and nothing else.
+// ordered checks the effects at a start. They must request the move of each dead letter again, and nothing else.
 func (o *observer) ordered(out *Outcome) {
 	n, dead := len(out.Effects), 0
 	for i := range out.Effects {

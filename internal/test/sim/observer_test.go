@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Goal: the observer takes a good history, and finds each kind of bad one by its own invariant. Method: a short good history by
-// hand (two queues, two consumers, some messages), and for each case one more command whose outcome cannot be.
+// Goal: the observer accepts a valid history, and detects each kind of invalid one by the right invariant. Method: a short hand-written
+// valid history (two queues, two consumers, some messages), and for each case one more command with an impossible outcome.
 
 // history feeds an observer by hand.
 type history struct {
@@ -18,7 +18,7 @@ type history struct {
 	tags map[uint64]uint64
 }
 
-// do is one command and what came of it. It returns its place in the log.
+// do applies one command with its outcome, and returns its position in the log.
 func (h *history) do(c Command, out Outcome) uint64 {
 	h.ref++
 	c.At = h.at
@@ -45,7 +45,7 @@ func newHistory(t *testing.T) *history {
 	return h
 }
 
-// loan is the effect of a first delivery under the consumer's next tag.
+// loan returns the effect of a first delivery under the consumer's next tag.
 func (h *history) loan(queue, consumer, ref uint64) Effect {
 	h.tags[consumer]++
 	return Effect{
@@ -60,7 +60,7 @@ func (h *history) publish(number uint64, priority uint8, queue uint64, effects .
 		Outcome{Kept: 1, Effects: effects})
 }
 
-// next is the place in the log of the next command.
+// next returns the log position of the next command.
 func (h *history) next() uint64 { return h.ref + 1 }
 
 func (h *history) settle(v Verdict, consumer, tag uint64, out Outcome) {
@@ -71,13 +71,13 @@ func (h *history) settle(v Verdict, consumer, tag uint64, out Outcome) {
 	h.do(Command{Kind: Settle, Queue: queue, Consumer: consumer, Tag: tag, Slot: int32(tag), Verdict: v, Pause: -1}, out)
 }
 
-// lent publishes a message to anna and returns its place.
+// lent publishes a message that is delivered to anna, and returns its position in the log.
 func (h *history) lent() uint64 {
 	h.publish(7, 0, 2, h.loan(2, anna, h.next()))
 	return h.ref
 }
 
-// dead has a message die in queue 2, with the order to move it.
+// dead rejects a message in queue 2, with the effect that requests its move.
 func (h *history) dead() uint64 {
 	ref := h.lent()
 	h.settle(Reject, anna, h.tags[anna], Outcome{Effects: []Effect{
@@ -259,7 +259,7 @@ func judged(f func()) (found *Failure) {
 	return nil
 }
 
-// TestObserverAccepts: a history of many kinds of commands, all of whose outcomes are right.
+// The observer accepts a history of many kinds of commands, all of whose outcomes are right.
 func TestObserverAccepts(t *testing.T) {
 	h := newHistory(t)
 	found := judged(func() {

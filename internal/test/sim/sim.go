@@ -1,23 +1,23 @@
-// Package sim simulates a broker around its deterministic part. It plays the publishers, consumers that ack, fail, stall and vanish,
-// the forwarder of dead messages, the timer, the log and the snapshots. The process may crash at any command. Everything follows from
-// one seed, on a virtual clock and in one goroutine, so equal seeds give equal runs.
+// Package sim simulates a broker around its deterministic part. It plays the publishers, consumers that ack, fail, stall and vanish, the
+// forwarder of dead letters, the timer, the log and the snapshots. The process may crash at any command. Everything follows from one seed,
+// on a virtual clock and in one goroutine, so equal seeds give equal runs.
 //
-// The part under test is a System, and the package uses only that interface. An observer checks the invariants from outside. It sees
-// what publishers and consumers see: commands with their answers, effects, and the counters that Stats shows. The invariants have the
-// same numbers as in RELIABILITY and in its failures. I1, I3 and I19 have no check of their own, because they follow from the others:
-// a message that is lost, or present without a cause, breaks I5, I16, I17 or I21.
+// The part under test is a System, and the package uses only that interface. An observer checks the invariants from outside. It sees what
+// publishers and consumers see: commands with their answers, effects, and the counters that Stats shows. A failure names the invariant by
+// its number. I1, I3 and I19 have no check of their own, because they follow from the others: a message that is lost, or present without a
+// cause, breaks I5, I16, I17 or I21.
 //
 //	I1   an accepted message stays in the queue until it has an outcome, and each outcome is counted
 //	I2   a delivery carries the bytes of a message that was published to that queue
 //	I3   a refused message is not stored, and changes nothing
 //	I4   a message is redelivered only for a cause, with its failures and deliveries counted
 //	I5   a message that was acked, purged or moved, or that expired, does not come back
-//	I6   a message is with one consumer at a time; a late verdict is stale and harmless
+//	I6   a message is with one consumer at a time; a late ack or nack is stale and harmless
 //	I7   deliveries rise by one, and failures stay within the retry limit
 //	I8   within a priority level, messages are delivered in the order in which they arrived
 //	I9   no message is delivered while one of a higher level is ready
-//	I10  a dead message is moved once, whole, to where its queue sends it; one that would go in a circle is parked
-//	I11  no consumer is sent more than its prefetch; the one with the fewest messages on loan is next
+//	I10  a dead letter is moved once, intact, to where its queue sends it; one that would go in a cycle is parked
+//	I11  no consumer is sent more than its prefetch; the one with the fewest unacked messages is next
 //	I12  nothing happens before it is due, and the timer is set for whatever is due next
 //	I13  one answer for each command, of the right kind; tags go up by one
 //	I14  of two publishes with the same id within the window, a queue takes only the first (reported as I22)
@@ -28,7 +28,7 @@
 //	I22  a message for several queues is in all of them or in none
 //	I23  a deleted queue has no more effects, and a new one starts empty
 //	I24  a delivery has the progress that was last saved by a delivery that was not over, also after a death and a replay
-//	I25  a queue has no more messages on loan than its concurrency
+//	I25  a queue has no more unacked messages than its concurrency
 //	I26  a queue with a single active consumer delivers only to that one; its epochs rise, even across crashes and deletions
 package sim
 
@@ -46,8 +46,8 @@ type System interface {
 	Encode(dst []byte, c *Command) []byte
 	// Resend is Encode for a Replay. The message comes from read, an encoded command.
 	Resend(dst []byte, c *Command, read []byte) []byte
-	// Bury appends the command that moves a dead message to its target queues, and returns their ids. order is the effect that
-	// asks for the move. dead is the command that holds the message.
+	// Bury appends the command that moves a dead letter to its target queues, and returns their ids. order is the effect that requests the
+	// move. dead is the command that holds the message.
 	Bury(dst []byte, at int64, order *Effect, dead []byte) (cmd []byte, targets []uint64)
 	// Body returns the body of the message in a command.
 	Body(cmd []byte) []byte
@@ -76,7 +76,7 @@ type Command struct {
 	Tag      uint64
 	Slot     int32
 	Verdict  Verdict
-	Pause    time.Duration // of a verdict; below zero: the pause from the queue's Retry
+	Pause    time.Duration // Settle: the delay or extension; below zero: the backoff from the queue's Retry
 	Sync     bool          // the proposer waits until it is durable
 	Lost     bool          // Detach, Open: the consumers vanished without a clean detach
 	Prefetch int
@@ -140,10 +140,10 @@ const (
 	Replay                         // put it at the end of another queue
 )
 
-// Verdict is how a consumer settles a loan.
+// Verdict is how a consumer settles a delivery.
 type Verdict byte
 
-// Verdicts.
+// Kinds of settlements.
 const (
 	Ack Verdict = iota
 	Nack
@@ -166,8 +166,8 @@ type Message struct {
 	Priority uint8
 	TTL      time.Duration
 	ReadyAt  int64 // 0: at once
-	Retries  int   // failures that it survives, from 1; 0: as its queue says
-	Progress int64 // that it brings from another queue
+	Retries  int   // its own retry limit, from 1; 0: that of its queue
+	Progress int64 // the progress that it brings from another queue
 }
 
 // AppendBody appends the body of message number.
@@ -184,7 +184,7 @@ func AppendBody(dst []byte, number uint64) []byte {
 type Spec struct {
 	Name     string
 	Levels   int // of priority; from 1
-	Retries  int // failures that a message survives; Unlimited
+	Retries  int // the retry limit, or Unlimited
 	Deadline time.Duration
 	TTL      time.Duration // 0: for ever; NoWait
 	Retry    Retry
@@ -193,25 +193,25 @@ type Spec struct {
 	Window   time.Duration // how long message ids are remembered; 0: not at all
 	Joined   bool          // the exchange of DeadFan is bound to this queue
 	Single   bool          // one consumer at a time is active
-	Most     int           // messages on loan; 0: any number
+	Most     int           // limit on unacked messages; 0: none
 }
 
 // Unlimited is a Spec.Retries without a limit.
 const Unlimited = -1
 
-// Retry is the pause after a failure.
+// Retry is the backoff after a failure.
 type Retry struct {
 	Min, Max time.Duration
-	Percent  int // by which the pause grows, 200 doubles it
+	Percent  int // growth of the backoff; 200 doubles it
 	Listed   int // how many of Pauses are used; if any, they replace Min and Max
 	Pauses   [3]time.Duration
 	Jitter   int // percent
 }
 
-// Dead says where a queue sends its dead messages.
+// Dead says where a queue sends its dead letters.
 type Dead byte
 
-// Destinations of dead messages.
+// Destinations of dead letters.
 const (
 	DeadParked  Dead = iota // to the parking queue; expired messages are dropped
 	DeadDropped             // nowhere
@@ -229,14 +229,14 @@ type Code byte
 // Answers.
 const (
 	OK      Code = iota
-	Number       // Outcome.Number is one
+	Number       // the answer is Outcome.Number
 	Gone         // the queue does not exist
-	Stale        // no such loan, consumer or dead message
+	Stale        // no such delivery, consumer or dead letter
 	Empty        // nothing is ready
 	Refused      // an error
 	Absent       // no such message
-	Busy         // the message is on loan or dead
-	Held         // the queue does not answer takes, since it has a single active consumer or Spec.Most on loan
+	Busy         // the message is unacked or a dead letter
+	Held         // the queue refuses takes, since it has a single active consumer or Spec.Most unacked messages
 )
 
 // Outcome is the result of a command.
@@ -244,7 +244,7 @@ type Outcome struct {
 	Code    Code
 	Number  uint64
 	Kept    int    // how many references to the command the queues hold
-	Lent    Effect // the loan in the answer to a take
+	Lent    Effect // the delivery in the answer to a take
 	Wake    int64  // when to propose a tick, if Woken; 0: the timer is off
 	Woken   bool   // Wake is set
 	Effects []Effect
@@ -276,14 +276,14 @@ type EffectKind byte
 // Kinds of effects.
 const (
 	Deliver   EffectKind = iota // hand the message at Ref to the consumer
-	Withdraw                    // the consumer's loan was taken back
+	Withdraw                    // the consumer's delivery was requeued
 	QueueGone                   // the consumer's queue was deleted
-	Forward                     // move the dead message to its target queues
+	Forward                     // move the dead letter to its target queues
 	Free                        // the queue no longer refers to Ref
 	Active                      // the consumer is the single active one from now on, with the epoch Seq
 )
 
-// Reason is why a message died.
+// Reason is why a message was dead-lettered.
 type Reason byte
 
 // Reasons.

@@ -1,6 +1,6 @@
 package sim
 
-// Queues with a single active consumer: I26.
+// This file checks invariant I26, for queues with a single active consumer.
 
 // serves reports whether v may deliver to the consumer.
 func (v *view) serves(id uint64) bool { return !v.spec.Single || v.active == id }

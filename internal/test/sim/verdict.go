@@ -90,7 +90,7 @@ func (o *observer) kept(c *Command, out *Outcome, want, taken int) {
 	answered(c, out, OK)
 }
 
-// move puts a dead message into its target queues and then ends it in its own. If it was moved before, nothing happens.
+// move puts a dead letter into its target queues and then ends it in its own. If it was moved before, nothing happens.
 func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	source := o.queue(c.Queue)
 	var dead *message
@@ -151,7 +151,7 @@ func (o *observer) attach(v *view, c *Command, out *Outcome) {
 	v.consumers = append(v.consumers, member{id: c.Consumer, prefetch: c.Prefetch, pull: c.Prefetch == 0, rank: c.Rank})
 }
 
-// detach removes a consumer. Its loans return to the queue at once. If the consumer was lost, each of them counts as a failure.
+// detach removes a consumer. Its unacked messages are requeued at once. If the consumer was lost, each of them counts as a failure.
 func (o *observer) detach(v *view, id uint64, lost bool) {
 	for m := range v.present {
 		switch {
@@ -220,13 +220,13 @@ func (o *observer) ackUpTo(v *view, c *Command, out *Outcome) {
 	counted(c, out, n)
 }
 
-// take checks the answer to a take: if a message is ready, there must be a loan. deliver checks the loan later.
+// take checks the answer to a take: if a message is ready, there must be a delivery, which deliver checks later.
 func (o *observer) take(v *view, c *Command, out *Outcome) {
 	if v.member(c.Consumer) == nil {
 		answered(c, out, Stale)
 		return
 	}
-	loans := 0 // those that are overdue end first
+	loans := 0 // overdue deliveries end first, and do not count
 	for m := range v.present {
 		if m.state == lent && m.deadline > o.now {
 			loans++
@@ -236,13 +236,13 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 		answered(c, out, Held)
 		return
 	}
-	if out.Code != OK { // a message that is ready now should have been lent
+	if out.Code != OK { // a message that is ready now should have been delivered
 		answered(c, out, Empty)
 		v.refused(o.now)
 	}
 }
 
-// refused checks that no message of v is ready. A message that is just becoming due may still end before it is lent.
+// refused checks that no message of v is ready. A message that is just becoming due may still end before it is delivered.
 func (v *view) refused(now int64) {
 	for m := range v.readyAt(now) {
 		if life := v.life(m); life == 0 || life > 0 && m.start+int64(life) > now {
@@ -251,7 +251,7 @@ func (v *view) refused(now int64) {
 	}
 }
 
-// purge drops all messages that are neither on loan nor dead. It does so before anything that is due at this moment happens.
+// purge drops all messages that are neither unacked nor dead letters. It does so before anything that is due at this moment happens.
 func (o *observer) purge(v *view, c *Command, out *Outcome) {
 	n := uint64(0)
 	for m := range v.present {

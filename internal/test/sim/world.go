@@ -32,7 +32,7 @@ type Runner struct {
 	actors  []*actor // the consumers of this session
 	numbers uint32   // how many consumers got an id in this session
 	session uint64
-	orders  []Effect // moves of dead messages that are still to be made
+	orders  []Effect // pending moves of dead letters
 	repeats []Command
 	again   [][]byte          // encoded moves that will be proposed once more; repeats holds their commands
 	message uint64            // the number of the last message
@@ -344,7 +344,7 @@ type end byte
 const (
 	closed   end = iota // a clean shutdown
 	killed              // everything written to the log survives
-	powerCut            // writes that were not synced may be lost
+	powerCut            // writes that were not fsynced may be lost
 )
 
 // restart ends the process and starts a new one on the log that survives.
@@ -494,7 +494,7 @@ func (w *Runner) rewind(n int) {
 	w.agree()
 }
 
-// lead starts the process as the leader. The system orders all outstanding work again, and a new session is opened.
+// lead starts the process as the leader. The system requests all outstanding work again, and a new session is opened.
 func (w *Runner) lead() {
 	w.out.Clear()
 	w.wake = 0

@@ -20,19 +20,19 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
-// Goal: many messages that wait in one queue take little memory, an open that finds them is quick, a checkpoint of them is cheap, and
-// each comes, once and in its order. Method: the public API on a real disk, with bodies of 1 KB that do not compress; what the kernel
-// says of the process. `make backlog` runs it with millions.
+// Goal: a large backlog in one queue takes little memory, opens quickly and is cheap to checkpoint, and each message is delivered once and
+// in order. Method: the public API on a real disk, with incompressible bodies of 1 KB; memory as the kernel reports it. `make backlog` runs
+// it with millions of messages.
 
-// The bounds, in which a noisy machine still is. With ten million the measured memory is half of them.
+// These bounds leave room for a noisy machine. With ten million messages the measured memory is half of them.
 const (
-	backlogBase    = 200 << 20              // bytes that the process may take with nothing waiting: bodies, batches, the runtime
-	backlogMost    = 30                     // more for each message: what it is packed into, and as much again for the collector
-	backlogPeak    = 50                     // the same at any moment, as while a checkpoint is written
-	backlogHeap    = 24.0                   // of them on the heap, beside what is cached
-	backlogEach    = time.Microsecond       // for an open, for each message: a second for a million; the best of backlogOpens
-	backlogOpens   = 3                      // of them, since others work on the machine
-	backlogCapture = 100 * time.Millisecond // for what publishers wait for when a checkpoint begins
+	backlogBase    = 200 << 20              // bytes of the process without a backlog: bodies, batches, the runtime
+	backlogMost    = 30                     // further bytes for each message: its packed form, and as much again for the garbage collector
+	backlogPeak    = 50                     // the same at the peak, as while a checkpoint is written
+	backlogHeap    = 24.0                   // heap bytes for each message, not counting caches
+	backlogEach    = time.Microsecond       // time to open, for each message, in the best of backlogOpens tries
+	backlogOpens   = 3                      // several, since the machine has other load
+	backlogCapture = 100 * time.Millisecond // how long publishers may stall when a checkpoint begins
 )
 
 var (
@@ -108,7 +108,7 @@ func TestBacklog(t *testing.T) {
 	within("drained")
 }
 
-// measureCheckpoint takes what is written in a checkpoint of dir, as a log does.
+// measureCheckpoint captures and writes a checkpoint of dir as a log does, and measures that.
 func measureCheckpoint(t *testing.T, dir string, bound bool) {
 	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
 	require.NoError(t, err)
@@ -144,7 +144,7 @@ func fillBacklog(t *testing.T, b *bourse.Broker, n int) {
 	}
 }
 
-// drainBacklog takes n messages, which must be those of fillBacklog in order, and finds nothing behind them.
+// drainBacklog consumes n messages, which must be those of fillBacklog in order, and checks that no more follow.
 func drainBacklog(t *testing.T, b *bourse.Broker, n int) {
 	ctx := context.Background()
 	sub, err := b.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 1000})
@@ -163,10 +163,10 @@ func drainBacklog(t *testing.T, b *bourse.Broker, n int) {
 	require.Zero(t, stats.Ready+stats.Unacked)
 }
 
-// residentBytes is the memory that the process takes.
+// residentBytes returns the resident memory of the process.
 func residentBytes(t *testing.T) int64 { return memoryOf(t, "VmRSS:") }
 
-// memoryOf is what the kernel says of the process under that name, in bytes; VmHWM is the most that it ever took.
+// memoryOf returns the memory figure of that name that the kernel reports for the process, in bytes. VmHWM is the peak.
 func memoryOf(t *testing.T, name string) int64 {
 	status, err := os.ReadFile("/proc/self/status")
 	require.NoError(t, err)

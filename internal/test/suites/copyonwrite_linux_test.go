@@ -1,7 +1,7 @@
 package suites_test
 
-// Goal: where a file system takes new blocks for what is written over, others can fill the disk and cost no message, and nobody has to
-// open the broker again. Method: small disks with Btrfs, which others fill to the last block.
+// Goal: on a copy-on-write file system, other programs can fill the disk without the loss of a message or a restart of the broker. Method:
+// small Btrfs disks, which are filled to the last block from outside the broker.
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ func copyOnWrite(t *testing.T, messages int) *fullRun {
 	}
 	r := &fullRun{t: t, disk: newDisk(t, "btrfs", 256<<20, *fullFills > 0), minFree: -1}
 	require.NoError(t, r.open())
-	t.Cleanup(func() { _ = r.b.Close() }) // before the disk is taken down
+	t.Cleanup(func() { _ = r.b.Close() }) // before the disk is unmounted
 	require.NoError(t, r.b.Declare(ctx, bourse.Queue{Name: "q"}, bourse.Queue{Name: "other"}))
 	for n := range messages {
 		send(t, r.b, "q", fmt.Sprint(n))
@@ -31,7 +31,7 @@ func copyOnWrite(t *testing.T, messages int) *fullRun {
 	return r
 }
 
-// The log tells Btrfs to write in place. So acks are synced to blocks that were prepared.
+// The log tells Btrfs to write in place, so acks are fsynced to preallocated blocks.
 func TestCopyOnWrite(t *testing.T) {
 	const messages = 300
 	r := copyOnWrite(t, messages)
@@ -50,7 +50,8 @@ func TestCopyOnWrite(t *testing.T) {
 	require.Empty(t, r.disk.files())
 }
 
-// A snapshot shares the blocks that were prepared, so that each is copied once more. An ack that finds no block waits for one.
+// A snapshot shares the preallocated blocks, so that each is copied once more when it is written. An ack that finds no free block waits for
+// one.
 func TestCopyOnWriteSnapshot(t *testing.T) {
 	r := copyOnWrite(t, 2)
 	bounded, cancel := patience.Context(ctx)

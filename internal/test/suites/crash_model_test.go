@@ -1,6 +1,6 @@
 package suites_test
 
-// What TestCrashFS knows: every state that the machine went through, and what became of each message.
+// This file is the model of TestCrashFS: every state that the machine went through, and what became of each message.
 
 import (
 	"bytes"
@@ -18,10 +18,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// crashClock moves a little with each look, so that no two commands have the same time, and by hand.
+// crashClock is a manual clock that also ticks by a nanosecond at each reading, so that no two commands have the same time.
 type crashClock struct {
 	now    atomic.Int64
-	mu     sync.Mutex // guards below
+	mu     sync.Mutex // guards the fields below
 	timers map[*crashTimer]bool
 }
 
@@ -69,15 +69,15 @@ func (c *crashClock) advance(d time.Duration) {
 	}
 }
 
-// crashHistory is the states of a machine, one after each command, and how far they are durable.
+// crashHistory records the state of a machine after each command, and how many of the states are durable.
 type crashHistory struct {
 	seed maphash.Seed
 
-	mu      sync.Mutex // guards below
+	mu      sync.Mutex // guards the fields below
 	last    map[uint64]int
 	states  int
-	durable int  // index of the last state that a crash may not take back
-	syncing bool // the next settle asks for a sync
+	durable int  // index of the last state that a crash must not undo
+	syncing bool // the next settlement asks for an fsync
 }
 
 func newCrashHistory() *crashHistory {
@@ -88,8 +88,8 @@ func newCrashHistory() *crashHistory {
 
 func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.seed, m.AppendTo(nil)) }
 
-// record takes the state after a command. These are durable before they are applied: a consumer must not see
-// what a crash can take back.
+// record adds the state after a command. Some kinds of commands are durable before they are applied, since a consumer must not see what a
+// crash can undo.
 func (h *crashHistory) record(kind machine.CommandKind, m *machine.Machine) {
 	state := h.hash(m)
 	h.mu.Lock()
@@ -115,7 +115,7 @@ func (h *crashHistory) syncedTo() int {
 	return h.durable
 }
 
-// recorder is an engine that has the states of its machine recorded, from the moment that on is set.
+// recorder is an engine that records the states of its machine once on is set.
 type recorder struct {
 	brokertest.Watched
 	h  *crashHistory
@@ -127,7 +127,7 @@ func (r *recorder) Open(ctx context.Context, shard uint64, m bourse.Machine) (bo
 	return r.Engine.Open(ctx, shard, recordedMachine{m, r})
 }
 
-// record takes the state as it is now.
+// record adds the current state to the history.
 func (r *recorder) record(kind machine.CommandKind) {
 	m, err := r.State()
 	if err != nil {
@@ -150,7 +150,7 @@ func (m recordedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	}
 }
 
-// rawEntry is a message in a recovered log, before a broker has come to it.
+// rawEntry is a message in a recovered log, before a broker has opened that log.
 type rawEntry struct {
 	machine.Entry
 	loan bool
@@ -178,15 +178,15 @@ func recoverRaw(fs storage.FS, h *crashHistory) (state uint64, held map[rawKey]r
 	return h.hash(m), held, nil
 }
 
-// fate is a message that was published.
+// fate records what became of a published message.
 type fate struct {
 	route     []string
 	confirmed bool
-	touched   map[string]bool // queues where it may be gone: a verdict or a removal was begun
+	touched   map[string]bool // queues where it may be gone: a settlement or a removal was started
 	final     map[string]bool // queues where it is gone for certain
 }
 
-// fates is what became of all messages. A crash is taken under mu, so that it falls between two changes.
+// fates records what became of all messages. A crash image is taken under mu, so that it falls between two changes.
 type fates struct {
 	mu  sync.Mutex
 	all map[string]*fate
@@ -220,7 +220,7 @@ func crashBody(id string, size int) []byte {
 
 // checkHeld compares what a broker holds with the fates.
 func checkHeld(held map[string][]*bourse.Browsed, all map[string]fate) error {
-	where := map[string]map[string]int{} // message, queue: how often
+	where := map[string]map[string]int{} // copies by message and queue
 	for queue, list := range held {
 		for _, h := range list {
 			id := h.Message.ID

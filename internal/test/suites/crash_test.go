@@ -1,13 +1,13 @@
 package suites_test
 
-// Goal: no power cut, at whatever call of the file system, loses what was confirmed, brings back what AckSync
-// settled, tears apart what is one step, or leaves a directory that does not open. Method: a broker works on a
-// storage.MemFS with tiny segments and checkpoints, driven by one goroutine from a seed. Before every call that
-// changes something, every kind of crash is taken as an image. Each image is recovered twice: without a broker, where
-// the state must be, byte for byte, one that the living machine went through, and not older than the last
-// durable command; and by a broker, where counters and every single message are compared with what the driver knows.
-// Crashes of the recovery itself are recovered too, and so is what the recovered broker then does. -images says
-// how many.
+// Goal: no power cut, at any call of the file system, loses a confirmed message, brings back what AckSync has settled, splits an atomic
+// step, or leaves a directory that does not open.
+//
+// Method: a broker works on a storage.MemFS with tiny segments and checkpoints, driven by one goroutine from a seed. Before every call that
+// changes a file, an image is taken for every kind of crash. Each image is recovered twice. Without a broker, the state must equal, byte
+// for byte, one that the live machine went through, and must not be older than the last durable command. With a broker, the counters and
+// every message are compared with what the driver knows. Crashes during the recovery are recovered too, and so are crashes during the
+// recovered broker's further work. The flag -images sets the number of images.
 
 import (
 	"context"
@@ -51,7 +51,7 @@ var crashTopology = []bourse.Declaration{
 	bourse.Binding{Exchange: "dead", Queue: "dead1"}, bourse.Binding{Exchange: "dead", Queue: "dead2"},
 }
 
-// crashCounts are figures of a whole test.
+// crashCounts holds the totals of a whole test.
 type crashCounts struct{ calls, images, nested, again int }
 
 // crashRun is one workload.
@@ -64,19 +64,19 @@ type crashRun struct {
 	h      *crashHistory
 	fates  fates
 	counts *crashCounts
-	share  int // of images that are taken: one in share
+	share  int // one image in this many is taken
 
 	b      *bourse.Broker
 	number int // of the last message
 	lent   []*bourse.Delivery
 
-	mu      sync.Mutex // guards below; images are looked at one by one
+	mu      sync.Mutex // guards the fields below; images are checked one at a time
 	choose  *rand.Rand
 	bad     error
 	pending []crashState
 }
 
-// crashState is a state that was recovered: it must turn up in the history, which goes on meanwhile.
+// crashState is a recovered state. It must appear in the history, which is still growing.
 type crashState struct {
 	what    string
 	state   uint64
@@ -85,7 +85,7 @@ type crashState struct {
 
 var readingCalls = []string{"read", "readdir", "size", "open", "lock", "mkdir"}
 
-// atCall is the rule of the living broker's file system.
+// atCall is the hook that the live broker's file system calls before each operation.
 func (r *crashRun) atCall(op, name string, n int) error {
 	if slices.Contains(readingCalls, op) {
 		return nil
@@ -110,7 +110,7 @@ func (r *crashRun) atCall(op, name string, n int) error {
 	return nil
 }
 
-// recover looks at one image.
+// recover recovers one image and checks it.
 func (r *crashRun) recover(image *storage.MemFS, durable int, all map[string]fate, what string) error {
 	r.counts.images++
 	fault := &storage.FaultFS{FS: image}
@@ -152,12 +152,12 @@ func (r *crashRun) recover(image *storage.MemFS, durable int, all map[string]fat
 	}
 	err = errors.Join(err, b.Close())
 	if err == nil {
-		_, err = brokertest.Recover("d", crashLocal(image)) // what the broker has left
+		_, err = brokertest.Recover("d", crashLocal(image)) // checks what the broker has left
 	}
 	return err
 }
 
-// again works with a recovered broker, crashes it, and looks what has become of that work.
+// again does more work on a recovered broker, crashes it, and checks what has become of that work.
 func (r *crashRun) again(b *bourse.Broker, image *storage.MemFS) error {
 	r.counts.again++
 	ctx := context.Background()
@@ -214,11 +214,11 @@ func crashOpen(fs storage.FS, clock bourse.Clock) (*bourse.Broker, error) {
 }
 
 func crashBroker(e bourse.Engine, clock bourse.Clock) (*bourse.Broker, error) {
-	// Bodies are to be larger than segments.
+	// Compression is off, so that bodies can be larger than segments.
 	return bourse.NewBroker(context.Background(), bourse.Options{Engine: e, Clock: clock, Compression: bourse.CompressOff})
 }
 
-// dying waits until no dead message is on the move.
+// waitForDead waits until no dead letter is being moved.
 func waitForDead(b *bourse.Broker) error {
 	for until := time.Now().Add(patience.Limit); ; runtime.Gosched() {
 		n := 0
@@ -234,7 +234,7 @@ func waitForDead(b *bourse.Broker) error {
 	}
 }
 
-// browseAll returns what all queues hold, once the dead have moved.
+// browseAll returns the messages of all queues, once the dead letters have been moved.
 func browseAll(b *bourse.Broker) (map[string][]*bourse.Browsed, error) {
 	if err := waitForDead(b); err != nil {
 		return nil, err
@@ -250,8 +250,7 @@ func browseAll(b *bourse.Broker) (map[string][]*bourse.Browsed, error) {
 	return held, nil
 }
 
-// checkCounters compares messages before and after a broker was opened: what was on loan has failed once more, and
-// nothing else has.
+// checkCounters compares messages before and after a broker was opened: each unacked message has one more failure, and no other has.
 func checkCounters(raw map[rawKey]rawEntry, held map[string][]*bourse.Browsed) error {
 	for queue, list := range held {
 		for _, h := range list {
@@ -327,7 +326,7 @@ func (r *crashRun) open() error {
 	return crashDeclare(r.b)
 }
 
-// crashDeclare declares the topology, with the queue that was updated as it was.
+// crashDeclare declares the topology, and resets the updated queue to its original settings.
 func crashDeclare(b *bourse.Broker) error {
 	err := b.Update(context.Background(), bourse.Queue{Name: "side", MaxRetries: bourse.NoLimit})
 	if err != nil && !errors.Is(err, bourse.ErrNotFound) {
@@ -336,14 +335,14 @@ func crashDeclare(b *bourse.Broker) error {
 	return b.Declare(context.Background(), crashTopology...)
 }
 
-// update changes a queue, mostly to something else.
+// update updates a queue, usually to different settings.
 func (r *crashRun) update() error {
 	return r.b.Update(context.Background(), bourse.Queue{
 		Name: "side", MaxRetries: bourse.NoLimit, Priorities: 1 + r.rng.Intn(3), AckDeadline: time.Duration(1+r.rng.Intn(2)) * time.Minute,
 	})
 }
 
-// step does one thing, and reports whether it is durable by now.
+// step performs one random operation, and reports whether it is durable by now.
 func (r *crashRun) step(dice int) (durable bool, err error) {
 	ctx := context.Background()
 	switch {
@@ -396,7 +395,7 @@ func (r *crashRun) step(dice int) (durable bool, err error) {
 	return false, nil
 }
 
-// message makes the next message, and its fate.
+// message creates the next message and records its fate.
 func (r *crashRun) message() bourse.Message {
 	r.number++
 	id := fmt.Sprintf("m%d", r.number)

@@ -1,9 +1,8 @@
 package suites_test
 
-// Goal: an ack and a publish in one commit, and an atomic batch, are never seen half, whatever power cut comes at whatever call of the
-// file system. Method: a token goes from queue to queue by AckAndPublish, and leaves a trace of each step in a third one. In every
-// image of a crash there is one token, at the step that was confirmed last or the one after, and the trace has as many
-// steps. Batches of three are there whole or not at all.
+// Goal: AckAndPublish and PublishAtomic are atomic under a power cut at any call of the file system. Method: a token moves from queue to
+// queue by AckAndPublish, and leaves a trace of each step in a third queue. Every crash image must have exactly one token, at the last
+// confirmed step or the one after, and a trace with as many steps. Batches of three must be complete or absent.
 
 import (
 	"context"
@@ -21,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// noted is a test on a goroutine that is not the test's: what fails is noted, and panics.
+// noted stands in for the test on other goroutines: it records a failure, and panics.
 type noted struct {
 	failed bool
 	text   string
@@ -46,7 +45,7 @@ func TestCrashToken(t *testing.T) {
 		defer func() {
 			if t.failed {
 				bad = t.text
-				_ = recover() // of FailNow
+				_ = recover() // the panic of FailNow
 			}
 		}()
 		b, err := crashOpen(image, newCrashClock(clock.now.Load()))

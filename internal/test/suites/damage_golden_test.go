@@ -1,9 +1,9 @@
 package suites_test
 
-// Goal: a broker on a damaged directory never takes changed bytes for what was written, and never leaves out a message in silence.
-// Method: the golden directories, in memory, are damaged in ways that a seed draws, and opened. Allowed: all that can be seen is as in
-// the whole directory; or an error that names a file; or messages that cannot be read say so, and the rest is as it was. make damage
-// runs it long. What the log alone does with damage is tested in storage.
+// Goal: a broker on a corrupt directory never returns changed bytes as valid, and never drops a message silently. Method: in-memory copies
+// of the golden directories are corrupted at random, and opened. Three results are allowed: everything visible equals the intact directory;
+// an error that names a file; or unreadable messages report an error, and the rest is unchanged. `make damage` runs it longer. Package
+// storage tests how the log alone handles corruption.
 
 import (
 	"errors"

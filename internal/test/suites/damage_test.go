@@ -1,7 +1,7 @@
 package suites_test
 
-// Goal: a message that cannot be read costs itself alone: no consumer waits for it, nothing is dropped, and whoever looks finds it.
-// Method: a byte of its record is changed while the broker is closed, or the disk does not answer for a while.
+// Goal: an unreadable message affects only itself: no consumer waits for it, nothing is dropped, and Browse finds it. Method: a byte of its
+// record is changed while the broker is closed, or the disk fails reads for a while.
 
 import (
 	"context"
@@ -16,13 +16,13 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// states is how many messages are ready, delayed, on loan and dying.
+// states returns the numbers of ready, delayed, unacked and dying messages.
 func states(q bourse.QueueStats) []int { return []int{q.Ready, q.Delayed, q.Unacked, q.Dying} }
 
-// buried checks that the message seq is all that is left in q, dead and unreadable, and returns its place.
+// buried checks that q holds only the message seq, as an unreadable dead letter, and returns its locator.
 func buried(t *testing.T, b *bourse.Broker, seq uint64) (at bourse.Locator) {
 	t.Helper()
-	require.NoError(t, b.Declare(ctx)) // behind the verdict
+	require.NoError(t, b.Declare(ctx)) // waits until the reject is applied
 	require.Equal(t, []int{0, 0, 0, 1}, states(stats(t, b, "q")))
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
 		var damage *storage.CorruptError
@@ -34,7 +34,7 @@ func buried(t *testing.T, b *bourse.Broker, seq uint64) (at bourse.Locator) {
 	return at
 }
 
-// A damaged message held the one place of its consumer for half an hour, twenty times.
+// A corrupt message must not occupy the only prefetch slot of its consumer until the ack deadline, retry after retry.
 func TestDamagedMessage(t *testing.T) {
 	left := new(storage.MemFS)
 	stored(t, left, bourse.Queue{Name: "q"}, "first", "broken", "third")
@@ -64,7 +64,7 @@ func TestDamagedMessage(t *testing.T) {
 		require.Equal(t, []int{0, 0, 0, 0}, states(q))
 		require.Equal(t, uint64(1), q.Discarded)
 
-		flip(t, fs, "broken") // back: who restores the file finds the message where the dead go
+		flip(t, fs, "broken") // once the file is restored, the message arrives in the dead-letter queue
 		b = open(t, bourse.Options{Engine: onFS(t, fs)})
 		barrier(t, b, nil)
 		d, err := b.Get(ctx, bourse.ParkingQueue)
@@ -74,7 +74,7 @@ func TestDamagedMessage(t *testing.T) {
 	}
 }
 
-// What is behind the newest checkpoint is needed to open at all.
+// The log after the newest checkpoint is needed to open the broker at all.
 func TestDamageBehindCheckpoint(t *testing.T) {
 	fs := new(storage.MemFS)
 	stored(t, fs, bourse.Queue{Name: "q"})
@@ -94,7 +94,7 @@ func TestDamageBehindCheckpoint(t *testing.T) {
 	require.Contains(t, string(record), "broke", "it is the record there")
 }
 
-// Get and Work go on with the others as well.
+// Get and Work also continue with the other messages.
 func TestWorkBesideDamage(t *testing.T) {
 	left := new(storage.MemFS)
 	stored(t, left, bourse.Queue{Name: "q"}, "1", "broken a", "broken b", "broken c", "2", "3")
@@ -128,7 +128,7 @@ func TestWorkBesideDamage(t *testing.T) {
 	require.Equal(t, []int{0, 0, 0, 3}, states(stats(t, b, "q")))
 }
 
-// What a reject would drop, and what may be readable later, is tried again when its deadline would have passed.
+// A message that a reject would discard, or that may be readable later, is retried when its deadline would have passed.
 func TestUnreadableComesAgain(t *testing.T) {
 	for _, discard := range []bool{true, false} {
 		disk := &deafFS{MemFS: new(storage.MemFS)}
@@ -161,7 +161,7 @@ func TestUnreadableComesAgain(t *testing.T) {
 	}
 }
 
-// deafFS is a disk that answers no read while it is deaf.
+// deafFS is a file system whose reads can be made to fail.
 type deafFS struct {
 	*storage.MemFS
 	deaf atomic.Bool

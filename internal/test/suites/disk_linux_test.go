@@ -1,8 +1,8 @@
 package suites_test
 
-// Small disks of real file systems, for tests that fill them or cut their power: an image in memory, a loop device, a mount. All of it is
-// below one folder whose name has the number of the process, so that what a killed run has left behind is found and
-// taken down by the next one.
+// This file provides small disks with real file systems, for tests that fill them or cut their power: an in-memory image, a loop device and
+// a mount. Everything is below one folder whose name has the process ID, so that the next run can find and remove what a killed run has
+// left.
 
 import (
 	"errors"
@@ -31,10 +31,10 @@ var (
 	diskCount int
 )
 
-// disk is a file system of its own.
+// disk is a mounted file system for one test.
 type disk struct {
 	kind string
-	base string // folder that everything is in; a tmpfs
+	base string // the tmpfs folder that holds everything
 	dir  string // where it is mounted
 	loop string // device
 }
@@ -112,7 +112,7 @@ func (d *disk) mount() error {
 	return os.NewSyscallError("mount "+d.kind, syscall.Mount(d.loop, d.dir, d.kind, syscall.MS_NOATIME, ""))
 }
 
-// cut takes the power from the disk: what is synced stays, nothing else is written any more, not even the journal.
+// cut simulates a power cut: fsynced data stays, and nothing else is written any more, not even the journal.
 func (d *disk) cut() error {
 	f, err := os.Open(d.dir)
 	if err != nil {
@@ -127,7 +127,7 @@ func (d *disk) cut() error {
 	return nil
 }
 
-// files are those that this process has open on the disk.
+// files returns the files that this process has open on the disk.
 func (d *disk) files() (open []string) {
 	links, _ := filepath.Glob("/proc/self/fd/*")
 	for _, l := range links {
@@ -138,8 +138,8 @@ func (d *disk) files() (open []string) {
 	return open
 }
 
-// again mounts a disk anew whose power was cut. Nobody may have files open there, but a process that is being started
-// has copies of ours for a moment.
+// again remounts a disk after a power cut. No file on it may be open, but a child process that is just starting briefly has copies of this
+// process's descriptors.
 func (d *disk) again() error {
 	err := syscall.Unmount(d.dir, 0)
 	pause := time.NewTicker(time.Millisecond)
@@ -154,7 +154,7 @@ func (d *disk) again() error {
 	return d.mount()
 }
 
-// removeDisk takes down what is below base, whoever has made it.
+// removeDisk unmounts and removes everything below base, whichever process has made it.
 func removeDisk(base string) error {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -183,7 +183,7 @@ func removeDisk(base string) error {
 	return errors.Join(err, os.RemoveAll(base))
 }
 
-// removeOldDisks takes down those of processes that are no more.
+// removeOldDisks removes the disks of processes that no longer exist.
 func removeOldDisks() {
 	left, _ := filepath.Glob(filepath.Join(os.TempDir(), diskPrefix+"*"))
 	for _, base := range left {
@@ -198,7 +198,7 @@ func removeOldDisks() {
 	}
 }
 
-// TestOldDisks: what a killed process has left is taken down.
+// The disks that a killed process has left are removed.
 func TestOldDisks(t *testing.T) {
 	patience.OnlyLong(t)
 	if testing.Short() {

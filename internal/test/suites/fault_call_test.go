@@ -1,9 +1,9 @@
 package suites_test
 
-// Goal: whichever call of the file system fails, once or from then on, the broker says so by a typed error, and nothing that was
-// confirmed is lost, nor does anything come back that was settled for certain. Method: a broker in memory, in a new directory or in
-// one that a broker has left, runs again and again, each time with another call failing; then it is opened without faults and
-// compared with what was answered. make faults runs it long.
+// Goal: whichever call of the file system fails, once or from then on, the broker returns a typed error, no confirmed message is lost, and
+// no durably settled message comes back. Method: a broker runs repeatedly on an in-memory file system, in a new directory or in an existing
+// one, each time with a different call failing. It is then opened without faults and compared with what it had answered. `make faults` runs
+// it longer.
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func TestFaultEveryCall(t *testing.T) {
 	defer invariant.WatchLocks()()
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := patience.Size(29, 4) // one call of so many fails; each in make faults
+	step := patience.Size(29, 4) // one call in this many fails; every call in `make faults`
 	if *faultPoints >= 1000 {
 		step = 1
 	}
@@ -66,12 +66,12 @@ type faultRun struct {
 	confirmed, acked []string
 }
 
-// run reports whether there were so many calls.
+// run runs the broker, and reports whether it has made n calls.
 func (f *faultRun) run(t *testing.T) (reached bool) {
 	what := fmt.Sprintf("seed %d, %v at call %d, for ever: %t", f.seed, f.fault, f.n, f.forever)
 	rng := rand.New(rand.NewPCG(f.seed, uint64(f.n)))
 	fs := &storage.MemFS{}
-	if f.seed%3 > 0 { // a directory that is there
+	if f.seed%3 > 0 { // starts on an existing directory
 		b, err := openFault(fs, "data")
 		require.NoError(t, err, what)
 		require.NoError(t, f.work(t, b, rng, "before", what), what)
@@ -120,7 +120,7 @@ func (f *faultRun) run(t *testing.T) (reached bool) {
 	return reached
 }
 
-// compare looks for what was confirmed.
+// compare checks that the confirmed messages are there.
 func (f *faultRun) compare(t *testing.T, b *bourse.Broker, what string) {
 	t.Helper()
 	var found []string

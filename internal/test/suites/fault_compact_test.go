@@ -16,10 +16,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Each call of the file system fails in turn, once or from then on: what was confirmed is there.
+// Each call of the file system fails in turn, once or from then on, and no confirmed message is lost.
 func TestCompactFails(t *testing.T) {
 	noLeaks(t)
-	points, step := 0, patience.Size(29, 7) // else every call: make faults
+	points, step := 0, patience.Size(29, 7) // `make faults` fails every call
 	if *faultPoints >= 1000 {
 		step = 1
 	}
@@ -56,7 +56,7 @@ func TestCompactFails(t *testing.T) {
 				if err == nil {
 					err = b.Close()
 				} else {
-					_ = b.Close() // with the same
+					_ = b.Close() // fails with the same error
 				}
 				if err != nil {
 					require.True(t, errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrDiskFull), "%s: %v", what, err)

@@ -1,9 +1,9 @@
 package suites_test
 
-// Goal: a call of the file system that hangs loses nothing that was confirmed, nobody is told a wrong outcome, and who waits can give
-// up by the context; when the call returns all goes on, and Close ends in good order. Method: a broker in memory runs again and again,
-// each time with another call hanging. Once nothing moves any more the power is cut in a copy, which is compared with what was
-// answered; the publisher gives up; the call is let go; and the directory is compared once more.
+// Goal: a call of the file system that hangs loses no confirmed message, no caller gets a wrong outcome, and a waiting caller can give up
+// through its context. When the call returns the broker continues, and Close is clean. Method: a broker runs repeatedly on an in-memory
+// file system, each time with a different call hanging. Once all progress has stopped, a crash image is compared with what was answered.
+// Then the publisher gives up, the call is released, and the directory is compared once more.
 
 import (
 	"context"
@@ -28,7 +28,7 @@ import (
 func TestFaultEveryCallStalls(t *testing.T) {
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := patience.Size(7, 1) // one call of so many hangs
+	step := patience.Size(7, 1) // one call in this many hangs
 	if *faultPoints >= 1000 {
 		step = 1
 	}
@@ -46,19 +46,19 @@ func TestFaultEveryCallStalls(t *testing.T) {
 	fmt.Printf("stalls: %d points in a broker, 0 lost %v\n", points, ops)
 }
 
-// stallRun is a broker of whose calls one hangs.
+// stallRun is a broker for which one call of the file system hangs.
 type stallRun struct {
 	what     string
-	mu       sync.Mutex       // guards below
+	mu       sync.Mutex       // guards the fields below
 	outcomes map[string]error // of publishes, by id
 	acked    []string         // for certain
 	unsure   []string         // about to be acked
 }
 
-// run returns the operation that hung, or nothing if there were not so many calls.
+// run returns the operation that hung, or "" if the broker made fewer than n calls.
 func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 	rng := rand.New(rand.NewPCG(seed, uint64(n)))
-	cuts := rand.New(rand.NewPCG(uint64(n), seed)) // rng is in use beside it
+	cuts := rand.New(rand.NewPCG(uint64(n), seed)) // another goroutine uses rng
 	fs := &storage.MemFS{}
 	if seed%2 > 0 { // a directory that a killed process has left
 		b, err := openFault(fs, "data")
@@ -74,15 +74,15 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 	patient, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	opened, worked, closed := make(chan *bourse.Broker, 1), make(chan error, 1), make(chan error, 1)
-	goOn := make(chan struct{}) // closed when the call has been let go, or none hangs
-	go func() {                 // ends when the call is let go
+	goOn := make(chan struct{}) // closed when the call has been released, or none hangs
+	go func() {                 // ends when the call is released
 		b, err := openFault(ffs, "data")
 		if err == nil {
 			opened <- b
 			consumed, published := s.work(patient, b, rng, "m")
 			worked <- published
 			<-goOn
-			<-consumed // an error: it gave up
+			<-consumed // an error means that the consumer gave up
 			err = b.Close()
 		}
 		closed <- err
@@ -94,7 +94,7 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 	case err := <-worked:
 		require.NoError(t, err, s.what)
 	}
-	if !hangs { // it may still, while the broker is closed
+	if !hangs { // a call may still hang while the broker closes
 		close(goOn)
 		select {
 		case <-stall.Begun():
@@ -135,8 +135,8 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 	return stall.Op()
 }
 
-// compare takes an image, opens it, and looks for what was confirmed before, and for what certainly was not stored. Work may go on
-// meanwhile: what is confirmed or acked later need not show in the image, and what is about to be acked may.
+// compare takes an image and opens it. It checks that earlier confirmed messages are there, and that messages known not to be stored are
+// not. Work may continue meanwhile: later confirms and acks need not show in the image, and pending acks may.
 func (s *stallRun) compare(t *testing.T, image func() *storage.MemFS, when string) {
 	t.Helper()
 	s.mu.Lock()
@@ -188,7 +188,7 @@ func (s *stallRun) publish(ctx context.Context, b *bourse.Broker, rng *rand.Rand
 	return nil
 }
 
-// consume acks some, beside the publisher: who reads a body from a disk that hangs cannot give up.
+// consume acks some messages. It runs beside the publisher, because a consumer that reads a body from a hanging disk cannot give up.
 func (s *stallRun) consume(ctx context.Context, b *bourse.Broker) error {
 	sub, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
 	if err != nil {
@@ -212,7 +212,7 @@ func (s *stallRun) consume(ctx context.Context, b *bourse.Broker) error {
 	return nil
 }
 
-// work is both. The consumer is through when consumed has its end.
+// work runs the publisher and the consumer. consumed receives the consumer's result.
 func (s *stallRun) work(ctx context.Context, b *bourse.Broker, rng *rand.Rand, name string) (consumed chan error, published error) {
 	consumed = make(chan error, 1)
 	if err := b.Declare(ctx, bourse.Queue{Name: "q"}); err != nil {

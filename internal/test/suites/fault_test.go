@@ -1,9 +1,8 @@
 package suites_test
 
-// Goal: a disk that is full or broken, and a directory that is not ours to use, give a clear typed error; nothing that
-// was confirmed is lost, the process lives on, and a full disk needs no restart to be usable again. Method: file systems
-// in memory with a capacity, or with a rule that makes single calls fail; where it takes a real one, a small tmpfs
-// (fault_linux_test.go) and directories of the operating system.
+// Goal: a full or broken disk, and a directory that the broker must not use, give a clear typed error. No confirmed message is lost, the
+// process survives, and a full disk becomes usable again without a restart. Method: in-memory file systems with a capacity, or with a rule
+// that makes single calls fail; where a real one is needed, a small tmpfs (fault_linux_test.go) and directories of the operating system.
 
 import (
 	"bufio"
@@ -88,7 +87,7 @@ func TestDiskFull(t *testing.T) {
 	fillAndDrain(t, fs, "data")
 }
 
-// TestDiskFullGrows: space that comes from elsewhere is used without a restart and without a drain.
+// Space that others free is used without a restart and without a drain.
 func TestDiskFullGrows(t *testing.T) {
 	noLeaks(t)
 	fs := &storage.MemFS{}
@@ -105,7 +104,7 @@ func TestDiskFullGrows(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// TestDiskFullFrees: what gives space back is let in on a full disk, durably.
+// Operations that free space are admitted on a full disk, and are durable.
 func TestDiskFullFrees(t *testing.T) {
 	noLeaks(t)
 	fs := &storage.MemFS{}
@@ -136,7 +135,7 @@ func TestDiskFullFrees(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// TestFailedSync: the outcome of what was on its way is unknown, all later calls say why, and Close works.
+// After a failed fsync, the outcome of publishes in flight is unknown, all later calls report the cause, and Close works.
 func TestFailedSync(t *testing.T) {
 	for _, op := range []string{"sync", "write"} {
 		t.Run(op, func(t *testing.T) {
@@ -144,7 +143,7 @@ func TestFailedSync(t *testing.T) {
 			fs := &storage.MemFS{}
 			var broken atomic.Bool
 			b, err := openFault(&storage.FaultFS{FS: fs, Rule: func(o, name string, _ int) error {
-				// The segment that is written to: if preparing another one fails first, it is certain that nothing was stored.
+				// Fail only the active segment. If preallocating another one failed first, it would be certain that nothing was stored.
 				if broken.Load() && o == op && strings.HasSuffix(name, "0000000000000001.log") {
 					return syscall.EIO
 				}
@@ -168,7 +167,7 @@ func TestFailedSync(t *testing.T) {
 			require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 			require.ErrorIs(t, err, syscall.EIO)
 			require.ErrorIs(t, <-waiting, bourse.ErrStorage)
-			broken.Store(false) // what failed once is not tried again
+			broken.Store(false) // a failed fsync is final
 
 			err = b.Publish(ctx, bourse.Message{RoutingKey: "q"})
 			require.ErrorIs(t, err, bourse.ErrStorage)
@@ -191,7 +190,7 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// TestForeignDir: a directory with something else in it is refused, and left as it is.
+// A directory that holds other files is refused, and left unchanged.
 func TestForeignDir(t *testing.T) {
 	noLeaks(t)
 	for name, files := range map[string]map[string]string{
@@ -225,7 +224,7 @@ func TestForeignDir(t *testing.T) {
 	}
 }
 
-// TestUnusableDir: a directory that cannot be made or written to.
+// A directory that cannot be created or written gives an error.
 func TestUnusableDir(t *testing.T) {
 	noLeaks(t)
 	file := filepath.Join(t.TempDir(), "file")
@@ -247,7 +246,7 @@ func TestUnusableDir(t *testing.T) {
 	}
 }
 
-// TestDirInUse: one broker a directory, of whatever process, until it closes or dies.
+// Only one broker, of any process, can use a directory until it closes or dies.
 func TestDirInUse(t *testing.T) {
 	noLeaks(t)
 	dir := filepath.Join(t.TempDir(), "data")

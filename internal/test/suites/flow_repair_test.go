@@ -1,8 +1,8 @@
 package suites_test
 
 // Goal: after Repair of a log with a corrupt record before, in or after the commands of flows, the directory opens, no message is lost
-// silently, no step runs too early, and every flow ends or can be cancelled. Method: each message and result of one history has a mark. One
-// mark at a time is corrupted, alone or with what precedes it, with and without a checkpoint that covers it.
+// silently, no step runs too early, and every flow ends or can be cancelled. Method: each message and result of one history has a unique
+// marker. One marker at a time is corrupted, alone or with what precedes it, with and without a checkpoint that covers it.
 
 import (
 	"bytes"

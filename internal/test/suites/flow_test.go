@@ -1,7 +1,7 @@
 package suites_test
 
-// Goal: the messages of steps that wait are in no queue, and still survive all that moves or frees the log. Method: the random graphs of
-// package flowtest get half way, the data is treated, and the oracle judges the rest of the run.
+// Goal: the messages of waiting steps are in no queue, and still survive everything that moves or frees parts of the log. Method: the
+// random graphs of package flowtest run half way, a maintenance operation runs on the data, and the oracle checks the rest of the run.
 
 import (
 	"bytes"

@@ -1,9 +1,9 @@
 package suites_test
 
-// Goal: a disk that fills up, at a publish, a checkpoint, a compaction, or while a broker opens, costs no message that was
-// confirmed, and as soon as there is space again, by a drain or since others have removed something, all goes on without a restart or
-// a call. Method: small disks with ext4 and in memory, filled by publishers until ErrDiskFull and then by a file of somebody else to
-// the last block; what was confirmed is expected in full and in order. The same without free descriptors, in a process with a limit.
+// Goal: a disk that fills up during a publish, a checkpoint, a compaction or a start loses no confirmed message. As soon as a drain or
+// another program frees space, the broker continues without a restart or a call. Method: small ext4 and tmpfs disks are filled by
+// publishers until ErrDiskFull, and then to the last block by an unrelated file. All confirmed messages must be delivered, in order. The
+// same is tested for a process that runs out of file descriptors.
 
 import (
 	"errors"
@@ -51,14 +51,14 @@ func (r *fullRun) open() error {
 	return err
 }
 
-// fullBody is what does not compress, since few large messages make a small state, and a full disk has little space for that.
+// fullBody returns an incompressible body. Few large messages keep the state small, for which a full disk has little space.
 func fullBody(sent, n int) []byte {
 	b := make([]byte, 3000+n%7*1500)
 	_, _ = rand.NewChaCha8([32]byte{byte(sent), byte(n), byte(n >> 8)}).Read(b)
 	return b
 }
 
-// fill publishes from several sides until each was refused.
+// fill publishes from several goroutines until each has been refused.
 func (r *fullRun) fill() {
 	var mu sync.Mutex
 	var all sync.WaitGroup
@@ -84,14 +84,14 @@ func (r *fullRun) fill() {
 	all.Wait()
 }
 
-// tooLarge publishes what the disk has no room for, which must leave the room to others.
+// tooLarge publishes a message that the disk has no room for, which must not take the room from other messages.
 func (r *fullRun) tooLarge(disk int64) {
 	free := r.b.Stats().Storage.DiskFree
 	require.ErrorIs(r.t, r.b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: noise(1, int(disk))}), bourse.ErrDiskFull)
 	require.Greater(r.t, r.b.Stats().Storage.DiskFree, free*3/4, "there were %d bytes free", free)
 }
 
-// scatter publishes until it is refused, one of twenty to the other queue, and returns the ids of these.
+// scatter publishes until it is refused. One message in twenty goes to the other queue, and it returns their ids.
 func (r *fullRun) scatter() (kept []string) {
 	r.sent++
 	for n := 0; ; n++ {
@@ -113,7 +113,7 @@ func (r *fullRun) scatter() (kept []string) {
 	}
 }
 
-// ballast takes blocks, every one that is free if there are not so many bytes, and gives back what removes it.
+// ballast writes a file of that many bytes, or until the disk is full, and returns a function that removes it.
 func (r *fullRun) ballast(bytes int) (remove func()) {
 	name := filepath.Join(r.disk.dir, "ballast")
 	f, err := os.Create(name)
@@ -124,12 +124,12 @@ func (r *fullRun) ballast(bytes int) (remove func()) {
 			size /= 2
 		}
 	}
-	_ = f.Sync() // where blocks are given at last
+	_ = f.Sync() // some file systems allocate blocks only now
 	require.NoError(r.t, f.Close())
 	return func() { require.NoError(r.t, os.Remove(name)) }
 }
 
-// take consumes n messages and expects those that were confirmed, in order. Once an ack has no space, it calls relief.
+// take consumes n messages, and expects the confirmed ones in order. When an ack finds no space, it calls relief.
 func (r *fullRun) take(n int, relief func()) {
 	settle := func(call func() error) {
 		err := call()
@@ -187,7 +187,7 @@ func (r *fullRun) accepts(what string) {
 	}, fmt.Sprintf("%s: there is space, and publishing does not go on", what))
 }
 
-// fullWays are what happens on a full disk.
+// fullWays lists the scenarios on a full disk.
 var fullWays = []struct {
 	name string
 	do   func(r *fullRun)
@@ -233,7 +233,7 @@ var fullWays = []struct {
 		require.NoError(r.t, err)
 		var found []string
 		for _, h := range held {
-			if strings.Contains(h.Message.ID, ".") { // else it is of accepts
+			if strings.Contains(h.Message.ID, ".") { // otherwise it was published by accepts
 				found = append(found, h.Message.ID)
 			}
 		}
@@ -242,7 +242,7 @@ var fullWays = []struct {
 	{"others are first", func(r *fullRun) {
 		r.take(r.left(), nil)
 		r.accepts("others are first, before")
-		remove := r.ballast(math.MaxInt) // below a broker that is at rest
+		remove := r.ballast(math.MaxInt) // while the broker is idle
 		r.fill()
 		remove()
 	}},
@@ -303,7 +303,7 @@ func TestFull(t *testing.T) {
 
 const descriptorsEnv = "BOURSE_DESCRIPTORS_CHILD"
 
-// runOutOfDescriptors works in a process that runs out of them, and returns how often it did.
+// runOutOfDescriptors works in a process that runs out of file descriptors, and returns how often that happened.
 func runOutOfDescriptors(t *testing.T) (times int) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestDescriptorsChild$", "-test.timeout="+patience.Limit.String())
 	cmd.Env = append(os.Environ(), descriptorsEnv+"="+filepath.Join(t.TempDir(), "data"))
@@ -331,14 +331,14 @@ func TestDescriptorsChild(t *testing.T) {
 		require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: n, Max: before.Max}))
 	}
 	const rounds = 10
-	// One is confirmed before: the log may still be making its reserve, and without that it takes nothing from the first on.
+	// Wait for one confirm first: the log may still be creating its reserve, without which it would refuse every publish.
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "first"}))
 	all := []string{"first"}
 	for range rounds {
-		limit(3) // fewer than there are: no other is to be had
+		limit(3) // fewer than are open, so none can be opened
 		all = append(all, fillUp(t, b, len(all))...)
 		bounded, cancel := patience.Context(ctx)
-		d, err := b.Get(bounded, "q") // what is there can be worked on
+		d, err := b.Get(bounded, "q") // stored messages can still be consumed
 		require.NoError(t, err)
 		require.Equal(t, all[0], d.ID)
 		require.NoError(t, d.Release(0))

@@ -1,7 +1,6 @@
 package suites_test
 
-// Short names for what the suites take from internal/test/brokertest, as the tests of the root package have them; and blocks that are small,
-// except where it matters how large they are.
+// This file has short names for the helpers of package brokertest. It also makes blocks small, except where their size matters.
 
 import (
 	"context"

@@ -16,13 +16,13 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a queue that is idle but for one kind of command costs no more for many of them than for a few: the directory comes back to
-// its floor, and memory, goroutines and descriptors to where they were. Method: each kind alone, in a broker that keeps nothing in
-// between; which kinds came to the log is counted, so that none is left out. make idle runs more of them.
+// Goal: no kind of command leaks. After many commands of one kind on an otherwise idle queue, the directory returns to its minimum size,
+// and memory, goroutines and descriptors to where they were. Method: each kind alone, in a broker that keeps nothing in between. The kinds
+// that reach the log are counted, so that none is left out. `make idle` runs more commands.
 
 var idleCommands = flag.Int("idle.commands", 0, "how many times TestIdleCommands does each thing; 0: a few dozen times")
 
-// kindCounts counts the commands of each kind that come out of an engine.
+// kindCounts counts the commands of each kind that an engine applies.
 type kindCounts struct {
 	mu sync.Mutex
 	n  [256]int
@@ -51,7 +51,7 @@ func (m countedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	m.Machine.Apply(bodies, entries)
 }
 
-// idleCase does one thing to a broker, and leaves it as it was.
+// idleCase performs one operation on a broker, and leaves the broker as it was.
 type idleCase struct {
 	name  string
 	apart bool // each queue has a log of its own
@@ -272,7 +272,7 @@ func TestIdleCommands(t *testing.T) {
 func commandKinds() (n int) {
 	knows := func(kind int) (known bool) {
 		defer func() {
-			_, newer := recover().(machine.NewerCommand) // the others say that the command is cut off
+			_, newer := recover().(machine.NewerCommand) // known kinds panic because the command is truncated
 			known = !newer
 		}()
 		m := machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))

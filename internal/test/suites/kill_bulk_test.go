@@ -1,8 +1,8 @@
 package suites_test
 
-// Messages by the thousand for TestKill and TestPower: the process publishes them in batches and with many in flight, to a queue that
-// nobody consumes from, and tells only how far it is. So few lines stand for many messages, and still each is looked for: what a
-// publisher has stored is without a gap from its first to its last, which is not before the last that was confirmed.
+// This file adds thousands of messages to TestKill and TestPower. The child publishes them in batches and with many in flight, to a queue
+// without a consumer, and reports only how far it has got. So a few lines cover many messages, and each is still checked: the stored
+// messages of a publisher must have no gap, and must reach at least to the last confirmed one.
 
 import (
 	"bytes"
@@ -29,8 +29,8 @@ func bulkMessage(k killName) bourse.Message {
 	return bourse.Message{RoutingKey: bulkQueue, ID: k.String(), Body: sum[:16]}
 }
 
-// bulkRush is how many messages come as fast as can be, by mode. Behind them there are pauses: the parent has to look for
-// each, and the others must get their turn.
+// bulkRush is the number of messages that are published at full speed, by mode. After them the publishers pause, because the parent has to
+// check each message, and the other goroutines must get their turn.
 var bulkRush = map[string]int{"run": 1024, "power": 128}
 
 // publishBatches publishes batches. It ends with the process.
@@ -75,10 +75,10 @@ func (c *killChild) publishMany() {
 	}
 }
 
-// killBulk is what the parent knows of them. Each check empties the queue, so all are of one process.
+// killBulk is the parent's model of the bulk messages. Each check empties the queue, so all of them are from one process.
 type killBulk struct {
 	gen       int
-	confirmed map[int]int // by publisher: how many for certain
+	confirmed map[int]int // the number of confirmed messages, by publisher
 }
 
 func (m *killBulk) read(line string) error {
@@ -93,7 +93,7 @@ func (m *killBulk) read(line string) error {
 	return err
 }
 
-// check compares and returns how many were confirmed.
+// check compares the broker with the model, and returns the number of confirmed messages.
 func (m *killBulk) check(b *bourse.Broker, fail func(format string, args ...any)) (confirmed int) {
 	held, err := brokertest.Browse(b, bulkQueue)
 	if err != nil && !errors.Is(err, bourse.ErrNotFound) {

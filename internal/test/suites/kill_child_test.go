@@ -1,7 +1,7 @@
 package suites_test
 
-// The process that TestKill kills: it publishes, consumes and settles all the time, and writes what it knows to
-// its standard output, one line an event, each in one write:
+// This file is the child process that TestKill kills. It publishes, consumes and settles continuously, and reports each event on its
+// standard output, as one line in one write:
 //
 //	@ opened                  the broker is open
 //	@ declared Q              Declare returned
@@ -9,13 +9,12 @@ package suites_test
 //	@ confirmed NAME          a publish was confirmed
 //	@ bulk NAME               likewise, and all of that publisher before it; see kill_bulk_test.go
 //	@ got Q NAME D F          a delivery, with its counters
-//	@ verdict Q NAME V        about to give it: a ack, s AckSync, n nack, r reject
+//	@ verdict Q NAME V        about to settle: a ack, s AckSync, n nack, r reject
 //	@ acked Q NAME            AckSync returned nil
 //	@ died WHERE              about to kill itself there; see kill_point_test.go
-//	@ wrong TEXT              something that must not be
+//	@ wrong TEXT              something that must never happen
 //
-// What a message is, where it goes and what becomes of it follows from its name and a hash, so that the parent
-// knows it too.
+// The content, route and fate of a message follow from a hash of its name, so the parent knows them too.
 
 import (
 	"context"
@@ -58,7 +57,7 @@ var killTopology = []bourse.Declaration{
 
 func killQueues() []string { return []string{"jobs", "audit", "cold", "dead1", "dead2"} }
 
-// killName is a message: generation, publisher, number.
+// killName identifies a message by generation, publisher and number.
 type killName struct{ gen, pub, n int }
 
 func (k killName) String() string { return fmt.Sprintf("%d.%d.%d", k.gen, k.pub, k.n) }
@@ -85,7 +84,7 @@ func killHash(parts ...any) int {
 
 func killTemp(gen int) string { return fmt.Sprintf("temp%d", gen) }
 
-// route is where a message goes.
+// route returns where a message goes.
 func (k killName) route() (exchange, key string, queues []string) {
 	switch {
 	case k.n%100 == 57:
@@ -114,7 +113,7 @@ func (k killName) body() []byte {
 	return slices.Concat(sum[:], make([]byte, size))
 }
 
-// killEngine has segments so small that files are changed, freed and used again all the time.
+// killEngine returns an engine whose segments are so small that files are rotated, freed and reused all the time.
 func killEngine(mode, dir string, gen int) (bourse.Engine, error) {
 	size := []int{16 << 10, 64 << 10, 256 << 10}[gen%3]
 	if mode == "power" { // for less time
@@ -147,7 +146,7 @@ func (c *killChild) say(format string, args ...any) {
 	_, _ = os.Stdout.Write(fmt.Appendf(nil, "@ "+format+"\n", args...))
 }
 
-// must ends the process: nothing may fail.
+// must ends the process if err is not nil, since nothing may fail.
 func (c *killChild) must(what string, err error) {
 	if err != nil {
 		c.say("wrong %s: %v", what, strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -197,10 +196,10 @@ func TestKillChild(t *testing.T) {
 			c.say("deleted %s", q.Name)
 		}
 	}
-	<-t.Context().Done() // by the kill
+	<-t.Context().Done() // blocks until the kill
 }
 
-// inOrder consumes a part of what the last process left and checks that it comes as it lies there.
+// inOrder consumes a part of what the last process left, and checks that it is delivered in the stored order.
 func (c *killChild) inOrder() {
 	ctx := context.Background()
 	held, err := brokertest.Browse(c.b, "jobs")
@@ -349,7 +348,7 @@ func (c *killChild) poisoned() {
 		stop()
 		return nil
 	}, bourse.WorkOptions{}))
-	c.must("close", c.b.Close()) // the poison may still be dying: that goes on at the next open
+	c.must("close", c.b.Close()) // the poison job may still be dying, which continues at the next open
 	c.say("done")
 }
 

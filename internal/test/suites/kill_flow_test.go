@@ -1,8 +1,9 @@
 package suites_test
 
 // Goal: under kill -9 at any moment no step of a flow starts before its dependencies have ended, none is released twice, and none is left
-// waiting. Method: a process runs the random graphs of package flowtest on a disk with small segments. It is killed after a drawn number of
-// steps, while it opens, or at a drawn call of the file system (kill_point_test.go). The next process goes on, until all flows have ended.
+// waiting. Method: a process runs the random graphs of package flowtest on a disk with small segments. It is killed after a random number
+// of steps, while it opens, or at a random call of the file system (kill_point_test.go). The next process continues, until all flows have
+// ended.
 
 import (
 	"bytes"
@@ -33,7 +34,7 @@ var (
 const (
 	flowEnv = "BOURSE_FLOW_CHILD" // a flowArgs as JSON
 
-	stepsPerLife = 150 // of a process, at most
+	stepsPerLife = 150 // the most steps that one process runs
 )
 
 type flowArgs struct {
@@ -53,7 +54,7 @@ func TestKillFlowsChild(t *testing.T) {
 	b, err := killOpen("run", args.Dir, args.Gen)
 	require.NoError(t, err)
 	args.Run.Serve(t.Context(), b, 0, 1)
-	<-t.Context().Done() // by the kill
+	<-t.Context().Done() // blocks until the kill
 }
 
 // liveAndDie runs one process. It returns false if the flows hang.
@@ -69,7 +70,7 @@ func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (mo
 	cmd.Stdout = &out
 	cmd.Stderr = &out
 	goal, limit := args.Run.Progress()+int64(1+rng.Intn(stepsPerLife*flowtest.StepBytes)), patience.Limit
-	if rng.Intn(10) == 0 { // about when it opens
+	if rng.Intn(10) == 0 { // at about the time when it opens
 		limit = time.Duration(1+rng.Intn(30)) * time.Millisecond
 	}
 	aims := rng.Intn(4) == 0 // at a call of Start
@@ -93,7 +94,7 @@ func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (mo
 			waits = false
 		}
 	}
-	_ = cmd.Process.Kill() // an error: it has killed itself
+	_ = cmd.Process.Kill() // an error means that it has killed itself
 	<-ended
 	require.Equal(t, -1, cmd.ProcessState.ExitCode(), "the process ended by itself: %s; %s", &out, replay)
 	require.NotContains(t, out.String(), "DATA RACE", replay)

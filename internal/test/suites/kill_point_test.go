@@ -1,8 +1,8 @@
 package suites_test
 
-// Kills at named points: the process of TestKill kills itself at a call of the file system, before it, behind it, or in the middle of a
-// write. The parent draws the point by its seed and names it in the environment; the process says that it has come there, and dies. Some
-// are followed by one that only opens and closes what they left, and dies on the way.
+// This file lets the child of TestKill kill itself at a named point: before a call of the file system, after it, or in the middle of a
+// write. The parent chooses the point by its seed and passes it in the environment. The child reports when it has reached the point, and
+// dies. Some children are followed by one that only opens and closes the directory, and dies on the way.
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ import (
 
 const killPointEnv = "BOURSE_KILL_POINT" // a killPoint; empty: none
 
-// killPoints are the calls, each with the number up to which one is drawn: so many come in the life of most processes.
+// killPoints lists the calls, each with the highest occurrence that may be chosen. Most processes make that many such calls.
 var killPoints = []struct {
 	call string
 	most int
@@ -40,13 +40,13 @@ type killPoint struct {
 
 func (p killPoint) String() string { return fmt.Sprintf("%d %s", p.n, p.where) }
 
-// drawKillPoint draws one of the first calls of a kind, at most so many.
+// drawKillPoint chooses a kind of call, and one of its first occurrences, up to most.
 func drawKillPoint(rng *rand.Rand, most int) killPoint {
 	p := killPoints[rng.Intn(len(killPoints))]
 	return killPoint{killSides[rng.Intn(len(killSides))] + " " + p.call, 1 + rng.Intn(min(p.most, most))}
 }
 
-// recovery starts a process that opens what the last one left, and closes it, and dies at a point, if it comes there.
+// recovery starts a process that opens and closes what the last one left. It dies at a kill point if it reaches one.
 func (r *killRun) recovery(gen int) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+patience.Limit.String())
 	point := drawKillPoint(r.rng, 4)
@@ -61,7 +61,7 @@ func (r *killRun) recovery(gen int) {
 	require.NoError(r.t, err, "%s; %s", out, r.replay)
 }
 
-// killFS is the file system, and calls at before and behind its calls, with the side and the call as in killPoint.
+// killFS wraps a file system. Before and after each call it calls at, with the side and the call as in killPoint.
 type killFS struct {
 	storage.FS
 	at func(where string)
@@ -75,7 +75,7 @@ func fsToDieIn() storage.FS {
 		return storage.OS
 	}
 	point.where = where
-	calls := new(atomic.Int64) // that have come to where the point is
+	calls := new(atomic.Int64) // calls that match the point so far
 	return &killFS{storage.OS, func(where string) {
 		if where == point.where && calls.Add(1) == int64(point.n) {
 			dieAt(where)
@@ -158,7 +158,7 @@ func (f *killFile) call(op string) string {
 	return op
 }
 
-// WriteAt writes in two pieces, so that before the second is in the middle.
+// WriteAt writes in two pieces, so that a kill before the second one tears the write.
 func (f *killFile) WriteAt(b []byte, offset int64) (n int, err error) {
 	half := len(b) / 2
 	n, err = f.File.WriteAt(b[:half], offset)

@@ -1,11 +1,12 @@
 package suites_test
 
-// Goal: after kill -9 at any moment, also while a broker opens, every confirmed message that was not acked is there,
-// exactly once in each of its queues, in order and with the right counters, and what AckSync has confirmed does
-// not come back. Method: the test binary runs itself as a process that publishes and consumes
-// (kill_child_test.go) and writes what it knows into a pipe; this process kills it, opens the broker, compares all
-// that it holds with a model fed by the pipe, closes, and starts the next. Every other process kills itself, at a call
-// of the file system that is drawn, if it comes to that (kill_point_test.go). -kills says how often.
+// Goal: after kill -9 at any moment, also while a broker opens, every confirmed message that was not acked is there exactly once in each of
+// its queues, in order and with the right counters. What AckSync has confirmed does not come back.
+//
+// Method: the test binary runs itself as a child that publishes and consumes (kill_child_test.go) and reports its events through a pipe.
+// The parent kills it, opens the broker, compares its contents with a model built from the pipe, closes it, and starts the next child.
+// Every other child kills itself at a random call of the file system, if it reaches that (kill_point_test.go). The flag -kills sets the
+// number of kills.
 
 import (
 	"bufio"
@@ -39,20 +40,20 @@ var (
 // killKey is a message in a queue.
 type killKey struct{ queue, name string }
 
-// killSeen is what is known about it.
+// killSeen is what the parent knows about a message in a queue.
 type killSeen struct {
 	held                 bool // found there by the last check
 	deliveries, failures int  // at the last delivery, or as the last check found
 	base                 int  // deliveries as the last check found
 	loans                int  // deliveries reported since the last check
-	open                 bool // the last of them has no verdict
-	ack, nack, reject    bool // such a verdict was about to be given, since the last check
-	final                bool // AckSync said so, or a check found it gone
+	open                 bool // the last delivery is unsettled
+	ack, nack, reject    bool // such a settlement was about to be made since the last check
+	final                bool // AckSync has confirmed the ack, or a check found the message gone
 }
 
-// killModel is what the parent knows.
+// killModel is the parent's model of the broker.
 type killModel struct {
-	power     bool // disks lose what was not synced
+	power     bool // disks lose what was not fsynced
 	bulk      killBulk
 	known     map[string]bool // names that are stored for certain
 	seen      map[killKey]*killSeen
@@ -62,7 +63,7 @@ type killModel struct {
 	acked     int
 	dead      int
 	found     int
-	lost      int // loans that a kill has ended
+	lost      int // unacked deliveries that a kill has ended
 
 	points map[string]int // where processes have killed themselves, and how many
 }
@@ -81,7 +82,7 @@ func (m *killModel) at(queue, name string) *killSeen {
 	return m.seen[k]
 }
 
-// read takes one line of the child.
+// read applies one line of the child's output to the model.
 func (m *killModel) read(line string) error {
 	var queue, name, v string
 	var deliveries, failures int
@@ -145,7 +146,7 @@ func (m *killModel) read(line string) error {
 	return nil
 }
 
-// check compares what a broker holds with the model, and makes it the model.
+// check compares the contents of a broker with the model, and then updates the model to them.
 func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 	fail := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	queues := killQueues()
@@ -158,7 +159,7 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 			queues = append(queues, name)
 		}
 	}
-	// A queue of whose declaration the child did not live to tell.
+	// The child may have died before it could report that it had declared a queue.
 	for _, q := range b.Stats().Queues {
 		if strings.HasPrefix(q.Name, "temp") && m.temps[q.Name] == "" {
 			m.temps[q.Name] = "declared"
@@ -204,10 +205,10 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 	return wrong
 }
 
-// order checks that messages lie in the order in which each publisher had them stored.
+// order checks that the messages of each publisher are stored in the order of their publishing.
 func (m *killModel) order(queue string, held []*bourse.Browsed, fail func(string, ...any)) {
 	if strings.HasPrefix(queue, "dead") {
-		return // in the order of their deaths
+		return // dead letters are in the order in which they died
 	}
 	held = slices.SortedFunc(slices.Values(held), func(a, b *bourse.Browsed) int { return cmp.Compare(a.Seq, b.Seq) })
 	last := map[int]killName{}
@@ -223,7 +224,7 @@ func (m *killModel) order(queue string, held []*bourse.Browsed, fail func(string
 	}
 }
 
-// one checks a message that was found.
+// one checks one message that was found.
 func (m *killModel) one(key killKey, h *bourse.Browsed, fail func(string, ...any)) {
 	k, err := parseKillName(key.name)
 	if err != nil {
@@ -246,11 +247,11 @@ func (m *killModel) one(key killKey, h *bourse.Browsed, fail func(string, ...any
 	case deliveries != failures:
 		fail("%s in %s: %d deliveries, %d failures, and nobody has it", key.name, key.queue, deliveries, failures)
 	case m.power && deliveries >= s.base && deliveries <= s.deliveries:
-		// That it was delivered may be lost.
+		// A power cut may lose the record of a delivery.
 	case s.open && deliveries != s.deliveries:
 		fail("%s in %s was on loan for the %d. time, and has %d deliveries", key.name, key.queue, s.deliveries, deliveries)
 	case deliveries < s.deliveries || deliveries > s.deliveries+1:
-		// One delivery may have been made of which the child did not live to tell.
+		// The child may have died before it could report one delivery.
 		fail("%s in %s has %d deliveries, %d are known", key.name, key.queue, deliveries, s.deliveries)
 	}
 	if s.open {
@@ -264,7 +265,7 @@ func (m *killModel) one(key killKey, h *bourse.Browsed, fail func(string, ...any
 	}
 }
 
-// died checks the history of a dead message against what is known of its life.
+// died checks the history of a dead letter against the model.
 func (m *killModel) died(name string, h *bourse.Browsed, fail func(string, ...any)) {
 	if len(h.Deaths) != 1 || h.Deaths[0].Queue != "jobs" || h.Deaths[0].Count != 1 {
 		fail("%s has the history %+v", name, h.Deaths)
@@ -313,7 +314,7 @@ func (m *killModel) present(key killKey, found map[killKey]bourse.Browsed, fail 
 	}
 }
 
-// settle makes what was found the model: what is not there is gone for good.
+// settle updates the model to what was found. A message that is missing now must never come back.
 func (m *killModel) settle(found map[killKey]bourse.Browsed) {
 	for key, s := range m.seen {
 		h, here := found[key]
@@ -325,7 +326,7 @@ func (m *killModel) settle(found map[killKey]bourse.Browsed) {
 		}
 		*s = killSeen{held: here, final: s.final, deliveries: int(h.Deliveries), base: int(h.Deliveries), failures: int(h.Failures)}
 	}
-	// A message that is in no queue any more needs no looking after; it stays final.
+	// A message that is in no queue any more needs no further tracking; it stays final.
 	kept := map[string]bool{}
 	for key := range found {
 		kept[key.name] = true
@@ -341,16 +342,16 @@ type killRun struct {
 	model *killModel
 	early int // kills before the broker was open
 
-	recoveries int // that ended at a point
+	recoveries int // recoveries that ended at a kill point
 	replay     string
 
 	points bool   // every other process kills itself
 	mode   string // of the process
-	most   int    // lines that it may write once it is open: how far it comes is not up to the machine
-	cut    func() // the power, as soon as the process is killed; nil: it is a mere kill
+	most   int    // lines that a child may write once it is open, so that its progress does not depend on the machine's speed
+	cut    func() // cuts the power as soon as the process is killed; nil for a plain kill
 }
 
-// once starts a process, kills it, and takes in what it wrote.
+// once starts a child, kills it, and applies its output to the model.
 func (r *killRun) once(gen int) {
 	t := r.t
 	r.model.bulk = killBulk{gen: gen, confirmed: map[int]int{}}
@@ -414,7 +415,7 @@ func (r *killRun) check(gen int) {
 	t := r.t
 	b, err := killOpen(r.mode, r.dir, gen+1)
 	require.NoError(t, err, r.replay)
-	patience.Until(t, func() bool { // the dead are on the move
+	patience.Until(t, func() bool { // dead letters are still being moved
 		q, _ := b.QueueStats("jobs")
 		return q.Dying == 0
 	}, r.replay)
@@ -478,7 +479,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestKillPoison: a job that kills its process is dead after MaxRetries+1 deliveries, and takes no other with it.
+// A job that kills its process is dead-lettered after MaxRetries+1 deliveries, and no other job is dead-lettered with it.
 func TestKillPoison(t *testing.T) {
 	ctx := context.Background()
 	dir := filepath.Join(t.TempDir(), "data")

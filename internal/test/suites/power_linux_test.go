@@ -1,13 +1,13 @@
 package suites_test
 
-// Goal: after the power is cut at any moment, also while a broker opens, recovers, or makes a checkpoint, what was confirmed is there, what
-// AckSync has confirmed does not come back, and messages are in order, with counters that may have happened. Method: that of
-// kill_test.go, on disks that lose what was not synced: the parent kills the process that worked there, cuts the disk's power, mounts the
-// disk again, cuts it some more times while it opens what was left, and compares. Acks and deliveries that were not synced may be
-// lost here, so the model knows a range for the counters where that of TestKill knows a number.
+// Goal: after a power cut at any moment, also while a broker opens, recovers or writes a checkpoint, confirmed messages are there, what
+// AckSync has confirmed does not come back, and messages are in order, with possible counters. Method: that of kill_test.go, on disks that
+// lose what was not fsynced. The parent kills the child, cuts the disk's power, remounts the disk, cuts the power some more times while it
+// opens the directory, and compares. Acks and deliveries that were not fsynced may be lost here, so the model has a range for each counter
+// where that of TestKill has a number.
 //
-// The process goes before the power, by an instant: of a sync that is on its way while Linux shuts a file system down, ext4 and XFS may say
-// that it was done, and then drop its transaction. A cut of the power leaves nobody who could say so.
+// The process is killed an instant before the power is cut. If an fsync is in progress while Linux shuts a file system down, ext4 and XFS
+// may report success and then drop its transaction. After a real power cut, no process would be left to see that success.
 
 import (
 	"errors"
@@ -34,16 +34,16 @@ var (
 	powerSeed = flag.Int64("power.seed", 0, "seed of TestPower; 0: that of patience.Seed")
 )
 
-// powerLanes disks are cut beside each other, since a cycle is mostly waiting.
+// powerLanes is the number of disks that are tested in parallel, since a cycle is mostly waiting.
 const powerLanes = 4
 
-// powerRun is one disk and what is known of it.
+// powerRun is one disk and its model.
 type powerRun struct {
 	*killRun
 	disk        *disk
 	cuts        int // in all
-	recovering  int // of them those while a broker opened
-	checkpoints int // times a process left another checkpoint than it found
+	recovering  int // cuts while a broker was opening
+	checkpoints int // processes that have written a new checkpoint
 	newest      string
 }
 
@@ -52,7 +52,7 @@ func (r *powerRun) again() {
 	require.NoError(r.t, r.disk.again(), r.replay)
 }
 
-// recover opens what is there and cuts the power meanwhile. Whether it opens does not matter: nothing was confirmed.
+// recover opens the directory and cuts the power meanwhile. Whether it opens does not matter, since nothing was confirmed.
 func (r *powerRun) recover(gen int) {
 	done := make(chan struct{}) // closed by the timer
 	timer := time.AfterFunc(time.Duration(r.rng.Int63n(int64(10*time.Millisecond))), func() {
@@ -75,7 +75,7 @@ func (r *powerRun) recover(gen int) {
 	r.again()
 }
 
-// newestCheckpoint is the name of that in dir.
+// newestCheckpoint returns the name of the newest checkpoint in dir.
 func newestCheckpoint(dir string) (newest string) {
 	names, _ := filepath.Glob(filepath.Join(dir, "*.ckpt"))
 	for _, n := range names {
@@ -168,9 +168,9 @@ func TestPower(t *testing.T) {
 	require.Greater(t, total.acked, cuts/4)
 }
 
-// TestPowerBehindNames cuts the power right behind the sync of a directory: behind that which makes a new one durable, and behind that of
-// a new checkpoint, before anything is freed for it. File systems make names durable by themselves a little later, so that cuts at random
-// do not find a sync that does nothing.
+// TestPowerBehindNames cuts the power right after the fsync of a directory: the one that makes a new directory durable, and the one for a
+// new checkpoint, before anything is freed for it. File systems make names durable by themselves a little later, so random cuts would not
+// detect an fsync that does nothing.
 func TestPowerBehindNames(t *testing.T) {
 	rounds := max(*powerCuts/10, 3)
 	if *powerCuts == 0 && testing.Short() {
@@ -183,11 +183,11 @@ func TestPowerBehindNames(t *testing.T) {
 	d := newDisk(t, *powerFS, size, *powerCuts > 0)
 	dir := filepath.Join(d.dir, "data")
 	var last string // the newest checkpoint when the power was cut
-	// open opens a broker under which the power is cut behind the first sync of a directory that comes behind a call.
+	// open opens a broker whose power is cut after the first directory fsync that follows a given call.
 	open := func(behind string) (b *bourse.Broker, arm func(), err error) {
 		var armed, named atomic.Bool
-		var syncing sync.Mutex // held during each sync of a directory; guards later
-		later := false         // the sync has begun behind the call: one that was under way may have missed the name
+		var syncing sync.Mutex // held during each fsync of a directory; guards later
+		later := false         // the fsync began after the call; one already in progress may have missed the name
 		fs := &killFS{storage.OS, func(where string) {
 			switch {
 			case where == "before syncdir":
@@ -252,8 +252,8 @@ func TestPowerBehindNames(t *testing.T) {
 	fmt.Printf("power: %d cuts of %s right behind a new name, 0 lost\n", rounds+1, *powerFS)
 }
 
-// TestPowerAmongManyCallers cuts the power under so many callers of Publish that they go in convoys, and that the writeback of their
-// batches starts before the sync. Only confirms from before the cut count.
+// TestPowerAmongManyCallers cuts the power while so many goroutines call Publish that their publishes are batched, and the writeback of a
+// batch starts before its fsync. Only confirms from before the cut count.
 func TestPowerAmongManyCallers(t *testing.T) {
 	const callers, each = 400, 20
 	rounds := max(*powerCuts/10, 3)

@@ -23,20 +23,20 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a broker that has worked for long is as one that has not: memory, goroutines, descriptors and the directory return to
-// where they were. Method: rounds of everything at once, each with a deep backlog beyond the cache and a complete drain, and
-// the measures taken between them. Run with -soak 2h for a long run.
+// Goal: a broker that has run for a long time leaks nothing: memory, goroutines, descriptors and the directory size return to where they
+// were. Method: rounds of all operations at once, each with a backlog larger than the cache and a complete drain, with measurements between
+// the rounds. Use -soak 2h for a long run.
 
 var soak = flag.Duration("soak", 0, "how long TestSoak works; 0: a few rounds")
 
-// soakPatience is how long the soak waits for what must come; a machine may do something else for a while in a long run.
+// soakPatience is the timeout of the soak test's waits. It is longer than usual, since a machine may be busy for a while in a long run.
 const soakPatience = 4 * patience.Limit
 
-// vitals are what must not grow.
+// vitals holds the resources that must not grow.
 type vitals struct {
-	heap        uint64 // after a collection
+	heap        uint64 // after a garbage collection
 	goroutines  int
-	descriptors int // that are not of files of the log
+	descriptors int // not counting the files of the log
 }
 
 func TestSoak(t *testing.T) {
@@ -62,7 +62,7 @@ func TestSoak(t *testing.T) {
 	if *soak > 0 {
 		n = 20_000
 	}
-	if testing.Short() || invariant.Costly { // which look at all that waits after each command
+	if testing.Short() || invariant.Costly { // costly invariants scan the whole backlog after each command
 		n = 1_000
 		least = 15
 	}
@@ -73,7 +73,7 @@ func TestSoak(t *testing.T) {
 	for ; rounds < least || time.Since(begin) < *soak; rounds++ {
 		soakRound(t, b, rng, n, &published)
 		last = rested(t, b, dir, segment)
-		if rounds < least*2/3 || time.Since(begin) < *soak/3 { // pools and slices have come to the size that they need
+		if rounds < least*2/3 || time.Since(begin) < *soak/3 { // warm-up, until pools and slices have reached their working size
 			first.goroutines = last.goroutines
 			first.descriptors = last.descriptors
 			first.heap = max(first.heap, last.heap)
@@ -92,7 +92,7 @@ func TestSoak(t *testing.T) {
 	require.LessOrEqual(t, last.heap, most)
 }
 
-// soakRound does everything at once, and leaves nothing.
+// soakRound runs all operations at once, and leaves nothing behind.
 func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published *atomic.Int64) {
 	bounded, cancel := context.WithTimeout(ctx, soakPatience)
 	defer cancel()
@@ -166,7 +166,7 @@ func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published 
 	workers.Wait()
 }
 
-// rested waits until the directory has come to its floor, and returns the vitals.
+// rested waits until the directory has shrunk to its minimum size, and returns the resources in use.
 func rested(t *testing.T, b *bourse.Broker, dir string, segment int64) (v vitals) {
 	t.Helper()
 	for deadline := time.Now().Add(soakPatience); size(t, dir) > 4*segment+4*storage.DefaultSegmentBytes/16; runtime.Gosched() {
@@ -188,7 +188,7 @@ func rested(t *testing.T, b *bourse.Broker, dir string, segment int64) (v vitals
 	}
 }
 
-// descriptors counts those that are open, but for files in dir; 0 where they cannot be seen.
+// descriptors counts the open file descriptors, except those of files in dir. It returns 0 where they cannot be listed.
 func descriptors(t *testing.T, dir string) (n int) {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

@@ -17,10 +17,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: at rest the directory takes at most twice what waits and 64 MiB, in the cases in which others keep everything: one
-// old message under many newer ones, one that goes back and back while many pass, a message in each of many queues, and
-// small bodies beside large ones. Method: segments a sixteenth of the usual size, and 8 MiB; as they are by default with
-// -space.full.
+// Goal: an idle directory takes at most 2 × backlog + 64 MiB, even in the cases in which other brokers keep everything: one old message
+// below many newer ones, one that is requeued again and again while many pass, a message in each of many queues, and small bodies beside
+// large ones. Method: segments of a sixteenth of the usual size, and 8 MiB in the formula; -space.full uses the defaults.
 
 var spaceFull = flag.Bool("space.full", false, "run TestSpace with segments of the size that they have by default, and a million messages")
 
@@ -31,7 +30,7 @@ func TestSpace(t *testing.T) {
 		constant = 64 << 20
 		many = 1_000_000
 		large = 16 << 20
-	} else if invariant.Costly { // which looks at all queues after each command
+	} else if invariant.Costly { // costly invariants scan all queues after each command
 		many = 4000
 	}
 	from := func(b *bourse.Broker, queue string, prefetch int) *bourse.Subscription { // until the broker is closed
@@ -119,19 +118,19 @@ func TestSpace(t *testing.T) {
 	}
 }
 
-// size is the sum of the sizes of the files in dir.
+// size returns the total size of the files in dir.
 func size(t *testing.T, dir string) (n int64) {
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	for _, e := range entries {
-		if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil { // else it is gone
+		if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil { // otherwise it was just removed
 			n += info.Size()
 		}
 	}
 	return n
 }
 
-// noise is n bytes that cannot be made shorter.
+// noise returns n incompressible bytes.
 func noise(seed int64, n int) []byte {
 	b := make([]byte, n)
 	x := uint64(seed)*2 + 1
