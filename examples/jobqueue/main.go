@@ -109,7 +109,8 @@ func isFolder(name string) error {
 // run does the remaining work, and prints the totals when all of it is done.
 func run(ctx context.Context, opts options, out io.Writer) (err error) {
 	started := time.Now()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: opts.dir, Logger: slog.Default()})
+	logger := slog.New(withoutDeadLetters{slog.Default().Handler()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: opts.dir, Logger: logger})
 	if err != nil {
 		return err
 	}
