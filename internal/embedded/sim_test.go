@@ -66,7 +66,7 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		return machine.Detach{Queue: queue, Consumer: consumer, Failed: c.Lost}.AppendTo(dst, at)
 	case sim.Settle:
 		return machine.Settle{
-			Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Verdict: machine.Verdict(c.Verdict), Pause: c.Pause,
+			Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Verdict: machine.Verdict(c.Settlement), Pause: c.Pause,
 		}.AppendTo(dst, at)
 	case sim.Save:
 		save := machine.SaveProgress{Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Progress: simProgress(c)}
@@ -99,7 +99,7 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 			dst = machine.AppendMessage(machine.AppendTargets(dst, nil), &m, machine.MessageID{Number: c.Message.Number}, nil)
 		}
 		return dst
-	case sim.Move: // made by Bury
+	case sim.Move: // made by DeadLetter
 	}
 	panic("a kind of command that Encode does not know")
 }
@@ -198,8 +198,8 @@ func simDeclarations(s *sim.Spec) []machine.Declaration {
 	return ds
 }
 
-// Bury uses what the forwarder does between its task and its proposal.
-func (s *simSystem) Bury(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
+// DeadLetter uses what the forwarder does between its task and its proposal.
+func (s *simSystem) DeadLetter(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
 	p := &move{source: new(replica.Replica), task: forwardTask{Effect: machine.Effect{
 		Kind: machine.EffectForward, Queue: machine.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
 		Reason: machine.DeathReason(from.Reason), At: machine.Instant(from.At),
@@ -238,7 +238,7 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 			if err != nil {
 				panic(err)
 			}
-			out.Lent = s.lent(&e)
+			out.Delivery = s.lent(&e)
 		}
 	default:
 		out.Code = map[uint64]sim.Code{

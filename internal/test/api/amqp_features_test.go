@@ -30,7 +30,7 @@ func TestTryPublishAtTheMemoryLimit(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrWouldBlock)
 		require.ErrorIs(t, err, bourse.ErrMemoryFull)
 		require.Equal(t, stored, brokertest.Stats(t, b, "q").Ready)
-		require.ErrorIs(t, b.AwaitRoom(new(brokertest.LookContext)), bourse.ErrMemoryFull)
+		require.ErrorIs(t, b.AwaitRoom(new(brokertest.NoWaitContext)), bourse.ErrMemoryFull)
 
 		room := make(chan error, 1)
 		go func() { room <- b.AwaitRoom(ctx) }() // ends after the purge
@@ -84,7 +84,7 @@ func TestAwaitRoomOnAFullDisk(t *testing.T) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		fs.SetCapacity(fs.Used() + 1<<20)
 		brokertest.FillUp(t, b, 0)
-		require.ErrorIs(t, b.AwaitRoom(new(brokertest.LookContext)), bourse.ErrDiskFull)
+		require.ErrorIs(t, b.AwaitRoom(new(brokertest.NoWaitContext)), bourse.ErrDiskFull)
 		synctest.Wait() // so that only AwaitRoom can notice the space that another program frees
 		fs.SetCapacity(0)
 		limited, cancel := context.WithTimeout(ctx, time.Minute)

@@ -19,7 +19,7 @@ import (
 // repositoryRoot is the path from this package to the root of the repository, which has the golden data.
 const repositoryRoot = "../../.."
 
-type lookContext = brokertest.LookContext
+type lookContext = brokertest.NoWaitContext
 
 var (
 	ctx = context.Background()

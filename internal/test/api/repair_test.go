@@ -405,7 +405,7 @@ func TestRepairGolden(t *testing.T) {
 			spared = brokertest.NewestKilled
 		}
 		f := brokertest.ReadFiles(t, filepath.Join(goldenDir, name))
-		broken, kind, what := brokertest.DamageFiles(rng, f, nil, spared)
+		broken, kind, what := brokertest.CorruptFiles(rng, f, nil, spared)
 		if broken == nil || kind == "swap" || kind == "stale" {
 			continue
 		}
@@ -421,9 +421,9 @@ func TestRepairGolden(t *testing.T) {
 		}
 		require.NoError(t, err, what)
 		if kind == "flip" {
-			want, err := brokertest.PictureOf(t, f, what)
+			want, err := brokertest.VisibleStateOf(t, f, what)
 			require.NoError(t, err, what)
-			got, err := brokertest.PictureOf(t, offDisk(t, fs), what)
+			got, err := brokertest.VisibleStateOf(t, offDisk(t, fs), what)
 			require.NoError(t, err, what)
 			require.Equal(t, want, got, "%s: %+v", what, r)
 			continue

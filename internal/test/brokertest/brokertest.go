@@ -116,21 +116,21 @@ func Next(t require.TestingT, s *bourse.Subscription) *bourse.Delivery {
 // Nothing checks that s has no delivery once all requested work is done.
 func Nothing(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock, s *bourse.Subscription) {
 	Barrier(t, b, clock)
-	_, err := s.Next(&LookContext{Context: ctx})
+	_, err := s.Next(&NoWaitContext{Context: ctx})
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// LookContext is a context for a call of Next that does not wait. Next returns a delivery that is ready, and otherwise fails at once.
-type LookContext struct {
+// NoWaitContext is a context for a call of Next that does not wait. Next returns a delivery that is ready, and otherwise fails at once.
+type NoWaitContext struct {
 	context.Context
 	Looked bool // Err has been called, so the context has ended
 }
 
 // Done implements context.Context. The channel is always closed.
-func (*LookContext) Done() <-chan struct{} { return Ended }
+func (*NoWaitContext) Done() <-chan struct{} { return Ended }
 
 // Err implements context.Context. The first call returns nil, and later calls return context.Canceled.
-func (c *LookContext) Err() error {
+func (c *NoWaitContext) Err() error {
 	if c.Looked {
 		return context.Canceled
 	}

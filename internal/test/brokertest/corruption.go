@@ -55,16 +55,16 @@ func (f Files) Disk(t *testing.T) *storage.MemFS {
 	return fs
 }
 
-// Picture is the visible state of a broker. It has one text for each message, or the error that Browse returned for it, and one text for
-// everything else.
-type Picture struct {
+// VisibleState is what a user can see of a broker. It has one text for each message, or the error that Browse returned for it, and one text
+// for everything else.
+type VisibleState struct {
 	Rest     string // topology and statistics
 	Messages []string
 	Failed   []error
 }
 
-// PictureOf opens a broker on f and reads its whole visible state.
-func PictureOf(t *testing.T, f Files, what string) (*Picture, error) {
+// VisibleStateOf opens a broker on f and reads its whole visible state.
+func VisibleStateOf(t *testing.T, f Files, what string) (*VisibleState, error) {
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: f.Disk(t), SegmentBytes: 4 << 10, CheckpointBytes: 5 << 10})
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func PictureOf(t *testing.T, f Files, what string) (*Picture, error) {
 	m, err := w.State()
 	require.NoError(t, err, what)
 	all := b.Stats()
-	p := &Picture{Rest: fmt.Sprintf("%x %+v %+v", m.Topology.AppendTo(nil), all.Queues, all.Schedules)}
+	p := &VisibleState{Rest: fmt.Sprintf("%x %+v %+v", m.Topology.AppendTo(nil), all.Queues, all.Schedules)}
 	for _, q := range all.Queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			text := ""
@@ -94,9 +94,9 @@ func PictureOf(t *testing.T, f Files, what string) (*Picture, error) {
 	return p, nil
 }
 
-// DamageFiles corrupts a copy of f at random, but never the file spared. It returns nil if the chosen corruption changes nothing. early is
+// CorruptFiles corrupts a copy of f at random, but never the file spared. It returns nil if the chosen corruption changes nothing. early is
 // the same directory at an earlier time.
-func DamageFiles(rng *rand.Rand, f, early Files, spared string) (broken Files, kind, what string) {
+func CorruptFiles(rng *rand.Rand, f, early Files, spared string) (broken Files, kind, what string) {
 	names := []string{}
 	broken = Files{}
 	for name, b := range f {

@@ -163,20 +163,20 @@ func (r *Run) submit(ctx context.Context, b *bourse.Broker, g *graph) bool {
 		r.record(flowsFile, event{Kind: submitted, Graph: g.number})
 	case errors.Is(err, bourse.ErrPrecondition):
 		if status, failed := flow.Get(ctx, b, g.id); failed != nil || status.Open || !g.stops {
-			return r.retryOrComplain(g, err)
+			return r.retryOrRecord(g, err)
 		}
 		r.record(flowsFile, event{Kind: refused, Graph: g.number})
 	default:
-		return r.retryOrComplain(g, err)
+		return r.retryOrRecord(g, err)
 	}
 	return true
 }
 
-// retryOrComplain returns false if a failed submission is to be repeated.
-func (r *Run) retryOrComplain(g *graph, err error) bool {
+// retryOrRecord returns false if a failed submission is to be repeated.
+func (r *Run) retryOrRecord(g *graph, err error) bool {
 	final := !errors.Is(err, bourse.ErrUnknownOutcome) && (impossible(err) || errors.Is(err, bourse.ErrPrecondition) && !g.stops)
 	if final {
-		r.complain(g.number, "%v", err)
+		r.recordError(g.number, "%v", err)
 	}
 	return final
 }
@@ -204,7 +204,7 @@ func (g *graph) start(ctx context.Context, b *bourse.Broker) error {
 func (r *Run) await(ctx context.Context, b *bourse.Broker, g *graph) bool {
 	status, err := flow.Wait(ctx, b, g.id)
 	if impossible(err) {
-		r.complain(g.number, "%v", err)
+		r.recordError(g.number, "%v", err)
 	} else if err != nil {
 		return false
 	}
@@ -220,7 +220,7 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	g := r.graph(number)
 	s := g.byName[name]
 	if err != nil || s == nil {
-		r.complain(number, "the job %q is no step", d.ID)
+		r.recordError(number, "the job %q is no step", d.ID)
 		return nil
 	}
 	e := event{Kind: began, Graph: number, Step: name, Attempt: rand.Text()[:12], Delivery: d.Deliveries}
@@ -229,14 +229,14 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	}
 	r.record(stepsFile, e)
 	if args, err := kindIn(s.queue).Decode(d.Message); err != nil || args != g.args(s) || d.Queue != s.queue {
-		r.complain(number, "%s came from %s with the body %.50q: %v", name, d.Queue, d.Body, err)
+		r.recordError(number, "%s came from %s with the body %.50q: %v", name, d.Queue, d.Body, err)
 	}
 	e.Saw, err = readResults(ctx, b, d, s)
 	if err == nil {
 		err = g.act(ctx, b, d, s)
 	}
 	if impossible(err) {
-		r.complain(number, "%s: %v", name, err)
+		r.recordError(number, "%s: %v", name, err)
 	} else if errors.Is(err, bourse.ErrDiskFull) { // without a backoff the step would spin until there is room
 		return bourse.RetryAfter(err, cmp.Or(r.Pause, defaultPause))
 	} else if err != nil {

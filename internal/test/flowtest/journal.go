@@ -69,7 +69,7 @@ func (r *Run) record(file string, e event) {
 	must(errors.Join(err, f.Close()))
 }
 
-func (r *Run) complain(graph int, format string, args ...any) {
+func (r *Run) recordError(graph int, format string, args ...any) {
 	r.record(flowsFile, event{Kind: wrong, Graph: graph, Text: fmt.Sprintf(format, args...)})
 }
 

@@ -35,7 +35,7 @@ func (r Report) String() string {
 		r.Replayed)
 }
 
-const mostWrong = 30
+const maxFailures = 30
 
 // span is the range that a counter must be in.
 type span struct{ least, most int }
@@ -47,8 +47,8 @@ func (s *span) add(least, most int) {
 
 type queueBounds struct{ enqueued, acked, dead span }
 
-// placed is an event with its position in the journal.
-type placed struct {
+// journalEntry is an event with its position in the journal.
+type journalEntry struct {
 	event
 	at int
 }
@@ -59,7 +59,7 @@ type oracle struct {
 }
 
 func (o *oracle) fail(format string, args ...any) {
-	if len(o.Wrong) < mostWrong {
+	if len(o.Wrong) < maxFailures {
 		o.Wrong = append(o.Wrong, fmt.Sprintf(format, args...))
 	}
 }
@@ -76,7 +76,7 @@ func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
 		o.fail("%v", err)
 		return o.Report
 	}
-	flows, steps := map[int][]event{}, map[int]map[string][]placed{}
+	flows, steps := map[int][]event{}, map[int]map[string][]journalEntry{}
 	for _, e := range r.events(flowsFile) {
 		flows[e.Graph] = append(flows[e.Graph], e)
 		if e.Kind == wrong {
@@ -85,12 +85,12 @@ func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
 	}
 	for at, e := range r.events(stepsFile) {
 		if steps[e.Graph] == nil {
-			steps[e.Graph] = map[string][]placed{}
+			steps[e.Graph] = map[string][]journalEntry{}
 		}
-		steps[e.Graph][e.Step] = append(steps[e.Graph][e.Step], placed{e, at})
+		steps[e.Graph][e.Step] = append(steps[e.Graph][e.Step], journalEntry{e, at})
 	}
 	for number := range r.Graphs {
-		j := &judge{oracle: o, graph: r.graph(number), events: steps[number]}
+		j := &flowChecker{oracle: o, graph: r.graph(number), events: steps[number]}
 		if !repeat(ctx, func() bool { err = j.read(ctx, b); return err == nil || impossible(err) }) || err != nil {
 			o.fail("%s: %v", j.id, errors.Join(err, ctx.Err()))
 			continue
@@ -154,21 +154,21 @@ func (o *oracle) checkCounters(all map[string]counters) {
 	}
 }
 
-// judge checks one flow for the oracle.
-type judge struct {
+// flowChecker checks one flow for the oracle.
+type flowChecker struct {
 	*oracle
 	*graph
-	events  map[string][]placed // by step
+	events  map[string][]journalEntry // by step
 	status  flow.Status
 	states  map[string]flow.StepState // of the steps that are stored
 	results map[string]string
 }
 
-func (j *judge) fail(format string, args ...any) {
+func (j *flowChecker) fail(format string, args ...any) {
 	j.oracle.fail("%s (%s): %s", j.id, j.policy, fmt.Sprintf(format, args...))
 }
 
-func (j *judge) read(ctx context.Context, b *bourse.Broker) (err error) {
+func (j *flowChecker) read(ctx context.Context, b *bourse.Broker) (err error) {
 	j.states = map[string]flow.StepState{}
 	j.results = map[string]string{}
 	j.status, err = flow.Get(ctx, b, j.id)
@@ -206,7 +206,7 @@ func (g *graph) outcome() (state flow.State, succeeds bool) {
 	return flow.Done, true
 }
 
-func (j *judge) checkFlow(events []event) {
+func (j *flowChecker) checkFlow(events []event) {
 	want, succeeds := j.outcome()
 	j.Graphs++
 	*map[flow.State]*int{flow.Done: &j.Done, flow.Failed: &j.Failed, flow.Cancelled: &j.Cancelled}[want]++
@@ -229,7 +229,7 @@ func (j *judge) checkFlow(events []event) {
 	for _, s := range j.all() {
 		state, ok := j.states[s.name]
 		if !ok {
-			ran := slices.ContainsFunc(j.events[s.name], func(e placed) bool { return !e.Maybe })
+			ran := slices.ContainsFunc(j.events[s.name], func(e journalEntry) bool { return !e.Maybe })
 			if !j.stops || s.isCallback() || s.parent == nil && whole || ran {
 				j.fail("%s is missing", s.name)
 			}
@@ -254,7 +254,7 @@ func (j *judge) checkFlow(events []event) {
 	}
 }
 
-func (j *judge) allowedStates(s *step, succeeds bool) []flow.StepState {
+func (j *flowChecker) allowedStates(s *step, succeeds bool) []flow.StepState {
 	allowed := []flow.StepState{flow.StepDone}
 	switch {
 	case s.name == flow.OnSuccess && !succeeds:
@@ -271,7 +271,7 @@ func (j *judge) allowedStates(s *step, succeeds bool) []flow.StepState {
 }
 
 // end returns the position in the journal after which s may have ended in its flow, or false if no attempt matches its state.
-func (j *judge) end(s *step) (at int, ok bool) {
+func (j *flowChecker) end(s *step) (at int, ok bool) {
 	for _, e := range j.events[s.name] {
 		state := j.states[s.name]
 		if state == flow.StepDone && e.Kind == acking && e.Attempt == j.results[s.name] || state == flow.StepDead && e.Kind == rejecting {
@@ -281,7 +281,7 @@ func (j *judge) end(s *step) (at int, ok bool) {
 	return 0, false
 }
 
-func (j *judge) checkStep(s *step, state flow.StepState) {
+func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 	if _, ok := j.end(s); !ok && (state == flow.StepDone || state == flow.StepDead) {
 		j.fail("%s is %s with the result %q, but no attempt ended so", s.name, state, j.results[s.name])
 	}
@@ -325,7 +325,7 @@ func (j *judge) checkStep(s *step, state flow.StepState) {
 }
 
 // checkDependencies checks an event of s against the steps that s waits for.
-func (j *judge) checkDependencies(s *step, e placed) {
+func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 	awaited, want := j.awaited(s), map[string]string{}
 	if s.parent != nil {
 		awaited = append(awaited, s.parent)

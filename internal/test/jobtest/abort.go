@@ -33,7 +33,7 @@ func (c *callers) abortRunning(q bourse.Queue, m bourse.Message) (id string) {
 	close(finish)
 	require.NoError(c, receive(c, ended))
 	require.NoError(c, receive(c, ended))
-	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 2 })
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 2 })
 	// The third job is requeued once if it comes before the aborted handler is free.
 	require.Equal(c, []uint64{1, 0, 3}, []uint64{s.Cancelled, s.Failed, s.Delivered - s.Released})
 	require.ErrorIs(c, c.next().Abort(c.ctx, c.q, id), bourse.ErrNotFound)

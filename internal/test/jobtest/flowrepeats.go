@@ -66,12 +66,12 @@ func init() {
 				require.ErrorIs(c, err, bourse.ErrPrecondition, name)
 				require.NotErrorIs(c, err, bourse.ErrUnknownOutcome, name)
 			}
-			f.countsCome(flow.Counts{Total: 2, Active: 2})
+			f.awaitCounts(flow.Counts{Total: 2, Active: 2})
 			require.NoError(c, f.batch(same, true, bob, cy, di))
 			require.ErrorIs(c, f.batch(same, true, bob, cy), bourse.ErrPrecondition)
 			require.ErrorIs(c, f.batch(same, true, bob, cy, ann), bourse.ErrPrecondition)
 			require.NoError(c, f.batch(same, true, bob, cy, di))
-			f.countsCome(flow.Counts{Total: 3, Active: 3})
+			f.awaitCounts(flow.Counts{Total: 3, Active: 3})
 		},
 		"nothing is stored behind a difference": func(c *callers) {
 			f := c.flows(bourse.Queue{}, nil)
@@ -80,7 +80,7 @@ func init() {
 			other[0] = -1
 			require.ErrorIs(c, f.batch(flow.Flow{ID: f.id}, true, other...), bourse.ErrPrecondition)
 			require.ErrorIs(c, f.batch(f.flow(0), true, upTo(100)...), bourse.ErrPrecondition)
-			f.countsCome(flow.Counts{Total: 100, Active: 100})
+			f.awaitCounts(flow.Counts{Total: 100, Active: 100})
 		},
 		"a start with other settings of a job is refused": func(c *callers) {
 			f := c.flows(bourse.Queue{}, nil)

@@ -106,7 +106,7 @@ func (f *flows) ends(state flow.State, counts flow.Counts) (steps []string) {
 	return steps
 }
 
-func (f *flows) countsCome(want flow.Counts) {
+func (f *flows) awaitCounts(want flow.Counts) {
 	f.Helper()
 	b := f.next()
 	patience.Until(f, func() bool {
@@ -127,7 +127,7 @@ func init() {
 			f := c.flows(bourse.Queue{Dedup: bourse.Dedup{UntilDone: true}}, nil)
 			f.diamond(flow.WaitForReplay)
 			f.diamond(flow.WaitForReplay)
-			f.countsCome(flow.Counts{Total: 4, Waiting: 3, Active: 1})
+			f.awaitCounts(flow.Counts{Total: 4, Waiting: 3, Active: 1})
 			f.serve(c.q, c.r)
 			require.Equal(c, []string{"OnEnd:done=1225", "OnSuccess:done=1225", "a:done=1", "b:done=11", "c:done=101", "d:done=1112"},
 				f.ends(flow.Done, flow.Counts{Total: 4, Done: 4}))
@@ -152,7 +152,7 @@ func init() {
 				_, err := flow.Start(c.ctx, c.next(), other)
 				require.ErrorIs(c, err, bourse.ErrPrecondition)
 			}
-			f.countsCome(flow.Counts{Total: 2, Active: 2})
+			f.awaitCounts(flow.Counts{Total: 2, Active: 2})
 
 			f.id += "-batch"
 			batch, err := flow.NewBatch(c.next(), f.flow(0))
@@ -160,7 +160,7 @@ func init() {
 			require.NoError(c, errors.Join(batch.Add(c.ctx, flow.NewJob(f.inR, 1)), batch.Flush(c.ctx)))
 			_, err = flow.Start(c.ctx, c.next(), f.flow(0, a))
 			require.ErrorIs(c, err, bourse.ErrPrecondition)
-			f.countsCome(flow.Counts{Total: 1, Active: 1})
+			f.awaitCounts(flow.Counts{Total: 1, Active: 1})
 			c.ready(c.r, 1)
 			require.ErrorIs(c, flow.Add(c.ctx, c.next(), c.get(c.r), flow.NewStep("2", f.inQ, 1)), bourse.ErrInvalid)
 		},
@@ -173,7 +173,7 @@ func init() {
 			c.ready(c.x, 1)
 			require.ErrorIs(c, flow.Add(c.ctx, c.next(), d, more), bourse.ErrUnknownDelivery)
 			require.ErrorIs(c, flow.Add(c.ctx, c.next(), c.get(c.x), more), bourse.ErrPrecondition)
-			f.countsCome(flow.Counts{Total: 1, Dead: 1})
+			f.awaitCounts(flow.Counts{Total: 1, Dead: 1})
 		},
 		"a step and a job with its ID": func(c *callers) {
 			f := c.flows(bourse.Queue{
@@ -214,8 +214,8 @@ func init() {
 			f := c.flows(bourse.Queue{}, map[string]stepHandler{"b": rejectsOnce})
 			f.diamond(flow.WaitForReplay)
 			f.serve(c.q, c.r)
-			f.countsCome(flow.Counts{Total: 4, Waiting: 1, Done: 2, Dead: 1})
-			c.comes(c.x, func(s bourse.QueueStats) bool { return s.Ready == 1 })
+			f.awaitCounts(flow.Counts{Total: 4, Waiting: 1, Done: 2, Dead: 1})
+			c.awaitStats(c.x, func(s bourse.QueueStats) bool { return s.Ready == 1 })
 			require.NoError(c, c.next().Edit(c.ctx, c.find(c.x, f.id+"/b").Locator, func(m *bourse.Message) error {
 				clear(m.Headers)
 				m.Headers[bourse.KindHeader] = "sum"
@@ -230,7 +230,7 @@ func init() {
 			f := c.flows(bourse.Queue{}, map[string]stepHandler{"b": rejectsOnce})
 			f.start(flow.CancelRest, flow.NewStep("b", f.inQ, 10), flow.NewStep("c", f.inR, 1), flow.NewStep("d", f.inQ, 1, "c"))
 			f.serve(c.q)
-			f.countsCome(flow.Counts{Total: 3, Dead: 1, Cancelled: 2})
+			f.awaitCounts(flow.Counts{Total: 3, Dead: 1, Cancelled: 2})
 			f.serve(c.r)
 			require.Equal(c, []string{"OnEnd:done=0", "OnSuccess:skipped=", "b:dead=bad row", "c:cancelled=", "d:cancelled="},
 				f.ends(flow.Failed, flow.Counts{Total: 3, Dead: 1, Cancelled: 2}))
@@ -254,7 +254,7 @@ func init() {
 			f.diamond(flow.WaitForReplay)
 			f.serve(c.q, c.r)
 			receive(c, began)
-			f.countsCome(flow.Counts{Total: 4, Waiting: 1, Active: 1, Done: 2})
+			f.awaitCounts(flow.Counts{Total: 4, Waiting: 1, Active: 1, Done: 2})
 			require.NoError(c, flow.Cancel(c.ctx, c.next(), f.id))
 			require.ErrorIs(c, receive(c, ended), bourse.ErrAborted)
 			require.Contains(c, f.ends(flow.Cancelled, flow.Counts{Total: 4, Done: 2, Cancelled: 2}), "OnEnd:done=102")
@@ -265,7 +265,7 @@ func init() {
 			f := c.flows(bourse.Queue{}, nil)
 			f.diamond(flow.WaitForReplay)
 			f.serve(c.r)
-			f.countsCome(flow.Counts{Total: 4, Waiting: 1, Active: 1, Done: 2})
+			f.awaitCounts(flow.Counts{Total: 4, Waiting: 1, Active: 1, Done: 2})
 			require.NoError(c, c.next().Delete(c.ctx, bourse.Queue{Name: c.q}))
 			require.Contains(c, f.ends(flow.Failed, flow.Counts{Total: 4, Done: 2, Cancelled: 2}), "b:cancelled=its queue was deleted")
 		},
@@ -284,7 +284,7 @@ func init() {
 					require.NoError(c, batch.Add(c.ctx, flow.NewJob([]bourse.Kind[int]{f.inQ, f.inR}[i/100%2], i)))
 				}
 				require.NoError(c, batch.Flush(c.ctx))
-				f.countsCome(flow.Counts{Total: upTo, Done: upTo})
+				f.awaitCounts(flow.Counts{Total: upTo, Done: upTo})
 				if upTo == n {
 					require.NoError(c, batch.Close(c.ctx))
 				}

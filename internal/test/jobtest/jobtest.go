@@ -104,8 +104,8 @@ func (c *callers) work(queue string, h bourse.Handler, opts bourse.WorkOptions) 
 	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
 }
 
-// comes waits until the statistics of a queue satisfy ok, and returns them.
-func (c *callers) comes(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
+// awaitStats waits until the statistics of a queue satisfy ok, and returns them.
+func (c *callers) awaitStats(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()
 	patience.Until(c, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) }, "the state of "+queue)

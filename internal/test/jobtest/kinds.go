@@ -16,8 +16,8 @@ type parcel struct {
 	Grams int
 }
 
-// tells returns a handler that sends its arguments to a channel.
-func tells[T any](to chan<- T) func(context.Context, T, *bourse.Delivery) error {
+// sendTo returns a handler that sends its arguments to a channel.
+func sendTo[T any](to chan<- T) func(context.Context, T, *bourse.Delivery) error {
 	return func(_ context.Context, v T, _ *bourse.Delivery) error { to <- v; return nil }
 }
 
@@ -29,18 +29,18 @@ func enqueueKind[T any](c *callers, k bourse.Kind[T], v T) string {
 	return id
 }
 
-// reachesWhoKnowsIt checks that a job reaches the Work that knows its kind, although the queue prefers two Works that do not.
-func reachesWhoKnowsIt(c *callers) {
+// reachesItsKindHandler checks that a job reaches the Work that knows its kind, although the queue prefers two Works that do not.
+func reachesItsKindHandler(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
 	known := bourse.Kind[int]{Name: "new", Queue: c.q}
 	got := make(chan int, 3)
 	c.work(c.q, bourse.Mux(), bourse.WorkOptions{Priority: 2, Concurrency: 4})
 	c.work(c.q, bourse.Mux(), bourse.WorkOptions{Priority: 1, Concurrency: 4})
 	enqueueKind(c, known, 0)
-	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Released > 0 })
-	c.work(c.q, bourse.Mux(known.Handle(tells(got))), bourse.WorkOptions{})
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Released > 0 })
+	c.work(c.q, bourse.Mux(known.Handle(sendTo(got))), bourse.WorkOptions{})
 	require.Zero(c, receive(c, got))
-	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
 	require.Zero(c, s.Failed+s.Dead)
 }
 
@@ -73,7 +73,7 @@ func refusedWithoutItsQueue(c *callers) {
 	require.NoError(c, err)
 	refused("AckAndPublish", inbox.Handle(func(ctx context.Context, d *bourse.Delivery) error { return d.AckAndPublish(ctx, m) })(c.ctx, d))
 	require.NoError(c, inbox.Done(c.ctx, d), "the refusal has settled nothing")
-	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Done == 1 })
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Done == 1 })
 	require.EqualValues(c, 1, s.Enqueued, "the transaction has stored nothing")
 
 	m.Mandatory = true
@@ -98,7 +98,7 @@ func init() {
 			c.enqueue(c.q, bourse.Message{Body: []byte("of no kind")})
 			require.Equal(c, "of no kind", receive(c, got))
 		},
-		"an unknown kind reaches the Work that knows it": reachesWhoKnowsIt,
+		"an unknown kind reaches the Work that knows it": reachesItsKindHandler,
 		"a job without its queue is refused":             refusedWithoutItsQueue,
 		"unknown kinds let known ones pass, and never fail": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
@@ -116,9 +116,9 @@ func init() {
 					return nil
 				}
 			}
-			c.work(c.q, bourse.Mux(old.Handle(tells(got))), bourse.WorkOptions{Middleware: bourse.Chain(swallow)})
+			c.work(c.q, bourse.Mux(old.Handle(sendTo(got))), bourse.WorkOptions{Middleware: bourse.Chain(swallow)})
 			require.Equal(c, 2, receive(c, got))
-			s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked > 0 && putBack.Load() >= 22 })
+			s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked > 0 && putBack.Load() >= 22 })
 			require.EqualValues(c, 1, s.Acked)
 			require.Equal(c, 11, s.Ready+s.Delayed+s.Unacked)
 			require.Zero(c, s.Failed+s.Dead)
@@ -130,7 +130,7 @@ func init() {
 				return parcel{to, 7}, nil
 			}))), bourse.WorkOptions{})
 			small, large := enqueueKind(c, weigh, "Oslo"), enqueueKind(c, weigh, string(make([]byte, bourse.MaxResultBytes)))
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })
 			s, err := c.next().Status(c.ctx, c.q, small)
 			require.NoError(c, err)
 			require.JSONEq(c, `{"To": "Oslo", "Grams": 7}`, string(s.Result))

@@ -56,9 +56,9 @@ func init() {
 			for range jobs {
 				c.enqueue(c.q, bourse.Message{})
 			}
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Unacked == limit && s.Ready == jobs-limit })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Unacked == limit && s.Ready == jobs-limit })
 			close(proceed)
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == jobs })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == jobs })
 			require.Zero(c, over.Load())
 		},
 		"a rate for each group": func(c *callers) {
@@ -75,7 +75,7 @@ func init() {
 				require.NotEqual(c, "a", c.get(c.q).GroupID)
 			}
 			c.noDelivery(c.q, bourse.ErrEmpty)
-			c.comes(c.q, func(s bourse.QueueStats) bool { return !s.HeldUntil.IsZero() })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return !s.HeldUntil.IsZero() })
 
 			q.GroupRate = bourse.Rate{Deliveries: 1, Per: 10 * time.Millisecond}
 			require.NoError(c, c.next().Update(c.ctx, q))
@@ -83,7 +83,7 @@ func init() {
 				c.enqueue(c.q, bourse.Message{GroupID: "a"})
 			}
 			c.work(c.q, func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 6 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 6 })
 		},
 		"jobs in backoff free their group": func(c *callers) {
 			for queue, frees := range map[string]bool{c.q: false, c.r: true} {
@@ -93,7 +93,7 @@ func init() {
 				}
 				require.NoError(c, c.get(queue).Nack())
 				require.NoError(c, c.get(queue).Release(time.Hour))
-				c.comes(queue, func(s bourse.QueueStats) bool { return s.Delayed == 2 })
+				c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Delayed == 2 })
 			}
 			c.noDelivery(c.q, bourse.ErrEmpty)
 			healthy := c.get(c.r)

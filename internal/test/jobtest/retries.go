@@ -21,7 +21,7 @@ func (c *callers) withDeadLetters(q bourse.Queue) {
 // ready waits until a queue has that many ready messages, and no others.
 func (c *callers) ready(queue string, n int) {
 	c.Helper()
-	c.comes(queue, func(s bourse.QueueStats) bool { return s.Ready == n && s.Unacked+s.Delayed+s.Dying == 0 })
+	c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Ready == n && s.Unacked+s.Delayed+s.Dying == 0 })
 }
 
 func (c *callers) find(queue, id string) *bourse.Browsed {
@@ -41,7 +41,7 @@ func init() {
 			require.Equal(c, bourse.Backoff{Min: time.Second, Max: 24 * time.Hour, Factor: 2, Jitter: 0.2}, declared.Retry)
 			c.enqueue(c.q, bourse.Message{})
 			require.NoError(c, c.get(c.q).Nack())
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Failed == 1 && s.Dead == 0 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Failed == 1 && s.Dead == 0 })
 		},
 		"several limits in one queue": func(c *callers) {
 			c.withDeadLetters(bourse.Queue{MaxRetries: 2})
@@ -82,13 +82,13 @@ func init() {
 			require.Equal(c, hourly, d.Retry)
 			require.False(c, d.LastAttempt())
 			require.NoError(c, d.Nack())
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 			m := c.find(c.q, slow)
 			require.InDelta(c, 1, m.ReadyAt.Sub(m.EnqueuedAt).Hours(), 0.4)
 
 			c.enqueue(c.q, bourse.Message{Retry: &bourse.Backoff{}})
 			require.NoError(c, c.get(c.q).Nack())
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Failed == 2 && s.Ready == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Failed == 2 && s.Ready == 1 })
 		},
 		"through a transaction, Edit, a death and Replay": func(c *callers) {
 			c.withDeadLetters(bourse.Queue{})
@@ -114,7 +114,7 @@ func init() {
 			other.Message.Retry = hourly
 			require.ErrorContains(c, c.next().Declare(c.ctx, other), "Message.Retry")
 			c.work(c.q, func(context.Context, *bourse.Delivery) error { return errors.New("down") }, bourse.WorkOptions{})
-			c.comes(c.r, func(s bourse.QueueStats) bool { return s.Ready > 0 })
+			c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready > 0 })
 			require.NoError(c, c.next().Delete(c.ctx, s))
 			require.Equal(c, 1, c.get(c.r).Deaths[0].Failures)
 		},

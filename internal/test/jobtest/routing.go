@@ -20,12 +20,12 @@ func (c *callers) publish(m bourse.Message) {
 // await is like get, but waits for a message that is on its way.
 func (c *callers) await(queue string) *bourse.Delivery {
 	c.Helper()
-	c.comes(queue, func(s bourse.QueueStats) bool { return s.Ready > 0 })
+	c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Ready > 0 })
 	return c.get(queue)
 }
 
-// exchangeGoes waits until no broker has the exchange.
-func (c *callers) exchangeGoes(name string) {
+// awaitExchangeGone waits until no broker has the exchange.
+func (c *callers) awaitExchangeGone(name string) {
 	for _, b := range c.all {
 		patience.Until(c, func() bool { _, ok := b.Exchange(name); return !ok }, "the end of "+name)
 	}
@@ -64,7 +64,7 @@ func init() {
 			_, err = c.next().Submit(c.ctx, c.q, m)
 			require.NoError(c, err)
 			c.declare(bourse.Schedule{Name: c.x, Every: time.Second, Message: m})
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready >= 5 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready >= 5 })
 			require.NoError(c, c.next().Delete(c.ctx, bourse.Schedule{Name: c.x}))
 			for range 5 {
 				require.Equal(c, "p", string(c.get(c.q).Properties))
@@ -142,8 +142,8 @@ func init() {
 			require.NoError(c, c.next().Delete(c.ctx, second, bourse.Binding{Exchange: unbound.Name, Queue: c.q}))
 			require.NoError(c, c.next().Check(outer, inner, unbound))
 			require.NoError(c, c.next().Update(c.ctx, bourse.Queue{Name: c.q, Expires: time.Second}))
-			c.exchangeGoes(outer.Name)
-			c.exchangeGoes(inner.Name)
+			c.awaitExchangeGone(outer.Name)
+			c.awaitExchangeGone(inner.Name)
 			require.NoError(c, c.next().Check(unbound))
 		},
 		"notes are kept and never compared": func(c *callers) {

@@ -79,7 +79,7 @@ func keepsOrder(c *callers) {
 		c.enqueue(c.q, ms[n])
 		require.NoError(c, c.next().PublishBatch(c.ctx, slices.Delete(ms, int(n), int(n)+1)))
 	}
-	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == keys*each })
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == keys*each })
 	require.EqualValues(c, keys*each/3, s.Failed)
 	require.Len(c, c.next().Consumers(c.q), 6)
 	mu.Lock()
@@ -87,10 +87,10 @@ func keepsOrder(c *callers) {
 	require.Equal(c, want, got)
 }
 
-func looksIntoShards(c *callers) {
+func browsesShards(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Shards: 3})
 	ids := c.spread(c.q, 30, bourse.Message{})
-	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready == 30 && s.Enqueued == 30 })
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready == 30 && s.Enqueued == 30 })
 	var inShards []string
 	for i, shard := range s.Shards {
 		held := c.idsIn(bourse.ShardName(c.q, i), bourse.BrowseOptions{})
@@ -123,14 +123,14 @@ func looksIntoShards(c *callers) {
 	require.ElementsMatch(c, later, c.idsIn(c.q, bourse.BrowseOptions{Since: mark}))
 }
 
-func steersShards(c *callers) {
+func managesShards(c *callers) {
 	q := bourse.Queue{Name: c.q, Shards: 3}
 	c.declare(q)
 	c.spread(c.q, 30, bourse.Message{})
 	require.NoError(c, c.next().Pause(c.ctx, c.q))
 	_, err := c.next().Get(c.ctx, c.q)
 	require.ErrorIs(c, err, bourse.ErrHeldBack)
-	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Paused })
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Paused })
 	require.NoError(c, c.next().Resume(c.ctx, c.q))
 	for i := range 3 {
 		require.NoError(c, c.get(bourse.ShardName(c.q, i)).AckSync(c.ctx))
@@ -193,7 +193,7 @@ func reachesShards(c *callers) {
 	d := c.get(c.r)
 	require.Equal(c, c.r, d.Queue)
 	require.NoError(c, d.Reject("no"))
-	c.comes(c.r, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	require.Equal(c, []string{c.r}, c.next().DeadLetterQueues()[c.q])
 	held := c.browsed(c.q, bourse.BrowseOptions{})
 	require.Len(c, held, 2)
@@ -208,7 +208,7 @@ func reachesShards(c *callers) {
 	require.NoError(c, c.next().PublishAtomic(c.ctx, []bourse.Message{m, m}))
 	c.declare(fire)
 	for queue, least := range map[string]uint64{c.q: 3, c.r: 5} {
-		s := c.comes(queue, func(s bourse.QueueStats) bool { return s.Enqueued >= least })
+		s := c.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Enqueued >= least })
 		require.True(c, slices.ContainsFunc(s.Shards, func(one bourse.QueueStats) bool { return one.Enqueued == s.Enqueued }), s)
 	}
 	require.NoError(c, c.next().Delete(c.ctx, fire))
@@ -242,7 +242,7 @@ func knowsIDsInShards(c *callers) {
 		}
 	}
 	require.NoError(c, d.Reject("no"))
-	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	require.Equal(c, []string{c.r}, status(d.ID).Where)
 	require.NoError(c, c.next().Abort(c.ctx, c.r, d.ID)) // that queue has to be read
 	_, err := c.next().Status(c.ctx, c.q, "unknown")
@@ -252,8 +252,8 @@ func knowsIDsInShards(c *callers) {
 func init() {
 	features["shards"] = map[string]func(c *callers){
 		"order holds per key":                     keepsOrder,
-		"one name serves Stats and Browse":        looksIntoShards,
-		"one name serves Pause, Purge and Update": steersShards,
+		"one name serves Stats and Browse":        browsesShards,
+		"one name serves Pause, Purge and Update": managesShards,
 		"their number is fixed":                   keepsItsShards,
 		"every way leads to the shard of a key":   reachesShards,
 		"Dedup, Status and Abort":                 knowsIDsInShards,

@@ -45,8 +45,8 @@ func (c *callers) statusIs(queue, id string, want bourse.Status) {
 	require.Equal(c, want, got)
 }
 
-// statusComes waits until the status satisfies ok, for changes that no call waits for.
-func (c *callers) statusComes(queue, id string, ok func(bourse.Status) bool) bourse.Status {
+// awaitStatus waits until the status satisfies ok, for changes that no call waits for.
+func (c *callers) awaitStatus(queue, id string, ok func(bourse.Status) bool) bourse.Status {
 	c.Helper()
 	b := c.next()
 	patience.Until(c, func() bool { s, err := b.Status(c.ctx, queue, id); return err == nil && ok(s) }, "the status of "+id)
@@ -91,7 +91,7 @@ func init() {
 				return d.SetResult(d.Body)
 			}, bourse.WorkOptions{})
 			id := c.enqueue(c.q, bourse.Message{Body: []byte("second")})
-			s := c.statusComes(c.q, id, func(s bourse.Status) bool { return s.State == bourse.JobDone })
+			s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return s.State == bourse.JobDone })
 			require.Equal(c, bourse.Status{State: bourse.JobDone, Attempt: 2, Result: []byte("second")}, s)
 		},
 		"a result with AckAndPublish and with an inbox": func(c *callers) {
@@ -116,7 +116,7 @@ func init() {
 				bourse.Binding{Exchange: c.x, Queue: c.r}, bourse.Binding{Exchange: c.x, Queue: near})
 			id := c.enqueue(c.q, bourse.Message{})
 			require.NoError(c, c.get(c.q).Reject("no such user"))
-			s := c.statusComes(c.q, id, func(s bourse.Status) bool { return len(s.Where) > 0 })
+			s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return len(s.Where) > 0 })
 			require.ElementsMatch(c, []string{c.r, near}, s.Where)
 			s.Where = nil
 			require.Equal(c, bourse.Status{State: bourse.JobDead, Attempt: 1, Reason: bourse.ReasonRejected, Note: "no such user"}, s)

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-func untilItsEnd(ctx context.Context, _ *bourse.Delivery) error {
+func awaitContextEnd(ctx context.Context, _ *bourse.Delivery) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -22,7 +22,7 @@ func init() {
 			c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry, DeadLetter: bourse.DeadLetter{RoutingKey: c.r}},
 				bourse.Queue{Name: c.r})
 			c.enqueue(c.q, bourse.Message{Timeout: time.Millisecond})
-			require.NoError(c, c.next().WorkOne(c.ctx, c.q, untilItsEnd, bourse.WorkOptions{}))
+			require.NoError(c, c.next().WorkOne(c.ctx, c.q, awaitContextEnd, bourse.WorkOptions{}))
 			b := c.next()
 			var dead *bourse.Browsed
 			patience.Until(c, func() bool {
@@ -38,7 +38,7 @@ func init() {
 			require.NoError(c, b.Edit(c.ctx, dead.Locator, edit))
 			_, err := b.Replay(c.ctx, c.r, bourse.ReplayOptions{})
 			require.NoError(c, err)
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready == 1 })
 			d := c.get(c.q)
 			require.Equal(c, time.Millisecond, d.Timeout)
 			require.Equal(c, map[string]any{"a": "b"}, d.Headers)
@@ -61,7 +61,7 @@ func init() {
 			every := bourse.Schedule{Name: c.x, Every: time.Second, Message: m}
 			c.declare(bourse.Queue{Name: c.q}, every)
 			c.declare(every)
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready > 0 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready > 0 })
 			d := c.get(c.q)
 			require.Equal(c, "sweep 1m0s", fmt.Sprint(d.Kind(), " ", d.Timeout))
 			every.Message.Timeout++
@@ -84,7 +84,7 @@ func init() {
 			enqueueKind(c, bourse.Kind[int]{Name: "slow", Queue: c.q}, 1)
 			b := c.next()
 			chain := bourse.Chain(named("a"), bourse.Metrics(), named("b"), bourse.Timeout(time.Millisecond))
-			require.NoError(c, b.WorkOne(c.ctx, c.q, untilItsEnd, bourse.WorkOptions{Middleware: chain}))
+			require.NoError(c, b.WorkOne(c.ctx, c.q, awaitContextEnd, bourse.WorkOptions{Middleware: chain}))
 			require.Equal(c, []string{"a", "b", "b: context deadline exceeded", "a: context deadline exceeded"}, order)
 			var counted []string
 			for _, k := range b.Activity().Kinds {

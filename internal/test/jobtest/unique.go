@@ -112,10 +112,10 @@ func init() {
 			m := bourse.Message{ID: "job"}
 			require.False(c, c.submit(c.q, m))
 			require.NoError(c, c.get(c.q).Release(0))
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Released == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Released == 1 })
 			require.True(c, c.submit(c.q, m))
 			require.NoError(c, c.get(c.q).NackAfter(time.Hour))
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 			require.False(c, c.submit(c.q, m), "a job that has failed has started")
 		},
 		"the repeat of a started job needs room": func(c *callers) {
@@ -137,7 +137,7 @@ func init() {
 			}
 			require.True(c, c.submit(c.q, bourse.Message{ID: "job"}))
 			require.NoError(c, c.get(c.q).NackAfter(time.Hour))
-			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 			require.True(c, c.submit(c.q, bourse.Message{ID: "job", Body: []byte("last")}))
 			m := c.find(c.q, "job")
 			require.Equal(c, []any{bourse.StateDelayed, "last"}, []any{m.State, string(m.Body)}, "a backoff is not cut short")

@@ -16,7 +16,7 @@ func init() {
 			c.work(c.q, func(_ context.Context, d *bourse.Delivery) error { ids <- d.ID; return bourse.Reject(nil) }, bourse.WorkOptions{})
 			id := c.enqueue(c.q, bourse.Message{})
 			require.Equal(c, id, receive(c, ids))
-			c.comes(c.r, func(s bourse.QueueStats) bool { return s.Ready == 1 })
+			c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 1 })
 			require.Equal(c, id, c.get(c.r).ID)
 		},
 	}

@@ -47,10 +47,10 @@ func init() {
 			}, bourse.WorkOptions{Prefetch: 40})
 			// The first handler waits until the Work has all jobs. Otherwise a queue with a slow log would lose turns.
 			for range c.all {
-				c.comes(c.q, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
+				c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
 			}
 			for range c.all {
-				c.comes(c.r, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
+				c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
 			}
 			order := ""
 			for range 80 {
@@ -71,12 +71,12 @@ func init() {
 			}, bourse.WorkOptions{})
 			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
 			c.fill(c.r, 20)
-			c.comes(c.r, func(s bourse.QueueStats) bool { return s.Ready == 20 })
+			c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 20 })
 			require.NoError(c, c.next().Pause(c.ctx, c.r))
 			close(goOn)
 			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
 			require.NoError(c, c.next().Resume(c.ctx, c.r))
-			require.Zero(c, c.comes(c.r, func(s bourse.QueueStats) bool { return s.Acked == 20 }).Failed)
+			require.Zero(c, c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Acked == 20 }).Failed)
 		},
 		"a burst for one idle handler uses up no Rate": func(c *callers) {
 			weights, queues := map[string]int{}, []string{c.q, c.r, c.x}
@@ -89,11 +89,11 @@ func init() {
 			c.workQueues(weights, func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
 			for _, q := range queues { // after this the credit with which it has subscribed is gone
 				c.enqueue(q, bourse.Message{})
-				c.comes(q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
+				c.awaitStats(q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
 			}
 			require.NoError(c, c.next().PublishBatch(c.ctx, burst))
 			for _, q := range queues {
-				c.comes(q, func(s bourse.QueueStats) bool { return s.Acked == 4 })
+				c.awaitStats(q, func(s bourse.QueueStats) bool { return s.Acked == 4 })
 			}
 		},
 		"a job does not wait behind a long one while another Work is free": func(c *callers) {
@@ -132,7 +132,7 @@ func init() {
 			err := w.Wait(c.ctx)
 			require.ErrorIs(c, err, bourse.ErrQueueGone)
 			require.ErrorContains(c, err, c.r)
-			require.Zero(c, c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready == 1 && s.Consumers == 0 }).Failed)
+			require.Zero(c, c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready == 1 && s.Consumers == 0 }).Failed)
 		},
 		"WorkOne takes one message": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, SingleActiveConsumer: true})
@@ -144,7 +144,7 @@ func init() {
 			require.NoError(c, c.next().WorkOne(c.ctx, c.q, h, bourse.WorkOptions{}))
 			require.ErrorIs(c, c.next().WorkOne(c.ctx, c.q, h, bourse.WorkOptions{}), bourse.ErrEmpty)
 			require.Equal(c, want, got)
-			require.EqualValues(c, 2, c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 2 }).Delivered)
+			require.EqualValues(c, 2, c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 2 }).Delivered)
 		},
 	}
 }

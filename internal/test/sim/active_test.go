@@ -27,7 +27,7 @@ func (h *history) leave(effects ...Effect) {
 
 // again is the second delivery of a message that clara held.
 func (h *history) again(consumer, ref uint64) Effect {
-	e := h.loan(4, consumer, ref)
+	e := h.delivery(4, consumer, ref)
 	e.Deliveries = 2
 	return e
 }
@@ -35,17 +35,17 @@ func (h *history) again(consumer, ref uint64) Effect {
 func TestObserverFindsActive(t *testing.T) {
 	for name, run := range map[string]func(h *history){
 		"one that stands by is served": func(h *history) {
-			h.publish(7, 0, 4, h.loan(4, dora, h.next()))
+			h.publish(7, 0, 4, h.delivery(4, dora, h.next()))
 		},
 		"two hold messages": func(h *history) {
-			h.publish(7, 0, 4, h.loan(4, clara, h.next()))
-			h.publish(8, 0, 4, h.loan(4, dora, h.next()))
+			h.publish(7, 0, 4, h.delivery(4, clara, h.next()))
+			h.publish(8, 0, 4, h.delivery(4, dora, h.next()))
 		},
 		"a higher rank takes over": func(h *history) {
 			h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{active(dora, 2)}})
 		},
 		"a message goes before the next is active": func(h *history) {
-			h.publish(7, 0, 4, h.loan(4, clara, h.next()))
+			h.publish(7, 0, 4, h.delivery(4, clara, h.next()))
 			h.leave(h.again(dora, h.ref), active(dora, 2))
 		},
 		"nobody follows": func(h *history) {
@@ -66,22 +66,22 @@ func TestObserverFindsActive(t *testing.T) {
 			w := Runner{obs: h.o, epochs: map[string]uint64{}}
 			for range 2 {
 				e := active(clara, 1)
-				w.hear(&e)
+				w.recordEpoch(&e)
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHistory(t)
 			h.single()
-			if found := judged(func() { run(h) }); found == nil || found.Rule != "I26" {
+			if found := failureOf(func() { run(h) }); found == nil || found.Rule != "I26" {
 				t.Errorf("found %v, want I26", found)
 			}
 		})
 	}
 	h := newHistory(t)
 	h.single()
-	if found := judged(func() {
-		h.publish(7, 0, 4, h.loan(4, clara, h.next()))
+	if found := failureOf(func() {
+		h.publish(7, 0, 4, h.delivery(4, clara, h.next()))
 		ref := h.ref
 		h.do(Command{Kind: Take, Queue: 4, Consumer: dora}, Outcome{Code: Held})
 		h.leave(active(dora, 2), h.again(dora, ref))

@@ -16,12 +16,12 @@ type actor struct {
 	id    uint64
 	queue uint64
 	kind  behaviour
-	held  []hold
-	lost  []hold // deliveries that it no longer holds, perhaps without knowing
+	held  []heldDelivery
+	lost  []heldDelivery // deliveries that it no longer holds, perhaps without knowing
 }
 
-// hold is an unacked delivery from the consumer's point of view.
-type hold struct {
+// heldDelivery is an unacked delivery from the consumer's point of view.
+type heldDelivery struct {
 	queue, tag uint64
 	slot       int32
 }
@@ -38,7 +38,7 @@ const (
 
 // lose removes an unacked delivery from a.
 func (a *actor) lose(tag uint64) {
-	if i := slices.IndexFunc(a.held, func(h hold) bool { return h.tag == tag }); i >= 0 {
+	if i := slices.IndexFunc(a.held, func(h heldDelivery) bool { return h.tag == tag }); i >= 0 {
 		a.lost = append(a.lost, a.held[i])
 		a.held = slices.Delete(a.held, i, i+1)
 	}
@@ -53,15 +53,15 @@ func (w *Runner) actor(id uint64) *actor {
 	return nil
 }
 
-// dismiss forgets a consumer.
-func (w *Runner) dismiss(id uint64) {
+// removeActor forgets a consumer.
+func (w *Runner) removeActor(id uint64) {
 	w.actors = slices.DeleteFunc(w.actors, func(a *actor) bool { return a.id == id })
 }
 
-// dismissAll forgets everything that a process has in memory: its consumers and the pending work of its forwarder.
-func (w *Runner) dismissAll() {
+// clearProcessState forgets everything that a process has in memory: its consumers and the pending work of its forwarder.
+func (w *Runner) clearProcessState() {
 	w.actors = w.actors[:0]
-	w.orders = w.orders[:0]
+	w.pendingMoves = w.pendingMoves[:0]
 	w.repeats = w.repeats[:0]
 	w.again = w.again[:0]
 }
@@ -108,7 +108,7 @@ func (w *Runner) act() {
 	case k < 157:
 		w.ackUpTo()
 	case k < 161:
-		if w.wake != 0 && w.wake <= w.clock || w.one(3) {
+		if w.wake != 0 && w.wake <= w.clock || w.oneIn(3) {
 			w.tick()
 		}
 	case k < 163:
@@ -124,7 +124,7 @@ func (w *Runner) act() {
 	case k < 198:
 		w.change()
 	case k < 199 && !w.failing:
-		w.submit(&Command{Kind: Open, At: w.at(), Lost: w.one(2)})
+		w.submit(&Command{Kind: Open, At: w.at(), Lost: w.oneIn(2)})
 		w.newSession()
 	}
 }
@@ -138,7 +138,7 @@ func (w *Runner) newSession() {
 
 // at returns the time on the proposer's clock. Now and then the proposer is another node, whose clock lags.
 func (w *Runner) at() int64 {
-	if w.one(30) {
+	if w.oneIn(30) {
 		return w.clock - int64(w.rng.IntN(2000))*int64(millisecond)
 	}
 	return w.clock
@@ -146,7 +146,7 @@ func (w *Runner) at() int64 {
 
 // queue returns a random queue. The parking queue comes up less often.
 func (w *Runner) queue() *view {
-	if n := len(w.obs.order); n > 1 && !w.one(10) {
+	if n := len(w.obs.order); n > 1 && !w.oneIn(10) {
 		return w.obs.order[1+w.rng.IntN(n-1)]
 	}
 	return w.obs.order[0]
@@ -155,9 +155,9 @@ func (w *Runner) queue() *view {
 // queueID returns the id of a random queue. Now and then that queue is deleted or never existed.
 func (w *Runner) queueID() uint64 {
 	switch {
-	case len(w.gone) > 0 && w.one(40):
+	case len(w.gone) > 0 && w.oneIn(40):
 		return w.gone[w.rng.IntN(len(w.gone))]
-	case w.one(300):
+	case w.oneIn(300):
 		return uint64(50 + w.rng.IntN(50))
 	}
 	return w.queue().id
@@ -178,7 +178,7 @@ func (w *Runner) publish() {
 		return
 	}
 	n := 1
-	if w.one(8) {
+	if w.oneIn(8) {
 		n += w.rng.IntN(8)
 	}
 	for range n {
@@ -188,26 +188,26 @@ func (w *Runner) publish() {
 
 func (w *Runner) publishOne() {
 	c := Command{Kind: Publish, At: w.at(), Targets: []uint64{w.queueID()}}
-	for w.one(4) && len(c.Targets) < 8 {
+	for w.oneIn(4) && len(c.Targets) < 8 {
 		if id := w.queueID(); !slices.Contains(c.Targets, id) {
 			c.Targets = append(c.Targets, id)
 		}
 	}
 	w.message++
 	c.Message = Message{Number: w.message}
-	if w.one(2) {
+	if w.oneIn(2) {
 		c.Message.Priority = uint8(w.rng.IntN([...]int{2, 4, 12, 256}[w.rng.IntN(4)]))
 	}
-	if w.one(5) {
+	if w.oneIn(5) {
 		c.Message.TTL = [...]time.Duration{NoWait, 1, second, 3 * second, time.Minute}[w.rng.IntN(5)]
 	}
-	if w.one(4) {
+	if w.oneIn(4) {
 		c.Message.Key = 1 + uint64(w.rng.IntN(12))
 	}
-	if w.one(6) {
+	if w.oneIn(6) {
 		c.Message.Retries = 1 + w.rng.IntN(4)
 	}
-	if w.one(8) {
+	if w.oneIn(8) {
 		c.Message.ReadyAt = w.clock + int64(w.rng.IntN(5)-1)*int64(900*millisecond)
 	}
 	for _, id := range c.Targets {
@@ -228,44 +228,44 @@ func (w *Runner) settle() {
 	for tries := 0; tries < 4 && len(a.held) == 0; tries++ {
 		a = w.anyActor()
 	}
-	var h hold
+	var h heldDelivery
 	mine := false
 	switch {
-	case len(a.lost) > 0 && w.one(12):
+	case len(a.lost) > 0 && w.oneIn(12):
 		h = a.lost[w.rng.IntN(len(a.lost))]
 	case len(a.held) > 0:
 		i := 0
-		if w.one(2) {
+		if w.oneIn(2) {
 			i = w.rng.IntN(len(a.held))
 		}
 		h = a.held[i]
 		mine = true
 	default:
-		h = hold{a.queue, uint64(w.rng.IntN(4)), int32(w.rng.IntN(4))}
+		h = heldDelivery{a.queue, uint64(w.rng.IntN(4)), int32(w.rng.IntN(4))}
 	}
-	c := Command{Kind: Settle, At: w.at(), Queue: h.queue, Consumer: a.id, Tag: h.tag, Slot: h.slot, Sync: w.one(4)}
-	if w.one(40) { // a delivery of another consumer, or of none
+	c := Command{Kind: Settle, At: w.at(), Queue: h.queue, Consumer: a.id, Tag: h.tag, Slot: h.slot, Sync: w.oneIn(4)}
+	if w.oneIn(40) { // a delivery of another consumer, or of none
 		b := w.anyActor()
 		c.Consumer = b.id
-		if len(b.held) > 0 && w.one(2) {
+		if len(b.held) > 0 && w.oneIn(2) {
 			c.Tag = b.held[0].tag
 		}
 		mine = false
 	}
-	if w.one(10) {
+	if w.oneIn(10) {
 		c.Kind = Save
 		c.Message.Progress = int64(len(w.steps))
 		w.submit(&c)
 		return
 	}
-	c.Verdict, c.Pause = w.verdict(a)
-	if mine && a.kind == asleep && !w.one(4) {
+	c.Settlement, c.Pause = w.randomSettlement(a)
+	if mine && a.kind == asleep && !w.oneIn(4) {
 		return
 	}
 	if !w.submit(&c) {
 		return
 	}
-	if mine && c.Verdict != Extend {
+	if mine && c.Settlement != Extend {
 		a.lose(h.tag)
 	}
 	if len(a.lost) > 30 {
@@ -273,7 +273,7 @@ func (w *Runner) settle() {
 	}
 }
 
-func (w *Runner) verdict(a *actor) (Verdict, time.Duration) {
+func (w *Runner) randomSettlement(a *actor) (Settlement, time.Duration) {
 	pause := time.Duration(w.rng.IntN(6)-1) * 700 * millisecond
 	k := w.rng.IntN(100)
 	switch {
@@ -284,7 +284,7 @@ func (w *Runner) verdict(a *actor) (Verdict, time.Duration) {
 	case a.kind == good && k < 90, k < 40:
 		return Ack, 0
 	case k < 70:
-		if w.one(3) {
+		if w.oneIn(3) {
 			pause = -1
 		}
 		return Nack, pause
@@ -301,29 +301,29 @@ func (w *Runner) attach() {
 	c := Command{Kind: Attach, At: w.at(), Queue: v.id}
 	c.Prefetch = [...]int{0, 1, 1, 2, 3, 5, 20}[w.rng.IntN(7)]
 	switch {
-	case len(v.consumers) > 0 && w.one(3) || len(v.consumers) > 4: // changes the prefetch
+	case len(v.consumers) > 0 && w.oneIn(3) || len(v.consumers) > 4: // changes the prefetch
 		c.Consumer = v.consumers[w.rng.IntN(len(v.consumers))].id
-	case w.one(20) && w.session > 0: // of an earlier session
+	case w.oneIn(20) && w.session > 0: // of an earlier session
 		c.Consumer = (w.session-1)<<32 | 1
 	default:
 		w.numbers++
 		c.Consumer = w.session<<32 | uint64(w.numbers)
-		if w.one(40) {
+		if w.oneIn(40) {
 			c.Queue = w.queueID()
 		}
 	}
-	c.Sync = w.lasting(c.Queue)
+	c.Sync = w.needsSync(c.Queue)
 	if c.Sync {
 		c.Rank = w.rng.IntN(3)
 	}
 	if !w.failing && w.obs.queue(c.Queue) != nil && w.actor(c.Consumer) == nil && c.Consumer>>32 == w.session {
-		w.hire(c.Consumer, c.Queue, behaviour(w.rng.IntN(4)))
+		w.addActor(c.Consumer, c.Queue, behaviour(w.rng.IntN(4)))
 	}
 	w.submit(&c)
 }
 
-// hire creates a consumer before its attach is proposed, since the attach itself may already deliver messages to it.
-func (w *Runner) hire(id, queue uint64, kind behaviour) {
+// addActor creates a consumer before its attach is proposed, since the attach itself may already deliver messages to it.
+func (w *Runner) addActor(id, queue uint64, kind behaviour) {
 	w.actors = append(w.actors, &actor{id: id, queue: queue, kind: kind})
 }
 
@@ -332,7 +332,7 @@ func (w *Runner) anyActor() *actor { return w.actors[w.rng.IntN(len(w.actors))] 
 
 // orAnyQueue returns id, and now and then the id of a random queue.
 func (w *Runner) orAnyQueue(id uint64) uint64 {
-	if w.one(30) {
+	if w.oneIn(30) {
 		return w.queueID()
 	}
 	return id
@@ -344,11 +344,11 @@ func (w *Runner) detach() {
 		return
 	}
 	a := w.anyActor()
-	c := Command{Kind: Detach, At: w.at(), Queue: a.queue, Consumer: a.id, Lost: w.one(2)}
+	c := Command{Kind: Detach, At: w.at(), Queue: a.queue, Consumer: a.id, Lost: w.oneIn(2)}
 	c.Queue = w.orAnyQueue(c.Queue)
-	c.Sync = w.lasting(c.Queue)
+	c.Sync = w.needsSync(c.Queue)
 	if w.submit(&c) && c.Queue == a.queue {
-		w.dismiss(a.id)
+		w.removeActor(a.id)
 		if c.Lost && len(a.held) > 0 {
 			w.report.Vanished++
 		}
@@ -363,7 +363,7 @@ func (w *Runner) take() {
 	c := Command{Kind: Take, At: w.at(), Queue: a.queue, Consumer: a.id}
 	c.Queue = w.orAnyQueue(c.Queue)
 	if w.submit(&c) && w.out.Code == OK {
-		w.receive(&w.out.Lent)
+		w.receive(&w.out.Delivery)
 	}
 }
 
@@ -372,7 +372,7 @@ func (w *Runner) ackUpTo() {
 		return
 	}
 	a := w.anyActor()
-	c := Command{Kind: AckUpTo, At: w.at(), Queue: a.queue, Consumer: a.id, Sync: w.one(4)}
+	c := Command{Kind: AckUpTo, At: w.at(), Queue: a.queue, Consumer: a.id, Sync: w.oneIn(4)}
 	if len(a.held) > 0 {
 		c.Tag = a.held[w.rng.IntN(len(a.held))].tag
 	}
@@ -388,14 +388,14 @@ func (w *Runner) ackUpTo() {
 }
 
 func (w *Runner) purge() {
-	if !w.one(2) {
+	if !w.oneIn(2) {
 		w.submit(&Command{Kind: Purge, At: w.at(), Queue: w.queueID()})
 	}
 }
 
 // move carries out one of the pending moves of dead letters. A move may be abandoned and retried later, or be proposed twice.
 func (w *Runner) move() {
-	if len(w.again) > 0 && w.one(3) {
+	if len(w.again) > 0 && w.oneIn(3) {
 		w.report.Repeated++
 		c, cmd := w.repeats[0], w.again[0]
 		w.repeats = slices.Delete(w.repeats, 0, 1)
@@ -405,21 +405,21 @@ func (w *Runner) move() {
 		w.submitted(&c, from)
 		return
 	}
-	if len(w.orders) == 0 {
+	if len(w.pendingMoves) == 0 {
 		return
 	}
 	i := 0
-	if w.one(4) {
-		i = w.rng.IntN(len(w.orders))
+	if w.oneIn(4) {
+		i = w.rng.IntN(len(w.pendingMoves))
 	}
-	e := w.orders[i]
+	e := w.pendingMoves[i]
 	v := w.obs.queue(e.Queue)
 	var m *message
 	if v != nil {
 		m = v.copyOf(e.Ref)
 	}
 	if !w.failing {
-		w.orders = append(w.orders[:i], w.orders[i+1:]...)
+		w.pendingMoves = append(w.pendingMoves[:i], w.pendingMoves[i+1:]...)
 	}
 	if m == nil || m.state != dying {
 		return // its queue was deleted, or the move was requested twice
@@ -427,25 +427,25 @@ func (w *Runner) move() {
 	dead := w.body(e.Ref)
 	at, from := w.at(), len(w.log)
 	var targets []uint64
-	w.log, targets = w.sys.Bury(w.log, at, &e, dead)
+	w.log, targets = w.sys.DeadLetter(w.log, at, &e, dead)
 	c := Command{Kind: Move, At: at, Queue: e.Queue, Seq: e.Seq, Targets: targets, Message: Message{Number: m.number, Priority: m.priority}}
 	want := w.obs.destinations(v, m)
 	slices.Sort(want)
 	if got := slices.Sorted(slices.Values(targets)); !slices.Equal(got, want) {
 		fail("I10", "queue %d: message %d goes to queues %v, want %v", v.id, m.number, got, want)
 	}
-	late := w.one(3) && !w.failing // by the time it is applied, its queues may be gone or another move may have done the work
-	if late || w.one(8) {
+	late := w.oneIn(3) && !w.failing // by the time it is applied, its queues may be gone or another move may have done the work
+	if late || w.oneIn(8) {
 		w.repeats = append(w.repeats, c)
 		w.again = append(w.again, slices.Clone(w.log[from:]))
 	}
 	if late {
 		w.log = w.log[:from]
-		w.orders = append(w.orders, e)
+		w.pendingMoves = append(w.pendingMoves, e)
 		return
 	}
 	if w.submitted(&c, from) && w.out.Code == Gone {
-		w.orders = append(w.orders, e)
+		w.pendingMoves = append(w.pendingMoves, e)
 	}
 }
 
@@ -453,7 +453,7 @@ func (w *Runner) move() {
 func (w *Runner) declare() {
 	name := fmt.Sprintf("q%d", w.rng.IntN(6))
 	spec := w.spec(name)
-	if have := w.obs.named(name); have != nil && w.one(2) {
+	if have := w.obs.named(name); have != nil && w.oneIn(2) {
 		spec = have.spec
 	}
 	w.submit(&Command{Kind: Declare, At: w.at(), Spec: spec})
@@ -466,8 +466,8 @@ func (w *Runner) spec(name string) Spec {
 		Retries:  [...]int{20, 0, 1, 2, 3, Unlimited}[w.rng.IntN(6)],
 		Deadline: [...]time.Duration{second, 3 * second, 10 * second, 30 * time.Minute}[w.rng.IntN(4)],
 		Dead:     Dead(w.rng.IntN(5)),
-		Joined:   w.one(3),
-		Single:   w.one(5),
+		Joined:   w.oneIn(3),
+		Single:   w.oneIn(5),
 		Most:     [...]int{0, 0, 0, 1, 4}[w.rng.IntN(5)],
 		Window:   [...]time.Duration{0, 0, second, time.Minute}[w.rng.IntN(4)],
 		Retry: [...]Retry{
@@ -486,7 +486,7 @@ func (w *Runner) spec(name string) Spec {
 }
 
 func (w *Runner) delete() {
-	c := Command{Kind: Delete, At: w.at(), Spec: Spec{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}, Unused: w.one(2), Emptied: w.one(2)}
+	c := Command{Kind: Delete, At: w.at(), Spec: Spec{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}, Unused: w.oneIn(2), Emptied: w.oneIn(2)}
 	have := w.obs.named(c.Spec.Name)
 	if w.submit(&c) && have != nil && w.out.Code == OK {
 		w.gone = append(w.gone, have.id)
@@ -503,7 +503,7 @@ func (w *Runner) drain() {
 	for _, v := range w.obs.order {
 		w.numbers++
 		c := Command{Kind: Attach, At: w.clock, Queue: v.id, Consumer: w.session<<32 | uint64(w.numbers), Prefetch: 1 + w.rng.IntN(20)}
-		w.hire(c.Consumer, v.id, good)
+		w.addActor(c.Consumer, v.id, good)
 		w.submit(&c)
 	}
 	for n := 1; w.drainOnce(); n++ {
@@ -527,7 +527,7 @@ func (w *Runner) drainOnce() bool {
 			busy = true
 		}
 	}
-	for len(w.orders) > 0 {
+	for len(w.pendingMoves) > 0 {
 		w.move()
 		busy = true
 	}

@@ -4,7 +4,7 @@ package sim
 func (w *Runner) change() {
 	v := w.queue()
 	c := Command{Kind: Change, At: w.at(), Queue: v.id, Change: ChangeKind(w.rng.IntN(5)), Seq: uint64(w.rng.IntN(30))}
-	if n := len(v.copies); n > 0 && !w.one(10) {
+	if n := len(v.copies); n > 0 && !w.oneIn(10) {
 		if m := &v.copies[w.rng.IntN(n)]; m.state != ended {
 			c.Seq = m.seq
 			c.Ref = m.ref
@@ -67,7 +67,7 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 	switch {
 	case c.Change == Cancel:
 		answered(c, out, OK)
-		told = m.state == lent
+		told = m.state == unacked
 		if m.state == dying {
 			v.count.Discarded++
 		} else {
@@ -93,7 +93,7 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 		m.ref = ref
 		m.number = c.Message.Number
 		m.priority = 0
-		m.circle = 0
+		m.cycle = 0
 	case c.Change == Replay:
 		o.replay(ref, v, m, c, out)
 	}
@@ -109,7 +109,7 @@ func (o *observer) wasDue(v *view, e *Effect) bool {
 	case e.Queue != v.id:
 		return false
 	case e.Kind == Withdraw:
-		m := v.loan(e.Consumer, e.Tag)
+		m := v.delivery(e.Consumer, e.Tag)
 		return m != nil && m.deadline <= o.now
 	case e.Kind == Forward:
 		m := v.copyOf(e.Ref)

@@ -108,7 +108,7 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	msg := Message{Number: dead.number, Priority: dead.priority, Retries: dead.retries, Progress: dead.progress}
 	for _, id := range c.Targets {
 		if v := o.queue(id); v != nil {
-			o.arrive(v, ref, &msg, dead.circle)
+			o.arrive(v, ref, &msg, dead.cycle)
 			v.touched = true
 			kept++
 		}
@@ -155,12 +155,12 @@ func (o *observer) attach(v *view, c *Command, out *Outcome) {
 func (o *observer) detach(v *view, id uint64, lost bool) {
 	for m := range v.present {
 		switch {
-		case m.state != lent || m.consumer != id:
+		case m.state != unacked || m.consumer != id:
 		case lost:
 			o.failed(v, m, 0, 0)
 		default:
 			v.count.Released++
-			o.rest(v, m, 0, 0)
+			o.requeue(v, m, 0, 0)
 		}
 	}
 	if v.active == id {
@@ -170,13 +170,13 @@ func (o *observer) detach(v *view, id uint64, lost bool) {
 }
 
 func (o *observer) settle(v *view, c *Command, out *Outcome) {
-	m := v.loan(c.Consumer, c.Tag)
+	m := v.delivery(c.Consumer, c.Tag)
 	if m == nil || m.slot != c.Slot {
 		answered(c, out, Stale)
 		return
 	}
 	answered(c, out, OK)
-	switch c.Verdict {
+	switch c.Settlement {
 	case Ack:
 		v.count.Acked++
 		o.end(v, m)
@@ -192,14 +192,14 @@ func (o *observer) settle(v *view, c *Command, out *Outcome) {
 		o.die(v, m, Rejected)
 	case Release:
 		v.count.Released++
-		o.rest(v, m, c.Pause, c.Pause)
+		o.requeue(v, m, c.Pause, c.Pause)
 	case Extend:
 		m.deadline = o.now + int64(c.Pause)
 	}
 }
 
 func (*observer) save(v *view, c *Command, out *Outcome) {
-	m := v.loan(c.Consumer, c.Tag)
+	m := v.delivery(c.Consumer, c.Tag)
 	if m == nil || m.slot != c.Slot {
 		answered(c, out, Stale)
 		return
@@ -211,7 +211,7 @@ func (*observer) save(v *view, c *Command, out *Outcome) {
 func (o *observer) ackUpTo(v *view, c *Command, out *Outcome) {
 	n := uint64(0)
 	for m := range v.present {
-		if m.state == lent && m.consumer == c.Consumer && m.tag <= c.Tag {
+		if m.state == unacked && m.consumer == c.Consumer && m.tag <= c.Tag {
 			o.end(v, m)
 			n++
 		}
@@ -226,13 +226,13 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 		answered(c, out, Stale)
 		return
 	}
-	loans := 0 // overdue deliveries end first, and do not count
+	unackedCount := 0 // overdue deliveries end first, and do not count
 	for m := range v.present {
-		if m.state == lent && m.deadline > o.now {
-			loans++
+		if m.state == unacked && m.deadline > o.now {
+			unackedCount++
 		}
 	}
-	if v.spec.Single || v.spec.Most > 0 && loans >= v.spec.Most {
+	if v.spec.Single || v.spec.Most > 0 && unackedCount >= v.spec.Most {
 		answered(c, out, Held)
 		return
 	}

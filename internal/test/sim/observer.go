@@ -61,7 +61,7 @@ type state byte
 
 const (
 	waiting state = iota // ready from hi on, and not before lo
-	lent
+	unacked
 	dying
 	ended
 )
@@ -88,9 +88,9 @@ type message struct {
 	retries    int // Message.Retries
 	progress   int64
 	seq        uint64 // of its arrival here, from 1
-	// circle has a bit for each queue where the message was dead-lettered since a consumer last rejected it, to detect cycles. The bits
+	// cycle has a bit for each queue where the message was dead-lettered since a consumer last rejected it, to detect cycles. The bits
 	// come from queue names, since a deleted queue may be declared again.
-	circle uint64
+	cycle uint64
 }
 
 // member is a consumer of a queue.
@@ -183,10 +183,10 @@ func (o *observer) see(ref uint64, c *Command, out *Outcome) {
 				o.effect(&out.Effects[i])
 			}
 		}
-		if out.Lent.Queue != c.Queue || out.Lent.Consumer != c.Consumer {
-			fail("I6", "queue %d: consumer %x took a loan of consumer %x", c.Queue, c.Consumer, out.Lent.Consumer)
+		if out.Delivery.Queue != c.Queue || out.Delivery.Consumer != c.Consumer {
+			fail("I6", "queue %d: consumer %x took a delivery of consumer %x", c.Queue, c.Consumer, out.Delivery.Consumer)
 		}
-		o.deliver(&out.Lent, true)
+		o.deliver(&out.Delivery, true)
 		for i := range out.Effects {
 			if out.Effects[i].Kind == Deliver {
 				o.effect(&out.Effects[i])
@@ -288,11 +288,11 @@ func (o *observer) finish(v *view) {
 			default: // it may be ready already, and nothing is due
 				unsure++
 			}
-		case lent:
+		case unacked:
 			held++
 			at = m.deadline
 			if at <= v.now {
-				fail("I12", "queue %d: message %d is on loan until %d, now is %d", v.id, m.number, at, v.now)
+				fail("I12", "queue %d: message %d is unacked until %d, now is %d", v.id, m.number, at, v.now)
 			}
 		case dying:
 			dead++
@@ -305,7 +305,7 @@ func (o *observer) finish(v *view) {
 			fail("I10", "queue %d: message %d is dead, and nobody is told to move it", v.id, m.number)
 		}
 	}
-	if (ready > 0 || v.lapsed) && !v.saturated() {
+	if (ready > 0 || v.lapsed) && !v.atUnackedLimit() {
 		for i := range v.consumers {
 			if c := &v.consumers[i]; c.outstanding < c.prefetch && v.serves(c.id) {
 				fail("I21", "queue %d: %d messages are ready and consumer %x has room", v.id, ready, c.id)
@@ -324,8 +324,8 @@ func (o *observer) finish(v *view) {
 	}
 }
 
-// saturated reports whether v has reached its limit of unacked messages.
-func (v *view) saturated() bool {
+// atUnackedLimit reports whether v has reached its limit of unacked messages.
+func (v *view) atUnackedLimit() bool {
 	n := 0
 	for i := range v.consumers {
 		n += v.consumers[i].outstanding
@@ -413,10 +413,10 @@ func (o *observer) empty() {
 }
 
 // arrive puts a copy of a message into v.
-func (o *observer) arrive(v *view, ref uint64, msg *Message, circle uint64) {
+func (o *observer) arrive(v *view, ref uint64, msg *Message, cycle uint64) {
 	m := message{
 		ref: ref, number: msg.Number, priority: msg.Priority, level: uint8(min(int(msg.Priority), v.spec.Levels-1)),
-		arrived: o.now, start: o.now, ttl: msg.TTL, circle: circle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
+		arrived: o.now, start: o.now, ttl: msg.TTL, cycle: cycle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
 	}
 	if msg.ReadyAt > o.now {
 		m.lo = msg.ReadyAt
@@ -441,7 +441,7 @@ func (o *observer) end(v *view, m *message) {
 
 // leave takes m from the consumer that holds it, if any.
 func (o *observer) leave(v *view, m *message) {
-	if m.state == lent {
+	if m.state == unacked {
 		v.member(m.consumer).outstanding--
 	}
 }
@@ -471,11 +471,11 @@ func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
 		o.die(v, m, Limit)
 		return
 	}
-	o.rest(v, m, lo, hi)
+	o.requeue(v, m, lo, hi)
 }
 
-// rest requeues m. It is ready again after a backoff between lo and hi.
-func (o *observer) rest(v *view, m *message, lo, hi time.Duration) {
+// requeue requeues m. It is ready again after a backoff between lo and hi.
+func (o *observer) requeue(v *view, m *message, lo, hi time.Duration) {
 	o.leave(v, m)
 	m.state = waiting
 	m.lo = o.now + int64(max(lo, 0))
@@ -510,9 +510,9 @@ func (v *view) member(id uint64) *member {
 	return nil
 }
 
-// loan returns the unacked message that the consumer holds under that tag, or nil.
-func (v *view) loan(consumer, tag uint64) *message {
-	return v.find(func(m *message) bool { return m.state == lent && m.consumer == consumer && m.tag == tag })
+// delivery returns the unacked message that the consumer holds under that tag, or nil.
+func (v *view) delivery(consumer, tag uint64) *message {
+	return v.find(func(m *message) bool { return m.state == unacked && m.consumer == consumer && m.tag == tag })
 }
 
 // copyOf returns the message of v that refers to ref and has not ended, or nil.
@@ -523,15 +523,15 @@ func (v *view) copyOf(ref uint64) *message {
 // withdraw checks the effect that requeues a delivery at its ack deadline.
 func (o *observer) withdraw(e *Effect) {
 	v := o.alive(e)
-	m := v.loan(e.Consumer, e.Tag)
+	m := v.delivery(e.Consumer, e.Tag)
 	if m == nil {
-		fail("I6", "queue %d takes back tag %d of consumer %x, which is not on loan", e.Queue, e.Tag, e.Consumer)
+		fail("I6", "queue %d takes back tag %d of consumer %x, which is not unacked", e.Queue, e.Tag, e.Consumer)
 	}
 	if m.deadline > o.now {
-		fail("I12", "queue %d: message %d is on loan until %d, and taken back at %d", v.id, m.number, m.deadline, o.now)
+		fail("I12", "queue %d: message %d is unacked until %d, and taken back at %d", v.id, m.number, m.deadline, o.now)
 	}
 	if !v.touched {
-		fail("I12", "queue %d takes a loan back, and had nothing to do with the command", v.id)
+		fail("I12", "queue %d requeues a delivery, and had nothing to do with the command", v.id)
 	}
 	v.count.TimedOut++
 	lo, hi := v.pause(m)
@@ -558,14 +558,14 @@ func (o *observer) forward(e *Effect) {
 			v.id, m.number, m.reason, o.now, m.failures, *e)
 	}
 	if m.reason == Rejected {
-		m.circle = 0
+		m.cycle = 0
 	} else {
-		m.circle |= circleBit(v.spec.Name)
+		m.cycle |= cycleBit(v.spec.Name)
 	}
 }
 
-// circleBit returns the bit of a queue in message.circle.
-func circleBit(name string) uint64 {
+// cycleBit returns the bit of a queue in message.cycle.
+func cycleBit(name string) uint64 {
 	h := uint64(0)
 	for _, c := range []byte(name) {
 		h = h*31 + uint64(c)
@@ -575,17 +575,17 @@ func circleBit(name string) uint64 {
 
 // destinations returns the ids of the queues that a dead letter of v must go to.
 func (o *observer) destinations(v *view, m *message) (dst []uint64) {
-	circle := false
+	cycle := false
 	for _, t := range o.order {
 		if v.spec.Dead == DeadDirect && t.spec.Name == v.spec.DeadTo || v.spec.Dead == DeadFan && t.spec.Joined {
-			if m.circle&circleBit(t.spec.Name) != 0 {
-				circle = true
+			if m.cycle&cycleBit(t.spec.Name) != 0 {
+				cycle = true
 				continue
 			}
 			dst = append(dst, t.id)
 		}
 	}
-	if len(dst) == 0 || circle {
+	if len(dst) == 0 || cycle {
 		dst = append(dst, 1)
 	}
 	return dst
@@ -606,7 +606,7 @@ func (o *observer) deliver(e *Effect, taken bool) {
 		fail("I26", "queue %d delivers message %d to consumer %x, the active one is %x", v.id, m.number, c.id, v.active)
 	case !v.touched:
 		fail("I12", "queue %d delivers message %d, and had nothing to do with the command", v.id, m.number)
-	case m.state == lent:
+	case m.state == unacked:
 		fail("I6", "queue %d delivers message %d to consumer %x, while %x holds it", v.id, m.number, c.id, m.consumer)
 	case m.state == dying:
 		fail("I5", "queue %d delivers message %d, which is dead", v.id, m.number)
@@ -620,11 +620,11 @@ func (o *observer) deliver(e *Effect, taken bool) {
 	case e.Arrived != m.arrived:
 		fail("I4", "queue %d: message %d came at %d, the delivery says %d", v.id, m.number, m.arrived, e.Arrived)
 	case e.At != v.now+int64(v.spec.Deadline):
-		fail("I12", "queue %d lends message %d at %d until %d, the deadline is %v", v.id, m.number, v.now, e.At, v.spec.Deadline)
+		fail("I12", "queue %d delivers message %d at %d until %d, the deadline is %v", v.id, m.number, v.now, e.At, v.spec.Deadline)
 	case e.Progress != m.progress:
 		fail("I24", "queue %d delivers message %d with the progress %d, want %d", v.id, m.number, e.Progress, m.progress)
-	case v.saturated():
-		fail("I25", "queue %d delivers message %d, and has %d on loan", v.id, m.number, v.spec.Most)
+	case v.atUnackedLimit():
+		fail("I25", "queue %d delivers message %d, and has %d unacked", v.id, m.number, v.spec.Most)
 	case !taken && c.outstanding >= c.prefetch:
 		fail("I11", "queue %d: consumer %x holds %d of %d and is sent message %d", v.id, c.id, c.outstanding, c.prefetch, m.number)
 	}
@@ -632,7 +632,7 @@ func (o *observer) deliver(e *Effect, taken bool) {
 	if !taken {
 		v.balanced(c)
 	}
-	m.state = lent
+	m.state = unacked
 	m.consumer = c.id
 	m.tag = e.Tag
 	m.slot = e.Slot
@@ -667,7 +667,7 @@ func (v *view) balanced(c *member) {
 			continue
 		}
 		if x.outstanding < c.outstanding || x.outstanding == c.outstanding && x.turn < c.turn {
-			fail("I11", "queue %d serves consumer %x with %d on loan, %x has %d and waits", v.id, c.id, c.outstanding, x.id, x.outstanding)
+			fail("I11", "queue %d serves consumer %x with %d unacked, %x has %d and waits", v.id, c.id, c.outstanding, x.id, x.outstanding)
 		}
 	}
 }

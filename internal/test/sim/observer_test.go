@@ -45,8 +45,8 @@ func newHistory(t *testing.T) *history {
 	return h
 }
 
-// loan returns the effect of a first delivery under the consumer's next tag.
-func (h *history) loan(queue, consumer, ref uint64) Effect {
+// delivery returns the effect of a first delivery under the consumer's next tag.
+func (h *history) delivery(queue, consumer, ref uint64) Effect {
 	h.tags[consumer]++
 	return Effect{
 		Kind: Deliver, Queue: queue, Consumer: consumer, Tag: h.tags[consumer], Slot: int32(h.tags[consumer]), Ref: ref,
@@ -63,23 +63,23 @@ func (h *history) publish(number uint64, priority uint8, queue uint64, effects .
 // next returns the log position of the next command.
 func (h *history) next() uint64 { return h.ref + 1 }
 
-func (h *history) settle(v Verdict, consumer, tag uint64, out Outcome) {
+func (h *history) settle(v Settlement, consumer, tag uint64, out Outcome) {
 	queue := uint64(2)
 	if consumer == berta {
 		queue = 3
 	}
-	h.do(Command{Kind: Settle, Queue: queue, Consumer: consumer, Tag: tag, Slot: int32(tag), Verdict: v, Pause: -1}, out)
+	h.do(Command{Kind: Settle, Queue: queue, Consumer: consumer, Tag: tag, Slot: int32(tag), Settlement: v, Pause: -1}, out)
 }
 
-// lent publishes a message that is delivered to anna, and returns its position in the log.
-func (h *history) lent() uint64 {
-	h.publish(7, 0, 2, h.loan(2, anna, h.next()))
+// deliverToAnna publishes a message that is delivered to anna, and returns its position in the log.
+func (h *history) deliverToAnna() uint64 {
+	h.publish(7, 0, 2, h.delivery(2, anna, h.next()))
 	return h.ref
 }
 
 // dead rejects a message in queue 2, with the effect that requests its move.
 func (h *history) dead() uint64 {
-	ref := h.lent()
+	ref := h.deliverToAnna()
 	h.settle(Reject, anna, h.tags[anna], Outcome{Effects: []Effect{
 		{Kind: Forward, Queue: 2, Seq: 1, Ref: ref, Reason: Rejected, Failures: 1, At: h.at},
 	}})
@@ -91,70 +91,70 @@ var badHistories = []struct {
 	run        func(h *history)
 }{
 	{"I5", "a message comes back after its ack", func(h *history) {
-		ref := h.lent()
+		ref := h.deliverToAnna()
 		h.settle(Ack, anna, 1, Outcome{Effects: []Effect{{Kind: Free, Ref: ref}}})
-		h.do(Command{Kind: Attach, Queue: 2, Consumer: anna, Prefetch: 3}, Outcome{Effects: []Effect{h.loan(2, anna, ref)}})
+		h.do(Command{Kind: Attach, Queue: 2, Consumer: anna, Prefetch: 3}, Outcome{Effects: []Effect{h.delivery(2, anna, ref)}})
 	}},
 	{"I16", "an acked message is kept", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.settle(Ack, anna, 1, Outcome{})
 	}},
-	{"I16", "a message on loan is freed", func(h *history) {
-		ref := h.lent()
+	{"I16", "an unacked message is freed", func(h *history) {
+		ref := h.deliverToAnna()
 		h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{{Kind: Free, Ref: ref}}})
 	}},
 	{"I22", "a message is in one queue of two", func(h *history) {
 		h.do(Command{Kind: Publish, Targets: []uint64{1, 3}, Message: Message{Number: 1}}, Outcome{Kept: 1})
 	}},
-	{"I13", "a late verdict counts", func(h *history) {
-		ref := h.lent()
+	{"I13", "a late ack counts", func(h *history) {
+		ref := h.deliverToAnna()
 		h.settle(Ack, anna, 1, Outcome{Effects: []Effect{{Kind: Free, Ref: ref}}})
 		h.settle(Nack, anna, 1, Outcome{})
 	}},
 	{"I13", "another's tag counts", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.do(Command{Kind: Settle, Queue: 2, Consumer: berta, Tag: 1, Slot: 1}, Outcome{})
 	}},
 	{"I13", "a tag is left out", func(h *history) {
-		e := h.loan(2, anna, h.next())
+		e := h.delivery(2, anna, h.next())
 		e.Tag++
 		h.publish(1, 0, 2, e)
 	}},
-	{"I6", "a message is lent twice", func(h *history) {
-		ref := h.lent()
-		h.do(Command{Kind: Attach, Queue: 2, Consumer: 1<<32 | 3, Prefetch: 3}, Outcome{Effects: []Effect{h.loan(2, 1<<32|3, ref)}})
+	{"I6", "a message is delivered twice", func(h *history) {
+		ref := h.deliverToAnna()
+		h.do(Command{Kind: Attach, Queue: 2, Consumer: 1<<32 | 3, Prefetch: 3}, Outcome{Effects: []Effect{h.delivery(2, 1<<32|3, ref)}})
 	}},
 	{"I6", "a consumer that left is sent a message", func(h *history) {
 		h.do(Command{Kind: Detach, Queue: 2, Consumer: anna}, Outcome{})
-		h.publish(1, 0, 2, h.loan(2, anna, h.next()))
+		h.publish(1, 0, 2, h.delivery(2, anna, h.next()))
 	}},
 	{"I7", "a second delivery says that it is the first", func(h *history) {
-		ref := h.lent()
-		h.do(Command{Kind: Settle, Queue: 2, Consumer: anna, Tag: 1, Slot: 1, Verdict: Release},
-			Outcome{Effects: []Effect{h.loan(2, anna, ref)}})
+		ref := h.deliverToAnna()
+		h.do(Command{Kind: Settle, Queue: 2, Consumer: anna, Tag: 1, Slot: 1, Settlement: Release},
+			Outcome{Effects: []Effect{h.delivery(2, anna, ref)}})
 	}},
 	{"I8", "a later message goes first", func(h *history) {
 		h.publish(1, 0, 3)
 		ref := h.publish(2, 0, 3)
-		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Lent: h.loan(3, berta, ref)})
+		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Delivery: h.delivery(3, berta, ref)})
 	}},
 	{"I9", "a lower level goes first", func(h *history) {
 		h.do(Command{Kind: Detach, Queue: 2, Consumer: anna}, Outcome{})
 		low := h.publish(1, 0, 2)
 		h.publish(2, 1, 2)
-		h.do(Command{Kind: Attach, Queue: 2, Consumer: 1<<32 | 3, Prefetch: 1}, Outcome{Effects: []Effect{h.loan(2, 1<<32|3, low)}})
+		h.do(Command{Kind: Attach, Queue: 2, Consumer: 1<<32 | 3, Prefetch: 1}, Outcome{Effects: []Effect{h.delivery(2, 1<<32|3, low)}})
 	}},
-	{"I10", "nobody moves a dead message", func(h *history) {
-		h.lent()
+	{"I10", "nobody moves a dead letter", func(h *history) {
+		h.deliverToAnna()
 		h.settle(Reject, anna, 1, Outcome{})
 	}},
-	{"I10", "a dead message has another reason", func(h *history) {
-		ref := h.lent()
+	{"I10", "a dead letter has another reason", func(h *history) {
+		ref := h.deliverToAnna()
 		h.settle(Reject, anna, 1, Outcome{Effects: []Effect{
 			{Kind: Forward, Queue: 2, Seq: 1, Ref: ref, Reason: Limit, Failures: 1, At: h.at},
 		}})
 	}},
-	{"I10", "a dead message is moved twice", func(h *history) {
+	{"I10", "a dead letter is moved twice", func(h *history) {
 		ref := h.dead()
 		move := Command{Kind: Move, Queue: 2, Seq: 1, Targets: []uint64{3}}
 		h.do(move, Outcome{Kept: 1, Effects: []Effect{{Kind: Free, Ref: ref}}})
@@ -162,31 +162,31 @@ var badHistories = []struct {
 	}},
 	{"I11", "a consumer is sent more than its prefetch", func(h *history) {
 		for n := range uint64(3) {
-			h.publish(n, 0, 2, h.loan(2, anna, h.next()))
+			h.publish(n, 0, 2, h.delivery(2, anna, h.next()))
 		}
 	}},
 	{"I11", "a busy consumer is served while another waits", func(h *history) {
 		h.do(Command{Kind: Attach, Queue: 2, Consumer: 1<<32 | 3, Prefetch: 2}, Outcome{})
-		h.lent()
-		h.publish(8, 0, 2, h.loan(2, anna, h.next()))
+		h.deliverToAnna()
+		h.publish(8, 0, 2, h.delivery(2, anna, h.next()))
 	}},
 	{"I12", "a delayed message goes out early", func(h *history) {
 		h.do(Command{Kind: Publish, Targets: []uint64{2}, Message: Message{Number: 1, ReadyAt: h.at + 1}},
-			Outcome{Kept: 1, Effects: []Effect{h.loan(2, anna, h.next())}})
+			Outcome{Kept: 1, Effects: []Effect{h.delivery(2, anna, h.next())}})
 	}},
 	{"I12", "a deadline has passed", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.at += int64(time.Second)
 		h.do(Command{Kind: Tick}, Outcome{})
 	}},
-	{"I12", "a loan is taken back early", func(h *history) {
-		h.lent()
+	{"I12", "a delivery is requeued early", func(h *history) {
+		h.deliverToAnna()
 		h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{{Kind: Withdraw, Queue: 2, Consumer: anna, Tag: 1}}})
 	}},
 	{"I5", "a message goes out after its TTL", func(h *history) {
 		ref := h.do(Command{Kind: Publish, Targets: []uint64{3}, Message: Message{Number: 1, TTL: 5}}, Outcome{Kept: 1})
 		h.at += 5
-		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Lent: h.loan(3, berta, ref)})
+		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Delivery: h.delivery(3, berta, ref)})
 	}},
 	{"I21", "a message waits while a consumer has room", func(h *history) { h.publish(1, 0, 2) }},
 	{"I21", "who asks gets nothing", func(h *history) {
@@ -198,7 +198,7 @@ var badHistories = []struct {
 		h.do(Command{Kind: Delete, Spec: Spec{Name: "b"}}, Outcome{Effects: []Effect{
 			{Kind: QueueGone, Queue: 3, Consumer: berta}, {Kind: Free, Ref: ref},
 		}})
-		h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{h.loan(3, berta, ref)}})
+		h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{h.delivery(3, berta, ref)}})
 	}},
 	{"I23", "a new queue has an old id", func(h *history) {
 		h.do(Command{Kind: Delete, Spec: Spec{Name: "b"}}, Outcome{Effects: []Effect{{Kind: QueueGone, Queue: 3, Consumer: berta}}})
@@ -208,14 +208,14 @@ var badHistories = []struct {
 		h.do(Command{Kind: Delete, Spec: Spec{Name: "b"}}, Outcome{})
 	}},
 	{"I12", "the timer is not set for a deadline", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.o.timed(0)
 	}},
 	{"I12", "the timer is set too late", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.o.timed(h.at + int64(time.Second) + 1)
 	}},
-	{"I10", "a new leader does not know of a dead message", func(h *history) {
+	{"I10", "a new leader does not know of a dead letter", func(h *history) {
 		h.dead()
 		h.o.ordered(&Outcome{})
 	}},
@@ -226,11 +226,11 @@ var badHistories = []struct {
 		h.do(c, Outcome{Kept: 1})
 	}},
 	{"I6", "a consumer is not told of a cancelled message", func(h *history) {
-		ref := h.lent()
+		ref := h.deliverToAnna()
 		h.do(Command{Kind: Change, Change: Cancel, Queue: 2, Seq: 1}, Outcome{Effects: []Effect{{Kind: Free, Ref: ref}}})
 	}},
 	{"I21", "a message is left at the end", func(h *history) {
-		h.lent()
+		h.deliverToAnna()
 		h.o.empty()
 	}},
 }
@@ -239,15 +239,15 @@ func TestObserverFinds(t *testing.T) {
 	for _, bad := range badHistories {
 		t.Run(bad.name, func(t *testing.T) {
 			h := newHistory(t)
-			if found := judged(func() { bad.run(h) }); found == nil || found.Rule != bad.rule {
+			if found := failureOf(func() { bad.run(h) }); found == nil || found.Rule != bad.rule {
 				t.Errorf("found %v, want %s", found, bad.rule)
 			}
 		})
 	}
 }
 
-// judged runs f and returns what the observer found.
-func judged(f func()) (found *Failure) {
+// failureOf runs f and returns what the observer found.
+func failureOf(f func()) (found *Failure) {
 	defer func() {
 		if p := recover(); p != nil {
 			if err, ok := p.(error); !ok || !errors.As(err, &found) {
@@ -262,12 +262,12 @@ func judged(f func()) (found *Failure) {
 // The observer accepts a history of many kinds of commands, all of whose outcomes are right.
 func TestObserverAccepts(t *testing.T) {
 	h := newHistory(t)
-	found := judged(func() {
+	found := failureOf(func() {
 		ref := h.dead()
 		h.o.ordered(&Outcome{Effects: []Effect{{Kind: Forward, Queue: 2, Seq: 1, Ref: ref, Reason: Rejected, Failures: 1}}})
 		moved := h.do(Command{Kind: Move, Queue: 2, Seq: 1, Targets: []uint64{3}},
 			Outcome{Kept: 1, Effects: []Effect{{Kind: Free, Ref: ref}}})
-		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Lent: h.loan(3, berta, moved)})
+		h.do(Command{Kind: Take, Queue: 3, Consumer: berta}, Outcome{Delivery: h.delivery(3, berta, moved)})
 		h.o.timed(h.at + int64(time.Second))
 		h.at += int64(time.Second)
 		h.do(Command{Kind: Tick}, Outcome{Effects: []Effect{{Kind: Withdraw, Queue: 3, Consumer: berta, Tag: 1}}})

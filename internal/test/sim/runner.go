@@ -29,16 +29,16 @@ type Runner struct {
 	out      Outcome
 	failing  bool // commands are written to the log, but the process ends before it applies them
 
-	actors  []*actor // the consumers of this session
-	numbers uint32   // how many consumers got an id in this session
-	session uint64
-	orders  []Effect // pending moves of dead letters
-	repeats []Command
-	again   [][]byte          // encoded moves that will be proposed once more; repeats holds their commands
-	message uint64            // the number of the last message
-	gone    []uint64          // ids of deleted queues
-	epochs  map[string]uint64 // the last epoch announced for each queue name
-	most    int               // limit of messages in all queues; at the limit nothing is published
+	actors       []*actor // the consumers of this session
+	numbers      uint32   // how many consumers got an id in this session
+	session      uint64
+	pendingMoves []Effect // pending moves of dead letters
+	repeats      []Command
+	again        [][]byte          // encoded moves that will be proposed once more; repeats holds their commands
+	message      uint64            // the number of the last message
+	gone         []uint64          // ids of deleted queues
+	epochs       map[string]uint64 // the last epoch announced for each queue name
+	most         int               // limit of messages in all queues; at the limit nothing is published
 
 	report Report
 }
@@ -50,7 +50,7 @@ type step struct {
 	code     Code
 	number   uint64
 	kept     int
-	lent     Effect
+	delivery Effect
 	first    int // its effects are effects[first:last]
 	last     int
 	applied  bool
@@ -137,9 +137,9 @@ func (w *Runner) begin(seed uint64) {
 	w.gone = w.gone[:0]
 	w.failing = false
 	w.epochs = map[string]uint64{}
-	w.dismissAll()
+	w.clearProcessState()
 	w.most = 10 + w.rng.IntN(60)
-	if w.one(50) {
+	if w.oneIn(50) {
 		w.most = 400 // enough to fill several blocks of a queue
 	}
 	w.lead()
@@ -148,8 +148,8 @@ func (w *Runner) begin(seed uint64) {
 	}
 }
 
-// one returns true with a chance of one in n.
-func (w *Runner) one(n int) bool { return w.rng.IntN(n) == 0 }
+// oneIn returns true with a chance of one in n.
+func (w *Runner) oneIn(n int) bool { return w.rng.IntN(n) == 0 }
 
 // submit writes a command to the log and applies it. If the process is about to end, submit only writes the command and returns false,
 // because the answer reaches no caller.
@@ -188,7 +188,7 @@ func (w *Runner) apply(i int) {
 	s.code = w.out.Code
 	s.number = w.out.Number
 	s.kept = w.out.Kept
-	s.lent = w.out.Lent
+	s.delivery = w.out.Delivery
 	s.applied = true
 	s.first = len(w.effects)
 	w.effects = append(w.effects, w.out.Effects...)
@@ -199,7 +199,7 @@ func (w *Runner) apply(i int) {
 	w.obs.see(uint64(i+1), &s.command, &w.out)
 	w.agree()
 	w.tally(s)
-	if w.one(64) {
+	if w.oneIn(64) {
 		w.sys.Check()
 	}
 }
@@ -249,9 +249,9 @@ func (w *Runner) tally(s *step) {
 		w.report.Saved++
 	case c.Kind == Take && s.code == OK:
 		w.report.Taken++
-	case c.Kind == Settle && c.Verdict == Ack && s.code == OK:
+	case c.Kind == Settle && c.Settlement == Ack && s.code == OK:
 		w.report.Acked++
-	case c.Kind == Settle && c.Pause > 0 && c.Verdict != Extend, c.Kind == Publish && c.Message.ReadyAt > c.At:
+	case c.Kind == Settle && c.Pause > 0 && c.Settlement != Extend, c.Kind == Publish && c.Message.ReadyAt > c.At:
 		w.report.Delayed++
 	case c.Kind == Purge && s.number > 0:
 		w.report.Purged++
@@ -269,11 +269,11 @@ func (w *Runner) carryOut() {
 				a.lose(e.Tag)
 			}
 		case QueueGone:
-			w.dismiss(e.Consumer)
+			w.removeActor(e.Consumer)
 		case Forward:
-			w.orders = append(w.orders, *e)
+			w.pendingMoves = append(w.pendingMoves, *e)
 		case Active:
-			w.hear(e)
+			w.recordEpoch(e)
 		case Free:
 		}
 	}
@@ -290,7 +290,7 @@ func (w *Runner) receive(e *Effect) {
 	if a == nil {
 		fail("I6", "message at %d is delivered to consumer %x, which is gone", e.Ref, e.Consumer)
 	}
-	a.held = append(a.held, hold{e.Queue, e.Tag, e.Slot})
+	a.held = append(a.held, heldDelivery{e.Queue, e.Tag, e.Slot})
 }
 
 // body checks that the command at ref has not been freed, and that it still holds the body that was published. It returns the command.
@@ -321,7 +321,7 @@ func (w *Runner) pass(to int64) {
 		if n > 1000 {
 			fail("I12", "the timer is set to %d again and again, now is %d", w.wake, w.clock)
 		}
-		if w.one(10) {
+		if w.oneIn(10) {
 			w.report.LateTicks++
 			break
 		}
@@ -352,14 +352,14 @@ func (w *Runner) restart(how end) {
 	if how == closed {
 		w.submit(&Command{Kind: Open, At: w.at()})
 		w.session++
-	} else if w.one(2) { // some commands are in flight, and their answers never arrive
+	} else if w.oneIn(2) { // some commands are in flight, and their answers never arrive
 		w.failing = true
 		for range 1 + w.rng.IntN(3) {
 			w.act()
 		}
 		w.failing = false
 	}
-	w.dismissAll()
+	w.clearProcessState()
 	applied := len(w.steps)
 	for applied > 0 && !w.steps[applied-1].applied {
 		applied--
@@ -377,7 +377,7 @@ func (w *Runner) restart(how end) {
 	}
 	w.cut(keep)
 	from := 0
-	if w.saved > 0 && !w.one(4) {
+	if w.saved > 0 && !w.oneIn(4) {
 		from = w.saved
 	}
 	kept := w.replay(from, min(keep, applied))
@@ -418,9 +418,9 @@ func (w *Runner) replay(from, n int) []int32 {
 	}
 	for i := from; i < n; i++ {
 		s := w.execute(i)
-		if w.out.Code != s.code || w.out.Number != s.number || w.out.Kept != s.kept || w.out.Lent != s.lent {
+		if w.out.Code != s.code || w.out.Number != s.number || w.out.Kept != s.kept || w.out.Delivery != s.delivery {
 			fail("I17", "step %d, %v: answer %+v in a replay from step %d, first %d %d %d %+v",
-				i, s.command.Kind, w.out, from, s.code, s.number, s.kept, s.lent)
+				i, s.command.Kind, w.out, from, s.code, s.number, s.kept, s.delivery)
 		}
 		if !alike(s.command.Kind, w.out.Effects, w.effects[s.first:s.last]) {
 			fail("I17", "step %d, %v: effects\n\t%+v in a replay from step %d, first\n\t%+v",
@@ -487,7 +487,7 @@ func (w *Runner) rewind(n int) {
 		w.out.Code = s.code
 		w.out.Number = s.number
 		w.out.Kept = s.kept
-		w.out.Lent = s.lent
+		w.out.Delivery = s.delivery
 		w.out.Effects = append(w.out.Effects, w.effects[s.first:s.last]...)
 		w.obs.see(uint64(i+1), &s.command, &w.out)
 	}
@@ -517,7 +517,7 @@ func (w *Runner) last(n int) []string {
 		case Publish, Move:
 			text += fmt.Sprintf(" %+v to %v, from queue %d seq %d", c.Message, c.Targets, c.Queue, c.Seq)
 		case Settle:
-			text += fmt.Sprintf(" %v queue %d consumer %x tag %d pause %v", c.Verdict, c.Queue, c.Consumer, c.Tag, c.Pause)
+			text += fmt.Sprintf(" %v queue %d consumer %x tag %d pause %v", c.Settlement, c.Queue, c.Consumer, c.Tag, c.Pause)
 		case Declare, Delete:
 			text += fmt.Sprintf(" %+v", c.Spec)
 		case Open, Tick:

@@ -48,7 +48,7 @@ type System interface {
 	Resend(dst []byte, c *Command, read []byte) []byte
 	// Bury appends the command that moves a dead letter to its target queues, and returns their ids. order is the effect that requests the
 	// move. dead is the command that holds the message.
-	Bury(dst []byte, at int64, order *Effect, dead []byte) (cmd []byte, targets []uint64)
+	DeadLetter(dst []byte, at int64, order *Effect, dead []byte) (cmd []byte, targets []uint64)
 	// Body returns the body of the message in a command.
 	Body(cmd []byte) []byte
 	// Apply applies the command at ref in the log, and fills out.
@@ -69,26 +69,26 @@ type System interface {
 
 // Command is one entry of the log. Kind decides which fields are used.
 type Command struct {
-	Kind     Kind
-	At       int64 // the proposer's clock
-	Queue    uint64
-	Consumer uint64 // the session in the upper 32 bits
-	Tag      uint64
-	Slot     int32
-	Verdict  Verdict
-	Pause    time.Duration // Settle: the delay or extension; below zero: the backoff from the queue's Retry
-	Sync     bool          // the proposer waits until it is durable
-	Lost     bool          // Detach, Open: the consumers vanished without a clean detach
-	Prefetch int
-	Rank     int      // Attach: with a single active consumer, the highest rank becomes active first
-	Targets  []uint64 // Publish, Move; Change: of Replay
-	Message  Message  // Publish; Change: of Edit; its Priority is that of Reprioritize; Save, Replay: its Progress
-	Seq      uint64   // Move, Change: of the message in Queue, by its arrival from 1
-	Change   ChangeKind
-	Ref      uint64 // Edit, Replay: where the message was read
-	Spec     Spec   // Declare, Delete: the name
-	Unused   bool   // Delete: only without consumers
-	Emptied  bool   // Delete: only without messages
+	Kind       Kind
+	At         int64 // the proposer's clock
+	Queue      uint64
+	Consumer   uint64 // the session in the upper 32 bits
+	Tag        uint64
+	Slot       int32
+	Settlement Settlement
+	Pause      time.Duration // Settle: the delay or extension; below zero: the backoff from the queue's Retry
+	Sync       bool          // the proposer waits until it is durable
+	Lost       bool          // Detach, Open: the consumers vanished without a clean detach
+	Prefetch   int
+	Rank       int      // Attach: with a single active consumer, the highest rank becomes active first
+	Targets    []uint64 // Publish, Move; Change: of Replay
+	Message    Message  // Publish; Change: of Edit; its Priority is that of Reprioritize; Save, Replay: its Progress
+	Seq        uint64   // Move, Change: of the message in Queue, by its arrival from 1
+	Change     ChangeKind
+	Ref        uint64 // Edit, Replay: where the message was read
+	Spec       Spec   // Declare, Delete: the name
+	Unused     bool   // Delete: only without consumers
+	Emptied    bool   // Delete: only without messages
 }
 
 // Kind is a kind of command.
@@ -141,18 +141,18 @@ const (
 )
 
 // Verdict is how a consumer settles a delivery.
-type Verdict byte
+type Settlement byte
 
 // Kinds of settlements.
 const (
-	Ack Verdict = iota
+	Ack Settlement = iota
 	Nack
 	Reject
 	Release
 	Extend
 )
 
-func (v Verdict) String() string {
+func (v Settlement) String() string {
 	return [...]string{"ack", "nack", "reject", "release", "extend"}[v]
 }
 
@@ -241,13 +241,13 @@ const (
 
 // Outcome is the result of a command.
 type Outcome struct {
-	Code    Code
-	Number  uint64
-	Kept    int    // how many references to the command the queues hold
-	Lent    Effect // the delivery in the answer to a take
-	Wake    int64  // when to propose a tick, if Woken; 0: the timer is off
-	Woken   bool   // Wake is set
-	Effects []Effect
+	Code     Code
+	Number   uint64
+	Kept     int    // how many references to the command the queues hold
+	Delivery Effect // the delivery in the answer to a take
+	Wake     int64  // when to propose a tick, if Woken; 0: the timer is off
+	Woken    bool   // Wake is set
+	Effects  []Effect
 }
 
 // Clear empties the outcome and keeps its memory.

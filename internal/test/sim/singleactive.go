@@ -18,7 +18,7 @@ func (o *observer) activated(e *Effect) {
 		fail("I26", "queue %d: consumer %x becomes active while %x is", v.id, c.id, v.active)
 	}
 	for m := range v.present {
-		if m.state == lent {
+		if m.state == unacked {
 			fail("I26", "queue %d: consumer %x becomes active while %x holds message %d", v.id, c.id, m.consumer, m.number)
 		}
 	}
@@ -46,8 +46,8 @@ func (v *view) elected() {
 	}
 }
 
-// hear records an epoch that the system has announced. From then on the epoch must be durable: no crash may undo it.
-func (w *Runner) hear(e *Effect) {
+// recordEpoch records an epoch that the system has announced. From then on the epoch must be durable: no crash may undo it.
+func (w *Runner) recordEpoch(e *Effect) {
 	name := w.obs.queue(e.Queue).spec.Name
 	if before := w.epochs[name]; e.Seq <= before {
 		fail("I26", "queue %d, %q: epoch %x after %x", e.Queue, name, e.Seq, before)
@@ -55,9 +55,9 @@ func (w *Runner) hear(e *Effect) {
 	w.epochs[name] = e.Seq
 }
 
-// lasting reports whether an attach to the queue or a detach from it must wait until it is durable. That is so with a single active
+// needsSync reports whether an attach to the queue or a detach from it must wait until it is durable. That is so with a single active
 // consumer, because either command may change which consumer is active.
-func (w *Runner) lasting(queue uint64) bool {
+func (w *Runner) needsSync(queue uint64) bool {
 	v := w.obs.queue(queue)
 	return v != nil && v.spec.Single
 }

@@ -35,9 +35,9 @@ func TestDamageGolden(t *testing.T) {
 	}
 	closed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "closed"))
 	killed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "killed"))
-	wanted := map[bool]*brokertest.Picture{}
+	wanted := map[bool]*brokertest.VisibleState{}
 	for isClosed, f := range map[bool]brokertest.Files{true: closed, false: killed} {
-		p, err := brokertest.PictureOf(t, f, "whole")
+		p, err := brokertest.VisibleStateOf(t, f, "whole")
 		require.NoError(t, err)
 		require.Greater(t, len(p.Messages), 30)
 		wanted[isClosed] = p
@@ -52,7 +52,7 @@ func TestDamageGolden(t *testing.T) {
 			early = nil
 			spared = brokertest.NewestKilled
 		}
-		broken, kind, what := brokertest.DamageFiles(rng, f, early, spared)
+		broken, kind, what := brokertest.CorruptFiles(rng, f, early, spared)
 		if broken == nil {
 			continue
 		}
@@ -60,7 +60,7 @@ func TestDamageGolden(t *testing.T) {
 			seed, isClosed, what)
 		opens++
 		counts[kind]++
-		got, err := brokertest.PictureOf(t, broken, what)
+		got, err := brokertest.VisibleStateOf(t, broken, what)
 		if err != nil {
 			refused++
 			var c *storage.CorruptError

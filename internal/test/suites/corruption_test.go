@@ -19,8 +19,8 @@ import (
 // states returns the numbers of ready, delayed, unacked and dying messages.
 func states(q bourse.QueueStats) []int { return []int{q.Ready, q.Delayed, q.Unacked, q.Dying} }
 
-// buried checks that q holds only the message seq, as an unreadable dead letter, and returns its locator.
-func buried(t *testing.T, b *bourse.Broker, seq uint64) (at bourse.Locator) {
+// requireUnreadableDeadLetter checks that q holds only the message seq, as an unreadable dead letter, and returns its locator.
+func requireUnreadableDeadLetter(t *testing.T, b *bourse.Broker, seq uint64) (at bourse.Locator) {
 	t.Helper()
 	require.NoError(t, b.Declare(ctx)) // waits until the reject is applied
 	require.Equal(t, []int{0, 0, 0, 1}, states(stats(t, b, "q")))
@@ -55,11 +55,11 @@ func TestDamagedMessage(t *testing.T) {
 		_, err = s.Next(ctx)
 		require.ErrorIs(t, err, bourse.ErrStorage)
 		take("third")
-		buried(t, b, 2)
+		requireUnreadableDeadLetter(t, b, 2)
 		require.NoError(t, b.Close())
 
 		b = open(t, bourse.Options{Engine: onFS(t, crashed(fs))})
-		require.NoError(t, b.Cancel(ctx, buried(t, b, 2)))
+		require.NoError(t, b.Cancel(ctx, requireUnreadableDeadLetter(t, b, 2)))
 		q := stats(t, b, "q")
 		require.Equal(t, []int{0, 0, 0, 0}, states(q))
 		require.Equal(t, uint64(1), q.Discarded)
@@ -75,7 +75,7 @@ func TestDamagedMessage(t *testing.T) {
 }
 
 // The log after the newest checkpoint is needed to open the broker at all.
-func TestDamageBehindCheckpoint(t *testing.T) {
+func TestDamageAfterCheckpoint(t *testing.T) {
 	fs := new(storage.MemFS)
 	stored(t, fs, bourse.Queue{Name: "q"})
 	b := open(t, bourse.Options{Engine: onFS(t, fs)})
@@ -131,7 +131,7 @@ func TestWorkBesideDamage(t *testing.T) {
 // A message that a reject would discard, or that may be readable later, is retried when its deadline would have passed.
 func TestUnreadableComesAgain(t *testing.T) {
 	for _, discard := range []bool{true, false} {
-		disk := &deafFS{MemFS: new(storage.MemFS)}
+		disk := &unreadableFS{MemFS: new(storage.MemFS)}
 		stored(t, disk, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Discard: discard}}, "broken", "good")
 		clock := newClock()
 		b := open(t, bourse.Options{Engine: onFS(t, disk), Clock: clock})
@@ -140,7 +140,7 @@ func TestUnreadableComesAgain(t *testing.T) {
 			if discard {
 				flip(t, disk, "broken")
 			} else {
-				disk.deaf.Store(!disk.deaf.Load())
+				disk.failing.Store(!disk.failing.Load())
 			}
 		}
 		broken()
@@ -161,24 +161,24 @@ func TestUnreadableComesAgain(t *testing.T) {
 	}
 }
 
-// deafFS is a file system whose reads can be made to fail.
-type deafFS struct {
+// unreadableFS is a file system whose reads can be made to fail.
+type unreadableFS struct {
 	*storage.MemFS
-	deaf atomic.Bool
+	failing atomic.Bool
 }
 
-func (f *deafFS) Open(name string) (storage.File, error) {
+func (f *unreadableFS) Open(name string) (storage.File, error) {
 	file, err := f.MemFS.Open(name)
-	return deafFile{file, f}, err
+	return unreadableFile{file, f}, err
 }
 
-type deafFile struct {
+type unreadableFile struct {
 	storage.File
-	fs *deafFS
+	fs *unreadableFS
 }
 
-func (f deafFile) ReadAt(b []byte, offset int64) (int, error) {
-	if f.fs.deaf.Load() {
+func (f unreadableFile) ReadAt(b []byte, offset int64) (int, error) {
+	if f.fs.failing.Load() {
 		return 0, syscall.EIO
 	}
 	return f.File.ReadAt(b, offset)

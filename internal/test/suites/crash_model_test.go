@@ -153,7 +153,7 @@ func (m recordedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 // rawEntry is a message in a recovered log, before a broker has opened that log.
 type rawEntry struct {
 	machine.Entry
-	loan bool
+	unacked bool
 }
 
 type rawKey struct {

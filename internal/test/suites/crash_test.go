@@ -66,9 +66,9 @@ type crashRun struct {
 	counts *crashCounts
 	share  int // one image in this many is taken
 
-	b      *bourse.Broker
-	number int // of the last message
-	lent   []*bourse.Delivery
+	b       *bourse.Broker
+	number  int // of the last message
+	unacked []*bourse.Delivery
 
 	mu      sync.Mutex // guards the fields below; images are checked one at a time
 	choose  *rand.Rand
@@ -229,7 +229,7 @@ func waitForDead(b *bourse.Broker) error {
 			return nil
 		}
 		if time.Now().After(until) {
-			return fmt.Errorf("%d dead messages do not move", n)
+			return fmt.Errorf("%d dead letters do not move", n)
 		}
 	}
 }
@@ -256,17 +256,17 @@ func checkCounters(raw map[rawKey]rawEntry, held map[string][]*bourse.Browsed) e
 		for _, h := range list {
 			was, old := raw[rawKey{queue, h.Seq}]
 			want := int(was.Failures)
-			if was.loan {
+			if was.unacked {
 				want++
 			}
 			switch {
 			case !old && h.Deliveries+h.Failures > 0:
 				return fmt.Errorf("%s of %s is new, and has %d deliveries", h.Message.ID, queue, h.Deliveries)
 			case h.State == bourse.StateUnacked:
-				return fmt.Errorf("%s of %s is on loan to nobody", h.Message.ID, queue)
+				return fmt.Errorf("%s of %s is unacked without a consumer", h.Message.ID, queue)
 			case h.Deliveries != int(was.Deliveries) || h.Failures != want:
-				return fmt.Errorf("%s of %s (on loan: %t) had %d deliveries and %d failures, and has %d and %d", h.Message.ID,
-					queue, was.loan, was.Deliveries, was.Failures, h.Deliveries, h.Failures)
+				return fmt.Errorf("%s of %s (unacked: %t) had %d deliveries and %d failures, and has %d and %d", h.Message.ID,
+					queue, was.unacked, was.Deliveries, was.Failures, h.Deliveries, h.Failures)
 			}
 		}
 	}
@@ -322,7 +322,7 @@ func (r *crashRun) open() error {
 	}
 	states.on.Store(true) // nothing is being applied
 	states.record(machine.CmdOpen)
-	r.lent = nil
+	r.unacked = nil
 	return crashDeclare(r.b)
 }
 
@@ -373,12 +373,12 @@ func (r *crashRun) step(dice int) (durable bool, err error) {
 		if errors.Is(err, bourse.ErrEmpty) {
 			return false, nil
 		}
-		r.lent = append(r.lent, d)
+		r.unacked = append(r.unacked, d)
 		return false, err
-	case dice < 87 && len(r.lent) > 0:
-		i := r.rng.Intn(len(r.lent))
-		d := r.lent[i]
-		r.lent = slices.Delete(r.lent, i, i+1)
+	case dice < 87 && len(r.unacked) > 0:
+		i := r.rng.Intn(len(r.unacked))
+		d := r.unacked[i]
+		r.unacked = slices.Delete(r.unacked, i, i+1)
 		return r.settle(d)
 	case dice < 90:
 		return true, r.temporary()

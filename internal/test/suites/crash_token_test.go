@@ -20,14 +20,14 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// noted stands in for the test on other goroutines: it records a failure, and panics.
-type noted struct {
+// recordingT stands in for the test on other goroutines: it records a failure, and panics.
+type recordingT struct {
 	failed bool
 	text   string
 }
 
-func (n *noted) Errorf(format string, args ...any) { n.text += fmt.Sprintf(format, args...) }
-func (n *noted) FailNow()                          { n.failed = true; panic(n.text) }
+func (n *recordingT) Errorf(format string, args ...any) { n.text += fmt.Sprintf(format, args...) }
+func (n *recordingT) FailNow()                          { n.failed = true; panic(n.text) }
 
 func TestCrashToken(t *testing.T) {
 	ctx := context.Background()
@@ -41,7 +41,7 @@ func TestCrashToken(t *testing.T) {
 		if bad != "" {
 			return
 		}
-		t := &noted{}
+		t := &recordingT{}
 		defer func() {
 			if t.failed {
 				bad = t.text

@@ -187,8 +187,8 @@ func (r *fullRun) accepts(what string) {
 	}, fmt.Sprintf("%s: there is space, and publishing does not go on", what))
 }
 
-// fullWays lists the scenarios on a full disk.
-var fullWays = []struct {
+// fullScenarios lists the scenarios on a full disk.
+var fullScenarios = []struct {
 	name string
 	do   func(r *fullRun)
 }{
@@ -255,7 +255,7 @@ func TestFull(t *testing.T) {
 		if testing.Short() {
 			t.Skip("it mounts")
 		}
-		fills = 2 * len(fullWays)
+		fills = 2 * len(fullScenarios)
 	}
 	total, done := 0, 0
 	for _, c := range []struct {
@@ -272,7 +272,7 @@ func TestFull(t *testing.T) {
 			for i := range (fills + 3) / 4 {
 				r.fill()
 				done++
-				way := fullWays[i%len(fullWays)]
+				way := fullScenarios[i%len(fullScenarios)]
 				way.do(r)
 				r.accepts(way.name)
 				r.take(r.left(), nil)

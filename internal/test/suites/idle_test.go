@@ -227,7 +227,7 @@ func TestIdleCommands(t *testing.T) {
 					bourse.Binding{Exchange: "graves", Queue: "fast", Key: "fast"})
 			}
 			b := open(t, bourse.Options{Engine: countedEngine{e, own}, Clock: clock}, declarations...)
-			run := func(from, to int) vitals {
+			run := func(from, to int) resourceUsage {
 				for i := from; i < to; i++ {
 					c.do(t, b, clock, i)
 				}
@@ -235,7 +235,7 @@ func TestIdleCommands(t *testing.T) {
 				for _, q := range b.Stats().Queues {
 					require.Zero(t, q.Ready+q.Delayed+q.Unacked+q.Dying, q.Name)
 				}
-				return rested(t, b, dir, int64(segment))
+				return awaitIdle(t, b, dir, int64(segment))
 			}
 			few := run(0, n/3)
 			many := run(n/3, n)

@@ -9,7 +9,7 @@ package suites_test
 //	@ confirmed NAME          a publish was confirmed
 //	@ bulk NAME               likewise, and all of that publisher before it; see kill_bulk_test.go
 //	@ got Q NAME D F          a delivery, with its counters
-//	@ verdict Q NAME V        about to settle: a ack, s AckSync, n nack, r reject
+//	@ settling Q NAME V       about to settle: a ack, s AckSync, n nack, r reject
 //	@ acked Q NAME            AckSync returned nil
 //	@ died WHERE              about to kill itself there; see kill_point_test.go
 //	@ wrong TEXT              something that must never happen
@@ -263,7 +263,7 @@ func (c *killChild) got(d *bourse.Delivery) {
 }
 
 func (c *killChild) settle(d *bourse.Delivery, v byte) {
-	c.say("verdict %s %s %c", d.Queue, d.ID, v)
+	c.say("settling %s %s %c", d.Queue, d.ID, v)
 	switch v {
 	case 'a':
 		c.must("ack", d.Ack())
@@ -314,7 +314,7 @@ func (c *killChild) consumeBatches(queue string) {
 		c.must("next", err)
 		for _, d := range batch {
 			c.got(d)
-			c.say("verdict %s %s a", queue, d.ID)
+			c.say("settling %s %s a", queue, d.ID)
 		}
 		c.must("ack up to", s.AckUpTo(0))
 	}
@@ -324,10 +324,10 @@ func (c *killChild) work() {
 	err := c.b.Work(context.Background(), "audit", func(_ context.Context, d *bourse.Delivery) error {
 		c.got(d)
 		if killHash(d.ID, d.Deliveries)%10 == 0 {
-			c.say("verdict %s %s n", d.Queue, d.ID)
+			c.say("settling %s %s n", d.Queue, d.ID)
 			return errors.New("as the hash will have it")
 		}
-		c.say("verdict %s %s a", d.Queue, d.ID)
+		c.say("settling %s %s a", d.Queue, d.ID)
 		return nil
 	}, bourse.WorkOptions{Concurrency: 2})
 	c.must("work", err)

@@ -57,8 +57,8 @@ func TestKillFlowsChild(t *testing.T) {
 	<-t.Context().Done() // blocks until the kill
 }
 
-// liveAndDie runs one process. It returns false if the flows hang.
-func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (moves, atPoint bool) {
+// runUntilKilled runs one process. It returns false if the flows hang.
+func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string) (moves, atPoint bool) {
 	text, err := json.Marshal(args)
 	require.NoError(t, err)
 	cmd := exec.Command(os.Args[0], "-test.run=^TestKillFlowsChild$", "-test.timeout="+(2*patience.Limit).String())
@@ -108,7 +108,7 @@ func TestKillFlows(t *testing.T) {
 	args, rng, points := flowArgs{Run: run, Dir: filepath.Join(t.TempDir(), "data")}, rand.New(rand.NewSource(seed)), 0
 	for moves := true; moves && !run.Finished(1); args.Gen++ {
 		var atPoint bool
-		moves, atPoint = args.liveAndDie(t, rng, replay)
+		moves, atPoint = args.runUntilKilled(t, rng, replay)
 		if atPoint {
 			points++
 		}

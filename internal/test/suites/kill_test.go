@@ -40,12 +40,12 @@ var (
 // killKey is a message in a queue.
 type killKey struct{ queue, name string }
 
-// killSeen is what the parent knows about a message in a queue.
-type killSeen struct {
+// killState is what the parent knows about a message in a queue.
+type killState struct {
 	held                 bool // found there by the last check
 	deliveries, failures int  // at the last delivery, or as the last check found
 	base                 int  // deliveries as the last check found
-	loans                int  // deliveries reported since the last check
+	delivered            int  // deliveries reported since the last check
 	open                 bool // the last delivery is unsettled
 	ack, nack, reject    bool // such a settlement was about to be made since the last check
 	final                bool // AckSync has confirmed the ack, or a check found the message gone
@@ -56,7 +56,7 @@ type killModel struct {
 	power     bool // disks lose what was not fsynced
 	bulk      killBulk
 	known     map[string]bool // names that are stored for certain
-	seen      map[killKey]*killSeen
+	seen      map[killKey]*killState
 	temps     map[string]string // state of queues that come and go: "", declared, deleting, deleted
 	confirmed int
 	got       int
@@ -70,14 +70,14 @@ type killModel struct {
 
 func newKillModel() *killModel {
 	return &killModel{
-		known: map[string]bool{}, seen: map[killKey]*killSeen{}, temps: map[string]string{}, points: map[string]int{},
+		known: map[string]bool{}, seen: map[killKey]*killState{}, temps: map[string]string{}, points: map[string]int{},
 	}
 }
 
-func (m *killModel) at(queue, name string) *killSeen {
+func (m *killModel) at(queue, name string) *killState {
 	k := killKey{queue, name}
 	if m.seen[k] == nil {
-		m.seen[k] = &killSeen{}
+		m.seen[k] = &killState{}
 	}
 	return m.seen[k]
 }
@@ -124,9 +124,9 @@ func (m *killModel) read(line string) error {
 		s.failures = failures
 		s.open = true
 		s.nack = false
-		s.loans++
-	case "verdict":
-		if _, err := fmt.Sscanf(line, "verdict %s %s %s", &queue, &name, &v); err != nil {
+		s.delivered++
+	case "settling":
+		if _, err := fmt.Sscanf(line, "settling %s %s %s", &queue, &name, &v); err != nil {
 			return err
 		}
 		s := m.at(queue, name)
@@ -249,7 +249,7 @@ func (m *killModel) one(key killKey, h *bourse.Browsed, fail func(string, ...any
 	case m.power && deliveries >= s.base && deliveries <= s.deliveries:
 		// A power cut may lose the record of a delivery.
 	case s.open && deliveries != s.deliveries:
-		fail("%s in %s was on loan for the %d. time, and has %d deliveries", key.name, key.queue, s.deliveries, deliveries)
+		fail("%s in %s was delivered for the %d. time, and has %d deliveries", key.name, key.queue, s.deliveries, deliveries)
 	case deliveries < s.deliveries || deliveries > s.deliveries+1:
 		// The child may have died before it could report one delivery.
 		fail("%s in %s has %d deliveries, %d are known", key.name, key.queue, deliveries, s.deliveries)
@@ -324,7 +324,7 @@ func (m *killModel) settle(found map[killKey]bourse.Browsed) {
 			}
 			s.final = true
 		}
-		*s = killSeen{held: here, final: s.final, deliveries: int(h.Deliveries), base: int(h.Deliveries), failures: int(h.Failures)}
+		*s = killState{held: here, final: s.final, deliveries: int(h.Deliveries), base: int(h.Deliveries), failures: int(h.Failures)}
 	}
 	// A message that is in no queue any more needs no further tracking; it stays final.
 	kept := map[string]bool{}
@@ -459,7 +459,7 @@ func TestKill(t *testing.T) {
 	}
 	m := r.model
 	fmt.Printf("kill: %d kills, %d of them while opening, %d confirmed, %d delivered, %d acked for certain, %d dead, "+
-		"%d loans cut off, %d found, 0 lost; seed %d\n",
+		"%d deliveries cut off, %d found, 0 lost; seed %d\n",
 		*kills, r.early, m.confirmed, m.got, m.acked, m.dead, m.lost, m.found, seed)
 	byPoint := 0
 	for _, n := range m.points {

@@ -29,11 +29,11 @@ import (
 
 var soak = flag.Duration("soak", 0, "how long TestSoak works; 0: a few rounds")
 
-// soakPatience is the timeout of the soak test's waits. It is longer than usual, since a machine may be busy for a while in a long run.
-const soakPatience = 4 * patience.Limit
+// soakTimeout is the timeout of the soak test's waits. It is longer than usual, since a machine may be busy for a while in a long run.
+const soakTimeout = 4 * patience.Limit
 
-// vitals holds the resources that must not grow.
-type vitals struct {
+// resourceUsage holds the resources that must not grow.
+type resourceUsage struct {
 	heap        uint64 // after a garbage collection
 	goroutines  int
 	descriptors int // not counting the files of the log
@@ -67,12 +67,12 @@ func TestSoak(t *testing.T) {
 		least = 15
 	}
 	begin := time.Now()
-	var first, last vitals
+	var first, last resourceUsage
 	var published atomic.Int64
 	rounds := 0
 	for ; rounds < least || time.Since(begin) < *soak; rounds++ {
 		soakRound(t, b, rng, n, &published)
-		last = rested(t, b, dir, segment)
+		last = awaitIdle(t, b, dir, segment)
 		if rounds < least*2/3 || time.Since(begin) < *soak/3 { // warm-up, until pools and slices have reached their working size
 			first.goroutines = last.goroutines
 			first.descriptors = last.descriptors
@@ -80,7 +80,7 @@ func TestSoak(t *testing.T) {
 		}
 	}
 	most := first.heap + first.heap/20 + 512<<10
-	for deadline := time.Now().Add(patience.Limit); time.Now().Before(deadline); last = rested(t, b, dir, segment) {
+	for deadline := time.Now().Add(patience.Limit); time.Now().Before(deadline); last = awaitIdle(t, b, dir, segment) {
 		if last.goroutines <= first.goroutines && last.descriptors <= first.descriptors && last.heap <= most {
 			break // else something was still on its way out
 		}
@@ -94,7 +94,7 @@ func TestSoak(t *testing.T) {
 
 // soakRound runs all operations at once, and leaves nothing behind.
 func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published *atomic.Int64) {
-	bounded, cancel := context.WithTimeout(ctx, soakPatience)
+	bounded, cancel := context.WithTimeout(ctx, soakTimeout)
 	defer cancel()
 	batch := func(queue string, size int, transient bool) {
 		ms := make([]bourse.Message, 100)
@@ -152,7 +152,7 @@ func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published 
 		}
 	}
 	require.NoError(t, s.Close())
-	for deadline := time.Now().Add(soakPatience); ; runtime.Gosched() {
+	for deadline := time.Now().Add(soakTimeout); ; runtime.Gosched() {
 		left := 0
 		for _, q := range b.Stats().Queues {
 			left += q.Ready + q.Unacked + q.Delayed + q.Dying
@@ -166,10 +166,10 @@ func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published 
 	workers.Wait()
 }
 
-// rested waits until the directory has shrunk to its minimum size, and returns the resources in use.
-func rested(t *testing.T, b *bourse.Broker, dir string, segment int64) (v vitals) {
+// awaitIdle waits until the directory has shrunk to its minimum size, and returns the resources in use.
+func awaitIdle(t *testing.T, b *bourse.Broker, dir string, segment int64) (v resourceUsage) {
 	t.Helper()
-	for deadline := time.Now().Add(soakPatience); size(t, dir) > 4*segment+4*storage.DefaultSegmentBytes/16; runtime.Gosched() {
+	for deadline := time.Now().Add(soakTimeout); size(t, dir) > 4*segment+4*storage.DefaultSegmentBytes/16; runtime.Gosched() {
 		require.True(t, time.Now().Before(deadline), "%d bytes: %+v", size(t, dir), b.Stats().Storage)
 	}
 	for deadline := time.Now().Add(patience.Limit); ; runtime.Gosched() { // what is past its last statement
@@ -177,7 +177,7 @@ func rested(t *testing.T, b *bourse.Broker, dir string, segment int64) (v vitals
 		runtime.GC()
 		runtime.GC()
 		runtime.ReadMemStats(&ms)
-		now := vitals{ms.HeapAlloc, runtime.NumGoroutine(), descriptors(t, dir)}
+		now := resourceUsage{ms.HeapAlloc, runtime.NumGoroutine(), descriptors(t, dir)}
 		if now == v || time.Now().After(deadline) {
 			return now
 		}
