@@ -26,6 +26,11 @@ func TestFlows(t *testing.T) {
 			patience.Until(t, next)
 			require.NoError(t, d.Reject("no"))
 			patience.Until(t, func() bool { s, err := flow.Get(ctx, b, "f"); return err == nil && s.Counts.Dead == 1 })
+			// A step counts as dead before its dead letter has joined the first one in the parking queue.
+			patience.Until(t, func() bool {
+				parked, _ := b.QueueStats(bourse.ParkingQueue)
+				return parked.Ready == 2
+			})
 		})
 		require.Regexp(t, ` f +"import\\u202e" +running +3 +1 +0 +1 +1 +0\n$`, p.ok("flows"))
 		require.Empty(t, p.ok("flows", "-state", "done"))
