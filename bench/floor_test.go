@@ -78,7 +78,7 @@ func readFloor(t *testing.T, b *Bench, published, acked map[uint64]int) {
 			acked[seq]++
 		}
 		if crc32.Checksum(content[4:size], castagnoli) != binary.LittleEndian.Uint32(content) {
-			t.Fatalf("the record of message %d is damaged", seq)
+			t.Fatalf("the record of message %d is corrupt", seq)
 		}
 		content = content[size:]
 	}

@@ -42,7 +42,7 @@ type recordSizes struct{ publish, ack int }
 
 type logBatch[M any] struct {
 	buf     []byte
-	waiters []M   // passed to complete after the sync; if empty, the batch is written but not synced
+	waiters []M   // passed to complete after the sync; if empty, the batch is written but not fsynced
 	at      int64 // where it goes
 }
 

@@ -27,7 +27,7 @@ type Machine struct {
 // Probe collects the machine's data and measures the disk that holds dir.
 func Probe(dir string) (Machine, error) {
 	m := Machine{
-		Processor: processorModel(), Cores: runtime.GOMAXPROCS(0), Go: runtime.Version(),
+		Processor: cpuModel(), Cores: runtime.GOMAXPROCS(0), Go: runtime.Version(),
 		System: runtime.GOOS + "/" + runtime.GOARCH, FileSystem: fileSystem(dir), Commit: commit(),
 	}
 	f, err := os.Create(filepath.Join(dir, "probe"))

@@ -42,7 +42,7 @@ var fileSystems = map[uint32]string{
 	0x01021994: "tmpfs",
 }
 
-func processorModel() string {
+func cpuModel() string {
 	f, err := os.Open("/proc/cpuinfo")
 	if err != nil {
 		return "unknown"

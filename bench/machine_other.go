@@ -15,4 +15,4 @@ func cpuTime() time.Duration { return 0 }
 
 func fileSystem(string) string { return "unknown" }
 
-func processorModel() string { return runtime.GOARCH }
+func cpuModel() string { return runtime.GOARCH }

@@ -38,9 +38,9 @@ func measure(f func() (int, []time.Duration, error)) (Sample, error) {
 	runtime.GC()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	processor, start := cpuTime(), time.Now()
+	cpu, start := cpuTime(), time.Now()
 	n, took, err := f()
-	s := Sample{Messages: n, Elapsed: time.Since(start), Processor: cpuTime() - processor}
+	s := Sample{Messages: n, Elapsed: time.Since(start), Processor: cpuTime() - cpu}
 	runtime.ReadMemStats(&after)
 	s.Allocs = after.Mallocs - before.Mallocs
 	s.AllocBytes = after.TotalAlloc - before.TotalAlloc

@@ -96,19 +96,19 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 			return exitError, err
 		}
 		conn := newConnection(b, dir)
-		trouble := conn.disconnectCause()
-		if trouble == nil {
+		cause := conn.disconnectCause()
+		if cause == nil {
 			defer conn.close()
 			conn.reached = true
 			return joined(conn)
 		}
 		conn.close()
-		if strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
-			return exitError, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
+		if strings.HasSuffix(cause.Error(), os.ErrPermission.Error()) {
+			return exitError, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, cause)
 		}
 		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
 			return exitError, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
-				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
+				"in use if the program opens it with remote.Share (its socket: %w)", inUse, cause)
 		}
 	}
 }

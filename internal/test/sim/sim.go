@@ -140,7 +140,7 @@ const (
 	Replay                         // put it at the end of another queue
 )
 
-// Verdict is how a consumer settles a delivery.
+// Settlement is how a consumer settles a delivery.
 type Settlement byte
 
 // Kinds of settlements.

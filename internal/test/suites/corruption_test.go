@@ -25,10 +25,10 @@ func requireUnreadableDeadLetter(t *testing.T, b *bourse.Broker, seq uint64) (at
 	require.NoError(t, b.Declare(ctx)) // waits until the reject is applied
 	require.Equal(t, []int{0, 0, 0, 1}, states(stats(t, b, "q")))
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
-		var damage *storage.CorruptError
-		require.ErrorAs(t, err, &damage)
+		var corrupt *storage.CorruptError
+		require.ErrorAs(t, err, &corrupt)
 		require.Equal(t, []any{seq, bourse.StateDying, bourse.ReasonRejected}, []any{m.Seq, m.State, m.Reason})
-		require.Equal(t, "it cannot be read: "+damage.Error(), m.Note)
+		require.Equal(t, "it cannot be read: "+corrupt.Error(), m.Note)
 		at = m.Locator
 	}
 	return at
@@ -84,12 +84,12 @@ func TestDamageAfterCheckpoint(t *testing.T) {
 	flip(t, fs, "broken")
 	_, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
 	require.ErrorIs(t, err, bourse.ErrStorage)
-	var damage *storage.CorruptError
-	require.ErrorAs(t, err, &damage)
-	f, err := fs.Open(damage.File)
+	var corrupt *storage.CorruptError
+	require.ErrorAs(t, err, &corrupt)
+	f, err := fs.Open(corrupt.File)
 	require.NoError(t, err)
 	record := make([]byte, 200)
-	_, err = f.ReadAt(record, damage.Offset)
+	_, err = f.ReadAt(record, corrupt.Offset)
 	require.NoError(t, err)
 	require.Contains(t, string(record), "broke", "it is the record there")
 }
