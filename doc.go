@@ -1,13 +1,97 @@
-// Package bourse is an embeddable message broker: RabbitMQ's exchanges, queues, acks and dead letters as a Go library. A durable job queue
-// needs only a directory, and no server. Package replicate adds a Raft cluster behind the same API.
+// Package bourse is an embeddable message broker and job queue: RabbitMQ's exchanges, queues, acks and dead letters as a Go library. It
+// needs only a directory, and no server.
+//
+// # Start here
+//
+// Most programs need only [NewBroker], [JobQueue], [Broker.Declare], [Broker.Enqueue], [Broker.Work] and [Broker.Shutdown]:
 //
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Logger: slog.Default()})
+//	defer b.Shutdown(context.Background())
+//
 //	err = b.Declare(ctx, bourse.JobQueue("mail"))
 //	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
 //	err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8})
 //
-// The manual is in the module's docs directory. docs/concepts.md has a glossary, and docs/from-rabbitmq.md maps AMQP 0-9-1 to this API and
-// lists the differences in behaviour.
+// Here send is a [Handler]. If it returns nil, the job is done; if it returns an error, the job is retried. Add [Kind] and [Mux] for typed
+// jobs, and use [Broker.Reconcile] in place of Declare if your settings change between releases.
+//
+// The manual is in the module's docs directory. Begin with docs/tutorial.md, or with docs/from-rabbitmq.md if you know AMQP.
+//
+// # Other packages
+//
+//   - [github.com/boursemq/bourse/flow] runs jobs that wait for other jobs: chains, fan-in and batches.
+//   - [github.com/boursemq/bourse/remote] returns a Broker whose queues are in another process: one that shares its directory, or a server
+//     on another host.
+//   - [github.com/boursemq/bourse/replicate] runs a Raft cluster behind the same API. It is a module of its own.
+//   - [github.com/boursemq/bourse/amqp] serves a broker to RabbitMQ clients in any language.
+//   - [github.com/boursemq/bourse/admin] has the web UI, the HTTP API, Prometheus metrics and health probes.
+//   - [github.com/boursemq/bourse/boursetest] has a broker for your tests.
+//
+// # How to publish
+//
+// Use [Broker.Enqueue], or [Kind.Enqueue] for a typed job, unless you need more. All but PublishAsync and TryPublish wait until the
+// messages are durable.
+//
+//	To                                              Message                 Typed job
+//	----------------------------------------------  ----------------------  ----------------
+//	add a job to a queue                            Broker.Enqueue          Kind.Enqueue
+//	also learn whether it was a duplicate           Broker.Submit           Kind.Submit
+//	also wait for its result                        then Broker.Wait        ResultKind.Call
+//	route a message through an exchange             Broker.Publish          *
+//	publish without waiting for the confirm         Broker.PublishAsync     *
+//	the same, and fail instead of backpressure      Broker.TryPublish       *
+//	publish many, each with its own outcome         Broker.PublishBatch     *
+//	also get their IDs, and learn of duplicates     Broker.SubmitBatch      Kind.SubmitBatch
+//	publish several, all or none                    Broker.PublishAtomic    *
+//	ack a delivery and publish in one transaction   Delivery.AckAndPublish  *
+//	publish by a cron expression or at an interval  declare a Schedule      *
+//	start jobs that depend on each other                                    flow.Start
+//	add steps to a flow from one of its handlers                            flow.Add
+//	run many jobs, and a callback after them                                flow.NewBatch
+//
+// Where the table has *, pass the result of [Kind.Message]. To publish for later, set Message.Delay or Message.DeliverAt.
+//
+// # How to consume
+//
+// Use [Broker.Work] unless you need more. The first five calls run a [Handler], and settle each delivery by its result. With the others,
+// you ack or nack each [Delivery] yourself.
+//
+//	To                                               Call
+//	-----------------------------------------------  ---------------------------------------------
+//	run a pool of handlers until the context ends    Broker.Work
+//	the same in the background                       Broker.StartWork
+//	share one pool between several weighted queues   Broker.WorkQueues
+//	the same in the background                       Broker.StartWorkQueues
+//	run a handler once, in a test or a tool          Broker.WorkOne
+//	receive messages in a range loop                 Broker.Subscribe, then Subscription.All
+//	receive one message at a time                    Broker.Subscribe, then Subscription.Next
+//	receive many at once, for the most throughput    Broker.Subscribe, then Subscription.NextBatch
+//	poll for one message, in a test or a tool        Broker.Get
+//
+// [Broker.Browse] and [Broker.Arrivals] show messages without consuming them.
+//
+// # How to cancel
+//
+// Use [Broker.Abort] if you know the job's ID. A cancelled job is neither retried nor dead-lettered.
+//
+//	To remove                                     Call                 A running handler
+//	--------------------------------------------  -------------------  -------------------------
+//	a job by its Message.ID                       Broker.Abort         has its context cancelled
+//	a message that Browse has returned            Broker.AbortMessage  has its context cancelled
+//	the same, without interrupting its handler    Broker.Cancel        continues
+//	all ready and delayed messages of a queue     Broker.Purge         continues; its job stays
+//	a flow, with all its unfinished steps         flow.Cancel          has its context cancelled
+//
+// To stop consuming instead, cancel the context of Work, or call [Subscription.Drain] or [Subscription.Close]. [Subscription.Cancel] is
+// AMQP's basic.cancel, and removes no message. [Broker.Pause] stops the deliveries of a queue to all its consumers.
+//
+// # Other features
+//
+//   - Routing and publish/subscribe: [Exchange] and [Binding].
+//   - Jobs: [Middleware] wraps handlers, [Broker.Status] looks a job up by ID, and [Delivery.SaveProgress] stores a checkpoint.
+//   - Limits and scaling: Queue.MaxMessages, [Overflow], [Rate], Options.MemoryLimit and Queue.Shards.
+//   - Changing messages: [Broker.Promote], [Broker.Edit] and [Broker.SetPriority]. [Broker.Replay] retries dead letters.
+//   - Operations: [Broker.Stats], [Broker.Activity], [Broker.Health], [Broker.Backup] and [Repair].
 //
 // # Message lifecycle
 //
@@ -36,18 +120,6 @@
 // Not guaranteed: exactly-once side effects outside the broker, ordering across queues or consumers, and the absence of a message whose
 // publish returned ErrUnknownOutcome.
 //
-// # Overview of the API
-//
-//   - Topology: [Broker.Declare] creates queues, exchanges, bindings and schedules, and [Broker.Reconcile] also updates them.
-//   - Publishing: [Broker.Enqueue], [Broker.Publish], [Broker.PublishAsync] and [Broker.PublishAtomic]. A [Schedule] publishes by a cron
-//     expression or at a fixed interval.
-//   - Consuming: [Broker.Work] and [Broker.WorkQueues] run a worker pool, and [Broker.Subscribe] leaves the loop to you.
-//   - Typed jobs: [Kind], [Mux] and [Middleware]. [Broker.Status] looks a job up by ID, and [Broker.Abort] stops it.
-//   - Limits and scaling: Queue.MaxMessages, [Overflow], [Rate], Options.MemoryLimit and Queue.Shards.
-//   - Inspection: [Broker.Browse] lists messages without consuming them. [Broker.Cancel], [Broker.Promote], [Broker.Edit] and
-//     [Broker.SetPriority] act on a listed message, and [Broker.Replay] retries dead letters.
-//   - Operations: [Broker.Stats], [Broker.Activity], [Broker.Health], [Broker.Backup] and [Repair].
-//
 // # Errors
 //
 // A refused call changes nothing, and its error matches a sentinel such as [ErrUnroutable] or [ErrNotFound]. [*InvalidError],
@@ -61,10 +133,6 @@
 //   - [ErrMemoryFull]: the backlog stayed at Options.MemoryLimit until the context ended. Retry when consumers have caught up.
 //   - [ErrDiskFull]: free space is below Options.MinFreeDisk. Publishes fail until there is space; deliveries and acks continue.
 //   - [ErrStorage]: after a failed write or fsync the state of the disk is unknown. Close and reopen the broker.
-//
-// # Several processes
-//
-// Package remote returns a Broker whose queues are in another process: one that shares its directory, or a server on another host.
 //
 // # Testing
 //
