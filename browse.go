@@ -51,7 +51,7 @@ type Browsed struct {
 	Reason string    // StateDying: see Death.Reason
 	Note   string    // StateDying: see Death.Note
 
-	ref Ref
+	ref engine.Ref
 }
 
 // BrowseOptions select the messages that Browse returns. The zero value selects all.

@@ -10,33 +10,9 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// The interface between a broker and the engine that orders and stores its commands. See package engine.
-type (
-	// Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster.
-	Engine = engine.Engine
-	// Placement determines how queues are distributed over the logs of an Engine.
-	Placement = engine.Placement
-	// Log is one ordered sequence of commands.
-	Log = engine.Log
-	// Proposal is a command that has been submitted to a Log.
-	Proposal = engine.Proposal
-	// Ref is the address of a command in a Log.
-	Ref = engine.Ref
-	// Answer is the result that the Machine returns for a command.
-	Answer = engine.Answer
-	// Entry is a command at its position in a Log.
-	Entry = engine.Entry
-	// Bodies counts the references to the commands of a Log.
-	Bodies = engine.Bodies
-	// Machine is the state machine to which a Log applies its commands.
-	Machine = engine.Machine
-)
-
-// Placements of queues, see package engine.
-const (
-	OneShard      = engine.OneShard
-	ShardPerQueue = engine.ShardPerQueue
-)
+// Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. Package
+// engine describes how to write one.
+type Engine = engine.Engine
 
 // LocalOptions configure NewLocalEngine.
 type LocalOptions struct {

@@ -1,21 +1,30 @@
-// Package engine is the interface between a broker and the log that orders and stores its commands. The broker encodes commands and
-// applies them to a state machine. An Engine puts the commands into a total order and makes them durable.
+// Package engine is the interface between a broker and the log that orders and stores its commands. Programs that only use a broker do not
+// need it: bourse.Options.Dir selects the engine for one process, and package replicate provides the one for a cluster.
+//
+// The broker encodes every change, such as a publish or an ack, as a command, and proposes it to a [Log]. The log puts the commands into a
+// total order, makes them durable, and applies them to the broker's [Machine]. Message bodies stay in the log, where [Bodies] counts the
+// references to them.
 //
 // A log together with its state machine is a replica. In a cluster, the replicas of one log on all nodes form a Raft group. The
 // single-process engine has one replica, in one directory; package replicate runs several Raft groups. In this package's names (OneShard,
 // ShardPerQueue, Catalogue.Shards, the parameter shard), "shard" means such a replica or Raft group. It is unrelated to Queue.Shards.
 //
-// Programs that only use a broker do not need this package. A custom engine must pass the conformance tests in engine/enginetest.
+// # Custom engines
 //
-// # Files
+// To keep a broker's data elsewhere, implement [Engine] and [Log], and pass the engine as bourse.Options.Engine. The broker implements
+// [Machine] and [Proposal], and your log provides the [Bodies] that it passes to the machine. Test the engine with the conformance suite,
+// [github.com/boursemq/bourse/engine/enginetest]. Broker.Backup and Broker.Compact are not available with such an engine.
 //
-//   - engine.go: Engine, Log and Machine, and their optional extensions
-//   - errors.go: the errors of engines and state machines
-//   - features.go: feature negotiation for rolling upgrades
-//   - health.go: the health of a cluster's members
-//   - maintenance.go: what a cluster's engine needs for Backup and Compact
-//   - membership.go: Resizer, for clusters whose members change
-//   - placement.go: Placer, for clusters that store each Raft group on some of their nodes
-//   - space.go: Limited, for engines that monitor disk space
-//   - doc.go: this overview
+// # Clusters
+//
+// The other interfaces are optional, and the broker detects them by type assertions. They are what package replicate needs, and the
+// conformance suite does not cover them.
+//
+//	Member, Follower   every node accepts every call
+//	Balancer           leaders are spread over the nodes, and handed over at a shutdown
+//	Upgrader           features are negotiated, for rolling upgrades
+//	Monitor, Limited   the health of the members, and their disk space
+//	Resizer            members can be removed, and the number of voters changed
+//	Placer, Asker      each Raft group is stored on some of the nodes
+//	Pinner, Compactor  Broker.Backup and Broker.Compact
 package engine

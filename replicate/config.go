@@ -103,9 +103,11 @@ type Config struct {
 	// them. A node that shuts down still transfers its leaderships.
 	KeepLeaders bool
 
-	// Upgraded is needed only while members run earlier releases, which do not announce their features. Otherwise new rules start by
-	// themselves as soon as all members have them. It asserts that every member runs a release that has this field. From then on
-	// every node takes calls for every queue, and releases without the field cannot read the data any more.
+	// Upgraded asserts that every member runs a release that has this field. From then on every node takes calls for every queue, and
+	// releases without the field cannot read the data any more.
+	//
+	// Deprecated: Leave it unset, and upgrade all members. A cluster enables new features by itself as soon as all members support them.
+	// Upgraded matters only while members run an early release that does not announce its features; see docs/upgrading.md.
 	Upgraded bool
 
 	// NoRejoin disables the automatic rejoin of a node whose directory is empty, corrupt or stale. You must then call Replace.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: a Config that cannot work, or that would open a port to strangers, is refused by

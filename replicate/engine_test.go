@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // lead makes node i lead the shard; the logs are those of the nodes.

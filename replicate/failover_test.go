@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: whatever happens to leaders and to single proposals, a stream of commands is

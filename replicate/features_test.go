@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: the state of every feature of queues is the same on all nodes, and what it was when another node leads. Method: the

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: no bytes in place of a log entry or a snapshot bring more than the refusal that is meant for them. Method: fuzz targets over the

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: a directory opens under any host name and at any path, with all its data, and only for its own node. Method: the tests change a

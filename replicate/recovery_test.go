@@ -19,7 +19,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // publish streams n numbers through whoever leads and returns when all are confirmed.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine/enginetest"
+	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
 // Goal: the procedures of docs/cluster-tls.md work, and credentials that cannot work are reported on both sides. Method: three nodes in

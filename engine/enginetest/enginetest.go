@@ -1,205 +1,67 @@
-// Package enginetest is the conformance suite of [bourse.Engine]. It checks what every engine
-// must do for the broker, and uses only the public interface for that.
+// Package enginetest is the conformance suite for implementations of [engine.Engine]. Call [Run] from a test of your engine. The package
+// is for tests only, and needs no test framework besides package testing.
 //
-// Each case uses the suite's own [Machine], which is small and deterministic. It remembers
-// every command in order and reports calls that the interface forbids. [Memory] is the
-// smallest engine that passes. The suite's own tests inject faults into it and require that
-// the suite detects each of them.
+// The suite uses the engine as a broker does, but with a small state machine of its own that records every call. It checks that:
+//
+//   - proposals are applied in order, and each gets its answer exactly once, also with concurrent proposers and large commands;
+//   - a command stays readable while it has references, also after snapshots and restarts;
+//   - reopening restores the same state, from the log alone or from a snapshot and the log after it;
+//   - closing completes the accepted proposals, and refuses later ones with [engine.ErrClosed];
+//   - the logs of several shards are independent;
+//   - the state machine gets one call at a time, and learns that it leads only after recovery.
+//
+// The suite always closes the engine in order before it reopens it. It does not simulate crashes or power cuts, so it cannot show that an
+// engine fsyncs what it confirms. Nor does it cover the optional interfaces, such as [engine.Member]. Later releases may add cases.
 package enginetest
 
 import (
-	"bytes"
-	"cmp"
-	"context"
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	suite "github.com/boursemq/bourse/internal/test/enginetest"
 )
 
-// TB is the part of testing.TB that the cases use. Fatalf must not return.
-type TB interface {
-	Helper()
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-	Cleanup(func())
-}
-
-// Harness is one engine under test. Its storage is its own and outlives its Close.
+// Harness gives one case of the suite access to the engine under test. Only Open is required.
 type Harness struct {
-	// Open opens the engine. The first call starts with empty storage. Later calls use the
-	// storage that the previous engine left when it was closed.
-	Open func() (bourse.Engine, error)
+	// Open opens the engine. The first call must find empty storage, and each later call the storage that the previous engine left when
+	// it was closed. The suite closes every engine that it opens.
+	Open func() (engine.Engine, error)
 
-	// Snapshot makes the engine take a snapshot of an open shard. It returns when a reopen
-	// would start from that snapshot. It is nil if the engine cannot take one on request, and
-	// the cases then run without.
+	// Snapshot makes the engine take a snapshot of an open shard, and returns once a reopened engine would recover from that snapshot. If
+	// Snapshot is nil, the cases run without forcing snapshots.
 	Snapshot func(shard uint64) error
 
-	// Follower returns a log of the open shard on a node that does not lead it. It is nil if
-	// the engine has no such nodes.
-	Follower func(shard uint64) (bourse.Log, error)
+	// Follower returns the log of an open shard on a node that is not its leader. That log must refuse proposals with
+	// [engine.ErrNotLeader]. Leave Follower nil if the engine has no such nodes.
+	Follower func(shard uint64) (engine.Log, error)
 
-	// Held counts the commands that the engine holds for an open shard because of
-	// Bodies.Keep. It is nil if the engine cannot count them.
+	// Held returns the number of commands of an open shard that have references; see [engine.Bodies]. If Held is nil, the suite does not
+	// check that the engine frees commands.
 	Held func(shard uint64) int
 
-	// LateLead says that Open may return before the machine leads. The cases then wait for
-	// Lead(true) before they propose.
+	// LateLead allows Engine.Open to return before it has called Machine.Lead(true), as a clustered engine does. The cases then wait for
+	// that call before they propose.
 	LateLead bool
 
-	MaxCommand int           // length of the largest command to try; default 4 MiB
-	Patience   time.Duration // how long a case waits before it fails; default 30 s
+	// MaxCommand is the size in bytes of the largest command to try. The default is 4 MiB.
+	MaxCommand int
+
+	// Timeout is how long a case waits for the engine before it fails. The default is 30 seconds.
+	Timeout time.Duration
 }
 
-// Case is one test of the suite.
-type Case struct {
-	Name string
-	Run  func(tb TB, h Harness)
-}
-
-// Run runs every case as a subtest of t, each with its own harness. open may call
-// t.Parallel.
-func Run(t *testing.T, open func(t *testing.T) Harness) {
-	for _, c := range Cases() {
-		t.Run(c.Name, func(t *testing.T) { c.Run(t, open(t)) })
-	}
-}
-
-// rig is a harness that one case uses.
-type rig struct {
-	TB
-	Harness
-	engine bourse.Engine
-}
-
-func newRig(tb TB, h Harness) *rig {
-	h.MaxCommand = cmp.Or(h.MaxCommand, 4<<20)
-	h.Patience = cmp.Or(h.Patience, 30*time.Second)
-	r := &rig{TB: tb, Harness: h}
-	r.start()
-	tb.Cleanup(func() {
-		if err := r.engine.Close(); err != nil {
-			tb.Errorf("Engine.Close at the end: %v", err)
+// Run runs each case of the suite as a subtest of t. It calls newHarness once for each subtest, which must get storage of its own, such as
+// a directory from t.TempDir. newHarness may call t.Parallel.
+func Run(t *testing.T, newHarness func(t *testing.T) Harness) {
+	suite.Run(t, func(t *testing.T) suite.Harness {
+		h := newHarness(t)
+		if h.Open == nil {
+			t.Fatal("enginetest: Harness.Open is nil")
+		}
+		return suite.Harness{
+			Open: h.Open, Snapshot: h.Snapshot, Follower: h.Follower, Held: h.Held,
+			LateLead: h.LateLead, MaxCommand: h.MaxCommand, Patience: h.Timeout,
 		}
 	})
-	return r
-}
-
-// start opens the engine.
-func (r *rig) start() {
-	r.Helper()
-	e, err := r.Harness.Open()
-	if err != nil {
-		r.Fatalf("open the engine: %v", err)
-	}
-	r.engine = e
-}
-
-// stop closes the engine.
-func (r *rig) stop() {
-	r.Helper()
-	if err := r.engine.Close(); err != nil {
-		r.Fatalf("Engine.Close: %v", err)
-	}
-}
-
-// subject is one open shard and the machine it feeds.
-type subject struct {
-	*rig
-	shard uint64
-	log   bourse.Log
-	m     *Machine
-}
-
-// open opens shard with a new machine and waits until it leads.
-func (r *rig) open(shard uint64) *subject {
-	r.Helper()
-	m := NewMachine()
-	ctx, cancel := context.WithTimeout(context.Background(), r.Patience)
-	defer cancel()
-	l, err := r.engine.Open(ctx, shard, m)
-	if err != nil {
-		r.Fatalf("open shard %d: %v", shard, err)
-	}
-	if !r.LateLead && !m.Leading() {
-		r.Fatalf("shard %d: Open returned before Lead(true)", shard)
-	}
-	if !m.AwaitLead(r.Patience) {
-		r.Fatalf("shard %d: no Lead(true) within %v", shard, r.Patience)
-	}
-	return &subject{rig: r, shard: shard, log: l, m: m}
-}
-
-// close closes the log. After that the machine reports every call as a problem.
-func (s *subject) close() {
-	s.Helper()
-	if err := s.log.Close(); err != nil {
-		s.Fatalf("Log.Close: %v", err)
-	}
-	s.m.forbid()
-	s.sound()
-}
-
-// restart closes the log and the engine and opens both again. The new machine must have the
-// same state as the old one, and its bodies must be readable.
-func (s *subject) restart() *subject {
-	s.Helper()
-	s.close()
-	s.stop()
-	s.start()
-	n := s.open(s.shard)
-	n.sameAs(s.m)
-	return n
-}
-
-// snapshot makes the engine take a snapshot, if the harness supports that.
-func (s *subject) snapshot() {
-	s.Helper()
-	if s.Snapshot == nil {
-		return
-	}
-	if err := s.Harness.Snapshot(s.shard); err != nil {
-		s.Fatalf("snapshot of shard %d: %v", s.shard, err)
-	}
-}
-
-// sound fails if the machine received a call that the interface forbids.
-func (s *subject) sound() {
-	s.Helper()
-	for _, p := range s.m.Problems() {
-		s.Errorf("shard %d: %s", s.shard, p)
-	}
-}
-
-// sameAs fails unless the machine has exactly the same state as o, and its bodies are readable.
-func (s *subject) sameAs(o *Machine) {
-	s.Helper()
-	if diff := s.m.Diff(o); diff != "" {
-		s.Fatalf("shard %d after recovery: %s", s.shard, diff)
-	}
-	s.readable()
-}
-
-// readable fails if a body that the machine keeps cannot be read or has changed.
-func (s *subject) readable() {
-	s.Helper()
-	prefix := []byte("prefix")
-	for i, b := range s.m.Bodies() {
-		size := b.Size
-		if i%2 == 1 {
-			size = 0 // unknown to the caller
-		}
-		got, err := s.log.Read(b.Ref, size, prefix[:len(prefix):len(prefix)])
-		if err != nil {
-			s.Fatalf("shard %d: read of command %d, %d bytes: %v", s.shard, b.Ordinal, b.Size, err)
-		}
-		if !bytes.HasPrefix(got, prefix) {
-			s.Fatalf("shard %d: Read of command %d lost what dst held", s.shard, b.Ordinal)
-		}
-		got = got[len(prefix):]
-		if len(got) != b.Size || digest(got) != b.Sum {
-			s.Fatalf("shard %d: command %d reads as %d other bytes, was %d", s.shard, b.Ordinal, len(got), b.Size)
-		}
-	}
 }

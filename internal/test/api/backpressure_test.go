@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -522,17 +523,17 @@ func openHanging(t *testing.T, q bourse.Queue) (*hangingEngine, *bourse.Broker) 
 	return log, b
 }
 
-func (e *hangingEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *hangingEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return hangingLog{log, e}, err
 }
 
 type hangingLog struct {
-	bourse.Log
+	engine.Log
 	of *hangingEngine
 }
 
-func (l hangingLog) Propose(p bourse.Proposal) error {
+func (l hangingLog) Propose(p engine.Proposal) error {
 	i, ok := p.(storage.Impatient)
 	if !ok || !l.of.hangs.Load() || !p.Durable() && (!l.of.takesNothing || i.Patience() == nil) {
 		return l.Log.Propose(p)

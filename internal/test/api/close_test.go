@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -391,14 +392,14 @@ func bodies(ds []*bourse.Delivery) (texts []string) {
 // unreadableEngine cannot read commands that end with the word.
 type unreadableEngine struct{ bourse.Engine }
 
-func (e unreadableEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e unreadableEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return unreadableLog{log}, err
 }
 
-type unreadableLog struct{ bourse.Log }
+type unreadableLog struct{ engine.Log }
 
-func (l unreadableLog) Read(ref bourse.Ref, size int, dst []byte) ([]byte, error) {
+func (l unreadableLog) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
 	cmd, err := l.Log.Read(ref, size, dst)
 	if err == nil && bytes.HasSuffix(cmd, []byte("unreadable")) {
 		err = errors.New("bad sector")
@@ -442,10 +443,10 @@ func TestGetForgets(t *testing.T) {
 // leadEngine lets a test tell the machine of the one shard who leads.
 type leadEngine struct {
 	bourse.Engine
-	machine bourse.Machine
+	machine engine.Machine
 }
 
-func (e *leadEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *leadEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	e.machine = m
 	return e.Engine.Open(ctx, shard, m)
 }
@@ -475,17 +476,17 @@ type fullEngine struct {
 	full atomic.Bool
 }
 
-func (e *fullEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *fullEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return fullLog{log, e}, err
 }
 
 type fullLog struct {
-	bourse.Log
+	engine.Log
 	e *fullEngine
 }
 
-func (l fullLog) Propose(p bourse.Proposal) error {
+func (l fullLog) Propose(p engine.Proposal) error {
 	if l.e.full.Load() {
 		return bourse.ErrDiskFull
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
@@ -125,17 +126,17 @@ type hookedEngine struct {
 	propose, closing func()
 }
 
-func (e *hookedEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *hookedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return hookedLog{log, e}, err
 }
 
 type hookedLog struct {
-	bourse.Log
+	engine.Log
 	e *hookedEngine
 }
 
-func (l hookedLog) Propose(p bourse.Proposal) error {
+func (l hookedLog) Propose(p engine.Proposal) error {
 	l.e.propose()
 	return l.Log.Propose(p)
 }

@@ -24,8 +24,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/engine/enginetest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	suite "github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -462,7 +464,7 @@ func TestCheckpointsCostAShareOfTheLog(t *testing.T) {
 }
 
 // Goal: the features of queues are what they were after a restart of the local engine, as after another leader in package replicate.
-// Method: the same suite, enginetest.Features, with the broker closed and opened, or killed and recovered, in between.
+// Method: the same checks, suite.Features, with the broker closed and opened, or killed and recovered, in between.
 
 func TestLocalFeatures(t *testing.T) {
 	noLeaks(t)
@@ -478,7 +480,7 @@ func TestLocalFeatures(t *testing.T) {
 			bounded, cancel := patience.Context(ctx)
 			defer cancel()
 			b := open()
-			for _, f := range enginetest.Features() {
+			for _, f := range suite.Features() {
 				for _, q := range f.Queues {
 					require.NoError(t, b.Declare(ctx, q))
 				}
@@ -491,7 +493,7 @@ func TestLocalFeatures(t *testing.T) {
 			}
 			b = open()
 			defer func() { require.NoError(t, b.Close()) }()
-			for _, f := range enginetest.Features() {
+			for _, f := range suite.Features() {
 				require.NoError(t, f.Verify(bounded, b), f.Name)
 			}
 		})
@@ -528,7 +530,7 @@ type remote struct {
 	learn  func() error // what CatchUp does
 }
 
-func (r *remote) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (r *remote) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := r.Engine.Open(ctx, shard, m)
 	if shard != 1 {
 		return log, err
@@ -537,7 +539,7 @@ func (r *remote) Open(ctx context.Context, shard uint64, m bourse.Machine) (bour
 }
 
 type remoteLog struct {
-	bourse.Log
+	engine.Log
 	r *remote
 }
 
@@ -633,7 +635,7 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 // slowShards is an engine that takes an hour to open the log of a queue.
 type slowShards struct{ bourse.Engine }
 
-func (e slowShards) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e slowShards) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	if shard > 2 {
 		<-time.After(time.Hour)
 	}

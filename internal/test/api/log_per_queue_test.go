@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/patience"
@@ -21,7 +22,7 @@ import (
 
 type perQueue struct{ bourse.Engine }
 
-func (perQueue) Placement() bourse.Placement { return bourse.ShardPerQueue }
+func (perQueue) Placement() engine.Placement { return engine.ShardPerQueue }
 
 func TestShardPerQueue(t *testing.T) {
 	ctx := context.Background()
@@ -133,7 +134,7 @@ type elsewhere struct {
 	refused uint64
 }
 
-func (e elsewhere) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e elsewhere) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.perQueue.Open(ctx, shard, m)
 	if shard >= e.refused {
 		log = notLed{log}
@@ -141,9 +142,9 @@ func (e elsewhere) Open(ctx context.Context, shard uint64, m bourse.Machine) (bo
 	return log, err
 }
 
-type notLed struct{ bourse.Log }
+type notLed struct{ engine.Log }
 
-func (notLed) Propose(bourse.Proposal) error { return bourse.ErrNotLeader }
+func (notLed) Propose(engine.Proposal) error { return bourse.ErrNotLeader }
 
 // A message that one of its queues took and another did not is not one of which it is known that it is not stored.
 func TestPublishToSomeOfItsQueues(t *testing.T) {
@@ -255,7 +256,7 @@ type deaf struct {
 
 type deafness struct{ error }
 
-func (e deaf) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e deaf) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.perQueue.Open(ctx, shard, m)
 	if shard > machine.OwnLog(machine.ParkingID) {
 		log = deafLog{log, e.refuse}
@@ -264,11 +265,11 @@ func (e deaf) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.
 }
 
 type deafLog struct {
-	bourse.Log
+	engine.Log
 	refuse *atomic.Value
 }
 
-func (l deafLog) Propose(p bourse.Proposal) error {
+func (l deafLog) Propose(p engine.Proposal) error {
 	if r, _ := l.refuse.Load().(deafness); r.error != nil { // also from a goroutine of the broker
 		return r.error
 	}

@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -339,17 +340,17 @@ type toldEngine struct {
 	told atomic.Pointer[func()]
 }
 
-func (e *toldEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *toldEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return toldLog{log, e}, err
 }
 
 type toldLog struct {
-	bourse.Log
+	engine.Log
 	e *toldEngine
 }
 
-func (l toldLog) Propose(p bourse.Proposal) error {
+func (l toldLog) Propose(p engine.Proposal) error {
 	if told := l.e.told.Load(); told != nil {
 		p = toldProposal{p, *told}
 	}
@@ -357,11 +358,11 @@ func (l toldLog) Propose(p bourse.Proposal) error {
 }
 
 type toldProposal struct {
-	bourse.Proposal
+	engine.Proposal
 	told func()
 }
 
-func (p toldProposal) Done(a bourse.Answer, err error) {
+func (p toldProposal) Done(a engine.Answer, err error) {
 	p.Proposal.Done(a, err)
 	p.told()
 }

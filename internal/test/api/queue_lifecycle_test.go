@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/storage"
@@ -125,7 +126,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	// The state with its owners comes through a checkpoint, and is gone with the session.
 	var state []byte
 	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
-	m, err := machine.DecodeMachine(state, func(bourse.Ref) {})
+	m, err := machine.DecodeMachine(state, func(engine.Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
 	require.Equal(t, nodeOf(b).Mode.Session()+2, m.Topology.Owner(def.ID))
@@ -154,7 +155,7 @@ type deposed struct {
 	away atomic.Bool
 }
 
-func (e *deposed) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *deposed) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.perQueue.Open(ctx, shard, m)
 	if shard == 1 {
 		log = deposedLog{log, &e.away}
@@ -163,11 +164,11 @@ func (e *deposed) Open(ctx context.Context, shard uint64, m bourse.Machine) (bou
 }
 
 type deposedLog struct {
-	bourse.Log
+	engine.Log
 	away *atomic.Bool
 }
 
-func (l deposedLog) Propose(p bourse.Proposal) error {
+func (l deposedLog) Propose(p engine.Proposal) error {
 	if l.away.Load() {
 		return bourse.ErrNotLeader
 	}

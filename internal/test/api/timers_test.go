@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
@@ -555,11 +556,11 @@ func barrierless(t *testing.T, b *bourse.Broker) {
 
 // crammedLog has no room for what does not give some back.
 type crammedLog struct {
-	bourse.Log
+	engine.Log
 	full *atomic.Bool
 }
 
-func (l crammedLog) Propose(p bourse.Proposal) error {
+func (l crammedLog) Propose(p engine.Proposal) error {
 	if frees, ok := p.(interface{ Frees() bool }); l.full.Load() && (!ok || !frees.Frees()) {
 		return bourse.ErrDiskFull
 	}
@@ -571,7 +572,7 @@ type crammedEngine struct {
 	full atomic.Bool
 }
 
-func (e *crammedEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *crammedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return crammedLog{log, &e.full}, err
 }

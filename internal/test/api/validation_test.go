@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // refusal is one row: call must return an error that matches is and whose text has all of says.
@@ -805,4 +806,4 @@ func TestOptionsRefused(t *testing.T) {
 // placed is an engine with a placement that does not exist.
 type placed struct{ bourse.Engine }
 
-func (placed) Placement() bourse.Placement { return 7 }
+func (placed) Placement() engine.Placement { return 7 }

@@ -170,7 +170,7 @@ var layout = map[string]struct {
 	"internal/test":          {below: true, imports: append([]string{"./..."}, testModules...), tests: linkedModules},
 	"internal/test/sim":      {tests: testModules},                      // judges the state machine without sharing code with it
 	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
-	"engine/enginetest":      {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
+	"engine/enginetest":      {imports: []string{"engine"}, tests: []string{"."}},
 
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
@@ -333,9 +333,11 @@ func TestArchitecture(t *testing.T) {
 		})
 	}
 	t.Run("linked modules", func(t *testing.T) {
-		for _, m := range linkedBy(t, ".") {
-			if !slices.Contains(linkedModules, m) {
-				t.Errorf("a program with a broker links module %s", m)
+		for _, pkg := range []string{".", "./engine/enginetest"} {
+			for _, m := range linkedBy(t, pkg) {
+				if !slices.Contains(linkedModules, m) {
+					t.Errorf("a user of package %s links module %s", pkg, m)
+				}
 			}
 		}
 	})

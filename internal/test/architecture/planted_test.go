@@ -30,7 +30,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"imports", "storage/wal.go", `import "github.com/boursemq/bourse/internal/wire"`, clean},
 	{"imports", "storage/wal_test.go", `import "github.com/boursemq/bourse/storage"`, clean},
 	{"imports", "internal/wire/wire.go", `import "github.com/boursemq/bourse/internal/invariant"`, "internal/wire may not import"},
-	{"imports", "engine/enginetest/suite.go", `import "github.com/boursemq/bourse"`, clean},
+	{"imports", "engine/enginetest/suite.go", `import "github.com/boursemq/bourse/internal/test/enginetest"`, clean},
 	{"imports", "internal/test/brokertest/clock.go", `import "github.com/boursemq/bourse/internal/test/patience"`, clean},
 	{"imports", "flow/flow.go", `import "github.com/boursemq/bourse/internal/test/new/below"`, "is for tests only"},
 	{"imports", "engine/engine.go", `import "github.com/boursemq/bourse/engine/enginetest"`, "is for tests only"},
@@ -102,7 +102,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"clock", "worker.go", `import "context"; var f = context.WithTimeoutCause`, "goes by the system's clock"},
 	{"clock", "worker.go", `import "time"; const d = time.Second; var at time.Time; var b = at.After(at)`, clean},
 	{"clock", "internal/clock/keeper.go", `import "time"; var t = time.Now()`, clean},
-	{"clock", "engine/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
+	{"clock", "internal/test/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
 	{"clock", "bench/run.go", `import "time"; var t = time.Now()`, clean},
 
 	{"backend", "queue.go", `import "` + modulePath + `/internal/embedded"; var n *embedded.Node`, "embedded.Node goes around the backend"},

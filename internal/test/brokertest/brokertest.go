@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -81,7 +82,7 @@ func PerQueue(e bourse.Engine) bourse.Engine { return perQueue{e} }
 
 type perQueue struct{ bourse.Engine }
 
-func (perQueue) Placement() bourse.Placement { return bourse.ShardPerQueue }
+func (perQueue) Placement() engine.Placement { return engine.ShardPerQueue }
 
 // Crashed returns fs as a killed process leaves it: all written data is there.
 func Crashed(fs *storage.MemFS) *storage.MemFS {

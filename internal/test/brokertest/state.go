@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
@@ -82,8 +83,8 @@ func (b *bareMachine) check(e bourse.Engine) error {
 	return nil
 }
 
-// Apply implements bourse.Machine.
-func (b *bareMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+// Apply implements engine.Machine.
+func (b *bareMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range entries {
@@ -100,10 +101,10 @@ func (b *bareMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	}
 }
 
-// Lead implements bourse.Machine.
+// Lead implements engine.Machine.
 func (b *bareMachine) Lead(bool) {}
 
-// Snapshot implements bourse.Machine.
+// Snapshot implements engine.Machine.
 func (b *bareMachine) Snapshot() (io.WriterTo, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,13 +122,13 @@ func (s snapshot) WriteTo(w io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// Restore implements bourse.Machine.
-func (b *bareMachine) Restore(bodies bourse.Bodies, r io.Reader) error {
+// Restore implements engine.Machine.
+func (b *bareMachine) Restore(bodies engine.Bodies, r io.Reader) error {
 	all, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
-	m, err := machine.DecodeMachine(all, func(ref bourse.Ref) { bodies.Keep(ref, 1) })
+	m, err := machine.DecodeMachine(all, func(ref engine.Ref) { bodies.Keep(ref, 1) })
 	if err == nil {
 		b.m = m
 	}
@@ -137,11 +138,11 @@ func (b *bareMachine) Restore(bodies bourse.Bodies, r io.Reader) error {
 // Watched is an engine with one shard that remembers the machine of that shard.
 type Watched struct {
 	bourse.Engine
-	Machine bourse.Machine // set by Open
+	Machine engine.Machine // set by Open
 }
 
 // Open implements bourse.Engine.
-func (w *Watched) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (w *Watched) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	w.Machine = m
 	return w.Engine.Open(ctx, shard, m)
 }
@@ -156,5 +157,5 @@ func (w *Watched) State() (*machine.Machine, error) {
 	if _, err := snapshot.WriteTo(&b); err != nil {
 		return nil, err
 	}
-	return machine.DecodeMachine(b.Bytes(), func(bourse.Ref) {})
+	return machine.DecodeMachine(b.Bytes(), func(engine.Ref) {})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -19,17 +20,17 @@ type halting struct {
 	later   chan struct{}
 }
 
-func (e *halting) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *halting) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
 	return haltingLog{log, e}, err
 }
 
 type haltingLog struct {
-	bourse.Log
+	engine.Log
 	e *halting
 }
 
-func (l haltingLog) Propose(p bourse.Proposal) error {
+func (l haltingLog) Propose(p engine.Proposal) error {
 	if l.e.stopped.Load() && !p.Durable() {
 		<-l.e.later
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
@@ -122,7 +123,7 @@ type recorder struct {
 	on atomic.Bool
 }
 
-func (r *recorder) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (r *recorder) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	r.Machine = m
 	return r.Engine.Open(ctx, shard, recordedMachine{m, r})
 }
@@ -137,11 +138,11 @@ func (r *recorder) record(kind machine.CommandKind) {
 }
 
 type recordedMachine struct {
-	bourse.Machine
+	engine.Machine
 	r *recorder
 }
 
-func (m recordedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+func (m recordedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	for i := range entries {
 		m.Machine.Apply(bodies, entries[i:i+1])
 		if m.r.on.Load() {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
@@ -33,16 +34,16 @@ type countedEngine struct {
 	*kindCounts
 }
 
-func (e countedEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e countedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	return e.Engine.Open(ctx, shard, countedMachine{m, e.kindCounts})
 }
 
 type countedMachine struct {
-	bourse.Machine
+	engine.Machine
 	*kindCounts
 }
 
-func (m countedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+func (m countedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	m.mu.Lock()
 	for i := range entries {
 		m.n[entries[i].Cmd[0]]++

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // call is one proposal and its outcome.
@@ -54,7 +54,7 @@ func command(op byte, id uint64, size int) []byte {
 	return b
 }
 
-// freeing encodes the command that takes back one reference to the command with the ordinal.
+// freeing encodes the command that frees one reference to the command with the ordinal.
 func freeing(id, ordinal uint64) []byte {
 	b := command(opFree, id, opHead+8)
 	binary.LittleEndian.PutUint64(b[opHead:], ordinal)
@@ -113,7 +113,7 @@ func (cs *calls) close() {
 	}
 }
 
-// AppendTo implements bourse.Proposal.
+// AppendTo implements engine.Proposal.
 func (c *call) AppendTo(dst []byte) []byte {
 	c.to.mu.Lock()
 	c.appended++
@@ -121,11 +121,11 @@ func (c *call) AppendTo(dst []byte) []byte {
 	return append(dst, c.cmd...)
 }
 
-// Durable implements bourse.Proposal.
+// Durable implements engine.Proposal.
 func (c *call) Durable() bool { return c.durable }
 
-// Done implements bourse.Proposal.
-func (c *call) Done(a bourse.Answer, err error) {
+// Done implements engine.Proposal.
+func (c *call) Done(a engine.Answer, err error) {
 	cs := c.to
 	busy := cs.s.m.busy.Load() != 0
 	line, applied := cs.s.m.line(a.Code)
@@ -221,7 +221,7 @@ func (cs *calls) check(refusals bool) {
 	last := uint64(0)
 	for i, c := range cs.order {
 		if c.err != nil {
-			if !refusals || errors.Is(c.err, bourse.ErrUnknownOutcome) {
+			if !refusals || errors.Is(c.err, engine.ErrUnknownOutcome) {
 				cs.s.Fatalf("shard %d: proposal ended with %v", cs.s.shard, c.err)
 			}
 			continue

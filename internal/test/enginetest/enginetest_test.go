@@ -12,9 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: the suite accepts a right engine and notices every wrong one that we could think
-// of. Method: the reference engine passes; then each planted fault is run through all
-// cases, and at least one must fail.
+// Goal: the suite accepts a correct engine, and rejects every faulty one that we could think of. Method: the reference engine must pass.
+// Then all cases run with each planted fault, and at least one case must fail.
 
 func harness(d *Disk, patience time.Duration) Harness {
 	var e *MemoryEngine
@@ -44,7 +43,7 @@ func TestFaultsAreCaught(t *testing.T) {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()
 			var caught []string
-			// What is called beside something else is seen only if they meet, which a busy machine may take some tries for.
+			// Forbidden concurrent calls are detected only if they overlap, which may take several tries on a busy machine.
 			for try := 0; try < 10 && len(caught) == 0; try++ {
 				for _, c := range Cases() {
 					d := NewDisk()

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // Disk is the storage of an engine of [Memory]. It outlives the engine. Only one engine may use
@@ -47,18 +47,18 @@ func Memory(d *Disk) *MemoryEngine {
 	return &MemoryEngine{disk: d, open: map[uint64]*memoryLog{}}
 }
 
-// Placement implements bourse.Engine.
-func (e *MemoryEngine) Placement() bourse.Placement { return bourse.OneShard }
+// Placement implements engine.Engine.
+func (e *MemoryEngine) Placement() engine.Placement { return engine.OneShard }
 
-// Open implements bourse.Engine.
-func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+// Open implements engine.Engine.
+func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := ctx.Err(); err != nil && !e.disk.has(ignoreContext) {
 		return nil, fmt.Errorf("memory: open shard %d: %w", shard, err)
 	}
 	if e.closed {
-		return nil, fmt.Errorf("memory: open shard %d: %w", shard, bourse.ErrClosed)
+		return nil, fmt.Errorf("memory: open shard %d: %w", shard, engine.ErrClosed)
 	}
 	if e.open[shard] != nil && !e.disk.has(openTwiceAllowed) {
 		return nil, fmt.Errorf("memory: shard %d is open already", shard)
@@ -89,12 +89,12 @@ func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m bourse.Machine)
 	return l, nil
 }
 
-// Close implements bourse.Engine.
+// Close implements engine.Engine.
 func (e *MemoryEngine) Close() error {
 	e.mu.Lock()
 	if e.closed && e.disk.has(closeOnce) {
 		e.mu.Unlock()
-		return bourse.ErrClosed
+		return engine.ErrClosed
 	}
 	e.closed = true
 	logs := slices.Collect(maps.Values(e.open))
@@ -128,7 +128,7 @@ type memoryLog struct {
 	engine *MemoryEngine
 	shard  uint64
 	file   *shardFile
-	m      bourse.Machine
+	m      engine.Machine
 	done   chan struct{} // closed by run at its end
 
 	machine sync.Mutex // held for every call of m; taken before file.mu
@@ -144,14 +144,14 @@ type memoryLog struct {
 }
 
 type memoryCall struct {
-	p   bourse.Proposal
+	p   engine.Proposal
 	cmd []byte
 }
 
 const memoryRoom = 1 << 20 // bytes pending before Propose waits
 
-// Propose implements bourse.Log.
-func (l *memoryLog) Propose(p bourse.Proposal) error {
+// Propose implements engine.Log.
+func (l *memoryLog) Propose(p engine.Proposal) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.bytes > memoryRoom && !l.closed {
@@ -161,7 +161,7 @@ func (l *memoryLog) Propose(p bourse.Proposal) error {
 		if l.engine.disk.has(acceptAfterClose) {
 			return nil
 		}
-		return fmt.Errorf("memory: propose to shard %d: %w", l.shard, bourse.ErrClosed)
+		return fmt.Errorf("memory: propose to shard %d: %w", l.shard, engine.ErrClosed)
 	}
 	cmd := p.AppendTo(nil)
 	if l.engine.disk.has(appendTwice) {
@@ -211,7 +211,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 		f.cmds = append(f.cmds, c.cmd)
 	}
 	f.mu.Unlock()
-	entries := make([]bourse.Entry, len(batch))
+	entries := make([]engine.Entry, len(batch))
 	l.buf = l.buf[:0]
 	for _, c := range batch {
 		l.buf = append(l.buf, c.cmd...)
@@ -220,7 +220,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 	for i, c := range batch {
 		n := at + len(c.cmd)
 		index := next + uint64(i)
-		entries[i] = bourse.Entry{Index: index, Ref: bourse.Ref(index), Cmd: l.buf[at:n:n]}
+		entries[i] = engine.Entry{Index: index, Ref: engine.Ref(index), Cmd: l.buf[at:n:n]}
 		if d.has(sameIndex) {
 			entries[i].Index = next
 		}
@@ -228,7 +228,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 	}
 	if d.has(earlyDone) {
 		for _, c := range batch {
-			c.p.Done(bourse.Answer{Code: next, Data: make([]byte, 8)}, nil)
+			c.p.Done(engine.Answer{Code: next, Data: make([]byte, 8)}, nil)
 		}
 	}
 	l.apply(entries)
@@ -245,7 +245,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 		case d.has(wrongAnswer) && i > 0:
 			a = entries[i-1].Answer
 		case d.has(doneError) && i == 3:
-			c.p.Done(bourse.Answer{}, bourse.ErrUnknownOutcome)
+			c.p.Done(engine.Answer{}, engine.ErrUnknownOutcome)
 			continue
 		case d.has(doneBackwards):
 			i = len(batch) - 1 - i
@@ -263,7 +263,7 @@ func (l *memoryLog) closing() bool {
 }
 
 // apply passes the entries to the machine and then overwrites the commands.
-func (l *memoryLog) apply(entries []bourse.Entry) {
+func (l *memoryLog) apply(entries []engine.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -277,7 +277,7 @@ func (l *memoryLog) apply(entries []bourse.Entry) {
 
 type memoryBodies struct{ l *memoryLog }
 
-func (b memoryBodies) Keep(ref bourse.Ref, n int) {
+func (b memoryBodies) Keep(ref engine.Ref, n int) {
 	if m, ok := b.l.m.(*Machine); ok && b.l.engine.disk.has(unlockedSnapshot) {
 		for b.l.snapshots.Load() > 0 && m.busy.Load() == 1 { // until Snapshot runs concurrently with this Apply
 			runtime.Gosched()
@@ -288,7 +288,7 @@ func (b memoryBodies) Keep(ref bourse.Ref, n int) {
 	b.l.file.refs[uint64(ref)] += n
 }
 
-func (b memoryBodies) Free(ref bourse.Ref) {
+func (b memoryBodies) Free(ref engine.Ref) {
 	f := b.l.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -359,13 +359,13 @@ func (l *memoryLog) recover() error {
 		covered--
 	}
 	f.mu.Lock()
-	var entries []bourse.Entry
+	var entries []engine.Entry
 	for i, c := range f.cmds {
 		index := 1 + uint64(i)
 		if index <= covered && snapshot != nil {
 			continue
 		}
-		entries = append(entries, bourse.Entry{Index: index, Ref: bourse.Ref(index), Cmd: bytes.Clone(c)})
+		entries = append(entries, engine.Entry{Index: index, Ref: engine.Ref(index), Cmd: bytes.Clone(c)})
 	}
 	f.mu.Unlock()
 	if n := len(entries); n > 0 {
@@ -383,8 +383,8 @@ func (l *memoryLog) recover() error {
 	return nil
 }
 
-// Read implements bourse.Log.
-func (l *memoryLog) Read(ref bourse.Ref, _ int, dst []byte) ([]byte, error) {
+// Read implements engine.Log.
+func (l *memoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	f := l.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -401,7 +401,7 @@ func (l *memoryLog) Read(ref bourse.Ref, _ int, dst []byte) ([]byte, error) {
 	return append(dst, f.cmds[i]...), nil
 }
 
-// Close implements bourse.Log.
+// Close implements engine.Log.
 func (l *memoryLog) Close() error {
 	l.mu.Lock()
 	l.closed = true

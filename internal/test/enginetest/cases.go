@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // Cases returns the cases of the suite.
@@ -313,7 +313,7 @@ func closeDrains(tb TB, h Harness) {
 	_, before := cs.progress()
 	wg.Wait()
 	for p, err := range errs {
-		if !errors.Is(err, bourse.ErrClosed) {
+		if !errors.Is(err, engine.ErrClosed) {
 			s.Errorf("proposer %d was refused with %v", p, err)
 		}
 	}
@@ -325,10 +325,10 @@ func closeDrains(tb TB, h Harness) {
 		s.Fatalf("%d proposals were done after Close returned", after-before)
 	}
 	cs.check(true)
-	if _, err := cs.propose(command(opPlain, ids(proposers, 0), 0), true); !errors.Is(err, bourse.ErrClosed) {
+	if _, err := cs.propose(command(opPlain, ids(proposers, 0), 0), true); !errors.Is(err, engine.ErrClosed) {
 		s.Fatalf("Propose after Close: %v", err)
 	}
-	if err := s.log.Close(); err != nil && !errors.Is(err, bourse.ErrClosed) {
+	if err := s.log.Close(); err != nil && !errors.Is(err, engine.ErrClosed) {
 		s.Fatalf("second Log.Close: %v", err)
 	}
 	// A refused command is not in the log, so the machine holds exactly the confirmed commands.
@@ -353,7 +353,7 @@ func engineClose(tb TB, h Harness) {
 	r.stop()
 	for _, s := range []*subject{a, b} {
 		s.m.forbid()
-		if _, err := newCalls(s).propose(command(opPlain, 1, 0), true); !errors.Is(err, bourse.ErrClosed) {
+		if _, err := newCalls(s).propose(command(opPlain, 1, 0), true); !errors.Is(err, engine.ErrClosed) {
 			r.Fatalf("Propose after Engine.Close: %v", err)
 		}
 	}
@@ -366,7 +366,7 @@ func engineClose(tb TB, h Harness) {
 	r.stop()
 	ctx, cancel := context.WithTimeout(context.Background(), r.Patience)
 	defer cancel()
-	if _, err := r.engine.Open(ctx, 1, NewMachine()); !errors.Is(err, bourse.ErrClosed) {
+	if _, err := r.engine.Open(ctx, 1, NewMachine()); !errors.Is(err, engine.ErrClosed) {
 		r.Fatalf("Open after Engine.Close: %v", err)
 	}
 	r.start()
@@ -561,7 +561,7 @@ func notLeader(tb TB, h Harness) {
 	}
 	refused := newCalls(s)
 	c := &call{to: refused, cmd: command(opPlain, ids(1, 0), 0)}
-	if err := l.Propose(c); !errors.Is(err, bourse.ErrNotLeader) {
+	if err := l.Propose(c); !errors.Is(err, engine.ErrNotLeader) {
 		s.Fatalf("Propose at a follower: %v", err)
 	}
 	keepSome(cs, 2, 10)

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // A command starts with one byte for the operation and eight bytes for the id that the suite
@@ -38,7 +38,7 @@ type Line struct {
 // Body is one kept command.
 type Body struct {
 	Ordinal uint64 // of the command, from 1
-	Ref     bourse.Ref
+	Ref     engine.Ref
 	Size    int
 	Sum     [32]byte
 	Refs    int // references held
@@ -98,8 +98,8 @@ func (m *Machine) enter(call string) (leave func()) {
 	}
 }
 
-// Apply implements bourse.Machine.
-func (m *Machine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+// Apply implements engine.Machine.
+func (m *Machine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	defer m.enter("Apply")()
 	if len(entries) == 0 {
 		m.problem("Apply of nothing")
@@ -109,7 +109,7 @@ func (m *Machine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	}
 }
 
-func (m *Machine) apply(bodies bourse.Bodies, e *bourse.Entry) {
+func (m *Machine) apply(bodies engine.Bodies, e *engine.Entry) {
 	m.applied++
 	if last := m.last(); e.Index <= last.Index {
 		m.problem("Entry.Index %d after %d", e.Index, last.Index)
@@ -157,7 +157,7 @@ func (m *Machine) apply(bodies bourse.Bodies, e *bourse.Entry) {
 	default:
 		m.problem("command %d starts with %q", ordinal, op)
 	}
-	e.Answer = bourse.Answer{Code: ordinal, Data: binary.LittleEndian.AppendUint64(nil, line.Hash)}
+	e.Answer = engine.Answer{Code: ordinal, Data: binary.LittleEndian.AppendUint64(nil, line.Hash)}
 }
 
 func (m *Machine) last() Line {
@@ -167,7 +167,7 @@ func (m *Machine) last() Line {
 	return Line{}
 }
 
-// Lead implements bourse.Machine.
+// Lead implements engine.Machine.
 func (m *Machine) Lead(leading bool) {
 	defer m.enter("Lead")()
 	if leading == m.leading {
@@ -182,7 +182,7 @@ func (m *Machine) Lead(leading bool) {
 	}
 }
 
-// Snapshot implements bourse.Machine.
+// Snapshot implements engine.Machine.
 func (m *Machine) Snapshot() (io.WriterTo, error) {
 	defer m.enter("Snapshot")()
 	return writer{state{Lines: slices.Clone(m.state.Lines), Bodies: maps.Clone(m.state.Bodies)}}, nil
@@ -198,8 +198,8 @@ func (w writer) WriteTo(to io.Writer) (int64, error) {
 	return buf.WriteTo(to)
 }
 
-// Restore implements bourse.Machine.
-func (m *Machine) Restore(bodies bourse.Bodies, r io.Reader) error {
+// Restore implements engine.Machine.
+func (m *Machine) Restore(bodies engine.Bodies, r io.Reader) error {
 	defer m.enter("Restore")()
 	all, err := io.ReadAll(r)
 	if err != nil {
@@ -292,7 +292,7 @@ func (m *Machine) Bodies() []Body {
 	return slices.SortedFunc(maps.Values(m.state.Bodies), func(a, b Body) int { return cmp.Compare(a.Ordinal, b.Ordinal) })
 }
 
-// Problems returns the calls so far that the seam forbids.
+// Problems returns the calls so far that package engine forbids.
 func (m *Machine) Problems() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
