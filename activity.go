@@ -57,7 +57,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 		named.ID = uint64(q.ID)
 		return named
 	})
-	out.Queues = slices.Grow(out.Queues, len(queues)-len(out.Queues)) // not nil if none of them exists
+	out.Queues = slices.Grow(out.Queues, len(queues)-len(out.Queues)) // so that it is not nil even if none of the queues exists
 	return out
 }
 
@@ -75,7 +75,7 @@ func queueActivityOf(a *machine.Activity, handled machine.Histogram) QueueActivi
 
 func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
 	t := b.backend.Known()
-	if b.handlers.Grown() { // only then are deleted queues dropped, which is worth asking a server
+	if b.handlers.Grown() { // Stopwatch is about to drop deleted queues, which is worth a round trip for the current topology
 		t, _ = b.backend.Topology()
 	}
 	return b.handlers.Stopwatch(t, id)

@@ -28,17 +28,17 @@ type Broker struct {
 	guard    guard.Guard
 	workers  *pool.Workers
 	draining chan struct{} // closed when Work must stop
-	newDir   bool          // see backend.Parts
+	newDir   bool          // NewBroker has created the data in Options.Dir; see backend.Parts
 
-	closing  atomic.Bool
-	deadEnds atomic.Pointer[deadEnds]
-	handlers meter.Handlers
+	closing           atomic.Bool
+	deadLetterSources atomic.Pointer[deadLetterSources]
+	handlers          meter.Handlers
 
-	kinds        kindMeters
-	resultless   logging.Once[string]    // queues without Status for which WithResult has warned
-	unique       logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
-	noBackoff    *logging.Once[string]   // queues whose missing retry backoff has been warned about
-	unknownKinds unknownKinds
+	kinds         kindMeters
+	noStatus      logging.Once[string]    // queues without Status for which WithResult has warned
+	uniqueChecked logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
+	noBackoff     *logging.Once[string]   // queues whose missing retry backoff has been warned about
+	unknownKinds  unknownKinds
 
 	mu     sync.Mutex       // guards the fields below; leaf lock
 	closed chan struct{}    // closed when Close has finished; nil before the first Close
@@ -156,7 +156,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
-		if b.workers.Leftovers() == 0 { // it may be waiting for a server, or for a quorum
+		if b.workers.Leftovers() == 0 { // no handler runs, so a Work is waiting for a server or for a quorum
 			late = errorf("shutdown: %w", ctx.Err())
 		}
 	}
@@ -199,7 +199,7 @@ func (b *Broker) Close() error {
 	b.before = nil
 	b.mu.Unlock()
 
-	b.drain() // after closing is set, by which Work distinguishes Close from Shutdown
+	b.drain() // only now, because Work distinguishes Close from Shutdown by b.closing
 	for f := range before {
 		(*f)()
 	}

@@ -160,7 +160,7 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 		m.Reason = s.Reason.String()
 		m.DiedAt = at
 		m.Note = s.Note
-	default: // Arrivals shows it as it was at its delivery
+	default: // a message that has left the queue, which Arrivals shows as it was when it was delivered
 		m.State = StateUnacked
 	}
 	if s.Err != nil {
@@ -191,7 +191,7 @@ func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOption
 			return m, nil
 		}
 	}
-	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may be the one
+	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may have the ID
 }
 
 // Peek returns the current state of one message without consuming it. An unreadable message is reported as by Browse. Any other error comes

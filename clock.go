@@ -32,9 +32,9 @@ type MonotonicClock interface {
 }
 
 // Clock returns the broker's clock: Options.Clock, or the system clock. Compare times such as Browsed.EnqueuedAt with its Now.
-func (b *Broker) Clock() Clock { return shownClock{b.clock} }
+func (b *Broker) Clock() Clock { return wallClock{b.clock} }
 
-// shownClock reports wall-clock time, and not the monotonic time that the broker uses internally.
-type shownClock struct{ *clock.Keeper }
+// wallClock reports wall-clock time, and not the monotonic time that the broker uses internally.
+type wallClock struct{ *clock.Keeper }
 
-func (c shownClock) Now() time.Time { return c.Shown() }
+func (c wallClock) Now() time.Time { return c.Shown() }

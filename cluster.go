@@ -2,7 +2,7 @@ package bourse
 
 import "context"
 
-// RemoveNode starts to remove a member from the cluster, whether it is running or gone for good. node is a MemberStats.Node, and may be
+// RemoveNode starts to remove a member from the cluster, whether it is running or permanently lost. node is a MemberStats.Node, and may be
 // this node. RemoveNode returns nil once the request is durable; the removal then survives the crash of any node. The member's Change in
 // Stats().Cluster.Members shows the progress, and the member disappears from that list when it is removed. A running node then shuts its
 // broker down. A spare takes the place of a removed voter.
@@ -29,10 +29,10 @@ func (b *Broker) SetVoters(ctx context.Context, voters int) error {
 	return nil
 }
 
-// Rebalance makes a cluster store each queue on some of its nodes, and sets the default of Queue.Replicas: 1, 3 or 5. In a cluster that
-// stores every queue on every member, the replicas that are too many are then removed and the others spread, a few at a time. There is no
-// way back to that placement, or to a release without it. Rebalance returns nil once the setting is durable. ClusterStats.Moves shows the
-// progress.
+// Rebalance makes a cluster store each queue on some of its nodes, and sets the default of Queue.Replicas: 1, 3 or 5. A cluster that stores
+// every queue on every member then removes the surplus replicas and spreads the others, a few at a time. It cannot return to storing every
+// queue everywhere, or to a release without replica placement. Rebalance returns nil once the setting is durable. ClusterStats.Moves shows
+// the progress.
 //
 // Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrOldMember, ErrNoQuorum or
 // ErrClosed. After ErrUnknownOutcome, repeat the call.

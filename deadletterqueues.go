@@ -13,37 +13,39 @@ import (
 // The result is cached until the declarations change, and must not be modified.
 func (b *Broker) DeadLetterQueues() map[string][]string {
 	t, _ := b.backend.Topology()
-	known := b.deadEnds.Load()
-	if known == nil || known.of.Value() != t {
-		known = &deadEnds{weak.Make(t), findDeadEnds(t)}
-		b.deadEnds.Store(known)
+	cached := b.deadLetterSources.Load()
+	if cached == nil || cached.of.Value() != t {
+		cached = &deadLetterSources{weak.Make(t), findDeadLetterSources(t)}
+		b.deadLetterSources.Store(cached)
 	}
-	return known.sources
+	return cached.sources
 }
 
-// deadEnds caches the result of DeadLetterQueues for one topology.
-type deadEnds struct {
+// deadLetterSources caches the result of DeadLetterQueues for one topology.
+type deadLetterSources struct {
 	of      weak.Pointer[machine.Topology]
 	sources map[string][]string
 }
 
-// mostSources bounds the result if thousands of queues dead-letter to thousands of others.
-const mostSources = 100
+// maxSources bounds the result if thousands of queues dead-letter to thousands of others.
+const maxSources = 100
 
-func findDeadEnds(t *machine.Topology) map[string][]string {
-	ways, bound := map[machine.DeadLetter][]string{}, map[string]*fanOut{}
+// findDeadLetterSources computes the result of DeadLetterQueues.
+func findDeadLetterSources(t *machine.Topology) map[string][]string {
+	byTarget, bound := map[machine.DeadLetter][]string{}, map[string]*exchangeTargets{}
 	for def := range t.AllNamed {
-		if to := def.DeadLetter; to.Leads() && len(ways[to]) < mostSources {
-			ways[to] = append(ways[to], def.Name)
+		if to := def.DeadLetter; to.Leads() && len(byTarget[to]) < maxSources {
+			byTarget[to] = append(byTarget[to], def.Name)
 		}
 	}
 	sources := map[string][]string{ParkingQueue: nil}
-	if len(ways) == 0 {
+	if len(byTarget) == 0 {
 		return sources
 	}
 	for ex := range t.Exchanges {
 		kind := ExchangeKind(ex.Kind)
-		bound[ex.Name] = &fanOut{byKey: kind == Direct || kind == Topic || kind == ConsistentHash, exchanges: []string{ex.Alternate}}
+		byKey := kind == Direct || kind == Topic || kind == ConsistentHash
+		bound[ex.Name] = &exchangeTargets{byKey: byKey, exchanges: []string{ex.Alternate}}
 	}
 	for d := range t.Bindings {
 		if f := bound[d.Exchange]; d.Queue != "" {
@@ -52,28 +54,28 @@ func findDeadEnds(t *machine.Topology) map[string][]string {
 			f.exchanges = append(f.exchanges, d.Destination)
 		}
 	}
-	for to, from := range ways {
+	for to, from := range byTarget {
 		for _, target := range targetsOf(t, bound, to) {
-			if all := sources[target]; len(all) < mostSources || all[len(all)-1] > from[0] {
+			if all := sources[target]; len(all) < maxSources || all[len(all)-1] > from[0] {
 				all = append(all, from...)
 				slices.Sort(all)
-				sources[target] = all[:min(len(all), mostSources)]
+				sources[target] = all[:min(len(all), maxSources)]
 			}
 		}
 	}
 	return sources
 }
 
-// fanOut lists all targets of an exchange.
-type fanOut struct {
+// exchangeTargets lists all targets of an exchange.
+type exchangeTargets struct {
 	byKey             bool // the routing key selects among them
 	queues, exchanges []string
 }
 
 // targetsOf returns the queues that a dead letter may reach, each once.
-func targetsOf(t *machine.Topology, bound map[string]*fanOut, to machine.DeadLetter) (names []string) {
+func targetsOf(t *machine.Topology, bound map[string]*exchangeTargets, to machine.DeadLetter) (names []string) {
 	if f := bound[to.Exchange]; (to.RoutingKey != "" || to.EmptyKey) && (f == nil || f.byKey) {
-		ids, _ := t.Route(to.Exchange, to.RoutingKey, nil, nil) // after an error dead letters are parked
+		ids, _ := t.Route(to.Exchange, to.RoutingKey, nil, nil) // after a routing error a dead letter goes to ParkingQueue
 		for _, id := range ids {
 			names = append(names, t.NameOf(id))
 		}

@@ -77,39 +77,39 @@ func (d *Delivery) Epoch() uint64 {
 // a size class of the allocator that has several objects per span.
 const blockDeliveries = 15
 
-// space is preallocated memory for deliveries.
-type space struct {
+// arena is preallocated memory for deliveries.
+type arena struct {
 	deliveries []Delivery
 	taken      [1]backend.Delivery // a local variable would escape through the backend's interface
 	payload.Slab
 }
 
-var spaces = sync.Pool{New: func() any { return new(space) }}
+var arenas = sync.Pool{New: func() any { return new(arena) }}
 
-// borrowSpace returns a space for the use of one goroutine, until giveBack.
-func borrowSpace() *space {
-	s, _ := spaces.Get().(*space) // the pool holds nothing else
+// acquireArena returns an arena for the use of one goroutine, until release.
+func acquireArena() *arena {
+	s, _ := arenas.Get().(*arena) // the pool holds nothing else
 	return s
 }
 
-func (s *space) giveBack() { spaces.Put(s) }
+func (a *arena) release() { arenas.Put(a) }
 
 // delivery returns an empty Delivery for a message of size bytes. A large message gets its own allocation, so that keeping one delivery
 // does not keep the bodies of its neighbours alive.
-func (s *space) delivery(size uint32) *Delivery {
+func (a *arena) delivery(size uint32) *Delivery {
 	if size > payload.MostInSlab {
 		return new(Delivery)
 	}
-	if len(s.deliveries) == 0 {
-		s.deliveries = make([]Delivery, blockDeliveries)
+	if len(a.deliveries) == 0 {
+		a.deliveries = make([]Delivery, blockDeliveries)
 	}
-	d := &s.deliveries[0]
-	s.deliveries = s.deliveries[1:]
+	d := &a.deliveries[0]
+	a.deliveries = a.deliveries[1:]
 	return d
 }
 
 // read reads the message of got into in. It returns ErrStaleDelivery if the delivery has ended meanwhile.
-func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
+func (b *Broker) read(in *arena, c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
 	d := in.delivery(got.Size)
 	details, err := c.Read(got, &in.Slab, d.plain())
 	if err != nil {

@@ -60,7 +60,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
 		m.Properties = slices.Clone(m.Properties)
 		m.MoreKeys = slices.Clone(m.MoreKeys)
-		ofFlow := machine.WithFlowHeaders(nil, m.Headers)
+		flowHeaders := machine.WithFlowHeaders(nil, m.Headers)
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
 			return err
@@ -71,7 +71,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		if err := checkEdit(&before, &m); err != nil {
 			return err
 		}
-		m.Headers = machine.WithFlowHeaders(m.Headers, ofFlow)
+		m.Headers = machine.WithFlowHeaders(m.Headers, flowHeaders)
 		l.QueueID = now.QueueID
 		l.Position = now.Position
 		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}

@@ -22,12 +22,12 @@ type Exchange struct {
 	// Alternate names the exchange that receives the messages which this one routes to no queue, whether they were published here or came
 	// through a binding. It need not exist yet; until it does, those messages are unroutable.
 	Alternate string
-	// AutoDelete deletes the exchange when it loses the last binding of which it is the source, also with a queue that expires. An exchange
-	// that never had one stays.
+	// AutoDelete deletes the exchange when its last outgoing binding is removed, even if that happens because a queue expires. An exchange
+	// that never had a binding stays.
 	AutoDelete bool
 	// Internal refuses publishes with an *InvalidError. The exchange still gets messages from other exchanges, dead letters and schedules.
 	Internal bool
-	// Transient deletes the exchange and its bindings when the broker closes or crashes. A cluster keeps it until it is deleted.
+	// Transient deletes the exchange and its bindings when the broker closes or crashes. A cluster keeps it until you delete it.
 	Transient bool
 	// Note is like Queue.Note.
 	Note string

@@ -20,14 +20,14 @@ const (
 type FinishedOptions struct {
 	State JobState // only JobDone, JobDead or JobCancelled; "": all three
 	Kind  string   // only jobs with this Kind.Name; "": all
-	Limit int      // the most jobs in the page
+	Limit int      // maximum number of jobs in the page
 	After string   // the Next of an earlier page of the queue
 }
 
 // FinishedJob is a job that has left its queue.
 type FinishedJob struct {
 	ID     string `json:"id"`
-	Kind   string `json:"kind,omitzero"` // empty for a step of a flow, whose kind its flow has
+	Kind   string `json:"kind,omitzero"` // empty for a step of a flow; flow.Steps has its kind
 	Status Status `json:"status"`
 }
 
@@ -37,8 +37,9 @@ type FinishedJobs struct {
 	Next string        `json:"next,omitzero"` // for FinishedOptions.After; "" at the end
 }
 
-// Finished lists the outcomes that a queue retains, newest first, across all its shards. It has the jobs that arrived while the queue had
-// StatusMemory.List, and of several with one ID the last. All that it reports is durable, and it reads no message from disk.
+// Finished lists the outcomes that a queue retains, newest first, across all its shards. It lists the jobs that arrived while the queue had
+// StatusMemory.List, and only the latest of several jobs with the same ID. Every outcome that it reports is durable. It reads no message
+// from disk.
 //
 // One call looks at no more than 4,096 outcomes of each shard, so with a filter a page may be short or empty before the end. Next is valid
 // at any node and after a restart.

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Goal: a duration lands in its bucket, and the sample that a stopwatch takes says the same as all events would. Method: events with known
-// durations, compared with a histogram that has them all.
+// Goal: a duration lands in its bucket, and quantiles are interpolated within buckets. Method: known durations, including those at the
+// bounds of the buckets.
 
 func TestHistogramBuckets(t *testing.T) {
 	ds := []time.Duration{math.MinInt64, -1, 0, math.MaxInt64}

@@ -34,13 +34,13 @@ type InboxMemory struct {
 //   - Seen does not know about work in progress, so two messages with one ID can be processed concurrently. Dedup.UntilDone keeps the
 //     second out of the queue.
 //
-// The step of a flow is not taken for the step of an earlier flow that had the same Flow.ID.
+// If a flow reuses the Flow.ID of an earlier flow, its steps do not count as seen.
 //
 // All consumers of a queue share its inbox. An Inbox is safe for concurrent use.
 type Inbox struct {
 	b    *Broker
 	name string
-	// The queue's ID is first, or its shards have n consecutive IDs from first.
+	// The queue has the ID first, and n is 1. The shards of a sharded queue have n consecutive IDs from first.
 	first, n queueID
 }
 
@@ -73,7 +73,8 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 	return d.settleSync(ctx, "end", machine.VerdictDone, inboxKey(d))
 }
 
-// inboxKey returns what an inbox remembers of d. A later flow with the same ID has steps with the same IDs, so their run counts too.
+// inboxKey returns the key under which an inbox remembers d. A flow that reuses an ID has steps with the same message IDs as the earlier
+// flow, so the key of a step includes the run of its flow.
 func inboxKey(d *Delivery) string {
 	if _, _, ok := machine.StepOf(d.ID, d.Headers); !ok {
 		return d.ID

@@ -49,15 +49,15 @@ type Enqueuer interface {
 
 // Enqueue adds a job with the arguments v to k.Queue and returns its ID. Errors are those of Kind.Message and Broker.Enqueue.
 func (k Kind[T]) Enqueue(ctx context.Context, b Enqueuer, v T) (id string, err error) {
-	m, err := k.queued(v)
+	m, err := k.messageForQueue(v)
 	if err != nil {
 		return "", err
 	}
 	return b.Enqueue(ctx, k.Queue, m)
 }
 
-// queued is Message for a call that needs k.Queue.
-func (k Kind[T]) queued(v T) (Message, error) {
+// messageForQueue is Message for a call that needs k.Queue.
+func (k Kind[T]) messageForQueue(v T) (Message, error) {
 	if k.Queue == "" {
 		return Message{}, k.describe(engine.Invalid("Kind.Queue", "is empty; to send a job to an exchange, publish its Message"))
 	}
@@ -168,7 +168,8 @@ func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) Kin
 		return KindHandler{k.Name, handle}
 	}
 	return KindHandler{k.Name, func(ctx context.Context, d *Delivery) error {
-		if b := d.b; b != nil && b.unique.First([2]string{d.Queue, k.Name}) && d.lease.Consumer.Settings().Dedup == (machine.Dedup{}) {
+		b := d.b
+		if b != nil && b.uniqueChecked.First([2]string{d.Queue, k.Name}) && d.lease.Consumer.Settings().Dedup == (machine.Dedup{}) {
 			b.log.Warn("jobs of a unique kind are not unique, since their queue has no Dedup", "queue", d.Queue, "kind", k.Name,
 				"cure", "Queue.Dedup")
 		}
@@ -205,14 +206,14 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		} else {
 			err = d.SetResult(encoded)
 			if !errors.Is(err, ErrInvalid) {
-				return nil // after any other error the delivery is over, and Work reports that for the ack
+				return nil // after any other error the delivery has ended, and Work reports that for the ack
 			}
 		}
 		// A bad result is harmless if the queue stores none. Setting an empty result tests for that.
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
-		if b, queue := d.b, d.lease.Consumer.Info().Queue; b.resultless.First(queue.WholeName()) {
+		if b, queue := d.b, d.lease.Consumer.Info().Queue; b.noStatus.First(queue.WholeName()) {
 			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.WholeName(), "cure", "Queue.Status")
 		}
 		return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
+// This file has the operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
 func (d *Delivery) settle(op string, v machine.Verdict, pause time.Duration, note string) error {
 	return d.describe(op, d.lease.Settle(v, pause, note))
@@ -90,7 +90,7 @@ func (d *Delivery) SetResult(result []byte) error {
 	return nil
 }
 
-// isStep reports whether d is a step of a flow, which keeps the result whatever the queue does.
+// isStep reports whether d is a step of a flow, which keeps its result even without Queue.Status.
 func (d *Delivery) isStep() bool {
 	_, _, is := machine.StepOf(d.ID, d.Headers)
 	return is
@@ -108,7 +108,7 @@ func (d *Delivery) Nack() error {
 
 // NackAfter is Nack with an explicit backoff of at most MaxDelay, which overrides Queue.Retry.
 func (d *Delivery) NackAfter(pause time.Duration) error {
-	if err := checkPause("pause", pause); err != nil {
+	if err := checkDelay("pause", pause); err != nil {
 		return d.describe("nack", err)
 	}
 	return d.settle("nack", machine.VerdictNack, pause, "")
@@ -121,7 +121,7 @@ func (d *Delivery) Reject(reason string) error {
 
 // Release requeues the message at its original position without counting a failure, after a delay of 0 to MaxDelay.
 func (d *Delivery) Release(after time.Duration) error {
-	if err := checkPause("after", after); err != nil {
+	if err := checkDelay("after", after); err != nil {
 		return d.describe("release", err)
 	}
 	return d.settle("release", machine.VerdictRelease, after, "")
@@ -136,7 +136,7 @@ func (d *Delivery) Extend(by time.Duration) error {
 	return d.describe("extend", d.lease.Extend(by))
 }
 
-func checkPause(field string, d time.Duration) error {
+func checkDelay(field string, d time.Duration) error {
 	if d < 0 || d > MaxDelay {
 		return engine.Invalid(field, "%v, must be 0 to %v", d, time.Duration(MaxDelay))
 	}
@@ -148,13 +148,13 @@ func checkPause(field string, d time.Duration) error {
 // and the call waits for all but the last batch.
 func (s *Subscription) AckUpTo(tag uint64) error {
 	var err error
-	switch handed := s.handed.Load(); {
+	switch returned := s.returned.Load(); {
 	case s.auto:
 		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrAutoAck)
-	case tag > handed:
+	case tag > returned:
 		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrUnknownDelivery)
 	default:
-		tag = cmp.Or(tag, handed)
+		tag = cmp.Or(tag, returned)
 		err = s.from.Consumer.AckUpTo(tag)
 	}
 	if err != nil {

@@ -83,8 +83,8 @@ type Message struct {
 	MoreKeys []string
 }
 
-// plain converts m for the backend without copying. Go has no such conversion, since the two types point to two Backoff types.
-// TestMessageLayout checks that they are alike.
+// plain converts m for the backend without copying. It needs unsafe because the Retry fields of the two types point to different
+// Backoff types. TestMessageLayout checks that both types have the same layout.
 func (m *Message) plain() *machine.Message { return (*machine.Message)(unsafe.Pointer(m)) }
 
 // messageOf is the inverse of Message.plain.

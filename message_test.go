@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// Goal: Message.plain may convert without copying, and a block of deliveries wastes little. Method: the fields by reflection, and the
-// allocator's rounding by append.
+// Goal: Message.plain may convert without copying, and a block of deliveries wastes little memory. Method: reflection compares the fields,
+// and append shows how the allocator rounds a size up.
 
 func TestMessageLayout(t *testing.T) {
 	var alike func(a, b reflect.Type)
@@ -37,9 +37,9 @@ func TestDeliveryBlockFillsItsSizeClass(t *testing.T) {
 	require.Equal(t, blockDeliveries, cap(block), "a Delivery has %d bytes", unsafe.Sizeof(Delivery{}))
 }
 
-// Deliveries of one block are apart; one with a large body has no neighbours.
+// The deliveries of one block do not overlap, and a delivery with a large body gets its own allocation.
 func TestDeliveryBlocks(t *testing.T) {
-	var in space
+	var in arena
 	deliveries := make(map[*Delivery]bool)
 	for i := range 100 {
 		d := in.delivery(payload.MostInSlab)
@@ -50,7 +50,7 @@ func TestDeliveryBlocks(t *testing.T) {
 		deliveries[d] = true
 	}
 	require.Len(t, deliveries, 100)
-	var large *Delivery // where it escapes to
+	var large *Delivery // makes the delivery escape to the heap
 	alone := testing.AllocsPerRun(100, func() { large = in.delivery(payload.MostInSlab + 1) })
 	require.Zero(t, large.Tag)
 	require.InDelta(t, 1, alone, 0.1)

@@ -42,7 +42,7 @@ func Mux(handlers ...KindHandler) Handler {
 			return h(ctx, d)
 		}
 		if d.b != nil { // otherwise a test constructed d
-			d.b.unknownKinds.tell(d.b.log, d.Queue, kind, d.ID)
+			d.b.unknownKinds.warnOnce(d.b.log, d.Queue, kind, d.ID)
 			d.lease.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
 		}
 		return fmt.Errorf("%w %.255q", ErrUnknownKind, kind)
@@ -51,8 +51,8 @@ func Mux(handlers ...KindHandler) Handler {
 
 // unknownKinds is the set of unknown kinds that were logged. It never evicts, or a stream of new names would flood the log.
 type unknownKinds struct {
-	mu   sync.Mutex // guards told; leaf lock
-	told map[queueKind]bool
+	mu     sync.Mutex // guards logged; leaf lock
+	logged map[queueKind]bool
 }
 
 type queueKind struct{ queue, kind string }
@@ -62,24 +62,25 @@ func queueKindOf(queue, kind string) queueKind {
 	return queueKind{strings.Clone(queue), strings.Clone(strings.ToValidUTF8(kind[:min(len(kind), MaxNameBytes)], "?"))}
 }
 
-// mostUnknownKinds limits the number of kinds that a broker logs.
-const mostUnknownKinds = 1000
+// maxUnknownKinds limits the number of kinds that a broker logs.
+const maxUnknownKinds = 1000
 
-func (u *unknownKinds) tell(log *slog.Logger, queue, kind, id string) {
+// warnOnce logs the first message of each unknown kind in each queue.
+func (u *unknownKinds) warnOnce(log *slog.Logger, queue, kind, id string) {
 	key := queueKindOf(queue, kind)
 	u.mu.Lock()
-	before := len(u.told)
-	first := before <= mostUnknownKinds && !u.told[key]
+	before := len(u.logged)
+	first := before <= maxUnknownKinds && !u.logged[key]
 	if first {
-		if u.told == nil {
-			u.told = map[queueKind]bool{}
+		if u.logged == nil {
+			u.logged = map[queueKind]bool{}
 		}
-		u.told[key] = true
+		u.logged[key] = true
 	}
 	u.mu.Unlock()
 	switch {
 	case !first:
-	case before == mostUnknownKinds:
+	case before == maxUnknownKinds:
 		log.Warn("further unknown kinds are not logged", "queue", queue, "kinds", before)
 	default:
 		log.Warn("no handler for this kind; its messages are requeued", "queue", queue, "kind", key.kind, "id", strings.Clone(id))

@@ -26,10 +26,10 @@ type Options struct {
 	// bursts. A higher value makes checkpoints rarer, and recovery may replay a quarter of it. It applies only with Dir.
 	Preallocate int64
 
-	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. Below that, whoever uses the space,
-	// publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no data yet. Deliveries,
-	// acks, deletions and declarations that change nothing still work, so the backlog can always be drained. Free space is checked once per
-	// 16 MiB segment and at each refusal, so publishing resumes as soon as there is space.
+	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. If less is free, even because
+	// of another program, publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no
+	// data yet. Deliveries, acks, deletions and declarations that change nothing still work, so the backlog can always be drained. Free
+	// space is checked once per 16 MiB segment and at each refusal, so publishing resumes as soon as there is space.
 	//
 	// The default is 64 MiB, the most that acks alone write between two checkpoints of a small state. A negative value reserves nothing:
 	// publishes fail when the disk is full, and draining may then require freeing other space. MinFreeDisk has no effect in memory, with an
@@ -76,8 +76,8 @@ type Options struct {
 	// second per record and ten seconds in total.
 	Logger *slog.Logger
 
-	// Limits. 0 selects the default, which is also the maximum unless another is given. Publishes that are blocked on a full queue (see
-	// Block) have a separate budget of MaxPending and MaxPendingBytes, so they do not block publishes to other queues.
+	// In the following limits, 0 selects the default, which is also the maximum unless another is given. Publishes that are blocked on a
+	// full queue (see Block) have a separate budget of MaxPending and MaxPendingBytes, so they do not block publishes to other queues.
 	MaxPending      int   // unconfirmed publishes before publishers block; default 10,000, at most 1,000,000
 	MaxPendingBytes int64 // the same for their bodies; default 64 MiB, at most 1 GiB; a single message always fits
 	MaxBodyBytes    int   // of one message; default DefaultBodyBytes, at most MaxBodyBytes

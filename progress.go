@@ -12,11 +12,11 @@ const MaxCheckpointBytes = 4 << 10
 // Progress is what a handler has saved of its work on a job. The broker does not interpret it.
 type Progress struct {
 	Done       int64  `json:"done,omitzero"`              // units of work completed, such as rows; not negative
-	Total      int64  `json:"total,omitzero"`             // units in all; 0: unknown
+	Total      int64  `json:"total,omitzero"`             // total units of work; 0: unknown
 	Checkpoint []byte `json:"checkpoint_base64,omitzero"` // where to resume, such as a cursor; at most MaxCheckpointBytes
 }
 
-// IsZero reports whether p says nothing, as for a job that has saved no progress.
+// IsZero reports whether p is empty, as for a job that has saved no progress.
 func (p Progress) IsZero() bool { return p.Done == 0 && p.Total == 0 && len(p.Checkpoint) == 0 }
 
 // SaveProgress replaces the progress of the job by a copy of p, and returns when that is durable. Later attempts read it with Progress,
@@ -27,7 +27,7 @@ func (p Progress) IsZero() bool { return p.Done == 0 && p.Total == 0 && len(p.Ch
 // message (see Dedup) clears it, and it is not part of a message that is published again. It counts against Options.MemoryLimit.
 //
 // Errors: an *InvalidError if p exceeds a limit; ErrStaleDelivery if the broker has ended the delivery, so that a handler which has missed
-// its deadline cannot overwrite the checkpoint of the next attempt; ErrUnknownDelivery if it is settled; ErrDiskFull; a *FeatureError; and
+// its deadline cannot overwrite the checkpoint of the next attempt; ErrUnknownDelivery if it is settled; ErrDiskFull; ErrOldMember; and
 // ErrUnknownOutcome, after which either the old or the new progress is stored.
 func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 	err := d.lease.Check()

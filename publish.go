@@ -50,8 +50,8 @@ func (b *Broker) TryPublish(ctx context.Context, m Message) (*Confirm, error) {
 	return (*Confirm)(c), nil
 }
 
-// AwaitRoom returns nil as soon as neither Options.MemoryLimit nor a full disk holds up publishes. It reserves nothing. If ctx ends first,
-// the error matches ctx.Err(), and ErrMemoryFull or ErrDiskFull if that was the reason.
+// AwaitRoom returns nil as soon as publishes are blocked neither by Options.MemoryLimit nor by a full disk. It reserves nothing. If ctx
+// ends first, the error matches ctx.Err(), and ErrMemoryFull or ErrDiskFull if that was the reason.
 func (b *Broker) AwaitRoom(ctx context.Context) error {
 	if err := b.backend.AwaitRoom(ctx); err != nil {
 		return errorf("wait for room: %w", err)
@@ -91,7 +91,7 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id strin
 	m.RoutingKey = queue
 	m.MoreKeys = nil
 	m.Mandatory = true
-	made, err := b.backend.Publish(ctx, *m.plain())
+	generated, err := b.backend.Publish(ctx, *m.plain())
 	err = enqueueError(queue, err)
 	switch {
 	case err != nil && !errors.Is(err, ErrUnknownOutcome):
@@ -99,7 +99,7 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id strin
 	case m.ID != "":
 		return m.ID, err
 	}
-	return made.String(), err
+	return generated.String(), err
 }
 
 // enqueueError is publishError for a publish to the named queue.

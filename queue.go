@@ -67,13 +67,13 @@ type Queue struct {
 	// A queue is in use while it has a subscription. Get, Declare and an Update that changes the queue restart the timer; publishes and
 	// unacked deliveries from Get do not. Downtime counts, but if a crash ended the subscriptions the timer starts at recovery.
 	//
-	// Dead letters that were due before the queue expired leave it first, also after downtime; the queue stays until they have. A dead
-	// letter or a run of a schedule that comes late, as after downtime, restarts the timer of the queues that it may reach, unless they had
-	// expired when it was due. A queue that is deleted with messages in it is logged.
+	// Messages that were due to be dead-lettered before the queue expired are dead-lettered first, also after downtime. If a dead letter
+	// or a run of a schedule is late, as after downtime, it restarts the timer of each queue that it may reach and that had not expired
+	// when it was due. Deleting a queue that still has messages logs a warning.
 	Expires time.Duration
 	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, before Subscription.Close returns. Work counts as a
 	// subscription and Get does not, and a queue that never had one stays. It must be Transient, as unacked messages are deleted too.
-	// Dead letters get up to 2 seconds to leave for DeadLetter first, also with DeleteOnCancel.
+	// The deletion waits up to 2 seconds for dead letters to reach the DeadLetter target, as it does with DeleteOnCancel.
 	AutoDelete bool
 	// Exclusive reserves the queue for the Broker that declares it. Other brokers on the same Engine may publish to it, but get ErrLocked
 	// if they consume, inspect, declare, check, bind, change, purge, pause or delete it.
@@ -109,18 +109,21 @@ type Queue struct {
 	// refills all buckets.
 	GroupRate Rate
 	// BackoffFreesGroup stops counting a message against GroupConcurrency while it is in backoff or was released with a delay, so that
-	// failing jobs do not block the healthy ones of their group. Later messages then overtake it, and it is the group's next when its
-	// delay is over. An update does not affect the delays that have begun.
+	// failing jobs do not block the healthy ones of their group. Later messages then overtake it, and it goes to the front of its group
+	// when its delay is over. An update does not affect the delays that have begun.
 	BackoffFreesGroup bool
-	// Replicas is how many nodes of a cluster store the queue at least: 1, 3 or 5. With 0 it has the cluster's default, see
-	// ClusterStats.Replicas. Declare and Update return when the queue has that many, and refuse more than the cluster has nodes. A queue
-	// may have more, since queues share Raft groups. With 1, the loss of a disk loses the queue's messages. A single process accepts the
-	// setting and stores one copy, so that tests can use the declarations of production.
+	// Replicas is the minimum number of cluster nodes that store the queue: 1, 3 or 5. 0 selects the cluster's default, which
+	// ClusterStats.Replicas shows. Unless it is configured, that default follows from replicate.Config.Expect: every node below 3, then 3,
+	// and 5 from 5 on. A cluster with fixed members stores every queue on every node.
+	//
+	// Declare and Update return when the queue has that many replicas, and refuse more than the cluster has nodes. A queue may have more,
+	// since queues share Raft groups. With 1, the loss of a disk loses the queue's messages. A single process accepts the setting and
+	// stores one copy, so that tests can use the declarations of production.
 	Replicas int
 	// DeleteOnCancel is AutoDelete for a durable queue: it is deleted, with all its messages, when its last consumer leaves by
 	// Subscription.Cancel. A consumer that ends in any other way, such as by Close, a shutdown or a crash, leaves the queue in place.
 	DeleteOnCancel bool
-	// AllowGet lets Get take messages past the active consumer of a queue with SingleActiveConsumer. Such a delivery has no epoch.
+	// AllowGet lets Get bypass the active consumer of a queue with SingleActiveConsumer. Such a delivery has no epoch.
 	AllowGet bool
 	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
 	// never compared, and Update and Reconcile keep it.

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Goal: what a user declares reaches the machine whole, and the limits that the documentation names are those that hold. Method: each field
-// has a value of its own; both texts of a declaration are compared.
+// Goal: every field of a declaration reaches the state machine, and the documented limits are those that it enforces. Method: each field
+// gets a distinct value, and the declaration and its converted form must print alike.
 
 func TestSettingsAreWhole(t *testing.T) {
 	for _, c := range []struct {
@@ -38,7 +38,7 @@ func TestSettingsAreWhole(t *testing.T) {
 	require.Equal(t, fmt.Sprintf("%+v", v), fmt.Sprintf("%+v", ds[0]))
 }
 
-// number gives each field in v another value.
+// number gives each field in v a distinct value.
 func number(t *testing.T, v reflect.Value, next *int) {
 	*next++
 	switch v.Kind() {
@@ -148,8 +148,8 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 	}
 }
 
-// With DefaultBackoff a message survives an outage of half an hour however the pauses vary, and no pause is longer than 5 minutes.
-// This is the formula of Backoff, which the tests of package machine hold the code to.
+// With DefaultBackoff a message survives an outage of half an hour whatever the jitter, and no backoff is longer than 5 minutes.
+// The test uses the documented formula of Backoff. The tests of package machine check the code against that formula.
 func TestDefaultBackoffOutlasts(t *testing.T) {
 	q := Queue{Name: "q", Retry: DefaultBackoff}.settings()
 	require.Nil(t, q.Validate())

@@ -26,7 +26,7 @@ type QueueStats struct {
 	Waiting   int    // publishes blocked on this queue, see Block
 
 	Nodes []uint64 // in a cluster: the nodes that store the queue, ascending; nil: all members do
-	Stale bool     // none of those nodes has answered, so the figures are the last that this node has heard, or zero
+	Stale bool     // none of those nodes has answered, so the figures are the last known ones, or zero
 
 	Length      int64 // messages that count against MaxMessages
 	LengthBytes int64 // size of these messages, which counts against MaxBytes
@@ -108,13 +108,13 @@ func queueStatsOf(q *backend.QueueStats) QueueStats {
 		IDs: q.IDs, InboxIDs: q.InboxIDs, Duplicates: q.Count.Duplicates, Forgotten: q.Count.Forgotten, Done: q.Count.Done,
 	}
 	if q.Overlay != nil {
-		s.add(queueStatsOf(q.Overlay))
+		s.addOverlay(queueStatsOf(q.Overlay))
 	}
 	return s
 }
 
-// add adds the statistics of the queue's overlay, which holds its transient messages.
-func (s *QueueStats) add(a QueueStats) {
+// addOverlay adds the statistics of the queue's overlay, which holds its transient messages.
+func (s *QueueStats) addOverlay(a QueueStats) {
 	s.Transient = a.Ready + a.Unacked + a.Delayed + a.Dying
 	s.Ready += a.Ready
 	s.Unacked += a.Unacked

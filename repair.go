@@ -68,7 +68,7 @@ func (l RepairLoss) String() string {
 //
 //   - Acks that follow the corruption cannot be attributed, so their messages are redelivered (Repeats). Messages that were purged or
 //     cancelled there, or refused at a limit or as duplicates, may reappear too.
-//   - Steps of flows that were running at the corruption run again, so that they add the steps again which may be lost there.
+//   - Steps of flows that were running at the corruption run again, because the steps that they added may be lost.
 //   - If the latest checkpoint is lost, together with the contents of reused segments, all messages still in the log are redelivered.
 //   - Messages whose queue is unknown, or whose queue's declaration is lost, go to ParkingQueue.
 //
@@ -102,7 +102,7 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 	if err != nil {
 		return 0, 0, err
 	}
-	b, err := NewBroker(ctx, Options{Engine: e, ScheduleWait: MaxDelay}) // runs of schedules are left to the program
+	b, err := NewBroker(ctx, Options{Engine: e, ScheduleWait: MaxDelay}) // so that no schedule runs before the program starts
 	if err != nil {
 		return 0, 0, err
 	}

@@ -57,7 +57,7 @@ const (
 // An error means that Replay stopped early, and Replayed reports its progress. Errors: ErrNotFound, ErrQueueGone, ErrClosed, an
 // *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader or ctx.Err(). The error also matches ErrUnknownOutcome if a move is in doubt.
 func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (Replayed, error) {
-	r := &replay{b: b, opts: opts, rest: slices.Clone(opts.IDs)}
+	r := &replay{b: b, opts: opts, notFound: slices.Clone(opts.IDs)}
 	err := r.run(ctx, from)
 	if err != nil {
 		err = errorf("replay from %.255q: %w", from, err)
@@ -65,8 +65,8 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 	return r.done, err
 }
 
-// replayWindowBytes limits the bodies in flight, which are in memory here and on the server of a client. The move that reaches it is the
-// last.
+// replayWindowBytes limits the bodies in flight, which are in memory in this process and, for a remote client, on its server too. A move
+// may exceed the limit, but the next one then waits.
 const replayWindowBytes = 8 << 20
 
 // instant is a time on the broker's monotonic clock.
@@ -74,17 +74,17 @@ type instant = machine.Instant
 
 // replay is the state of a Replay.
 type replay struct {
-	b     *Broker
-	opts  ReplayOptions
-	rest  []string // IDs not found yet
-	start instant
-	tried int // moves proposed so far
-	bytes int // of the bodies in waiting
-	done  Replayed
+	b        *Broker
+	opts     ReplayOptions
+	notFound []string // IDs not found yet
+	start    instant
+	tried    int // moves proposed so far
+	bytes    int // total size of the bodies in flight
+	done     Replayed
 
-	waiting []*Browsed            // moves in flight, oldest first; at most replayWindow
-	moves   chan backend.Revision // from all to send; closed by run
-	results chan replayResult     // from send, one for each move
+	inFlight []*Browsed            // moves in flight, oldest first; at most replayWindow
+	moves    chan backend.Revision // sent by moveAll, received by send; closed by run
+	results  chan replayResult     // sent by send, one for each move
 }
 
 type replayResult struct {
@@ -108,17 +108,17 @@ func (r *replay) run(ctx context.Context, from string) error {
 	sending.Go(func() { r.send(r.b.guard.Shield(ctx)) }) // ends when moves is closed and empty
 	defer sending.Wait()
 	defer close(r.moves)
-	err := r.all(ctx, from)
-	for len(r.waiting) > 0 { // also after an error, because these messages may have moved
-		switch failed := r.settle(); {
+	err := r.moveAll(ctx, from)
+	for len(r.inFlight) > 0 { // also after an error, because these messages may have moved
+		switch failed := r.collect(); {
 		case err == nil:
 			err = failed
 		case errors.Is(failed, ErrUnknownOutcome):
 			err = backend.HalfDone(err)
 		}
 	}
-	if err == nil && !r.full() {
-		for _, id := range r.rest {
+	if err == nil && !r.limitReached() {
+		for _, id := range r.notFound {
 			r.failed(&Browsed{Message: Message{ID: id}, Locator: Locator{Queue: from}}, ErrNotFound)
 		}
 	}
@@ -149,7 +149,8 @@ func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed
 	}
 }
 
-func (r *replay) all(ctx context.Context, from string) error {
+// moveAll starts the moves of all selected messages. It does not wait for the last ones.
+func (r *replay) moveAll(ctx context.Context, from string) error {
 	for m, err := range r.candidates(ctx, from) {
 		switch {
 		case m == nil:
@@ -166,12 +167,12 @@ func (r *replay) all(ctx context.Context, from string) error {
 		} else if !wanted {
 			continue
 		}
-		for r.mustSettle() {
-			if err := r.settle(); err != nil {
+		for r.mustCollect() {
+			if err := r.collect(); err != nil {
 				return err
 			}
 		}
-		if r.full() {
+		if r.limitReached() {
 			return nil
 		}
 		if len(m.Deaths) == 0 {
@@ -183,13 +184,14 @@ func (r *replay) all(ctx context.Context, from string) error {
 		}
 		r.tried++
 		r.bytes += len(m.Body)
-		r.waiting = append(r.waiting, m)
+		r.inFlight = append(r.inFlight, m)
 		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
 	}
 	return nil
 }
 
-func (r *replay) full() bool { return r.opts.Limit > 0 && r.done.Moved >= r.opts.Limit }
+// limitReached reports whether ReplayOptions.Limit messages have been moved.
+func (r *replay) limitReached() bool { return r.opts.Limit > 0 && r.done.Moved >= r.opts.Limit }
 
 // wanted reports whether m is to be moved. The error is a panic of the filter.
 func (r *replay) wanted(m *Browsed) (yes bool, err error) {
@@ -197,7 +199,7 @@ func (r *replay) wanted(m *Browsed) (yes bool, err error) {
 		if !slices.Contains(r.opts.IDs, m.ID) {
 			return false, nil
 		}
-		r.rest = slices.DeleteFunc(r.rest, func(id string) bool { return id == m.ID })
+		r.notFound = slices.DeleteFunc(r.notFound, func(id string) bool { return id == m.ID })
 	}
 	if r.opts.Filter == nil {
 		return true, nil
@@ -220,14 +222,14 @@ func (r *replay) pace(ctx context.Context) error {
 	}
 	due := r.start + instant(r.tried/r.opts.Rate)*instant(time.Second) +
 		instant(r.tried%r.opts.Rate)*instant(time.Second)/instant(r.opts.Rate)
-	pause := time.Duration(due - r.b.clock.Now())
-	if pause <= 0 {
+	delay := time.Duration(due - r.b.clock.Now())
+	if delay <= 0 {
 		return nil
 	}
-	come := make(chan struct{}) // closed by the clock
-	stop := r.b.clock.AfterFunc(pause, func() { close(come) })
+	elapsed := make(chan struct{}) // closed by the clock
+	stop := r.b.clock.AfterFunc(delay, func() { close(elapsed) })
 	select {
-	case <-come:
+	case <-elapsed:
 		return nil
 	case <-r.b.draining:
 		stop()
@@ -259,18 +261,18 @@ func (r *replay) send(ctx context.Context) {
 	}
 }
 
-// mustSettle reports whether a result is available, or is needed before the next move because of the window or the limit.
-func (r *replay) mustSettle() bool {
-	n := len(r.waiting)
+// mustCollect reports whether a result is available, or is needed before the next move because of the window or the limit.
+func (r *replay) mustCollect() bool {
+	n := len(r.inFlight)
 	return len(r.results) > 0 || n == replayWindow || r.bytes >= replayWindowBytes ||
 		n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
 }
 
-// settle waits for the result of the oldest move in flight, and counts it.
-func (r *replay) settle() error {
-	m, result := r.waiting[0], <-r.results
-	r.waiting[0] = nil
-	r.waiting = r.waiting[1:]
+// collect waits for the result of the oldest move in flight, and counts it.
+func (r *replay) collect() error {
+	m, result := r.inFlight[0], <-r.results
+	r.inFlight[0] = nil
+	r.inFlight = r.inFlight[1:]
 	r.bytes -= len(m.Body)
 	switch {
 	case result.Moved:

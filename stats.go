@@ -23,7 +23,7 @@ type Stats struct {
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Memory     MemoryStats
-	// Pinned lists what takes at least 1/16 of Options.MemoryLimit and cannot be freed by consumers, largest first.
+	// Pinned lists the uses of memory that consumers cannot free and that take at least 1/16 of Options.MemoryLimit, largest first.
 	Pinned  []PinnedMemory
 	Cluster ClusterStats  // zero for a single process
 	Clients []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
@@ -99,7 +99,8 @@ type MemoryStats struct {
 	Full      bool  // backpressure: publishers block until usage falls
 	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet
 
-	// DoneSteps is the part of IDs, and so of Used, that ended flows and the done steps of running ones take. It comes on top of Limit.
+	// DoneSteps is the memory of ended flows and of the done steps of running flows. It is included in IDs and Used, but does not count
+	// against Limit.
 	DoneSteps int64
 }
 
@@ -109,8 +110,8 @@ type PinnedMemory struct {
 	// for what those settings remember, or "group_rates" for the rate limits of message groups. Later releases may add others.
 	Use   string
 	Bytes int64  // in all queues of this process
-	Queue string // the queue that has the most of it; "" for flows
-	Flow  string // for flows, the ID of the largest among the oldest 8,192; "" for a client without the permission Administer
+	Queue string // the queue with the largest share; "" for flows
+	Flow  string // the ID of the largest of the oldest 8,192 flows; "" for a client without the permission Administer
 }
 
 // ClusterStats is one node's view of its cluster. It involves no network call, so a partitioned node reports what it last heard.
@@ -124,7 +125,7 @@ type ClusterStats struct {
 
 	Members  []engine.MemberStats // all members, including this node and those that are down, sorted by Node
 	Problems []engine.Problem     // found by this node, or reported by the members that it can reach
-	// Voters is the number of voters that the cluster aims at; see Broker.SetVoters. It is 0 if the members are fixed, and before this
+	// Voters is the target number of voters; see Broker.SetVoters. It is 0 if the members are fixed, and before this
 	// node has joined.
 	Voters int
 	// Replicas is the default of Queue.Replicas. It is 0 if every member stores every queue; see Broker.Rebalance.

@@ -24,8 +24,8 @@ type StatusMemory struct {
 	// The outcomes of all queues count for at most half of Options.MemoryLimit, so that they alone never block publishers. Any excess is
 	// used in addition to the limit, and is logged.
 	MaxBytes int64
-	// List also keeps the ID and the kind of each job that arrives, for Broker.Finished. A queued job then takes about 80 more bytes plus
-	// those two, and its outcome counts 64 more plus those two.
+	// List also keeps the ID and the kind of each job that arrives, for Broker.Finished. A queued job then takes about 80 more bytes, and
+	// its outcome 64 more, each plus the length of the ID and the kind.
 	List bool
 }
 

@@ -15,7 +15,7 @@ type Submitted struct {
 	// Duplicate reports that the message was not added, because its queue remembers the ID (see Dedup). A message for several queues is a
 	// duplicate if it is one in all of them. Dedup.OnDuplicate has been applied to the original.
 	//
-	// A client of package remote that resends a publish to another server cannot learn what the first one did, and may report false.
+	// A client of package remote that resends a publish to another server cannot learn what the first server did, and may report false.
 	Duplicate bool `json:"duplicate,omitzero"`
 }
 
@@ -28,7 +28,7 @@ type Submitter interface {
 }
 
 // Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
-// ErrUnknownOutcome too. Concurrent calls of Enqueue are somewhat cheaper, because the broker batches them.
+// ErrUnknownOutcome too. Many concurrent calls of Enqueue are somewhat cheaper, because the broker batches those with bodies below 16 KiB.
 func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
 	m.Exchange = ""
 	m.RoutingKey = queue
@@ -41,8 +41,8 @@ func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted
 // SubmitBatch is PublishBatch, and also returns the ID of each message and whether it was a duplicate, in the order of ms. A message can
 // be the duplicate of an earlier one in the same batch.
 //
-// The result has an element for each message even with a *BatchError. That of a message which was not stored is the zero value, except
-// that it has the ID after ErrUnknownOutcome.
+// The result has an element for each message even with a *BatchError. For a message that was not stored, the element is the zero value.
+// After ErrUnknownOutcome it has the ID, so that you can retry.
 func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, error) {
 	if len(ms) == 0 {
 		return nil, nil
@@ -71,7 +71,7 @@ func submittedOf(m *Message, got *backend.Submitted) Submitted {
 
 // Submit is Enqueue, and also reports whether the job was a duplicate. Errors are those of Kind.Message and Broker.Submit.
 func (k Kind[T]) Submit(ctx context.Context, b Submitter, v T) (Submitted, error) {
-	m, err := k.queued(v)
+	m, err := k.messageForQueue(v)
 	if err != nil {
 		return Submitted{}, err
 	}

@@ -38,10 +38,10 @@ const defaultPrefetch = 256
 // requeued at their original positions, which counts in Delivery.Deliveries but not as a failure. They go to another consumer with room, or
 // to this one again in smaller batches until it has caught up. So only a delivery that Next has returned can miss its deadline.
 type Subscription struct {
-	b      *Broker
-	from   pool.Receiver
-	auto   bool
-	handed atomic.Uint64 // highest tag that Next has returned
+	b        *Broker
+	from     pool.Receiver
+	auto     bool
+	returned atomic.Uint64 // highest tag that Next has returned
 
 	cancelled atomic.Bool
 }
@@ -78,19 +78,19 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 			return nil, err
 		}
 		var d *Delivery
-		in := borrowSpace()
+		in := acquireArena()
 		got, err := s.from.Consumer.Take(in.taken[:0], 1)
 		if len(got) > 0 && got[0].Size < outbound.Large {
 			d, err = s.deliver(in, &got[0])
 		} else if len(got) > 0 {
 			d, err = s.deliverLarge(ctx, in, got)
 		}
-		in.giveBack()
+		in.release()
 		switch {
 		case err != nil:
 			return nil, s.from.Describe("next", err)
 		case d != nil:
-			s.handOver(d.Tag)
+			s.markReturned(d.Tag)
 			return d, nil
 		case len(got) == 0:
 			s.from.Wait(ctx)
@@ -104,12 +104,12 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 	if limit < 1 {
 		return nil, s.from.Describe("next", engine.Invalid("limit", "%d, must be at least 1", limit))
 	}
-	room := make([]backend.Delivery, 0, min(limit, 64))
+	buffer := make([]backend.Delivery, 0, min(limit, 64))
 	for {
 		if err := s.from.Interrupted(ctx); err != nil {
 			return nil, err
 		}
-		got, err := s.from.Consumer.Take(room, min(limit, 4096))
+		got, err := s.from.Consumer.Take(buffer, min(limit, 4096))
 		if err != nil {
 			return nil, s.from.Describe("next", err)
 		}
@@ -118,7 +118,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 			continue
 		}
 		batch := make([]*Delivery, 0, len(got))
-		in := borrowSpace()
+		in := acquireArena()
 		for i := range got {
 			var d *Delivery
 			d, err = s.deliver(in, &got[i])
@@ -130,9 +130,9 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 				batch = append(batch, d)
 			}
 		}
-		in.giveBack()
+		in.release()
 		if n := len(batch); n > 0 {
-			s.handOver(batch[n-1].Tag)
+			s.markReturned(batch[n-1].Tag)
 		}
 		if len(batch) > 0 || err != nil {
 			return batch, s.from.Describe("next", err)
@@ -141,7 +141,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 }
 
 // deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
-func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, error) {
+func (s *Subscription) deliver(in *arena, got *backend.Delivery) (*Delivery, error) {
 	d, err := s.b.read(in, s.from.Consumer, got)
 	if err == nil && s.auto {
 		err = d.lease.AutoAck()
@@ -157,9 +157,9 @@ func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, err
 	return nil, err
 }
 
-// deliverLarge is deliver for one large message. If the caller is a server, it waits for room in the budget of package outbound.
-func (s *Subscription) deliverLarge(ctx context.Context, in *space, got []backend.Delivery) (*Delivery, error) {
-	ctx = s.b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
+// deliverLarge is deliver for one large message. If the caller is a server, it first reserves memory for the body; see package outbound.
+func (s *Subscription) deliverLarge(ctx context.Context, in *arena, got []backend.Delivery) (*Delivery, error) {
+	ctx = s.b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with no consumer to settle it
 	if err := backend.ReserveBody(ctx, s.from.Consumer, &got[0]); err != nil {
 		s.from.Consumer.PutBack(got)
 		return nil, err
@@ -171,11 +171,11 @@ func (s *Subscription) deliverLarge(ctx context.Context, in *space, got []backen
 	return d, err
 }
 
-// handOver records that deliveries up to tag were returned to the caller.
-func (s *Subscription) handOver(tag uint64) {
+// markReturned records that deliveries up to tag were returned to the caller.
+func (s *Subscription) markReturned(tag uint64) {
 	for {
-		before := s.handed.Load()
-		if tag <= before || s.handed.CompareAndSwap(before, tag) {
+		before := s.returned.Load()
+		if tag <= before || s.returned.CompareAndSwap(before, tag) {
 			return
 		}
 	}
@@ -217,8 +217,8 @@ func (s *Subscription) Done() <-chan struct{} { return s.from.Consumer.Done() }
 // Err returns nil until Done is closed, and then the cause: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader or ErrNoQuorum.
 func (s *Subscription) Err() error { return s.from.Consumer.Err() }
 
-// SetPrefetch changes SubscribeOptions.Prefetch to 1 to MaxPrefetch, and returns when the queue knows. A lower value takes back no
-// delivery: the queue sends more once fewer are unacked. Errors: an *InvalidError, ErrClosed after Cancel or Drain, those of Err, and
+// SetPrefetch changes SubscribeOptions.Prefetch to 1 to MaxPrefetch, and returns when the new limit applies. A lower value requeues
+// nothing: the queue delivers again once fewer are unacked. Errors: an *InvalidError, ErrClosed after Cancel or Drain, those of Err, and
 // ErrUnknownOutcome if ctx ends first.
 func (s *Subscription) SetPrefetch(ctx context.Context, n int) error {
 	if n < 1 || n > MaxPrefetch {
@@ -266,8 +266,8 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	var d *Delivery
 	c, got, err := b.backend.Get(ctx, queue)
 	if err == nil {
-		in := borrowSpace()
-		defer in.giveBack()
+		in := acquireArena()
+		defer in.release()
 		in.taken[0] = got
 		err = backend.ReadPulled(b.guard.Shield(ctx), c, &in.taken[0], func() (body []byte, err error) {
 			d, err = b.read(in, c, &in.taken[0])

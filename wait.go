@@ -14,7 +14,7 @@ import (
 // Wait blocks until a job is JobDone, JobDead or JobCancelled, and returns its Status once that is durable. It returns at once if the job
 // has already ended. The queue needs Queue.Status. A dead or cancelled job is not an error; see ResultKind for a typed result.
 //
-// Wait does not poll, starts no goroutine for the time of the wait, and works at any node and through package remote. It continues across
+// Wait does not poll, needs no goroutine of its own, and works at any node and through package remote. It continues across
 // retries, leader changes and reconnections. As Status does, it follows the newest message with the ID. Use ctx to bound it.
 //
 // Errors: those of Status; ErrNotFound also if Purge or Replay removes the job meanwhile; ErrQueueGone if the queue is deleted; ErrClosed.
@@ -23,10 +23,10 @@ func (b *Broker) Wait(ctx context.Context, queue, id string) (Status, error) {
 		tracked backend.Tracked
 		err     error
 	}
-	over := make(chan outcome, 1)
-	watch := b.backend.Watch(ctx, queue, id, func(t backend.Tracked, err error) { over <- outcome{t, err} })
+	ended := make(chan outcome, 1)
+	watch := b.backend.Watch(ctx, queue, id, func(t backend.Tracked, err error) { ended <- outcome{t, err} })
 	defer watch.Abandon(context.Canceled) // also if ctx panics
-	got, known := chans.Await(ctx, over)
+	got, known := chans.Await(ctx, ended)
 	if !known {
 		got.err = ctx.Err()
 	}

@@ -230,9 +230,9 @@ func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handle
 
 // readJob reads a delivery for a Work.
 func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job) error {
-	in := borrowSpace()
+	in := acquireArena()
 	d, err := b.read(in, c, got)
-	in.giveBack()
+	in.release()
 	if err == nil {
 		j.Lease = &d.lease
 		j.Delivery = d

@@ -29,14 +29,14 @@ type Member interface {
 	// Upgraded reports whether all nodes are known to run a release that implements Member.
 	Upgraded() bool
 	// Share makes this node's logs accept proposals even if the node is not the leader or cannot reach the others. The broker calls it
-	// once the metadata group shows that all nodes can read the commands that this leads to.
+	// once the metadata group shows that all nodes run a release that can read the resulting commands.
 	Share()
 	// Leader returns the id of the node that leads an open Raft group, or 0 if this node knows of no leader.
 	Leader(shard uint64) uint64
 	// Lease returns how long a node may be unreachable before the others requeue its consumers' unacked deliveries.
 	Lease() time.Duration
-	// Slept returns the total time that the computer has been suspended since some fixed moment, as far as Go's monotonic clock missed
-	// it.
+	// Slept returns the total time that the computer has been suspended since some fixed moment, excluding what Go's monotonic clock
+	// has counted.
 	Slept() time.Duration
 	// Groups returns the number of Raft groups over which the broker spreads new queues, at least 1.
 	Groups() int
@@ -139,7 +139,8 @@ type Bodies interface {
 	Free(ref Ref)
 }
 
-// Weighed is a Member's Bodies that uses more than a few bytes of memory per command. That memory counts against the broker's limit.
+// Weighed is an optional extension of Bodies, for a Member that uses more than a few bytes of memory per command. That memory counts
+// against the broker's limit.
 type Weighed interface {
 	// Memory returns the bytes used for the whole log, or 0 if there are no references.
 	Memory() int64

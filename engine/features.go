@@ -28,10 +28,10 @@ const (
 	FeatureWorkflows Feature = "workflows"
 	// FeaturePlacement adds Queue.Replicas, and Raft groups that are stored on some of the nodes only.
 	FeaturePlacement Feature = "placement"
-	// FeatureAMQP adds what package amqp needs: properties and further keys of messages, exclusive and cancelled consumers, notes, the
-	// flags of exchanges, the queue settings that came with them, and DeleteIf for transient queues.
+	// FeatureAMQP adds what package amqp needs: properties and additional routing keys of messages, exclusive and cancelled
+	// consumers, notes, the flags of exchanges, the queue settings that came with them, and DeleteIf for transient queues.
 	FeatureAMQP Feature = "amqp"
-	// FeatureTimers lets the timers that became due during downtime take effect in the order of their times.
+	// FeatureTimers makes the timers that became due during downtime take effect in the order in which they were due.
 	FeatureTimers Feature = "timers"
 	// FeatureFlowChecks compares a repeated flow with the stored one, limits the memory of done steps, and keeps an outage from counting
 	// against the time of an open batch.
@@ -53,8 +53,8 @@ type Upgrader interface {
 	// Agree returns the features that the broker may enable, because members that lack them no longer receive commands. It also starts
 	// the negotiation of features that all members now support, so a later call may return more, but never fewer. It does not block.
 	Agree() []Feature
-	// Found is called before the first command of a new cluster. It blocks until Agree includes every feature that no member is known to
-	// lack, or until it gives up. Members that have not started yet are assumed to support all features.
+	// Found is called when a cluster is founded, before its first command. It blocks until Agree includes every feature that no member is
+	// known to lack, or until it gives up. Members that have not started yet are assumed to support all features.
 	Found(ctx context.Context)
 	// Lacking returns, in ascending order, the members that block a feature: they do not support it, or are down.
 	Lacking(Feature) []uint64

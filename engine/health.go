@@ -14,7 +14,7 @@ type Monitor interface {
 type Report struct {
 	Members  []MemberStats // all members, sorted by Node
 	Problems []Problem     // sorted by Node and Kind
-	// Voters is the number of voters that the cluster aims at. It is 0 if the members are fixed, and before this node has joined.
+	// Voters is the target number of voters. It is 0 if the members are fixed, and before this node has joined.
 	Voters int
 	// Replicas is the default of Queue.Replicas. It is 0 if every member stores every queue.
 	Replicas int
@@ -45,7 +45,7 @@ type MemberStats struct {
 	DiskFree  int64    // bytes free in the file system of its directory; -1 if unknown
 	DiskTotal int64    // size of that file system; -1 if unknown
 	Features  []string // what its release supports, for rolling upgrades
-	Zone      string   // the failure domain that it names; "": none
+	Zone      string   // its failure domain; "": none
 	Replicas  int      // the number of Raft groups with queues that it stores; 0 also if every member stores all
 }
 

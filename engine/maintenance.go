@@ -5,11 +5,12 @@ import "context"
 // Pinner is an optional extension of Follower that serves Broker.Backup.
 type Pinner interface {
 	Follower
-	// Pin calls f between two calls of the machine, and keeps the commands readable that have references then. It copies none of them.
+	// Pin calls f while no method of the Machine is running. All commands that have references at that moment stay readable until
+	// Pinned.Release. Pin does not copy them.
 	Pin(f func()) (Pinned, error)
 }
 
-// Pinned is the commands that a replica referred to at one moment. Its methods are for one goroutine.
+// Pinned is the set of commands that had references when Pin was called. It is not safe for concurrent use.
 type Pinned interface {
 	// Index returns the Entry.Index of the last command that was applied at that moment.
 	Index() uint64

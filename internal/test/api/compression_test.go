@@ -62,8 +62,10 @@ func TestCompressEveryWay(t *testing.T) {
 		fs := new(storage.MemFS)
 		b := openCompressing(t, fs, how)
 		require.NoError(t, b.Declare(ctx,
-			bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"}, bourse.Binding{Exchange: "dead", Queue: "graves"},
-			bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "q"}, bourse.Binding{Exchange: "all", Queue: "other"},
+			bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"},
+			bourse.Binding{Exchange: "dead", Queue: "graves"},
+			bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "q"},
+			bourse.Binding{Exchange: "all", Queue: "other"},
 			bourse.Binding{Exchange: "all", Queue: "memory"},
 			bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Queue{Name: "other", MaxBytes: 100_000},
 			bourse.Queue{Name: "memory", Transient: true},
@@ -71,14 +73,16 @@ func TestCompressEveryWay(t *testing.T) {
 		))
 		bodies := [][]byte{sample.Text(2500), sample.Noise(2500), sample.Text(40_000), sample.Text(100)}
 		message := func(exchange, key string, k int) bourse.Message {
-			return bourse.Message{Exchange: exchange, RoutingKey: key, ID: fmt.Sprintf("%s%s%d", exchange, key, k), Body: bodies[k%len(bodies)]}
+			id := fmt.Sprintf("%s%s%d", exchange, key, k)
+			return bourse.Message{Exchange: exchange, RoutingKey: key, ID: id, Body: bodies[k%len(bodies)]}
 		}
 		for k := range bodies {
 			require.NoError(t, b.Publish(ctx, message("all", "", k)))
 		}
 		require.NoError(t, b.PublishBatch(ctx, []bourse.Message{message("", "q", 4), message("", "q", 5)}))
 		require.NoError(t, b.PublishAsync(ctx, message("", "q", 6)).Wait(ctx))
-		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{message("", "parts", 0), message("", "parts", 1), message("", "parts", 2)}))
+		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{message("", "parts", 0), message("", "parts", 1),
+			message("", "parts", 2)}))
 		require.Equal(t, []bool{i == 0, false, i == 0, false, i == 0, false, i == 0}, keptCompressed(t, b, "q"))
 		require.Equal(t, []bool{i == 0, false, i == 0}, keptCompressed(t, b, "parts"))
 		require.Equal(t, []bool{false, false, false, false}, keptCompressed(t, b, "memory"), "a transient queue")
@@ -92,7 +96,8 @@ func TestCompressEveryWay(t *testing.T) {
 		require.NoError(t, d.AckSync(ctx))
 		require.NoError(t, waiting.Wait(ctx))
 		require.Equal(t, []bool{i == 0}, keptCompressed(t, b, "block"))
-		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "other", Body: sample.Text(60_000)}), bourse.ErrQueueFull, "it counts as published")
+		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "other", Body: sample.Text(60_000)}), bourse.ErrQueueFull,
+			"it counts as published")
 		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "other", Body: sample.Text(100_000)}), bourse.ErrInvalid)
 
 		for k := range 3 { // to the dead
@@ -187,7 +192,8 @@ func TestTransientUnreadable(t *testing.T) {
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "first", Transient: true}))
-	_, err = nodeOf(b).Placement.Overlay(consumerOf(s).Info().Queue.ID).Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+	overlay := nodeOf(b).Placement.Overlay(consumerOf(s).Info().Queue.ID)
+	_, err = overlay.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []machine.QueueID{consumerOf(s).Info().Queue.ID})
 		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)
@@ -376,7 +382,8 @@ func TestBodyIsTheReceivers(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: t.TempDir()})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
-	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "one"}, bourse.Queue{Name: "other"},
+	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "one"},
+		bourse.Queue{Name: "other"},
 		bourse.Binding{Exchange: "all", Queue: "one"}, bourse.Binding{Exchange: "all", Queue: "other"}))
 	const n = 300
 	body := func(i int) []byte { return bytes.Repeat([]byte(fmt.Sprint(i, ".")), 1+i) }

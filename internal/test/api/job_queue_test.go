@@ -58,11 +58,12 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 		remote  bool
 		attempt string // in the warning; "" if there must be none
 	}{
-		"a plain queue":     {handler: fail, attempt: "21"},
-		"through remote":    {handler: fail, remote: true, attempt: "21"},
-		"a sharded queue":   {queue: bourse.Queue{Shards: 4, MaxRetries: 4}, handler: fail, attempt: "5"},
-		"the job's retries": {queue: bourse.Queue{MaxRetries: bourse.NoRetry}, job: bourse.Message{MaxRetries: 9}, handler: fail, attempt: "10"},
-		"Nack":              {handler: func(_ context.Context, d *bourse.Delivery) error { return d.Nack() }, attempt: "21"},
+		"a plain queue":   {handler: fail, attempt: "21"},
+		"through remote":  {handler: fail, remote: true, attempt: "21"},
+		"a sharded queue": {queue: bourse.Queue{Shards: 4, MaxRetries: 4}, handler: fail, attempt: "5"},
+		"the job's retries": {queue: bourse.Queue{MaxRetries: bourse.NoRetry}, job: bourse.Message{MaxRetries: 9}, handler: fail,
+			attempt: "10"},
+		"Nack": {handler: func(_ context.Context, d *bourse.Delivery) error { return d.Nack() }, attempt: "21"},
 
 		"a JobQueue":        {queue: bourse.JobQueue(""), handler: fail},
 		"listed delays":     {queue: bourse.Queue{Retry: bourse.Backoff{Pauses: []time.Duration{0, time.Second}}}, handler: fail},
@@ -109,8 +110,9 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 					require.Empty(t, backoffWarnings(log))
 					return
 				}
-				require.Equal(t, []string{`level=WARN msg="a job used up its retries without delay, since its queue has no retry backoff" ` +
-					`queue=mail id=a attempt=` + c.attempt + ` cure="bourse.JobQueue, or Queue.Retry"`}, backoffWarnings(log))
+				want := `level=WARN msg="a job used up its retries without delay, since its queue has no retry backoff" ` +
+					`queue=mail id=a attempt=` + c.attempt + ` cure="bourse.JobQueue, or Queue.Retry"`
+				require.Equal(t, []string{want}, backoffWarnings(log))
 			})
 		})
 	}

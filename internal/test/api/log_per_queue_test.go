@@ -38,8 +38,10 @@ func TestShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Declare(ctx,
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
 		bourse.Queue{Name: "a", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "graves"},
-		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"}, bourse.Binding{Exchange: "dead", Queue: "graves"}))
-	require.NoError(t, b.Check(bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "b"}, bourse.Binding{Exchange: "all", Queue: "b"}))
+		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"},
+		bourse.Binding{Exchange: "dead", Queue: "graves"}))
+	require.NoError(t, b.Check(bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "b"},
+		bourse.Binding{Exchange: "all", Queue: "b"}))
 	require.ErrorIs(t, b.Check(bourse.Queue{Name: "c"}), bourse.ErrNotFound)
 	require.ErrorIs(t, b.Check(bourse.Exchange{Name: "c"}), bourse.ErrNoExchange)
 	require.ErrorIs(t, b.Check(bourse.Queue{Name: "b", Priorities: 2}), bourse.ErrPrecondition)
@@ -180,7 +182,8 @@ func TestShardPerQueueLimits(t *testing.T) {
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "free"},
 		bourse.Queue{Name: "full", MaxMessages: 1}, bourse.Queue{Name: "wait", MaxMessages: 1, Overflow: bourse.Block},
 		bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
-		bourse.Binding{Exchange: "all", Queue: "free"}, bourse.Binding{Exchange: "all", Queue: "full"}, bourse.Binding{Exchange: "all", Queue: "wait"},
+		bourse.Binding{Exchange: "all", Queue: "free"}, bourse.Binding{Exchange: "all", Queue: "full"},
+		bourse.Binding{Exchange: "all", Queue: "wait"},
 		bourse.Binding{Exchange: "dead", Queue: "free"}, bourse.Binding{Exchange: "dead", Queue: "full"}))
 	ready := func(queue string) int {
 		s, ok := b.QueueStats(queue)

@@ -135,7 +135,8 @@ func TestPublishersShareAContext(t *testing.T) {
 		for range publishers {
 			go func() { // ends with ctx
 				for ; ; confirmed.Add(1) {
-					if err := b.Publish(ctx, bourse.Message{RoutingKey: "q", Transient: true}); err != nil { // no convoy takes a transient message
+					// Publish does not batch transient messages.
+					if err := b.Publish(ctx, bourse.Message{RoutingKey: "q", Transient: true}); err != nil {
 						ends <- err
 						return
 					}

@@ -682,7 +682,7 @@ var undrawn = map[string]string{
 	"BrowseOptions.States":    "semantics_browse_test.go",
 	"ReplayOptions.Filter":    "a function: semantics_browse_test.go",
 	"ReplayOptions.Rate":      "it waits for a clock that nobody moves: semantics_browse_test.go",
-	"Queue.Expires":           "a lease has edges that the calls of the model would blur: queue_lifecycle_test.go, semantics_declare_test.go",
+	"Queue.Expires":           "the model's own calls would restart the timer: queue_lifecycle_test.go, semantics_declare_test.go",
 	"Queue.AutoDelete":        "semantics_declare_test.go",
 	"Queue.AtomicSet":         "without effect in one process: TestSemantics in replicate",
 	"Queue.Shards":            "it is several queues of the model behind one name: sharded_queue_test.go, internal/test/jobtest",

@@ -230,7 +230,8 @@ func TestLaneIsGone(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	require.NoError(t, err)
-	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"}, bourse.Queue{Name: "q", Transient: true},
+	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"},
+		bourse.Queue{Name: "q", Transient: true},
 		bourse.Binding{Exchange: "e", Queue: "kept"}, bourse.Binding{Exchange: "e", Queue: "q"}))
 	d, err := b.Get(ctx, "kept")
 	require.ErrorIs(t, err, bourse.ErrEmpty)

@@ -411,7 +411,8 @@ func TestRepairGolden(t *testing.T) {
 		}
 		n++
 		counts[kind]++
-		what = fmt.Sprintf("go test -run '^TestRepairGolden$' ./internal/test/api -repair.seed %d -repair.count 1: %s, %s", seed, name, what)
+		what = fmt.Sprintf("go test -run '^TestRepairGolden$' ./internal/test/api -repair.seed %d -repair.count 1: %s, %s", seed, name,
+			what)
 		fs := broken.Disk(t)
 		r, err := repaired(fs)
 		format := strings.TrimPrefix(string(broken["FORMAT"]), "bourse log, format ")

@@ -346,7 +346,8 @@ func TestSemanticsRetry(t *testing.T) {
 	}{
 		{"no policy", bourse.Queue{}, nack, []time.Duration{0, 0, 0}},
 		{"constant", bourse.Queue{Retry: bourse.Backoff{Min: s}}, nack, []time.Duration{s, s, s}},
-		{"doubles by default", bourse.Queue{Retry: bourse.Backoff{Min: s, Max: 5 * s}}, nack, []time.Duration{s, 2 * s, 4 * s, 5 * s, 5 * s}},
+		{"doubles by default", bourse.Queue{Retry: bourse.Backoff{Min: s, Max: 5 * s}}, nack,
+			[]time.Duration{s, 2 * s, 4 * s, 5 * s, 5 * s}},
 		{"grows by its factor", bourse.Queue{Retry: bourse.Backoff{Min: 2 * s, Max: 10 * s, Factor: 1.5}}, nack,
 			[]time.Duration{2 * s, 3 * s, 4500 * time.Millisecond, 6750 * time.Millisecond, 10 * s, 10 * s}},
 		{"factor one", bourse.Queue{Retry: bourse.Backoff{Min: s, Max: 10 * s, Factor: 1}}, nack, []time.Duration{s, s, s}},

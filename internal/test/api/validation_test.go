@@ -598,7 +598,8 @@ func TestRedeclareNamesAllFields(t *testing.T) {
 	require.ErrorAs(t, b.Declare(ctx, other), &pre)
 	require.Equal(t, bourse.PreconditionError{Object: `queue "q"`, Fields: []bourse.FieldDiff{
 		{Field: "Priorities", Have: "1", Want: "2"}, {Field: "MaxRetries", Have: "20", Want: "NoRetry"},
-		{Field: "Retry.Min", Have: "0s", Want: "1ns"}, {Field: "Retry.Max", Have: "0s", Want: "2ns"}, {Field: "Retry.Factor", Have: "0", Want: "2"},
+		{Field: "Retry.Min", Have: "0s", Want: "1ns"}, {Field: "Retry.Max", Have: "0s", Want: "2ns"},
+		{Field: "Retry.Factor", Have: "0", Want: "2"},
 		{Field: "AckDeadline", Have: "30m0s", Want: "1s"}, {Field: "DeadLetter.Exchange", Have: `""`, Want: `"x"`},
 		{Field: "DeadLetter.RoutingKey", Have: `""`, Want: `"k"`},
 	}}, *pre)

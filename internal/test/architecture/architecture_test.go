@@ -102,7 +102,8 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
-		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine", "internal/payload",
+		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine",
+		"internal/payload",
 		"internal/codec", "internal/btree", "internal/outbound",
 	}},
 	"internal/codec": {imports: []string{
@@ -198,7 +199,8 @@ var layout = map[string]struct {
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/faults": {below: true, imports: []string{
-		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow", "*",
+		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
+		"*",
 	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
