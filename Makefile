@@ -49,7 +49,7 @@ RACE_ALONE  = Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|Cron
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
 RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
-RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|test/(architecture|sim)|wire|zones))(/|$$)
+RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|model|topology|test/(architecture|sim)|wire|zones))(/|$$)
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 

@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
 )
 
@@ -61,13 +61,13 @@ func (b *Broker) Activity(queues ...string) Activity {
 	return out
 }
 
-func queueActivityOf(a *machine.Activity, handled machine.Histogram) QueueActivity {
+func queueActivityOf(a *model.Activity, handled model.Histogram) QueueActivity {
 	return QueueActivity{
 		Enqueued: a.Enqueued, Delivered: a.Delivered, Acked: a.Acked, Failed: a.Failed, Released: a.Released, TimedOut: a.TimedOut,
 		Rejected: a.Rejected, Duplicates: a.Duplicates, Discarded: a.Discarded,
 		Deaths: DeathCounts{
-			Rejected: a.Deaths[machine.DeadRejected], DeliveryLimit: a.Deaths[machine.DeadLimit],
-			Expired: a.Deaths[machine.DeadExpired], MaxLength: a.Deaths[machine.DeadLength],
+			Rejected: a.Deaths[model.DeadRejected], DeliveryLimit: a.Deaths[model.DeadLimit],
+			Expired: a.Deaths[model.DeadExpired], MaxLength: a.Deaths[model.DeadLength],
 		},
 		Waited: Histogram{a.Waited}, Handled: Histogram{handled},
 	}

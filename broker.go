@@ -15,9 +15,10 @@ import (
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Broker routes messages to queues and delivers them to consumers. It is safe for concurrent use.
@@ -73,7 +74,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	n, err := embedded.Open(ctx, e, embedded.Options{
 		Clock: keeper, Log: opts.Logger, Compress: opts.Compression == CompressAuto, ScheduleWait: opts.ScheduleWait,
 		MaxPending: opts.MaxPending, MaxPendingBytes: opts.MaxPendingBytes, MemoryLimit: opts.MemoryLimit, MaxBodyBytes: opts.MaxBodyBytes,
-		Limits: machine.TopologyLimits{Queues: opts.MaxQueues, Bindings: opts.MaxBindings, Schedules: opts.MaxSchedules},
+		Limits: topology.Limits{Queues: opts.MaxQueues, Bindings: opts.MaxBindings, Schedules: opts.MaxSchedules},
 	})
 	if err != nil {
 		return nil, errorf("open: %w", errors.Join(err, e.Close()))
@@ -100,7 +101,7 @@ func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broke
 
 func init() {
 	backend.NewBroker = func(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) any { return brokerOn(on, keeper, log) }
-	backend.MessageOf = func(message any) *machine.Message {
+	backend.MessageOf = func(message any) *model.Message {
 		m, _ := message.(*Message)
 		return m.plain()
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // State is the stage of a message in its lifecycle.
@@ -22,7 +22,7 @@ const (
 	StateDying                    // dead, and not yet moved to its dead-letter queues
 )
 
-func (s State) String() string { return machine.State(s).String() }
+func (s State) String() string { return model.State(s).String() }
 
 // Browsed is a snapshot of a message in a queue.
 type Browsed struct {
@@ -130,7 +130,7 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	}
 	switch after := opts.After; {
 	case after == Locator{}:
-		r.Cursor.After = machine.FirstPosition(machine.StateReady)
+		r.Cursor.After = model.FirstPosition(model.StateReady)
 	case after.Queue != queue || after.position.State == 0:
 		return r, engine.Invalid("BrowseOptions.After", "is not a Locator that Browse returned for %q", queue)
 	default:

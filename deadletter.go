@@ -3,7 +3,7 @@ package bourse
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // DeadLetter determines where a queue sends messages that are rejected or exceed the retry limit. If Exchange or RoutingKey is set, expired
@@ -54,15 +54,15 @@ const (
 )
 
 // history is the inverse of deathsOf.
-func history(deaths []Death) []machine.Death {
-	var out []machine.Death
+func history(deaths []Death) []model.Death {
+	var out []model.Death
 	for _, d := range deaths {
-		out = append(out, machine.Death(d))
+		out = append(out, model.Death(d))
 	}
 	return out
 }
 
-func deathsOf(history []machine.Death) []Death {
+func deathsOf(history []model.Death) []Death {
 	var out []Death
 	for _, d := range history {
 		out = append(out, Death(d))

@@ -4,7 +4,8 @@ import (
 	"slices"
 	"weak"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // DeadLetterQueues maps each dead-letter queue to its source queues, of which it lists the first 100 by name. If routing depends on the
@@ -23,7 +24,7 @@ func (b *Broker) DeadLetterQueues() map[string][]string {
 
 // deadLetterSources caches the result of DeadLetterQueues for one topology.
 type deadLetterSources struct {
-	of      weak.Pointer[machine.Topology]
+	of      weak.Pointer[topology.Topology]
 	sources map[string][]string
 }
 
@@ -31,10 +32,10 @@ type deadLetterSources struct {
 const maxSources = 100
 
 // findDeadLetterSources computes the result of DeadLetterQueues.
-func findDeadLetterSources(t *machine.Topology) map[string][]string {
-	byTarget, bound := map[machine.DeadLetter][]string{}, map[string]*exchangeTargets{}
+func findDeadLetterSources(t *topology.Topology) map[string][]string {
+	byTarget, bound := map[model.DeadLetter][]string{}, map[string]*exchangeTargets{}
 	for def := range t.AllNamed {
-		if to := def.DeadLetter; to.Leads() && len(byTarget[to]) < maxSources {
+		if to := def.DeadLetter; to.HasTarget() && len(byTarget[to]) < maxSources {
 			byTarget[to] = append(byTarget[to], def.Name)
 		}
 	}
@@ -73,7 +74,7 @@ type exchangeTargets struct {
 }
 
 // targetsOf returns the queues that a dead letter may reach, each once.
-func targetsOf(t *machine.Topology, bound map[string]*exchangeTargets, to machine.DeadLetter) (names []string) {
+func targetsOf(t *topology.Topology, bound map[string]*exchangeTargets, to model.DeadLetter) (names []string) {
 	if f := bound[to.Exchange]; (to.RoutingKey != "" || to.EmptyKey) && (f == nil || f.byKey) {
 		ids, _ := t.Route(to.Exchange, to.RoutingKey, nil, nil) // after a routing error a dead letter goes to ParkingQueue
 		for _, id := range ids {

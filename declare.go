@@ -5,7 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -32,7 +32,7 @@ func (Schedule) declaration() {}
 //   - ErrTooMany: a limit such as MaxBindings, MaxBindingBytes or MaxDeclarations is reached.
 //   - ErrDiskFull: the disk is full, and the call would create something other than Transient queues and their bindings.
 func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error {
-	ds, err := validated(declarations, machine.ValidateDeclarations)
+	ds, err := validated(declarations, model.ValidateDeclarations)
 	if err == nil {
 		err = b.backend.Declare(ctx, ds)
 	}
@@ -47,7 +47,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 // mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
 // another node has just changed or deleted.
 func (b *Broker) Check(declarations ...Declaration) error {
-	ds, err := converted(declarations, machine.ValidateDeclarations)
+	ds, err := converted(declarations, model.ValidateDeclarations)
 	if err == nil {
 		err = b.backend.Check(ds)
 	}
@@ -81,14 +81,14 @@ func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 // In a cluster and at a Transient queue, publishes (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few
 // seconds if this node dies meanwhile. A cluster returns ErrOldMember until it has the feature delete_if, or amqp for a Transient queue.
 func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
-	var conditions machine.RemoveOnly
+	var conditions model.RemoveOnly
 	if only.IfUnused {
-		conditions |= machine.OnlyUnused
+		conditions |= model.OnlyUnused
 	}
 	if only.IfEmpty {
-		conditions |= machine.OnlyEmpty
+		conditions |= model.OnlyEmpty
 	}
-	ds, err := validated(declarations, machine.ValidateRemovals)
+	ds, err := validated(declarations, model.ValidateRemovals)
 	if err == nil {
 		err = b.backend.Delete(ctx, conditions, ds)
 	}
@@ -99,7 +99,7 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 }
 
 // validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.
-func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
+func validated(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
 	if err := backend.CheckCount(len(ds)); err != nil {
 		return nil, err
 	}
@@ -107,8 +107,8 @@ func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]
 }
 
 // converted converts ds for the backend. It reports the first element that is invalid or has a wrong type, such as nil or a pointer.
-func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
-	out := make([]machine.Declaration, 0, len(ds))
+func converted(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
+	out := make([]model.Declaration, 0, len(ds))
 	for _, d := range ds {
 		switch d := d.(type) {
 		case Exchange:
@@ -168,7 +168,7 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	default:
 		return errorf("update: %w", engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d))
 	}
-	ds, err := converted([]Declaration{d}, machine.ValidateDeclarations)
+	ds, err := converted([]Declaration{d}, model.ValidateDeclarations)
 	if err == nil {
 		err = b.backend.Update(ctx, ds[0])
 	}
@@ -207,16 +207,16 @@ func (b *Broker) Declarations() []Declaration {
 }
 
 // declarationOf is the inverse of converted. The result shares nothing with d.
-func declarationOf(d machine.Declaration) Declaration {
+func declarationOf(d model.Declaration) Declaration {
 	switch d := d.(type) {
 	case route.Exchange:
 		return exchangeOf(d)
-	case machine.Settings:
+	case model.Settings:
 		return queueOf(d)
 	case route.Binding:
 		d.Headers = backend.CloneHeaders(d.Headers)
 		return Binding(d)
-	case machine.Schedule:
+	case model.Schedule:
 		backend.CloneContent(&d.Message)
 		m := *messageOf(&d.Message)
 		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
@@ -228,7 +228,7 @@ func declarationOf(d machine.Declaration) Declaration {
 func (b *Broker) Queue(name string) (Queue, bool) {
 	t, _ := b.backend.Topology()
 	def, ok := t.Named(name)
-	if def.IsPartition() {
+	if def.IsShard() {
 		def.Shards = 0 // a shard is not itself sharded
 	}
 	return queueOf(def.Settings), ok

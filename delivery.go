@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/pool"
 )
@@ -58,7 +58,7 @@ func (d *Delivery) LastAttempt() bool {
 	if d.b != nil && (limit == 0 || d.Queue == ParkingQueue) {
 		limit = d.lease.Consumer.Settings().MaxRetries
 	}
-	return machine.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
+	return model.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
 }
 
 // Epoch returns a fencing token for the consumer's side effects. It is 0 unless Queue.SingleActiveConsumer is set.

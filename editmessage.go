@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Cancel removes one message in any state, and returns when that is durable. The message is counted, but not dead-lettered.
@@ -18,19 +18,19 @@ import (
 //
 // Errors: ErrNotFound (no such message), ErrQueueGone, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first.
 func (b *Broker) Cancel(ctx context.Context, l Locator) error {
-	return l.describe("cancel", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel}))
+	return l.describe("cancel", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangeCancel}))
 }
 
 // Promote makes a delayed message ready now, at its position by arrival, and returns when that is durable. Its TTL counts as if the delay
 // had ended. A ready message is unchanged. Errors: ErrNotWaiting and those of Cancel.
 func (b *Broker) Promote(ctx context.Context, l Locator) error {
-	return l.describe("promote", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangePromote}))
+	return l.describe("promote", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangePromote}))
 }
 
 // SetPriority moves a ready or delayed message to another priority level of its queue, at its position by arrival, and returns when that is
 // durable. Deliveries and other queues still see the original Message.Priority. Errors: ErrNotWaiting and those of Cancel.
 func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) error {
-	c := backend.Change{What: machine.ChangePriority, Priority: priority}
+	c := backend.Change{What: model.ChangePriority, Priority: priority}
 	return l.describe("set the priority of", b.backend.Change(ctx, l.plain(), c))
 }
 
@@ -51,7 +51,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		switch {
 		case err != nil:
 			return err
-		case now.Position.State != machine.StateReady && now.Position.State != machine.StateDelayed:
+		case now.Position.State != model.StateReady && now.Position.State != model.StateDelayed:
 			return ErrNotWaiting
 		case now.Err != nil:
 			return now.Err
@@ -60,7 +60,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
 		m.Properties = slices.Clone(m.Properties)
 		m.MoreKeys = slices.Clone(m.MoreKeys)
-		flowHeaders := machine.WithFlowHeaders(nil, m.Headers)
+		flowHeaders := model.WithFlowHeaders(nil, m.Headers)
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
 			return err
@@ -71,7 +71,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		if err := checkEdit(&before, &m); err != nil {
 			return err
 		}
-		m.Headers = machine.WithFlowHeaders(m.Headers, flowHeaders)
+		m.Headers = model.WithFlowHeaders(m.Headers, flowHeaders)
 		l.QueueID = now.QueueID
 		l.Position = now.Position
 		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
@@ -118,7 +118,7 @@ func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 
 // AbortMessage is Abort for a message from Browse. It never affects another message with the same ID. Errors are those of Cancel.
 func (b *Broker) AbortMessage(ctx context.Context, l Locator) error {
-	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel, Abort: true}))
+	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangeCancel, Abort: true}))
 }
 
 // locate finds a message by ID. It scans the queue only if the status index does not cover all messages.

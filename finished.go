@@ -7,7 +7,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // The default and the maximum of FinishedOptions.Limit.
@@ -54,7 +55,7 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 	if err != nil {
 		return FinishedJobs{}, errorf("finished jobs of %.255q: %w", queue, err)
 	}
-	var names *machine.Topology
+	var names *topology.Topology
 	all := FinishedJobs{Jobs: make([]FinishedJob, len(page.Jobs))}
 	for i, j := range page.Jobs {
 		if names == nil && len(j.Status.Where) > 0 {
@@ -62,7 +63,7 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 		}
 		all.Jobs[i] = FinishedJob{j.ID, j.Kind, statusOf(&backend.Tracked{Status: j.Status, Offset: j.Offset}, names)}
 	}
-	if p := page.Next; p != (machine.ListPosition{}) {
+	if p := page.Next; p != (model.ListPosition{}) {
 		all.Next = fmt.Sprintf(finishedCursor, p.At, p.High, p.Low)
 	}
 	return all, nil
@@ -71,11 +72,11 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 const finishedCursor = "%x.%x.%x"
 
 func (opts FinishedOptions) request(queue string) (backend.FinishedRequest, error) {
-	fate, ok := map[JobState]machine.Fate{
-		"": 0, JobDone: machine.FateDone, JobDead: machine.FateDead, JobCancelled: machine.FateCancelled,
+	fate, ok := map[JobState]model.Fate{
+		"": 0, JobDone: model.FateDone, JobDead: model.FateDead, JobCancelled: model.FateCancelled,
 	}[opts.State]
 	r := backend.FinishedRequest{
-		Queue: queue, Only: machine.ListFilter{Fate: fate, Kind: opts.Kind}, Before: machine.ListEnd,
+		Queue: queue, Only: model.ListFilter{Fate: fate, Kind: opts.Kind}, Before: model.ListEnd,
 		Limit: cmp.Or(opts.Limit, DefaultFinished),
 	}
 	if !ok {

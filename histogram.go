@@ -5,11 +5,11 @@ import (
 	"math"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Histogram counts durations in fixed buckets from 10 µs to 24 hours. It is an immutable value, and the zero value is empty.
-type Histogram struct{ h machine.Histogram }
+type Histogram struct{ h model.Histogram }
 
 // Count returns the number of durations.
 func (h Histogram) Count() (n uint64) {
@@ -29,7 +29,7 @@ func (h Histogram) Mean() time.Duration { return time.Duration(h.h.Sum / float64
 func (h Histogram) Buckets() iter.Seq2[time.Duration, uint64] {
 	return func(yield func(time.Duration, uint64) bool) {
 		n := uint64(0)
-		for i, bound := range machine.Bounds {
+		for i, bound := range model.Bounds {
 			n += h.h.Counts[i]
 			if !yield(bound, n) {
 				return

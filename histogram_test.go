@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: a duration lands in its bucket, and quantiles are interpolated within buckets. Method: known durations, including those at the
@@ -15,7 +15,7 @@ import (
 
 func TestHistogramBuckets(t *testing.T) {
 	ds := []time.Duration{math.MinInt64, -1, 0, math.MaxInt64}
-	for _, bound := range machine.Bounds {
+	for _, bound := range model.Bounds {
 		ds = append(ds, bound-1, bound, bound+1)
 	}
 	for n := range 63 {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // InboxMemory configures how long the Inbox of a queue remembers message IDs. The zero value means no inbox.
@@ -70,16 +70,16 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 	if err := i.check(ctx, d); err != nil {
 		return d.describe("end", err)
 	}
-	return d.settleSync(ctx, "end", machine.VerdictDone, inboxKey(d))
+	return d.settleSync(ctx, "end", model.SettleDone, inboxKey(d))
 }
 
 // inboxKey returns the key under which an inbox remembers d. A flow that reuses an ID has steps with the same message IDs as the earlier
 // flow, so the key of a step includes the run of its flow.
 func inboxKey(d *Delivery) string {
-	if _, _, ok := machine.StepOf(d.ID, d.Headers); !ok {
+	if _, _, ok := model.StepOf(d.ID, d.Headers); !ok {
 		return d.ID
 	}
-	return fmt.Sprintf("\x00step %x of run %x", sha256.Sum256([]byte(d.ID)), machine.RunOf(d.Headers))
+	return fmt.Sprintf("\x00step %x of run %x", sha256.Sum256([]byte(d.ID)), model.RunOf(d.Headers))
 }
 
 // check returns the reason why d cannot be used with this inbox, or nil.

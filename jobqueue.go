@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // JobQueue returns the declaration of a queue for background jobs. A plain Queue retries a failed message at once, as RabbitMQ does, so a
@@ -41,14 +41,14 @@ func (d *Delivery) warnIfRetriesBurned() {
 	}
 	queue := d.lease.Consumer.Settings()
 	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
-	if delays(backoff) || !d.b.noBackoff.First(queue.WholeName()) {
+	if delays(backoff) || !d.b.noBackoff.First(queue.DeclaredName()) {
 		return
 	}
 	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
-		"queue", queue.WholeName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1, "cure", "bourse.JobQueue, or Queue.Retry")
+		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1, "cure", "bourse.JobQueue, or Queue.Retry")
 }
 
 // delays reports whether b delays any retry.
-func delays(b *machine.Backoff) bool {
+func delays(b *model.Backoff) bool {
 	return b.Min > 0 || slices.ContainsFunc(b.Pauses, func(p time.Duration) bool { return p > 0 })
 }

@@ -8,12 +8,12 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // This file has the operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
-func (d *Delivery) settle(op string, v machine.Verdict, pause time.Duration, note string) error {
+func (d *Delivery) settle(op string, v model.SettleKind, pause time.Duration, note string) error {
 	return d.describe(op, d.lease.Settle(v, pause, note))
 }
 
@@ -27,7 +27,7 @@ func (d *Delivery) Deadline() time.Time {
 }
 
 // Ack acknowledges the message, which removes it from the queue.
-func (d *Delivery) Ack() error { return d.settle("ack", machine.VerdictAck, 0, "") }
+func (d *Delivery) Ack() error { return d.settle("ack", model.SettleAck, 0, "") }
 
 // AckSync acks the message and waits until the ack is durable, so that no crash can cause a redelivery. If the broker had already ended the
 // delivery, AckSync always returns ErrStaleDelivery.
@@ -35,11 +35,11 @@ func (d *Delivery) Ack() error { return d.settle("ack", machine.VerdictAck, 0, "
 // If ctx ends while the ack is in flight, the error matches ErrUnknownOutcome. If it ends before the ack is submitted to the log, the error
 // matches only ctx.Err(), and the delivery can still be settled.
 func (d *Delivery) AckSync(ctx context.Context) error {
-	return d.settleSync(ctx, "ack", machine.VerdictAck, "")
+	return d.settleSync(ctx, "ack", model.SettleAck, "")
 }
 
 // settleSync settles the delivery and waits until that is durable.
-func (d *Delivery) settleSync(ctx context.Context, op string, v machine.Verdict, note string) error {
+func (d *Delivery) settleSync(ctx context.Context, op string, v model.SettleKind, note string) error {
 	if err := ctx.Err(); err != nil {
 		return d.describe(op, err)
 	}
@@ -92,14 +92,14 @@ func (d *Delivery) SetResult(result []byte) error {
 
 // isStep reports whether d is a step of a flow, which keeps its result even without Queue.Status.
 func (d *Delivery) isStep() bool {
-	_, _, is := machine.StepOf(d.ID, d.Headers)
+	_, _, is := model.StepOf(d.ID, d.Headers)
 	return is
 }
 
 // Nack reports that the delivery failed. The message is retried after the backoff of Queue.Retry, or dead-lettered if it has exceeded
 // Queue.MaxRetries. It keeps its position in the queue unless Backoff.AtTail is set.
 func (d *Delivery) Nack() error {
-	err := d.settle("nack", machine.VerdictNack, -1, "")
+	err := d.settle("nack", model.SettleNack, -1, "")
 	if err == nil {
 		d.warnIfRetriesBurned()
 	}
@@ -111,12 +111,12 @@ func (d *Delivery) NackAfter(pause time.Duration) error {
 	if err := checkDelay("pause", pause); err != nil {
 		return d.describe("nack", err)
 	}
-	return d.settle("nack", machine.VerdictNack, pause, "")
+	return d.settle("nack", model.SettleNack, pause, "")
 }
 
 // Reject dead-letters the message without further retries; see Queue.DeadLetter. Death.Note keeps the first 255 bytes of reason.
 func (d *Delivery) Reject(reason string) error {
-	return d.settle("reject", machine.VerdictReject, 0, reason)
+	return d.settle("reject", model.SettleReject, 0, reason)
 }
 
 // Release requeues the message at its original position without counting a failure, after a delay of 0 to MaxDelay.
@@ -124,7 +124,7 @@ func (d *Delivery) Release(after time.Duration) error {
 	if err := checkDelay("after", after); err != nil {
 		return d.describe("release", err)
 	}
-	return d.settle("release", machine.VerdictRelease, after, "")
+	return d.settle("release", model.SettleRelease, after, "")
 }
 
 // Extend sets the ack deadline to now plus by, which is at most MaxAckDeadline. The deadline of the Handler's context moves too, unless

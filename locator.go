@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Locator identifies one message of a queue, as returned by Browse. It stays valid when the message changes state, and never refers to
@@ -19,20 +19,20 @@ type Locator struct {
 	Queue string
 	Seq   uint64 // sequence number in order of arrival; from 1, or from 1<<62 + 1 for transient messages
 
-	id       queueID          // tells apart queues that had the same name; 0: unknown
-	position machine.Position // where the message was last seen
+	id       queueID        // tells apart queues that had the same name; 0: unknown
+	position model.Position // where the message was last seen
 }
 
-type queueID = machine.QueueID
+type queueID = model.QueueID
 
-func locatorAt(queue string, id queueID, p machine.Position) Locator {
+func locatorAt(queue string, id queueID, p model.Position) Locator {
 	return Locator{Queue: queue, Seq: p.Number(), id: id, position: p}
 }
 
 // plain converts l for the backend. It drops the position if the caller has changed Seq.
 func (l Locator) plain() backend.Locator {
 	if l.position.Number() != l.Seq {
-		l.position = machine.Position{Seq: l.Seq}
+		l.position = model.Position{Seq: l.Seq}
 	}
 	return backend.Locator{Queue: l.Queue, QueueID: l.id, Position: l.position}
 }
@@ -54,7 +54,7 @@ func ParseLocator(queue, token string) (Locator, error) {
 	if text, ok := strings.CutPrefix(token, "m"); ok {
 		b, err := base64.RawURLEncoding.DecodeString(text)
 		if id, size := binary.Uvarint(b); err == nil && size > 0 && uint64(queueID(id)) == id {
-			if p, ok := machine.DecodePosition(b[size:]); ok {
+			if p, ok := model.DecodePosition(b[size:]); ok {
 				return locatorAt(queue, queueID(id), p), nil
 			}
 		}

@@ -4,7 +4,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Message is what a publisher sends and a consumer receives.
@@ -85,13 +85,13 @@ type Message struct {
 
 // plain converts m for the backend without copying. It needs unsafe because the Retry fields of the two types point to different
 // Backoff types. TestMessageLayout checks that both types have the same layout.
-func (m *Message) plain() *machine.Message { return (*machine.Message)(unsafe.Pointer(m)) }
+func (m *Message) plain() *model.Message { return (*model.Message)(unsafe.Pointer(m)) }
 
 // messageOf is the inverse of Message.plain.
-func messageOf(m *machine.Message) *Message { return (*Message)(unsafe.Pointer(m)) }
+func messageOf(m *model.Message) *Message { return (*Message)(unsafe.Pointer(m)) }
 
 // plainMessages is Message.plain for a slice.
-func plainMessages(ms []Message) []machine.Message {
+func plainMessages(ms []Message) []model.Message {
 	return unsafe.Slice(unsafe.SliceData(ms).plain(), len(ms))
 }
 

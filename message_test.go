@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -29,7 +29,7 @@ func TestMessageLayout(t *testing.T) {
 			}
 		}
 	}
-	alike(reflect.TypeFor[Message](), reflect.TypeFor[machine.Message]())
+	alike(reflect.TypeFor[Message](), reflect.TypeFor[model.Message]())
 }
 
 func TestDeliveryBlockFillsItsSizeClass(t *testing.T) {

@@ -3,7 +3,7 @@ package bourse
 import (
 	"context"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // MaxCheckpointBytes is the limit of Progress.Checkpoint.
@@ -31,11 +31,11 @@ func (p Progress) IsZero() bool { return p.Done == 0 && p.Total == 0 && len(p.Ch
 // ErrUnknownOutcome, after which either the old or the new progress is stored.
 func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 	err := d.lease.Check()
-	if wrong := machine.Progress(p).Validate(); err == nil && wrong != nil {
+	if wrong := model.Progress(p).Validate(); err == nil && wrong != nil {
 		err = wrong
 	}
 	if err == nil {
-		err = d.lease.Consumer.SaveProgress(ctx, d.lease.Ticket, machine.Progress(p))
+		err = d.lease.Consumer.SaveProgress(ctx, d.lease.Ticket, model.Progress(p))
 	}
 	return d.describe("save the progress of", err)
 }
@@ -43,7 +43,7 @@ func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 // Progress returns what this or an earlier attempt has last saved with SaveProgress, or the zero value. The caller owns the checkpoint.
 // Through package remote it takes a round trip. Errors: those of Ack if the delivery has ended, or ctx.Err().
 func (d *Delivery) Progress(ctx context.Context) (Progress, error) {
-	var p machine.Progress
+	var p model.Progress
 	err := d.lease.Check()
 	if err == nil {
 		err = ctx.Err()
@@ -54,4 +54,4 @@ func (d *Delivery) Progress(ctx context.Context) (Progress, error) {
 	return Progress(p), d.describe("read the progress of", err)
 }
 
-func progressOf(encoded string) Progress { return Progress(machine.DecodeProgress(encoded)) }
+func progressOf(encoded string) Progress { return Progress(model.DecodeProgress(encoded)) }

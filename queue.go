@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default. For background
@@ -130,19 +130,19 @@ type Queue struct {
 	Note string
 }
 
-func (q Queue) settings() machine.Settings {
-	return machine.Settings{
-		Name: q.Name, Priorities: q.Priorities, Fairness: machine.Fairness(q.Fairness), BumpOnRedelivery: q.BumpOnRedelivery,
-		MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: machine.Overflow(q.Overflow), MaxRetries: q.MaxRetries,
-		Retry: machine.Backoff(q.Retry), AckDeadline: q.AckDeadline, TTL: q.TTL, GroupConcurrency: q.GroupConcurrency,
-		SingleActiveConsumer: q.SingleActiveConsumer, Rate: machine.Rate(q.Rate), DeadLetter: machine.DeadLetter(q.DeadLetter),
-		Dedup: machine.Dedup{
-			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: machine.DuplicateAction(q.Dedup.OnDuplicate),
+func (q Queue) settings() model.Settings {
+	return model.Settings{
+		Name: q.Name, Priorities: q.Priorities, Fairness: model.Fairness(q.Fairness), BumpOnRedelivery: q.BumpOnRedelivery,
+		MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: model.Overflow(q.Overflow), MaxRetries: q.MaxRetries,
+		Retry: model.Backoff(q.Retry), AckDeadline: q.AckDeadline, TTL: q.TTL, GroupConcurrency: q.GroupConcurrency,
+		SingleActiveConsumer: q.SingleActiveConsumer, Rate: model.Rate(q.Rate), DeadLetter: model.DeadLetter(q.DeadLetter),
+		Dedup: model.Dedup{
+			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: model.DuplicateAction(q.Dedup.OnDuplicate),
 			MaxIDs: q.Dedup.MaxIDs, UntilStarted: q.Dedup.UntilStarted,
 		},
-		Transient: q.Transient, Inbox: machine.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
-		AtomicSet: q.AtomicSet, Status: machine.StatusMemory(q.Status), Shards: q.Shards,
-		Concurrency: q.Concurrency, GroupRate: machine.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
+		Transient: q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
+		AtomicSet: q.AtomicSet, Status: model.StatusMemory(q.Status), Shards: q.Shards,
+		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
 		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note,
 	}
 }
@@ -163,7 +163,7 @@ const (
 	Block
 )
 
-func (o Overflow) String() string { return machine.Overflow(o).String() }
+func (o Overflow) String() string { return model.Overflow(o).String() }
 
 // Rate is a token-bucket rate limit on the deliveries of a queue, across all subscriptions and Get. The zero value is no limit. In any
 // period w, measured in whole nanoseconds, the number of deliveries is at most
@@ -242,7 +242,7 @@ const (
 	DebounceWaiting
 )
 
-func (a DuplicateAction) String() string { return machine.DuplicateAction(a).String() }
+func (a DuplicateAction) String() string { return model.DuplicateAction(a).String() }
 
 // Purge permanently removes all ready and delayed messages of a queue, and returns their number when that is durable. Unacked messages
 // stay. Shards are purged separately, so after ErrUnknownOutcome only some of them may be purged.
@@ -282,10 +282,10 @@ const (
 // ShardName returns the name of a shard, from 0 to Queue.Shards-1, such as bourse.shard.orders.3. Calls that consume, inspect or control a
 // queue, such as Subscribe, Work and Pause, accept this name. A shard cannot be declared, updated, bound or deleted by itself. A message
 // that is published to this name bypasses the hash, and is not ordered with other messages of its key.
-func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
+func ShardName(queue string, shard int) string { return model.ShardName(queue, shard) }
 
 // queueOf is the inverse of Queue.settings.
-func queueOf(s machine.Settings) Queue {
+func queueOf(s model.Settings) Queue {
 	s.Retry.Pauses = slices.Clone(s.Retry.Pauses)
 	return Queue{
 		Name: s.Name, Priorities: s.Priorities, Fairness: Fairness(s.Fairness), BumpOnRedelivery: s.BumpOnRedelivery,

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // QueueStats is a snapshot of one queue. Its cumulative counters start at the declaration and survive restarts.
@@ -39,7 +39,7 @@ type QueueStats struct {
 	Epoch     uint64        // Delivery.Epoch of the single active consumer; 0: there is none
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
 	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.
-	// Oldest is the maximum, HeldUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
+	// Oldest is the maximum, RateLimitedUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
 	Shards []QueueStats
 
 	Enqueued  uint64 // messages that arrived
@@ -100,7 +100,7 @@ func queueStatsOf(q *backend.QueueStats) QueueStats {
 		Consumers: q.Consumers, Leader: q.Leader, Shard: q.Group, Waiting: q.Waiting, Nodes: q.Nodes, Stale: q.Stale,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes,
 		Oldest: q.Oldest, Paused: q.Paused, HeldUntil: q.HeldUntil, Epoch: q.Epoch,
-		Levels:   convertEach(q.Levels, func(l *machine.LevelStats) LevelStats { return LevelStats(*l) }),
+		Levels:   convertEach(q.Levels, func(l *model.LevelStats) LevelStats { return LevelStats(*l) }),
 		Enqueued: q.Count.Enqueued, Delivered: q.Count.Delivered, Acked: q.Count.Acked, Failed: q.Count.Failed,
 		Released: q.Count.Released, TimedOut: q.Count.TimedOut, Dead: q.Count.Dead,
 		Expired: q.Count.Expired, Evicted: q.Count.Evicted, Discarded: q.Count.Discarded, Rejected: q.Count.Rejected,
@@ -188,7 +188,7 @@ type ConsumerStats struct {
 
 // Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none.
 func (b *Broker) Consumers(queue string) []ConsumerStats {
-	return convertEach(b.backend.Consumers(queue), func(c *machine.ConsumerStats) ConsumerStats {
+	return convertEach(b.backend.Consumers(queue), func(c *model.ConsumerStats) ConsumerStats {
 		return ConsumerStats{ID: c.ID.String(), Prefetch: c.Prefetch, Unacked: c.Unacked, Priority: c.Priority, Standby: c.Standby}
 	})
 }

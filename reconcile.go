@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -111,7 +111,7 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	if err := backend.ReconcileOptions(opts).Check(); err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}
-	ds, err := validated(declarations, machine.ValidateDeclarations)
+	ds, err := validated(declarations, model.ValidateDeclarations)
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}

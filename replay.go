@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // ReplayOptions select the messages that Replay moves, and limit its rate. The zero value moves all messages at full speed.
@@ -70,7 +70,7 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 const replayWindowBytes = 8 << 20
 
 // instant is a time on the broker's monotonic clock.
-type instant = machine.Instant
+type instant = model.Instant
 
 // replay is the state of a Replay.
 type replay struct {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Schedule publishes a message periodically, by a cron expression or at a fixed interval. It runs from its declaration until Broker.Delete,
@@ -47,10 +47,10 @@ type Schedule struct {
 	Message Message
 }
 
-func (d Schedule) settings() machine.Schedule {
-	return machine.Schedule{
+func (d Schedule) settings() model.Schedule {
+	return model.Schedule{
 		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
-		CatchUp: machine.CatchUp(d.CatchUp), Message: *d.Message.plain(),
+		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(),
 	}
 }
 
@@ -66,7 +66,7 @@ const (
 	CatchUpAll
 )
 
-func (c CatchUp) String() string { return machine.CatchUp(c).String() }
+func (c CatchUp) String() string { return model.CatchUp(c).String() }
 
 // Limits of schedules.
 const (

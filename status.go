@@ -9,7 +9,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // StatusMemory configures how long a queue retains the outcomes of its messages for Broker.Status. The zero value disables that, and costs
@@ -142,35 +143,35 @@ func (b *Broker) statusOf(t *backend.Tracked, err error) (Status, error) {
 	case !t.Found:
 		return Status{}, ErrNotFound
 	}
-	var names *machine.Topology
+	var names *topology.Topology
 	if len(t.Where) > 0 { // over a connection this is another round trip
 		names, _ = b.backend.Topology()
 	}
 	return statusOf(t, names), nil
 }
 
-func statusOf(t *backend.Tracked, names *machine.Topology) Status {
+func statusOf(t *backend.Tracked, names *topology.Topology) Status {
 	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset), Progress: progressOf(t.Progress), Shard: t.Shard}
 	switch at := t.Position.State; {
-	case at == machine.StateReady || at == machine.StateDelayed:
+	case at == model.StateReady || at == model.StateDelayed:
 		s.State = JobWaiting
 		s.Place = t.Place
 		s.Due = s.Since
 		s.Since = clock.WallTime(t.Arrived, t.Offset)
 		s.LastError = t.Error
-	case at == machine.StateUnacked:
+	case at == model.StateUnacked:
 		s.State = JobRunning
 		s.LastError = t.Error
-	case at == machine.StateDying || t.Fate == machine.FateDead:
+	case at == model.StateDying || t.Fate == model.FateDead:
 		s.Reason = t.Reason.String()
 		s.State = JobDead
 		s.Note = t.Text
 		for _, id := range t.Where {
 			if def, ok := names.QueueByID(id); ok {
-				s.Where = append(s.Where, def.WholeName())
+				s.Where = append(s.Where, def.DeclaredName())
 			}
 		}
-	case t.Fate == machine.FateCancelled:
+	case t.Fate == model.FateCancelled:
 		s.State = JobCancelled
 	default:
 		s.State = JobDone

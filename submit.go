@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Submitted describes a message that Submit or SubmitBatch has published.
@@ -34,7 +34,7 @@ func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted
 	m.RoutingKey = queue
 	m.MoreKeys = nil
 	m.Mandatory = true
-	got := b.backend.Submit(ctx, []machine.Message{*m.plain()})[0]
+	got := b.backend.Submit(ctx, []model.Message{*m.plain()})[0]
 	return submittedOf(&m, &got), enqueueError(queue, got.Err)
 }
 

@@ -21,9 +21,10 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -106,12 +107,12 @@ func (s *spy) QueueStats(queue string) (backend.QueueStats, bool) {
 	return s.Backend.QueueStats(queue)
 }
 
-func (s *spy) Consumers(queue string) []machine.ConsumerStats {
+func (s *spy) Consumers(queue string) []model.ConsumerStats {
 	s.calls.Add(1)
 	return s.Backend.Consumers(queue)
 }
 
-func (s *spy) Topology() (*machine.Topology, machine.SessionID) {
+func (s *spy) Topology() (*topology.Topology, model.SessionID) {
 	s.calls.Add(1)
 	return s.Backend.Topology()
 }

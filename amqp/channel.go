@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // channel is an AMQP channel.
@@ -47,7 +47,7 @@ type channel struct {
 func newChannel(c *connection, id uint16) *channel {
 	ch := &channel{conn: c, id: id, consumers: map[string]*consumer{}, sources: map[*source]bool{}}
 	ch.toConfirm.L = &c.mu
-	ch.timeout = consumerTimeout{clock: backend.PartsOf(c.broker).Clock, due: machine.Never}
+	ch.timeout = consumerTimeout{clock: backend.PartsOf(c.broker).Clock, due: model.Never}
 	return ch
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // consumerTimeout closes a channel when one of its deliveries misses its ack deadline. The broker requeues that delivery, but AMQP has no
@@ -15,16 +15,16 @@ import (
 // There is one timer, set to the earliest deadline at the last scan of the unacked deliveries, so an ack does not touch it. The fields are
 // guarded by connection.mu.
 type consumerTimeout struct {
-	clock *clock.Keeper   // the broker's; fixed
-	due   machine.Instant // machine.Never without a timer
+	clock *clock.Keeper // the broker's; fixed
+	due   model.Instant // model.Never without a timer
 	stop  func() bool
 }
 
 // clockMargin is an upper bound on how far the clock of a queue's leader can be ahead of this node's clock.
-const clockMargin = machine.Instant(time.Second)
+const clockMargin = model.Instant(time.Second)
 
 // watchDeadlineLocked makes the timer fire no later than at.
-func (ch *channel) watchDeadlineLocked(at machine.Instant) {
+func (ch *channel) watchDeadlineLocked(at model.Instant) {
 	t := &ch.timeout
 	if at >= t.due {
 		return
@@ -38,7 +38,7 @@ func (t *consumerTimeout) stopLocked() {
 	if t.stop != nil {
 		t.stop()
 	}
-	t.due = machine.Never
+	t.due = model.Never
 	t.stop = nil
 }
 
@@ -61,7 +61,7 @@ func (ch *channel) checkDeadlinesLocked() {
 	if !ch.openLocked() {
 		return
 	}
-	now, next := ch.timeout.clock.Now(), machine.Never
+	now, next := ch.timeout.clock.Now(), model.Never
 	for _, entry := range ch.unacked.entries {
 		if entry.delivery == nil {
 			continue

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Batch submits a flow of independent jobs as a stream, so that they need not be in memory together. The jobs are steps named "1", "2" and
@@ -27,11 +27,11 @@ type Batch struct {
 	id     string
 	jobs   int
 	closed bool
-	since  machine.Instant // time of the last flush, or of the first Add; 0 before either
+	since  model.Instant // time of the last flush, or of the first Add; 0 before either
 }
 
 // flushInterval is the longest time for which Add collects jobs before it stores them.
-const flushInterval = machine.Instant(time.Second)
+const flushInterval = model.Instant(time.Second)
 
 // NewBatch returns a Batch with the settings and callbacks of f, which must have no Steps. It stores nothing yet.
 func NewBatch(b *bourse.Broker, f Flow) (*Batch, error) {

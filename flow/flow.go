@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Limits and defaults.
@@ -187,7 +187,7 @@ func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Ste
 	id, name, err := stepOf(d)
 	if err == nil && len(steps) > 0 {
 		s := &submission{Parts: backend.PartsOf(b)}
-		s.next.Run = machine.RunOf(d.Headers)
+		s.next.Run = model.RunOf(d.Headers)
 		s.next.Flow = id
 		s.next.Parent = name
 		err = s.checkParent(ctx, d, steps)
@@ -214,7 +214,7 @@ func Cancel(ctx context.Context, b *bourse.Broker, id string) error {
 }
 
 // Of returns the flow and the step that a delivered or browsed message belongs to.
-func Of(m bourse.Message) (id, step string, ok bool) { return machine.StepOf(m.ID, m.Headers) }
+func Of(m bourse.Message) (id, step string, ok bool) { return model.StepOf(m.ID, m.Headers) }
 
 func stepOf(d *bourse.Delivery) (id, step string, err error) {
 	id, step, ok := Of(d.Message)
@@ -231,8 +231,8 @@ func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 	}
 	s := &submission{Parts: backend.PartsOf(b)}
 	s.next.Flow = f.ID
-	s.next.FlowSettings = machine.FlowSettings{
-		Name: f.Name, Policy: machine.FlowPolicy(f.OnDead), Retention: cmp.Or(f.Retention, DefaultRetention),
+	s.next.FlowSettings = model.FlowSettings{
+		Name: f.Name, Policy: model.FlowPolicy(f.OnDead), Retention: cmp.Or(f.Retention, DefaultRetention),
 	}
 	if err := s.next.FlowAddition.Check(); err != nil {
 		err.Field = "Flow." + err.Field

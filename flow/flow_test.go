@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
@@ -46,10 +46,10 @@ func many(n int, last flow.Step) (steps []flow.Step) {
 
 func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 	require.Equal(t, []any{
-		machine.MaxFlowSteps, machine.MaxStepAfter, machine.MaxFlowQueues, machine.MaxFlowIDBytes, machine.MaxStepNameBytes,
-		machine.MaxFlowResultBytes, machine.MaxEndedFlowBytes, machine.MaxStatusWindow, machine.FlowOpenTimeout, machine.FlowHeader,
-		machine.StepOnSuccess, machine.StepOnEnd, int(machine.FlowWaits), int(machine.FlowCancels), int(machine.FlowContinues),
-		backend.MaxStepBodyBytes, machine.MinDoneStepBytes,
+		model.MaxFlowSteps, model.MaxStepAfter, model.MaxFlowQueues, model.MaxFlowIDBytes, model.MaxStepNameBytes,
+		model.MaxFlowResultBytes, model.MaxEndedFlowBytes, model.MaxStatusWindow, model.FlowOpenTimeout, model.FlowHeader,
+		model.StepOnSuccess, model.StepOnEnd, int(model.FlowWaits), int(model.FlowCancels), int(model.FlowContinues),
+		backend.MaxStepBodyBytes, model.MinDoneStepBytes,
 	}, []any{
 		flow.MaxSteps, flow.MaxAfter, flow.MaxQueues, flow.MaxIDBytes, flow.MaxStepNameBytes,
 		flow.MaxResultBytes, flow.MaxEndedBytes, flow.MaxRetention, flow.OpenTimeout, flow.Header,

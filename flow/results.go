@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 var (
@@ -75,12 +75,12 @@ type ownFlow struct {
 	b        *bourse.Broker
 	id, step string
 	run      int64
-	status   machine.FlowStatus // as of the last page
+	status   model.FlowStatus // as of the last page
 }
 
 func flowOf(b *bourse.Broker, d *bourse.Delivery) (*ownFlow, error) {
 	id, step, err := stepOf(d)
-	return &ownFlow{b: b, id: id, step: step, run: machine.RunOf(d.Headers)}, err
+	return &ownFlow{b: b, id: id, step: step, run: model.RunOf(d.Headers)}, err
 }
 
 // page is like Steps, but checks that the flow is still the same one. A replayed dead letter can outlive its flow, and must not read a

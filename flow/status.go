@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // State is the state of a flow.
@@ -27,7 +27,7 @@ const (
 	Cancelled State = "cancelled" // by Cancel, or after OpenTimeout
 )
 
-var states = []State{machine.FlowRunning: Running, machine.FlowDone: Done, machine.FlowFailed: Failed, machine.FlowCancelled: Cancelled}
+var states = []State{model.FlowRunning: Running, model.FlowDone: Done, model.FlowFailed: Failed, model.FlowCancelled: Cancelled}
 
 // StepState is the state of a step.
 type StepState string
@@ -43,8 +43,8 @@ const (
 )
 
 var stepStates = []StepState{
-	machine.StepWaiting: StepWaiting, machine.StepReleased: StepActive, machine.StepDead: StepDead, machine.StepReplayed: StepActive,
-	machine.StepDone: StepDone, machine.StepFailed: StepDead, machine.StepCancelled: StepCancelled, machine.StepSkipped: StepSkipped,
+	model.StepWaiting: StepWaiting, model.StepReleased: StepActive, model.StepDead: StepDead, model.StepReplayed: StepActive,
+	model.StepDone: StepDone, model.StepFailed: StepDead, model.StepCancelled: StepCancelled, model.StepSkipped: StepSkipped,
 }
 
 // Status is a snapshot of a flow. It can be marshalled to JSON as it is.
@@ -89,7 +89,7 @@ func statusOf(r *backend.FlowReport) Status {
 	of := map[StepState]*int{
 		StepWaiting: &c.Waiting, StepActive: &c.Active, StepDone: &c.Done, StepDead: &c.Dead, StepCancelled: &c.Cancelled,
 	}
-	for state, n := range f.Counts[:min(len(f.Counts), int(machine.StepSkipped))] {
+	for state, n := range f.Counts[:min(len(f.Counts), int(model.StepSkipped))] {
 		*of[stepStates[state]] += n
 		c.Total += n
 	}
@@ -258,7 +258,7 @@ func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (
 }
 
 func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (backend.FlowReport, error) {
-	q := machine.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
+	q := model.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
 	var err error
 	q.States, err = maskOf("StepOptions.State", stepStates, opts.State)
 	if err == nil {
@@ -282,7 +282,7 @@ func pageOf(r *backend.FlowReport) StepPage {
 	page := StepPage{Steps: make([]StepStatus, len(r.Page.Steps)), Next: textOf(r.Page.Next)}
 	for i, s := range r.Page.Steps {
 		step := StepStatus{
-			Name: s.Name, State: stepStates[min(int(s.State), len(stepStates)-1)], Kind: s.Kind, JobID: machine.StepID(r.Flow.ID, s.Name),
+			Name: s.Name, State: stepStates[min(int(s.State), len(stepStates)-1)], Kind: s.Kind, JobID: model.StepID(r.Flow.ID, s.Name),
 			After: s.After, AddedBy: s.Parent, Order: s.Order, adds: s.Adds, partial: s.Partial,
 		}
 		if at := slices.Index(r.Flow.Queues, s.Queue); at >= 0 && at < len(r.Names) {

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // submission sends steps to the backend, in as few calls as the backend's limits allow.
@@ -27,9 +27,9 @@ type submission struct {
 }
 
 // parts converts a step to the backend's form. The delay moves from the message to the step, since it starts when the step is released.
-func (step *Step) parts() (machine.NewStep, machine.Message) {
+func (step *Step) parts() (model.NewStep, model.Message) {
 	m := *backend.MessageOf(step.Job.message)
-	n := machine.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
+	n := model.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
 	if m.Delay != 0 {
 		m.Delay = 0
 		m.DeliverAt = time.Time{}
@@ -100,8 +100,8 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	if last {
 		room = 0
 	}
-	s.next.Steps = make([]machine.NewStep, 0, room)
-	s.next.Messages = make([]machine.Message, 0, room)
+	s.next.Steps = make([]model.NewStep, 0, room)
+	s.next.Messages = make([]model.Message, 0, room)
 	s.bytes = 0
 	s.stored = true
 	return nil
@@ -160,7 +160,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 	if _, err := d.Progress(ctx); err != nil { // it asks the queue whether d is still unacked
 		return cmp.Or(errors.Unwrap(err), err) // drops the prefix "read the progress of"
 	}
-	r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow, Steps: &machine.StepQuery{Names: []string{s.next.Parent}}})
+	r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow, Steps: &model.StepQuery{Names: []string{s.next.Parent}}})
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 func (s *submission) wholeName(queue string) string {
 	t, _ := s.Backend.Topology()
 	if def, ok := t.Named(queue); ok {
-		return def.WholeName()
+		return def.DeclaredName()
 	}
 	return queue
 }

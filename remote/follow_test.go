@@ -19,7 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
@@ -61,7 +61,7 @@ func (n placedNode) QueueStats(queue string) (backend.QueueStats, bool) {
 }
 
 // Relay takes a moment, so that a move finds publishes in flight.
-func (n placedNode) Relay(ctx context.Context, m machine.Message, id machine.MessageID, wait bool, to backend.Outcome) backend.Abandoner {
+func (n placedNode) Relay(ctx context.Context, m model.Message, id model.MessageID, wait bool, to backend.Outcome) backend.Abandoner {
 	n.p.relayed.Add(1)
 	<-time.After(20 * time.Millisecond)
 	return n.Backend.Relay(ctx, m, id, wait, to)

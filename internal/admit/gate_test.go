@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func TestBudgetShares(t *testing.T) {
@@ -31,17 +32,17 @@ func TestBudgetShares(t *testing.T) {
 	b.open(DefaultMemory)
 	require.Greater(t, b.high, int64(9_000_000*(machine.EntryBytes+machine.RecordBytes)),
 		"the default holds nine million messages even if no block of the backlog is packed")
-	require.Greater(t, b.high, 7_000_000*(machine.ReturnedBytes+machine.RecordBytes), "and for seven million that have come back")
+	require.Greater(t, b.high, 7_000_000*(machine.RequeuedBytes+machine.RecordBytes), "and for seven million that have come back")
 }
 
 // A broker full of ids, which no consumer frees, lets one message in at a time.
 func TestBudgetOfIDs(t *testing.T) {
 	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
 	g.memory.open(LeastMemory)
-	g.AddWeight(machine.Weight{IDs: LeastMemory})
+	g.AddWeight(model.MemoryUsage{IDs: LeastMemory})
 	require.NoError(t, g.Acquire(context.Background(), 1, false))
 	require.False(t, g.Enter(1, false))
-	g.AddWeight(machine.Weight{Messages: 50})
+	g.AddWeight(model.MemoryUsage{Messages: 50})
 	g.Release(1)
 	require.False(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, true), "it frees")
@@ -49,10 +50,10 @@ func TestBudgetOfIDs(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	require.ErrorIs(t, g.Acquire(ended, 1, false), backend.ErrMemoryFull)
-	g.AddWeight(machine.Weight{Messages: -50})
+	g.AddWeight(model.MemoryUsage{Messages: -50})
 	require.True(t, g.Enter(1, false))
 	g.Release(1)
-	g.AddWeight(machine.Weight{IDs: -LeastMemory})
+	g.AddWeight(model.MemoryUsage{IDs: -LeastMemory})
 	require.True(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, false))
 }
@@ -119,7 +120,7 @@ func TestGateWithinBudget(t *testing.T) {
 				if total := g.memory.messages.Load() + n; total > g.memory.high {
 					t.Errorf("%d in memory with one of %d on its way, more than %d", total, n, g.memory.high)
 				}
-				g.AddWeight(machine.Weight{Messages: n})
+				g.AddWeight(model.MemoryUsage{Messages: n})
 				inside.Add(-1)
 				g.Release(n)
 				stored <- n
@@ -129,7 +130,7 @@ func TestGateWithinBudget(t *testing.T) {
 	for range 2 {
 		consumers.Go(func() {
 			for n := range stored {
-				g.AddWeight(machine.Weight{Messages: -n})
+				g.AddWeight(model.MemoryUsage{Messages: -n})
 			}
 		})
 	}

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // memoryLimit tracks what a broker uses of Options.MemoryLimit. The log has a fixed share for its caches, and a sixteenth is reserved for
@@ -22,7 +22,7 @@ type memoryLimit struct {
 	limit, high, low int64 // fixed
 
 	// In bytes, updated once for several commands.
-	messages atomic.Int64 // entries of messages in the machines; see machine.Weight
+	messages atomic.Int64 // entries of messages in the machines; see model.MemoryUsage
 	ids      atomic.Int64 // remembered ids in the machines
 	outcomes atomic.Int64 // the share of ids that is for Queue.Status and for generated ids
 	done     atomic.Int64 // the share of ids that is for ended flows and done steps
@@ -85,7 +85,7 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 }
 
 // AddWeight records a change in the memory of the machines.
-func (g *Gate) AddWeight(change machine.Weight) {
+func (g *Gate) AddWeight(change model.MemoryUsage) {
 	if change.Messages != 0 {
 		g.memory.messages.Add(change.Messages)
 	}

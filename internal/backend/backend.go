@@ -3,7 +3,8 @@ package backend
 import (
 	"context"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Backend is the place where the queues of a broker live.
@@ -38,8 +39,8 @@ type Flusher interface {
 // Follower follows the declared exchanges, queues, bindings and schedules.
 type Follower interface {
 	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.
-	Topology() (*machine.Topology, machine.SessionID)
+	Topology() (*topology.Topology, model.SessionID)
 
 	// Known returns the topology as far as it is known without asking a server. It is cheap.
-	Known() *machine.Topology
+	Known() *topology.Topology
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -23,10 +23,10 @@ type Source interface {
 	Resolve(ctx context.Context, queue string, check bool) ([]string, error)
 
 	// FindInbox returns the ids of a queue that has an inbox: n consecutive ones if it has shards.
-	FindInbox(queue string) (first machine.QueueID, n int, err error)
+	FindInbox(queue string) (first model.QueueID, n int, err error)
 
 	// AckAndPublish acks a delivery of c and publishes ms in one commit, and returns when that is durable.
-	AckAndPublish(ctx context.Context, c Consumer, ack AtomicAck, ms []machine.Message) error
+	AckAndPublish(ctx context.Context, c Consumer, ack AtomicAck, ms []model.Message) error
 
 	// Traits describes how consumers depend on other processes. The answer can change while a cluster is upgraded.
 	Traits() Traits
@@ -57,7 +57,7 @@ type Consumer interface {
 	// Info returns what is fixed when the consumer attaches, and its present prefetch.
 	Info() ConsumerInfo
 	// Settings returns the current definition of the queue, or the one in Info if the queue is gone.
-	Settings() machine.QueueDef
+	Settings() model.QueueDef
 	// AckDeadline is Settings().AckDeadline as last declared. It takes no lock.
 	AckDeadline() time.Duration
 	// Epoch returns the fencing token of a single active consumer, and 0 until it is the active one.
@@ -90,7 +90,7 @@ type Receiver interface {
 	Peek() (d Delivery, ok bool)
 	// Read fills m with the message of a taken delivery, allocating from in. The error is ErrStaleDelivery if the delivery has ended
 	// meanwhile. After ErrUnreadable the backend has settled the delivery, and the consumer can continue.
-	Read(d *Delivery, in *payload.Slab, m *machine.Message) (Details, error)
+	Read(d *Delivery, in *payload.Slab, m *model.Message) (Details, error)
 	// PutBack returns deliveries that were taken but not read to the buffer.
 	PutBack(ds []Delivery)
 }
@@ -114,14 +114,14 @@ type Settler interface {
 	Requeue(t Ticket) <-chan struct{}
 
 	// Extend moves the ack deadline of a delivery to by from now, and returns the new deadline without waiting for the commit.
-	Extend(t Ticket, by time.Duration) (machine.Instant, error)
+	Extend(t Ticket, by time.Duration) (model.Instant, error)
 	// ExtendWaiting extends the deliveries in the buffer whose deadline is not after limit.
-	ExtendWaiting(by time.Duration, limit machine.Instant)
+	ExtendWaiting(by time.Duration, limit model.Instant)
 
 	// SaveProgress replaces the progress of a delivery's message by p, which is valid, and returns when that is durable.
-	SaveProgress(ctx context.Context, t Ticket, p machine.Progress) error
+	SaveProgress(ctx context.Context, t Ticket, p model.Progress) error
 	// Progress returns the progress of a delivery's message. The error is ErrStaleDelivery if the delivery is over.
-	Progress(ctx context.Context, t Ticket) (machine.Progress, error)
+	Progress(ctx context.Context, t Ticket) (model.Progress, error)
 
 	// Seen reports whether the inbox of the queue has a message ID.
 	Seen(id string) (bool, error)
@@ -152,15 +152,15 @@ type Regulator interface {
 
 // ConsumerInfo is what is fixed when a consumer attaches.
 type ConsumerInfo struct {
-	ID       machine.ConsumerID
-	Queue    machine.QueueDef
+	ID       model.ConsumerID
+	Queue    model.QueueDef
 	Prefetch int32 // 0 for the consumer of Get
 }
 
 // Ticket identifies a delivery of one consumer.
 type Ticket struct {
 	Tag     uint64
-	Slot    machine.SlotID
+	Slot    model.SlotID
 	Overlay bool // it is in the overlay of the queue
 }
 
@@ -168,9 +168,9 @@ type Ticket struct {
 type Delivery struct {
 	Ticket
 	Ref        engine.Ref // with Size and Part, where the backend stores the message
-	Deadline   machine.Instant
-	Recall     machine.Instant // when it is requeued unless taken; machine.Never: it was taken and put back
-	Arrived    machine.Instant
+	Deadline   model.Instant
+	Recall     model.Instant // when it is requeued unless taken; model.Never: it was taken and put back
+	Arrived    model.Instant
 	Size       uint32
 	Deliveries uint32
 	Failures   uint32
@@ -187,17 +187,17 @@ func (d *Delivery) Before(other *Delivery) bool {
 type Details struct {
 	Queue  string // the declared name, also for a shard
 	Tag    uint64 // the tag that users see, which counts the deliveries of the queue and of its overlay together
-	Deaths []machine.Death
+	Deaths []model.Death
 }
 
 // Settlement is an ack, nack, reject or release of a delivery.
 type Settlement struct {
 	Ticket
-	Verdict machine.Verdict
+	Verdict model.SettleKind
 	Pause   time.Duration
 	// Spacing, unless 0, lengthens Pause so that the messages which this consumer releases with a Spacing return that far apart.
 	Spacing time.Duration
-	Note    string  // for VerdictDone the message ID
+	Note    string  // for SettleDone the message ID
 	Result  *string // nil: none
 	Sync    bool    // wait until the settlement is durable
 }
@@ -226,12 +226,12 @@ func (w Withdrawal) Removed() bool { return w >= ByCancel }
 
 // Backlog is the state of a queue, or of its overlay, as one consumer sees it.
 type Backlog struct {
-	Deliverable int             // messages that it would deliver if there were room
-	Buffered    int             // deliveries in the buffer of the consumer
-	Unacked     int             // all deliveries of the consumer
-	Opens       machine.Instant // when its Rate allows the next delivery; 0: now
-	Grouped     bool            // nothing is deliverable, and messages wait only for their message groups
-	NoWait      bool            // messages are dead-lettered unless they are delivered at once
+	Deliverable int           // messages that it would deliver if there were room
+	Buffered    int           // deliveries in the buffer of the consumer
+	Unacked     int           // all deliveries of the consumer
+	Opens       model.Instant // when its Rate allows the next delivery; 0: now
+	Grouped     bool          // nothing is deliverable, and messages wait only for their message groups
+	NoWait      bool          // messages are dead-lettered unless they are delivered at once
 
 	// Charged says that a requeued delivery counts against the Rate, as in a cluster that is being upgraded. Refill is then the time that
 	// the Rate takes to refill its Burst.

@@ -9,7 +9,7 @@
 //
 // All methods may be called concurrently. Arguments and results are plain values that survive being copied: no functions, and no pointers
 // into a state machine. The exceptions are what an implementation keeps on the caller's side: contexts, a Consumer with its channels and
-// its Listener, a Confirm, a payload.Slab and the writer of Backup. A machine.Instant is on the broker's clock (clock.Keeper.Now).
+// its Listener, a Confirm, a payload.Slab and the writer of Backup. A model.Instant is on the broker's clock (clock.Keeper.Now).
 //
 // Errors must keep their text and still match with errors.Is and errors.As: the sentinels and types of this package and of package engine,
 // and the errors of a context. An error of a Proposer means that nothing was changed, unless it matches engine.ErrUnknownOutcome or is a

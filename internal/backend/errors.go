@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The errors of the API that package engine does not define. Package bourse documents them.
@@ -101,11 +101,11 @@ func (e *RejectedError) Unwrap() []error {
 }
 
 // PublishError adds the exchange and the routing key of m to err.
-func PublishError(m *machine.Message, err error) error {
+func PublishError(m *model.Message, err error) error {
 	return errtext.Errorf("publish to %.255q with key %.255q: %w", m.Exchange, m.RoutingKey, err)
 }
 
 // RefusedBy attributes the failure of a transaction to message i.
-func RefusedBy(ms []machine.Message, i int, err error) error {
+func RefusedBy(ms []model.Message, i int, err error) error {
 	return &AtomicError{Index: i, Err: errtext.Errorf("exchange %.255q, key %.255q: %w", ms[i].Exchange, ms[i].RoutingKey, err)}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Flows is what package flow needs. Its functions document the results.
@@ -23,8 +23,8 @@ type Flows interface {
 
 // FlowAddition is stored in one commit if Atomic is set and it is within the limits of a transaction, and else in several.
 type FlowAddition struct {
-	machine.FlowAddition
-	Messages []machine.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run unless it Resumes
+	model.FlowAddition
+	Messages []model.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run unless it Resumes
 	Atomic   bool
 }
 
@@ -40,16 +40,16 @@ const MaxStepBodyBytes = 16 << 20
 // FlowQuery asks for one flow.
 type FlowQuery struct {
 	ID    string
-	Wait  bool               // until the flow has ended
-	Steps *machine.StepQuery // nil: none
+	Wait  bool             // until the flow has ended
+	Steps *model.StepQuery // nil: none
 }
 
 // FlowReport answers a FlowQuery.
 type FlowReport struct {
-	Flow   machine.FlowStatus
-	Offset machine.Instant // converts the instants of Flow to wall-clock time
-	Names  []string        // of Flow.Queues; "": deleted
-	Page   machine.StepPage
+	Flow   model.FlowStatus
+	Offset model.Instant // converts the instants of Flow to wall-clock time
+	Names  []string      // of Flow.Queues; "": deleted
+	Page   model.StepPage
 }
 
 // FlowsQuery has the arguments of machine.Queue.Flows.
@@ -65,7 +65,7 @@ type FlowsPage struct {
 }
 
 // Check validates a and its messages, and returns the total size of their bodies.
-func (a *FlowAddition) Check(maxBodyBytes int, clock machine.WallClock) (bytes int64, err error) {
+func (a *FlowAddition) Check(maxBodyBytes int, clock model.WallClock) (bytes int64, err error) {
 	if len(a.Steps) != len(a.Messages) || len(a.Steps) > MaxAddedSteps {
 		return 0, engine.Invalid("Steps", "has %d steps with %d messages, the limit is %d", len(a.Steps), len(a.Messages), MaxAddedSteps)
 	}
@@ -82,13 +82,13 @@ func (a *FlowAddition) Check(maxBodyBytes int, clock machine.WallClock) (bytes i
 }
 
 // LogDifferentSteps warns that a retried step has added count steps, of which one is named, that differ from those of an earlier attempt.
-func LogDifferentSteps(log *slog.Logger, a *machine.FlowAddition, step string, count int) {
+func LogDifferentSteps(log *slog.Logger, a *model.FlowAddition, step string, count int) {
 	log.Warn("a retried step has added steps that differ from the stored ones, which stay", "flow", a.Flow, "parent", a.Parent,
 		"step", step, "count", count)
 }
 
 // CheckStepMessage returns an *InvalidError if m cannot be the message of a step.
-func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallClock) error {
+func CheckStepMessage(m *model.Message, maxBodyBytes int, clock model.WallClock) error {
 	switch {
 	case m.Exchange != "":
 		return engine.Invalid("Message.Exchange", "is %.255q, but a step goes to one queue; set Kind.Queue", m.Exchange)
@@ -104,12 +104,12 @@ func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallCl
 }
 
 // CheckStepQueue returns an *InvalidError if a queue cannot have steps. A transient queue would lose them, and their flow would wait.
-func CheckStepQueue(def *machine.QueueDef, step string) error {
-	if def.Transient || def.ID == machine.ParkingID {
+func CheckStepQueue(def *model.QueueDef, step string) error {
+	if def.Transient || def.ID == model.ParkingID {
 		return engine.Invalid("Kind.Queue", "of step %q is %q; steps need a durable queue that the program has declared", step, def.Name)
 	}
 	return nil
 }
 
-// WholeName returns the name by which a flow knows a queue: for a shard that of its queue.
-func WholeName(queue string) string { return machine.WholeName(queue) }
+// DeclaredName returns the name by which a flow knows a queue: for a shard that of its queue.
+func WholeName(queue string) string { return model.DeclaredName(queue) }

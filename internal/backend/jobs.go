@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Jobs is the calls that follow a job from its publish to its end.
 type Jobs interface {
 	// Submit is PublishBatch, and returns for each message what became of it.
-	Submit(ctx context.Context, ms []machine.Message) []Submitted
+	Submit(ctx context.Context, ms []model.Message) []Submitted
 
 	// Watch calls done once, with what Track would return: when that is final and durable, or does not have the id. ctx bounds only the
 	// start, and the Abandoner ends the wait with its error. done may be called before Watch returns, and must not block. A watch has no
@@ -23,8 +23,8 @@ type Jobs interface {
 
 // Submitted is the outcome of one message of Submit.
 type Submitted struct {
-	Made      machine.MessageID // the id that was generated if the message has none
-	Duplicate bool              // all its queues knew its id
+	Made      model.MessageID // the id that was generated if the message has none
+	Duplicate bool            // all its queues knew its id
 	Err       error
 }
 
@@ -40,8 +40,8 @@ const MaxFinished = 1000
 // FinishedRequest asks for a page of outcomes.
 type FinishedRequest struct {
 	Queue  string
-	Only   machine.ListFilter
-	Before machine.ListPosition
+	Only   model.ListFilter
+	Before model.ListPosition
 	Limit  int
 }
 
@@ -56,13 +56,13 @@ func (r FinishedRequest) Check() error {
 // FinishedPage is outcomes, newest first.
 type FinishedPage struct {
 	Jobs []Finished
-	Next machine.ListPosition // the zero value at the end
+	Next model.ListPosition // the zero value at the end
 }
 
 // Finished is a listed outcome.
 type Finished struct {
-	machine.Finished
-	Offset machine.Instant // converts its instants to wall-clock time
+	model.Finished
+	Offset model.Instant // converts its instants to wall-clock time
 }
 
 // ErrNoList is the error of Finished for a queue that lists nothing.

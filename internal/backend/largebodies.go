@@ -3,7 +3,7 @@ package backend
 import (
 	"context"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -38,7 +38,7 @@ func NoteBody(ctx context.Context, c Consumer, d *Delivery, body []byte) {
 func ReadPulled(ctx context.Context, c Consumer, d *Delivery, read func() (body []byte, err error)) error {
 	if err := ReserveBody(ctx, c, d); err != nil {
 		// After an error it is requeued at its deadline, or with the session.
-		_, _ = c.Settle(context.Background(), Settlement{Ticket: d.Ticket, Verdict: machine.VerdictRelease})
+		_, _ = c.Settle(context.Background(), Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease})
 		return err
 	}
 	body, err := read()

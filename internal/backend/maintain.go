@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Maintainer has an operator's calls, on single messages, on the broker's files and on the members of its cluster. A change is durable
@@ -34,9 +34,9 @@ type Maintainer interface {
 	Compact(ctx context.Context) error
 }
 
-// Change is a machine.Change that carries no content: ChangeCancel, ChangePromote or ChangePriority.
+// Change is a model.Change that carries no content: ChangeCancel, ChangePromote or ChangePriority.
 type Change struct {
-	What     machine.ChangeKind
+	What     model.ChangeKind
 	Priority uint8
 	Abort    bool
 }
@@ -45,8 +45,8 @@ type Change struct {
 type Revision struct {
 	Locator
 	Ref     engine.Ref // as it was read, to detect a concurrent change
-	Message machine.Message
-	Deaths  []machine.Death
+	Message model.Message
+	Deaths  []model.Death
 }
 
 // ReplayOutcome is the result of one move. It is zero if an error of the whole call prevented the move, or left its outcome unknown.

@@ -8,13 +8,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
 
 // The limits of an atomic publish. Package bourse documents them.
 const (
-	MaxAtomicMessages = machine.MaxParts // each part of a transaction must have a number
+	MaxAtomicMessages = model.MaxParts // each part of a transaction must have a number
 	MaxAtomicBytes    = 4 << 20
 )
 
@@ -30,7 +30,7 @@ func CheckCount(n int) error {
 }
 
 // CheckAtomic validates the messages of a transaction individually and together, and returns the total size of their bodies.
-func CheckAtomic(ms []machine.Message, maxBodyBytes int, clock machine.WallClock) (bytes int64, err error) {
+func CheckAtomic(ms []model.Message, maxBodyBytes int, clock model.WallClock) (bytes int64, err error) {
 	if len(ms) > MaxAtomicMessages {
 		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(ms), MaxAtomicMessages)
 	}
@@ -44,7 +44,7 @@ func CheckAtomic(ms []machine.Message, maxBodyBytes int, clock machine.WallClock
 }
 
 // FitsAtomic applies MaxAtomicBytes to messages that have that many bytes together.
-func FitsAtomic(ms []machine.Message, bytes int64) error {
+func FitsAtomic(ms []model.Message, bytes int64) error {
 	if len(ms) > 1 && bytes > MaxAtomicBytes {
 		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, MaxAtomicBytes)
 	}
@@ -56,22 +56,22 @@ func FitsAtomic(ms []machine.Message, bytes int64) error {
 // pointer passed through an interface would cost each publish an allocation.
 type Proposer interface {
 	// Publish routes m and waits for its outcome. made is the id that was generated if m.ID is empty.
-	Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error)
+	Publish(ctx context.Context, m model.Message) (made model.MessageID, err error)
 
 	// PublishAsync returns as soon as the order of m among the caller's publishes is fixed.
-	PublishAsync(ctx context.Context, m machine.Message) *Confirm
+	PublishAsync(ctx context.Context, m model.Message) *Confirm
 
 	// TryPublish is PublishAsync, but never waits for consumers to make room. The Confirm then has ErrWouldBlock when it is returned.
-	TryPublish(ctx context.Context, m machine.Message) *Confirm
+	TryPublish(ctx context.Context, m model.Message) *Confirm
 
 	// AwaitRoom returns when neither the memory limit nor a full disk holds up publishes.
 	AwaitRoom(ctx context.Context) error
 
 	// PublishBatch publishes one or more messages in order. It returns nil if all are stored, and otherwise the outcome of each.
-	PublishBatch(ctx context.Context, ms []machine.Message) []error
+	PublishBatch(ctx context.Context, ms []model.Message) []error
 
 	// PublishAtomic stores all messages in one commit, or none.
-	PublishAtomic(ctx context.Context, ms []machine.Message) error
+	PublishAtomic(ctx context.Context, ms []model.Message) error
 
 	// Purge removes the ready and delayed messages of a queue, and returns their number.
 	Purge(ctx context.Context, queue string) (int, error)
@@ -82,23 +82,23 @@ type Proposer interface {
 	Declarer
 }
 
-// Declarer changes the topology. The declarations of a call have passed machine.ValidateDeclarations, or for Delete
-// machine.ValidateRemovals. The call may overwrite the slice.
+// Declarer changes the topology. The declarations of a call have passed model.ValidateDeclarations, or for Delete
+// model.ValidateRemovals. The call may overwrite the slice.
 type Declarer interface {
 	// Declare creates what is missing, and requires the rest to be equal.
-	Declare(ctx context.Context, ds []machine.Declaration) error
+	Declare(ctx context.Context, ds []model.Declaration) error
 
 	// Check returns nil if Declare would succeed without creating anything.
-	Check(ds []machine.Declaration) error
+	Check(ds []model.Declaration) error
 
 	// Update changes an existing queue or schedule.
-	Update(ctx context.Context, d machine.Declaration) error
+	Update(ctx context.Context, d model.Declaration) error
 
 	// Reconcile creates, updates and prunes in one commit, and returns the differences.
-	Reconcile(ctx context.Context, opts ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error)
+	Reconcile(ctx context.Context, opts ReconcileOptions, ds []model.Declaration) (model.Reconciled, error)
 
 	// Delete removes all of ds, or nothing if one of them does not meet the conditions.
-	Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error
+	Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error
 }
 
 // ReconcileOptions is bourse.ReconcileOptions.
@@ -128,7 +128,7 @@ func (opts ReconcileOptions) Check() error {
 }
 
 // CloneContent replaces all that m shares with its caller by copies.
-func CloneContent(m *machine.Message) {
+func CloneContent(m *model.Message) {
 	m.Body = bytes.Clone(m.Body)
 	m.Properties = bytes.Clone(m.Properties)
 	m.MoreKeys = slices.Clone(m.MoreKeys)
@@ -137,7 +137,7 @@ func CloneContent(m *machine.Message) {
 }
 
 // DropContent forgets all that m shares with its caller, to whom it belongs again.
-func DropContent(m *machine.Message) {
+func DropContent(m *model.Message) {
 	m.Body = nil
 	m.Properties = nil
 	m.MoreKeys = nil

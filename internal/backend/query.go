@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Querier reads queues and changes no message. A queue is named as its users know it, so a name may stand for several shards.
@@ -31,7 +31,7 @@ type Querier interface {
 	// Activity returns the counters of the broker, and of those of the named queues that exist.
 	Activity(queues []string) Activity
 	// Consumers returns the consumers of a queue, shard after shard.
-	Consumers(queue string) []machine.ConsumerStats
+	Consumers(queue string) []model.ConsumerStats
 	// Health never waits.
 	Health() Health
 }
@@ -39,21 +39,21 @@ type Querier interface {
 // Locator names a message.
 type Locator struct {
 	Queue    string
-	QueueID  machine.QueueID  // if not 0, the queue or its shard must have this id
-	Position machine.Position // where the message was seen, or only its Seq
+	QueueID  model.QueueID  // if not 0, the queue or its shard must have this id
+	Position model.Position // where the message was seen, or only its Seq
 }
 
 // Browsed is a message as it was seen in a queue.
 type Browsed struct {
-	machine.Item // Position.State is 0 for a message of Arrivals that has left the queue
-	QueueID      machine.QueueID
-	Offset       machine.Instant // converts the instants of Item to wall-clock time
-	Message      machine.Message
-	Deaths       []machine.Death
-	Err          error // matches ErrUnreadable; Message and Deaths are then empty
+	model.Item // Position.State is 0 for a message of Arrivals that has left the queue
+	QueueID    model.QueueID
+	Offset     model.Instant // converts the instants of Item to wall-clock time
+	Message    model.Message
+	Deaths     []model.Death
+	Err        error // matches ErrUnreadable; Message and Deaths are then empty
 }
 
-// PageBytes limits a page of Browse: the message that reaches it is the last. A page also has at most machine.BrowsePage messages.
+// PageBytes limits a page of Browse: the message that reaches it is the last. A page also has at most model.BrowsePage messages.
 const PageBytes = 256 << 10
 
 // MaxArrivals is bourse.MaxArrivals.
@@ -62,7 +62,7 @@ const MaxArrivals = 256
 // BrowseRequest asks for a page of a queue.
 type BrowseRequest struct {
 	Queue  string
-	States uint8 // a bit for each machine.State
+	States uint8 // a bit for each model.State
 	Since  Mark  // leaves out the messages that it covers
 	Limit  int   // of this page; 0: none
 	Cursor Cursor
@@ -70,8 +70,8 @@ type BrowseRequest struct {
 
 // Cursor is the progress of a Browse. The first one has only After, and QueueID if After is the position of a message.
 type Cursor struct {
-	QueueID machine.QueueID
-	After   machine.Position
+	QueueID model.QueueID
+	After   model.Position
 	End     uint64 // seq of the first message that arrived after the Browse began; 0 in the first cursor
 	Done    bool
 }
@@ -87,7 +87,7 @@ type Mark struct {
 
 // Last returns the highest sequence number that m covers in a queue, or in its overlay if seq is from there. The mark of another sharded
 // queue covers none.
-func (m Mark) Last(queue machine.QueueID, seq uint64) uint64 {
+func (m Mark) Last(queue model.QueueID, seq uint64) uint64 {
 	switch {
 	case m.Shards == "" && seq > TransientSeq:
 		return m.TransientSeq
@@ -99,7 +99,7 @@ func (m Mark) Last(queue machine.QueueID, seq uint64) uint64 {
 	first, rest, _ := strings.Cut(m.Shards, ".")
 	id, _ := strconv.ParseUint(first, 10, 64)
 	for text := range strings.SplitSeq(rest, ".") {
-		if last, err := strconv.ParseUint(text, 10, 63); machine.QueueID(id) == queue && err == nil {
+		if last, err := strconv.ParseUint(text, 10, 63); model.QueueID(id) == queue && err == nil {
 			return last
 		}
 		id++
@@ -116,10 +116,10 @@ type Arrivals struct {
 
 // Tracked is what a queue knew of a message id at one moment.
 type Tracked struct {
-	machine.Status
-	QueueID  machine.QueueID
-	Offset   machine.Instant // converts the instants of Status to wall-clock time
-	Tracks   bool            // the queue has Queue.Status
-	KnowsAll bool            // it knows each of its messages by id
+	model.Status
+	QueueID  model.QueueID
+	Offset   model.Instant // converts the instants of Status to wall-clock time
+	Tracks   bool          // the queue has Queue.Status
+	KnowsAll bool          // it knows each of its messages by id
 	Found    bool
 }

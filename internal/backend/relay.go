@@ -8,21 +8,21 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Relayer is what a server needs to act for clients in other processes.
 type Relayer interface {
-	// CanRelay returns nil once all replicas can store a machine.Stamp, and the largest body that a publish may have.
+	// CanRelay returns nil once all replicas can store a model.Stamp, and the largest body that a publish may have.
 	CanRelay(ctx context.Context) (maxBodyBytes int, err error)
 
 	// Relay is PublishAsync for a message whose id and stamp come from a client. done gets the outcome once, and must not block. Unlike
 	// PublishAsync, the publish can be abandoned while it waits at a full queue. If too many wait at full queues, a further
 	// publish to one of them blocks; without patient, Relay then does nothing and returns nil.
-	Relay(ctx context.Context, m machine.Message, id machine.MessageID, patient bool, done Outcome) Abandoner
+	Relay(ctx context.Context, m model.Message, id model.MessageID, patient bool, done Outcome) Abandoner
 
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
-	RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error
+	RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error
 
 	// ReleaseSchedules ends Options.ScheduleWait for the schedules that a client declared before this backend started.
 	ReleaseSchedules(names []string)
@@ -130,5 +130,5 @@ var (
 	PartsOf   func(broker any) Parts
 	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
 	// MessageOf returns the same memory as a *bourse.Message, for package flow.
-	MessageOf func(message any) *machine.Message
+	MessageOf func(message any) *model.Message
 )

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Stats is the source of bourse.Stats, which describes the fields.
@@ -30,10 +30,10 @@ type PinnedMemory struct {
 
 // QueueStats is the source of bourse.QueueStats. A queue with shards has only Name and Shards.
 type QueueStats struct {
-	machine.Stats
+	model.Stats
 	Name                                       string
-	Count                                      machine.Counters
-	Levels                                     []machine.LevelStats
+	Count                                      model.Counters
+	Levels                                     []model.LevelStats
 	Length, LengthBytes, MaxMessages, MaxBytes int64
 	Oldest                                     time.Duration
 	HeldUntil                                  time.Time
@@ -96,16 +96,16 @@ type Health struct {
 // Activity is bourse.Activity without the figures of handlers, which the process that runs them counts.
 type Activity struct {
 	Confirmed, Failed uint64
-	Confirm           machine.Histogram
-	Total             machine.Activity
+	Confirm           model.Histogram
+	Total             model.Activity
 	Queues            []QueueActivity
 }
 
 // QueueActivity is the activity of one queue, summed over its shards.
 type QueueActivity struct {
-	machine.Activity
+	model.Activity
 	Name string
-	ID   machine.QueueID
+	ID   model.QueueID
 }
 
 // MemoryStats is bourse.MemoryStats.

@@ -3,14 +3,14 @@ package backend
 import (
 	"context"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Unacked is what the backend knows a *bourse.Delivery by.
 type Unacked struct {
 	Consumer Consumer
 	Ticket   Ticket
-	Deadline machine.Instant
+	Deadline model.Instant
 }
 
 // UnackedOf is set by package bourse, like PartsOf. It takes no lock and reads no clock. Package amqp uses it to notice a missed ack
@@ -18,14 +18,14 @@ type Unacked struct {
 var UnackedOf func(delivery any) Unacked
 
 // Overdue reports whether the ack deadline has passed. The queue may say so first, if it runs on another clock.
-func (u Unacked) Overdue(now machine.Instant) bool {
+func (u Unacked) Overdue(now model.Instant) bool {
 	return u.Deadline <= now || u.Consumer.Withdrawn(u.Ticket) == ByDeadline
 }
 
 // Fail counts the failure of an overdue delivery, unless the queue has done that. Closing its consumer first would requeue it without one.
 func (u Unacked) Fail() {
 	if u.Consumer.Check(u.Ticket) == nil {
-		nack := Settlement{Ticket: u.Ticket, Verdict: machine.VerdictNack, Pause: -1, Note: machine.ErrorDeadline}
+		nack := Settlement{Ticket: u.Ticket, Verdict: model.SettleNack, Pause: -1, Note: model.ErrorDeadline}
 		_, _ = u.Consumer.Settle(context.Background(), nack) // after an error the queue ends the delivery itself
 	}
 }

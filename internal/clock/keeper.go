@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Source has the methods of bourse.Clock.
@@ -22,9 +22,9 @@ type Keeper struct {
 	log    *slog.Logger // for corrections of the wall clock
 	clock  Source       // nil: the system's; fixed, as are all fields above set
 	source elapsedSource
-	start  time.Time       // the wall-clock time at the beginning
-	begin  machine.Instant // the same
-	first  time.Duration   // MonotonicClock.Elapsed at the beginning
+	start  time.Time     // the wall-clock time at the beginning
+	begin  model.Instant // the same
+	first  time.Duration // MonotonicClock.Elapsed at the beginning
 
 	set atomic.Int64 // wall clock minus Now, as Correction last noticed it
 
@@ -63,46 +63,46 @@ func New(c Source, log *slog.Logger) *Keeper {
 
 // instantOf converts a wall-clock time. A time outside the years 1970 to 2220 is wrong and is clamped, so that differences of instants
 // never overflow.
-func instantOf(t time.Time) machine.Instant {
+func instantOf(t time.Time) model.Instant {
 	switch s := t.Unix(); {
 	case s < 0:
 		return 0
-	case s >= int64(machine.LastShown)/int64(time.Second):
-		return machine.LastShown
+	case s >= int64(model.MaxWallTime)/int64(time.Second):
+		return model.MaxWallTime
 	}
-	return machine.Instant(t.UnixNano())
+	return model.Instant(t.UnixNano())
 }
 
 // Now is the broker's time: the cluster time on a node. Every command reads it.
-func (k *Keeper) Now() machine.Instant { return k.Own() + k.Skew() }
+func (k *Keeper) Now() model.Instant { return k.Own() + k.Skew() }
 
 // Own is the broker's time without the skew. For the system clock it avoids building a time.Time.
-func (k *Keeper) Own() machine.Instant {
+func (k *Keeper) Own() model.Instant {
 	if k.source == fromSystem {
-		return k.begin + machine.Instant(time.Since(k.start))
+		return k.begin + model.Instant(time.Since(k.start))
 	}
 	now, _ := k.readOwn()
 	return now
 }
 
 // read returns the broker's time and the wall-clock time.
-func (k *Keeper) read() (now, wall machine.Instant) {
+func (k *Keeper) read() (now, wall model.Instant) {
 	now, wall = k.readOwn()
 	return now + k.Skew(), wall
 }
 
-func (k *Keeper) readOwn() (now, wall machine.Instant) {
+func (k *Keeper) readOwn() (now, wall model.Instant) {
 	if k.source == fromSystem {
 		t := time.Now()
-		return k.begin + machine.Instant(t.Sub(k.start)), instantOf(t)
+		return k.begin + model.Instant(t.Sub(k.start)), instantOf(t)
 	}
 	t := k.clock.Now()
 	wall = instantOf(t)
 	switch m, _ := k.clock.(monotonic); k.source {
 	case fromElapsed:
-		return k.begin + machine.Instant(m.Elapsed()-k.first), wall
+		return k.begin + model.Instant(m.Elapsed()-k.first), wall
 	case fromReadings:
-		return k.begin + machine.Instant(t.Sub(k.start)), wall
+		return k.begin + model.Instant(t.Sub(k.start)), wall
 	case fromSystem, fromWall:
 	}
 	return wall, wall
@@ -164,45 +164,45 @@ func (k *Keeper) Silent() bool {
 }
 
 // TimeOf converts the broker's time to wall-clock time, as far as corrections were noticed.
-func (k *Keeper) TimeOf(at machine.Instant) time.Time { return time.Unix(0, int64(at)+k.set.Load()) }
+func (k *Keeper) TimeOf(at model.Instant) time.Time { return time.Unix(0, int64(at)+k.set.Load()) }
 
 // Early returns the time until the wall clock shows due, if that is within the clock tolerance, and otherwise 0. A job that is due at
 // midnight must not see the old date.
-func (k *Keeper) Early(due machine.Instant) time.Duration {
+func (k *Keeper) Early(due model.Instant) time.Duration {
 	if !k.Corrects() {
 		return 0
 	}
-	if _, wall := k.read(); machine.Near(wall, due, 2*machine.ClockSlack) {
+	if _, wall := k.read(); model.Near(wall, due, 2*model.ClockSlack) {
 		return time.Duration(due - wall)
 	}
 	return 0
 }
 
 // Correction returns by how much the clock was corrected since the broker was opened. Each change by more than a second is logged once.
-func (k *Keeper) Correction() machine.Instant {
+func (k *Keeper) Correction() model.Instant {
 	was := k.set.Load()
 	if !k.Corrects() {
-		return machine.Instant(was)
+		return model.Instant(was)
 	}
 	by := was
 	for range 3 { // a larger difference may mean that the goroutine was suspended between the two readings
 		now, wall := k.read()
 		by = int64(wall - now)
-		if time.Duration(by-was).Abs() <= machine.ClockSlack {
-			return machine.Instant(was)
+		if time.Duration(by-was).Abs() <= model.ClockSlack {
+			return model.Instant(was)
 		}
 	}
 	if k.set.CompareAndSwap(was, by) && time.Duration(by-was).Abs() > time.Second {
 		k.log.Warn("the clock was set: times of day follow it, durations do not", "by", time.Duration(by-was))
 	}
-	return machine.Instant(by)
+	return model.Instant(by)
 }
 
 // IsSystem reports whether this is the system clock, so that reading it runs no user code.
 func (k *Keeper) IsSystem() bool { return k.source == fromSystem }
 
 // WallTime converts an instant of a machine to wall-clock time; offset is Clock.Offset of that machine. 0 becomes the zero time.
-func WallTime(at, offset machine.Instant) time.Time {
+func WallTime(at, offset model.Instant) time.Time {
 	if at == 0 {
 		return time.Time{}
 	}

@@ -3,23 +3,23 @@ package clock
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // skewSamples are the recent differences between the cluster time and Own. The caller guards them: the lock of the first
 // replica, or of a client.
 type skewSamples struct {
-	since  machine.Instant // when recent begins
-	recent machine.Instant // the highest difference since then
-	before machine.Instant // the highest in the window before
+	since  model.Instant // when recent begins
+	recent model.Instant // the highest difference since then
+	before model.Instant // the highest in the window before
 }
 
 // skewWindow is the length of a sampling window.
-const skewWindow = machine.Instant(10 * time.Second)
+const skewWindow = model.Instant(10 * time.Second)
 
 // Follow records the cluster time that a command has just brought. The command's latency only ever lowers a sample, so the highest recent
 // one is the best estimate. With adopt, that estimate becomes the skew.
-func (k *Keeper) Follow(at machine.Instant, adopt bool) {
+func (k *Keeper) Follow(at model.Instant, adopt bool) {
 	now, h := k.Own(), &k.samples
 	by := at - now
 	switch {
@@ -30,13 +30,13 @@ func (k *Keeper) Follow(at machine.Instant, adopt bool) {
 	default:
 		h.recent = max(h.recent, by)
 	}
-	if best := max(h.recent, h.before); adopt && !machine.Near(best, k.Skew(), skewSlack) {
+	if best := max(h.recent, h.before); adopt && !model.Near(best, k.Skew(), skewSlack) {
 		k.SetSkew(best)
 	}
 }
 
 // Adopt forgets the samples and takes the time of another server.
-func (k *Keeper) Adopt(at machine.Instant) {
+func (k *Keeper) Adopt(at model.Instant) {
 	k.samples = skewSamples{}
 	k.Follow(at, true)
 }
@@ -45,9 +45,9 @@ func (k *Keeper) Adopt(at machine.Instant) {
 const skewSlack = 5 * time.Millisecond
 
 // SetSkew moves Now, and leaves the wall-clock time of TimeOf(Now) as it is.
-func (k *Keeper) SetSkew(to machine.Instant) {
+func (k *Keeper) SetSkew(to model.Instant) {
 	k.set.Add(k.skew.Swap(int64(to)) - int64(to))
 }
 
 // Skew is how far the time of the cluster is ahead of Own. It is 0 in a single process.
-func (k *Keeper) Skew() machine.Instant { return machine.Instant(k.skew.Load()) }
+func (k *Keeper) Skew() model.Instant { return model.Instant(k.skew.Load()) }

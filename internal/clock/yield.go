@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A Yielder lets the goroutine of a log step aside for publishers and handlers that have just been woken, whose next commands would
@@ -13,15 +13,15 @@ import (
 type Yielder struct {
 	clock *Keeper
 	yield func()
-	next  machine.Instant // no yield before
+	next  model.Instant // no yield before
 }
 
 const (
-	longYield = machine.Instant(2 * time.Millisecond)
+	longYield = model.Instant(2 * time.Millisecond)
 
 	// An idle CPU resumes a goroutine at once, while those that it has yielded to are still waiting for another CPU. So Gather repeats.
 	gatherYields = 8
-	gatherTime   = machine.Instant(200 * time.Microsecond)
+	gatherTime   = model.Instant(200 * time.Microsecond)
 )
 
 // NewYielder returns a Yielder on the system's clock.
@@ -34,12 +34,12 @@ func (y *Yielder) Once() { y.repeat(1) }
 func (y *Yielder) Gather() { y.repeat(gatherYields) }
 
 func (y *Yielder) repeat(times int) {
-	begin, took := y.clock.Own(), machine.Instant(0)
+	begin, took := y.clock.Own(), model.Instant(0)
 	for ; times > 0 && begin >= y.next && took < gatherTime; times-- {
 		y.yield()
 		took = y.clock.Own() - begin
 	}
 	if took > longYield {
-		y.next = max(y.next, begin-machine.Instant(time.Second)) + 20*took
+		y.next = max(y.next, begin-model.Instant(time.Second)) + 20*took
 	}
 }

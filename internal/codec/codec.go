@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -26,21 +26,21 @@ import (
 //	pointer         whether it is set; the value
 //	struct          number of exported fields that are not zero; for each its name, 4 bytes of length, its value
 //	time.Time       varint seconds, uvarint nanoseconds; the zone is lost
-//	headers, machine.Position   length and bytes
-//	machine.Declaration         its index in DeclarationTypes; the value
+//	headers, model.Position   length and bytes
+//	model.Declaration         its index in DeclarationTypes; the value
 //	error           a pointer to an ErrorValue
 
 var (
 	timeType        = reflect.TypeFor[time.Time]()
-	positionType    = reflect.TypeFor[machine.Position]()
+	positionType    = reflect.TypeFor[model.Position]()
 	headersType     = reflect.TypeFor[map[string]any]()
 	errorType       = reflect.TypeFor[error]()
-	declarationType = reflect.TypeFor[machine.Declaration]()
+	declarationType = reflect.TypeFor[model.Declaration]()
 
-	// DeclarationTypes are the types behind a machine.Declaration. Each keeps its index.
+	// DeclarationTypes are the types behind a model.Declaration. Each keeps its index.
 	DeclarationTypes = []reflect.Type{
-		reflect.TypeFor[route.Exchange](), reflect.TypeFor[machine.Settings](), reflect.TypeFor[route.Binding](),
-		reflect.TypeFor[machine.Schedule](),
+		reflect.TypeFor[route.Exchange](), reflect.TypeFor[model.Settings](), reflect.TypeFor[route.Binding](),
+		reflect.TypeFor[model.Schedule](),
 	}
 )
 
@@ -75,7 +75,7 @@ func appendValue(dst []byte, v reflect.Value) []byte {
 		t, _ := reflect.TypeAssert[time.Time](v)
 		return AppendTime(dst, t)
 	case positionType:
-		p, _ := reflect.TypeAssert[machine.Position](v)
+		p, _ := reflect.TypeAssert[model.Position](v)
 		return wire.AppendBytes(dst, p.AppendTo(nil))
 	case headersType:
 		h, _ := reflect.TypeAssert[map[string]any](v)
@@ -203,7 +203,7 @@ func (d *decoder) special(r *wire.Reader, v reflect.Value) bool {
 	case timeType:
 		v.Set(reflect.ValueOf(DecodeTime(r)))
 	case positionType:
-		var p machine.Position
+		var p model.Position
 		if p.UnmarshalBinary(r.Bytes()) != nil {
 			r.Fail()
 		}

@@ -3,7 +3,7 @@ package cron
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // MissedAfter is how late a run may be before CatchUpSkip skips it.
@@ -13,8 +13,8 @@ const MissedAfter = time.Minute
 const maxCounted = 10_000
 
 // Decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the time of the first run.
-func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fire {
-	c := machine.Fire{Schedule: a.ID, Due: a.Due}
+func Decide(a *model.ScheduleState, tt *Times, now model.Instant) model.ScheduleRun {
+	c := model.ScheduleRun{Schedule: a.ID, Due: a.Due}
 	if a.Due == 0 {
 		c.Next = tt.After(a.Since)
 		if c.Next <= a.Last && time.Duration(a.Last-a.Since) <= tt.repeats() {
@@ -22,20 +22,20 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 		}
 		return c
 	}
-	runAt := func(tick machine.Instant) machine.Fire {
+	runAt := func(tick model.Instant) model.ScheduleRun {
 		c.Next = tt.After(tick)
-		c.Outcome = machine.OutcomeHere
-		c.Fire = tick
+		c.Outcome = model.OutcomeHere
+		c.RunAt = tick
 		return c
 	}
 	last := a.Due
 	if tt.After(a.Due) <= now {
 		last = tt.lastUntil(a.Due, now)
 	}
-	if a.CatchUp == machine.CatchUpAll {
-		if n := tt.count(a.Due, now, machine.MaxCatchUp+1); n > machine.MaxCatchUp {
+	if a.CatchUp == model.CatchUpAll {
+		if n := tt.count(a.Due, now, model.MaxCatchUp+1); n > model.MaxCatchUp {
 			c.Next = last
-			for range machine.MaxCatchUp - 1 {
+			for range model.MaxCatchUp - 1 {
 				c.Next = tt.lastUntil(a.Due, c.Next-1)
 			}
 			c.Skipped = uint64(tt.count(a.Due, c.Next-1, maxCounted))
@@ -46,7 +46,7 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 	if last > a.Due {
 		c.Skipped = uint64(tt.count(a.Due, last-1, maxCounted))
 	}
-	if a.CatchUp == machine.CatchUpSkip && time.Duration(now-last) > MissedAfter {
+	if a.CatchUp == model.CatchUpSkip && time.Duration(now-last) > MissedAfter {
 		c.Skipped++
 		c.Next = tt.After(last)
 		return c

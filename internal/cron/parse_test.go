@@ -14,7 +14,7 @@ import (
 	"github.com/robfig/cron/v3"
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
@@ -26,16 +26,16 @@ func FuzzCron(f *testing.F) {
 		f.Add(s, "Europe/Berlin")
 	}
 	f.Fuzz(func(t *testing.T, text, zone string) {
-		tt, bad := New(machine.Schedule{Cron: text, TimeZone: zone}, 0)
+		tt, bad := New(model.Schedule{Cron: text, TimeZone: zone}, 0)
 		if bad != nil {
 			return
 		}
-		at := machine.Instant(1_893_456_000_000_000_000)
+		at := model.Instant(1_893_456_000_000_000_000)
 		for range 20 {
 			next := tt.After(at)
 			require.Greater(t, next, at)
 			at = next
-			if next == machine.Never {
+			if next == model.Never {
 				break
 			}
 		}

@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/zones"
 )
 
 // Times computes when a schedule runs. Only the node that proposes a run uses it, never the machine, because time zone data differ between
 // nodes.
 type Times struct {
-	every  time.Duration   // 0: spec is used
-	anchor machine.Instant // the start of every
+	every  time.Duration // 0: spec is used
+	anchor model.Instant // the start of every
 
 	spec        *expression
 	loc         *time.Location
@@ -23,7 +23,7 @@ type Times struct {
 
 // New returns the run times of d, which was declared at since. It fails if the cron expression is invalid, or if neither this system nor
 // package zones knows the time zone.
-func New(d machine.Schedule, since machine.Instant) (Times, *engine.InvalidError) {
+func New(d model.Schedule, since model.Instant) (Times, *engine.InvalidError) {
 	if d.Every != 0 {
 		return Times{every: d.Every, anchor: since}, nil
 	}
@@ -48,15 +48,15 @@ func New(d machine.Schedule, since machine.Instant) (Times, *engine.InvalidError
 // parser computes with, so it gets one span at a time. An hourly schedule runs at every match in every span. Any other schedule runs once
 // for each time that the wall clock shows. So a match that the previous span has already shown is left out. A match that no span shows,
 // because the clocks were put forward over it, runs at that moment.
-func (tt *Times) After(t machine.Instant) machine.Instant {
+func (tt *Times) After(t model.Instant) model.Instant {
 	if tt.every != 0 {
 		n := int64(0)
 		if t >= tt.anchor {
 			n = int64(t-tt.anchor) / int64(tt.every)
 		}
-		next := tt.anchor + machine.Instant(n+1)*machine.Instant(tt.every)
+		next := tt.anchor + model.Instant(n+1)*model.Instant(tt.every)
 		if next < t {
-			return machine.Never
+			return model.Never
 		}
 		return next
 	}
@@ -64,12 +64,12 @@ func (tt *Times) After(t machine.Instant) machine.Instant {
 	for {
 		wall := tt.spec.Next(time.Unix(0, int64(t)).UTC().Add(span.offset))
 		if wall.IsZero() || wall.Year() > lastYear {
-			return machine.Never
+			return model.Never
 		}
-		at := machine.Instant(wall.Add(-span.offset).UnixNano())
+		at := model.Instant(wall.Add(-span.offset).UnixNano())
 		if span.end != 0 && at >= span.end {
 			next := tt.spanAt(span.end)
-			skipped := machine.Instant(wall.Add(-next.offset).UnixNano()) < span.end
+			skipped := model.Instant(wall.Add(-next.offset).UnixNano()) < span.end
 			if skipped && !tt.hourly {
 				return span.end
 			}
@@ -77,7 +77,7 @@ func (tt *Times) After(t machine.Instant) machine.Instant {
 			span = next
 			continue
 		}
-		if shown := span.start != 0 && at+machine.Instant(span.offset) < span.start+machine.Instant(span.before); shown && !tt.hourly {
+		if shown := span.start != 0 && at+model.Instant(span.offset) < span.start+model.Instant(span.before); shown && !tt.hourly {
 			t = at
 			continue
 		}
@@ -85,7 +85,7 @@ func (tt *Times) After(t machine.Instant) machine.Instant {
 	}
 }
 
-func (tt *Times) spanAt(t machine.Instant) span {
+func (tt *Times) spanAt(t model.Instant) span {
 	at := time.Unix(0, int64(t)).In(tt.loc)
 	s := span{offset: offsetOf(at)}
 	start, end := at.ZoneBounds()
@@ -95,17 +95,17 @@ func (tt *Times) spanAt(t machine.Instant) span {
 		end = time.Date(at.UTC().Year()+1, 1, 1, 0, 0, 0, 0, time.UTC)
 	}
 	if !start.IsZero() && start.Year() > 1678 {
-		s.start = machine.Instant(start.UnixNano())
+		s.start = model.Instant(start.UnixNano())
 		s.before = offsetOf(start.Add(-1))
 	}
 	if !end.IsZero() && end.Year() < 2262 {
-		s.end = machine.Instant(end.UnixNano())
+		s.end = model.Instant(end.UnixNano())
 	}
 	return s
 }
 
 // lastUntil is the last run time that is not after limit. low must be before it.
-func (tt *Times) lastUntil(low, limit machine.Instant) machine.Instant {
+func (tt *Times) lastUntil(low, limit model.Instant) model.Instant {
 	for high := limit; low+1 < high; { // after(low) <= limit < after(high)
 		middle := low + (high-low)/2
 		if tt.After(middle) <= limit {
@@ -118,7 +118,7 @@ func (tt *Times) lastUntil(low, limit machine.Instant) machine.Instant {
 }
 
 // count is the number of run times from first up to limit, capped at most.
-func (tt *Times) count(first, limit machine.Instant, most int) int {
+func (tt *Times) count(first, limit model.Instant, most int) int {
 	if tt.every != 0 {
 		return int(min(int64(limit-first)/int64(tt.every)+1, int64(most)))
 	}
@@ -135,14 +135,14 @@ func (tt *Times) repeats() time.Duration {
 	if tt.hourly {
 		return time.Minute
 	}
-	return machine.Overlap
+	return model.MaxClockRewind
 }
 
 // span is a period in which a time zone has one offset.
 type span struct {
-	start, end machine.Instant // 0: none
-	offset     time.Duration   // of the wall clock from UTC
-	before     time.Duration   // offset of the previous span
+	start, end model.Instant // 0: none
+	offset     time.Duration // of the wall clock from UTC
+	before     time.Duration // offset of the previous span
 }
 
 func offsetOf(t time.Time) time.Duration {

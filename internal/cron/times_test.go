@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
@@ -77,7 +77,7 @@ func newCronFields(expression string) (f cronFields) {
 }
 
 // expected are the ticks of an expression in real minutes from a time, by what the clock on the wall shows in each.
-func expected(expression string, from machine.Instant, shows []int64) (all []machine.Instant) {
+func expected(expression string, from model.Instant, shows []int64) (all []model.Instant) {
 	f := newCronFields(expression)
 	shown := shows[0] - 1
 	for i, c := range shows {
@@ -91,7 +91,7 @@ func expected(expression string, from machine.Instant, shows []int64) (all []mac
 			shown = max(shown, c)
 		}
 		if hit {
-			all = append(all, from+machine.Instant(i)*machine.Instant(time.Minute))
+			all = append(all, from+model.Instant(i)*model.Instant(time.Minute))
 		}
 	}
 	return all
@@ -128,17 +128,17 @@ func TestTimetableOverAYear(t *testing.T) {
 			shows = append(shows, civil(t))
 		}
 		for _, expression := range expressions {
-			tt, bad := New(machine.Schedule{Cron: expression, TimeZone: c.zone}, 0)
+			tt, bad := New(model.Schedule{Cron: expression, TimeZone: c.zone}, 0)
 			require.Nil(t, bad)
-			want := expected(expression, machine.Instant(from.UnixNano()), shows)
-			at := machine.Instant(from.UnixNano()) - 1
+			want := expected(expression, model.Instant(from.UnixNano()), shows)
+			at := model.Instant(from.UnixNano()) - 1
 			for i, tick := range want {
 				require.Equal(t, time.Unix(0, int64(tick)).In(loc), time.Unix(0, int64(tt.After(at))).In(loc),
 					"%s in %s (%s): tick %d after %v",
 					expression, c.zone, c.why, i, time.Unix(0, int64(at)).In(loc))
 				at = tick
 			}
-			require.GreaterOrEqual(t, tt.After(at), machine.Instant(to.UnixNano()))
+			require.GreaterOrEqual(t, tt.After(at), model.Instant(to.UnixNano()))
 			total += len(want)
 
 			// From anywhere in between, and backwards.
@@ -148,12 +148,12 @@ func TestTimetableOverAYear(t *testing.T) {
 			rng := rand.New(rand.NewPCG(1, uint64(len(want))))
 			for range 50 {
 				i := rng.IntN(len(want))
-				limit := want[i] + machine.Instant(rng.Int64N(int64(30*time.Minute)))
+				limit := want[i] + model.Instant(rng.Int64N(int64(30*time.Minute)))
 				last := i
 				for last+1 < len(want) && want[last+1] <= limit {
 					last++
 				}
-				require.Equal(t, want[last], tt.lastUntil(machine.Instant(from.UnixNano())-1, limit), "%s in %s", expression, c.zone)
+				require.Equal(t, want[last], tt.lastUntil(model.Instant(from.UnixNano())-1, limit), "%s in %s", expression, c.zone)
 				require.Equal(t, min(last, 99)+1, tt.count(want[max(last-99, 0)], limit, len(want)))
 				if limit < want[last] && last > 0 {
 					require.Equal(t, want[last], tt.After(limit))
@@ -165,7 +165,7 @@ func TestTimetableOverAYear(t *testing.T) {
 }
 
 func TestTimetableSpelling(t *testing.T) {
-	start := machine.Instant(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())
+	start := model.Instant(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())
 	for _, row := range []struct {
 		cron string
 		want time.Duration // from start to the first tick
@@ -176,7 +176,7 @@ func TestTimetableSpelling(t *testing.T) {
 		{"0 9 * * MON", 6*24*time.Hour + 9*time.Hour}, {"0 0 1 feb *", 31 * 24 * time.Hour},
 		{"0 0 29 2 *", (365*2 + 31 + 28) * 24 * time.Hour},
 	} {
-		tt, bad := New(machine.Schedule{Cron: row.cron}, 0)
+		tt, bad := New(model.Schedule{Cron: row.cron}, 0)
 		require.Nil(t, bad, row.cron)
 		require.Equal(t, row.want, time.Duration(tt.After(start)-start), row.cron)
 	}
@@ -190,24 +190,24 @@ func TestTimetableSpelling(t *testing.T) {
 		{"* * * * *", "Mars/Phobos", "Schedule.TimeZone"}, {"* * * * *", "Local", "Schedule.TimeZone"},
 		{"* * * * *", "../UTC", "Schedule.TimeZone"}, {"* * * * *", "EST5EDT4", "Schedule.TimeZone"},
 	} {
-		_, bad := New(machine.Schedule{Cron: row.cron, TimeZone: row.zone}, 0)
+		_, bad := New(model.Schedule{Cron: row.cron, TimeZone: row.zone}, 0)
 		require.NotNil(t, bad, "%q in %q", row.cron, row.zone)
 		require.Equal(t, row.field, bad.Field)
 	}
-	tt, bad := New(machine.Schedule{Cron: "0 0 30 2 *"}, 0)
+	tt, bad := New(model.Schedule{Cron: "0 0 30 2 *"}, 0)
 	require.Nil(t, bad)
-	require.Equal(t, machine.Never, tt.After(start))
-	require.Equal(t, machine.Never, tt.After(machine.Instant(time.Date(2262, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())))
+	require.Equal(t, model.Never, tt.After(start))
+	require.Equal(t, model.Never, tt.After(model.Instant(time.Date(2262, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())))
 }
 
 func TestTimetableFixedRate(t *testing.T) {
-	const anchor = machine.Instant(1_900_000_000_123_456_789)
-	tt, bad := New(machine.Schedule{Every: 90 * time.Minute}, anchor)
+	const anchor = model.Instant(1_900_000_000_123_456_789)
+	tt, bad := New(model.Schedule{Every: 90 * time.Minute}, anchor)
 	require.Nil(t, bad)
-	const rate = machine.Instant(90 * time.Minute)
-	for _, row := range []struct{ at, want machine.Instant }{
+	const rate = model.Instant(90 * time.Minute)
+	for _, row := range []struct{ at, want model.Instant }{
 		{anchor - 5*rate, anchor + rate}, {anchor - 1, anchor + rate}, {anchor, anchor + rate}, {anchor + rate - 1, anchor + rate},
-		{anchor + rate, anchor + 2*rate}, {anchor + 100*rate + 1, anchor + 101*rate}, {machine.Never - 1, machine.Never},
+		{anchor + rate, anchor + 2*rate}, {anchor + 100*rate + 1, anchor + 101*rate}, {model.Never - 1, model.Never},
 	} {
 		require.Equal(t, row.want, tt.After(row.at), "at %d", row.at-anchor)
 	}
@@ -217,56 +217,56 @@ func TestTimetableFixedRate(t *testing.T) {
 }
 
 func TestDecide(t *testing.T) {
-	const hour, minute = machine.Instant(time.Hour), machine.Instant(time.Minute)
-	const day0 = machine.Instant(1_893_456_000_000_000_000) // 2030, midnight
-	for _, form := range []machine.Schedule{{Name: "s", Every: time.Hour}, {Name: "s", Cron: "0 * * * *"}} {
+	const hour, minute = model.Instant(time.Hour), model.Instant(time.Minute)
+	const day0 = model.Instant(1_893_456_000_000_000_000) // 2030, midnight
+	for _, form := range []model.Schedule{{Name: "s", Every: time.Hour}, {Name: "s", Cron: "0 * * * *"}} {
 		tt, bad := New(form, day0)
 		require.Nil(t, bad)
 		for _, row := range []struct {
-			policy   machine.CatchUp
-			due, now machine.Instant // the first in hours, the second from midnight
-			want     machine.Fire    // fire and next in hours
+			policy   model.CatchUp
+			due, now model.Instant     // the first in hours, the second from midnight
+			want     model.ScheduleRun // fire and next in hours
 		}{
 			// Nothing was missed.
-			{machine.CatchUpSkip, 1, hour, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpOne, 1, hour, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpAll, 1, hour, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
+			{model.CatchUpSkip, 1, hour, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpOne, 1, hour, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpAll, 1, hour, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
 			// A little late.
-			{machine.CatchUpSkip, 1, hour + minute, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpSkip, 1, hour + minute + 1, machine.Fire{Next: 2, Skipped: 1}},
-			{machine.CatchUpOne, 1, 2*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpAll, 1, 2*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
+			{model.CatchUpSkip, 1, hour + minute, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpSkip, 1, hour + minute + 1, model.ScheduleRun{Next: 2, Skipped: 1}},
+			{model.CatchUpOne, 1, 2*hour - 1, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpAll, 1, 2*hour - 1, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
 			// Several are due.
-			{machine.CatchUpSkip, 1, 5*hour + 30*minute, machine.Fire{Next: 6, Skipped: 5}},
-			{machine.CatchUpSkip, 1, 5 * hour, machine.Fire{Outcome: machine.OutcomeHere, Fire: 5, Next: 6, Skipped: 4}},
-			{machine.CatchUpSkip, 1, 5*hour + minute, machine.Fire{Outcome: machine.OutcomeHere, Fire: 5, Next: 6, Skipped: 4}},
-			{machine.CatchUpOne, 1, 6*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 5, Next: 6, Skipped: 4}},
-			{machine.CatchUpOne, 1, 2 * hour, machine.Fire{Outcome: machine.OutcomeHere, Fire: 2, Next: 3, Skipped: 1}},
-			{machine.CatchUpAll, 1, 5*hour + 30*minute, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpAll, 4, 5*hour + 30*minute, machine.Fire{Outcome: machine.OutcomeHere, Fire: 4, Next: 5}},
+			{model.CatchUpSkip, 1, 5*hour + 30*minute, model.ScheduleRun{Next: 6, Skipped: 5}},
+			{model.CatchUpSkip, 1, 5 * hour, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 5, Next: 6, Skipped: 4}},
+			{model.CatchUpSkip, 1, 5*hour + minute, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 5, Next: 6, Skipped: 4}},
+			{model.CatchUpOne, 1, 6*hour - 1, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 5, Next: 6, Skipped: 4}},
+			{model.CatchUpOne, 1, 2 * hour, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 2, Next: 3, Skipped: 1}},
+			{model.CatchUpAll, 1, 5*hour + 30*minute, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpAll, 4, 5*hour + 30*minute, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 4, Next: 5}},
 			// More than can be made up for, or be counted.
-			{machine.CatchUpAll, 1, 1001*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
-			{machine.CatchUpAll, 1, 1001 * hour, machine.Fire{Next: 2, Skipped: 1}},
-			{machine.CatchUpAll, 7, 5000*hour + 1, machine.Fire{Next: 4001, Skipped: 3994}},
-			{machine.CatchUpOne, 1, 20_001*hour - 1,
-				machine.Fire{Outcome: machine.OutcomeHere, Fire: 20_000, Next: 20_001, Skipped: 10_000}},
-			{machine.CatchUpSkip, 1, 10_002*hour - 1, machine.Fire{Next: 10_002, Skipped: 10_001}},
+			{model.CatchUpAll, 1, 1001*hour - 1, model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 1, Next: 2}},
+			{model.CatchUpAll, 1, 1001 * hour, model.ScheduleRun{Next: 2, Skipped: 1}},
+			{model.CatchUpAll, 7, 5000*hour + 1, model.ScheduleRun{Next: 4001, Skipped: 3994}},
+			{model.CatchUpOne, 1, 20_001*hour - 1,
+				model.ScheduleRun{Outcome: model.OutcomeHere, RunAt: 20_000, Next: 20_001, Skipped: 10_000}},
+			{model.CatchUpSkip, 1, 10_002*hour - 1, model.ScheduleRun{Next: 10_002, Skipped: 10_001}},
 		} {
-			def := &machine.ScheduleDef{ID: 9, Schedule: form}
-			a := &machine.ScheduleState{ScheduleDef: def, Since: day0, Due: day0 + row.due*hour, Asked: true}
+			def := &model.ScheduleDef{ID: 9, Schedule: form}
+			a := &model.ScheduleState{ScheduleDef: def, Since: day0, Due: day0 + row.due*hour, Asked: true}
 			a.CatchUp = row.policy
 			want := row.want
 			want.Schedule = 9
 			want.Due = a.Due
 			want.Next = day0 + row.want.Next*hour
-			if want.Fire != 0 {
-				want.Fire = day0 + row.want.Fire*hour
+			if want.RunAt != 0 {
+				want.RunAt = day0 + row.want.RunAt*hour
 			}
 			require.Equal(t, want, Decide(a, &tt, day0+row.now), "%v: due %v, now %v", row.policy, row.due, time.Duration(row.now))
 		}
-		def := &machine.ScheduleDef{ID: 9, Schedule: form}
-		first := Decide(&machine.ScheduleState{ScheduleDef: def, Since: day0 + hour/2, Asked: true}, &tt, day0+90*hour)
-		require.Equal(t, machine.OutcomeNone, first.Outcome, "the first time is found, whatever the time is by now")
+		def := &model.ScheduleDef{ID: 9, Schedule: form}
+		first := Decide(&model.ScheduleState{ScheduleDef: def, Since: day0 + hour/2, Asked: true}, &tt, day0+90*hour)
+		require.Equal(t, model.OutcomeNone, first.Outcome, "the first time is found, whatever the time is by now")
 		require.LessOrEqual(t, first.Next, day0+hour+hour/2)
 	}
 }
@@ -276,9 +276,9 @@ func TestDecide(t *testing.T) {
 func TestSpansFollowOneAnother(t *testing.T) {
 	zones := []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Africa/Casablanca", "Asia/Tehran", "UTC"}
 	for _, zone := range zones {
-		tt, bad := New(machine.Schedule{Cron: "0 0 31 3 *", TimeZone: zone}, 0)
+		tt, bad := New(model.Schedule{Cron: "0 0 31 3 *", TimeZone: zone}, 0)
 		require.Nil(t, bad)
-		at := machine.Instant(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())
+		at := model.Instant(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())
 		s := tt.spanAt(at)
 		for n := 0; s.end != 0; n++ {
 			require.Less(t, n, 2000, "%s has no end", zone)
@@ -287,7 +287,7 @@ func TestSpansFollowOneAnother(t *testing.T) {
 			at, s = s.end, tt.spanAt(s.end)
 		}
 		fires := 0
-		for at = 1_893_456_000_000_000_000; at != machine.Never; fires++ {
+		for at = 1_893_456_000_000_000_000; at != model.Never; fires++ {
 			at = tt.After(at)
 		}
 		require.Equal(t, 2261-2030+1+1, fires, "%s: one a year, and never", zone)

@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // maxArrivalBytes limits the bodies that one call of Arrivals returns. The message that exceeds it is the oldest one returned.
@@ -58,13 +59,13 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 }
 
 // arrivalsOfShards merges the arrivals of all shards. Its token is their tokens, joined by dots.
-func (n *Node) arrivalsOfShards(ctx context.Context, w *machine.Whole, after string, limit int) (all backend.Arrivals, err error) {
+func (n *Node) arrivalsOfShards(ctx context.Context, w *topology.ShardedQueue, after string, limit int) (all backend.Arrivals, err error) {
 	tokens, bytes := strings.Split(after, "."), 0
-	if len(tokens) != w.Partitions { // the first call, or the queue was recreated
-		tokens = slices.Repeat(tokens[:1], w.Partitions)
+	if len(tokens) != w.Shards { // the first call, or the queue was recreated
+		tokens = slices.Repeat(tokens[:1], w.Shards)
 	}
 	for i := range tokens {
-		a, err := n.Arrivals(ctx, machine.PartitionName(w.Name, i), tokens[i], limit)
+		a, err := n.Arrivals(ctx, model.ShardName(w.Name, i), tokens[i], limit)
 		if err != nil {
 			return backend.Arrivals{}, err
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
@@ -20,21 +20,21 @@ func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []bac
 	}
 	page, next, err := r.Browse(ctx, &req, page)
 	// A further call only to learn of the end would fail if the queue is deleted, or the broker closed, while the caller reads this page.
-	if overlay := n.Placement.Overlay(next.QueueID); next.After.State > machine.StateDying && (overlay == nil || overlay == r) {
+	if overlay := n.Placement.Overlay(next.QueueID); next.After.State > model.StateDying && (overlay == nil || overlay == r) {
 		next.Done = !n.hasNextShard(req.Queue, next.QueueID)
 	}
 	return page, next, err
 }
 
-func (n *Node) hasNextShard(queue string, id machine.QueueID) bool {
-	whole := n.Routes.Load().Whole(queue)
+func (n *Node) hasNextShard(queue string, id model.QueueID) bool {
+	whole := n.Routes.Load().Sharded(queue)
 	return whole != nil && whole.Has(id+1)
 }
 
 // advance returns the replica that has the next page. At the end of a replica it moves c on: to the queue's overlay, to the next shard, or
 // to Done. In a cluster only the first page of each shard waits for the replica to catch up.
 func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*replica.Replica, error) {
-	var def machine.QueueDef
+	var def model.QueueDef
 	var r *replica.Replica
 	var err error
 	if c.End == 0 {
@@ -49,7 +49,7 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 		return nil, err
 	}
 	c.QueueID = def.ID
-	overlay, atEnd := n.Placement.Overlay(def.ID), c.After.State > machine.StateDying
+	overlay, atEnd := n.Placement.Overlay(def.ID), c.After.State > model.StateDying
 	if cmp.Or(c.End, c.After.Number()) > backend.TransientSeq {
 		r = overlay
 		overlay = nil
@@ -57,7 +57,7 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 	if r != nil && !atEnd {
 		return r, nil
 	}
-	c.After = machine.FirstPosition(machine.StateReady)
+	c.After = model.FirstPosition(model.StateReady)
 	c.End = 0
 	if overlay != nil {
 		return overlay, nil
@@ -95,7 +95,7 @@ func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
 			return backend.Mark{}, err
 		}
 	}
-	if !all[0].def.IsWhole() {
+	if !all[0].def.IsSharded() {
 		transient, err := n.Placement.Overlay(id).LastSeq(ctx, id)
 		return backend.Mark{Seq: seqs[0], TransientSeq: transient}, err
 	}

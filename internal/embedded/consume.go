@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
@@ -40,30 +40,30 @@ func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []s
 // queuesOf returns the names that a consumer of all of a queue attaches to: the queue's own, or those of its shards.
 func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
 	all, err := n.findAll(ctx, name)
-	if w := n.Routes.Load().Whole(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
-		for i := range w.Partitions {
-			names = append(names, machine.PartitionName(name, i))
+	if w := n.Routes.Load().Sharded(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
+		for i := range w.Shards {
+			names = append(names, model.ShardName(name, i))
 		}
 		return names
 	}
-	if err != nil || !all[0].def.IsWhole() {
+	if err != nil || !all[0].def.IsSharded() {
 		return []string{name} // Attach reports the error
 	}
 	first := all[0].def.ID
 	sortByNextMessage(all) // so that WorkOne takes the message that is next in the whole queue
 	for _, q := range all {
-		names = append(names, machine.PartitionName(name, int(q.def.ID-first)))
+		names = append(names, model.ShardName(name, int(q.def.ID-first)))
 	}
 	return names
 }
 
-func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err error) {
+func (n *Node) FindInbox(queue string) (first model.QueueID, count int, err error) {
 	err = n.Mode.Ascertain(func() error {
 		def, err := n.queue(queue)
 		count = 1
 		if w := shardedIn(err); w != nil {
 			def, _, err = n.shard(queue, w.First)
-			count = w.Partitions
+			count = w.Shards
 		}
 		first = def.ID
 		if err == nil && def.Inbox.Window == 0 {
@@ -74,12 +74,12 @@ func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err er
 	return first, count, err
 }
 
-func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
+func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []model.Message) error {
 	own, ok := c.(*replica.Consumer)
 	if !ok {
 		return backend.ErrUnknownDelivery
 	}
-	return own.AckAtomically(&ack, func(in *replica.Replica, settle machine.Settle) error {
+	return own.AckAtomically(&ack, func(in *replica.Replica, settle model.Settle) error {
 		acked := atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
 		return (&transaction{node: n, messages: ms, ack: acked}).run(ctx)
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -60,12 +61,12 @@ func (s *leavesStop) Unlock() { s.mu.Unlock() }
 
 // seat is one message of a convoy.
 type seat struct {
-	message   machine.Message
-	body      *machine.Compressed // compressed by the caller, and released by depart; nil: message.Body is stored
-	ctx       context.Context     // the caller's; a convoy never calls it
-	made      uint64              // this and the following fields are as in publication
-	targets   []machine.QueueID
-	few       [2]machine.QueueID
+	message   model.Message
+	body      *model.Compressed // compressed by the caller, and released by depart; nil: message.Body is stored
+	ctx       context.Context   // the caller's; a convoy never calls it
+	made      uint64            // this and the following fields are as in publication
+	targets   []model.QueueID
+	few       [2]model.QueueID
 	abandoned bool
 }
 
@@ -77,17 +78,17 @@ type convoy struct {
 	node    *Node
 	stop    *stop
 	made    uint64          // the generated message ids of its seats start after this number
-	began   machine.Instant // when the first seat was taken; reading the clock per seat would cost 8% of the throughput
+	began   model.Instant   // when the first seat was taken; reading the clock per seat would cost 8% of the throughput
 	n       int             // seats that are taken
 	watched <-chan struct{} // Done of a context that one caller watches for all who share it; nil: none
 	ended   chan struct{}   // closed by end
 	woken   sync.Cond       // broadcast by end, and when the watched context ends
 
 	// Owned by the writer during depart, and then by the commit goroutine.
-	at       machine.Instant // when it departed: the time of its commands
-	coming   uint64          // a bit for each seat that AppendTo has yet to encode
-	appended uint64          // a bit for each seat that is in the log and has no answer yet
-	stored   uint64          // a bit for each seat that is stored
+	at       model.Instant // when it departed: the time of its commands
+	coming   uint64        // a bit for each seat that AppendTo has yet to encode
+	appended uint64        // a bit for each seat that is in the log and has no answer yet
+	stored   uint64        // a bit for each seat that is stored
 
 	mu       invariant.Mutex // guards below, and seats that are taken; taken before the locks of the log
 	seats    *[convoySeats]seat
@@ -107,7 +108,7 @@ func (cs *convoys) start(n *Node) {
 }
 
 // takes reports whether m should try a convoy.
-func (cs *convoys) takes(n *Node, m *machine.Message) bool {
+func (cs *convoys) takes(n *Node, m *model.Message) bool {
 	return cs.log != nil && len(m.Body) < convoyBody && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() && m.Retry == nil &&
 		m.MoreKeys == nil &&
 		(cs.served.Load() > 0 || n.Gate.InFlight().Count() >= cs.from) // served is cheaper to read, because it seldom changes
@@ -150,14 +151,14 @@ const (
 //
 // A ticket without a convoy means that the caller must publish m alone. That applies to every message that is invalid, is unroutable, goes
 // to a transient queue, or must wait at a limit.
-func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
+func (n *Node) takeSeat(ctx context.Context, m *model.Message) (t ticket) {
 	if n.checkMessage(m) != nil || ctx.Err() != nil {
 		return t
 	}
-	var targets []machine.QueueID
+	var targets []model.QueueID
 	if known := n.routeCache.slot(m.RoutingKey).Load(); m.Exchange == "" && known.is(n.Routes.Load(), m.RoutingKey) {
 		if known.durable {
-			targets = []machine.QueueID{known.queue} // on the stack, unlike the result of route
+			targets = []model.QueueID{known.queue} // on the stack, unlike the result of route
 		}
 	} else {
 		if m.ID == "" { // the route may depend on it
@@ -213,9 +214,9 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 }
 
 // durableTargets routes m. It returns nil unless all its queues are in the log on disk.
-func (n *Node) durableTargets(m *machine.Message, made machine.MessageID) []machine.QueueID {
+func (n *Node) durableTargets(m *model.Message, made model.MessageID) []model.QueueID {
 	targets, err := n.route(m, made, nil)
-	if err != nil || slices.ContainsFunc(targets, func(id machine.QueueID) bool { return n.Placement.Of(id) != n.Placement.First }) {
+	if err != nil || slices.ContainsFunc(targets, func(id model.QueueID) bool { return n.Placement.Of(id) != n.Placement.First }) {
 		return nil
 	}
 	return targets
@@ -245,7 +246,7 @@ func refuseAll(engine.Proposal, int) int { return 0 }
 func (c *convoy) allStored() bool { return c.over.Load() && c.alone == nil }
 
 // await waits for the end of the convoy or of the caller's context, and returns the result of Publish.
-func (t ticket) await(ctx context.Context, m *machine.Message) error {
+func (t ticket) await(ctx context.Context, m *model.Message) error {
 	c := t.convoy
 	select {
 	case <-c.ended:
@@ -264,7 +265,7 @@ func (t ticket) await(ctx context.Context, m *machine.Message) error {
 }
 
 // outcome returns the result of Publish for seat i, after the convoy or ctx has ended.
-func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
+func (c *convoy) outcome(ctx context.Context, m *model.Message, i int) error {
 	var w *syncPublish
 	c.mu.Lock()
 	over, departed, refused := c.over.Load(), c.departed, c.refused&(1<<i) != 0
@@ -333,9 +334,9 @@ func (c *convoy) depart(propose localengine.ProposeMany) {
 func (c *convoy) AppendTo(dst []byte) []byte {
 	s := &c.seats[bits.TrailingZeros64(c.coming)]
 	c.coming &= c.coming - 1
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
-	dst = machine.AppendTargets(dst, s.targets)
-	return machine.AppendCompressed(dst, &s.message, s.body, c.node.messageID(s.made), nil)
+	dst = model.AppendHeader(dst, model.CmdEnqueue, c.at)
+	dst = model.AppendTargets(dst, s.targets)
+	return model.AppendCompressed(dst, &s.message, s.body, c.node.messageID(s.made), nil)
 }
 
 func (c *convoy) Durable() bool { return true }

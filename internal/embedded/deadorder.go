@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // deadOrder holds back the dead letters that became due during downtime, and forwards them in the order in which they were due. Machines
@@ -22,8 +23,8 @@ type deadOrder struct {
 	running   bool   // a task for a round is on its way
 	caughtUp  bool   // the replicas have applied what was committed before the start
 
-	polls      int             // since pollsBegan
-	pollsBegan machine.Instant // on the node's own clock
+	polls      int           // since pollsBegan
+	pollsBegan model.Instant // on the node's own clock
 }
 
 // The forwarder waits for other nodes for at most 10 seconds in an hour. After that their dead letters, which may be stuck at a full queue,
@@ -31,7 +32,7 @@ type deadOrder struct {
 const (
 	orderPoll      = 10 * time.Millisecond
 	mostOrderPolls = 1000
-	orderPeriod    = machine.Instant(time.Hour)
+	orderPeriod    = model.Instant(time.Hour)
 )
 
 // take runs or holds a task.
@@ -57,14 +58,14 @@ func (o *deadOrder) take(task *forwardTask) {
 }
 
 // releaseNothing is before all times.
-const releaseNothing machine.Instant = -1
+const releaseNothing model.Instant = -1
 
 // late reports whether a dead letter was due before the start, or its timer fired late, as in a process that was suspended.
 func (o *deadOrder) late(task *forwardTask) bool {
-	return task.At-task.Arrived > machine.Late || o.due(task) < o.forwarder.node.Placement.Latecomers.Started()
+	return task.At-task.Arrived > machine.LateThreshold || o.due(task) < o.forwarder.node.Placement.Latecomers.Started()
 }
 
-func (o *deadOrder) due(task *forwardTask) machine.Instant {
+func (o *deadOrder) due(task *forwardTask) model.Instant {
 	if source := o.forwarder.node.Placement.Holding(task.Queue, task.Seq); source != nil {
 		return source.BrokerTime(task.Arrived)
 	}
@@ -72,7 +73,7 @@ func (o *deadOrder) due(task *forwardTask) machine.Instant {
 }
 
 // round forwards what was due up to a time, and prepares the next round.
-func (o *deadOrder) round(upTo machine.Instant) {
+func (o *deadOrder) round(upTo model.Instant) {
 	f := o.forwarder
 	for len(o.held) > 0 && o.held[0].due <= upTo && f.Ctx.Err() == nil {
 		first := o.held[0]
@@ -95,10 +96,10 @@ func (o *deadOrder) round(upTo machine.Instant) {
 }
 
 // earliestElsewhere returns when the earliest dead letter was due that may precede those in held, and its replica. Without such a dead
-// letter the time is machine.Never.
-func (o *deadOrder) earliestElsewhere() (due machine.Instant, in *replica.Replica) {
+// letter the time is model.Never.
+func (o *deadOrder) earliestElsewhere() (due model.Instant, in *replica.Replica) {
 	n := o.forwarder.node
-	due = machine.Never
+	due = model.Never
 	if now := n.Clock.Own(); o.polls == 0 || now-o.pollsBegan > orderPeriod {
 		o.polls = 0
 		o.pollsBegan = now
@@ -113,7 +114,7 @@ func (o *deadOrder) earliestElsewhere() (due machine.Instant, in *replica.Replic
 	for _, r := range sources {
 		here := r.Forwards()
 		for _, x := range r.Overdue(n.Placement.Latecomers.LateBefore()) {
-			pending := x.Kind == machine.OverdueTimer || x.Kind == machine.OverdueDying && !here
+			pending := x.Kind == model.OverdueTimer || x.Kind == model.OverdueDying && !here
 			if pending && x.Due < due {
 				due = x.Due
 				in = r
@@ -136,7 +137,7 @@ func (o *deadOrder) catchUp(sources []*replica.Replica) {
 
 type heldLetter struct {
 	task    forwardTask
-	due     machine.Instant // on the broker's clock
+	due     model.Instant // on the broker's clock
 	arrival uint64
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // deathLog logs messages that are dead-lettered, parked or dropped. The first few of a wave are logged individually, and the rest as one
@@ -19,20 +20,20 @@ type deathLog struct {
 
 	mu     sync.Mutex // guards below; leaf lock
 	waves  map[wave]*waveCount
-	bursts map[machine.QueueID][burstDeaths - 1]machine.Instant // times of the latest deaths by MaxRetries, in queues without backoff
-	due    bool                                                 // a flush is scheduled
+	bursts map[model.QueueID][burstDeaths - 1]model.Instant // times of the latest deaths by MaxRetries, in queues without backoff
+	due    bool                                             // a flush is scheduled
 }
 
 // died logs or counts the death of a message. id is empty if it is no longer known.
-func (l *deathLog) died(what string, def machine.QueueDef, id string, e *machine.Effect) {
+func (l *deathLog) died(what string, def model.QueueDef, id string, e *machine.Effect) {
 	if !l.node.Log.Enabled(context.Background(), slog.LevelWarn) {
 		return
 	}
 	l.burst(def, e)
-	k, now := wave{def.WholeName(), e.Reason.String()}, l.node.Now()
+	k, now := wave{def.DeclaredName(), e.Reason.String()}, l.node.Now()
 	l.mu.Lock()
 	t := l.waves[k]
-	if t == nil || t.pending == 0 && now-t.last > machine.Instant(flushEvery) {
+	if t == nil || t.pending == 0 && now-t.last > model.Instant(flushEvery) {
 		if l.waves == nil || len(l.waves) >= logging.MostRemembered {
 			l.waves = make(map[wave]*waveCount)
 		}
@@ -75,19 +76,19 @@ func (l *deathLog) flush() {
 }
 
 // burst warns about a queue without backoff, in which a short outage uses up all retries of its messages.
-func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
+func (l *deathLog) burst(def model.QueueDef, e *machine.Effect) {
 	pauses := def.Retry.Min > 0 || slices.ContainsFunc(def.Retry.Pauses, func(p time.Duration) bool { return p > 0 })
-	if e.Reason != machine.DeadLimit || pauses || def.MaxRetries == machine.NoRetry {
+	if e.Reason != model.DeadLimit || pauses || def.MaxRetries == model.NoRetry {
 		return
 	}
 	l.mu.Lock()
 	if l.bursts == nil || len(l.bursts) >= logging.MostRemembered {
-		l.bursts = make(map[machine.QueueID][burstDeaths - 1]machine.Instant)
+		l.bursts = make(map[model.QueueID][burstDeaths - 1]model.Instant)
 	}
 	before := l.bursts[def.ID]
-	l.bursts[def.ID] = [...]machine.Instant{before[1], e.At}
+	l.bursts[def.ID] = [...]model.Instant{before[1], e.At}
 	l.mu.Unlock()
-	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.WholeName()) {
+	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.DeclaredName()) {
 		l.node.Log.Warn("a queue loses messages within a second, since it has no retry backoff", "queue", def.Name,
 			"cure", "Queue.Retry: bourse.DefaultBackoff")
 	}
@@ -104,7 +105,7 @@ type wave struct {
 }
 
 type waveCount struct {
-	last    machine.Instant
+	last    model.Instant
 	logged  int // logged individually
 	pending int // left for the next flush
 }
@@ -113,5 +114,5 @@ const (
 	loggedSingly = 10          // deaths of a wave that are logged individually
 	flushEvery   = time.Minute // the interval between two counts
 	burstDeaths  = 3           // deaths within burstTime that trigger the warning of burst
-	burstTime    = machine.Instant(time.Second)
+	burstTime    = model.Instant(time.Second)
 )

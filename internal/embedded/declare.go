@@ -11,9 +11,11 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
-func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
+func (n *Node) Declare(ctx context.Context, ds []model.Declaration) error {
 	keepCronSpelling(n.Routes.Load(), ds)
 	if err := n.CheckOpen(); err != nil {
 		return err
@@ -41,18 +43,18 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	}
 	ds = admitted
 	how := replica.Durably
-	if before.Passing(ds) {
+	if before.AllTransient(ds) {
 		how = replica.Lazily
 	}
-	send := func(how replica.Durability, ds []machine.Declaration) error {
-		encode := func(dst []byte, at machine.Instant) []byte {
+	send := func(how replica.Durability, ds []model.Declaration) error {
+		encode := func(dst []byte, at model.Instant) []byte {
 			return machine.AppendDeclare(dst, at, n.Mode.Session(), limits, ds)
 		}
 		return n.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(engine.Answer) {})
 	}
 	err = send(how, ds)
 	if replica.RefusedForSpace(err) {
-		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error {
+		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []model.Declaration) error {
 			return send(replica.Freeing, rest)
 		})
 	}
@@ -64,7 +66,7 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	return nil
 }
 
-func (n *Node) Check(ds []machine.Declaration) error {
+func (n *Node) Check(ds []model.Declaration) error {
 	if err := n.CheckOpen(); err != nil {
 		return err
 	}
@@ -78,11 +80,11 @@ func (n *Node) Check(ds []machine.Declaration) error {
 	})
 }
 
-func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+func (n *Node) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	if err := cmp.Or(n.Routes.Load().AdmitRemoval(ds), n.CheckOpen()); err != nil {
 		return err
 	}
-	if only&machine.OnlyEmpty != 0 {
+	if only&model.OnlyEmpty != 0 {
 		if err := n.noTransientMessages(ds); err != nil {
 			return err
 		}
@@ -91,10 +93,10 @@ func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 		return n.deleteSealed(ctx, only, ds)
 	}
 	t, how := n.Routes.Load(), replica.Freeing
-	if t.Passing(ds) {
+	if t.AllTransient(ds) {
 		how = replica.Passing
 	}
-	_, err := n.changeMany(ctx, how, t.IsLong(ds, true), func(dst []byte, at machine.Instant) []byte {
+	_, err := n.changeMany(ctx, how, t.IsLong(ds, true), func(dst []byte, at model.Instant) []byte {
 		return machine.AppendRemove(dst, at, n.Mode.Session(), only, ds)
 	})
 	return err
@@ -103,11 +105,11 @@ func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 // declareWith proposes the command from encode, which declares ds, and passes the answer to done. It repeats the command if one of the
 // queues was about to be deleted.
 func (n *Node) declareWith(
-	ctx context.Context, how replica.Durability, long bool, ds []machine.Declaration, encode replica.Encoder, done func(engine.Answer),
+	ctx context.Context, how replica.Durability, long bool, ds []model.Declaration, encode replica.Encoder, done func(engine.Answer),
 ) error {
 	for again, changed := true, false; again; {
 		had, grouping := n.Routes.Load(), n.Mode.Grouping()
-		a, err := n.changeMany(ctx, how, long, func(dst []byte, at machine.Instant) []byte { return grouping.AppendTo(encode(dst, at)) })
+		a, err := n.changeMany(ctx, how, long, func(dst []byte, at model.Instant) []byte { return grouping.AppendTo(encode(dst, at)) })
 		if err == nil {
 			changed = true
 			done(a)
@@ -122,17 +124,17 @@ func (n *Node) declareWith(
 	return n.Placement.AwaitReplicas(ctx, ds)
 }
 
-func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
-	q, isQueue := d.(machine.Settings)
-	ds := []machine.Declaration{d}
+func (n *Node) Update(ctx context.Context, d model.Declaration) error {
+	q, isQueue := d.(model.Settings)
+	ds := []model.Declaration{d}
 	err := n.CheckOpen()
 	if err == nil {
 		keepCronSpelling(n.Routes.Load(), ds)
 		err = n.checkSchedules(ds)
 	}
 	// The other settings that an engine may refuse are immutable.
-	s, _ := d.(machine.Schedule)
-	newer := q.Replicas != 0 || q.WorkflowField() != "" || s.Message.OwnRetries() || machine.AMQPField(d) != ""
+	s, _ := d.(model.Schedule)
+	newer := q.Replicas != 0 || q.WorkflowField() != "" || s.Message.OwnRetries() || model.AMQPField(d) != ""
 	if err == nil && (q.Status.Window != 0 || newer) {
 		err = n.checkPlacement(ctx, ds)
 	}
@@ -150,7 +152,7 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
 	defer end()
 	send := func(how replica.Durability) error {
-		_, err := n.change(ctx, how, func(dst []byte, at machine.Instant) []byte {
+		_, err := n.change(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, n.Mode.Session(), ds[0]), inSteps)
 		})
 		return err
@@ -159,7 +161,7 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 		err = send(replica.Durably)
 	}
 	if replica.RefusedForSpace(err) {
-		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func([]machine.Declaration) error { return send(replica.Freeing) })
+		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func([]model.Declaration) error { return send(replica.Freeing) })
 	}
 	if err == nil {
 		n.scheduler.wait.declared(ds)
@@ -176,9 +178,9 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 
 // keepCronSpelling replaces each cron expression in ds with that of the existing schedule if the two differ only in case or white space, so
 // that such a difference does not count as a change.
-func keepCronSpelling(t *machine.Topology, ds []machine.Declaration) {
+func keepCronSpelling(t *topology.Topology, ds []model.Declaration) {
 	for i, d := range ds {
-		s, ok := d.(machine.Schedule)
+		s, ok := d.(model.Schedule)
 		if !ok {
 			continue
 		}
@@ -191,11 +193,11 @@ func keepCronSpelling(t *machine.Topology, ds []machine.Declaration) {
 
 // warnOfMissingDeadLetterTargets logs the new or changed queues whose dead-letter exchange or queue does not exist. That is no error: the
 // target may be declared later, and dead letters are parked until then.
-func (n *Node) warnOfMissingDeadLetterTargets(before *machine.Topology, ds []machine.Declaration) {
+func (n *Node) warnOfMissingDeadLetterTargets(before *topology.Topology, ds []model.Declaration) {
 	now := n.Routes.Load()
 	for _, d := range ds {
-		q, ok := d.(machine.Settings)
-		if have, had := before.Named(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
+		q, ok := d.(model.Settings)
+		if have, had := before.Named(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.HasTarget() {
 			continue
 		}
 		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
@@ -212,9 +214,9 @@ func (n *Node) warnOfMissingDeadLetterTargets(before *machine.Topology, ds []mac
 }
 
 // noTransientMessages returns ErrNotEmpty if the overlay of a queue in ds holds messages.
-func (n *Node) noTransientMessages(ds []machine.Declaration) error {
+func (n *Node) noTransientMessages(ds []model.Declaration) error {
 	for _, d := range ds {
-		d, isQueue := d.(machine.Settings)
+		d, isQueue := d.(model.Settings)
 		def, ok := n.Routes.Load().Queue(d.Name)
 		if !isQueue || !ok {
 			continue
@@ -267,7 +269,7 @@ func (n *Node) change(ctx context.Context, how replica.Durability, encode replic
 }
 
 // awaitUpdates returns when the replicas and overlays of the queues have the settings that the metadata group has.
-func (n *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
+func (n *Node) awaitUpdates(ctx context.Context, defs []model.QueueDef) error {
 	return cmp.Or(n.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
 		if n.Placement.Separate || defs[i].Transient {
 			if _, err := n.Placement.SendUpdate(ctx, defs[i].Name); err != nil {

@@ -6,10 +6,11 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // deleteSealed is a Delete with conditions where queues have other logs than their declarations; see internal/machine/seal.go.
-func (n *Node) deleteSealed(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+func (n *Node) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
 		return err
 	}
@@ -29,7 +30,7 @@ func (n *Node) deleteSealed(ctx context.Context, only machine.RemoveOnly, ds []m
 		sealed, again, err := n.Placement.Seal(ctx, only, t.Seals(ds, n.Placement.Separate))
 		if err == nil && !again {
 			var a engine.Answer
-			a, err = n.change(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte {
+			a, err = n.change(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, n.Mode.Session(), only, ds)
 			})
 			if err == nil && a.Code != machine.AnswerStale {

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -17,10 +18,10 @@ func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) 
 		return err
 	}
 	how := replica.Durably
-	if c.What == machine.ChangeCancel {
+	if c.What == model.ChangeCancel {
 		how = replica.Freeing
 	}
-	a, err := r.Call(ctx, how, machine.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
+	a, err := r.Call(ctx, how, model.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
 	return cmp.Or(err, changeError(a))
 }
 
@@ -32,12 +33,12 @@ func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) 
 	if err != nil {
 		return false, err
 	}
-	c := machine.Change{Queue: rev.QueueID, Position: rev.Position, What: machine.ChangeEdit, Ref: rev.Ref}
+	c := model.Change{Queue: rev.QueueID, Position: rev.Position, What: model.ChangeEdit, Ref: rev.Ref}
 	body := r.Compress(rev.Message.Body)
 	defer payload.Release(body)
-	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
-		dst = machine.AppendTargets(c.AppendTo(dst, at), nil)
-		return machine.AppendCompressed(dst, &rev.Message, body, machine.MessageID{}, rev.Deaths)
+	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+		dst = model.AppendTargets(c.AppendTo(dst, at), nil)
+		return model.AppendCompressed(dst, &rev.Message, body, model.MessageID{}, rev.Deaths)
 	})
 	err = cmp.Or(err, changeError(a))
 	return err == nil && a.Code != machine.AnswerStale, err
@@ -54,7 +55,7 @@ func (n *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
 	return nil, engine.ErrQueueGone
 }
 
-// changeError converts the answer to a machine.Change. AnswerStale is not an error: the caller reads the message again.
+// changeError converts the answer to a model.Change. AnswerStale is not an error: the caller reads the message again.
 func changeError(a engine.Answer) error {
 	switch a.Code {
 	case machine.AnswerGone:

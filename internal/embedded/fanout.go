@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -36,7 +37,7 @@ func (t *tally) Unpin() { t.p.mu.Unlock() }
 
 func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
 
-func (t *tally) WaitEnded(queue machine.QueueID, stored, duplicate bool, no machine.Refusal, err error) {
+func (t *tally) WaitEnded(queue model.QueueID, stored, duplicate bool, no machine.Refusal, err error) {
 	t.record(func() {
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
@@ -59,7 +60,7 @@ func (t *tally) tookLocked(queues int, duplicate bool) {
 	}
 }
 
-func (t *tally) failLocked(queue machine.QueueID, err error) {
+func (t *tally) failLocked(queue model.QueueID, err error) {
 	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.node.QueueName(queue), err))
 }
 
@@ -135,9 +136,9 @@ func (t *tally) record(note func()) {
 // leg is one command of a fan-out, a publication whose targets are in several replicas. It has one target, or all that share a Raft group.
 type leg struct {
 	tally   *tally
-	targets []machine.QueueID
-	replica *replica.Replica    // of the targets; nil: they are gone
-	body    *machine.Compressed // as in publication
+	targets []model.QueueID
+	replica *replica.Replica  // of the targets; nil: they are gone
+	body    *model.Compressed // as in publication
 }
 
 // split returns the legs of the publication.
@@ -186,9 +187,9 @@ func (p *publication) submitLegs() {
 
 func (l *leg) AppendTo(dst []byte) []byte {
 	p := l.tally.p
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
-	dst = machine.AppendTargets(dst, l.targets)
-	return machine.AppendCompressed(dst, &p.message, l.body, p.id(), nil)
+	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
+	dst = model.AppendTargets(dst, l.targets)
+	return model.AppendCompressed(dst, &p.message, l.body, p.id(), nil)
 }
 
 func (l *leg) Durable() bool { return true }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Finished merges the pages of all shards. It keeps only what is no older than the point where some shard has stopped looking, since the
@@ -18,7 +18,7 @@ func (n *Node) Finished(ctx context.Context, req backend.FinishedRequest) (page 
 	if err != nil {
 		return page, err
 	}
-	stopAt := func(p machine.ListPosition) {
+	stopAt := func(p model.ListPosition) {
 		if p.Compare(page.Next) > 0 {
 			page.Next = p
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // keepOpenInterval is how often a submitter that cannot store its steps restarts the timeout of its open flow.
@@ -22,12 +23,12 @@ type addition struct {
 	home         *replica.Replica
 	given        *backend.FlowAddition
 	fingerprints []uint64 // of the given steps
-	checked      bool     // the log takes machine.StepChecks
+	checked      bool     // the log takes model.StepChecks
 
 	// What compare has found last.
-	found  machine.Comparison
+	found  model.Comparison
 	fresh  backend.FlowAddition // given, without the steps that the flow has
-	checks machine.StepChecks   // for fresh
+	checks model.StepChecks     // for fresh
 }
 
 func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addition {
@@ -35,7 +36,7 @@ func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addi
 	if x.checked {
 		x.fingerprints = make([]uint64, len(a.Steps))
 		for i := range a.Steps {
-			x.fingerprints[i] = machine.Fingerprint(&a.Steps[i], &a.Messages[i])
+			x.fingerprints[i] = model.Fingerprint(&a.Steps[i], &a.Messages[i])
 		}
 	}
 	return x
@@ -66,7 +67,7 @@ func (x *addition) compare(ctx context.Context) (err error) {
 // findRun is all that compare can do while a member of the cluster lacks the feature.
 func (x *addition) findRun(ctx context.Context) error {
 	run, err := x.home.FlowRun(ctx, x.given.Flow)
-	x.found = machine.Comparison{Exists: run != nil}
+	x.found = model.Comparison{Exists: run != nil}
 	if run != nil {
 		x.found.Run = *run
 	}
@@ -86,8 +87,8 @@ func (x *addition) leaveOutStored(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	broker := machine.FlowBroker{MaxDoneBytes: max(machine.MinDoneStepBytes, x.node.opts.MemoryLimit), RealTime: x.node.Clock.IsSystem()}
-	x.checks = machine.StepChecks{Sum: x.found.Sum, Fingerprints: elementsAt(x.fingerprints, x.found.New), Broker: broker}
+	broker := model.FlowBroker{MaxDoneBytes: max(model.MinDoneStepBytes, x.node.opts.MemoryLimit), RealTime: x.node.Clock.IsSystem()}
+	x.checks = model.StepChecks{Sum: x.found.Sum, Fingerprints: elementsAt(x.fingerprints, x.found.New), Broker: broker}
 	x.fresh.Steps = elementsAt(x.given.Steps, x.found.New)
 	x.fresh.Messages = elementsAt(x.given.Messages, x.found.New)
 	if x.given.Parent == "" {
@@ -156,8 +157,8 @@ func (x *addition) frees() bool {
 
 // keepOpen restarts the timeout of the flow by an addition without steps, which a full disk admits too.
 func (x *addition) keepOpen(run int64) {
-	empty := machine.FlowAddition{Flow: x.given.Flow, FlowSettings: x.given.FlowSettings, Run: run, Resumes: true}
-	encode := func(dst []byte, at machine.Instant) []byte { return empty.AppendTo(dst, at, nil, nil) }
+	empty := model.FlowAddition{Flow: x.given.Flow, FlowSettings: x.given.FlowSettings, Run: run, Resumes: true}
+	encode := func(dst []byte, at model.Instant) []byte { return empty.AppendTo(dst, at, nil, nil) }
 	_, _ = x.home.Begin(x.node.Over, replica.Passing, encode) // a log that fails has an outage, which restarts the timeout as well
 }
 
@@ -214,7 +215,7 @@ func (x *addition) try(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var checks *machine.StepChecks
+	var checks *model.StepChecks
 	if x.checked {
 		checks = &x.checks
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // courier carries the parcels of flows between the Raft groups that this node leads and the others. A single process has none. Routes are
@@ -28,7 +29,7 @@ type courier struct {
 }
 
 // parcelRoute is an outbox. The zero value stands for a look at which destinations still exist.
-type parcelRoute struct{ from, to machine.QueueID }
+type parcelRoute struct{ from, to model.QueueID }
 
 const (
 	mostCouriers     = 64
@@ -59,7 +60,7 @@ func (c *courier) stop() {
 func (c *courier) rerouted() { c.order(0, 0) }
 
 // order does not block.
-func (c *courier) order(from, to machine.QueueID) {
+func (c *courier) order(from, to model.QueueID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	route := parcelRoute{from, to}
@@ -128,7 +129,7 @@ func (c *courier) try(route parcelRoute) error {
 		return err
 	}
 	if target == nil {
-		_, err := source.Call(c.ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte {
+		_, err := source.Call(c.ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendFlowLose(dst, at, route.to)
 		})
 		return err
@@ -145,7 +146,7 @@ func (c *courier) try(route parcelRoute) error {
 }
 
 // replicaOf returns nil if the queue was deleted.
-func (c *courier) replicaOf(id machine.QueueID) (*replica.Replica, error) {
+func (c *courier) replicaOf(id model.QueueID) (*replica.Replica, error) {
 	for current := false; ; current = true {
 		if c.node.Routes.Load().Deleted(id) {
 			return nil, nil
@@ -164,13 +165,13 @@ func (c *courier) replicaOf(id machine.QueueID) (*replica.Replica, error) {
 
 // findDeleted orders the routes to deleted queues, whose steps will never be heard of.
 func (c *courier) findDeleted() {
-	home, t := c.node.Placement.Of(machine.ParkingID), c.node.Routes.Load()
+	home, t := c.node.Placement.Of(model.ParkingID), c.node.Routes.Load()
 	if home == nil || home.Elsewhere() {
 		return
 	}
 	for _, id := range home.Destinations() {
 		if t.Deleted(id) {
-			c.order(machine.ParkingID, id)
+			c.order(model.ParkingID, id)
 		}
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // flowCommandBytes limits the commands of an addition that need not be atomic, because each delivery reads the whole command of its step.
@@ -18,7 +20,7 @@ const flowCommandBytes = 4 << 10
 
 // flowHome returns the replica that holds the flows.
 func (n *Node) flowHome(ctx context.Context) (*replica.Replica, error) {
-	_, home, err := n.find(ctx, machine.ParkingQueue, 0)
+	_, home, err := n.find(ctx, model.ParkingQueue, 0)
 	if err == nil {
 		err = n.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
 	}
@@ -60,22 +62,22 @@ var errFlowChanged = errors.New("the flow has changed")
 
 // encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
 func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
-	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[machine.QueueID]bool{}
+	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
 	var all []byte
-	var few [1]machine.QueueID
+	var few [1]model.QueueID
 	var headers []byte
 	for i, m := range a.Messages {
-		m.ID = machine.StepID(a.Flow, a.Steps[i].Name)
+		m.ID = model.StepID(a.Flow, a.Steps[i].Name)
 		if i == 0 || !sameKindOnly(&m, &a.Messages[i-1]) {
 			step := m
-			step.Headers = machine.WithFlowHeaders(m.Headers, map[string]any{machine.FlowHeader: a.Flow, machine.FlowRunHeader: a.Run})
+			step.Headers = model.WithFlowHeaders(m.Headers, map[string]any{model.FlowHeader: a.Flow, model.FlowRunHeader: a.Run})
 			if err := step.ValidateHeaders(""); err != nil {
 				return nil, errtext.Errorf("step %q with the two headers of its flow: %w", a.Steps[i].Name, err)
 			}
 			headers = step.EncodedHeaders()
 		}
 		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
-		t.Pick(targets, m.GroupID, m.ID)
+		t.PickShards(targets, m.GroupID, m.ID)
 		if len(targets) == 0 {
 			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
 		}
@@ -89,7 +91,7 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 			n.Placement.Of(targets[0]).KeepTime()
 		}
 		from, c := len(all), home.Compress(m.Body)
-		all = machine.AppendStep(machine.AppendTargets(all, targets), &m, c, headers)
+		all = model.AppendStep(model.AppendTargets(all, targets), &m, c, headers)
 		payload.Release(c)
 		parts[i] = all[from:len(all):len(all)]
 	}
@@ -97,32 +99,32 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 }
 
 // sameKindOnly reports whether two messages have one kind and timeout, and no other headers, as most jobs of a batch do.
-func sameKindOnly(a, b *machine.Message) bool {
-	kind, ok := a.Headers[machine.KindHeader].(string)
-	return ok && len(a.Headers) == 1 && len(b.Headers) == 1 && b.Headers[machine.KindHeader] == kind && a.Timeout == b.Timeout
+func sameKindOnly(a, b *model.Message) bool {
+	kind, ok := a.Headers[model.KindHeader].(string)
+	return ok && len(a.Headers) == 1 && len(b.Headers) == 1 && b.Headers[model.KindHeader] == kind && a.Timeout == b.Timeout
 }
 
 // takesSteps returns why a queue cannot take the steps of a flow now.
-func (n *Node) takesSteps(ctx context.Context, t *machine.Topology, id machine.QueueID, step string) error {
+func (n *Node) takesSteps(ctx context.Context, t *topology.Topology, id model.QueueID, step string) error {
 	def, _ := t.QueueByID(id)
 	r := n.Placement.Of(id)
 	switch err := backend.CheckStepQueue(&def, step); {
 	case err != nil:
 		return err
 	case r == nil:
-		return errtext.Errorf("step %q: %w", step, backend.NoQueue(def.WholeName()))
+		return errtext.Errorf("step %q: %w", step, backend.NoQueue(def.DeclaredName()))
 	case !def.Limited():
 		return nil
 	}
 	if room, err := r.HasRoom(ctx, id); err != nil || room {
 		return err
 	}
-	return errtext.Errorf("step %q: queue %q: %w", step, def.WholeName(), backend.ErrQueueFull)
+	return errtext.Errorf("step %q: queue %q: %w", step, def.DeclaredName(), backend.ErrQueueFull)
 }
 
 // proposeSteps proposes all commands before it waits for the first, so that they share an fsync. checks may be nil.
 func (n *Node) proposeSteps(
-	ctx context.Context, a *backend.FlowAddition, checks *machine.StepChecks, parts [][]byte, home *replica.Replica,
+	ctx context.Context, a *backend.FlowAddition, checks *model.StepChecks, parts [][]byte, home *replica.Replica,
 ) (err error) {
 	var calls []*replica.PendingCall
 	var earlier uint64 // the sum of the fingerprints in the commands so far
@@ -134,15 +136,15 @@ func (n *Node) proposeSteps(
 		if a.Parent == "" {
 			piece.Before += from
 		}
-		var own *machine.StepChecks
+		var own *model.StepChecks
 		if checks != nil {
-			own = &machine.StepChecks{Sum: checks.Sum + earlier, Fingerprints: checks.Fingerprints[from:to], Broker: checks.Broker}
+			own = &model.StepChecks{Sum: checks.Sum + earlier, Fingerprints: checks.Fingerprints[from:to], Broker: checks.Broker}
 			for _, fingerprint := range own.Fingerprints {
 				earlier += fingerprint
 			}
 		}
 		var call *replica.PendingCall
-		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
+		encode := func(dst []byte, at model.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
 		call, err = home.Begin(ctx, replica.Durably, encode)
 		if err == nil {
 			calls = append(calls, call)
@@ -178,10 +180,10 @@ func commandEnd(a *backend.FlowAddition, parts [][]byte, from int) (to int) {
 		most = backend.MaxAtomicBytes
 	}
 	bytes, edges := 0, 0
-	for to = from; to < len(parts) && to-from < machine.MaxParts; to++ {
+	for to = from; to < len(parts) && to-from < model.MaxParts; to++ {
 		bytes = bytes + len(parts[to])
 		edges = edges + len(a.Steps[to].After)
-		if to > from && (bytes > most || edges > machine.MaxStepAfter) {
+		if to > from && (bytes > most || edges > model.MaxStepAfter) {
 			break
 		}
 	}
@@ -193,7 +195,7 @@ func (n *Node) CancelFlow(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	a, err := home.Call(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendFlowCancel(dst, at, id) })
+	a, err := home.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte { return machine.AppendFlowCancel(dst, at, id) })
 	if err == nil && a.Code == machine.AnswerAbsent {
 		return engine.ErrNotFound
 	}
@@ -203,7 +205,7 @@ func (n *Node) CancelFlow(ctx context.Context, id string) error {
 // currentFlows returns the replica of the flows once it has all that was confirmed before. It needs no feature, since without the feature
 // there are no flows.
 func (n *Node) currentFlows(ctx context.Context) (*replica.Replica, error) {
-	_, home, err := n.findMessages(ctx, machine.ParkingQueue, 0)
+	_, home, err := n.findMessages(ctx, model.ParkingQueue, 0)
 	return home, cmp.Or(err, ctx.Err())
 }
 
@@ -216,7 +218,7 @@ func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.Fl
 	if err != nil {
 		return report, err
 	}
-	if report.Flow.State != machine.FlowRunning {
+	if report.Flow.State != model.FlowRunning {
 		err = home.AwaitDurable(ctx, report.Flow.Ended)
 	}
 	n.nameQueues(&report)
@@ -227,7 +229,7 @@ func (n *Node) nameQueues(r *backend.FlowReport) {
 	t := n.Routes.Load()
 	for _, id := range r.Flow.Queues {
 		def, _ := t.QueueByID(id)
-		r.Names = append(r.Names, def.WholeName())
+		r.Names = append(r.Names, def.DeclaredName())
 	}
 }
 
@@ -245,5 +247,5 @@ func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backen
 
 // ReadHeldSteps is Replica.ReadHeldSteps, for Repair: Browse does not reach those messages.
 func (n *Node) ReadHeldSteps(yield func(error) bool) {
-	n.Placement.Of(machine.ParkingID).ReadHeldSteps(yield)
+	n.Placement.Of(model.ParkingID).ReadHeldSteps(yield)
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -28,7 +30,7 @@ type forwarder struct {
 
 // parkCause is a queue whose dead letters are parked despite its DeadLetter, and the reason.
 type parkCause struct {
-	queue  machine.QueueID
+	queue  model.QueueID
 	reason string
 }
 
@@ -41,13 +43,13 @@ const (
 // forwardTask is a forward effect with the progress made so far. It may also be a withdraw effect, which is only logged.
 type forwardTask struct {
 	machine.Effect
-	tries  int               // failed attempts
-	missed bool              // its targets were deleted, which this node's topology may not show yet
-	copied []machine.QueueID // targets in other replicas that already hold the message
+	tries  int             // failed attempts
+	missed bool            // its targets were deleted, which this node's topology may not show yet
+	copied []model.QueueID // targets in other replicas that already hold the message
 
-	expected bool            // Latecomers.Expect has prepared its targets
-	release  machine.Instant // if not 0, the task is only a round of deadOrder
-	reached  chan struct{}   // if not nil, the task is only to close it, see flush
+	expected bool          // Latecomers.Expect has prepared its targets
+	release  model.Instant // if not 0, the task is only a round of deadOrder
+	reached  chan struct{} // if not nil, the task is only to close it, see flush
 }
 
 // move is the engine.Proposal that moves one dead letter.
@@ -55,20 +57,20 @@ type move struct {
 	forwarder  *forwarder
 	source     *replica.Replica
 	task       forwardTask
-	from       machine.QueueDef // the queue where the message died
-	message    machine.Message
-	body       *machine.Compressed // the body as stored in the log; nil: not compressed
-	deaths     []machine.Death
+	from       model.QueueDef // the queue where the message died
+	message    model.Message
+	body       *model.Compressed // the body as stored in the log; nil: not compressed
+	deaths     []model.Death
 	progress   string // encoded
-	made       machine.MessageID
-	targets    []machine.QueueID
+	made       model.MessageID
+	targets    []model.QueueID
 	parkReason string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
-	dst = machine.AppendMove(dst, m.forwarder.node.Now(), m.task.Queue, m.task.Seq)
-	dst = machine.AppendTargets(dst, m.targets)
-	return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+	dst = model.AppendMove(dst, m.forwarder.node.Now(), m.task.Queue, m.task.Seq)
+	dst = model.AppendTargets(dst, m.targets)
+	return model.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
 }
 
 func (m *move) Durable() bool { return true }
@@ -98,14 +100,14 @@ func (m *move) moved() {
 		m.forwarder.parked.Add(1)
 	}
 	what := "a message is dead-lettered"
-	if m.parkReason != "" || !m.from.DeadLetter.Leads() {
+	if m.parkReason != "" || !m.from.DeadLetter.HasTarget() {
 		what = "a message is parked"
 	}
 	m.forwarder.node.deaths.died(what, m.from, m.message.ID, &m.task.Effect)
 }
 
 // warnIfParked logs that the DeadLetter of a queue does not work, once per queue and reason.
-func (m *move) warnIfParked(def machine.QueueDef) {
+func (m *move) warnIfParked(def model.QueueDef) {
 	if m.parkReason == "" || !m.forwarder.warned.First(parkCause{def.ID, m.parkReason}) {
 		return
 	}
@@ -121,7 +123,7 @@ func (m *move) warnIfParked(def machine.QueueDef) {
 // transfer moves the message to targets in other replicas. It first stores a copy in each, see Replica.Transfer, and then removes the
 // message from the source. Targets in the source's Raft group get the message in that last step.
 func (m *move) transfer() error {
-	var near []machine.QueueID
+	var near []model.QueueID
 	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
 	for _, id := range m.targets {
 		target := m.forwarder.node.Placement.Of(id)
@@ -134,9 +136,10 @@ func (m *move) transfer() error {
 			near = append(near, id)
 			continue
 		}
-		a, err := m.source.Transfer(m.forwarder.Ctx, machine.DeadDebt(m.task.Queue, m.task.Seq), target, id, func(dst []byte) []byte {
-			return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
-		})
+		a, err := m.source.Transfer(m.forwarder.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id,
+			func(dst []byte) []byte {
+				return model.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+			})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrQueueGone
 		}
@@ -152,10 +155,10 @@ func (m *move) transfer() error {
 	if len(near) > 0 {
 		return m.source.Log.Propose(m)
 	}
-	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
 		if tracked {
-			dst = machine.AppendTargets(dst, m.task.copied)
+			dst = model.AppendTargets(dst, m.task.copied)
 		}
 		return dst
 	})
@@ -171,22 +174,22 @@ func (m *move) read() (err error) {
 }
 
 // isUnroutable reports whether the queue has a dead-letter target that matches no queue in t.
-func (m *move) isUnroutable(t *machine.Topology) bool {
+func (m *move) isUnroutable(t *topology.Topology) bool {
 	found, _ := t.RouteMessage(new(m.from.AsDeadLetter(m.message)))
-	return m.from.DeadLetter.Leads() && len(found) == 0
+	return m.from.DeadLetter.HasTarget() && len(found) == 0
 }
 
 // route finds the queues for the dead letter and adds this death to its history.
-func (m *move) route(t *machine.Topology, def machine.QueueDef, expired ...machine.QueueID) {
-	offset := machine.Instant(m.source.Offset.Load())
-	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
+func (m *move) route(t *topology.Topology, def model.QueueDef, expired ...model.QueueID) {
+	offset := model.Instant(m.source.Offset.Load())
+	m.targets, m.deaths, m.parkReason = machine.RouteDead(t, def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
 }
 
 // routeToLiving is route without the queues that have expired and still exist, since they would take the dead letter with them.
-func (m *move) routeToLiving(t *machine.Topology, def machine.QueueDef) error {
+func (m *move) routeToLiving(t *topology.Topology, def model.QueueDef) error {
 	n := m.forwarder.node
 	message, had := m.message, m.deaths
-	var expired []machine.QueueID
+	var expired []model.QueueID
 	for {
 		m.route(t, def, expired...)
 		if !m.task.expected {
@@ -209,7 +212,7 @@ func (m *move) routeToLiving(t *machine.Topology, def machine.QueueDef) error {
 	}
 }
 
-func (m *move) expiredTargets(t *machine.Topology) (expired []machine.QueueID, _ error) {
+func (m *move) expiredTargets(t *topology.Topology) (expired []model.QueueID, _ error) {
 	for _, id := range m.targets {
 		if def, _ := t.QueueByID(id); def.Expires == 0 || slices.Contains(m.task.copied, id) {
 			continue
@@ -226,7 +229,7 @@ func (m *move) expiredTargets(t *machine.Topology) (expired []machine.QueueID, _
 }
 
 // logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
-func (m *move) logMissedDeadline(def machine.QueueDef) {
+func (m *move) logMissedDeadline(def model.QueueDef) {
 	id := ""
 	if m.read() == nil {
 		id = m.message.ID

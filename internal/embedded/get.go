@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
@@ -24,7 +25,7 @@ func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend
 		}
 	}
 	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // the queue may have been recreated with shards
-		if w := n.Routes.Load().Whole(queue); w != nil {
+		if w := n.Routes.Load().Sharded(queue); w != nil {
 			got, err = n.getFromShards(ctx, w)
 		}
 	}
@@ -40,7 +41,7 @@ type pulled struct {
 	from *replica.Consumer
 }
 
-func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica) (pulled, error) {
+func (n *Node) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
 	overlay := n.Placement.Overlay(def.ID)
 	if overlay == nil {
 		return n.getFrom(ctx, def, r)
@@ -60,7 +61,7 @@ func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica
 }
 
 // getFrom is Get from one replica: the queue's own, or its overlay.
-func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Replica) (got pulled, err error) {
+func (n *Node) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
 	got.from, err = n.pullers.consumer(ctx, def, r)
 	if err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
@@ -69,7 +70,7 @@ func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Rep
 }
 
 // getFromShards is Get from the first shard that has a message to deliver, in the order of sortByNextMessage.
-func (n *Node) getFromShards(ctx context.Context, w *machine.Whole) (pulled, error) {
+func (n *Node) getFromShards(ctx context.Context, w *topology.ShardedQueue) (pulled, error) {
 	all, err := n.shardsOf(w)
 	if err != nil {
 		return pulled{}, err
@@ -101,7 +102,7 @@ func sortByNextMessage(all []located) {
 		}
 	}
 	asking.Wait()
-	heads := map[machine.QueueID]backend.Delivery{}
+	heads := map[model.QueueID]backend.Delivery{}
 	for i, q := range all {
 		heads[q.def.ID] = found[i]
 	}
@@ -120,7 +121,7 @@ type pullers struct {
 
 type pullerKey struct {
 	replica *replica.Replica
-	queue   machine.QueueID
+	queue   model.QueueID
 }
 
 // puller is the consumer of Get, and its listener.
@@ -141,7 +142,7 @@ func (p *puller) Ended(error) {
 }
 
 // consumer returns the consumer for a queue in a replica, and attaches it if necessary.
-func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, r *replica.Replica) (_ *replica.Consumer, err error) {
+func (ps *pullers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *replica.Consumer, err error) {
 	if def.RefusesGet() {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}

@@ -10,16 +10,17 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // queue looks up a queue by name. The error is ErrLocked if it is exclusive to another broker, and a shardedError if it has Shards.
-func (n *Node) queue(name string) (machine.QueueDef, error) {
+func (n *Node) queue(name string) (model.QueueDef, error) {
 	t := n.Routes.Load()
 	def, ok := t.Queue(name)
 	switch {
-	case !ok && t.Whole(name) != nil:
-		return def, shardedError{t.Whole(name)}
+	case !ok && t.Sharded(name) != nil:
+		return def, shardedError{t.Sharded(name)}
 	case !ok:
 		return def, engine.ErrNotFound
 	case def.Exclusive && t.LockedFor(n.Mode.Session(), def) != nil:
@@ -30,45 +31,45 @@ func (n *Node) queue(name string) (machine.QueueDef, error) {
 
 // find returns a queue and its replica. If id is not 0 the queue must have that id, and not be a later one of the same name. For a sharded
 // queue id selects the shard; with 0 the error is a shardedError.
-func (n *Node) find(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) find(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
 	if err == nil && n.Mode.Waits() {
 		err = n.Mode.Enter(n.Guard.Shield(ctx))
 	}
 	if err != nil {
-		return machine.QueueDef{}, nil, err
+		return model.QueueDef{}, nil, err
 	}
 	def, r, err := n.known(queue, id)
 	if err != nil && n.Placement.MayLag() {
 		if err := n.Placement.Current(ctx); err != nil {
-			return machine.QueueDef{}, nil, err
+			return model.QueueDef{}, nil, err
 		}
 		def, r, err = n.known(queue, id)
 	}
 	switch {
 	case id != 0 && def.ID != id:
-		return machine.QueueDef{}, nil, engine.ErrQueueGone
+		return model.QueueDef{}, nil, engine.ErrQueueGone
 	case err != nil:
-		return machine.QueueDef{}, nil, err
+		return model.QueueDef{}, nil, err
 	}
 	return def, r, nil
 }
 
 // findCurrent is find for calls that would not otherwise notice that another node has recreated the queue. In a cluster it costs a round
 // trip.
-func (n *Node) findCurrent(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) findCurrent(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
 	if err == nil && (n.Mode.Waits() || n.Mode.AnyNode()) {
 		err = n.Placement.Current(ctx)
 	}
 	if err != nil {
-		return machine.QueueDef{}, nil, err
+		return model.QueueDef{}, nil, err
 	}
 	return n.find(ctx, queue, id)
 }
 
 // findMessages is findCurrent for a call that reads messages: the replica has applied everything that was confirmed before the call.
-func (n *Node) findMessages(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) findMessages(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	def, r, err := n.findCurrent(ctx, queue, id)
 	if err == nil {
 		err = r.Current(ctx)
@@ -80,7 +81,7 @@ func (n *Node) findMessages(ctx context.Context, queue string, id machine.QueueI
 var errNoOverlay = errtext.Errorf("transient: %w", engine.ErrNotFound)
 
 // findMessage returns the queue of a message, and the replica that holds the message.
-func (n *Node) findMessage(ctx context.Context, l backend.Locator) (machine.QueueID, *replica.Replica, error) {
+func (n *Node) findMessage(ctx context.Context, l backend.Locator) (model.QueueID, *replica.Replica, error) {
 	def, r, err := n.findMessages(ctx, l.Queue, l.QueueID)
 	if err == nil && l.Position.Number() > backend.TransientSeq {
 		r = n.Placement.Overlay(def.ID)
@@ -92,19 +93,19 @@ func (n *Node) findMessage(ctx context.Context, l backend.Locator) (machine.Queu
 }
 
 // findAgain returns a queue that an earlier call has found. It asks no other node.
-func (n *Node) findAgain(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) findAgain(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	if err := n.CheckOpen(); err != nil {
-		return machine.QueueDef{}, nil, err
+		return model.QueueDef{}, nil, err
 	}
 	def, r, err := n.known(queue, id)
 	if err != nil || def.ID != id {
-		return machine.QueueDef{}, nil, engine.ErrQueueGone
+		return model.QueueDef{}, nil, engine.ErrQueueGone
 	}
 	return def, r, nil
 }
 
 // known is find without catching up with other nodes. A queue without a replica is being deleted.
-func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) known(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	def, err := n.queue(queue)
 	if err != nil {
 		if w := shardedIn(err); w != nil && w.Has(id) {
@@ -114,14 +115,14 @@ func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *repli
 	}
 	r := n.Placement.Of(def.ID)
 	if r == nil {
-		return machine.QueueDef{}, nil, engine.ErrNotFound
+		return model.QueueDef{}, nil, engine.ErrNotFound
 	}
 	return def, r, nil
 }
 
 // replaced is called when a queue is found to be deleted. It reports whether the queue has been recreated, which this node may not have
 // seen yet, and if so updates def and r.
-func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.Replica) bool {
+func (n *Node) replaced(ctx context.Context, def *model.QueueDef, r **replica.Replica) bool {
 	if !n.Placement.MayLag() || n.Placement.Current(ctx) != nil {
 		return false
 	}
@@ -135,45 +136,45 @@ func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.
 }
 
 // shardedError is the error of find for the name of a sharded queue. A call therefore refuses such a name unless it checks for this error.
-type shardedError struct{ *machine.Whole }
+type shardedError struct{ *topology.ShardedQueue }
 
 func (e shardedError) Error() string { return e.Unwrap().Error() }
 
 func (e shardedError) Unwrap() error {
 	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
 		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
-		e.Partitions, machine.PartitionName(e.Name, 0), machine.PartitionName(e.Name, e.Partitions-1))
+		e.Shards, model.ShardName(e.Name, 0), model.ShardName(e.Name, e.Shards-1))
 }
 
 // shardedIn returns the sharded queue that err is about, or nil.
-func shardedIn(err error) *machine.Whole {
+func shardedIn(err error) *topology.ShardedQueue {
 	e, _ := errors.AsType[shardedError](err)
-	return e.Whole
+	return e.ShardedQueue
 }
 
 // located is a queue, or one shard of a queue, with the replica that holds it.
 type located struct {
-	def     machine.QueueDef
+	def     model.QueueDef
 	replica *replica.Replica
 }
 
 // shard returns one shard of a queue, under the name of the whole queue. The only error is ErrQueueGone.
-func (n *Node) shard(whole string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+func (n *Node) shard(whole string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	def, ok := n.Routes.Load().QueueByID(id)
 	r := n.Placement.Of(id)
-	if !ok || r == nil || def.WholeName() != whole {
-		return machine.QueueDef{}, nil, engine.ErrQueueGone
+	if !ok || r == nil || def.DeclaredName() != whole {
+		return model.QueueDef{}, nil, engine.ErrQueueGone
 	}
 	def.Name = whole
 	return def, r, nil
 }
 
 // shardsOf calls shard for each shard of w. The only error is ErrNotFound.
-func (n *Node) shardsOf(w *machine.Whole) ([]located, error) {
-	all := make([]located, w.Partitions)
+func (n *Node) shardsOf(w *topology.ShardedQueue) ([]located, error) {
+	all := make([]located, w.Shards)
 	for i := range all {
 		var err error
-		all[i].def, all[i].replica, err = n.shard(w.Name, w.First+machine.QueueID(i))
+		all[i].def, all[i].replica, err = n.shard(w.Name, w.First+model.QueueID(i))
 		if err != nil {
 			return nil, engine.ErrNotFound
 		}

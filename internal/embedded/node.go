@@ -17,6 +17,8 @@ import (
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Options are the settings of a node, with their defaults filled in. bourse.Options describes them.
@@ -27,7 +29,7 @@ type Options struct {
 	ScheduleWait                 time.Duration
 	MaxPending, MaxBodyBytes     int
 	MaxPendingBytes, MemoryLimit int64
-	Limits                       machine.TopologyLimits
+	Limits                       topology.Limits
 }
 
 // Node is the backend.Backend whose queues are in this process.
@@ -83,7 +85,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.scheduler.Init()
 	n.deaths.node = n
 	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
-	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {
+	n.On.Dropped = func(def model.QueueDef, e *machine.Effect) {
 		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
 	n.On.Forward = n.forwarder.flush
@@ -107,11 +109,11 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) Topology() (*machine.Topology, machine.SessionID) {
+func (n *Node) Topology() (*topology.Topology, model.SessionID) {
 	return n.Routes.Load(), n.Mode.Session()
 }
 
-func (n *Node) Known() *machine.Topology { return n.Routes.Load() }
+func (n *Node) Known() *topology.Topology { return n.Routes.Load() }
 
 func (n *Node) HandOver() { n.Mode.HandOver() }
 

@@ -31,7 +31,7 @@ func (n *Node) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
 					}
 					largest[use] = bytes
 					if machine.PinnedUse(use) != machine.PinnedFlows {
-						uses[use].Queue = q.Def.WholeName()
+						uses[use].Queue = q.Def.DeclaredName()
 					} else if bytes >= least {
 						uses[use].Flow = q.LargestFlow()
 					}

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -27,14 +28,14 @@ type publisher interface {
 type publication struct {
 	node    *Node
 	owner   publisher
-	message machine.Message
-	made    uint64          // the second half of its generated message id
-	at      machine.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
-	began   machine.Instant // start of the confirm latency: its first wait, or else its first at; 0: not set yet
-	targets []machine.QueueID
-	few     [2]machine.QueueID  // backs targets in the common case, to avoid an allocation
-	body    *machine.Compressed // the compressed body while p is proposed; nil: message.Body is used
-	ctx     context.Context     // the caller's; nil: the caller is no longer waiting for p to be proposed
+	message model.Message
+	made    uint64        // the second half of its generated message id
+	at      model.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
+	began   model.Instant // start of the confirm latency: its first wait, or else its first at; 0: not set yet
+	targets []model.QueueID
+	few     [2]model.QueueID  // backs targets in the common case, to avoid an allocation
+	body    *model.Compressed // the compressed body while p is proposed; nil: message.Body is used
+	ctx     context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
 	index        int32                 // its position in a batch
@@ -47,7 +48,7 @@ type publication struct {
 }
 
 // id returns the id that the message gets if it has none.
-func (p *publication) id() machine.MessageID {
+func (p *publication) id() model.MessageID {
 	if r, ok := p.owner.(*relayedPublish); ok {
 		return r.id
 	}
@@ -55,9 +56,9 @@ func (p *publication) id() machine.MessageID {
 }
 
 func (p *publication) AppendTo(dst []byte) []byte {
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
-	dst = machine.AppendTargets(dst, p.targets)
-	return machine.AppendCompressed(dst, &p.message, p.body, p.id(), nil)
+	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
+	dst = model.AppendTargets(dst, p.targets)
+	return model.AppendCompressed(dst, &p.message, p.body, p.id(), nil)
 }
 
 func (p *publication) Durable() bool { return true }
@@ -200,7 +201,7 @@ func (p *publication) proposeTo(r *replica.Replica) {
 // aim routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out. To keep
 // the order of a batch, it submits before ahead of a fan-out or a wait.
 func (p *publication) aim(before *memoryRun) *replica.Replica {
-	var targets []machine.QueueID
+	var targets []model.QueueID
 	var err error
 	behind := p.node.Placement.Behind() // then a queue could miss the message because its binding is not known here yet
 	if !behind {
@@ -243,7 +244,7 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 	return nil
 }
 
-func (p *publication) routeAgain() ([]machine.QueueID, error) {
+func (p *publication) routeAgain() ([]model.QueueID, error) {
 	ctx := context.Background() // nobody waits for p, so it may block until the node closes
 	if p.ctx != nil {
 		ctx = p.ctx
@@ -329,19 +330,19 @@ func (p *publication) approach(ctx context.Context) error {
 }
 
 // startDelay sets DeliverAt from Delay. Delay stays set, so that a correction of the wall clock does not move that time.
-func (n *Node) startDelay(m *machine.Message) {
+func (n *Node) startDelay(m *model.Message) {
 	if m.Delay > 0 {
 		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
 	}
 }
 
 // timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
-func (n *Node) timeConfirm(number uint64, began machine.Instant) {
+func (n *Node) timeConfirm(number uint64, began model.Instant) {
 	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
 		n.Meters.Confirms.Add(began, n.Now(), began, weight)
 	}
 }
 
-func (n *Node) messageID(number uint64) machine.MessageID {
-	return machine.MessageID{Instance: n.instance, Number: number}
+func (n *Node) messageID(number uint64) model.MessageID {
+	return model.MessageID{Instance: n.instance, Number: number}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // syncPublish is the publisher of a Publish outside a convoy. It is pooled.
@@ -20,7 +20,7 @@ type syncPublish struct {
 func (w *syncPublish) published(_ *publication, err error) { w.outcome <- err }
 
 // result waits for the outcome of m, which was submitted. w must not be used afterwards.
-func (w *syncPublish) result(ctx context.Context, m *machine.Message) error {
+func (w *syncPublish) result(ctx context.Context, m *model.Message) error {
 	var err error
 	known := ctx.Done() == nil
 	if known {
@@ -40,7 +40,7 @@ func (w *syncPublish) result(ctx context.Context, m *machine.Message) error {
 	return unknownOutcome(ctx, m)
 }
 
-func (n *Node) Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error) {
+func (n *Node) Publish(ctx context.Context, m model.Message) (made model.MessageID, err error) {
 	var t ticket
 	if n.convoys.takes(n, &m) {
 		t = n.takeSeat(ctx, &m)
@@ -58,11 +58,11 @@ func (n *Node) Publish(ctx context.Context, m machine.Message) (made machine.Mes
 	return made, t.await(ctx, &m)
 }
 
-func (n *Node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
+func (n *Node) publishAlone(ctx context.Context, m *model.Message) (made model.MessageID, err error) {
 	w := n.newSyncPublish(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {
-		p.message = machine.Message{}
+		p.message = model.Message{}
 		n.syncPublishes.Put(w)
 		return made, err
 	}
@@ -71,7 +71,7 @@ func (n *Node) publishAlone(ctx context.Context, m *machine.Message) (made machi
 	return made, w.result(ctx, m)
 }
 
-func (n *Node) newSyncPublish(m *machine.Message) *syncPublish {
+func (n *Node) newSyncPublish(m *model.Message) *syncPublish {
 	w, ok := n.syncPublishes.Get().(*syncPublish)
 	if !ok {
 		w = &syncPublish{outcome: make(chan error, 1)}
@@ -82,7 +82,7 @@ func (n *Node) newSyncPublish(m *machine.Message) *syncPublish {
 	return w
 }
 
-func unknownOutcome(ctx context.Context, m *machine.Message) error {
+func unknownOutcome(ctx context.Context, m *model.Message) error {
 	return errtext.Errorf("publish to %.255q: %w: %w", m.Exchange, engine.ErrUnknownOutcome, ctx.Err())
 }
 
@@ -94,11 +94,11 @@ type asyncPublish struct {
 
 func (a *asyncPublish) published(_ *publication, err error) { a.confirm.Resolve(err) }
 
-func (n *Node) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+func (n *Node) PublishAsync(ctx context.Context, m model.Message) *backend.Confirm {
 	return n.publishAsync(ctx, &m, false)
 }
 
-func (n *Node) TryPublish(ctx context.Context, m machine.Message) *backend.Confirm {
+func (n *Node) TryPublish(ctx context.Context, m model.Message) *backend.Confirm {
 	return n.publishAsync(ctx, &m, true)
 }
 
@@ -111,7 +111,7 @@ func (n *Node) AwaitRoom(ctx context.Context) error {
 	return n.Placement.First.AwaitSpace(ctx)
 }
 
-func (n *Node) publishAsync(ctx context.Context, m *machine.Message, impatient bool) *backend.Confirm {
+func (n *Node) publishAsync(ctx context.Context, m *model.Message, impatient bool) *backend.Confirm {
 	a := newAsyncPublish()
 	p := &a.pub
 	p.node = n
@@ -119,7 +119,7 @@ func (n *Node) publishAsync(ctx context.Context, m *machine.Message, impatient b
 	p.message = *m
 	p.impatient = impatient
 	if err := p.start(ctx, nil); err != nil {
-		p.message = machine.Message{}
+		p.message = model.Message{}
 		a.confirm.Resolve(err)
 	} else {
 		p.submit()

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // publishBatch is the publisher of PublishBatch.
@@ -27,12 +27,12 @@ type batchItem struct {
 	outcome atomic.Pointer[error] // written once, before left is decremented; nil: not known yet
 }
 
-func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+func (n *Node) PublishBatch(ctx context.Context, ms []model.Message) []error {
 	_, errs := n.publishBatch(ctx, ms)
 	return errs
 }
 
-func (n *Node) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+func (n *Node) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
 	b, errs := n.publishBatch(ctx, ms)
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
@@ -47,7 +47,7 @@ func (n *Node) Submit(ctx context.Context, ms []machine.Message) []backend.Submi
 	return all
 }
 
-func (n *Node) publishBatch(ctx context.Context, ms []machine.Message) (*publishBatch, []error) {
+func (n *Node) publishBatch(ctx context.Context, ms []model.Message) (*publishBatch, []error) {
 	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
 	b.left.Store(int64(len(ms)))
 	var run memoryRun

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
@@ -37,7 +38,7 @@ func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
 	}
 	return n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
 		id := q.def.ID
-		a, err := q.replica.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		a, err := q.replica.Call(ctx, how, func(dst []byte, at model.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}

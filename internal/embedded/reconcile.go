@@ -10,18 +10,20 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
-func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
+func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) (done model.Reconciled, _ error) {
 	ds, err := n.checkReconcile(ctx, opts, ds)
 	if err != nil {
 		return done, err
 	}
 	cmd := machine.Reconcile{
-		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
-		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
+		Pruning: model.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
+		Version: model.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
-	encode := func(dst []byte, at machine.Instant) []byte {
+	encode := func(dst []byte, at model.Instant) []byte {
 		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
 	}
 	// The dry run finds the long queues to prepare. The command decides again, and does whatever was not prepared itself.
@@ -38,7 +40,7 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	before := n.Routes.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
 	answered := func(a engine.Answer) {
-		result, err := machine.DecodeReconciled(a.Data)
+		result, err := model.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
 		done.Differences = append(done.Differences, result.Differences...)
 		done.Newer = result.Newer
@@ -46,8 +48,8 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered)
 	if replica.RefusedForSpace(err) {
 		var newer uint64
-		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
-			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at machine.Instant) []byte {
+		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []model.Declaration) error {
+			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at model.Instant) []byte {
 				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, rest)
 			}, answered)
 		})
@@ -65,7 +67,7 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 }
 
 // checkReconcile validates the call and returns the declarations for the command. It also brings this node's topology up to date.
-func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
+func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) ([]model.Declaration, error) {
 	err := n.CheckOpen()
 	if err == nil {
 		err = cmp.Or(ctx.Err(), n.Placement.Current(ctx))
@@ -92,11 +94,11 @@ func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions
 
 // everUpdated returns the queues in ds that have ever been updated. A concurrent call may just have done that, and their replicas may not
 // have the new settings yet.
-func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
+func everUpdated(t *topology.Topology, ds []model.Declaration) (all []model.QueueDef) {
 	for _, d := range ds {
-		if q, ok := d.(machine.Settings); ok {
+		if q, ok := d.(model.Settings); ok {
 			all = append(all, t.QueuesOf(q.Name)...)
 		}
 	}
-	return slices.DeleteFunc(all, func(def machine.QueueDef) bool { return t.Revision(def.ID) == 0 })
+	return slices.DeleteFunc(all, func(def model.QueueDef) bool { return t.Revision(def.ID) == 0 })
 }

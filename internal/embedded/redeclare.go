@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 const (
@@ -19,9 +20,9 @@ const (
 // every start, and could not drain the backlog if they failed. If anything durable would change, it returns refusal.
 //
 // Usually nothing is written. Otherwise send must propose, as replica.Freeing, a command that prunes nothing and has want.Version and the
-// declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in machine.Reconciled.
+// declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in model.Reconciled.
 func (n *Node) redeclare(
-	ctx context.Context, refusal error, want machine.Reconcile, ds []machine.Declaration, send func(rest []machine.Declaration) error,
+	ctx context.Context, refusal error, want machine.Reconcile, ds []model.Declaration, send func(rest []model.Declaration) error,
 ) (newer uint64, err error) {
 	if err := n.Placement.Current(ctx); err != nil {
 		return 0, err
@@ -32,7 +33,7 @@ func (n *Node) redeclare(
 	}
 	t := n.Routes.Load()
 	for _, d := range ds {
-		if q, ok := d.(machine.Settings); ok && (q.Expires != 0 || q.EndsWithConsumers()) {
+		if q, ok := d.(model.Settings); ok && (q.Expires != 0 || q.DeletedWithLastConsumer()) {
 			if _, exists := t.Named(q.Name); exists {
 				rest = append(rest, d)
 			}
@@ -61,8 +62,8 @@ func (n *Node) redeclare(
 
 // missingTransient returns the transient queues and their bindings that want would create. It returns refusal if want would do more.
 func (n *Node) missingTransient(
-	refusal error, want machine.Reconcile, ds []machine.Declaration,
-) (missing []machine.Declaration, newer uint64, err error) {
+	refusal error, want machine.Reconcile, ds []model.Declaration,
+) (missing []model.Declaration, newer uint64, err error) {
 	cmd := want.AppendTo(nil, 0, n.Mode.Session(), n.opts.Limits, ds)
 	planned, _, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
@@ -71,8 +72,8 @@ func (n *Node) missingTransient(
 	for _, d := range planned.Differences {
 		missing = append(missing, d.Declaration)
 	}
-	alters := slices.ContainsFunc(planned.Differences, func(d machine.Difference) bool { return d.Kind != machine.Created })
-	if alters || len(missing) > 0 && !n.Routes.Load().Passing(missing) {
+	alters := slices.ContainsFunc(planned.Differences, func(d model.Difference) bool { return d.Kind != model.Created })
+	if alters || len(missing) > 0 && !n.Routes.Load().AllTransient(missing) {
 		return nil, 0, refusal
 	}
 	return missing, planned.Newer, nil

@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // CanRelay takes the program's word for an engine that cannot tell the releases of its replicas: starting a server is its choice.
@@ -21,8 +21,8 @@ func (n *Node) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
 // relayedPublish is the publisher of Relay.
 type relayedPublish struct {
 	pub     publication
-	id      machine.MessageID
-	stamp   machine.Stamp
+	id      model.MessageID
+	stamp   model.Stamp
 	done    backend.Outcome
 	patient bool
 }
@@ -31,8 +31,8 @@ func (r *relayedPublish) published(p *publication, err error) { r.done.Published
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
-func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageID, patient bool, done backend.Outcome) backend.Abandoner {
-	r := &relayedPublish{id: machine.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
+func (n *Node) Relay(ctx context.Context, m model.Message, id model.MessageID, patient bool, done backend.Outcome) backend.Abandoner {
+	r := &relayedPublish{id: model.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
 	r.patient = patient
 	p := &r.pub
 	p.node = n
@@ -49,15 +49,15 @@ func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageI
 	return r
 }
 
-func (n *Node) RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error {
+func (n *Node) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
 	return (&transaction{node: n, messages: ms, first: first}).run(ctx)
 }
 
 func (n *Node) ReleaseSchedules(names []string) {
-	var ds []machine.Declaration
+	var ds []model.Declaration
 	for _, name := range names {
 		if _, exists := n.Routes.Load().Schedule(name); exists {
-			ds = append(ds, machine.Schedule{Name: name})
+			ds = append(ds, model.Schedule{Name: name})
 		}
 	}
 	n.scheduler.wait.declared(ds)

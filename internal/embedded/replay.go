@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -47,9 +48,9 @@ func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcom
 
 // start proposes the move. If the target is in another log it also completes the move.
 func (m *replayMove) start(ctx context.Context) (err error) {
-	var target machine.QueueID
+	var target model.QueueID
 	var there *replica.Replica
-	back := machine.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
+	back := model.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
 	if found, _ := m.node.Routes.Load().RouteMessage(&back); len(found) == 1 {
 		there = m.node.Placement.Of(found[0])
 		target = found[0]
@@ -71,20 +72,20 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	if m.source != there {
 		return m.copyTo(ctx, there, target, body)
 	}
-	c := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplay, Ref: m.Ref}
-	m.call, err = m.source.Begin(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
-		return m.appendMessage(machine.AppendTargets(c.AppendTo(dst, at), []machine.QueueID{target}), body)
+	c := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplay, Ref: m.Ref}
+	m.call, err = m.source.Begin(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+		return m.appendMessage(model.AppendTargets(c.AppendTo(dst, at), []model.QueueID{target}), body)
 	})
 	return err
 }
 
 // appendMessage appends the message as it was before it died.
-func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte {
+func (m *replayMove) appendMessage(dst []byte, body *model.Compressed) []byte {
 	before := m.Message
 	before.Exchange = m.Deaths[0].Exchange
 	before.RoutingKey = m.Deaths[0].RoutingKey
 	before.DeliverAt = time.Time{}
-	return machine.AppendResumed(dst, &before, body, machine.MessageID{}, m.Deaths, m.progress)
+	return model.AppendResumed(dst, &before, body, model.MessageID{}, m.Deaths, m.progress)
 }
 
 // wait returns when no answer is outstanding.
@@ -141,11 +142,11 @@ func (m *replayMove) again(ctx context.Context) error {
 
 // copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
 // message in both queues.
-func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target machine.QueueID, body *machine.Compressed) error {
+func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target model.QueueID, body *model.Compressed) error {
 	if now, err := m.source.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target cannot check this
 		return m.again(ctx)
 	}
-	debt := machine.ReplayDebt(m.QueueID, m.Position.Number(), m.Ref)
+	debt := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
 	a, err := m.source.Transfer(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
 	switch {
 	case errors.Is(err, replica.ErrPaid):
@@ -155,7 +156,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	case a.Code != machine.AnswerOK:
 		return m.answered(ctx, a)
 	}
-	remove := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplayed}
+	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed}
 	a, err = m.source.Call(ctx, replica.Freeing, remove.AppendTo)
 	if err != nil {
 		return backend.HalfDone(err)

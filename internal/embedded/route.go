@@ -9,7 +9,8 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // routeCache caches the routes of the default exchange. Most publishes go to a few queues, and a lookup by name takes longer than encoding
@@ -32,20 +33,20 @@ func (c *routeCache) slot(key string) *atomic.Pointer[cachedRoute] {
 
 // cachedRoute is the queue for a key in one topology. Topologies are immutable, so it is valid while that topology is current.
 type cachedRoute struct {
-	topology *machine.Topology
+	topology *topology.Topology
 	key      string
-	queue    machine.QueueID
+	queue    model.QueueID
 	durable  bool // the queue is not transient
 }
 
 // is reports whether r, which may be nil, is the route of key in t.
-func (r *cachedRoute) is(t *machine.Topology, key string) bool {
+func (r *cachedRoute) is(t *topology.Topology, key string) bool {
 	return r != nil && r.topology == t && r.key == key
 }
 
 // route appends the queues that m goes to. made is the id of m if it has none. Routes to sharded queues are never cached, so a cache hit
 // needs no choice of a shard.
-func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.QueueID) (_ []machine.QueueID, err error) {
+func (n *Node) route(m *model.Message, made model.MessageID, dst []model.QueueID) (_ []model.QueueID, err error) {
 	c, t := &n.routeCache, n.Routes.Load()
 	if m.Exchange != "" || m.MoreKeys != nil {
 		dst, err = t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, dst, true)
@@ -56,12 +57,12 @@ func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.Q
 			return append(dst, known.queue), nil
 		}
 		dst, err = t.Route("", m.RoutingKey, nil, dst)
-		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not evict each other
+		if len(dst) == 1 && !topology.AnySharded(dst) && (known == nil || known.topology != t) { // two keys do not evict each other
 			def, _ := t.QueueByID(dst[0])
 			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0], durable: !def.Transient})
 		}
 	}
-	if machine.AnyWhole(dst) {
+	if topology.AnySharded(dst) {
 		pickShards(t, m, made, dst)
 		dst = slices.Compact(dst) // one key may name a queue, and another its shard
 	}
@@ -69,18 +70,18 @@ func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.Q
 }
 
 // pickShards replaces each sharded queue in targets with the shard for m.
-func pickShards(t *machine.Topology, m *machine.Message, made machine.MessageID, targets []machine.QueueID) {
+func pickShards(t *topology.Topology, m *model.Message, made model.MessageID, targets []model.QueueID) {
 	id := m.ID
 	if id == "" && m.GroupID == "" {
 		id = made.String()
 	}
-	t.Pick(targets, m.GroupID, id)
+	t.PickShards(targets, m.GroupID, id)
 }
 
 // routeCurrent is route after catching up with the metadata group, because another node may just have declared the queues of m.
 func (n *Node) routeCurrent(
-	ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID,
-) ([]machine.QueueID, error) {
+	ctx context.Context, m *model.Message, made model.MessageID, dst []model.QueueID,
+) ([]model.QueueID, error) {
 	if err := n.Mode.Degraded(); err != nil { // catching up could not succeed
 		return nil, err
 	}
@@ -94,7 +95,7 @@ func (n *Node) routeCurrent(
 //
 // A job is recognised by its header rather than by a field that Kind.Message sets. The rule thus also holds for a job that was stored in an
 // outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
-func unroutableError(m *machine.Message) error {
+func unroutableError(m *model.Message) error {
 	job := m.Exchange == "" && m.Kind() != ""
 	switch {
 	case job && m.Mandatory:
@@ -109,7 +110,7 @@ func unroutableError(m *machine.Message) error {
 
 // countUnroutable counts a dropped message. With the default exchange the routing key is a queue name and therefore a mistake, so the first
 // message for each such name is logged.
-func (n *Node) countUnroutable(m *machine.Message) {
+func (n *Node) countUnroutable(m *model.Message) {
 	n.unroutable.Add(1)
 	if m.Exchange == "" && n.strays.First(strings.Clone(m.RoutingKey)) {
 		n.Log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)

@@ -11,7 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/localengine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: the route cache never returns a stale route. Method: route more keys than the cache has slots, while their queues are deleted and
@@ -25,7 +26,7 @@ func openTestNode(t *testing.T) *Node {
 	n, err := Open(t.Context(), e, Options{
 		Clock: clock.New(nil, log), Log: log,
 		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.LeastMemory,
-		Limits: machine.TopologyLimits{Queues: 1000, Bindings: 1000, Schedules: 1000},
+		Limits: topology.Limits{Queues: 1000, Bindings: 1000, Schedules: 1000},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.Close()) })
@@ -35,9 +36,9 @@ func openTestNode(t *testing.T) *Node {
 func TestRouteCacheFollowsTheTopology(t *testing.T) {
 	ctx := context.Background()
 	n := openTestNode(t)
-	queue := func(i int) []machine.Declaration { return []machine.Declaration{machine.Settings{Name: fmt.Sprint(i)}} }
-	route := func(name string) []machine.QueueID {
-		got, err := n.route(&machine.Message{RoutingKey: name}, machine.MessageID{}, nil)
+	queue := func(i int) []model.Declaration { return []model.Declaration{model.Settings{Name: fmt.Sprint(i)}} }
+	route := func(name string) []model.QueueID {
+		got, err := n.route(&model.Message{RoutingKey: name}, model.MessageID{}, nil)
 		require.NoError(t, err)
 		want, err := n.Routes.Load().Route("", name, nil, nil)
 		require.NoError(t, err)
@@ -45,7 +46,7 @@ func TestRouteCacheFollowsTheTopology(t *testing.T) {
 		return got
 	}
 	keys := 3 * len(n.routeCache.slots)
-	first := make([][]machine.QueueID, keys)
+	first := make([][]model.QueueID, keys)
 	for i := range keys {
 		require.Empty(t, route(fmt.Sprint(i)))
 		require.NoError(t, n.Declare(ctx, queue(i)))

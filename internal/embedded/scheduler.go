@@ -15,13 +15,14 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
 // scheduler runs schedules. The machine reports a due schedule with an effect; the scheduler evaluates its times, routes its message and
 // proposes the run. The schedule advances only when that command is in the log.
 type scheduler struct {
-	replicaset.Background[machine.ScheduleID]
+	replicaset.Background[model.ScheduleID]
 	node         *Node
 	copied       map[string]copies    // by schedule name, because Update changes the id; owned by runDue
 	unroutable   logging.Once[string] // schedules that were logged as unroutable
@@ -33,7 +34,7 @@ type scheduler struct {
 }
 
 // times returns the run times of a schedule. A time zone that the system does not know is logged once.
-func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
+func (s *scheduler) times(d model.Schedule, since model.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
 	if tt.BuiltinZone && s.unknownZones.First(d.TimeZone) {
 		s.node.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
@@ -43,7 +44,7 @@ func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times
 }
 
 // runDue handles one due schedule, on the scheduler's goroutine.
-func (s *scheduler) runDue(id *machine.ScheduleID) {
+func (s *scheduler) runDue(id *model.ScheduleID) {
 	first := s.node.Placement.First
 	a, ahead, shown, ok := first.ScheduleState(*id)
 	if !ok || !a.Asked || first.Elsewhere() {
@@ -61,17 +62,17 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 	if a.Back {
 		delete(s.copied, a.Name) // the clock was set back before these runs, so they will count as new ones
 	}
-	r := &scheduleRun{scheduler: s, name: a.Name, command: machine.Fire{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
+	r := &scheduleRun{scheduler: s, name: a.Name, command: model.ScheduleRun{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
 	tt, bad := s.times(a.Schedule, a.Since)
 	if bad != nil {
 		s.retryLater(r, zoneBackoff, bad)
 		return
 	}
 	r.command = cron.Decide(&a, &tt, asOf)
-	if r.command.Next == machine.Never {
+	if r.command.Next == model.Never {
 		s.node.Log.Warn("a schedule has no more runs", "schedule", a.Name)
 	}
-	if r.command.Outcome == machine.OutcomeHere {
+	if r.command.Outcome == model.OutcomeHere {
 		r.body = s.node.Compress(a.Message.Body)
 		defer payload.Release(r.body) // the proposal is encoded before runDue returns
 		if err := r.route(&a); errors.Is(err, replica.ErrPaid) {
@@ -89,15 +90,15 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 
 // blockedRun is a run that is due and cannot happen now.
 type blockedRun struct {
-	schedule machine.ScheduleID
-	due      machine.Instant
+	schedule model.ScheduleID
+	due      model.Instant
 	reason   string
 }
 
 // copies lists, by the time of the run, the queues in other replicas that already have the message of an unfinished run. A run is
 // unfinished if another queue was full. There can be several, because CatchUpOne moves on to a later run, and an Update of CatchUp may
 // return to an earlier one. Losing an entry only causes a duplicate.
-type copies map[machine.Instant][]machine.QueueID
+type copies map[model.Instant][]model.QueueID
 
 // maxCopies limits the number of runs in copies.
 const maxCopies = 10_000
@@ -111,23 +112,23 @@ const (
 // scheduleRun is the engine.Proposal for one run of a schedule.
 type scheduleRun struct {
 	scheduler *scheduler
-	command   machine.Fire
-	ahead     machine.Instant // the schedule's time minus the node's; see Replica.ScheduleState, also for shown
-	shown     machine.Instant
+	command   model.ScheduleRun
+	ahead     model.Instant // the schedule's time minus the node's; see Replica.ScheduleState, also for shown
+	shown     model.Instant
 	name      string // of the schedule
-	message   machine.Message
-	body      *machine.Compressed // the compressed body; nil: not compressed
-	targets   []machine.QueueID
+	message   model.Message
+	body      *model.Compressed // the compressed body; nil: not compressed
+	targets   []model.QueueID
 }
 
 // AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
 // the command too early.
 func (r *scheduleRun) AppendTo(dst []byte) []byte {
-	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.Fire)-r.ahead))
-	if r.command.Outcome != machine.OutcomeHere {
+	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.RunAt)-r.ahead))
+	if r.command.Outcome != model.OutcomeHere {
 		return dst
 	}
-	return machine.AppendCompressed(machine.AppendTargets(dst, r.targets), &r.message, r.body, machine.MessageID{}, nil)
+	return model.AppendCompressed(model.AppendTargets(dst, r.targets), &r.message, r.body, model.MessageID{}, nil)
 }
 
 func (r *scheduleRun) Durable() bool { return true }
@@ -151,15 +152,15 @@ func (r *scheduleRun) Done(a engine.Answer, err error) {
 }
 
 // route builds the message of the run and finds its queues. Queues in other replicas get it at once, see Replica.Transfer.
-func (r *scheduleRun) route(a *machine.ScheduleState) error {
+func (r *scheduleRun) route(a *model.ScheduleState) error {
 	n := r.scheduler.node
 	if err := n.Placement.Settled(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
-	r.message = a.RunMessage(r.command.Fire, r.shown)
+	r.message = a.RunMessage(r.command.RunAt, r.shown)
 	targets, err := n.Routes.Load().RouteMessage(&r.message)
 	if err != nil || len(targets) == 0 {
-		r.command.Outcome = machine.OutcomeUnroutable
+		r.command.Outcome = model.OutcomeUnroutable
 		if r.scheduler.unroutable.First(a.Name) {
 			n.Log.Warn("the message of a schedule is dropped, since it is unroutable",
 				"schedule", a.Name, "exchange", a.Message.Exchange, "key", a.Message.RoutingKey)
@@ -167,21 +168,21 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		return nil
 	}
 	if n.scheduler.blockedBy(a) == "" { // a run that a full queue refuses again and again must not keep that queue
-		if err := n.Placement.Latecomers.Expect(r.scheduler.Ctx, n.Routes.Load(), targets, r.command.Fire-r.ahead); err != nil {
+		if err := n.Placement.Latecomers.Expect(r.scheduler.Ctx, n.Routes.Load(), targets, r.command.RunAt-r.ahead); err != nil {
 			return err
 		}
 	}
-	if len(r.scheduler.copied) > machine.MaxSchedules {
+	if len(r.scheduler.copied) > model.MaxSchedules {
 		clear(r.scheduler.copied) // most of these schedules no longer exist
 	}
 	have := r.scheduler.copied[a.Name]
-	maps.DeleteFunc(have, func(fire machine.Instant, _ []machine.QueueID) bool { return fire < a.Due }) // these runs are done
+	maps.DeleteFunc(have, func(fire model.Instant, _ []model.QueueID) bool { return fire < a.Due }) // these runs are done
 	if have == nil || len(have) >= maxCopies {
 		have = make(copies)
 		r.scheduler.copied[a.Name] = have
 	}
 	for _, id := range targets {
-		if slices.Contains(have[r.command.Fire], id) {
+		if slices.Contains(have[r.command.RunAt], id) {
 			continue
 		}
 		target := n.Placement.Of(id)
@@ -196,9 +197,9 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		if target.InMemory {
 			body = nil
 		}
-		debt := machine.FireDebt(a.Name, r.command.Fire)
+		debt := model.RunTransfer(a.Name, r.command.RunAt)
 		answer, err := n.Placement.First.Transfer(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
-			return machine.AppendCompressed(dst, &r.message, body, machine.MessageID{}, nil)
+			return model.AppendCompressed(dst, &r.message, body, model.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {
 			err = n.fullError(answer)
@@ -209,16 +210,16 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		if err != nil {
 			return err
 		}
-		have[r.command.Fire] = append(have[r.command.Fire], id)
+		have[r.command.RunAt] = append(have[r.command.RunAt], id)
 	}
 	if len(r.targets) == 0 {
-		r.command.Outcome = machine.OutcomeElsewhere
+		r.command.Outcome = model.OutcomeElsewhere
 	}
 	return nil
 }
 
 // noRoute returns why the message of a schedule is unroutable now, or "".
-func (n *Node) noRoute(s *machine.Schedule) string {
+func (n *Node) noRoute(s *model.Schedule) string {
 	m := &s.Message
 	targets, err := n.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
 	switch {
@@ -258,7 +259,7 @@ func (s *scheduler) block(name string, now blockedRun) bool {
 	if s.blocked[name] == now {
 		return false
 	}
-	if s.blocked == nil || len(s.blocked) > machine.MaxSchedules {
+	if s.blocked == nil || len(s.blocked) > model.MaxSchedules {
 		s.blocked = make(map[string]blockedRun) // most of these schedules no longer exist
 	}
 	s.blocked[name] = now
@@ -266,7 +267,7 @@ func (s *scheduler) block(name string, now blockedRun) bool {
 }
 
 // blockedBy returns why the due run of a is blocked, or "".
-func (s *scheduler) blockedBy(a *machine.ScheduleState) string {
+func (s *scheduler) blockedBy(a *model.ScheduleState) string {
 	s.blockedMu.Lock()
 	defer s.blockedMu.Unlock()
 	if h := s.blocked[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {

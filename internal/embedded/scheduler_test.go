@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -19,33 +19,33 @@ import (
 
 // The id of a run names its schedule and its time, and is a valid Message.ID even for the longest name.
 func TestRunID(t *testing.T) {
-	runID := func(name string, at machine.Instant) string {
-		return (&machine.Schedule{Name: name}).RunMessage(at, 0).ID
+	runID := func(name string, at model.Instant) string {
+		return (&model.Schedule{Name: name}).RunMessage(at, 0).ID
 	}
 	at := time.Date(2030, 3, 1, 3, 0, 0, 0, time.UTC)
-	require.Equal(t, "nightly@2030-03-01T03:00:00Z", runID("nightly", machine.Instant(at.UnixNano())))
-	require.Equal(t, "r@2030-03-01T03:00:00.000000001Z", runID("r", machine.Instant(at.UnixNano()+1)))
+	require.Equal(t, "nightly@2030-03-01T03:00:00Z", runID("nightly", model.Instant(at.UnixNano())))
+	require.Equal(t, "r@2030-03-01T03:00:00.000000001Z", runID("r", model.Instant(at.UnixNano()+1)))
 	last := time.Date(2261, 12, 31, 23, 59, 59, 999_999_999, time.UTC)
-	longest := runID(strings.Repeat("n", machine.MaxScheduleName), machine.Instant(last.UnixNano()))
+	longest := runID(strings.Repeat("n", model.MaxScheduleName), model.Instant(last.UnixNano()))
 	require.Nil(t, route.ValidateName("Message.ID", longest), fmt.Sprint(len(longest)))
 }
 
 // A clock that is set back between the decision and the command does not make the run come before its time.
 func TestRunAfterClockIsSetBack(t *testing.T) {
 	v := &scheduler{node: &Node{Env: replica.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}
-	for _, c := range []machine.Fire{
+	for _, c := range []model.ScheduleRun{
 		{
-			Schedule: 3, Due: machine.Instant(2 * time.Hour), Outcome: machine.OutcomeUnroutable, Fire: machine.Instant(3 * time.Hour),
-			Next: machine.Instant(4 * time.Hour),
+			Schedule: 3, Due: model.Instant(2 * time.Hour), Outcome: model.OutcomeUnroutable, RunAt: model.Instant(3 * time.Hour),
+			Next: model.Instant(4 * time.Hour),
 		},
-		{Schedule: 3, Due: machine.Instant(3 * time.Hour), Next: machine.Instant(4 * time.Hour)},
+		{Schedule: 3, Due: model.Instant(3 * time.Hour), Next: model.Instant(4 * time.Hour)},
 	} {
 		r := wire.NewReader((&scheduleRun{scheduler: v, command: c}).AppendTo(nil))
-		require.Equal(t, machine.CmdFire, machine.CommandKind(r.Byte()))
+		require.Equal(t, model.CmdScheduleRun, model.CommandKind(r.Byte()))
 		require.Equal(t, 3*time.Hour, time.Duration(r.Uint64()))
-		require.Equal(t, c, machine.DecodeFire(&r))
+		require.Equal(t, c, model.DecodeScheduleRun(&r))
 	}
-	c := machine.Fire{Schedule: 3, Due: 1, Next: 2}
+	c := model.ScheduleRun{Schedule: 3, Due: 1, Next: 2}
 	r := wire.NewReader((&scheduleRun{scheduler: v, command: c}).AppendTo(nil))
 	r.Byte()
 	require.Equal(t, time.Hour, time.Duration(r.Uint64()))

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // scheduleWait holds back the runs of stored schedules after a start, until the program has declared them or Options.ScheduleWait has
@@ -22,13 +22,13 @@ import (
 type scheduleWait struct {
 	scheduler *scheduler    // fixed by start, like all fields above stopTimer
 	limit     time.Duration // Options.ScheduleWait
-	opened    machine.Instant
+	opened    model.Instant
 	begun     chan struct{} // closed when begin has returned
 
 	stopTimer func() bool // nil: no timer was set; owned by the scheduler's goroutine, and by stop after that
 
 	mu      invariant.Mutex // guards below; leaf lock
-	ends    machine.Instant // 0: the wait has not begun, because the program cannot declare yet
+	ends    model.Instant   // 0: the wait has not begun, because the program cannot declare yet
 	timed   bool            // a timer is set for ends
 	awaited map[string]*awaitedSchedule
 }
@@ -50,10 +50,10 @@ func (w *scheduleWait) start(s *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == machine.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Ctx) != nil {
+	if w.limit == model.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Ctx) != nil {
 		return
 	}
-	ends := w.scheduler.node.Clock.Own() + machine.Instant(w.limit)
+	ends := w.scheduler.node.Clock.Own() + model.Instant(w.limit)
 	w.mu.Lock()
 	w.ends = ends
 	w.mu.Unlock()
@@ -72,10 +72,10 @@ func (w *scheduleWait) stop() {
 // that was held: it is decided as it would have been without the wait, so that CatchUp skips nothing because of the wait.
 //
 // ahead is the schedule's time minus the node's. After false, the scheduler gets the schedule again when it is released.
-func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (asOf machine.Instant, ok bool) {
+func (w *scheduleWait) admit(a *model.ScheduleState, ahead model.Instant) (asOf model.Instant, ok bool) {
 	clock := w.scheduler.node.Clock
 	now, shift := clock.Own(), clock.Skew()+ahead
-	if w.limit == machine.NoWait || a.Due == 0 { // a Due of 0 only asks for the time of the first run, and publishes nothing
+	if w.limit == model.NoWait || a.Due == 0 { // a Due of 0 only asks for the time of the first run, and publishes nothing
 		return now + shift, true
 	}
 	w.mu.Lock()
@@ -102,10 +102,10 @@ func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (a
 	return now + shift, true
 }
 
-func (w *scheduleWait) overLocked(now machine.Instant) bool { return w.ends != 0 && now >= w.ends }
+func (w *scheduleWait) overLocked(now model.Instant) bool { return w.ends != 0 && now >= w.ends }
 
 // parkLocked holds the run of a. It returns the duration of the timer that the caller must set, or 0.
-func (w *scheduleWait) parkLocked(a *machine.ScheduleState, now machine.Instant) time.Duration {
+func (w *scheduleWait) parkLocked(a *model.ScheduleState, now model.Instant) time.Duration {
 	if w.awaited[a.Name] == nil {
 		w.awaited[a.Name] = &awaitedSchedule{id: a.ID, since: now}
 	}
@@ -126,7 +126,7 @@ func (w *scheduleWait) ring() {
 
 // wake hands all parked schedules back to the scheduler.
 func (w *scheduleWait) wake() {
-	var parked []machine.ScheduleID
+	var parked []model.ScheduleID
 	w.mu.Lock()
 	for _, s := range w.awaited {
 		if s.parked {
@@ -142,28 +142,28 @@ func (w *scheduleWait) wake() {
 }
 
 // declared releases the schedules in ds. The topology must already have these definitions.
-func (w *scheduleWait) declared(ds []machine.Declaration) {
-	if w.limit != machine.NoWait && w.releaseAll(ds, w.scheduler.node.Clock.Own()) {
+func (w *scheduleWait) declared(ds []model.Declaration) {
+	if w.limit != model.NoWait && w.releaseAll(ds, w.scheduler.node.Clock.Own()) {
 		w.wake()
 	}
 }
 
 // releaseAll releases the schedules in ds, and reports whether one of them is parked.
-func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant) (parked bool) {
+func (w *scheduleWait) releaseAll(ds []model.Declaration, now model.Instant) (parked bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.overLocked(now) {
 		return false
 	}
 	for _, d := range ds {
-		if d, ok := d.(machine.Schedule); ok {
+		if d, ok := d.(model.Schedule); ok {
 			s := cmp.Or(w.awaited[d.Name], new(awaitedSchedule))
 			s.release(now)
 			w.awaited[d.Name] = s
 			parked = parked || s.parked
 		}
 	}
-	if len(w.awaited) > 2*machine.MaxSchedules {
+	if len(w.awaited) > 2*model.MaxSchedules {
 		t := w.scheduler.node.Routes.Load()
 		maps.DeleteFunc(w.awaited, func(name string, _ *awaitedSchedule) bool { _, exists := t.Schedule(name); return !exists })
 	}
@@ -171,7 +171,7 @@ func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant)
 }
 
 // holds reports whether a run of a is due and held.
-func (w *scheduleWait) holds(a *machine.ScheduleState) bool {
+func (w *scheduleWait) holds(a *model.ScheduleState) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.awaited[a.Name]
@@ -180,15 +180,15 @@ func (w *scheduleWait) holds(a *machine.ScheduleState) bool {
 
 // awaitedSchedule is a schedule that was declared or became due during the wait. It is keyed by name, because an update changes the id.
 type awaitedSchedule struct {
-	id       machine.ScheduleID // of the definition whose run was held; 0: none was
-	parked   bool               // the scheduler must be told to look at id again
+	id       model.ScheduleID // of the definition whose run was held; 0: none was
+	parked   bool             // the scheduler must be told to look at id again
 	released bool
-	since    machine.Instant // when the run was first held
-	until    machine.Instant // when the schedule was released
+	since    model.Instant // when the run was first held
+	until    model.Instant // when the schedule was released
 }
 
 // release ends the wait of s, which may be nil.
-func (s *awaitedSchedule) release(at machine.Instant) {
+func (s *awaitedSchedule) release(at model.Instant) {
 	if s != nil && !s.released {
 		s.released = true
 		s.until = at

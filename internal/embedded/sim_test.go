@@ -20,9 +20,11 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/sim"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: queues keep their delivery guarantees whatever consumers, clocks, crashes and the forwarder do. Method: the
@@ -43,15 +45,15 @@ type simSystem struct {
 }
 
 func (s *simSystem) Reset() {
-	s.m = machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))
+	s.m = machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{}))
 }
 
 func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
-	at, queue, consumer := machine.Instant(c.At), machine.QueueID(c.Queue), machine.ConsumerID(c.Consumer)
+	at, queue, consumer := model.Instant(c.At), model.QueueID(c.Queue), model.ConsumerID(c.Consumer)
 	switch c.Kind {
 	case sim.Publish:
-		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), simIDs(c.Targets))
-		m := machine.Message{Priority: c.Message.Priority, TTL: c.Message.TTL, Body: sim.AppendBody(nil, c.Message.Number)}
+		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), simIDs(c.Targets))
+		m := model.Message{Priority: c.Message.Priority, TTL: c.Message.TTL, Body: sim.AppendBody(nil, c.Message.Number)}
 		m.MaxRetries = c.Message.Retries
 		if c.Message.Key != 0 {
 			m.ID = strconv.FormatUint(c.Message.Key, 10)
@@ -59,14 +61,14 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		if c.Message.ReadyAt != 0 {
 			m.DeliverAt = time.Unix(0, c.Message.ReadyAt)
 		}
-		return machine.AppendMessage(dst, &m, machine.MessageID{Number: c.Message.Number}, nil)
+		return model.AppendMessage(dst, &m, model.MessageID{Number: c.Message.Number}, nil)
 	case sim.Attach:
 		return machine.Attach{Queue: queue, Consumer: consumer, Prefetch: int32(c.Prefetch), Priority: int32(c.Rank)}.AppendTo(dst, at)
 	case sim.Detach:
 		return machine.Detach{Queue: queue, Consumer: consumer, Failed: c.Lost}.AppendTo(dst, at)
 	case sim.Settle:
-		return machine.Settle{
-			Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Verdict: machine.Verdict(c.Settlement), Pause: c.Pause,
+		return model.Settle{
+			Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Kind: model.SettleKind(c.Settlement), Pause: c.Pause,
 		}.AppendTo(dst, at)
 	case sim.Save:
 		save := machine.SaveProgress{Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Progress: simProgress(c)}
@@ -80,23 +82,23 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 	case sim.Open:
 		return machine.AppendOpen(dst, at, c.Lost)
 	case sim.Declare:
-		return machine.AppendDeclare(dst, at, 0, machine.TopologyLimits{}, simDeclarations(&c.Spec))
+		return machine.AppendDeclare(dst, at, 0, topology.Limits{}, simDeclarations(&c.Spec))
 	case sim.Delete:
-		only := machine.RemoveOnly(0)
+		only := model.RemoveOnly(0)
 		if c.Unused {
-			only |= machine.OnlyUnused
+			only |= model.OnlyUnused
 		}
 		if c.Emptied {
-			only |= machine.OnlyEmpty
+			only |= model.OnlyEmpty
 		}
-		return machine.AppendRemove(dst, at, 0, only, []machine.Declaration{machine.Settings{Name: c.Spec.Name}})
+		return machine.AppendRemove(dst, at, 0, only, []model.Declaration{model.Settings{Name: c.Spec.Name}})
 	case sim.Purge:
 		return machine.AppendPurge(dst, at, queue)
 	case sim.Change:
 		dst = simChange(c).AppendTo(dst, at)
 		if c.Change == sim.Edit {
-			m := machine.Message{Body: sim.AppendBody(nil, c.Message.Number), MaxRetries: c.Message.Retries}
-			dst = machine.AppendMessage(machine.AppendTargets(dst, nil), &m, machine.MessageID{Number: c.Message.Number}, nil)
+			m := model.Message{Body: sim.AppendBody(nil, c.Message.Number), MaxRetries: c.Message.Retries}
+			dst = model.AppendMessage(model.AppendTargets(dst, nil), &m, model.MessageID{Number: c.Message.Number}, nil)
 		}
 		return dst
 	case sim.Move: // made by DeadLetter
@@ -108,22 +110,22 @@ func simProgress(c *sim.Command) string {
 	if c.Message.Progress == 0 {
 		return ""
 	}
-	return machine.Progress{Done: c.Message.Progress}.Encode()
+	return model.Progress{Done: c.Message.Progress}.Encode()
 }
 
 // lent is the effect of a delivery, with the progress that its consumer would read.
 func (s *simSystem) lent(e *machine.Effect) sim.Effect {
 	lent := simEffect(e, sim.Deliver)
-	progress, _ := s.m.Queues[e.Queue].LentProgress(e.Consumer, e.Tag, e.Slot)
-	lent.Progress = machine.DecodeProgress(progress).Done
+	progress, _ := s.m.Queues[e.Queue].UnackedProgress(e.Consumer, e.Tag, e.Slot)
+	lent.Progress = model.DecodeProgress(progress).Done
 	return lent
 }
 
-func simChange(c *sim.Command) machine.Change {
-	return machine.Change{
-		Queue: machine.QueueID(c.Queue), Position: machine.Position{Seq: c.Seq}, Priority: c.Message.Priority, Ref: engine.Ref(c.Ref),
-		What: []machine.ChangeKind{
-			machine.ChangeCancel, machine.ChangePromote, machine.ChangePriority, machine.ChangeEdit, machine.ChangeReplay,
+func simChange(c *sim.Command) model.Change {
+	return model.Change{
+		Queue: model.QueueID(c.Queue), Position: model.Position{Seq: c.Seq}, Priority: c.Message.Priority, Ref: engine.Ref(c.Ref),
+		What: []model.ChangeKind{
+			model.ChangeCancel, model.ChangePromote, model.ChangePriority, model.ChangeEdit, model.ChangeReplay,
 		}[c.Change],
 	}
 }
@@ -134,61 +136,61 @@ func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
 	simRead(&p, read)
 	p.message.TTL = 0
 	p.message.DeliverAt = time.Time{}
-	p.deaths = machine.Bury(p.deaths, machine.Death{Queue: "elsewhere", Reason: machine.ReasonRejected, Count: 1})
-	dst = machine.AppendTargets(simChange(c).AppendTo(dst, machine.Instant(c.At)), simIDs(c.Targets))
-	return machine.AppendResumed(dst, &p.message, nil, p.made, p.deaths, simProgress(c))
+	p.deaths = model.AddDeath(p.deaths, model.Death{Queue: "elsewhere", Reason: model.ReasonRejected, Count: 1})
+	dst = model.AppendTargets(simChange(c).AppendTo(dst, model.Instant(c.At)), simIDs(c.Targets))
+	return model.AppendResumed(dst, &p.message, nil, p.made, p.deaths, simProgress(c))
 }
 
 // simRead takes the message out of the command that holds it.
 func simRead(p *move, cmd []byte) {
-	var env machine.Envelope
+	var env model.Envelope
 	err := env.Find(cmd)
 	if err == nil {
-		p.deaths, err = machine.DecodeDeaths(env.Deaths)
+		p.deaths, err = model.DecodeDeaths(env.Deaths)
 	}
 	if err == nil {
-		err = env.Message(slices.Clone(cmd), (*machine.Message)(&p.message))
+		err = env.Message(slices.Clone(cmd), (*model.Message)(&p.message))
 	}
 	if err != nil {
 		panic(err)
 	}
 }
 
-func simIDs(ids []uint64) []machine.QueueID {
-	out := make([]machine.QueueID, len(ids))
+func simIDs(ids []uint64) []model.QueueID {
+	out := make([]model.QueueID, len(ids))
 	for i, id := range ids {
-		out[i] = machine.QueueID(id)
+		out[i] = model.QueueID(id)
 	}
 	return out
 }
 
 // simDeclarations is a queue and the exchanges that dead messages go through.
-func simDeclarations(s *sim.Spec) []machine.Declaration {
-	q := machine.Settings{
+func simDeclarations(s *sim.Spec) []model.Declaration {
+	q := model.Settings{
 		Name: s.Name, Priorities: s.Levels, MaxRetries: s.Retries, AckDeadline: s.Deadline, TTL: s.TTL,
-		Dedup: machine.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most,
-		Retry: machine.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
+		Dedup: model.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most,
+		Retry: model.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
 			Jitter: float64(s.Retry.Jitter) / 100},
 	}
 	q.Retry.Pauses = append(q.Retry.Pauses, s.Retry.Pauses[:s.Retry.Listed]...)
 	switch s.Retries {
 	case 0:
-		q.MaxRetries = machine.NoRetry
+		q.MaxRetries = model.NoRetry
 	case sim.Unlimited:
-		q.MaxRetries = machine.NoLimit
+		q.MaxRetries = model.NoLimit
 	}
 	switch s.Dead {
 	case sim.DeadParked:
 	case sim.DeadDropped:
 		q.DeadLetter.Discard = true
 	case sim.DeadDirect:
-		q.DeadLetter = machine.DeadLetter{Exchange: "dead", RoutingKey: s.DeadTo}
+		q.DeadLetter = model.DeadLetter{Exchange: "dead", RoutingKey: s.DeadTo}
 	case sim.DeadFan:
 		q.DeadLetter.Exchange = "fan"
 	case sim.DeadMissing:
 		q.DeadLetter.Exchange = "missing"
 	}
-	ds := []machine.Declaration{
+	ds := []model.Declaration{
 		route.Exchange{Name: "dead"}, route.Exchange{Name: "fan", Kind: route.Fanout}, q,
 		route.Binding{Exchange: "dead", Queue: s.Name, Key: s.Name},
 	}
@@ -201,22 +203,22 @@ func simDeclarations(s *sim.Spec) []machine.Declaration {
 // DeadLetter uses what the forwarder does between its task and its proposal.
 func (s *simSystem) DeadLetter(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
 	p := &move{source: new(replica.Replica), task: forwardTask{Effect: machine.Effect{
-		Kind: machine.EffectForward, Queue: machine.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
-		Reason: machine.DeathReason(from.Reason), At: machine.Instant(from.At),
+		Kind: machine.EffectForward, Queue: model.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
+		Reason: model.DeathReason(from.Reason), At: model.Instant(from.At),
 	}}}
 	simRead(p, dead)
 	def, _ := s.m.Topology.QueueByID(p.task.Queue)
 	p.route(s.m.Topology, def)
-	dst = machine.AppendTargets(machine.AppendMove(dst, machine.Instant(at), p.task.Queue, p.task.Seq), p.targets)
+	dst = model.AppendTargets(model.AppendMove(dst, model.Instant(at), p.task.Queue, p.task.Seq), p.targets)
 	targets := make([]uint64, len(p.targets))
 	for i, id := range p.targets {
 		targets[i] = uint64(id)
 	}
-	return machine.AppendResumed(dst, &p.message, nil, p.made, p.deaths, s.m.Queues[p.task.Queue].DyingProgress(p.task.Seq)), targets
+	return model.AppendResumed(dst, &p.message, nil, p.made, p.deaths, s.m.Queues[p.task.Queue].DyingProgress(p.task.Seq)), targets
 }
 
 func (s *simSystem) Body(cmd []byte) []byte {
-	var env machine.Envelope
+	var env model.Envelope
 	err := env.Find(cmd)
 	if err != nil {
 		panic(err)
@@ -233,8 +235,8 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 		out.Code = sim.Number
 		out.Number = code - machine.AnswerNumber
 	case code == machine.AnswerOK:
-		if machine.CommandKind(cmd[0]) == machine.CmdTake {
-			e, err := machine.DecodeLoanEffect(res.Answer.Data)
+		if model.CommandKind(cmd[0]) == model.CmdTake {
+			e, err := machine.DecodeDelivery(res.Answer.Data)
 			if err != nil {
 				panic(err)
 			}
@@ -306,7 +308,7 @@ func (s *simSystem) QueueID(name string) uint64 {
 }
 
 func (s *simSystem) Counts(id uint64) (sim.Counts, bool) {
-	q := s.m.Queues[machine.QueueID(id)]
+	q := s.m.Queues[model.QueueID(id)]
 	if q == nil {
 		return sim.Counts{}, false
 	}
@@ -440,8 +442,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a returned message goes behind all others", "internal/machine/readyset.go", "returned); next == nil || first.Seq < next.Seq {", "returned); next == nil || first.Seq > next.Seq {"},
 	{"the lowest level goes first", "internal/machine/readyset.go", "return w*64 + bits.Len64(r.occupied[w]) - 1", "return w*64 + bits.TrailingZeros64(r.occupied[w])"},
 	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif !q.spares", "\te.Failures += 2\n\tq.Count.Failed++\n\tif !q.spares"},
-	{"the retry limit is one too low", "internal/machine/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
-	{"a message's own retry limit is ignored", "internal/machine/retrypolicy.go", "cmp.Or(q.retryPolicyOf(e).limit, ", "cmp.Or(0, "},
+	{"the retry limit is one too low", "internal/model/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
+	{"a message's own retry limit is ignored", "internal/machine/retrypolicy.go", "cmp.Or(q.retryPolicyOf(e).Limit, ", "cmp.Or(0, "},
 	{"a dead letter loses its progress", "internal/machine/extras.go", "x.progress = string(progress)", "x.progress = string(progress[:0])"},
 	{"the concurrency is one too high", "internal/machine/joblimits.go", "q.ledger.n >= q.Def.Concurrency", "q.ledger.n > q.Def.Concurrency"},
 	{"a cancelled consumer counts as a failure", "internal/machine/requeue.go", "bit(failed)", "bit(true)"},
@@ -455,7 +457,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"an ack up to a tag takes one more", "internal/machine/acknack.go", "q.ledger.slots[c.oldest].tag <= tag {", "q.ledger.slots[c.oldest].tag <= tag+1 {"},
 	{"a deadline passes late", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline >= until {"},
 	{"a deadline passes early", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline > until+1e9 {"},
-	{"an extension does nothing", "internal/machine/acknack.go", "q.ledger.extend(s, q.now+Instant(by))", "_ = by"},
+	{"an extension does nothing", "internal/machine/acknack.go", "q.ledger.extend(s, q.now+model.Instant(by))", "_ = by"},
 	{"a delay ends early", "internal/machine/delay.go", "\t\tif d.at > until {\n", "\t\tif d.at > until+1e9 {\n"},
 	{"a TTL passes late", "internal/machine/messagettl.go", "if !ok || next.at > until {", "if !ok || next.at >= until {"},
 	{"a returned message does not expire", "internal/machine/messagettl.go", "if at := q.expiry(e); at != 0 {", "if at := q.expiry(e); at != 0 && e.Deliveries == 0 {"},
@@ -465,7 +467,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a dead message is not ordered to be moved", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn out"},
 	{"a dead message is moved twice", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\tif res.Kept > 1 {\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a move forgets its queue that is gone", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\t{\n\t\t_, out = source.moved(seq, where, out)"},
-	{"a circle of the dead is not seen", "internal/machine/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
+	{"a circle of the dead is not seen", "internal/model/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
 	{"a moved message keeps its TTL", "internal/machine/deadroute.go", "death.TTL = m.TTL\n\tm.TTL = 0\n", "death.TTL = m.TTL\n"},
 	{"a new leader orders no moves", "internal/machine/machine.go", "more && !q.dropped", "more && q.dropped"},
 	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
@@ -474,18 +476,18 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a message for several queues is in the first", "internal/machine/machine.go", "Duplicates - before\n\t\tout = m.touch(q, out)\n", "Duplicates - before\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
 	{"a session does not end for its last consumer", "internal/machine/nodes.go", "if gone(c.id) {\n", "if gone(c.id) && len(q.roster.all) > 1 {\n"},
 	{"a consumer of an old session attaches", "internal/machine/consumerattach.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
-	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&OnlyEmpty != 0 && q.Size() > 0", "only&OnlyEmpty != 0 && q.ready.n > 0"},
+	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&model.OnlyEmpty != 0 && q.Size() > 0", "only&model.OnlyEmpty != 0 && q.ready.n > 0"},
 	{"consumers are not told of a deleted queue", "internal/machine/purge.go", "\t\tout = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})\n", ""},
 	{"a consumer is not told of a cancelled message", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag})\n", ""},
 	{"an edit replaces what was not read", "internal/machine/editmessage.go", "\tcase c.Ref != e.Ref:\n", "\tcase c.Ref > e.Ref:\n"},
 	{"an edited body is kept", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectFree, Ref: e.Ref})\n", ""},
 	{"a replayed message is in both queues", "internal/machine/editmessage.go", "\treturn res, q.replayed(e, out)", "\tq.putBack(p, e)\n\treturn res, out"},
-	{"an id is remembered for too long", "internal/machine/dedupindex.go", "\t\tid.until = q.now + Instant(d.Window)\n", "\t\tid.until = q.now + 2*Instant(d.Window)\n"},
-	{"a duplicate is taken", "internal/machine/dedupindex.go", "\tq.Count.Duplicates++\n", "\tq.Count.Duplicates++\n\tif a.priority == 0 {\n\t\treturn false, 0, out\n\t}\n"},
+	{"an id is remembered for too long", "internal/machine/dedupindex.go", "\t\tid.until = q.now + model.Instant(d.Window)\n", "\t\tid.until = q.now + 2*model.Instant(d.Window)\n"},
+	{"a duplicate is taken", "internal/machine/dedupindex.go", "\tq.Count.Duplicates++\n", "\tq.Count.Duplicates++\n\tif a.Priority == 0 {\n\t\treturn false, 0, out\n\t}\n"},
 	{"a snapshot forgets ids", "internal/machine/dedupindex.go", "\t\tx.add(id, limit)\n\t\tlast = id\n", "\t\tlast = id\n"},
 	{"a snapshot omits failures", "internal/machine/snapshot.go", "dst = wire.AppendUvarint(dst, uint64(e.Failures))", "dst = wire.AppendUvarint(dst, 0)"},
 	{"a snapshot forgets a counter", "internal/machine/snapshot.go", "&c.Released, &c.TimedOut, ", "&c.Released, "},
-	{"a snapshot ends delays", "internal/machine/snapshotdecode.go", "d := delayed{at: Instant(r.Varint()), Entry: take()}", "d := delayed{at: Instant(r.Varint() &^ (1<<62 - 1)), Entry: take()}"},
+	{"a snapshot ends delays", "internal/machine/snapshotdecode.go", "d := delayed{at: model.Instant(r.Varint()), Entry: take()}", "d := delayed{at: model.Instant(r.Varint() &^ (1<<62 - 1)), Entry: take()}"},
 	{"a snapshot ends deadlines", "internal/machine/snapshotdecode.go", "tag: tag, deadline: deadline, extended: extended}", "tag: tag, deadline: deadline + 1, extended: extended}"},
 	{"a snapshot forgets who was served last", "internal/machine/snapshotdecode.go", "c.turn = r.Uvarint()", "c.turn = r.Uvarint() & 0"},
 	{"each command activates a consumer", "internal/machine/singleactive.go", "\tif !q.Def.SingleActiveConsumer || q.singleActive.active != nil {\n", "\tif !q.Def.SingleActiveConsumer {\n"},
@@ -494,7 +496,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a consumer is active only after the dispatch", "internal/machine/machine.go", "q.dispatch(q.elect(q.expire(out)))", "q.elect(q.dispatch(q.expire(out)))"},
 	{"a missed deadline ends the activity", "internal/machine/unacked.go", "\t\tq.Count.TimedOut++\n", "\t\tq.Count.TimedOut++\n\t\tholder.standby = q.Def.SingleActiveConsumer\n\t\tq.roster.fix(holder)\n"},
 	{"epochs begin anew with each declaration", "internal/machine/singleactive.go", "return uint64(q.Def.ID)<<32 | uint64(q.singleActive.count)", "return uint64(q.singleActive.count)"},
-	{"a snapshot takes epochs back", "internal/machine/singleactive.go", "\ta.count = decodeUint32(r)\n", "\ta.count = min(decodeUint32(r), 2)\n"},
+	{"a snapshot takes epochs back", "internal/machine/singleactive.go", "\ta.count = model.DecodeUint32(r)\n", "\ta.count = min(model.DecodeUint32(r), 2)\n"},
 	{"jitter is drawn, not computed", "internal/machine/backoff.go", "\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures))\n}", "\tscattered++\n\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures) ^ scattered)\n}\n\nvar scattered uint64"},
 	{"the order comes out of a map", "internal/machine/machine.go", "\tfor _, q := range m.Order {\n\t\tq = m.at(q.Def.ID)\n", "\tfor _, q := range m.Queues {\n\t\tq = m.at(q.Def.ID)\n"},
 }

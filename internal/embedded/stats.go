@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (n *Node) Stats() backend.Stats {
@@ -76,8 +76,8 @@ func (n *Node) CurrentStats(ctx context.Context, queue string) (stats backend.Qu
 }
 
 // refreshStats asks other nodes about those of the queues that this one does not store.
-func (n *Node) refreshStats(queues iter.Seq[machine.QueueDef]) {
-	byReplica := map[*replica.Replica][]machine.QueueID{}
+func (n *Node) refreshStats(queues iter.Seq[model.QueueDef]) {
+	byReplica := map[*replica.Replica][]model.QueueID{}
 	for def := range queues {
 		if r := n.Placement.Of(def.ID); r.IsGuest() {
 			byReplica[r] = append(byReplica[r], def.ID)
@@ -91,14 +91,14 @@ func (n *Node) refreshStats(queues iter.Seq[machine.QueueDef]) {
 }
 
 // namedStats returns the statistics of a queue from Topology.Named, which may be sharded.
-func (n *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.QueueStats, bool) {
-	if !def.IsWhole() {
+func (n *Node) namedStats(def *model.QueueDef, now model.Instant) (backend.QueueStats, bool) {
+	if !def.IsSharded() {
 		return n.queueStats(def.ID, now)
 	}
 	shards := make([]backend.QueueStats, def.Shards)
 	for i := range shards {
 		var ok bool
-		shards[i], ok = n.queueStats(def.ID+machine.QueueID(i), now)
+		shards[i], ok = n.queueStats(def.ID+model.QueueID(i), now)
 		if !ok {
 			return backend.QueueStats{}, false
 		}
@@ -106,7 +106,7 @@ func (n *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.Q
 	return backend.QueueStats{Name: def.Name, Shards: shards}, true
 }
 
-func (n *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backend.QueueStats, ok bool) {
+func (n *Node) queueStats(id model.QueueID, now model.Instant) (stats backend.QueueStats, ok bool) {
 	r := n.Placement.Of(id)
 	if !r.QueueStats(id, now, &stats) {
 		return stats, false
@@ -119,7 +119,7 @@ func (n *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backen
 	return stats, true
 }
 
-func (n *Node) Consumers(queue string) (all []machine.ConsumerStats) {
+func (n *Node) Consumers(queue string) (all []model.ConsumerStats) {
 	for _, def := range n.Routes.Load().QueuesOf(queue) {
 		transient := n.Placement.Overlay(def.ID).UnackedByOwner(def.ID)
 		for _, c := range n.Placement.Of(def.ID).ConsumerStats(def.ID) {
@@ -143,7 +143,7 @@ func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
 				a.Due = cron.Decide(a, &tt, a.Since).Next
 			}
 		}
-		if a.Due != 0 && a.Due != machine.Never {
+		if a.Due != 0 && a.Due != model.Never {
 			s.Next = clock.WallTime(a.Due, offset-a.Wall(offset))
 		}
 		s.Last = clock.WallTime(a.Last, offset-a.Wall(offset))

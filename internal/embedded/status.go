@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
@@ -56,13 +56,13 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 
 // ofEarlierFlow reports whether a job that has ended at a wall-clock time has the ID of a step whose flow began after that. The outcome is
 // then that of an earlier flow with the same ID. If the flows cannot be read, it stands.
-func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended machine.Instant) bool {
+func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended model.Instant) bool {
 	flow, step, ok := strings.Cut(id, "/")
-	home := n.Placement.Of(machine.ParkingID)
+	home := n.Placement.Of(model.ParkingID)
 	if !ok || home == nil || !home.MayHaveFlows() || home.Current(ctx) != nil {
 		return false
 	}
-	r, err := home.Flow(ctx, backend.FlowQuery{ID: flow, Steps: &machine.StepQuery{Names: []string{step}}})
+	r, err := home.Flow(ctx, backend.FlowQuery{ID: flow, Steps: &model.StepQuery{Names: []string{step}}})
 	return err == nil && len(r.Page.Steps) > 0 && ended < r.Flow.Began+r.Offset && !r.Page.Steps[0].State.Ran()
 }
 

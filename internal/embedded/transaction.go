@@ -11,13 +11,14 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
 // atomicAck is the delivery that a transaction acks.
 type atomicAck struct {
 	replica   *replica.Replica // that delivered it; nil: the transaction acks nothing
-	settle    machine.Settle   // Queue, Consumer, Tag, Slot and Result
+	settle    model.Settle     // Queue, Consumer, Tag, Slot and Result
 	messageID string
 	diedIn    []string // names of the queues where the message died before
 }
@@ -26,19 +27,19 @@ type atomicAck struct {
 type transaction struct {
 	node     *Node
 	ack      atomicAck
-	messages []machine.Message // owned by the caller; never modified
-	first    machine.MessageID // the generated id and the stamp of the first; the others count on from there
+	messages []model.Message // owned by the caller; never modified
+	first    model.MessageID // the generated id and the stamp of the first; the others count on from there
 
 	// Each call of try resets the fields below.
 	parts     [][]byte            // the encoded messages, without the unroutable ones
 	indexes   []int               // for each part, its index in messages
-	comesBack []machine.ComesBack // see comeBack
+	comesBack []model.Republished // see comeBack
 	replica   *replica.Replica    // that has all queues; nil: no message goes to a queue
-	queue     machine.QueueID     // the first of these queues
-	few       [2]machine.QueueID  // backs the targets of one message
+	queue     model.QueueID       // the first of these queues
+	few       [2]model.QueueID    // backs the targets of one message
 }
 
-func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+func (n *Node) PublishAtomic(ctx context.Context, ms []model.Message) error {
 	return (&transaction{node: n, messages: ms}).run(ctx)
 }
 
@@ -51,7 +52,7 @@ func (tx *transaction) run(ctx context.Context) error {
 }
 
 // id returns the generated id and the stamp of message i.
-func (tx *transaction) id(i int) machine.MessageID {
+func (tx *transaction) id(i int) model.MessageID {
 	id := tx.first
 	id.Number += uint64(i)
 	if id.Stamp != nil {
@@ -149,34 +150,34 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	return false, nil
 }
 
-func (tx *transaction) appendTo(dst []byte, at machine.Instant) []byte {
-	var settle *machine.Settle
+func (tx *transaction) appendTo(dst []byte, at model.Instant) []byte {
+	var settle *model.Settle
 	if tx.ack.replica != nil {
 		settle = &tx.ack.settle
 	}
-	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, tx.comesBack, tx.parts)
+	return model.AppendTransaction(model.AppendHeader(dst, model.CmdTransaction, at), settle, tx.comesBack, tx.parts)
 }
 
 // comeBack exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that delivered the
 // message and those where it died before, all of which may remember its id. A second part with that id is a duplicate.
-func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
+func (tx *transaction) comeBack(m *model.Message, targets []model.QueueID) {
 	if m.ID == "" || m.ID != tx.ack.messageID {
 		return
 	}
 	t := tx.node.Routes.Load()
 	for _, id := range targets {
-		if slices.ContainsFunc(tx.comesBack, func(c machine.ComesBack) bool { return c.Queue == id }) {
+		if slices.ContainsFunc(tx.comesBack, func(c model.Republished) bool { return c.Queue == id }) {
 			continue
 		}
 		if id == tx.ack.settle.Queue || slices.Contains(tx.ack.diedIn, t.NameOf(id)) {
-			tx.comesBack = append(tx.comesBack, machine.ComesBack{Part: uint8(len(tx.parts) + 1), Queue: id})
+			tx.comesBack = append(tx.comesBack, model.Republished{Part: uint8(len(tx.parts) + 1), Queue: id})
 		}
 	}
 }
 
 // replicaFor returns the replica that stores m for a queue. That is the queue's own replica even if m is transient, except that a
 // transaction which acks a delivery from the queue's overlay may publish to that overlay.
-func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
+func (tx *transaction) replicaFor(m *model.Message, id model.QueueID) *replica.Replica {
 	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
 		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && replicaset.FitsOverlay(&def, m) {
 			return tx.ack.replica
@@ -187,7 +188,7 @@ func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *repli
 
 // byChance reports whether a queue shares the Raft group of the first queue without being in its AtomicSet. Programs must not come to rely
 // on such a placement. A deleted queue is left for the Raft group to report.
-func (tx *transaction) byChance(id machine.QueueID) bool {
+func (tx *transaction) byChance(id model.QueueID) bool {
 	t := tx.node.Routes.Load()
 	first, known := t.QueueByID(tx.queue)
 	def, ok := t.QueueByID(id)
@@ -203,7 +204,7 @@ func (tx *transaction) refused(answer engine.Answer) error {
 }
 
 // encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.
-func (tx *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
+func (tx *transaction) encode(ctx context.Context, m *model.Message, made model.MessageID) ([]byte, error) {
 	behind := tx.node.Placement.Behind() // must come before route: it says nothing about an earlier topology
 	targets, err := tx.node.route(m, made, tx.few[:0])
 	if (len(targets) == 0 || m.NamesQueues()) && tx.node.Placement.MayLag() || behind {
@@ -233,11 +234,11 @@ func (tx *transaction) encode(ctx context.Context, m *machine.Message, made mach
 	tx.comeBack(m, targets)
 	c := tx.replica.Compress(m.Body)
 	defer payload.Release(c)
-	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, made, nil), nil
+	return model.AppendCompressed(model.AppendTargets(nil, targets), m, c, made, nil), nil
 }
 
 // countAtomic updates the metrics for a transaction that has ended with err.
-func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
+func (n *Node) countAtomic(messages int, began model.Instant, err error) {
 	if err != nil {
 		n.Meters.Failed.Add(uint64(messages))
 		return

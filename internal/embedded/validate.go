@@ -5,13 +5,13 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
-func (n *Node) checkMessage(m *machine.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
+func (n *Node) checkMessage(m *model.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
 
 // needFields returns nil once all replicas can read m.
-func (n *Node) needFields(ctx context.Context, m *machine.Message) error {
+func (n *Node) needFields(ctx context.Context, m *model.Message) error {
 	switch field := m.AMQPField(); {
 	case field != "" && !n.hasAMQP.Load():
 		err := n.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
@@ -24,7 +24,7 @@ func (n *Node) needFields(ctx context.Context, m *machine.Message) error {
 }
 
 // needRetries returns nil once all replicas can read m, which has its own retry limit or backoff. The field's name begins with prefix.
-func (n *Node) needRetries(ctx context.Context, m *machine.Message, prefix string) error {
+func (n *Node) needRetries(ctx context.Context, m *model.Message, prefix string) error {
 	if m.MaxRetries != 0 {
 		return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
 	}
@@ -32,21 +32,21 @@ func (n *Node) needRetries(ctx context.Context, m *machine.Message, prefix strin
 }
 
 // needSettings returns nil once all replicas can read d.
-func (n *Node) needSettings(ctx context.Context, d machine.Declaration) error {
-	if field := machine.AMQPField(d); field != "" {
+func (n *Node) needSettings(ctx context.Context, d model.Declaration) error {
+	if field := model.AMQPField(d); field != "" {
 		return n.Mode.Need(ctx, engine.FeatureAMQP, field)
 	}
-	if q, _ := d.(machine.Settings); q.WorkflowField() != "" {
+	if q, _ := d.(model.Settings); q.WorkflowField() != "" {
 		return n.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
 	}
-	if s, _ := d.(machine.Schedule); s.Message.OwnRetries() {
+	if s, _ := d.(model.Schedule); s.Message.OwnRetries() {
 		return n.needRetries(ctx, &s.Message, "Schedule.")
 	}
 	return nil
 }
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
-func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+func (n *Node) checkPlacement(ctx context.Context, ds []model.Declaration) error {
 	if !n.Placement.Separate {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) err
 		return err
 	}
 	for _, d := range ds {
-		q, _ := d.(machine.Settings)
+		q, _ := d.(model.Settings)
 		if field := sharedField(&q); field != "" {
 			if err := n.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
 				return err
@@ -79,7 +79,7 @@ func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) err
 }
 
 // sharedField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
-func sharedField(q *machine.Settings) string {
+func sharedField(q *model.Settings) string {
 	switch {
 	case q.Transient:
 		return "Queue.Transient"
@@ -94,9 +94,9 @@ func sharedField(q *machine.Settings) string {
 }
 
 // checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.
-func (n *Node) checkSchedules(ds []machine.Declaration) error {
+func (n *Node) checkSchedules(ds []model.Declaration) error {
 	for _, d := range ds {
-		s, ok := d.(machine.Schedule)
+		s, ok := d.(model.Schedule)
 		if !ok {
 			continue
 		}
@@ -108,7 +108,7 @@ func (n *Node) checkSchedules(ds []machine.Declaration) error {
 		if wrong != nil && !n.hasTimes(s) {
 			return wrong
 		}
-		if wrong == nil && tt.After(now) == machine.Never {
+		if wrong == nil && tt.After(now) == model.Never {
 			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
 		}
 		var bad *engine.InvalidError
@@ -123,7 +123,7 @@ func (n *Node) checkSchedules(ds []machine.Declaration) error {
 
 // hasTimes reports whether s already exists with the same cron expression and time zone. They were valid when they were declared, so they
 // are accepted even if they cannot be evaluated now: programs declare their schedules at every start.
-func (n *Node) hasTimes(s machine.Schedule) bool {
+func (n *Node) hasTimes(s model.Schedule) bool {
 	have, ok := n.Routes.Load().Schedule(s.Name)
 	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
 }

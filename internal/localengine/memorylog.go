@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // MemoryLog is a Log without a goroutine and without a disk: Propose applies the command before it returns. It keeps only commands that
@@ -112,7 +112,7 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 		l.index++
 		l.entries = append(l.entries, engine.Entry{Index: l.index, Cmd: cmd})
 		l.slabs = append(l.slabs, slab)
-		brings = brings || machine.CommandKind(cmd[0]).Brings()
+		brings = brings || model.CommandKind(cmd[0]).HoldsMessage()
 	}
 	if brings {
 		l.put()
@@ -199,7 +199,7 @@ func (l *MemoryLog) put() {
 	defer l.keptMu.Unlock()
 	for i := range l.entries {
 		e := &l.entries[i]
-		if !machine.CommandKind(e.Cmd[0]).Brings() {
+		if !model.CommandKind(e.Cmd[0]).HoldsMessage() {
 			continue
 		}
 		var place uint32

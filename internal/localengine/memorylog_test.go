@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // keepsSome is a machine that keeps each command that brings a message until it is told to free it.
@@ -47,7 +47,7 @@ func (k *keepsSome) Apply(bodies engine.Bodies, entries []engine.Entry) {
 type sized int
 
 func (n sized) AppendTo(dst []byte) []byte {
-	return append(append(dst, byte(machine.CmdEnqueue)), make([]byte, n)...)
+	return append(append(dst, byte(model.CmdEnqueue)), make([]byte, n)...)
 }
 
 func (sized) Durable() bool { return false }
@@ -149,7 +149,7 @@ func TestMemoryLogWaitsForReaders(t *testing.T) {
 	k := new(keeper)
 	l := NewMemoryLog(k, nil)
 	cmd := func(b byte) rawProposal {
-		return append(rawProposal{byte(machine.CmdEnqueue)}, bytes.Repeat([]byte{b}, 1000)...)
+		return append(rawProposal{byte(model.CmdEnqueue)}, bytes.Repeat([]byte{b}, 1000)...)
 	}
 	require.NoError(t, l.Propose(cmd('a')))
 	first := k.last

@@ -1,9 +1,11 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/model"
+
 // ack settles a message that is done.
-func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, result string, out []Effect) (uint64, []Effect) {
+func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result string, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
-	if s == noSlot {
+	if s == model.NoSlot {
 		q.endHolds(id, tag, tag)
 		return AnswerStale, out
 	}
@@ -16,14 +18,14 @@ func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, result string, out [
 }
 
 // ackUpTo acks all messages that a consumer holds under tags up to the given one. It returns how many there were.
-func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
+func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
 	c := q.roster.find(id)
 	if c == nil {
 		return 0, out
 	}
 	q.endHolds(id, 0, tag)
 	n := uint64(0)
-	for c.oldest != noSlot && q.ledger.slots[c.oldest].tag <= tag {
+	for c.oldest != model.NoSlot && q.ledger.slots[c.oldest].tag <= tag {
 		e := q.ledger.end(c.oldest)
 		q.concludeDone(&e, "")
 		out = q.gone(e, out)
@@ -35,53 +37,53 @@ func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effe
 }
 
 // settle carries out a consumer's verdict on one delivery.
-func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
-	if c.Verdict == VerdictAck {
+func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
+	if c.Kind == model.SettleAck {
 		return q.ack(c.Consumer, c.Tag, c.Slot, c.Result, out)
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
-	if s == noSlot {
-		if c.Verdict == VerdictExtend {
-			q.extendHold(c.Consumer, c.Tag, q.now+Instant(min(c.Pause, MaxAckDeadline)))
+	if s == model.NoSlot {
+		if c.Kind == model.SettleExtend {
+			q.extendHold(c.Consumer, c.Tag, q.now+model.Instant(min(c.Pause, model.MaxAckDeadline)))
 		} else {
 			q.endHolds(c.Consumer, c.Tag, c.Tag)
 		}
 		return AnswerStale, out
 	}
-	if c.Verdict == VerdictExtend {
-		by := min(c.Pause, MaxAckDeadline)
-		q.ledger.extend(s, q.now+Instant(by))
+	if c.Kind == model.SettleExtend {
+		by := min(c.Pause, model.MaxAckDeadline)
+		q.ledger.extend(s, q.now+model.Instant(by))
 		return AnswerOK, out
 	}
 	holder := q.ledger.slots[s].holder
 	e := q.ledger.end(s)
 	q.roster.fix(holder)
-	switch c.Verdict {
-	case VerdictDone:
+	switch c.Kind {
+	case model.SettleDone:
 		q.Count.Acked++
 		q.record(c.Key)
 		q.concludeDone(&e, c.Result)
 		out = q.gone(e, out)
-	case VerdictNack:
+	case model.SettleNack:
 		pause := c.Pause
 		if pause < 0 {
 			pause = q.retryPause(&e)
 		}
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
-	case VerdictReject:
+	case model.SettleReject:
 		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
-		out = q.kill(e, DeadRejected, c.Note, out)
-	case VerdictRelease:
+		out = q.kill(e, model.DeadRejected, c.Note, out)
+	case model.SettleRelease:
 		q.Count.Released++
-		if c.Pause == NotStarted && q.rules >= RulesJobs {
+		if c.Pause == model.NotStarted && q.rules >= RulesJobs {
 			q.refund()
 			q.refundGroup(e)
 		}
 		q.rest(e, c.Pause)
-	case VerdictAck, VerdictExtend: // returned above
+	case model.SettleAck, model.SettleExtend: // returned above
 	}
 	return AnswerOK, out
 }

@@ -1,110 +1,22 @@
 package machine
 
 import (
-	"math/bits"
+	"iter"
 	"time"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // This file counts what happens in queues, for monitoring. Nothing here is part of the state, and no command depends on it.
 
-// Bounds are the upper bounds of the buckets of a Histogram. Each is at least twice the one before, which Histogram.Add relies on.
-var Bounds = [...]time.Duration{
-	10 * time.Microsecond, 25 * time.Microsecond, 50 * time.Microsecond, 100 * time.Microsecond, 250 * time.Microsecond,
-	500 * time.Microsecond, time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond, 10 * time.Millisecond,
-	25 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 250 * time.Millisecond, 500 * time.Millisecond,
-	time.Second, 2500 * time.Millisecond, 5 * time.Second, 10 * time.Second, 30 * time.Second,
-	time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour,
-}
-
-// buckets has, for each length in bits, the first bucket that a duration of that length can be in, and the bound of that. Above the bound
-// it is in the next.
-var buckets = func() (all [64]struct {
-	first int
-	bound time.Duration
-}) {
-	first := 0
-	for n := range all {
-		for first < len(Bounds) && Bounds[first] < time.Duration(uint64(1)<<n>>1) {
-			first++
-		}
-		all[n].first = first
-		all[n].bound = 1<<63 - 1
-		if first < len(Bounds) {
-			all[n].bound = Bounds[first]
-		}
-	}
-	return all
-}()
-
-// Histogram counts durations by Bounds. The last bucket has those above all bounds.
-type Histogram struct {
-	Counts [len(Bounds) + 1]uint64
-	Sum    float64 // in nanoseconds; a backlog that drains would overflow an integer within seconds
-}
-
-// Add counts d so many times. A negative d, which clocks of several nodes can bring, counts as 0.
-func (h *Histogram) Add(d time.Duration, times uint32) {
-	d = max(d, 0)
-	b := &buckets[bits.Len64(uint64(d))]
-	i := b.first
-	if d > b.bound {
-		i++
-	}
-	h.Counts[i] += uint64(times)
-	h.Sum += float64(d) * float64(times)
-}
-
-// Merge adds all of other.
-func (h *Histogram) Merge(other *Histogram) {
-	for i, n := range other.Counts {
-		h.Counts[i] += n
-	}
-	h.Sum += other.Sum
-}
-
-// Flow are the counters of an Activity; see Counters.
-type Flow struct {
-	Enqueued, Delivered, Acked, Failed, Released, TimedOut, Rejected, Duplicates, Discarded uint64
-	Deaths                                                                                  [deadLast + 1]uint64 // by DeathReason
-}
-
-// add adds what has come between was and is.
-func (f *Flow) add(is, was *Flow) {
-	f.Enqueued += is.Enqueued - was.Enqueued
-	f.Delivered += is.Delivered - was.Delivered
-	f.Acked += is.Acked - was.Acked
-	f.Failed += is.Failed - was.Failed
-	f.Released += is.Released - was.Released
-	f.TimedOut += is.TimedOut - was.TimedOut
-	f.Rejected += is.Rejected - was.Rejected
-	f.Duplicates += is.Duplicates - was.Duplicates
-	f.Discarded += is.Discarded - was.Discarded
-	for i := range f.Deaths {
-		f.Deaths[i] += is.Deaths[i] - was.Deaths[i]
-	}
-}
-
-// Activity is what has happened in one queue, or in several, over some time.
-type Activity struct {
-	Flow
-	Waited Histogram // from when a message became ready to its first delivery
-}
-
-// Merge adds all of other.
-func (a *Activity) Merge(other *Activity) {
-	a.add(&other.Flow, &Flow{})
-	a.Waited.Merge(&other.Waited)
-}
-
 // news is what a queue keeps for Collect.
 type news struct {
-	waited  *Histogram // since the last Collect; nil until the first delivery
-	starts  bool       // a message has had an optional.start
-	untimed bool       // see Untimed
-	deaths  [deadLast + 1]uint64
-	told    *Flow // the totals at the last Collect; nil: all were 0
+	waited  *model.Histogram // since the last Collect; nil until the first delivery
+	starts  bool             // a message has had an optional.start
+	untimed bool             // see Untimed
+	deaths  [model.LastDeathReason + 1]uint64
+	told    *model.Flow // the totals at the last Collect; nil: all were 0
 }
 
 // noteWait records the first delivery of e. It takes the times of the commands, so no clock is read for it.
@@ -118,7 +30,7 @@ func (q *Queue) noteWait(e *Entry) {
 		ready = max(ready, q.optionalOf(*e).start)
 	}
 	if n.waited == nil {
-		n.waited = new(Histogram)
+		n.waited = new(model.Histogram)
 	}
 	n.waited.Add(time.Duration(q.now-ready), 1)
 }
@@ -127,10 +39,10 @@ func (q *Queue) noteWait(e *Entry) {
 func (q *Queue) Untimed(off bool) { q.news.untimed = off }
 
 // Collect adds to a what has happened in q since the last call, and reports whether there was anything.
-func (q *Queue) Collect(a *Activity) bool {
+func (q *Queue) Collect(a *model.Activity) bool {
 	c, n := &q.Count, &q.news
-	is := Flow{c.Enqueued, c.Delivered, c.Acked, c.Failed, c.Released, c.TimedOut, c.Rejected, c.Duplicates, c.Discarded, n.deaths}
-	var was Flow
+	is := model.Flow{c.Enqueued, c.Delivered, c.Acked, c.Failed, c.Released, c.TimedOut, c.Rejected, c.Duplicates, c.Discarded, n.deaths}
+	var was model.Flow
 	if n.told != nil {
 		was = *n.told
 	}
@@ -138,22 +50,22 @@ func (q *Queue) Collect(a *Activity) bool {
 		return false
 	}
 	if n.told == nil {
-		n.told = new(Flow)
+		n.told = new(model.Flow)
 	}
-	a.add(&is, &was)
+	a.AddChange(&is, &was)
 	*n.told = is
 	if n.waited != nil {
 		a.Waited.Merge(n.waited)
-		*n.waited = Histogram{}
+		*n.waited = model.Histogram{}
 	}
 	return true
 }
 
 // TimeOf returns the time in the header of a command.
-func TimeOf(cmd []byte) Instant {
+func TimeOf(cmd []byte) model.Instant {
 	r := wire.NewReader(cmd)
 	r.Byte()
-	return Instant(r.Uint64())
+	return model.Instant(r.Uint64())
 }
 
 // ForgetActivity makes Collect and Deleted begin now: what a snapshot or an old log has brought did not happen in this process.
@@ -161,5 +73,22 @@ func (m *Machine) ForgetActivity() {
 	for _, q := range m.Order {
 		q.Collect(&m.Deleted)
 	}
-	m.Deleted = Activity{}
+	m.Deleted = model.Activity{}
+}
+
+// CollectAll calls Collect for each of the queues, and yields those in which something has happened. The yielded Activity is valid only
+// during that step of the loop.
+func CollectAll(queues []*Queue) iter.Seq2[model.QueueID, *model.Activity] {
+	return func(yield func(model.QueueID, *model.Activity) bool) {
+		var a model.Activity
+		for _, q := range queues {
+			if !q.Collect(&a) {
+				continue
+			}
+			if !yield(q.Def.ID, &a) {
+				return
+			}
+			a = model.Activity{}
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -12,8 +13,8 @@ import (
 // by it. Times of day go by the clock on the wall: Message.DeliverAt while a message waits, and the times of a schedule with Cron. Both
 // fields are 0 where that clock was always right. They change only by command.
 type Clock struct {
-	Ahead  Instant // how far the machine is ahead of the broker that proposes: a command of time t is applied at t+Ahead
-	Offset Instant // how far the clock on the wall is ahead of the machine: it shows Now+Offset
+	Ahead  model.Instant // how far the machine is ahead of the broker that proposes: a command of time t is applied at t+Ahead
+	Offset model.Instant // how far the clock on the wall is ahead of the machine: it shows Now+Offset
 }
 
 // clockBytes is the length of an encoded clock. In an open command a clock is optional, and the length tells whether it is there.
@@ -28,9 +29,9 @@ func decodeClock(r *wire.Reader) Clock {
 }
 
 // decodeDifference reads the difference of two times, which is less than three hundred years.
-func decodeDifference(r *wire.Reader) Instant {
-	d := Instant(r.Uint64())
-	if d > Never-Never/8 || d < -(Never-Never/8) {
+func decodeDifference(r *wire.Reader) model.Instant {
+	d := model.Instant(r.Uint64())
+	if d > model.Never-model.Never/8 || d < -(model.Never-model.Never/8) {
 		r.Fail()
 		return 0
 	}
@@ -38,72 +39,60 @@ func decodeDifference(r *wire.Reader) Instant {
 }
 
 // firstRight is before any time that a correct clock can show. Computers whose clock has lost its time show less.
-const firstRight = Instant(1_735_689_600) * Instant(time.Second) // 2025
+const firstRight = model.Instant(1_735_689_600) * model.Instant(time.Second) // 2025
 
 // lastRight is after any time that a correct clock can show.
-const lastRight = Instant(4_102_444_800) * Instant(time.Second) // 2100
-
-// LastShown is in the year 2220. A program may ask for later times, and the machine can still count them.
-const LastShown = Instant(7_889_238_000) * Instant(time.Second)
-
-// ClockSlack is how much a clock may be off before it counts as corrected. Its two readings are taken one after the other, and slow
-// corrections add up.
-const ClockSlack = 20 * time.Millisecond
-
-// Overlap is how far a clock may go back without being taken for wrong.
-const Overlap = 3 * time.Hour
+const lastRight = model.Instant(4_102_444_800) * model.Instant(time.Second) // 2100
 
 // Resume returns the clock with which the machine goes on under a broker whose time is now, while the clock on the wall shows now+set.
 // The time that has elapsed since the last command is what the clock on the wall says. If that cannot be, nothing has elapsed: the clock
 // was set back, or it had lost its time then and has it now. Where clocks cannot be corrected (corrects is false) and this one went back
 // by no more than Overlap, the machine keeps its clock, and the time has to catch up.
-func (m *Machine) Resume(now, set Instant, corrects bool) Clock {
+func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
 	if m.Now == 0 || m.session == 0 { // before the first open all times are those of this broker
 		return Clock{Offset: set}
 	}
 	shown := now + set
 	before := m.Now + m.Offset
 	passed := shown - before
-	if passed < 0 && !corrects && time.Duration(-passed) <= Overlap {
+	if passed < 0 && !corrects && time.Duration(-passed) <= model.MaxClockRewind {
 		return m.Clock
 	}
-	if passed < 0 || before < firstRight && shown >= firstRight && passed > Instant(30*24*time.Hour) {
+	if passed < 0 || before < firstRight && shown >= firstRight && passed > model.Instant(30*24*time.Hour) {
 		passed = 0
 	}
-	passed = min(passed, max(Instant(30*24*time.Hour), lastRight-m.Now)) // else the errors of a clock that is often wrong would add up
+	// else the errors of a clock that is often wrong would add up
+	passed = min(passed, max(model.Instant(30*24*time.Hour), lastRight-m.Now))
 	c := Clock{Ahead: m.Now + passed - now}
-	if Near(c.Ahead, m.Ahead, time.Second) { // not worth a change: a command waits for so long, or comes early by that
+	if model.Near(c.Ahead, m.Ahead, time.Second) { // not worth a change: a command waits for so long, or comes early by that
 		c.Ahead = m.Ahead
 	}
 	c.Offset = m.Offset
-	c.Offset, _ = c.Behind(set)
+	c.Offset, _ = c.OffsetFor(set)
 	return c
 }
 
-// Behind returns the Offset for a clock on the wall that was set by so much since its broker was opened, and whether it differs from
+// OffsetFor returns the Offset for a clock on the wall that was set by so much since its broker was opened, and whether it differs from
 // c.Offset by more than ClockSlack.
-func (c Clock) Behind(set Instant) (offset Instant, late bool) {
+func (c Clock) OffsetFor(set model.Instant) (offset model.Instant, late bool) {
 	offset = set - c.Ahead
-	if Near(offset, c.Offset, ClockSlack) {
+	if model.Near(offset, c.Offset, model.ClockSlack) {
 		return c.Offset, false
 	}
 	return offset, true
 }
 
-// Near reports whether two times differ by at most slack.
-func Near(a, b Instant, slack time.Duration) bool { return time.Duration(a-b).Abs() <= slack }
-
 // onMachineTime converts the time at which a message is ready into time of the machine.
-func (m *Machine) onMachineTime(a *attributes) {
-	if a.flags&flagTimeOfDay != 0 {
-		a.readyAt -= m.Offset
+func (m *Machine) onMachineTime(a *model.Attributes) {
+	if a.Flags&model.FlagTimeOfDay != 0 {
+		a.ReadyAt -= m.Offset
 	} else {
-		a.readyAt += m.Ahead
+		a.ReadyAt += m.Ahead
 	}
 }
 
 // setWall takes the new offset of the clock on the wall, and moves what waits for a time of day. For since see Queue.setWall.
-func (m *Machine) setWall(offset, since Instant, out []Effect) []Effect {
+func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 	defer m.unprepareWall()
 	by := offset - m.Offset
 	if by == 0 {
@@ -120,19 +109,19 @@ func (m *Machine) setWall(offset, since Instant, out []Effect) []Effect {
 	return m.schedules.setWall(offset, m.Now, out)
 }
 
-// WaitsForDay reports whether something may wait for a time of day, so that corrections of the clock on the wall matter. It may still be
-// true for messages that are gone, until Review is called.
-func (m *Machine) WaitsForDay() bool { return m.dated || m.schedules.dated }
+// WaitsForWallClock reports whether something may wait for a time of day, so that corrections of the clock on the wall matter. It may still
+// be true for messages that are gone, until Review is called.
+func (m *Machine) WaitsForWallClock() bool { return m.dated || m.schedules.dated }
 
-// Review finds out whether a message still waits for a time of day.
-func (m *Machine) Review() {
+// RefreshWallClockWait finds out whether a message still waits for a time of day.
+func (m *Machine) RefreshWallClockWait() {
 	m.dated = m.dated && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 })
 }
 
 // setWall moves the messages that wait for a time of day, since the clock on the wall was set forward by so much. A message whose time
 // has passed by that is ready now, and its TTL starts now. A preparation cannot know when that will be. So it names a time, since, by
 // which it expects the command, and no message is brought forward to before that. If the command comes later, since does not count.
-func (q *Queue) setWall(by, since Instant) {
+func (q *Queue) setWall(by, since model.Instant) {
 	if since < q.now {
 		since = 0
 	}
@@ -140,14 +129,14 @@ func (q *Queue) setWall(by, since Instant) {
 }
 
 // prepareWall returns the preparation for setWall. It begins one if none fits.
-func (q *Queue) prepareWall(by, since Instant) *preparation {
+func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 	if p := q.prepared.wall; p != nil && p.by == by && p.since == since {
 		return p
 	}
 	abandon(&q.prepared.wall)
 	p := &preparation{by: by, since: since}
 	q.prepared.wall = p
-	moved := func(at Instant, timed bool) Instant {
+	moved := func(at model.Instant, timed bool) model.Instant {
 		switch {
 		case !timed:
 			return at
@@ -166,7 +155,7 @@ func (q *Queue) prepareWall(by, since Instant) *preparation {
 			q.setOptional(x) // it may have been moved before it died
 		}
 	}, func(dying) {})
-	if q.dedup().findsMessages() {
+	if q.dedup().FindsMessages() {
 		convert(p, &q.ids.inOrder, func(id remembered) remembered {
 			x, _ := btree.Get(q.optionals, optional{seq: id.seq})
 			id.rests = moved(id.rests, x.timed)
@@ -178,7 +167,7 @@ func (q *Queue) prepareWall(by, since Instant) *preparation {
 
 // setWall takes the new offset of the clock on the wall. If the clock was set back, the next time of a schedule with Cron may be earlier
 // than the one that was found, so the broker is asked again. What is due already stays due.
-func (g *schedules) setWall(offset, now Instant, out []Effect) []Effect {
+func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 	back := offset < g.offset
 	g.offset = offset
 	shown := now + offset
@@ -190,7 +179,7 @@ func (g *schedules) setWall(offset, now Instant, out []Effect) []Effect {
 			a.Due = 0
 			a.Asked = true
 			a.Back = a.Last > shown
-			out = append(out, a.effect())
+			out = append(out, dueEffect(a))
 		case a.Due == 0: // it was asked about
 			a.Since = min(a.Since, shown)
 			a.Back = a.Last > a.Since
@@ -198,12 +187,4 @@ func (g *schedules) setWall(offset, now Instant, out []Effect) []Effect {
 	}
 	g.look()
 	return out
-}
-
-// Wall returns how far the times of a are ahead of the time of the machine. Those of a schedule with Cron are times of day.
-func (a *ScheduleState) Wall(offset Instant) Instant {
-	if a.Cron == "" {
-		return 0
-	}
-	return offset
 }

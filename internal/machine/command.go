@@ -3,102 +3,19 @@ package machine
 import (
 	"encoding/binary"
 	"errors"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// CommandKind is the first byte of a command, which is one entry of a log:
-//
-//	kind     1 byte
-//	at       8 bytes   the proposer's clock, nanoseconds
-//	...      by kind, see the append functions
-//
-// Kinds and layouts are part of the data format: they are never changed or used again, only added to.
-type CommandKind byte
-
-const (
-	CmdEnqueue     CommandKind = 1  // a message to one or more queues
-	CmdAttach      CommandKind = 2  // a consumer comes
-	CmdDetach      CommandKind = 3  // and goes
-	CmdSettle      CommandKind = 4  // a verdict on one delivery
-	CmdAckUpTo     CommandKind = 5  // acks of all deliveries up to a tag
-	CmdTake        CommandKind = 6  // one message for a consumer without prefetch
-	CmdTick        CommandKind = 7  // time passes
-	CmdOpen        CommandKind = 8  // a broker begins to lead this log
-	CmdDeclare     CommandKind = 9  // declarations to make
-	CmdRemove      CommandKind = 10 // declarations to undo
-	CmdMove        CommandKind = 11 // a dying message into its dead-letter queues
-	CmdForwarded   CommandKind = 12 // a dying message is in other logs
-	CmdPurge       CommandKind = 13 // remove what is ready or delayed
-	CmdChange      CommandKind = 14 // cancel, promote, edit or replay one message, or change its priority
-	CmdUpdate      CommandKind = 15 // change a queue or a schedule
-	CmdQueueUpdate CommandKind = 16 // bring that change into the queue's own log
-	CmdTransaction CommandKind = 17 // several messages, and perhaps the ack of a delivery
-	CmdFire        CommandKind = 18 // what a schedule that is due does
-	CmdPause       CommandKind = 19 // stop or start the deliveries of a queue
-	CmdEnter       CommandKind = 20 // a message that was told to wait for room, to one queue
-	CmdRetire      CommandKind = 21 // a queue that is ending in its own log leaves the metadata group
-	CmdAcks        CommandKind = 22 // acks of some deliveries of one consumer
-	CmdRecall      CommandKind = 23 // time passes, and deliveries that consumers have not taken go back
-	CmdLead        CommandKind = 24 // a broker begins to lead this log, to which all nodes propose
-	CmdMember      CommandKind = 25 // a node joins, stays or leaves
-	CmdDropSession CommandKind = 26 // the consumers of a node go
-	CmdPrepare     CommandKind = 27 // all replicas do a step of the work for a long command that is to come
-	CmdPlace       CommandKind = 28 // queues come into their Raft group, or leave it
-	CmdTransfer    CommandKind = 29 // a message of another Raft group, to be taken once
-	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
-	CmdPace        CommandKind = 31 // from now on long work goes in steps
-	CmdReconcile   CommandKind = 32 // declarations that the topology is to match
-	CmdRules       CommandKind = 33 // from now on the machine follows other rules
-
-	CmdSeal         CommandKind = 34 // queues keep meeting the conditions of a deletion
-	CmdRemoveSealed CommandKind = 35 // that deletion, in the metadata group
-	CmdUnseal       CommandKind = 36 // it is given up
-
-	CmdFlowAdd CommandKind = 37 // steps of a flow, with their messages
-	CmdFlow    CommandKind = 38 // a flow is cancelled, a queue of steps is gone, or a parcel has arrived
-	CmdParcel  CommandKind = 39 // released steps, or what became of steps, from another Raft group, to be taken once
-
-	CmdProgress CommandKind = 40 // a consumer saves the progress of a delivery
-	CmdCancel   CommandKind = 41 // a consumer gets no more messages, and keeps those that it holds
-)
-
-// Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
-func (k CommandKind) Brings() bool {
-	// The others hold none.
-	//exhaustive:ignore
-	switch k {
-	case CmdEnqueue, CmdMove, CmdEnter, CmdChange, CmdTransaction, CmdFire, CmdTransfer, CmdFlowAdd, CmdParcel:
-		return true
-	}
-	return false
-}
-
-// CommandHeader is the length of what is the same in all commands: kind and time.
-const CommandHeader = 1 + 8
-
-// AppendHeader appends the kind and time of a command.
-func AppendHeader(dst []byte, kind CommandKind, at Instant) []byte {
-	return wire.AppendUint64(append(dst, byte(kind)), uint64(at))
-}
-
-// AppendTargets appends the queues of a message: count, then ids. In an enqueue they follow the header, and the message follows them.
-func AppendTargets(dst []byte, targets []QueueID) []byte {
-	dst = wire.AppendUvarint(dst, uint64(len(targets)))
-	for _, id := range targets {
-		dst = wire.AppendUvarint(dst, uint64(id))
-	}
-	return dst
-}
-
 // Attach adds a consumer to a queue. If it is there already, only its prefetch changes.
 type Attach struct {
-	Queue    QueueID
-	Consumer ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 	Prefetch int32
 	Priority int32
 
@@ -106,8 +23,8 @@ type Attach struct {
 }
 
 // AppendTo appends the command.
-func (c Attach) AppendTo(dst []byte, at Instant) []byte {
-	dst = AppendHeader(dst, CmdAttach, at)
+func (c Attach) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdAttach, at)
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	dst = wire.AppendUvarint(dst, uint64(c.Prefetch))
@@ -119,10 +36,10 @@ func (c Attach) AppendTo(dst []byte, at Instant) []byte {
 }
 
 func decodeAttach(r *wire.Reader) (c Attach) {
-	c.Queue = QueueID(r.Uvarint())
-	c.Consumer = ConsumerID(r.Uvarint())
+	c.Queue = model.QueueID(r.Uvarint())
+	c.Consumer = model.ConsumerID(r.Uvarint())
 	prefetch := r.Uvarint()
-	if prefetch > MaxPrefetch {
+	if prefetch > model.MaxPrefetch {
 		r.Fail()
 	}
 	c.Prefetch = int32(prefetch)
@@ -134,13 +51,10 @@ func decodeAttach(r *wire.Reader) (c Attach) {
 	return c
 }
 
-// MaxConsumerPriority is the highest SubscribeOptions.Priority; the lowest is as far below zero.
-const MaxConsumerPriority = 1000
-
 // decodeConsumerPriority reads the priority of a consumer, which must be within MaxConsumerPriority.
 func decodeConsumerPriority(r *wire.Reader) int32 {
 	p := r.Varint()
-	if p < -MaxConsumerPriority || p > MaxConsumerPriority {
+	if p < -model.MaxConsumerPriority || p > model.MaxConsumerPriority {
 		r.Fail()
 		return 0
 	}
@@ -149,141 +63,46 @@ func decodeConsumerPriority(r *wire.Reader) int32 {
 
 // Detach removes a consumer. With Failed, each message that it held has failed once more.
 type Detach struct {
-	Queue    QueueID
-	Consumer ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 	Failed   bool
 }
 
 // AppendTo appends the command.
-func (c Detach) AppendTo(dst []byte, at Instant) []byte {
-	dst = AppendHeader(dst, CmdDetach, at)
+func (c Detach) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdDetach, at)
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	return wire.AppendBool(dst, c.Failed)
 }
 
 func decodeDetach(r *wire.Reader) Detach {
-	return Detach{Queue: QueueID(r.Uvarint()), Consumer: ConsumerID(r.Uvarint()), Failed: r.Bool()}
-}
-
-// Verdict is what a consumer says about a delivery.
-type Verdict byte
-
-const (
-	VerdictAck     Verdict = iota // done
-	VerdictNack                   // failed: retry after Pause; below zero: after the pause of the queue's Retry
-	VerdictReject                 // failed: dead
-	VerdictRelease                // not a failure: ready again after Pause
-	VerdictExtend                 // still working: the new deadline is in Pause from now
-	VerdictDone                   // done, and Key goes into the inbox
-)
-
-// NotStarted is the Pause of a VerdictRelease whose delivery no handler has started. The message is ready again at once. With
-// RulesJobs the delivery does not count against the queue's Rate; without them this is a release like any other.
-const NotStarted time.Duration = -1
-
-// Settle is a verdict on one delivery. Tag and Slot come from its EffectDeliver.
-type Settle struct {
-	Queue    QueueID
-	Consumer ConsumerID
-	Tag      uint64
-	Slot     SlotID
-	Verdict  Verdict
-	Pause    time.Duration
-	Note     string
-	Key      IDKey
-	Result   string // of VerdictAck and VerdictDone, for a queue with a StatusMemory; at most MaxResultBytes
-}
-
-// AppendTo appends the command.
-func (c Settle) AppendTo(dst []byte, at Instant) []byte {
-	dst = AppendHeader(dst, CmdSettle, at)
-	dst = wire.AppendUvarint(dst, uint64(c.Queue))
-	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
-	dst = wire.AppendUvarint(dst, c.Tag)
-	dst = wire.AppendUvarint(dst, uint64(uint32(c.Slot)))
-	dst = append(dst, byte(c.Verdict))
-	if c.Verdict == VerdictAck {
-		return appendResult(dst, c.Result)
-	}
-	if c.Verdict == VerdictDone {
-		return appendResult(c.Key.appendTo(dst), c.Result)
-	}
-	dst = wire.AppendVarint(dst, int64(c.Pause))
-	return wire.AppendString(dst, c.Note)
-}
-
-func decodeSettle(r *wire.Reader) (c Settle) {
-	c.Queue = QueueID(r.Uvarint())
-	c.Consumer = ConsumerID(r.Uvarint())
-	c.Tag = r.Uvarint()
-	slot := r.Uvarint()
-	if slot > 1<<31-1 {
-		r.Fail()
-	}
-	c.Slot = SlotID(slot)
-	c.Verdict = Verdict(r.Byte())
-	if c.Verdict > VerdictDone {
-		r.Fail()
-	}
-	switch c.Verdict {
-	case VerdictAck, VerdictDone:
-		if c.Verdict == VerdictDone {
-			c.Key = decodeKey(r)
-		}
-		if r.Len() > 0 {
-			c.Result = decodeResult(r)
-		}
-	case VerdictNack, VerdictReject, VerdictRelease, VerdictExtend:
-		c.Pause = time.Duration(r.Varint())
-		c.Note = r.String()
-		if c.Pause > MaxDelay {
-			r.Fail()
-		}
-	}
-	return c
-}
-
-// appendResult appends the result of an ack, and nothing if it has none.
-func appendResult(dst []byte, result string) []byte {
-	if result == "" {
-		return dst
-	}
-	return wire.AppendString(dst, result)
-}
-
-func decodeResult(r *wire.Reader) string {
-	result := r.Bytes()
-	if len(result) == 0 || len(result) > MaxResultBytes {
-		r.Fail()
-		return ""
-	}
-	return string(result)
+	return Detach{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Failed: r.Bool()}
 }
 
 // AckUpTo acks all deliveries of a consumer up to a tag.
 type AckUpTo struct {
-	Queue    QueueID
-	Consumer ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 	Tag      uint64
 }
 
 // AppendTo appends the command.
-func (c AckUpTo) AppendTo(dst []byte, at Instant) []byte {
-	dst = AppendHeader(dst, CmdAckUpTo, at)
+func (c AckUpTo) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdAckUpTo, at)
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	return wire.AppendUvarint(dst, c.Tag)
 }
 
 func decodeAckUpTo(r *wire.Reader) AckUpTo {
-	return AckUpTo{Queue: QueueID(r.Uvarint()), Consumer: ConsumerID(r.Uvarint()), Tag: r.Uvarint()}
+	return AckUpTo{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint()}
 }
 
 // AppendAcks appends a command that acks the deliveries in list: queue, consumer, two bytes for the length of the list, the list, and
 // zeros up to room. So the length of the command does not depend on that of the list.
-func AppendAcks(dst []byte, at Instant, queue QueueID, consumer ConsumerID, list []byte, room int) []byte {
-	dst = AppendHeader(dst, CmdAcks, at)
+func AppendAcks(dst []byte, at model.Instant, queue model.QueueID, consumer model.ConsumerID, list []byte, room int) []byte {
+	dst = model.AppendHeader(dst, model.CmdAcks, at)
 	dst = wire.AppendUvarint(dst, uint64(queue))
 	dst = wire.AppendUvarint(dst, uint64(consumer))
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(list)))
@@ -291,26 +110,26 @@ func AppendAcks(dst []byte, at Instant, queue QueueID, consumer ConsumerID, list
 	return append(dst, zeros[:room-len(list)]...)
 }
 
-// MostAckRoom is the highest room of AppendAcks.
-const MostAckRoom = 1 << 10
+// MaxAckListBytes is the highest room of AppendAcks.
+const MaxAckListBytes = 1 << 10
 
-var zeros [MostAckRoom]byte // for the room that a list does not fill
+var zeros [MaxAckListBytes]byte // for the room that a list does not fill
 
 // AppendAck appends an element of a list: the difference of its tag to the one before, and its slot.
-func AppendAck(dst []byte, tag, before uint64, slot SlotID) []byte {
+func AppendAck(dst []byte, tag, before uint64, slot model.SlotID) []byte {
 	return wire.AppendUvarint(wire.AppendVarint(dst, int64(tag-before)), uint64(uint32(slot)))
 }
 
 // AckList is the decoded form of AppendAcks.
 type AckList struct {
-	queue    QueueID
-	consumer ConsumerID
+	queue    model.QueueID
+	consumer model.ConsumerID
 	List     []byte // as AppendAck wrote it
 }
 
 func decodeAcks(r *wire.Reader) (l AckList) {
-	l.queue = QueueID(r.Uvarint())
-	l.consumer = ConsumerID(r.Uvarint())
+	l.queue = model.QueueID(r.Uvarint())
+	l.consumer = model.ConsumerID(r.Uvarint())
 	rest := r.Rest()
 	if len(rest) < 2 {
 		r.Fail()
@@ -342,47 +161,49 @@ func decodeAcks(r *wire.Reader) (l AckList) {
 }
 
 // All calls yield with each ack. List must be valid, as it is after decoding.
-func (l AckList) All(yield func(tag uint64, slot SlotID) bool) {
+func (l AckList) All(yield func(tag uint64, slot model.SlotID) bool) {
 	tag := uint64(0)
 	for rest := l.List; len(rest) > 0; {
 		further, n := binary.Varint(rest)
 		slot, k := binary.Uvarint(rest[n:])
 		tag += uint64(further)
 		rest = rest[n+k:]
-		if !yield(tag, SlotID(slot)) {
+		if !yield(tag, model.SlotID(slot)) {
 			return
 		}
 	}
 }
 
-// Take asks for one message for a consumer. The answer holds the delivery, see DecodeLoanEffect.
+// Take asks for one message for a consumer. The answer holds the delivery, see DecodeDelivery.
 type Take struct {
-	Queue    QueueID
-	Consumer ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 }
 
 // AppendTo appends the command.
-func (c Take) AppendTo(dst []byte, at Instant) []byte {
-	dst = AppendHeader(dst, CmdTake, at)
+func (c Take) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdTake, at)
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	return wire.AppendUvarint(dst, uint64(c.Consumer))
 }
 
 func decodeTake(r *wire.Reader) Take {
-	return Take{Queue: QueueID(r.Uvarint()), Consumer: ConsumerID(r.Uvarint())}
+	return Take{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint())}
 }
 
 // AppendTick appends a command that only lets time pass.
-func AppendTick(dst []byte, at Instant) []byte { return AppendHeader(dst, CmdTick, at) }
+func AppendTick(dst []byte, at model.Instant) []byte {
+	return model.AppendHeader(dst, model.CmdTick, at)
+}
 
 // AppendWallTick appends a tick that also sets Clock.Offset, since the clock on the wall was corrected.
-func AppendWallTick(dst []byte, at, offset Instant) []byte {
+func AppendWallTick(dst []byte, at, offset model.Instant) []byte {
 	return wire.AppendUint64(AppendTick(dst, at), uint64(offset))
 }
 
 // AppendWallTickSince is AppendWallTick for a correction that was prepared, see Machine.PrepareWall.
 // With 0 it is AppendWallTick.
-func AppendWallTickSince(dst []byte, at, offset, since Instant) []byte {
+func AppendWallTickSince(dst []byte, at, offset, since model.Instant) []byte {
 	dst = AppendWallTick(dst, at, offset)
 	if since != 0 {
 		dst = wire.AppendUint64(dst, uint64(since))
@@ -392,22 +213,22 @@ func AppendWallTickSince(dst []byte, at, offset, since Instant) []byte {
 
 // Recall takes back the deliveries of a consumer with the tag From or higher, see Queue.recall.
 type Recall struct {
-	Queue    QueueID
-	Consumer ConsumerID
-	From     uint64
-	Most     int32 // its full prefetch, for a consumer that has taken all its deliveries
+	Queue        model.QueueID
+	Consumer     model.ConsumerID
+	From         uint64
+	FullPrefetch int32 // its full prefetch, for a consumer that has taken all its deliveries
 }
 
 // AppendRecalls appends a tick with recalls: count, then each. They are one command, so that none of the messages is delivered to another
 // consumer before all are back. The tick comes last. So if the process was stopped for a while and both are late, deliveries that no
 // consumer has taken do not miss their deadline.
-func AppendRecalls(dst []byte, at Instant, list []Recall) []byte {
-	dst = wire.AppendUvarint(AppendHeader(dst, CmdRecall, at), uint64(len(list)))
+func AppendRecalls(dst []byte, at model.Instant, list []Recall) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdRecall, at), uint64(len(list)))
 	for _, c := range list {
 		dst = wire.AppendUvarint(dst, uint64(c.Queue))
 		dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 		dst = wire.AppendUvarint(dst, c.From)
-		dst = wire.AppendUvarint(dst, uint64(c.Most))
+		dst = wire.AppendUvarint(dst, uint64(c.FullPrefetch))
 	}
 	return dst
 }
@@ -415,13 +236,13 @@ func AppendRecalls(dst []byte, at Instant, list []Recall) []byte {
 func decodeRecalls(r *wire.Reader) []Recall {
 	list := make([]Recall, r.Count(4))
 	for i := range list {
-		c := Recall{Queue: QueueID(r.Uvarint()), Consumer: ConsumerID(r.Uvarint()), From: r.Uvarint()}
+		c := Recall{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), From: r.Uvarint()}
 		most := r.Uvarint()
-		if most > MaxPrefetch {
+		if most > model.MaxPrefetch {
 			r.Fail()
 			return nil
 		}
-		c.Most = int32(most)
+		c.FullPrefetch = int32(most)
 		list[i] = c
 	}
 	return list
@@ -430,12 +251,12 @@ func decodeRecalls(r *wire.Reader) []Recall {
 // AppendOpen appends the command with which a broker begins to lead this log. Consumers of earlier sessions are gone. If they were lost
 // with their process, each message that they held has failed once more. The answer is AnswerNumber and the number of the new session. A
 // broker that closes sends it too, to end all consumers in one step.
-func AppendOpen(dst []byte, at Instant, lost bool) []byte {
-	return wire.AppendBool(AppendHeader(dst, CmdOpen, at), lost)
+func AppendOpen(dst []byte, at model.Instant, lost bool) []byte {
+	return wire.AppendBool(model.AppendHeader(dst, model.CmdOpen, at), lost)
 }
 
 // AppendOpenWithClock is AppendOpen, and sets the clock of the machine if now differs from before.
-func AppendOpenWithClock(dst []byte, at Instant, lost bool, before, now Clock) []byte {
+func AppendOpenWithClock(dst []byte, at model.Instant, lost bool, before, now Clock) []byte {
 	dst = AppendOpen(dst, at, lost)
 	if now != before {
 		dst = now.appendTo(dst)
@@ -445,7 +266,7 @@ func AppendOpenWithClock(dst []byte, at Instant, lost bool, before, now Clock) [
 
 // openedAhead returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
 // behind the header.
-func openedAhead(r wire.Reader, before Instant) Instant {
+func openedAhead(r wire.Reader, before model.Instant) model.Instant {
 	r.Bool()
 	if r.Len() != clockBytes {
 		return before
@@ -454,91 +275,59 @@ func openedAhead(r wire.Reader, before Instant) Instant {
 }
 
 // ledAhead is openedAhead for the command of AppendLead.
-func ledAhead(r wire.Reader) Instant { return decodeClock(&r).Ahead }
+func ledAhead(r wire.Reader) model.Instant { return decodeClock(&r).Ahead }
 
 // AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
 // command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.
-func AppendDeclare(dst []byte, at Instant, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
-	return appendDeclared(AppendHeader(dst, CmdDeclare, at), session, limits, ds)
+func AppendDeclare(dst []byte, at model.Instant, session model.SessionID, limits topology.Limits, ds []model.Declaration) []byte {
+	return appendDeclared(model.AppendHeader(dst, model.CmdDeclare, at), session, limits, ds)
 }
 
-func appendDeclared(dst []byte, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
+func appendDeclared(dst []byte, session model.SessionID, limits topology.Limits, ds []model.Declaration) []byte {
 	dst = wire.AppendUvarint(dst, uint64(limits.Queues))
 	dst = wire.AppendUvarint(dst, uint64(limits.Exchanges))
 	dst = wire.AppendUvarint(dst, uint64(limits.Bindings))
 	dst = wire.AppendUvarint(dst, uint64(limits.Schedules))
 	dst = wire.AppendUint64(dst, uint64(session))
-	return AppendDeclarations(dst, ds)
+	return model.AppendDeclarations(dst, ds)
 }
 
-func decodeLimits(r *wire.Reader) (l TopologyLimits) {
-	l.Queues = int(min(r.Uvarint(), MaxQueues))
+func DecodeLimits(r *wire.Reader) (l topology.Limits) {
+	l.Queues = int(min(r.Uvarint(), model.MaxQueues))
 	l.Exchanges = int(min(r.Uvarint(), route.MaxExchanges))
 	l.Bindings = int(min(r.Uvarint(), route.MaxBindings))
-	l.Schedules = int(min(r.Uvarint(), MaxSchedules))
-	return l.withDefaults()
+	l.Schedules = int(min(r.Uvarint(), model.MaxSchedules))
+	return l.WithDefaults()
 }
 
 // AppendRemove appends a command that removes ds: conditions, session, declarations.
-func AppendRemove(dst []byte, at Instant, session SessionID, only RemoveOnly, ds []Declaration) []byte {
-	dst = wire.AppendUint64(append(AppendHeader(dst, CmdRemove, at), byte(only)), uint64(session))
-	names := make([]Declaration, len(ds))
+func AppendRemove(dst []byte, at model.Instant, session model.SessionID, only model.RemoveOnly, ds []model.Declaration) []byte {
+	dst = wire.AppendUint64(append(model.AppendHeader(dst, model.CmdRemove, at), byte(only)), uint64(session))
+	names := make([]model.Declaration, len(ds))
 	for i, d := range ds {
-		names[i] = Identity(d)
+		names[i] = model.Identity(d)
 	}
-	return AppendDeclarations(dst, names)
+	return model.AppendDeclarations(dst, names)
 }
 
-// Identity is d with only what a removal looks at. ValidateRemovals does not check the other fields, so a log with them might not decode.
-func Identity(d Declaration) Declaration {
-	switch d := d.(type) {
-	case route.Exchange:
-		return route.Exchange{Name: d.Name}
-	case Settings:
-		return Settings{Name: d.Name}
-	case Schedule:
-		return Schedule{Name: d.Name}
-	case route.Binding:
-		d.Note = ""
-		return d
-	}
-	return d
-}
-
-// RemoveOnly is a set of conditions, which all queues and exchanges of a remove must meet.
-type RemoveOnly byte
-
-const (
-	OnlyUnused RemoveOnly = 1 << iota // a queue has no consumers, an exchange has no bindings
-	OnlyEmpty                         // a queue holds no messages
-)
-
-// AppendMove appends the beginning of a command that moves a dying message: source queue, and seq of the message. Targets and message
-// follow, as in an enqueue. So one log entry takes the message out of its source and puts it into its targets.
-func AppendMove(dst []byte, at Instant, source QueueID, seq uint64) []byte {
-	dst = AppendHeader(dst, CmdMove, at)
-	dst = wire.AppendUvarint(dst, uint64(source))
-	return wire.AppendUvarint(dst, seq)
-}
-
-// AppendEnter appends the beginning of a command for a publish that was told to wait: its turn, and whether it is the first of those that
-// are proposed together. The target, which is one queue, and the message follow, as in an enqueue.
-func AppendEnter(dst []byte, at Instant, turn uint64, first bool) []byte {
-	return wire.AppendBool(wire.AppendUvarint(AppendHeader(dst, CmdEnter, at), turn), first)
+// AppendBlockedEnqueue appends the beginning of a command for a publish that was told to wait: its turn, and whether it is the first of
+// those that are proposed together. The target, which is one queue, and the message follow, as in an enqueue.
+func AppendBlockedEnqueue(dst []byte, at model.Instant, turn uint64, first bool) []byte {
+	return wire.AppendBool(wire.AppendUvarint(model.AppendHeader(dst, model.CmdBlockedEnqueue, at), turn), first)
 }
 
 // AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other logs, hold it.
 // For a source with a StatusMemory the caller appends these, as the targets of an enqueue.
-func AppendForwarded(dst []byte, at Instant, source QueueID, seq uint64) []byte {
-	dst = AppendHeader(dst, CmdForwarded, at)
+func AppendForwarded(dst []byte, at model.Instant, source model.QueueID, seq uint64) []byte {
+	dst = model.AppendHeader(dst, model.CmdForwarded, at)
 	dst = wire.AppendUvarint(dst, uint64(source))
 	return wire.AppendUvarint(dst, seq)
 }
 
 // AppendPurge appends a command that removes what is ready or delayed in a queue. The answer is AnswerNumber and how many messages that
 // were.
-func AppendPurge(dst []byte, at Instant, queue QueueID) []byte {
-	return wire.AppendUvarint(AppendHeader(dst, CmdPurge, at), uint64(queue))
+func AppendPurge(dst []byte, at model.Instant, queue model.QueueID) []byte {
+	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdPurge, at), uint64(queue))
 }
 
 // Answer codes. A command that answers with a number adds it to AnswerNumber.
@@ -568,24 +357,25 @@ func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data
 type EffectKind byte
 
 const (
-	EffectDeliver  EffectKind = iota + 1 // hand the message to the consumer
-	EffectWithdraw                       // the delivery was taken back from the consumer; with Ref: since it missed its deadline
-	EffectGone                           // the consumer's queue was deleted
-	EffectForward                        // forward the dying message to its dead-letter queues
-	EffectFree                           // this queue does not refer to the message any more; with Reason: it died and is dropped
-	EffectWake                           // propose a tick no earlier than At; this replaces the last wake; At 0: none
-	EffectTopology                       // the topology has changed
-	EffectFire                           // say what the schedule with the id Seq does at At; At 0: say when it runs first
-	EffectActive                         // the consumer is the active one from now on, with the epoch Seq
-	EffectRetire                         // propose to the metadata group that the queue retires
-	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
-	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
-	EffectPlaced                         // queues may have come into the Raft group, or left it
-	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
-	EffectHold                           // the delivery that was just withdrawn holds its message group until the consumer settles it
-	EffectParcel                         // send the parcel for the queue with the id Seq, if there is one
-	EffectFlowEnd                        // the flow with the number Seq has ended
-	EffectDeleted                        // the queue with the name Note was deleted with Seq messages; Tag is its Ending
+	EffectDeliver     EffectKind = iota + 1 // hand the message to the consumer
+	EffectWithdraw                          // the delivery was taken back from the consumer; with Ref: since it missed its deadline
+	EffectGone                              // the consumer's queue was deleted
+	EffectForward                           // forward the dying message to its dead-letter queues
+	EffectFree                              // this queue does not refer to the message any more; with Reason: it died and is dropped
+	EffectWake                              // propose a tick no earlier than At; this replaces the last wake; At 0: none
+	EffectTopology                          // the topology has changed
+	EffectScheduleDue                       // say what the schedule with the id Seq does at At; At 0: say when it runs first
+	EffectActive                            // the consumer is the active one from now on, with the epoch Seq
+	EffectRetire                            // propose to the metadata group that the queue retires
+	// the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
+	EffectRecall
+	EffectMembers    // a session of a node has begun or ended, or a node has said by what it routes
+	EffectPlaced     // queues may have come into the Raft group, or left it
+	EffectAbort      // the handler of the delivery that was just withdrawn is to stop
+	EffectHold       // the delivery that was just withdrawn holds its message group until the consumer settles it
+	EffectEventBatch // send the parcel for the queue with the id Seq, if there is one
+	EffectFlowEnd    // the flow with the number Seq has ended
+	EffectDeleted    // the queue with the name Note was deleted with Seq messages; Tag is its Ending
 
 	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note
 )
@@ -595,8 +385,8 @@ func (k EffectKind) ForConsumer() bool {
 	switch k {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
 		return true
-	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced,
-		EffectParcel, EffectFlowEnd, EffectDeleted, EffectFlowWarning:
+	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectScheduleDue, EffectRetire, EffectMembers, EffectPlaced,
+		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning:
 	}
 	return false
 }
@@ -613,24 +403,24 @@ func (k EffectKind) String() string {
 // Effect is one order to the broker. Which fields are set depends on Kind.
 type Effect struct {
 	Kind       EffectKind
-	Reason     DeathReason
+	Reason     model.DeathReason
 	Part       uint8 // which message of the command at Ref, from 1; 0: it holds one
 	Level      uint8 // deliver: the level at which it waited; not in the answer to a take
-	Slot       SlotID
-	Queue      QueueID
-	Consumer   ConsumerID
+	Slot       model.SlotID
+	Queue      model.QueueID
+	Consumer   model.ConsumerID
 	Tag        uint64
 	Seq        uint64
 	Ref        engine.Ref
 	Size       uint32
 	Deliveries uint32
 	Failures   uint32
-	At         Instant // deliver: deadline; forward: death; wake: when
-	Arrived    Instant // forward: when the death was due
+	At         model.Instant // deliver: deadline; forward: death; wake: when
+	Arrived    model.Instant // forward: when the death was due
 	Note       string
 }
 
-// appendTo encodes a delivery for the answer to a take.
+// AppendTo encodes a delivery for the answer to a take.
 func (e Effect) appendTo(dst []byte) []byte {
 	dst = wire.AppendUint64(dst, uint64(e.Queue))
 	dst = wire.AppendUint64(dst, uint64(e.Consumer))
@@ -646,13 +436,13 @@ func (e Effect) appendTo(dst []byte) []byte {
 	return wire.AppendUint64(dst, uint64(e.Arrived))
 }
 
-// DecodeLoanEffect reads the delivery in the answer to a Take.
-func DecodeLoanEffect(b []byte) (Effect, error) {
+// DecodeDelivery reads the delivery in the answer to a Take.
+func DecodeDelivery(b []byte) (Effect, error) {
 	r := wire.NewReader(b)
 	e := Effect{
-		Kind: EffectDeliver, Queue: QueueID(r.Uint64()), Consumer: ConsumerID(r.Uint64()), Tag: r.Uint64(),
-		Slot: SlotID(r.Uint32()), Seq: r.Uint64(), Ref: engine.Ref(r.Uint64()), Size: r.Uint32(), Part: r.Byte(),
-		Deliveries: r.Uint32(), Failures: r.Uint32(), At: Instant(r.Uint64()), Arrived: Instant(r.Uint64()),
+		Kind: EffectDeliver, Queue: model.QueueID(r.Uint64()), Consumer: model.ConsumerID(r.Uint64()), Tag: r.Uint64(),
+		Slot: model.SlotID(r.Uint32()), Seq: r.Uint64(), Ref: engine.Ref(r.Uint64()), Size: r.Uint32(), Part: r.Byte(),
+		Deliveries: r.Uint32(), Failures: r.Uint32(), At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),
 	}
 	return e, r.Done()
 }
@@ -677,6 +467,7 @@ type sentinelError struct {
 }
 
 func (e *sentinelError) Error() string { return e.text }
+
 func (e *sentinelError) Unwrap() error { return e.is }
 
 func appendError(dst []byte, err error) []byte {
@@ -689,7 +480,7 @@ func appendError(dst []byte, err error) []byte {
 		return wire.AppendString(dst, invalid.Reason)
 	case errors.As(err, &pre):
 		dst = append(dst, errorPrecondition)
-		return appendFieldDiffs(wire.AppendString(dst, pre.Object), pre.Fields)
+		return model.AppendFieldDiffs(wire.AppendString(dst, pre.Object), pre.Fields)
 	}
 	is := len(wireSentinels)
 	for i, s := range wireSentinels {
@@ -702,21 +493,6 @@ func appendError(dst []byte, err error) []byte {
 	return wire.AppendString(dst, err.Error())
 }
 
-func appendFieldDiffs(dst []byte, fields []engine.FieldDiff) []byte {
-	dst = wire.AppendUvarint(dst, uint64(len(fields)))
-	for _, f := range fields {
-		dst = wire.AppendString(wire.AppendString(wire.AppendString(dst, f.Field), f.Have), f.Want)
-	}
-	return dst
-}
-
-func decodeFieldDiffs(r *wire.Reader) (fields []engine.FieldDiff) {
-	for range r.Count(3) {
-		fields = append(fields, engine.FieldDiff{Field: r.String(), Have: r.String(), Want: r.String()})
-	}
-	return fields
-}
-
 // DecodeError reads the data of an answer with the code AnswerError. The result matches the same errors as the original. If the data does
 // not decode, the result says so.
 func DecodeError(b []byte) error {
@@ -726,7 +502,7 @@ func DecodeError(b []byte) error {
 	case errorInvalid:
 		err = &engine.InvalidError{Field: r.String(), Reason: r.String()}
 	case errorPrecondition:
-		err = &engine.PreconditionError{Object: r.String(), Fields: decodeFieldDiffs(&r)}
+		err = &engine.PreconditionError{Object: r.String(), Fields: model.DecodeFieldDiffs(&r)}
 	case errorText:
 		is := int(r.Byte())
 		text := &sentinelError{text: r.String()}

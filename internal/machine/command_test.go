@@ -11,7 +11,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -19,7 +21,7 @@ import (
 // of drawn values; tables for what has few values.
 
 // header reads the front of a command.
-func header(t require.TestingT, cmd []byte, kind CommandKind, at Instant) wire.Reader {
+func header(t require.TestingT, cmd []byte, kind model.CommandKind, at model.Instant) wire.Reader {
 	r := wire.NewReader(cmd)
 	require.Equal(t, byte(kind), r.Byte())
 	require.Equal(t, uint64(at), r.Uint64())
@@ -28,131 +30,132 @@ func header(t require.TestingT, cmd []byte, kind CommandKind, at Instant) wire.R
 
 func TestCommandRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		at := Instant(rapid.Int64().Draw(t, "at"))
-		queue := QueueID(rapid.Uint64().Draw(t, "queue"))
-		who := ConsumerID(rapid.Uint64().Draw(t, "consumer"))
+		at := model.Instant(rapid.Int64().Draw(t, "at"))
+		queue := model.QueueID(rapid.Uint64().Draw(t, "queue"))
+		who := model.ConsumerID(rapid.Uint64().Draw(t, "consumer"))
 		tag, flag := rapid.Uint64().Draw(t, "tag"), rapid.Bool().Draw(t, "flag")
 
 		a := Attach{
-			queue, who, int32(rapid.IntRange(0, MaxPrefetch).Draw(t, "prefetch")),
-			int32(rapid.IntRange(-MaxConsumerPriority, MaxConsumerPriority).Draw(t, "priority")), flag,
+			queue, who, int32(rapid.IntRange(0, model.MaxPrefetch).Draw(t, "prefetch")),
+			int32(rapid.IntRange(-model.MaxConsumerPriority, model.MaxConsumerPriority).Draw(t, "priority")), flag,
 		}
-		r := header(t, a.AppendTo(nil, at), CmdAttach, at)
+		r := header(t, a.AppendTo(nil, at), model.CmdAttach, at)
 		require.Equal(t, a, decodeAttach(&r))
 		require.NoError(t, r.Done())
 
 		d := Detach{queue, who, flag}
-		r = header(t, d.AppendTo(nil, at), CmdDetach, at)
+		r = header(t, d.AppendTo(nil, at), model.CmdDetach, at)
 		require.Equal(t, d, decodeDetach(&r))
 		require.NoError(t, r.Done())
 
-		s := Settle{
-			Queue: queue, Consumer: who, Tag: tag, Slot: SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot")),
-			Verdict: Verdict(rapid.IntRange(0, int(VerdictDone)).Draw(t, "verdict")),
+		s := model.Settle{
+			Queue: queue, Consumer: who, Tag: tag, Slot: model.SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot")),
+			Kind: model.SettleKind(rapid.IntRange(0, int(model.SettleDone)).Draw(t, "verdict")),
 		}
-		switch s.Verdict {
-		case VerdictAck:
-		case VerdictDone:
-			s.Key = IDKey{rapid.Uint64().Draw(t, "high"), rapid.Uint64().Draw(t, "low")}
+		switch s.Kind {
+		case model.SettleAck:
+		case model.SettleDone:
+			s.Key = model.IDKey{rapid.Uint64().Draw(t, "high"), rapid.Uint64().Draw(t, "low")}
 		default:
-			s.Pause = time.Duration(rapid.Int64Range(math.MinInt64, int64(MaxDelay)).Draw(t, "pause"))
+			s.Pause = time.Duration(rapid.Int64Range(math.MinInt64, int64(model.MaxDelay)).Draw(t, "pause"))
 			s.Note = rapid.String().Draw(t, "note")
 		}
-		r = header(t, s.AppendTo(nil, at), CmdSettle, at)
-		require.Equal(t, s, decodeSettle(&r))
+		r = header(t, s.AppendTo(nil, at), model.CmdSettle, at)
+		require.Equal(t, s, model.DecodeSettle(&r))
 		require.NoError(t, r.Done())
 
 		u := AckUpTo{queue, who, tag}
-		r = header(t, u.AppendTo(nil, at), CmdAckUpTo, at)
+		r = header(t, u.AppendTo(nil, at), model.CmdAckUpTo, at)
 		require.Equal(t, u, decodeAckUpTo(&r))
 		require.NoError(t, r.Done())
 
 		var list []byte
-		var acked []Settle
+		var acked []model.Settle
 		before := uint64(0)
 		for range rapid.IntRange(0, 50).Draw(t, "acks") {
-			l := Settle{Tag: rapid.Uint64().Draw(t, "acked"), Slot: SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot"))}
+			l := model.Settle{Tag: rapid.Uint64().Draw(t, "acked"), Slot: model.SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot"))}
 			list = AppendAck(list, l.Tag, before, l.Slot)
 			acked = append(acked, l)
 			before = l.Tag
 		}
 		cmd := AppendAcks(nil, at, queue, who, list, len(list)+rapid.IntRange(0, 30).Draw(t, "room"))
-		r = header(t, cmd, CmdAcks, at)
+		r = header(t, cmd, model.CmdAcks, at)
 		l := decodeAcks(&r)
 		require.NoError(t, r.Done())
 		require.Equal(t, []any{queue, who}, []any{l.queue, l.consumer})
 		for tag, slot := range l.All {
-			require.Equal(t, acked[0], Settle{Tag: tag, Slot: slot})
+			require.Equal(t, acked[0], model.Settle{Tag: tag, Slot: slot})
 			acked = acked[1:]
 		}
 		require.Empty(t, acked)
-		r = header(t, append(cmd, 1), CmdAcks, at) // what is not filled is zero
+		r = header(t, append(cmd, 1), model.CmdAcks, at) // what is not filled is zero
 		decodeAcks(&r)
 		require.ErrorIs(t, r.Done(), wire.ErrMalformed)
 
 		k := Take{queue, who}
-		r = header(t, k.AppendTo(nil, at), CmdTake, at)
+		r = header(t, k.AppendTo(nil, at), model.CmdTake, at)
 		require.Equal(t, k, decodeTake(&r))
 		require.NoError(t, r.Done())
 
 		back := make([]Recall, rapid.IntRange(0, 3).Draw(t, "recalls"))
 		for i := range back {
-			back[i] = Recall{queue, who + ConsumerID(i), tag, a.Prefetch}
+			back[i] = Recall{queue, who + model.ConsumerID(i), tag, a.Prefetch}
 		}
-		r = header(t, AppendRecalls(nil, at, back), CmdRecall, at)
+		r = header(t, AppendRecalls(nil, at, back), model.CmdRecall, at)
 		require.Equal(t, back, decodeRecalls(&r))
 		require.NoError(t, r.Done())
 
-		n := Change{
-			Queue: queue, What: ChangeKind(rapid.IntRange(1, int(ChangeReplay)).Draw(t, "what")),
+		n := model.Change{
+			Queue: queue, What: model.ChangeKind(rapid.IntRange(1, int(model.ChangeReplay)).Draw(t, "what")),
 			Priority: rapid.Byte().Draw(t, "priority"), Ref: engine.Ref(rapid.Uint64().Draw(t, "ref")),
-			Position: Position{
-				Seq: rapid.Uint64().Draw(t, "seq"), at: Instant(rapid.Int64().Draw(t, "until")), slot: s.Slot,
-				State: State(rapid.IntRange(0, int(StateDying)).Draw(t, "state")), level: rapid.Byte().Draw(t, "level"),
+			Position: model.Position{
+				Seq: rapid.Uint64().Draw(t, "seq"), At: model.Instant(rapid.Int64().Draw(t, "until")), Slot: s.Slot,
+				State: model.State(rapid.IntRange(0, int(model.StateDying)).Draw(t, "state")), Level: rapid.Byte().Draw(t, "level"),
 			},
 		}
-		if n.What == ChangeCancel {
+		if n.What == model.ChangeCancel {
 			n.Abort = n.Priority%2 == 1
 			n.Priority = 0
 		}
-		r = header(t, n.AppendTo(nil, at), CmdChange, at)
-		require.Equal(t, n, decodeChange(&r))
+		r = header(t, n.AppendTo(nil, at), model.CmdChange, at)
+		require.Equal(t, n, model.DecodeChange(&r))
 		require.NoError(t, r.Done())
 
-		limits := TopologyLimits{
-			Queues: rapid.IntRange(0, MaxQueues).Draw(t, "queues"), Exchanges: rapid.IntRange(0, route.MaxExchanges).Draw(t, "exchanges"),
-			Bindings: rapid.IntRange(0, route.MaxBindings).Draw(t, "bindings"), Schedules: rapid.IntRange(0, MaxSchedules).Draw(t,
+		limits := topology.Limits{
+			Queues:    rapid.IntRange(0, model.MaxQueues).Draw(t, "queues"),
+			Exchanges: rapid.IntRange(0, route.MaxExchanges).Draw(t, "exchanges"),
+			Bindings:  rapid.IntRange(0, route.MaxBindings).Draw(t, "bindings"), Schedules: rapid.IntRange(0, model.MaxSchedules).Draw(t,
 				"schedules"),
 		}
-		r = header(t, AppendDeclare(nil, at, 77, limits, nil), CmdDeclare, at)
-		require.Equal(t, limits.withDefaults(), decodeLimits(&r))
+		r = header(t, AppendDeclare(nil, at, 77, limits, nil), model.CmdDeclare, at)
+		require.Equal(t, limits.WithDefaults(), DecodeLimits(&r))
 		require.EqualValues(t, 77, r.Uint64())
-		require.Empty(t, decodeDeclarations(&r))
+		require.Empty(t, model.DecodeDeclarations(&r))
 		require.NoError(t, r.Done())
 
-		r = header(t, AppendForwarded(nil, at, queue, tag), CmdForwarded, at)
+		r = header(t, AppendForwarded(nil, at, queue, tag), model.CmdForwarded, at)
 		require.Equal(t, []uint64{uint64(queue), tag}, []uint64{r.Uvarint(), r.Uvarint()})
 		require.NoError(t, r.Done())
 
-		r = header(t, AppendPurge(nil, at, queue), CmdPurge, at)
+		r = header(t, AppendPurge(nil, at, queue), model.CmdPurge, at)
 		require.Equal(t, uint64(queue), r.Uvarint())
 		require.NoError(t, r.Done())
 
-		r = header(t, AppendOpen(nil, at, flag), CmdOpen, at)
+		r = header(t, AppendOpen(nil, at, flag), model.CmdOpen, at)
 		require.Equal(t, flag, r.Bool())
 		require.NoError(t, r.Done())
 
-		due := Instant(rapid.Int64Range(1, math.MaxInt64-10).Draw(t, "due"))
-		f := Fire{ScheduleID(queue), due, OutcomeHere, due + 3, due + 4, tag}
+		due := model.Instant(rapid.Int64Range(1, math.MaxInt64-10).Draw(t, "due"))
+		f := model.ScheduleRun{model.ScheduleID(queue), due, model.OutcomeHere, due + 3, due + 4, tag}
 		if flag {
-			f.Outcome = OutcomeNone
-			f.Fire = 0
+			f.Outcome = model.OutcomeNone
+			f.RunAt = 0
 		}
-		r = header(t, f.AppendTo(nil, at), CmdFire, at)
-		require.Equal(t, f, DecodeFire(&r))
+		r = header(t, f.AppendTo(nil, at), model.CmdScheduleRun, at)
+		require.Equal(t, f, model.DecodeScheduleRun(&r))
 		require.NoError(t, r.Done())
 
-		r = header(t, AppendEnter(nil, at, tag, flag), CmdEnter, at)
+		r = header(t, AppendBlockedEnqueue(nil, at, tag, flag), model.CmdBlockedEnqueue, at)
 		require.Equal(t, tag, r.Uvarint())
 		require.Equal(t, flag, r.Bool())
 		require.NoError(t, r.Done())
@@ -170,7 +173,7 @@ func TestCommandRoundTrip(t *testing.T) {
 			require.ErrorIs(t, err, wire.ErrMalformed)
 		}
 
-		r = header(t, AppendTick(nil, at), CmdTick, at)
+		r = header(t, AppendTick(nil, at), model.CmdTick, at)
 		require.NoError(t, r.Done())
 	})
 }
@@ -184,52 +187,57 @@ func refusedReasonOf(flag bool) RefusalReason {
 
 // The numbers of kinds and answers are part of the format.
 func TestCommandNumbers(t *testing.T) {
-	numbers := []CommandKind{
+	numbers := []model.CommandKind{
 		1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
 		34, 35, 36, 37, 38, 39, 40, 41,
 	}
-	require.Equal(t, numbers, []CommandKind{
-		CmdEnqueue, CmdAttach, CmdDetach, CmdSettle, CmdAckUpTo, CmdTake, CmdTick, CmdOpen, CmdDeclare, CmdRemove, CmdMove,
-		CmdForwarded, CmdPurge, CmdChange, CmdUpdate, CmdQueueUpdate, CmdTransaction, CmdFire, CmdPause, CmdEnter, CmdRetire,
-		CmdAcks, CmdRecall, CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdPace, CmdReconcile,
-		CmdRules, CmdSeal, CmdRemoveSealed, CmdUnseal, CmdFlowAdd, CmdFlow, CmdParcel, CmdProgress, CmdCancel,
+	require.Equal(t, numbers, []model.CommandKind{
+		model.CmdEnqueue, model.CmdAttach, model.CmdDetach, model.CmdSettle, model.CmdAckUpTo, model.CmdTake, model.CmdTick, model.CmdOpen,
+		model.CmdDeclare, model.CmdRemove, model.CmdMove,
+		model.CmdForwarded, model.CmdPurge, model.CmdChange, model.CmdUpdate, model.CmdQueueUpdate, model.CmdTransaction,
+		model.CmdScheduleRun, model.CmdPause, model.CmdBlockedEnqueue, model.CmdRetire,
+		model.CmdAcks, model.CmdRecall, model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace,
+		model.CmdTransfer, model.CmdForget, model.CmdPace, model.CmdReconcile,
+		model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch,
+		model.CmdProgress, model.CmdCancel,
 	})
-	require.Equal(t, []Verdict{0, 1, 2, 3, 4, 5}, []Verdict{
-		VerdictAck, VerdictNack, VerdictReject, VerdictRelease, VerdictExtend, VerdictDone,
+	require.Equal(t, []model.SettleKind{0, 1, 2, 3, 4, 5}, []model.SettleKind{
+		model.SettleAck, model.SettleNack, model.SettleReject, model.SettleRelease, model.SettleExtend, model.SettleDone,
 	})
 	require.Equal(t, []uint64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1 << 32}, []uint64{
 		AnswerOK, AnswerGone, AnswerStale, AnswerEmpty, AnswerError, AnswerTooMany, AnswerAbsent, AnswerNotWaiting, AnswerTargetGone,
 		AnswerHeld, AnswerFull, AnswerNumber,
 	})
-	require.Equal(t, []DeathReason{1, 2, 3, 4}, []DeathReason{DeadRejected, DeadLimit, DeadExpired, DeadLength})
-	require.Equal(t, []ChangeKind{1, 2, 3, 4, 5, 6}, []ChangeKind{
-		ChangeCancel, ChangePromote, ChangePriority, ChangeReplayed, ChangeEdit, ChangeReplay,
+	require.Equal(t, []model.DeathReason{1, 2, 3, 4},
+		[]model.DeathReason{model.DeadRejected, model.DeadLimit, model.DeadExpired, model.DeadLength})
+	require.Equal(t, []model.ChangeKind{1, 2, 3, 4, 5, 6}, []model.ChangeKind{
+		model.ChangeCancel, model.ChangePromote, model.ChangePriority, model.ChangeReplayed, model.ChangeEdit, model.ChangeReplay,
 	})
-	require.Equal(t, []State{1, 2, 3, 4}, []State{StateReady, StateDelayed, StateUnacked, StateDying})
+	require.Equal(t, []model.State{1, 2, 3, 4}, []model.State{model.StateReady, model.StateDelayed, model.StateUnacked, model.StateDying})
 	// One command whose bytes are known: a change here is a change of the format.
 	require.Equal(t,
 		[]byte{4, 8, 7, 6, 5, 4, 3, 2, 1, 2, 0x81, 0x80, 0x80, 0x80, 0x10, 3, 5, 1, 1, 2, 'n', 'o'},
-		Settle{2, 1<<32 | 1, 3, 5, VerdictNack, -1, "no", IDKey{}, ""}.AppendTo(nil, 0x0102030405060708))
+		model.Settle{2, 1<<32 | 1, 3, 5, model.SettleNack, -1, "no", model.IDKey{}, ""}.AppendTo(nil, 0x0102030405060708))
 }
 
 func TestTakenLoanRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		u64 := rapid.Uint64()
 		want := Effect{
-			Kind: EffectDeliver, Queue: QueueID(u64.Draw(t, "queue")), Consumer: ConsumerID(u64.Draw(t, "consumer")),
-			Tag: u64.Draw(t, "tag"), Slot: SlotID(rapid.Int32().Draw(t, "slot")), Seq: u64.Draw(t, "seq"),
+			Kind: EffectDeliver, Queue: model.QueueID(u64.Draw(t, "queue")), Consumer: model.ConsumerID(u64.Draw(t, "consumer")),
+			Tag: u64.Draw(t, "tag"), Slot: model.SlotID(rapid.Int32().Draw(t, "slot")), Seq: u64.Draw(t, "seq"),
 			Ref:  engine.Ref(u64.Draw(t, "ref")),
 			Size: rapid.Uint32().Draw(t, "size"), Deliveries: rapid.Uint32().Draw(t, "deliveries"),
-			Failures: rapid.Uint32().Draw(t, "failures"), At: Instant(rapid.Int64().Draw(t, "at")),
-			Arrived: Instant(rapid.Int64().Draw(t, "arrived")),
+			Failures: rapid.Uint32().Draw(t, "failures"), At: model.Instant(rapid.Int64().Draw(t, "at")),
+			Arrived: model.Instant(rapid.Int64().Draw(t, "arrived")),
 		}
 		b := want.appendTo(nil)
-		got, err := DecodeLoanEffect(b)
+		got, err := DecodeDelivery(b)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
-		_, err = DecodeLoanEffect(b[:len(b)-1])
+		_, err = DecodeDelivery(b[:len(b)-1])
 		require.Error(t, err)
-		_, err = DecodeLoanEffect(append(b, 0))
+		_, err = DecodeDelivery(append(b, 0))
 		require.Error(t, err)
 	})
 }

@@ -1,6 +1,10 @@
 package machine
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // MaxConsumers bounds the consumers of a queue. It is a constant, so that every replica gives the same answer.
 const MaxConsumers = 1000
@@ -9,11 +13,11 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 	out = m.sweep(out)
 	q := m.at(c.Queue)
 	switch {
-	case q == nil || q.lifetime.ending != EndsNot:
+	case q == nil || q.lifetime.ending != DeleteNone:
 		return AnswerGone, out
 	case c.Consumer.Session() != m.session && !(m.Shared && c.Consumer.OfNode()):
 		return AnswerStale, out
-	case q.sealed&OnlyUnused != 0 && c.Prefetch > 0 && q.roster.find(c.Consumer) == nil:
+	case q.sealed&model.OnlyUnused != 0 && c.Prefetch > 0 && q.roster.find(c.Consumer) == nil:
 		return AnswerLater, out
 	case len(q.roster.all) >= MaxConsumers && q.roster.find(c.Consumer) == nil:
 		return AnswerTooMany, out
@@ -34,7 +38,7 @@ func (q *Queue) keepsOut(exclusive bool) bool {
 }
 
 // attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.
-func (q *Queue) attach(id ConsumerID, prefetch, priority int32) {
+func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 	if c := q.roster.find(id); c != nil {
 		if !c.back.leaves() && !c.cancelled {
 			c.prefetch = prefetch

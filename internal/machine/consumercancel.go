@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/wire"
+import (
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
 
 // A cancelled consumer stays in the roster for the messages that it holds, until it is detached. For everything else it has left: it gets
 // no messages, is not counted, keeps no queue alive and no other consumer out, and is not the active one.
@@ -9,18 +12,18 @@ import "github.com/boursemq/bourse/internal/wire"
 
 // Cancel cancels a consumer. It does nothing if there is no such consumer, or that is cancelled already.
 type Cancel struct {
-	Queue    QueueID
-	Consumer ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 }
 
 // AppendTo appends the command.
-func (c Cancel) AppendTo(dst []byte, at Instant) []byte {
-	return wire.AppendUvarint(wire.AppendUvarint(AppendHeader(dst, CmdCancel, at), uint64(c.Queue)), uint64(c.Consumer))
+func (c Cancel) AppendTo(dst []byte, at model.Instant) []byte {
+	return wire.AppendUvarint(wire.AppendUvarint(model.AppendHeader(dst, model.CmdCancel, at), uint64(c.Queue)), uint64(c.Consumer))
 }
 
 func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
-	q, id := m.at(QueueID(r.Uvarint())), ConsumerID(r.Uvarint())
-	mustDecode(CmdCancel, r.Done())
+	q, id := m.at(model.QueueID(r.Uvarint())), model.ConsumerID(r.Uvarint())
+	mustDecode(model.CmdCancel, r.Done())
 	if q == nil {
 		return out
 	}
@@ -35,13 +38,13 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	q.retire(c)
 	out = q.left(out)
 	switch {
-	case !q.Def.DeleteOnCancel || q.attended() || q.lifetime.ending != EndsNot:
+	case !q.Def.DeleteOnCancel || q.attended() || q.lifetime.ending != DeleteNone:
 	case m.Role.Declares():
-		q.lifetime.ending = EndsLeft // for the log
+		q.lifetime.ending = DeleteNoConsumers // for the log
 		return m.dismiss(q.Def, out)
 	default:
 		out = append(out, q.retireEffect())
-		q.lifetime.ending = EndsLeft
+		q.lifetime.ending = DeleteNoConsumers
 	}
 	return m.touch(q, out)
 }

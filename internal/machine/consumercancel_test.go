@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: a replica that starts from a snapshot treats cancelled and exclusive consumers as one that has applied the log, and the formats
@@ -21,7 +22,7 @@ func (s *single) reload() {
 }
 
 func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {
-	s := newSingle(t, Settings{SingleActiveConsumer: true, AckDeadline: time.Minute})
+	s := newSingle(t, model.Settings{SingleActiveConsumer: true, AckDeadline: time.Minute})
 	exclusive := func(n int) uint64 {
 		return s.apply(Attach{Queue: s.q.Def.ID, Consumer: s.consumer(n), Prefetch: 1, Exclusive: true}.AppendTo(nil, s.now)).Answer.Code
 	}
@@ -45,15 +46,9 @@ func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {
 	require.Error(t, err, "a cancelled consumer with a prefetch")
 }
 
-func TestTopologyVersionFollowsItsFields(t *testing.T) {
-	for want, def := range map[byte]Settings{topologyVersion: {}, topologyVersionAMQP: {Note: "n"}} {
-		require.Equal(t, want, newSingle(t, def).m.Topology.AppendTo(nil)[0])
-	}
-}
-
 func TestSnapshotLayoutFollowsTheMessages(t *testing.T) {
-	for _, m := range []Message{{}, {Properties: []byte("p")}, {MoreKeys: []string{"k"}}} {
-		s := newSingle(t, Settings{})
+	for _, m := range []model.Message{{}, {Properties: []byte("p")}, {MoreKeys: []string{"k"}}} {
+		s := newSingle(t, model.Settings{})
 		s.send(m)
 		s.reload()
 		require.Equal(t, m.AMQPField() != "", s.m.ruled() && s.m.appendRules(nil, false, false)[0] == carriedLayout)

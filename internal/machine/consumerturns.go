@@ -2,30 +2,19 @@ package machine
 
 import (
 	"slices"
-	"strconv"
+
+	"github.com/boursemq/bourse/internal/model"
 )
-
-// ConsumerID names a consumer: the session that attached it in the upper 32 bits, its number in that session in the lower. The broker
-// chooses the ids, and the machine only compares them.
-type ConsumerID uint64
-
-// Session returns the session that attached the consumer.
-func (c ConsumerID) Session() uint32 { return uint32(c >> 32) }
-
-// String returns session and number, with a dot between them.
-func (c ConsumerID) String() string {
-	return strconv.FormatUint(uint64(c.Session()), 10) + "." + strconv.FormatUint(uint64(uint32(c)), 10)
-}
 
 // consumer is a consumer of one queue.
 type consumer struct {
-	id          ConsumerID
-	prefetch    int32  // how many messages it may hold; 0: it only gets what it takes
-	outstanding int32  // how many messages it holds
-	lastTag     uint64 // tags count from 1, and none is used again
-	turn        uint64 // when it was served last, by the roster's count of deliveries
-	oldest      SlotID // ends of the list of its unacked deliveries
-	newest      SlotID
+	id          model.ConsumerID
+	prefetch    int32        // how many messages it may hold; 0: it only gets what it takes
+	outstanding int32        // how many messages it holds
+	lastTag     uint64       // tags count from 1, and none is used again
+	turn        uint64       // when it was served last, by the roster's count of deliveries
+	oldest      model.SlotID // ends of the list of its unacked deliveries
+	newest      model.SlotID
 	priority    int32 // the highest is served first
 	pull        bool  // it was attached without a prefetch, for Get
 	exclusive   bool  // no other consumer may attach while this one counts
@@ -71,8 +60,8 @@ func (c *consumer) hasRoom() bool {
 //  3. eligible is a heap: no element comes before its parent.
 //  4. byID, if it exists, has exactly the consumers of all.
 type roster struct {
-	all       []*consumer              // in order of attachment
-	byID      map[ConsumerID]*consumer // the same; nil until there were more than rosterScanned
+	all       []*consumer                    // in order of attachment
+	byID      map[model.ConsumerID]*consumer // the same; nil until there were more than rosterScanned
 	eligible  []*consumer
 	turn      uint64
 	returning int // consumers whose messages are on their way back
@@ -81,7 +70,7 @@ type roster struct {
 // rosterScanned is up to how many consumers find looks at each.
 const rosterScanned = 16
 
-func (r *roster) find(id ConsumerID) *consumer {
+func (r *roster) find(id model.ConsumerID) *consumer {
 	if r.byID != nil {
 		return r.byID[id]
 	}
@@ -101,14 +90,14 @@ func (r *roster) attach(c *consumer) {
 // list adds c, which holds nothing, but does not make it eligible.
 func (r *roster) list(c *consumer) {
 	c.index = -1
-	c.oldest = noSlot
-	c.newest = noSlot
+	c.oldest = model.NoSlot
+	c.newest = model.NoSlot
 	r.all = append(r.all, c)
 	switch {
 	case r.byID != nil:
 		r.byID[c.id] = c
 	case len(r.all) > rosterScanned:
-		r.byID = make(map[ConsumerID]*consumer)
+		r.byID = make(map[model.ConsumerID]*consumer)
 		for _, c := range r.all {
 			r.byID[c.id] = c
 		}
@@ -203,24 +192,17 @@ func (r *roster) down(i int) bool {
 	return i > start
 }
 
-// ConsumerStats is the state of one consumer.
-type ConsumerStats struct {
-	ID                          ConsumerID
-	Prefetch, Unacked, Priority int
-	Standby                     bool
-}
-
 // Consumers yields the consumers that are sent messages, in the order in which they came.
-func (q *Queue) Consumers(yield func(ConsumerStats) bool) {
+func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
 	for _, c := range q.roster.all {
-		if c.counts() && !yield(ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
+		if c.counts() && !yield(model.ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
 			return
 		}
 	}
 }
 
 // Subscribers is Consumers with the cancelled ones, which may still hold messages.
-func (q *Queue) Subscribers(yield func(ConsumerID) bool) {
+func (q *Queue) Subscribers(yield func(model.ConsumerID) bool) {
 	for _, c := range q.roster.all {
 		if !c.pull && !yield(c.id) {
 			return

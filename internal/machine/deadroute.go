@@ -3,27 +3,22 @@ package machine
 import (
 	"slices"
 	"time"
-)
 
-// AsDeadLetter returns m with the exchange and the keys that it has as a dead letter of this queue.
-func (d *Settings) AsDeadLetter(m Message) Message {
-	to := &d.DeadLetter
-	m.Exchange = to.Exchange
-	if to.RoutingKey != "" || to.EmptyKey {
-		m.RoutingKey = to.RoutingKey
-		m.MoreKeys = nil
-	}
-	return m
-}
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
+)
 
 // RouteDead finds the queues for the dead letter of a forward effect, makes m that dead letter, and adds the death to its history. offset
 // is the Clock.Offset of its machine. The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a
 // cycle: parkReason is then ReasonUnroutable or ReasonCycle. The queues in expired count as deleted.
-func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message, had []Death, expired ...QueueID) (
-	targets []QueueID, deaths []Death, parkReason string,
+func RouteDead(
+	t *topology.Topology, def model.QueueDef, e *Effect, offset model.Instant, m *model.Message, had []model.Death,
+	expired ...model.QueueID,
+) (
+	targets []model.QueueID, deaths []model.Death, parkReason string,
 ) {
-	death := Death{
-		Queue: def.WholeName(), Reason: e.Reason.String(), Count: 1, Failures: int(e.Failures),
+	death := model.Death{
+		Queue: def.DeclaredName(), Reason: e.Reason.String(), Count: 1, Failures: int(e.Failures),
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Note: e.Note,
 	}
 	death.TTL = m.TTL
@@ -33,20 +28,20 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 		death.First = time.Unix(0, int64(e.At+offset))
 	}
 	death.Last = death.First
-	deaths = Bury(had, death)
-	if !def.DeadLetter.Leads() {
-		return []QueueID{ParkingID}, deaths, ""
+	deaths = model.AddDeath(had, death)
+	if !def.DeadLetter.HasTarget() {
+		return []model.QueueID{model.ParkingID}, deaths, ""
 	}
 	dead := def.AsDeadLetter(*m)
 	found, err := t.RouteMessage(&dead)
-	found = slices.DeleteFunc(found, func(id QueueID) bool { return slices.Contains(expired, id) })
+	found = slices.DeleteFunc(found, func(id model.QueueID) bool { return slices.Contains(expired, id) })
 	if err != nil || len(found) == 0 {
-		parkReason = ReasonUnroutable
+		parkReason = model.ReasonUnroutable
 		found = nil
 	}
 	for _, id := range found {
-		if death.Reason != ReasonRejected && Cycles(deaths, t.NameOf(id)) {
-			parkReason = ReasonCycle
+		if death.Reason != model.ReasonRejected && model.Cycles(deaths, t.NameOf(id)) {
+			parkReason = model.ReasonCycle
 			continue
 		}
 		targets = append(targets, id)
@@ -56,8 +51,8 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 	}
 	if parkReason != "" {
 		death.Reason = parkReason
-		deaths = Bury(deaths, death)
-		targets = append(targets, ParkingID)
+		deaths = model.AddDeath(deaths, death)
+		targets = append(targets, model.ParkingID)
 	}
 	return targets, deaths, parkReason
 }

@@ -1,21 +1,23 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/model"
+
 // debounce gives the message at p the due time of its duplicate, which has the attributes a. A message that was delivered before keeps its
 // time: that is a backoff, which a publisher must not cut short.
-func (q *Queue) debounce(p Position, a *attributes) {
+func (q *Queue) debounce(p model.Position, a *model.Attributes) {
 	if e, _ := q.entryAt(p); e.Deliveries > 0 {
 		return
 	}
-	if a.readyAt <= q.now {
+	if a.ReadyAt <= q.now {
 		q.promote(p)
 		return
 	}
 	e := q.takeOut(p)
 	q.uncount(&e) // a message joins the order of its group when its delay is over
 	x := q.optionalOf(e)
-	x.start = min(a.readyAt, q.now+Instant(MaxDelay))
+	x.start = min(a.ReadyAt, q.now+model.Instant(model.MaxDelay))
 	x.seq = e.Seq
-	x.timed = a.flags&flagTimeOfDay != 0
+	x.timed = a.Flags&model.FlagTimeOfDay != 0
 	e.hasOptional = true
 	q.setOptional(x)
 	q.delay(e, x.start)

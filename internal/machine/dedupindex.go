@@ -2,143 +2,23 @@ package machine
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
-
-// Limits of a Dedup.
-const (
-	MaxDedupWindow  = 7 * 24 * time.Hour
-	MaxDedupIDs     = 1 << 24 // of Dedup.MaxIDs
-	DefaultDedupIDs = 1 << 20
-)
-
-// Dedup says which publishes a queue takes for duplicates, as bourse.Dedup describes it. The zero value remembers nothing.
-type Dedup struct {
-	Window       time.Duration   // how long an id is remembered, from when the queue took the message
-	UntilDone    bool            // an id is remembered while its message is ready, delayed or unacked
-	OnDuplicate  DuplicateAction // what a duplicate does to the message that it repeats, while that waits
-	MaxIDs       int             // how many ids are remembered; then the oldest is forgotten early
-	UntilStarted bool            // as UntilDone, but an id does not count once its message has started
-}
-
-// DuplicateAction is what a duplicate does to the message that waits.
-type DuplicateAction uint8
-
-const (
-	IgnoreDuplicate DuplicateAction = iota // nothing
-	// ReplaceWaiting puts the content of the duplicate in its place. Level, arrival, TTL, delay and counts stay.
-	ReplaceWaiting
-	// BumpWaiting raises it to the level of the duplicate, if that is higher. The content stays.
-	BumpWaiting
-	// DebounceWaiting is ReplaceWaiting, and the message is due when the duplicate would be, see debounce.go.
-	DebounceWaiting
-)
-
-// replaces reports whether the content of a duplicate takes the place of the original.
-func (a DuplicateAction) replaces() bool { return a == ReplaceWaiting || a == DebounceWaiting }
-
-func (a DuplicateAction) String() string {
-	if a <= DebounceWaiting {
-		return [...]string{IgnoreDuplicate: "ignore", ReplaceWaiting: "replace", BumpWaiting: "bump", DebounceWaiting: "debounce"}[a]
-	}
-	return "action " + strconv.Itoa(int(a))
-}
-
-// on reports whether anything is remembered.
-func (d *Dedup) on() bool { return d.Window != 0 || d.withMessage() }
-
-// withMessage reports whether an id is remembered no longer than its message lives.
-func (d *Dedup) withMessage() bool { return d.UntilDone || d.UntilStarted }
-
-// findsMessages reports whether a duplicate has to find the message of its id.
-func (d *Dedup) findsMessages() bool { return d.OnDuplicate != IgnoreDuplicate || d.UntilStarted }
-
-// Validate checks the fields, as those of Queue.Dedup.
-func (d Dedup) Validate() *engine.InvalidError {
-	switch {
-	case d.Window < 0 || d.Window > MaxDedupWindow:
-		return engine.Invalid("Queue.Dedup.Window", "is %v, want 0 to %v", d.Window, MaxDedupWindow)
-	case d.UntilDone && d.Window != 0:
-		return engine.Invalid("Queue.Dedup.UntilDone", "is set together with Window")
-	case d.UntilStarted && (d.Window != 0 || d.UntilDone):
-		return engine.Invalid("Queue.Dedup.UntilStarted", "is set together with Window or UntilDone")
-	case d.OnDuplicate > DebounceWaiting:
-		return engine.Invalid("Queue.Dedup.OnDuplicate", "is %d, which is not a valid action", d.OnDuplicate)
-	case d.OnDuplicate != IgnoreDuplicate && !d.on():
-		return engine.Invalid("Queue.Dedup.OnDuplicate", "is set without Window, UntilDone or UntilStarted")
-	case d.MaxIDs < 0 || d.MaxIDs > MaxDedupIDs:
-		return engine.Invalid("Queue.Dedup.MaxIDs", "is %d, want 0 to %d", d.MaxIDs, MaxDedupIDs)
-	case d.MaxIDs != 0 && !d.on():
-		return engine.Invalid("Queue.Dedup.MaxIDs", "is set without Window, UntilDone or UntilStarted")
-	}
-	return nil
-}
-
-func (d Dedup) withDefaults() Dedup {
-	if d.MaxIDs == 0 && d.on() {
-		d.MaxIDs = DefaultDedupIDs
-	}
-	return d
-}
-
-// compare adds the fields in which have is not as d; both have their defaults.
-func (d Dedup) compare(have Dedup, f *route.Differences) {
-	f.Add("Dedup.Window", have.Window.String(), d.Window.String())
-	f.Add("Dedup.UntilDone", strconv.FormatBool(have.UntilDone), strconv.FormatBool(d.UntilDone))
-	f.Add("Dedup.UntilStarted", strconv.FormatBool(have.UntilStarted), strconv.FormatBool(d.UntilStarted))
-	f.Add("Dedup.OnDuplicate", have.OnDuplicate.String(), d.OnDuplicate.String())
-	f.Add("Dedup.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
-}
-
-func (d Dedup) appendTo(dst []byte) []byte {
-	dst = wire.AppendVarint(dst, int64(d.Window))
-	dst = append(dst, byte(bit(d.UntilDone)|bit(d.UntilStarted)<<1), byte(d.OnDuplicate))
-	return wire.AppendVarint(dst, int64(d.MaxIDs))
-}
-
-func decodeDedup(r *wire.Reader) Dedup {
-	window, until := time.Duration(r.Varint()), r.Byte()
-	if until > 3 {
-		r.Fail()
-	}
-	return Dedup{
-		Window: window, UntilDone: until&1 != 0, UntilStarted: until&2 != 0, OnDuplicate: DuplicateAction(r.Byte()), MaxIDs: r.Int(),
-	}
-}
-
-// IDKey stands for a message id: the first 128 bits of its SHA-256. Publishers choose ids, so it must be hard to find two with the same
-// key.
-type IDKey struct{ high, low uint64 }
-
-// KeyOf returns the key of a message id.
-func KeyOf(id []byte) IDKey {
-	sum := sha256.Sum256(id)
-	return IDKey{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
-}
-
-func (k IDKey) appendTo(dst []byte) []byte {
-	return wire.AppendUint64(wire.AppendUint64(dst, k.high), k.low)
-}
-
-func decodeKey(r *wire.Reader) IDKey { return IDKey{r.Uint64(), r.Uint64()} }
 
 // keyOf returns the key by which q compares the message with the attributes a. r is at the id, behind the attributes. A message with the
 // zero key is never a duplicate: one that has died before, and before RulesJobs one with a generated id.
 //
 // Generated ids are compared as well as remembered, since the retry of a publish may reach the log before the publish itself.
-func (q *Queue) keyOf(a *attributes, r wire.Reader) IDKey {
-	if a.flags&flagDeaths != 0 || a.flags&flagGivenID == 0 && q.rules < RulesJobs {
-		return IDKey{}
+func (q *Queue) keyOf(a *model.Attributes, r wire.Reader) model.IDKey {
+	if a.Flags&model.FlagDeaths != 0 || a.Flags&model.FlagGivenID == 0 && q.rules < RulesJobs {
+		return model.IDKey{}
 	}
-	return a.idKey(r)
+	return idKey(a, r)
 }
 
 // idIndex is a set of ids, in the order in which they came. Each has a number that is higher than all before it. The trees hold values
@@ -155,29 +35,29 @@ type idIndex struct {
 }
 
 type keyed struct {
-	key IDKey
+	key model.IDKey
 	seq uint64
 }
 
 // remembered is an id with what belongs to it.
 type remembered struct {
-	key   IDKey
-	seq   uint64  // in Dedup the number of its message
-	until Instant // 0: until its message is done
-	rests Instant // when its message is ready, if that is delayed and duplicates change what waits
-	now   uint64  // the seq of its message, if that is not its number and duplicates change what waits
+	key   model.IDKey
+	seq   uint64        // in Dedup the number of its message
+	until model.Instant // 0: until its message is done
+	rests model.Instant // when its message is ready, if that is delayed and duplicates change what waits
+	now   uint64        // the seq of its message, if that is not its number and duplicates change what waits
 
 	generated bool // by the broker; such ids are forgotten first
 }
 
 func byKey(a, b keyed) bool {
-	return a.key.high < b.key.high || a.key.high == b.key.high && a.key.low < b.key.low
+	return a.key.High < b.key.High || a.key.High == b.key.High && a.key.Low < b.key.Low
 }
 
 func (x *idIndex) len() int { return btree.Len(x.inOrder) }
 
 // find returns the id with a key, even if it has expired.
-func (x *idIndex) find(key IDKey) (remembered, bool) {
+func (x *idIndex) find(key model.IDKey) (remembered, bool) {
 	k, ok := btree.Get(x.byKey, keyed{key: key})
 	if !ok {
 		return remembered{}, false
@@ -236,7 +116,7 @@ func (x *idIndex) remove(seq uint64) {
 }
 
 // forget takes out the id of key, if it is there.
-func (x *idIndex) forget(key IDKey) {
+func (x *idIndex) forget(key model.IDKey) {
 	if id, ok := x.find(key); ok {
 		x.remove(id.seq)
 	}
@@ -253,7 +133,7 @@ func (x *idIndex) oldest() (remembered, bool) {
 }
 
 // expire removes ids that have expired, and returns how many. Until then they have no effect, since each look-up compares their time.
-func (x *idIndex) expire(now Instant, most int) (n int) {
+func (x *idIndex) expire(now model.Instant, most int) (n int) {
 	for ; n < most; n++ {
 		id, ok := x.oldest()
 		if !ok || id.until > now {
@@ -266,12 +146,12 @@ func (x *idIndex) expire(now Instant, most int) (n int) {
 
 // due returns when expire should be called at the latest; 0: never. Each command of the queue calls it too, and it only saves memory, so
 // this is well after the first id expires: a tick for each id would be a log entry for each message.
-func (x *idIndex) due(window time.Duration) Instant {
+func (x *idIndex) due(window time.Duration) model.Instant {
 	id, ok := x.oldest()
 	if !ok {
 		return 0
 	}
-	return id.until + Instant(max(window/16, time.Second))
+	return id.until + model.Instant(max(window/16, time.Second))
 }
 
 // stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
@@ -289,36 +169,36 @@ func (q *Queue) stillCounts(id remembered) bool {
 
 // repeated reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is
 // how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
-func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
+func (q *Queue) repeated(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
 	out = q.expire(out)
-	a.key = q.keyOf(a, r)
-	if a.key == (IDKey{}) || !q.Def.Dedup.on() { // a retained Dedup only remembers
+	a.IDKey = q.keyOf(a, r)
+	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a retained Dedup only remembers
 		return false, 0, out
 	}
-	id, ok := q.ids.find(a.key)
+	id, ok := q.ids.find(a.IDKey)
 	if !ok || !q.stillCounts(id) {
 		return false, 0, out
 	}
 	q.Count.Duplicates++
-	if q.Def.Dedup.OnDuplicate == IgnoreDuplicate {
+	if q.Def.Dedup.OnDuplicate == model.IgnoreDuplicate {
 		return true, 0, out
 	}
 	at, e, waits := q.waiting(id)
 	switch {
 	case !waits:
-	case q.Def.Dedup.OnDuplicate.replaces():
+	case q.Def.Dedup.OnDuplicate.Replaces():
 		if x := q.extraOf(&e); x.label != "" {
 			x.label = labelOf(a, r)
 			q.setExtra(x)
 		}
 		q.takeExtra(&e, a)
-		out = q.edit(at, ref, a.part, size, out)
-		if q.Def.Dedup.OnDuplicate == DebounceWaiting {
+		out = q.edit(at, ref, a.Part, size, out)
+		if q.Def.Dedup.OnDuplicate == model.DebounceWaiting {
 			q.debounce(at, a)
 		}
 		return true, 1, out
 	default:
-		if level := q.level(a.priority); level > e.Level {
+		if level := q.level(a.Priority); level > e.Level {
 			q.move(at, level)
 		}
 	}
@@ -326,35 +206,35 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 }
 
 // waiting returns the message of an id, if it is ready or delayed.
-func (q *Queue) waiting(id remembered) (at Position, e Entry, ok bool) {
+func (q *Queue) waiting(id remembered) (at model.Position, e Entry, ok bool) {
 	seq := cmp.Or(id.now, id.seq)
 	if id.rests != 0 {
-		at = Position{Seq: seq, State: StateDelayed, at: id.rests}
+		at = model.Position{Seq: seq, State: model.StateDelayed, At: id.rests}
 		e, ok = q.entryAt(at)
 		if ok {
 			return at, e, true
 		}
 	}
 	for l := q.ready.occupiedFrom(len(q.ready.lines) - 1); l >= 0; l = q.ready.occupiedFrom(l - 1) {
-		at = Position{Seq: seq, State: StateReady, level: uint8(l)}
+		at = model.Position{Seq: seq, State: model.StateReady, Level: uint8(l)}
 		e, ok = q.entryAt(at)
 		if ok {
 			return at, e, true
 		}
 	}
-	return Position{}, Entry{}, false
+	return model.Position{}, Entry{}, false
 }
 
 // remember adds the id of a message that the queue has just taken.
-func (q *Queue) remember(e *Entry, a *attributes) {
+func (q *Queue) remember(e *Entry, a *model.Attributes) {
 	d := q.dedup()
-	if a.key == (IDKey{}) || !d.on() || q.retained != nil && !q.retained.dedup.records(q.now) {
+	if a.IDKey == (model.IDKey{}) || !d.Enabled() || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return
 	}
-	q.ids.forget(a.key) // it has expired, its message has started, or Dedup is switched off
-	id := remembered{key: a.key, seq: e.Seq, generated: a.flags&flagGivenID == 0}
+	q.ids.forget(a.IDKey) // it has expired, its message has started, or Dedup is switched off
+	id := remembered{key: a.IDKey, seq: e.Seq, generated: a.Flags&model.FlagGivenID == 0}
 	if d.Window != 0 {
-		id.until = q.now + Instant(d.Window)
+		id.until = q.now + model.Instant(d.Window)
 	}
 	q.Count.Forgotten += q.ids.add(id, d.MaxIDs)
 }
@@ -376,7 +256,7 @@ func (q *Queue) expireIDs() {
 }
 
 // idsDue returns at, or the time at which expireIDs should be called if that is earlier; 0: never.
-func (q *Queue) idsDue(at Instant) Instant {
+func (q *Queue) idsDue(at model.Instant) model.Instant {
 	if q.dedup().Window != 0 {
 		at = earlier(at, q.ids.due(q.dedup().Window))
 	}
@@ -390,14 +270,14 @@ func (q *Queue) idsDue(at Instant) Instant {
 }
 
 // rests notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
-func (q *Queue) rests(e *Entry, at Instant) {
-	if q.dedup().findsMessages() {
+func (q *Queue) rests(e *Entry, at model.Instant) {
+	if q.dedup().FindsMessages() {
 		q.ids.noteDelay(q.number(*e), at)
 	}
 }
 
 // noteDelay sets rests of the id with a number, if that is there.
-func (x *idIndex) noteDelay(number uint64, at Instant) {
+func (x *idIndex) noteDelay(number uint64, at model.Instant) {
 	if id, ok := x.at(number); ok {
 		id.rests = at
 		btree.ReplaceOrInsert(x.inOrder, id)
@@ -417,7 +297,7 @@ func (x *idIndex) noteSeq(of optional) {
 
 // done forgets the id of a message that has left the queue or is dead, if ids last until then.
 func (q *Queue) done(e *Entry) {
-	if q.dedup().withMessage() {
+	if q.dedup().EndsWithMessage() {
 		q.ids.remove(q.number(*e))
 	}
 }
@@ -425,9 +305,9 @@ func (q *Queue) done(e *Entry) {
 // view returns the ids as they are now, unaffected by later changes; nil if there never were any.
 func (x *idIndex) view() *btree.Tree[remembered] { return btree.Clone(x.inOrder) }
 
-// appendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
+// AppendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
 func (id remembered) appendTo(dst []byte, ruled bool) []byte {
-	dst = wire.AppendVarint(wire.AppendUvarint(id.key.appendTo(dst), id.seq), int64(id.until))
+	dst = wire.AppendVarint(wire.AppendUvarint(id.key.AppendTo(dst), id.seq), int64(id.until))
 	if ruled {
 		dst = wire.AppendBool(dst, id.generated)
 	}
@@ -454,9 +334,10 @@ func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires, ruled 
 		r.Fail()
 	}
 	for range n {
-		id := remembered{key: decodeKey(r), seq: r.Uvarint(), until: Instant(r.Varint()), generated: ruled && r.Bool()}
+		id := remembered{key: model.DecodeIDKey(r), seq: r.Uvarint(), until: model.Instant(r.Varint()), generated: ruled && r.Bool()}
 		_, twice := x.find(id.key)
-		if twice || id.seq <= last.seq || id.seq >= next || id.key == (IDKey{}) || id.until < last.until || (id.until > 0) != expires {
+		if twice || id.seq <= last.seq || id.seq >= next || id.key == (model.IDKey{}) || id.until < last.until ||
+			(id.until > 0) != expires {
 			r.Fail()
 		}
 		if r.Err() != nil {

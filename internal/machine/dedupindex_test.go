@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: what walks and scripts do not reach in deduplication: more ids than one step removes, and what it costs. Method: a machine
@@ -14,24 +16,24 @@ import (
 
 // give enqueues a message with an id and returns how many references it took.
 func (s *single) give(id string) int {
-	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
-	return s.apply(AppendMessage(cmd, &Message{ID: id}, MessageID{}, nil)).Kept
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+	return s.apply(model.AppendMessage(cmd, &model.Message{ID: id}, model.MessageID{}, nil)).Kept
 }
 
 // More ids expire at once than one step removes. Those that are left count for nothing, and a wake is asked for until they are gone.
 func TestDedupExpiresInSteps(t *testing.T) {
 	const n = 2*stepLimit + 10
-	s := newSingle(t, Settings{Dedup: Dedup{Window: time.Minute}})
+	s := newSingle(t, model.Settings{Dedup: model.Dedup{Window: time.Minute}})
 	for i := range n {
 		require.Equal(t, 1, s.give(fmt.Sprint(i)))
 	}
 	require.Zero(t, s.give(fmt.Sprint(n-1)))
-	s.now += Instant(time.Minute)
+	s.now += model.Instant(time.Minute)
 	require.Equal(t, 1, s.give(fmt.Sprint(n-1)))
 	require.Zero(t, s.give(fmt.Sprint(n-1)))
 	require.Less(t, s.q.ids.len(), n)
 	s.m.Check()
-	s.now += Instant(time.Minute) / 2
+	s.now += model.Instant(time.Minute) / 2
 	for range 10 {
 		s.apply(AppendTick(nil, s.now))
 		s.m.Check()
@@ -42,10 +44,10 @@ func TestDedupExpiresInSteps(t *testing.T) {
 
 // Ids that nobody asks for any more go by ticks, a bounded number of them for a window.
 func TestDedupForgetsWhileIdle(t *testing.T) {
-	s := newSingle(t, Settings{Dedup: Dedup{Window: time.Hour}})
+	s := newSingle(t, model.Settings{Dedup: model.Dedup{Window: time.Hour}})
 	for i := range 1000 {
 		s.give(fmt.Sprint(i))
-		s.now += Instant(time.Hour) / 1000
+		s.now += model.Instant(time.Hour) / 1000
 	}
 	ticks := 0
 	for ; s.q.ids.len() > 0; ticks++ {
@@ -60,7 +62,8 @@ func TestDedupForgetsWhileIdle(t *testing.T) {
 
 // A view of the state is not changed by what is remembered and forgotten after it.
 func TestDedupView(t *testing.T) {
-	s := newSingle(t, Settings{Dedup: Dedup{UntilDone: true, OnDuplicate: ReplaceWaiting}, Inbox: InboxMemory{Window: time.Hour}})
+	s := newSingle(t, model.Settings{Dedup: model.Dedup{UntilDone: true, OnDuplicate: model.ReplaceWaiting},
+		Inbox: model.InboxMemory{Window: time.Hour}})
 	for i := range 1000 {
 		s.give(fmt.Sprint(i))
 	}
@@ -68,8 +71,8 @@ func TestDedupView(t *testing.T) {
 	want, v := s.m.AppendTo(nil), s.m.View()
 	for range 3 {
 		for _, e := range s.effects(EffectDeliver) {
-			key := KeyOf([]byte(fmt.Sprint(e.Seq)))
-			s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictDone, 0, "", key, ""}.AppendTo(nil, s.now))
+			key := model.KeyOf([]byte(fmt.Sprint(e.Seq)))
+			s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, model.SettleDone, 0, "", key, ""}.AppendTo(nil, s.now))
 		}
 		s.give("500")
 	}
@@ -80,28 +83,28 @@ func TestDedupView(t *testing.T) {
 
 // A queue without deduplication keeps no index and pays nothing, also for messages with ids.
 func TestDedupCostsNothingUnused(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	for i := range 1000 {
 		s.give(fmt.Sprint(i))
 	}
 	require.Equal(t, idIndex{}, s.q.ids)
 	require.Equal(t, idIndex{}, s.q.inbox)
-	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
-	with := AppendMessage(cmd[:len(cmd):len(cmd)], &Message{ID: "a"}, MessageID{}, nil)
-	without := AppendMessage(cmd[:len(cmd):len(cmd)], &Message{}, MessageID{}, nil)
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+	with := model.AppendMessage(cmd[:len(cmd):len(cmd)], &model.Message{ID: "a"}, model.MessageID{}, nil)
+	without := model.AppendMessage(cmd[:len(cmd):len(cmd)], &model.Message{}, model.MessageID{}, nil)
 	cost := func(cmd []byte) float64 { return testing.AllocsPerRun(1000, func() { s.apply(cmd) }) }
 	require.LessOrEqual(t, cost(with), cost(without)+0.02) // a block for 128 messages now and then
 }
 
 func BenchmarkDedup(b *testing.B) {
-	for name, dedup := range map[string]Dedup{"off": {}, "window": {Window: time.Hour}, "until done": {UntilDone: true}} {
+	for name, dedup := range map[string]model.Dedup{"off": {}, "window": {Window: time.Hour}, "until done": {UntilDone: true}} {
 		b.Run(name, func(b *testing.B) {
-			s := newSingle(b, Settings{Dedup: dedup})
-			cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
+			s := newSingle(b, model.Settings{Dedup: dedup})
+			cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
 			id := make([]byte, 0, 16)
 			for i := range b.N {
 				id = fmt.Appendf(id[:0], "%016d", i)
-				s.apply(AppendMessage(cmd[:len(cmd):len(cmd)], &Message{ID: string(id)}, MessageID{}, nil))
+				s.apply(model.AppendMessage(cmd[:len(cmd):len(cmd)], &model.Message{ID: string(id)}, model.MessageID{}, nil))
 			}
 		})
 	}

@@ -1,10 +1,13 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // delayed is a message that is not ready before a time.
 type delayed struct {
-	at Instant
+	at model.Instant
 	Entry
 }
 
@@ -13,11 +16,11 @@ func byTime(a, b delayed) bool { return a.at < b.at || a.at == b.at && a.Seq < b
 // pausing says where a message that was delivered before is among the delayed ones. For the others optional.start says that.
 type pausing struct {
 	seq uint64
-	at  Instant
+	at  model.Instant
 }
 
 // delay makes e ready at a time.
-func (q *Queue) delay(e Entry, at Instant) {
+func (q *Queue) delay(e Entry, at model.Instant) {
 	makeTree(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.delayedBytes += int64(e.Size)
@@ -37,7 +40,7 @@ func (q *Queue) undelayed(d *delayed) {
 }
 
 // delayOf returns until when the message with a seq is delayed, if it is.
-func (q *Queue) delayOf(seq uint64) Instant {
+func (q *Queue) delayOf(seq uint64) model.Instant {
 	if p, ok := btree.Get(q.pausing, pausing{seq: seq}); ok {
 		return p.at
 	}

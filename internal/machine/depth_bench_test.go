@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: what is done to one message costs the same with a million waiting in ten levels as with a thousand. Method: for each
@@ -20,19 +22,19 @@ type deep struct {
 	priority uint8
 	last     Effect // the loan that is out
 	cmd      []byte
-	page     []Item
+	page     []model.Item
 	pages    int
-	after    Position // where the next page begins
+	after    model.Position // where the next page begins
 }
 
 const deepTTL = time.Hour
 
-func newDeep(b *testing.B, waiting int, def Settings) *deep {
+func newDeep(b *testing.B, waiting int, def model.Settings) *deep {
 	def.Priorities = 10
-	def.MaxRetries = NoLimit
+	def.MaxRetries = model.NoLimit
 	d := &deep{single: newSingle(b, def)}
 	for range waiting {
-		d.now += Instant(deepTTL) / Instant(waiting+1)
+		d.now += model.Instant(deepTTL) / model.Instant(waiting+1)
 		d.publish()
 	}
 	return d
@@ -40,7 +42,7 @@ func newDeep(b *testing.B, waiting int, def Settings) *deep {
 
 func (d *deep) publish() {
 	d.priority = (d.priority + 1) % 10
-	d.cmd = AppendTargets(AppendHeader(d.cmd[:0], CmdEnqueue, d.now), []QueueID{d.q.Def.ID})
+	d.cmd = model.AppendTargets(model.AppendHeader(d.cmd[:0], model.CmdEnqueue, d.now), []model.QueueID{d.q.Def.ID})
 	d.cmd = append(d.cmd, 0, d.priority)
 	d.apply(d.cmd)
 }
@@ -54,8 +56,8 @@ func (d *deep) lend() {
 	}
 }
 
-func (d *deep) verdict(v Verdict) {
-	c := Settle{Queue: d.q.Def.ID, Consumer: d.consumer(1), Tag: d.last.Tag, Slot: d.last.Slot, Verdict: v}
+func (d *deep) verdict(v model.SettleKind) {
+	c := model.Settle{Queue: d.q.Def.ID, Consumer: d.consumer(1), Tag: d.last.Tag, Slot: d.last.Slot, Kind: v}
 	d.cmd = c.AppendTo(d.cmd[:0], d.now)
 	d.apply(d.cmd)
 	d.lend()
@@ -65,10 +67,10 @@ func (d *deep) verdict(v Verdict) {
 func (d *deep) browse() {
 	d.pages++
 	if d.pages%4 == 1 {
-		d.after = Position{Seq: d.q.NextSeq / 2, State: StateReady, level: 5}
+		d.after = model.Position{Seq: d.q.NextSeq / 2, State: model.StateReady, Level: 5}
 	}
-	d.page, d.after = d.q.Look(d.after, 1<<StateReady, BrowsePage, d.page[:0])
-	if len(d.page) != BrowsePage {
+	d.page, d.after = d.q.Browse(d.after, 1<<model.StateReady, model.BrowsePage, d.page[:0])
+	if len(d.page) != model.BrowsePage {
 		panic("the page is not full")
 	}
 }
@@ -76,14 +78,14 @@ func (d *deep) browse() {
 // depthOperations keep the depth: what goes in comes out.
 var depthOperations = []struct {
 	name string
-	def  Settings
+	def  model.Settings
 	run  func(d *deep)
 }{
-	{"publish, dispatch and ack", Settings{}, func(d *deep) { d.publish(); d.verdict(VerdictAck) }},
-	{"dispatch and nack", Settings{}, func(d *deep) { d.verdict(VerdictNack) }},
-	{"browse a page", Settings{}, (*deep).browse},
-	{"publish and expire", Settings{TTL: deepTTL}, func(d *deep) {
-		d.now += Instant(deepTTL) / Instant(d.q.ready.n+1)
+	{"publish, dispatch and ack", model.Settings{}, func(d *deep) { d.publish(); d.verdict(model.SettleAck) }},
+	{"dispatch and nack", model.Settings{}, func(d *deep) { d.verdict(model.SettleNack) }},
+	{"browse a page", model.Settings{}, (*deep).browse},
+	{"publish and expire", model.Settings{TTL: deepTTL}, func(d *deep) {
+		d.now += model.Instant(deepTTL) / model.Instant(d.q.ready.n+1)
 		d.publish()
 	}},
 }

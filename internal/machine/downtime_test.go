@@ -10,16 +10,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: a log of an earlier release replays as it ran, although its queue went with a dead letter that was due.
 func TestExpiryByEarlierRules(t *testing.T) {
 	for rules, stays := range map[Rules]bool{RulesAMQP: false, RulesTimers: true} {
-		s := newSingle(t, Settings{TTL: 4 * time.Second, Expires: 14 * time.Second, DeadLetter: DeadLetter{RoutingKey: "work"}})
+		s := newSingle(t, model.Settings{TTL: 4 * time.Second, Expires: 14 * time.Second, DeadLetter: model.DeadLetter{RoutingKey: "work"}})
 		s.apply(rules.AppendTo(nil, s.now))
 		s.enqueue(0)
-		s.now += Instant(16 * time.Second)
+		s.now += model.Instant(16 * time.Second)
 		s.apply(AppendOpen(nil, s.now, true))
 		require.Equal(t, stays, s.m.Queues[s.q.Def.ID] != nil)
 	}
@@ -31,9 +33,9 @@ func TestExpiryByEarlierRules(t *testing.T) {
 func TestDowntimeWalk(t *testing.T) {
 	expired, waited := 0, 0
 	for seed := range uint64(patience.Size(25, 1000)) {
-		w := &rulesWalk{Rand: rand.New(rand.NewPCG(uint64(patience.Seed()), seed)), now: Instant(1_800_000_000 * time.Second)}
-		w.m = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-		restored := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		w := &rulesWalk{Rand: rand.New(rand.NewPCG(uint64(patience.Seed()), seed)), now: model.Instant(1_800_000_000 * time.Second)}
+		w.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
+		restored := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		var dead []Effect
 		ref := engine.Ref(0)
 		apply := func(cmd []byte) Applied {
@@ -60,28 +62,30 @@ func TestDowntimeWalk(t *testing.T) {
 			}
 			return res
 		}
-		queues := make([]Declaration, 4)
+		queues := make([]model.Declaration, 4)
 		for i := range queues {
-			queues[i] = Settings{
-				Name: fmt.Sprint("q", i), DeadLetter: DeadLetter{RoutingKey: fmt.Sprint("q", w.IntN(5))}, AckDeadline: 3 * time.Second,
-				TTL: oneOf(w, 0, NoWait, 4*time.Second), Expires: oneOf(w, 0, 5*time.Second, 14*time.Second),
-				MaxRetries: oneOf(w, NoRetry, 2), Retry: Backoff{Min: time.Second},
+			queues[i] = model.Settings{
+				Name: fmt.Sprint("q", i), DeadLetter: model.DeadLetter{RoutingKey: fmt.Sprint("q", w.IntN(5))},
+				AckDeadline: 3 * time.Second,
+				TTL:         oneOf(w, 0, model.NoWait, 4*time.Second), Expires: oneOf(w, 0, 5*time.Second, 14*time.Second),
+				MaxRetries: oneOf(w, model.NoRetry, 2), Retry: model.Backoff{Min: time.Second},
 			}
 		}
 		apply(RulesTimers.AppendTo(nil, 0))
 		apply(AppendOpen(nil, w.now, false))
 		for range 120 {
-			w.now += Instant(oneOf(w, 0, 0, 0, 300*time.Millisecond, 2*time.Second, 9*time.Second))
-			id, consumer := oneOf(w, w.m.Order...).Def.ID, ConsumerID(w.m.session)<<32|1
+			w.now += model.Instant(oneOf(w, 0, 0, 0, 300*time.Millisecond, 2*time.Second, 9*time.Second))
+			id, consumer := oneOf(w, w.m.Order...).Def.ID, model.ConsumerID(w.m.session)<<32|1
 			switch n := w.IntN(20); {
 			case n < 4:
-				apply(AppendDeclare(nil, w.now, 0, TopologyLimits{}, []Declaration{oneOf(w, queues...)}))
+				apply(AppendDeclare(nil, w.now, 0, topology.Limits{}, []model.Declaration{oneOf(w, queues...)}))
 			case n < 10:
-				m := Message{TTL: oneOf(w, 0, time.Second, 8*time.Second)}
-				apply(AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{id}), &m, MessageID{}, nil))
+				m := model.Message{TTL: oneOf(w, 0, time.Second, 8*time.Second)}
+				apply(model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, w.now), []model.QueueID{id}), &m,
+					model.MessageID{}, nil))
 			case n < 12:
 				apply(Attach{Queue: id, Consumer: consumer}.AppendTo(nil, w.now))
-				w.now += Instant(oneOf(w, 0, 9*time.Second))
+				w.now += model.Instant(oneOf(w, 0, 9*time.Second))
 				apply(Take{Queue: id, Consumer: consumer}.AppendTo(nil, w.now))
 			case n < 15 && len(dead) > 0:
 				apply(AppendForwarded(nil, w.now, dead[0].Queue, dead[0].Seq))
@@ -94,7 +98,7 @@ func TestDowntimeWalk(t *testing.T) {
 				apply(AppendTick(nil, w.now))
 				apply(AppendTick(nil, w.now))
 				require.True(t, w.m.woken == 0 || w.m.woken > w.m.Now, "seed %d, ref %d: ticks do not end", seed, ref)
-				waited += int(bit(w.m.OwesAfterExpiry()))
+				waited += int(bit(w.m.KeptForDeadLetters()))
 			}
 		}
 	}

@@ -3,50 +3,28 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // dying is a dead message that stays here until its dead-letter queues have it.
 type dying struct {
 	Entry
-	at     Instant
-	reason DeathReason
+	at     model.Instant
+	reason model.DeathReason
 	note   string
 }
 
 func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 
-// DeathReason is the reason of a death, in the state and in effects. Its String is Death.Reason.
-type DeathReason uint8
-
-const (
-	DeadRejected DeathReason = iota + 1
-	DeadLimit
-	DeadExpired
-	DeadLength
-	deadLast = DeadLength
-)
-
-func (r DeathReason) String() string {
-	if r < DeadRejected || r > deadLast {
-		return "unknown"
-	}
-	return [...]string{
-		DeadRejected: ReasonRejected, DeadLimit: ReasonDeliveryLimit, DeadExpired: ReasonExpired, DeadLength: ReasonMaxLength,
-	}[r]
-}
-
-// drops reports whether a message that dies for this reason is dropped if the queue has no dead-letter exchange or key.
-func (r DeathReason) drops() bool { return r == DeadExpired || r == DeadLength }
-
 // kill ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
-func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []Effect {
+func (q *Queue) kill(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.Dead++
 	q.news.deaths[reason]++
 	q.done(&e)
 	q.noteEnd(&e)
-	dropped := q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads()
+	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
 	if q.flows != nil {
 		q.stepDied(&e, reason, note, dropped)
 	}
@@ -54,7 +32,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 		q.Count.Discarded++
 		q.concludeDead(dying{Entry: e, reason: reason, note: note}, wire.Reader{})
 		out = q.gone(e, out)
-		if !reason.drops() {
+		if !reason.DropsByDefault() {
 			lost := &out[len(out)-1]
 			lost.Queue = q.Def.ID
 			lost.Reason = reason
@@ -120,8 +98,8 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 // move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,
 // an earlier move has done it, and this one does nothing. If a target has no room, the message stays where it is.
 func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	source, seq := m.at(QueueID(r.Uvarint())), r.Uvarint()
-	mustDecode(CmdMove, r.Err())
+	source, seq := m.at(model.QueueID(r.Uvarint())), r.Uvarint()
+	mustDecode(model.CmdMove, r.Err())
 	d, dies := source.dyingMessage(seq)
 	if !dies {
 		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out

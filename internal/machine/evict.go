@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -10,21 +11,21 @@ import (
 type eviction struct {
 	inSteps bool // from that update until the queue is within its limits
 	// What publishes have left to the ticks. They evict nothing that would come after the new messages themselves.
-	levels int     // ready messages of so many of the lowest levels; 0: nothing is left
-	from   Instant // delayed messages that are due then or later; 0: none
+	levels int           // ready messages of so many of the lowest levels; 0: nothing is left
+	from   model.Instant // delayed messages that are due then or later; 0: none
 }
 
 // How many messages a publish evicts itself where that goes in steps, and how many a tick.
 const evictBeside, evictStep = 16, 1024
 
 // EvictsMany reports whether a queue would have more to evict under the settings d than one command should do.
-func (m *Machine) EvictsMany(id QueueID, d Settings) bool {
+func (m *Machine) EvictsMany(id model.QueueID, d model.Settings) bool {
 	q := m.Queues[id]
-	if q == nil || !d.evicts() {
+	if q == nil || !d.Evicts() {
 		return false
 	}
 	n := int64(q.ready.n + btree.Len(q.delayed))
-	return n > stepLimit && d.exceeds(n-stepLimit, q.ready.bytes+q.delayedBytes)
+	return n > stepLimit && d.Exceeds(n-stepLimit, q.ready.bytes+q.delayedBytes)
 }
 
 // AppendEvictInSteps appends to the command of AppendUpdate or AppendQueueUpdate that the queue evicts in steps, if that is set.
@@ -39,21 +40,21 @@ func AppendEvictInSteps(cmd []byte, set bool) []byte {
 func decodeEvictInSteps(r *wire.Reader) bool { return r.Len() > 0 && r.Bool() }
 
 // updateEviction applies an update to q.eviction. New limits apply from the next publish.
-func (q *Queue) updateEviction(had *Settings, inSteps bool) {
+func (q *Queue) updateEviction(had *model.Settings, inSteps bool) {
 	if d := &q.Def; d.MaxMessages != had.MaxMessages || d.MaxBytes != had.MaxBytes || d.Overflow != had.Overflow {
-		q.eviction = eviction{inSteps: inSteps && d.evicts()}
+		q.eviction = eviction{inSteps: inSteps && d.Evicts()}
 	}
 }
 
-// appendTo encodes v for a snapshot.
+// AppendTo encodes v for a snapshot.
 func (v eviction) appendTo(dst []byte) []byte {
 	return wire.AppendVarint(wire.AppendVarint(wire.AppendBool(dst, v.inSteps), int64(v.levels)), int64(v.from))
 }
 
 // decodeEviction reads the eviction of q from a snapshot of that time.
-func (q *Queue) decodeEviction(r *wire.Reader, now Instant) {
-	v := eviction{r.Bool(), r.Int(), Instant(r.Varint())}
-	if v.levels < 0 || v.levels > MaxPriorities || v != (eviction{}) && !(v.inSteps && q.Def.evicts()) {
+func (q *Queue) decodeEviction(r *wire.Reader, now model.Instant) {
+	v := eviction{r.Bool(), r.Int(), model.Instant(r.Varint())}
+	if v.levels < 0 || v.levels > model.MaxPriorities || v != (eviction{}) && !(v.inSteps && q.Def.Evicts()) {
 		r.Fail()
 	}
 	q.eviction = v
@@ -90,11 +91,11 @@ func (q *Queue) evictLater(first uint64) {
 	for seq := first; seq < q.NextSeq; seq++ {
 		switch p, e, ok := q.search(seq); {
 		case !ok || q.number(e) < first:
-		case p.State == StateReady:
+		case p.State == model.StateReady:
 			v.levels = max(v.levels, int(e.Level)+1)
-		case p.State == StateDelayed && (v.from == 0 || p.at < v.from):
-			v.levels = MaxPriorities
-			v.from = p.at
+		case p.State == model.StateDelayed && (v.from == 0 || p.At < v.from):
+			v.levels = model.MaxPriorities
+			v.from = p.At
 		}
 	}
 }
@@ -122,7 +123,7 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 
 // endEviction ends the steps when q is within its limits.
 func (q *Queue) endEviction() {
-	if q.eviction.inSteps && !q.Def.exceeds(q.Length()) {
+	if q.eviction.inSteps && !q.Def.Exceeds(q.Length()) {
 		q.eviction = eviction{}
 	}
 }
@@ -130,12 +131,12 @@ func (q *Queue) endEviction() {
 // mustEvict reports whether q is above its limits. A last message stays, even if it does not fit alone.
 func (q *Queue) mustEvict() bool {
 	messages, bytes := q.Length()
-	return !q.spares && messages > 1 && q.Def.exceeds(messages, bytes)
+	return !q.spares && messages > 1 && q.Def.Exceeds(messages, bytes)
 }
 
 func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 	q.Count.Evicted++
-	return q.kill(e, DeadLength, "", out)
+	return q.kill(e, model.DeadLength, "", out)
 }
 
 // victim removes and returns the message to evict: the oldest ready one of the lowest level. If none is ready, it is the delayed one that
@@ -143,7 +144,7 @@ func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 func (q *Queue) victim() Entry {
 	if q.ready.n > 0 {
 		e := q.ready.lowest()
-		return q.takeOut(Position{State: StateReady, level: e.Level, Seq: e.Seq})
+		return q.takeOut(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq})
 	}
 	d, _ := btree.DeleteMax(q.delayed)
 	q.undelayed(&d)

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -10,7 +11,7 @@ import (
 // with a TTL or a group do not pay for them. They live as long as their message is in the queue, and never change in place.
 type extra struct {
 	number   uint64 // of the message
-	retry    string // its own retry limit and backoff, see retryPolicy; "": those of the queue
+	retry    string // its own retry limit and backoff, see RetryPolicy; "": those of the queue
 	progress string // see Progress.Encode; "": none was saved
 	label    string // its id and kind, see labelOf; "": it will not be listed
 	freed    bool   // its latest pause does not count against its message group, see Settings.BackoffFreesGroup
@@ -41,22 +42,10 @@ func (q *Queue) setExtra(x extra) {
 	}
 }
 
-// appendJob appends the field of a message that flagJob announces: the retry policy and the progress, each with its length.
-func appendJob(dst []byte, m *Message, progress string) []byte {
-	return wire.AppendBytes(dst, wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), progress))
-}
-
-// decodeJob reads the content of that field. It returns false unless the content is valid and not empty.
-func decodeJob(b []byte) (retry, progress []byte, ok bool) {
-	r := wire.NewReader(b)
-	retry, progress = r.Bytes(), r.Bytes()
-	return retry, progress, r.Done() == nil && len(retry)+len(progress) > 0 && validRetry(retry) && validProgress(progress)
-}
-
 // takeExtra gives e the retry policy and the progress of the message with the attributes a, which has just become its content.
-func (q *Queue) takeExtra(e *Entry, a *attributes) {
+func (q *Queue) takeExtra(e *Entry, a *model.Attributes) {
 	x := q.extraOf(e)
-	retry, progress, _ := decodeJob(a.job)
+	retry, progress, _ := model.DecodeJob(a.Job)
 	x.retry = string(retry)
 	x.progress = string(progress)
 	q.setExtra(x)
@@ -81,7 +70,8 @@ func (q *Queue) decodeExtras(r *wire.Reader) {
 }
 
 func (x extra) valid() bool {
-	return !x.isEmpty() && validRetry([]byte(x.retry)) && validProgress([]byte(x.progress)) && (x.label == "" || validLabel(x.label))
+	return !x.isEmpty() && model.ValidRetry([]byte(x.retry)) && model.ValidProgress([]byte(x.progress)) &&
+		(x.label == "" || validLabel(x.label))
 }
 
 // checkExtras tests that each extra belongs to a message. found is how many of the messages of q have one.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // One ack can release a million steps, and one cancel can remove as many. So the work of flows is split into chores, and each command ends
@@ -50,7 +51,7 @@ func (q *Queue) flowsBusy() bool {
 }
 
 // flowsDue returns when a tick has to look at the flows of q; 0: never.
-func (q *Queue) flowsDue() (at Instant) {
+func (q *Queue) flowsDue() (at model.Instant) {
 	if q.flowsBusy() {
 		return q.now
 	}
@@ -137,7 +138,7 @@ const (
 type chore struct {
 	kind  choreKind
 	at    stepID
-	queue QueueID // of choreLose
+	queue model.QueueID // of choreLose
 }
 
 func (g *graph) do(c chore) { g.chores = append(g.chores, c) }
@@ -220,10 +221,10 @@ func (g *graph) stopNext(f *flow, at *stepID) bool {
 	switch {
 	case !ok || s.flow != f.number:
 		return false
-	case s.state == StepWaiting && !s.key.isCallback():
-		g.unhold(f, s, StepCancelled)
-	case s.state == StepDead:
-		g.end(f, s, StepFailed, "")
+	case s.state == model.StepWaiting && !s.key.IsCallback():
+		g.unhold(f, s, model.StepCancelled)
+	case s.state == model.StepDead:
+		g.end(f, s, model.StepFailed, "")
 	}
 	return at.flow == f.number
 }
@@ -234,9 +235,9 @@ const noteQueueGone = "its queue was deleted"
 // loseNext leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
 func (g *graph) loseNext(c *chore) bool {
 	s, ok := g.next(&c.at)
-	if ok && s.queue == c.queue && s.state != StepWaiting && !s.state.final() {
+	if ok && s.queue == c.queue && s.state != model.StepWaiting && !s.state.Final() {
 		f, _ := btree.Get(g.flows, flow{number: s.flow})
-		g.end(&f, s, StepCancelled, noteQueueGone)
+		g.end(&f, s, model.StepCancelled, noteQueueGone)
 		g.store(&f)
 	}
 	return ok
@@ -251,13 +252,13 @@ func (g *graph) forgetNext(at stepID) bool {
 		btree.Delete(g.texts, stepText{stepID: s.stepID})
 	}
 	if btree.Len(g.flows)+btree.Len(g.steps) == 0 {
-		g.broker = FlowBroker{} // so that earlier releases can read the snapshot again
+		g.broker = model.FlowBroker{} // so that earlier releases can read the snapshot again
 	}
 	return ok
 }
 
 // overfull reports whether an ended flow has to be forgotten early. A single one always fits.
-func (g *graph) overfull() bool { return g.ended > MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
+func (g *graph) overfull() bool { return g.ended > model.MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
 // expireFlows cancels the flows whose submitters have gone away, trims running flows, and forgets those whose retention is over.
 func (q *Queue) expireFlows() {
@@ -279,7 +280,7 @@ func (q *Queue) expireFlows() {
 			f, _ := btree.Delete(g.flows, flow{number: end.flow})
 			btree.Delete(g.ends, end)
 			btree.Delete(g.keys, keyed{key: f.key})
-			btree.Delete(g.keys, keyed{key: KeyOf([]byte(f.id))})
+			btree.Delete(g.keys, keyed{key: model.KeyOf([]byte(f.id))})
 			g.ended = g.ended - f.bytes
 			g.recent = flow{}
 			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
@@ -291,7 +292,7 @@ func (q *Queue) expireFlows() {
 }
 
 // weight is what s takes. s may be nil.
-func (s *flowState) weight() (w Weight) {
+func (s *flowState) weight() (w model.MemoryUsage) {
 	if s == nil {
 		return w
 	}

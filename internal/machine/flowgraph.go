@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
@@ -30,8 +31,8 @@ type graph struct {
 	ends  *btree.Tree[flowTimer]
 	ended int64 // the bytes of the flows in ends
 
-	broker  FlowBroker // the zero value until a command has StepChecks, and when no flow is left
-	resumed Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
+	broker  model.FlowBroker // the zero value until a command has StepChecks, and when no flow is left
+	resumed model.Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
 	running runningFlows
 
 	steps  *btree.Tree[step]
@@ -57,21 +58,21 @@ const (
 
 type flow struct {
 	number uint64
-	key    IDKey // its runKey
+	key    model.IDKey // its runKey
 	id     string
 	run    int64
-	FlowSettings
-	began, at Instant // at is the last addition while it is open, and else its end or 0
+	model.FlowSettings
+	began, at model.Instant // at is the last addition while it is open, and else its end or 0
 	phase     flowPhase
 	stopping  bool // its steps are being cancelled
 	cancelled bool // on request, or because its submitter went away
 	failed    bool // a step has ended without success
 
-	counts     [stepStates]uint32 // without the callbacks
-	added      uint32             // all steps
-	submitted  uint32             // steps without a parent
-	unfinished uint32             // those of them that are not complete, without the callbacks until flowCalling
-	queues     []QueueID          // of its steps; replaced, never changed
+	counts     [model.StepStates]uint32 // without the callbacks
+	added      uint32                   // all steps
+	submitted  uint32                   // steps without a parent
+	unfinished uint32                   // those of them that are not complete, without the callbacks until flowCalling
+	queues     []model.QueueID          // of its steps; replaced, never changed
 	bytes      int64
 	results    int64  // the share of bytes that is texts
 	sum        uint64 // of the fingerprints of the steps without a parent
@@ -87,34 +88,14 @@ const (
 )
 
 type flowTimer struct {
-	at   Instant
+	at   model.Instant
 	flow uint64
 }
-
-// StepState is the state of a step in its flow. The values are part of the format.
-type StepState uint8
-
-const (
-	StepWaiting   StepState = iota // for other steps
-	StepReleased                   // on the way to its queue, or in it
-	StepDead                       // dead-lettered, and the flow waits for the replay
-	StepReplayed                   // in its queue again
-	StepDone                       // this state and the following are final
-	StepFailed                     // dead for good
-	StepCancelled                  // removed, or never released
-	StepSkipped                    // OnSuccess of a flow that did not succeed
-	stepStates
-)
-
-func (s StepState) final() bool { return s >= StepDone }
-
-// Ran reports whether a step has certainly left its queue, so that the outcome there is its own.
-func (s StepState) Ran() bool { return s == StepDone || s == StepDead }
 
 // stepID is the beginning of the key of each tree of steps.
 type stepID struct {
 	flow uint64
-	key  StepKey
+	key  model.StepKey
 }
 
 func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.flow && a.key < b.key }
@@ -122,17 +103,17 @@ func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.fl
 // step is kept small, since a batch has a million.
 type step struct {
 	stepID
-	queue       QueueID
+	queue       model.QueueID
 	fingerprint uint64     // see Fingerprint
 	about       *stepAbout // nil for a numbered step without parent and dependencies
 	open        uint32     // steps that it has added and that are not complete
-	state       StepState
+	state       model.StepState
 	adds        bool // it has added steps
 }
 
-func (s *step) complete() bool { return s.state.final() && s.open == 0 }
+func (s *step) complete() bool { return s.state.Final() && s.open == 0 }
 
-func (s *step) parent() StepKey {
+func (s *step) parent() model.StepKey {
 	if s.about == nil {
 		return 0
 	}
@@ -141,9 +122,9 @@ func (s *step) parent() StepKey {
 
 type stepAbout struct {
 	name, kind string
-	after      []StepKey
-	parent     StepKey // 0: none
-	order      uint32  // how many steps the flow had before it
+	after      []model.StepKey
+	parent     model.StepKey // 0: none
+	order      uint32        // how many steps the flow had before it
 }
 
 func (a *stepAbout) bytes() int {
@@ -168,7 +149,7 @@ type stepText struct {
 // edge says that the step to waits for another. Edges are ordered so that steps are released in the order in which they were added.
 type edge struct {
 	from  stepID
-	to    StepKey
+	to    model.StepKey
 	order uint32
 	inner bool // to was added by from
 }
@@ -202,7 +183,7 @@ func newGraph(home *Queue) *graph {
 
 // graph returns the flows for a command that may change them, or nil if m has never had one.
 func (m *Machine) graph() *graph {
-	q := m.at(ParkingID)
+	q := m.at(model.ParkingID)
 	if q == nil || q.flows == nil {
 		return nil
 	}
@@ -213,12 +194,12 @@ func (m *Machine) graph() *graph {
 // index adds f to keys, and reports whether no other flow has its id.
 func (g *graph) index(f *flow) bool {
 	btree.ReplaceOrInsert(g.keys, keyed{f.key, f.number})
-	_, twice := btree.ReplaceOrInsert(g.keys, keyed{KeyOf([]byte(f.id)), f.number})
+	_, twice := btree.ReplaceOrInsert(g.keys, keyed{model.KeyOf([]byte(f.id)), f.number})
 	return !twice
 }
 
 // find returns a flow by the key of its id, or by its runKey.
-func (g *graph) find(key IDKey) (flow, bool) {
+func (g *graph) find(key model.IDKey) (flow, bool) {
 	if g.recent.key == key && g.recent.number != 0 {
 		return g.recent, true
 	}
@@ -229,13 +210,13 @@ func (g *graph) find(key IDKey) (flow, bool) {
 	return btree.Get(g.flows, flow{number: k.seq})
 }
 
-func (g *graph) step(f *flow, key StepKey) (step, bool) {
+func (g *graph) step(f *flow, key model.StepKey) (step, bool) {
 	return btree.Get(g.steps, step{stepID: stepID{f.number, key}})
 }
 
 // addSteps carries out all of an addition or nothing.
 func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Effect) (res Applied, _ []Effect) {
-	home := m.at(ParkingID)
+	home := m.at(model.ParkingID)
 	if home == nil || m.Role == RoleAll && slices.ContainsFunc(messages, func(s stepMessage) bool { return m.Queues[s.queue] == nil }) {
 		res.Answer.Code = AnswerTargetGone
 		return res, out
@@ -244,7 +225,7 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 		home.flows.graph = newGraph(home)
 	}
 	g := m.graph()
-	f, exists := g.find(KeyOf([]byte(a.Flow)))
+	f, exists := g.find(model.KeyOf([]byte(a.Flow)))
 	if exists && f.run != a.Run || !exists && a.Resumes || a.stale(&f) {
 		res.Answer.Code = AnswerStale
 		return res, out
@@ -266,7 +247,7 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 	}
 	var parent step
 	if a.Parent != "" {
-		parent, _ = g.step(&f, stepKeyOf(a.Parent))
+		parent, _ = g.step(&f, model.StepKeyOf(a.Parent))
 		parent.open = parent.open + uint32(len(fresh))
 		parent.adds = parent.adds || len(fresh) > 0
 		btree.ReplaceOrInsert(g.steps, parent)
@@ -292,22 +273,22 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 // timer returns when an open flow counts as abandoned, or when an ended flow is forgotten.
 func (f *flow) timer() flowTimer {
 	if f.phase == flowOpen {
-		return flowTimer{f.at + Instant(FlowOpenTimeout), f.number}
+		return flowTimer{f.at + model.Instant(model.FlowOpenTimeout), f.number}
 	}
-	return flowTimer{f.at + Instant(f.Retention), f.number}
+	return flowTimer{f.at + model.Instant(f.Retention), f.number}
 }
 
 // admit returns the indexes of the steps that f does not have yet, or why a is refused. It adds their queues to f.
-func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMessage) (fresh []int, err error) {
-	var parent StepKey
+func (g *graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []stepMessage) (fresh []int, err error) {
+	var parent model.StepKey
 	switch {
 	case !exists && (a.Parent != "" || a.Before > 0):
 		return nil, errtext.Errorf("flow %q: %w", a.Flow, engine.ErrNotFound)
 	case a.Parent != "":
-		parent = stepKeyOf(a.Parent)
-		if s, ok := g.step(f, parent); !ok || s.state == StepWaiting || s.state.final() || f.stopping {
+		parent = model.StepKeyOf(a.Parent)
+		if s, ok := g.step(f, parent); !ok || s.state == model.StepWaiting || s.state.Final() || f.stopping {
 			return nil, errtext.Errorf("%w: step %q has ended, or its flow is being cancelled", engine.ErrPrecondition, a.Parent)
-		} else if parent.isCallback() {
+		} else if parent.IsCallback() {
 			return nil, engine.Invalid("Steps", "cannot be added by %s; start another flow", a.Parent)
 		}
 	case f.FlowSettings != a.FlowSettings:
@@ -315,13 +296,13 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 	case f.phase == flowOpen && int(f.submitted) < a.Before:
 		return nil, errtext.Errorf("%w: earlier steps were not stored; start the flow again with the same ID", engine.ErrPrecondition)
 	}
-	added := make(map[StepKey]bool, len(a.Steps)) // for look-up only
+	added := make(map[model.StepKey]bool, len(a.Steps)) // for look-up only
 	highest, fresh := g.highestNumber(f), make([]int, 0, len(a.Steps))
 	for i := range a.Steps {
 		s := &a.Steps[i]
-		key := stepKeyOf(s.Name)
+		key := model.StepKeyOf(s.Name)
 		had, ok := step{}, false
-		if key&namedStep != 0 || key <= highest {
+		if key&model.NamedStepBit != 0 || key <= highest {
 			had, ok = g.step(f, key)
 		}
 		switch {
@@ -331,12 +312,12 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 			continue
 		case parent == 0 && f.phase != flowOpen:
 			return nil, errFlowClosed(s.Name)
-		case key.isCallback() && (parent != 0 || len(s.After) > 0):
+		case key.IsCallback() && (parent != 0 || len(s.After) > 0):
 			return nil, engine.Invalid("Step.Name", "is %q, which is reserved", s.Name)
 		}
 		for _, name := range s.After {
-			before := stepKeyOf(name)
-			if sibling, ok := g.step(f, before); before.isCallback() || !added[before] && (!ok || sibling.parent() != parent) {
+			before := model.StepKeyOf(name)
+			if sibling, ok := g.step(f, before); before.IsCallback() || !added[before] && (!ok || sibling.parent() != parent) {
 				return nil, engine.Invalid("Step.After", "of %q names %q, which is not an earlier step from the same source", s.Name, name)
 			}
 		}
@@ -346,15 +327,16 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 		added[key] = true
 		fresh = append(fresh, i)
 	}
-	if int(f.added)+len(fresh) > MaxFlowSteps || len(f.queues) > MaxFlowQueues {
-		return nil, errtext.Errorf("%w: a flow has at most %d steps in %d queues or shards", engine.ErrTooMany, MaxFlowSteps, MaxFlowQueues)
+	if int(f.added)+len(fresh) > model.MaxFlowSteps || len(f.queues) > model.MaxFlowQueues {
+		return nil, errtext.Errorf("%w: a flow has at most %d steps in %d queues or shards", engine.ErrTooMany, model.MaxFlowSteps,
+			model.MaxFlowQueues)
 	}
 	return fresh, nil
 }
 
 // highestNumber returns the highest key of a numbered step of f, or 0. It saves the look-up of each new job of a batch.
-func (g *graph) highestNumber(f *flow) (key StepKey) {
-	btree.DescendLessOrEqual(g.steps, step{stepID: stepID{f.number, namedStep - 1}}, func(s step) bool {
+func (g *graph) highestNumber(f *flow) (key model.StepKey) {
+	btree.DescendLessOrEqual(g.steps, step{stepID: stepID{f.number, model.NamedStepBit - 1}}, func(s step) bool {
 		if s.flow == f.number {
 			key = s.key
 		}
@@ -364,18 +346,18 @@ func (g *graph) highestNumber(f *flow) (key StepKey) {
 }
 
 // insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
-func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey, fingerprint uint64) {
-	s := step{stepID: stepID{f.number, stepKeyOf(n.Name)}, queue: message.queue, fingerprint: fingerprint}
+func (g *graph) insert(f *flow, n *model.NewStep, message stepMessage, parent model.StepKey, fingerprint uint64) {
+	s := step{stepID: stepID{f.number, model.StepKeyOf(n.Name)}, queue: message.queue, fingerprint: fingerprint}
 	h := heldStep{stepID: s.stepID, stepMessage: message}
-	wait := func(from StepKey, inner bool) {
+	wait := func(from model.StepKey, inner bool) {
 		_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{f.number, from}, s.key, f.added, inner})
 		h.waits += uint32(bit(!twice))
 	}
-	if s.key&namedStep != 0 || parent != 0 || len(n.After) > 0 {
+	if s.key&model.NamedStepBit != 0 || parent != 0 || len(n.After) > 0 {
 		s.about = &stepAbout{name: n.Name, kind: n.Kind, parent: parent, order: f.added}
 	}
 	for _, name := range n.After {
-		before, _ := g.step(f, stepKeyOf(name))
+		before, _ := g.step(f, model.StepKeyOf(name))
 		s.about.after = append(s.about.after, before.key)
 		if !before.complete() {
 			wait(before.key, false)
@@ -387,14 +369,14 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey,
 		f.submitted++
 		f.sum += fingerprint
 	}
-	if !s.key.isCallback() {
-		f.counts[StepWaiting]++
+	if !s.key.IsCallback() {
+		f.counts[model.StepWaiting]++
 		f.unfinished += uint32(bit(parent == 0))
 	}
 	f.added++
 	f.bytes += int64(stepBytes + s.about.bytes())
 	g.home.outboxTo(s.queue).users++
-	if h.waits == 0 && !s.key.isCallback() {
+	if h.waits == 0 && !s.key.IsCallback() {
 		g.release(f, s, message)
 		return
 	}
@@ -402,8 +384,8 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey,
 	btree.ReplaceOrInsert(g.held, h)
 }
 
-func (g *graph) setState(f *flow, s *step, state StepState) {
-	if !s.key.isCallback() {
+func (g *graph) setState(f *flow, s *step, state model.StepState) {
+	if !s.key.IsCallback() {
 		f.counts[s.state]--
 		f.counts[state]++
 	}
@@ -413,12 +395,12 @@ func (g *graph) setState(f *flow, s *step, state StepState) {
 
 // release sends the message of a step to its queue. The outbox ends the step if the message cannot go there any more.
 func (g *graph) release(f *flow, s step, message stepMessage) {
-	g.setState(f, &s, StepReleased)
+	g.setState(f, &s, model.StepReleased)
 	g.home.send(s.queue, notice{kind: noticeStep, flow: f.key, step: s.key, message: message})
 }
 
 // unhold ends a waiting step without releasing it.
-func (g *graph) unhold(f *flow, s step, state StepState) {
+func (g *graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 	g.effects = h.free(g.effects)
 	g.end(f, s, state, "")
@@ -433,7 +415,7 @@ func (s *stepMessage) free(out []Effect) []Effect {
 
 // hear follows a notice from the queue of a step. Notices that do not fit the step's state are from a second copy of its dead letter, or
 // from a replay that the flow no longer waits for.
-func (g *graph) hear(from QueueID, n *notice) {
+func (g *graph) hear(from model.QueueID, n *notice) {
 	f, ok := g.find(n.flow)
 	if !ok {
 		return
@@ -442,20 +424,20 @@ func (g *graph) hear(from QueueID, n *notice) {
 	switch {
 	case !ok || s.queue != from:
 		return
-	case n.kind == noticeAgain && s.state == StepDead:
-		g.setState(&f, &s, StepReplayed)
-	case n.kind == noticeAgain, !n.replayed && s.state != StepReleased,
-		n.replayed && s.state != StepReplayed && (s.state != StepDead || n.kind != noticeDone):
+	case n.kind == noticeAgain && s.state == model.StepDead:
+		g.setState(&f, &s, model.StepReplayed)
+	case n.kind == noticeAgain, !n.replayed && s.state != model.StepReleased,
+		n.replayed && s.state != model.StepReplayed && (s.state != model.StepDead || n.kind != noticeDone):
 		return
 	case n.kind == noticeDone:
-		g.end(&f, s, StepDone, n.text)
+		g.end(&f, s, model.StepDone, n.text)
 	case n.kind == noticeCancelled:
-		g.end(&f, s, StepCancelled, n.text)
-	case n.kind == noticeDead && f.Policy == FlowWaits && !f.stopping:
-		g.setState(&f, &s, StepDead)
+		g.end(&f, s, model.StepCancelled, n.text)
+	case n.kind == noticeDead && f.Policy == model.FlowWaits && !f.stopping:
+		g.setState(&f, &s, model.StepDead)
 		g.setText(&f, &s, n.text)
 	default:
-		g.end(&f, s, StepFailed, n.text)
+		g.end(&f, s, model.StepFailed, n.text)
 	}
 	g.store(&f)
 }
@@ -469,7 +451,7 @@ func (g *graph) setText(f *flow, s *step, text string) {
 	if text == "" {
 		return
 	}
-	if f.results+int64(len(text)) > MaxFlowResultBytes {
+	if f.results+int64(len(text)) > model.MaxFlowResultBytes {
 		text = ""
 	}
 	f.bytes = f.bytes + int64(textBytes+len(text))
@@ -478,19 +460,19 @@ func (g *graph) setText(f *flow, s *step, text string) {
 }
 
 // end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
-func (g *graph) end(f *flow, s step, state StepState, text string) {
-	keeps := s.state == StepDead && state == StepFailed && text == ""
+func (g *graph) end(f *flow, s step, state model.StepState, text string) {
+	keeps := s.state == model.StepDead && state == model.StepFailed && text == ""
 	g.setState(f, &s, state)
 	if !keeps {
 		g.setText(f, &s, text)
 	}
 	g.home.outboxTo(s.queue).users--
-	if state == StepDone {
+	if state == model.StepDone {
 		g.noteDone(f, &s)
 	}
-	if state == StepFailed || state == StepCancelled {
+	if state == model.StepFailed || state == model.StepCancelled {
 		f.failed = true
-		if f.Policy != FlowContinues {
+		if f.Policy != model.FlowContinues {
 			g.stop(f)
 		}
 	}
@@ -549,7 +531,7 @@ func (g *graph) stop(f *flow) {
 }
 
 // cancel reports whether there is such a flow. Once only callbacks are left, it gives up those that wait for a replay.
-func (g *graph) cancel(key IDKey) bool {
+func (g *graph) cancel(key model.IDKey) bool {
 	f, ok := g.find(key)
 	if !ok {
 		return false
@@ -558,9 +540,9 @@ func (g *graph) cancel(key IDKey) bool {
 		f.cancelled = true
 		g.stop(&f)
 	}
-	for _, callback := range [...]StepKey{keyOnSuccess, keyOnEnd} {
-		if s, ok := g.step(&f, callback); ok && s.state == StepDead {
-			g.end(&f, s, StepFailed, "")
+	for _, callback := range [...]model.StepKey{model.KeyOnSuccess, model.KeyOnEnd} {
+		if s, ok := g.step(&f, callback); ok && s.state == model.StepDead {
+			g.end(&f, s, model.StepFailed, "")
 		}
 	}
 	g.store(&f)
@@ -572,11 +554,11 @@ func (g *graph) store(f *flow) {
 	if f.phase == flowRunning && f.unfinished == 0 {
 		f.phase = flowCalling
 		f.stopping = false
-		for _, callback := range [...]StepKey{keyOnSuccess, keyOnEnd} {
+		for _, callback := range [...]model.StepKey{model.KeyOnSuccess, model.KeyOnEnd} {
 			s, ok := g.step(f, callback)
 			f.unfinished += uint32(bit(ok))
-			if ok && callback == keyOnSuccess && (f.failed || f.cancelled) {
-				g.unhold(f, s, StepSkipped)
+			if ok && callback == model.KeyOnSuccess && (f.failed || f.cancelled) {
+				g.unhold(f, s, model.StepSkipped)
 			} else if ok {
 				h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 				g.release(f, s, h.stepMessage)
@@ -599,7 +581,7 @@ func (g *graph) store(f *flow) {
 }
 
 // lose begins to cancel the steps of a queue that was deleted.
-func (g *graph) lose(queue QueueID) {
+func (g *graph) lose(queue model.QueueID) {
 	o := g.home.flows.findOutbox(queue)
 	if o == nil || o.lost {
 		return

@@ -15,33 +15,35 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: what TestFlowSimulation is too small for, or does not judge exactly: limits, refusals, bounded work, time. Method: a flowWorld.
 
-func newStepWorld(t *testing.T, def Settings) (*flowWorld, []QueueID) {
+func newStepWorld(t *testing.T, def model.Settings) (*flowWorld, []model.QueueID) {
 	def.Name = "q"
 	w := newFlowWorld(t, def)
-	return w, []QueueID{w.names["q"]}
+	return w, []model.QueueID{w.names["q"]}
 }
 
 // stepsOf reads steps such as "c:a,b".
-func stepsOf(words ...string) (steps []NewStep) {
+func stepsOf(words ...string) (steps []model.NewStep) {
 	for _, word := range words {
 		name, after, _ := strings.Cut(word, ":")
-		steps = append(steps, NewStep{Name: name, After: strings.FieldsFunc(after, func(r rune) bool { return r == ',' })})
+		steps = append(steps, model.NewStep{Name: name, After: strings.FieldsFunc(after, func(r rune) bool { return r == ',' })})
 	}
 	return steps
 }
 
 // addMany adds the steps 1 to n to a flow, and closes it.
-func (w *flowWorld) addMany(a FlowAddition, queue []QueueID, n int, after ...string) {
+func (w *flowWorld) addMany(a model.FlowAddition, queue []model.QueueID, n int, after ...string) {
 	for i := 1; i <= n; i++ {
-		a.Steps = append(a.Steps, NewStep{Name: strconv.Itoa(i), After: after})
-		if len(a.Steps) == MaxParts || i == n {
+		a.Steps = append(a.Steps, model.NewStep{Name: strconv.Itoa(i), After: after})
+		if len(a.Steps) == model.MaxParts || i == n {
 			a.Close = i == n && a.Parent == ""
-			require.NoError(w.t, w.add(a, queue, Message{}))
+			require.NoError(w.t, w.add(a, queue, model.Message{}))
 			a.Steps = nil
 		}
 	}
@@ -53,7 +55,7 @@ func (w *flowWorld) ackAll(result string) (ids []string) {
 		held := w.held
 		w.held = nil
 		for _, e := range held {
-			if m, _ := w.read(e.Ref, e.Part); w.settle(e, VerdictAck, result) {
+			if m, _ := w.read(e.Ref, e.Part); w.settle(e, model.SettleAck, result) {
 				ids = append(ids, m.ID)
 			}
 		}
@@ -62,67 +64,68 @@ func (w *flowWorld) ackAll(result string) (ids []string) {
 }
 
 func TestTheAckReleasesTheNextStep(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	w.attach(q[0], 9)
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a,b,a")}, q, Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a,b,a")}, q, model.Message{}))
 	require.Len(t, w.held, 2)
-	w.settle(w.held[0], VerdictAck, "")
+	w.settle(w.held[0], model.SettleAck, "")
 	require.Len(t, w.held, 2)
-	w.settle(w.held[1], VerdictAck, "")
+	w.settle(w.held[1], model.SettleAck, "")
 	require.Len(t, w.held, 3, "no further command is needed")
-	require.Equal(t, StepStatus{Name: "c", Order: 3, Queue: q[0], State: StepReleased, After: []string{"a", "b", "a"}},
-		w.steps("f", StepQuery{Names: []string{"c", "unknown"}})["c"])
+	require.Equal(t, model.StepStatus{Name: "c", Order: 3, Queue: q[0], State: model.StepReleased, After: []string{"a", "b", "a"}},
+		w.steps("f", model.StepQuery{Names: []string{"c", "unknown"}})["c"])
 }
 
 func TestAdditionsThatAreRefused(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
-	require.NoError(t, w.add(FlowAddition{Flow: "open", Steps: stepsOf(StepOnEnd, "a", "b:a")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("child")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "closed", Close: true, Steps: stepsOf("a")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "calling", Close: true, Steps: stepsOf(StepOnEnd)}, q, Message{}))
+	w, q := newStepWorld(t, model.Settings{})
+	require.NoError(t, w.add(model.FlowAddition{Flow: "open", Steps: stepsOf(model.StepOnEnd, "a", "b:a")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("child")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "closed", Close: true, Steps: stepsOf("a")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "calling", Close: true, Steps: stepsOf(model.StepOnEnd)}, q, model.Message{}))
 	before := w.groups[0].m.AppendTo(nil)
 	for name, c := range map[string]struct {
-		FlowAddition
+		model.FlowAddition
 		want error
 	}{
-		"another run":              {FlowAddition{Flow: "open", Run: 1, Steps: stepsOf("x")}, errOtherRun},
-		"a forgotten run":          {FlowAddition{Flow: "new", Resumes: true, Steps: stepsOf("x")}, errOtherRun},
-		"other settings":           {FlowAddition{Flow: "open", FlowSettings: FlowSettings{Digest: 1}}, engine.ErrPrecondition},
-		"no such flow":             {FlowAddition{Flow: "new", Parent: "a", Steps: stepsOf("x")}, engine.ErrNotFound},
-		"the first part is lost":   {FlowAddition{Flow: "new", Before: 1, Steps: stepsOf("x")}, engine.ErrNotFound},
-		"a middle part is lost":    {FlowAddition{Flow: "open", Before: 4, Close: true, Steps: stepsOf("x")}, engine.ErrPrecondition},
-		"the flow is closed":       {FlowAddition{Flow: "closed", Steps: stepsOf("a", "x")}, engine.ErrPrecondition},
-		"the parent waits":         {FlowAddition{Flow: "open", Parent: "b", Steps: stepsOf("x")}, engine.ErrPrecondition},
-		"the parent is a callback": {FlowAddition{Flow: "calling", Parent: StepOnEnd, Steps: stepsOf("x")}, engine.ErrInvalid},
-		"a step adds a callback":   {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf(StepOnSuccess)}, engine.ErrInvalid},
-		"the name is taken":        {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x", "b")}, engine.ErrInvalid},
-		"a name twice":             {FlowAddition{Flow: "new", Steps: stepsOf("x", "x")}, engine.ErrInvalid},
-		"after a later step":       {FlowAddition{Flow: "new", Steps: stepsOf("x:y", "y:x")}, engine.ErrInvalid},
-		"after a callback":         {FlowAddition{Flow: "open", Steps: stepsOf("x:" + StepOnEnd)}, engine.ErrInvalid},
-		"after what waits for it":  {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x:b")}, engine.ErrInvalid},
+		"another run":              {model.FlowAddition{Flow: "open", Run: 1, Steps: stepsOf("x")}, errOtherRun},
+		"a forgotten run":          {model.FlowAddition{Flow: "new", Resumes: true, Steps: stepsOf("x")}, errOtherRun},
+		"other settings":           {model.FlowAddition{Flow: "open", FlowSettings: model.FlowSettings{Digest: 1}}, engine.ErrPrecondition},
+		"no such flow":             {model.FlowAddition{Flow: "new", Parent: "a", Steps: stepsOf("x")}, engine.ErrNotFound},
+		"the first part is lost":   {model.FlowAddition{Flow: "new", Before: 1, Steps: stepsOf("x")}, engine.ErrNotFound},
+		"a middle part is lost":    {model.FlowAddition{Flow: "open", Before: 4, Close: true, Steps: stepsOf("x")}, engine.ErrPrecondition},
+		"the flow is closed":       {model.FlowAddition{Flow: "closed", Steps: stepsOf("a", "x")}, engine.ErrPrecondition},
+		"the parent waits":         {model.FlowAddition{Flow: "open", Parent: "b", Steps: stepsOf("x")}, engine.ErrPrecondition},
+		"the parent is a callback": {model.FlowAddition{Flow: "calling", Parent: model.StepOnEnd, Steps: stepsOf("x")}, engine.ErrInvalid},
+		"a step adds a callback":   {model.FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf(model.StepOnSuccess)}, engine.ErrInvalid},
+		"the name is taken":        {model.FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x", "b")}, engine.ErrInvalid},
+		"a name twice":             {model.FlowAddition{Flow: "new", Steps: stepsOf("x", "x")}, engine.ErrInvalid},
+		"after a later step":       {model.FlowAddition{Flow: "new", Steps: stepsOf("x:y", "y:x")}, engine.ErrInvalid},
+		"after a callback":         {model.FlowAddition{Flow: "open", Steps: stepsOf("x:" + model.StepOnEnd)}, engine.ErrInvalid},
+		"after what waits for it":  {model.FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x:b")}, engine.ErrInvalid},
 	} {
-		require.ErrorIs(t, w.add(c.FlowAddition, q, Message{}), c.want, name)
+		require.ErrorIs(t, w.add(c.FlowAddition, q, model.Message{}), c.want, name)
 		require.Equal(t, before, w.groups[0].m.AppendTo(nil), "%s: a part was stored", name)
 	}
-	require.ErrorIs(t, w.add(FlowAddition{Flow: "new", Steps: stepsOf("x")}, []QueueID{99}, Message{}), engine.ErrQueueGone)
-	require.Equal(t, AnswerAbsent, w.at(ParkingID, AppendFlowCancel(nil, w.now, "new")).Code)
+	require.ErrorIs(t, w.add(model.FlowAddition{Flow: "new", Steps: stepsOf("x")}, []model.QueueID{99}, model.Message{}),
+		engine.ErrQueueGone)
+	require.Equal(t, AnswerAbsent, w.at(model.ParkingID, AppendFlowCancel(nil, w.now, "new")).Code)
 }
 
 func TestFlowAdditionCheck(t *testing.T) {
-	for field, spoil := range map[string]func(*FlowAddition){
-		"ID":            func(a *FlowAddition) { a.Flow = "a/b" },
-		"ID ":           func(a *FlowAddition) { a.Flow = strings.Repeat("x", MaxFlowIDBytes+1) },
-		"Name":          func(a *FlowAddition) { a.Name = "\n" },
-		"OnDead":        func(a *FlowAddition) { a.Policy = FlowContinues + 1 },
-		"Retention":     func(a *FlowAddition) { a.Retention = MaxStatusWindow + 1 },
-		"Steps":         func(a *FlowAddition) { a.Before = -1 },
-		"Step.Name":     func(a *FlowAddition) { a.Steps[0].Name = strings.Repeat("x", MaxStepNameBytes+1) },
-		"Kind.Name":     func(a *FlowAddition) { a.Steps[0].Kind = strings.Repeat("x", 256) },
-		"Message.Delay": func(a *FlowAddition) { a.Steps[0].Delay = -1 },
-		"Step.After":    func(a *FlowAddition) { a.Steps[0].After = []string{""} },
-		"Step.After ":   func(a *FlowAddition) { a.Steps[0].After = make([]string, MaxStepAfter+1) },
+	for field, spoil := range map[string]func(*model.FlowAddition){
+		"ID":            func(a *model.FlowAddition) { a.Flow = "a/b" },
+		"ID ":           func(a *model.FlowAddition) { a.Flow = strings.Repeat("x", model.MaxFlowIDBytes+1) },
+		"Name":          func(a *model.FlowAddition) { a.Name = "\n" },
+		"OnDead":        func(a *model.FlowAddition) { a.Policy = model.FlowContinues + 1 },
+		"Retention":     func(a *model.FlowAddition) { a.Retention = model.MaxStatusWindow + 1 },
+		"Steps":         func(a *model.FlowAddition) { a.Before = -1 },
+		"Step.Name":     func(a *model.FlowAddition) { a.Steps[0].Name = strings.Repeat("x", model.MaxStepNameBytes+1) },
+		"Kind.Name":     func(a *model.FlowAddition) { a.Steps[0].Kind = strings.Repeat("x", 256) },
+		"Message.Delay": func(a *model.FlowAddition) { a.Steps[0].Delay = -1 },
+		"Step.After":    func(a *model.FlowAddition) { a.Steps[0].After = []string{""} },
+		"Step.After ":   func(a *model.FlowAddition) { a.Steps[0].After = make([]string, model.MaxStepAfter+1) },
 	} {
-		a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Retention: time.Hour}, Steps: stepsOf("a")}
+		a := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Retention: time.Hour}, Steps: stepsOf("a")}
 		require.Nil(t, a.Check())
 		spoil(&a)
 		require.Equal(t, strings.TrimSpace(field), a.Check().Field)
@@ -132,42 +135,42 @@ func TestFlowAdditionCheck(t *testing.T) {
 // One ack releases thousands of steps in order, and a cancel, a purge or a deletion ends as many, each in bounded steps.
 func TestFlowWorkIsBounded(t *testing.T) {
 	const n = 2*flowStep + 500
-	for name, end := range map[string]func(*flowWorld, QueueID){
-		"ack":    func(*flowWorld, QueueID) {},
-		"cancel": func(w *flowWorld, _ QueueID) { w.at(ParkingID, AppendFlowCancel(nil, w.now, "f")) },
-		"purge":  func(w *flowWorld, q QueueID) { w.at(q, AppendPurge(nil, w.now, q)) },
-		"delete": func(w *flowWorld, _ QueueID) { w.remove("q") },
+	for name, end := range map[string]func(*flowWorld, model.QueueID){
+		"ack":    func(*flowWorld, model.QueueID) {},
+		"cancel": func(w *flowWorld, _ model.QueueID) { w.at(model.ParkingID, AppendFlowCancel(nil, w.now, "f")) },
+		"purge":  func(w *flowWorld, q model.QueueID) { w.at(q, AppendPurge(nil, w.now, q)) },
+		"delete": func(w *flowWorld, _ model.QueueID) { w.remove("q") },
 	} {
 		for _, cluster := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " ", cluster), func(t *testing.T) {
-				w, q := newStepWorld(t, Settings{})
+				w, q := newStepWorld(t, model.Settings{})
 				w.groups[0].m.step = 100
-				a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Policy: FlowContinues}, Steps: stepsOf("first")}
+				a := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Policy: model.FlowContinues}, Steps: stepsOf("first")}
 				w.addMany(a, q, n, "first")
 				if cluster {
 					w.split(1)
 				}
 				w.attach(q[0], 1)
 				w.attach(q[0], 0)
-				w.settle(w.held[0], VerdictAck, "")
-				require.LessOrEqual(t, w.flow("f").Counts[StepReleased], flowStep)
+				w.settle(w.held[0], model.SettleAck, "")
+				require.LessOrEqual(t, w.flow("f").Counts[model.StepReleased], flowStep)
 				w.check()
 				w.rest()
 				require.Equal(t, n, w.queue(q[0]).Size())
 				end(w, q[0])
-				require.LessOrEqual(t, w.flow("f").Counts[StepCancelled], flowStep)
+				require.LessOrEqual(t, w.flow("f").Counts[model.StepCancelled], flowStep)
 				w.check()
 				w.rest()
 				if name == "ack" {
 					w.attach(q[0], 500)
 					for i, id := range w.ackAll("") {
-						require.Equal(t, StepID("f", strconv.Itoa(i+1)), id)
+						require.Equal(t, model.StepID("f", strconv.Itoa(i+1)), id)
 					}
-					require.Len(t, w.steps("f", StepQuery{States: 1 << StepDone}), n+1)
+					require.Len(t, w.steps("f", model.StepQuery{States: 1 << model.StepDone}), n+1)
 				} else {
-					require.Equal(t, n, w.flow("f").Counts[StepCancelled])
+					require.Equal(t, n, w.flow("f").Counts[model.StepCancelled])
 				}
-				require.NotEqual(t, FlowRunning, w.flow("f").State)
+				require.NotEqual(t, model.FlowRunning, w.flow("f").State)
 				w.requireForgotten()
 			})
 		}
@@ -175,38 +178,39 @@ func TestFlowWorkIsBounded(t *testing.T) {
 }
 
 func TestAnAbandonedFlowIsCancelled(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	w.attach(q[0], 9)
-	a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Retention: time.Minute}, Steps: stepsOf(StepOnSuccess, StepOnEnd, "1")}
-	require.NoError(t, w.add(a, q, Message{}))
+	a := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Retention: time.Minute},
+		Steps: stepsOf(model.StepOnSuccess, model.StepOnEnd, "1")}
+	require.NoError(t, w.add(a, q, model.Message{}))
 	require.Equal(t, []string{"f/1"}, w.ackAll(""))
-	w.now += Instant(FlowOpenTimeout - 1)
-	require.NoError(t, w.add(a, q, Message{}), "each addition restarts the time")
-	w.now += Instant(FlowOpenTimeout - 1)
+	w.now += model.Instant(model.FlowOpenTimeout - 1)
+	require.NoError(t, w.add(a, q, model.Message{}), "each addition restarts the time")
+	w.now += model.Instant(model.FlowOpenTimeout - 1)
 	require.Empty(t, w.ackAll(""))
 	require.True(t, w.flow("f").Open)
 	w.now++
 	require.Equal(t, []string{"f/OnEnd"}, w.ackAll(""))
-	require.Equal(t, FlowCancelled, w.flow("f").State)
+	require.Equal(t, model.FlowCancelled, w.flow("f").State)
 
-	w.now += Instant(time.Minute - 1)
-	page, next := w.queue(ParkingID).Flows(0, 1<<FlowCancelled, w.now)
-	require.Equal(t, []FlowStatus{w.flow("f")}, page)
+	w.now += model.Instant(time.Minute - 1)
+	page, next := w.queue(model.ParkingID).Flows(0, 1<<model.FlowCancelled, w.now)
+	require.Equal(t, []model.FlowStatus{w.flow("f")}, page)
 	require.Zero(t, next)
-	_, ok := w.queue(ParkingID).Flow("f", w.now+1)
+	_, ok := w.queue(model.ParkingID).Flow("f", w.now+1)
 	require.False(t, ok, "its retention is over, although no tick has come")
 	w.requireForgotten()
 }
 
 func TestDelayOfAStepBeginsWithItsRelease(t *testing.T) {
-	w, q := newStepWorld(t, Settings{AckDeadline: 10 * time.Hour})
+	w, q := newStepWorld(t, model.Settings{AckDeadline: 10 * time.Hour})
 	w.attach(q[0], 9)
 	steps := stepsOf("a", "b:a")
 	steps[1].Delay = time.Minute
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: steps}, q, Message{}))
-	w.now += Instant(time.Hour)
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: steps}, q, model.Message{}))
+	w.now += model.Instant(time.Hour)
 	require.Equal(t, []string{"f/a"}, w.ackAll(""))
-	w.now += Instant(time.Minute - 1)
+	w.now += model.Instant(time.Minute - 1)
 	require.Empty(t, w.ackAll(""))
 	w.now++
 	require.Equal(t, []string{"f/b"}, w.ackAll(""))
@@ -214,22 +218,23 @@ func TestDelayOfAStepBeginsWithItsRelease(t *testing.T) {
 
 // The dead letter of a forgotten flow is replayed while a new flow with the same id waits for the replay of its own.
 func TestADeadLetterCountsOnlyForItsRun(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	w.attach(q[0], 1)
 	var letters []func()
-	for run, policy := range []FlowPolicy{FlowCancels, FlowWaits} {
-		a := FlowAddition{Flow: "f", Run: int64(run), Close: true, Steps: stepsOf("a"), FlowSettings: FlowSettings{Policy: policy}}
-		w.now += Instant(48 * time.Hour)
-		w.at(ParkingID, AppendTick(nil, w.now))
-		require.NoError(t, w.add(a, q, Message{}))
+	for run, policy := range []model.FlowPolicy{model.FlowCancels, model.FlowWaits} {
+		a := model.FlowAddition{Flow: "f", Run: int64(run), Close: true, Steps: stepsOf("a"),
+			FlowSettings: model.FlowSettings{Policy: policy}}
+		w.now += model.Instant(48 * time.Hour)
+		w.at(model.ParkingID, AppendTick(nil, w.now))
+		require.NoError(t, w.add(a, q, model.Message{}))
 		e := w.held[0]
 		m, _ := w.read(e.Ref, e.Part)
 		w.held = nil
-		w.settle(e, VerdictReject, "")
+		w.settle(e, model.SettleReject, "")
 		w.forward()
-		letters = append(letters, func() { w.enqueue(q[0], &m, []Death{{Queue: "q", Reason: ReasonRejected, Count: 1}}) })
+		letters = append(letters, func() { w.enqueue(q[0], &m, []model.Death{{Queue: "q", Reason: model.ReasonRejected, Count: 1}}) })
 	}
-	for i, want := range []FlowState{FlowRunning, FlowDone} {
+	for i, want := range []model.FlowState{model.FlowRunning, model.FlowDone} {
 		letters[i]()
 		require.Equal(t, []string{"f/a"}, w.ackAll(""))
 		require.Equal(t, want, w.flow("f").State)
@@ -237,11 +242,11 @@ func TestADeadLetterCountsOnlyForItsRun(t *testing.T) {
 }
 
 func TestAnEvictedStepEndsItsFlow(t *testing.T) {
-	w, q := newStepWorld(t, Settings{MaxMessages: 1, Overflow: DropHead})
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a")}, q, Message{}))
+	w, q := newStepWorld(t, model.Settings{MaxMessages: 1, Overflow: model.DropHead})
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a")}, q, model.Message{}))
 	w.rest()
-	require.Equal(t, FlowFailed, w.flow("f").State, "there is no dead letter to wait for")
-	require.Equal(t, ReasonMaxLength, w.steps("f", StepQuery{})["a"].Text)
+	require.Equal(t, model.FlowFailed, w.flow("f").State, "there is no dead letter to wait for")
+	require.Equal(t, model.ReasonMaxLength, w.steps("f", model.StepQuery{})["a"].Text)
 	w.requireForgotten()
 }
 
@@ -251,44 +256,45 @@ func TestFlowMemoryIsBounded(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("tens of thousands of steps, walked after each of as many commands")
 	}
-	const fit = MaxFlowResultBytes / MaxResultBytes
-	w, q := newStepWorld(t, Settings{})
+	const fit = model.MaxFlowResultBytes / model.MaxResultBytes
+	w, q := newStepWorld(t, model.Settings{})
 	w.attach(q[0], 500)
 	for _, id := range []string{"first", "second"} {
-		w.addMany(FlowAddition{Flow: id}, q, fit+1)
-		w.ackAll(strings.Repeat("x", MaxResultBytes))
-		steps := w.steps(id, StepQuery{Names: []string{strconv.Itoa(fit), strconv.Itoa(fit + 1)}})
-		require.Len(t, steps[strconv.Itoa(fit)].Text, MaxResultBytes)
-		require.Equal(t, StepStatus{Name: strconv.Itoa(fit + 1), Queue: q[0], State: StepDone, Dropped: true}, steps[strconv.Itoa(fit+1)])
+		w.addMany(model.FlowAddition{Flow: id}, q, fit+1)
+		w.ackAll(strings.Repeat("x", model.MaxResultBytes))
+		steps := w.steps(id, model.StepQuery{Names: []string{strconv.Itoa(fit), strconv.Itoa(fit + 1)}})
+		require.Len(t, steps[strconv.Itoa(fit)].Text, model.MaxResultBytes)
+		require.Equal(t, model.StepStatus{Name: strconv.Itoa(fit + 1), Queue: q[0], State: model.StepDone, Dropped: true},
+			steps[strconv.Itoa(fit+1)])
 		w.now++
 	}
-	page, _ := w.queue(ParkingID).Flows(0, 0, w.now)
-	require.Equal(t, []FlowStatus{w.flow("second")}, page)
-	require.Less(t, w.queue(ParkingID).Weight().IDs, int64(MaxEndedFlowBytes))
+	page, _ := w.queue(model.ParkingID).Flows(0, 0, w.now)
+	require.Equal(t, []model.FlowStatus{w.flow("second")}, page)
+	require.Less(t, w.queue(model.ParkingID).MemoryUsage().IDs, int64(model.MaxEndedFlowBytes))
 }
 
 func TestFlowsArePaged(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	for i := range flowPage + 1 {
-		require.NoError(t, w.add(FlowAddition{Flow: strconv.Itoa(i), Close: true}, q, Message{}))
+		require.NoError(t, w.add(model.FlowAddition{Flow: strconv.Itoa(i), Close: true}, q, model.Message{}))
 	}
-	page, next := w.queue(ParkingID).Flows(0, 0, w.now)
+	page, next := w.queue(model.ParkingID).Flows(0, 0, w.now)
 	require.Equal(t, []string{"256", "1"}, []string{page[0].ID, page[flowPage-1].ID})
-	page, next = w.queue(ParkingID).Flows(next, 0, w.now)
-	require.Equal(t, []FlowStatus{w.flow("0")}, page)
+	page, next = w.queue(model.ParkingID).Flows(next, 0, w.now)
+	require.Equal(t, []model.FlowStatus{w.flow("0")}, page)
 	require.Zero(t, next)
 }
 
 // A snapshot with flows in every state decodes only if it is whole, and what decodes after a change of one byte can be written again.
 func TestCorruptSnapshotOfFlows(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	plain := len(w.groups[0].m.AppendTo(nil))
 	w.attach(q[0], 1)
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Steps: stepsOf(StepOnEnd, "a", "1", "b:a,1")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, Message{}))
-	w.settle(w.held[0], VerdictAck, "result")
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Steps: stepsOf(model.StepOnEnd, "a", "1", "b:a,1")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, model.Message{}))
+	w.settle(w.held[0], model.SettleAck, "result")
 	w.split(1)
-	require.NoError(t, w.add(FlowAddition{Flow: "g", Close: true, Steps: stepsOf("a")}, q, Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "g", Close: true, Steps: stepsOf("a")}, q, model.Message{}))
 	for _, g := range w.groups[1:] {
 		state := g.m.AppendTo(nil)
 		require.Greater(t, len(state), plain/2)
@@ -307,35 +313,35 @@ func TestCorruptSnapshotOfFlows(t *testing.T) {
 
 // Behind a gap in the log, steps whose flow is missing are parked, and a step whose message is corrupt fails.
 func TestRepairOfFlows(t *testing.T) {
-	w, q := newStepWorld(t, Settings{})
+	w, q := newStepWorld(t, model.Settings{})
 	begin := len(w.log)
-	require.NoError(t, w.add(FlowAddition{Flow: "lost", Steps: stepsOf("a")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "lost", Before: 1, Close: true, Steps: stepsOf("b:a")}, q, Message{}))
-	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b:a", "c:b")}, q, Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "lost", Steps: stepsOf("a")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "lost", Before: 1, Close: true, Steps: stepsOf("b:a")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b:a", "c:b")}, q, model.Message{}))
 	s := NewSalvager()
 	for ref := 1; ref < len(w.log); ref++ {
 		if ref == begin {
-			s.Begin()
+			s.BeginGap()
 		} else {
 			s.Apply(uint64(ref), engine.Ref(ref), w.log[ref], nil)
 		}
 	}
-	require.Equal(t, 1, s.Homeless)
+	require.Equal(t, 1, s.Parked)
 	var lost []string
-	s.Discard(func(item *Item) error {
+	s.Discard(func(item *model.Item) error {
 		if m, _ := w.read(item.Entry.Ref, item.Entry.Part); m.ID == "f/b" {
 			return engine.ErrStorage
 		}
 		return nil
-	}, func(queue string, _ *Item) { lost = append(lost, queue) }, func(engine.Ref) {})
+	}, func(queue string, _ *model.Item) { lost = append(lost, queue) }, func(engine.Ref) {})
 	require.Equal(t, []string{"q"}, lost)
 
 	w.adopt([]uint64{1}, [][]byte{s.M.AppendTo(nil)})
 	w.attach(q[0], 9)
 	require.Equal(t, []string{"f/a"}, w.ackAll(""))
-	steps := w.steps("f", StepQuery{})
-	require.Equal(t, []StepState{StepFailed, StepCancelled}, []StepState{steps["b"].State, steps["c"].State})
-	require.Equal(t, 1, w.queue(ParkingID).Size())
+	steps := w.steps("f", model.StepQuery{})
+	require.Equal(t, []model.StepState{model.StepFailed, model.StepCancelled}, []model.StepState{steps["b"].State, steps["c"].State})
+	require.Equal(t, 1, w.queue(model.ParkingID).Size())
 }
 
 var writeFlowGolden = flag.Bool("flow.golden", false, "write the golden file of flows, if there is none")
@@ -345,18 +351,19 @@ var writeFlowGolden = flag.Bool("flow.golden", false, "write the golden file of 
 func TestGoldenFlows(t *testing.T) {
 	const name, states = "testdata/flows1.golden", 3
 	if _, err := os.Stat(name); err != nil && *writeFlowGolden {
-		w, q := newStepWorld(t, Settings{})
+		w, q := newStepWorld(t, model.Settings{})
 		w.attach(q[0], 1)
-		require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf(StepOnEnd, "a", "1", "b:a,1")}, q, Message{}))
-		require.NoError(t, w.add(FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, Message{GroupID: "g"}))
-		require.NoError(t, w.add(FlowAddition{Flow: "g", Steps: stepsOf("a", "b:a")}, q, Message{}))
-		w.at(ParkingID, AppendFlowCancel(nil, w.now, "g"))
-		w.settle(w.held[0], VerdictAck, "result")
+		require.NoError(t, w.add(model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf(model.StepOnEnd, "a", "1", "b:a,1")}, q,
+			model.Message{}))
+		require.NoError(t, w.add(model.FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, model.Message{GroupID: "g"}))
+		require.NoError(t, w.add(model.FlowAddition{Flow: "g", Steps: stepsOf("a", "b:a")}, q, model.Message{}))
+		w.at(model.ParkingID, AppendFlowCancel(nil, w.now, "g"))
+		w.settle(w.held[0], model.SettleAck, "result")
 		lines := append(slices.Clone(w.log[1:]), w.groups[0].m.AppendTo(nil))
 		w.split(1)
-		require.NoError(t, w.add(FlowAddition{Flow: "h", Close: true, Steps: stepsOf("a")}, q, Message{}))
+		require.NoError(t, w.add(model.FlowAddition{Flow: "h", Close: true, Steps: stepsOf("a")}, q, model.Message{}))
 		var text []byte
-		for _, line := range append(lines, w.groupOf(ParkingID).m.AppendTo(nil), w.shipments()[0].store) {
+		for _, line := range append(lines, w.groupOf(model.ParkingID).m.AppendTo(nil), w.shipments()[0].store) {
 			text = append(hex.AppendEncode(text, line), '\n')
 		}
 		require.NoError(t, os.WriteFile(name, text, 0o600))
@@ -370,7 +377,7 @@ func TestGoldenFlows(t *testing.T) {
 		lines = append(lines, b)
 	}
 	commands, rest := lines[:len(lines)-states], lines[len(lines)-states:]
-	w, m := newFlowWorld(t), NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	w, m := newFlowWorld(t), NewMachine(RoleAll, topology.New(topology.Limits{}))
 	for i, cmd := range commands {
 		m.Apply(engine.Ref(i+1), cmd, nil)
 	}
@@ -381,9 +388,9 @@ func TestGoldenFlows(t *testing.T) {
 	require.Equal(t, AnswerOK, w.apply(w.groups[0], rest[2]).Code)
 	w.attach(2, 1)
 	require.Equal(t, []string{"f/1", "f/child", "h/a", "f/b", "f/OnEnd"}, w.ackAll(""))
-	require.Equal(t, []FlowState{FlowDone, FlowCancelled}, []FlowState{w.flow("f").State, w.flow("g").State})
+	require.Equal(t, []model.FlowState{model.FlowDone, model.FlowCancelled}, []model.FlowState{w.flow("f").State, w.flow("g").State})
 
 	w.adopt([]uint64{2}, rest[1:2])
-	require.Equal(t, "result", w.steps("f", StepQuery{})["a"].Text)
-	require.Equal(t, 1, w.queue(ParkingID).Unsent())
+	require.Equal(t, "result", w.steps("f", model.StepQuery{})["a"].Text)
+	require.Equal(t, 1, w.queue(model.ParkingID).Unsent())
 }

@@ -3,12 +3,11 @@ package machine
 import (
 	"bytes"
 	"cmp"
-	"maps"
 	"math/bits"
 	"slices"
-	"strings"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -29,8 +28,8 @@ type links struct {
 type link struct {
 	first    uint64 // the number of the message of bit 0
 	live     uint64
-	step     StepKey // of bit 0
-	flow     IDKey
+	step     model.StepKey // of bit 0
+	flow     model.IDKey
 	replayed bool // it is for one message, which has died before
 }
 
@@ -39,7 +38,7 @@ const linkSpan = 64
 // sweep ends the links of the messages with numbers from from to below: it cancels those of a flow, or with the zero key reports those
 // that a long purge has set aside.
 type sweep struct {
-	flow        IDKey
+	flow        model.IDKey
 	from, below uint64
 }
 
@@ -54,11 +53,11 @@ func (l *links) put(x link) {
 }
 
 // link makes the message that has just arrived a step.
-func (q *Queue) link(flow IDKey, step StepKey, replayed bool) {
+func (q *Queue) link(flow model.IDKey, step model.StepKey, replayed bool) {
 	l, number := &q.flowState().links, q.NextSeq-1
 	if btree.Len(l.byNumber) > 0 && !replayed {
 		x, _ := btree.Max(l.byNumber)
-		if d := number - x.first; d < linkSpan && x.flow == flow && x.step+StepKey(d) == step && !x.replayed {
+		if d := number - x.first; d < linkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed {
 			x.live |= 1 << d
 			btree.ReplaceOrInsert(l.byNumber, x)
 			return
@@ -78,12 +77,12 @@ func (q *Queue) endStep(e *Entry, kind noticeKind, text string) {
 }
 
 // stepDied is endStep for a message that dies. Without a dead letter there is nothing to replay.
-func (q *Queue) stepDied(e *Entry, reason DeathReason, note string, dropped bool) {
+func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, dropped bool) {
 	kind := noticeDead
 	if dropped {
 		kind = noticeDropped
 	}
-	q.endStep(e, kind, cmp.Or(ClipNote(note), reason.String()))
+	q.endStep(e, kind, cmp.Or(model.ClipNote(note), reason.String()))
 }
 
 // find returns the link of the message with a number, if that is a step.
@@ -115,92 +114,63 @@ func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
 		btree.Delete(l.byNumber, x)
 		btree.Delete(l.byFlow, keyed{x.flow, x.first})
 	}
-	q.send(ParkingID, notice{kind: kind, flow: x.flow, step: x.step + StepKey(d), replayed: x.replayed, text: text})
+	q.send(model.ParkingID, notice{kind: kind, flow: x.flow, step: x.step + model.StepKey(d), replayed: x.replayed, text: text})
 }
 
 // takeStep accepts the message of a released step. The length limits do not refuse it, since its flow was confirmed. Dedup ignores it, so
 // that it is no duplicate, and no duplicate replaces it.
 func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
 	r := wire.NewReader([]byte(n.message.head))
-	var a attributes
-	a.decode(&r)
-	a.part = n.message.part
+	var a model.Attributes
+	a.Decode(&r)
+	a.Part = n.message.part
 	if n.message.delay > 0 {
-		a.readyAt = m.Now + Instant(n.message.delay)
-		a.flags = a.flags &^ flagTimeOfDay
-	} else if a.readyAt != 0 {
+		a.ReadyAt = m.Now + model.Instant(n.message.delay)
+		a.Flags = a.Flags &^ model.FlagTimeOfDay
+	} else if a.ReadyAt != 0 {
 		m.onMachineTime(&a)
 	}
 	before, _ := q.Length()
 	first := q.NextSeq
 	q.enqueue(n.message.ref, n.message.size, &a)
 	if q.status != nil {
-		q.track(a.idKey(r))
+		q.track(idKey(&a, r))
 		if q.Def.Status.List {
 			q.setLabel(newLabel(r.String(), n.message.kind))
 		}
 	}
 	q.link(n.flow, n.step, false)
-	if q.Def.evicts() {
+	if q.Def.Evicts() {
 		out = m.evict(q, before, first, m.touch(q, out))
 	}
 	return out
 }
 
 // relink links the dead letter that has just arrived, if it is a step that has died in this queue. r is behind its attributes.
-func (q *Queue) relink(a *attributes, r wire.Reader) {
+func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
 	if q.flows != nil {
-		e := Envelope{attributes: *a}
-		e.decodeBehindAttributes(&r)
+		e := model.Envelope{Attributes: *a}
+		e.DecodeAfterAttributes(&r)
 		q.relinkDecoded(&e)
 	}
 }
 
-func (q *Queue) relinkDecoded(e *Envelope) {
-	if q.flows == nil || q.Def.ID == ParkingID || !bytes.Contains(e.headers, []byte(FlowHeader)) {
+func (q *Queue) relinkDecoded(e *model.Envelope) {
+	if q.flows == nil || q.Def.ID == model.ParkingID || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
 		return
 	}
-	headers, _ := route.DecodeHeaders(e.headers) // without them it is no step
-	deaths, _ := DecodeDeaths(e.Deaths)          // likewise
-	flow, name, ok := StepOf(string(e.ID), headers)
-	if ok && slices.ContainsFunc(deaths, func(d Death) bool { return d.Queue == q.Def.WholeName() }) {
-		key, step := runKey(flow, RunOf(headers)), stepKeyOf(name)
+	headers, _ := route.DecodeHeaders(e.Headers) // without them it is no step
+	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
+	flow, name, ok := model.StepOf(string(e.ID), headers)
+	if ok && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }) {
+		key, step := runKey(flow, model.RunOf(headers)), model.StepKeyOf(name)
 		q.link(key, step, true)
-		q.send(ParkingID, notice{kind: noticeAgain, flow: key, step: step, replayed: true})
+		q.send(model.ParkingID, notice{kind: noticeAgain, flow: key, step: step, replayed: true})
 	}
-}
-
-// StepOf returns the flow and the step of a message, if it has the id and the header of a step.
-func StepOf(id string, headers map[string]any) (flow, step string, ok bool) {
-	flow, _ = headers[FlowHeader].(string)
-	step, ok = strings.CutPrefix(id, flow+"/")
-	if !ok || flow == "" || step == "" {
-		return "", "", false
-	}
-	return flow, step, true
-}
-
-// RunOf returns the FlowRunHeader of a step.
-func RunOf(headers map[string]any) int64 {
-	run, _ := headers[FlowRunHeader].(int64)
-	return run
-}
-
-// WithFlowHeaders returns headers, or a copy with the headers of a step if from has them. A dead letter without them would leave its flow
-// waiting.
-func WithFlowHeaders(headers, from map[string]any) map[string]any {
-	if from[FlowHeader] == nil || from[FlowRunHeader] == nil {
-		return headers
-	}
-	all := make(map[string]any, len(headers)+2)
-	maps.Copy(all, headers)
-	all[FlowHeader] = from[FlowHeader]
-	all[FlowRunHeader] = from[FlowRunHeader]
-	return all
 }
 
 // startSweep starts a sweep of the messages that q has now.
-func (q *Queue) startSweep(flow IDKey) {
+func (q *Queue) startSweep(flow model.IDKey) {
 	if q.HasSteps() {
 		q.flows.links.sweeps = append(q.flows.links.sweeps, sweep{flow: flow, below: q.NextSeq})
 		q.listFlows()
@@ -215,7 +185,7 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	if len(l.sweeps) == 0 {
 		l.sweeps = nil
 	}
-	purged := s.flow == IDKey{}
+	purged := s.flow == model.IDKey{}
 	var x link
 	if purged {
 		btree.AscendGreaterOrEqual(l.byNumber, link{first: s.from}, func(found link) bool { x = found; return false })
@@ -250,7 +220,7 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 			if _, e, ok := q.searchUnlent(q.seqOf(number)); !ok || q.number(e) != number {
 				q.unlink(number, noticeCancelled, "")
 			}
-		} else if p, _, ok := q.Locate(Position{Seq: number}); ok { // else it is left to the sweep of a purge
+		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // else it is left to the sweep of a purge
 			out = q.cancelAt(p, true, out)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -30,8 +31,8 @@ const (
 )
 
 type notice struct {
-	flow     IDKey // its runKey
-	step     StepKey
+	flow     model.IDKey // its runKey
+	step     model.StepKey
 	text     string      // the result, or why the step has ended
 	message  stepMessage // of noticeStep
 	kind     noticeKind
@@ -44,7 +45,7 @@ func (n *notice) bytes() int64 {
 
 // outbox holds the notices of one queue for another. Notices are never changed in place, so that a snapshot can share the slices.
 type outbox struct {
-	to      QueueID
+	to      model.QueueID
 	waiting []notice
 	parcel  []notice // sealed, and not known to have arrived
 	number  uint64   // of the parcel; 0: there is none
@@ -68,16 +69,16 @@ func (o *outbox) unseal() {
 	o.number = 0
 }
 
-func byDestination(o *outbox, to QueueID) int { return cmp.Compare(o.to, to) }
+func byDestination(o *outbox, to model.QueueID) int { return cmp.Compare(o.to, to) }
 
-func (s *flowState) findOutbox(to QueueID) *outbox {
+func (s *flowState) findOutbox(to model.QueueID) *outbox {
 	if i, ok := slices.BinarySearchFunc(s.outboxes, to, byDestination); ok {
 		return s.outboxes[i]
 	}
 	return nil
 }
 
-func (q *Queue) outboxTo(to QueueID) *outbox {
+func (q *Queue) outboxTo(to model.QueueID) *outbox {
 	s := q.flows
 	i, ok := slices.BinarySearchFunc(s.outboxes, to, byDestination)
 	if !ok {
@@ -86,7 +87,7 @@ func (q *Queue) outboxTo(to QueueID) *outbox {
 	return s.outboxes[i]
 }
 
-func (q *Queue) send(to QueueID, n notice) {
+func (q *Queue) send(to model.QueueID, n notice) {
 	o := q.outboxTo(to)
 	o.bytes = o.bytes + n.bytes()
 	o.waiting = append(o.waiting, n)
@@ -112,7 +113,7 @@ func (m *Machine) emptyOutbox(q *Queue, o *outbox, out []Effect) (did int, _ []E
 			stepBytes = stepBytes + int(n.message.size)
 		}
 		textBytes += len(n.text)
-		if len(o.parcel) > 0 && (steps > MaxParts || stepBytes > parcelStepBytes || textBytes > parcelTextBytes) {
+		if len(o.parcel) > 0 && (steps > model.MaxParts || stepBytes > parcelStepBytes || textBytes > parcelTextBytes) {
 			break
 		}
 		o.waiting = o.waiting[1:]
@@ -135,14 +136,14 @@ func (m *Machine) emptyOutbox(q *Queue, o *outbox, out []Effect) (did int, _ []E
 		o.number = q.flows.parcels
 		out = append(out, q.parcelEffect(o))
 	}
-	if to != nil && to.Def.ID != ParkingID {
+	if to != nil && to.Def.ID != model.ParkingID {
 		out = m.touch(to, out)
 	}
 	return did, out
 }
 
 // undeliverable reports whether a notice is not to be sent. If it has a step, that ends.
-func (q *Queue) undeliverable(n *notice, to QueueID, lost bool) bool {
+func (q *Queue) undeliverable(n *notice, to model.QueueID, lost bool) bool {
 	if n.kind != noticeStep {
 		return lost
 	}
@@ -160,7 +161,7 @@ func (q *Queue) undeliverable(n *notice, to QueueID, lost bool) bool {
 	return true
 }
 
-func (m *Machine) takeNotice(from QueueID, to *Queue, n *notice, out []Effect) []Effect {
+func (m *Machine) takeNotice(from model.QueueID, to *Queue, n *notice, out []Effect) []Effect {
 	switch n.kind { //nolint:exhaustive // the others are for the flows
 	case noticeStep:
 		return m.takeStep(to, n, out)
@@ -175,7 +176,7 @@ func (m *Machine) takeNotice(from QueueID, to *Queue, n *notice, out []Effect) [
 }
 
 func (q *Queue) parcelEffect(o *outbox) Effect {
-	return Effect{Kind: EffectParcel, Queue: q.Def.ID, Seq: uint64(o.to)}
+	return Effect{Kind: EffectEventBatch, Queue: q.Def.ID, Seq: uint64(o.to)}
 }
 
 // leadFlows orders the parcels of q again, and a look at each queue that may have been deleted.
@@ -189,7 +190,7 @@ func (q *Queue) leadFlows(out []Effect) []Effect {
 }
 
 // Destinations returns the queues that the flows in q still count on.
-func (q *Queue) Destinations() (ids []QueueID) {
+func (q *Queue) Destinations() (ids []model.QueueID) {
 	if q.flows != nil {
 		for _, o := range q.flows.outboxes {
 			if !o.lost {
@@ -210,30 +211,32 @@ func (q *Queue) Unsent() (n int) {
 	return n
 }
 
-// Parcel is what a queue owes to a queue of another Raft group. It is immutable.
-type Parcel struct {
-	From, To QueueID
+// EventBatch is what a queue owes to a queue of another Raft group. It is immutable.
+type EventBatch struct {
+	From, To model.QueueID
 	number   uint64
 	notices  []notice
 }
 
-// Parcel returns the parcel that q has for another queue.
-func (q *Queue) Parcel(to QueueID) (Parcel, bool) {
+// EventBatch returns the parcel that q has for another queue.
+func (q *Queue) EventBatch(to model.QueueID) (EventBatch, bool) {
 	if q.flows == nil {
-		return Parcel{}, false
+		return EventBatch{}, false
 	}
 	o := q.flows.findOutbox(to)
 	if o == nil || o.number == 0 {
-		return Parcel{}, false
+		return EventBatch{}, false
 	}
-	return Parcel{q.Def.ID, to, o.number, o.parcel}, true
+	return EventBatch{q.Def.ID, to, o.number, o.parcel}, true
 }
 
-// Debt returns what the receipt of p is for.
-func (p *Parcel) Debt() Debt { return Debt{kind: owesParcel, from: uint64(p.From), which: p.number} }
+// TransferID returns what the receipt of p is for.
+func (p *EventBatch) TransferID() model.TransferID {
+	return model.TransferID{Kind: model.TransferEventBatch, From: uint64(p.From), Which: p.number}
+}
 
 // Messages yields where the log has each message of p.
-func (p *Parcel) Messages(yield func(ref engine.Ref, part uint8) bool) {
+func (p *EventBatch) Messages(yield func(ref engine.Ref, part uint8) bool) {
 	for i := range p.notices {
 		if n := &p.notices[i]; n.kind == noticeStep && !yield(n.message.ref, n.message.part) {
 			return
@@ -267,21 +270,21 @@ func (q *Queue) paid(number uint64, out []Effect) []Effect {
 	return out
 }
 
-// AppendTo appends a CmdParcel, for the replica of p.To. parts has the result of PartOf for each of Messages. The answer is AnswerOK,
+// AppendTo appends a CmdEventBatch, for the replica of p.To. parts has the result of PartOf for each of Messages. The answer is AnswerOK,
 // AnswerGone, AnswerStale as for a transfer, or AnswerFull while the queue is sealed.
 //
 //	head      length and bytes: the receipt, count, then for each notice kind, flow, step, replayed, text, delay, the job's kind
 //	messages  as in a transaction
-func (p *Parcel) AppendTo(dst []byte, at Instant, c Receipt, parts [][]byte) []byte {
-	head := wire.AppendUvarint(c.appendTo(nil), uint64(len(p.notices)))
+func (p *EventBatch) AppendTo(dst []byte, at model.Instant, c model.Receipt, parts [][]byte) []byte {
+	head := wire.AppendUvarint(c.AppendTo(nil), uint64(len(p.notices)))
 	for i := range p.notices {
 		head = p.notices[i].appendTo(head)
 	}
-	return appendParts(wire.AppendBytes(AppendHeader(dst, CmdParcel, at), head), parts)
+	return model.AppendParts(wire.AppendBytes(model.AppendHeader(dst, model.CmdEventBatch, at), head), parts)
 }
 
 func (n *notice) appendTo(dst []byte) []byte {
-	dst = wire.AppendBool(wire.AppendUvarint(n.flow.appendTo(append(dst, byte(n.kind))), uint64(n.step)), n.replayed)
+	dst = wire.AppendBool(wire.AppendUvarint(n.flow.AppendTo(append(dst, byte(n.kind))), uint64(n.step)), n.replayed)
 	return wire.AppendString(wire.AppendUvarint(wire.AppendString(dst, n.text), uint64(n.message.delay)), n.message.kind)
 }
 
@@ -289,11 +292,12 @@ func (n *notice) appendTo(dst []byte) []byte {
 const smallestNotice = 22
 
 // decodeNotice reads a notice to a queue, without its message.
-func decodeNotice(r *wire.Reader, to QueueID) notice {
-	n := notice{kind: noticeKind(r.Byte()), flow: decodeKey(r), step: StepKey(r.Uvarint()), replayed: r.Bool(), text: r.String()}
+func decodeNotice(r *wire.Reader, to model.QueueID) notice {
+	n := notice{kind: noticeKind(r.Byte()), flow: model.DecodeIDKey(r), step: model.StepKey(r.Uvarint()), replayed: r.Bool(),
+		text: r.String()}
 	delay := r.Uvarint()
-	if n.kind < noticeStep || n.kind > noticeAgain || (n.kind >= noticeDone) != (to == ParkingID) || n.flow == (IDKey{}) ||
-		len(n.text) > MaxResultBytes || delay > uint64(MaxDelay) {
+	if n.kind < noticeStep || n.kind > noticeAgain || (n.kind >= noticeDone) != (to == model.ParkingID) || n.flow == (model.IDKey{}) ||
+		len(n.text) > model.MaxResultBytes || delay > uint64(model.MaxDelay) {
 		r.Fail()
 	}
 	n.message.kind = r.String()
@@ -303,7 +307,7 @@ func decodeNotice(r *wire.Reader, to QueueID) notice {
 
 func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	head := wire.NewReader(r.Bytes())
-	c := decodeReceipt(&head)
+	c := model.DecodeReceipt(&head)
 	notices, messages := make([]notice, min(head.Count(smallestNotice), parcelNotices)), decodeStepMessages(ref, r)
 	steps := 0
 	for i := range notices {
@@ -318,13 +322,13 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 			}
 		}
 	}
-	if head.Done() != nil || steps != len(messages) || c.Debt.kind != owesParcel {
+	if head.Done() != nil || steps != len(messages) || c.Transfer.Kind != model.TransferEventBatch {
 		r.Fail()
 	}
-	mustDecode(CmdParcel, r.Done())
+	mustDecode(model.CmdEventBatch, r.Done())
 	q, s := m.at(c.Queue), &m.receipts
 	s.open()
-	switch floor, _ := btree.Get(s.floors, Receipt{Source: c.Source}); {
+	switch floor, _ := btree.Get(s.floors, model.Receipt{Source: c.Source}); {
 	case btree.Has(s.kept, c):
 	case c.Seen < floor.Seen:
 		res.Answer.Code = AnswerStale
@@ -335,7 +339,7 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 	default:
 		btree.ReplaceOrInsert(s.kept, c)
 		for i := range notices {
-			out = m.takeNotice(QueueID(c.Debt.from), q, &notices[i], out)
+			out = m.takeNotice(model.QueueID(c.Transfer.From), q, &notices[i], out)
 		}
 		out = m.touch(q, out)
 		res.Kept = steps
@@ -346,10 +350,10 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 // mergeFlows makes the parcels of a cluster the notices of a single process. Those with a receipt have arrived.
 func (x *Merged) mergeFlows() {
 	x.Transits = slices.DeleteFunc(x.Transits, func(t Transit) bool {
-		if t.Debt.kind == owesParcel {
-			x.at(QueueID(t.Debt.from)).paid(t.Debt.which, nil)
+		if t.Transfer.Kind == model.TransferEventBatch {
+			x.at(model.QueueID(t.Transfer.From)).paid(t.Transfer.Which, nil)
 		}
-		return t.Debt.kind == owesParcel
+		return t.Transfer.Kind == model.TransferEventBatch
 	})
 	for _, q := range x.Order {
 		if q.flows != nil {

@@ -5,61 +5,8 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
-
-// FlowState is the state of a flow as a whole.
-type FlowState uint8
-
-const (
-	FlowRunning FlowState = iota
-	FlowDone
-	FlowFailed
-	FlowCancelled
-)
-
-// FlowStatus describes a flow.
-type FlowStatus struct {
-	Number uint64 // higher for a later flow
-	ID     string
-	Run    int64
-	FlowSettings
-	State        FlowState
-	Open         bool // its submitter has not added all steps yet
-	Stopping     bool
-	Began, Ended Instant
-	Counts       []int // by StepState, without the callbacks
-	Queues       []QueueID
-	Forgotten    int  // done steps that are no longer listed, see flowtrim.go
-	LostResults  bool // some of them had a result
-}
-
-// StepStatus describes a step.
-type StepStatus struct {
-	Name, Kind string
-	Order      int // rises in the order in which the steps of a flow were added; 0 for a numbered step without dependencies
-	Queue      QueueID
-	State      StepState
-	Parent     string
-	Adds       bool // it is the parent of other steps
-	After      []string
-	Text       string // the result, or why it has ended
-	Dropped    bool   // the text did not fit into MaxFlowResultBytes, or was forgotten
-	Partial    bool   // After leaves out steps that were forgotten
-}
-
-// StepQuery selects the steps of a flow.
-type StepQuery struct {
-	Names  []string // if there are any, only these, in this order
-	States uint8    // a bit for each StepState; 0: all
-	Parent string   // if not "", only the steps that it has added
-	From   uint64   // StepPage.Next of the page before
-}
-
-// StepPage is some steps of a flow. It may be empty before the end.
-type StepPage struct {
-	Steps []StepStatus
-	Next  uint64 // 0: there are no more
-}
 
 // What one page of steps or flows holds, and how many it looks at for that.
 const (
@@ -78,12 +25,12 @@ func (q *Queue) graph() *graph {
 // HadFlows reports whether a flow was ever started. q is ParkingQueue.
 func (q *Queue) HadFlows() bool { return q.graph() != nil }
 
-func (f *flow) over(now Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
+func (f *flow) over(now model.Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
 
-func (f *flow) status() FlowStatus {
-	s := FlowStatus{
+func (f *flow) status() model.FlowStatus {
+	s := model.FlowStatus{
 		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
-		Counts: make([]int, stepStates), Queues: f.queues, Run: f.run, Forgotten: int(f.forgotten), LostResults: f.lostResults,
+		Counts: make([]int, model.StepStates), Queues: f.queues, Run: f.run, Forgotten: int(f.forgotten), LostResults: f.lostResults,
 	}
 	for state, n := range f.counts {
 		s.Counts[state] = int(n)
@@ -95,27 +42,27 @@ func (f *flow) status() FlowStatus {
 	return s
 }
 
-func (f *flow) state() FlowState {
+func (f *flow) state() model.FlowState {
 	switch {
 	case f.phase != flowEnded:
-		return FlowRunning
+		return model.FlowRunning
 	case f.cancelled:
-		return FlowCancelled
+		return model.FlowCancelled
 	case f.failed:
-		return FlowFailed
+		return model.FlowFailed
 	}
-	return FlowDone
+	return model.FlowDone
 }
 
 // Flow returns the flow with an id. q is ParkingQueue.
-func (q *Queue) Flow(id string, now Instant) (FlowStatus, bool) {
+func (q *Queue) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
 	g := q.graph()
 	if g == nil {
-		return FlowStatus{}, false
+		return model.FlowStatus{}, false
 	}
-	f, ok := g.find(KeyOf([]byte(id)))
+	f, ok := g.find(model.KeyOf([]byte(id)))
 	if !ok || f.over(now) {
-		return FlowStatus{}, false
+		return model.FlowStatus{}, false
 	}
 	return f.status(), true
 }
@@ -123,7 +70,7 @@ func (q *Queue) Flow(id string, now Instant) (FlowStatus, bool) {
 // FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. q is ParkingQueue.
 func (q *Queue) FlowRun(id string) (run int64, ok bool) {
 	if g := q.graph(); g != nil {
-		f, ok := g.find(KeyOf([]byte(id)))
+		f, ok := g.find(model.KeyOf([]byte(id)))
 		return f.run, ok
 	}
 	return 0, false
@@ -131,7 +78,7 @@ func (q *Queue) FlowRun(id string) (run int64, ok bool) {
 
 // Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for
 // each FlowState. 0 means all for both.
-func (q *Queue) Flows(before uint64, states uint8, now Instant) (page []FlowStatus, next uint64) {
+func (q *Queue) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
 	g, seen := q.graph(), 0
 	if g == nil {
 		return nil, 0
@@ -151,11 +98,11 @@ func (q *Queue) Flows(before uint64, states uint8, now Instant) (page []FlowStat
 }
 
 // Steps returns a page of the steps of the flow with a number. Numbered steps come first and in order. q is ParkingQueue.
-func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
+func (q *Queue) Steps(number uint64, query *model.StepQuery) (page model.StepPage) {
 	g, seen, bytes := q.graph(), 0, 0
-	var parent StepKey
+	var parent model.StepKey
 	if query.Parent != "" {
-		parent = stepKeyOf(query.Parent)
+		parent = model.StepKeyOf(query.Parent)
 	}
 	add := func(s step, at uint64) bool {
 		seen++
@@ -166,25 +113,25 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
 			status := g.stepStatus(&s)
 			page.Steps = append(page.Steps, status)
-			bytes = bytes + len(status.Text) + MaxStepNameBytes*len(status.After)
+			bytes = bytes + len(status.Text) + model.MaxStepNameBytes*len(status.After)
 		}
 		return true
 	}
 	if len(query.Names) == 0 {
-		btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{number, StepKey(query.From)}}, func(s step) bool {
+		btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{number, model.StepKey(query.From)}}, func(s step) bool {
 			return s.flow == number && add(s, uint64(s.key))
 		})
 	}
 	for i := int(min(query.From, math.MaxInt32)); i < len(query.Names); i++ {
-		if s, ok := btree.Get(g.steps, step{stepID: stepID{number, stepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
+		if s, ok := btree.Get(g.steps, step{stepID: stepID{number, model.StepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
 			break
 		}
 	}
 	return page
 }
 
-func (g *graph) stepStatus(s *step) StepStatus {
-	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
+func (g *graph) stepStatus(s *step) model.StepStatus {
+	status := model.StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
 	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
 		status.Text = t.text
 		status.Dropped = t.text == ""
@@ -192,7 +139,7 @@ func (g *graph) stepStatus(s *step) StepStatus {
 	if s.about == nil {
 		return status
 	}
-	nameOf := func(key StepKey) string {
+	nameOf := func(key model.StepKey) string {
 		if other, ok := btree.Get(g.steps, step{stepID: stepID{s.flow, key}}); ok {
 			return other.name()
 		}

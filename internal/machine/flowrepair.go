@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -14,7 +15,7 @@ func (s *Salvager) requeueSteps() {
 		q = s.M.at(q.Def.ID)
 		for slot, ln := range q.ledger.slots {
 			if ln != nil && q.isStep(ln.Entry) {
-				q.settle(Settle{Consumer: ln.holder.id, Tag: ln.tag, Slot: SlotID(slot), Verdict: VerdictRelease}, nil)
+				q.settle(model.Settle{Consumer: ln.holder.id, Tag: ln.tag, Slot: model.SlotID(slot), Kind: model.SettleRelease}, nil)
 			}
 		}
 		q.roster.stop()
@@ -26,7 +27,7 @@ func (s *Salvager) requeueSteps() {
 // their messages are parked: they must be neither lost nor run too early.
 func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
 	_, messages := decodeFlowAddition(ref, &r)
-	mustDecode(CmdFlowAdd, r.Done())
+	mustDecode(model.CmdFlowAdd, r.Done())
 	if !slices.ContainsFunc(messages, func(m stepMessage) bool { return m.queue >= s.known }) {
 		var res Applied
 		res, out = s.M.Apply(ref, cmd, out)
@@ -34,22 +35,22 @@ func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []E
 			return res.Kept, out
 		}
 	}
-	parking := s.M.at(ParkingID)
+	parking := s.M.at(model.ParkingID)
 	for _, m := range messages {
-		parking.enqueue(ref, m.size, &attributes{part: m.part})
-		s.Homeless++
+		parking.enqueue(ref, m.size, &model.Attributes{Part: m.part})
+		s.Parked++
 	}
 	return len(messages), s.M.touch(parking, out)
 }
 
 // discardSteps is Discard for the steps that are not in their queues. Each fails when it would be released.
-func (s *Salvager) discardSteps(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
-	parking := s.M.Queues[ParkingID]
+func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
+	parking := s.M.Queues[model.ParkingID]
 	if parking == nil { // in a cluster, only one Raft group has it
 		return
 	}
 	parking.eachStepMessage(func(m *stepMessage) {
-		item := Item{Entry: Entry{Ref: m.ref, Part: m.part, Size: m.size}}
+		item := model.Item{Entry: model.Entry{Ref: m.ref, Part: m.part, Size: m.size}}
 		if m.ref != 0 && read(&item) != nil {
 			lost(s.M.Topology.NameOf(m.queue), &item)
 			free(m.ref)
@@ -59,10 +60,10 @@ func (s *Salvager) discardSteps(read func(*Item) error, lost func(queue string, 
 }
 
 // HeldSteps returns where the log has the messages of the steps that are not in their queues yet.
-func (q *Queue) HeldSteps() (all []Entry) {
+func (q *Queue) HeldSteps() (all []model.Entry) {
 	q.eachStepMessage(func(m *stepMessage) {
 		if m.ref != 0 {
-			all = append(all, Entry{Ref: m.ref, Part: m.part, Size: m.size})
+			all = append(all, model.Entry{Ref: m.ref, Part: m.part, Size: m.size})
 		}
 	})
 	return all

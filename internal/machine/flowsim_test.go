@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
@@ -22,7 +23,7 @@ var flowSeed = flag.Uint64("flow.seed", 0, "the one seed for TestFlowSimulation;
 
 type modelFlow struct {
 	id        string
-	policy    FlowPolicy
+	policy    model.FlowPolicy
 	steps     []*modelStep // without the callbacks
 	cancelled bool
 }
@@ -30,7 +31,7 @@ type modelFlow struct {
 type modelStep struct {
 	flow         *modelFlow
 	name         string
-	queue        QueueID
+	queue        model.QueueID
 	after, added []*modelStep
 	parent       *modelStep
 	arrivals     map[uint64]bool // the seqs under which it was delivered
@@ -39,7 +40,7 @@ type modelStep struct {
 	doomed       bool // something has happened that may have ended it without an ack
 }
 
-func (s *modelStep) ended() bool { return s.acked || s.doomed && s.flow.policy == FlowContinues }
+func (s *modelStep) ended() bool { return s.acked || s.doomed && s.flow.policy == model.FlowContinues }
 
 func (s *modelStep) complete() bool {
 	return s.ended() && !slices.ContainsFunc(s.added, func(c *modelStep) bool { return !c.complete() })
@@ -48,7 +49,7 @@ func (s *modelStep) complete() bool {
 type flowSim struct {
 	*flowWorld
 	rnd    *rand.Rand
-	queues []Settings
+	queues []model.Settings
 	flows  []*modelFlow
 	steps  map[string]*modelStep // by message id
 	late   []shipment            // of leaders that were deposed
@@ -60,21 +61,21 @@ func TestFlowSimulation(t *testing.T) {
 		first = *flowSeed
 		n = 1
 	}
-	seen := map[FlowState]int{}
+	seen := map[model.FlowState]int{}
 	for seed := first; seed < first+uint64(n) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint("-flow.seed=", seed), func(t *testing.T) { simulateFlows(t, seed, seen) })
 	}
 	if *flowSeed == 0 && !t.Failed() {
-		require.Greater(t, min(seen[FlowDone], seen[FlowFailed], seen[FlowCancelled]), n/2, "%v", seen)
+		require.Greater(t, min(seen[model.FlowDone], seen[model.FlowFailed], seen[model.FlowCancelled]), n/2, "%v", seen)
 	}
 }
 
-func simulateFlows(t *testing.T, seed uint64, seen map[FlowState]int) {
-	s := &flowSim{rnd: rand.New(rand.NewPCG(seed, 0)), steps: map[string]*modelStep{}, queues: []Settings{
-		{Name: "plain", MaxRetries: NoLimit},
-		{Name: "known", MaxRetries: NoLimit, Dedup: Dedup{UntilDone: true}, Status: StatusMemory{Window: time.Minute}},
-		{Name: "tail", MaxRetries: NoLimit, Retry: Backoff{Min: time.Second, AtTail: true}, MaxMessages: 3},
-		{Name: "discards", MaxRetries: NoLimit, DeadLetter: DeadLetter{Discard: true}},
+func simulateFlows(t *testing.T, seed uint64, seen map[model.FlowState]int) {
+	s := &flowSim{rnd: rand.New(rand.NewPCG(seed, 0)), steps: map[string]*modelStep{}, queues: []model.Settings{
+		{Name: "plain", MaxRetries: model.NoLimit},
+		{Name: "known", MaxRetries: model.NoLimit, Dedup: model.Dedup{UntilDone: true}, Status: model.StatusMemory{Window: time.Minute}},
+		{Name: "tail", MaxRetries: model.NoLimit, Retry: model.Backoff{Min: time.Second, AtTail: true}, MaxMessages: 3},
+		{Name: "discards", MaxRetries: model.NoLimit, DeadLetter: model.DeadLetter{Discard: true}},
 	}}
 	s.flowWorld = newFlowWorld(t, s.queues...)
 	// so that a purge sets messages aside
@@ -108,7 +109,7 @@ func pickOne[T any](rnd *rand.Rand, all []T) (none T, _ bool) {
 	return all[rnd.IntN(len(all))], true
 }
 
-func (s *flowSim) someQueue() QueueID {
+func (s *flowSim) someQueue() model.QueueID {
 	for {
 		if def, _ := pickOne(s.rnd, s.queues); s.groupOf(s.names[def.Name]) != nil {
 			return s.names[def.Name]
@@ -118,7 +119,7 @@ func (s *flowSim) someQueue() QueueID {
 
 // act does one thing. In a calm world no step fails for good.
 func (s *flowSim) act(calm bool) {
-	s.now += Instant(s.rnd.IntN(200)) * Instant(time.Millisecond)
+	s.now += model.Instant(s.rnd.IntN(200)) * model.Instant(time.Millisecond)
 	switch n := s.rnd.IntN(100); {
 	case n < 4:
 		s.start()
@@ -145,7 +146,7 @@ func (s *flowSim) act(calm bool) {
 	}
 }
 
-func (s *flowSim) replaying(m *Message) { s.steps[m.ID].replays++ }
+func (s *flowSim) replaying(m *model.Message) { s.steps[m.ID].replays++ }
 
 // carry ships a parcel, perhaps without telling its source, or repeats an old one.
 func (s *flowSim) carry() {
@@ -168,9 +169,9 @@ func (s *flowSim) operate() {
 	}
 	switch f, ok := pickOne(s.rnd, s.flows); s.rnd.IntN(6) {
 	case 0, 1:
-		if ok && s.flow(f.id).State == FlowRunning {
+		if ok && s.flow(f.id).State == model.FlowRunning {
 			f.cancelled = true
-			require.Equal(s.t, AnswerOK, s.at(ParkingID, AppendFlowCancel(nil, s.now, f.id)).Code)
+			require.Equal(s.t, AnswerOK, s.at(model.ParkingID, AppendFlowCancel(nil, s.now, f.id)).Code)
 		}
 	case 2, 3:
 		doom()
@@ -178,9 +179,9 @@ func (s *flowSim) operate() {
 	case 4:
 		for item := range s.queue(id).Messages {
 			m, _ := s.read(item.Entry.Ref, item.Entry.Part)
-			if item.Position.State != StateDying { // or its flow would wait for a replay for ever
+			if item.Position.State != model.StateDying { // or its flow would wait for a replay for ever
 				s.steps[m.ID].doomed = true
-				s.at(id, Change{Queue: id, Position: item.Position, What: ChangeCancel}.AppendTo(nil, s.now))
+				s.at(id, model.Change{Queue: id, Position: item.Position, What: model.ChangeCancel}.AppendTo(nil, s.now))
 			}
 			break
 		}
@@ -216,19 +217,19 @@ func (s *flowSim) draw(f *modelFlow, parent *modelStep, n int) (steps []*modelSt
 }
 
 // submit adds steps, sometimes twice. The model has them before, since they may start at once.
-func (s *flowSim) submit(a FlowAddition, steps []*modelStep) error {
-	var queues []QueueID
+func (s *flowSim) submit(a model.FlowAddition, steps []*modelStep) error {
+	var queues []model.QueueID
 	for _, step := range steps {
-		n := NewStep{Name: step.name, Kind: "kind", Delay: time.Duration(s.rnd.IntN(8)/7) * time.Second}
+		n := model.NewStep{Name: step.name, Kind: "kind", Delay: time.Duration(s.rnd.IntN(8)/7) * time.Second}
 		for _, before := range step.after {
 			n.After = append(n.After, before.name)
 		}
 		a.Steps = append(a.Steps, n)
 		queues = append(queues, step.queue)
 		step.arrivals = map[uint64]bool{}
-		s.steps[StepID(a.Flow, step.name)] = step
+		s.steps[model.StepID(a.Flow, step.name)] = step
 	}
-	m := Message{GroupID: []string{"", "", "g"}[s.rnd.IntN(3)]}
+	m := model.Message{GroupID: []string{"", "", "g"}[s.rnd.IntN(3)]}
 	err := s.add(a, queues, m)
 	if err == nil && s.rnd.IntN(4) == 0 {
 		require.NoError(s.t, s.add(a, queues, m))
@@ -237,12 +238,13 @@ func (s *flowSim) submit(a FlowAddition, steps []*modelStep) error {
 }
 
 func (s *flowSim) start() {
-	f := &modelFlow{id: fmt.Sprint("f", len(s.flows)), policy: FlowPolicy(s.rnd.IntN(3))}
+	f := &modelFlow{id: fmt.Sprint("f", len(s.flows)), policy: model.FlowPolicy(s.rnd.IntN(3))}
 	f.steps = s.draw(f, nil, 1+s.rnd.IntN(10))
 	s.flows = append(s.flows, f)
 	plain := s.names["plain"]
-	all := append([]*modelStep{{flow: f, name: StepOnSuccess, queue: plain}, {flow: f, name: StepOnEnd, queue: plain}}, f.steps...)
-	a, half := FlowAddition{Flow: f.id, FlowSettings: FlowSettings{Policy: f.policy}}, s.rnd.IntN(len(all))
+	all := append([]*modelStep{{flow: f, name: model.StepOnSuccess, queue: plain}, {flow: f, name: model.StepOnEnd, queue: plain}},
+		f.steps...)
+	a, half := model.FlowAddition{Flow: f.id, FlowSettings: model.FlowSettings{Policy: f.policy}}, s.rnd.IntN(len(all))
 	require.NoError(s.t, s.submit(a, all[:half]))
 	a.Before = half
 	a.Close = true
@@ -250,7 +252,7 @@ func (s *flowSim) start() {
 }
 
 // started checks a delivery.
-func (s *flowSim) started(e *Effect, m *Message) {
+func (s *flowSim) started(e *Effect, m *model.Message) {
 	step := s.steps[m.ID]
 	q := s.queue(e.Queue)
 	step.arrivals[cmp.Or(q.optionalOf(Entry{Seq: e.Seq, hasOptional: q.optionals != nil}).first, e.Seq)] = true
@@ -261,14 +263,14 @@ func (s *flowSim) started(e *Effect, m *Message) {
 	require.Equal(s.t, step.queue, e.Queue)
 	require.True(s.t, step.parent == nil || step.parent.ended(), "%s starts before its parent has ended", m.ID)
 	before := step.after
-	if step.name == StepOnSuccess || step.name == StepOnEnd {
+	if step.name == model.StepOnSuccess || step.name == model.StepOnEnd {
 		before = step.flow.steps
 		for _, other := range before {
-			require.True(s.t, other.acked || step.name == StepOnEnd, "%s starts although %s has not succeeded", m.ID, other.name)
+			require.True(s.t, other.acked || step.name == model.StepOnEnd, "%s starts although %s has not succeeded", m.ID, other.name)
 		}
 	}
 	for _, other := range before {
-		require.True(s.t, step.name == StepOnEnd || other.complete(), "%s starts before %s", m.ID, other.name)
+		require.True(s.t, step.name == model.StepOnEnd || other.complete(), "%s starts before %s", m.ID, other.name)
 		require.False(s.t, other.replays == 0 && s.isQueued(other), "%s starts while %s is in its queue", m.ID, other.name)
 	}
 }
@@ -276,7 +278,7 @@ func (s *flowSim) started(e *Effect, m *Message) {
 func (s *flowSim) isQueued(step *modelStep) bool {
 	if s.groupOf(step.queue) != nil && !step.acked {
 		for item := range s.queue(step.queue).Messages {
-			if m, _ := s.read(item.Entry.Ref, item.Entry.Part); s.steps[m.ID] == step && item.Position.State != StateDying {
+			if m, _ := s.read(item.Entry.Ref, item.Entry.Part); s.steps[m.ID] == step && item.Position.State != model.StateDying {
 				return true
 			}
 		}
@@ -293,34 +295,34 @@ func (s *flowSim) handle(calm bool) {
 	e := s.held[i]
 	s.held = slices.Delete(s.held, i, i+1)
 	if !s.isUnacked(e) {
-		s.settle(e, VerdictAck, "") // which frees its message group
+		s.settle(e, model.SettleAck, "") // which frees its message group
 		return
 	}
 	m, _ := s.read(e.Ref, e.Part)
 	step := s.steps[m.ID]
 	f := step.flow
 	if slices.Contains(f.steps, step) && len(f.steps) < 30 && s.rnd.IntN(8) == 0 {
-		if added := s.draw(f, step, 1+s.rnd.IntN(4)); s.submit(FlowAddition{Flow: f.id, Parent: step.name}, added) == nil {
+		if added := s.draw(f, step, 1+s.rnd.IntN(4)); s.submit(model.FlowAddition{Flow: f.id, Parent: step.name}, added) == nil {
 			f.steps = append(f.steps, added...)
 			step.added = append(step.added, added...)
 		}
 	}
 	switch n := s.rnd.IntN(20); {
 	case n == 0 || !s.isUnacked(e):
-		s.settle(e, VerdictNack, "")
+		s.settle(e, model.SettleNack, "")
 	case n == 1 && !calm:
 		step.doomed = true
-		s.settle(e, VerdictReject, "")
+		s.settle(e, model.SettleReject, "")
 	default:
 		step.acked = true
-		s.settle(e, VerdictAck, "result of "+step.name)
+		s.settle(e, model.SettleAck, "result of "+step.name)
 	}
 }
 
 // finish lets all handlers succeed, and replays all dead letters.
 func (s *flowSim) finish() {
 	for quiet := 0; quiet < 3; quiet++ {
-		s.now += Instant(2 * time.Second)
+		s.now += model.Instant(2 * time.Second)
 		for s.rest(); len(s.held) > 0 || s.replay(s.replaying); s.rest() {
 			s.handle(true)
 			quiet = 0
@@ -329,23 +331,24 @@ func (s *flowSim) finish() {
 }
 
 // judge compares a flow that must have ended with the model.
-func (s *flowSim) judge(f *modelFlow) FlowState {
-	got, steps, counts := s.flow(f.id), s.flowWorld.steps(f.id, StepQuery{}), make([]int, stepStates)
-	require.NotEqual(s.t, FlowRunning, got.State, "%s is left waiting: %+v", f.id, steps)
+func (s *flowSim) judge(f *modelFlow) model.FlowState {
+	got, steps, counts := s.flow(f.id), s.flowWorld.steps(f.id, model.StepQuery{}), make([]int, model.StepStates)
+	require.NotEqual(s.t, model.FlowRunning, got.State, "%s is left waiting: %+v", f.id, steps)
 	require.Len(s.t, steps, len(f.steps)+2)
-	onSuccess, onEnd := s.steps[StepID(f.id, StepOnSuccess)], s.steps[StepID(f.id, StepOnEnd)]
+	onSuccess, onEnd := s.steps[model.StepID(f.id, model.StepOnSuccess)], s.steps[model.StepID(f.id, model.StepOnEnd)]
 	troubled := f.cancelled || onSuccess.doomed || onEnd.doomed || slices.ContainsFunc(f.steps, func(s *modelStep) bool { return s.doomed })
 	for _, step := range f.steps {
 		status := steps[step.name]
 		counts[status.State]++
-		require.True(s.t, status.State == StepDone || troubled && status.State.final(), "%s: %+v", f.id, status)
-		require.True(s.t, status.State != StepDone || step.acked && status.Text == "result of "+step.name, "%s: %+v", f.id, status)
-		require.True(s.t, status.State == StepDone || f.policy != FlowContinues || f.cancelled || step.doomed, "%s: %+v", f.id, status)
+		require.True(s.t, status.State == model.StepDone || troubled && status.State.Final(), "%s: %+v", f.id, status)
+		require.True(s.t, status.State != model.StepDone || step.acked && status.Text == "result of "+step.name, "%s: %+v", f.id, status)
+		require.True(s.t, status.State == model.StepDone || f.policy != model.FlowContinues || f.cancelled ||
+			step.doomed, "%s: %+v", f.id, status)
 	}
 	require.Equal(s.t, counts, got.Counts)
 	require.True(s.t, onEnd.acked || onEnd.doomed, "%s: OnEnd has not run", f.id)
-	require.True(s.t, troubled || got.State == FlowDone && onSuccess.acked, "%s: %+v", f.id, got)
-	require.True(s.t, got.State != FlowDone || counts[StepDone] == len(f.steps) && onSuccess.acked, "%s: %+v", f.id, got)
-	require.True(s.t, got.State != FlowCancelled || f.cancelled, "%s: %+v", f.id, got)
+	require.True(s.t, troubled || got.State == model.FlowDone && onSuccess.acked, "%s: %+v", f.id, got)
+	require.True(s.t, got.State != model.FlowDone || counts[model.StepDone] == len(f.steps) && onSuccess.acked, "%s: %+v", f.id, got)
+	require.True(s.t, got.State != model.FlowCancelled || f.cancelled, "%s: %+v", f.id, got)
 	return got.State
 }

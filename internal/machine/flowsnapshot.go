@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -35,11 +36,11 @@ import (
 const checkedGraph = math.MaxUint64
 
 // checked reports whether g has state that came with RulesFlowChecks.
-func (g *graph) checked() bool { return g.broker != FlowBroker{} || g.resumed != 0 }
+func (g *graph) checked() bool { return g.broker != model.FlowBroker{} || g.resumed != 0 }
 
 // hasCheckedFlows reports whether the snapshot needs checkedLayout.
 func (m *Machine) hasCheckedFlows() bool {
-	q := m.Queues[ParkingID]
+	q := m.Queues[model.ParkingID]
 	return q != nil && q.graph() != nil && q.graph().checked()
 }
 
@@ -93,9 +94,9 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 			writeSlice(w, o.waiting, w.appendNotice)
 		}
 		writeTree(w, links, func(b []byte, x link) []byte {
-			return wire.AppendBool(x.flow.appendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
+			return wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
 		})
-		writeSlice(w, sweeps, func(b []byte, s sweep) []byte { return appendNumbers(s.flow.appendTo(b), s.from, s.below) })
+		writeSlice(w, sweeps, func(b []byte, s sweep) []byte { return appendNumbers(s.flow.AppendTo(b), s.from, s.below) })
 		if g != nil {
 			g.write(w)
 		}
@@ -117,7 +118,7 @@ func (w *sectionWriter) appendMessage(dst []byte, m *stepMessage) []byte {
 func (m *stepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
 	m.ref = engine.Ref(r.Uvarint())
 	m.part = r.Byte()
-	m.size = decodeUint32(r)
+	m.size = model.DecodeUint32(r)
 	m.head = r.String()
 	head := wire.NewReader([]byte(m.head))
 	if _, ok := decodeStepHead(&head); !ok || head.Done() != nil || m.part == 0 {
@@ -130,12 +131,12 @@ func (m *stepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
 
 func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, uint64(a.key)) }
 
-func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), StepKey(r.Uvarint())} }
+func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), model.StepKey(r.Uvarint())} }
 
 func (g *graph) write(w *sectionWriter) {
 	checked := g.checked()
 	if checked {
-		*w.buf = wire.AppendVarint(g.broker.appendTo(wire.AppendUvarint(*w.buf, checkedGraph)), int64(g.resumed))
+		*w.buf = wire.AppendVarint(g.broker.AppendTo(wire.AppendUvarint(*w.buf, checkedGraph)), int64(g.resumed))
 	}
 	*w.buf = wire.AppendUvarint(*w.buf, g.last)
 	writeTree(w, g.flows, func(b []byte, f flow) []byte {
@@ -143,7 +144,7 @@ func (g *graph) write(w *sectionWriter) {
 		b = wire.AppendVarint(wire.AppendUvarint(wire.AppendVarint(b, int64(f.Retention)), f.Digest), f.run)
 		b = wire.AppendVarint(wire.AppendVarint(b, int64(f.began)), int64(f.at))
 		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
-		b = AppendTargets(b, f.queues)
+		b = model.AppendTargets(b, f.queues)
 		if checked {
 			b = f.trimState.appendTo(wire.AppendUint64(b, f.sum))
 		}
@@ -192,7 +193,7 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 	q.listFlows()
 	s.parcels = r.Uvarint()
 	for range r.Count(5) {
-		o := &outbox{to: QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
+		o := &outbox{to: model.QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
 		for _, list := range []*[]notice{&o.parcel, &o.waiting} {
 			for range r.Count(smallestNotice) {
 				n := decodeNotice(r, o.to)
@@ -204,7 +205,7 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 				*list = append(*list, n)
 			}
 		}
-		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == ParkingID) == (q.Def.ID == ParkingID) ||
+		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == model.ParkingID) == (q.Def.ID == model.ParkingID) ||
 			o.number > s.parcels || (o.number == 0) != (len(o.parcel) == 0) {
 			r.Fail()
 			return
@@ -212,7 +213,7 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 		s.outboxes = append(s.outboxes, o)
 	}
 	s.links.decode(r, q.NextSeq)
-	if q.Def.ID == ParkingID {
+	if q.Def.ID == model.ParkingID {
 		s.graph = newGraph(q)
 		s.graph.decode(r, keep)
 	}
@@ -224,8 +225,8 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 func (l *links) decode(r *wire.Reader, next uint64) {
 	free := uint64(1) // the lowest number that the next link may have
 	for range r.Count(20) {
-		x := link{first: r.Uvarint(), live: r.Uvarint(), step: StepKey(r.Uvarint()), flow: decodeKey(r), replayed: r.Bool()}
-		if x.first < free || x.first >= next || x.live == 0 || x.flow == (IDKey{}) {
+		x := link{first: r.Uvarint(), live: r.Uvarint(), step: model.StepKey(r.Uvarint()), flow: model.DecodeIDKey(r), replayed: r.Bool()}
+		if x.first < free || x.first >= next || x.live == 0 || x.flow == (model.IDKey{}) {
 			r.Fail()
 			return
 		}
@@ -233,7 +234,7 @@ func (l *links) decode(r *wire.Reader, next uint64) {
 		free = x.first + uint64(bits.Len64(x.live))
 	}
 	for range r.Count(18) {
-		l.sweeps = append(l.sweeps, sweep{decodeKey(r), r.Uvarint(), r.Uvarint()})
+		l.sweeps = append(l.sweeps, sweep{model.DecodeIDKey(r), r.Uvarint(), r.Uvarint()})
 	}
 }
 
@@ -241,8 +242,8 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	g.last = r.Uvarint()
 	checked := g.last == checkedGraph
 	if checked {
-		g.broker = decodeFlowBroker(r)
-		g.resumed = Instant(r.Varint())
+		g.broker = model.DecodeFlowBroker(r)
+		g.resumed = model.Instant(r.Varint())
 		g.last = r.Uvarint()
 	}
 	if checked != g.checked() || g.last == checkedGraph {
@@ -250,38 +251,38 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	}
 	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
 		f := flow{number: r.Uvarint(), id: r.String()}
-		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
+		f.FlowSettings = model.FlowSettings{r.String(), model.FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
 		f.run = r.Varint()
-		f.began = Instant(r.Varint())
-		f.at = Instant(r.Varint())
+		f.began = model.Instant(r.Varint())
+		f.at = model.Instant(r.Varint())
 		f.phase = flowPhase(r.Byte())
 		f.stopping = r.Bool()
 		f.cancelled = r.Bool()
 		f.failed = r.Bool()
-		f.unfinished = decodeUint32(r)
-		f.queues = decodeIDList(r)
+		f.unfinished = model.DecodeUint32(r)
+		f.queues = model.DecodeTargets(r)
 		if checked {
 			f.sum = r.Uint64()
 			f.trimState = decodeTrimState(r)
 		}
 		f.key = runKey(f.id, f.run)
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
-		valid := (&FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
+		valid := (&model.FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
 		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
 	})
 	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
-		s := step{stepID: decodeStepID(r), queue: QueueID(r.Uvarint()), state: StepState(r.Byte()), open: decodeUint32(r)}
+		s := step{stepID: decodeStepID(r), queue: model.QueueID(r.Uvarint()), state: model.StepState(r.Byte()), open: model.DecodeUint32(r)}
 		s.adds = r.Bool()
 		if r.Bool() {
-			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: StepKey(r.Uvarint()), order: decodeUint32(r)}
+			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: model.StepKey(r.Uvarint()), order: model.DecodeUint32(r)}
 			for range r.Count(1) {
-				s.about.after = append(s.about.after, StepKey(r.Uvarint()))
+				s.about.after = append(s.about.after, model.StepKey(r.Uvarint()))
 			}
 		}
 		if checked {
 			s.fingerprint = r.Uint64()
 		}
-		return s, s.state < stepStates && s.queue > ParkingID
+		return s, s.state < model.StepStates && s.queue > model.ParkingID
 	})
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h := heldStep{stepID: decodeStepID(r)}
@@ -290,14 +291,14 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 		h.delay = time.Duration(r.Uvarint())
 		h.kind = r.String()
 		h.decode(r, keep)
-		return h, ok && s.state == StepWaiting && h.delay >= 0 && h.delay <= MaxDelay
+		return h, ok && s.state == model.StepWaiting && h.delay >= 0 && h.delay <= model.MaxDelay
 	})
 	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
 		t := stepText{decodeStepID(r), r.String()}
-		return t, len(t.text) <= MaxResultBytes && btree.Has(g.steps, step{stepID: t.stepID})
+		return t, len(t.text) <= model.MaxResultBytes && btree.Has(g.steps, step{stepID: t.stepID})
 	})
 	readTree(r, g.edges, edge.before, func() (edge, bool) {
-		e := edge{from: decodeStepID(r), inner: r.Bool(), order: decodeUint32(r), to: StepKey(r.Uvarint())}
+		e := edge{from: decodeStepID(r), inner: r.Bool(), order: model.DecodeUint32(r), to: model.StepKey(r.Uvarint())}
 		if h, ok := btree.Get(g.held, heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
 			h.waits++
 			btree.ReplaceOrInsert(g.held, h)
@@ -305,7 +306,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 		return e, true
 	})
 	for range r.Count(4) {
-		c := chore{choreKind(r.Byte()), decodeStepID(r), QueueID(r.Uvarint())}
+		c := chore{choreKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
 		g.do(c)
 		if c.kind < chorePass || c.kind > choreTrim {
 			r.Fail()
@@ -314,8 +315,8 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 }
 
 // recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
-func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
-	f.counts = [stepStates]uint32{StepDone: f.forgotten}
+func (g *graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool) {
+	f.counts = [model.StepStates]uint32{model.StepDone: f.forgotten}
 	f.added = f.forgotten
 	f.submitted = f.forgottenSubmitted
 	f.results = 0
@@ -326,15 +327,16 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 		if s.flow != f.number {
 			return false
 		}
-		f.counts[s.state] += uint32(bit(!s.key.isCallback()))
+		f.counts[s.state] += uint32(bit(!s.key.IsCallback()))
 		f.added = f.added + 1
 		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
 		f.bytes = f.bytes + int64(stepBytes+s.about.bytes())
 		f.done += g.doneBytes(&s)
-		if !s.state.final() {
+		if !s.state.Final() {
 			unended(s.queue)
 		}
-		valid = (s.state.final() || f.phase != flowEnded) && (s.state != StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
+		valid = (s.state.Final() || f.phase != flowEnded) &&
+			(s.state != model.StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
 			(s.parent() == 0 || f.forgotten > 0 && s.complete() || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
 		return valid
 	})
@@ -352,7 +354,7 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 func (g *graph) derive() (valid bool) {
 	valid = true
 	for f := range btree.All(btree.Clone(g.flows)) {
-		f, ok := g.recount(f, func(id QueueID) {
+		f, ok := g.recount(f, func(id model.QueueID) {
 			if o := g.home.flows.findOutbox(id); o != nil {
 				o.users++
 			} else {
@@ -408,7 +410,7 @@ func (q *Queue) stepRefs(yield func(engine.Ref)) {
 }
 
 // shiftFlows is the part of Machine.shift for flows.
-func (q *Queue) shiftFlows(move func(...*Instant)) {
+func (q *Queue) shiftFlows(move func(...*model.Instant)) {
 	if g := q.graph(); g != nil {
 		g.recent = flow{}
 		rewriteTree(&g.flows, newFlows, func(f *flow) { move(&f.began, &f.at, &f.progressed) })
@@ -432,12 +434,12 @@ func (q *Queue) checkFlows() {
 	}
 	invariant.Check(s.listed || !q.flowsBusy(), "flows: queue %d has work, and is not listed", q.Def.ID)
 	invariant.Check(btree.Len(s.links.byNumber) == btree.Len(s.links.byFlow), "links 1: the trees differ in length")
-	purging := slices.ContainsFunc(s.links.sweeps, func(w sweep) bool { return w.flow == IDKey{} })
+	purging := slices.ContainsFunc(s.links.sweeps, func(w sweep) bool { return w.flow == model.IDKey{} })
 	for x := range btree.All(s.links.byNumber) {
 		invariant.Check(x.live != 0 && btree.Has(s.links.byFlow, keyed{x.flow, x.first}), "links 1: %+v", x)
 		for ; x.live != 0 && !purging; x.live &= x.live - 1 {
-			p, _, ok := q.Locate(Position{Seq: x.first + uint64(bits.TrailingZeros64(x.live))})
-			invariant.Check(ok && p.State != StateDying, "links 2: a message of %+v is gone or dead", x)
+			p, _, ok := q.Locate(model.Position{Seq: x.first + uint64(bits.TrailingZeros64(x.live))})
+			invariant.Check(ok && p.State != model.StateDying, "links 2: a message of %+v is gone or dead", x)
 		}
 	}
 	if s.graph != nil {
@@ -446,11 +448,11 @@ func (q *Queue) checkFlows() {
 }
 
 func (g *graph) check() {
-	users, waits := map[QueueID]uint32{}, map[stepID]uint32{} // for look-up only
+	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for look-up only
 	opens, ends, ended := 0, 0, int64(0)
 	running := runningFlows{holders: newHolders()}
 	for f := range btree.All(g.flows) {
-		want, valid := g.recount(f, func(id QueueID) { users[id]++ })
+		want, valid := g.recount(f, func(id model.QueueID) { users[id]++ })
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
 			want.bytes == f.bytes && want.results == f.results && want.done == f.done, "graph 1: %+v, counted %+v", f, want)
 		running.replace(&flow{}, &f)
@@ -471,7 +473,8 @@ func (g *graph) check() {
 	for h := range btree.All(g.held) {
 		f, _ := btree.Get(g.flows, flow{number: h.flow})
 		s, ok := g.step(&f, h.key)
-		invariant.Check(ok && s.state == StepWaiting && h.waits == waits[h.stepID] && (h.waits > 0 || f.stopping || h.key.isCallback()),
+		invariant.Check(ok && s.state == model.StepWaiting && h.waits == waits[h.stepID] &&
+			(h.waits > 0 || f.stopping || h.key.IsCallback()),
 			"graph 2: %+v is held for %d of %d edges", s, h.waits, waits[h.stepID])
 	}
 	known := 0

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -15,16 +16,16 @@ import (
 
 // trimState is the part of a flow that trimming needs.
 type trimState struct {
-	done               int64   // the share of bytes that a trim would free; follows from the steps
-	progressed         Instant // when a step was last done, rounded down to progressUnit; 0: unknown
-	forgotten          uint32  // done steps that were removed
-	forgottenSubmitted uint32  // those of them without a parent
-	lostResults        bool    // one of them had a result
-	trimming           bool    // a choreTrim is under way
+	done               int64         // the share of bytes that a trim would free; follows from the steps
+	progressed         model.Instant // when a step was last done, rounded down to progressUnit; 0: unknown
+	forgotten          uint32        // done steps that were removed
+	forgottenSubmitted uint32        // those of them without a parent
+	lostResults        bool          // one of them had a result
+	trimming           bool          // a choreTrim is under way
 }
 
 // progressUnit keeps a busy flow from moving among the holders with each ack.
-const progressUnit = Instant(time.Minute)
+const progressUnit = model.Instant(time.Minute)
 
 // largeHolderBytes separates the flows that are worth trimming from those that would lose their results for little gain.
 const largeHolderBytes = 64 << 10
@@ -36,8 +37,9 @@ func (t *trimState) appendTo(dst []byte) []byte {
 
 func decodeTrimState(r *wire.Reader) trimState {
 	return trimState{
-		progressed: Instant(r.Varint()), forgotten: decodeUint32(r), forgottenSubmitted: decodeUint32(r), lostResults: r.Bool(),
-		trimming: r.Bool(),
+		progressed: model.Instant(r.Varint()), forgotten: model.DecodeUint32(r), forgottenSubmitted: model.DecodeUint32(r),
+		lostResults: r.Bool(),
+		trimming:    r.Bool(),
 	}
 }
 
@@ -51,7 +53,7 @@ type runningFlows struct {
 // holder is a flow with done steps. Large ones come first, and among them the one that has been stuck for longest.
 type holder struct {
 	small      bool
-	progressed Instant
+	progressed model.Instant
 	flow       uint64
 }
 
@@ -87,7 +89,7 @@ func (r *runningFlows) replace(before, after *flow) {
 
 // doneBytes returns what a trim would free of s. A step whose added steps are not complete loses only its result.
 func (g *graph) doneBytes(s *step) (n int64) {
-	if s.state != StepDone || s.key.isCallback() {
+	if s.state != model.StepDone || s.key.IsCallback() {
 		return 0
 	}
 	t, hasText := btree.Get(g.texts, stepText{stepID: s.stepID})

@@ -11,6 +11,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -18,15 +20,15 @@ import (
 // keeps their log and counts the references to it.
 type flowWorld struct {
 	t        testing.TB
-	now      Instant
+	now      model.Instant
 	groups   []*flowGroup // the first has the topology
 	log      [][]byte     // by ref, of which only the bits in refMask count
 	kept     map[engine.Ref]int
-	names    map[string]QueueID
+	names    map[string]model.QueueID
 	held     []Effect // deliveries that nobody has settled
 	dying    []Effect
 	twins    bool // each machine has a twin that is restored from a snapshot now and then
-	received func(e *Effect, m *Message)
+	received func(e *Effect, m *model.Message)
 }
 
 type flowGroup struct {
@@ -37,9 +39,9 @@ type flowGroup struct {
 // refMask lets a ref change when the state moves to another log.
 const refMask = 1<<24 - 1
 
-func newFlowWorld(t testing.TB, queues ...Settings) *flowWorld {
-	w := &flowWorld{t: t, now: Instant(time.Hour), log: [][]byte{nil}, kept: map[engine.Ref]int{}, names: map[string]QueueID{}}
-	w.groups = []*flowGroup{{number: 1, m: NewMachine(RoleAll, NewTopology(TopologyLimits{}))}}
+func newFlowWorld(t testing.TB, queues ...model.Settings) *flowWorld {
+	w := &flowWorld{t: t, now: model.Instant(time.Hour), log: [][]byte{nil}, kept: map[engine.Ref]int{}, names: map[string]model.QueueID{}}
+	w.groups = []*flowGroup{{number: 1, m: NewMachine(RoleAll, topology.New(topology.Limits{}))}}
 	w.apply(w.groups[0], RulesLatest.AppendTo(nil, 0))
 	w.apply(w.groups[0], AppendOpen(nil, w.now, false))
 	for _, def := range queues {
@@ -48,22 +50,24 @@ func newFlowWorld(t testing.TB, queues ...Settings) *flowWorld {
 	return w
 }
 
-func (w *flowWorld) declare(def Settings) {
-	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendDeclare(nil, w.now, 0, TopologyLimits{}, []Declaration{def})).Code)
+func (w *flowWorld) declare(def model.Settings) {
+	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendDeclare(nil, w.now, 0, topology.Limits{}, []model.Declaration{def})).Code)
 	found, _ := w.groups[0].m.Topology.Queue(def.Name)
 	w.names[def.Name] = found.ID
 }
 
-func (w *flowWorld) groupOf(id QueueID) *flowGroup {
+func (w *flowWorld) groupOf(id model.QueueID) *flowGroup {
 	if i := slices.IndexFunc(w.groups, func(g *flowGroup) bool { return g.m.Queues[id] != nil }); i >= 0 {
 		return w.groups[i]
 	}
 	return nil
 }
 
-func (w *flowWorld) queue(id QueueID) *Queue { return w.groupOf(id).m.Queues[id] }
+func (w *flowWorld) queue(id model.QueueID) *Queue { return w.groupOf(id).m.Queues[id] }
 
-func (w *flowWorld) at(id QueueID, cmd []byte) engine.Answer { return w.apply(w.groupOf(id), cmd) }
+func (w *flowWorld) at(id model.QueueID, cmd []byte) engine.Answer {
+	return w.apply(w.groupOf(id), cmd)
+}
 
 func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
 	ref := engine.Ref(len(w.log))
@@ -93,19 +97,19 @@ func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
 	return res.Answer
 }
 
-func (w *flowWorld) read(ref engine.Ref, part uint8) (m Message, deaths []Death) {
-	var e Envelope
+func (w *flowWorld) read(ref engine.Ref, part uint8) (m model.Message, deaths []model.Death) {
+	var e model.Envelope
 	cmd := slices.Clone(w.log[ref&refMask])
 	if part == 0 {
 		require.NoError(w.t, e.Find(cmd))
 	} else {
-		b, err := PartOf(cmd, part)
+		b, err := model.PartOf(cmd, part)
 		require.NoError(w.t, err)
 		require.NoError(w.t, e.FindIn(b))
 	}
 	require.NoError(w.t, e.Message(nil, &m))
 	if len(e.Deaths) > 0 {
-		deaths, _ = DecodeDeaths(e.Deaths)
+		deaths, _ = model.DecodeDeaths(e.Deaths)
 	}
 	return m, deaths
 }
@@ -131,21 +135,21 @@ func (w *flowWorld) check() {
 var errOtherRun = errors.New("another run")
 
 // add proposes steps. queues has the queue of each.
-func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) error {
+func (w *flowWorld) add(a model.FlowAddition, queues []model.QueueID, template model.Message) error {
 	return w.addWith(a, nil, queues, template)
 }
 
-func (w *flowWorld) addWith(a FlowAddition, checks *StepChecks, queues []QueueID, template Message) error {
+func (w *flowWorld) addWith(a model.FlowAddition, checks *model.StepChecks, queues []model.QueueID, template model.Message) error {
 	if a.Retention == 0 && a.Parent == "" {
 		a.Retention = 24 * time.Hour
 	}
 	var parts [][]byte
 	for i, s := range a.Steps {
-		template.ID = StepID(a.Flow, s.Name)
-		template.Headers = map[string]any{FlowHeader: a.Flow, FlowRunHeader: a.Run}
-		parts = append(parts, AppendMessage(AppendTargets(nil, queues[i%len(queues):][:1]), &template, MessageID{}, nil))
+		template.ID = model.StepID(a.Flow, s.Name)
+		template.Headers = map[string]any{model.FlowHeader: a.Flow, model.FlowRunHeader: a.Run}
+		parts = append(parts, model.AppendMessage(model.AppendTargets(nil, queues[i%len(queues):][:1]), &template, model.MessageID{}, nil))
 	}
-	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, checks, parts)); answer.Code {
+	switch answer := w.at(model.ParkingID, a.AppendTo(nil, w.now, checks, parts)); answer.Code {
 	case AnswerError:
 		return DecodeError(answer.Data)
 	case AnswerTargetGone:
@@ -156,18 +160,18 @@ func (w *flowWorld) addWith(a FlowAddition, checks *StepChecks, queues []QueueID
 	return nil
 }
 
-func (w *flowWorld) attach(id QueueID, prefetch int32) {
-	w.at(id, Attach{Queue: id, Consumer: ConsumerID(w.groupOf(id).m.session)<<32 | 1, Prefetch: prefetch}.AppendTo(nil, w.now))
+func (w *flowWorld) attach(id model.QueueID, prefetch int32) {
+	w.at(id, Attach{Queue: id, Consumer: model.ConsumerID(w.groupOf(id).m.session)<<32 | 1, Prefetch: prefetch}.AppendTo(nil, w.now))
 }
 
 // settle reports whether the delivery was still unacked.
-func (w *flowWorld) settle(e Effect, v Verdict, result string) bool {
-	c := Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: v, Result: result, Note: "failed"}
+func (w *flowWorld) settle(e Effect, v model.SettleKind, result string) bool {
+	c := model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: v, Result: result, Note: "failed"}
 	return w.groupOf(e.Queue) != nil && w.at(e.Queue, c.AppendTo(nil, w.now)).Code == AnswerOK
 }
 
 func (w *flowWorld) isUnacked(e Effect) bool {
-	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.find(e.Consumer, e.Tag, e.Slot) != noSlot
+	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.find(e.Consumer, e.Tag, e.Slot) != model.NoSlot
 }
 
 // forward moves the dying messages to ParkingQueue.
@@ -179,19 +183,20 @@ func (w *flowWorld) forward() {
 			continue
 		}
 		m, deaths := w.read(e.Ref, e.Part)
-		_, deaths, _ = w.groups[0].m.Topology.RouteDead(w.queue(e.Queue).Def, &e, 0, &m, deaths)
-		w.enqueue(ParkingID, &m, deaths)
+		_, deaths, _ = RouteDead(w.groups[0].m.Topology, w.queue(e.Queue).Def, &e, 0, &m, deaths)
+		w.enqueue(model.ParkingID, &m, deaths)
 		w.at(e.Queue, AppendForwarded(nil, w.now, e.Queue, e.Seq))
 	}
 }
 
-func (w *flowWorld) enqueue(id QueueID, m *Message, deaths []Death) engine.Answer {
-	return w.at(id, AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{id}), m, MessageID{}, deaths))
+func (w *flowWorld) enqueue(id model.QueueID, m *model.Message, deaths []model.Death) engine.Answer {
+	return w.at(id, model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, w.now), []model.QueueID{id}), m,
+		model.MessageID{}, deaths))
 }
 
 // replay returns the first dead letter to a queue of the name that it died in, and reports whether there was one.
-func (w *flowWorld) replay(replaying func(*Message)) bool {
-	for item := range w.queue(ParkingID).Messages {
+func (w *flowWorld) replay(replaying func(*model.Message)) bool {
+	for item := range w.queue(model.ParkingID).Messages {
 		m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
 		if id := w.names[deaths[0].Queue]; w.groupOf(id) != nil {
 			replaying(&m)
@@ -199,7 +204,8 @@ func (w *flowWorld) replay(replaying func(*Message)) bool {
 				return false
 			}
 		}
-		w.at(ParkingID, Change{Queue: ParkingID, Position: item.Position, What: ChangeReplayed}.AppendTo(nil, w.now))
+		w.at(model.ParkingID, model.Change{Queue: model.ParkingID, Position: item.Position, What: model.ChangeReplayed}.AppendTo(nil,
+			w.now))
 		return true
 	}
 	return false
@@ -207,7 +213,7 @@ func (w *flowWorld) replay(replaying func(*Message)) bool {
 
 // shipment is a parcel that a leader has read.
 type shipment struct {
-	Parcel
+	EventBatch
 	store []byte
 }
 
@@ -215,21 +221,21 @@ type shipment struct {
 func (w *flowWorld) shipments() (all []shipment) {
 	for _, g := range w.groups {
 		for _, e := range g.m.Lead(nil) {
-			if e.Kind != EffectParcel {
+			if e.Kind != EffectEventBatch {
 				continue
 			}
-			p, ok := g.m.Queues[e.Queue].Parcel(QueueID(e.Seq))
-			if w.groupOf(QueueID(e.Seq)) == nil && slices.Contains(g.m.Queues[e.Queue].Destinations(), QueueID(e.Seq)) {
-				w.apply(g, AppendFlowLose(nil, w.now, QueueID(e.Seq)))
+			p, ok := g.m.Queues[e.Queue].EventBatch(model.QueueID(e.Seq))
+			if w.groupOf(model.QueueID(e.Seq)) == nil && slices.Contains(g.m.Queues[e.Queue].Destinations(), model.QueueID(e.Seq)) {
+				w.apply(g, AppendFlowLose(nil, w.now, model.QueueID(e.Seq)))
 			} else if ok {
 				var parts [][]byte
 				for ref, n := range p.Messages {
 					require.Positive(w.t, w.kept[ref], "the record of a parcel is freed")
-					part, err := PartOf(w.log[ref&refMask], n)
+					part, err := model.PartOf(w.log[ref&refMask], n)
 					require.NoError(w.t, err)
 					parts = append(parts, part)
 				}
-				all = append(all, shipment{p, p.AppendTo(nil, w.now, Receipt{g.number, p.Debt(), p.To, g.index}, parts)})
+				all = append(all, shipment{p, p.AppendTo(nil, w.now, model.Receipt{g.number, p.TransferID(), p.To, g.index}, parts)})
 			}
 		}
 	}
@@ -239,18 +245,18 @@ func (w *flowWorld) shipments() (all []shipment) {
 // ship stores a parcel in its target. Unless the leader crashes then, it also ends it in its source.
 func (w *flowWorld) ship(s *shipment, crash bool) {
 	if w.groupOf(s.To) != nil && w.at(s.To, s.store).Code == AnswerOK && !crash && w.groupOf(s.From) != nil {
-		w.at(s.From, s.AppendPaid(nil, w.now))
+		w.at(s.From, s.AppendDelivered(nil, w.now))
 	}
 }
 
 // forgetReceipts drops the receipts of the parcels that their sources no longer owe.
 func (w *flowWorld) forgetReceipts() {
 	for _, g := range w.groups {
-		for _, c := range g.m.Receipts(Receipt{}, 100) {
+		for _, c := range g.m.Receipts(model.Receipt{}, 100) {
 			source := w.groups[slices.IndexFunc(w.groups, func(g *flowGroup) bool { return g.number == c.Source })]
 			c.Seen = source.index
-			if !source.m.Owes(c.Debt) {
-				w.apply(g, AppendForget(nil, w.now, []Receipt{c}))
+			if !source.m.TransferPending(c.Transfer) {
+				w.apply(g, AppendForget(nil, w.now, []model.Receipt{c}))
 			}
 		}
 	}
@@ -259,7 +265,7 @@ func (w *flowWorld) forgetReceipts() {
 // tick gives a tick to the machines whose timers have come, and reports whether there were any.
 func (w *flowWorld) tick() (ticked bool) {
 	for _, g := range w.groups {
-		if first, ok := btree.Min(g.m.timers); ok && first.at <= w.now || g.m.SetAside() > 0 {
+		if first, ok := btree.Min(g.m.timers); ok && first.at <= w.now || g.m.PendingFrees() > 0 {
 			w.apply(g, AppendTick(nil, w.now))
 			ticked = true
 		}
@@ -321,7 +327,7 @@ func (w *flowWorld) merge() {
 	for _, q := range x.Order {
 		q.Refs(func(ref engine.Ref) { listed = append(listed, ref) })
 	}
-	moved := x.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return movedRef(ref) })
+	moved := x.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return movedRef(ref) })
 	w.adopt([]uint64{1}, [][]byte{moved.AppendTo(nil)})
 	w.requireKept(listed)
 }
@@ -338,22 +344,23 @@ func (w *flowWorld) requireKept(copied []engine.Ref) {
 // remove deletes a queue.
 func (w *flowWorld) remove(name string) {
 	id, g := w.names[name], w.groupOf(w.names[name])
-	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendRemove(nil, w.now, 0, 0, []Declaration{Settings{Name: name}})).Code)
+	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendRemove(nil, w.now, 0, 0, []model.Declaration{model.Settings{Name: name}})).Code)
 	if g != w.groups[0] {
-		w.apply(g, append(AppendTargets(AppendHeader(nil, CmdPlace, w.now), []QueueID{id}), 0, 0)) // it adds no queue
+		// it adds no queue
+		w.apply(g, append(model.AppendTargets(model.AppendHeader(nil, model.CmdPlace, w.now), []model.QueueID{id}), 0, 0))
 	}
 }
 
-func (w *flowWorld) flow(id string) FlowStatus {
-	f, ok := w.queue(ParkingID).Flow(id, w.now)
+func (w *flowWorld) flow(id string) model.FlowStatus {
+	f, ok := w.queue(model.ParkingID).Flow(id, w.now)
 	require.True(w.t, ok, "flow %s is unknown", id)
 	return f
 }
 
-func (w *flowWorld) steps(id string, query StepQuery) map[string]StepStatus {
-	all := map[string]StepStatus{}
+func (w *flowWorld) steps(id string, query model.StepQuery) map[string]model.StepStatus {
+	all := map[string]model.StepStatus{}
 	for number := w.flow(id).Number; ; {
-		page := w.queue(ParkingID).Steps(number, &query)
+		page := w.queue(model.ParkingID).Steps(number, &query)
 		for _, s := range page.Steps {
 			all[s.Name] = s
 		}
@@ -366,7 +373,7 @@ func (w *flowWorld) steps(id string, query StepQuery) map[string]StepStatus {
 
 // requireForgotten lets the retention of all flows pass, and checks that nothing is left of them.
 func (w *flowWorld) requireForgotten() {
-	w.now += Instant(25 * time.Hour)
+	w.now += model.Instant(25 * time.Hour)
 	w.rest()
 	for _, g := range w.groups {
 		for _, q := range g.m.Order {

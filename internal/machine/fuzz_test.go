@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -26,11 +28,11 @@ const fuzzLimit = 150
 // interpreter makes commands out of bytes, and remembers loans so that verdicts can hit.
 type interpreter struct {
 	in    []byte
-	now   Instant
+	now   model.Instant
 	m     *Machine
 	ref   engine.Ref
 	held  map[engine.Ref]int
-	loans []Settle
+	loans []model.Settle
 	dying []Effect
 	out   []Effect
 }
@@ -44,38 +46,39 @@ func (p *interpreter) byte() int {
 	return int(b)
 }
 
-func (p *interpreter) queue() QueueID { return QueueID(p.byte() % 6) }
+func (p *interpreter) queue() model.QueueID { return model.QueueID(p.byte() % 6) }
 
-func (p *interpreter) consumer() ConsumerID {
-	return ConsumerID(p.m.session)<<32 | ConsumerID(p.byte()%5)
+func (p *interpreter) consumer() model.ConsumerID {
+	return model.ConsumerID(p.m.session)<<32 | model.ConsumerID(p.byte()%5)
 }
 
-func (p *interpreter) loan() Settle {
+func (p *interpreter) loan() model.Settle {
 	if len(p.loans) == 0 {
-		return Settle{Queue: p.queue(), Consumer: p.consumer(), Tag: 1}
+		return model.Settle{Queue: p.queue(), Consumer: p.consumer(), Tag: 1}
 	}
 	return p.loans[p.byte()%len(p.loans)]
 }
 
-func (p *interpreter) declaration() Settings {
+func (p *interpreter) declaration() model.Settings {
 	b := p.byte()
 	limited := p.byte() // half of the queues have a limit
-	def := Settings{
+	def := model.Settings{
 		MaxMessages: int64(limited % 2 * (1 + limited/32)), MaxBytes: int64(limited % 2 * (limited & 64) * 4),
-		Overflow: []Overflow{RejectPublish, DropHead, Block}[limited%2*(limited/2%3)],
-		Name:     fmt.Sprintf("q%d", b%3), Priorities: []int{1, 2, 100, 256}[b/3%4], MaxRetries: []int{0, 1, NoRetry, NoLimit}[b/12%4],
-		Retry:       []Backoff{{}, {Min: time.Second, Max: 4 * time.Second, Factor: 1.5, Jitter: 0.5}}[b/48%2],
-		AckDeadline: []time.Duration{time.Second, time.Minute}[b/96%2], DeadLetter: DeadLetter{Discard: b >= 192},
-		Dedup: []Dedup{
-			{}, {Window: time.Second, OnDuplicate: BumpWaiting}, {UntilDone: true, OnDuplicate: ReplaceWaiting, MaxIDs: 2},
+		Overflow: []model.Overflow{model.RejectPublish, model.DropHead, model.Block}[limited%2*(limited/2%3)],
+		Name:     fmt.Sprintf("q%d", b%3), Priorities: []int{1, 2, 100, 256}[b/3%4],
+		MaxRetries:  []int{0, 1, model.NoRetry, model.NoLimit}[b/12%4],
+		Retry:       []model.Backoff{{}, {Min: time.Second, Max: 4 * time.Second, Factor: 1.5, Jitter: 0.5}}[b/48%2],
+		AckDeadline: []time.Duration{time.Second, time.Minute}[b/96%2], DeadLetter: model.DeadLetter{Discard: b >= 192},
+		Dedup: []model.Dedup{
+			{}, {Window: time.Second, OnDuplicate: model.BumpWaiting}, {UntilDone: true, OnDuplicate: model.ReplaceWaiting, MaxIDs: 2},
 		}[b%3],
-		Inbox: []InboxMemory{{}, {Window: time.Second, MaxIDs: 2}}[b/3%2],
+		Inbox: []model.InboxMemory{{}, {Window: time.Second, MaxIDs: 2}}[b/3%2],
 	}
 	def.Retry.AtTail = b%5 == 0
-	def.Status = []StatusMemory{{}, {Window: 5 * time.Second, MaxBytes: MinStatusBytes}}[limited/4%2]
-	def.Rate = []Rate{{}, {}, {Deliveries: 1, Burst: 2}, {Deliveries: 3, Per: 7 * time.Second}}[limited/8%4]
+	def.Status = []model.StatusMemory{{}, {Window: 5 * time.Second, MaxBytes: model.MinStatusBytes}}[limited/4%2]
+	def.Rate = []model.Rate{{}, {}, {Deliveries: 1, Burst: 2}, {Deliveries: 3, Per: 7 * time.Second}}[limited/8%4]
 	if f := p.byte(); def.Priorities > 1 {
-		def.Fairness = Fairness{LowerOneIn: []int{0, 2, 5}[f%3], Aging: []time.Duration{0, time.Second, time.Minute}[f/3%3]}
+		def.Fairness = model.Fairness{LowerOneIn: []int{0, 2, 5}[f%3], Aging: []time.Duration{0, time.Second, time.Minute}[f/3%3]}
 		def.BumpOnRedelivery = f/9%2 == 1
 		def.Expires = []time.Duration{0, time.Second, time.Minute}[f/18%3]
 	} else {
@@ -84,35 +87,35 @@ func (p *interpreter) declaration() Settings {
 	return def
 }
 
-func (p *interpreter) message() *Message {
+func (p *interpreter) message() *model.Message {
 	b := p.byte()
-	return &Message{Priority: uint8(b), ID: []string{"", "a", "b", "c", "d"}[b%5], GroupID: []string{"", "", "g", "h"}[b/5%4]}
+	return &model.Message{Priority: uint8(b), ID: []string{"", "a", "b", "c", "d"}[b%5], GroupID: []string{"", "", "g", "h"}[b/5%4]}
 }
 
 // command makes the next command of the input.
 func (p *interpreter) command() []byte {
 	kind := p.byte()
-	p.now += Instant(p.byte()) * Instant(50*time.Millisecond)
+	p.now += model.Instant(p.byte()) * model.Instant(50*time.Millisecond)
 	if kind >= 240 {
-		p.now -= Instant(time.Second) // a clock that lags
+		p.now -= model.Instant(time.Second) // a clock that lags
 	}
 	switch kind % 25 {
 	case 0, 1, 2, 3:
-		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, p.now), []QueueID{p.queue()})
-		return AppendMessage(cmd, p.message(), MessageID{}, nil)
+		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, p.now), []model.QueueID{p.queue()})
+		return model.AppendMessage(cmd, p.message(), model.MessageID{}, nil)
 	case 4:
-		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, p.now), []QueueID{1, 2, 3, 9})
-		return AppendMessage(cmd, p.message(), MessageID{}, nil)
+		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, p.now), []model.QueueID{1, 2, 3, 9})
+		return model.AppendMessage(cmd, p.message(), model.MessageID{}, nil)
 	case 5, 6:
 		return Attach{p.queue(), p.consumer(), int32(p.byte() % 8), int32(p.byte()%3 - 1), false}.AppendTo(nil, p.now)
 	case 7:
 		return Detach{p.queue(), p.consumer(), p.byte()%2 == 0}.AppendTo(nil, p.now)
 	case 8, 9, 10, 11:
 		c := p.loan()
-		c.Verdict = Verdict(p.byte() % int(VerdictDone+1))
-		if c.Verdict == VerdictDone {
-			c.Key = KeyOf([]byte{byte(p.byte() % 4)})
-		} else if c.Verdict != VerdictAck {
+		c.Kind = model.SettleKind(p.byte() % int(model.SettleDone+1))
+		if c.Kind == model.SettleDone {
+			c.Key = model.KeyOf([]byte{byte(p.byte() % 4)})
+		} else if c.Kind != model.SettleAck {
 			c.Pause = time.Duration(p.byte()-20) * 100 * time.Millisecond
 			c.Note = strings.Repeat("e", kind%3)
 		}
@@ -121,7 +124,7 @@ func (p *interpreter) command() []byte {
 	case 12:
 		c := p.loan()
 		if b := p.byte(); b >= 128 {
-			list := AppendAck(AppendAck(nil, c.Tag, 0, c.Slot), c.Tag+1, c.Tag, SlotID(b%4))
+			list := AppendAck(AppendAck(nil, c.Tag, 0, c.Slot), c.Tag+1, c.Tag, model.SlotID(b%4))
 			return AppendAcks(nil, p.now, c.Queue, c.Consumer, list, 16)
 		} else {
 			return AckUpTo{c.Queue, c.Consumer, c.Tag + uint64(b%3)}.AppendTo(nil, p.now)
@@ -133,20 +136,21 @@ func (p *interpreter) command() []byte {
 			c := p.loan()
 			return AppendRecalls(nil, p.now, []Recall{{c.Queue, c.Consumer, c.Tag, int32(b % 8)}})
 		} else if b%8 == 7 {
-			return AppendWallTick(nil, p.now, Instant(b/8-4)*Instant(time.Second))
+			return AppendWallTick(nil, p.now, model.Instant(b/8-4)*model.Instant(time.Second))
 		}
 		return AppendTick(nil, p.now)
 	case 15:
 		b := p.byte()
 		if b%8 == 7 {
-			c := Clock{Ahead: Instant(b/8-16) * Instant(time.Second), Offset: Instant(b/8-9) * Instant(time.Hour)}
+			c := Clock{Ahead: model.Instant(b/8-16) * model.Instant(time.Second), Offset: model.Instant(b/8-9) * model.Instant(time.Hour)}
 			return AppendOpenWithClock(nil, p.now, b >= 128, Clock{}, c)
 		}
 		return AppendOpen(nil, p.now, b%2 == 0)
 	case 16:
-		return AppendDeclare(nil, p.now, 0, TopologyLimits{}, []Declaration{p.declaration()})
+		return AppendDeclare(nil, p.now, 0, topology.Limits{}, []model.Declaration{p.declaration()})
 	case 17:
-		return AppendRemove(nil, p.now, 0, RemoveOnly(p.byte()%4), []Declaration{Settings{Name: fmt.Sprintf("q%d", p.byte()%3)}})
+		return AppendRemove(nil, p.now, 0, model.RemoveOnly(p.byte()%4),
+			[]model.Declaration{model.Settings{Name: fmt.Sprintf("q%d", p.byte()%3)}})
 	case 18:
 		if b := p.byte(); b >= 128 {
 			return AppendPause(nil, p.now, p.queue(), b%3 == 0)
@@ -161,27 +165,27 @@ func (p *interpreter) command() []byte {
 			return AppendUpdate(nil, p.now, 0, p.declaration())
 		}
 	case 22:
-		d := Schedule{Name: fmt.Sprintf("s%d", p.byte()%3), Every: time.Second}
+		d := model.Schedule{Name: fmt.Sprintf("s%d", p.byte()%3), Every: time.Second}
 		b := p.byte()
 		if b%16 == 13 {
 			d.Cron = "@hourly"
 			d.Every = 0
 		}
 		if b%3 == 0 {
-			return AppendRemove(nil, p.now, 0, 0, []Declaration{d})
+			return AppendRemove(nil, p.now, 0, 0, []model.Declaration{d})
 		} else if b >= 128 {
-			d.CatchUp = CatchUp(b % 4 / 2)
+			d.CatchUp = model.CatchUp(b % 4 / 2)
 			if d.Cron == "" {
 				d.Every = time.Duration(b%2+1) * time.Second
 			}
 			return AppendUpdate(nil, p.now, 0, d)
 		}
-		return AppendDeclare(nil, p.now, 0, TopologyLimits{Schedules: 2}, []Declaration{d})
+		return AppendDeclare(nil, p.now, 0, topology.Limits{Schedules: 2}, []model.Declaration{d})
 	case 23:
 		return p.fire()
 	case 24:
-		cmd := AppendTargets(AppendEnter(nil, p.now, uint64(p.byte()%4), p.byte()%2 == 0), []QueueID{p.queue()})
-		return AppendMessage(cmd, &Message{}, MessageID{}, nil)
+		cmd := model.AppendTargets(AppendBlockedEnqueue(nil, p.now, uint64(p.byte()%4), p.byte()%2 == 0), []model.QueueID{p.queue()})
+		return model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
 	}
 	source, seq := p.queue(), uint64(p.byte())
 	if len(p.dying) > 0 {
@@ -192,36 +196,37 @@ func (p *interpreter) command() []byte {
 	if kind < 60 {
 		return AppendForwarded(nil, p.now, source, seq)
 	}
-	cmd := AppendTargets(AppendMove(nil, p.now, source, seq), []QueueID{p.queue()})
-	return AppendMessage(cmd, &Message{}, MessageID{}, nil)
+	cmd := model.AppendTargets(model.AppendMove(nil, p.now, source, seq), []model.QueueID{p.queue()})
+	return model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
 }
 
 // change is of a message that is there, mostly.
 func (p *interpreter) amend() []byte {
-	c := Change{Queue: p.queue(), What: ChangeKind(1 + p.byte()%int(ChangeReplay)), Priority: uint8(p.byte())}
+	c := model.Change{Queue: p.queue(), What: model.ChangeKind(1 + p.byte()%int(model.ChangeReplay)), Priority: uint8(p.byte())}
 	if q := p.m.Queues[c.Queue]; q != nil {
-		seen, _ := q.Look(FirstPosition(State(1+p.byte()%4)), 255, 1+p.byte()%8, nil)
+		seen, _ := q.Browse(model.FirstPosition(model.State(1+p.byte()%4)), 255, 1+p.byte()%8, nil)
 		if n := len(seen); n > 0 {
 			c.Position = seen[n-1].Position
 			c.Ref = seen[n-1].Entry.Ref
 		}
 	}
 	if p.byte()%4 == 0 {
-		c.Position = Position{Seq: c.Position.Seq, State: State(p.byte() % 5), level: uint8(p.byte())}
+		c.Position = model.Position{Seq: c.Position.Seq, State: model.State(p.byte() % 5), Level: uint8(p.byte())}
 	}
 	cmd := c.AppendTo(nil, p.now)
 	switch c.What {
-	case ChangeEdit:
-		return AppendMessage(AppendTargets(cmd, nil), &Message{}, MessageID{}, nil)
-	case ChangeReplay:
-		return AppendMessage(AppendTargets(cmd, []QueueID{p.queue()}), &Message{Priority: uint8(p.byte())}, MessageID{}, nil)
+	case model.ChangeEdit:
+		return model.AppendMessage(model.AppendTargets(cmd, nil), &model.Message{}, model.MessageID{}, nil)
+	case model.ChangeReplay:
+		return model.AppendMessage(model.AppendTargets(cmd, []model.QueueID{p.queue()}), &model.Message{Priority: uint8(p.byte())},
+			model.MessageID{}, nil)
 	}
 	return cmd
 }
 
 // fire is an answer for one of the schedules.
 func (p *interpreter) fire() []byte {
-	c := Fire{Schedule: ScheduleID(p.byte()), Next: p.now + Instant(p.byte())*Instant(time.Second)/10 + 1}
+	c := model.ScheduleRun{Schedule: model.ScheduleID(p.byte()), Next: p.now + model.Instant(p.byte())*model.Instant(time.Second)/10 + 1}
 	if all := p.m.schedules.all; len(all) > 0 {
 		a := all[int(c.Schedule)%len(all)]
 		c.Schedule = a.ID
@@ -229,22 +234,22 @@ func (p *interpreter) fire() []byte {
 		c.Next = max(c.Next, a.Due+1)
 	}
 	if c.Due != 0 {
-		c.Outcome = Outcome(p.byte() % 4)
-		if c.Outcome != OutcomeNone {
-			c.Fire = c.Due
+		c.Outcome = model.RunOutcome(p.byte() % 4)
+		if c.Outcome != model.OutcomeNone {
+			c.RunAt = c.Due
 		}
 	}
 	cmd := c.AppendTo(nil, p.now)
-	if c.Outcome != OutcomeHere {
+	if c.Outcome != model.OutcomeHere {
 		return cmd
 	}
-	return AppendMessage(AppendTargets(cmd, []QueueID{p.queue()}), &Message{}, MessageID{}, nil)
+	return model.AppendMessage(model.AppendTargets(cmd, []model.QueueID{p.queue()}), &model.Message{}, model.MessageID{}, nil)
 }
 
 // run applies what the input means and returns the log.
 func (p *interpreter) run(t require.TestingT) (log [][]byte) {
-	p.m = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-	p.now = Instant(time.Hour)
+	p.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
+	p.now = model.Instant(time.Hour)
 	p.held = map[engine.Ref]int{}
 	apply := func(cmd []byte) {
 		p.ref++
@@ -255,15 +260,15 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 		if res.Kept > 0 {
 			p.held[p.ref] = res.Kept
 		}
-		if CommandKind(cmd[0]) == CmdTake && res.Answer.Code == AnswerOK {
-			e, err := DecodeLoanEffect(res.Answer.Data)
+		if model.CommandKind(cmd[0]) == model.CmdTake && res.Answer.Code == AnswerOK {
+			e, err := DecodeDelivery(res.Answer.Data)
 			require.NoError(t, err)
 			p.out = append(p.out, e)
 		}
 		for _, e := range p.out {
 			switch e.Kind {
 			case EffectDeliver:
-				p.loans = append(p.loans, Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
+				p.loans = append(p.loans, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
 			case EffectForward:
 				p.dying = append(p.dying, e)
 			case EffectFree:
@@ -278,12 +283,12 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 	apply(Rules(len(p.in)%2).AppendTo(nil, p.now))
 	apply(AppendOpen(nil, p.now, false))
 	for i := range 2 {
-		q := Settings{Name: fmt.Sprintf("q%d", i), AckDeadline: time.Second, Priorities: 3}
+		q := model.Settings{Name: fmt.Sprintf("q%d", i), AckDeadline: time.Second, Priorities: 3}
 		if i > 0 {
 			q.MaxMessages = 4
-			q.Overflow = Block
+			q.Overflow = model.Block
 		}
-		apply(AppendDeclare(nil, p.now, 0, TopologyLimits{}, []Declaration{q}))
+		apply(AppendDeclare(nil, p.now, 0, topology.Limits{}, []model.Declaration{q}))
 	}
 	for len(p.in) > 0 && len(log) < fuzzLimit {
 		apply(p.command())
@@ -317,7 +322,7 @@ func FuzzMachine(f *testing.F) {
 		m.Check()
 		require.Equal(t, p.held, kept)
 		require.True(t, bytes.Equal(want, m.AppendTo(nil)))
-		again := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		again := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		for i, cmd := range log {
 			again.Apply(engine.Ref(i+1), cmd, nil)
 		}
@@ -326,7 +331,7 @@ func FuzzMachine(f *testing.F) {
 }
 
 func FuzzSnapshot(f *testing.F) {
-	f.Add(NewMachine(RoleAll, NewTopology(TopologyLimits{})).AppendTo(nil))
+	f.Add(NewMachine(RoleAll, topology.New(topology.Limits{})).AppendTo(nil))
 	rng := rand.New(rand.NewPCG(8, 8))
 	for n := range 6 {
 		b := make([]byte, 150*(n+1)+n%2)
@@ -360,65 +365,6 @@ func FuzzSnapshot(f *testing.F) {
 	})
 }
 
-func FuzzEnvelope(f *testing.F) {
-	targets := AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{1, 2})
-	f.Add(AppendMessage(targets[:len(targets):len(targets)], &Message{Body: []byte("body")}, MessageID{Instance: 1, Number: 2}, nil))
-	f.Add(AppendMessage(AppendTargets(Change{What: ChangeEdit}.AppendTo(nil, 1), nil), &Message{Body: []byte("new")},
-		MessageID{Instance: 3, Number: 4}, nil))
-	f.Add(AppendMessage(AppendTargets(AppendMove(nil, 1, 2, 3), []QueueID{1}), &Message{
-		ID: "id", Exchange: "ex", RoutingKey: "key", Priority: 3, Headers: map[string]any{"a": "b", "n": 1}, Timestamp: time.Unix(5, 0),
-	}, MessageID{}, history("q/rejected r/cycle*3")))
-	f.Fuzz(func(t *testing.T, cmd []byte) {
-		cmd = bytes.Clone(cmd) // message takes it
-		env, err := envelopeOf(cmd)
-		if err != nil {
-			return
-		}
-		var m Message
-		deaths, errDeaths := DecodeDeaths(env.Deaths)
-		if env.Message(cmd, &m) != nil || errDeaths != nil {
-			return
-		}
-		require.Equal(t, len(m.Body), cap(m.Body))
-		// What was read, written again, reads the same.
-		again := AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, 1), nil), &m, MessageID{}, deaths)
-		env, err = envelopeOf(again)
-		require.NoError(t, err)
-		var second Message
-		require.NoError(t, env.Message(again, &second))
-		if m.ID == "" {
-			second.ID = "" // a given id of no bytes: the broker makes one
-		}
-		if !m.Timestamp.IsZero() {
-			require.Equal(t, m.Timestamp.UnixNano(), second.Timestamp.UnixNano())
-		}
-		m.Timestamp = time.Time{}
-		second.Timestamp = time.Time{}
-		require.Equal(t, fmt.Sprint(m), fmt.Sprint(second)) // as text: a float header may be no number
-	})
-}
-
-func FuzzDeaths(f *testing.F) {
-	f.Add([]byte{})
-	f.Add(appendDeaths(nil, nil))
-	f.Add(appendDeaths(nil, history("q/rejected r/delivery_limit*7 s/cycle")))
-	f.Fuzz(func(t *testing.T, in []byte) {
-		all, err := DecodeDeaths(in)
-		if err != nil {
-			return
-		}
-		again, err := DecodeDeaths(appendDeaths(nil, all))
-		require.NoError(t, err)
-		require.Equal(t, len(all), len(again))
-		for i := range all {
-			require.Equal(t, all[i], again[i])
-		}
-		d := Death{Queue: "q", Reason: ReasonRejected, Count: 1}
-		require.LessOrEqual(t, len(Bury(all, d)), maxDeaths)
-		Cycles(all, "q")
-	})
-}
-
 func FuzzAnswerError(f *testing.F) {
 	f.Add(appendError(nil, engine.ErrNotFound))
 	f.Add(appendError(nil, &engine.InvalidError{Field: "Queue.Name", Reason: "is empty"}))
@@ -435,23 +381,23 @@ func FuzzAnswerError(f *testing.F) {
 
 func FuzzCommandDecode(f *testing.F) {
 	f.Add(Attach{1, 2, 3, -4, false}.AppendTo(nil, 4))
-	f.Add(Settle{1, 2, 3, 4, VerdictNack, -1, "note", IDKey{}, ""}.AppendTo(nil, 5))
+	f.Add(model.Settle{1, 2, 3, 4, model.SettleNack, -1, "note", model.IDKey{}, ""}.AppendTo(nil, 5))
 	f.Add(AppendRecalls(nil, 5, []Recall{{1, 2, 3, 4}, {2, 3, 4, 5}}))
 	f.Add(AppendAcks(nil, 5, 1, 2, AppendAck(AppendAck(nil, 7, 0, 1), 5, 7, 0), 16))
-	f.Add(Change{1, Position{2, 1, 3, 4, StateDelayed, 5}, ChangePriority, 6, false, 7}.AppendTo(nil, 8))
-	f.Add(AppendDeclare(nil, 1, 0, TopologyLimits{},
-		[]Declaration{Settings{Name: "q"}, route.Exchange{Name: "e"}, route.Binding{Exchange: "e", Queue: "q"}}))
+	f.Add(model.Change{1, model.Position{2, 1, 3, 4, model.StateDelayed, 5}, model.ChangePriority, 6, false, 7}.AppendTo(nil, 8))
+	f.Add(AppendDeclare(nil, 1, 0, topology.Limits{},
+		[]model.Declaration{model.Settings{Name: "q"}, route.Exchange{Name: "e"}, route.Binding{Exchange: "e", Queue: "q"}}))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		for _, decode := range []func(r *wire.Reader) []byte{
-			func(r *wire.Reader) []byte { return decodeAttach(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return decodeDetach(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return decodeSettle(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return decodeAckUpTo(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return decodeTake(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return AppendRecalls(nil, 0, decodeRecalls(r))[CommandHeader:] },
-			func(r *wire.Reader) []byte { return decodeChange(r).AppendTo(nil, 0)[CommandHeader:] },
-			func(r *wire.Reader) []byte { return AppendDeclarations(nil, decodeDeclarations(r)) },
-			func(r *wire.Reader) []byte { decodeLimits(r); return nil },
+			func(r *wire.Reader) []byte { return decodeAttach(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return decodeDetach(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return model.DecodeSettle(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return decodeAckUpTo(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return decodeTake(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return AppendRecalls(nil, 0, decodeRecalls(r))[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return model.DecodeChange(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return model.AppendDeclarations(nil, model.DecodeDeclarations(r)) },
+			func(r *wire.Reader) []byte { DecodeLimits(r); return nil },
 		} {
 			r := wire.NewReader(in)
 			// What decodes and is written again has at most the bytes that were read: numbers may only get shorter.
@@ -460,13 +406,13 @@ func FuzzCommandDecode(f *testing.F) {
 				t.Fatalf("%x was read from %x", out, in)
 			}
 		}
-		if e, err := DecodeLoanEffect(in); err == nil {
+		if e, err := DecodeDelivery(in); err == nil {
 			require.Equal(t, in, e.appendTo(nil))
 		}
 		// A machine either refuses a command with a panic that says so, or applies it and is well.
-		m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		m.Apply(1, AppendOpen(nil, 1, false), nil)
-		if len(in) > 0 && CommandKind(in[0]) == CmdMember { // nodes join only a log that has been led
+		if len(in) > 0 && model.CommandKind(in[0]) == model.CmdMember { // nodes join only a log that has been led
 			m.Apply(2, AppendLead(nil, 1, Clock{}, time.Minute), nil)
 		}
 		if len(in) > 0 && decodes(m, in) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -15,9 +16,9 @@ import (
 
 // hold is what is left of a cancelled delivery of a message with a group.
 type hold struct {
-	consumer ConsumerID
+	consumer model.ConsumerID
 	tag      uint64
-	deadline Instant
+	deadline model.Instant
 	group    string
 }
 
@@ -34,7 +35,7 @@ type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 
 // holdGroup makes a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
 // the consumer.
-func (q *Queue) holdGroup(s SlotID) (tell []Effect) {
+func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
 	ln := q.ledger.slots[s]
 	c := ln.holder
 	if q.rules < RulesJobs || !ln.counted || c.back.why != returnsNot && ln.tag >= c.back.from { // no handler has what is on its way back
@@ -63,7 +64,7 @@ func (q *Queue) endHold(h hold) {
 }
 
 // extendHold moves the deadline of a hold, if there is one.
-func (q *Queue) extendHold(id ConsumerID, tag uint64, deadline Instant) {
+func (q *Queue) extendHold(id model.ConsumerID, tag uint64, deadline model.Instant) {
 	if q.holds == nil {
 		return
 	}
@@ -76,7 +77,7 @@ func (q *Queue) extendHold(id ConsumerID, tag uint64, deadline Instant) {
 }
 
 // endHolds ends the holds of a consumer with tags from first to last. It reports whether there were any.
-func (q *Queue) endHolds(id ConsumerID, first, last uint64) bool {
+func (q *Queue) endHolds(id model.ConsumerID, first, last uint64) bool {
 	if q.holds == nil {
 		return false
 	}
@@ -88,13 +89,13 @@ func (q *Queue) endHolds(id ConsumerID, first, last uint64) bool {
 }
 
 // Holds reports whether a delivery that was cancelled still holds its group.
-func (m *Machine) Holds(queue QueueID, id ConsumerID, tag uint64) bool {
+func (m *Machine) Holds(queue model.QueueID, id model.ConsumerID, tag uint64) bool {
 	q := m.Queues[queue]
 	return q != nil && q.holds != nil && btree.Has(q.holds.byDelivery, hold{consumer: id, tag: tag})
 }
 
 // HoldsOf returns the tags of the cancelled deliveries of a consumer that still hold their groups.
-func (q *Queue) HoldsOf(id ConsumerID) (tags []uint64) {
+func (q *Queue) HoldsOf(id model.ConsumerID) (tags []uint64) {
 	for _, h := range q.holds.between(id, 0, lastTag) {
 		tags = append(tags, h.tag)
 	}
@@ -124,7 +125,7 @@ func (s *holds) all(yield func(hold) bool) {
 }
 
 // between returns the holds of a consumer with tags from first to last.
-func (s *holds) between(id ConsumerID, first, last uint64) (found []hold) {
+func (s *holds) between(id model.ConsumerID, first, last uint64) (found []hold) {
 	if s != nil {
 		btree.AscendGreaterOrEqual(s.byDelivery, hold{consumer: id, tag: first}, func(h hold) bool {
 			if h.consumer != id || h.tag > last {
@@ -151,7 +152,7 @@ func (s *holds) memory() int64 {
 	return btree.Bytes(s.byDelivery) + btree.Bytes(s.byEnd)
 }
 
-// appendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
+// AppendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
 func (s *holds) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(s.len()))
 	for h := range s.all {
@@ -161,11 +162,11 @@ func (s *holds) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// decodeHolds reads what appendTo wrote. Consumers and groups have been read before.
+// decodeHolds reads what AppendTo wrote. Consumers and groups have been read before.
 func (q *Queue) decodeHolds(r *wire.Reader) {
 	last := hold{}
 	for range r.Count(5) {
-		h := hold{ConsumerID(r.Uvarint()), r.Uvarint(), Instant(r.Varint()), r.String()}
+		h := hold{model.ConsumerID(r.Uvarint()), r.Uvarint(), model.Instant(r.Varint()), r.String()}
 		if r.Err() != nil || !byDelivery(last, h) || !q.mayHold(h) {
 			r.Fail()
 			return

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -18,9 +19,9 @@ import (
 // groupBucket is the bucket of one message group.
 type groupBucket struct {
 	name   string
-	bucket bucket
-	closed bool    // it allows no delivery, so the group is held
-	next   Instant // closed: when it opens; else when it is dropped. It follows from the fields above
+	bucket model.TokenBucket
+	closed bool          // it allows no delivery, so the group is held
+	next   model.Instant // closed: when it opens; else when it is dropped. It follows from the fields above
 }
 
 func byNext(a, b groupBucket) bool { return a.next < b.next || a.next == b.next && a.name < b.name }
@@ -33,16 +34,16 @@ func byNext(a, b groupBucket) bool { return a.next < b.next || a.next == b.next 
 type groupBuckets struct{ byName, byNext *btree.Tree[groupBucket] }
 
 // nextOf returns groupBucket.next. Full buckets go at whole seconds, so that many share a tick.
-func (r Rate) nextOf(b groupBucket) Instant {
+func nextOf(r model.Rate, b groupBucket) model.Instant {
 	if b.closed {
-		return r.opens(b.bucket)
+		return r.OpensAt(b.bucket)
 	}
-	const second = Instant(time.Second)
-	return ((b.bucket.full+1)/second + 1) * second // a fraction of a nanosecond may follow full
+	const second = model.Instant(time.Second)
+	return ((b.bucket.Full+1)/second + 1) * second // a fraction of a nanosecond may follow full
 }
 
 // throttled reports whether a group is held for its rate in a queue with the settings d. An update of the rate drops all buckets.
-func (q *Queue) throttled(d *Settings, g *group) bool {
+func (q *Queue) throttled(d *model.Settings, g *group) bool {
 	if q.buckets == nil || d.GroupRate != q.Def.GroupRate {
 		return false
 	}
@@ -54,7 +55,7 @@ func (q *Queue) putBucket(b groupBucket) {
 	if q.buckets == nil {
 		q.buckets = &groupBuckets{newBucketsByName(), newBucketsByNext()}
 	}
-	b.next = q.Def.GroupRate.nextOf(b)
+	b.next = nextOf(q.Def.GroupRate, b)
 	if had, ok := btree.ReplaceOrInsert(q.buckets.byName, b); ok {
 		btree.Delete(q.buckets.byNext, had)
 	}
@@ -62,20 +63,20 @@ func (q *Queue) putBucket(b groupBucket) {
 }
 
 // changeBucket replaces the bucket of a group that has no seat.
-func (q *Queue) changeBucket(g *group, change func(bucket, Instant) bucket) {
+func (q *Queue) changeBucket(g *group, change func(model.TokenBucket, model.Instant) model.TokenBucket) {
 	var had groupBucket
 	if q.buckets != nil {
 		had, _ = btree.Get(q.buckets.byName, groupBucket{name: g.name})
 	}
 	now := change(had.bucket, q.now)
-	q.putBucket(groupBucket{name: g.name, bucket: now, closed: q.Def.GroupRate.opens(now) > q.now})
+	q.putBucket(groupBucket{name: g.name, bucket: now, closed: q.Def.GroupRate.OpensAt(now) > q.now})
 }
 
 // refundGroup puts a delivery of e back into the bucket of its group.
 func (q *Queue) refundGroup(e Entry) {
 	if g := q.groupOf(e); g != nil && q.buckets != nil {
 		q.unseat(g)
-		q.changeBucket(g, q.Def.GroupRate.refunded)
+		q.changeBucket(g, q.Def.GroupRate.Refund)
 		q.sit(g)
 	}
 }
@@ -113,7 +114,7 @@ func (q *Queue) refillBuckets() {
 
 // GroupsOpen returns when GroupRate next lets a message group go on, if messages are ready and none can be delivered; else 0. It looks at a
 // bounded number of buckets, so the time may be too early.
-func (q *Queue) GroupsOpen() (at Instant) {
+func (q *Queue) GroupsOpen() (at model.Instant) {
 	if q.buckets == nil || q.ready.n == 0 || q.servable() {
 		return 0
 	}
@@ -144,15 +145,15 @@ func (s *groupBuckets) memory() int64 {
 }
 
 func (b groupBucket) appendTo(dst []byte) []byte {
-	dst = wire.AppendVarint(wire.AppendString(dst, b.name), int64(b.bucket.full))
-	return wire.AppendBool(wire.AppendUvarint(dst, uint64(b.bucket.fraction)), b.closed)
+	dst = wire.AppendVarint(wire.AppendString(dst, b.name), int64(b.bucket.Full))
+	return wire.AppendBool(wire.AppendUvarint(dst, uint64(b.bucket.Fraction)), b.closed)
 }
 
 func (q *Queue) decodeBuckets(r *wire.Reader) {
 	last := ""
 	for range r.Count(5) {
-		b := groupBucket{name: r.String(), bucket: bucket{Instant(r.Varint()), decodeUint32(r)}, closed: r.Bool()}
-		if b.name <= last || len(b.name) > route.MaxNameBytes || int(b.bucket.fraction) >= q.Def.GroupRate.Deliveries {
+		b := groupBucket{name: r.String(), bucket: model.TokenBucket{model.Instant(r.Varint()), model.DecodeUint32(r)}, closed: r.Bool()}
+		if b.name <= last || len(b.name) > route.MaxNameBytes || int(b.bucket.Fraction) >= q.Def.GroupRate.Deliveries {
 			r.Fail()
 			return
 		}
@@ -172,6 +173,6 @@ func (q *Queue) checkBuckets() {
 		"buckets 2: %d by name, %d by time", btree.Len(s.byName), btree.Len(s.byNext))
 	for b := range btree.All(s.byName) {
 		same, _ := btree.Get(s.byNext, b)
-		invariant.Check(same == b && b.next == q.Def.GroupRate.nextOf(b), "buckets 2: %+v, by time %+v", b, same)
+		invariant.Check(same == b && b.next == nextOf(q.Def.GroupRate, b), "buckets 2: %+v, by time %+v", b, same)
 	}
 }

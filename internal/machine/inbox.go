@@ -1,57 +1,9 @@
 package machine
 
-import (
-	"strconv"
-	"time"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
-	"github.com/boursemq/bourse/internal/wire"
-)
-
-// InboxMemory says how long a queue remembers the messages that were ended by Inbox.Done, as bourse.InboxMemory describes it. The zero
-// value is no inbox.
-type InboxMemory struct {
-	Window time.Duration // how long an id is remembered, from the first Done with it
-	MaxIDs int           // as in Dedup
-}
-
-// Validate checks the fields, as those of Queue.Inbox.
-func (d InboxMemory) Validate() *engine.InvalidError {
-	switch {
-	case d.Window < 0 || d.Window > MaxDedupWindow:
-		return engine.Invalid("Queue.Inbox.Window", "is %v, want 0 to %v", d.Window, MaxDedupWindow)
-	case d.MaxIDs < 0 || d.MaxIDs > MaxDedupIDs:
-		return engine.Invalid("Queue.Inbox.MaxIDs", "is %d, want 0 to %d", d.MaxIDs, MaxDedupIDs)
-	case d.MaxIDs != 0 && d.Window == 0:
-		return engine.Invalid("Queue.Inbox.MaxIDs", "is set without Window")
-	}
-	return nil
-}
-
-func (d InboxMemory) withDefaults() InboxMemory {
-	if d.MaxIDs == 0 && d.Window != 0 {
-		d.MaxIDs = DefaultDedupIDs
-	}
-	return d
-}
-
-// compare adds the fields in which have is not as d; both have their defaults.
-func (d InboxMemory) compare(have InboxMemory, f *route.Differences) {
-	f.Add("Inbox.Window", have.Window.String(), d.Window.String())
-	f.Add("Inbox.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
-}
-
-func (d InboxMemory) appendTo(dst []byte) []byte {
-	return wire.AppendVarint(wire.AppendVarint(dst, int64(d.Window)), int64(d.MaxIDs))
-}
-
-func decodeInboxMemory(r *wire.Reader) InboxMemory {
-	return InboxMemory{Window: time.Duration(r.Varint()), MaxIDs: r.Int()}
-}
+import "github.com/boursemq/bourse/internal/model"
 
 // record adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
-func (q *Queue) record(key IDKey) {
+func (q *Queue) record(key model.IDKey) {
 	q.Count.Done++
 	memory := q.inboxMemory()
 	if memory.Window == 0 || q.retained != nil && !q.retained.inbox.records(q.now) {
@@ -63,12 +15,12 @@ func (q *Queue) record(key IDKey) {
 		}
 		q.inbox.remove(old.seq)
 	}
-	id := remembered{key: key, seq: q.Count.Done, until: q.now + Instant(memory.Window)}
+	id := remembered{key: key, seq: q.Count.Done, until: q.now + model.Instant(memory.Window)}
 	q.Count.Forgotten += q.inbox.add(id, memory.MaxIDs)
 }
 
 // IsDone reports whether the inbox of q remembers a message id at a time.
-func (q *Queue) IsDone(id string, now Instant) bool {
-	found, ok := q.inbox.find(KeyOf([]byte(id)))
+func (q *Queue) IsDone(id string, now model.Instant) bool {
+	found, ok := q.inbox.find(model.KeyOf([]byte(id)))
 	return ok && found.until > now && q.Def.Inbox.Window != 0
 }

@@ -3,6 +3,8 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // This file walks the state of a machine and panics where an invariant does not hold. Tests call it after every command, and a build with
@@ -24,10 +26,10 @@ func (m *Machine) inspect() {
 
 // Check panics if an invariant of the machine, or of anything in it, does not hold. It walks over all messages.
 func (m *Machine) Check() {
-	want := btree.Len(m.Topology.queueNames)
+	want := m.Topology.QueueCount()
 	switch m.Role {
 	case RoleAll:
-		want -= btree.Len(m.Topology.transients)
+		want -= m.Topology.TransientCount()
 	case RoleMetadata:
 		want = 0
 	case RoleGroup:
@@ -38,7 +40,7 @@ func (m *Machine) Check() {
 	invariant.Check(len(m.Order) == len(m.Queues), "machine 1: %d queues in order, %d by id", len(m.Order), len(m.Queues))
 	m.schedules.check(m.Topology)
 	m.checkMembers()
-	m.Topology.checkGroups()
+	m.Topology.CheckGroups()
 	for i, q := range m.Order {
 		invariant.Check(m.Queues[q.Def.ID] == q, "machine 1: queue %d is not found by its id", q.Def.ID)
 		invariant.Check(i == 0 || m.Order[i-1].Def.ID < q.Def.ID, "machine 1: queue %d is out of order", q.Def.ID)
@@ -81,20 +83,20 @@ func (m *Machine) checkWeight(q *Queue) {
 		}
 	}
 	invariant.Check(listed == 1 == q.scaled.due && listed <= 1, "machine 4: queue %d is listed %d times", q.Def.ID, listed)
-	if w := q.Weight(); !q.scaled.due {
+	if w := q.MemoryUsage(); !q.scaled.due {
 		invariant.Check(q.scaled.weight == w, "machine 4: queue %d weighs %+v, not %+v", q.Def.ID, w, q.scaled.weight)
 	}
 }
 
-func (g *schedules) check(t *Topology) {
-	invariant.Check(len(g.all) == btree.Len(t.scheduleNames),
-		"schedules 1: %d schedules, %d in the topology", len(g.all), btree.Len(t.scheduleNames))
-	next := Instant(0)
+func (g *schedules) check(t *topology.Topology) {
+	invariant.Check(len(g.all) == t.ScheduleCount(),
+		"schedules 1: %d schedules, %d in the topology", len(g.all), t.ScheduleCount())
+	next := model.Instant(0)
 	for i, a := range g.all {
 		s, ok := t.Schedule(a.Name)
 		invariant.Check(ok && s.ID == a.ID, "schedules 1: schedule %d is not in the topology", a.ID)
 		invariant.Check(i == 0 || g.all[i-1].ID < a.ID, "schedules 1: schedule %d is out of order", a.ID)
-		if at := a.Due - a.Wall(g.offset); !a.Asked && a.Due != Never && (next == 0 || at < next) {
+		if at := a.Due - a.Wall(g.offset); !a.Asked && a.Due != model.Never && (next == 0 || at < next) {
 			next = at
 		}
 		invariant.Check(a.Due != 0 && !a.Back || a.Asked && a.Back == (a.Last > a.Since), "schedules 3: schedule %d is forgotten", a.ID)
@@ -104,18 +106,18 @@ func (g *schedules) check(t *Topology) {
 	invariant.Check(g.next == next, "schedules 2: next is %d, should be %d", g.next, next)
 }
 
-func (q *Queue) checkRate(now Instant) {
+func (q *Queue) checkRate(now model.Instant) {
 	r, b := q.Def.Rate, q.throttle.bucket
 	if r.Deliveries == 0 {
-		invariant.Check(b == bucket{}, "queue 15: a bucket without a rate: %+v", b)
+		invariant.Check(b == model.TokenBucket{}, "queue 15: a bucket without a rate: %+v", b)
 		return
 	}
-	whole, fraction := r.span(1)
+	whole, fraction := r.Span(1)
 	if fraction > 0 {
 		whole++
 	}
-	invariant.Check(int(b.fraction) < r.Deliveries, "queue 15: %d parts of a nanosecond, want less than %d", b.fraction, r.Deliveries)
-	invariant.Check(r.opens(b) <= now+whole, "queue 15: held back until %d, now is %d, a delivery takes %d", r.opens(b), now, whole)
+	invariant.Check(int(b.Fraction) < r.Deliveries, "queue 15: %d parts of a nanosecond, want less than %d", b.Fraction, r.Deliveries)
+	invariant.Check(r.OpensAt(b) <= now+whole, "queue 15: held back until %d, now is %d, a delivery takes %d", r.OpensAt(b), now, whole)
 }
 
 // checkExpiry tests invariants 6, 7, 8 and 18 of a queue. once has the seqs of all its messages, and optionals is how many of them have
@@ -134,7 +136,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 			invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
 			once[x.first] = true
 			id, ok := q.ids.at(x.first)
-			invariant.Check(!ok || !q.dedup().findsMessages() || id.now == x.seq,
+			invariant.Check(!ok || !q.dedup().FindsMessages() || id.now == x.seq,
 				"queue 18: message %d is at %d for its id", x.seq, id.now)
 		}
 	}
@@ -161,7 +163,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 }
 
-// checkGroups counts the messages of each message group, and compares that with q.groups.
+// CheckGroups counts the messages of each message group, and compares that with q.groups.
 func (q *Queue) checkGroups(updated bool) {
 	type tally struct{ ready, counted, lent int }
 	want := make(map[string]tally)
@@ -223,9 +225,9 @@ func (q *Queue) checkGroups(updated bool) {
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
 		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
 			g.name, c.ready, c.counted, g.ready, g.counted)
-		invariant.Check(c.lent <= q.Def.groupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
+		invariant.Check(c.lent <= q.Def.GroupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
 		level := held
-		if g.ready > 0 && g.counted < q.Def.groupLimit() && !q.throttled(&q.Def.Settings, g) {
+		if g.ready > 0 && g.counted < q.Def.GroupLimit() && !q.throttled(&q.Def.Settings, g) {
 			level = int(s.first(g).level)
 		}
 		invariant.Check(at.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
@@ -240,8 +242,8 @@ func (q *Queue) check(updated bool) {
 	gone := q.Count.Acked + q.Count.Discarded + q.Count.Moved + q.Count.Purged + q.Count.Cancelled + q.Count.Replayed
 	invariant.Check(q.Count.Enqueued == held+gone, "queue 1: %d arrived, %d held, %d gone", q.Count.Enqueued, held, gone)
 	bytes := q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes
-	invariant.Check(q.Count.bytesIn == uint64(bytes)+q.Count.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
-		q.Count.bytesIn, bytes, q.Count.bytesGone)
+	invariant.Check(q.bytesIn == uint64(bytes)+q.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
+		q.bytesIn, bytes, q.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
 	invariant.Check(!q.servable() || q.heldBack() || q.roster.next() == nil || waits, "queue 3: %d ready while a consumer has room",
@@ -266,7 +268,7 @@ func (q *Queue) check(updated bool) {
 		seen[e.Seq] = true
 		invariant.Check(e.Seq < q.NextSeq, "queue 1: message %d never arrived", e.Seq)
 		invariant.Check(e.Failures <= e.Deliveries, "queue 5: message %d failed %d times in %d deliveries", e.Seq, e.Failures, e.Deliveries)
-		if limit := q.maxRetries(&e); !dead && limit != NoLimit && !updated && !q.Def.Dedup.OnDuplicate.replaces() {
+		if limit := q.maxRetries(&e); !dead && limit != model.NoLimit && !updated && !q.Def.Dedup.OnDuplicate.Replaces() {
 			invariant.Check(e.Failures <= uint32(max(limit, 0)), "queue 5: message %d lives after %d failures", e.Seq, e.Failures)
 		}
 	}
@@ -303,7 +305,7 @@ func (q *Queue) check(updated bool) {
 func (r *readySet) check(once func(Entry, bool)) {
 	n, bytes := 0, int64(0)
 	last := Entry{}
-	var per [MaxPriorities]int
+	var per [model.MaxPriorities]int
 	r.each(func(e Entry) bool {
 		inOrder := e.Level > last.Level || e.Level == last.Level && (n == 0 || e.Seq > last.Seq)
 		invariant.Check(inOrder, "ready 1: message %d after %d", e.Seq, last.Seq)
@@ -315,7 +317,7 @@ func (r *readySet) check(once func(Entry, bool)) {
 		return true
 	})
 	if r.grouped != nil {
-		var grouped [MaxPriorities]int
+		var grouped [model.MaxPriorities]int
 		btree.Ascend(r.grouped, func(e Entry) bool { per[e.Level]--; grouped[e.Level]++; return true })
 		for l, k := range grouped {
 			invariant.Check(r.perLevel[l] == k, "ready 5: %d grouped at level %d, counted %d", k, l, r.perLevel[l])
@@ -362,15 +364,15 @@ func (c *packed) check() {
 }
 
 func (l *ledger) check(r *roster, once func(Entry, bool)) {
-	free := make(map[SlotID]bool, len(l.free))
+	free := make(map[model.SlotID]bool, len(l.free))
 	for _, s := range l.free {
 		invariant.Check(!free[s] && l.slots[s] == nil, "ledger 1: slot %d is free twice or held", s)
 		free[s] = true
 	}
 	invariant.Check(len(l.free)+l.n == len(l.slots), "ledger 1: %d free and %d held of %d slots", len(l.free), l.n, len(l.slots))
 	listed, bytes := 0, int64(0)
-	last := Instant(-1 << 63)
-	for s := l.oldest; s != noSlot; s = l.slots[s].newer {
+	last := model.Instant(-1 << 63)
+	for s := l.oldest; s != model.NoSlot; s = l.slots[s].newer {
 		invariant.Check(l.slots[s].deadline >= last && !l.slots[s].extended, "ledger 3: slot %d", s)
 		last = l.slots[s].deadline
 		listed++
@@ -383,7 +385,7 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 	held := 0
 	for _, c := range r.all {
 		tag, n := uint64(0), int32(0)
-		for s := c.oldest; s != noSlot; s = l.slots[s].newerOf {
+		for s := c.oldest; s != model.NoSlot; s = l.slots[s].newerOf {
 			ln := l.slots[s]
 			invariant.Check(ln.holder == c && ln.tag > tag && ln.tag <= c.lastTag, "ledger 2: slot %d, tag %d", s, ln.tag)
 			invariant.Check(ln.Deliveries > 0, "ledger 2: slot %d was never delivered", s)
@@ -429,12 +431,12 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 	d, most := q.dedup(), q.inboxMemory().MaxIDs
 	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
 	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
-	if d.withMessage() {
+	if d.EndsWithMessage() {
 		for id := range btree.All(q.ids.inOrder) {
 			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
 		}
 	}
-	if d.findsMessages() {
+	if d.FindsMessages() {
 		for m := range btree.All(q.delayed) {
 			id, ok := q.ids.at(q.number(m.Entry))
 			invariant.Check(!ok || id.rests == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.rests)
@@ -444,7 +446,7 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 
 func (x *idIndex) check() {
 	invariant.Check(btree.Len(x.byKey) == btree.Len(x.inOrder), "ids 1: %d by key, %d in order", btree.Len(x.byKey), btree.Len(x.inOrder))
-	last, generated := Instant(0), 0
+	last, generated := model.Instant(0), 0
 	for id := range btree.All(x.inOrder) {
 		k, ok := btree.Get(x.byKey, keyed{key: id.key})
 		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)

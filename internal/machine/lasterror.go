@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -10,14 +11,8 @@ import (
 // failures, so that the others pay neither memory nor time for it.
 type lastError struct {
 	number uint64 // of the message
-	text   string // 1 to maxNoteBytes
+	text   string // 1 to MaxNoteBytes
 }
-
-// The last errors of failures that no consumer has reported.
-const (
-	ErrorDeadline = "the ack deadline passed"
-	ErrorLost     = "the consumer was lost: its process ended, or its node left the cluster"
-)
 
 // noteError records why the delivery of e has just failed. A failure without a text removes the error of the one before, which would
 // be taken for its reason.
@@ -26,7 +21,7 @@ func (q *Queue) noteError(e *Entry, text string) {
 		q.forgetError(e)
 		return
 	}
-	q.putError(lastError{q.number(*e), ClipNote(text)})
+	q.putError(lastError{q.number(*e), model.ClipNote(text)})
 }
 
 func (q *Queue) putError(x lastError) {
@@ -58,7 +53,7 @@ func (q *Queue) decodeErrors(r *wire.Reader) {
 	last := uint64(0)
 	for range r.Count(3) {
 		x := lastError{r.Uvarint(), r.String()}
-		if x.number <= last || x.text == "" || len(x.text) > maxNoteBytes {
+		if x.number <= last || x.text == "" || len(x.text) > model.MaxNoteBytes {
 			r.Fail()
 			return
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -18,52 +19,40 @@ const ListedBytes = 64
 
 // listed is an outcome with a label.
 type listed struct {
-	ListPosition
+	model.ListPosition
 	label string
 }
 
 func (l listed) size() int64 { return int64(ListedBytes + len(l.label)) }
 
-// ListPosition is the place of an outcome in the listing. It is the same on all replicas, and stays valid when the outcome is gone.
-type ListPosition struct {
-	At        Instant
-	High, Low uint64 // of the IDKey
+func (o *outcome) position() model.ListPosition {
+	return model.ListPosition{o.at, o.key.High, o.key.Low}
 }
 
-// ListEnd is behind all outcomes.
-var ListEnd = ListPosition{At: math.MaxInt64}
-
-// Compare orders positions from the oldest.
-func (p ListPosition) Compare(o ListPosition) int {
-	return cmp.Or(cmp.Compare(p.At, o.At), cmp.Compare(p.High, o.High), cmp.Compare(p.Low, o.Low))
-}
-
-func (o *outcome) position() ListPosition { return ListPosition{o.at, o.key.high, o.key.low} }
-
-// label returns the id of m behind its length, and then its kind.
-func (m *Envelope) label() string {
-	var named Message
-	if len(m.headers) > 0 {
-		named.Headers, _ = route.DecodeHeaders(m.headers) // a consumer reports headers that do not decode
+// envelopeLabel returns the id of m behind its length, and then its kind.
+func envelopeLabel(m *model.Envelope) string {
+	var named model.Message
+	if len(m.Headers) > 0 {
+		named.Headers, _ = route.DecodeHeaders(m.Headers) // a consumer reports headers that do not decode
 	}
 	return newLabel(m.IDText(), named.Kind())
 }
 
 func newLabel(id, kind string) string {
-	return string(append(wire.AppendString(nil, ClipNote(id)), ClipNote(kind)...))
+	return string(append(wire.AppendString(nil, model.ClipNote(id)), model.ClipNote(kind)...))
 }
 
 // labelOf returns the label of a message. r is at the id, behind the attributes a.
-func labelOf(a *attributes, r wire.Reader) string {
-	m := Envelope{attributes: *a}
-	m.decodeBehindAttributes(&r)
-	return m.label()
+func labelOf(a *model.Attributes, r wire.Reader) string {
+	m := model.Envelope{Attributes: *a}
+	m.DecodeAfterAttributes(&r)
+	return envelopeLabel(&m)
 }
 
 func splitLabel(label string) (id, kind string, ok bool) {
 	r := wire.NewReader([]byte(label))
 	id, kind = r.String(), string(r.Rest())
-	return id, kind, r.Err() == nil && len(id) <= maxNoteBytes && len(kind) <= maxNoteBytes
+	return id, kind, r.Err() == nil && len(id) <= model.MaxNoteBytes && len(kind) <= model.MaxNoteBytes
 }
 
 func validLabel(label string) bool {
@@ -91,7 +80,7 @@ func (s *statuses) unlist(o *outcome) {
 }
 
 // outcomeOf returns the outcome with a key.
-func (s *statuses) outcomeOf(key IDKey) (outcome, bool) {
+func (s *statuses) outcomeOf(key model.IDKey) (outcome, bool) {
 	k, ok := btree.Get(s.outcomeKeys, keyed{key: key})
 	if !ok {
 		return outcome{}, false
@@ -99,25 +88,14 @@ func (s *statuses) outcomeOf(key IDKey) (outcome, bool) {
 	return btree.Get(s.outcomes, outcome{number: k.seq})
 }
 
-// Finished is a listed outcome.
-type Finished struct {
-	Position ListPosition
-	ID, Kind string
-	Status   Status
-}
-
-// ListFilter selects outcomes. The zero value of a field selects all.
-type ListFilter struct {
-	Fate Fate
-	Kind string
-}
-
 // listSteps is how many outcomes one call of Queue.Finished looks at.
 const listSteps = 4096
 
 // Finished returns up to limit of the listed outcomes before a position, newest first. next is the position to go on from, or the zero
 // value at the end.
-func (q *Queue) Finished(before ListPosition, only ListFilter, limit int, now Instant) (found []Finished, next ListPosition) {
+func (q *Queue) Finished(
+	before model.ListPosition, only model.ListFilter, limit int, now model.Instant,
+) (found []model.Finished, next model.ListPosition) {
 	if q.status == nil || q.status.listing == nil {
 		return nil, next
 	}
@@ -126,7 +104,7 @@ func (q *Queue) Finished(before ListPosition, only ListFilter, limit int, now In
 		switch {
 		case l.ListPosition == before:
 			return true
-		case l.At+Instant(q.statusMemory().Window) <= now:
+		case l.At+model.Instant(q.statusMemory().Window) <= now:
 			return false
 		case len(found) == limit || steps == listSteps:
 			next = last
@@ -134,25 +112,25 @@ func (q *Queue) Finished(before ListPosition, only ListFilter, limit int, now In
 		}
 		steps = steps + 1
 		last = l.ListPosition
-		o, _ := q.status.outcomeOf(IDKey{l.High, l.Low})
+		o, _ := q.status.outcomeOf(model.IDKey{l.High, l.Low})
 		if id, kind, _ := splitLabel(l.label); cmp.Or(only.Fate, o.fate) == o.fate && cmp.Or(only.Kind, kind) == kind {
-			found = append(found, Finished{l.ListPosition, id, kind, q.statusOfOutcome(&o)})
+			found = append(found, model.Finished{l.ListPosition, id, kind, q.statusOfOutcome(&o)})
 		}
 		return true
 	})
 	return found, next
 }
 
-// appendTo appends the key and the label. The time is that of the outcome.
+// AppendTo appends the key and the label. The time is that of the outcome.
 func (l listed) appendTo(dst []byte) []byte {
-	return wire.AppendString(IDKey{l.High, l.Low}.appendTo(dst), l.label)
+	return wire.AppendString(model.IDKey{l.High, l.Low}.AppendTo(dst), l.label)
 }
 
 // decodeListing reads the listed outcomes, oldest first. The outcomes have been read before.
 func (q *Queue) decodeListing(r *wire.Reader) {
-	last := ListPosition{At: math.MinInt64}
+	last := model.ListPosition{At: math.MinInt64}
 	for range r.Count(smallestID) {
-		key, label := decodeKey(r), r.String()
+		key, label := model.DecodeIDKey(r), r.String()
 		if q.status == nil {
 			r.Fail()
 			return
@@ -170,7 +148,7 @@ func (q *Queue) decodeListing(r *wire.Reader) {
 // checkListing tests that each listed outcome exists, and returns what the listing counts.
 func (s *statuses) checkListing() (bytes int64) {
 	for l := range btree.All(s.listing) {
-		o, ok := s.outcomeOf(IDKey{l.High, l.Low})
+		o, ok := s.outcomeOf(model.IDKey{l.High, l.Low})
 		invariant.Check(ok && o.at == l.At && validLabel(l.label), "statuses 5: %+v is listed without its outcome", l)
 		bytes += l.size()
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -18,14 +20,14 @@ import (
 // random walks of status_test.go check the invariants and the snapshots of a listing.
 
 func listing(t *testing.T, maxBytes int64) *single {
-	return tracking(t, Settings{Status: StatusMemory{Window: time.Hour, MaxBytes: maxBytes, List: true}})
+	return tracking(t, model.Settings{Status: model.StatusMemory{Window: time.Hour, MaxBytes: maxBytes, List: true}})
 }
 
 // listedIDs pages through the listing.
-func (s *single) listedIDs(only ListFilter, limit int) (ids []string) {
+func (s *single) listedIDs(only model.ListFilter, limit int) (ids []string) {
 	s.m.Check()
-	for next := ListEnd; next != (ListPosition{}); {
-		var page []Finished
+	for next := model.ListEnd; next != (model.ListPosition{}); {
+		var page []model.Finished
 		page, next = s.q.Finished(next, only, limit, s.now)
 		require.LessOrEqual(s.t, len(page), limit)
 		for _, f := range page {
@@ -42,33 +44,33 @@ func TestListingPagesAndFilters(t *testing.T) {
 		s.finish(id, "result of "+id)
 	}
 	s.now++
-	s.send(Message{ID: "d", Headers: map[string]any{KindHeader: "mail"}})
-	s.apply(Change{Queue: s.q.Def.ID, Position: Position{Seq: 5}, What: ChangeCancel}.AppendTo(nil, s.now))
+	s.send(model.Message{ID: "d", Headers: map[string]any{model.KindHeader: "mail"}})
+	s.apply(model.Change{Queue: s.q.Def.ID, Position: model.Position{Seq: 5}, What: model.ChangeCancel}.AppendTo(nil, s.now))
 	s.m = restored(t, s.m)
 	s.q = s.m.Order[1]
 	for limit := 1; limit < 6; limit++ {
-		require.Equal(t, []string{"d", "a", "c", "b"}, s.listedIDs(ListFilter{}, limit))
+		require.Equal(t, []string{"d", "a", "c", "b"}, s.listedIDs(model.ListFilter{}, limit))
 	}
-	require.Equal(t, []string{"a", "c", "b"}, s.listedIDs(ListFilter{Fate: FateDone}, 2))
-	require.Equal(t, []string{"d"}, s.listedIDs(ListFilter{Kind: "mail"}, 2))
-	page, _ := s.q.Finished(ListEnd, ListFilter{Fate: FateDone}, 1, s.now)
+	require.Equal(t, []string{"a", "c", "b"}, s.listedIDs(model.ListFilter{Fate: model.FateDone}, 2))
+	require.Equal(t, []string{"d"}, s.listedIDs(model.ListFilter{Kind: "mail"}, 2))
+	page, _ := s.q.Finished(model.ListEnd, model.ListFilter{Fate: model.FateDone}, 1, s.now)
 	require.Equal(t, s.status("a"), page[0].Status)
 
-	s.now += Instant(time.Hour) - 2
-	require.Equal(t, []string{"d", "a"}, s.listedIDs(ListFilter{}, 9), "the others have expired, though no tick has come")
-	require.Empty(t, newSingle(t, Settings{}).listedIDs(ListFilter{}, 1))
-	require.Empty(t, listing(t, 0).listedIDs(ListFilter{}, 1))
+	s.now += model.Instant(time.Hour) - 2
+	require.Equal(t, []string{"d", "a"}, s.listedIDs(model.ListFilter{}, 9), "the others have expired, though no tick has come")
+	require.Empty(t, newSingle(t, model.Settings{}).listedIDs(model.ListFilter{}, 1))
+	require.Empty(t, listing(t, 0).listedIDs(model.ListFilter{}, 1))
 }
 
 func TestListingCountsAgainstMaxBytes(t *testing.T) {
-	s := listing(t, MinStatusBytes)
+	s := listing(t, model.MinStatusBytes)
 	const label = 2 // the id with its length
 	s.finish("a", "")
-	s.finish("b", strings.Repeat("x", MaxResultBytes))
-	s.finish("c", strings.Repeat("x", MaxResultBytes-3*(OutcomeBytes+ListedBytes+label)))
-	require.Len(t, s.listedIDs(ListFilter{}, 9), 3, "they fit exactly")
+	s.finish("b", strings.Repeat("x", model.MaxResultBytes))
+	s.finish("c", strings.Repeat("x", model.MaxResultBytes-3*(model.OutcomeBytes+ListedBytes+label)))
+	require.Len(t, s.listedIDs(model.ListFilter{}, 9), 3, "they fit exactly")
 	s.finish("d", "")
-	require.ElementsMatch(t, []string{"b", "c", "d"}, s.listedIDs(ListFilter{}, 9))
+	require.ElementsMatch(t, []string{"b", "c", "d"}, s.listedIDs(model.ListFilter{}, 9))
 }
 
 func TestListingTakesBoundedSteps(t *testing.T) {
@@ -79,22 +81,22 @@ func TestListingTakesBoundedSteps(t *testing.T) {
 	for i := range listSteps + 1 {
 		s.finish(fmt.Sprint(i), "")
 	}
-	page, next := s.q.Finished(ListEnd, ListFilter{Kind: "none"}, 10, s.now)
+	page, next := s.q.Finished(model.ListEnd, model.ListFilter{Kind: "none"}, 10, s.now)
 	require.Empty(t, page)
-	page, next = s.q.Finished(next, ListFilter{}, 10, s.now)
+	page, next = s.q.Finished(next, model.ListFilter{}, 10, s.now)
 	require.Len(t, page, 1)
 	require.Zero(t, next)
 }
 
 func TestWatchHearsOfEachEnd(t *testing.T) {
-	s := tracking(t, Settings{})
+	s := tracking(t, model.Settings{})
 	s.finish("unwatched", "")
 	s.q.Watch(true)
 	ended := func() (ids []string, all bool) {
 		keys, all := s.q.Ended()
 		for _, id := range []string{"unwatched", "done", "dead"} {
 			for _, key := range keys {
-				if status := s.status(id); key == KeyOf([]byte(id)) && status.Final() {
+				if status := s.status(id); key == model.KeyOf([]byte(id)) && status.Final() {
 					ids = append(ids, id)
 					break
 				}
@@ -104,11 +106,11 @@ func TestWatchHearsOfEachEnd(t *testing.T) {
 	}
 	s.finish("done", "")
 	c := s.lend("dead")
-	c.Verdict = VerdictReject
+	c.Kind = model.SettleReject
 	s.apply(c.AppendTo(nil, s.now))
 	require.Equal(t, "[done dead] false", fmt.Sprint(ended()))
 	require.Equal(t, "[] false", fmt.Sprint(ended()))
-	s.send(Message{})
+	s.send(model.Message{})
 	s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
 	require.Equal(t, "[] true", fmt.Sprint(ended()))
 	s.q.Watch(false)
@@ -116,60 +118,62 @@ func TestWatchHearsOfEachEnd(t *testing.T) {
 }
 
 func TestProgressOfADelivery(t *testing.T) {
-	for field, p := range map[string]Progress{
-		"Progress.Done": {Done: -1}, "Progress.Total": {Total: -1}, "Progress.Checkpoint": {Checkpoint: make([]byte, MaxCheckpointBytes+1)},
+	for field, p := range map[string]model.Progress{
+		"Progress.Done": {Done: -1}, "Progress.Total": {Total: -1},
+		"Progress.Checkpoint": {Checkpoint: make([]byte, model.MaxCheckpointBytes+1)},
 	} {
 		require.Equal(t, field, p.Validate().Field)
-		r := wire.NewReader(SaveProgress{Progress: p.Encode()}.AppendTo(nil, 0)[CommandHeader:])
+		r := wire.NewReader(SaveProgress{Progress: p.Encode()}.AppendTo(nil, 0)[model.CommandHeader:])
 		decodeSaveProgress(&r)
 		require.Error(t, r.Done(), field)
 	}
-	s, want := tracking(t, Settings{}), Progress{1, 2, make([]byte, MaxCheckpointBytes)}
+	s, want := tracking(t, model.Settings{}), model.Progress{1, 2, make([]byte, model.MaxCheckpointBytes)}
 	require.Nil(t, want.Validate())
 	c := s.lend("a")
 	save := SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, want.Encode()}
 	require.Equal(t, AnswerOK, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
-	got, _ := s.q.LentProgress(c.Consumer, c.Tag, c.Slot)
-	require.Equal(t, want, DecodeProgress(got))
+	got, _ := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
+	require.Equal(t, want, model.DecodeProgress(got))
 
-	save.Progress = Progress{}.Encode()
-	c.Verdict = VerdictReject
+	save.Progress = model.Progress{}.Encode()
+	c.Kind = model.SettleReject
 	s.apply(c.AppendTo(nil, s.now))
 	require.Equal(t, AnswerStale, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
-	_, lent := s.q.LentProgress(c.Consumer, c.Tag, c.Slot)
+	_, lent := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
 	require.False(t, lent)
-	require.Equal(t, want, DecodeProgress(s.q.DyingProgress(1)))
+	require.Equal(t, want, model.DecodeProgress(s.q.DyingProgress(1)))
 	require.Empty(t, s.q.DyingProgress(2))
 }
 
 func TestGroupRateIsRefunded(t *testing.T) {
-	s := tracking(t, Settings{GroupRate: Rate{Deliveries: 1, Per: time.Hour}})
+	s := tracking(t, model.Settings{GroupRate: model.Rate{Deliveries: 1, Per: time.Hour}})
 	s.m.SetRules(RulesLatest)
-	s.send(Message{GroupID: "g"})
-	s.send(Message{GroupID: "g"})
+	s.send(model.Message{GroupID: "g"})
+	s.send(model.Message{GroupID: "g"})
 	s.attach(1, 1)
-	s.settleLoans(s.effects(EffectDeliver), VerdictRelease, NotStarted)
+	s.settleLoans(s.effects(EffectDeliver), model.SettleRelease, model.NotStarted)
 	s.m.Check()
 	again := s.effects(EffectDeliver)
 	require.Len(t, again, 1)
-	s.settleLoans(again, VerdictAck, 0)
+	s.settleLoans(again, model.SettleAck, 0)
 	require.Empty(t, s.effects(EffectDeliver))
-	require.Equal(t, s.now+Instant(time.Hour), s.q.GroupsOpen())
+	require.Equal(t, s.now+model.Instant(time.Hour), s.q.GroupsOpen())
 }
 
 // withJobState returns a machine that has all that jobsView holds.
 func withJobState(t *testing.T) *single {
-	s := newSingle(t, Settings{
-		Status: StatusMemory{Window: time.Hour, List: true}, GroupRate: Rate{Deliveries: 1, Per: time.Hour}, BackoffFreesGroup: true,
+	s := newSingle(t, model.Settings{
+		Status: model.StatusMemory{Window: time.Hour, List: true}, GroupRate: model.Rate{Deliveries: 1, Per: time.Hour},
+		BackoffFreesGroup: true,
 	})
 	s.finish("done", "")
-	s.send(Message{ID: "pauses", GroupID: "g", MaxRetries: 7, Retry: &Backoff{Min: time.Minute}})
-	e, err := DecodeLoanEffect(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
+	s.send(model.Message{ID: "pauses", GroupID: "g", MaxRetries: 7, Retry: &model.Backoff{Min: time.Minute}})
+	e, err := DecodeDelivery(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
 	require.NoError(t, err)
-	c := Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: VerdictNack, Pause: time.Minute}
-	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, Progress{1, 2, []byte("cursor")}.Encode()}.AppendTo(nil, s.now))
+	c := model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleNack, Pause: time.Minute}
+	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, model.Progress{1, 2, []byte("cursor")}.Encode()}.AppendTo(nil, s.now))
 	s.apply(c.AppendTo(nil, s.now))
-	s.send(Message{ID: "held", GroupID: "g"})
+	s.send(model.Message{ID: "held", GroupID: "g"})
 	return s
 }
 
@@ -192,28 +196,30 @@ func TestJobStateInADamagedSnapshot(t *testing.T) {
 
 // What an earlier release can read depends on the layout, so that must return to the old one when the last use has ended.
 func TestJobStateNeedsTheNewLayout(t *testing.T) {
-	for _, def := range []Settings{
-		{Concurrency: 1}, {GroupRate: Rate{Deliveries: 1}}, {BackoffFreesGroup: true}, {Dedup: Dedup{UntilStarted: true}},
-		{Status: StatusMemory{Window: time.Hour, List: true}}, {Dedup: Dedup{UntilDone: true, OnDuplicate: DebounceWaiting}},
+	for _, def := range []model.Settings{
+		{Concurrency: 1}, {GroupRate: model.Rate{Deliveries: 1}}, {BackoffFreesGroup: true}, {Dedup: model.Dedup{UntilStarted: true}},
+		{Status: model.StatusMemory{Window: time.Hour, List: true}},
+		{Dedup: model.Dedup{UntilDone: true, OnDuplicate: model.DebounceWaiting}},
 	} {
 		require.True(t, restored(t, newSingle(t, def).m).hasJobState(), "%+v", def)
 	}
-	s := tracking(t, Settings{})
-	s.send(Message{MaxRetries: 1})
+	s := tracking(t, model.Settings{})
+	s.send(model.Message{MaxRetries: 1})
 	require.True(t, restored(t, s.m).hasJobState())
 	s.finish("", "")
 	require.False(t, restored(t, s.m).ruled())
-	schedule := Schedule{Name: "s", Every: time.Hour, Message: Message{RoutingKey: "q", Retry: &Backoff{Min: time.Second}}}
-	s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{schedule}))
+	schedule := model.Schedule{Name: "s", Every: time.Hour,
+		Message: model.Message{RoutingKey: "q", Retry: &model.Backoff{Min: time.Second}}}
+	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{schedule}))
 	require.True(t, restored(t, s.m).hasJobState())
 }
 
 func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	s := withJobState(t)
 	want := s.status("pauses")
-	require.Equal(t, Progress{1, 2, []byte("cursor")}, DecodeProgress(want.Progress))
+	require.Equal(t, model.Progress{1, 2, []byte("cursor")}, model.DecodeProgress(want.Progress))
 	opens := s.q.GroupsOpen()
-	require.Equal(t, s.now+Instant(time.Hour), opens)
+	require.Equal(t, s.now+model.Instant(time.Hour), opens)
 	var metadata *Machine
 	var groups []*Machine
 	for _, p := range s.m.Split(s.now, 3) {
@@ -232,7 +238,7 @@ func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	s.q = s.m.Order[1]
 	require.Equal(t, want, s.status("pauses"))
 	require.Equal(t, 7, s.q.maxRetries(&Entry{Seq: 2}))
-	require.Equal(t, []string{"done"}, s.listedIDs(ListFilter{}, 9))
+	require.Equal(t, []string{"done"}, s.listedIDs(model.ListFilter{}, 9))
 	require.True(t, s.q.throttled(&s.q.Def.Settings, s.q.groups.byName["g"]))
 	require.Equal(t, opens, s.q.GroupsOpen())
 }

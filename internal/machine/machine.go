@@ -8,6 +8,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -24,24 +26,24 @@ import (
 //  6. The Raft group of a queue exists, and was given that queue.
 type Machine struct {
 	Role Role
-	Now  Instant // the time of the machine, see Clock
+	Now  model.Instant // the time of the machine, see Clock
 	Clock
 	session   uint32
 	rules     Rules
 	Shared    bool // every node proposes, see nodes.go
 	members   members
-	Topology  *Topology // what is declared; a change replaces it
-	placed    QueueID   // with RoleGroup: no queue up to this one is added any more
+	Topology  *topology.Topology // what is declared; a change replaces it
+	placed    model.QueueID      // with RoleGroup: no queue up to this one is added any more
 	receipts  receipts
 	senders   senders
 	carried   carried
 	agenda    agenda
-	Queues    map[QueueID]*Queue // for look-up only, never walked
-	last      *Queue             // the queue that was found last, or nil: the next command is often for the same
-	Order     []*Queue           // all queues, by ascending id
+	Queues    map[model.QueueID]*Queue // for look-up only, never walked
+	last      *Queue                   // the queue that was found last, or nil: the next command is often for the same
+	Order     []*Queue                 // all queues, by ascending id
 	timers    *btree.Tree[timer]
-	woken     Instant // the time in the last EffectWake
-	dated     bool    // a message may wait for a time of day, see WaitsForDay
+	woken     model.Instant // the time in the last EffectWake
+	dated     bool          // a message may wait for a time of day, see WaitsForWallClock
 	schedules schedules
 	scale     scale
 	pace      pace
@@ -58,7 +60,7 @@ type Machine struct {
 	readsSections bool // only while a snapshot with sectionsLayout is read
 	readsJobs     bool // likewise, with jobsLayout
 
-	Deleted Activity // what was not collected from queues when they were deleted; no part of the state
+	Deleted model.Activity // what was not collected from queues when they were deleted; no part of the state
 }
 
 // Role says what a machine holds.
@@ -74,18 +76,18 @@ const (
 // Declares reports whether a machine holds what is declared.
 func (r Role) Declares() bool { return r == RoleAll || r == RoleMetadata }
 
-// NewMachine returns a machine with empty queues. topology is what is declared: for a new log, that of NewTopology. NewQueueMachine is
+// NewMachine returns a machine with empty queues. topology is what is declared: for a new log, that of New. NewQueueMachine is
 // for RoleQueue.
-func NewMachine(role Role, topology *Topology) *Machine {
-	m := &Machine{Role: role, Topology: topology, Queues: make(map[QueueID]*Queue), timers: newTimers()}
+func NewMachine(role Role, topology *topology.Topology) *Machine {
+	m := &Machine{Role: role, Topology: topology, Queues: make(map[model.QueueID]*Queue), timers: newTimers()}
 	m.populate()
 	return m
 }
 
 // NewQueueMachine returns a machine with RoleQueue, which holds the queue def and no messages. The seqs of its messages begin with
 // firstSeq. That is 1 except where they must differ from the seqs of another machine.
-func NewQueueMachine(def QueueDef, firstSeq uint64) *Machine {
-	m := NewMachine(RoleQueue, topologyOf(def))
+func NewQueueMachine(def model.QueueDef, firstSeq uint64) *Machine {
+	m := NewMachine(RoleQueue, topology.OfQueue(def))
 	m.Order[0].NextSeq = firstSeq
 	return m
 }
@@ -103,7 +105,7 @@ func (m *Machine) populate() {
 }
 
 // holds reports whether the messages of a queue are in this machine.
-func (m *Machine) holds(def QueueDef) bool {
+func (m *Machine) holds(def model.QueueDef) bool {
 	return m.Role == RoleQueue || m.Role == RoleAll && !def.Transient
 }
 
@@ -141,13 +143,13 @@ type Applied struct {
 // or an Undecodable, since the process must stop rather than guess.
 func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Effect) {
 	r := wire.NewReader(cmd)
-	kind := CommandKind(r.Byte())
-	at := Instant(r.Uint64())
+	kind := model.CommandKind(r.Byte())
+	at := model.Instant(r.Uint64())
 	//exhaustive:ignore
 	switch kind { // their clock applies to their own time already
-	case CmdOpen:
+	case model.CmdOpen:
 		m.Ahead = openedAhead(r, m.Ahead)
-	case CmdLead:
+	case model.CmdLead:
 		m.Ahead = ledAhead(r)
 	}
 	before := m.Now
@@ -158,10 +160,10 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	m.pace.left = m.pace.step
 	var res Applied
 	switch kind {
-	case CmdEnqueue:
+	case model.CmdEnqueue:
 		res, out = m.enqueue(ref, len(cmd), &r, arrivesNew, out)
-	case CmdSettle:
-		c := decodeSettle(&r)
+	case model.CmdSettle:
+		c := model.DecodeSettle(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(c.Queue); q != nil {
 			res.Answer.Code, out = q.settle(c, out)
@@ -169,7 +171,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		} else {
 			res.Answer.Code = AnswerGone
 		}
-	case CmdAckUpTo:
+	case model.CmdAckUpTo:
 		c := decodeAckUpTo(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(c.Queue); q != nil {
@@ -180,7 +182,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		} else {
 			res.Answer.Code = AnswerGone
 		}
-	case CmdAcks:
+	case model.CmdAcks:
 		l := decodeAcks(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(l.queue); q != nil {
@@ -191,39 +193,39 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		} else {
 			res.Answer.Code = AnswerGone
 		}
-	case CmdAttach:
+	case model.CmdAttach:
 		c := decodeAttach(&r)
 		mustDecode(kind, r.Done())
 		res.Answer.Code, out = m.attach(c, out)
-	case CmdDetach:
+	case model.CmdDetach:
 		c := decodeDetach(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(c.Queue); q != nil {
 			out = q.detach(c.Consumer, c.Failed, out)
 			out = m.touch(q, out)
 		}
-	case CmdCancel:
+	case model.CmdCancel:
 		out = m.cancelConsumer(&r, out)
-	case CmdTake:
+	case model.CmdTake:
 		c := decodeTake(&r)
 		mustDecode(kind, r.Done())
 		res.Answer, out = m.take(c, out)
-	case CmdTick:
+	case model.CmdTick:
 		if r.Len() > 0 {
-			offset, since := decodeDifference(&r), Instant(0)
+			offset, since := decodeDifference(&r), model.Instant(0)
 			if r.Len() > 0 {
-				since = Instant(r.Uint64())
+				since = model.Instant(r.Uint64())
 			}
 			mustDecode(kind, r.Done())
 			out = m.setWall(offset, since, out)
 		}
 		mustDecode(kind, r.Done())
 		out = m.tick(out)
-	case CmdRecall:
+	case model.CmdRecall:
 		list := decodeRecalls(&r)
 		mustDecode(kind, r.Done())
 		out = m.recall(list, out)
-	case CmdOpen:
+	case model.CmdOpen:
 		lost := r.Bool()
 		if r.Len() > 0 {
 			c := decodeClock(&r)
@@ -233,29 +235,30 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdSeal, CmdRemoveSealed, CmdUnseal:
+	case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer, model.CmdForget,
+		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal:
 		res, out = m.applyShared(ref, cmd, &r, out)
-	case CmdPace:
+	case model.CmdPace:
 		m.pace.step = decodeStep(&r)
 		mustDecode(kind, r.Done())
-	case CmdRules:
+	case model.CmdRules:
 		rules := decodeRules(&r)
 		mustDecode(kind, r.Done())
 		if !m.Shared || rules > m.rules { // the command of a former leader may come late
 			m.SetRules(rules)
 		}
-	case CmdDeclare:
+	case model.CmdDeclare:
 		res.Answer, out = m.declare(m.draftOf(cmd), out)
-	case CmdReconcile:
+	case model.CmdReconcile:
 		res.Answer, out = m.reconcile(m.draftOf(cmd), out)
-	case CmdRemove:
+	case model.CmdRemove:
 		res.Answer, out = m.remove(m.draftOf(cmd), out)
-	case CmdMove:
+	case model.CmdMove:
 		res, out = m.move(ref, len(cmd), &r, out)
-	case CmdEnter:
+	case model.CmdBlockedEnqueue:
 		res, out = m.enter(ref, len(cmd), &r, out)
-	case CmdForwarded:
-		id, seq := QueueID(r.Uvarint()), r.Uvarint()
+	case model.CmdForwarded:
+		id, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		where := r
 		decodeWhere(&r)
 		mustDecode(kind, r.Done())
@@ -263,14 +266,14 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 			_, out = q.moved(seq, where, out)
 			m.armAfterMove(q)
 		}
-	case CmdChange:
+	case model.CmdChange:
 		res, out = m.change(ref, len(cmd), &r, out)
-	case CmdProgress:
+	case model.CmdProgress:
 		res.Answer.Code, out = m.saveProgress(&r, out)
-	case CmdPause:
+	case model.CmdPause:
 		res.Answer, out = m.pause(&r, out)
-	case CmdPurge:
-		id := QueueID(r.Uvarint())
+	case model.CmdPurge:
+		id := model.QueueID(r.Uvarint())
 		mustDecode(kind, r.Done())
 		if q := m.at(id); q != nil {
 			var n uint64
@@ -280,28 +283,28 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		} else {
 			res.Answer.Code = AnswerGone
 		}
-	case CmdTransaction:
-		g := decodeTransaction(&r)
+	case model.CmdTransaction:
+		g := model.DecodeTransaction(&r)
 		mustDecode(kind, r.Done())
 		res, out = m.transaction(ref, &g, out)
-	case CmdUpdate:
-		session, d, inSteps := SessionID(r.Uint64()), decodeUpdated(&r), decodeEvictInSteps(&r)
+	case model.CmdUpdate:
+		session, d, inSteps := model.SessionID(r.Uint64()), decodeUpdated(&r), decodeEvictInSteps(&r)
 		mustDecode(kind, r.Done())
 		switch d := d.(type) {
-		case Settings:
+		case model.Settings:
 			res.Answer, out = m.update(session, d, inSteps, out)
-		case Schedule:
+		case model.Schedule:
 			res.Answer, out = m.updateSchedule(d, out)
 		}
-	case CmdQueueUpdate:
-		id, revision, d, inSteps := QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r), decodeEvictInSteps(&r)
+	case model.CmdQueueUpdate:
+		id, revision, d, inSteps := model.QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r), decodeEvictInSteps(&r)
 		mustDecode(kind, r.Done())
 		res.Answer, out = m.updateQueue(id, revision, d, inSteps, out)
-	case CmdRetire:
+	case model.CmdRetire:
 		res.Answer, out = m.retireNamed(&r, out)
-	case CmdFire:
+	case model.CmdScheduleRun:
 		res, out = m.fire(ref, len(cmd), &r, out)
-	case CmdFlowAdd, CmdFlow, CmdParcel:
+	case model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch:
 		res, out = m.applyFlow(kind, ref, &r, out)
 	default:
 		panic(NewerCommand(kind))
@@ -314,7 +317,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		if m.pace.step > 0 {
 			limit = min(limit, paceStep)
 		}
-		if kind != CmdTick {
+		if kind != model.CmdTick {
 			limit = min(limit, freeBeside)
 		}
 		out = m.freeRemnants(limit, out)
@@ -329,34 +332,34 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 // applyShared is Apply for the commands that only clusters have. r is behind the header.
 func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	//exhaustive:ignore
-	switch CommandKind(cmd[0]) {
-	case CmdLead:
+	switch model.CommandKind(cmd[0]) {
+	case model.CmdLead:
 		out = m.lead(r, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdMember:
+	case model.CmdMember:
 		res.Answer.Code, out = m.member(r, KnowsTime(cmd), out)
-	case CmdDropSession:
+	case model.CmdDropSession:
 		out = m.dropSession(r, out)
-	case CmdPrepare:
+	case model.CmdPrepare:
 		m.prepare(r)
-	case CmdPlace:
+	case model.CmdPlace:
 		out = m.place(r, out)
-	case CmdTransfer:
+	case model.CmdTransfer:
 		res, out = m.transfer(ref, len(cmd), r, out)
-	case CmdForget:
+	case model.CmdForget:
 		m.receipts.forget(r)
-	case CmdSeal:
+	case model.CmdSeal:
 		res.Answer, out = m.seal(r, out)
-	case CmdRemoveSealed:
+	case model.CmdRemoveSealed:
 		res.Answer, out = m.removeSealed(r, out)
-	case CmdUnseal:
+	case model.CmdUnseal:
 		out = m.unseal(r, out)
 	}
 	return res, out
 }
 
 // NewerCommand is the panic of Apply at a command of a kind that it does not know.
-type NewerCommand CommandKind
+type NewerCommand model.CommandKind
 
 func (k NewerCommand) Error() string {
 	return fmt.Sprintf("bourse: command of unknown kind %d: the log was written by a newer version", byte(k))
@@ -364,7 +367,7 @@ func (k NewerCommand) Error() string {
 
 // Undecodable is the panic of Apply at a command of a known kind that does not decode.
 type Undecodable struct {
-	kind CommandKind
+	kind model.CommandKind
 	err  error
 }
 
@@ -372,14 +375,14 @@ func (u Undecodable) Error() string {
 	return fmt.Sprintf("bourse: command of kind %d does not decode: %v", u.kind, u.err)
 }
 
-func mustDecode(kind CommandKind, err error) {
+func mustDecode(kind model.CommandKind, err error) {
 	if err != nil {
 		panic(Undecodable{kind, err})
 	}
 }
 
 // at returns the queue with an id, with its time set to now; nil if it is gone.
-func (m *Machine) at(id QueueID) *Queue {
+func (m *Machine) at(id model.QueueID) *Queue {
 	q := m.last
 	if q == nil || q.Def.ID != id {
 		q = m.Queues[id]
@@ -424,14 +427,14 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 			r.Uvarint()
 		}
 	}
-	var a attributes
-	a.decode(r)
-	mustDecode(CmdEnqueue, r.Err())
-	if a.readyAt != 0 {
+	var a model.Attributes
+	a.Decode(r)
+	mustDecode(model.CmdEnqueue, r.Err())
+	if a.ReadyAt != 0 {
 		m.onMachineTime(&a)
 	}
-	plain := a.Plain(size)
-	if how == arrivesNew && a.flags&flagDeaths != 0 {
+	plain := a.UncompressedSize(size)
+	if how == arrivesNew && a.Flags&model.FlagDeaths != 0 {
 		how = arrivesAgain
 	}
 	var res Applied
@@ -442,7 +445,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		if n > 1 {
 			id = ids.Uvarint()
 		}
-		q := m.at(QueueID(id))
+		q := m.at(model.QueueID(id))
 		if q == nil {
 			continue
 		}
@@ -485,7 +488,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	q := m.at(c.Queue)
-	if q == nil || q.lifetime.ending != EndsNot {
+	if q == nil || q.lifetime.ending != DeleteNone {
 		return engine.Answer{Code: AnswerGone}, out
 	}
 	out = q.expire(out)
@@ -522,7 +525,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 		out = m.unpace(out)
 	}
 	if m.Role.Declares() && !m.Shared { // the transient queues of a cluster end with a session or a consumer
-		if next := m.Topology.durable(); next != m.Topology {
+		if next := m.Topology.WithoutTransient(); next != m.Topology {
 			m.Topology = next
 			out = append(out, Effect{Kind: EffectTopology})
 		}
@@ -530,7 +533,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.keepAwaited(m.Now)
 	for _, q := range m.Order {
 		q = m.at(q.Def.ID)
-		out = q.detachAll(func(c ConsumerID) bool { return !c.OfNode() }, lost, out)
+		out = q.detachAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
 		q.begin()
 		out = m.touch(q, out)
 	}
@@ -559,7 +562,7 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 				out = pause(out)
 			}
 		}
-		if q.lifetime.ending != EndsNot {
+		if q.lifetime.ending != DeleteNone {
 			out = append(out, q.retireEffect())
 		}
 		out = q.leadFlows(out)

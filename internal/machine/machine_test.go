@@ -9,7 +9,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: what scripts cannot say in a few lines and random walks do not reach: limits of one step, of consumers,
@@ -20,16 +22,16 @@ type single struct {
 	t   testing.TB
 	m   *Machine
 	q   *Queue
-	now Instant
+	now model.Instant
 	ref engine.Ref
 	out []Effect
 }
 
-func newSingle(t testing.TB, def Settings) *single {
-	s := &single{t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), now: Instant(time.Hour)}
+func newSingle(t testing.TB, def model.Settings) *single {
+	s := &single{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), now: model.Instant(time.Hour)}
 	def.Name = "q"
 	s.apply(AppendOpen(nil, s.now, false))
-	res := s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{def}))
+	res := s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{def}))
 	require.Equal(t, AnswerOK, res.Answer.Code)
 	s.q = s.m.Order[1]
 	return s
@@ -42,15 +44,17 @@ func (s *single) apply(cmd []byte) Applied {
 	return res
 }
 
-func (s *single) consumer(n int) ConsumerID { return ConsumerID(s.m.session)<<32 | ConsumerID(n) }
+func (s *single) consumer(n int) model.ConsumerID {
+	return model.ConsumerID(s.m.session)<<32 | model.ConsumerID(n)
+}
 
 func (s *single) attach(n, prefetch int) Applied {
 	return s.apply(Attach{Queue: s.q.Def.ID, Consumer: s.consumer(n), Prefetch: int32(prefetch)}.AppendTo(nil, s.now))
 }
 
 func (s *single) enqueue(priority uint8) Applied {
-	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
-	return s.apply(AppendMessage(cmd, &Message{Priority: priority}, MessageID{}, nil))
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+	return s.apply(model.AppendMessage(cmd, &model.Message{Priority: priority}, model.MessageID{}, nil))
 }
 
 func (s *single) effects(kind EffectKind) (found []Effect) {
@@ -76,7 +80,8 @@ func TestMachineStepLimit(t *testing.T) {
 		{"delays", func(s *single) {
 			for s.q.ledger.n > 0 {
 				ln := s.q.ledger.slots[s.q.ledger.oldest]
-				c := Settle{s.q.Def.ID, ln.holder.id, ln.tag, s.q.ledger.oldest, VerdictRelease, time.Minute, "", IDKey{}, ""}
+				c := model.Settle{s.q.Def.ID, ln.holder.id, ln.tag, s.q.ledger.oldest, model.SettleRelease, time.Minute, "", model.IDKey{},
+					""}
 				require.Equal(s.t, AnswerOK, s.apply(c.AppendTo(nil, s.now)).Answer.Code)
 			}
 			s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
@@ -84,7 +89,7 @@ func TestMachineStepLimit(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSingle(t, Settings{AckDeadline: time.Minute, MaxRetries: NoRetry})
+			s := newSingle(t, model.Settings{AckDeadline: time.Minute, MaxRetries: model.NoRetry})
 			s.attach(1, n)
 			for range n {
 				s.enqueue(0)
@@ -92,7 +97,7 @@ func TestMachineStepLimit(t *testing.T) {
 			require.Equal(t, n, s.q.ledger.n)
 			c.setup(s)
 			waiting := func() int { return s.q.ledger.n + btree.Len(s.q.delayed) }
-			s.now += Instant(time.Minute)
+			s.now += model.Instant(time.Minute)
 			s.apply(AppendTick(nil, s.now))
 			require.Equal(t, n-stepLimit, waiting())
 			wakes := s.effects(EffectWake)
@@ -106,7 +111,7 @@ func TestMachineStepLimit(t *testing.T) {
 }
 
 func TestMachineConsumerLimit(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	for i := range MaxConsumers {
 		require.Equal(t, AnswerOK, s.attach(1+i, 1).Answer.Code)
 	}
@@ -119,23 +124,23 @@ func TestMachineConsumerLimit(t *testing.T) {
 
 // What does not decode stops the process: guessing would let replicas differ.
 func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	good := [][]byte{
 		Attach{s.q.Def.ID, s.consumer(1), 1, 2, false}.AppendTo(nil, s.now),
 		Detach{s.q.Def.ID, s.consumer(1), true}.AppendTo(nil, s.now),
-		Settle{Queue: s.q.Def.ID, Verdict: VerdictNack, Note: "note"}.AppendTo(nil, s.now),
+		model.Settle{Queue: s.q.Def.ID, Kind: model.SettleNack, Note: "note"}.AppendTo(nil, s.now),
 		AckUpTo{s.q.Def.ID, s.consumer(1), 3}.AppendTo(nil, s.now),
 		Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now),
 		AppendOpen(nil, s.now, true),
-		AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{Settings{Name: "other"}}),
-		AppendRemove(nil, s.now, 0, OnlyEmpty, []Declaration{Settings{Name: "other"}}),
+		AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "other"}}),
+		AppendRemove(nil, s.now, 0, model.OnlyEmpty, []model.Declaration{model.Settings{Name: "other"}}),
 		AppendForwarded(nil, s.now, s.q.Def.ID, 300),
-		Settle{Queue: s.q.Def.ID, Verdict: VerdictDone, Key: KeyOf(nil)}.AppendTo(nil, s.now),
+		model.Settle{Queue: s.q.Def.ID, Kind: model.SettleDone, Key: model.KeyOf(nil)}.AppendTo(nil, s.now),
 		AppendPurge(nil, s.now, s.q.Def.ID),
 		AppendPause(nil, s.now, s.q.Def.ID, false),
 		AppendTick(nil, s.now),
 		RulesLatest.AppendTo(nil, s.now),
-		Fire{Schedule: 300, Next: 5}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 300, Next: 5}.AppendTo(nil, s.now),
 	}
 	for _, cmd := range good {
 		require.Panics(t, func() { s.apply(cmd[:len(cmd)-1]) }, "kind %d cut short", cmd[0])
@@ -144,23 +149,23 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 	}
 	for _, cmd := range [][]byte{
 		nil,
-		AppendHeader(nil, 0, s.now),
-		AppendHeader(nil, 200, s.now),
+		model.AppendHeader(nil, 0, s.now),
+		model.AppendHeader(nil, 200, s.now),
 		(RulesLatest + 1).AppendTo(nil, s.now),
-		AppendHeader(nil, CmdEnqueue, s.now),
-		Attach{s.q.Def.ID, s.consumer(1), MaxPrefetch + 1, 0, false}.AppendTo(nil, s.now),
-		Attach{s.q.Def.ID, s.consumer(1), 1, MaxConsumerPriority + 1, false}.AppendTo(nil, s.now),
-		Attach{s.q.Def.ID, s.consumer(1), 1, -MaxConsumerPriority - 1, false}.AppendTo(nil, s.now),
-		Settle{Queue: s.q.Def.ID, Slot: noSlot}.AppendTo(nil, s.now),
-		Settle{Queue: s.q.Def.ID, Verdict: VerdictDone + 1}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Next: 5}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Outcome: OutcomeUnroutable + 1, Fire: 5, Next: 6}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Outcome: OutcomeUnroutable, Fire: 4, Next: 6}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Outcome: OutcomeUnroutable, Fire: 6, Next: 6}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Outcome: OutcomeUnroutable, Next: 6}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Due: 5, Fire: 5, Next: 6}.AppendTo(nil, s.now),
-		Fire{Schedule: 1, Outcome: OutcomeUnroutable, Fire: 5, Next: 6}.AppendTo(nil, s.now),
-		Settle{Queue: s.q.Def.ID, Verdict: VerdictNack, Pause: MaxDelay + 1}.AppendTo(nil, s.now),
+		model.AppendHeader(nil, model.CmdEnqueue, s.now),
+		Attach{s.q.Def.ID, s.consumer(1), model.MaxPrefetch + 1, 0, false}.AppendTo(nil, s.now),
+		Attach{s.q.Def.ID, s.consumer(1), 1, model.MaxConsumerPriority + 1, false}.AppendTo(nil, s.now),
+		Attach{s.q.Def.ID, s.consumer(1), 1, -model.MaxConsumerPriority - 1, false}.AppendTo(nil, s.now),
+		model.Settle{Queue: s.q.Def.ID, Slot: model.NoSlot}.AppendTo(nil, s.now),
+		model.Settle{Queue: s.q.Def.ID, Kind: model.SettleDone + 1}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, Next: 5}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, Outcome: model.OutcomeUnroutable + 1, RunAt: 5, Next: 6}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, Outcome: model.OutcomeUnroutable, RunAt: 4, Next: 6}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, Outcome: model.OutcomeUnroutable, RunAt: 6, Next: 6}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, Outcome: model.OutcomeUnroutable, Next: 6}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Due: 5, RunAt: 5, Next: 6}.AppendTo(nil, s.now),
+		model.ScheduleRun{Schedule: 1, Outcome: model.OutcomeUnroutable, RunAt: 5, Next: 6}.AppendTo(nil, s.now),
+		model.Settle{Queue: s.q.Def.ID, Kind: model.SettleNack, Pause: model.MaxDelay + 1}.AppendTo(nil, s.now),
 	} {
 		require.Panics(t, func() { s.apply(cmd) }, "%x", cmd)
 	}
@@ -169,31 +174,32 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 
 // A loan that is extended ends at the latest after the most that a loan may last.
 func TestMachineExtendIsCapped(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	s.attach(1, 1)
 	s.enqueue(0)
 	e := s.effects(EffectDeliver)[0]
-	s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictExtend, MaxDelay, "", IDKey{}, ""}.AppendTo(nil, s.now))
-	require.Equal(t, s.now+Instant(MaxAckDeadline), s.q.due())
+	s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, model.SettleExtend, model.MaxDelay, "", model.IDKey{}, ""}.AppendTo(nil,
+		s.now))
+	require.Equal(t, s.now+model.Instant(model.MaxAckDeadline), s.q.due())
 }
 
 // A full queue name space and full limits travel with the command, not with the replica.
 func TestMachineDeclareLimits(t *testing.T) {
-	s := newSingle(t, Settings{})
-	res := s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{Queues: 1}, []Declaration{Settings{Name: "second"}}))
+	s := newSingle(t, model.Settings{})
+	res := s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{Queues: 1}, []model.Declaration{model.Settings{Name: "second"}}))
 	require.Equal(t, AnswerError, res.Answer.Code)
 	require.ErrorIs(t, DecodeError(res.Answer.Data), engine.ErrTooMany)
-	res = s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{Queues: 2}, []Declaration{Settings{Name: "second"}}))
+	res = s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{Queues: 2}, []model.Declaration{model.Settings{Name: "second"}}))
 	require.Equal(t, AnswerOK, res.Answer.Code)
 	s.m.Check()
 }
 
 // The parking queue is the broker's own: no command removes it.
 func TestMachineKeepsTheParkingQueue(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	before := s.m.AppendTo(nil)
-	for _, d := range []Declaration{Settings{Name: ParkingQueue}, route.Exchange{}, route.Binding{Exchange: "e"}} {
-		res := s.apply(AppendRemove(nil, s.now, 0, 0, []Declaration{Settings{Name: "q"}, d}))
+	for _, d := range []model.Declaration{model.Settings{Name: model.ParkingQueue}, route.Exchange{}, route.Binding{Exchange: "e"}} {
+		res := s.apply(AppendRemove(nil, s.now, 0, 0, []model.Declaration{model.Settings{Name: "q"}, d}))
 		require.Equal(t, AnswerError, res.Answer.Code)
 		require.ErrorIs(t, DecodeError(res.Answer.Data), engine.ErrInvalid)
 	}
@@ -203,15 +209,23 @@ func TestMachineKeepsTheParkingQueue(t *testing.T) {
 // Older versions wrote all settings of what is deleted, which nobody had checked. Such a command stopped the program that applied it, and
 // must not stop the next one.
 func TestRemoveWithInvalidSettings(t *testing.T) {
-	for _, d := range []Declaration{
-		Settings{Name: "q", Retry: Backoff{Factor: MaxBackoffFactor + 1}},
-		Schedule{Name: "s", Message: Message{ID: "given"}},
+	for _, d := range []model.Declaration{
+		model.Settings{Name: "q", Retry: model.Backoff{Factor: model.MaxBackoffFactor + 1}},
+		model.Schedule{Name: "s", Message: model.Message{ID: "given"}},
 	} {
-		s := newSingle(t, Settings{Name: "q"})
-		cmd := append(AppendHeader(nil, CmdRemove, s.now), make([]byte, 1+8)...)
-		res := s.apply(AppendDeclarations(cmd, []Declaration{d}))
+		s := newSingle(t, model.Settings{Name: "q"})
+		cmd := append(model.AppendHeader(nil, model.CmdRemove, s.now), make([]byte, 1+8)...)
+		res := s.apply(model.AppendDeclarations(cmd, []model.Declaration{d}))
 		require.Equal(t, AnswerError, res.Answer.Code, "%+v", d)
 		require.ErrorIs(t, DecodeError(res.Answer.Data), engine.ErrInvalid)
 		require.Len(t, s.m.Queues, 2)
 	}
+}
+
+// declared returns a topology of ds, which must be acceptable.
+func declared(t testing.TB, ds ...model.Declaration) *topology.Topology {
+	t.Helper()
+	top, _, err := topology.New(topology.Limits{}).Declare(ds)
+	require.NoError(t, err)
+	return top
 }

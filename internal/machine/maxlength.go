@@ -2,63 +2,16 @@ package machine
 
 import (
 	"slices"
-	"strconv"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // This file is what a queue does at its length limits: which messages come in, and which publishers wait.
-
-// Overflow says what happens at Settings.MaxMessages or Settings.MaxBytes.
-type Overflow uint8
-
-const (
-	// RejectPublish refuses the new message.
-	RejectPublish Overflow = iota
-	// DropHead makes room: the oldest message of the lowest level dies, then the next, until the new one fits. That may be the new one
-	// itself.
-	DropHead
-	// DeadLetterHead is DropHead for a queue whose dead messages go to another queue, so that what is evicted is never dropped.
-	DeadLetterHead
-	// Block lets publishers wait for room, in the order in which they came.
-	Block
-)
-
-func (o Overflow) String() string {
-	if o <= Block {
-		return [...]string{RejectPublish: "RejectPublish", DropHead: "DropHead", DeadLetterHead: "DeadLetterHead", Block: "Block"}[o]
-	}
-	return "overflow " + strconv.Itoa(int(o))
-}
-
-// validateLimits checks the fields of a queue that limit its length.
-func (d Settings) validateLimits() *engine.InvalidError {
-	switch {
-	case d.MaxMessages < 0:
-		return engine.Invalid("Queue.MaxMessages", "is %d, which is negative", d.MaxMessages)
-	case d.MaxBytes < 0:
-		return engine.Invalid("Queue.MaxBytes", "is %d, which is negative", d.MaxBytes)
-	case d.Overflow > Block:
-		return engine.Invalid("Queue.Overflow", "is %d, which is not a valid overflow policy", d.Overflow)
-	case d.Overflow != RejectPublish && d.MaxMessages == 0 && d.MaxBytes == 0:
-		return engine.Invalid("Queue.Overflow", "is %v, but neither MaxMessages nor MaxBytes is set", d.Overflow)
-	case d.Overflow == DeadLetterHead && !d.DeadLetter.Leads():
-		return engine.Invalid("Queue.Overflow", "is DeadLetterHead, but there is no DeadLetter.Exchange or DeadLetter.RoutingKey")
-	}
-	return nil
-}
-
-// compareLimits is Settings.compare for these fields.
-func (d Settings) compareLimits(have Settings, f *route.Differences) {
-	f.Add("MaxMessages", strconv.FormatInt(have.MaxMessages, 10), strconv.FormatInt(d.MaxMessages, 10))
-	f.Add("MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
-	f.Add("Overflow", have.Overflow.String(), d.Overflow.String())
-}
 
 // turns is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of publishers
 // that gave up; their turns are over when a later one comes in.
@@ -75,53 +28,42 @@ func (t *turns) end(turn uint64) {
 	}
 }
 
-// Limited reports whether the length of the queue is limited.
-func (d *Settings) Limited() bool { return d.MaxMessages > 0 || d.MaxBytes > 0 }
-
-// evicts reports whether the queue evicts messages to make room for new ones.
-func (d *Settings) evicts() bool { return d.Overflow == DropHead || d.Overflow == DeadLetterHead }
-
 // Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
 // queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
 func (q *Queue) Length() (messages, bytes int64) {
 	messages = int64(q.ready.n + btree.Len(q.delayed))
 	bytes = q.ready.bytes + q.delayedBytes
-	if !q.Def.evicts() {
+	if !q.Def.Evicts() {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
 	}
 	return messages, bytes
 }
 
-// exceeds reports whether a length is above the limits.
-func (d *Settings) exceeds(messages, bytes int64) bool {
-	return d.MaxMessages > 0 && messages > d.MaxMessages || d.MaxBytes > 0 && bytes > d.MaxBytes
-}
-
 // fits reports whether there is room for one more message of that size.
 func (q *Queue) fits(size uint32) bool {
 	messages, bytes := q.Length()
-	return !q.Def.exceeds(messages+1, bytes+int64(size))
+	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
 // HasRoom reports whether so many messages of so many bytes together may come in. A queue that evicts has room unless it is sealed.
 func (q *Queue) HasRoom(messages, bytes int64) bool {
 	waiting, waitingBytes := q.Length()
-	return !q.takesNone() && (q.Def.evicts() || !q.Def.exceeds(waiting+messages, waitingBytes+bytes))
+	return !q.takesNone() && (q.Def.Evicts() || !q.Def.Exceeds(waiting+messages, waitingBytes+bytes))
 }
 
-// HoldsUp reports whether a publish with a body of n bytes has to wait for room. It is an estimate, from before the message is encoded.
-func (q *Queue) HoldsUp(n int64) bool {
+// WouldBlock reports whether a publish with a body of n bytes has to wait for room. It is an estimate, from before the message is encoded.
+func (q *Queue) WouldBlock(n int64) bool {
 	size := uint32(n)
-	return q.Def.Overflow == Block && !q.fits(size) && !q.tooLarge(size)
+	return q.Def.Overflow == model.Block && !q.fits(size) && !q.tooLarge(size)
 }
 
 // tooLarge reports whether a message does not fit even into the empty queue.
-func (q *Queue) tooLarge(size uint32) bool { return q.Def.exceeds(1, int64(size)) }
+func (q *Queue) tooLarge(size uint32) bool { return q.Def.Exceeds(1, int64(size)) }
 
 // Refusal says that a queue did not take a publish.
 type Refusal struct {
-	Queue QueueID
+	Queue model.QueueID
 	Why   RefusalReason
 	Size  uint32 // of the command, by which the queue decided
 	Turn  uint64 // with RefusedWaits: the publish comes in after those with lower turns; in a transaction: the number of the message
@@ -148,7 +90,7 @@ const (
 // acceptLimited is accept and touch for a queue with limits. What is due happens first, since it may make room, or take it. A duplicate
 // needs no room. If the message is not taken, the refusal has a reason. A message that comes from another queue is not a publish: it does
 // not wait, and is not counted as rejected.
-func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attributes, r *wire.Reader, how arrival, out []Effect) (
+func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.touch(q, out)
 	if q.knows(a, r) && !q.takesNone() || how == arrivesDecided {
@@ -164,10 +106,10 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attrib
 	case q.tooLarge(size):
 		no.Why = RefusedLarge
 		q.Count.Rejected++
-	case q.Def.Overflow == RejectPublish && !q.fits(size):
+	case q.Def.Overflow == model.RejectPublish && !q.fits(size):
 		no.Why = RefusedFull
 		q.Count.Rejected++
-	case q.holdsPublishes(), q.Def.Overflow == Block && (q.turns.over < q.turns.given || !q.fits(size)):
+	case q.holdsPublishes(), q.Def.Overflow == model.Block && (q.turns.over < q.turns.given || !q.fits(size)):
 		no.Why = RefusedWaits
 		no.Turn = q.turns.given
 		q.turns.given++
@@ -179,16 +121,16 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attrib
 }
 
 // knows reports whether the message with the attributes a is a duplicate. r is behind the attributes.
-func (q *Queue) knows(a *attributes, r *wire.Reader) bool {
-	if a.flags&flagStamp != 0 && q.senders.has(q.Def.ID, a.stamp) {
+func (q *Queue) knows(a *model.Attributes, r *wire.Reader) bool {
+	if a.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, a.Stamp) {
 		return true
 	}
-	if !q.Def.Dedup.on() {
+	if !q.Def.Dedup.Enabled() {
 		return false
 	}
 	key := q.keyOf(a, *r)
 	id, ok := q.ids.find(key)
-	return ok && key != (IDKey{}) && q.stillCounts(id)
+	return ok && key != (model.IDKey{}) && q.stillCounts(id)
 }
 
 // takesDead reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same step.
@@ -202,16 +144,16 @@ func (q *Queue) takesDead(size uint32, lessMessages, lessBytes int64) bool {
 		return false
 	case messages == 0:
 		return true
-	case q.Def.evicts():
+	case q.Def.Evicts():
 		return !q.tooLarge(size)
 	}
-	return !q.Def.exceeds(messages+1, bytes+int64(size))
+	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
 // fitsEdited reports whether e, which waits, may be replaced by a message of that size.
 func (q *Queue) fitsEdited(e Entry, size uint32) bool {
 	messages, bytes := q.Length()
-	return size <= e.Size || !q.Def.exceeds(min(messages, q.Def.MaxMessages), bytes-int64(e.Size)+int64(size))
+	return size <= e.Size || !q.Def.Exceeds(min(messages, q.Def.MaxMessages), bytes-int64(e.Size)+int64(size))
 }
 
 // refusing returns the targets that have no room for the dying message d of source, or, without a source, for the message of a schedule.
@@ -221,18 +163,18 @@ func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, 
 	for range message.Count(1) {
 		message.Uvarint()
 	}
-	var a attributes
-	a.decode(&message)
-	size := a.Plain(length)
+	var a model.Attributes
+	a.Decode(&message)
+	size := a.UncompressedSize(length)
 	var refused []Refusal
 	for range ids.Count(1) {
-		q := m.at(QueueID(ids.Uvarint()))
+		q := m.at(model.QueueID(ids.Uvarint()))
 		if q == nil || !q.Def.Limited() && !q.takesNone() {
 			continue
 		}
 		out = m.touch(q, out)
 		lessMessages, lessBytes := int64(0), int64(0)
-		if q == source && !q.Def.evicts() {
+		if q == source && !q.Def.Evicts() {
 			lessMessages = 1
 			lessBytes = int64(d.Size)
 		}
@@ -244,12 +186,12 @@ func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, 
 }
 
 // admit takes a message in, and evicts others if the queue does that.
-func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
 	before, _ := q.Length()
 	first := q.NextSeq
 	kept, out = q.accept(ref, size, a, r, out)
 	out = m.touch(q, out)
-	if q.Def.evicts() && first < q.NextSeq {
+	if q.Def.Evicts() && first < q.NextSeq {
 		out = m.evict(q, before, first, out)
 	}
 	return kept, out
@@ -285,25 +227,25 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 
 // transactionRefused returns why a transaction does not fit. It is taken as a whole or not at all, and does not wait. Refusal.Turn is the
 // number of the first message that does not fit.
-func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, []Effect) {
+func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refusal, []Effect) {
 	type sum struct {
 		q               *Queue
 		messages, bytes int64
 	}
 	var sums []sum
 	var refused []Refusal
-	for i := range x.parts {
-		p := &x.parts[i]
+	for i := range x.Parts {
+		p := &x.Parts[i]
 		m.each(p, func(q *Queue) {
 			if q.takesNone() && len(refused) == 0 {
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.size, Turn: uint64(i)})
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.Size, Turn: uint64(i)})
 			}
 			if !q.Def.Limited() || len(refused) > 0 {
 				return
 			}
 			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
 			if at < 0 {
-				if !x.ack || x.loan.Queue != q.Def.ID { // else the delivery could expire before its ack
+				if !x.Acks || x.Ack.Queue != q.Def.ID { // else the delivery could expire before its ack
 					out = m.touch(q, out)
 				}
 				at = len(sums)
@@ -311,18 +253,18 @@ func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, [
 			}
 			s := &sums[at]
 			// A duplicate needs no room, unless this transaction may make the queue forget its id.
-			mayForget := x.ack && x.loan.Queue == q.Def.ID || s.messages > 0 || x.comesBack(uint8(i+1), q.Def.ID)
-			if p.flags&flagStamp != 0 && q.senders.has(q.Def.ID, p.stamp) || !mayForget && q.knows(&p.attributes, &p.rest) {
+			mayForget := x.Acks && x.Ack.Queue == q.Def.ID || s.messages > 0 || x.Republishes(uint8(i+1), q.Def.ID)
+			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.knows(&p.Attributes, &p.Rest) {
 				return
 			}
 			s.messages = s.messages + 1
-			s.bytes = s.bytes + int64(p.size)
+			s.bytes = s.bytes + int64(p.Size)
 			messages, bytes := q.Length()
 			switch {
-			case q.tooLarge(p.size):
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.size, Turn: uint64(i)})
-			case !q.Def.evicts() && q.Def.exceeds(messages+s.messages, bytes+s.bytes):
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.size, Turn: uint64(i)})
+			case q.tooLarge(p.Size):
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.Size, Turn: uint64(i)})
+			case !q.Def.Evicts() && q.Def.Exceeds(messages+s.messages, bytes+s.bytes):
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.Size, Turn: uint64(i)})
 			}
 			if len(refused) > 0 {
 				q.Count.Rejected++
@@ -339,11 +281,11 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 	if r.Count(1) != 1 {
 		r.Fail()
 	}
-	id := QueueID(r.Uvarint())
-	var a attributes
-	a.decode(r)
-	mustDecode(CmdEnter, r.Err())
-	if a.readyAt != 0 {
+	id := model.QueueID(r.Uvarint())
+	var a model.Attributes
+	a.Decode(r)
+	mustDecode(model.CmdBlockedEnqueue, r.Err())
+	if a.ReadyAt != 0 {
 		m.onMachineTime(&a)
 	}
 	q := m.at(id)
@@ -351,12 +293,12 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 		return Applied{Answer: engine.Answer{Code: AnswerGone}}, out
 	}
 	out = m.touch(q, out)
-	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.Plain(size), Turn: turn}
+	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.UncompressedSize(size), Turn: turn}
 	q.turns.stalled = q.turns.stalled && !first
 	switch {
 	case q.takesNone():
 		q.turns.stalled = q.turns.given > 0
-	case q.knows(&a, r) || q.Def.evicts() && !q.tooLarge(no.Size): // an update has made it evict
+	case q.knows(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has made it evict
 		no.Why = 0
 	case q.tooLarge(no.Size):
 		no.Why = RefusedLarge
@@ -397,9 +339,9 @@ func refusedAnswer(kept int, refused []Refusal) engine.Answer {
 // DecodeRefused reads the data of an answer with the code AnswerFull: how many queues took the publish, and the refusals of the others.
 func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 	r := wire.NewReader(b)
-	kept = int(decodeUint32(&r))
+	kept = int(model.DecodeUint32(&r))
 	for range r.Count(4) {
-		no := Refusal{Queue: QueueID(r.Uvarint()), Why: RefusalReason(r.Byte()), Size: decodeUint32(&r), Turn: r.Uvarint()}
+		no := Refusal{Queue: model.QueueID(r.Uvarint()), Why: RefusalReason(r.Byte()), Size: model.DecodeUint32(&r), Turn: r.Uvarint()}
 		if no.Why < RefusedFull || no.Why > RefusedWaits {
 			r.Fail()
 		}
@@ -411,7 +353,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 	return kept, refused, nil
 }
 
-// appendTo encodes the turns for a snapshot: how many were given and, if any was, how many are over, and stalled.
+// AppendTo encodes the turns for a snapshot: how many were given and, if any was, how many are over, and stalled.
 func (t turns) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, t.given)
 	if t.given == 0 {
@@ -440,10 +382,10 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	if updated || q.flows != nil { // no limit refuses a step
 		return
 	}
-	if q.Def.Dedup.OnDuplicate.replaces() {
+	if q.Def.Dedup.OnDuplicate.Replaces() {
 		freshBytes = 0
 	}
-	invariant.Check(fresh <= 1 || !q.Def.exceeds(fresh, freshBytes), "queue 12: %d messages of %d bytes arrived and wait, limits %d and %d",
+	invariant.Check(fresh <= 1 || !q.Def.Exceeds(fresh, freshBytes), "queue 12: %d messages of %d bytes arrived and wait, limits %d and %d",
 		fresh, freshBytes, q.Def.MaxMessages, q.Def.MaxBytes)
 	invariant.Check(fresh == 0 || q.Def.MaxMessages == 0 || fresh <= q.Def.MaxMessages, "queue 12: %d messages wait", fresh)
 }

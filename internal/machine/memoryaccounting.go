@@ -4,25 +4,8 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
-
-// Weight is about how many bytes of memory something takes.
-type Weight struct {
-	Messages int64 // of messages; it is free again when they are gone
-	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
-	Outcomes int64 // the share of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
-	Done     int64 // the share of IDs that is for ended flows and done steps, which have their own limits and never stop publishers
-}
-
-// Plus returns the sum of w and o.
-func (w Weight) Plus(o Weight) Weight {
-	return Weight{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes, w.Done + o.Done}
-}
-
-// Minus returns w less o.
-func (w Weight) Minus(o Weight) Weight {
-	return Weight{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes, w.Done - o.Done}
-}
 
 // What counts, in bytes. Trees say themselves what they take.
 const (
@@ -30,15 +13,15 @@ const (
 	blockBytes  = blockEntries * EntryBytes // of a block, however many messages are in it
 	packedBytes = 120                       // of a packed block, without its links
 
-	LoanBytes   = ledgerBytes + bufferBytes // of an unacked message
-	ledgerBytes = 110                       // of its unacked delivery and its slot
-	bufferBytes = 80                        // of its place in the buffer of the subscription
+	UnackedBytes = ledgerBytes + bufferBytes // of an unacked message
+	ledgerBytes  = 110                       // of its unacked delivery and its slot
+	bufferBytes  = 80                        // of its place in the buffer of the subscription
 
 	RecordBytes = 8 // of a message in any queue but a transient one: what the log knows of the record, see storage.Log.Keep
 )
 
-// ReturnedBytes is what a message takes that has come back from a consumer.
-var ReturnedBytes = btree.ElementBytes[Entry]()
+// RequeuedBytes is what a message takes that has come back from a consumer.
+var RequeuedBytes = btree.ElementBytes[Entry]()
 
 // memory is what the messages in r take. What views hold does not count.
 func (r *readySet) memory() int64 { return r.weight + btree.Bytes(r.grouped) }
@@ -47,7 +30,7 @@ func (r *readySet) memory() int64 { return r.weight + btree.Bytes(r.grouped) }
 func weightOf(lines []line) (weight int64) {
 	for i := range lines {
 		l := &lines[i]
-		weight += blockBytes*int64(len(l.row)-l.head) + ReturnedBytes*int64(btree.Len(l.returned))
+		weight += blockBytes*int64(len(l.row)-l.head) + RequeuedBytes*int64(btree.Len(l.returned))
 		if c := l.packed; c != nil {
 			weight += blockBytes
 			for _, p := range c.row[c.head:] {
@@ -61,7 +44,7 @@ func weightOf(lines []line) (weight int64) {
 func (p *packedBlock) memory() int64 { return packedBytes + int64(len(p.links)) }
 
 // memory is what the unacked messages take. Free slots do not count.
-func (l *ledger) memory() int64 { return LoanBytes*int64(l.n) + btree.Bytes(l.extended) }
+func (l *ledger) memory() int64 { return UnackedBytes*int64(l.n) + btree.Bytes(l.extended) }
 
 // memory is what the message groups take, without the messages in them.
 func (s *groups) memory() int64 {
@@ -81,9 +64,9 @@ func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(btree.
 
 var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[remembered]() + btree.ElementBytes[uint64]()
 
-// Weight is what q takes now.
-func (q *Queue) Weight() Weight {
-	w := Weight{
+// MemoryUsage is what q takes now.
+func (q *Queue) MemoryUsage() model.MemoryUsage {
+	w := model.MemoryUsage{
 		Messages: q.ready.memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			btree.Bytes(q.optionals) + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.pausing) + btree.Bytes(q.numbers) +
 			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras),
@@ -97,15 +80,15 @@ func (q *Queue) Weight() Weight {
 
 // scale tells what the queues of a machine weigh. It follows from the state, and is no part of it.
 type scale struct {
-	due  []*Queue // the queues that may have changed since they were weighed
-	lost Weight   // of queues that were dropped since the last Weigh, as a negative number
-	rest int64    // what the remnants weighed then
+	due  []*Queue          // the queues that may have changed since they were weighed
+	lost model.MemoryUsage // of queues that were dropped since the last Weigh, as a negative number
+	rest int64             // what the remnants weighed then
 }
 
 // scaled is what the scale knows of one queue.
 type scaled struct {
-	weight Weight // when it was weighed last
-	due    bool   // it is listed in scale.due
+	weight model.MemoryUsage // when it was weighed last
+	due    bool              // it is listed in scale.due
 }
 
 // weighLater lists a queue that may change.
@@ -119,20 +102,20 @@ func (m *Machine) weighLater(q *Queue) {
 // weighNoMore takes a queue that is dropped off the scale.
 func (m *Machine) weighNoMore(q *Queue) {
 	m.scale.lost = m.scale.lost.Minus(q.scaled.weight)
-	q.scaled.weight = Weight{}
+	q.scaled.weight = model.MemoryUsage{}
 	if q.scaled.due {
 		m.scale.due = slices.DeleteFunc(m.scale.due, func(o *Queue) bool { return o == q })
 	}
 }
 
-// Weigh returns by how much the weight of all queues has changed since the last call. It also frees the memory of deliveries that have
-// ended.
-func (m *Machine) Weigh() (change Weight) {
+// MemoryChange returns by how much the weight of all queues has changed since the last call. It also frees the memory of deliveries that
+// have ended.
+func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	change = m.scale.lost
-	m.scale.lost = Weight{}
+	m.scale.lost = model.MemoryUsage{}
 	for i, q := range m.scale.due {
 		q.ledger.trim()
-		now := q.Weight()
+		now := q.MemoryUsage()
 		change = change.Plus(now.Minus(q.scaled.weight))
 		q.scaled = scaled{weight: now}
 		m.scale.due[i] = nil

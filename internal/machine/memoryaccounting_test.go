@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
@@ -30,7 +31,7 @@ func (s *single) several(f func(i int)) {
 	}
 }
 
-func (s *single) sendSeveral(of func(i int) Message) {
+func (s *single) sendSeveral(of func(i int) model.Message) {
 	s.several(func(i int) {
 		m := of(i)
 		require.Equal(s.t, AnswerOK, s.send(m).Answer.Code)
@@ -41,7 +42,7 @@ func (s *single) later() time.Time { return time.Unix(0, int64(s.now)).Add(time.
 
 // lendSeveral publishes messages and lends all of them to a consumer, which then gets no more.
 func (s *single) lendSeveral() (lent []Effect) {
-	s.sendSeveral(func(int) Message { return Message{} })
+	s.sendSeveral(func(int) model.Message { return model.Message{} })
 	s.attach(1, filled)
 	lent = s.effects(EffectDeliver)
 	require.Len(s.t, lent, filled)
@@ -65,14 +66,14 @@ func shuffled(lent []Effect) []Effect {
 	return lent
 }
 
-func (s *single) settleEach(lent []Effect, c Settle) {
+func (s *single) settleEach(lent []Effect, c model.Settle) {
 	for i, e := range lent {
 		c.Queue = e.Queue
 		c.Consumer = e.Consumer
 		c.Tag = e.Tag
 		c.Slot = e.Slot
-		if c.Verdict == VerdictDone {
-			c.Key = KeyOf(fmt.Append(nil, i))
+		if c.Kind == model.SettleDone {
+			c.Key = model.KeyOf(fmt.Append(nil, i))
 		}
 		s.now += 1000
 		s.apply(c.AppendTo(nil, s.now))
@@ -84,90 +85,96 @@ var longText = strings.Repeat("x", 100)
 // memoryFeatures are queues with many messages of one kind.
 var memoryFeatures = []struct {
 	name   string
-	def    Settings
+	def    model.Settings
 	before func(s *single) // what happens before the memory is looked at; or nil
 	fill   func(s *single)
 }{
-	{"in order", Settings{}, nil, func(s *single) { s.sendSeveral(func(int) Message { return Message{} }) }},
-	{"came back in order", Settings{}, withSlots, func(s *single) {
+	{"in order", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{} }) }},
+	{"came back in order", model.Settings{}, withSlots, func(s *single) {
 		s.lendSeveral()
 		s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
 	}},
-	{"came back in any order", Settings{}, withSlots, func(s *single) {
-		s.settleEach(shuffled(s.lendSeveral()), Settle{Verdict: VerdictRelease})
+	{"came back in any order", model.Settings{}, withSlots, func(s *single) {
+		s.settleEach(shuffled(s.lendSeveral()), model.Settle{Kind: model.SettleRelease})
 	}},
-	{"few groups", Settings{}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint("group ", i%10)} })
+	{"few groups", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i%10)} })
 	}},
-	{"many groups", Settings{}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint("group ", i%(filled/2))} })
+	{"many groups", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i%(filled/2))} })
 	}},
-	{"a group for each", Settings{}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint(longText, i)} })
+	{"a group for each", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint(longText, i)} })
 	}},
-	{"groups that are worked on", Settings{}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint("group ", i%1000)} })
+	{"groups that are worked on", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i%1000)} })
 		s.attach(1, 1)
 		lent := s.effects(EffectDeliver)
 		s.several(func(i int) {
-			s.settleLoans(lent, VerdictAck, 0)
+			s.settleLoans(lent, model.SettleAck, 0)
 			lent = s.effects(EffectDeliver)
-			s.send(Message{GroupID: fmt.Sprint("group ", i%997)})
+			s.send(model.Message{GroupID: fmt.Sprint("group ", i%997)})
 		})
 	}},
-	{"groups that wait for a time", Settings{}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint(longText, i), DeliverAt: s.later()} })
+	{"groups that wait for a time", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message {
+			return model.Message{GroupID: fmt.Sprint(longText, i), DeliverAt: s.later()}
+		})
 	}},
-	{"a TTL", Settings{}, nil, func(s *single) { s.sendSeveral(func(int) Message { return Message{TTL: time.Hour} }) }},
-	{"all kinds of TTL", Settings{}, nil, func(s *single) {
+	{"a TTL", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{TTL: time.Hour} }) }},
+	{"all kinds of TTL", model.Settings{}, nil, func(s *single) {
 		r := rand.New(rand.NewPCG(1, 1))
-		s.sendSeveral(func(int) Message { return Message{TTL: time.Hour + time.Duration(r.Int64N(int64(time.Hour)))} })
+		s.sendSeveral(func(int) model.Message {
+			return model.Message{TTL: time.Hour + time.Duration(r.Int64N(int64(time.Hour)))}
+		})
 	}},
-	{"a delay", Settings{}, nil, func(s *single) { s.sendSeveral(func(int) Message { return Message{DeliverAt: s.later()} }) }},
-	{"all kinds of delay", Settings{}, nil, func(s *single) {
+	{"a delay", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{DeliverAt: s.later()} }) }},
+	{"all kinds of delay", model.Settings{}, nil, func(s *single) {
 		r := rand.New(rand.NewPCG(1, 1))
-		s.sendSeveral(func(int) Message { return Message{DeliverAt: s.later().Add(time.Duration(r.Int64N(int64(time.Hour))))} })
+		s.sendSeveral(func(int) model.Message {
+			return model.Message{DeliverAt: s.later().Add(time.Duration(r.Int64N(int64(time.Hour))))}
+		})
 	}},
-	{"a pause after a failure", Settings{}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictNack, Pause: time.Hour})
+	{"a pause after a failure", model.Settings{}, withSlots, func(s *single) {
+		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleNack, Pause: time.Hour})
 	}},
-	{"10 priorities", Settings{Priorities: 10}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{Priority: uint8(i % 10)} })
+	{"10 priorities", model.Settings{Priorities: 10}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{Priority: uint8(i % 10)} })
 	}},
-	{"256 priorities", Settings{Priorities: 256}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{Priority: uint8(i)} })
+	{"256 priorities", model.Settings{Priorities: 256}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{Priority: uint8(i)} })
 	}},
-	{"ids of Dedup", Settings{Dedup: Dedup{Window: time.Hour}}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{ID: fmt.Sprint(i)} })
+	{"ids of Dedup", model.Settings{Dedup: model.Dedup{Window: time.Hour}}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
 	}},
-	{"ids of the inbox", Settings{Inbox: InboxMemory{Window: time.Hour}}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictDone})
+	{"ids of the inbox", model.Settings{Inbox: model.InboxMemory{Window: time.Hour}}, withSlots, func(s *single) {
+		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleDone})
 	}},
-	{"known by id", Settings{Status: StatusMemory{Window: time.Hour}}, nil, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{ID: fmt.Sprint(i)} })
+	{"known by id", model.Settings{Status: model.StatusMemory{Window: time.Hour}}, nil, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
 	}},
-	{"outcomes", Settings{Status: StatusMemory{Window: time.Hour}}, withSlots, func(s *single) {
-		s.sendSeveral(func(i int) Message { return Message{ID: fmt.Sprint(i)} })
+	{"outcomes", model.Settings{Status: model.StatusMemory{Window: time.Hour}}, withSlots, func(s *single) {
+		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
 		s.attach(1, filled)
-		s.settleEach(s.effects(EffectDeliver), Settle{Verdict: VerdictAck, Result: longText})
+		s.settleEach(s.effects(EffectDeliver), model.Settle{Kind: model.SettleAck, Result: longText})
 		require.GreaterOrEqual(s.t, s.q.status.len(), filled)
 	}},
-	{"unacked", Settings{}, nil, func(s *single) { s.lendSeveral() }},
-	{"extended", Settings{}, nil, func(s *single) {
-		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictExtend, Pause: time.Hour})
+	{"unacked", model.Settings{}, nil, func(s *single) { s.lendSeveral() }},
+	{"extended", model.Settings{}, nil, func(s *single) {
+		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleExtend, Pause: time.Hour})
 	}},
-	{"dead", Settings{DeadLetter: DeadLetter{Exchange: "dead"}}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictReject, Note: longText})
+	{"dead", model.Settings{DeadLetter: model.DeadLetter{Exchange: "dead"}}, withSlots, func(s *single) {
+		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleReject, Note: longText})
 		require.Equal(s.t, filled, btree.Len(s.q.dying))
 	}},
 }
 
 // memory returns what the queue takes of the heap by its weight, and the heap.
 func (s *single) memory() (counted, heaped int64) {
-	s.m.Weigh()
+	s.m.MemoryChange()
 	s.out = nil
 	heap() // pools let go of what they have at the second collection
-	w := s.q.Weight()
+	w := s.q.MemoryUsage()
 	return w.Messages + w.IDs - RecordBytes*int64(s.q.Size()) - bufferBytes*int64(s.q.ledger.n), heap()
 }
 
@@ -206,12 +213,12 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	}{
 		{"unacked", func(s *single) { s.lendSeveral() }},
 		{"groups", func(s *single) {
-			s.sendSeveral(func(i int) Message { return Message{GroupID: fmt.Sprint("group ", i)} })
+			s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i)} })
 			s.attach(1, filled)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSingle(t, Settings{})
+			s := newSingle(t, model.Settings{})
 			s.q.ready.shape = largeShape
 			_, before := s.memory()
 			c.fill(s)
@@ -227,10 +234,10 @@ func TestMemoryIsGivenBack(t *testing.T) {
 
 // Slots are used in the order in which they always were, also when the memory behind them was given back. Logs name them.
 func TestSlotsKeepTheirNumbers(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	s.attach(1, 1000)
 	var lent []Effect
-	lend := func(n int) (slots []SlotID) {
+	lend := func(n int) (slots []model.SlotID) {
 		for range n {
 			s.enqueue(0)
 			for _, e := range s.effects(EffectDeliver) {
@@ -242,11 +249,11 @@ func TestSlotsKeepTheirNumbers(t *testing.T) {
 	}
 	lend(1000)
 	order := shuffled(slices.Clone(lent))
-	s.settleEach(order, Settle{Verdict: VerdictAck})
+	s.settleEach(order, model.Settle{Kind: model.SettleAck})
 	require.Equal(t, 1000, s.q.ledger.spares)
-	s.m.Weigh()
+	s.m.MemoryChange()
 	require.Zero(t, s.q.ledger.spares)
-	want := make([]SlotID, 0, len(order))
+	want := make([]model.SlotID, 0, len(order))
 	for _, e := range slices.Backward(order) {
 		want = append(want, e.Slot)
 	}
@@ -257,17 +264,17 @@ func TestSlotsKeepTheirNumbers(t *testing.T) {
 // A queue takes memory for the levels that it uses, not for those that it could.
 func TestUnusedLevelsTakeNoMemory(t *testing.T) {
 	const n = 1000
-	each := func(def Settings) int64 {
+	each := func(def model.Settings) int64 {
 		queues := make([]*Queue, n)
 		before := heap()
 		for i := range queues {
-			queues[i] = newQueue(QueueDef{Settings: def})
+			queues[i] = newQueue(model.QueueDef{Settings: def})
 		}
 		took := heap() - before
 		runtime.KeepAlive(queues)
 		return took / n
 	}
-	one, all := each(Settings{Priorities: 1}), each(Settings{Priorities: MaxPriorities})
+	one, all := each(model.Settings{Priorities: 1}), each(model.Settings{Priorities: model.MaxPriorities})
 	t.Logf("%d bytes with one level, %d with all", one, all)
 	require.InDelta(t, one, all, 50)
 	require.Less(t, all, int64(3000))

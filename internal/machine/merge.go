@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -18,38 +19,35 @@ import (
 // Merged is the state of a cluster as one machine with RoleAll.
 type Merged struct {
 	*Machine
-	Home     map[QueueID]int // for each queue that came from a group, the index of that group
-	Transits []Transit       // what is still owed although some of its targets have it
-	Empty    []QueueID       // declared queues that no group had
-	Orphans  []QueueID       // queues that the metadata group did not know yet
+	Home     map[model.QueueID]int // for each queue that came from a group, the index of that group
+	Transits []Transit             // what is still owed although some of its targets have it
+	Empty    []model.QueueID       // declared queues that no group had
+	Orphans  []model.QueueID       // queues that the metadata group did not know yet
 }
 
 // Transit is a dead letter, a replay or a run of a schedule that was on its way between two groups.
 type Transit struct {
-	Debt Debt
-	Have []QueueID // the targets that have the message
+	Transfer model.TransferID
+	Have     []model.QueueID // the targets that have the message
 }
 
 // Merge takes the machines apart, which may be of different moments. The metadata group decides which queues exist, and their settings. All
 // consumers are lost, as in a crash. Transient queues are left out.
 func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
-	m, received := metadata, []Receipt(nil)
-	x := &Merged{Machine: m, Home: map[QueueID]int{}}
+	m, received := metadata, []model.Receipt(nil)
+	x := &Merged{Machine: m, Home: map[model.QueueID]int{}}
 	m.merged = true
-	t := m.Topology.clone()
-	t.raftGroups = nil
-	t.Reroutes = 0
-	btree.Clear(t.homes)
+	t := m.Topology.WithoutGroups()
 	for _, g := range groups {
 		for _, q := range g.Order {
-			if q.Def.ID >= metadata.Topology.nextID && !q.Def.Transient {
-				t = t.withOrphan(q.Def)
+			if q.Def.ID >= metadata.Topology.NextID() && !q.Def.Transient {
+				t = t.WithOrphan(q.Def)
 				x.Orphans = append(x.Orphans, q.Def.ID)
 			}
 		}
 		m.Now = max(m.Now, g.Now-g.Ahead+m.Ahead)
 		m.rules = max(m.rules, g.rules)
-		received = append(received, g.Receipts(Receipt{}, math.MaxInt)...)
+		received = append(received, g.Receipts(model.Receipt{}, math.MaxInt)...)
 	}
 	m.Role = RoleAll
 	m.Shared = false
@@ -57,7 +55,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m.receipts = receipts{}
 	m.pace = pace{}
 	// Resume takes a machine without a session for a new one
-	m.Topology = t.durable()
+	m.Topology = t.WithoutTransient()
 	m.session = max(m.session, 1)
 	var windows []*window
 	for i, g := range groups {
@@ -95,34 +93,11 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	return x, nil
 }
 
-// withOrphan returns t with a queue that was declared after t, and with the other partitions of its whole. An older queue of that name was
-// deleted in between.
-func (t *Topology) withOrphan(def QueueDef) *Topology {
-	name, first := def.WholeName(), def.ID
-	for i := range def.Shards {
-		if def.Name == PartitionName(name, i) {
-			first -= QueueID(i)
-		}
-	}
-	if have, ok := t.Named(name); ok && have.ID >= first {
-		return t
-	}
-	e := t.edit()
-	e.removeQueue(name)
-	next := e.write().nextID
-	e.nextID = first
-	def.Name = name
-	e.limits.Queues = MaxQueues
-	_ = e.addQueue(def.Settings) // the metadata group has accepted it
-	e.nextID = max(e.nextID, next)
-	return e.done()
-}
-
 // handOver ends the consumers of a group, and returns the group with the given clock.
 func (m *Machine) handOver(c Clock) (*Machine, error) {
 	m.unpace(nil)
 	for _, q := range m.Order {
-		m.at(q.Def.ID).detachAll(func(ConsumerID) bool { return true }, true, nil)
+		m.at(q.Def.ID).detachAll(func(model.ConsumerID) bool { return true }, true, nil)
 		m.touch(q, nil)
 	}
 	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with clocks of their own
@@ -138,12 +113,12 @@ func (m *Machine) handOver(c Clock) (*Machine, error) {
 }
 
 // takeOver adds the queue of a group, which has no consumers.
-func (m *Machine) takeOver(q *Queue, def QueueDef) {
+func (m *Machine) takeOver(q *Queue, def model.QueueDef) {
 	redeclared := q.Revision < m.Topology.Revision(def.ID)
 	q.timer = 0
 	q.scaled = scaled{}
 	q.Revision = 0
-	q.lifetime.ending = EndsNot
+	q.lifetime.ending = DeleteNone
 	q.sealed = 0
 	m.add(q)
 	m.dated = m.dated || q.timed > 0
@@ -155,45 +130,46 @@ func (m *Machine) takeOver(q *Queue, def QueueDef) {
 	m.arm(q)
 }
 
-func (x *Merged) findTransits(all []Receipt) {
+func (x *Merged) findTransits(all []model.Receipt) {
 	for i := range all {
 		all[i].Source = 0 // a debt names its queue or schedule
 	}
-	slices.SortFunc(all, func(a, b Receipt) int { return int(bit(byReceipt(b, a))) - int(bit(byReceipt(a, b))) })
+	slices.SortFunc(all, func(a, b model.Receipt) int { return int(bit(byReceipt(b, a))) - int(bit(byReceipt(a, b))) })
 	for _, c := range all {
-		if x.Queues[c.Queue] == nil || !x.Owes(c.Debt) {
+		if x.Queues[c.Queue] == nil || !x.TransferPending(c.Transfer) {
 			continue
 		}
-		if n := len(x.Transits); n == 0 || x.Transits[n-1].Debt != c.Debt {
-			x.Transits = append(x.Transits, Transit{Debt: c.Debt})
+		if n := len(x.Transits); n == 0 || x.Transits[n-1].Transfer != c.Transfer {
+			x.Transits = append(x.Transits, Transit{Transfer: c.Transfer})
 		}
 		last := &x.Transits[len(x.Transits)-1]
 		last.Have = append(last.Have, c.Queue)
 	}
 }
 
-// Dying returns the forward effect for a DeadDebt that m owes.
-func (m *Machine) Dying(d Debt) (Effect, bool) {
-	q := m.Queues[QueueID(d.from)]
-	dead, ok := q.dyingMessage(d.which)
-	if d.kind != owesDead || !ok {
+// Dying returns the forward effect for a DeadLetterTransfer that m owes.
+func (m *Machine) Dying(d model.TransferID) (Effect, bool) {
+	q := m.Queues[model.QueueID(d.From)]
+	dead, ok := q.dyingMessage(d.Which)
+	if d.Kind != model.TransferDeadLetter || !ok {
 		return Effect{}, false
 	}
 	return q.forwardEffect(dead), true
 }
 
-// Running returns the schedule and the time of a FireDebt that m owes.
-func (m *Machine) Running(d Debt) (*ScheduleState, Instant, bool) {
-	i := slices.IndexFunc(m.schedules.all, func(a *ScheduleState) bool { return hashName(a.Name) == d.from })
-	if d.kind != owesFire || i < 0 || !m.Owes(d) {
+// Running returns the schedule and the time of a RunTransfer that m owes.
+func (m *Machine) Running(d model.TransferID) (*model.ScheduleState, model.Instant, bool) {
+	i := slices.IndexFunc(m.schedules.all, func(a *model.ScheduleState) bool { return model.HashName(a.Name) == d.From })
+	if d.Kind != model.TransferRun || i < 0 || !m.TransferPending(d) {
 		return nil, 0, false
 	}
-	return m.schedules.all[i], Instant(d.which), true
+	return m.schedules.all[i], model.Instant(d.Which), true
 }
 
-// Replaying returns the change that ends a ReplayDebt that m owes.
-func (m *Machine) Replaying(d Debt) (Change, bool) {
-	return Change{Queue: QueueID(d.from), Position: Position{Seq: d.which}, What: ChangeReplayed}, d.kind == owesReplay && m.Owes(d)
+// Replaying returns the change that ends a ReplayTransfer that m owes.
+func (m *Machine) Replaying(d model.TransferID) (model.Change, bool) {
+	return model.Change{Queue: model.QueueID(d.From), Position: model.Position{Seq: d.Which}, What: model.ChangeReplayed},
+		d.Kind == model.TransferReplay && m.TransferPending(d)
 }
 
 // Refs yields the ref of each message in q.
@@ -252,8 +228,8 @@ func rewriteTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T], chang
 }
 
 // shift adds to each time in the snapshot of m, which has no consumers and no schedules. m is then good only for writing that snapshot.
-func (m *Machine) shift(by Instant) {
-	move := func(times ...*Instant) {
+func (m *Machine) shift(by model.Instant) {
+	move := func(times ...*model.Instant) {
 		for _, at := range times {
 			if *at != 0 {
 				*at += by
@@ -279,32 +255,32 @@ func (m *Machine) shift(by Instant) {
 			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
 		}
 		if s := q.buckets; s != nil {
-			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.full) })
+			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
 		}
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}
 		q.shiftFlows(move)
-		move(&q.throttle.bucket.full, &q.lifetime.since, &q.eviction.from)
+		move(&q.throttle.bucket.Full, &q.lifetime.since, &q.eviction.from)
 	}
 }
 
-// TransferIn returns the receipt of a CmdTransfer or a CmdParcel. It returns false for any other command.
-func TransferIn(cmd []byte) (Receipt, bool) {
-	r := wire.NewReader(cmd[CommandHeader:])
-	if CommandKind(cmd[0]) == CmdParcel {
+// TransferIn returns the receipt of a CmdTransfer or a CmdEventBatch. It returns false for any other command.
+func TransferIn(cmd []byte) (model.Receipt, bool) {
+	r := wire.NewReader(cmd[model.CommandHeader:])
+	if model.CommandKind(cmd[0]) == model.CmdEventBatch {
 		r = wire.NewReader(r.Bytes())
-	} else if CommandKind(cmd[0]) != CmdTransfer {
-		return Receipt{}, false
+	} else if model.CommandKind(cmd[0]) != model.CmdTransfer {
+		return model.Receipt{}, false
 	}
-	return decodeReceipt(&r), true
+	return model.DecodeReceipt(&r), true
 }
 
 // Seen yields for each receipt, and each that was dropped, the group that sent the message and a command that this group had applied.
 func (m *Machine) Seen(yield func(source, index uint64) bool) {
 	if s := &m.receipts; s.kept != nil {
 		more := true
-		each := func(c Receipt) bool { more = more && yield(c.Source, c.Seen); return more }
+		each := func(c model.Receipt) bool { more = more && yield(c.Source, c.Seen); return more }
 		btree.Ascend(s.kept, each)
 		btree.Ascend(s.floors, each)
 	}
@@ -313,28 +289,28 @@ func (m *Machine) Seen(yield func(source, index uint64) bool) {
 // OnlyAdds reports whether a command publishes messages without acking, evicting or replacing another. Such a command does no harm to a
 // machine that has missed some before it. Adding steps and cancelling a flow count too, since a handler does those before its ack.
 func (m *Machine) OnlyAdds(cmd []byte) bool {
-	r := wire.NewReader(cmd[CommandHeader:])
+	r := wire.NewReader(cmd[model.CommandHeader:])
 	harmless := func(targets wire.Reader) bool {
-		return !slices.ContainsFunc(decodeIDList(&targets), func(id QueueID) bool {
+		return !slices.ContainsFunc(model.DecodeTargets(&targets), func(id model.QueueID) bool {
 			q := m.Queues[id]
-			return q != nil && (q.Def.evicts() || q.Def.Dedup.OnDuplicate.replaces())
+			return q != nil && (q.Def.Evicts() || q.Def.Dedup.OnDuplicate.Replaces())
 		})
 	}
 	//exhaustive:ignore
-	switch CommandKind(cmd[0]) {
-	case CmdEnter:
+	switch model.CommandKind(cmd[0]) {
+	case model.CmdBlockedEnqueue:
 		r.Uvarint()
 		r.Bool()
 		return harmless(r)
-	case CmdEnqueue:
+	case model.CmdEnqueue:
 		return harmless(r)
-	case CmdFlowAdd:
+	case model.CmdFlowAdd:
 		return true
-	case CmdFlow:
+	case model.CmdFlow:
 		return r.Byte() == flowCancel
-	case CmdTransaction:
-		x := decodeTransaction(&r)
-		return !x.ack && !slices.ContainsFunc(x.parts, func(p transactionPart) bool { return !harmless(p.targets) })
+	case model.CmdTransaction:
+		x := model.DecodeTransaction(&r)
+		return !x.Acks && !slices.ContainsFunc(x.Parts, func(p model.TransactionPart) bool { return !harmless(p.Targets) })
 	}
 	return false
 }

@@ -4,11 +4,9 @@ import (
 	"math"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
-
-// MaxGroupConcurrency is the most that Settings.GroupConcurrency can say, apart from NoLimit.
-const MaxGroupConcurrency = MaxPrefetch
 
 // groups is what a queue knows of the messages with a GroupID that are ready, unacked, or pause after a failure. It decides which message
 // is next: no message group has more messages at work than the limit, each group goes in the order of arrival, and groups that can go on
@@ -97,14 +95,6 @@ func (q *Queue) groupOf(e Entry) *group {
 	return q.groups.byName[q.optionalOf(e).group]
 }
 
-// groupLimit is how many messages with one GroupID may be unacked, or pause after a failure.
-func (d *Settings) groupLimit() int {
-	if d.GroupConcurrency == NoLimit {
-		return math.MaxInt
-	}
-	return d.GroupConcurrency
-}
-
 // insertGrouped makes a message with a group ready.
 func (q *Queue) insertGrouped(e Entry, name string) {
 	if q.groups == nil {
@@ -165,8 +155,8 @@ func (q *Queue) unseat(g *group) {
 }
 
 // levelUnder returns the level of the seat of g in a queue with the settings d.
-func (q *Queue) levelUnder(d *Settings, g *group) int {
-	if g.ready == 0 || g.counted >= d.groupLimit() || q.throttled(d, g) {
+func (q *Queue) levelUnder(d *model.Settings, g *group) int {
+	if g.ready == 0 || g.counted >= d.GroupLimit() || q.throttled(d, g) {
 		return held
 	}
 	return min(int(q.groups.first(g).level), d.Priorities-1)
@@ -183,9 +173,9 @@ func (s *groups) first(g *group) (m member) {
 
 // next returns the level to serve at a time, and the group whose turn it is there; nil for the messages without a group. Level held:
 // nothing can be served.
-func (q *Queue) next(at Instant) (level int, g *group) {
-	if q.Def.Fairness == (Fairness{}) {
-		return q.nextFrom(MaxPriorities - 1)
+func (q *Queue) next(at model.Instant) (level int, g *group) {
+	if q.Def.Fairness == (model.Fairness{}) {
+		return q.nextFrom(model.MaxPriorities - 1)
 	}
 	return q.fairNext(at)
 }
@@ -241,7 +231,7 @@ func (q *Queue) popNext(e *Entry) {
 	q.unseat(g)
 	g.turn = s.turn
 	if q.Def.GroupRate.Deliveries != 0 {
-		q.changeBucket(g, q.Def.GroupRate.spent)
+		q.changeBucket(g, q.Def.GroupRate.Take)
 	}
 	q.engage(g, e)
 }
@@ -255,8 +245,8 @@ func (q *Queue) engage(g *group, e *Entry) {
 	q.sit(g)
 }
 
-// Foremost returns the message that is served next at a time, or would be if its group were not held. False: no message is ready.
-func (q *Queue) Foremost(at Instant) (Entry, bool) {
+// Head returns the message that is served next at a time, or would be if its group were not held. False: no message is ready.
+func (q *Queue) Head(at model.Instant) (Entry, bool) {
 	if q.ready.n == 0 {
 		return Entry{}, false
 	}
@@ -303,7 +293,7 @@ func (s *groups) head(dst []byte) []byte {
 	return dst
 }
 
-// decodeGroups reads the groups of a snapshot and returns them in the order in which they were written. Their messages come later, and
+// DecodeGroups reads the groups of a snapshot and returns them in the order in which they were written. Their messages come later, and
 // reseat checks that all fits together.
 func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
 	n := r.Count(2)

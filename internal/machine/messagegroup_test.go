@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -21,34 +22,34 @@ import (
 // nothing at a dispatch, that a ready set with groups is the list that it stands for, and that a snapshot which no machine wrote is
 // refused. Method: a machine with 100,000 groups, all but one held; a sorted slice in lock-step; a spoilt machine.
 
-func (s *single) send(m Message) Applied {
-	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
-	return s.apply(AppendMessage(cmd, &m, MessageID{}, nil))
+func (s *single) send(m model.Message) Applied {
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+	return s.apply(model.AppendMessage(cmd, &m, model.MessageID{}, nil))
 }
 
 // settleAll gives a verdict on every loan of the effects.
-func (s *single) settleLoans(lent []Effect, v Verdict, pause time.Duration) {
+func (s *single) settleLoans(lent []Effect, v model.SettleKind, pause time.Duration) {
 	for _, e := range lent {
-		s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", IDKey{}, ""}.AppendTo(nil, s.now))
+		s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", model.IDKey{}, ""}.AppendTo(nil, s.now))
 	}
 }
 
 // manyGroups is a machine with n groups that are held, each by a message on loan or resting, with another one behind it, and one
 // group that is not.
 func manyGroups(t testing.TB, n int) *single {
-	s := newSingle(t, Settings{AckDeadline: time.Hour})
-	s.attach(1, min(n, MaxPrefetch))
-	s.attach(2, min(n, MaxPrefetch))
+	s := newSingle(t, model.Settings{AckDeadline: time.Hour})
+	s.attach(1, min(n, model.MaxPrefetch))
+	s.attach(2, min(n, model.MaxPrefetch))
 	var lent []Effect
 	for i := range 2 * n {
-		s.send(Message{GroupID: fmt.Sprint("group ", i%n)})
+		s.send(model.Message{GroupID: fmt.Sprint("group ", i%n)})
 		lent = append(lent, s.effects(EffectDeliver)...)
 	}
 	require.Len(t, lent, n)
 	require.Equal(t, n, s.q.ready.n)
 	s.attach(1, 0)
 	s.attach(2, 0)
-	s.settleLoans(lent[:n/2], VerdictRelease, time.Hour)
+	s.settleLoans(lent[:n/2], model.SettleRelease, time.Hour)
 	s.attach(3, 1)
 	return s
 }
@@ -60,8 +61,8 @@ func BenchmarkGroups(b *testing.B) {
 			s := manyGroups(b, n)
 			b.ReportAllocs()
 			for b.Loop() {
-				s.send(Message{GroupID: "free"})
-				s.settleLoans(s.effects(EffectDeliver), VerdictAck, 0)
+				s.send(model.Message{GroupID: "free"})
+				s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
 			}
 		})
 	}
@@ -81,7 +82,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 	require.Nil(t, g)
 	s.attach(3, 0)
 	for range 3 {
-		s.send(Message{GroupID: "free"})
+		s.send(model.Message{GroupID: "free"})
 	}
 	allocs := testing.AllocsPerRun(100, func() {
 		if !s.q.servable() {
@@ -102,25 +103,26 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 
 // A queue without groups has no structure for them, and one whose groups are gone begins anew.
 func TestGroupsCostNothingWithout(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	s.attach(1, 1)
 	s.enqueue(0)
 	require.Nil(t, s.q.groups)
 	require.Nil(t, s.q.ready.grouped)
 	require.Nil(t, s.q.optionals)
 	require.Equal(t, uintptr(40), unsafe.Sizeof(Entry{}))
-	s.settleLoans(s.effects(EffectDeliver), VerdictAck, 0)
+	s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
 	before := s.m.AppendTo(nil)
-	s.send(Message{GroupID: "g"})
-	s.settleLoans(s.effects(EffectDeliver), VerdictAck, 0)
-	again := newSingle(t, Settings{})
+	s.send(model.Message{GroupID: "g"})
+	s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
+	again := newSingle(t, model.Settings{})
 	again.attach(1, 1)
 	for range 2 {
 		again.enqueue(0)
-		again.settleLoans(again.effects(EffectDeliver), VerdictAck, 0)
+		again.settleLoans(again.effects(EffectDeliver), model.SettleAck, 0)
 	}
-	again.q.Count = Counters{}
-	s.q.Count = Counters{}
+	for _, counter := range slices.Concat(again.q.counters(), s.q.counters()) {
+		*counter = 0
+	}
 	require.Equal(t, again.m.AppendTo(nil), s.m.AppendTo(nil), "a group that is gone leaves something behind")
 	require.NotEqual(t, before, s.m.AppendTo(nil))
 }
@@ -169,14 +171,14 @@ func TestReadySetGrouped(t *testing.T) {
 
 func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 	made := func(t *testing.T) *single {
-		s := newSingle(t, Settings{Priorities: 2})
+		s := newSingle(t, model.Settings{Priorities: 2})
 		s.attach(1, 3)
 		for i, group := range []string{"a", "b", "a", "", "c", "b", "c"} {
-			s.send(Message{GroupID: group, Priority: uint8(i % 2)})
+			s.send(model.Message{GroupID: group, Priority: uint8(i % 2)})
 		}
 		s.attach(1, 1)
 		require.Equal(t, 3, s.q.ledger.n)
-		s.settleLoans(s.m.lentEffects(s.q)[:1], VerdictRelease, time.Second)
+		s.settleLoans(s.m.lentEffects(s.q)[:1], model.SettleRelease, time.Second)
 		s.m.Check()
 		return s
 	}
@@ -234,7 +236,7 @@ func spoilSeat(q *Queue, change func(*seat)) {
 func (m *Machine) lentEffects(q *Queue) (out []Effect) {
 	for s := range q.ledger.slots {
 		if q.ledger.slots[s] != nil {
-			out = q.deliver(SlotID(s), out)
+			out = q.deliver(model.SlotID(s), out)
 		}
 	}
 	return out

@@ -1,77 +1,13 @@
 package machine
 
-import (
-	"slices"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
-	"github.com/boursemq/bourse/internal/wire"
-)
-
-// This file has Message.Properties and Message.MoreKeys, which came with engine.FeatureAMQP.
-
-// The limits of Message.Properties and Message.MoreKeys.
-const (
-	MaxPropertyBytes = 129 << 10 // a little more than the largest frame of AMQP
-	MaxMoreKeys      = 256
-)
-
-// AMQPField returns the name of a field of m that needs engine.FeatureAMQP, or "" if none is set.
-func (m *Message) AMQPField() string {
-	switch {
-	case len(m.Properties) > 0:
-		return "Message.Properties"
-	case len(m.MoreKeys) > 0:
-		return "Message.MoreKeys"
-	}
-	return ""
-}
-
-// NamesQueues reports whether m goes to several queues by name. A node that lags could then find some of them, and not notice the others.
-func (m *Message) NamesQueues() bool { return len(m.MoreKeys) > 0 && m.Exchange == "" }
-
-// validateAMQP checks Properties and MoreKeys. The name of the field begins with prefix.
-func (m *Message) validateAMQP(prefix string) *engine.InvalidError {
-	switch {
-	case len(m.Properties) > MaxPropertyBytes:
-		return engine.Invalid(prefix+"Message.Properties", "has %d bytes, the limit is %d", len(m.Properties), MaxPropertyBytes)
-	case len(m.MoreKeys) > MaxMoreKeys:
-		return engine.Invalid(prefix+"Message.MoreKeys", "has %d keys, the limit is %d", len(m.MoreKeys), MaxMoreKeys)
-	}
-	for _, key := range m.MoreKeys {
-		if err := route.ValidateKey(prefix+"Message.MoreKeys", key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+import "github.com/boursemq/bourse/internal/model"
 
 // carried says that a machine has had a message with Properties or MoreKeys. Its snapshots then have carriedLayout, so that an earlier
 // release refuses them, and does not take the messages for corrupt. It stays set, since a machine cannot tell when the last one has left.
 type carried bool
 
-func (c *carried) note(a *attributes) {
-	if a.flags&(flagProperties|flagMoreKeys) != 0 {
+func (c *carried) note(a *model.Attributes) {
+	if a.Flags&(model.FlagProperties|model.FlagMoreKeys) != 0 {
 		*c = true
 	}
-}
-
-// appendKeys appends each key with its length.
-func appendKeys(dst []byte, keys []string) []byte {
-	for _, key := range keys {
-		dst = wire.AppendString(dst, key)
-	}
-	return dst
-}
-
-// propertiesAndKeys is the part of Envelope.Message for these two fields.
-func (m *Envelope) propertiesAndKeys(out *Message) error {
-	if len(m.carried) > 0 {
-		out.Properties = slices.Clip(m.carried)
-	}
-	r := wire.NewReader(m.moreKeys)
-	for r.Len() > 0 && r.Err() == nil && len(out.MoreKeys) < MaxMoreKeys {
-		out.MoreKeys = append(out.MoreKeys, r.String())
-	}
-	return r.Done()
 }

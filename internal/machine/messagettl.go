@@ -5,14 +5,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
-
-// NoWait is the TTL of messages that must not wait: they go to a consumer that has room when they arrive, or die.
-const NoWait time.Duration = -1
 
 // expiring is a ready message with the time when it expires.
 type expiring struct {
-	at    Instant
+	at    model.Instant
 	seq   uint64
 	level uint8
 }
@@ -24,13 +22,15 @@ func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq 
 // look at the first of each level.
 
 // noWait reports whether e must not wait at all.
-func (q *Queue) noWait(e Entry) bool { return q.Def.TTL == NoWait || q.optionalOf(e).ttl == NoWait }
+func (q *Queue) noWait(e Entry) bool {
+	return q.Def.TTL == model.NoWait || q.optionalOf(e).ttl == model.NoWait
+}
 
 // expiry returns when e expires, if it is ready until then; 0: never.
-func (q *Queue) expiry(e Entry) Instant { return q.expiryUnder(q.Def.TTL, e) }
+func (q *Queue) expiry(e Entry) model.Instant { return q.expiryUnder(q.Def.TTL, e) }
 
 // expiryUnder is expiry if the queue has that TTL.
-func (q *Queue) expiryUnder(ttl time.Duration, e Entry) Instant {
+func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 	start := e.Arrived
 	if e.hasOptional {
 		x := q.optionalOf(e)
@@ -45,7 +45,7 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) Instant {
 	case ttl == 0:
 		return 0
 	case ttl > 0:
-		return start + Instant(ttl)
+		return start + model.Instant(ttl)
 	case e.Deliveries == 0:
 		return start + 1 // lapse ends the message before that
 	}
@@ -54,7 +54,7 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) Instant {
 
 // pushReady makes a message ready that has just arrived.
 func (q *Queue) pushReady(e *Entry) {
-	if e.hasOptional || q.Def.TTL == NoWait {
+	if e.hasOptional || q.Def.TTL == model.NoWait {
 		q.insertReady(*e)
 		return
 	}
@@ -95,7 +95,7 @@ func (q *Queue) popReady(e *Entry) {
 	switch {
 	case !q.groups.isEmpty():
 		q.popNext(e)
-	case q.Def.Fairness == (Fairness{}):
+	case q.Def.Fairness == (model.Fairness{}):
 		q.ready.popOf(q.ready.top(), e)
 	default:
 		level, _ := q.next(q.now)
@@ -168,7 +168,7 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 		e, _ := q.takeReady(next.level, next.seq)
 		q.work++
 		q.Count.Expired++
-		out = q.kill(e, DeadExpired, "", out)
+		out = q.kill(e, model.DeadExpired, "", out)
 	}
 	return out
 }
@@ -184,7 +184,7 @@ func (q *Queue) lapse(out []Effect) []Effect {
 			continue // it has moved to another level since, and is listed again with that
 		}
 		q.Count.Expired++
-		out = q.kill(e, DeadExpired, "", out)
+		out = q.kill(e, model.DeadExpired, "", out)
 	}
 	q.lapsing = q.lapsing[:0]
 	return out

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: transactions, by the rule "all or nothing, and all at once", for model_reference_test.go. Method: what each message needs is
@@ -11,13 +12,13 @@ import (
 
 // plainPart is a message of a transaction.
 type plainPart struct {
-	msg     Message
-	targets []QueueID
+	msg     model.Message
+	targets []model.QueueID
 	size    uint32
-	again   []QueueID // where it is no repetition, whatever is known there
+	again   []model.QueueID // where it is no repetition, whatever is known there
 }
 
-func (p *plainMachine) bundle(ref engine.Ref, ack *Settle, parts []plainPart, r *report) (code uint64, kept int) {
+func (p *plainMachine) bundle(ref engine.Ref, ack *model.Settle, parts []plainPart, r *report) (code uint64, kept int) {
 	var loan *plainMessage
 	if ack != nil {
 		q := p.queue(ack.Queue)
@@ -41,7 +42,7 @@ func (p *plainMachine) bundle(ref engine.Ref, ack *Settle, parts []plainPart, r 
 	if p.bundleRefused(ack, parts, r) {
 		return AnswerFull, 0
 	}
-	first := map[QueueID]uint64{}
+	first := map[model.QueueID]uint64{}
 	for _, q := range p.queues {
 		first[q.id] = q.nextSeq
 	}
@@ -73,7 +74,7 @@ func (p *plainMachine) bundle(ref engine.Ref, ack *Settle, parts []plainPart, r 
 	return AnswerOK, kept
 }
 
-func plainTargets(parts []plainPart, id QueueID) bool {
+func plainTargets(parts []plainPart, id model.QueueID) bool {
 	for _, part := range parts {
 		for _, t := range part.targets {
 			if t == id {
@@ -85,7 +86,7 @@ func plainTargets(parts []plainPart, id QueueID) bool {
 }
 
 // accept takes a message unless it is a duplicate, and reports whether it has a reference to it now.
-func (q *plainQueue) accept(ref engine.Ref, size uint32, msg Message, died bool, r *report) bool {
+func (q *plainQueue) accept(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
 	dedup := msg.ID != "" && !died && q.def.Dedup.MaxIDs > 0
 	if q.def.Dedup.MaxIDs > 0 {
 		q.due(r)
@@ -104,14 +105,14 @@ func (q *plainQueue) accept(ref engine.Ref, size uint32, msg Message, died bool,
 
 // transaction proposes several messages in one command, mostly with the ack of a loan.
 func (w *walker) bundle() {
-	var ack *Settle
+	var ack *model.Settle
 	if w.one(2) {
 		c := w.loan()
 		ack = &c
 	}
 	var parts []plainPart
 	var encoded [][]byte
-	var again []ComesBack
+	var again []model.Republished
 	known := false // to a queue where it comes back
 	for i := range w.rng.IntN(5) {
 		p := plainPart{msg: w.message(), targets: w.targets()}
@@ -124,20 +125,20 @@ func (w *walker) bundle() {
 			}
 			for _, id := range p.targets {
 				if !w.one(4) {
-					again = append(again, ComesBack{uint8(i + 1), id})
+					again = append(again, model.Republished{uint8(i + 1), id})
 					p.again = append(p.again, id)
 					q := w.p.queue(id)
 					known = known || q != nil && q.remembers(p.msg.ID)
 				}
 			}
 		}
-		b, size := w.append(AppendTargets(nil, p.targets), p.msg, nil)
+		b, size := w.append(model.AppendTargets(nil, p.targets), p.msg, nil)
 		p.size = size
 		parts = append(parts, p)
 		encoded = append(encoded, b)
 	}
 	at := w.at()
-	res := w.propose(at, AppendTransaction(AppendHeader(nil, CmdTransaction, at), ack, again, encoded))
+	res := w.propose(at, model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, at), ack, again, encoded))
 	code, kept := w.p.bundle(w.ref, ack, parts, &w.want)
 	w.same("kept", res.Kept, kept)
 	switch {

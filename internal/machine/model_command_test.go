@@ -4,12 +4,13 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The commands of the plain machine: what each does to it as a whole, and its answer. What they do to a queue is in
 // model_reference_test.go.
 
-func (p *plainMachine) forwarded(source QueueID, seq uint64, r *report) {
+func (p *plainMachine) forwarded(source model.QueueID, seq uint64, r *report) {
 	if q := p.queue(source); q != nil {
 		if m := q.message(seq); m != nil && m.state == plainDying {
 			q.count.Moved++
@@ -65,7 +66,7 @@ func (p *plainMachine) open(lost bool, r *report) uint64 {
 	return AnswerNumber + uint64(p.session)
 }
 
-func (p *plainMachine) settle(c Settle, r *report) uint64 {
+func (p *plainMachine) settle(c model.Settle, r *report) uint64 {
 	q := p.queue(c.Queue)
 	if q == nil {
 		return AnswerGone
@@ -75,28 +76,28 @@ func (p *plainMachine) settle(c Settle, r *report) uint64 {
 	switch {
 	case m == nil || m.slot != c.Slot:
 		code = AnswerStale
-	case c.Verdict == VerdictAck:
+	case c.Kind == model.SettleAck:
 		q.count.Acked++
 		q.remove(m, r)
-	case c.Verdict == VerdictDone:
+	case c.Kind == model.SettleDone:
 		q.count.Acked++
 		q.remove(m, r)
 		q.record(c.Key)
-	case c.Verdict == VerdictNack:
+	case c.Kind == model.SettleNack:
 		pause := c.Pause
 		if pause < 0 {
 			pause = q.pause(m)
 		}
 		q.fail(m, pause, c.Note, r)
-	case c.Verdict == VerdictReject:
+	case c.Kind == model.SettleReject:
 		m.failures++
 		q.count.Failed++
-		q.die(m, ReasonRejected, c.Note, r)
-	case c.Verdict == VerdictRelease:
+		q.die(m, model.ReasonRejected, c.Note, r)
+	case c.Kind == model.SettleRelease:
 		q.count.Released++
 		q.rest(m, c.Pause)
-	case c.Verdict == VerdictExtend:
-		m.at = q.now + Instant(min(c.Pause, MaxAckDeadline))
+	case c.Kind == model.SettleExtend:
+		m.at = q.now + model.Instant(min(c.Pause, model.MaxAckDeadline))
 		m.extended = true
 	}
 	q.settled(r)
@@ -194,7 +195,7 @@ func (p *plainMachine) recall(list []Recall, r *report) {
 		}
 		r.recalled = append(r.recalled, plainActive{plainTag{c.Queue, c.Consumer, c.From}, uint64(before - have.prefetch)})
 		if before > 0 && n == 0 {
-			have.prefetch = int(c.Most)
+			have.prefetch = int(c.FullPrefetch)
 		}
 	}
 	p.tick(r)
@@ -205,7 +206,7 @@ func (p *plainMachine) recall(list []Recall, r *report) {
 	}
 }
 
-func (p *plainMachine) purge(id QueueID, r *report) uint64 {
+func (p *plainMachine) purge(id model.QueueID, r *report) uint64 {
 	q := p.queue(id)
 	if q == nil {
 		return AnswerGone
@@ -222,7 +223,9 @@ func (p *plainMachine) purge(id QueueID, r *report) uint64 {
 	return AnswerNumber + n
 }
 
-func (p *plainMachine) amend(c Change, ref engine.Ref, size uint32, msg Message, targets []QueueID, r *report) (uint64, int) {
+func (p *plainMachine) amend(
+	c model.Change, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+) (uint64, int) {
 	q := p.queue(c.Queue)
 	if q == nil {
 		return AnswerGone, 0
@@ -233,15 +236,17 @@ func (p *plainMachine) amend(c Change, ref engine.Ref, size uint32, msg Message,
 	return code, kept
 }
 
-func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint32, msg Message, targets []QueueID, r *report) (uint64,
+func (q *plainQueue) amend(
+	p *plainMachine, c model.Change, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+) (uint64,
 	int) {
 	m := q.numbered(c.Position.Number())
 	if m == nil {
 		return AnswerAbsent, 0
 	}
-	if c.What == ChangeCancel || c.What == ChangeReplayed && m.state != plainDying {
+	if c.What == model.ChangeCancel || c.What == model.ChangeReplayed && m.state != plainDying {
 		switch {
-		case c.What == ChangeReplayed:
+		case c.What == model.ChangeReplayed:
 			q.count.Replayed++
 		case m.state == plainDying:
 			q.count.Discarded++
@@ -257,15 +262,15 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 	if m.state == plainLent || m.state == plainDying {
 		return AnswerNotWaiting, 0
 	}
-	if (c.What == ChangeEdit || c.What == ChangeReplay) && c.Ref != m.ref {
+	if (c.What == model.ChangeEdit || c.What == model.ChangeReplay) && c.Ref != m.ref {
 		return AnswerStale, 0
 	}
 	switch c.What {
-	case ChangePromote:
+	case model.ChangePromote:
 		q.promote(m)
-	case ChangePriority:
+	case model.ChangePriority:
 		m.level = min(int(c.Priority), q.def.Priorities-1)
-	case ChangeEdit:
+	case model.ChangeEdit:
 		if _, bytes := q.waits(nil); size > m.size && !q.room(0, bytes-int64(m.size)+int64(size)) {
 			r.refused = append(r.refused, Refusal{Queue: q.id, Why: RefusedFull, Size: size})
 			return AnswerFull, 0
@@ -275,7 +280,7 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 		m.part = 0
 		m.size = size
 		return AnswerOK, 1
-	case ChangeReplay:
+	case model.ChangeReplay:
 		// It leaves first; nobody can be served meanwhile.
 		state := m.state
 		m.state = plainInHand
@@ -293,7 +298,7 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 }
 
 // declare returns the error that it must match, nil if it is accepted. def has its defaults.
-func (p *plainMachine) declare(def Settings, r *report) error {
+func (p *plainMachine) declare(def model.Settings, r *report) error {
 	p.endUnused(r)
 	if have := p.named(def.Name); have != nil {
 		if !have.def.Equal(def) {
@@ -311,13 +316,13 @@ func (p *plainMachine) declare(def Settings, r *report) error {
 }
 
 // update returns the error that it must match, nil if it is accepted. def has its defaults.
-func (p *plainMachine) update(def Settings, r *report) error {
+func (p *plainMachine) update(def model.Settings, r *report) error {
 	p.endUnused(r)
 	q := p.named(def.Name)
 	switch {
 	case q == nil:
 		return engine.ErrNotFound
-	case q.id == ParkingID:
+	case q.id == model.ParkingID:
 		return engine.ErrInvalid
 	case q.def.Equal(def):
 		return nil
@@ -345,7 +350,7 @@ func (p *plainMachine) update(def Settings, r *report) error {
 	return nil
 }
 
-func (p *plainMachine) delete(name string, only RemoveOnly, r *report) error {
+func (p *plainMachine) delete(name string, only model.RemoveOnly, r *report) error {
 	p.endUnused(r)
 	q := p.named(name)
 	if q == nil {
@@ -357,10 +362,10 @@ func (p *plainMachine) delete(name string, only RemoveOnly, r *report) error {
 			pushed++
 		}
 	}
-	if only&OnlyUnused != 0 && pushed > 0 {
+	if only&model.OnlyUnused != 0 && pushed > 0 {
 		return engine.ErrInUse
 	}
-	if only&OnlyEmpty != 0 && len(q.messages) > 0 {
+	if only&model.OnlyEmpty != 0 && len(q.messages) > 0 {
 		return engine.ErrNotEmpty
 	}
 	p.drop(q, r)

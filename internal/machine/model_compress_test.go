@@ -1,10 +1,14 @@
 package machine
 
-import "time"
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // append adds msg, whose times are the machine's, to a command, sometimes as a message whose body is compressed, and returns how large the
 // command counts: as if no body ever were.
-func (w *walker) append(cmd []byte, msg Message, deaths []Death) ([]byte, uint32) {
+func (w *walker) append(cmd []byte, msg model.Message, deaths []model.Death) ([]byte, uint32) {
 	switch {
 	case msg.DeliverAt.IsZero():
 	case msg.Delay == 0:
@@ -13,12 +17,12 @@ func (w *walker) append(cmd []byte, msg Message, deaths []Death) ([]byte, uint32
 		msg.DeliverAt = msg.DeliverAt.Add(-time.Duration(w.wall.Ahead))
 	}
 	if !w.one(5) {
-		cmd = AppendMessage(cmd, &msg, MessageID{}, deaths)
+		cmd = model.AppendMessage(cmd, &msg, model.MessageID{}, deaths)
 		return cmd, uint32(len(cmd))
 	}
-	c := &Compressed{Block: msg.Body, Saved: 6 + w.rng.IntN(300)}
+	c := &model.Compressed{Block: msg.Body, Saved: 6 + w.rng.IntN(300)}
 	plain := msg
 	plain.Body = make([]byte, len(msg.Body)+c.Saved)
-	size := len(AppendMessage(cmd[:len(cmd):len(cmd)], &plain, MessageID{}, deaths))
-	return AppendCompressed(cmd, &msg, c, MessageID{}, deaths), uint32(size)
+	size := len(model.AppendMessage(cmd[:len(cmd):len(cmd)], &plain, model.MessageID{}, deaths))
+	return model.AppendCompressed(cmd, &msg, c, model.MessageID{}, deaths), uint32(size)
 }

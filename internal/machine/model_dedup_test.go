@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: deduplication by the rules of SEMANTICS 4, for model_reference_test.go. Method: a list of ids, searched from end to end; whether a
@@ -13,9 +14,9 @@ import (
 // plainID is the id of a message that a queue remembers.
 type plainID struct {
 	id    string
-	key   IDKey // in the inbox, instead of id
+	key   model.IDKey // in the inbox, instead of id
 	seq   uint64
-	until Instant // 0: until its message is done
+	until model.Instant // 0: until its message is done
 }
 
 // remembers reports whether an id is known.
@@ -31,7 +32,7 @@ func (q *plainQueue) started(k plainID) bool {
 }
 
 // repeats reports whether msg is a duplicate, and takes its body where the duplicate replaces what waits.
-func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report) (again, replaced bool) {
+func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg model.Message, r *report) (again, replaced bool) {
 	q.forget()
 	for _, k := range q.known {
 		if k.id != msg.ID {
@@ -47,7 +48,7 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 			return true, false
 		}
 		switch q.def.Dedup.OnDuplicate {
-		case ReplaceWaiting, DebounceWaiting:
+		case model.ReplaceWaiting, model.DebounceWaiting:
 			r.freed = append(r.freed, m.ref)
 			m.ref = ref
 			m.part = q.part
@@ -55,11 +56,11 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 			m.retries = msg.MaxRetries
 			m.backoff = msg.Retry
 			m.progress = ""
-			if q.def.Dedup.OnDuplicate == DebounceWaiting && m.deliveries == 0 {
+			if q.def.Dedup.OnDuplicate == model.DebounceWaiting && m.deliveries == 0 {
 				q.debounce(m, msg)
 			}
 			return true, true
-		case BumpWaiting:
+		case model.BumpWaiting:
 			m.level = max(m.level, min(int(msg.Priority), q.def.Priorities-1))
 		}
 		return true, false
@@ -88,7 +89,7 @@ func (q *plainQueue) remember(id string) {
 	}
 	k := plainID{id: id, seq: q.nextSeq - 1}
 	if q.def.Dedup.Window > 0 {
-		k.until = q.now + Instant(q.def.Dedup.Window)
+		k.until = q.now + model.Instant(q.def.Dedup.Window)
 	}
 	q.known = append(q.known, k)
 }
@@ -102,7 +103,7 @@ func (p *plainMachine) duplicates() (n uint64) {
 }
 
 // record keeps the key of a message that is done, unless it is there.
-func (q *plainQueue) record(key IDKey) {
+func (q *plainQueue) record(key model.IDKey) {
 	q.count.Done++
 	q.leaveInbox()
 	if q.def.Inbox.Window == 0 || slices.ContainsFunc(q.done, func(k plainID) bool { return k.key == key }) {
@@ -112,17 +113,17 @@ func (q *plainQueue) record(key IDKey) {
 		q.done = q.done[1:]
 		q.count.Forgotten++
 	}
-	q.done = append(q.done, plainID{key: key, seq: q.count.Done, until: q.now + Instant(q.def.Inbox.Window)})
+	q.done = append(q.done, plainID{key: key, seq: q.count.Done, until: q.now + model.Instant(q.def.Inbox.Window)})
 }
 
 // redefineIDs makes what is remembered follow an update. What had expired is gone.
-func (q *plainQueue) redefineIDs(was Dedup) {
+func (q *plainQueue) redefineIDs(was model.Dedup) {
 	def := &q.def
 	if (was.Window > 0) != (def.Dedup.Window > 0) || was.UntilDone != def.Dedup.UntilDone || was.UntilStarted != def.Dedup.UntilStarted {
 		q.known = nil
 	}
 	for i := range q.known {
-		q.known[i].until += Instant(def.Dedup.Window - was.Window)
+		q.known[i].until += model.Instant(def.Dedup.Window - was.Window)
 	}
 	q.forget()
 	for len(q.known) > def.Dedup.MaxIDs {
@@ -132,10 +133,10 @@ func (q *plainQueue) redefineIDs(was Dedup) {
 }
 
 // redefineInbox gives what is in the inbox the window that the queue has now. What had expired is gone.
-func (q *plainQueue) redefineInbox(was InboxMemory) {
+func (q *plainQueue) redefineInbox(was model.InboxMemory) {
 	q.done = slices.DeleteFunc(q.done, func(k plainID) bool { return k.until <= q.now || q.def.Inbox.Window == 0 })
 	for i := range q.done {
-		q.done[i].until += Instant(q.def.Inbox.Window - was.Window)
+		q.done[i].until += model.Instant(q.def.Inbox.Window - was.Window)
 	}
 	q.leaveInbox()
 	for len(q.done) > q.def.Inbox.MaxIDs {
@@ -170,7 +171,7 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 		}
 		for _, k := range of.want {
 			if k.id != "" {
-				k.key = KeyOf([]byte(k.id))
+				k.key = model.KeyOf([]byte(k.id))
 			}
 			want = append(want, plainID{key: k.key, seq: k.seq, until: k.until})
 			if id, ok := of.ids.find(k.key); !ok || id.seq != k.seq {

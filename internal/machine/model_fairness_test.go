@@ -3,6 +3,8 @@ package machine
 import (
 	"cmp"
 	"slices"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal and method as in model_reference_test.go: which message is next, and for whom.
@@ -28,7 +30,8 @@ func (q *plainQueue) next() *plainMessage {
 		seen[who] = true
 		turn := q.loose[m.level]
 		if m.group != "" {
-			if limit := q.def.GroupConcurrency; limit != NoLimit && q.counted(m.group) >= limit || q.rateOf(m.group).heldUntil() != 0 {
+			if limit := q.def.GroupConcurrency; limit != model.NoLimit && q.counted(m.group) >= limit ||
+				q.rateOf(m.group).heldUntil() != 0 {
 				continue
 			}
 			turn = q.turns[m.group]
@@ -60,7 +63,7 @@ func (q *plainQueue) next() *plainMessage {
 // risen is the level of m with one more for each period of aging that it is here.
 func (q *plainQueue) risen(m *plainMessage) int {
 	level := m.level
-	if aging := Instant(q.def.Fairness.Aging); aging > 0 {
+	if aging := model.Instant(q.def.Fairness.Aging); aging > 0 {
 		for at := m.arrived + aging; at <= q.now && level < q.def.Priorities-1; at += aging {
 			level++
 		}
@@ -69,7 +72,7 @@ func (q *plainQueue) risen(m *plainMessage) int {
 }
 
 // pause stops or starts deliveries.
-func (p *plainMachine) pause(id QueueID, paused bool, r *report) uint64 {
+func (p *plainMachine) pause(id model.QueueID, paused bool, r *report) uint64 {
 	q := p.queue(id)
 	if q == nil {
 		return AnswerGone

@@ -1,10 +1,12 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/model"
+
 // What single jobs have, and the limits of a queue's work, in the naive model of model_reference_test.go.
 
 type plainJob struct {
 	retries  int
-	backoff  *Backoff
+	backoff  *model.Backoff
 	progress string
 	freed    bool // while it rests it does not count against its group
 }
@@ -22,7 +24,7 @@ func (q *plainQueue) rateOf(group string) *plainQueue {
 		q.groupCredit = map[string]*plainQueue{}
 	}
 	if q.groupCredit[group] == nil {
-		q.groupCredit[group] = &plainQueue{def: Settings{Rate: q.def.GroupRate}}
+		q.groupCredit[group] = &plainQueue{def: model.Settings{Rate: q.def.GroupRate}}
 		q.groupCredit[group].credit.number.SetInt64(int64(q.def.GroupRate.Burst))
 	}
 	q.groupCredit[group].now = q.now
@@ -41,8 +43,8 @@ func (q *plainQueue) promote(m *plainMessage) {
 }
 
 // debounce makes m due when msg is.
-func (q *plainQueue) debounce(m *plainMessage, msg Message) {
-	at := Instant(msg.DeliverAt.UnixNano())
+func (q *plainQueue) debounce(m *plainMessage, msg model.Message) {
+	at := model.Instant(msg.DeliverAt.UnixNano())
 	if msg.DeliverAt.IsZero() || at <= q.now {
 		q.promote(m)
 		return
@@ -56,7 +58,7 @@ func (q *plainQueue) debounce(m *plainMessage, msg Message) {
 
 func (w *walker) saveProgress() {
 	l, at := w.loan(), w.at()
-	progress := Progress{Done: int64(w.rng.IntN(300)), Checkpoint: make([]byte, w.rng.IntN(3))}.Encode()
+	progress := model.Progress{Done: int64(w.rng.IntN(300)), Checkpoint: make([]byte, w.rng.IntN(3))}.Encode()
 	res := w.propose(at, SaveProgress{l.Queue, l.Consumer, l.Tag, l.Slot, progress}.AppendTo(nil, at))
 	code := AnswerGone
 	if q := w.p.queue(l.Queue); q != nil {

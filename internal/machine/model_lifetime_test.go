@@ -3,16 +3,18 @@ package machine
 import (
 	"slices"
 	"time"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The lifetime of queues in the plain machine, by SEMANTICS 6: unused is without consumers, without a Get and without a redeclare.
 
 // endsUnused is when q has been unused for too long, 0 for never.
-func (q *plainQueue) endsUnused() Instant {
+func (q *plainQueue) endsUnused() model.Instant {
 	if q.def.Expires == 0 || slices.ContainsFunc(q.consumers, func(c *plainConsumer) bool { return !c.pull }) {
 		return 0
 	}
-	return q.used + Instant(q.def.Expires)
+	return q.used + model.Instant(q.def.Expires)
 }
 
 // endUnused deletes what has been unused for too long.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The rules of SEMANTICS 4, 9 and 10 about full queues, for the naive model of model_reference_test.go.
@@ -11,7 +12,7 @@ import (
 func (q *plainQueue) bounded() bool { return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 }
 
 func (q *plainQueue) drops() bool {
-	return q.def.Overflow == DropHead || q.def.Overflow == DeadLetterHead
+	return q.def.Overflow == model.DropHead || q.def.Overflow == model.DeadLetterHead
 }
 
 // room reports whether n messages of so many bytes are within the limits.
@@ -40,10 +41,10 @@ func (q *plainQueue) refuses(size uint32, dead bool, leaving *plainMessage) Refu
 	case !dead && !q.room(1, int64(size)):
 		no.Why = RefusedLarge
 	case q.drops() && !dead:
-	case !dead && q.def.Overflow == Block && len(q.waiting) > 0:
+	case !dead && q.def.Overflow == model.Block && len(q.waiting) > 0:
 		no.Why = RefusedWaits
 	case !q.drops() && q.room(n+1, bytes+int64(size)):
-	case !dead && q.def.Overflow == Block:
+	case !dead && q.def.Overflow == model.Block:
 		no.Why = RefusedWaits
 	default:
 		no.Why = RefusedFull
@@ -52,7 +53,7 @@ func (q *plainQueue) refuses(size uint32, dead bool, leaving *plainMessage) Refu
 }
 
 // takeIn accepts a message, hands it out if it can, and else makes room for it.
-func (q *plainQueue) takeIn(ref engine.Ref, size uint32, msg Message, died bool, r *report) bool {
+func (q *plainQueue) takeIn(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
 	first := q.nextSeq
 	kept := q.accept(ref, size, msg, died, r)
 	q.settled(r)
@@ -75,13 +76,13 @@ func (q *plainQueue) makeRoom(first uint64, r *report) {
 			left--
 		}
 		q.count.Evicted++
-		q.die(victim, ReasonMaxLength, "", r)
+		q.die(victim, model.ReasonMaxLength, "", r)
 		n, bytes = q.waits(nil)
 	}
 }
 
 // knows reports whether a message is a repetition, which needs no room.
-func (q *plainQueue) knows(msg Message, died bool) bool {
+func (q *plainQueue) knows(msg model.Message, died bool) bool {
 	if msg.ID == "" || died || q.def.Dedup.MaxIDs == 0 {
 		return false
 	}
@@ -107,7 +108,9 @@ func (q *plainQueue) first() (lowest *plainMessage) {
 }
 
 // enqueue returns the answer and how many references the queues took. died says that the message is a dead letter.
-func (p *plainMachine) enqueue(ref engine.Ref, size uint32, msg Message, died bool, targets []QueueID, r *report) (uint64, int) {
+func (p *plainMachine) enqueue(
+	ref engine.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report,
+) (uint64, int) {
 	kept, code := 0, AnswerGone
 	for _, id := range targets {
 		q := p.queue(id)
@@ -145,7 +148,7 @@ func (p *plainMachine) enqueue(ref engine.Ref, size uint32, msg Message, died bo
 }
 
 // refusing reports whether one of the queues has no room for what is to be in all of them.
-func (p *plainMachine) refusing(leaving *plainMessage, size uint32, targets []QueueID, r *report) bool {
+func (p *plainMachine) refusing(leaving *plainMessage, size uint32, targets []model.QueueID, r *report) bool {
 	for _, id := range targets {
 		if q := p.queue(id); q != nil && q.bounded() {
 			q.settled(r)
@@ -158,7 +161,7 @@ func (p *plainMachine) refusing(leaving *plainMessage, size uint32, targets []Qu
 }
 
 // bring takes a message in wherever it is to go.
-func (p *plainMachine) bring(ref engine.Ref, size uint32, msg Message, died bool, targets []QueueID, r *report) (uint64, int) {
+func (p *plainMachine) bring(ref engine.Ref, size uint32, msg model.Message, died bool, targets []model.QueueID, r *report) (uint64, int) {
 	code, kept := AnswerGone, 0
 	for _, id := range targets {
 		if q := p.queue(id); q != nil {
@@ -172,7 +175,7 @@ func (p *plainMachine) bring(ref engine.Ref, size uint32, msg Message, died bool
 }
 
 func (p *plainMachine) move(
-	ref engine.Ref, size uint32, msg Message, source QueueID, seq uint64, targets []QueueID, r *report,
+	ref engine.Ref, size uint32, msg model.Message, source model.QueueID, seq uint64, targets []model.QueueID, r *report,
 ) (uint64, int) {
 	from := p.queue(source)
 	if from == nil {
@@ -194,7 +197,9 @@ func (p *plainMachine) move(
 }
 
 // enter is a publish that was told to wait and comes again.
-func (p *plainMachine) enter(ref engine.Ref, size uint32, msg Message, turn uint64, first bool, id QueueID, r *report) (uint64, int) {
+func (p *plainMachine) enter(
+	ref engine.Ref, size uint32, msg model.Message, turn uint64, first bool, id model.QueueID, r *report,
+) (uint64, int) {
 	q := p.queue(id)
 	if q == nil {
 		return AnswerGone, 0
@@ -231,9 +236,9 @@ func (p *plainMachine) enter(ref engine.Ref, size uint32, msg Message, turn uint
 }
 
 // bundleRefused says what of a transaction does not fit, counting what comes before it.
-func (p *plainMachine) bundleRefused(ack *Settle, parts []plainPart, r *report) bool {
-	rested := map[QueueID]bool{}
-	more, moreBytes := map[QueueID]int64{}, map[QueueID]int64{}
+func (p *plainMachine) bundleRefused(ack *model.Settle, parts []plainPart, r *report) bool {
+	rested := map[model.QueueID]bool{}
+	more, moreBytes := map[model.QueueID]int64{}, map[model.QueueID]int64{}
 	for i, part := range parts {
 		for _, id := range part.targets {
 			q := p.queue(id)

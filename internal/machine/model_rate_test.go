@@ -1,12 +1,16 @@
 package machine
 
-import "math/big"
+import (
+	"math/big"
+
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // Settings.Rate in the naive model of model_reference_test.go: a number of deliveries, as a fraction, that grows with time.
 
 type plainCredit struct {
 	number big.Rat // as it was at
-	at     Instant
+	at     model.Instant
 }
 
 // allowed is how many deliveries the rate allows now. What came in the last nanosecond may be above Burst.
@@ -28,7 +32,7 @@ func (q *plainQueue) spend() {
 }
 
 // heldUntil is when a whole delivery is allowed; 0: now.
-func (q *plainQueue) heldUntil() Instant {
+func (q *plainQueue) heldUntil() model.Instant {
 	r, one := q.def.Rate, big.NewRat(1, 1)
 	if r.Deliveries == 0 || q.allowed().Cmp(one) >= 0 {
 		return 0
@@ -39,11 +43,11 @@ func (q *plainQueue) heldUntil() Instant {
 	if !missing.IsInt() {
 		wait.Add(wait, big.NewInt(1))
 	}
-	return q.credit.at + Instant(wait.Int64())
+	return q.credit.at + model.Instant(wait.Int64())
 }
 
 // refills is when a message that waits for nothing else may go.
-func (q *plainQueue) refills() Instant {
+func (q *plainQueue) refills() model.Instant {
 	if q.paused || q.saturated() || q.next() == nil || q.eligible() == nil {
 		return 0
 	}
@@ -51,7 +55,7 @@ func (q *plainQueue) refills() Instant {
 }
 
 // rerate keeps the whole deliveries that were allowed.
-func (q *plainQueue) rerate(was Rate) {
+func (q *plainQueue) rerate(was model.Rate) {
 	r := q.def.Rate
 	if r == was {
 		return

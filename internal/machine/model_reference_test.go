@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: a second opinion on the machine, written from the rules of SEMANTICS 2, 3, 7, 8 and 10
@@ -14,32 +15,32 @@ import (
 // must happen outside is a report, which the tests compare with the effects of a machine.
 
 type plainMachine struct {
-	now     Instant
+	now     model.Instant
 	session uint32
-	nextID  QueueID
+	nextID  model.QueueID
 	queues  []*plainQueue // by id
-	gone    []QueueID
+	gone    []model.QueueID
 
 	schedules []*plainSchedule // by id
 }
 
 type plainQueue struct {
-	id          QueueID
-	def         Settings // with defaults
+	id          model.QueueID
+	def         model.Settings // with defaults
 	updated     bool
 	part        uint8 // of the transaction that is taken now; 0: none
-	now         Instant
+	now         model.Instant
 	nextSeq     uint64
 	turn        uint64
 	paused      bool
 	credit      plainCredit            // of Rate
-	used        Instant                // the last time that counts for Expires
+	used        model.Instant          // the last time that counts for Expires
 	groupCredit map[string]*plainQueue // of GroupRate: a queue that has it as its Rate
 	messages    []*plainMessage        // those that are not gone, by seq
 	consumers   []*plainConsumer
-	known       []plainID // that deduplication remembers, in order
-	done        []plainID // that the inbox does
-	count       Counters  // bytes aside
+	known       []plainID      // that deduplication remembers, in order
+	done        []plainID      // that the inbox does
+	count       model.Counters // bytes aside
 
 	groupTurn uint64            // turns taken since there are groups
 	turns     map[string]uint64 // of each group that has a message ready, lent, or resting after a loan
@@ -70,28 +71,28 @@ type plainMessage struct {
 	part       uint8
 	size       uint32
 	level      int
-	arrived    Instant
+	arrived    model.Instant
 	deliveries uint32
 	failures   uint32
 	state      plainState
 	ttl        time.Duration // its own; 0: none
-	since      Instant       // the TTL counts from here
+	since      model.Instant // the TTL counts from here
 	group      string
 	engaged    bool // in hand: it counts against its group
 	timed      bool // it waits for a time of day
 	plainJob
 
-	at       Instant // delayed: until when; lent: the deadline; dying: since when
+	at       model.Instant // delayed: until when; lent: the deadline; dying: since when
 	holder   *plainConsumer
 	tag      uint64
-	slot     SlotID // learnt from the machine: where it keeps the loan is its own affair
+	slot     model.SlotID // learnt from the machine: where it keeps the loan is its own affair
 	extended bool
 	reason   string
 	note     string
 }
 
 type plainConsumer struct {
-	id       ConsumerID
+	id       model.ConsumerID
 	prefetch int
 	priority int
 	pull     bool
@@ -118,13 +119,13 @@ type report struct {
 
 // plainFire is the question what a schedule does.
 type plainFire struct {
-	id  ScheduleID
-	due Instant
+	id  model.ScheduleID
+	due model.Instant
 }
 
 type plainTag struct {
-	queue    QueueID
-	consumer ConsumerID
+	queue    model.QueueID
+	consumer model.ConsumerID
 	tag      uint64
 }
 
@@ -135,11 +136,11 @@ type plainLoan struct {
 	part                 uint8
 	size                 uint32
 	deliveries, failures uint32
-	deadline, arrived    Instant
+	deadline, arrived    model.Instant
 }
 
 type plainDeath struct {
-	queue  QueueID
+	queue  model.QueueID
 	seq    uint64
 	ref    engine.Ref
 	part   uint8
@@ -147,18 +148,19 @@ type plainDeath struct {
 	failed uint32
 	reason string
 	note   string
-	at     Instant
+	at     model.Instant
 }
 
 func newPlainMachine() *plainMachine {
-	p := &plainMachine{nextID: ParkingID + 1}
-	parking := &plainQueue{id: ParkingID, nextSeq: 1}
-	parking.def = Settings{Name: ParkingQueue, Priorities: 1, MaxRetries: NoLimit, AckDeadline: 30 * time.Minute, GroupConcurrency: 1}
+	p := &plainMachine{nextID: model.ParkingID + 1}
+	parking := &plainQueue{id: model.ParkingID, nextSeq: 1}
+	parking.def = model.Settings{Name: model.ParkingQueue, Priorities: 1, MaxRetries: model.NoLimit, AckDeadline: 30 * time.Minute,
+		GroupConcurrency: 1}
 	p.queues = append(p.queues, parking)
 	return p
 }
 
-func (p *plainMachine) queue(id QueueID) *plainQueue {
+func (p *plainMachine) queue(id model.QueueID) *plainQueue {
 	for _, q := range p.queues {
 		if q.id == id {
 			q.now = p.now
@@ -178,7 +180,7 @@ func (p *plainMachine) named(name string) *plainQueue {
 }
 
 // setWall sets the clock on the wall by so much.
-func (p *plainMachine) setWall(by Instant) {
+func (p *plainMachine) setWall(by model.Instant) {
 	for _, q := range p.queues {
 		for _, m := range q.messages {
 			if by != 0 && m.state == plainDelayed && m.timed && m.deliveries == 0 {
@@ -190,13 +192,13 @@ func (p *plainMachine) setWall(by Instant) {
 }
 
 // pass lets the proposer's clock show at; it may lag behind what an earlier one showed.
-func (p *plainMachine) pass(at Instant) {
+func (p *plainMachine) pass(at model.Instant) {
 	if at > p.now {
 		p.now = at
 	}
 }
 
-func (q *plainQueue) consumer(id ConsumerID) *plainConsumer {
+func (q *plainQueue) consumer(id model.ConsumerID) *plainConsumer {
 	for _, c := range q.consumers {
 		if c.id == id {
 			return c
@@ -206,7 +208,7 @@ func (q *plainQueue) consumer(id ConsumerID) *plainConsumer {
 }
 
 // loan is what the consumer knows by tag, or nil.
-func (q *plainQueue) loan(id ConsumerID, tag uint64) *plainMessage {
+func (q *plainQueue) loan(id model.ConsumerID, tag uint64) *plainMessage {
 	for _, m := range q.messages {
 		if m.state == plainLent && m.holder.id == id && m.tag == tag {
 			return m
@@ -256,14 +258,14 @@ func (q *plainQueue) in(state plainState) int {
 	return n
 }
 
-func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg Message) {
+func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg model.Message) {
 	m := &plainMessage{
 		seq: q.nextSeq, number: q.nextSeq, ref: ref, part: q.part, size: size, arrived: q.now, level: int(msg.Priority),
 		ttl: msg.TTL, since: q.now, group: msg.GroupID,
 		plainJob: plainJob{retries: msg.MaxRetries, backoff: msg.Retry},
 	}
 	if !msg.DeliverAt.IsZero() {
-		if at := Instant(msg.DeliverAt.UnixNano()); at > q.now {
+		if at := model.Instant(msg.DeliverAt.UnixNano()); at > q.now {
 			m.state = plainDelayed
 			m.at = at
 			m.since = at
@@ -293,7 +295,7 @@ func (q *plainQueue) lend(m *plainMessage, c *plainConsumer) plainLoan {
 			q.turns[m.group] = q.groupTurn
 		}
 	}
-	m.at = q.now + Instant(q.def.AckDeadline)
+	m.at = q.now + model.Instant(q.def.AckDeadline)
 	m.state = plainLent
 	m.holder = c
 	m.tag = c.lastTag
@@ -325,7 +327,7 @@ func (q *plainQueue) settled(r *report) {
 // life is how long m may wait: the shorter of both TTLs; NoWait is shorter than any, 0 is none.
 func (q *plainQueue) life(m *plainMessage) (time.Duration, bool) {
 	switch {
-	case m.ttl == NoWait || q.def.TTL == NoWait:
+	case m.ttl == model.NoWait || q.def.TTL == model.NoWait:
 		return 0, true
 	case m.ttl == 0:
 		return q.def.TTL, q.def.TTL != 0
@@ -340,7 +342,7 @@ func (q *plainQueue) life(m *plainMessage) (time.Duration, bool) {
 func (q *plainQueue) expire(r *report, all bool) {
 	for _, m := range slices.Clone(q.messages) {
 		life, mortal := q.life(m)
-		if m.state != plainReady || !mortal || m.since+Instant(life) > q.now {
+		if m.state != plainReady || !mortal || m.since+model.Instant(life) > q.now {
 			continue
 		}
 		if !all && life == 0 && m.since == q.now && m.deliveries == 0 {
@@ -348,7 +350,7 @@ func (q *plainQueue) expire(r *report, all bool) {
 		}
 		q.count.Expired++
 		r.expired++
-		q.die(m, ReasonExpired, "", r)
+		q.die(m, model.ReasonExpired, "", r)
 	}
 }
 
@@ -385,14 +387,14 @@ func (q *plainQueue) fail(m *plainMessage, pause time.Duration, note string, r *
 	q.count.Failed++
 	dead := false
 	switch limit := cmp.Or(m.retries, q.def.MaxRetries); limit {
-	case NoLimit:
-	case NoRetry:
-		dead = q.id != ParkingID
+	case model.NoLimit:
+	case model.NoRetry:
+		dead = q.id != model.ParkingID
 	default:
-		dead = int(m.failures) > limit && q.id != ParkingID
+		dead = int(m.failures) > limit && q.id != model.ParkingID
 	}
 	if dead {
-		q.die(m, ReasonDeliveryLimit, note, r)
+		q.die(m, model.ReasonDeliveryLimit, note, r)
 		return
 	}
 	if q.def.BumpOnRedelivery {
@@ -407,7 +409,7 @@ func (q *plainQueue) rest(m *plainMessage, pause time.Duration) {
 		q.ready(m)
 		return
 	}
-	m.at = q.now + Instant(pause)
+	m.at = q.now + model.Instant(pause)
 	m.state = plainDelayed
 	m.freed = q.def.BackoffFreesGroup
 	q.endGroups()
@@ -416,7 +418,7 @@ func (q *plainQueue) rest(m *plainMessage, pause time.Duration) {
 func (q *plainQueue) die(m *plainMessage, reason, note string, r *report) {
 	q.count.Dead++
 	m.holder = nil
-	waited := reason == ReasonExpired || reason == ReasonMaxLength
+	waited := reason == model.ReasonExpired || reason == model.ReasonMaxLength
 	if q.def.DeadLetter.Discard || waited && q.def.DeadLetter.Exchange+q.def.DeadLetter.RoutingKey == "" {
 		q.count.Discarded++
 		q.remove(m, r)
@@ -460,8 +462,8 @@ func (q *plainQueue) leave(c *plainConsumer, failed bool, r *report) {
 }
 
 // due is when something happens by itself, 0 for never.
-func (p *plainMachine) due() Instant {
-	at := Instant(0)
+func (p *plainMachine) due() model.Instant {
+	at := model.Instant(0)
 	for _, q := range p.queues {
 		if opens := q.refills(); opens != 0 && (at == 0 || opens < at) {
 			at = opens
@@ -476,8 +478,8 @@ func (p *plainMachine) due() Instant {
 			if opens := q.rateOf(m.group).heldUntil(); m.state == plainReady {
 				at = earlier(at, opens)
 			}
-			if life, mortal := q.life(m); m.state == plainReady && mortal && (at == 0 || m.since+Instant(life) < at) {
-				at = m.since + Instant(life)
+			if life, mortal := q.life(m); m.state == plainReady && mortal && (at == 0 || m.since+model.Instant(life) < at) {
+				at = m.since + model.Instant(life)
 			}
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: schedules are part of the walks of TestMachineModel and of the scripts. Method: what the naive model, its walker and the
@@ -17,24 +19,26 @@ import (
 
 // plainSchedule is a schedule, and what the outside was asked about it.
 type plainSchedule struct {
-	id         ScheduleID
-	def        Schedule // with defaults
-	since      Instant  // its times come after this
-	due, last  Instant
+	id         model.ScheduleID
+	def        model.Schedule // with defaults
+	since      model.Instant  // its times come after this
+	due, last  model.Instant
 	asked      bool
 	fired      uint64
 	skipped    uint64
 	unroutable uint64
 }
 
-// Fire carries out an answer. kept is how many queues took the message.
-func (p *plainMachine) fire(c Fire, ref engine.Ref, size uint32, msg Message, targets []QueueID, r *report) (code uint64, kept int) {
+// ScheduleRun carries out an answer. kept is how many queues took the message.
+func (p *plainMachine) fire(
+	c model.ScheduleRun, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
+) (code uint64, kept int) {
 	for _, s := range p.schedules {
-		if s.id != c.Schedule || s.due != c.Due || c.Due > p.now || c.Fire > p.now || c.Next <= s.last {
+		if s.id != c.Schedule || s.due != c.Due || c.Due > p.now || c.RunAt > p.now || c.Next <= s.last {
 			continue
 		}
 		switch c.Outcome {
-		case OutcomeHere:
+		case model.OutcomeHere:
 			if p.refusing(nil, size, targets, r) {
 				return AnswerFull, 0
 			}
@@ -43,13 +47,13 @@ func (p *plainMachine) fire(c Fire, ref engine.Ref, size uint32, msg Message, ta
 				return code, kept
 			}
 			s.fired++
-		case OutcomeElsewhere:
+		case model.OutcomeElsewhere:
 			s.fired++
-		case OutcomeUnroutable:
+		case model.OutcomeUnroutable:
 			s.unroutable++
 		}
-		if c.Outcome != OutcomeNone {
-			s.last = c.Fire
+		if c.Outcome != model.OutcomeNone {
+			s.last = c.RunAt
 		}
 		s.skipped += c.Skipped
 		s.due = c.Next
@@ -79,7 +83,7 @@ func (p *plainMachine) scheduleNamed(name string) *plainSchedule {
 	return nil
 }
 
-func (p *plainMachine) declareSchedule(def Schedule, r *report) error {
+func (p *plainMachine) declareSchedule(def model.Schedule, r *report) error {
 	p.endUnused(r)
 	if have := p.scheduleNamed(def.Name); have != nil {
 		if !reflect.DeepEqual(have.def, def) {
@@ -87,15 +91,15 @@ func (p *plainMachine) declareSchedule(def Schedule, r *report) error {
 		}
 		return nil
 	}
-	p.schedules = append(p.schedules, &plainSchedule{id: ScheduleID(p.nextID), def: def, since: p.now, asked: true})
-	r.fires = append(r.fires, plainFire{ScheduleID(p.nextID), 0})
+	p.schedules = append(p.schedules, &plainSchedule{id: model.ScheduleID(p.nextID), def: def, since: p.now, asked: true})
+	r.fires = append(r.fires, plainFire{model.ScheduleID(p.nextID), 0})
 	p.nextID++
 	r.topology = true
 	return nil
 }
 
-// updateSchedule changes a schedule, which gets a new id. Of other times the first is looked for: after now, or after what is due.
-func (p *plainMachine) updateSchedule(def Schedule, r *report) error {
+// UpdateSchedule changes a schedule, which gets a new id. Of other times the first is looked for: after now, or after what is due.
+func (p *plainMachine) updateSchedule(def model.Schedule, r *report) error {
 	p.endUnused(r)
 	s := p.scheduleNamed(def.Name)
 	if s == nil {
@@ -113,7 +117,7 @@ func (p *plainMachine) updateSchedule(def Schedule, r *report) error {
 			s.since = s.due
 		}
 	}
-	s.id = ScheduleID(p.nextID)
+	s.id = model.ScheduleID(p.nextID)
 	s.def = def
 	p.nextID++
 	p.schedules = append(slices.DeleteFunc(p.schedules, func(o *plainSchedule) bool { return o == s }), s)
@@ -134,26 +138,26 @@ func (p *plainMachine) deleteSchedule(name string, r *report) {
 // schedule declares, changes or deletes one of few schedules.
 func (w *walker) schedule() {
 	at := w.at()
-	def := Schedule{Name: []string{"s0", "s1", "s2"}[w.rng.IntN(3)], Every: time.Duration(1+w.rng.IntN(2)) * time.Second}
+	def := model.Schedule{Name: []string{"s0", "s1", "s2"}[w.rng.IntN(3)], Every: time.Duration(1+w.rng.IntN(2)) * time.Second}
 	switch w.rng.IntN(6) {
 	case 0, 1:
-		res := w.propose(at, AppendRemove(nil, at, 0, 0, []Declaration{def}))
+		res := w.propose(at, AppendRemove(nil, at, 0, 0, []model.Declaration{def}))
 		w.p.deleteSchedule(def.Name, &w.want)
 		w.agree(res.Answer.Code, AnswerOK)
 		return
 	case 2, 3:
-		def.CatchUp = CatchUp(w.rng.IntN(2))
+		def.CatchUp = model.CatchUp(w.rng.IntN(2))
 		res := w.propose(at, AppendUpdate(nil, at, 0, def))
 		w.refusal(res, w.p.updateSchedule(def, &w.want))
 		return
 	}
-	res := w.propose(at, AppendDeclare(nil, at, 0, TopologyLimits{}, []Declaration{def}))
+	res := w.propose(at, AppendDeclare(nil, at, 0, topology.Limits{}, []model.Declaration{def}))
 	w.refusal(res, w.p.declareSchedule(def, &w.want))
 }
 
 // fire answers what was asked, or something like it.
 func (w *walker) fire() {
-	c := Fire{Schedule: ScheduleID(w.rng.IntN(20)), Due: w.clock}
+	c := model.ScheduleRun{Schedule: model.ScheduleID(w.rng.IntN(20)), Due: w.clock}
 	if len(w.p.schedules) > 0 {
 		s := w.p.schedules[w.rng.IntN(len(w.p.schedules))]
 		c.Schedule = s.id
@@ -161,27 +165,27 @@ func (w *walker) fire() {
 	}
 	at, msg := w.at(), w.message()
 	if w.one(10) {
-		c.Due += Instant(time.Second)
+		c.Due += model.Instant(time.Second)
 	}
 	base := c.Due
 	if base == 0 {
 		base = at
 	} else if !w.one(4) {
-		c.Outcome = Outcome(w.rng.IntN(4))
+		c.Outcome = model.RunOutcome(w.rng.IntN(4))
 	}
-	c.Next = base + Instant(1+w.rng.IntN(3))*Instant(500*time.Millisecond)
-	if c.Outcome != OutcomeNone {
-		c.Fire = c.Due + Instant(w.rng.IntN(int(c.Next-c.Due)))*Instant(w.rng.IntN(2))
+	c.Next = base + model.Instant(1+w.rng.IntN(3))*model.Instant(500*time.Millisecond)
+	if c.Outcome != model.OutcomeNone {
+		c.RunAt = c.Due + model.Instant(w.rng.IntN(int(c.Next-c.Due)))*model.Instant(w.rng.IntN(2))
 	}
 	if w.one(5) {
 		c.Skipped = uint64(w.rng.IntN(5))
 	}
 	cmd := c.AppendTo(nil, at)
-	var targets []QueueID
+	var targets []model.QueueID
 	var size uint32
-	if c.Outcome == OutcomeHere {
+	if c.Outcome == model.OutcomeHere {
 		targets = w.targets()
-		cmd, size = w.append(AppendTargets(cmd, targets), msg, nil)
+		cmd, size = w.append(model.AppendTargets(cmd, targets), msg, nil)
 	}
 	res := w.propose(at, cmd)
 	code, kept := w.p.fire(c, w.ref, size, msg, targets, &w.want)
@@ -205,25 +209,25 @@ func (w *walker) schedules() {
 }
 
 // schedule is the definition that a command names.
-func (a *scriptArgs) schedule() Schedule {
-	d := Schedule{Name: a.word(1), Every: a.duration("every", time.Hour)}
+func (a *scriptArgs) schedule() model.Schedule {
+	d := model.Schedule{Name: a.word(1), Every: a.duration("every", time.Hour)}
 	if a.has("one") {
-		d.CatchUp = CatchUpOne
+		d.CatchUp = model.CatchUpOne
 	}
 	return d
 }
 
 // schedule is the present schedule of that name, or the number after an @: s@2 is the schedule with id 2.
-func (s *script) schedule(name string) ScheduleID {
+func (s *script) schedule(name string) model.ScheduleID {
 	if _, id, ok := strings.Cut(name, "@"); ok {
-		return ScheduleID(s.atoi(id))
+		return model.ScheduleID(s.atoi(id))
 	}
 	def, ok := s.m.Topology.Schedule(name)
 	require.True(s.t, ok, "no schedule %q", name)
 	return def.ID
 }
 
-func (s *script) scheduleName(id ScheduleID) string {
+func (s *script) scheduleName(id model.ScheduleID) string {
 	if a := s.m.schedules.find(id); a != nil {
 		return a.Name
 	}
@@ -231,11 +235,11 @@ func (s *script) scheduleName(id ScheduleID) string {
 }
 
 // timeOf is when, with words for what is no time.
-func (s *script) timeOf(at Instant) string {
+func (s *script) timeOf(at model.Instant) string {
 	switch at {
 	case 0:
 		return "none"
-	case Never:
+	case model.Never:
 		return "never"
 	}
 	return s.when(at)
@@ -243,15 +247,15 @@ func (s *script) timeOf(at Instant) string {
 
 // fire carries out the command of that name.
 func (s *script) fire(a *scriptArgs) {
-	at := func(name string, otherwise Instant) Instant {
+	at := func(name string, otherwise model.Instant) model.Instant {
 		if v, ok := a.value[name]; ok && v == "never" {
-			return Never
+			return model.Never
 		} else if ok {
-			return s.start + Instant(s.duration(v))
+			return s.start + model.Instant(s.duration(v))
 		}
 		return otherwise
 	}
-	c := Fire{Schedule: s.schedule(a.word(1)), Skipped: uint64(a.number("skipped", 0))}
+	c := model.ScheduleRun{Schedule: s.schedule(a.word(1)), Skipped: uint64(a.number("skipped", 0))}
 	if present := s.m.schedules.find(c.Schedule); present != nil {
 		c.Due = present.Due
 	}
@@ -259,24 +263,24 @@ func (s *script) fire(a *scriptArgs) {
 	c.Next = at("next", 0)
 	switch {
 	case a.has("elsewhere"):
-		c.Outcome = OutcomeElsewhere
+		c.Outcome = model.OutcomeElsewhere
 	case a.has("unroutable"):
-		c.Outcome = OutcomeUnroutable
+		c.Outcome = model.OutcomeUnroutable
 	case len(a.words) > 2:
-		c.Outcome = OutcomeHere
+		c.Outcome = model.OutcomeHere
 	}
-	if c.Outcome != OutcomeNone {
-		c.Fire = at("at", c.Due)
+	if c.Outcome != model.OutcomeNone {
+		c.RunAt = at("at", c.Due)
 	}
-	if cmd := c.AppendTo(nil, s.now); c.Outcome == OutcomeHere {
+	if cmd := c.AppendTo(nil, s.now); c.Outcome == model.OutcomeHere {
 		a.words = a.words[1:] // what message reads stands where an enqueue has it
-		s.message(a, AppendTargets(cmd, s.queues(a.word(2))), len(s.queues(a.word(2))))
+		s.message(a, model.AppendTargets(cmd, s.queues(a.word(2))), len(s.queues(a.word(2))))
 	} else {
 		s.apply(cmd)
 	}
 }
 
-func (s *script) showSchedule(id ScheduleID) {
+func (s *script) showSchedule(id model.ScheduleID) {
 	a := s.m.schedules.find(id)
 	s.say("%s: next %s, asked %v, last %s, fired %d, skipped %d, unroutable %d",
 		a.Name, s.timeOf(a.Due), a.Asked, s.timeOf(a.Last), a.Fired, a.Skipped, a.Unroutable)

@@ -12,7 +12,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: the machine does what SEMANTICS says for any sequence of commands, and is a function of
@@ -55,9 +57,9 @@ func TestMachineModel(t *testing.T) {
 			"delays": total.delays, "expired messages": total.expired, "updates": total.updates, "held groups": total.held,
 			"bundles": total.bundles, "acks in bundles": total.bundleAcks, "bundles refused": total.bundlesRefused,
 			"acked and published again": total.renewed,
-			"messages cancelled":        total.amended[ChangeCancel], "messages promoted": total.amended[ChangePromote],
-			"priorities changed": total.amended[ChangePriority], "messages edited": total.amended[ChangeEdit],
-			"messages replayed": total.amended[ChangeReplay], "messages replayed elsewhere": total.amended[ChangeReplayed],
+			"messages cancelled":        total.amended[model.ChangeCancel], "messages promoted": total.amended[model.ChangePromote],
+			"priorities changed": total.amended[model.ChangePriority], "messages edited": total.amended[model.ChangeEdit],
+			"messages replayed": total.amended[model.ChangeReplay], "messages replayed elsewhere": total.amended[model.ChangeReplayed],
 			"duplicates": total.duplicates, "held back": total.throttled, "at the tail": total.tailed,
 			"full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
 			"waits": total.refusals[RefusedWaits], "entered": total.entered, "evicted": total.evicted, "progress saved": total.saved,
@@ -76,7 +78,7 @@ type walkCount struct {
 	sessions, delays, expired, duplicates, updates, held       int
 	bundles, bundleAcks, bundlesRefused, renewed               int
 	evicted, entered, saved                                    int
-	amended                                                    [ChangeReplay + 1]int
+	amended                                                    [model.ChangeReplay + 1]int
 	fires, throttled, ended, tailed                            int
 	activations, successions                                   int
 	refusals                                                   [RefusedWaits + 1]int
@@ -129,20 +131,20 @@ type walker struct {
 	p    *plainMachine
 	deep bool // few commands are checked, queues grow over several blocks
 
-	clock Instant // the proposers'
-	armed Instant // the last wake that was ordered and did not ring yet
+	clock model.Instant // the proposers'
+	armed model.Instant // the last wake that was ordered and did not ring yet
 	ref   engine.Ref
 	log   []logged
 	held  map[engine.Ref]int // as Bodies would count them
 	out   []Effect
 	got   report
 	want  report
-	past  []Settle // verdicts already given, to give again
-	ids   uint32   // consumers given an id in this session
+	past  []model.Settle // verdicts already given, to give again
+	ids   uint32         // consumers given an id in this session
 	wall  Clock
-	setBy Instant // the clock on the wall, by the command that comes next
+	setBy model.Instant // the clock on the wall, by the command that comes next
 
-	weighed Weight // what the machine has said that it weighs
+	weighed model.MemoryUsage // what the machine has said that it weighs
 
 	lastEpoch map[string]uint64 // of each name of a queue
 
@@ -159,8 +161,8 @@ type logged struct {
 
 func newWalker(t *testing.T, seed uint64) *walker {
 	return &walker{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), p: newPlainMachine(),
-		held: map[engine.Ref]int{}, lastEpoch: map[string]uint64{}, clock: Instant(1_700_000_000 * time.Second),
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: NewMachine(RoleAll, topology.New(topology.Limits{})), p: newPlainMachine(),
+		held: map[engine.Ref]int{}, lastEpoch: map[string]uint64{}, clock: model.Instant(1_700_000_000 * time.Second),
 	}
 }
 
@@ -201,7 +203,7 @@ func walkOnce(t *testing.T, seed uint64) walkCount {
 func (w *walker) one(n int) bool { return w.rng.IntN(n) == 0 }
 
 // propose gives cmd to the machine and returns its answer; the reports are then ready to compare.
-func (w *walker) propose(at Instant, cmd []byte) Applied {
+func (w *walker) propose(at model.Instant, cmd []byte) Applied {
 	w.ref += engine.Ref(1 + w.rng.IntN(50))
 	w.p.pass(at)
 	binary.LittleEndian.PutUint64(cmd[1:], uint64(at-w.wall.Ahead))
@@ -262,8 +264,8 @@ func (r *report) add(e *Effect) {
 		r.activated = append(r.activated, plainActive{tag, e.Seq})
 	case EffectRecall:
 		r.recalled = append(r.recalled, plainActive{tag, e.Seq})
-	case EffectFire:
-		r.fires = append(r.fires, plainFire{ScheduleID(e.Seq), e.At})
+	case EffectScheduleDue:
+		r.fires = append(r.fires, plainFire{model.ScheduleID(e.Seq), e.At})
 	}
 }
 
@@ -292,7 +294,7 @@ func (w *walker) agree(got, want uint64) {
 	w.count.expired += w.want.expired
 	w.count.ended += w.want.ended
 	for i := range w.want.forward {
-		if w.want.forward[i].reason == ReasonMaxLength {
+		if w.want.forward[i].reason == model.ReasonMaxLength {
 			w.count.evicted++
 		}
 	}
@@ -314,10 +316,10 @@ func (w *walker) weigh() {
 	if !w.one(3) {
 		return
 	}
-	w.weighed = w.weighed.Plus(w.m.Weigh())
-	var all Weight
+	w.weighed = w.weighed.Plus(w.m.MemoryChange())
+	var all model.MemoryUsage
 	for _, q := range w.m.Order {
-		all = all.Plus(q.Weight())
+		all = all.Plus(q.MemoryUsage())
 	}
 	w.same("weight", w.weighed, all)
 }
@@ -414,7 +416,7 @@ func (w *walker) state() {
 func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	w.t.Helper()
 	if q.Def.ID != p.id || !q.Def.Settings.Equal(p.def) || q.NextSeq != p.nextSeq || q.roster.turn != p.turn ||
-		q.throttle.paused != p.paused || q.HeldUntil(p.now) != p.heldUntil() {
+		q.throttle.paused != p.paused || q.RateLimitedUntil(p.now) != p.heldUntil() {
 		w.t.Fatalf("queue %+v, next %d, turn %d; want %d %+v, next %d, turn %d",
 			q.Def, q.NextSeq, q.roster.turn, p.id, p.def, p.nextSeq, p.turn)
 	}
@@ -426,8 +428,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		w.count.throttled++
 	}
 	count := q.Count
-	count.bytesIn = 0
-	count.bytesGone = 0
+
 	over := p.given
 	if len(p.waiting) > 0 {
 		over = p.waiting[0]
@@ -464,7 +465,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	for s := range q.ledger.slots {
 		if ln := q.ledger.slots[s]; ln != nil {
 			m := w.entry(p, ln.Entry, plainLent)
-			if ln.holder.id != m.holder.id || ln.tag != m.tag || SlotID(s) != m.slot || ln.deadline != m.at {
+			if ln.holder.id != m.holder.id || ln.tag != m.tag || model.SlotID(s) != m.slot || ln.deadline != m.at {
 				w.t.Fatalf("slot %d: %+v, want %+v", s, ln, m)
 			}
 		}
@@ -521,7 +522,7 @@ func (w *walker) reload() {
 	}
 	m.Check()
 	w.m = m
-	w.weighed = Weight{}
+	w.weighed = model.MemoryUsage{}
 	// A leader that starts from a snapshot tells what is outstanding, and when to wake it.
 	w.armed = 0
 	w.got = w.got.emptied()
@@ -553,7 +554,7 @@ func (w *walker) replayed() {
 	want := w.m.AppendTo(nil)
 	splits := []int{0, w.rng.IntN(len(w.log)), w.rng.IntN(len(w.log))}
 	for _, split := range splits {
-		m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		for i, l := range w.log {
 			if i == split && i > 0 {
 				next, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})

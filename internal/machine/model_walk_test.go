@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -88,20 +90,20 @@ func (w *walker) step() {
 func (w *walker) pass() {
 	switch k := w.rng.IntN(100); {
 	case k < 75:
-		w.clock += Instant(w.rng.IntN(3)) * Instant(10*time.Millisecond)
+		w.clock += model.Instant(w.rng.IntN(3)) * model.Instant(10*time.Millisecond)
 	case k < 85:
 		if due := w.p.due(); due > w.clock && !w.deep {
-			w.clock = max(w.clock, due+Instant(w.rng.IntN(3)-1))
+			w.clock = max(w.clock, due+model.Instant(w.rng.IntN(3)-1))
 		}
 	case k < 90:
-		w.clock += Instant(w.rng.IntN(4000)) * Instant(time.Millisecond)
+		w.clock += model.Instant(w.rng.IntN(4000)) * model.Instant(time.Millisecond)
 	}
 }
 
 // at is what the proposer's clock shows; now and then it is another node's, which lags.
-func (w *walker) at() Instant {
+func (w *walker) at() model.Instant {
 	if w.one(30) {
-		return w.clock - Instant(w.rng.IntN(2000))*Instant(time.Millisecond)
+		return w.clock - model.Instant(w.rng.IntN(2000))*model.Instant(time.Millisecond)
 	}
 	return w.clock
 }
@@ -115,26 +117,26 @@ func (w *walker) queue() *plainQueue {
 }
 
 // QueueID is that of any queue, now and then one that is gone or never was.
-func (w *walker) queueID() QueueID {
+func (w *walker) queueID() model.QueueID {
 	switch {
 	case len(w.p.gone) > 0 && w.one(40):
 		return w.p.gone[w.rng.IntN(len(w.p.gone))]
 	case w.one(300):
-		return QueueID(w.rng.IntN(100))
+		return model.QueueID(w.rng.IntN(100))
 	}
 	return w.queue().id
 }
 
 // consumer is one of q, now and then one that is not there.
-func (w *walker) consumer(q *plainQueue) ConsumerID {
+func (w *walker) consumer(q *plainQueue) model.ConsumerID {
 	if q == nil || len(q.consumers) == 0 || w.one(25) {
-		return ConsumerID(w.p.session)<<32 | ConsumerID(1+w.rng.IntN(int(w.ids)+2))
+		return model.ConsumerID(w.p.session)<<32 | model.ConsumerID(1+w.rng.IntN(int(w.ids)+2))
 	}
 	return q.consumers[w.rng.IntN(len(q.consumers))].id
 }
 
-func (w *walker) targets() []QueueID {
-	ids := []QueueID{w.queueID()}
+func (w *walker) targets() []model.QueueID {
+	ids := []model.QueueID{w.queueID()}
 	for w.one(4) {
 		if id := w.queueID(); !slices.Contains(ids, id) {
 			ids = append(ids, id)
@@ -145,8 +147,8 @@ func (w *walker) targets() []QueueID {
 
 func (w *walker) enqueue() {
 	targets, msg, at := w.targets(), w.message(), w.at()
-	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, at), targets)
-	deaths, died := []Death(nil), w.one(20) // brought from another shard
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, at), targets)
+	deaths, died := []model.Death(nil), w.one(20) // brought from another shard
 	if died {
 		deaths = w.deaths()
 	}
@@ -162,8 +164,8 @@ func (w *walker) enqueue() {
 }
 
 // deaths are the history of a dead letter.
-func (w *walker) deaths() []Death {
-	return []Death{{Queue: "q0", Reason: ReasonRejected, Count: 1, First: time.Unix(1, 0), Last: time.Unix(1, 0)}}
+func (w *walker) deaths() []model.Death {
+	return []model.Death{{Queue: "q0", Reason: model.ReasonRejected, Count: 1, First: time.Unix(1, 0), Last: time.Unix(1, 0)}}
 }
 
 func (w *walker) priority() uint8 {
@@ -174,10 +176,10 @@ func (w *walker) priority() uint8 {
 }
 
 // message is one without anything special, mostly.
-func (w *walker) message() Message {
-	m := Message{Priority: w.priority(), Body: make([]byte, w.rng.IntN(20))}
+func (w *walker) message() model.Message {
+	m := model.Message{Priority: w.priority(), Body: make([]byte, w.rng.IntN(20))}
 	if w.one(6) {
-		m.TTL = []time.Duration{NoWait, 1, time.Second, 3 * time.Second, time.Minute}[w.rng.IntN(5)]
+		m.TTL = []time.Duration{model.NoWait, 1, time.Second, 3 * time.Second, time.Minute}[w.rng.IntN(5)]
 	}
 	if !w.one(3) {
 		m.ID = fmt.Sprintf("id%d", w.rng.IntN(12))
@@ -190,8 +192,8 @@ func (w *walker) message() Message {
 		m.Delay = time.Duration(w.rng.IntN(2)) // 0: a time of day
 	}
 	if w.one(6) {
-		m.MaxRetries = []int{0, 1, 4, NoRetry, NoLimit}[w.rng.IntN(5)]
-		m.Retry = []*Backoff{nil, {}, {Min: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: 0.5}}[w.rng.IntN(3)]
+		m.MaxRetries = []int{0, 1, 4, model.NoRetry, model.NoLimit}[w.rng.IntN(5)]
+		m.Retry = []*model.Backoff{nil, {}, {Min: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: 0.5}}[w.rng.IntN(3)]
 	}
 	return m
 }
@@ -212,7 +214,7 @@ func (w *walker) enter() {
 		id = w.queueID()
 	}
 	first, msg, at := w.one(2), w.message(), w.at()
-	cmd, size := w.append(AppendTargets(AppendEnter(nil, at, turn, first), []QueueID{id}), msg, nil)
+	cmd, size := w.append(model.AppendTargets(AppendBlockedEnqueue(nil, at, turn, first), []model.QueueID{id}), msg, nil)
 	res := w.propose(at, cmd)
 	code, kept := w.p.enter(w.ref, size, msg, turn, first, id, &w.want)
 	w.same("kept", res.Kept, kept)
@@ -221,8 +223,8 @@ func (w *walker) enter() {
 }
 
 // loan is a verdict on a loan of any queue, or one that cannot count.
-func (w *walker) loan() Settle {
-	var c Settle
+func (w *walker) loan() model.Settle {
+	var c model.Settle
 	q := w.queue()
 	var lent []*plainMessage
 	for _, m := range q.messages {
@@ -238,15 +240,15 @@ func (w *walker) loan() Settle {
 		if w.one(2) {
 			m = lent[0]
 		}
-		c = Settle{Queue: q.id, Consumer: m.holder.id, Tag: m.tag, Slot: m.slot}
+		c = model.Settle{Queue: q.id, Consumer: m.holder.id, Tag: m.tag, Slot: m.slot}
 	default:
-		c = Settle{Queue: w.queueID(), Consumer: w.consumer(q), Tag: uint64(w.rng.IntN(4)), Slot: SlotID(w.rng.IntN(4))}
+		c = model.Settle{Queue: w.queueID(), Consumer: w.consumer(q), Tag: uint64(w.rng.IntN(4)), Slot: model.SlotID(w.rng.IntN(4))}
 	}
 	switch w.rng.IntN(150) {
 	case 0:
 		c.Tag += uint64(w.rng.IntN(3)) - 1
 	case 1:
-		c.Slot = SlotID(w.rng.IntN(10))
+		c.Slot = model.SlotID(w.rng.IntN(10))
 	case 2:
 		c.Consumer = w.consumer(q)
 	case 3:
@@ -257,10 +259,11 @@ func (w *walker) loan() Settle {
 
 func (w *walker) settle() {
 	c := w.loan()
-	c.Verdict = []Verdict{
-		VerdictAck, VerdictAck, VerdictAck, VerdictNack, VerdictNack, VerdictReject, VerdictRelease, VerdictExtend,
+	c.Kind = []model.SettleKind{
+		model.SettleAck, model.SettleAck, model.SettleAck, model.SettleNack, model.SettleNack, model.SettleReject, model.SettleRelease,
+		model.SettleExtend,
 	}[w.rng.IntN(8)]
-	if c.Verdict != VerdictAck {
+	if c.Kind != model.SettleAck {
 		c.Pause = time.Duration(w.rng.IntN(6)-1) * 700 * time.Millisecond
 		c.Note = []string{"", "broken pipe", "no"}[w.rng.IntN(3)]
 	} else {
@@ -273,7 +276,7 @@ func (w *walker) settle() {
 	if code == AnswerStale {
 		w.count.stale++
 	}
-	if c.Pause > 0 && c.Verdict != VerdictExtend {
+	if c.Pause > 0 && c.Kind != model.SettleExtend {
 		w.count.delays++
 	}
 	w.past = append(w.past, c)
@@ -310,7 +313,7 @@ func (w *walker) acks() {
 	}
 	before := uint64(0)
 	for range w.rng.IntN(6) {
-		tag, slot := uint64(w.rng.IntN(5)), SlotID(w.rng.IntN(5))
+		tag, slot := uint64(w.rng.IntN(5)), model.SlotID(w.rng.IntN(5))
 		if len(all) > 0 && !w.one(20) {
 			m := all[w.rng.IntN(len(all))]
 			tag = m.tag
@@ -329,7 +332,7 @@ func (w *walker) recall() {
 	list := make([]Recall, w.rng.IntN(4))
 	for i := range list {
 		q := w.queue()
-		c := Recall{Queue: q.id, Consumer: w.consumer(q), From: math.MaxUint64, Most: int32(1 + w.rng.IntN(20))}
+		c := Recall{Queue: q.id, Consumer: w.consumer(q), From: math.MaxUint64, FullPrefetch: int32(1 + w.rng.IntN(20))}
 		if have := q.consumer(c.Consumer); have != nil && !w.one(4) {
 			c.From = uint64(w.rng.IntN(int(have.lastTag) + 2))
 		}
@@ -346,16 +349,16 @@ func (w *walker) recall() {
 
 func (w *walker) attach() {
 	q := w.queue()
-	c := Attach{Queue: w.queueID(), Prefetch: int32([]int{0, 1, 1, 2, 3, 5, 20, MaxPrefetch}[w.rng.IntN(8)])}
+	c := Attach{Queue: w.queueID(), Prefetch: int32([]int{0, 1, 1, 2, 3, 5, 20, model.MaxPrefetch}[w.rng.IntN(8)])}
 	switch {
 	case len(q.consumers) > 0 && w.one(3) || len(q.consumers) > 5: // another prefetch
 		c.Consumer = w.consumer(q)
 		c.Queue = q.id
 	case w.one(20): // of an earlier session
-		c.Consumer = ConsumerID(w.p.session-1)<<32 | 1
+		c.Consumer = model.ConsumerID(w.p.session-1)<<32 | 1
 	default:
 		w.ids++
-		c.Consumer = ConsumerID(w.p.session)<<32 | ConsumerID(w.ids)
+		c.Consumer = model.ConsumerID(w.p.session)<<32 | model.ConsumerID(w.ids)
 	}
 	if w.one(3) {
 		c.Priority = int32(w.rng.IntN(5) - 2)
@@ -389,7 +392,7 @@ func (w *walker) take() {
 	w.same("answer", res.Answer.Code, code)
 	if code == AnswerOK {
 		w.count.takes++
-		e, err := DecodeLoanEffect(res.Answer.Data)
+		e, err := DecodeDelivery(res.Answer.Data)
 		if err != nil {
 			w.t.Fatalf("the loan in an answer does not decode: %v", err)
 		}
@@ -423,8 +426,9 @@ func (w *walker) tick() {
 }
 
 // setWall sets the clock on the wall, and gives the next broker a time of its own.
-func (w *walker) setWall(ahead Instant) {
-	w.setBy = Instant(w.rng.IntN(7)-3) * []Instant{1, 450 * Instant(time.Millisecond), 90 * Instant(time.Minute)}[w.rng.IntN(3)]
+func (w *walker) setWall(ahead model.Instant) {
+	w.setBy = model.Instant(w.rng.IntN(7)-3) * []model.Instant{1, 450 * model.Instant(time.Millisecond),
+		90 * model.Instant(time.Minute)}[w.rng.IntN(3)]
 	w.wall = Clock{Ahead: ahead, Offset: w.wall.Offset + w.setBy}
 }
 
@@ -443,13 +447,13 @@ func (w *walker) purge() {
 // change names a message in any state, with its place, an old one or none, and now and then one that is not there.
 func (w *walker) amend() {
 	q := w.queue()
-	c := Change{Queue: q.id, What: ChangeKind(1 + w.rng.IntN(int(ChangeReplay))), Priority: w.priority()}
+	c := model.Change{Queue: q.id, What: model.ChangeKind(1 + w.rng.IntN(int(model.ChangeReplay))), Priority: w.priority()}
 	m := &plainMessage{number: uint64(w.rng.IntN(int(q.nextSeq) + 1))}
 	m.seq = m.number
 	if n := len(q.messages); n > 0 && !w.one(10) {
 		m = q.messages[w.rng.IntN(n)]
 	}
-	c.Position = Position{Seq: m.number}
+	c.Position = model.Position{Seq: m.number}
 	c.Ref = m.ref
 	switch w.rng.IntN(3) {
 	case 0:
@@ -466,17 +470,17 @@ func (w *walker) amend() {
 		c.Ref++
 	}
 	if w.one(20) { // it is another message's number, or nobody's
-		c.Position.first = uint64(w.rng.IntN(int(q.nextSeq) + 1))
+		c.Position.OriginalSeq = uint64(w.rng.IntN(int(q.nextSeq) + 1))
 	}
-	at, targets, msg := w.at(), []QueueID(nil), Message{}
+	at, targets, msg := w.at(), []model.QueueID(nil), model.Message{}
 	cmd, size := c.AppendTo(nil, at), uint32(0)
-	if c.What.hasMessage() {
-		var deaths []Death
+	if c.What.HasMessage() {
+		var deaths []model.Death
 		msg = w.message()
-		if c.What == ChangeReplay {
+		if c.What == model.ChangeReplay {
 			targets, deaths = w.targets()[:1], w.deaths()
 		}
-		cmd, size = w.append(AppendTargets(cmd, targets), msg, deaths)
+		cmd, size = w.append(model.AppendTargets(cmd, targets), msg, deaths)
 	}
 	res := w.propose(at, cmd)
 	code, kept := w.p.amend(c, w.ref, size, msg, targets, &w.want)
@@ -489,23 +493,23 @@ func (w *walker) amend() {
 }
 
 // placeOf is where the machine should have m.
-func (w *walker) placeOf(m *plainMessage) Position {
-	p := Position{Seq: m.seq}
+func (w *walker) placeOf(m *plainMessage) model.Position {
+	p := model.Position{Seq: m.seq}
 	if m.number != m.seq {
-		p.first = m.number
+		p.OriginalSeq = m.number
 	}
 	switch m.state {
 	case plainReady:
-		p.State = StateReady
-		p.level = uint8(m.level)
+		p.State = model.StateReady
+		p.Level = uint8(m.level)
 	case plainDelayed:
-		p.State = StateDelayed
-		p.at = m.at
+		p.State = model.StateDelayed
+		p.At = m.at
 	case plainLent:
-		p.State = StateUnacked
-		p.slot = m.slot
+		p.State = model.StateUnacked
+		p.Slot = m.slot
 	case plainDying:
-		p.State = StateDying
+		p.State = model.StateDying
 	}
 	return p
 }
@@ -515,34 +519,34 @@ func (w *walker) look() {
 	w.t.Helper()
 	p := w.queue()
 	q := w.m.Queues[p.id]
-	states := uint8(w.rng.IntN(16)) << StateReady
-	var want []Position
+	states := uint8(w.rng.IntN(16)) << model.StateReady
+	var want []model.Position
 	for _, m := range p.messages {
 		if at := w.placeOf(m); states&(1<<at.State) != 0 {
 			want = append(want, at)
 		}
 	}
-	slices.SortFunc(want, func(a, b Position) int {
-		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(b.level, a.level), cmp.Compare(a.at, b.at),
-			cmp.Compare(a.slot, b.slot), cmp.Compare(a.Seq, b.Seq))
+	slices.SortFunc(want, func(a, b model.Position) int {
+		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(b.Level, a.Level), cmp.Compare(a.At, b.At),
+			cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.Seq, b.Seq))
 	})
-	var got []Position
+	var got []model.Position
 	page := 1 + w.rng.IntN(5)
 	if w.deep {
 		page *= 40
 	}
-	for after := FirstPosition(StateReady); after.State <= StateDying; {
-		var seen []Item
-		seen, after = q.Look(after, states, page, nil)
+	for after := model.FirstPosition(model.StateReady); after.State <= model.StateDying; {
+		var seen []model.Item
+		seen, after = q.Browse(after, states, page, nil)
 		if len(seen) > page {
 			w.t.Fatalf("a page of %d holds %d", page, len(seen))
 		}
 		for i := range seen {
 			at, e, ok := q.Locate(seen[i].Position)
-			if !ok || at != seen[i].Position || e != seen[i].Entry {
+			if !ok || at != seen[i].Position || e.Public() != seen[i].Entry {
 				w.t.Fatalf("%+v is at %+v", seen[i], at)
 			}
-			if at, _, ok := q.Locate(Position{Seq: at.Number()}); !ok || at != seen[i].Position {
+			if at, _, ok := q.Locate(model.Position{Seq: at.Number()}); !ok || at != seen[i].Position {
 				w.t.Fatalf("%+v is found at %+v", seen[i], at)
 			}
 			got = append(got, at)
@@ -554,7 +558,7 @@ func (w *walker) look() {
 }
 
 // dying is a message that waits to be moved, or any number.
-func (w *walker) dying() (QueueID, uint64) {
+func (w *walker) dying() (model.QueueID, uint64) {
 	q := w.queue()
 	for _, other := range w.p.queues {
 		if other.in(plainDying) > 0 && !w.one(3) {
@@ -573,9 +577,9 @@ func (w *walker) move() {
 	source, seq := w.dying()
 	targets, msg, at := w.targets(), w.message(), w.at()
 	if w.one(2) {
-		targets = []QueueID{ParkingID}
+		targets = []model.QueueID{model.ParkingID}
 	}
-	cmd, size := w.append(AppendTargets(AppendMove(nil, at, source, seq), targets), msg, w.deaths())
+	cmd, size := w.append(model.AppendTargets(model.AppendMove(nil, at, source, seq), targets), msg, w.deaths())
 	res := w.propose(at, cmd)
 	code, kept := w.p.move(w.ref, size, msg, source, seq, targets, &w.want)
 	w.same("kept", res.Kept, kept)
@@ -597,7 +601,7 @@ func (w *walker) open(lost bool) {
 	at := w.at()
 	before := w.wall
 	if w.one(3) {
-		w.setWall(Instant(w.rng.IntN(5)-2) * 90 * Instant(time.Minute))
+		w.setWall(model.Instant(w.rng.IntN(5)-2) * 90 * model.Instant(time.Minute))
 	}
 	w.p.pass(at)
 	w.p.setWall(w.setBy)
@@ -610,53 +614,53 @@ func (w *walker) open(lost bool) {
 
 // declare is of one of few names, so that some exist already, equal or different, and some did.
 func (w *walker) declare() {
-	def := Settings{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}
+	def := model.Settings{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}
 	if have := w.p.named(def.Name); have != nil && w.one(2) {
 		def = have.def
 	} else {
 		w.settings(&def)
 	}
 	at := w.at()
-	res := w.propose(at, AppendDeclare(nil, at, 0, TopologyLimits{}, []Declaration{def}))
+	res := w.propose(at, AppendDeclare(nil, at, 0, topology.Limits{}, []model.Declaration{def}))
 	want := w.p.declare(def.WithDefaults(), &w.want)
 	w.refusal(res, want)
 }
 
 // settings are any for a queue.
-func (w *walker) settings(def *Settings) {
+func (w *walker) settings(def *model.Settings) {
 	def.Priorities = []int{0, 1, 2, 10, 256}[w.rng.IntN(5)]
 	if def.Priorities > 1 && w.one(2) {
 		def.Fairness.LowerOneIn = []int{0, 2, 3, 7}[w.rng.IntN(4)]
 		def.Fairness.Aging = []time.Duration{0, 0, 50 * time.Millisecond, time.Second, time.Minute}[w.rng.IntN(5)]
 		def.BumpOnRedelivery = w.one(2)
 	}
-	def.MaxRetries = []int{0, 1, 2, 3, NoRetry, NoLimit}[w.rng.IntN(6)]
+	def.MaxRetries = []int{0, 1, 2, 3, model.NoRetry, model.NoLimit}[w.rng.IntN(6)]
 	def.AckDeadline = []time.Duration{0, time.Second, 3 * time.Second, 10 * time.Second}[w.rng.IntN(4)]
-	def.Retry = []Backoff{
+	def.Retry = []model.Backoff{
 		{}, {}, {Min: time.Second}, {Min: 500 * time.Millisecond, Max: 3 * time.Second},
 		{Min: 300 * time.Millisecond, Max: 9 * time.Second, Factor: 3.25, Jitter: 0.3},
 		{Pauses: []time.Duration{0, 700 * time.Millisecond, 3 * time.Second}, Jitter: []float64{0, 1}[w.rng.IntN(2)]},
 	}[w.rng.IntN(6)]
 	def.Retry.AtTail = w.one(3)
-	def.TTL = []time.Duration{0, 0, 0, 0, 5 * time.Second, 800 * time.Millisecond, NoWait}[w.rng.IntN(7)]
+	def.TTL = []time.Duration{0, 0, 0, 0, 5 * time.Second, 800 * time.Millisecond, model.NoWait}[w.rng.IntN(7)]
 	if w.one(2) {
-		def.Dedup = Dedup{
+		def.Dedup = model.Dedup{
 			Window:      []time.Duration{0, 0, 900 * time.Millisecond, 5 * time.Second, time.Hour}[w.rng.IntN(5)],
-			OnDuplicate: DuplicateAction(w.rng.IntN(4)), MaxIDs: []int{0, 0, 1, 3}[w.rng.IntN(4)],
+			OnDuplicate: model.DuplicateAction(w.rng.IntN(4)), MaxIDs: []int{0, 0, 1, 3}[w.rng.IntN(4)],
 		}
 		def.Dedup.UntilStarted = def.Dedup.Window == 0 && w.one(2)
 		def.Dedup.UntilDone = def.Dedup.Window == 0 && !def.Dedup.UntilStarted
 	}
-	def.GroupConcurrency = []int{0, 0, 2, 3, NoLimit}[w.rng.IntN(5)]
-	def.Rate = []Rate{
+	def.GroupConcurrency = []int{0, 0, 2, 3, model.NoLimit}[w.rng.IntN(5)]
+	def.Rate = []model.Rate{
 		{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Burst: 2}, {Deliveries: 7, Per: 5 * time.Second, Burst: 1},
 		{Deliveries: 1_000_000, Per: 999_999_999_999, Burst: 3},
 	}[w.rng.IntN(7)]
 	def.Concurrency = []int{0, 0, 0, 1, 4}[w.rng.IntN(5)]
 	def.BackoffFreesGroup = w.one(3)
-	def.GroupRate = []Rate{{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Per: 2 * time.Second, Burst: 2}}[w.rng.IntN(5)]
-	def.Inbox = []InboxMemory{{}, {}, {Window: time.Second}, {Window: time.Hour, MaxIDs: 3}}[w.rng.IntN(4)]
-	def.DeadLetter = []DeadLetter{{}, {}, {Discard: true}, {Exchange: "dead"}, {RoutingKey: "a"}}[w.rng.IntN(5)]
+	def.GroupRate = []model.Rate{{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Per: 2 * time.Second, Burst: 2}}[w.rng.IntN(5)]
+	def.Inbox = []model.InboxMemory{{}, {}, {Window: time.Second}, {Window: time.Hour, MaxIDs: 3}}[w.rng.IntN(4)]
+	def.DeadLetter = []model.DeadLetter{{}, {}, {Discard: true}, {Exchange: "dead"}, {RoutingKey: "a"}}[w.rng.IntN(5)]
 	def.Expires = w.expires()
 	w.limits(def)
 	def.SingleActiveConsumer = w.one(4)
@@ -664,10 +668,10 @@ func (w *walker) settings(def *Settings) {
 
 // update changes some fields of a queue, or all.
 func (w *walker) update() {
-	def := Settings{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}
+	def := model.Settings{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}
 	if have := w.queue(); w.one(2) {
 		def = have.def
-		switch other := (Settings{}); w.rng.IntN(8) {
+		switch other := (model.Settings{}); w.rng.IntN(8) {
 		case 6:
 			w.settings(&other)
 			def.Rate = other.Rate
@@ -685,9 +689,9 @@ func (w *walker) update() {
 			w.settings(&other)
 			def.MaxMessages = other.MaxMessages
 			def.MaxBytes = other.MaxBytes
-			def.Overflow = other.Overflow % DeadLetterHead
-			if def.validateLimits() != nil {
-				def.Overflow = RejectPublish
+			def.Overflow = other.Overflow % model.DeadLetterHead
+			if !validLimits(def.MaxMessages, def.MaxBytes, def.Overflow, def.DeadLetter) {
+				def.Overflow = model.RejectPublish
 			}
 		case 0:
 			w.settings(&other)
@@ -720,22 +724,22 @@ func (w *walker) update() {
 }
 
 // limits draws limits that are met often.
-func (w *walker) limits(def *Settings) {
+func (w *walker) limits(def *model.Settings) {
 	def.MaxMessages = []int64{0, 0, 1, 4, 12, 100}[w.rng.IntN(6)]
 	def.MaxBytes = []int64{0, 0, 45, 150, 500}[w.rng.IntN(5)]
-	def.Overflow = Overflow(w.rng.IntN(int(Block) + 1))
-	if def.validateLimits() != nil {
-		def.Overflow = RejectPublish
+	def.Overflow = model.Overflow(w.rng.IntN(int(model.Block) + 1))
+	if !validLimits(def.MaxMessages, def.MaxBytes, def.Overflow, def.DeadLetter) {
+		def.Overflow = model.RejectPublish
 	}
 }
 
 func (w *walker) remove() {
-	w.removeQueue(fmt.Sprintf("q%d", w.rng.IntN(6)), RemoveOnly(w.rng.IntN(4)))
+	w.removeQueue(fmt.Sprintf("q%d", w.rng.IntN(6)), model.RemoveOnly(w.rng.IntN(4)))
 }
 
-func (w *walker) removeQueue(name string, only RemoveOnly) {
+func (w *walker) removeQueue(name string, only model.RemoveOnly) {
 	at := w.at()
-	res := w.propose(at, AppendRemove(nil, at, 0, only, []Declaration{Settings{Name: name}}))
+	res := w.propose(at, AppendRemove(nil, at, 0, only, []model.Declaration{model.Settings{Name: name}}))
 	want := w.p.delete(name, only, &w.want)
 	if w.want.topology {
 		w.count.deletes++
@@ -774,59 +778,65 @@ func sentinelsOf(err error) (all []error) {
 // describeCommand is a command in words, for a failure.
 func describeCommand(cmd []byte) string {
 	r := wire.NewReader(cmd)
-	kind := CommandKind(r.Byte())
-	at := Instant(r.Uint64())
+	kind := model.CommandKind(r.Byte())
+	at := model.Instant(r.Uint64())
 	var what any
 	switch kind {
-	case CmdEnqueue, CmdMove:
+	case model.CmdEnqueue, model.CmdMove:
 		var from, seq uint64
-		if kind == CmdMove {
+		if kind == model.CmdMove {
 			from, seq = r.Uvarint(), r.Uvarint()
 		}
 		var ids []uint64
 		for range r.Count(1) {
 			ids = append(ids, r.Uvarint())
 		}
-		var m Envelope
-		m.decode(&r)
-		what = fmt.Sprintf("from %d seq %d to %v priority %d id %q group %q", from, seq, ids, m.priority, m.ID, m.group)
-	case CmdAttach:
+		var m model.Envelope
+		m.Decode(&r)
+		what = fmt.Sprintf("from %d seq %d to %v priority %d id %q group %q", from, seq, ids, m.Priority, m.ID, m.Group)
+	case model.CmdAttach:
 		what = decodeAttach(&r)
-	case CmdDetach:
+	case model.CmdDetach:
 		what = decodeDetach(&r)
-	case CmdSettle:
-		what = decodeSettle(&r)
-	case CmdProgress:
+	case model.CmdSettle:
+		what = model.DecodeSettle(&r)
+	case model.CmdProgress:
 		what = decodeSaveProgress(&r)
-	case CmdAckUpTo:
+	case model.CmdAckUpTo:
 		what = decodeAckUpTo(&r)
-	case CmdAcks:
+	case model.CmdAcks:
 		what = decodeAcks(&r)
-	case CmdTake:
+	case model.CmdTake:
 		what = decodeTake(&r)
-	case CmdRecall:
+	case model.CmdRecall:
 		what = decodeRecalls(&r)
-	case CmdChange:
-		what = decodeChange(&r)
-	case CmdTick:
+	case model.CmdChange:
+		what = model.DecodeChange(&r)
+	case model.CmdTick:
 		what = "tick"
-	case CmdOpen:
+	case model.CmdOpen:
 		what = fmt.Sprintf("open lost=%v", r.Bool())
-	case CmdDeclare:
-		decodeLimits(&r)
+	case model.CmdDeclare:
+		DecodeLimits(&r)
 		r.Uint64()
-		what = decodeDeclarations(&r)
-	case CmdTransaction:
-		what = decodeTransaction(&r)
-	case CmdUpdate:
+		what = model.DecodeDeclarations(&r)
+	case model.CmdTransaction:
+		what = model.DecodeTransaction(&r)
+	case model.CmdUpdate:
 		r.Uint64()
 		what = decodeUpdated(&r)
-	case CmdRemove:
-		what = fmt.Sprintf("remove only %d by %d %+v", r.Byte(), r.Uint64(), decodeDeclarations(&r))
-	case CmdFire:
-		what = DecodeFire(&r)
+	case model.CmdRemove:
+		what = fmt.Sprintf("remove only %d by %d %+v", r.Byte(), r.Uint64(), model.DecodeDeclarations(&r))
+	case model.CmdScheduleRun:
+		what = model.DecodeScheduleRun(&r)
 	default:
 		what = fmt.Sprintf("%x", r.Rest())
 	}
 	return fmt.Sprintf("%d kind %d %T %+v", at, kind, what, what)
+}
+
+// validLimits reports whether a queue can be declared with these length limits.
+func validLimits(messages, bytes int64, overflow model.Overflow, to model.DeadLetter) bool {
+	limited := messages > 0 || bytes > 0
+	return overflow == model.RejectPublish || limited && (overflow != model.DeadLetterHead || to.HasTarget())
 }

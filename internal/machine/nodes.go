@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -17,19 +18,13 @@ import (
 // A log is shared from the first time on that a broker led it by these rules. The times in its commands are then those of the cluster:
 // every node knows how far its clock is from them, and Clock.Ahead stays as it is.
 
-// nodeSession is set in the numbers of the sessions of nodes, and not in those that an open begins.
-const nodeSession = 1 << 31
-
-// OfNode reports whether the consumer belongs to the session of a node.
-func (c ConsumerID) OfNode() bool { return c.Session()&nodeSession != 0 }
-
 // clusterNode is a node whose lease runs.
 type clusterNode struct {
 	node    uint64
 	start   uint64 // differs each time that the node starts
 	session uint32
-	until   Instant // the end of its lease
-	routes  uint64  // Topology.Reroutes of what it routes by
+	until   model.Instant // the end of its lease
+	routes  uint64        // Topology.Reroutes of what it routes by
 }
 
 // members are the nodes whose brokers have joined. Only the metadata group has any.
@@ -41,29 +36,26 @@ type members struct {
 	confirm bool // Topology.Reroutes are counted
 }
 
-// MostNodes is the highest number of nodes with a session.
-const MostNodes = 255
-
 func (l *members) find(session uint32) int {
 	return slices.IndexFunc(l.all, func(m clusterNode) bool { return m.session == session })
 }
 
-// Over reports whether the session of a node has ended, as far as this machine knows.
-func (m *Machine) Over(session uint32) bool {
-	return session&^nodeSession <= m.members.given && m.members.find(session) < 0
+// SessionEnded reports whether the session of a node has ended, as far as this machine knows.
+func (m *Machine) SessionEnded(session uint32) bool {
+	return session&^model.NodeSessionBit <= m.members.given && m.members.find(session) < 0
 }
 
 // Leases calls f for each node that has a session, by ascending node. Sessions count from 1, and until is the end of the lease.
-func (m *Machine) Leases(f func(node uint64, session uint32, until Instant)) {
+func (m *Machine) Leases(f func(node uint64, session uint32, until model.Instant)) {
 	for _, x := range m.members.all {
-		f(x.node, x.session&^nodeSession, x.until)
+		f(x.node, x.session&^model.NodeSessionBit, x.until)
 	}
 }
 
-// SessionsBeside returns the sessions of all nodes except one, if those may know the time of the cluster.
-func (m *Machine) SessionsBeside(node uint64) (sessions []uint32) {
+// SessionsExcept returns the sessions of all nodes except one, if those may know the time of the cluster.
+func (m *Machine) SessionsExcept(node uint64) (sessions []uint32) {
 	for _, x := range m.members.all {
-		if x.node != node && x.session&^nodeSession <= m.members.given-m.members.fresh {
+		if x.node != node && x.session&^model.NodeSessionBit <= m.members.given-m.members.fresh {
 			sessions = append(sessions, x.session)
 		}
 	}
@@ -75,13 +67,13 @@ func (m *Machine) Opened() bool { return m.session > 0 }
 
 // AppendLead appends the command with which a broker begins to lead a shared log: the clock of the machine, and how long the leases of
 // all nodes run from now on at least, since nobody could renew them without a leader. The answer is that of an open.
-func AppendLead(dst []byte, at Instant, now Clock, lease time.Duration) []byte {
-	return wire.AppendUint64(now.appendTo(AppendHeader(dst, CmdLead, at)), uint64(lease))
+func AppendLead(dst []byte, at model.Instant, now Clock, lease time.Duration) []byte {
+	return wire.AppendUint64(now.appendTo(model.AppendHeader(dst, model.CmdLead, at)), uint64(lease))
 }
 
 func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	c, lease := decodeClock(r), decodeLease(r)
-	mustDecode(CmdLead, r.Done())
+	mustDecode(model.CmdLead, r.Done())
 	m.Shared = true
 	m.members.fresh = 0
 	for i := range m.members.all {
@@ -90,9 +82,9 @@ func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	return m.open(false, m.setWall(c.Offset, 0, out))
 }
 
-func decodeLease(r *wire.Reader) Instant {
-	lease := Instant(r.Uint64())
-	if lease < 0 || lease > Instant(MaxDelay) {
+func decodeLease(r *wire.Reader) model.Instant {
+	lease := model.Instant(r.Uint64())
+	if lease < 0 || lease > model.Instant(model.MaxDelay) {
 		r.Fail()
 		return 0
 	}
@@ -125,24 +117,24 @@ func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 // joins, and says by what it routes. A CmdRules carries no time.
 func KnowsTime(cmd []byte) bool {
 	r := wire.NewReader(cmd)
-	kind, at, verb := CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
-	return kind != CmdRules && (kind != CmdMember || at != 0 || verb != memberJoins && verb != memberRoutes)
+	kind, at, verb := model.CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
+	return kind != model.CmdRules && (kind != model.CmdMember || at != 0 || verb != memberJoins && verb != memberRoutes)
 }
 
-func appendJoin(dst []byte, at Instant, node, start uint64, lease time.Duration) []byte {
-	dst = append(AppendHeader(dst, CmdMember, at), byte(memberJoins))
+func appendJoin(dst []byte, at model.Instant, node, start uint64, lease time.Duration) []byte {
+	dst = append(model.AppendHeader(dst, model.CmdMember, at), byte(memberJoins))
 	return wire.AppendUint64(wire.AppendUint64(wire.AppendUint64(dst, node), start), uint64(lease))
 }
 
-// AppendStay appends the command with which a node renews its lease. The answer is AnswerStale if its session has ended.
-func AppendStay(dst []byte, session uint32, lease time.Duration) []byte {
-	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberStays))
+// AppendRenewLease appends the command with which a node renews its lease. The answer is AnswerStale if its session has ended.
+func AppendRenewLease(dst []byte, session uint32, lease time.Duration) []byte {
+	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberStays))
 	return wire.AppendUint64(wire.AppendUint32(dst, session), uint64(lease))
 }
 
 // AppendRenewAll appends a command that renews the leases of all sessions except some. It needs RulesPlacement.
 func AppendRenewAll(dst []byte, lease time.Duration, except []uint32) []byte {
-	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberRenewsAll))
+	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberRenewsAll))
 	dst = wire.AppendUvarint(wire.AppendUint64(dst, uint64(lease)), uint64(len(except)))
 	for _, session := range except {
 		dst = wire.AppendUint32(dst, session)
@@ -159,28 +151,28 @@ func (m *Machine) AllSessions() (sessions []uint32) {
 }
 
 // reportUnit splits the time of a report into two numbers that fit the fields of a renewal.
-const reportUnit = Instant(time.Hour)
+const reportUnit = model.Instant(time.Hour)
 
 // AppendTimeReport appends a command with which a node tells the other brokers its time. It changes no machine, so a report that comes
 // late or is wrong moves no deadline. Every release can apply it: it is the renewal of a session that cannot exist, since its number lacks
-// nodeSession. That number holds the hours, and the lease holds the rest.
-func AppendTimeReport(dst []byte, now Instant) []byte {
+// NodeSessionBit. That number holds the hours, and the lease holds the rest.
+func AppendTimeReport(dst []byte, now model.Instant) []byte {
 	now = max(now, 0)
-	return AppendStay(dst, uint32(now/reportUnit), time.Duration(now%reportUnit))
+	return AppendRenewLease(dst, uint32(now/reportUnit), time.Duration(now%reportUnit))
 }
 
 // ReportedTime returns the time in a command of AppendTimeReport. ok is false for any other command.
-func ReportedTime(cmd []byte) (now Instant, ok bool) {
+func ReportedTime(cmd []byte) (now model.Instant, ok bool) {
 	r := wire.NewReader(cmd)
-	kind, _, verb := CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
-	if kind != CmdMember || verb != memberStays {
+	kind, _, verb := model.CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
+	if kind != model.CmdMember || verb != memberStays {
 		return 0, false
 	}
 	hours := r.Uint32()
-	if hours&nodeSession != 0 {
+	if hours&model.NodeSessionBit != 0 {
 		return 0, false
 	}
-	return Instant(hours)*reportUnit + Instant(r.Uint64()), true
+	return model.Instant(hours)*reportUnit + model.Instant(r.Uint64()), true
 }
 
 // CarriesTime reports whether a command to a shared metadata group has the time of the cluster in it. Joins and renewals do not.
@@ -188,7 +180,7 @@ func CarriesTime(cmd []byte) bool { return KnowsTime(cmd) && TimeOf(cmd) > 1 }
 
 // AppendLeave appends the command with which a node ends its session.
 func AppendLeave(dst []byte, session uint32) []byte {
-	return wire.AppendUint32(append(AppendHeader(dst, CmdMember, 0), byte(memberLeaves)), session)
+	return wire.AppendUint32(append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberLeaves)), session)
 }
 
 func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, []Effect) {
@@ -200,25 +192,25 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 	case memberJoins:
 		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes} // it waits for those by itself
 		now.until = m.Now + decodeLease(r)
-		mustDecode(CmdMember, r.Done())
+		mustDecode(model.CmdMember, r.Done())
 		at, had := slices.BinarySearchFunc(l.all, now.node, func(m clusterNode, node uint64) int { return cmp.Compare(m.node, node) })
 		switch {
 		case had && l.all[at].start == now.start: // a repeat
 			l.all[at].until = max(l.all[at].until, now.until)
 			return AnswerNumber + uint64(l.all[at].session), out
-		case !had && len(l.all) >= MostNodes:
+		case !had && len(l.all) >= model.MaxNodes:
 			return AnswerTooMany, out
 		case !had:
 			l.all = slices.Insert(l.all, at, clusterNode{})
 		}
 		l.given++
 		l.fresh += uint32(bit(!knowsTime))
-		now.session = l.given | nodeSession
+		now.session = l.given | model.NodeSessionBit
 		l.all[at] = now
 		return AnswerNumber + uint64(now.session), m.sessionsChanged(out)
 	case memberStays:
 		session, lease := r.Uint32(), decodeLease(r)
-		mustDecode(CmdMember, r.Done())
+		mustDecode(model.CmdMember, r.Done())
 		i := l.find(session)
 		if i < 0 {
 			return AnswerStale, out
@@ -230,7 +222,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		for i := range except {
 			except[i] = r.Uint32()
 		}
-		mustDecode(CmdMember, r.Done())
+		mustDecode(model.CmdMember, r.Done())
 		for i := range l.all {
 			if x := &l.all[i]; !slices.Contains(except, x.session) {
 				x.until = max(x.until, m.Now+lease)
@@ -239,12 +231,12 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		return AnswerOK, out
 	case memberRoutes:
 		node, reroutes := r.Uint64(), r.Uvarint()
-		mustDecode(CmdMember, r.Done())
+		mustDecode(model.CmdMember, r.Done())
 		l.routes(node, reroutes)
 		return AnswerOK, append(out, Effect{Kind: EffectMembers})
 	case memberLeaves:
 		session := r.Uint32()
-		mustDecode(CmdMember, r.Done())
+		mustDecode(model.CmdMember, r.Done())
 		i := l.find(session)
 		if i < 0 {
 			return AnswerStale, out
@@ -253,7 +245,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		return AnswerOK, m.sessionsChanged(out)
 	}
 	r.Fail()
-	mustDecode(CmdMember, r.Err())
+	mustDecode(model.CmdMember, r.Err())
 	return 0, out
 }
 
@@ -270,25 +262,25 @@ func (m *Machine) endLeases(out []Effect) []Effect {
 
 // AppendDropSession appends a command that removes all consumers of the session of a node. If they were lost with the node, each message
 // that they held has failed once more. They are removed together, so that none of them gets the messages of another.
-func AppendDropSession(dst []byte, at Instant, session uint32, lost bool) []byte {
-	return wire.AppendBool(wire.AppendUint32(AppendHeader(dst, CmdDropSession, at), session), lost)
+func AppendDropSession(dst []byte, at model.Instant, session uint32, lost bool) []byte {
+	return wire.AppendBool(wire.AppendUint32(model.AppendHeader(dst, model.CmdDropSession, at), session), lost)
 }
 
 func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	session, lost := r.Uint32(), r.Bool()
-	mustDecode(CmdDropSession, r.Done())
-	if session&nodeSession == 0 {
+	mustDecode(model.CmdDropSession, r.Done())
+	if session&model.NodeSessionBit == 0 {
 		return out
 	}
 	for _, q := range m.Order {
 		q = m.at(q.Def.ID)
-		out = m.touch(q, q.detachAll(func(c ConsumerID) bool { return c.Session() == session }, lost, out))
+		out = m.touch(q, q.detachAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
 	}
 	return out
 }
 
 // detachAll detaches the consumers for which gone returns true.
-func (q *Queue) detachAll(gone func(ConsumerID) bool, failed bool, out []Effect) []Effect {
+func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []Effect) []Effect {
 	for _, c := range slices.Clone(q.roster.all) {
 		if gone(c.id) {
 			out = q.detach(c.id, failed, out)
@@ -309,13 +301,13 @@ func (m *Machine) Sessions(dst []uint32) []uint32 {
 	return dst
 }
 
-// Held appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
-func (q *Queue) Held(id ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
+// UnackedAfter appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
+func (q *Queue) UnackedAfter(id model.ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
 	c := q.roster.find(id)
 	if c == nil {
 		return out, false
 	}
-	for s := c.oldest; s != noSlot; s = q.ledger.slots[s].newerOf {
+	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].newerOf {
 		if q.ledger.slots[s].tag > after {
 			out = q.deliver(s, out)
 		}
@@ -323,7 +315,7 @@ func (q *Queue) Held(id ConsumerID, after uint64, out []Effect) ([]Effect, bool)
 	return out, true
 }
 
-// appendTo encodes the members for a snapshot: sessions given, count, then node, start, session and end of the lease of each.
+// AppendTo encodes the members for a snapshot: sessions given, count, then node, start, session and end of the lease of each.
 func (l *members) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(l.given)), uint64(len(l.all)))
 	for _, m := range l.all {
@@ -334,11 +326,11 @@ func (l *members) appendTo(dst []byte) []byte {
 }
 
 func decodeMembers(r *wire.Reader) (l members) {
-	l.given = decodeUint32(r)
+	l.given = model.DecodeUint32(r)
 	for range r.Count(21) {
-		m := clusterNode{node: r.Uint64(), start: r.Uint64(), session: r.Uint32(), until: Instant(r.Varint())}
-		if n := len(l.all); n >= MostNodes || n > 0 && l.all[n-1].node >= m.node || l.find(m.session) >= 0 ||
-			m.session&nodeSession == 0 || m.session&^nodeSession > l.given {
+		m := clusterNode{node: r.Uint64(), start: r.Uint64(), session: r.Uint32(), until: model.Instant(r.Varint())}
+		if n := len(l.all); n >= model.MaxNodes || n > 0 && l.all[n-1].node >= m.node || l.find(m.session) >= 0 ||
+			m.session&model.NodeSessionBit == 0 || m.session&^model.NodeSessionBit > l.given {
 			r.Fail()
 			return members{}
 		}
@@ -351,7 +343,8 @@ func (m *Machine) checkMembers() {
 	l := &m.members
 	invariant.Check(m.Shared || l.given == 0 && len(l.all) == 0, "machine 5: %d sessions in a shard that is not shared", l.given)
 	for i, x := range l.all {
-		invariant.Check(x.session&nodeSession != 0 && x.session&^nodeSession <= l.given, "machine 5: session %x of %d", x.session, l.given)
+		invariant.Check(x.session&model.NodeSessionBit != 0 &&
+			x.session&^model.NodeSessionBit <= l.given, "machine 5: session %x of %d", x.session, l.given)
 		invariant.Check(i == 0 || l.all[i-1].node < x.node, "machine 5: node %d is out of order", x.node)
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: consumers belong to the session of their node: they outlast leaders, and go when that session ends, each message counted as what
@@ -18,7 +20,7 @@ import (
 type shared struct {
 	t   *testing.T
 	m   *Machine
-	now Instant
+	now model.Instant
 	out []Effect
 }
 
@@ -36,7 +38,7 @@ func (s *shared) apply(cmd []byte) uint64 {
 }
 
 func newShared(t *testing.T, m *Machine) *shared {
-	s := &shared{t: t, m: m, now: Instant(time.Hour)}
+	s := &shared{t: t, m: m, now: model.Instant(time.Hour)}
 	require.Equal(t, AnswerNumber+1, s.apply(AppendLead(nil, s.now, Clock{}, time.Minute)))
 	return s
 }
@@ -49,40 +51,40 @@ func (s *shared) joins(node, start uint64) uint32 {
 }
 
 func (s *shared) passes(d time.Duration) {
-	s.now += Instant(d)
+	s.now += model.Instant(d)
 	s.apply(AppendTick(nil, s.now))
 }
 
 func TestNodesAndTheirLeases(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	a, b := s.joins(7, 1), s.joins(3, 2)
 	require.Equal(t, a, s.joins(7, 1), "a repeat")
 	s.passes(time.Second)
 	s.joins(7, 1)
-	require.Equal(t, s.now+Instant(time.Minute), s.m.members.all[1].until, "a repeat renews the lease")
+	require.Equal(t, s.now+model.Instant(time.Minute), s.m.members.all[1].until, "a repeat renews the lease")
 	require.NotEqual(t, a, b)
-	require.True(t, ConsumerID(a).OfNode() == false && (ConsumerID(a)<<32).OfNode())
+	require.True(t, model.ConsumerID(a).OfNode() == false && (model.ConsumerID(a)<<32).OfNode())
 
 	// A node that starts again ends what it was before, at once.
 	again := s.joins(7, 5)
-	require.Equal(t, []bool{true, false, false}, []bool{s.m.Over(a), s.m.Over(b), s.m.Over(again)})
-	require.False(t, s.m.Over(again+1), "a session of which this replica has not heard yet")
-	require.Equal(t, AnswerStale, s.apply(AppendStay(nil, a, time.Minute)))
+	require.Equal(t, []bool{true, false, false}, []bool{s.m.SessionEnded(a), s.m.SessionEnded(b), s.m.SessionEnded(again)})
+	require.False(t, s.m.SessionEnded(again+1), "a session of which this replica has not heard yet")
+	require.Equal(t, AnswerStale, s.apply(AppendRenewLease(nil, a, time.Minute)))
 
 	// One of them renews its lease.
 	s.passes(50 * time.Second)
-	require.Equal(t, AnswerOK, s.apply(AppendStay(nil, b, time.Minute)))
+	require.Equal(t, AnswerOK, s.apply(AppendRenewLease(nil, b, time.Minute)))
 	s.passes(20 * time.Second)
 	require.Equal(t, []EffectKind{EffectMembers}, kinds(s.out))
-	require.Equal(t, []bool{true, false}, []bool{s.m.Over(again), s.m.Over(b)})
+	require.Equal(t, []bool{true, false}, []bool{s.m.SessionEnded(again), s.m.SessionEnded(b)})
 
 	// While nobody led, nobody could renew. The next leader gives everybody a whole lease.
-	s.now += Instant(time.Hour)
+	s.now += model.Instant(time.Hour)
 	s.apply(AppendLead(nil, s.now, Clock{}, time.Minute))
 	s.passes(59 * time.Second)
-	require.False(t, s.m.Over(b))
+	require.False(t, s.m.SessionEnded(b))
 	require.Equal(t, AnswerOK, s.apply(AppendLeave(nil, b)))
-	require.True(t, s.m.Over(b))
+	require.True(t, s.m.SessionEnded(b))
 	require.Equal(t, AnswerStale, s.apply(AppendLeave(nil, b)))
 	require.Empty(t, s.m.members.all)
 }
@@ -95,33 +97,35 @@ func kinds(all []Effect) (kinds []EffectKind) {
 }
 
 func TestNodesMost(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
-	for node := range uint64(MostNodes) {
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
+	for node := range uint64(model.MaxNodes) {
 		s.joins(node+1, 1)
 	}
-	require.Equal(t, AnswerTooMany, s.apply(AppendJoin(nil, MostNodes+1, 1, time.Minute)))
+	require.Equal(t, AnswerTooMany, s.apply(AppendJoin(nil, model.MaxNodes+1, 1, time.Minute)))
 	s.joins(1, 2)
 }
 
 func TestConsumersOfNodes(t *testing.T) {
-	def := QueueDef{ID: 5, Settings: Settings{Name: "q", MaxRetries: 1}.WithDefaults()}
+	def := model.QueueDef{ID: 5, Settings: model.Settings{Name: "q", MaxRetries: 1}.WithDefaults()}
 	s := newShared(t, NewQueueMachine(def, 1))
 	q := s.m.Order[0]
-	const one, other = nodeSession | 1, nodeSession | 2
-	id := func(session uint32, n int) ConsumerID { return ConsumerID(session)<<32 | ConsumerID(n) }
-	attach := func(id ConsumerID) uint64 {
+	const one, other = model.NodeSessionBit | 1, model.NodeSessionBit | 2
+	id := func(session uint32, n int) model.ConsumerID {
+		return model.ConsumerID(session)<<32 | model.ConsumerID(n)
+	}
+	attach := func(id model.ConsumerID) uint64 {
 		return s.apply(Attach{Queue: 5, Consumer: id, Prefetch: 2}.AppendTo(nil, s.now))
 	}
 	require.Equal(t, AnswerOK, attach(id(one, 1)))
 	require.Equal(t, AnswerOK, attach(id(one, 2)))
 	require.Equal(t, AnswerStale, attach(id(9, 1)), "a session that no open began")
 	for range 4 {
-		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{5})
-		require.Equal(t, AnswerOK, s.apply(AppendMessage(cmd, &Message{}, MessageID{}, nil)))
+		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{5})
+		require.Equal(t, AnswerOK, s.apply(model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)))
 	}
 	require.Equal(t, 4, q.ledger.n)
-	held := func(id ConsumerID, after uint64) (tags []uint64) {
-		all, attached := q.Held(id, after, nil)
+	held := func(id model.ConsumerID, after uint64) (tags []uint64) {
+		all, attached := q.UnackedAfter(id, after, nil)
 		require.True(t, attached)
 		for _, e := range all {
 			require.Equal(t, []any{EffectDeliver, id}, []any{e.Kind, e.Consumer})
@@ -144,7 +148,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	require.Equal(t, []uint32{other}, s.m.Sessions(nil))
 	require.Equal(t, []uint64{1, 2}, held(id(other, 1), 0))
 	require.EqualValues(t, 4, q.Count.Failed)
-	_, attached := q.Held(id(one, 1), 0, nil)
+	_, attached := q.UnackedAfter(id(one, 1), 0, nil)
 	require.False(t, attached)
 
 	// The other one leaves by itself: no failure.
@@ -162,37 +166,37 @@ func TestConsumersOfNodes(t *testing.T) {
 
 // Times in the commands of a shared shard are those of the cluster, and only a leader sets the clock on the wall.
 func TestLeadSetsTheClock(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
-	c := Clock{Ahead: Instant(time.Minute), Offset: -Instant(time.Second)}
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
+	c := Clock{Ahead: model.Instant(time.Minute), Offset: -model.Instant(time.Second)}
 	s.apply(AppendLead(nil, s.now, c, 0))
 	require.Equal(t, c, s.m.Clock)
-	require.Equal(t, s.now+Instant(time.Minute), s.m.Now)
+	require.Equal(t, s.now+model.Instant(time.Minute), s.m.Now)
 	s.joins(1, 1)
-	require.Equal(t, s.now+Instant(time.Minute), s.m.Now, "a node that does not know the time yet does not move it")
+	require.Equal(t, s.now+model.Instant(time.Minute), s.m.Now, "a node that does not know the time yet does not move it")
 }
 
 func TestNodeCommandsThatDoNotDecode(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	for _, cmd := range [][]byte{
-		AppendLead(nil, s.now, Clock{}, 0), AppendJoin(nil, 1, 1, 0), AppendStay(nil, 1, 0), AppendLeave(nil, 1),
+		AppendLead(nil, s.now, Clock{}, 0), AppendJoin(nil, 1, 1, 0), AppendRenewLease(nil, 1, 0), AppendLeave(nil, 1),
 		AppendDropSession(nil, s.now, 1, true), AppendPreparePurge(nil, s.now, 1), AppendPrepareWall(nil, s.now, 1),
-		AppendPrepareUpdate(nil, s.now, QueueDef{ID: 1, Settings: Settings{Name: "q"}}),
+		AppendPrepareUpdate(nil, s.now, model.QueueDef{ID: 1, Settings: model.Settings{Name: "q"}}),
 	} {
 		require.Panics(t, func() { s.apply(cmd[:len(cmd)-1]) }, "kind %d cut short", cmd[0])
 		require.Panics(t, func() { s.apply(append(cmd[:len(cmd):len(cmd)], 0)) }, "kind %d with more behind it", cmd[0])
 		require.NotPanics(t, func() { s.apply(cmd) })
 	}
 	require.Panics(t, func() { s.apply(AppendJoin(nil, 1, 1, -1)) })
-	require.Panics(t, func() { s.apply(append(AppendHeader(nil, CmdMember, 0), 3)) })
-	require.Panics(t, func() { s.apply(append(AppendHeader(nil, CmdPrepare, 0), 3)) })
+	require.Panics(t, func() { s.apply(append(model.AppendHeader(nil, model.CmdMember, 0), 3)) })
+	require.Panics(t, func() { s.apply(append(model.AppendHeader(nil, model.CmdPrepare, 0), 3)) })
 }
 
 // The active consumer outlasts leaders too, and goes with its node.
 func TestActiveConsumerOfNode(t *testing.T) {
-	def := QueueDef{ID: 5, Settings: Settings{Name: "q", SingleActiveConsumer: true}.WithDefaults()}
+	def := model.QueueDef{ID: 5, Settings: model.Settings{Name: "q", SingleActiveConsumer: true}.WithDefaults()}
 	s := newShared(t, NewQueueMachine(def, 1))
 	q := s.m.Order[0]
-	ids := []ConsumerID{(nodeSession|1)<<32 | 1, (nodeSession|2)<<32 | 1}
+	ids := []model.ConsumerID{(model.NodeSessionBit|1)<<32 | 1, (model.NodeSessionBit|2)<<32 | 1}
 	for _, id := range ids {
 		require.Equal(t, AnswerOK, s.apply(Attach{Queue: 5, Consumer: id, Prefetch: 1}.AppendTo(nil, s.now)))
 	}
@@ -201,13 +205,13 @@ func TestActiveConsumerOfNode(t *testing.T) {
 	require.Zero(t, q.EpochOf(ids[1]))
 	s.apply(AppendLead(nil, s.now, Clock{}, 0))
 	require.Equal(t, first, q.EpochOf(ids[0]))
-	s.apply(AppendDropSession(nil, s.now, nodeSession|1, true))
+	s.apply(AppendDropSession(nil, s.now, model.NodeSessionBit|1, true))
 	require.Zero(t, q.EpochOf(ids[0]))
 	require.Greater(t, q.EpochOf(ids[1]), first)
 }
 
 func TestNodesThatKnowTheTime(t *testing.T) {
-	m := NewMachine(RoleMetadata, NewTopology(TopologyLimits{}))
+	m := NewMachine(RoleMetadata, topology.New(topology.Limits{}))
 	for i, c := range []struct {
 		cmd   []byte
 		knows bool
@@ -215,21 +219,21 @@ func TestNodesThatKnowTheTime(t *testing.T) {
 		{AppendLead(nil, 100, Clock{}, time.Second), true},
 		{AppendJoin(nil, 1, 7, time.Second), false},
 		{AppendRejoin(nil, 2, 7, time.Second), true},
-		{AppendStay(nil, nodeSession|1, time.Second), true},
+		{AppendRenewLease(nil, model.NodeSessionBit|1, time.Second), true},
 		{AppendJoin(nil, 3, 7, time.Second), false},
 	} {
 		require.Equal(t, c.knows, KnowsTime(c.cmd), "command %d", i)
 		m.Apply(1, c.cmd, nil)
-		require.Equal(t, Instant(100), m.Now)
+		require.Equal(t, model.Instant(100), m.Now)
 	}
-	require.Equal(t, []uint32{nodeSession | 2}, m.SessionsBeside(1))
+	require.Equal(t, []uint32{model.NodeSessionBit | 2}, m.SessionsExcept(1))
 }
 
 func TestTimeReportChangesNothing(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	s.apply(AppendJoin(nil, 1, 7, time.Second))
 	before := s.m.AppendTo(nil)
-	for _, now := range []Instant{0, Instant(time.Hour), firstRight + 1, LastShown} {
+	for _, now := range []model.Instant{0, model.Instant(time.Hour), firstRight + 1, model.MaxWallTime} {
 		cmd := AppendTimeReport(nil, now)
 		got, ok := ReportedTime(cmd)
 		require.True(t, ok)
@@ -237,7 +241,8 @@ func TestTimeReportChangesNothing(t *testing.T) {
 		require.Equal(t, AnswerStale, s.apply(cmd))
 		require.Equal(t, before, s.m.AppendTo(nil))
 	}
-	for _, cmd := range [][]byte{AppendStay(nil, nodeSession|1, time.Second), AppendRejoin(nil, 1, 7, time.Second), AppendLeave(nil, 1)} {
+	for _, cmd := range [][]byte{AppendRenewLease(nil, model.NodeSessionBit|1, time.Second), AppendRejoin(nil, 1, 7, time.Second),
+		AppendLeave(nil, 1)} {
 		_, ok := ReportedTime(cmd)
 		require.False(t, ok)
 		require.False(t, CarriesTime(cmd))
@@ -247,27 +252,28 @@ func TestTimeReportChangesNothing(t *testing.T) {
 // The log alone prepares a replica. One that drops its preparation comes to the same state, with the work in one piece.
 func TestReplicasPrepareByTheLog(t *testing.T) {
 	for work := range works {
-		s := newSingle(t, Settings{Name: "q", Priorities: 4})
+		s := newSingle(t, model.Settings{Name: "q", Priorities: 4})
 		s.m.step = 8
 		for range 50 {
-			s.publish(Message{})
+			s.publish(model.Message{})
 			s.attach(1, 1)
 			slot := s.q.ledger.oldest
-			c := Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot, Verdict: VerdictReject}
+			c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot,
+				Kind: model.SettleReject}
 			s.apply(c.AppendTo(nil, s.now))
-			s.publish(Message{Priority: 3, DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+			s.publish(model.Message{Priority: 3, DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 		}
 		require.True(t, s.m.WallIsLong())
 		other, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 		require.NoError(t, err)
 		other.step = s.m.step
-		def, by := s.q.Def, Instant(time.Minute)
+		def, by := s.q.Def, model.Instant(time.Minute)
 		def.Priorities = 2
 		step := [][]byte{AppendPrepareUpdate(nil, s.now, def), AppendPreparePurge(nil, s.now, def.ID), AppendPrepareWall(nil, s.now, by)}
 		for !s.m.StepsDone(work, def.ID) {
 			s.apply(step[work])
 			other.Apply(s.ref, step[work], nil)
-			require.Less(t, int(s.m.Steps.Count), s.m.MostSteps())
+			require.Less(t, int(s.m.Steps.Count), s.m.MaxSteps())
 		}
 		require.Equal(t, s.m.Steps, other.Steps)
 		other.UnprepareAll()
@@ -284,7 +290,7 @@ func TestReplicasPrepareByTheLog(t *testing.T) {
 }
 
 func TestOneCommandRenewsAllLeasesButSome(t *testing.T) {
-	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	a, b, silent := s.joins(1, 1), s.joins(2, 1), s.joins(3, 1)
 	s.passes(50 * time.Second)
 	require.Equal(t, AnswerOK, s.apply(AppendRenewAll(nil, time.Minute, []uint32{silent})))

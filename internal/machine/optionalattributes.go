@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // optional holds the attributes that only some messages have. They are apart from the entries, so that other messages need no memory for
@@ -12,7 +13,7 @@ import (
 type optional struct {
 	seq   uint64
 	ttl   time.Duration // Message.TTL: 0 for ever, or NoWait
-	start Instant       // the TTL starts here; 0: at the arrival
+	start model.Instant // the TTL starts here; 0: at the arrival
 	group string        // Message.GroupID
 	first uint64        // its number, if Backoff.AtTail has given it another seq since it arrived; else 0
 	timed bool          // it waits for a time of day: start is that time, by the present offset of the clock on the wall

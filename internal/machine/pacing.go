@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -24,14 +25,14 @@ const (
 )
 
 type pace struct {
-	step int     // 0: the machine is not paced
-	last QueueID // the next tick begins behind this queue, so that each gets its turn
-	left int     // of the step, in the present command; no part of the state
+	step int           // 0: the machine is not paced
+	last model.QueueID // the next tick begins behind this queue, so that each gets its turn
+	left int           // of the step, in the present command; no part of the state
 }
 
 // AppendPace appends the command that makes a machine paced.
-func AppendPace(dst []byte, at Instant) []byte {
-	return wire.AppendUvarint(AppendHeader(dst, CmdPace, at), paceStep)
+func AppendPace(dst []byte, at model.Instant) []byte {
+	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdPace, at), paceStep)
 }
 
 func decodeStep(r *wire.Reader) int {
@@ -43,12 +44,12 @@ func decodeStep(r *wire.Reader) int {
 }
 
 // NeedsPace reports whether m is not paced, although a command may be long at that time, or with so much prefetch of all consumers.
-func (m *Machine) NeedsPace(at Instant, prefetch int) bool {
+func (m *Machine) NeedsPace(at model.Instant, prefetch int) bool {
 	const long = 2 * paceStep
 	if m.pace.step > 0 {
 		return false
 	}
-	now, work := max(m.Now, at+m.Ahead), m.SetAside()
+	now, work := max(m.Now, at+m.Ahead), m.PendingFrees()
 	btree.Ascend(m.timers, func(t timer) bool {
 		if q := m.Queues[t.queue]; t.at <= now && q.isDue(now) {
 			work += dismissWork + q.elements()
@@ -58,7 +59,7 @@ func (m *Machine) NeedsPace(at Instant, prefetch int) bool {
 	return m.Shared || max(work, prefetch) > long // no node knows what the others are about to attach
 }
 
-func (q *Queue) isDue(now Instant) bool {
+func (q *Queue) isDue(now model.Instant) bool {
 	at := q.due()
 	return at != 0 && at <= now
 }
@@ -105,7 +106,7 @@ func (q *Queue) unfinished() bool {
 
 // StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the latter, for a caller that
 // asks again while consumers make room: it is the result of the last call, at first 0.
-func (m *Machine) StepsLeft(id QueueID, until uint64) (more bool, _ uint64) {
+func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64) {
 	q := m.Queues[id]
 	if q == nil || m.pace.step == 0 {
 		return false, until
@@ -153,14 +154,14 @@ func (m *Machine) appendPace(dst []byte) []byte {
 }
 
 func (m *Machine) decodePace(r *wire.Reader) {
-	m.pace = pace{step: decodeStep(r), last: QueueID(r.Uvarint())}
+	m.pace = pace{step: decodeStep(r), last: model.QueueID(r.Uvarint())}
 	for _, q := range m.Order {
 		for _, c := range q.roster.all {
 			why := returnReason(r.Byte())
 			if why == returnsNot {
 				continue
 			}
-			back := giveBack{why: why, from: r.Uvarint(), done: int32(decodeUint32(r))}
+			back := giveBack{why: why, from: r.Uvarint(), done: int32(model.DecodeUint32(r))}
 			if why > returnsLost || back.done < 0 || back.leaves() && (back.from != 0 || c.prefetch != 0) {
 				r.Fail()
 			}

@@ -11,14 +11,18 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Goal: no command of a paced machine moves more than a few steps of messages, the ticks that it asks for do the rest, and all replicas
 // take the same steps. Method: small steps; work is counted by the messages that change their state.
 
-func paceBy(step uint64) []byte { return wire.AppendUvarint(AppendHeader(nil, CmdPace, 0), step) }
+func paceBy(step uint64) []byte {
+	return wire.AppendUvarint(model.AppendHeader(nil, model.CmdPace, 0), step)
+}
 
 func restored(t testing.TB, m *Machine) *Machine {
 	r, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
@@ -56,60 +60,60 @@ func (s *single) inSteps(cmd []byte) (most int, lent []uint64) {
 
 func TestMachinePacesLongCommands(t *testing.T) {
 	const n, step = 120, 4
-	fill := func(s *single, m Message) {
+	fill := func(s *single, m model.Message) {
 		for range n {
 			s.publish(m)
 		}
 	}
-	lend := func(s *single) { s.attach(1, n); fill(s, Message{}); s.attach(2, n) }
-	later := func(s *single) []byte { s.now += Instant(time.Minute); return AppendTick(nil, s.now) }
+	lend := func(s *single) { s.attach(1, n); fill(s, model.Message{}); s.attach(2, n) }
+	later := func(s *single) []byte { s.now += model.Instant(time.Minute); return AppendTick(nil, s.now) }
 	detach := func(s *single) []byte { lend(s); return Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now) }
-	many := func(s *single, d Settings) {
+	many := func(s *single, d model.Settings) {
 		for i := range n {
 			d.Name = fmt.Sprint(i)
-			s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{d}))
+			s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{d}))
 			s.q = s.m.Order[len(s.m.Order)-1]
-			s.publish(Message{})
+			s.publish(model.Message{})
 		}
 	}
 	for name, c := range map[string]struct {
-		def  Settings
+		def  model.Settings
 		long func(*single) []byte
 	}{
 		"attach": {long: func(s *single) []byte {
-			fill(s, Message{})
+			fill(s, model.Message{})
 			return Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: n}.AppendTo(nil, s.now)
 		}},
-		"resume": {Settings{Rate: Rate{Deliveries: n, Per: time.Second, Burst: n}}, func(s *single) []byte {
+		"resume": {model.Settings{Rate: model.Rate{Deliveries: n, Per: time.Second, Burst: n}}, func(s *single) []byte {
 			s.apply(AppendPause(nil, s.now, s.q.Def.ID, true))
 			lend(s)
 			return AppendPause(nil, s.now, s.q.Def.ID, false)
 		}},
 		"detach":        {long: detach},
-		"single active": {Settings{SingleActiveConsumer: true}, detach},
+		"single active": {model.Settings{SingleActiveConsumer: true}, detach},
 		"lost node": {long: func(s *single) []byte {
 			s.apply(AppendLead(nil, s.now, Clock{}, time.Minute))
-			for i := range ConsumerID(2) {
-				s.apply(Attach{Queue: s.q.Def.ID, Consumer: (nodeSession|1)<<32 | i, Prefetch: n}.AppendTo(nil, s.now))
+			for i := range model.ConsumerID(2) {
+				s.apply(Attach{Queue: s.q.Def.ID, Consumer: (model.NodeSessionBit|1)<<32 | i, Prefetch: n}.AppendTo(nil, s.now))
 			}
-			fill(s, Message{})
+			fill(s, model.Message{})
 			s.attach(2, n)
-			return AppendDropSession(nil, s.now, nodeSession|1, true)
+			return AppendDropSession(nil, s.now, model.NodeSessionBit|1, true)
 		}},
 		"recall": {long: func(s *single) []byte {
 			s.attach(1, n)
-			fill(s, Message{})
+			fill(s, model.Message{})
 			return AppendRecalls(nil, s.now, []Recall{{s.q.Def.ID, s.consumer(1), 11, n}})
 		}},
-		"deadlines": {Settings{AckDeadline: time.Minute}, func(s *single) []byte { lend(s); return later(s) }},
+		"deadlines": {model.Settings{AckDeadline: time.Minute}, func(s *single) []byte { lend(s); return later(s) }},
 		"expired ones are not lent": {long: func(s *single) []byte {
-			fill(s, Message{TTL: time.Second})
-			s.publish(Message{})
+			fill(s, model.Message{TTL: time.Second})
+			s.publish(model.Message{})
 			later(s)
 			return Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: n}.AppendTo(nil, s.now)
 		}},
-		"many queues":   {long: func(s *single) []byte { many(s, Settings{TTL: time.Second}); return later(s) }},
-		"unused queues": {long: func(s *single) []byte { many(s, Settings{Expires: time.Second}); return later(s) }},
+		"many queues":   {long: func(s *single) []byte { many(s, model.Settings{TTL: time.Second}); return later(s) }},
+		"unused queues": {long: func(s *single) []byte { many(s, model.Settings{Expires: time.Second}); return later(s) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plain, paced := newSingle(t, c.def), newSingle(t, c.def)
@@ -121,7 +125,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			require.Equal(t, want, lent)
 			require.Len(t, paced.m.Order, len(plain.m.Order))
 			for i, q := range plain.m.Order {
-				require.Equal(t, q.Count, paced.m.Order[i].Count)
+				require.Equal(t, q.counters(), paced.m.Order[i].counters())
 				require.Equal(t, q.consumers(), paced.m.Order[i].consumers())
 			}
 		})
@@ -130,19 +134,19 @@ func TestMachinePacesLongCommands(t *testing.T) {
 
 // Messages that were given back in good order count no failure, whatever comes before their step.
 func TestMachinePacedReturnDoesNotFail(t *testing.T) {
-	s := newSingle(t, Settings{AckDeadline: time.Minute})
+	s := newSingle(t, model.Settings{AckDeadline: time.Minute})
 	s.apply(paceBy(2))
 	s.attach(1, 20)
 	for range 20 {
-		s.publish(Message{})
+		s.publish(model.Message{})
 	}
 	s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
 	s.attach(1, 20)
-	s.now += Instant(time.Hour)
+	s.now += model.Instant(time.Hour)
 	s.apply(Detach{s.q.Def.ID, s.consumer(1), true}.AppendTo(nil, s.now))
 	require.Positive(t, s.q.ledger.n)
 	repair := Salvager{M: restored(t, s.m)}
-	repair.Begin()
+	repair.BeginGap()
 	s.apply(AppendOpen(nil, s.now, true))
 	for _, m := range []*Machine{s.m, repair.M} {
 		m.Check()
@@ -161,7 +165,7 @@ func TestMachinePacedReplicasAgree(t *testing.T) {
 		for range 500 {
 			w.step()
 		}
-		k := bookkeeper{t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), held: map[engine.Ref]int{}}
+		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
 		for i, l := range w.log {
 			k.apply(0, paceBy(1+seed%2))
 			replica := restored(t, k.m)
@@ -179,9 +183,9 @@ func TestMachinePacedReplicasAgree(t *testing.T) {
 }
 
 func TestMachineLeadsInSteps(t *testing.T) {
-	s := newSingle(t, Settings{TTL: NoWait, DeadLetter: DeadLetter{RoutingKey: "dead"}})
+	s := newSingle(t, model.Settings{TTL: model.NoWait, DeadLetter: model.DeadLetter{RoutingKey: "dead"}})
 	for range paceStep + 5 {
-		s.publish(Message{})
+		s.publish(model.Message{})
 	}
 	pauses := 0
 	s.out = s.m.LeadInSteps(nil, func(out []Effect) []Effect { pauses++; require.Len(t, out, paceStep); return nil })
@@ -192,14 +196,15 @@ func TestMachineLeadsInSteps(t *testing.T) {
 // Consumers go on while a purge is prepared. The result is that of purging message by message.
 func TestMachinePurgeIsPreparedForLoans(t *testing.T) {
 	for seed := range uint64(20) {
-		s, rng := newSingle(t, Settings{GroupConcurrency: 3, Dedup: Dedup{UntilDone: true, MaxIDs: 90}}), rand.New(rand.NewPCG(seed, 0))
+		s, rng := newSingle(t, model.Settings{GroupConcurrency: 3, Dedup: model.Dedup{UntilDone: true, MaxIDs: 90}}),
+			rand.New(rand.NewPCG(seed, 0))
 		s.m.step = 2
 		s.attach(1, 40)
 		for i := 0; i < 100 || !s.m.PreparePurge(s.q.Def.ID); i++ {
-			s.publish(Message{ID: fmt.Sprint(i), GroupID: fmt.Sprint(rng.IntN(20))})
-			if held, _ := s.q.Held(s.consumer(1), 0, nil); i >= 100 {
+			s.publish(model.Message{ID: fmt.Sprint(i), GroupID: fmt.Sprint(rng.IntN(20))})
+			if held, _ := s.q.UnackedAfter(s.consumer(1), 0, nil); i >= 100 {
 				e := held[rng.IntN(len(held))]
-				c := Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: Verdict(rng.IntN(4))}
+				c := model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleKind(rng.IntN(4))}
 				s.apply(c.AppendTo(nil, s.now))
 			}
 		}

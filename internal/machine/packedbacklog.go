@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -111,14 +112,14 @@ func decodeLink(r *wire.Reader, before *Entry) Entry {
 	}
 	e.Ref = before.Ref + engine.Ref(r.Varint())
 	if what&linkArrived != 0 {
-		e.Arrived += Instant(r.Varint())
+		e.Arrived += model.Instant(r.Varint())
 	}
 	if what&linkSize != 0 {
-		e.Size = decodeUint32(r)
+		e.Size = model.DecodeUint32(r)
 	}
 	if what&linkHistory != 0 {
-		e.Deliveries = decodeUint32(r)
-		e.Failures = decodeUint32(r)
+		e.Deliveries = model.DecodeUint32(r)
+		e.Failures = model.DecodeUint32(r)
 	}
 	if what&linkPart != 0 {
 		e.Part = r.Byte()
@@ -170,7 +171,7 @@ func nextLink(b []byte, at int, e *Entry) int {
 	e.Ref += engine.Ref(unzigzag(v))
 	if what&linkArrived != 0 {
 		v, at = uvarintAt(b, at)
-		e.Arrived += Instant(unzigzag(v))
+		e.Arrived += model.Instant(unzigzag(v))
 	}
 	if what&linkSize != 0 {
 		v, at = uvarintAt(b, at)

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -42,10 +43,10 @@ func bySeqOrder(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) }
 // drawnEntry is an entry that looks like one of a log, and now and then not. It is the same for the same seq.
 func drawnEntry(seq uint64) Entry {
 	n := route.Mix64(seq)
-	e := Entry{Seq: seq, Ref: engine.Ref(seq * 1100), Arrived: Instant(1<<60 + seq*n%3*5000), Size: uint32(seq % 7)}
+	e := Entry{Seq: seq, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*n%3*5000), Size: uint32(seq % 7)}
 	if n>>8%16 == 0 {
 		e.Ref = engine.Ref(n)
-		e.Arrived = Instant(n << 1)
+		e.Arrived = model.Instant(n << 1)
 		e.Size = uint32(n)
 	}
 	if n>>16%8 == 0 {
@@ -53,7 +54,7 @@ func drawnEntry(seq uint64) Entry {
 		e.Failures = uint32(n >> 24 % 3)
 	}
 	if n>>32%8 == 0 {
-		e.Part = uint8(1 + n>>40%MaxParts)
+		e.Part = uint8(1 + n>>40%model.MaxParts)
 	}
 	return e
 }
@@ -95,7 +96,7 @@ func TestColdChain(t *testing.T) {
 			if rapid.IntRange(0, 9).Draw(t, "odd") == 0 {
 				e.Ref = engine.Ref(rapid.Uint64().Draw(t, "ref"))
 				e.Size = rapid.Uint32().Draw(t, "size")
-				e.Arrived = Instant(rapid.Int64().Draw(t, "arrived"))
+				e.Arrived = model.Instant(rapid.Int64().Draw(t, "arrived"))
 				e.Deliveries = rapid.Uint32().Draw(t, "deliveries")
 			}
 			e.hasOptional = rapid.IntRange(0, 9).Draw(t, "extra") == 0
@@ -158,7 +159,7 @@ func TestColdChainRefuses(t *testing.T) {
 		"more levels than fit":  {2, 1, 1, 0, 2},
 		"a message without seq": {1, 1, 1, linkSeq, 0, 2},
 	} {
-		q := newQueue(QueueDef{ID: 1, Settings: Settings{Name: "q", Priorities: 3}.WithDefaults()})
+		q := newQueue(model.QueueDef{ID: 1, Settings: model.Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		r := wire.NewReader(b)
 		q.decodeReady(&r, func(e Entry) Entry { return e }, nil)
 		require.Error(t, r.Err(), name)
@@ -169,7 +170,7 @@ func TestColdChainRefuses(t *testing.T) {
 func FuzzColdChain(f *testing.F) {
 	f.Add(plainChain([]Entry{{Seq: 1, Ref: 3, Size: 5}, drawnEntry(16), drawnEntry(17), {Seq: 18, Level: 2, Ref: 4}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		q := newQueue(QueueDef{ID: 1, Settings: Settings{Name: "q", Priorities: 3}.WithDefaults()})
+		q := newQueue(model.QueueDef{ID: 1, Settings: model.Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		var all []Entry
 		r := wire.NewReader(b)
 		q.decodeReady(&r, func(e Entry) Entry {
@@ -231,7 +232,7 @@ func TestColdMemory(t *testing.T) {
 	r := newReadySet(1)
 	r.shape = largeShape
 	for seq := range uint64(n) {
-		r.push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
+		r.push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
 	}
 	each := float64(int64(heap()-before)) / n
 	require.Less(t, each, 9.0, "bytes of a message")

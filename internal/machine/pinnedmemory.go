@@ -23,7 +23,7 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	}
 	if n := btree.Len(q.delayed); n > 0 {
 		own := btree.Bytes(q.delayed)
-		shared := q.Weight().Messages - own - q.ready.memory() - q.ledger.memory() - btree.Bytes(q.dying)
+		shared := q.MemoryUsage().Messages - own - q.ready.memory() - q.ledger.memory() - btree.Bytes(q.dying)
 		if q.graph() != nil {
 			shared -= flows.Messages
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Some commands go over all messages of a queue: an update of its settings, a correction of the clock, and a purge, for those that stay.
@@ -25,23 +26,23 @@ type preparation struct {
 	walks []btree.Walk
 	swaps []func() // put what was built in place, in this order
 
-	settings  *Settings     // update: the new ones
-	now       Instant       // update: the time of the last step; the preparation is of no use to an earlier command
-	left      func(e Entry) // update: is told of each message that is not ready any more; may be nil
-	by, since Instant       // wall: see Queue.setWall
+	settings  *model.Settings // update: the new ones
+	now       model.Instant   // update: the time of the last step; the preparation is of no use to an earlier command
+	left      func(e Entry)   // update: is told of each message that is not ready any more; may be nil
+	by, since model.Instant   // wall: see Queue.setWall
 }
 
 // prepareStep is how many messages or ids one call prepares. A queue with no more than that needs no preparation.
 const prepareStep = 1024
 
 // UpdateIsLong reports whether an update of a queue is worth preparing.
-func (m *Machine) UpdateIsLong(id QueueID) bool {
+func (m *Machine) UpdateIsLong(id model.QueueID) bool {
 	q := m.Queues[id]
 	return q != nil && q.elements() > m.prepareAtOnce()
 }
 
 // PurgeIsLong is UpdateIsLong for a purge.
-func (m *Machine) PurgeIsLong(id QueueID) bool {
+func (m *Machine) PurgeIsLong(id model.QueueID) bool {
 	q := m.Queues[id]
 	return q != nil && btree.Len(q.dying)+q.ledger.n > m.prepareAtOnce()
 }
@@ -58,7 +59,7 @@ func (m *Machine) wallElements() (n int) {
 
 // PrepareUpdate does some of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
 // It reports whether all is done. What was prepared for other settings is dropped.
-func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) {
+func (m *Machine) PrepareUpdate(id model.QueueID, d model.Settings, at model.Instant) (done bool) {
 	q, n := m.Queues[id], m.prepareAtOnce()
 	if q == nil {
 		return true
@@ -68,7 +69,7 @@ func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) 
 }
 
 // PreparePurge is PrepareUpdate for a purge.
-func (m *Machine) PreparePurge(id QueueID) (done bool) {
+func (m *Machine) PreparePurge(id model.QueueID) (done bool) {
 	q, n := m.Queues[id], m.prepareAtOnce()
 	if q == nil {
 		return true
@@ -78,7 +79,7 @@ func (m *Machine) PreparePurge(id QueueID) (done bool) {
 }
 
 // Unprepare drops what was prepared for an update or a purge of a queue that has not come.
-func (m *Machine) Unprepare(id QueueID) {
+func (m *Machine) Unprepare(id model.QueueID) {
 	if q := m.Queues[id]; q != nil {
 		abandon(&q.prepared.update, &q.prepared.purge)
 	}
@@ -86,7 +87,7 @@ func (m *Machine) Unprepare(id QueueID) {
 
 // PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. each is how much time it may take for a message or an id. since is for
 // AppendWallTickSince; it is 0 if so few messages wait that nothing is prepared.
-func (m *Machine) PrepareWall(offset, at Instant, each time.Duration) (since Instant, done bool) {
+func (m *Machine) PrepareWall(offset, at model.Instant, each time.Duration) (since model.Instant, done bool) {
 	c, left := &m.correction, m.prepareAtOnce()
 	if c.since == 0 || offset == m.Offset {
 		m.unprepareWall()
@@ -94,7 +95,7 @@ func (m *Machine) PrepareWall(offset, at Instant, each time.Duration) (since Ins
 		if n <= left || offset == m.Offset {
 			return 0, true
 		}
-		*c = correction{since: max(m.Now, at+m.Ahead) + Instant(n)*Instant(each), steps: 16 * (n / left)}
+		*c = correction{since: max(m.Now, at+m.Ahead) + model.Instant(n)*model.Instant(each), steps: 16 * (n / left)}
 	}
 	for _, q := range m.Order {
 		if q.timed > 0 && left > 0 {
@@ -108,8 +109,8 @@ func (m *Machine) PrepareWall(offset, at Instant, each time.Duration) (since Ins
 
 // correction is the one of the clock that is being prepared.
 type correction struct {
-	since Instant // see Queue.setWall; 0: there is none
-	steps int     // how many are left; updates and further corrections make it begin again, and must not do so for ever
+	since model.Instant // see Queue.setWall; 0: there is none
+	steps int           // how many are left; updates and further corrections make it begin again, and must not do so for ever
 }
 
 func (m *Machine) unprepareWall() {
@@ -135,7 +136,7 @@ func (q *Queue) makeTrees() {
 	}
 	if r.grouped == nil {
 		r.grouped = newGrouped()
-		r.perLevel = make([]int, MaxPriorities)
+		r.perLevel = make([]int, model.MaxPriorities)
 	}
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -17,18 +19,18 @@ import (
 // itself. Method: the logs of random walks go to two machines, one of which looks ahead; long queues, by the count of what was left to do.
 
 // prepareFor does one step for a command that will be applied at the time now of the machine.
-func prepareFor(m *Machine, cmd []byte, now Instant) {
-	r := wire.NewReader(cmd[CommandHeader:])
-	switch kind := CommandKind(cmd[0]); {
-	case kind == CmdUpdate:
+func prepareFor(m *Machine, cmd []byte, now model.Instant) {
+	r := wire.NewReader(cmd[model.CommandHeader:])
+	switch kind := model.CommandKind(cmd[0]); {
+	case kind == model.CmdUpdate:
 		r.Uint64()
-		if d, ok := decodeUpdated(&r).(Settings); ok && d.Validate() == nil {
+		if d, ok := decodeUpdated(&r).(model.Settings); ok && d.Validate() == nil {
 			def, _ := m.Topology.Queue(d.Name)
 			m.PrepareUpdate(def.ID, d, m.Now-m.Ahead)
 		}
-	case kind == CmdPurge:
-		m.PreparePurge(QueueID(r.Uvarint()))
-	case kind == CmdTick && r.Len() > 0:
+	case kind == model.CmdPurge:
+		m.PreparePurge(model.QueueID(r.Uvarint()))
+	case kind == model.CmdTick && r.Len() > 0:
 		m.PrepareWall(decodeDifference(&r), now-m.Ahead, 0)
 	}
 }
@@ -45,17 +47,17 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 				w.update()
 			}
 		}
-		var times []Instant
-		plain := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		var times []model.Instant
+		plain := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		for i, l := range w.log {
 			plain.Apply(l.ref, l.cmd, nil)
-			if CommandKind(l.cmd[0]) == CmdTick && len(l.cmd) > CommandHeader {
+			if model.CommandKind(l.cmd[0]) == model.CmdTick && len(l.cmd) > model.CommandHeader {
 				w.log[i].cmd = wire.AppendUint64(bytes.Clone(l.cmd), uint64(plain.Now)) // as AppendWallTickSince
 			}
 			times = append(times, plain.Now)
 		}
-		plain = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-		early := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		plain = NewMachine(RoleAll, topology.New(topology.Limits{}))
+		early := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		plain.step = 2
 		early.step = 2
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -63,7 +65,7 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 			seen := map[[2]byte]bool{} // only the next command of each kind is prepared
 			for j := i; j < min(i+30, len(w.log)); j++ {
 				cmd := w.log[j].cmd
-				kind := [2]byte{cmd[0], byte(bit(len(cmd) > CommandHeader))}
+				kind := [2]byte{cmd[0], byte(bit(len(cmd) > model.CommandHeader))}
 				for n := rng.IntN(int(2 + seed%8)); n > 0 && !seen[kind]; n-- {
 					prepareFor(early, cmd, times[j])
 				}
@@ -73,7 +75,7 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 			got, effects := early.Apply(l.ref, l.cmd, nil)
 			require.Equal(t, want, got, "seed %d, command %d", seed, i)
 			require.Equal(t, wantEffects, effects, "seed %d, command %d", seed, i)
-			if kind := CommandKind(l.cmd[0]); kind == CmdUpdate || kind == CmdTick || kind == CmdPurge {
+			if kind := model.CommandKind(l.cmd[0]); kind == model.CmdUpdate || kind == model.CmdTick || kind == model.CmdPurge {
 				early.Check()
 				require.True(t, bytes.Equal(plain.AppendTo(nil), early.AppendTo(nil)), "seed %d, command %d: another state", seed, i)
 			}
@@ -87,14 +89,15 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 	require.Less(t, missed[1], missed[0]/2, "hardly anything was prepared")
 }
 
-func (s *single) publish(m Message) {
-	s.apply(AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID}), &m, MessageID{}, nil))
+func (s *single) publish(m model.Message) {
+	s.apply(model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID}), &m,
+		model.MessageID{}, nil))
 }
 
 func TestMachinePreparesInSteps(t *testing.T) {
 	const n, step = 200, 8
-	base := Settings{Name: "q", Priorities: 4, Dedup: Dedup{Window: time.Hour}, Inbox: InboxMemory{Window: time.Hour}}
-	update := func(change func(*Settings)) func(*single) ([]byte, bool) {
+	base := model.Settings{Name: "q", Priorities: 4, Dedup: model.Dedup{Window: time.Hour}, Inbox: model.InboxMemory{Window: time.Hour}}
+	update := func(change func(*model.Settings)) func(*single) ([]byte, bool) {
 		return func(s *single) ([]byte, bool) {
 			d := base
 			change(&d)
@@ -103,19 +106,19 @@ func TestMachinePreparesInSteps(t *testing.T) {
 	}
 	wall := func(by time.Duration) func(*single) ([]byte, bool) {
 		return func(s *single) ([]byte, bool) {
-			since, done := s.m.PrepareWall(Instant(by), s.now, time.Second)
-			return AppendWallTickSince(nil, s.now, Instant(by), since), done
+			since, done := s.m.PrepareWall(model.Instant(by), s.now, time.Second)
+			return AppendWallTickSince(nil, s.now, model.Instant(by), since), done
 		}
 	}
 	for name, prepare := range map[string]func(*single) (cmd []byte, done bool){
-		"fewer levels":  update(func(d *Settings) { d.Priorities = 2 }),
-		"ttl":           update(func(d *Settings) { d.TTL = time.Minute }),
-		"no wait":       update(func(d *Settings) { d.TTL = NoWait }),
-		"groups":        update(func(d *Settings) { d.GroupConcurrency = 3 }),
-		"window":        update(func(d *Settings) { d.Dedup.Window = time.Second }),
-		"fewer ids":     update(func(d *Settings) { d.Dedup.MaxIDs = 5 }),
-		"on duplicate":  update(func(d *Settings) { d.Dedup.OnDuplicate = BumpWaiting }),
-		"inbox":         update(func(d *Settings) { d.Inbox.Window = time.Minute }),
+		"fewer levels":  update(func(d *model.Settings) { d.Priorities = 2 }),
+		"ttl":           update(func(d *model.Settings) { d.TTL = time.Minute }),
+		"no wait":       update(func(d *model.Settings) { d.TTL = model.NoWait }),
+		"groups":        update(func(d *model.Settings) { d.GroupConcurrency = 3 }),
+		"window":        update(func(d *model.Settings) { d.Dedup.Window = time.Second }),
+		"fewer ids":     update(func(d *model.Settings) { d.Dedup.MaxIDs = 5 }),
+		"on duplicate":  update(func(d *model.Settings) { d.Dedup.OnDuplicate = model.BumpWaiting }),
+		"inbox":         update(func(d *model.Settings) { d.Inbox.Window = time.Minute }),
 		"clock back":    wall(-time.Minute),
 		"clock forward": wall(2 * time.Hour),
 		"purge": func(s *single) ([]byte, bool) {
@@ -126,22 +129,23 @@ func TestMachinePreparesInSteps(t *testing.T) {
 			s := newSingle(t, base)
 			s.m.step = step
 			for i := range n {
-				s.publish(Message{TTL: time.Hour})
-				s.publish(Message{})
+				s.publish(model.Message{TTL: time.Hour})
+				s.publish(model.Message{})
 				s.attach(1, 2)
-				for _, verdict := range []Verdict{VerdictReject, VerdictDone} {
+				for _, verdict := range []model.SettleKind{model.SettleReject, model.SettleDone} {
 					slot := s.q.ledger.oldest
-					c := Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot, Verdict: verdict}
-					c.Key = KeyOf([]byte{byte(i)})
+					c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot,
+						Kind: verdict}
+					c.Key = model.KeyOf([]byte{byte(i)})
 					s.apply(c.AppendTo(nil, s.now))
 				}
 			}
 			for i := range n {
 				level := uint8(i % 4)
-				s.publish(Message{Priority: level, ID: fmt.Sprint(i)})
-				s.publish(Message{Priority: level, TTL: time.Hour})
-				s.publish(Message{Priority: level, GroupID: fmt.Sprint(i)})
-				s.publish(Message{Priority: level, ID: fmt.Sprint("day", i), DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+				s.publish(model.Message{Priority: level, ID: fmt.Sprint(i)})
+				s.publish(model.Message{Priority: level, TTL: time.Hour})
+				s.publish(model.Message{Priority: level, GroupID: fmt.Sprint(i)})
+				s.publish(model.Message{Priority: level, ID: fmt.Sprint("day", i), DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 			}
 			replica, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 			require.NoError(t, err)
@@ -149,7 +153,7 @@ func TestMachinePreparesInSteps(t *testing.T) {
 			var cmd []byte
 			steps := 0
 			for done := false; !done; steps++ {
-				s.now += Instant(30 * time.Millisecond)
+				s.now += model.Instant(30 * time.Millisecond)
 				cmd, done = prepare(s)
 			}
 			s.apply(cmd)
@@ -168,15 +172,15 @@ func TestMachinePreparesInSteps(t *testing.T) {
 // A message that a correction of the clock makes due has all of its TTL, however long the preparation takes.
 func TestMachineCorrectionKeepsTTL(t *testing.T) {
 	for _, takes := range []time.Duration{time.Second, time.Minute} { // less than is expected, and more
-		s := newSingle(t, Settings{TTL: time.Millisecond})
+		s := newSingle(t, model.Settings{TTL: time.Millisecond})
 		s.m.step = 2
 		s.attach(1, 10)
 		for range 10 {
-			s.publish(Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+			s.publish(model.Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 		}
-		since, _ := s.m.PrepareWall(Instant(2*time.Hour), s.now, time.Second)
-		s.now += Instant(takes)
-		s.apply(AppendWallTickSince(nil, s.now, Instant(2*time.Hour), since))
+		since, _ := s.m.PrepareWall(model.Instant(2*time.Hour), s.now, time.Second)
+		s.now += model.Instant(takes)
+		s.apply(AppendWallTickSince(nil, s.now, model.Instant(2*time.Hour), since))
 		s.apply(AppendTick(nil, since))
 		require.EqualValues(t, 10, s.q.Count.Delivered, takes)
 	}
@@ -184,15 +188,15 @@ func TestMachineCorrectionKeepsTTL(t *testing.T) {
 
 // Updates make the preparation of a correction begin again, but it ends.
 func TestMachineCorrectionEndsBesideUpdates(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	s.m.step = 2
 	for range 10 {
-		s.publish(Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+		s.publish(model.Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 	}
 	for n, done := 1, false; !done; n++ {
 		require.Less(t, n, 1000)
 		_, done = s.m.PrepareWall(1, s.now, 0)
-		s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q", MaxRetries: n}))
+		s.apply(AppendUpdate(nil, s.now, 0, model.Settings{Name: "q", MaxRetries: n}))
 	}
 }
 
@@ -212,12 +216,12 @@ func TestMachineEvictsInSteps(t *testing.T) {
 		"delayed for longer":    {0, 2 * time.Hour, 2, late},
 		"delayed for less time": {0, time.Minute, 2, 2},
 	} {
-		run := func(inSteps bool) (left []Item, most int) {
-			lower := Settings{Name: "q", Priorities: 2, MaxMessages: c.limit, Overflow: DropHead}
-			s := newSingle(t, Settings{Priorities: 2})
+		run := func(inSteps bool) (left []model.Item, most int) {
+			lower := model.Settings{Name: "q", Priorities: 2, MaxMessages: c.limit, Overflow: model.DropHead}
+			s := newSingle(t, model.Settings{Priorities: 2})
 			publish := func(n int, priority uint8, delay time.Duration) {
 				for range n {
-					s.publish(Message{Priority: priority, Delay: 1, DeliverAt: time.Unix(0, int64(s.now)).Add(delay)})
+					s.publish(model.Message{Priority: priority, Delay: 1, DeliverAt: time.Unix(0, int64(s.now)).Add(delay)})
 				}
 			}
 			restart := func() {

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // A purge keeps the messages that are unacked or dying. This file builds the trees that hold only those. prepare.go says when.
 
@@ -17,7 +20,7 @@ func (q *Queue) preparePurge() *preparation {
 		k.present = newPresent()
 	}
 	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
-	if q.dedup().withMessage() && q.ids.inOrder != nil {
+	if q.dedup().EndsWithMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
 	}
@@ -28,9 +31,9 @@ func (q *Queue) preparePurge() *preparation {
 // survivors is what is left of a queue after a purge. As a walk it goes over the slots of the ledger, which tells it of all changes.
 type survivors struct {
 	q       *Queue
-	slot    SlotID  // the walk has passed those below
-	kept    Queue   // optional attributes, last errors, extras, and ids if they last until their messages are done
-	present present // if the queue knows its messages by id
+	slot    model.SlotID // the walk has passed those below
+	kept    Queue        // optional attributes, last errors, extras, and ids if they last until their messages are done
+	present present      // if the queue knows its messages by id
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
 }
@@ -51,7 +54,7 @@ func (k *survivors) Step(most int) (did int) {
 // Stop implements btree.Walk.
 func (k *survivors) Stop() { k.q.ledger.survivors = nil }
 
-func (k *survivors) lent(s SlotID, e Entry) {
+func (k *survivors) lent(s model.SlotID, e Entry) {
 	if s >= k.slot {
 		k.count(e, 0) // its message group has a new turn
 		return
@@ -67,7 +70,7 @@ func (k *survivors) lent(s SlotID, e Entry) {
 	}
 }
 
-func (k *survivors) ended(s SlotID, e Entry) {
+func (k *survivors) ended(s model.SlotID, e Entry) {
 	if s >= k.slot {
 		return
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"time"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -24,12 +25,12 @@ const (
 // Steps is what the commands for preparations have done in this replica. It is no part of the state.
 type Steps struct {
 	Count uint64
-	Since Instant // see PrepareWall
-	wall  bool    // the last step for a correction of the clock found all done
+	Since model.Instant // see PrepareWall
+	wall  bool          // the last step for a correction of the clock found all done
 }
 
 // StepsDone reports whether the last step of a kind found all done: for that queue, or with WorkWall for all.
-func (m *Machine) StepsDone(work Work, id QueueID) bool {
+func (m *Machine) StepsDone(work Work, id model.QueueID) bool {
 	if work == WorkWall {
 		return m.Steps.wall
 	}
@@ -37,26 +38,26 @@ func (m *Machine) StepsDone(work Work, id QueueID) bool {
 	return q == nil || q.prepared.done[work]
 }
 
-func (m *Machine) stepped(work Work, id QueueID, done bool) {
+func (m *Machine) stepped(work Work, id model.QueueID, done bool) {
 	if q := m.Queues[id]; q != nil {
 		q.prepared.done[work] = done
 	}
 }
 
 // AppendPrepareUpdate appends a command that calls PrepareUpdate.
-func AppendPrepareUpdate(dst []byte, at Instant, def QueueDef) []byte {
-	dst = wire.AppendUvarint(append(AppendHeader(dst, CmdPrepare, at), byte(WorkUpdate)), uint64(def.ID))
-	return AppendDeclarations(dst, []Declaration{def.Settings})
+func AppendPrepareUpdate(dst []byte, at model.Instant, def model.QueueDef) []byte {
+	dst = wire.AppendUvarint(append(model.AppendHeader(dst, model.CmdPrepare, at), byte(WorkUpdate)), uint64(def.ID))
+	return model.AppendDeclarations(dst, []model.Declaration{def.Settings})
 }
 
 // AppendPreparePurge appends a command that calls PreparePurge.
-func AppendPreparePurge(dst []byte, at Instant, id QueueID) []byte {
-	return wire.AppendUvarint(append(AppendHeader(dst, CmdPrepare, at), byte(WorkPurge)), uint64(id))
+func AppendPreparePurge(dst []byte, at model.Instant, id model.QueueID) []byte {
+	return wire.AppendUvarint(append(model.AppendHeader(dst, model.CmdPrepare, at), byte(WorkPurge)), uint64(id))
 }
 
 // AppendPrepareWall appends a command that calls PrepareWall.
-func AppendPrepareWall(dst []byte, at, offset Instant) []byte {
-	return wire.AppendUint64(append(AppendHeader(dst, CmdPrepare, at), byte(WorkWall)), uint64(offset))
+func AppendPrepareWall(dst []byte, at, offset model.Instant) []byte {
+	return wire.AppendUint64(append(model.AppendHeader(dst, model.CmdPrepare, at), byte(WorkWall)), uint64(offset))
 }
 
 // replicatedEach is how long those commands may take for each message, generously.
@@ -67,25 +68,25 @@ func (m *Machine) prepare(r *wire.Reader) {
 	s.Count++
 	switch work := min(Work(r.Byte()), works); work {
 	case WorkUpdate:
-		id, d := QueueID(r.Uvarint()), decodeOneQueue(r)
-		mustDecode(CmdPrepare, r.Done())
-		m.stepped(work, id, d.validateStored() != nil || m.PrepareUpdate(id, d, at))
+		id, d := model.QueueID(r.Uvarint()), decodeOneQueue(r)
+		mustDecode(model.CmdPrepare, r.Done())
+		m.stepped(work, id, d.ValidateStored() != nil || m.PrepareUpdate(id, d, at))
 	case WorkPurge:
-		id := QueueID(r.Uvarint())
-		mustDecode(CmdPrepare, r.Done())
+		id := model.QueueID(r.Uvarint())
+		mustDecode(model.CmdPrepare, r.Done())
 		m.stepped(work, id, m.PreparePurge(id))
 	case WorkWall:
 		offset := decodeDifference(r)
-		mustDecode(CmdPrepare, r.Done())
+		mustDecode(model.CmdPrepare, r.Done())
 		s.Since, s.wall = m.PrepareWall(offset, at, replicatedEach)
 	case works:
 		r.Fail()
-		mustDecode(CmdPrepare, r.Err())
+		mustDecode(model.CmdPrepare, r.Err())
 	}
 }
 
-// MostSteps is more than any preparation takes, unless others make it begin again.
-func (m *Machine) MostSteps() int {
+// MaxSteps is more than any preparation takes, unless others make it begin again.
+func (m *Machine) MaxSteps() int {
 	n := 0
 	for _, q := range m.Order {
 		n += q.elements()

@@ -1,9 +1,8 @@
 package machine
 
 import (
-	"slices"
-
-	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -14,102 +13,60 @@ import (
 // Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, and what it makes of a topology.
 type Draft struct {
 	cmd      []byte
-	limits   TopologyLimits // of a declaration, as is grouping
-	grouping Grouping
-	only     RemoveOnly
+	limits   topology.Limits // of a declaration, as is grouping
+	grouping topology.Grouping
+	only     model.RemoveOnly
 	sealed   bool // the removal is part of a CmdRemoveSealed
-	session  SessionID
-	ds       []Declaration
+	session  model.SessionID
+	ds       []model.Declaration
 
 	reconciling *reconciling // nil for the other kinds
 
-	base      *Topology  // nil: nothing below is made yet
-	had, next *Topology  // had is base within the limits
-	queues    []QueueDef // that are created, or removed
+	base      *topology.Topology // nil: nothing below is made yet
+	had, next *topology.Topology // had is base within the limits
+	queues    []model.QueueDef   // that are created, or removed
 	err       error
 }
 
-func (d *Draft) removes() bool { return CommandKind(d.cmd[0]) == CmdRemove }
+func (d *Draft) removes() bool { return model.CommandKind(d.cmd[0]) == model.CmdRemove }
 
 // NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does, and returns nil for a removal that no
 // machine reads: before AppendRemove left them out, settings could come into the log that nobody checks.
 func NewDraft(role Role, cmd []byte) *Draft {
 	d, err := decodeDraft(role, cmd, func() {})
-	mustDecode(CommandKind(cmd[0]), err)
+	mustDecode(model.CommandKind(cmd[0]), err)
 	return d
 }
 
 // decodeDraft is NewDraft with an error in place of the panic, and with the pauses of Prepare.
 func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	d, r := &Draft{cmd: cmd}, wire.NewReader(cmd)
-	kind, _ := CommandKind(r.Byte()), r.Uint64()
+	kind, _ := model.CommandKind(r.Byte()), r.Uint64()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	if kind == CmdReconcile {
+	if kind == model.CmdReconcile {
 		d.reconciling = decodeReconciling(&r)
 	}
 	if d.removes() {
-		d.only = RemoveOnly(r.Byte())
+		d.only = model.RemoveOnly(r.Byte())
 	} else {
-		d.limits = decodeLimits(&r)
+		d.limits = DecodeLimits(&r)
 	}
-	d.session = SessionID(r.Uint64())
+	d.session = model.SessionID(r.Uint64())
 	list := r
-	d.ds = decodeDeclarationsCounted(&r, every(draftStep, pause))
-	if r.Err() != nil && d.removes() && wellFormed(list) {
+	d.ds = model.DecodeDeclarationsCounted(&r, every(draftStep, pause))
+	if r.Err() != nil && d.removes() && model.WellFormedDeclarations(list) {
 		return nil, nil
 	}
 	if !d.removes() && role == RoleMetadata && r.Len() > 0 {
-		d.grouping = decodeGrouping(&r)
+		d.grouping = topology.DecodeGrouping(&r)
 	}
 	return d, r.Done()
 }
 
-// IsLong reports whether declaring ds, or removing them, is worth a draft.
-func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
-	n := 0
-	for i := 0; i < len(ds) && n <= prepareStep; i++ {
-		n += effort(ds[i])
-		if !removes {
-			continue
-		}
-		switch d := ds[i].(type) {
-		case route.Exchange:
-			n += t.BindingsOf(d.Name) + t.BindingsTo(route.Binding{Destination: d.Name}, prepareStep)
-		case Settings:
-			n += t.BindingsTo(route.Binding{Queue: d.Name}, prepareStep) + len(t.QueuesOf(d.Name))
-		}
-	}
-	return n > prepareStep
-}
-
-// PruningIsLong is IsLong for looking at all bindings.
-func (t *Topology) PruningIsLong() bool {
-	_, bindings, bytes := t.Size()
-	return int64(bindings)+bytes>>7 > prepareStep
-}
-
 // draftStep is how many units of work Prepare does between two pauses. A unit is a plain declaration or binding.
 const draftStep = 256
-
-// effort returns how many units of work d counts for.
-func effort(d Declaration) int {
-	switch d := d.(type) {
-	case Settings:
-		return 1 + min(max(d.Shards, 0), MaxQueues)
-	case route.Binding:
-		return 1 + len(d.Headers)/4 + route.HeaderValueBytes(d.Headers)>>12
-	}
-	return 1
-}
-
-// spend calls each for every unit of work of d.
-func spend(d Declaration, each func()) {
-	for range effort(d) {
-		each()
-	}
-}
 
 // Prepare makes the topology for d. Other methods of m may be called during pause, except Prepare. It returns false if they have changed
 // the topology, so that the work was in vain. With a nil d it drops a draft whose command has not come.
@@ -155,32 +112,22 @@ func (m *Machine) complete(d *Draft) {
 }
 
 // makeFrom calls each for every unit of its work.
-func (d *Draft) makeFrom(base *Topology, each func()) {
+func (d *Draft) makeFrom(base *topology.Topology, each func()) {
 	d.base = base
 	d.had = base
 	d.next = nil
-	d.err = checkEach(d.ds, each, func(one []Declaration) error { return base.AnyLockedFor(d.session, one) })
+	d.err = model.CheckEach(d.ds, each, func(one []model.Declaration) error { return base.AnyLockedFor(d.session, one) })
 	if d.err != nil {
 		return
 	}
 	if d.removes() {
-		d.next, d.queues, d.err = base.removeCounted(d.ds, each)
+		d.next, d.queues, d.err = base.RemoveCounted(d.ds, each)
 		return
 	}
-	d.had = base.within(d.limits)
+	d.had = base.WithLimits(d.limits)
 	if d.reconciling != nil {
-		d.next, d.queues, d.err = d.reconciling.apply(d.had, d.ds, each)
+		d.next, d.queues, d.err = d.reconciling.Apply(d.had, d.ds, each)
 		return
 	}
-	d.next, d.queues, d.err = d.had.declareCounted(d.ds, each)
-}
-
-func checkEach(ds []Declaration, each func(), check func([]Declaration) error) error {
-	for one := range slices.Chunk(ds, 1) {
-		spend(one[0], each)
-		if err := check(one); err != nil {
-			return err
-		}
-	}
-	return nil
+	d.next, d.queues, d.err = d.had.DeclareCounted(d.ds, each)
 }

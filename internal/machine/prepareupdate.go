@@ -5,12 +5,13 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // This file is what has to be built anew when the settings of a queue change. prepare.go says when that happens.
 
 // prepareUpdate returns the preparation for the settings d and a command at now or later. It begins one if none fits.
-func (q *Queue) prepareUpdate(d Settings, now Instant) *preparation {
+func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation {
 	if p := q.prepared.update; p != nil && p.now <= now && p.settings.Equal(d) {
 		p.now = now
 		return p
@@ -23,8 +24,8 @@ func (q *Queue) prepareUpdate(d Settings, now Instant) *preparation {
 		q.prepareReady(p)
 	}
 	if fewer {
-		convert(p, &q.delayed, func(m delayed) delayed { m.Entry = d.clamp(m.Entry); return m })
-		convert(p, &q.dying, func(m dying) dying { m.Entry = d.clamp(m.Entry); return m })
+		convert(p, &q.delayed, func(m delayed) delayed { m.Entry = clamp(&d, m.Entry); return m })
+		convert(p, &q.dying, func(m dying) dying { m.Entry = clamp(&d, m.Entry); return m })
 	}
 	if q.groups != nil {
 		q.prepareGroups(p)
@@ -38,13 +39,13 @@ func (q *Queue) prepareUpdate(d Settings, now Instant) *preparation {
 	case inbox.Window == 0:
 		p.swaps = append(p.swaps, func() { q.inbox = idIndex{} })
 	default:
-		q.prepareIDs(p, &q.inbox, Instant(inbox.Window-before.Window), inbox.MaxIDs)
+		q.prepareIDs(p, &q.inbox, model.Instant(inbox.Window-before.Window), inbox.MaxIDs)
 	}
 	return p
 }
 
 // clamp returns e at the highest level, if it is above that.
-func (d *Settings) clamp(e Entry) Entry {
+func clamp(d *model.Settings, e Entry) Entry {
 	e.Level = min(e.Level, uint8(d.Priorities-1))
 	return e
 }
@@ -65,7 +66,7 @@ func (q *Queue) prepareReady(p *preparation) {
 	d, lines := p.settings, q.ready.lines
 	n := &nextReady{q: q, p: p, from: len(lines), ready: newReadySet(min(len(lines), d.Priorities)), expiring: newExpiring()}
 	switch {
-	case d.TTL == NoWait && q.Def.TTL != NoWait:
+	case d.TTL == model.NoWait && q.Def.TTL != model.NoWait:
 		n.from = 0
 	case d.Priorities < len(lines):
 		n.from = d.Priorities - 1
@@ -84,7 +85,7 @@ func (q *Queue) prepareReady(p *preparation) {
 }
 
 func (n *nextReady) expiry(e Entry) expiring {
-	return expiring{n.q.expiryUnder(n.p.settings.TTL, e), e.Seq, n.p.settings.clamp(e).Level}
+	return expiring{n.q.expiryUnder(n.p.settings.TTL, e), e.Seq, clamp(n.p.settings, e).Level}
 }
 
 func (n *nextReady) list(e Entry) {
@@ -96,22 +97,22 @@ func (n *nextReady) list(e Entry) {
 func (n *nextReady) unlist(e Entry) { btree.Delete(n.expiring, n.expiry(e)) }
 
 func (n *nextReady) insert(e Entry) {
-	n.ready.insert(n.p.settings.clamp(e))
+	n.ready.insert(clamp(n.p.settings, e))
 	n.list(e)
 }
 
 // push adds a message that was in a block. Blocks must be in the order of expiry, and hold nothing that the command lets lapse.
 func (n *nextReady) push(e Entry) {
-	if n.p.settings.TTL == NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
+	if n.p.settings.TTL == model.NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
 		n.insert(e)
 		return
 	}
-	e = n.p.settings.clamp(e)
+	e = clamp(n.p.settings, e)
 	n.ready.push(&e)
 }
 
 func (n *nextReady) left(e Entry) {
-	if _, ok := n.ready.remove(n.p.settings.clamp(e).Level, e.Seq); ok {
+	if _, ok := n.ready.remove(clamp(n.p.settings, e).Level, e.Seq); ok {
 		n.unlist(e)
 	}
 }
@@ -174,7 +175,7 @@ func (q *Queue) prepareGroups(p *preparation) {
 	top := d.Priorities - 1
 	fewer := d.Priorities < q.Def.Priorities
 	if fewer {
-		convert(p, &q.ready.grouped, d.clamp)
+		convert(p, &q.ready.grouped, func(e Entry) Entry { return clamp(d, e) })
 		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
 	}
 	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
@@ -193,31 +194,31 @@ func (q *Queue) prepareGroups(p *preparation) {
 	})
 }
 
-func (q *Queue) prepareDedup(p *preparation, d *Dedup) {
+func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {
 	had := q.dedup()
 	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone || d.UntilStarted != had.UntilStarted {
 		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
 		return
 	}
-	if !had.findsMessages() && d.findsMessages() {
+	if !had.FindsMessages() && d.FindsMessages() {
 		// These notes go to the ids in use, where nothing reads them yet.
 		follow(p, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
 		follow(p, q.optionals, q.ids.noteSeq, func(optional) {})
 	}
-	q.prepareIDs(p, &q.ids, Instant(d.Window-had.Window), d.MaxIDs)
+	q.prepareIDs(p, &q.ids, model.Instant(d.Window-had.Window), d.MaxIDs)
 }
 
 // nextIDs is remembered ids under a new window and limit. As a walk it drops those that have expired since they were added.
 type nextIDs struct {
 	p     *preparation
-	by    Instant // how much longer the window is
+	by    model.Instant // how much longer the window is
 	limit int
 	kept  idIndex
 	// over has the ids beyond the limit, the given ones and the generated ones. They move up if others go before the command comes.
 	over [2]*btree.Tree[remembered]
 }
 
-func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
+func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit int) {
 	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{byKey: newIDKeys(), inOrder: newIDs()}}
 	n.over[0] = newIDs()
 	n.over[1] = newIDs()
@@ -230,7 +231,7 @@ func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
 }
 
 // expired reports whether an id that lasts until then by the new window has expired, by that or by the old one.
-func (n *nextIDs) expired(until Instant) bool { return min(until, until-n.by) <= n.p.now }
+func (n *nextIDs) expired(until model.Instant) bool { return min(until, until-n.by) <= n.p.now }
 
 func (n *nextIDs) add(id remembered) {
 	if id.until != 0 {

@@ -1,7 +1,9 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/model"
+
 // raised returns the level to which e has risen by its age. If a clock lags, e has not risen.
-func (q *Queue) raised(e *Entry, at Instant) int {
+func (q *Queue) raised(e *Entry, at model.Instant) int {
 	top, level := q.Def.Priorities-1, int(e.Level)
 	if a := q.Def.Fairness.Aging; a > 0 {
 		if steps := max(0, int64(at-e.Arrived)) / int64(a); steps < int64(top-level) {

@@ -1,48 +1,6 @@
 package machine
 
-import (
-	"time"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/wire"
-)
-
-// Fairness says how lower levels get their share, as bourse.Fairness describes it. The zero value is strict priority. In each level the
-// rules look at one message: the one that came first or, among message groups, the one whose turn it is.
-type Fairness struct {
-	LowerOneIn int           // one delivery in so many goes to the next lower level that is not empty; 0: none
-	Aging      time.Duration // a message rises by a level for each such time since it arrived; 0: never
-}
-
-// MaxLowerOneIn is the limit of Fairness.LowerOneIn.
-const MaxLowerOneIn = 1_000_000
-
-// validateFairness checks the fields that decide which message of a queue is next.
-func (d Settings) validateFairness() *engine.InvalidError {
-	f := d.Fairness
-	switch {
-	case f.LowerOneIn < 0 || f.LowerOneIn == 1 || f.LowerOneIn > MaxLowerOneIn:
-		return engine.Invalid("Queue.Fairness.LowerOneIn", "is %d, want 0, or 2 to %d", f.LowerOneIn, MaxLowerOneIn)
-	case f.Aging < 0 || f.Aging > MaxDelay:
-		return engine.Invalid("Queue.Fairness.Aging", "is %v, want 0 to %v", f.Aging, time.Duration(MaxDelay))
-	case d.Priorities > 1:
-	case f.LowerOneIn > 0:
-		return engine.Invalid("Queue.Fairness.LowerOneIn", "is set, but the queue has only one priority level: set Priorities")
-	case f.Aging > 0:
-		return engine.Invalid("Queue.Fairness.Aging", "is set, but the queue has only one priority level: set Priorities")
-	case d.BumpOnRedelivery:
-		return engine.Invalid("Queue.BumpOnRedelivery", "is set, but the queue has only one priority level: set Priorities")
-	}
-	return nil
-}
-
-func (f Fairness) appendTo(dst []byte) []byte {
-	return wire.AppendVarint(wire.AppendVarint(dst, int64(f.LowerOneIn)), int64(f.Aging))
-}
-
-func decodeFairness(r *wire.Reader) Fairness {
-	return Fairness{LowerOneIn: r.Int(), Aging: time.Duration(r.Varint())}
-}
+import "github.com/boursemq/bourse/internal/model"
 
 // contender is the message that is next at a level, and the level that its age has raised it to. Level held: none.
 type contender struct {
@@ -57,10 +15,10 @@ func (c contender) before(o contender) bool {
 
 // fairNext is next under Fairness. It looks at the next message of each level only. Without message groups that is the one that came first,
 // and no message behind it has risen further.
-func (q *Queue) fairNext(at Instant) (level int, g *group) {
+func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	f := q.Def.Fairness
 	first, second := contender{level: held}, contender{level: held} // the best, and the best of those that have risen less
-	for level, g := q.nextFrom(MaxPriorities - 1); level != held; level, g = q.nextFrom(level - 1) {
+	for level, g := q.nextFrom(model.MaxPriorities - 1); level != held; level, g = q.nextFrom(level - 1) {
 		var e Entry
 		if g == nil {
 			e = q.ready.firstOf(level)

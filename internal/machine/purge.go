@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Emptying a queue takes one command, and after it all its messages are gone. But the log must hear of each of them that its record is not
@@ -21,7 +22,7 @@ type remnant struct {
 	dying   *btree.Tree[dying]
 	ledger  ledger
 	durable bool
-	since   Instant // when it was set aside
+	since   model.Instant // when it was set aside
 }
 
 // freeBeside is how many messages of remnants a command frees that is no tick. So they go too where another replica sets the pace.
@@ -43,7 +44,7 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	})
 	q.Count.Purged += uint64(n)
 	q.clear()
-	q.startSweep(IDKey{})
+	q.startSweep(model.IDKey{})
 	return uint64(n), out
 }
 
@@ -69,22 +70,22 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 // Deletion returns the EffectDeleted for q.
 func (m *Machine) Deletion(q *Queue) Effect {
 	why := q.lifetime.ending
-	if why == EndsNot && m.Role == RoleAll && q.expired(m.Now) {
-		why = EndsUnused
+	if why == DeleteNone && m.Role == RoleAll && q.expired(m.Now) {
+		why = DeleteExpired
 	}
 	return Effect{Kind: EffectDeleted, Queue: q.Def.ID, Seq: uint64(q.Size()), Tag: uint64(why), Note: q.Def.Name}
 }
 
 // Cause says why the queue of an EffectDeleted went.
 func (e *Effect) Cause() string {
-	return [...]string{EndsNot: "deleted", EndsUnused: "expired", EndsLeft: "its last consumer left"}[e.Tag]
+	return [...]string{DeleteNone: "deleted", DeleteExpired: "expired", DeleteNoConsumers: "its last consumer left"}[e.Tag]
 }
 
 // clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked and dying
 // messages, unless it was prepared.
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
-	q.Count.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
+	q.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
 	q.ready = newReadySet(1)
 	q.delayed = nil
 	q.pausing = nil
@@ -125,12 +126,12 @@ func (r *remnant) take() Entry {
 		return d.Entry
 	}
 	s := r.ledger.nextDeadline()
-	invariant.Check(s != noSlot, "a remnant without messages")
+	invariant.Check(s != model.NoSlot, "a remnant without messages")
 	return r.ledger.end(s)
 }
 
-// SetAside returns how many messages of purged and deleted queues the log has yet to hear of.
-func (m *Machine) SetAside() (n int) {
+// PendingFrees returns how many messages of purged and deleted queues the log has yet to hear of.
+func (m *Machine) PendingFrees() (n int) {
 	for _, r := range m.remnants {
 		n += r.size()
 	}
@@ -172,7 +173,7 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 // drop frees all messages of a queue that is deleted, and tells its consumers.
 func (q *Queue) drop(out []Effect) []Effect {
 	for _, c := range q.roster.all {
-		for c.oldest != noSlot {
+		for c.oldest != model.NoSlot {
 			out = append(out, Effect{Kind: EffectFree, Ref: q.ledger.end(c.oldest).Ref})
 		}
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})

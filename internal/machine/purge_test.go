@@ -9,7 +9,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: a purge or a delete costs one command no more than its share, whatever the length of the queue; it leaves the same state as if it
@@ -43,7 +45,7 @@ func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
 }
 
 // rest lets the ticks pass that the machine asks for until nothing is left to free, and returns how many there were.
-func (k *bookkeeper) rest(ref engine.Ref, now Instant) (ticks int) {
+func (k *bookkeeper) rest(ref engine.Ref, now model.Instant) (ticks int) {
 	for ; len(k.m.remnants) > 0; ticks++ {
 		require.NotZero(k.t, k.m.woken, "records wait to be freed, and no tick is ordered")
 		require.LessOrEqual(k.t, k.m.woken, now)
@@ -75,10 +77,10 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 				w.purge()
 			}
 		}
-		all := bookkeeper{t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), held: map[engine.Ref]int{}}
-		bits := bookkeeper{t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), held: map[engine.Ref]int{}}
+		all := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
+		bits := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
 		bits.m.step = 1
-		weight := Weight{}
+		weight := model.MemoryUsage{}
 		for i, l := range w.log {
 			before := len(bits.m.remnants)
 			want, got := all.apply(l.ref, l.cmd), bits.apply(l.ref, l.cmd)
@@ -86,7 +88,7 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 			if len(bits.m.remnants) > before {
 				asides++
 			}
-			weight = weight.Plus(bits.m.Weigh())
+			weight = weight.Plus(bits.m.MemoryChange())
 			if before+len(bits.m.remnants) > 0 || i%20 == 0 {
 				bits.m.Check()
 				require.True(t, bytes.Equal(all.m.AppendTo(nil), bits.m.AppendTo(nil)),
@@ -96,16 +98,16 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 		last := w.log[len(w.log)-1]
 		now := bits.m.Now - bits.m.Ahead
 		bits.rest(last.ref, now)
-		weight = weight.Plus(bits.m.Weigh())
+		weight = weight.Plus(bits.m.MemoryChange())
 		bits.same()
 		require.Equal(t, weighed(bits.m), weight)
 	}
 	require.Greater(t, asides, patience.Size(33, 100), "the walks hardly purge or delete")
 }
 
-func weighed(m *Machine) (all Weight) {
+func weighed(m *Machine) (all model.MemoryUsage) {
 	for _, q := range m.Order {
-		all = all.Plus(q.Weight())
+		all = all.Plus(q.MemoryUsage())
 	}
 	return all
 }
@@ -117,30 +119,30 @@ func TestMachineEmptiesLongQueuesInSteps(t *testing.T) {
 	const n = 5*stepLimit + 100
 	for _, c := range []struct {
 		name  string
-		def   Settings
+		def   model.Settings
 		empty func(s *single) []byte
 	}{
-		{"purge", Settings{}, func(s *single) []byte { return AppendPurge(nil, s.now, s.q.Def.ID) }},
-		{"delete", Settings{}, func(s *single) []byte {
-			return AppendRemove(nil, s.now, 0, 0, []Declaration{Settings{Name: "q"}})
+		{"purge", model.Settings{}, func(s *single) []byte { return AppendPurge(nil, s.now, s.q.Def.ID) }},
+		{"delete", model.Settings{}, func(s *single) []byte {
+			return AppendRemove(nil, s.now, 0, 0, []model.Declaration{model.Settings{Name: "q"}})
 		}},
-		{"expire", Settings{Expires: time.Hour}, func(s *single) []byte {
-			s.now += Instant(time.Hour)
+		{"expire", model.Settings{Expires: time.Hour}, func(s *single) []byte {
+			s.now += model.Instant(time.Hour)
 			return AppendTick(nil, s.now)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSingle(t, c.def)
 			k := bookkeeper{t: t, m: s.m, held: map[engine.Ref]int{}}
-			cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID})
-			cmd = AppendMessage(cmd, &Message{}, MessageID{}, nil)
+			cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+			cmd = model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
 			for i := range n {
 				k.apply(engine.Ref(100+i), cmd)
 			}
-			weight := s.m.Weigh().Messages
+			weight := s.m.MemoryChange().Messages
 			k.apply(50, c.empty(s))
 			require.LessOrEqual(t, len(k.out), stepLimit+10, "one command frees too much")
-			require.Greater(t, s.m.Weigh().Messages, -weight/2, "memory that is still taken counts")
+			require.Greater(t, s.m.MemoryChange().Messages, -weight/2, "memory that is still taken counts")
 			if q := s.m.Queues[s.q.Def.ID]; q != nil {
 				require.Zero(t, q.Size())
 				require.EqualValues(t, n, q.Count.Purged)
@@ -154,7 +156,7 @@ func TestMachineEmptiesLongQueuesInSteps(t *testing.T) {
 
 // A snapshot holds nothing that was purged, and a machine that takes over from there has nothing to free.
 func TestMachineSnapshotOfAPurge(t *testing.T) {
-	s := newSingle(t, Settings{})
+	s := newSingle(t, model.Settings{})
 	s.m.step = 1
 	for range 10 {
 		require.Equal(t, AnswerOK, s.enqueue(0).Answer.Code)

@@ -3,11 +3,8 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
-
-// Instant is a time in nanoseconds since 1970: of a machine, of a broker, or on the clock on the wall, see Clock. It comes into the
-// machine by command only.
-type Instant int64
 
 // Queue is the state of one queue. Only the machine changes it, for each command in the order of the log. What the broker must do is
 // appended to out as effects.
@@ -40,8 +37,8 @@ type Instant int64
 //  21. Each hold belongs to a consumer that is attached, and counts in its message group.
 //  22. Each extra belongs to a message that is in the queue.
 type Queue struct {
-	Def     QueueDef
-	now     Instant
+	Def     model.QueueDef
+	now     model.Instant
 	rules   Rules    // those of its machine
 	senders *senders // of its machine
 	carried *carried // likewise
@@ -75,14 +72,16 @@ type Queue struct {
 	flows                    *flowState             // nil until it has to do with a flow
 	extras                   *btree.Tree[extra]     // nil until a message has one
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
-	timer                    Instant                // when the machine looks at this queue; 0: not set
+	timer                    model.Instant          // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
 	lifetime                 lifetime
-	sealed                   RemoveOnly // the conditions that it keeps meeting, see seal.go
-	Count                    Counters
-	spares                   bool // no message dies of time, failures or limits, see Salvager
-	dropped                  bool // its machine does not have it any more
+	sealed                   model.RemoveOnly // the conditions that it keeps meeting, see seal.go
+	Count                    model.Counters
+	bytesIn                  uint64 // total size of the messages that have arrived
+	bytesGone                uint64 // total size of the messages that are gone
+	spares                   bool   // no message dies of time, failures or limits, see Salvager
+	dropped                  bool   // its machine does not have it any more
 	scaled                   scaled
 	eviction                 eviction
 	share, work              int          // of the present command, see pace.share; no part of the state
@@ -91,53 +90,27 @@ type Queue struct {
 	watch                    *watch       // likewise; nil: nobody waits for a job
 }
 
-// Counters are totals since the queue was declared. They are part of the state.
-type Counters struct {
-	Enqueued  uint64 // messages that arrived
-	Delivered uint64 // deliveries
-	Acked     uint64 // messages done
-	Failed    uint64 // deliveries that failed: nack, reject, deadline, lost consumer
-	Released  uint64 // deliveries that came back without a failure
-	TimedOut  uint64 // those of Failed whose deadline passed
-	Dead      uint64 // messages that died
-	Expired   uint64 // those of Dead that waited too long
-	Discarded uint64 // those of Dead that were dropped: by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
-	Moved     uint64 // those of Dead that are in their dead-letter queues
-	Purged    uint64 // messages removed by Purge
-	Cancelled uint64 // messages removed by Cancel, without those that were dying
-	Replayed  uint64 // messages that went back to the queue they had died in
-	Rejected  uint64 // publishes refused at a limit
-	Evicted   uint64 // those of Dead that were evicted at a limit
-
-	Duplicates uint64 // publishes that were duplicates
-	Forgotten  uint64 // ids and outcomes forgotten early
-	Done       uint64 // those of Acked that went into the inbox
-
-	bytesIn   uint64 // size of all messages that arrived
-	bytesGone uint64 // size of all messages that are gone
-}
-
-func newQueue(def QueueDef) *Queue {
+func newQueue(def model.QueueDef) *Queue {
 	return &Queue{Def: def, NextSeq: 1, ready: newReadySet(1), ledger: newLedger(), status: newStatuses(def.Status)}
 }
 
 // enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
-func (q *Queue) enqueue(ref engine.Ref, size uint32, a *attributes) {
+func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
 	e := Entry{
-		Seq: q.NextSeq, Ref: ref, Arrived: q.now, Size: size, Part: a.part,
-		Level: q.level(a.priority),
+		Seq: q.NextSeq, Ref: ref, Arrived: q.now, Size: size, Part: a.Part,
+		Level: q.level(a.Priority),
 	}
 	q.NextSeq++
 	q.Count.Enqueued++
-	q.Count.bytesIn += uint64(size)
+	q.bytesIn += uint64(size)
 	q.remember(&e, a)
-	if a.flags&flagJob != 0 {
+	if a.Flags&model.FlagJob != 0 {
 		q.takeExtra(&e, a)
 	}
-	x := optional{seq: e.Seq, ttl: a.ttl, group: q.groupName(a.group)}
-	if a.readyAt > q.now {
-		x.start = min(a.readyAt, q.now+Instant(MaxDelay))
-		x.timed = a.flags&flagTimeOfDay != 0
+	x := optional{seq: e.Seq, ttl: a.TTL, group: q.groupName(a.Group)}
+	if a.ReadyAt > q.now {
+		x.start = min(a.ReadyAt, q.now+model.Instant(model.MaxDelay))
+		x.timed = a.Flags&model.FlagTimeOfDay != 0
 	}
 	e.hasOptional = x != (optional{seq: e.Seq})
 	if e.hasOptional {
@@ -175,7 +148,7 @@ func (q *Queue) lend(c *consumer, out []Effect) []Effect {
 	if q.status != nil {
 		q.trackLoan(&ln.Entry, s)
 	}
-	q.ledger.grant(s, c, q.now+Instant(q.Def.AckDeadline))
+	q.ledger.grant(s, c, q.now+model.Instant(q.Def.AckDeadline))
 	q.Count.Delivered++
 	q.spend()
 	q.roster.turn++
@@ -185,7 +158,7 @@ func (q *Queue) lend(c *consumer, out []Effect) []Effect {
 }
 
 // deliver appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
-func (q *Queue) deliver(s SlotID, out []Effect) []Effect {
+func (q *Queue) deliver(s model.SlotID, out []Effect) []Effect {
 	ln := q.ledger.slots[s]
 	out = append(out, Effect{})
 	e := &out[len(out)-1]
@@ -209,7 +182,7 @@ func (q *Queue) deliver(s SlotID, out []Effect) []Effect {
 // gone orders that e is freed, since this queue does not refer to it any more.
 func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.uncount(&e)
-	q.Count.bytesGone += uint64(e.Size)
+	q.bytesGone += uint64(e.Size)
 	q.done(&e)
 	if q.status != nil {
 		q.noteEnd(&e)

@@ -7,6 +7,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -23,23 +25,20 @@ import (
 
 // lifetime says when a queue was last used. The zero value belongs to a queue that does not expire.
 type lifetime struct {
-	begun  bool    // false: the queue does not expire, or has a log of its own in which no session was opened yet
-	since  Instant // the last use, if begun; it does not matter while there are consumers
-	ending Ending
+	begun  bool          // false: the queue does not expire, or has a log of its own in which no session was opened yet
+	since  model.Instant // the last use, if begun; it does not matter while there are consumers
+	ending DeleteReason
 }
 
-// Ending says why a queue with a log of its own is about to be deleted.
-type Ending byte
+// DeleteReason says why a queue with a log of its own is about to be deleted.
+type DeleteReason byte
 
 const (
-	EndsNot    Ending = iota // it is not
-	EndsUnused               // its lifetime is over
-	EndsLeft                 // its last consumer has left, see Settings.AutoDelete
-	endsLast   = EndsLeft
+	DeleteNone        DeleteReason = iota // it is not
+	DeleteExpired                         // its lifetime is over
+	DeleteNoConsumers                     // its last consumer has left, see Settings.AutoDelete
+	endsLast          = DeleteNoConsumers
 )
-
-// EndsWithConsumers reports whether the queue is deleted when its last consumer leaves.
-func (d *Settings) EndsWithConsumers() bool { return d.AutoDelete || d.DeleteOnCancel }
 
 // renew starts the lifetime of q anew.
 func (q *Queue) renew() {
@@ -58,7 +57,7 @@ func (q *Queue) use() {
 
 // begin starts the lifetime of a queue with a log of its own, if it has not started.
 func (q *Queue) begin() {
-	if !q.lifetime.begun && q.lifetime.ending == EndsNot {
+	if !q.lifetime.begun && q.lifetime.ending == DeleteNone {
 		q.renew()
 	}
 }
@@ -66,10 +65,10 @@ func (q *Queue) begin() {
 // left ends the queue if the consumer that has just left was the last, and the queue goes with that. Consumers of Get do not count.
 func (q *Queue) left(out []Effect) []Effect {
 	q.use()
-	if !q.Def.AutoDelete || q.lifetime.ending != EndsNot || q.attended() {
+	if !q.Def.AutoDelete || q.lifetime.ending != DeleteNone || q.attended() {
 		return out
 	}
-	q.lifetime.ending = EndsLeft
+	q.lifetime.ending = DeleteNoConsumers
 	return append(out, q.retireEffect())
 }
 
@@ -79,23 +78,23 @@ func (q *Queue) attended() bool {
 }
 
 // UnusedUntil returns when the lifetime of q is or was over; 0 while it does not run.
-func (q *Queue) UnusedUntil() Instant {
+func (q *Queue) UnusedUntil() model.Instant {
 	if !q.lifetime.begun || q.attended() {
 		return 0
 	}
-	return q.lifetime.since + Instant(q.Def.Expires)
+	return q.lifetime.since + model.Instant(q.Def.Expires)
 }
 
 // expired reports whether the lifetime of q is over.
-func (q *Queue) expired(now Instant) bool {
+func (q *Queue) expired(now model.Instant) bool {
 	end := q.UnusedUntil()
 	return end != 0 && end <= now
 }
 
 // lifetimeEnd returns when q is to be deleted; 0 while its lifetime does not run, or it waits for its dead letters to leave. A use keeps a
 // queue that waits.
-func (q *Queue) lifetimeEnd() Instant {
-	if !q.lifetime.begun || q.lifetime.ending != EndsNot || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
+func (q *Queue) lifetimeEnd() model.Instant {
+	if !q.lifetime.begun || q.lifetime.ending != DeleteNone || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
 		return 0
 	}
 	return q.UnusedUntil()
@@ -108,7 +107,7 @@ func (m *Machine) sweep(out []Effect) []Effect {
 		return out
 	}
 	if m.runsLate() {
-		m.keepAwaited(m.Now - Late)
+		m.keepAwaited(m.Now - LateThreshold)
 	}
 	var over []*Queue
 	for t := range m.dueTimers {
@@ -122,9 +121,9 @@ func (m *Machine) sweep(out []Effect) []Effect {
 		if m.pace.spent() {
 			break
 		}
-		if m.rules >= RulesTimers && q.Owes(m.Now) {
+		if m.rules >= RulesTimers && q.HasPendingDeadLetters(m.Now) {
 			out = m.touch(m.at(q.Def.ID), out)
-			if q.Owes(m.Now) {
+			if q.HasPendingDeadLetters(m.Now) {
 				m.pace.left -= dismissWork
 				continue
 			}
@@ -134,7 +133,7 @@ func (m *Machine) sweep(out []Effect) []Effect {
 			out = m.dismiss(q.Def, out)
 			continue
 		}
-		q.lifetime.ending = EndsUnused
+		q.lifetime.ending = DeleteExpired
 		out = append(out, q.retireEffect())
 	}
 	return out
@@ -143,32 +142,32 @@ func (m *Machine) sweep(out []Effect) []Effect {
 func (q *Queue) retireEffect() Effect { return Effect{Kind: EffectRetire, Queue: q.Def.ID} }
 
 // dismiss removes a queue from the topology, with its messages if they are here.
-func (m *Machine) dismiss(def QueueDef, out []Effect) []Effect {
-	next, removed, err := m.Topology.remove([]Declaration{Settings{Name: def.Name}})
+func (m *Machine) dismiss(def model.QueueDef, out []Effect) []Effect {
+	next, removed, err := m.Topology.Remove([]model.Declaration{model.Settings{Name: def.Name}})
 	invariant.Check(err == nil && len(removed) == 1, "queue %q cannot be removed: %v", def.Name, err)
 	return append(m.dropAll(removed, m.adopt(next, out)), Effect{Kind: EffectTopology})
 }
 
 // AppendRetire appends a command that removes a queue that is ending from the metadata group: its id, why it ends, and the number of
 // changes that it has heard of.
-func AppendRetire(dst []byte, at Instant, id QueueID, why Ending, revision uint64) []byte {
-	dst = append(wire.AppendUvarint(AppendHeader(dst, CmdRetire, at), uint64(id)), byte(why))
+func AppendRetire(dst []byte, at model.Instant, id model.QueueID, why DeleteReason, revision uint64) []byte {
+	dst = append(wire.AppendUvarint(model.AppendHeader(dst, model.CmdRetire, at), uint64(id)), byte(why))
 	return wire.AppendUvarint(dst, revision)
 }
 
 // retireNamed carries out a CmdRetire in the metadata group. If the queue ends because it was unused, a change since then keeps it: the
 // change brings the queue back. A redeclare is such a change.
 func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
-	id, why, revision := QueueID(r.Uvarint()), Ending(r.Byte()), r.Uvarint()
-	if why == EndsNot || why > endsLast {
+	id, why, revision := model.QueueID(r.Uvarint()), DeleteReason(r.Byte()), r.Uvarint()
+	if why == DeleteNone || why > endsLast {
 		r.Fail()
 	}
-	mustDecode(CmdRetire, r.Done())
+	mustDecode(model.CmdRetire, r.Done())
 	def, ok := m.Topology.QueueByID(id)
 	switch {
 	case !ok || m.Role == RoleQueue:
 		return engine.Answer{Code: AnswerGone}, out
-	case m.holds(def) || why == EndsUnused && m.Topology.Revision(id) != revision:
+	case m.holds(def) || why == DeleteExpired && m.Topology.Revision(id) != revision:
 		return engine.Answer{Code: AnswerStale}, out
 	}
 	return engine.Answer{Code: AnswerOK}, m.dismiss(def, out)
@@ -176,9 +175,9 @@ func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Ef
 
 // renewed starts the lifetime of the queues among ds that had knows already. For a queue with a log of its own that takes a change
 // without new settings, in the topology that it returns in place of next.
-func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (*Topology, []Effect) {
+func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, out []Effect) (*topology.Topology, []Effect) {
 	for _, d := range ds {
-		d, ok := d.(Settings)
+		d, ok := d.(model.Settings)
 		if !ok {
 			continue
 		}
@@ -192,9 +191,9 @@ func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (
 			continue
 		}
 		if next == had {
-			next = had.clone()
+			next = had.Clone()
 		}
-		btree.ReplaceOrInsert(next.updated, updated{def.ID, next.Revision(def.ID) + 1, next.Declared(def)})
+		next.RaiseRevision(def)
 	}
 	return next, out
 }
@@ -213,28 +212,29 @@ func (q *Queue) appendLifetime(dst []byte) []byte {
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
 	q.lifetime.begun = b&1 != 0
-	q.lifetime.ending = Ending(b >> 1 & 3)
-	q.sealed = RemoveOnly(b >> 3)
+	q.lifetime.ending = DeleteReason(b >> 1 & 3)
+	q.sealed = model.RemoveOnly(b >> 3)
 	if q.lifetime.begun {
-		q.lifetime.since = Instant(r.Varint())
+		q.lifetime.since = model.Instant(r.Varint())
 	}
 	l := q.lifetime
-	if q.sealed > OnlyUnused|OnlyEmpty || q.Sealed() && !own || l.ending > endsLast ||
-		l.ending != EndsNot && !own || l.ending == EndsUnused && !l.begun ||
-		l.ending == EndsLeft && !q.Def.EndsWithConsumers() || l.begun && q.Def.Expires == 0 || !l.begun && !own && q.Def.Expires != 0 {
+	if q.sealed > model.OnlyUnused|model.OnlyEmpty || q.Sealed() && !own || l.ending > endsLast ||
+		l.ending != DeleteNone && !own || l.ending == DeleteExpired && !l.begun ||
+		l.ending == DeleteNoConsumers && !q.Def.DeletedWithLastConsumer() || l.begun && q.Def.Expires == 0 ||
+		!l.begun && !own && q.Def.Expires != 0 {
 		r.Fail()
 	}
 }
 
 // checkLifetime tests invariants 16 and 17 of a queue. own: it has a log of its own.
-func (q *Queue) checkLifetime(own bool, now Instant) {
+func (q *Queue) checkLifetime(own bool, now model.Instant) {
 	l := q.lifetime
 	invariant.Check(l.begun == (q.Def.Expires != 0) || !l.begun && own, "queue 16: a lifetime of %v has begun: %v", q.Def.Expires, l.begun)
 	invariant.Check(l.begun || l.since == 0, "queue 16: a lifetime that has not begun is from %d", l.since)
 	invariant.Check(l.since <= now, "queue 16: a lifetime from %d, now is %d", l.since, now)
-	invariant.Check(l.ending != EndsLeft || q.Def.EndsWithConsumers(), "queue 17: the end of a queue with its last consumer")
-	invariant.Check(l.ending == EndsNot || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
+	invariant.Check(l.ending != DeleteNoConsumers || q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
+	invariant.Check(l.ending == DeleteNone || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
 }
 
-// Ending returns why q is about to be deleted from the metadata group.
-func (q *Queue) Ending() Ending { return q.lifetime.ending }
+// DeleteReason returns why q is about to be deleted from the metadata group.
+func (q *Queue) DeleteReason() DeleteReason { return q.lifetime.ending }

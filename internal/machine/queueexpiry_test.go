@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -21,13 +23,13 @@ import (
 type couple struct {
 	t         *testing.T
 	rng       *rand.Rand
-	now       Instant
+	now       model.Instant
 	catalogue *Machine
 	own       *Machine // nil: not open
-	id        QueueID
-	def       Settings
-	used      Instant  // the last use that the queue has accepted
-	pending   []func() // on the way
+	id        model.QueueID
+	def       model.Settings
+	used      model.Instant // the last use that the queue has accepted
+	pending   []func()      // on the way
 	ends      int
 	left      bool // its last consumer has left, and it goes with it
 	saved     int  // ends that a redeclare came before
@@ -58,14 +60,14 @@ func (c *couple) retire() {
 		q := c.own.Order[0]
 		switch res.Answer.Code {
 		case AnswerStale:
-			require.Equal(c.t, EndsUnused, why)
+			require.Equal(c.t, DeleteExpired, why)
 			c.saved++
 			c.redefine() // as the expirer does
 		case AnswerOK:
 			require.False(c.t, q.attended())
 			require.Equal(c.t, why, q.lifetime.ending)
-			if why == EndsUnused {
-				require.LessOrEqual(c.t, c.used+Instant(c.def.Expires), c.now)
+			if why == DeleteExpired {
+				require.LessOrEqual(c.t, c.used+model.Instant(c.def.Expires), c.now)
 				c.ends++
 			} else {
 				require.True(c.t, c.left)
@@ -91,13 +93,13 @@ func (c *couple) redefine() {
 		require.Equal(c.t, c.left, res.Answer.Code == AnswerGone)
 		if c.own.Order[0].Revision > had {
 			c.used = c.now
-			require.Equal(c.t, EndsNot, c.own.Order[0].lifetime.ending)
+			require.Equal(c.t, DeleteNone, c.own.Order[0].lifetime.ending)
 		}
 	})
 }
 
 func (c *couple) declare() {
-	c.tell(c.catalogue, AppendDeclare(nil, c.now, 0, TopologyLimits{}, []Declaration{c.def}))
+	c.tell(c.catalogue, AppendDeclare(nil, c.now, 0, topology.Limits{}, []model.Declaration{c.def}))
 	def, ok := c.catalogue.Topology.Queue(c.def.Name)
 	require.True(c.t, ok)
 	if c.own == nil {
@@ -105,7 +107,7 @@ func (c *couple) declare() {
 		c.id = def.ID
 		c.used = c.now
 		c.left = false
-		c.own = NewQueueMachine(QueueDef{def.ID, c.catalogue.Topology.Declared(def)}, 1)
+		c.own = NewQueueMachine(model.QueueDef{def.ID, c.catalogue.Topology.Declared(def)}, 1)
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		return
 	}
@@ -124,14 +126,14 @@ func (c *couple) reload(m *Machine) *Machine {
 
 func (c *couple) step() {
 	q := c.own.Order[0]
-	consumer := ConsumerID(c.own.session)<<32 | ConsumerID(1+c.rng.IntN(3))
-	lasts := q.lifetime.ending == EndsNot
+	consumer := model.ConsumerID(c.own.session)<<32 | model.ConsumerID(1+c.rng.IntN(3))
+	lasts := q.lifetime.ending == DeleteNone
 	switch c.rng.IntN(12) {
 	case 0, 1:
-		c.now += Instant(c.rng.IntN(12)) * Instant(time.Second)
+		c.now += model.Instant(c.rng.IntN(12)) * model.Instant(time.Second)
 	case 2:
 		if end := q.lifetimeEnd(); end != 0 {
-			c.now = max(c.now, end+Instant(c.rng.IntN(3)-1))
+			c.now = max(c.now, end+model.Instant(c.rng.IntN(3)-1))
 		}
 	case 3, 4:
 		c.tell(c.own, AppendTick(nil, c.now))
@@ -191,8 +193,8 @@ func TestLeaseOfOwnShard(t *testing.T) {
 	walks := patience.Size(90, 300)
 	for walk := range uint64(walks) {
 		c := &couple{
-			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: Instant(1_700_000_000 * time.Second),
-			catalogue: NewMachine(RoleMetadata, NewTopology(TopologyLimits{})), def: Settings{Name: "q", Expires: 10 * time.Second},
+			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: model.Instant(1_700_000_000 * time.Second),
+			catalogue: NewMachine(RoleMetadata, topology.New(topology.Limits{})), def: model.Settings{Name: "q", Expires: 10 * time.Second},
 		}
 		c.def.AutoDelete = walk%3 == 1
 		c.def.Transient = c.def.AutoDelete
@@ -206,11 +208,11 @@ func TestLeaseOfOwnShard(t *testing.T) {
 		c.pending = nil
 		id := c.id
 		for range 3 {
-			c.now += Instant(10 * time.Second)
+			c.now += model.Instant(10 * time.Second)
 			if c.id == id {
 				c.tell(c.own, AppendTick(nil, c.now))
 				c.redefine()
-				if c.own.Order[0].lifetime.ending != EndsNot {
+				if c.own.Order[0].lifetime.ending != DeleteNone {
 					c.retire()
 				}
 			}
@@ -236,21 +238,21 @@ func TestLeaseDecodesStrictly(t *testing.T) {
 		expires time.Duration // -1: it goes with its last consumer
 		own, ok bool
 	}{
-		{"ending without its last consumer", lifetime{ending: EndsLeft}, -1, true, true},
-		{"ending without its last consumer beside the catalogue", lifetime{ending: EndsLeft}, -1, false, false},
-		{"ending without its last consumer, which it bears", lifetime{ending: EndsLeft}, 0, true, false},
+		{"ending without its last consumer", lifetime{ending: DeleteNoConsumers}, -1, true, true},
+		{"ending without its last consumer beside the catalogue", lifetime{ending: DeleteNoConsumers}, -1, false, false},
+		{"ending without its last consumer, which it bears", lifetime{ending: DeleteNoConsumers}, 0, true, false},
 		{"none", lifetime{}, 0, false, true},
 		{"begun", lifetime{begun: true, since: 7}, 1, false, true},
 		{"begun in its shard", lifetime{begun: true, since: 7}, 1, true, true},
 		{"not begun", lifetime{}, 1, false, false},
 		{"not begun in its shard", lifetime{}, 1, true, true},
 		{"of a queue that does not expire", lifetime{begun: true}, 0, true, false},
-		{"ending", lifetime{begun: true, ending: EndsUnused}, 1, true, true},
-		{"ending beside the catalogue", lifetime{begun: true, ending: EndsUnused}, 1, false, false},
-		{"ending before it began", lifetime{ending: EndsUnused}, 1, true, false},
+		{"ending", lifetime{begun: true, ending: DeleteExpired}, 1, true, true},
+		{"ending beside the catalogue", lifetime{begun: true, ending: DeleteExpired}, 1, false, false},
+		{"ending before it began", lifetime{ending: DeleteExpired}, 1, true, false},
 		{"ending in a way that there is not", lifetime{begun: true, ending: endsLast + 1}, 1, true, false},
 	} {
-		q := Queue{Def: QueueDef{Settings: Settings{Expires: max(c.expires, 0), AutoDelete: c.expires < 0}}}
+		q := Queue{Def: model.QueueDef{Settings: model.Settings{Expires: max(c.expires, 0), AutoDelete: c.expires < 0}}}
 		r := wire.NewReader((&Queue{lifetime: c.lease}).appendLifetime(nil))
 		q.decodeLifetime(&r, c.own)
 		require.Equal(t, c.ok, r.Done() == nil, c.name)

@@ -9,28 +9,30 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: the shards of a cluster come to agree, whichever commands are late or repeated: groups hold the queues of the catalogue, and a
 // message of another shard arrives once. Method: command by command; after each of them a snapshot says the same.
 
 func newCatalogue(t *testing.T) *shared {
-	return newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
+	return newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 }
 
-func (s *shared) declares(g Grouping, ds ...Declaration) uint64 {
-	return s.apply(g.AppendTo(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds)))
+func (s *shared) declares(g topology.Grouping, ds ...model.Declaration) uint64 {
+	return s.apply(g.AppendTo(AppendDeclare(nil, s.now, 0, topology.Limits{}, ds)))
 }
 
-func (s *shared) removes(ds ...Declaration) uint64 {
+func (s *shared) removes(ds ...model.Declaration) uint64 {
 	return s.apply(AppendRemove(nil, s.now, 0, 0, ds))
 }
 
 // follows makes s the first group of a catalogue, and returns the commands.
 func (s *shared) follows(catalogue *shared) (cmds [][]byte) {
 	plan := catalogue.m.Topology.Plans()[0]
-	for step := s.m.Toward(plan); step != nil; step = s.m.Toward(plan) {
+	for step := s.m.NextPlacement(plan); step != nil; step = s.m.NextPlacement(plan) {
 		cmds = append(cmds, step.AppendTo(nil, s.now))
 		s.apply(cmds[len(cmds)-1])
 	}
@@ -45,7 +47,7 @@ func (s *shared) survivesDamage() {
 			b := slices.Clone(whole)
 			b[i] = to
 			if m, err := DecodeMachine(b, func(engine.Ref) {}); err == nil {
-				m.Topology.checkGroups()
+				m.Topology.CheckGroups()
 				require.NotEmpty(s.t, m.AppendTo(nil))
 			}
 		}
@@ -54,8 +56,8 @@ func (s *shared) survivesDamage() {
 
 func TestRaftGroupOfANewQueue(t *testing.T) {
 	s := newCatalogue(t)
-	group := func(name, set string, most int, loads ...Load) int {
-		require.Equal(t, AnswerOK, s.declares(Grouping{Most: most, Loads: loads}, Settings{Name: name, AtomicSet: set}))
+	group := func(name, set string, most int, loads ...topology.Load) int {
+		require.Equal(t, AnswerOK, s.declares(topology.Grouping{MaxGroups: most, Loads: loads}, model.Settings{Name: name, AtomicSet: set}))
 		def, _ := s.m.Topology.Queue(name)
 		return int(s.m.Topology.Group(def.ID))
 	}
@@ -63,30 +65,30 @@ func TestRaftGroupOfANewQueue(t *testing.T) {
 	require.Equal(t, 3, group("b", "set", 2), "with its set, though there is room for a group")
 	require.Equal(t, 5, group("c", "", 2))
 	require.Equal(t, 5, group("d", "", 2), "the one with fewer queues")
-	require.Equal(t, 5, group("e", "", 2, Load{3, 100}), "the one with less load")
+	require.Equal(t, 5, group("e", "", 2, topology.Load{3, 100}), "the one with less load")
 	require.Equal(t, 3, group("a", "set", 9), "a queue never moves")
 	require.Equal(t, 0, group("own", "", 0))
-	require.Equal(t, AnswerError, s.declares(Grouping{}, Settings{Name: "a", AtomicSet: "other"}))
-	s.removes(Settings{Name: "a"}, Settings{Name: "b"})
-	require.Equal(t, 3, group("f", "", 9, Load{3, 100}), "an empty group before a new one")
+	require.Equal(t, AnswerError, s.declares(topology.Grouping{}, model.Settings{Name: "a", AtomicSet: "other"}))
+	s.removes(model.Settings{Name: "a"}, model.Settings{Name: "b"})
+	require.Equal(t, 3, group("f", "", 9, topology.Load{3, 100}), "an empty group before a new one")
 	s.survivesDamage()
 }
 
 func TestRaftGroupFollowsInSteps(t *testing.T) {
 	c, g := newCatalogue(t), newShared(t, NewGroupMachine())
-	var all []Declaration
+	var all []model.Declaration
 	for i := range placeStep + 2 {
-		all = append(all, Settings{Name: fmt.Sprint("q", i)})
+		all = append(all, model.Settings{Name: fmt.Sprint("q", i)})
 	}
-	c.declares(Grouping{Most: 1}, all...)
+	c.declares(topology.Grouping{MaxGroups: 1}, all...)
 	early, cmds := c.m.Topology.Plans()[0], g.follows(c)
 	require.Len(t, cmds, 2)
 	require.Len(t, g.m.Order, len(all))
 
 	// A queue is deleted before the group has heard of it.
-	c.declares(Grouping{Most: 1}, Settings{Name: "brief"})
-	cmds = append(cmds, g.m.Toward(c.m.Topology.Plans()[0]).AppendTo(nil, g.now))
-	c.removes(append(all[1:], Settings{Name: "brief"})...)
+	c.declares(topology.Grouping{MaxGroups: 1}, model.Settings{Name: "brief"})
+	cmds = append(cmds, g.m.NextPlacement(c.m.Topology.Plans()[0]).AppendTo(nil, g.now))
+	c.removes(append(all[1:], model.Settings{Name: "brief"})...)
 	require.Len(t, g.follows(c), 2)
 	g.apply(AppendPause(nil, g.now, 2, true))
 	for _, late := range cmds {
@@ -95,87 +97,90 @@ func TestRaftGroupFollowsInSteps(t *testing.T) {
 	require.Len(t, g.m.Order, 1, "a deleted queue is back")
 	require.True(t, g.m.Order[0].Paused(), "a queue has begun anew")
 
-	c.declares(Grouping{Most: 1}, Settings{Name: "q1", Expires: time.Minute})
+	c.declares(topology.Grouping{MaxGroups: 1}, model.Settings{Name: "q1", Expires: time.Minute})
 	g.follows(c)
-	require.Nil(t, g.m.Toward(early), "a broker that lags would drop a queue that it does not know")
+	require.Nil(t, g.m.NextPlacement(early), "a broker that lags would drop a queue that it does not know")
 	for _, q := range g.m.Order { // each has its own revision
 		require.Equal(t, AnswerOK, g.apply(AppendQueueUpdate(nil, g.now, q.Def, 1)))
 	}
 	g.passes(time.Minute)
-	require.Equal(t, []Ending{EndsNot, EndsUnused}, []Ending{g.m.Order[0].Ending(), g.m.Order[1].Ending()})
+	require.Equal(t, []DeleteReason{DeleteNone, DeleteExpired}, []DeleteReason{g.m.Order[0].DeleteReason(), g.m.Order[1].DeleteReason()})
 	g.survivesDamage()
 	require.Panics(t, func() { c.apply(cmds[0]) })
 }
 
 func TestTransferArrivesOnce(t *testing.T) {
-	s := newShared(t, NewQueueMachine(QueueDef{2, Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
-	sends := func(c Receipt, answer uint64, holds int) {
+	s := newShared(t, NewQueueMachine(model.QueueDef{2, model.Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
+	sends := func(c model.Receipt, answer uint64, holds int) {
 		t.Helper()
-		cmd := AppendMessage(AppendTransfer(nil, s.now, c), &Message{Body: []byte("dead")}, MessageID{Instance: 1, Number: 1}, nil)
-		var e Envelope
+		cmd := model.AppendMessage(AppendTransfer(nil, s.now, c), &model.Message{Body: []byte("dead")},
+			model.MessageID{Instance: 1, Number: 1}, nil)
+		var e model.Envelope
 		require.NoError(t, e.Find(cmd))
 		require.Equal(t, "dead", string(e.Body))
 		require.Equal(t, answer, s.apply(cmd))
 		require.Equal(t, holds, s.m.Order[0].Size())
 	}
-	dead := func(seq, seen uint64) Receipt { return Receipt{9, DeadDebt(7, seq), 2, seen} }
+	dead := func(seq, seen uint64) model.Receipt {
+		return model.Receipt{9, model.DeadLetterTransfer(7, seq), 2, seen}
+	}
 	sends(dead(1, 10), AnswerOK, 1)
-	s.passes(MaxDelay)
+	s.passes(model.MaxDelay)
 	sends(dead(1, 11), AnswerOK, 1)
-	s.apply(AppendForget(nil, s.now, []Receipt{dead(1, 12)}))
-	s.apply(AppendForget(nil, s.now, []Receipt{dead(0, 5)})) // of a node that lags
-	require.Empty(t, s.m.Receipts(Receipt{}, 9))
+	s.apply(AppendForget(nil, s.now, []model.Receipt{dead(1, 12)}))
+	s.apply(AppendForget(nil, s.now, []model.Receipt{dead(0, 5)})) // of a node that lags
+	require.Empty(t, s.m.Receipts(model.Receipt{}, 9))
 	sends(dead(1, 11), AnswerStale, 1)
 	sends(dead(2, 12), AnswerOK, 2)
-	fire := Receipt{1, FireDebt("nightly", 5), 2, 1}
+	fire := model.Receipt{1, model.RunTransfer("nightly", 5), 2, 1}
 	sends(fire, AnswerOK, 3)
 	sends(fire, AnswerOK, 3)
 	sends(dead(3, 12), AnswerFull, 3)
-	require.Equal(t, []Receipt{fire}, s.m.Receipts(Receipt{}, 1))
-	require.Equal(t, []Receipt{dead(2, 12)}, s.m.Receipts(fire, 9))
+	require.Equal(t, []model.Receipt{fire}, s.m.Receipts(model.Receipt{}, 1))
+	require.Equal(t, []model.Receipt{dead(2, 12)}, s.m.Receipts(fire, 9))
 	s.survivesDamage()
 
-	require.True(t, s.m.Owes(ReplayDebt(2, 1, 1)))
-	require.False(t, s.m.Owes(DeadDebt(2, 1)) || s.m.Owes(ReplayDebt(3, 1, 1)))
-	require.False(t, s.m.Owes(ReplayDebt(2, 1, 2)), "an edit makes it another message")
+	require.True(t, s.m.TransferPending(model.ReplayTransfer(2, 1, 1)))
+	require.False(t, s.m.TransferPending(model.DeadLetterTransfer(2, 1)) || s.m.TransferPending(model.ReplayTransfer(3, 1, 1)))
+	require.False(t, s.m.TransferPending(model.ReplayTransfer(2, 1, 2)), "an edit makes it another message")
 	s.apply(AppendPurge(nil, s.now, 2))
-	require.False(t, s.m.Owes(ReplayDebt(2, 1, 1)))
+	require.False(t, s.m.TransferPending(model.ReplayTransfer(2, 1, 1)))
 	sends(dead(3, 12), AnswerOK, 1)
 }
 
 func TestFireIsOwedOverAnUpdate(t *testing.T) {
 	s := newCatalogue(t)
-	s.declares(Grouping{}, Schedule{Name: "s", Every: time.Minute})
-	due := s.now + Instant(time.Minute)
-	s.apply(Fire{Schedule: 2, Next: due}.AppendTo(nil, s.now))
+	s.declares(topology.Grouping{}, model.Schedule{Name: "s", Every: time.Minute})
+	due := s.now + model.Instant(time.Minute)
+	s.apply(model.ScheduleRun{Schedule: 2, Next: due}.AppendTo(nil, s.now))
 	s.passes(time.Minute)
-	s.apply(AppendUpdate(nil, s.now, 0, Schedule{Name: "s", Every: time.Hour}))
-	require.True(t, s.m.Owes(FireDebt("s", due)))
-	require.False(t, s.m.Owes(FireDebt("other", due)))
-	s.apply(Fire{Schedule: 3, Due: due, Outcome: OutcomeElsewhere, Fire: due, Next: 2 * due}.AppendTo(nil, s.now))
-	require.False(t, s.m.Owes(FireDebt("s", due)))
+	s.apply(AppendUpdate(nil, s.now, 0, model.Schedule{Name: "s", Every: time.Hour}))
+	require.True(t, s.m.TransferPending(model.RunTransfer("s", due)))
+	require.False(t, s.m.TransferPending(model.RunTransfer("other", due)))
+	s.apply(model.ScheduleRun{Schedule: 3, Due: due, Outcome: model.OutcomeElsewhere, RunAt: due, Next: 2 * due}.AppendTo(nil, s.now))
+	require.False(t, s.m.TransferPending(model.RunTransfer("s", due)))
 }
 
 func TestReroutesWaitForEachSession(t *testing.T) {
-	s, g := newCatalogue(t), Grouping{Most: 1}
+	s, g := newCatalogue(t), topology.Grouping{MaxGroups: 1}
 	s.joins(1, 1)
 	s.joins(2, 1)
 	s.apply(AppendRoutes(nil, 1, 0))
 	require.False(t, KnowsTime(AppendRoutes(nil, 1, 0)))
 	exchange, binding := route.Exchange{Name: "x"}, route.Binding{Exchange: "x", Queue: "q"}
-	require.Equal(t, AnswerOK, s.declares(g, exchange, Settings{Name: "q"}, Schedule{Name: "s", Every: time.Hour}))
+	require.Equal(t, AnswerOK, s.declares(g, exchange, model.Settings{Name: "q"}, model.Schedule{Name: "s", Every: time.Hour}))
 	require.Equal(t, AnswerNumber+1, s.declares(g, binding))
 	require.Equal(t, AnswerNumber+1, s.declares(g, binding), "a repeat waits for the same")
 	s.apply(AppendRoutes(nil, 1, 1))
 	require.False(t, s.m.AllRoute(1))
 	s.joins(2, 2)
 	require.True(t, s.m.AllRoute(1))
-	require.Equal(t, AnswerNumber+2, s.removes(Settings{Name: "q"}), "its binding goes too")
-	s.declares(g, Settings{Name: "q"})
-	require.Equal(t, AnswerOK, s.removes(Settings{Name: "q"}))
+	require.Equal(t, AnswerNumber+2, s.removes(model.Settings{Name: "q"}), "its binding goes too")
+	s.declares(g, model.Settings{Name: "q"})
+	require.Equal(t, AnswerOK, s.removes(model.Settings{Name: "q"}))
 	require.Equal(t, AnswerNumber+3, s.removes(exchange))
-	s.declares(Grouping{}, Settings{Name: "own"})
-	require.Equal(t, AnswerNumber+4, s.removes(Settings{Name: "own"}))
+	s.declares(topology.Grouping{}, model.Settings{Name: "own"})
+	require.Equal(t, AnswerNumber+4, s.removes(model.Settings{Name: "own"}))
 	s.passes(time.Minute)
 	require.True(t, s.m.AllRoute(4))
 }
@@ -187,8 +192,8 @@ func TestExclusiveQueueEndsWithItsSession(t *testing.T) {
 		"its lease ends":  func(s *shared, _ uint32) { s.passes(time.Minute) },
 	} {
 		s := newCatalogue(t)
-		session, ds := s.joins(1, 1), []Declaration{Settings{Name: "q", Transient: true, Exclusive: true}}
-		declare := AppendDeclare(nil, s.now, SessionID(session), TopologyLimits{}, ds)
+		session, ds := s.joins(1, 1), []model.Declaration{model.Settings{Name: "q", Transient: true, Exclusive: true}}
+		declare := AppendDeclare(nil, s.now, model.SessionID(session), topology.Limits{}, ds)
 		s.apply(declare)
 		s.apply(AppendLeave(nil, s.joins(2, 1)))
 		s.apply(AppendLead(nil, s.now, Clock{}, time.Minute))
@@ -201,22 +206,22 @@ func TestExclusiveQueueEndsWithItsSession(t *testing.T) {
 
 func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 	s := newCatalogue(t)
-	group := func(q Settings, loads ...Load) uint64 {
-		require.Equal(t, AnswerOK, s.declares(Grouping{Most: 2, Replicas: 3, Loads: loads}, q))
+	group := func(q model.Settings, loads ...topology.Load) uint64 {
+		require.Equal(t, AnswerOK, s.declares(topology.Grouping{MaxGroups: 2, Replicas: 3, Loads: loads}, q))
 		def, _ := s.m.Topology.Queue(q.Name)
 		return s.m.Topology.Group(def.ID)
 	}
-	usual, other := group(Settings{Name: "a"}), group(Settings{Name: "b", Replicas: 3})
-	single := group(Settings{Name: "c", Replicas: 1})
+	usual, other := group(model.Settings{Name: "a"}), group(model.Settings{Name: "b", Replicas: 3})
+	single := group(model.Settings{Name: "c", Replicas: 1})
 	require.NotContains(t, []uint64{usual, other}, single, "a group beyond the limit, since no other has one replica")
-	require.Equal(t, single, group(Settings{Name: "d", Replicas: 1}, Load{single, 1000}), "however busy it is")
-	require.Equal(t, other, group(Settings{Name: "e"}, Load{usual, Stalled}, Load{other, 1000}))
+	require.Equal(t, single, group(model.Settings{Name: "d", Replicas: 1}, topology.Load{single, 1000}), "however busy it is")
+	require.Equal(t, other, group(model.Settings{Name: "e"}, topology.Load{usual, topology.Stalled}, topology.Load{other, 1000}))
 	require.Equal(t, []engine.Need{
 		{Group: 2, Queues: 1, Replicas: 3, Default: true}, {Group: usual, Queues: 1, Default: true},
 		{Group: other, Queues: 2, Replicas: 3, Default: true}, {Group: single, Queues: 2, Replicas: 1},
 	}, s.m.Topology.Needs())
 
-	s.declares(Grouping{Most: 2, Replicas: 3}, Settings{Name: "shards", Shards: 2})
+	s.declares(topology.Grouping{MaxGroups: 2, Replicas: 3}, model.Settings{Name: "shards", Shards: 2})
 	var shardsOf []uint64
 	for _, need := range s.m.Topology.Needs() {
 		require.LessOrEqual(t, len(need.ShardsOf), 1)
@@ -228,10 +233,12 @@ func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 
 func TestAnOutlineTellsWhetherAGroupFollows(t *testing.T) {
 	c, g := newCatalogue(t), newShared(t, NewGroupMachine())
-	var before Outline
+	var before topology.Outline
 	for _, change := range []func(){
-		func() { c.declares(Grouping{Most: 1}, Settings{Name: "a"}, Settings{Name: "b"}) },
-		func() { c.removes(Settings{Name: "a"}) },
+		func() {
+			c.declares(topology.Grouping{MaxGroups: 1}, model.Settings{Name: "a"}, model.Settings{Name: "b"})
+		},
+		func() { c.removes(model.Settings{Name: "a"}) },
 	} {
 		change()
 		o := c.m.Topology.Plans()[0].Outline()
@@ -243,11 +250,11 @@ func TestAnOutlineTellsWhetherAGroupFollows(t *testing.T) {
 }
 
 func TestDebtsAreEncoded(t *testing.T) {
-	debts := []Debt{DeadDebt(3, 7), FireDebt("daily", 5)}
-	encoded := AppendDebts(nil, debts...)
-	decoded, err := DecodeDebts(encoded)
+	debts := []model.TransferID{model.DeadLetterTransfer(3, 7), model.RunTransfer("daily", 5)}
+	encoded := model.AppendTransferIDs(nil, debts...)
+	decoded, err := model.DecodeTransferIDs(encoded)
 	require.NoError(t, err)
 	require.Equal(t, debts, decoded)
-	_, err = DecodeDebts(encoded[:len(encoded)-1])
+	_, err = model.DecodeTransferIDs(encoded[:len(encoded)-1])
 	require.Error(t, err)
 }

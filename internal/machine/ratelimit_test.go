@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
@@ -17,7 +18,7 @@ import (
 // big numbers, for every stretch from one delivery to another. Now and then the machine goes through a snapshot, or its clock lags.
 
 // anyRate is of any size that is allowed.
-func anyRate(rng *rand.Rand) Rate {
+func anyRate(rng *rand.Rand) model.Rate {
 	size := func(most int64) int64 { // every order of magnitude is as likely
 		n := int64(1)
 		for n < most && rng.IntN(4) > 0 {
@@ -26,7 +27,8 @@ func anyRate(rng *rand.Rand) Rate {
 		return min(n, most)
 	}
 	for {
-		r := Rate{Deliveries: int(size(MaxRate)), Per: time.Duration(size(int64(MaxDelay))), Burst: int(size(MaxRate))}
+		r := model.Rate{Deliveries: int(size(model.MaxRate)), Per: time.Duration(size(int64(model.MaxDelay))),
+			Burst: int(size(model.MaxRate))}
 		if rng.IntN(2) == 0 {
 			r.Burst = 1 + rng.IntN(20)
 		}
@@ -36,18 +38,18 @@ func anyRate(rng *rand.Rand) Rate {
 	}
 }
 
-// most is what may be handed out in so many nanoseconds.
-func (r Rate) most(w Instant) *big.Int {
+// mostIn is what may be handed out in so many nanoseconds.
+func mostIn(r model.Rate, w model.Instant) *big.Int {
 	n := new(big.Int).Mul(big.NewInt(int64(w)), big.NewInt(int64(r.Deliveries)))
 	return n.Add(n.Div(n, big.NewInt(int64(r.Per))), big.NewInt(int64(r.Burst)))
 }
 
 // nth is the earliest time, from the first delivery, of a number of deliveries. ok is false if that is centuries.
-func (r Rate) nth(n int) (at Instant, ok bool) {
+func nth(r model.Rate, n int) (at model.Instant, ok bool) {
 	more := new(big.Int).Mul(big.NewInt(int64(n-r.Burst)), big.NewInt(int64(r.Per)))
 	more.Add(more, big.NewInt(int64(r.Deliveries-1)))
 	more.Div(more, big.NewInt(int64(r.Deliveries)))
-	return Instant(max(0, more.Int64())), more.Cmp(big.NewInt(20*int64(MaxDelay))) < 0
+	return model.Instant(max(0, more.Int64())), more.Cmp(big.NewInt(20*int64(model.MaxDelay))) < 0
 }
 
 func TestRateInEveryStretch(t *testing.T) {
@@ -56,10 +58,10 @@ func TestRateInEveryStretch(t *testing.T) {
 	rates := patience.Size(100, 400)
 	for range rates {
 		r := anyRate(rng)
-		s := newSingle(t, Settings{Rate: r, MaxRetries: NoLimit, AckDeadline: MaxAckDeadline})
+		s := newSingle(t, model.Settings{Rate: r, MaxRetries: model.NoLimit, AckDeadline: model.MaxAckDeadline})
 		s.attach(1, 0)
 		s.attach(2, 1+rng.IntN(5))
-		var times []Instant
+		var times []model.Instant
 		step := max(1, int64(r.Per)/int64(r.Deliveries)) // how much time passes, about
 		for range 100 {
 			for range rng.IntN(3) {
@@ -68,15 +70,15 @@ func TestRateInEveryStretch(t *testing.T) {
 			}
 			switch rng.IntN(5) {
 			case 0:
-				s.now += Instant(rng.Int64N(2 * step))
+				s.now += model.Instant(rng.Int64N(2 * step))
 			case 1:
-				s.now += Instant(min(rng.Int64N(30)*step, int64(MaxDelay)/200))
+				s.now += model.Instant(min(rng.Int64N(30)*step, int64(model.MaxDelay)/200))
 			case 2:
-				if at := s.q.HeldUntil(s.now); at != 0 {
+				if at := s.q.RateLimitedUntil(s.now); at != 0 {
 					s.now = at
 				}
 			case 3:
-				s.now -= Instant(rng.Int64N(int64(time.Hour)))
+				s.now -= model.Instant(rng.Int64N(int64(time.Hour)))
 			}
 			switch rng.IntN(5) {
 			case 0:
@@ -102,7 +104,7 @@ func TestRateInEveryStretch(t *testing.T) {
 		s.m.Check()
 		for i := range times {
 			for j := i; j < len(times); j++ {
-				if most := r.most(times[j] - times[i] + 1); most.Cmp(big.NewInt(int64(j-i+1))) < 0 {
+				if most := mostIn(r, times[j]-times[i]+1); most.Cmp(big.NewInt(int64(j-i+1))) < 0 {
 					require.Fail(t, "too many", "%+v: %d in %d ns, at most %d", r, j-i+1, times[j]-times[i]+1, most)
 				}
 			}
@@ -114,7 +116,7 @@ func TestRateInEveryStretch(t *testing.T) {
 }
 
 // handed adds the time of each delivery of the last command.
-func handed(s *single, times []Instant) []Instant {
+func handed(s *single, times []model.Instant) []model.Instant {
 	for range s.effects(EffectDeliver) {
 		times = append(times, s.m.Now)
 	}
@@ -126,22 +128,23 @@ func handed(s *single, times []Instant) []Instant {
 // a drift however long, and is woken for nothing else.
 func TestRateIsReached(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
-	rates := []Rate{
-		{3, time.Second, 1}, {7, time.Second, 7}, {1, time.Hour, 2}, {MaxRate, time.Second, 5}, {999_983, 999_999_937, 1},
-		{MaxRate, MaxDelay, 1}, {MaxRate, 1, MaxRate}, {1, 1, 1}, {MaxRate - 1, MaxDelay - 1, 9}, {1, MaxDelay, 1},
+	rates := []model.Rate{
+		{3, time.Second, 1}, {7, time.Second, 7}, {1, time.Hour, 2}, {model.MaxRate, time.Second, 5}, {999_983, 999_999_937, 1},
+		{model.MaxRate, model.MaxDelay, 1}, {model.MaxRate, 1, model.MaxRate}, {1, 1, 1}, {model.MaxRate - 1, model.MaxDelay - 1, 9},
+		{1, model.MaxDelay, 1},
 	}
 	for range 90 {
 		rates = append(rates, anyRate(rng))
 	}
 	for _, r := range rates {
-		s := newSingle(t, Settings{Rate: r, AckDeadline: MaxAckDeadline})
+		s := newSingle(t, model.Settings{Rate: r, AckDeadline: model.MaxAckDeadline})
 		s.attach(1, 1)
-		start, tag, wake := s.now, uint64(0), Instant(0)
-		var slot SlotID
+		start, tag, wake := s.now, uint64(0), model.Instant(0)
+		var slot model.SlotID
 		s.enqueue(0)
 		wake, tag, slot = told(s, wake, tag, slot)
 		for n := 1; n < 1000; n++ {
-			after, ok := r.nth(n)
+			after, ok := nth(r, n)
 			if !ok {
 				break
 			}
@@ -157,7 +160,7 @@ func TestRateIsReached(t *testing.T) {
 			require.Equal(t, uint64(n), tag, "%+v: delivery %d is late", r, n)
 			s.enqueue(0)
 			wake, tag, slot = told(s, wake, tag, slot)
-			s.apply(Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: uint64(n), Slot: slot}.AppendTo(nil, s.now))
+			s.apply(model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: uint64(n), Slot: slot}.AppendTo(nil, s.now))
 			wake, tag, slot = told(s, wake, tag, slot)
 			if rng.IntN(50) == 0 {
 				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
@@ -172,7 +175,7 @@ func TestRateIsReached(t *testing.T) {
 }
 
 // told is when to wake the machine next, and the last loan.
-func told(s *single, wake Instant, tag uint64, slot SlotID) (Instant, uint64, SlotID) {
+func told(s *single, wake model.Instant, tag uint64, slot model.SlotID) (model.Instant, uint64, model.SlotID) {
 	for _, e := range s.out {
 		switch e.Kind {
 		case EffectWake:
@@ -184,28 +187,4 @@ func told(s *single, wake Instant, tag uint64, slot SlotID) (Instant, uint64, Sl
 	}
 	s.out = s.out[:0]
 	return wake, tag, slot
-}
-
-// The arithmetic at the limits, where products have more than 64 bits.
-func TestRateArithmetic(t *testing.T) {
-	rng := rand.New(rand.NewPCG(5, 6))
-	for range 5000 {
-		r, now := anyRate(rng), Instant(rng.Int64N(1<<61))
-		for _, n := range []int{0, 1, r.Burst / 2, r.Burst - 1, r.Burst} {
-			b := r.holding(n, now)
-			require.Equal(t, n, r.holds(b, now), "%+v", r)
-			if n > 0 && n < r.Burst {
-				require.Less(t, r.holds(b, now-1), n, "%+v: a nanosecond before", r)
-			}
-			opens := r.opens(b)
-			require.Equal(t, n > 0, opens <= now, "%+v with %d", r, n)
-			if n == 0 {
-				require.Zero(t, r.holds(b, opens-1))
-				require.Positive(t, r.holds(b, opens))
-			} else {
-				require.Equal(t, n-1, r.holds(r.spent(b, now), now), "%+v", r)
-				require.Equal(t, r.Burst-1, r.holds(r.spent(b, b.full+2), b.full+2), "%+v, full for a nanosecond", r)
-			}
-		}
-	}
 }

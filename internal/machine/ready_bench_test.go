@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: what a message costs in the machine, alone and with a million waiting, and that it allocates
@@ -76,16 +77,16 @@ func BenchmarkReadySetRemove(b *testing.B) {
 func BenchmarkLedger(b *testing.B) {
 	for _, outstanding := range waitingCounts {
 		b.Run(fmt.Sprintf("outstanding=%d", outstanding), func(b *testing.B) {
-			l, c := newLedger(), &consumer{id: 1, oldest: noSlot, newest: noSlot}
+			l, c := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
 			seq := uint64(0)
 			for range outstanding {
 				seq++
-				l.lend(Entry{Seq: seq}, c, Instant(seq))
+				l.lend(Entry{Seq: seq}, c, model.Instant(seq))
 			}
 			b.ReportAllocs()
 			for b.Loop() {
 				seq++
-				l.lend(Entry{Seq: seq}, c, Instant(seq))
+				l.lend(Entry{Seq: seq}, c, model.Instant(seq))
 				l.end(c.oldest)
 			}
 		})
@@ -100,7 +101,7 @@ type cycle struct {
 }
 
 func newCycle(t testing.TB, waiting int) *cycle {
-	c := &cycle{single: newSingle(t, Settings{}), body: make([]byte, 100)}
+	c := &cycle{single: newSingle(t, model.Settings{}), body: make([]byte, 100)}
 	c.q.ready.shape = largeShape
 	for range waiting {
 		c.enqueue(0)
@@ -111,13 +112,13 @@ func newCycle(t testing.TB, waiting int) *cycle {
 
 func (c *cycle) run() {
 	c.now++
-	c.cmd = AppendTargets(AppendHeader(c.cmd[:0], CmdEnqueue, c.now), []QueueID{c.q.Def.ID})
+	c.cmd = model.AppendTargets(model.AppendHeader(c.cmd[:0], model.CmdEnqueue, c.now), []model.QueueID{c.q.Def.ID})
 	c.cmd = append(c.cmd, 0, 0)
 	c.cmd = append(c.cmd, c.body...)
 	c.apply(c.cmd)
 	oldest := c.q.ledger.oldest
 	tag := c.q.ledger.slots[oldest].tag
-	c.cmd = Settle{Queue: c.q.Def.ID, Consumer: c.consumer(1), Tag: tag, Slot: oldest}.AppendTo(c.cmd[:0], c.now)
+	c.cmd = model.Settle{Queue: c.q.Def.ID, Consumer: c.consumer(1), Tag: tag, Slot: oldest}.AppendTo(c.cmd[:0], c.now)
 	c.apply(c.cmd)
 }
 
@@ -139,11 +140,11 @@ func BenchmarkLook(b *testing.B) {
 	for _, waiting := range waitingCounts {
 		b.Run(fmt.Sprintf("waiting=%d", waiting), func(b *testing.B) {
 			c := newCycle(b, waiting)
-			at := Position{Seq: uint64(waiting / 2), State: StateReady}
-			page := make([]Item, 0, BrowsePage)
+			at := model.Position{Seq: uint64(waiting / 2), State: model.StateReady}
+			page := make([]model.Item, 0, model.BrowsePage)
 			b.ReportAllocs()
 			for b.Loop() {
-				page, _ = c.q.Look(at, 255, BrowsePage, page[:0])
+				page, _ = c.q.Browse(at, 255, model.BrowsePage, page[:0])
 			}
 		})
 	}
@@ -181,7 +182,7 @@ func TestMachineAllocatesNothing(t *testing.T) {
 		r.push(&Entry{Seq: seq, Level: uint8(seq % 10)})
 		r.pop()
 	}), "push and pop")
-	l, holder := newLedger(), &consumer{id: 1, oldest: noSlot, newest: noSlot}
+	l, holder := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
 	require.Zero(t, testing.AllocsPerRun(5000, func() {
 		l.lend(Entry{Seq: 1}, holder, 1)
 		l.end(holder.oldest)
@@ -193,8 +194,8 @@ func TestMachineAllocatesNothing(t *testing.T) {
 		c.now++
 		oldest := c.q.ledger.oldest
 		ln := c.q.ledger.slots[oldest]
-		c.cmd = Settle{
-			Queue: c.q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag, Slot: oldest, Verdict: VerdictRelease, Pause: time.Duration(0),
+		c.cmd = model.Settle{
+			Queue: c.q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag, Slot: oldest, Kind: model.SettleRelease, Pause: time.Duration(0),
 		}.AppendTo(c.cmd[:0], c.now)
 		c.apply(c.cmd)
 	}), 1.0, "release and dispatch")

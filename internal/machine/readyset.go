@@ -8,21 +8,22 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Entry is a message as a queue knows it: where its content is, and what has happened to it. Body, headers and names stay in the log, so
 // that millions of waiting messages fit into memory.
 type Entry struct {
-	Seq         uint64     // order of arrival in this queue, from 1
-	Ref         engine.Ref // the command in the log that holds the message
-	Arrived     Instant    // when it came to this queue
-	Size        uint32     // bytes of the command at Ref, or of its part there, without compression
-	Deliveries  uint32     // times it was delivered
-	Failures    uint32     // deliveries that failed
-	Level       uint8      // its priority level; the highest is served first
-	hasOptional bool       // there is more about it in Queue.optionals
-	counted     bool       // it counts against the limit of its message group: it is unacked, or pauses after a failure
-	Part        uint8      // which message of the command at Ref, from 1; 0: the command holds one
+	Seq         uint64        // order of arrival in this queue, from 1
+	Ref         engine.Ref    // the command in the log that holds the message
+	Arrived     model.Instant // when it came to this queue
+	Size        uint32        // bytes of the command at Ref, or of its part there, without compression
+	Deliveries  uint32        // times it was delivered
+	Failures    uint32        // deliveries that failed
+	Level       uint8         // its priority level; the highest is served first
+	hasOptional bool          // there is more about it in Queue.optionals
+	counted     bool          // it counts against the limit of its message group: it is unacked, or pauses after a failure
+	Part        uint8         // which message of the command at Ref, from 1; 0: the command holds one
 }
 
 // readySet holds the messages that wait for a consumer. There is one line for each priority level, in order of arrival. Push and pop cost
@@ -40,7 +41,7 @@ type Entry struct {
 //  6. weight is weightOf all lines.
 type readySet struct {
 	lines    []line // by level; they end at the highest level that has had a message, see reach
-	occupied [MaxPriorities / 64]uint64
+	occupied [model.MaxPriorities / 64]uint64
 	grouped  *btree.Tree[Entry] // messages with a GroupID, by level and seq; nil until there is one
 	perLevel []int              // how many of grouped are at each level; nil as long as grouped is
 	n        int
@@ -162,7 +163,7 @@ func (r *readySet) insert(e Entry) {
 	l := &r.lines[e.Level]
 	makeTree(&l.returned, newReturned)
 	btree.ReplaceOrInsert(l.returned, e)
-	r.weight += ReturnedBytes
+	r.weight += RequeuedBytes
 	r.added(&e)
 }
 
@@ -170,7 +171,7 @@ func (r *readySet) insert(e Entry) {
 func (r *readySet) insertGrouped(e Entry) {
 	if r.grouped == nil {
 		r.grouped = newGrouped()
-		r.perLevel = make([]int, MaxPriorities)
+		r.perLevel = make([]int, model.MaxPriorities)
 	}
 	btree.ReplaceOrInsert(r.grouped, e)
 	r.perLevel[e.Level]++
@@ -257,7 +258,7 @@ func (r *readySet) popOf(level int, e *Entry) {
 	if btree.Len(l.returned) > 0 {
 		if first, _ := btree.Min(l.returned); next == nil || first.Seq < next.Seq {
 			*e, _ = btree.DeleteMin(l.returned)
-			r.weight -= ReturnedBytes
+			r.weight -= RequeuedBytes
 			r.removed(e)
 			return
 		}
@@ -439,7 +440,7 @@ func (r *readySet) remove(level uint8, seq uint64) (Entry, bool) {
 		}
 		if l.returned != nil {
 			if e, ok := btree.Delete(l.returned, Entry{Seq: seq}); ok {
-				r.weight -= ReturnedBytes
+				r.weight -= RequeuedBytes
 				r.removed(&e)
 				return e, true
 			}
@@ -663,5 +664,13 @@ func (c *lineCursor) inBlocks(seq uint64) bool {
 		}
 		c.open = c.blocks[0].entries()
 		c.blocks = c.blocks[1:]
+	}
+}
+
+// Public returns e without the flags that only its queue needs.
+func (e Entry) Public() model.Entry {
+	return model.Entry{
+		Seq: e.Seq, Ref: e.Ref, Arrived: e.Arrived, Size: e.Size, Deliveries: e.Deliveries, Failures: e.Failures, Level: e.Level,
+		Part: e.Part,
 	}
 }

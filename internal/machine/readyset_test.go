@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: a ready set is the sorted list that it stands for, whatever is pushed, popped, removed and put back, and a view is
@@ -296,12 +298,12 @@ func TestReadySetBlocks(t *testing.T) {
 }
 
 func TestReadySetLevels(t *testing.T) {
-	r := newReadySet(MaxPriorities)
-	for l := range MaxPriorities {
+	r := newReadySet(model.MaxPriorities)
+	for l := range model.MaxPriorities {
 		r.push(&Entry{Seq: uint64(l + 1), Level: uint8(l)})
 		require.Equal(t, l, r.top())
 	}
-	for l := MaxPriorities - 1; l >= 0; l-- {
+	for l := model.MaxPriorities - 1; l >= 0; l-- {
 		require.Equal(t, uint8(l), r.pop().Level)
 	}
 	require.Panics(t, func() { r.pop() })

@@ -2,39 +2,32 @@ package machine
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: the versions of Reconcile are bounded, and a snapshot holds them in one order only.
+// Goal: the versions of Reconcile are bounded, and survive a snapshot.
 func TestVersionKeys(t *testing.T) {
-	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-	call := func(v Version) engine.Answer {
-		res, _ := m.Apply(1, Reconcile{Version: v}.AppendTo(nil, 1, 0, TopologyLimits{}, nil), nil)
+	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
+	call := func(v model.Version) engine.Answer {
+		res, _ := m.Apply(1, Reconcile{Version: v}.AppendTo(nil, 1, 0, topology.Limits{}, nil), nil)
 		return res.Answer
 	}
-	for i := range MaxVersionKeys {
-		require.Equal(t, AnswerOK, call(Version{fmt.Sprint(i), 5}).Code)
+	for i := range topology.MaxVersionKeys {
+		require.Equal(t, AnswerOK, call(model.Version{fmt.Sprint(i), 5}).Code)
 	}
-	require.ErrorIs(t, DecodeError(call(Version{"one more", 5}).Data), engine.ErrTooMany)
-	require.Equal(t, AnswerOK, call(Version{"7", 6}).Code, "a known key needs no room")
+	require.ErrorIs(t, DecodeError(call(model.Version{"one more", 5}).Data), engine.ErrTooMany)
+	require.Equal(t, AnswerOK, call(model.Version{"7", 6}).Code, "a known key needs no room")
 
 	var err error
 	m, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
 	require.NoError(t, err)
-	older, err := DecodeReconciled(call(Version{"7", 5}).Data)
+	older, err := model.DecodeReconciled(call(model.Version{"7", 5}).Data)
 	require.NoError(t, err)
 	require.EqualValues(t, 6, older.Newer)
-
-	good := []Version{{"a", 1}, {"b", 1}}
-	for _, bad := range [][]Version{{good[1], good[0]}, {good[0], good[0]}, slices.Concat(good, []Version{{"c", 0}})} {
-		r := wire.NewReader((&Topology{versions: bad}).appendVersions(nil))
-		new(Topology).decodeVersions(&r)
-		require.Error(t, r.Err(), "%v", bad)
-	}
 }

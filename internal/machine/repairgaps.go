@@ -7,7 +7,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -27,22 +29,24 @@ import (
 type Salvager struct {
 	M       *Machine // the machine, as far as it has come
 	lost    bool
-	known   QueueID            // queues with this id or a higher one were declared after the loss, so the id may mean another queue
-	certain map[QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
+	known   model.QueueID            // queues with this id or a higher one were declared after the loss, so the id may mean another queue
+	certain map[model.QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
 
 	applied uint64   // sequence of the last command
 	later   *Machine // what was declared at the newest checkpoint, if only that section of it can be read
 	since   uint64   // sequence of the first command after that checkpoint
 
-	Again    int // verdicts without effect: their messages come again
-	Homeless int // messages that are parked, since their queue is not known
+	Redelivered int // verdicts without effect: their messages come again
+	Parked      int // messages that are parked, since their queue is not known
 }
 
 // NewSalvager returns a Salvager with a new machine.
-func NewSalvager() *Salvager { return &Salvager{M: NewMachine(RoleAll, NewTopology(TopologyLimits{}))} }
+func NewSalvager() *Salvager {
+	return &Salvager{M: NewMachine(RoleAll, topology.New(topology.Limits{}))}
+}
 
-// Begin says that a range of the log is missing from here on.
-func (s *Salvager) Begin() {
+// BeginGap says that a range of the log is missing from here on.
+func (s *Salvager) BeginGap() {
 	if s.lost {
 		return
 	}
@@ -52,8 +56,8 @@ func (s *Salvager) Begin() {
 		s.since = 0
 	}
 	s.lost = true
-	s.known = s.M.Topology.nextID
-	s.certain = make(map[QueueID]uint64)
+	s.known = s.M.Topology.NextID()
+	s.certain = make(map[model.QueueID]uint64)
 	for _, q := range s.M.Order {
 		s.certain[q.Def.ID] = q.NextSeq
 		if a := &q.singleActive; q.Def.SingleActiveConsumer && a.count < math.MaxUint32-epochsLost {
@@ -69,10 +73,10 @@ func (s *Salvager) Begin() {
 // so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold may be
 // beyond their limits.
 func (s *Salvager) spare() {
-	t := s.M.Topology.clone()
+	t := s.M.Topology.Clone()
 	for _, q := range s.M.Order {
-		if def := q.Def; !q.spares && def.ID != ParkingID {
-			t.putUpdated(&def, updated{def.ID, t.Revision(def.ID) + 1, t.Declared(def)})
+		if def := q.Def; !q.spares && def.ID != model.ParkingID {
+			t.MarkUpdated(def)
 		}
 		q.spares = true
 		q.roster.stop()
@@ -80,9 +84,9 @@ func (s *Salvager) spare() {
 	s.M.Topology = t
 }
 
-// Remember keeps what the state in a damaged checkpoint says of queues and exchanges, if that can be read. since is the sequence of the
-// first command after the checkpoint.
-func (s *Salvager) Remember(state []byte, since uint64) {
+// UseCheckpoint keeps what the state in a damaged checkpoint says of queues and exchanges, if that can be read. since is the sequence of
+// the first command after the checkpoint.
+func (s *Salvager) UseCheckpoint(state []byte, since uint64) {
 	r := wire.NewReader(state)
 	if m, _, err := readHead(&r); err == nil && r.Err() == nil && m.Role == RoleAll {
 		s.later = m
@@ -93,7 +97,7 @@ func (s *Salvager) Remember(state []byte, since uint64) {
 // adopt makes what was declared later the topology, so that messages find their queues by the ids in their commands. It changes nothing
 // if a queue with messages would have to go, or to change, for that.
 func (s *Salvager) adopt() {
-	var gone []QueueDef
+	var gone []model.QueueDef
 	for _, q := range s.M.Order {
 		def, ok := s.later.Topology.QueueByID(q.Def.ID)
 		if ok && def.Name == q.Def.Name && def.Settings.Equal(q.Def.Settings) {
@@ -134,14 +138,14 @@ const epochsLost = 1 << 20
 func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	s.applied = seq
 	r := wire.NewReader(cmd)
-	kind := CommandKind(r.Byte())
-	at := Instant(r.Uint64())
+	kind := model.CommandKind(r.Byte())
+	at := model.Instant(r.Uint64())
 	if s.lost {
 		s.M.Now = max(s.M.Now, at+s.M.Ahead)
-		if kind.Brings() {
+		if kind.HoldsMessage() {
 			return s.bring(kind, ref, cmd, r, out)
 		}
-		if kind == CmdRecall {
+		if kind == model.CmdRecall {
 			for _, c := range decodeRecalls(&r) {
 				if q := s.M.at(c.Queue); q != nil {
 					out = q.recall(c, out) // else an ack of all deliveries up to a tag would include these
@@ -151,46 +155,42 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 			}
 			return 0, out
 		}
-		if !s.heeds(kind, r) || s.applied < s.since && kind.declares() {
+		if !s.heeds(kind, r) || s.applied < s.since && kind.ChangesTopology() {
 			return 0, out
 		}
 	}
 	res, out := s.M.Apply(ref, cmd, out)
 	if s.lost && res.Answer.Code == AnswerStale {
-		s.Again++
+		s.Redelivered++
 	}
-	if s.lost && kind.declares() {
+	if s.lost && kind.ChangesTopology() {
 		s.spare() // includes queues that were declared just now
 	}
 	return res.Kept, out
 }
 
 // heeds reports whether a command without messages is carried out as it is.
-func (s *Salvager) heeds(kind CommandKind, r wire.Reader) bool {
+func (s *Salvager) heeds(kind model.CommandKind, r wire.Reader) bool {
 	// Others are carried out, or the machine does not know them and panics.
 	//exhaustive:ignore
 	switch kind {
-	case CmdAttach, CmdTake, CmdRecall, CmdAckUpTo, CmdPurge, CmdForwarded, CmdQueueUpdate, CmdRetire, CmdPace, CmdCancel:
+	case model.CmdAttach, model.CmdTake, model.CmdRecall, model.CmdAckUpTo, model.CmdPurge, model.CmdForwarded, model.CmdQueueUpdate,
+		model.CmdRetire, model.CmdPace, model.CmdCancel:
 		return false
-	case CmdDetach: // others may have been there, or the queue would go with it
+	case model.CmdDetach: // others may have been there, or the queue would go with it
 		q := s.M.Queues[decodeDetach(&r).Queue]
 		return q != nil && !q.Def.AutoDelete
-	case CmdRemove:
+	case model.CmdRemove:
 		if r.Byte() != 0 { // it has a condition, and it is not known whether that held
 			return false
 		}
 		s.renew()
-	case CmdTick, CmdDeclare, CmdUpdate, CmdReconcile, CmdOpen:
+	case model.CmdTick, model.CmdDeclare, model.CmdUpdate, model.CmdReconcile, model.CmdOpen:
 		s.renew()
-	case CmdPause:
-		return QueueID(r.Uvarint()) < s.known
+	case model.CmdPause:
+		return model.QueueID(r.Uvarint()) < s.known
 	}
 	return true
-}
-
-// declares reports whether a command changes the topology.
-func (k CommandKind) declares() bool {
-	return k == CmdDeclare || k == CmdRemove || k == CmdUpdate || k == CmdReconcile
 }
 
 // renew keeps queues from expiring, since it is not known when they were used.
@@ -205,18 +205,18 @@ func (s *Salvager) renew() {
 }
 
 // bring takes in the messages of a command.
-func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	m := s.M
 	// Others bring no message.
 	//exhaustive:ignore
 	switch kind {
-	case CmdFlowAdd:
+	case model.CmdFlowAdd:
 		return s.bringSteps(ref, cmd, r, out)
-	case CmdEnter:
+	case model.CmdBlockedEnqueue:
 		r.Uvarint()
 		r.Bool()
-	case CmdMove:
-		source, seq := QueueID(r.Uvarint()), r.Uvarint()
+	case model.CmdMove:
+		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		if seq >= s.certain[source] {
 			break
 		}
@@ -236,7 +236,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		if !waits {
 			return kept, out
 		}
-		if kept > 0 && p.State == StateDying {
+		if kept > 0 && p.State == model.StateDying {
 			_, out = q.moved(seq, r, out)
 		} else if kept > 0 {
 			q.untrack(p)
@@ -244,49 +244,49 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		}
 		m.armAfterMove(q)
 		return kept, out
-	case CmdFire:
-		c := DecodeFire(&r)
-		if a := m.schedules.find(c.Schedule); a != nil && QueueID(c.Schedule) < s.known {
+	case model.CmdScheduleRun:
+		c := model.DecodeScheduleRun(&r)
+		if a := m.schedules.find(c.Schedule); a != nil && model.QueueID(c.Schedule) < s.known {
 			if c.Due != a.Due && c.Next <= max(a.Due, a.Last) {
 				return 0, out // this run has happened
 			}
 			a.Due = c.Next
 			a.Asked = false
-			if c.Fire != 0 {
-				a.Last = c.Fire
+			if c.RunAt != 0 {
+				a.Last = c.RunAt
 				a.Fired++
 			}
 			m.schedules.look()
 		}
-		if c.Outcome != OutcomeHere {
+		if c.Outcome != model.OutcomeHere {
 			return 0, out
 		}
-	case CmdTransaction:
-		x := decodeTransaction(&r)
+	case model.CmdTransaction:
+		x := model.DecodeTransaction(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(x.loan.Queue); x.ack && q != nil {
+		if q := m.at(x.Ack.Queue); x.Acks && q != nil {
 			var code uint64
-			code, out = q.settle(x.loan, out)
+			code, out = q.settle(x.Ack, out)
 			if code == AnswerStale {
-				s.Again++
+				s.Redelivered++
 			}
 			out = m.touch(q, out)
 		}
-		for _, c := range x.again { // the acked message again: the id that its queues remember is its own
-			if q := m.at(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.parts) {
-				q.ids.forget(q.keyOf(&x.parts[c.Part-1].attributes, x.parts[c.Part-1].rest))
+		for _, c := range x.Republished { // the acked message again: the id that its queues remember is its own
+			if q := m.at(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
+				q.ids.forget(q.keyOf(&x.Parts[c.Part-1].Attributes, x.Parts[c.Part-1].Rest))
 			}
 		}
-		for i := range x.parts {
+		for i := range x.Parts {
 			n := 0
-			n, out = s.take(ref, uint8(i+1), x.parts[i].size, x.parts[i].targets, out)
+			n, out = s.take(ref, uint8(i+1), x.Parts[i].Size, x.Parts[i].Targets, out)
 			kept += n
 		}
 		return kept, out
-	case CmdChange:
-		c := decodeChange(&r)
+	case model.CmdChange:
+		c := model.DecodeChange(&r)
 		exact := c.Position.Number() < s.certain[c.Queue]
-		if !c.What.hasMessage() {
+		if !c.What.HasMessage() {
 			if !exact {
 				return 0, out // it waits where it was
 			}
@@ -304,7 +304,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 				return res.Kept, out
 			}
 		}
-		if c.What == ChangeEdit { // what was edited is not there, but here it is whole
+		if c.What == model.ChangeEdit { // what was edited is not there, but here it is whole
 			return s.take(ref, 0, uint32(len(cmd)), r, out, c.Queue)
 		}
 	}
@@ -313,61 +313,61 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 
 // isUncertain reports whether one of the queue ids with which r begins may mean another queue.
 func (s *Salvager) isUncertain(r wire.Reader) bool {
-	return slices.ContainsFunc(decodeIDList(&r), func(id QueueID) bool { return id >= s.known })
+	return slices.ContainsFunc(model.DecodeTargets(&r), func(id model.QueueID) bool { return id >= s.known })
 }
 
 // take puts a message into its queues. r begins with their ids, and also names more of them. If it is uncertain which queue an id means,
 // the message goes where its exchange sends it now, and else to ParkingQueue. size is that of the command or, for a part, what the queue
 // is to count.
 func (s *Salvager) take(
-	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...QueueID,
+	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...model.QueueID,
 ) (kept int, _ []Effect) {
-	named := slices.Concat(also, decodeIDList(&r))
-	ids := slices.DeleteFunc(named, func(id QueueID) bool { return id >= s.known })
+	named := slices.Concat(also, model.DecodeTargets(&r))
+	ids := slices.DeleteFunc(named, func(id model.QueueID) bool { return id >= s.known })
 	astray := len(ids) < len(named)
-	var e Envelope
-	e.decode(&r)
-	mustDecode(CmdEnqueue, r.Err())
-	if e.readyAt != 0 {
-		s.M.onMachineTime(&e.attributes)
+	var e model.Envelope
+	e.Decode(&r)
+	mustDecode(model.CmdEnqueue, r.Err())
+	if e.ReadyAt != 0 {
+		s.M.onMachineTime(&e.Attributes)
 	}
-	if e.flags&flagDeaths == 0 && (e.flags&flagGivenID != 0 || s.M.rules >= RulesJobs) {
-		e.attributes.key = KeyOf([]byte(e.IDText()))
+	if e.Flags&model.FlagDeaths == 0 && (e.Flags&model.FlagGivenID != 0 || s.M.rules >= RulesJobs) {
+		e.Attributes.IDKey = model.KeyOf([]byte(e.IDText()))
 	}
 	if astray {
-		found := []QueueID(nil)
-		if e.flags&flagDeaths == 0 {
-			headers, err := route.DecodeHeaders(e.headers)
+		found := []model.QueueID(nil)
+		if e.Flags&model.FlagDeaths == 0 {
+			headers, err := route.DecodeHeaders(e.Headers)
 			if err == nil {
 				found, _ = s.route(&e, headers) // an error: it goes to no queue
 			}
 		}
-		found = slices.DeleteFunc(found, func(id QueueID) bool { return id < s.known })
+		found = slices.DeleteFunc(found, func(id model.QueueID) bool { return id < s.known })
 		if len(found) == 0 {
-			found = []QueueID{ParkingID}
-			s.Homeless++
+			found = []model.QueueID{model.ParkingID}
+			s.Parked++
 		}
 		ids = append(ids, found...)
 	}
-	e.part = part
+	e.Part = part
 	if part == 0 {
-		size = e.Plain(int(size))
+		size = e.UncompressedSize(int(size))
 	}
 	for _, id := range ids {
 		if q := s.M.at(id); q != nil {
-			if s.repeats(q, e.attributes.key) {
+			if s.repeats(q, e.Attributes.IDKey) {
 				q.Count.Duplicates++
 				continue
 			}
-			q.carried.note(&e.attributes)
-			q.enqueue(ref, size, &e.attributes)
+			q.carried.note(&e.Attributes)
+			q.enqueue(ref, size, &e.Attributes)
 			if q.status != nil {
-				q.track(KeyOf([]byte(e.IDText())))
+				q.track(model.KeyOf([]byte(e.IDText())))
 				if q.Def.Status.List {
-					q.setLabel(e.label())
+					q.setLabel(envelopeLabel(&e))
 				}
 			}
-			if e.flags&flagDeaths != 0 {
+			if e.Flags&model.FlagDeaths != 0 {
 				q.relinkDecoded(&e)
 			}
 			out = s.M.touch(q, out)
@@ -378,9 +378,10 @@ func (s *Salvager) take(
 }
 
 // route returns the queues that a message would go to now.
-func (s *Salvager) route(e *Envelope, headers map[string]any) ([]QueueID, error) {
-	m := Message{Exchange: string(e.exchange), RoutingKey: string(e.key), Headers: headers, GroupID: string(e.group), ID: e.IDText()}
-	if err := e.propertiesAndKeys(&m); err != nil {
+func (s *Salvager) route(e *model.Envelope, headers map[string]any) ([]model.QueueID, error) {
+	m := model.Message{Exchange: string(e.Exchange), RoutingKey: string(e.RoutingKey), Headers: headers, GroupID: string(e.Group),
+		ID: e.IDText()}
+	if err := e.PropertiesAndKeys(&m); err != nil {
 		return nil, err
 	}
 	return s.M.Topology.RouteMessage(&m)
@@ -388,40 +389,41 @@ func (s *Salvager) route(e *Envelope, headers map[string]any) ([]QueueID, error)
 
 // repeats reports whether a publish with that id is certainly a duplicate: of a message from before the loss, whatever happened to that
 // since.
-func (s *Salvager) repeats(q *Queue, key IDKey) bool {
-	if key == (IDKey{}) || q.Def.Dedup.Window == 0 || q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+func (s *Salvager) repeats(q *Queue, key model.IDKey) bool {
+	if key == (model.IDKey{}) || q.Def.Dedup.Window == 0 || q.Def.Dedup.OnDuplicate != model.IgnoreDuplicate {
 		return false
 	}
 	id, ok := q.ids.find(key)
 	return ok && id.seq < s.certain[q.Def.ID] && id.until > q.now
 }
 
-// Stand applies a corrupt command, if it is the publish of a usual message and the corruption can only be in fields that no queue looks at.
-// ok tells whether it did. The message is in its queue then, and cannot be read. So it stays known which messages consumers got after it.
+// ApplyCorrupt applies a corrupt command, if it is the publish of a usual message and the corruption can only be in fields that no queue
+// looks at. ok tells whether it did. The message is in its queue then, and cannot be read. So it stays known which messages consumers got
+// after it.
 //
-// The queues in the command count as intact if its exchange leads to them. That also confirms where the other fields begin. Messages with
-// a priority level, a time or another attribute that a queue acts on are left out.
-func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
+// The queues in the command count as intact if its exchange leads to them. That also confirms where the other fields begin. Messages with a
+// priority level, a time or another attribute that a queue acts on are left out.
+func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	r := wire.NewReader(cmd)
-	if s.lost || CommandKind(r.Byte()) != CmdEnqueue {
+	if s.lost || model.CommandKind(r.Byte()) != model.CmdEnqueue {
 		return 0, false
 	}
-	at := Instant(r.Uint64()) + s.M.Ahead
+	at := model.Instant(r.Uint64()) + s.M.Ahead
 	first, timed := btree.Min(s.M.timers)
-	if at < s.M.Now-Instant(time.Hour) || at > s.M.Now+Instant(time.Hour) || timed && first.at <= max(at, s.M.Now) {
+	if at < s.M.Now-model.Instant(time.Hour) || at > s.M.Now+model.Instant(time.Hour) || timed && first.at <= max(at, s.M.Now) {
 		return 0, false // the time is damaged, or something is due that may come first
 	}
-	ids := decodeIDList(&r)
+	ids := model.DecodeTargets(&r)
 	for _, id := range ids {
 		q := s.M.Queues[id]
-		if q == nil || q.Def.Priorities > 1 || q.dedup().on() || q.Def.Limited() {
+		if q == nil || q.Def.Priorities > 1 || q.dedup().Enabled() || q.Def.Limited() {
 			return 0, false
 		}
 	}
-	var e Envelope
-	e.decode(&r)
-	headers, err := route.DecodeHeaders(e.headers)
-	if r.Err() != nil || err != nil || e.flags&^(flagGivenID|flagTimestamp|flagHeaders|flagCompressed) != 0 {
+	var e model.Envelope
+	e.Decode(&r)
+	headers, err := route.DecodeHeaders(e.Headers)
+	if r.Err() != nil || err != nil || e.Flags&^(model.FlagGivenID|model.FlagTimestamp|model.FlagHeaders|model.FlagCompressed) != 0 {
 		return 0, false
 	}
 	found, err := s.route(&e, headers)
@@ -431,14 +433,14 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 		return 0, false
 	}
 	whole := slices.Clone(cmd)
-	clear(whole[1:CommandHeader]) // the next command says how late it is
+	clear(whole[1:model.CommandHeader]) // the next command says how late it is
 	res, _ := s.M.Apply(ref, whole, nil)
 	return res.Kept, true
 }
 
 // Discard removes the messages for which read returns an error, whatever their state. It reports each to lost, and to free what no queue
 // refers to any more.
-func (s *Salvager) Discard(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
+func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
 	var out []Effect
 	s.discardSteps(read, lost, free)
 	for _, q := range s.M.Order {

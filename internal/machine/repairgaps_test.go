@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -23,9 +24,9 @@ type stored struct {
 func heldIn(m *Machine) map[stored]string {
 	held := map[stored]string{}
 	for _, q := range m.Order {
-		for after := FirstPosition(StateReady); after.State <= StateDying; {
-			var page []Item
-			page, after = q.Look(after, 255, BrowsePage, nil)
+		for after := model.FirstPosition(model.StateReady); after.State <= model.StateDying; {
+			var page []model.Item
+			page, after = q.Browse(after, 255, model.BrowsePage, nil)
 			for _, s := range page {
 				held[stored{s.Entry.Ref, s.Entry.Part}] = q.Def.Name
 			}
@@ -55,18 +56,18 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 		var out []Effect
 		for i, l := range w.log {
 			if i == lost {
-				s.Begin()
+				s.BeginGap()
 				continue
 			}
-			switch CommandKind(l.cmd[0]) {
-			case CmdMove, CmdSettle, CmdTransaction, CmdFire, CmdChange:
+			switch model.CommandKind(l.cmd[0]) {
+			case model.CmdMove, model.CmdSettle, model.CmdTransaction, model.CmdScheduleRun, model.CmdChange:
 				if i > lost && l.answer.Code != AnswerOK {
 					continue // a message that was where the command says, for a repair: moved, done or replayed, as was asked
 				}
 			}
-			if CommandKind(l.cmd[0]) == CmdChange {
-				r := wire.NewReader(l.cmd[CommandHeader:])
-				read[l.ref] = decodeChange(&r).Ref
+			if model.CommandKind(l.cmd[0]) == model.CmdChange {
+				r := wire.NewReader(l.cmd[model.CommandHeader:])
+				read[l.ref] = model.DecodeChange(&r).Ref
 			}
 			var n int
 			n, out = s.Apply(uint64(i+1), l.ref, l.cmd, out[:0])
@@ -95,8 +96,8 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 			}
 			kept++
 		}
-		again = again + s.Again
-		homeless = homeless + s.Homeless
+		again = again + s.Redelivered
+		homeless = homeless + s.Parked
 		if t.Failed() {
 			t.Logf("replay: go test ./internal/machine -run '^TestSalvageKeepsWhatIsWhole$' -walk.seed %d", seed)
 			return

@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // giveBack says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
@@ -34,7 +36,7 @@ func (r *roster) returns(c *consumer, back giveBack) {
 
 // detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. In a paced
 // machine that is left to touch.
-func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) []Effect {
+func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect {
 	c := q.roster.find(id)
 	if c == nil || c.back.leaves() {
 		return out
@@ -56,9 +58,9 @@ func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	if c == nil || c.back.why != returnsNot {
 		return out
 	}
-	none := c.newest == noSlot || q.ledger.slots[c.newest].tag < r.From
+	none := c.newest == model.NoSlot || q.ledger.slots[c.newest].tag < r.From
 	if none && c.prefetch > 0 {
-		c.prefetch = r.Most
+		c.prefetch = r.FullPrefetch
 	}
 	q.roster.returns(c, giveBack{why: returnsRecalled, from: r.From})
 	if none || q.share == 0 {
@@ -81,16 +83,16 @@ func (q *Queue) takeBackSome(most int, out []Effect) []Effect {
 // takeBack is takeBackSome for one consumer, whose oldest deliveries come first.
 func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
 	s := c.oldest
-	if s != noSlot && q.ledger.slots[s].tag < c.back.from {
-		s = noSlot
+	if s != model.NoSlot && q.ledger.slots[s].tag < c.back.from {
+		s = model.NoSlot
 		for t := c.newest; q.ledger.slots[t].tag >= c.back.from; t = q.ledger.slots[t].olderOf {
 			s = t
 		}
 	}
-	for ; s != noSlot && most > 0; most-- {
+	for ; s != model.NoSlot && most > 0; most-- {
 		next := q.ledger.slots[s].newerOf
 		if e := q.ledger.end(s); c.back.why == returnsLost {
-			q.noteError(&e, ErrorLost)
+			q.noteError(&e, model.ErrorLost)
 			out = q.fail(e, 0, "", out)
 		} else {
 			q.Count.Released++
@@ -100,7 +102,7 @@ func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
 		c.back.done++
 		q.work++
 	}
-	if s != noSlot {
+	if s != model.NoSlot {
 		return out
 	}
 	return q.allBack(c, out)
@@ -155,5 +157,5 @@ func (q *Queue) rest(e Entry, pause time.Duration) {
 	if q.Def.BackoffFreesGroup || q.extras != nil {
 		q.freeGroup(&e)
 	}
-	q.delay(e, q.now+Instant(pause))
+	q.delay(e, q.now+model.Instant(pause))
 }

@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -15,7 +17,7 @@ import (
 // AppendRoutes appends the command with which a node says that it routes by a topology with so many Reroutes. The metadata group counts
 // them from the first such command on.
 func AppendRoutes(dst []byte, node, reroutes uint64) []byte {
-	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberRoutes))
+	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberRoutes))
 	return wire.AppendUvarint(wire.AppendUint64(dst, node), reroutes)
 }
 
@@ -35,14 +37,14 @@ func (m *Machine) AllRoute(reroutes uint64) bool {
 
 // reroute returns the answer to a command that has made next out of had, by declaring or removing ds. If the caller has to wait for all
 // nodes, that is AnswerNumber and the Reroutes to wait for. It waits also if nothing has changed: another call may just have done that.
-func (m *Machine) reroute(had, next *Topology, ds []Declaration, removes bool) engine.Answer {
-	unnoticed := func(d Declaration) bool {
+func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, removes bool) engine.Answer {
+	unnoticed := func(d model.Declaration) bool {
 		switch d := d.(type) {
 		case route.Binding:
 			return true
 		case route.Exchange:
 			return removes || d.Alternate != "" // it may be the alternate of another
-		case Settings:
+		case model.Settings:
 			def, ok := had.Queue(d.Name)
 			return removes && ok && had.Group(def.ID) == 0
 		}

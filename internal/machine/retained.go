@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -17,15 +18,15 @@ const RecordWhileOff = 24 * time.Hour
 
 // retained has the settings of a queue that are switched off, and whose memory is still there. At least one of them is.
 type retained struct {
-	dedup  switchedOff[Dedup]
-	inbox  switchedOff[InboxMemory]
-	status switchedOff[StatusMemory]
+	dedup  switchedOff[model.Dedup]
+	inbox  switchedOff[model.InboxMemory]
+	status switchedOff[model.StatusMemory]
 }
 
 // switchedOff is a setting as it was when it was switched off. It is the zero value for a setting that is not retained.
 type switchedOff[T comparable] struct {
 	was   T
-	until Instant // new entries are recorded before this time
+	until model.Instant // new entries are recorded before this time
 }
 
 // or returns the setting by which the memory is maintained, given the one in the definition of the queue.
@@ -36,7 +37,7 @@ func (s *switchedOff[T]) or(declared *T) *T {
 	return declared
 }
 
-func (s *switchedOff[T]) records(now Instant) bool { return s.until == 0 || now < s.until }
+func (s *switchedOff[T]) records(now model.Instant) bool { return s.until == 0 || now < s.until }
 
 // after returns s as it is after an update of the setting in q.
 func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
@@ -45,13 +46,13 @@ func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
 	case next != off:
 		return switchedOff[T]{}
 	case had != off && q.rules >= RulesJobs:
-		return switchedOff[T]{had, q.now + Instant(RecordWhileOff)}
+		return switchedOff[T]{had, q.now + model.Instant(RecordWhileOff)}
 	}
 	return s
 }
 
 // end lets s go if it neither records nor remembers anything.
-func (s *switchedOff[T]) end(now Instant, entries int) (ended bool) {
+func (s *switchedOff[T]) end(now model.Instant, entries int) (ended bool) {
 	ended = !s.records(now) && entries == 0
 	if ended {
 		*s = switchedOff[T]{}
@@ -61,21 +62,21 @@ func (s *switchedOff[T]) end(now Instant, entries int) (ended bool) {
 
 // dedup, inboxMemory and statusMemory return the settings by which q maintains what it remembers. Whether q acts on that is for q.Def
 // to say.
-func (q *Queue) dedup() *Dedup {
+func (q *Queue) dedup() *model.Dedup {
 	if q.retained == nil {
 		return &q.Def.Dedup
 	}
 	return q.retained.dedup.or(&q.Def.Dedup)
 }
 
-func (q *Queue) inboxMemory() *InboxMemory {
+func (q *Queue) inboxMemory() *model.InboxMemory {
 	if q.retained == nil {
 		return &q.Def.Inbox
 	}
 	return q.retained.inbox.or(&q.Def.Inbox)
 }
 
-func (q *Queue) statusMemory() *StatusMemory {
+func (q *Queue) statusMemory() *model.StatusMemory {
 	if q.retained == nil {
 		return &q.Def.Status
 	}
@@ -83,7 +84,7 @@ func (q *Queue) statusMemory() *StatusMemory {
 }
 
 // retainedAfter returns what q retains after an update to d.
-func (q *Queue) retainedAfter(d *Settings) (r retained) {
+func (q *Queue) retainedAfter(d *model.Settings) (r retained) {
 	if q.retained != nil {
 		r = *q.retained
 	}
@@ -114,14 +115,14 @@ func (q *Queue) endRetained() {
 	}
 }
 
-// appendTo appends r for a snapshot: for each setting until and, unless that is 0, the setting. r may be nil.
+// AppendTo appends r for a snapshot: for each setting until and, unless that is 0, the setting. r may be nil.
 func (r *retained) appendTo(dst []byte) []byte {
 	if r == nil {
 		r = &retained{}
 	}
-	dst = r.dedup.appendTo(dst, Dedup.appendTo)
-	dst = r.inbox.appendTo(dst, InboxMemory.appendTo)
-	return r.status.appendTo(dst, StatusMemory.appendTo)
+	dst = r.dedup.appendTo(dst, model.Dedup.AppendTo)
+	dst = r.inbox.appendTo(dst, model.InboxMemory.AppendTo)
+	return r.status.appendTo(dst, model.StatusMemory.AppendTo)
 }
 
 func (s *switchedOff[T]) appendTo(dst []byte, setting func(T, []byte) []byte) []byte {
@@ -134,17 +135,21 @@ func (s *switchedOff[T]) appendTo(dst []byte, setting func(T, []byte) []byte) []
 
 func (q *Queue) decodeRetained(r *wire.Reader) {
 	q.retain(retained{
-		decodeSwitchedOff(r, q.Def.Dedup, decodeDedup, func(d Dedup) bool { return d.Validate() == nil && d == d.withDefaults() }),
-		decodeSwitchedOff(r, q.Def.Inbox, decodeInboxMemory, func(d InboxMemory) bool {
-			return d.Validate() == nil && d == d.withDefaults()
+		decodeSwitchedOff(r, q.Def.Dedup, model.DecodeDedup, func(d model.Dedup) bool {
+			return d.Validate() == nil && d == d.WithDefaults()
 		}),
-		decodeSwitchedOff(r, q.Def.Status, decodeStatusMemory, func(d StatusMemory) bool { return d.Validate() == nil && d.MaxBytes != 0 }),
+		decodeSwitchedOff(r, q.Def.Inbox, model.DecodeInboxMemory, func(d model.InboxMemory) bool {
+			return d.Validate() == nil && d == d.WithDefaults()
+		}),
+		decodeSwitchedOff(r, q.Def.Status, model.DecodeStatusMemory, func(d model.StatusMemory) bool {
+			return d.Validate() == nil && d.MaxBytes != 0
+		}),
 	})
 	q.updateStatus()
 }
 
 func decodeSwitchedOff[T comparable](r *wire.Reader, declared T, decode func(*wire.Reader) T, valid func(T) bool) (s switchedOff[T]) {
-	s.until = Instant(r.Varint())
+	s.until = model.Instant(r.Varint())
 	if s.until == 0 {
 		return s
 	}

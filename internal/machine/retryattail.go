@@ -60,7 +60,7 @@ func (q *Queue) nameAll() {
 
 // names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
 func (q *Queue) names(x optional) {
-	if q.dedup().findsMessages() {
+	if q.dedup().FindsMessages() {
 		q.ids.noteSeq(x)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -72,8 +73,8 @@ func (m *Machine) Features() []engine.Feature {
 
 // AppendTo appends the command from which on a machine follows r. It carries no time, because it precedes the command that says how
 // the clock of a new session relates to that of the machine.
-func (r Rules) AppendTo(dst []byte, _ Instant) []byte {
-	return append(AppendHeader(dst, CmdRules, 0), byte(r))
+func (r Rules) AppendTo(dst []byte, _ model.Instant) []byte {
+	return append(model.AppendHeader(dst, model.CmdRules, 0), byte(r))
 }
 
 func decodeRules(r *wire.Reader) Rules {
@@ -101,7 +102,7 @@ func (m *Machine) SetRules(r Rules) {
 
 // ruled reports whether the snapshot needs the sections that came with RulesJobs.
 func (m *Machine) ruled() bool {
-	if m.rules != RulesFirst || len(m.Topology.versions) > 0 || m.senders.used || m.sectioned() {
+	if m.rules != RulesFirst || m.Topology.HasVersions() || m.senders.used || m.sectioned() {
 		return true
 	}
 	for _, q := range m.Order {

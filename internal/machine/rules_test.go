@@ -12,7 +12,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: the state that RulesJobs adds is the same on every replica, whether that has run through, was restored from a snapshot, or has
@@ -23,54 +25,56 @@ import (
 type rulesWalk struct {
 	*rand.Rand
 	m     *Machine
-	now   Instant
-	loans []Settle
+	now   model.Instant
+	loans []model.Settle
 	made  uint64
 }
 
-const walkedQueue = ParkingID + 1
+const walkedQueue = model.ParkingID + 1
 
 func oneOf[T any](w *rulesWalk, all ...T) T { return all[w.IntN(len(all))] }
 
-func (w *rulesWalk) settings() Settings {
+func (w *rulesWalk) settings() model.Settings {
 	most := oneOf(w, 0, 3, 8)
-	return Settings{
+	return model.Settings{
 		Name: "q", AckDeadline: time.Minute, MaxRetries: 3, GroupConcurrency: oneOf(w, 1, 2),
-		Retry: Backoff{Min: time.Second, AtTail: w.IntN(2) == 0}, Rate: oneOf(w, Rate{}, Rate{Deliveries: 3, Per: 7 * time.Second}),
-		Dedup: oneOf(w, Dedup{}, Dedup{}, Dedup{Window: time.Minute, MaxIDs: most}, Dedup{UntilDone: true, MaxIDs: most},
-			Dedup{Window: 30 * time.Second, MaxIDs: most, OnDuplicate: ReplaceWaiting}),
-		Inbox:  oneOf(w, InboxMemory{}, InboxMemory{Window: time.Minute, MaxIDs: most}),
-		Status: oneOf(w, StatusMemory{}, StatusMemory{Window: time.Minute}),
+		Retry: model.Backoff{Min: time.Second, AtTail: w.IntN(2) == 0},
+		Rate:  oneOf(w, model.Rate{}, model.Rate{Deliveries: 3, Per: 7 * time.Second}),
+		Dedup: oneOf(w, model.Dedup{}, model.Dedup{}, model.Dedup{Window: time.Minute, MaxIDs: most},
+			model.Dedup{UntilDone: true, MaxIDs: most},
+			model.Dedup{Window: 30 * time.Second, MaxIDs: most, OnDuplicate: model.ReplaceWaiting}),
+		Inbox:  oneOf(w, model.InboxMemory{}, model.InboxMemory{Window: time.Minute, MaxIDs: most}),
+		Status: oneOf(w, model.StatusMemory{}, model.StatusMemory{Window: time.Minute}),
 	}
 }
 
 // command returns the next command.
 func (w *rulesWalk) command() []byte {
-	w.now += Instant(w.IntN(1500)) * Instant(time.Millisecond)
+	w.now += model.Instant(w.IntN(1500)) * model.Instant(time.Millisecond)
 	if w.IntN(150) == 0 {
-		w.now += Instant(RecordWhileOff)
+		w.now += model.Instant(RecordWhileOff)
 	}
-	consumer := ConsumerID(w.m.session)<<32 | ConsumerID(w.IntN(2))
-	loan := Settle{Queue: walkedQueue, Consumer: consumer}
+	consumer := model.ConsumerID(w.m.session)<<32 | model.ConsumerID(w.IntN(2))
+	loan := model.Settle{Queue: walkedQueue, Consumer: consumer}
 	if n := len(w.loans); n > 0 {
 		loan = w.loans[n-1-w.IntN(min(n, 8))]
 	}
 	switch n := w.IntN(100); {
 	case n < 36:
 		w.made++
-		m := Message{GroupID: oneOf(w, "", "g", "h", "i")}
-		m.ID = oneOf(w, "", "", fmt.Sprint(w.IntN(12)), MessageID{Number: w.made - uint64(w.IntN(3))}.String())
-		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{walkedQueue})
-		return AppendMessage(cmd, &m, MessageID{Number: w.made}, nil)
+		m := model.Message{GroupID: oneOf(w, "", "g", "h", "i")}
+		m.ID = oneOf(w, "", "", fmt.Sprint(w.IntN(12)), model.MessageID{Number: w.made - uint64(w.IntN(3))}.String())
+		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, w.now), []model.QueueID{walkedQueue})
+		return model.AppendMessage(cmd, &m, model.MessageID{Number: w.made}, nil)
 	case n < 62:
-		loan.Verdict = oneOf(w, VerdictNack, Verdict(w.IntN(int(VerdictDone)+1)))
-		loan.Pause = oneOf(w, NotStarted, time.Second)
+		loan.Kind = oneOf(w, model.SettleNack, model.SettleKind(w.IntN(int(model.SettleDone)+1)))
+		loan.Pause = oneOf(w, model.NotStarted, time.Second)
 		loan.Note = oneOf(w, "", "it failed", "it failed again")
-		loan.Key = KeyOf([]byte{byte(w.IntN(5))})
+		loan.Key = model.KeyOf([]byte{byte(w.IntN(5))})
 		return loan.AppendTo(nil, w.now)
 	case n < 72:
-		c := Change{Queue: walkedQueue, What: ChangeCancel, Abort: n%2 == 0}
-		if held, _ := w.m.Queues[walkedQueue].Look(FirstPosition(StateUnacked), 255, 4, nil); len(held) > 0 {
+		c := model.Change{Queue: walkedQueue, What: model.ChangeCancel, Abort: n%2 == 0}
+		if held, _ := w.m.Queues[walkedQueue].Browse(model.FirstPosition(model.StateUnacked), 255, 4, nil); len(held) > 0 {
 			c.Position = oneOf(w, held...).Position
 		}
 		return c.AppendTo(nil, w.now)
@@ -87,20 +91,20 @@ func (w *rulesWalk) command() []byte {
 		Detach{walkedQueue, consumer, true}.AppendTo(nil, w.now), AppendOpen(nil, w.now, true), AppendTick(nil, w.now), paceBy(2),
 		AckUpTo{walkedQueue, loan.Consumer, loan.Tag}.AppendTo(nil, w.now),
 		AppendRecalls(nil, w.now, []Recall{{walkedQueue, loan.Consumer, loan.Tag, 3}}),
-		AppendTransaction(AppendHeader(nil, CmdTransaction, w.now), &loan, nil, nil))
+		model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, w.now), &loan, nil, nil))
 }
 
 func TestMachineRulesOnAllReplicas(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(max(*commandsFlag/3000, patience.Size(3, 8))) {
 		fresh := func() *Machine {
-			m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+			m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 			m.step = 2
 			m.Apply(1, RulesJobs.AppendTo(nil, 1), nil)
-			m.Apply(2, AppendDeclare(nil, 1, 0, TopologyLimits{}, []Declaration{Settings{Name: "q"}}), nil)
+			m.Apply(2, AppendDeclare(nil, 1, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "q"}}), nil)
 			return m
 		}
-		w := &rulesWalk{Rand: rand.New(rand.NewPCG(seed, 3)), m: fresh(), now: Instant(time.Hour)}
+		w := &rulesWalk{Rand: rand.New(rand.NewPCG(seed, 3)), m: fresh(), now: model.Instant(time.Hour)}
 		var log, states [][]byte
 		restored := fresh()
 		for i := range 600 {
@@ -109,7 +113,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 			w.m.Check()
 			for _, e := range effects {
 				if e.Kind == EffectDeliver {
-					w.loans = append(w.loans, Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
+					w.loans = append(w.loans, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
 				}
 			}
 			states = append(states, w.m.AppendTo(nil))
@@ -130,8 +134,9 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 		}
 		early := fresh()
 		for i, cmd := range log {
-			for _, kind := range []CommandKind{CmdUpdate, CmdPurge} {
-				if j := slices.IndexFunc(log[i:], func(cmd []byte) bool { return CommandKind(cmd[0]) == kind }); j >= 0 && w.IntN(2) == 0 {
+			for _, kind := range []model.CommandKind{model.CmdUpdate, model.CmdPurge} {
+				if j := slices.IndexFunc(log[i:], func(cmd []byte) bool { return model.CommandKind(cmd[0]) == kind }); j >= 0 &&
+					w.IntN(2) == 0 {
 					prepareFor(early, log[i+j], early.Now)
 				}
 			}
@@ -147,7 +152,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 
 // Goal: a snapshot of a later layout or of later rules is told from a corrupt one.
 func TestSnapshotOfLaterRules(t *testing.T) {
-	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 	m.SetRules(RulesLatest)
 	const layoutAt = 4 // behind version, role, now and session
 	for _, at := range []int{layoutAt, layoutAt + 1} {
@@ -161,14 +166,15 @@ func TestSnapshotOfLaterRules(t *testing.T) {
 // Goal: with RulesJobs a delivery that no handler has started does not count against the rate, and before them it does.
 func TestNotStartedIsRefunded(t *testing.T) {
 	for rules, want := range map[Rules]int{RulesFirst: 0, RulesJobs: 1} {
-		s := newSingle(t, Settings{Rate: Rate{Deliveries: 3, Per: 7 * time.Second, Burst: 1}})
+		s := newSingle(t, model.Settings{Rate: model.Rate{Deliveries: 3, Per: 7 * time.Second, Burst: 1}})
 		s.apply(rules.AppendTo(nil, s.now))
 		s.attach(1, 5)
 		s.enqueue(0)
 		e := s.effects(EffectDeliver)[0]
 		spent := s.q.throttle.bucket
 		s.enqueue(0)
-		s.apply(Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: VerdictRelease, Pause: NotStarted}.
+		s.apply(model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleRelease,
+			Pause: model.NotStarted}.
 			AppendTo(nil, s.now))
 		require.Len(t, s.effects(EffectDeliver), want)
 		require.Equal(t, spent, s.q.throttle.bucket, "one delivery counts")

@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -15,21 +17,21 @@ import (
 // machine with schedules in every state, spoilt one thing at a time. Random states are the business of TestMachineModel.
 
 func everySchedule(t testing.TB) *single {
-	s := newSingle(t, Settings{})
-	s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{
-		Schedule{Name: "c", Cron: "@daily", TimeZone: "Europe/Paris", CatchUp: CatchUpOne,
-			Message: Message{RoutingKey: "q", Body: []byte("b")}},
-		Schedule{Name: "a", Every: time.Hour},
-		Schedule{Name: "b", Every: time.Hour, Message: Message{Headers: map[string]any{"n": int64(1)}}},
+	s := newSingle(t, model.Settings{})
+	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{
+		model.Schedule{Name: "c", Cron: "@daily", TimeZone: "Europe/Paris", CatchUp: model.CatchUpOne,
+			Message: model.Message{RoutingKey: "q", Body: []byte("b")}},
+		model.Schedule{Name: "a", Every: time.Hour},
+		model.Schedule{Name: "b", Every: time.Hour, Message: model.Message{Headers: map[string]any{"n": int64(1)}}},
 	}))
-	require.Len(t, s.effects(EffectFire), 3)
+	require.Len(t, s.effects(EffectScheduleDue), 3)
 	all := s.m.schedules.all
-	s.apply(Fire{Schedule: all[1].ID, Next: s.now + 10}.AppendTo(nil, s.now))
-	s.apply(Fire{Schedule: all[2].ID, Next: s.now + 10}.AppendTo(nil, s.now))
+	s.apply(model.ScheduleRun{Schedule: all[1].ID, Next: s.now + 10}.AppendTo(nil, s.now))
+	s.apply(model.ScheduleRun{Schedule: all[2].ID, Next: s.now + 10}.AppendTo(nil, s.now))
 	s.now += 10
 	s.apply(AppendTick(nil, s.now))
-	require.Len(t, s.effects(EffectFire), 2)
-	s.apply(Fire{all[2].ID, s.now, OutcomeUnroutable, s.now + 0, s.now + 20, 7}.AppendTo(nil, s.now))
+	require.Len(t, s.effects(EffectScheduleDue), 2)
+	s.apply(model.ScheduleRun{all[2].ID, s.now, model.OutcomeUnroutable, s.now + 0, s.now + 20, 7}.AppendTo(nil, s.now))
 	s.m.Check()
 	return s
 }
@@ -42,25 +44,25 @@ func TestScheduleSnapshot(t *testing.T) {
 	m.Check()
 	require.Equal(t, b, m.AppendTo(nil))
 	require.Equal(t, s.m.schedules, m.schedules)
-	for name, spoil := range map[string]func(all []*ScheduleState){
-		"forgotten":                func(all []*ScheduleState) { all[0].Asked = false },
-		"fired before it is known": func(all []*ScheduleState) { all[0].Last = 1 },
-		"fired since it was changed": func(all []*ScheduleState) {
+	for name, spoil := range map[string]func(all []*model.ScheduleState){
+		"forgotten":                func(all []*model.ScheduleState) { all[0].Asked = false },
+		"fired before it is known": func(all []*model.ScheduleState) { all[0].Last = 1 },
+		"fired since it was changed": func(all []*model.ScheduleState) {
 			all[0].Last = all[0].Since + 1
 			all[0].Fired = 1
 		},
-		"fired without a count":      func(all []*ScheduleState) { all[2].Unroutable = 0 },
-		"fired after it is due":      func(all []*ScheduleState) { all[2].Last = all[2].Due },
-		"without a name":             func(all []*ScheduleState) { all[0].Name = "" },
-		"out of order":               func(all []*ScheduleState) { all[0].Name = "a0" },
-		"without its defaults":       func(all []*ScheduleState) { all[0].TimeZone = "" },
-		"invalid":                    func(all []*ScheduleState) { all[0].CatchUp = 9 },
-		"with an id twice":           func(all []*ScheduleState) { all[0].ID = all[1].ID },
-		"with an id of a queue":      func(all []*ScheduleState) { all[0].ID = ScheduleID(ParkingID) },
-		"with an id not yet given":   func(all []*ScheduleState) { all[0].ID = 99 },
-		"with an id of none":         func(all []*ScheduleState) { all[0].ID = 0 },
-		"with a message with an id":  func(all []*ScheduleState) { all[0].Message.ID = "x" },
-		"with a message for a while": func(all []*ScheduleState) { all[0].Message.DeliverAt = time.Unix(9, 0) },
+		"fired without a count":      func(all []*model.ScheduleState) { all[2].Unroutable = 0 },
+		"fired after it is due":      func(all []*model.ScheduleState) { all[2].Last = all[2].Due },
+		"without a name":             func(all []*model.ScheduleState) { all[0].Name = "" },
+		"out of order":               func(all []*model.ScheduleState) { all[0].Name = "a0" },
+		"without its defaults":       func(all []*model.ScheduleState) { all[0].TimeZone = "" },
+		"invalid":                    func(all []*model.ScheduleState) { all[0].CatchUp = 9 },
+		"with an id twice":           func(all []*model.ScheduleState) { all[0].ID = all[1].ID },
+		"with an id of a queue":      func(all []*model.ScheduleState) { all[0].ID = model.ScheduleID(model.ParkingID) },
+		"with an id not yet given":   func(all []*model.ScheduleState) { all[0].ID = 99 },
+		"with an id of none":         func(all []*model.ScheduleState) { all[0].ID = 0 },
+		"with a message with an id":  func(all []*model.ScheduleState) { all[0].Message.ID = "x" },
+		"with a message for a while": func(all []*model.ScheduleState) { all[0].Message.DeliverAt = time.Unix(9, 0) },
 	} {
 		s := everySchedule(t)
 		spoil(s.m.schedules.all)
@@ -71,10 +73,10 @@ func TestScheduleSnapshot(t *testing.T) {
 
 // What a schedule keeps of a command is its own: the log uses the memory again.
 func TestScheduleKeepsNoCommand(t *testing.T) {
-	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-	d := Schedule{Name: "s", Every: time.Hour, Message: Message{Exchange: "e", RoutingKey: "k", Body: []byte("body"),
+	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
+	d := model.Schedule{Name: "s", Every: time.Hour, Message: model.Message{Exchange: "e", RoutingKey: "k", Body: []byte("body"),
 		Headers: map[string]any{"h": "v", "b": []byte("bytes")}}}
-	cmd := AppendDeclare(nil, 1, 0, TopologyLimits{}, []Declaration{d})
+	cmd := AppendDeclare(nil, 1, 0, topology.Limits{}, []model.Declaration{d})
 	m.Apply(1, cmd, nil)
 	clear(cmd)
 	got, ok := m.Topology.Schedule("s")
@@ -83,25 +85,25 @@ func TestScheduleKeepsNoCommand(t *testing.T) {
 }
 
 func TestScheduleMessageInOneForm(t *testing.T) {
-	good := Schedule{Name: "s", Every: time.Hour}
-	b := good.appendTo(nil)
+	good := model.Schedule{Name: "s", Every: time.Hour}
+	b := good.AppendTo(nil)
 	r := wire.NewReader(b)
-	require.Equal(t, good, decodeSchedule(&r))
+	require.Equal(t, good, model.DecodeSchedule(&r))
 	require.NoError(t, r.Done())
-	message := AppendMessage(nil, &Message{}, MessageID{}, nil)
+	message := model.AppendMessage(nil, &model.Message{}, model.MessageID{}, nil)
 	head := b[:len(b)-len(message)-1]
 	for name, bad := range map[string][]byte{
-		"an id that a broker made": AppendMessage(nil, &Message{}, MessageID{Instance: 1, Number: 2}, nil),
-		"a history":                AppendMessage(nil, &Message{}, MessageID{}, []Death{{Queue: "q"}}),
-		"headers of none": append([]byte{byte(flagHeaders), 0},
-			append(make([]byte, MadeIDBytes+2), route.AppendHeaders([]byte{2}, nil)...)...),
+		"an id that a broker made": model.AppendMessage(nil, &model.Message{}, model.MessageID{Instance: 1, Number: 2}, nil),
+		"a history":                model.AppendMessage(nil, &model.Message{}, model.MessageID{}, []model.Death{{Queue: "q"}}),
+		"headers of none": append([]byte{byte(model.FlagHeaders), 0},
+			append(make([]byte, model.GeneratedIDBytes+2), route.AppendHeaders([]byte{2}, nil)...)...),
 		"nothing": {},
 		"half":    message[:5],
 	} {
 		r := wire.NewReader(wire.AppendBytes(head[:len(head):len(head)], bad))
-		decodeSchedule(&r)
+		model.DecodeSchedule(&r)
 		require.ErrorIs(t, r.Err(), wire.ErrMalformed, name)
 	}
 	require.Equal(t, []string{"skip", "one", "all", "catch-up 3"},
-		[]string{CatchUpSkip.String(), CatchUpOne.String(), CatchUpAll.String(), CatchUp(3).String()})
+		[]string{model.CatchUpSkip.String(), model.CatchUpOne.String(), model.CatchUpAll.String(), model.CatchUp(3).String()})
 }

@@ -16,7 +16,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: every rule of SEMANTICS for a queue can be read as an example, and keeps to it. Method: the scripts
@@ -83,26 +85,26 @@ type script struct {
 	t         *testing.T
 	m         *Machine
 	snapshots bool // after each command
-	start     Instant
-	now       Instant
+	start     model.Instant
+	now       model.Instant
 	ref       engine.Ref
 	held      map[engine.Ref]int
 	messages  map[engine.Ref]string
 	consumers map[string]scriptConsumer
-	slots     map[plainTag]SlotID
+	slots     map[plainTag]model.SlotID
 	out       strings.Builder
 }
 
 type scriptConsumer struct {
-	id    ConsumerID
-	queue QueueID
+	id    model.ConsumerID
+	queue model.QueueID
 }
 
 func newScript(t *testing.T, snapshots bool) *script {
 	s := &script{
-		t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})),
-		snapshots: snapshots, start: Instant(1_700_000_000 * time.Second), held: map[engine.Ref]int{},
-		messages: map[engine.Ref]string{}, consumers: map[string]scriptConsumer{}, slots: map[plainTag]SlotID{},
+		t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})),
+		snapshots: snapshots, start: model.Instant(1_700_000_000 * time.Second), held: map[engine.Ref]int{},
+		messages: map[engine.Ref]string{}, consumers: map[string]scriptConsumer{}, slots: map[plainTag]model.SlotID{},
 	}
 	s.now = s.start
 	s.m.Apply(1, AppendOpen(nil, s.now, false), nil)
@@ -202,27 +204,27 @@ func (s *script) duration(v string) time.Duration {
 }
 
 // queue is the id of the present queue of that name, or the number after an @: q@2 is the queue with id 2.
-func (s *script) queue(name string) QueueID {
+func (s *script) queue(name string) model.QueueID {
 	if _, id, ok := strings.Cut(name, "@"); ok {
-		return QueueID(s.atoi(id))
+		return model.QueueID(s.atoi(id))
 	}
 	if name == "parked" {
-		return ParkingID
+		return model.ParkingID
 	}
 	def, ok := s.m.Topology.Queue(name)
 	require.True(s.t, ok, "no queue %q", name)
 	return def.ID
 }
 
-func (s *script) queues(list string) (ids []QueueID) {
+func (s *script) queues(list string) (ids []model.QueueID) {
 	for name := range strings.SplitSeq(list, ",") {
 		ids = append(ids, s.queue(name))
 	}
 	return ids
 }
 
-func (s *script) queueName(id QueueID) string {
-	if id == ParkingID {
+func (s *script) queueName(id model.QueueID) string {
+	if id == model.ParkingID {
 		return "parked"
 	}
 	if def, ok := s.m.Topology.QueueByID(id); ok {
@@ -237,7 +239,7 @@ func (s *script) consumer(name string) scriptConsumer {
 	return c
 }
 
-func (s *script) consumerName(id ConsumerID) string {
+func (s *script) consumerName(id model.ConsumerID) string {
 	for name, c := range s.consumers {
 		if c.id == id {
 			return name
@@ -247,13 +249,13 @@ func (s *script) consumerName(id ConsumerID) string {
 }
 
 // seq is that of the message by that name in a queue; one that is not there has seq 0.
-func (s *script) seq(name string, id QueueID) uint64 {
+func (s *script) seq(name string, id model.QueueID) uint64 {
 	return s.entry(name, id).Seq
 }
 
-func (s *script) entry(name string, id QueueID) (found Entry) {
+func (s *script) entry(name string, id model.QueueID) (found model.Entry) {
 	if q := s.m.Queues[id]; q != nil {
-		seen, _ := q.Look(FirstPosition(StateReady), 255, q.Size()+1, nil)
+		seen, _ := q.Browse(model.FirstPosition(model.StateReady), 255, q.Size()+1, nil)
 		for i := range seen {
 			if s.messages[seen[i].Entry.Ref] == name {
 				found = seen[i].Entry
@@ -263,7 +265,7 @@ func (s *script) entry(name string, id QueueID) (found Entry) {
 	return found
 }
 
-func (s *script) when(at Instant) string {
+func (s *script) when(at model.Instant) string {
 	return "+" + time.Duration(at-s.start).String()
 }
 
@@ -279,24 +281,24 @@ func (s *script) command(words []string) {
 	}
 	switch a.words[0] {
 	case "at":
-		s.now += Instant(s.duration(a.word(1)))
+		s.now += model.Instant(s.duration(a.word(1)))
 	case "tick":
 		if len(a.words) > 1 {
-			s.now += Instant(s.duration(a.word(1)))
+			s.now += model.Instant(s.duration(a.word(1)))
 		}
 		s.apply(AppendTick(nil, s.now))
 	case "queue":
-		s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{s.definition(a)}))
+		s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{s.definition(a)}))
 	case "update":
 		s.apply(AppendUpdate(nil, s.now, 0, s.definition(a)))
 	case "exchange":
-		s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{route.Exchange{Name: a.word(1)}}))
+		s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{route.Exchange{Name: a.word(1)}}))
 	case "bind":
-		s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{route.Binding{Exchange: a.word(1), Queue: a.word(2)}}))
+		s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{route.Binding{Exchange: a.word(1), Queue: a.word(2)}}))
 	case "delete":
-		s.apply(AppendRemove(nil, s.now, 0, a.only(), []Declaration{Settings{Name: a.word(1)}}))
+		s.apply(AppendRemove(nil, s.now, 0, a.only(), []model.Declaration{model.Settings{Name: a.word(1)}}))
 	case "delete-exchange":
-		s.apply(AppendRemove(nil, s.now, 0, a.only(), []Declaration{route.Exchange{Name: a.word(1)}}))
+		s.apply(AppendRemove(nil, s.now, 0, a.only(), []model.Declaration{route.Exchange{Name: a.word(1)}}))
 	case "open":
 		s.apply(AppendOpen(nil, s.now, a.has("lost")))
 	case "attach":
@@ -305,11 +307,11 @@ func (s *script) command(words []string) {
 		c := s.consumer(a.word(1))
 		s.apply(Detach{Queue: c.queue, Consumer: c.id, Failed: a.has("lost")}.AppendTo(nil, s.now))
 	case "enqueue":
-		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), s.queues(a.word(2)))
+		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), s.queues(a.word(2)))
 		s.message(a, cmd, len(s.queues(a.word(2))))
 	case "move":
 		source := s.queue(a.word(2))
-		cmd := AppendTargets(AppendMove(nil, s.now, source, s.seq(a.word(1), source)), s.queues(a.word(3)))
+		cmd := model.AppendTargets(model.AppendMove(nil, s.now, source, s.seq(a.word(1), source)), s.queues(a.word(3)))
 		s.message(a, cmd, len(s.queues(a.word(3))))
 	case "forwarded":
 		source := s.queue(a.word(2))
@@ -324,11 +326,11 @@ func (s *script) command(words []string) {
 	case "cancel", "promote", "priority", "edit", "replay", "replayed":
 		s.amend(a)
 	case "schedule":
-		s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{a.schedule()}))
+		s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{a.schedule()}))
 	case "update-schedule":
 		s.apply(AppendUpdate(nil, s.now, 0, a.schedule()))
 	case "delete-schedule":
-		s.apply(AppendRemove(nil, s.now, 0, 0, []Declaration{Schedule{Name: a.word(1)}}))
+		s.apply(AppendRemove(nil, s.now, 0, 0, []model.Declaration{model.Schedule{Name: a.word(1)}}))
 	case "show-schedule":
 		s.showSchedule(s.schedule(a.word(1)))
 	case "fire":
@@ -336,8 +338,8 @@ func (s *script) command(words []string) {
 	case "pause", "resume":
 		s.apply(AppendPause(nil, s.now, s.queue(a.word(1)), a.words[0] == "pause"))
 	case "enter":
-		cmd := AppendEnter(nil, s.now, uint64(a.number("turn", 0)), a.has("first"))
-		s.message(a, AppendTargets(cmd, s.queues(a.word(2))), 1)
+		cmd := AppendBlockedEnqueue(nil, s.now, uint64(a.number("turn", 0)), a.has("first"))
+		s.message(a, model.AppendTargets(cmd, s.queues(a.word(2))), 1)
 	case "purge":
 		s.apply(AppendPurge(nil, s.now, s.queue(a.word(1))))
 	case "snapshot":
@@ -350,35 +352,36 @@ func (s *script) command(words []string) {
 	}
 }
 
-func (a *scriptArgs) only() (only RemoveOnly) {
+func (a *scriptArgs) only() (only model.RemoveOnly) {
 	if a.has("if-unused") {
-		only |= OnlyUnused
+		only |= model.OnlyUnused
 	}
 	if a.has("if-empty") {
-		only |= OnlyEmpty
+		only |= model.OnlyEmpty
 	}
 	return only
 }
 
-func (s *script) definition(a *scriptArgs) Settings {
-	def := Settings{Name: a.word(1), Priorities: a.number("priorities", 0), AckDeadline: a.duration("deadline", 0)}
-	def.GroupConcurrency = NoLimit
+func (s *script) definition(a *scriptArgs) model.Settings {
+	def := model.Settings{Name: a.word(1), Priorities: a.number("priorities", 0), AckDeadline: a.duration("deadline", 0)}
+	def.GroupConcurrency = model.NoLimit
 	if a.value["groups"] != "none" {
 		def.GroupConcurrency = a.number("groups", 0)
 	}
-	def.Fairness = Fairness{LowerOneIn: a.number("lower-one-in", 0), Aging: a.duration("aging", 0)}
+	def.Fairness = model.Fairness{LowerOneIn: a.number("lower-one-in", 0), Aging: a.duration("aging", 0)}
 	def.BumpOnRedelivery = a.has("bump")
 	def.SingleActiveConsumer = a.has("single")
-	def.Rate = Rate{Deliveries: a.number("rate", 0), Per: a.duration("per", 0), Burst: a.number("burst", 0)}
+	def.Rate = model.Rate{Deliveries: a.number("rate", 0), Per: a.duration("per", 0), Burst: a.number("burst", 0)}
 	def.MaxMessages = int64(a.number("max", 0))
 	def.MaxBytes = int64(a.number("max-bytes", 0))
-	def.Overflow = map[string]Overflow{"drop": DropHead, "dead-letter": DeadLetterHead, "block": Block}[a.value["overflow"]]
+	def.Overflow = map[string]model.Overflow{"drop": model.DropHead, "dead-letter": model.DeadLetterHead,
+		"block": model.Block}[a.value["overflow"]]
 	switch retries := a.value["retries"]; retries {
 	case "":
 	case "none":
-		def.MaxRetries = NoRetry
+		def.MaxRetries = model.NoRetry
 	case "forever":
-		def.MaxRetries = NoLimit
+		def.MaxRetries = model.NoLimit
 	default:
 		def.MaxRetries = s.atoi(retries)
 	}
@@ -397,15 +400,15 @@ func (s *script) definition(a *scriptArgs) Settings {
 	def.Retry.Jitter = a.share("jitter")
 	def.Retry.AtTail = a.has("tail")
 	def.TTL = a.ttl()
-	def.DeadLetter = DeadLetter{Exchange: a.value["dead"], Discard: a.has("discard")}
-	def.Dedup = Dedup{Window: a.duration("dedup", 0), UntilDone: a.has("until-done"), MaxIDs: a.number("max-ids", 0)}
-	def.Inbox = InboxMemory{Window: a.duration("inbox", 0), MaxIDs: a.number("inbox-ids", 0)}
+	def.DeadLetter = model.DeadLetter{Exchange: a.value["dead"], Discard: a.has("discard")}
+	def.Dedup = model.Dedup{Window: a.duration("dedup", 0), UntilDone: a.has("until-done"), MaxIDs: a.number("max-ids", 0)}
+	def.Inbox = model.InboxMemory{Window: a.duration("inbox", 0), MaxIDs: a.number("inbox-ids", 0)}
 	def.Expires = a.duration("expires", 0)
 	switch a.value["duplicate"] {
 	case "replace":
-		def.Dedup.OnDuplicate = ReplaceWaiting
+		def.Dedup.OnDuplicate = model.ReplaceWaiting
 	case "bump":
-		def.Dedup.OnDuplicate = BumpWaiting
+		def.Dedup.OnDuplicate = model.BumpWaiting
 	}
 	return def
 }
@@ -413,7 +416,7 @@ func (s *script) definition(a *scriptArgs) Settings {
 // ttl is the value of ttl.
 func (a *scriptArgs) ttl() time.Duration {
 	if a.value["ttl"] == "none" {
-		return NoWait
+		return model.NoWait
 	}
 	return a.duration("ttl", 0)
 }
@@ -422,8 +425,8 @@ func (s *script) attach(a *scriptArgs) {
 	name, queue := a.word(1), s.queue(a.word(2))
 	c, again := s.consumers[name]
 	if !again || c.id.Session() != s.m.session && !a.has("old") || c.queue != queue {
-		n := ConsumerID(len(s.consumers) + 1)
-		c = scriptConsumer{ConsumerID(s.m.session)<<32 | n, queue}
+		n := model.ConsumerID(len(s.consumers) + 1)
+		c = scriptConsumer{model.ConsumerID(s.m.session)<<32 | n, queue}
 		s.consumers[name] = c
 	}
 	s.apply(Attach{
@@ -434,24 +437,24 @@ func (s *script) attach(a *scriptArgs) {
 func (s *script) settle(a *scriptArgs) {
 	c := s.consumer(a.word(1))
 	tag := plainTag{c.queue, c.id, uint64(s.atoi(a.word(2)))}
-	v := Settle{Queue: c.queue, Consumer: c.id, Tag: tag.tag, Slot: s.slots[tag], Note: a.value["note"]}
+	v := model.Settle{Queue: c.queue, Consumer: c.id, Tag: tag.tag, Slot: s.slots[tag], Note: a.value["note"]}
 	switch a.words[0] {
 	case "ack":
-		v.Verdict = VerdictAck
+		v.Kind = model.SettleAck
 	case "done":
-		v.Key = KeyOf([]byte(a.value["id"]))
-		v.Verdict = VerdictDone
+		v.Key = model.KeyOf([]byte(a.value["id"]))
+		v.Kind = model.SettleDone
 	case "nack":
 		v.Pause = a.duration("pause", -1)
-		v.Verdict = VerdictNack
+		v.Kind = model.SettleNack
 	case "reject":
-		v.Verdict = VerdictReject
+		v.Kind = model.SettleReject
 	case "release":
 		v.Pause = a.duration("pause", 0)
-		v.Verdict = VerdictRelease
+		v.Kind = model.SettleRelease
 	case "extend":
 		v.Pause = a.duration("by", 0)
-		v.Verdict = VerdictExtend
+		v.Kind = model.SettleExtend
 	}
 	s.apply(v.AppendTo(nil, s.now))
 }
@@ -460,7 +463,7 @@ func (s *script) take(a *scriptArgs) {
 	c := s.consumer(a.word(1))
 	res := s.apply(Take{Queue: c.queue, Consumer: c.id}.AppendTo(nil, s.now))
 	if res.Answer.Code == AnswerOK {
-		e, err := DecodeLoanEffect(res.Answer.Data)
+		e, err := DecodeDelivery(res.Answer.Data)
 		require.NoError(s.t, err)
 		s.say("taken %s", s.loan(&e))
 	}
@@ -469,9 +472,9 @@ func (s *script) take(a *scriptArgs) {
 func (s *script) amend(a *scriptArgs) {
 	id := s.queue(a.word(2))
 	e := s.entry(a.word(1), id)
-	c := Change{Queue: id, Position: Position{Seq: e.Seq}, Ref: e.Ref}
+	c := model.Change{Queue: id, Position: model.Position{Seq: e.Seq}, Ref: e.Ref}
 	if q := s.m.Queues[id]; q != nil {
-		c.Position.Seq = q.number(e)
+		c.Position.Seq = q.number(Entry{Seq: e.Seq, hasOptional: q.optionals != nil})
 	}
 	for ref, name := range s.messages {
 		if name == a.value["read"] {
@@ -480,22 +483,22 @@ func (s *script) amend(a *scriptArgs) {
 	}
 	switch a.words[0] {
 	case "cancel":
-		c.What = ChangeCancel
+		c.What = model.ChangeCancel
 	case "promote":
-		c.What = ChangePromote
+		c.What = model.ChangePromote
 	case "priority":
 		c.Priority = uint8(s.atoi(a.word(3)))
-		c.What = ChangePriority
+		c.What = model.ChangePriority
 	case "replayed":
-		c.What = ChangeReplayed
+		c.What = model.ChangeReplayed
 	case "edit":
-		c.What = ChangeEdit
+		c.What = model.ChangeEdit
 		a.words[1] = a.value["as"]
-		s.message(a, AppendTargets(c.AppendTo(nil, s.now), nil), 1)
+		s.message(a, model.AppendTargets(c.AppendTo(nil, s.now), nil), 1)
 		return
 	case "replay":
-		c.What = ChangeReplay
-		s.message(a, AppendTargets(c.AppendTo(nil, s.now), s.queues(a.word(3))), 1)
+		c.What = model.ChangeReplay
+		s.message(a, model.AppendTargets(c.AppendTo(nil, s.now), s.queues(a.word(3))), 1)
 		return
 	}
 	s.apply(c.AppendTo(nil, s.now))
@@ -503,13 +506,13 @@ func (s *script) amend(a *scriptArgs) {
 
 // message ends a command with a message and names it.
 func (s *script) message(a *scriptArgs, cmd []byte, targets int) {
-	m := Message{
+	m := model.Message{
 		Priority: uint8(a.number("priority", 0)), TTL: a.ttl(), ID: a.value["id"], GroupID: a.value["group"], Body: []byte(a.word(1)),
 	}
 	if d := a.duration("delay", 0); d > 0 {
 		m.DeliverAt = time.Unix(0, int64(s.now)).Add(d)
 	}
-	cmd = AppendMessage(cmd, &m, MessageID{}, nil)
+	cmd = model.AppendMessage(cmd, &m, model.MessageID{}, nil)
 	s.messages[s.ref+1] = a.word(1)
 	if res := s.apply(cmd); res.Kept != targets && res.Answer.Code == AnswerOK {
 		s.say("kept %d of %d", res.Kept, targets)
@@ -598,8 +601,8 @@ func (s *script) effects(out []Effect) {
 			s.say("deleted %s with %d messages: %s", e.Note, e.Seq, e.Cause())
 		case EffectActive:
 			s.say("active %s epoch %d.%d", s.consumerName(e.Consumer), e.Seq>>32, uint32(e.Seq))
-		case EffectFire:
-			s.say("ask %s at %s", s.scheduleName(ScheduleID(e.Seq)), s.timeOf(e.At))
+		case EffectScheduleDue:
+			s.say("ask %s at %s", s.scheduleName(model.ScheduleID(e.Seq)), s.timeOf(e.At))
 		default:
 			require.Fail(s.t, "unknown effect", "%+v", e)
 		}
@@ -624,7 +627,7 @@ func counts(deliveries, usual, failures uint32) (text string) {
 	return text
 }
 
-func (s *script) death(name string, reason DeathReason, note string, at Instant, queue string) string {
+func (s *script) death(name string, reason model.DeathReason, note string, at model.Instant, queue string) string {
 	text := fmt.Sprintf("%s from %s: %s at %s", name, queue, reason, s.when(at))
 	if note != "" {
 		text += fmt.Sprintf(" (%s)", note)
@@ -648,7 +651,7 @@ func (s *script) show(q *Queue) {
 	s.say("%s", strings.TrimSpace("ready: "+strings.Join(ready, ", ")))
 	for _, c := range q.roster.all {
 		text := fmt.Sprintf("%s holds %d of %d:", s.consumerName(c.id), c.outstanding, c.prefetch)
-		for slot := c.oldest; slot != noSlot; slot = q.ledger.slots[slot].newerOf {
+		for slot := c.oldest; slot != model.NoSlot; slot = q.ledger.slots[slot].newerOf {
 			ln := q.ledger.slots[slot]
 			text += fmt.Sprintf(" %s(%d)", s.messages[ln.Ref], ln.tag)
 		}
@@ -687,7 +690,7 @@ func (s *script) show(q *Queue) {
 	if q.Def.Inbox.Window > 0 {
 		s.say("done %d inbox %d forgotten %d", c.Done, q.inbox.len(), c.Forgotten)
 	}
-	if q.Def.Dedup.on() {
+	if q.Def.Dedup.Enabled() {
 		s.say("ids %d duplicates %d forgotten %d", q.ids.len(), c.Duplicates, c.Forgotten)
 	}
 }

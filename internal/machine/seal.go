@@ -4,7 +4,8 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -17,13 +18,7 @@ import (
 // leader of that group for a seal that has lasted too long. Whichever is first in that log wins, so no queue is removed after it has taken
 // a message again.
 
-// Seal names a queue at one revision.
-type Seal struct {
-	Queue    QueueID
-	Revision uint64
-}
-
-func appendSeals(dst []byte, seals ...Seal) []byte {
+func appendSeals(dst []byte, seals ...topology.Seal) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(seals)))
 	for _, s := range seals {
 		dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(s.Queue)), s.Revision)
@@ -31,25 +26,25 @@ func appendSeals(dst []byte, seals ...Seal) []byte {
 	return dst
 }
 
-func decodeSeals(r *wire.Reader) (seals []Seal) {
+func decodeSeals(r *wire.Reader) (seals []topology.Seal) {
 	for range r.Count(2) {
-		seals = append(seals, Seal{QueueID(r.Uvarint()), r.Uvarint()})
+		seals = append(seals, topology.Seal{model.QueueID(r.Uvarint()), r.Uvarint()})
 	}
 	return seals
 }
 
 // AppendSeal appends the command that seals queues of one log, all or none: the conditions, then count, and id and revision of each. The
 // answer is AnswerError if a queue does not meet the conditions, and AnswerStale if it is gone or has another revision.
-func AppendSeal(dst []byte, at Instant, only RemoveOnly, seals []Seal) []byte {
-	return appendSeals(append(AppendHeader(dst, CmdSeal, at), byte(only)), seals...)
+func AppendSeal(dst []byte, at model.Instant, only model.RemoveOnly, seals []topology.Seal) []byte {
+	return appendSeals(append(model.AppendHeader(dst, model.CmdSeal, at), byte(only)), seals...)
 }
 
 func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
-	only, seals := RemoveOnly(r.Byte()), decodeSeals(r)
-	if only == 0 || only > OnlyUnused|OnlyEmpty || m.Role.Declares() {
+	only, seals := model.RemoveOnly(r.Byte()), decodeSeals(r)
+	if only == 0 || only > model.OnlyUnused|model.OnlyEmpty || m.Role.Declares() {
 		r.Fail()
 	}
-	mustDecode(CmdSeal, r.Done())
+	mustDecode(model.CmdSeal, r.Done())
 	for _, s := range seals {
 		q := m.at(s.Queue)
 		if q == nil || q.Revision != s.Revision {
@@ -69,48 +64,34 @@ func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 
 // AppendRemoveSealed appends the beginning of a command for the metadata group: the seals. A whole command of AppendRemove follows. The
 // answer is that of the removal, or AnswerStale if one of its queues is not among the seals with its present revision.
-func AppendRemoveSealed(dst []byte, at Instant, seals []Seal) []byte {
-	return appendSeals(AppendHeader(dst, CmdRemoveSealed, at), seals...)
+func AppendRemoveSealed(dst []byte, at model.Instant, seals []topology.Seal) []byte {
+	return appendSeals(model.AppendHeader(dst, model.CmdRemoveSealed, at), seals...)
 }
 
 func (m *Machine) removeSealed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	seals, removal := decodeSeals(r), r.Rest()
-	if len(removal) < CommandHeader || CommandKind(removal[0]) != CmdRemove || !m.Role.Declares() {
+	if len(removal) < model.CommandHeader || model.CommandKind(removal[0]) != model.CmdRemove || !m.Role.Declares() {
 		r.Fail()
 	}
-	mustDecode(CmdRemoveSealed, r.Err())
+	mustDecode(model.CmdRemoveSealed, r.Err())
 	d := NewDraft(m.Role, removal)
 	if d == nil {
 		return m.remove(nil, out)
 	}
-	sealed := make(map[Seal]bool, len(seals))
+	sealed := make(map[topology.Seal]bool, len(seals))
 	for _, s := range seals {
 		sealed[s] = true
 	}
-	if slices.ContainsFunc(m.Topology.Seals(d.ds, m.Role == RoleMetadata), func(s Seal) bool { return !sealed[s] }) {
+	if slices.ContainsFunc(m.Topology.Seals(d.ds, m.Role == RoleMetadata), func(s topology.Seal) bool { return !sealed[s] }) {
 		return engine.Answer{Code: AnswerStale}, out
 	}
 	d.sealed = true
 	return m.remove(d, out)
 }
 
-// Seals returns those that a conditional removal of ds needs. separate says that the durable queues have other logs too.
-func (t *Topology) Seals(ds []Declaration, separate bool) (seals []Seal) {
-	for _, d := range ds {
-		if d, ok := d.(Settings); ok {
-			for _, def := range t.QueuesOf(d.Name) {
-				if separate || def.Transient {
-					seals = append(seals, Seal{def.ID, t.Revision(def.ID)})
-				}
-			}
-		}
-	}
-	return seals
-}
-
 // AppendUnseal appends a command for the metadata group that raises the revisions in seals, where they are still the present ones.
-func AppendUnseal(dst []byte, at Instant, seals []Seal) []byte {
-	return appendSeals(AppendHeader(dst, CmdUnseal, at), seals...)
+func AppendUnseal(dst []byte, at model.Instant, seals []topology.Seal) []byte {
+	return appendSeals(model.AppendHeader(dst, model.CmdUnseal, at), seals...)
 }
 
 func (m *Machine) unseal(r *wire.Reader, out []Effect) []Effect {
@@ -118,11 +99,11 @@ func (m *Machine) unseal(r *wire.Reader, out []Effect) []Effect {
 	if !m.Role.Declares() {
 		r.Fail()
 	}
-	mustDecode(CmdUnseal, r.Done())
-	next := m.Topology.clone()
+	mustDecode(model.CmdUnseal, r.Done())
+	next := m.Topology.Clone()
 	for _, s := range seals {
-		if def, ok := next.QueueByID(s.Queue); ok && def.ID != ParkingID && !m.holds(def) && next.Revision(def.ID) == s.Revision {
-			btree.ReplaceOrInsert(next.updated, updated{def.ID, s.Revision + 1, next.Declared(def)})
+		if def, ok := next.QueueByID(s.Queue); ok && def.ID != model.ParkingID && !m.holds(def) && next.Revision(def.ID) == s.Revision {
+			next.RaiseRevision(def)
 		}
 	}
 	m.Topology = next
@@ -133,7 +114,7 @@ func (m *Machine) unseal(r *wire.Reader, out []Effect) []Effect {
 func (q *Queue) Sealed() bool { return q.sealed != 0 }
 
 // takesNone reports whether q is sealed against messages.
-func (q *Queue) takesNone() bool { return q.sealed&OnlyEmpty != 0 }
+func (q *Queue) takesNone() bool { return q.sealed&model.OnlyEmpty != 0 }
 
 // holdsPublishes reports whether a publish must wait for a seal, or for the publishes that did. Only a change ends a seal.
 func (q *Queue) holdsPublishes() bool {

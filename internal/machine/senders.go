@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"container/list"
 	"slices"
-	"time"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -13,46 +13,11 @@ import (
 // which commits with the message, and a queue stores a stamp once. That is decided for each queue, because some queues of a publish may
 // have stored it while others refused it or are in another log.
 
-// Stamp identifies a publish that its sender may resend.
-type Stamp struct {
-	Sender uint64
-	Seq    uint64 // counts the publishes of the sender, to all queues
-	// Floor is at most Seq. The sender no longer waits for any publish below it, so a queue forgets those and drops their late copies.
-	Floor uint64
-}
-
 const (
-	// SenderMemory is how long a queue remembers a sender after its last publish. A client must not resend for that long.
-	SenderMemory = 24 * time.Hour
-	// MaxStampSpan bounds Seq - Floor. A client whose oldest publish is blocked continues as a new sender.
-	MaxStampSpan = 1 << 17
-	// MaxStampSeq keeps the arithmetic on sequence numbers from overflowing.
-	MaxStampSeq = 1 << 62
-
 	// Above maxSenderWeight the least recently used windows are forgotten early. A unit is about 16 bytes: a run, or part of a window.
 	maxSenderWeight = 1 << 20
 	windowWeight    = 8
 )
-
-// Valid reports whether s can be stored.
-func (s Stamp) Valid() bool {
-	return s.Floor <= s.Seq && s.Seq-s.Floor <= MaxStampSpan && s.Seq < MaxStampSeq
-}
-
-// AppendTo appends the sender, the sequence number and its distance from the floor.
-func (s Stamp) AppendTo(dst []byte) []byte {
-	return wire.AppendUvarint(wire.AppendUvarint(wire.AppendUint64(dst, s.Sender), s.Seq), s.Seq-s.Floor)
-}
-
-// DecodeStamp reads what Stamp.AppendTo wrote, and fails r unless it is valid.
-func DecodeStamp(r *wire.Reader) Stamp {
-	s := Stamp{Sender: r.Uint64(), Seq: r.Uvarint()}
-	s.Floor = s.Seq - r.Uvarint()
-	if !s.Valid() {
-		r.Fail()
-	}
-	return s
-}
 
 // senders holds the stamps that the queues of a machine have stored.
 type senders struct {
@@ -65,7 +30,7 @@ type senders struct {
 
 type windowKey struct {
 	sender uint64
-	queue  QueueID
+	queue  model.QueueID
 }
 
 // window is what one queue has stored from one sender.
@@ -73,7 +38,7 @@ type window struct {
 	windowKey
 	floor uint64
 	runs  []seqRun // ascending and disjoint; all end above floor
-	used  Instant
+	used  model.Instant
 	place *list.Element
 }
 
@@ -89,7 +54,7 @@ func (w *window) find(seq uint64) (i int, stored bool) {
 	return i, seq < w.floor || w.runs[i].first <= seq
 }
 
-func (s *senders) has(queue QueueID, stamp Stamp) (stored bool) {
+func (s *senders) has(queue model.QueueID, stamp model.Stamp) (stored bool) {
 	if w := s.byKey[windowKey{stamp.Sender, queue}]; w != nil {
 		_, stored = w.find(stamp.Seq)
 	}
@@ -97,7 +62,7 @@ func (s *senders) has(queue QueueID, stamp Stamp) (stored bool) {
 }
 
 // add records a stamp, and returns false if the queue has stored it before.
-func (s *senders) add(queue QueueID, stamp Stamp, now Instant) bool {
+func (s *senders) add(queue model.QueueID, stamp model.Stamp, now model.Instant) bool {
 	w := s.byKey[windowKey{stamp.Sender, queue}]
 	if w == nil {
 		w = &window{windowKey: windowKey{stamp.Sender, queue}}
@@ -134,10 +99,10 @@ func (s *senders) insert(w *window) {
 }
 
 // forget drops up to two old windows. A publish adds at most one, so that keeps up and bounds the work of a command.
-func (s *senders) forget(now Instant) {
+func (s *senders) forget(now model.Instant) {
 	for range 2 {
 		w, _ := s.byUse.Front().Value.(*window) // it holds nothing else, and the newest window is never dropped
-		if s.weight <= maxSenderWeight && now-w.used < Instant(SenderMemory) {
+		if s.weight <= maxSenderWeight && now-w.used < model.Instant(model.SenderMemory) {
 			return
 		}
 		s.byUse.Remove(w.place)
@@ -146,7 +111,7 @@ func (s *senders) forget(now Instant) {
 	}
 }
 
-// appendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
+// AppendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
 // its distance from the previous one, and its length.
 func (s *senders) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(s.byUse.Len()))
@@ -166,14 +131,14 @@ func (s *senders) appendTo(dst []byte) []byte {
 func (s *senders) decode(r *wire.Reader) {
 	s.used = true
 	for range r.Count(14) {
-		w := &window{windowKey: windowKey{r.Uint64(), QueueID(r.Uvarint())}, floor: r.Uvarint(), used: Instant(r.Varint())}
+		w := &window{windowKey: windowKey{r.Uint64(), model.QueueID(r.Uvarint())}, floor: r.Uvarint(), used: model.Instant(r.Varint())}
 		w.runs = make([]seqRun, r.Count(2))
 		last := uint64(0)
 		for i := range w.runs {
 			gap, length := r.Uvarint(), r.Uvarint()
 			w.runs[i] = seqRun{last + gap, last + gap + length}
 			last = w.runs[i].end
-			if length == 0 || max(gap, length, last) > MaxStampSeq || last <= w.floor {
+			if length == 0 || max(gap, length, last) > model.MaxStampSeq || last <= w.floor {
 				r.Fail()
 			}
 		}

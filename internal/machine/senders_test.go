@@ -7,6 +7,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: a queue stores a stamped publish once, in whatever order its copies come and wherever a snapshot is taken. Method: commands with
@@ -15,15 +17,15 @@ import (
 // stampedQueues is a machine with two queues, of which the second refuses more than three messages.
 type stampedQueues struct {
 	m   *Machine
-	ids []QueueID
-	now Instant
+	ids []model.QueueID
+	now model.Instant
 	ref engine.Ref
 }
 
 func newStampedQueues() *stampedQueues {
-	s := &stampedQueues{m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), now: 1}
-	ds := []Declaration{Settings{Name: "open"}, Settings{Name: "small", MaxMessages: 3, Overflow: RejectPublish}}
-	s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds))
+	s := &stampedQueues{m: NewMachine(RoleAll, topology.New(topology.Limits{})), now: 1}
+	ds := []model.Declaration{model.Settings{Name: "open"}, model.Settings{Name: "small", MaxMessages: 3, Overflow: model.RejectPublish}}
+	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, ds))
 	for _, name := range []string{"open", "small"} {
 		def, _ := s.m.Topology.Queue(name)
 		s.ids = append(s.ids, def.ID)
@@ -37,12 +39,13 @@ func (s *stampedQueues) apply(cmd []byte) Applied {
 	return res
 }
 
-func (s *stampedQueues) publish(stamp Stamp, atomic bool, targets ...QueueID) Applied {
-	message := AppendMessage(AppendTargets(nil, targets), &Message{Body: []byte("body")}, MessageID{Stamp: &stamp}, nil)
+func (s *stampedQueues) publish(stamp model.Stamp, atomic bool, targets ...model.QueueID) Applied {
+	message := model.AppendMessage(model.AppendTargets(nil, targets), &model.Message{Body: []byte("body")}, model.MessageID{Stamp: &stamp},
+		nil)
 	if atomic {
-		return s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), nil, nil, [][]byte{message}))
+		return s.apply(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, s.now), nil, nil, [][]byte{message}))
 	}
-	return s.apply(append(AppendHeader(nil, CmdEnqueue, s.now), message...))
+	return s.apply(append(model.AppendHeader(nil, model.CmdEnqueue, s.now), message...))
 }
 
 func TestStampsAreStoredOnce(t *testing.T) {
@@ -51,7 +54,7 @@ func TestStampsAreStoredOnce(t *testing.T) {
 		stored, floors, small := map[[3]uint64]bool{}, map[[2]uint64]uint64{}, 0
 		for range rapid.IntRange(1, 100).Draw(t, "publishes") {
 			queue := rapid.IntRange(0, 1).Draw(t, "queue")
-			stamp := Stamp{Sender: rapid.Uint64Range(1, 2).Draw(t, "sender"), Seq: rapid.Uint64Range(0, 30).Draw(t, "seq")}
+			stamp := model.Stamp{Sender: rapid.Uint64Range(1, 2).Draw(t, "sender"), Seq: rapid.Uint64Range(0, 30).Draw(t, "seq")}
 			stamp.Floor = stamp.Seq - min(stamp.Seq, rapid.Uint64Range(0, 40).Draw(t, "span"))
 			window := [2]uint64{stamp.Sender, uint64(queue)}
 			key := [3]uint64{stamp.Sender, uint64(queue), stamp.Seq}
@@ -84,7 +87,7 @@ func TestStampsAreStoredOnce(t *testing.T) {
 }
 
 func TestAResentFanOutFillsOnlyTheQueuesThatLackIt(t *testing.T) {
-	s, stamp := newStampedQueues(), Stamp{Sender: 1, Seq: 1, Floor: 1}
+	s, stamp := newStampedQueues(), model.Stamp{Sender: 1, Seq: 1, Floor: 1}
 	require.Equal(t, 1, s.publish(stamp, false, s.ids[0]).Kept)
 	require.Equal(t, 1, s.publish(stamp, false, s.ids...).Kept)
 	require.Equal(t, 0, s.publish(stamp, false, s.ids...).Kept)
@@ -92,27 +95,27 @@ func TestAResentFanOutFillsOnlyTheQueuesThatLackIt(t *testing.T) {
 
 func TestSendersAreForgotten(t *testing.T) {
 	s := newStampedQueues()
-	publish := func(sender uint64) int { return s.publish(Stamp{Sender: sender}, false, s.ids[0]).Kept }
+	publish := func(sender uint64) int { return s.publish(model.Stamp{Sender: sender}, false, s.ids[0]).Kept }
 	require.Equal(t, 1, publish(1))
-	s.now += Instant(SenderMemory) - 1
+	s.now += model.Instant(model.SenderMemory) - 1
 	require.Equal(t, []int{1, 0}, []int{publish(2), publish(1)})
 	s.now++
 	require.Equal(t, []int{1, 1}, []int{publish(3), publish(1)})
 
 	var many senders
 	for sender := range uint64(maxSenderWeight / 4) {
-		many.add(1, Stamp{Sender: sender}, 1)
+		many.add(1, model.Stamp{Sender: sender}, 1)
 	}
 	require.LessOrEqual(t, many.weight, maxSenderWeight)
-	require.False(t, many.has(1, Stamp{Sender: 0}))
-	require.True(t, many.has(1, Stamp{Sender: maxSenderWeight/4 - 1}))
+	require.False(t, many.has(1, model.Stamp{Sender: 0}))
+	require.True(t, many.has(1, model.Stamp{Sender: maxSenderWeight/4 - 1}))
 }
 
 // An earlier release would take a stamped message for a corrupt one, so it must refuse the snapshot whatever the rules are.
 func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
 	s := newStampedQueues()
 	require.False(t, s.m.ruled())
-	s.publish(Stamp{}, false, s.ids[0])
+	s.publish(model.Stamp{}, false, s.ids[0])
 	require.True(t, s.m.ruled())
 	require.EqualValues(t, sendersLayout, s.m.appendRules(nil, false, false)[0])
 }

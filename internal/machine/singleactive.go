@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -23,9 +24,6 @@ type singleActive struct {
 	count  uint32    // changes of the active consumer since the queue was declared
 }
 
-// lastEpochs is the highest queue id that fits into an epoch.
-const lastEpochs QueueID = math.MaxUint32
-
 // Epoch returns the epoch of the active consumer; 0 if there is none.
 func (q *Queue) Epoch() uint64 {
 	if q.singleActive.active == nil {
@@ -35,7 +33,7 @@ func (q *Queue) Epoch() uint64 {
 }
 
 // EpochOf returns the epoch of a consumer if it is the active one, and else 0.
-func (q *Queue) EpochOf(id ConsumerID) uint64 {
+func (q *Queue) EpochOf(id model.ConsumerID) uint64 {
 	if a := q.singleActive.active; a == nil || a.id != id {
 		return 0
 	}
@@ -79,9 +77,6 @@ func (q *Queue) retire(c *consumer) {
 	}
 }
 
-// RefusesGet reports whether only the active consumer may take messages.
-func (d *Settings) RefusesGet() bool { return d.SingleActiveConsumer && !d.AllowGet }
-
 // onlyActiveHolds reports whether no consumer on standby holds a message, other than a cancelled one or that of Get.
 func (q *Queue) onlyActiveHolds() bool {
 	return !slices.ContainsFunc(q.roster.all, func(c *consumer) bool { return c.standby && c.counts() && c.outstanding > 0 })
@@ -123,7 +118,7 @@ func (q *Queue) decodeSingleActive(r *wire.Reader) {
 		return
 	}
 	a := &q.singleActive
-	a.count = decodeUint32(r)
+	a.count = model.DecodeUint32(r)
 	place := r.Uvarint()
 	for _, c := range q.roster.all {
 		c.standby = true

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: what scripts (testdata/scripts/single_active.txt) do not show of the active consumer: snapshots that no machine wrote, and the
@@ -15,7 +16,7 @@ import (
 
 // succession is a machine whose queue is at its second active consumer, with one on loan, one ready, and two that stand by.
 func succession(t testing.TB) *single {
-	s := newSingle(t, Settings{SingleActiveConsumer: true, AckDeadline: time.Minute})
+	s := newSingle(t, model.Settings{SingleActiveConsumer: true, AckDeadline: time.Minute})
 	s.attach(1, 1)
 	s.attach(2, 1)
 	s.attach(3, 1)
@@ -42,7 +43,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 			require.Error(t, err)
 		})
 	}
-	idle := newSingle(t, Settings{SingleActiveConsumer: true})
+	idle := newSingle(t, model.Settings{SingleActiveConsumer: true})
 	idle.attach(1, 1)
 	idle.attach(2, 0)
 	idle.q.singleActive.active = idle.q.roster.all[1]
@@ -70,17 +71,4 @@ func TestActivationsAreUsedUp(t *testing.T) {
 	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 	require.NoError(t, err)
 	m.Check()
-}
-
-// Ids of queues that do not fit into epochs are not given to queues that have them.
-func TestActivationsNeedAnID(t *testing.T) {
-	top := NewTopology(TopologyLimits{})
-	top.nextID = lastEpochs
-	last, _, err := top.declare([]Declaration{Settings{Name: "last", SingleActiveConsumer: true}})
-	require.NoError(t, err)
-	_, _, err = last.declare([]Declaration{Settings{Name: "plain"}})
-	require.NoError(t, err)
-	_, _, err = last.declare([]Declaration{Settings{Name: "behind", SingleActiveConsumer: true}})
-	require.ErrorIs(t, err, engine.ErrTooMany)
-	require.ErrorContains(t, err, `queue "behind"`)
 }

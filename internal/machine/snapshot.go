@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -18,13 +19,13 @@ import (
 //	session   uvarint
 //	{rules    see appendRules}
 //	[clock    as in an open]
-//	members   see members.appendTo; only in version 7
+//	members   see members.AppendTo; only in version 7
 //	topology  length and bytes, see Topology.AppendTo; for RoleQueue see appendPlaced, for RoleGroup decodeAllPlaced
-//	schedules see schedules.appendTo; not for these two roles
-//	{versions see Topology.appendVersions}
-//	cluster   see appendReroutes, appendGroups and receipts.appendTo; only if 16 is added to the version
+//	schedules see schedules.AppendTo; not for these two roles
+//	{versions see Topology.AppendVersions}
+//	cluster   see appendReroutes, AppendGroups and receipts.AppendTo; only if 16 is added to the version
 //	queues    for each by ascending id:
-//	          {retained see retained.appendTo}
+//	          {retained see retained.AppendTo}
 //	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
 //	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
 //	          groups    see groups.head; then by seat: turn, name
@@ -41,7 +42,7 @@ import (
 //	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
-//	          {holds    see holds.appendTo}
+//	          {holds    see holds.AppendTo}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
 //	          sections  see snapshotsections.go; from sectionsLayout on
 //	pace      see appendPace; only if 32 is added to the version
@@ -62,7 +63,7 @@ const (
 
 // clustered reports whether the snapshot must have the section for clusters.
 func (m *Machine) clustered() bool {
-	return m.members.confirm || len(m.Topology.raftGroups) > 0 || !m.receipts.isEmpty()
+	return m.members.confirm || m.Topology.HasGroups() || !m.receipts.isEmpty()
 }
 
 // timed reports whether the snapshot must hold the clock, and which messages wait for a time of day. Without that, older releases can
@@ -70,18 +71,18 @@ func (m *Machine) clustered() bool {
 func (m *Machine) timed() bool {
 	return m.Shared || m.Clock != Clock{} ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 }) ||
-		slices.ContainsFunc(m.schedules.all, func(a *ScheduleState) bool { return a.Back })
+		slices.ContainsFunc(m.schedules.all, func(a *model.ScheduleState) bool { return a.Back })
 }
 
 // extended reports whether a queue has, or was declared with, settings that not all releases can read. The version says so, or these would
 // take the snapshot for a damaged one.
 func (m *Machine) extended() bool {
 	for def := range m.Topology.Queues {
-		if declared := m.Topology.Declared(def); def.extended() || declared.extended() {
+		if declared := m.Topology.Declared(def); def.Extended() || declared.Extended() {
 			return true
 		}
 	}
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.extended() })
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.Extended() })
 }
 
 // evictsInSteps reports whether the snapshot must say how each queue evicts.
@@ -161,11 +162,11 @@ func (m *Machine) View() *View {
 	v.head = m.appendDeclared(v.head)
 	if v.ruled {
 		v.head[0] |= snapshotRuled
-		v.head = m.Topology.appendVersions(v.head)
+		v.head = m.Topology.AppendVersions(v.head)
 	}
 	if m.clustered() {
 		v.head[0] |= snapshotCluster
-		v.head = m.receipts.appendTo(m.Topology.appendGroups(m.appendReroutes(v.head)))
+		v.head = m.receipts.appendTo(m.Topology.AppendGroups(m.appendReroutes(v.head)))
 	}
 	for _, q := range m.Order {
 		v.queues = append(v.queues, q.view(v.ruled))
@@ -207,7 +208,7 @@ func (q *Queue) view(ruled bool) queueView {
 		v.head = q.retained.appendTo(v.head)
 	}
 	v.head = wire.AppendUvarint(v.head, q.NextSeq)
-	for _, n := range q.Count.list() {
+	for _, n := range q.counters() {
 		v.head = wire.AppendUvarint(v.head, *n)
 	}
 	v.head = wire.AppendUvarint(v.head, q.roster.turn)
@@ -362,11 +363,11 @@ func (v *View) Write(emit func(piece []byte) error) error {
 
 func (q *Queue) appendLoans(dst []byte) []byte {
 	l := &q.ledger
-	index := make(map[ConsumerID]int, len(q.roster.all))
+	index := make(map[model.ConsumerID]int, len(q.roster.all))
 	for i, c := range q.roster.all {
 		index[c.id] = i
 	}
-	one := func(s SlotID) {
+	one := func(s model.SlotID) {
 		ln := l.slots[s]
 		dst = wire.AppendUvarint(dst, uint64(s))
 		dst = wire.AppendUvarint(dst, uint64(index[ln.holder.id]))
@@ -377,7 +378,7 @@ func (q *Queue) appendLoans(dst []byte) []byte {
 	}
 	dst = wire.AppendUvarint(dst, uint64(len(l.slots)))
 	dst = wire.AppendUvarint(dst, uint64(l.n))
-	for s := l.oldest; s != noSlot; s = l.slots[s].newer {
+	for s := l.oldest; s != model.NoSlot; s = l.slots[s].newer {
 		one(s)
 	}
 	if l.extended != nil {
@@ -389,12 +390,13 @@ func (q *Queue) appendLoans(dst []byte) []byte {
 	return dst
 }
 
-// list returns the counters in the order in which snapshots hold them.
-func (c *Counters) list() []*uint64 {
+// counters returns the counters in the order in which snapshots hold them.
+func (q *Queue) counters() []*uint64 {
+	c := &q.Count
 	return []*uint64{
 		&c.Enqueued, &c.Delivered, &c.Acked, &c.Failed, &c.Released, &c.TimedOut, &c.Dead, &c.Expired, &c.Discarded,
 		&c.Moved, &c.Purged, &c.Cancelled, &c.Replayed, &c.Rejected, &c.Evicted, &c.Duplicates, &c.Forgotten, &c.Done,
-		&c.bytesIn, &c.bytesGone,
+		&q.bytesIn, &q.bytesGone,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -21,7 +22,7 @@ import (
 
 // everyAccount is a machine whose queue has ready, lent, extended, delayed and dying messages, and free slots.
 func everyAccount(t testing.TB) *single {
-	s := newSingle(t, Settings{Priorities: 3, AckDeadline: time.Minute})
+	s := newSingle(t, model.Settings{Priorities: 3, AckDeadline: time.Minute})
 	var lent []Effect
 	s.attach(1, 8)
 	s.attach(2, 2)
@@ -34,9 +35,10 @@ func everyAccount(t testing.TB) *single {
 	require.Len(t, lent, 10)
 	s.attach(1, 1)
 	s.attach(2, 1)
-	for i, v := range []Verdict{VerdictAck, VerdictRelease, VerdictRelease, VerdictReject, VerdictNack, VerdictExtend, VerdictReject} {
+	for i, v := range []model.SettleKind{model.SettleAck, model.SettleRelease, model.SettleRelease, model.SettleReject, model.SettleNack,
+		model.SettleExtend, model.SettleReject} {
 		e := lent[i]
-		c := Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", KeyOf([]byte{byte(i)}), ""}
+		c := model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", model.KeyOf([]byte{byte(i)}), ""}
 		s.apply(c.AppendTo(nil, s.now))
 	}
 	q := s.q
@@ -57,7 +59,7 @@ func TestSnapshotIsComplete(t *testing.T) {
 	require.True(t, bytes.Equal(b, m.AppendTo(nil)))
 	q, again := s.q, m.Order[1]
 	require.Equal(t, q.Def, again.Def)
-	require.Equal(t, q.Count, again.Count)
+	require.Equal(t, q.counters(), again.counters())
 	require.Equal(t, q.NextSeq, again.NextSeq)
 	require.Equal(t, q.roster.turn, again.roster.turn)
 	require.Equal(t, q.due(), again.due())
@@ -65,7 +67,7 @@ func TestSnapshotIsComplete(t *testing.T) {
 		[]int64{again.ready.bytes, again.ledger.bytes, again.delayedBytes, again.dyingBytes})
 	// Both go on alike: the next command finds the same slot, consumer and message.
 	for range 20 {
-		s.now += Instant(5 * time.Second)
+		s.now += model.Instant(5 * time.Second)
 		_, one := s.m.Apply(99, AppendTick(nil, s.now), nil)
 		_, two := m.Apply(99, AppendTick(nil, s.now), nil)
 		require.Equal(t, withoutWakeEffects(one), withoutWakeEffects(two))
@@ -143,13 +145,13 @@ func TestSnapshotSpoilt(t *testing.T) {
 	cases := map[string]func(q *Queue){
 		"a slot free twice":       func(q *Queue) { q.ledger.free[0] = q.ledger.free[1] },
 		"a held slot free":        func(q *Queue) { q.ledger.free[0] = q.ledger.oldest },
-		"a slot beyond the table": func(q *Queue) { q.ledger.free[0] = SlotID(len(q.ledger.slots)) },
+		"a slot beyond the table": func(q *Queue) { q.ledger.free[0] = model.SlotID(len(q.ledger.slots)) },
 		"a tag twice":             func(q *Queue) { held(q, 0).tag = held(q, 1).tag; held(q, 0).holder = held(q, 1).holder },
 		"a tag never given":       func(q *Queue) { held(q, 0).tag = held(q, 0).holder.lastTag + 1 },
 		"a tag of zero":           func(q *Queue) { held(q, 0).tag = 0 },
 		"deadlines out of order":  func(q *Queue) { held(q, 0).deadline = held(q, 1).deadline + 1 },
 		"a consumer twice":        func(q *Queue) { q.roster.all[0].id = q.roster.all[1].id },
-		"a prefetch too high":     func(q *Queue) { q.roster.all[0].prefetch = MaxPrefetch + 1 },
+		"a prefetch too high":     func(q *Queue) { q.roster.all[0].prefetch = model.MaxPrefetch + 1 },
 		"a level too high":        func(q *Queue) { held(q, 0).Level = 3 },
 		"ready out of order":      func(q *Queue) { e := block(q); e[0], e[1] = e[1], e[0] },
 		"a death without reason": func(q *Queue) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -91,7 +92,7 @@ func (to relocation) of(ref engine.Ref) engine.Ref {
 
 // RelocatedView is View for another log, which has the command at a ref of a queue at to(queue, ref). m has no unacked messages. to is
 // called whenever the view is written.
-func (m *Machine) RelocatedView(to func(QueueID, engine.Ref) engine.Ref) *View {
+func (m *Machine) RelocatedView(to func(model.QueueID, engine.Ref) engine.Ref) *View {
 	v := m.View()
 	for i, q := range m.Order {
 		id := q.Def.ID

@@ -7,14 +7,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // A copy has the state of its source, and the memory of its packed blocks, also after a shift in time.
 func TestACopySharesTheBacklog(t *testing.T) {
-	w, q := newStepWorld(t, Settings{Priorities: 3})
+	w, q := newStepWorld(t, model.Settings{Priorities: 3})
 	for i := range 600 {
-		m := Message{Priority: uint8(i % 2 * 2)}
+		m := model.Message{Priority: uint8(i % 2 * 2)}
 		w.now++
 		if i%97 == 0 {
 			m.TTL = time.Hour // such a message is not in the blocks
@@ -28,7 +29,7 @@ func TestACopySharesTheBacklog(t *testing.T) {
 	copied.Check()
 	require.Equal(t, state, copied.AppendTo(nil))
 
-	copied.shift(Instant(time.Minute))
+	copied.shift(model.Instant(time.Minute))
 	for _, level := range []int{0, 2} {
 		theirs, own := source.Queues[q[0]].ready.lines[level].packed.row, copied.Queues[q[0]].ready.lines[level].packed.row
 		theirs = slices.DeleteFunc(slices.Clone(theirs), func(p *packedBlock) bool { return p.n == 1 })

@@ -9,14 +9,16 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Decoding of a snapshot. snapshot.go describes the format.
 
 func decodeEntry(r *wire.Reader, levels int) Entry {
-	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: Instant(r.Varint()), Size: decodeUint32(r)}
+	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
 	deliveries := r.Uvarint()
 	if deliveries>>2 > math.MaxUint32 {
 		r.Fail()
@@ -25,12 +27,12 @@ func decodeEntry(r *wire.Reader, levels int) Entry {
 	e.hasOptional = deliveries&1 != 0
 	if deliveries&2 != 0 {
 		part := r.Uvarint()
-		if part == 0 || part > MaxParts {
+		if part == 0 || part > model.MaxParts {
 			r.Fail()
 		}
 		e.Part = uint8(part)
 	}
-	e.Failures = decodeUint32(r)
+	e.Failures = model.DecodeUint32(r)
 	e.Level = r.Byte()
 	if int(e.Level) >= levels {
 		r.Fail()
@@ -39,22 +41,13 @@ func decodeEntry(r *wire.Reader, levels int) Entry {
 	return e
 }
 
-func decodeUint32(r *wire.Reader) uint32 {
-	v := r.Uvarint()
-	if v > math.MaxUint32 {
-		r.Fail()
-		return 0
-	}
-	return uint32(v)
-}
-
 // decodeDeclared reads what appendDeclared wrote, and makes the queues, which are empty.
 func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 	tr := wire.NewReader(r.Bytes())
 	var queues []*Queue
 	switch m.Role {
 	case RoleAll, RoleMetadata:
-		m.Topology, err = decodeTopology(&tr, TopologyLimits{})
+		m.Topology, err = topology.Read(&tr, topology.Limits{})
 		if err != nil {
 			return errtext.Errorf("snapshot: topology: %w", err)
 		}
@@ -63,10 +56,10 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 		return nil
 	case RoleQueue:
 		queues = append(queues, decodePlaced(&tr, 0))
-		m.Topology = topologyOf(queues[0].Def)
+		m.Topology = topology.OfQueue(queues[0].Def)
 	case RoleGroup:
 		m.placed, queues = decodeAllPlaced(&tr)
-		m.Topology = emptyTopology(TopologyLimits{})
+		m.Topology = topology.Empty(topology.Limits{})
 	}
 	if tr.Done() != nil {
 		return errtext.Errorf("snapshot: queue: %w", wire.ErrMalformed)
@@ -94,12 +87,12 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 		return nil, 0, errtext.Errorf("%w: snapshot of version %d, this binary reads %d, %d and %d",
 			engine.ErrForeignDir, first, snapshotVersion, snapshotTimed, snapshotShared)
 	}
-	m = &Machine{Role: Role(r.Byte()), Queues: make(map[QueueID]*Queue), timers: newTimers()}
+	m = &Machine{Role: Role(r.Byte()), Queues: make(map[model.QueueID]*Queue), timers: newTimers()}
 	if m.Role > RoleGroup {
 		return nil, 0, errtext.Errorf("snapshot: %w", wire.ErrMalformed)
 	}
-	m.Now = Instant(r.Varint())
-	m.session = decodeUint32(r)
+	m.Now = model.Instant(r.Varint())
+	m.session = model.DecodeUint32(r)
 	if first&snapshotRuled != 0 {
 		if err := m.readRules(r); err != nil {
 			return nil, 0, err
@@ -116,11 +109,11 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 		return nil, 0, err
 	}
 	if first&snapshotRuled != 0 {
-		m.Topology.decodeVersions(r)
+		m.Topology.DecodeVersions(r)
 	}
 	if first&snapshotCluster != 0 {
 		m.decodeReroutes(r)
-		m.Topology.decodeGroups(r)
+		m.Topology.DecodeGroups(r)
 		m.receipts.decode(r)
 		if !m.clustered() {
 			r.Fail() // a machine would have written another version
@@ -173,12 +166,12 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []lineView) {
+func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []lineView) {
 	if ruled {
 		q.decodeRetained(r)
 	}
 	q.NextSeq = r.Uvarint()
-	for _, n := range q.Count.list() {
+	for _, n := range q.counters() {
 		*n = r.Uvarint()
 	}
 	q.roster.turn = r.Uvarint()
@@ -206,7 +199,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
 			untaken--
 		}
-		if q.dedup().withMessage() && q.ids.has(q.number(e)) {
+		if q.dedup().EndsWithMessage() && q.ids.has(q.number(e)) {
 			ids++
 		}
 		if e.hasOptional {
@@ -229,7 +222,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 	if n := r.Count(smallestEntry); n > 0 {
 		last := delayed{}
 		for i := range n {
-			d := delayed{at: Instant(r.Varint()), Entry: take()}
+			d := delayed{at: model.Instant(r.Varint()), Entry: take()}
 			if i > 0 && !byTime(last, d) || q.pausesInGroup(&d.Entry) && !q.charge(&d.Entry) {
 				r.Fail()
 				return
@@ -242,9 +235,9 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		q.dying = newDying()
 		last := dying{}
 		for i := range n {
-			d := dying{Entry: take(), at: Instant(r.Varint()), reason: DeathReason(r.Byte()), note: r.String()}
-			if i > 0 && !bySeqDying(last, d) || d.reason < DeadRejected || d.reason > deadLast ||
-				q.dedup().withMessage() && q.ids.has(q.number(d.Entry)) {
+			d := dying{Entry: take(), at: model.Instant(r.Varint()), reason: model.DeathReason(r.Byte()), note: r.String()}
+			if i > 0 && !bySeqDying(last, d) || d.reason < model.DeadRejected || d.reason > model.LastDeathReason ||
+				q.dedup().EndsWithMessage() && q.ids.has(q.number(d.Entry)) {
 				r.Fail()
 				return
 			}
@@ -259,14 +252,14 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		return
 	}
 	for range consumers {
-		c := &consumer{id: ConsumerID(r.Uvarint())}
-		prefetch := decodeUint32(r)
+		c := &consumer{id: model.ConsumerID(r.Uvarint())}
+		prefetch := model.DecodeUint32(r)
 		c.priority = decodeConsumerPriority(r)
 		flags := r.Byte()
-		c.prefetch = int32(min(prefetch, MaxPrefetch))
+		c.prefetch = int32(min(prefetch, model.MaxPrefetch))
 		c.lastTag = r.Uvarint()
 		c.turn = r.Uvarint()
-		if prefetch > MaxPrefetch || !c.setFlags(flags) || q.roster.find(c.id) != nil {
+		if prefetch > model.MaxPrefetch || !c.setFlags(flags) || q.roster.find(c.id) != nil {
 			r.Fail()
 			return
 		}
@@ -277,7 +270,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 	if ruled {
 		q.decodeHolds(r)
 	}
-	if optionals != btree.Len(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
+	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
 		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.reseat(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
@@ -290,7 +283,7 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 	last := uint64(0)
 	names := map[string]string{} // so that the messages with one GroupID share the string
 	for range r.Count(5) {
-		x := optional{seq: r.Uvarint(), ttl: time.Duration(r.Varint()), start: Instant(r.Varint())}
+		x := optional{seq: r.Uvarint(), ttl: time.Duration(r.Varint()), start: model.Instant(r.Varint())}
 		if name := r.Bytes(); len(name) > 0 {
 			if _, ok := names[string(name)]; !ok {
 				names[string(name)] = string(name)
@@ -299,7 +292,7 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 		}
 		x.first = r.Uvarint()
 		x.timed = timed && r.Bool()
-		if len(x.group) > route.MaxNameBytes || x.seq <= last || x.first >= x.seq || x.ttl < NoWait || x.ttl > MaxDelay ||
+		if len(x.group) > route.MaxNameBytes || x.seq <= last || x.first >= x.seq || x.ttl < model.NoWait || x.ttl > model.MaxDelay ||
 			x == (optional{seq: x.seq}) || x.timed && x.start == 0 {
 			r.Fail()
 			return
@@ -326,13 +319,13 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 	var inOrder []held
 	for range loans {
 		s, index := r.Uvarint(), r.Uvarint()
-		tag, deadline, extended := r.Uvarint(), Instant(r.Varint()), r.Bool()
+		tag, deadline, extended := r.Uvarint(), model.Instant(r.Varint()), r.Bool()
 		e := take()
 		if s >= slots || !q.charge(&e) || index >= uint64(len(q.roster.all)) || r.Err() != nil || l.slots[s] != nil {
 			r.Fail()
 			return
 		}
-		next := held{extension{deadline, SlotID(s)}, extended}
+		next := held{extension{deadline, model.SlotID(s)}, extended}
 		if n := len(inOrder); n > 0 {
 			before := inOrder[n-1]
 			if before.extended && (!extended || !byDeadline(before.extension, next.extension)) ||
@@ -352,7 +345,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 			return
 		}
 		taken[s] = true
-		l.free = append(l.free, SlotID(s))
+		l.free = append(l.free, model.SlotID(s))
 	}
 	// First the list by deadline, in the order in which it was written, then each holder's list by tag.
 	for _, h := range inOrder {
@@ -360,8 +353,8 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 			if l.extended == nil {
 				l.extended = newExtended()
 			}
-			l.slots[h.slot].older = noSlot
-			l.slots[h.slot].newer = noSlot
+			l.slots[h.slot].older = model.NoSlot
+			l.slots[h.slot].newer = model.NoSlot
 			btree.ReplaceOrInsert(l.extended, h.extension)
 			continue
 		}
@@ -371,7 +364,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 	for _, h := range inOrder {
 		ln := l.slots[h.slot]
 		newest := ln.holder.newest
-		if ln.tag == 0 || ln.tag > ln.holder.lastTag || newest != noSlot && l.slots[newest].tag == ln.tag {
+		if ln.tag == 0 || ln.tag > ln.holder.lastTag || newest != model.NoSlot && l.slots[newest].tag == ln.tag {
 			r.Fail()
 			return
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -58,9 +59,9 @@ func (m *Machine) hasJobState() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(m.schedules.all, func(s *ScheduleState) bool { return s.Message.OwnRetries() }) ||
+	return slices.ContainsFunc(m.schedules.all, func(s *model.ScheduleState) bool { return s.Message.OwnRetries() }) ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool {
 			return btree.Len(q.extras) > 0 || q.status != nil && btree.Len(q.status.listing) > 0 || q.Def.WorkflowField() != "" ||
-				q.dedup().workflowField() != ""
+				q.dedup().WorkflowField() != ""
 		})
 }

@@ -5,6 +5,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Piece is the first state of one Raft group of a new cluster.
@@ -18,27 +20,28 @@ type Piece struct {
 //
 // First m is opened as a broker would open it at the wall clock time now: unacked messages are requeued with a failure, and transient
 // queues end. Each piece is then as a cluster leaves it when all its nodes have stopped. It follows the latest rules.
-func (m *Machine) Split(now Instant, groups int) []Piece {
+func (m *Machine) Split(now model.Instant, groups int) []Piece {
 	invariant.Check(m.Role == RoleAll && !m.Shared && groups > 0, "Split of a machine with role %d into %d groups", m.Role, groups)
 	m.SetRules(RulesLatest)
 	m.Apply(0, AppendOpenWithClock(nil, now, true, m.Clock, m.Resume(now, 0, true)), nil) // messages that this frees are not copied
 
-	var defs []QueueDef
+	var defs []model.QueueDef
 	for _, q := range m.Order {
-		if q.Def.ID != ParkingID {
+		if q.Def.ID != model.ParkingID {
 			defs = append(defs, q.Def)
 		}
 	}
-	t := m.Topology.clone()
-	t.assign(defs, Grouping{Most: groups})
+	t := m.Topology.Clone()
+	t.AssignGroups(defs, topology.Grouping{MaxGroups: groups})
 
 	metadata := m.piece(RoleMetadata, t)
 	metadata.schedules = m.schedules
-	parking := m.piece(RoleQueue, topologyOf(m.Queues[ParkingID].Def))
-	pieces, homes := []Piece{{1, metadata}, {OwnLog(ParkingID), parking}}, map[QueueID]*Machine{ParkingID: parking}
+	parking := m.piece(RoleQueue, topology.OfQueue(m.Queues[model.ParkingID].Def))
+	pieces, homes := []Piece{{1, metadata}, {topology.OwnLog(model.ParkingID), parking}},
+		map[model.QueueID]*Machine{model.ParkingID: parking}
 	for _, plan := range t.Plans() {
-		group := m.piece(RoleGroup, emptyTopology(TopologyLimits{}))
-		group.placed = plan.last
+		group := m.piece(RoleGroup, topology.Empty(topology.Limits{}))
+		group.placed = plan.Last
 		pieces = append(pieces, Piece{plan.Group, group})
 		for _, id := range plan.Queues {
 			homes[id] = group
@@ -65,10 +68,10 @@ func (m *Machine) Split(now Instant, groups int) []Piece {
 
 // piece returns a machine without queues that continues the time of m. Its Ahead is 0, like that of the groups that the cluster creates
 // later, so the time of m becomes the time of the cluster.
-func (m *Machine) piece(role Role, t *Topology) *Machine {
+func (m *Machine) piece(role Role, t *topology.Topology) *Machine {
 	return &Machine{
 		Role: role, Now: m.Now, Clock: Clock{Offset: m.Offset}, session: m.session, rules: m.rules, Shared: true,
-		Topology: t, Queues: make(map[QueueID]*Queue), timers: newTimers(),
+		Topology: t, Queues: make(map[model.QueueID]*Queue), timers: newTimers(),
 	}
 }
 
@@ -88,5 +91,5 @@ func (p Piece) Refs() []engine.Ref {
 
 // View returns the state of the piece for another log, which has the command of each ref at moved(ref).
 func (p Piece) View(moved func(engine.Ref) engine.Ref) *View {
-	return p.Machine.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return moved(ref) })
+	return p.Machine.RelocatedView(func(_ model.QueueID, ref engine.Ref) engine.Ref { return moved(ref) })
 }

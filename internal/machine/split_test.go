@@ -8,6 +8,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: the pieces of a machine hold all its messages and stamps, under their new refs. Method: the snapshot of each piece is decoded and
@@ -15,34 +17,35 @@ import (
 
 func TestSplit(t *testing.T) {
 	s := newStampedQueues()
-	ds := []Declaration{
-		Settings{Name: "left", AtomicSet: "pair", Priorities: 3}, Settings{Name: "fatal", MaxRetries: NoRetry},
-		Settings{Name: "right", AtomicSet: "pair"}, Settings{Name: "reply", Transient: true},
+	ds := []model.Declaration{
+		model.Settings{Name: "left", AtomicSet: "pair", Priorities: 3}, model.Settings{Name: "fatal", MaxRetries: model.NoRetry},
+		model.Settings{Name: "right", AtomicSet: "pair"}, model.Settings{Name: "reply", Transient: true},
 	}
-	require.Equal(t, AnswerOK, s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds)).Answer.Code)
-	id := func(name string) QueueID { def, _ := s.m.Topology.Queue(name); return def.ID }
-	want := map[QueueID][]engine.Ref{}
-	publish := func(m Message, targets ...QueueID) {
-		s.apply(AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), targets), &m, MessageID{}, nil))
+	require.Equal(t, AnswerOK, s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, ds)).Answer.Code)
+	id := func(name string) model.QueueID { def, _ := s.m.Topology.Queue(name); return def.ID }
+	want := map[model.QueueID][]engine.Ref{}
+	publish := func(m model.Message, targets ...model.QueueID) {
+		s.apply(model.AppendMessage(model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), targets), &m, model.MessageID{},
+			nil))
 		for _, target := range targets {
 			want[target] = append(want[target], s.ref+1000)
 		}
 	}
 	for i := range 2000 { // enough to be packed
-		publish(Message{Priority: uint8(i % 2)}, id("left"), id("right"))
+		publish(model.Message{Priority: uint8(i % 2)}, id("left"), id("right"))
 	}
-	publish(Message{GroupID: "g", TTL: time.Hour}, id("left"), ParkingID)
-	publish(Message{DeliverAt: time.Unix(3600, 0)}, id("right"))
-	publish(Message{}, id("fatal"))
+	publish(model.Message{GroupID: "g", TTL: time.Hour}, id("left"), model.ParkingID)
+	publish(model.Message{DeliverAt: time.Unix(3600, 0)}, id("right"))
+	publish(model.Message{}, id("fatal"))
 	s.apply(Attach{Queue: id("fatal"), Consumer: 1, Prefetch: 1}.AppendTo(nil, s.now)) // Split makes its delivery die
-	stamp := Stamp{Sender: 7, Seq: 1}
+	stamp := model.Stamp{Sender: 7, Seq: 1}
 	s.publish(stamp, false, id("open"))
 	want[id("open")] = []engine.Ref{s.ref + 1000}
-	ids := map[string]QueueID{"left": id("left"), "right": id("right"), "fatal": id("fatal"), "open": id("open")}
+	ids := map[string]model.QueueID{"left": id("left"), "right": id("right"), "fatal": id("fatal"), "open": id("open")}
 
 	pieces := s.m.Split(s.now+1, 3)
 	require.Len(t, pieces, 5)
-	got, homes := map[QueueID][]engine.Ref{}, map[QueueID]*Machine{}
+	got, homes := map[model.QueueID][]engine.Ref{}, map[model.QueueID]*Machine{}
 	for _, p := range pieces {
 		var snapshot []byte
 		require.NoError(t, p.View(func(ref engine.Ref) engine.Ref { return ref + 1000 }).Write(func(piece []byte) error {
@@ -73,6 +76,6 @@ func TestSplit(t *testing.T) {
 	_, transient := metadata.Queue("reply")
 	require.False(t, transient)
 	for i, plan := range metadata.Plans() {
-		require.Nil(t, pieces[2+i].Machine.Toward(plan))
+		require.Nil(t, pieces[2+i].Machine.NextPlacement(plan))
 	}
 }

@@ -3,75 +3,16 @@ package machine
 import (
 	"encoding/hex"
 	"math"
-	"strconv"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Limits of a StatusMemory.
-const (
-	MaxStatusWindow    = 90 * 24 * time.Hour
-	MaxResultBytes     = 4 << 10
-	MinStatusBytes     = 2 * MaxResultBytes // so that the largest outcome fits
-	MaxStatusBytes     = 1 << 32
-	DefaultStatusBytes = 32 << 20 // a replay applies it, so it is part of the format
-
-	// OutcomeBytes is what an outcome counts without its texts. It decides what is forgotten, so it is part of the format.
-	OutcomeBytes = 128
-	// mostWhere is how many queues the outcome of a dead message names at most.
-	mostWhere = 64
-)
-
-// StatusMemory says how long a queue remembers how its messages have ended, as bourse.StatusMemory describes it. With the zero value it
-// does not know its messages by id.
-type StatusMemory struct {
-	Window   time.Duration // from when a message has left the queue
-	MaxBytes int64         // of all outcomes; then the oldest is forgotten early
-	List     bool          // outcomes are listed, see listing.go; it is encoded with the job limits
-}
-
-// Validate checks the fields, as those of Queue.Status.
-func (d StatusMemory) Validate() *engine.InvalidError {
-	switch {
-	case d.Window < 0 || d.Window > MaxStatusWindow:
-		return engine.Invalid("Queue.Status.Window", "is %v, want 0 to %v", d.Window, MaxStatusWindow)
-	case d.MaxBytes != 0 && (d.MaxBytes < MinStatusBytes || d.MaxBytes > MaxStatusBytes):
-		return engine.Invalid("Queue.Status.MaxBytes", "is %d, want 0, or %d to %d", d.MaxBytes, MinStatusBytes, int64(MaxStatusBytes))
-	case d.MaxBytes != 0 && d.Window == 0:
-		return engine.Invalid("Queue.Status.MaxBytes", "is set without Window")
-	case d.List && d.Window == 0:
-		return engine.Invalid("Queue.Status.List", "is set without Window")
-	}
-	return nil
-}
-
-// withDefaults divides the default among the partitions of a queue.
-func (d StatusMemory) withDefaults(partitions int) StatusMemory {
-	if d.MaxBytes == 0 && d.Window != 0 {
-		d.MaxBytes = DefaultStatusBytes / int64(min(max(partitions, 1), MaxPartitions))
-	}
-	return d
-}
-
-// compare adds the fields in which have is not as d; both have their defaults.
-func (d StatusMemory) compare(have StatusMemory, f *route.Differences) {
-	f.Add("Status.Window", have.Window.String(), d.Window.String())
-	f.Add("Status.MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
-	f.Add("Status.List", strconv.FormatBool(have.List), strconv.FormatBool(d.List))
-}
-
-func (d StatusMemory) appendTo(dst []byte) []byte {
-	return wire.AppendVarint(wire.AppendVarint(dst, int64(d.Window)), d.MaxBytes)
-}
-
-func decodeStatusMemory(r *wire.Reader) StatusMemory {
-	return StatusMemory{Window: time.Duration(r.Varint()), MaxBytes: r.Varint()}
-}
+// mostWhere is how many queues the outcome of a dead message names at most.
+const mostWhere = 64
 
 // statuses is what a queue with a StatusMemory knows by id. Elements never change in place, so that a snapshot can share the trees.
 //
@@ -99,38 +40,29 @@ type present struct {
 // tracked is a message that is in its queue.
 type tracked struct {
 	number uint64
-	key    IDKey
-	lent   Instant // when it was last delivered; 0: never
-	slot   SlotID  // of that delivery
+	key    model.IDKey
+	lent   model.Instant // when it was last delivered; 0: never
+	slot   model.SlotID  // of that delivery
 }
-
-// Fate says how a message has left its queue.
-type Fate uint8
-
-const (
-	FateDone      Fate = iota + 1 // it was acked
-	FateDead                      // it died
-	FateCancelled                 // it was cancelled or aborted
-)
 
 // outcome is what is remembered of a message that has left its queue.
 type outcome struct {
 	number   uint64
-	key      IDKey
-	at       Instant
+	key      model.IDKey
+	at       model.Instant
 	attempts uint32
-	fate     Fate
-	reason   DeathReason
+	fate     model.Fate
+	reason   model.DeathReason
 	text     string // the result, or the note of the death
 	where    string // the queues that got it when it was dead, see AppendTargets; "": none
 }
 
-func (o *outcome) size() int64 { return int64(OutcomeBytes + len(o.text) + len(o.where)) }
+func (o *outcome) size() int64 { return int64(model.OutcomeBytes + len(o.text) + len(o.where)) }
 
 func newPresent() present { return present{newTrackedKeys(), newTracked()} }
 
 // newStatuses returns nil if d is the zero value.
-func newStatuses(d StatusMemory) *statuses {
+func newStatuses(d model.StatusMemory) *statuses {
 	if d.Window == 0 {
 		return nil
 	}
@@ -151,7 +83,7 @@ func (p present) remove(number uint64) (tracked, bool) {
 }
 
 // newest returns the message with a key that came last.
-func (p present) newest(key IDKey) (t tracked, ok bool) {
+func (p present) newest(key model.IDKey) (t tracked, ok bool) {
 	btree.DescendLessOrEqual(p.keys, keyed{key, math.MaxUint64}, func(k keyed) bool {
 		if k.key == key {
 			t, ok = btree.Get(p.messages, tracked{number: k.seq})
@@ -162,19 +94,19 @@ func (p present) newest(key IDKey) (t tracked, ok bool) {
 }
 
 // idKey returns the key of the id of a message as its consumers see it, whoever made it. r is at the id, behind the attributes.
-func (a *attributes) idKey(r wire.Reader) IDKey {
+func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	var id []byte
-	if a.flags&flagGivenID != 0 {
+	if a.Flags&model.FlagGivenID != 0 {
 		id = r.Bytes()
 	} else {
-		id = hex.AppendEncode(make([]byte, 0, 2*MadeIDBytes), r.Fixed(MadeIDBytes))
+		id = hex.AppendEncode(make([]byte, 0, 2*model.GeneratedIDBytes), r.Fixed(model.GeneratedIDBytes))
 	}
-	mustDecode(CmdEnqueue, r.Err())
-	return KeyOf(id)
+	mustDecode(model.CmdEnqueue, r.Err())
+	return model.KeyOf(id)
 }
 
 // track adds the message that has just arrived. What became of an earlier one with its id is forgotten.
-func (q *Queue) track(key IDKey) {
+func (q *Queue) track(key model.IDKey) {
 	q.status.forget(key)
 	if q.retained == nil || q.retained.status.records(q.now) {
 		q.status.add(tracked{number: q.NextSeq - 1, key: key})
@@ -182,7 +114,7 @@ func (q *Queue) track(key IDKey) {
 }
 
 // trackLoan notes that e is unacked, in a slot.
-func (q *Queue) trackLoan(e *Entry, slot SlotID) {
+func (q *Queue) trackLoan(e *Entry, slot model.SlotID) {
 	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
 		t.lent = q.now
 		t.slot = slot
@@ -203,12 +135,12 @@ func (q *Queue) conclude(e Entry, o outcome) {
 		if label := q.extraOf(&e).label; label != "" {
 			q.status.list(listed{o.position(), label})
 		}
-		q.forgetOutcomes(2 * MinStatusBytes / OutcomeBytes) // more than it takes to make room for one
+		q.forgetOutcomes(2 * model.MinStatusBytes / model.OutcomeBytes) // more than it takes to make room for one
 	}
 }
 
 // untrack forgets the id of the message at p, so that it leaves no outcome.
-func (q *Queue) untrack(p Position) {
+func (q *Queue) untrack(p model.Position) {
 	if e, ok := q.entryAt(p); ok && q.status != nil {
 		q.status.remove(q.number(e))
 	}
@@ -217,7 +149,7 @@ func (q *Queue) untrack(p Position) {
 // concludeDone is conclude for an ack.
 func (q *Queue) concludeDone(e *Entry, result string) {
 	if q.status != nil {
-		q.conclude(*e, outcome{fate: FateDone, attempts: e.Failures + 1, text: result})
+		q.conclude(*e, outcome{fate: model.FateDone, attempts: e.Failures + 1, text: result})
 	}
 	if q.flows != nil {
 		q.endStep(e, noticeDone, result)
@@ -229,29 +161,21 @@ func (q *Queue) concludeDead(d dying, where wire.Reader) {
 	if q.status == nil {
 		return
 	}
-	o := outcome{fate: FateDead, attempts: d.Failures, reason: d.reason, text: ClipNote(d.note)}
+	o := outcome{fate: model.FateDead, attempts: d.Failures, reason: d.reason, text: model.ClipNote(d.note)}
 	if ids := decodeWhere(&where); len(ids) > 0 {
-		o.where = string(AppendTargets(nil, ids[:min(len(ids), mostWhere)]))
+		o.where = string(model.AppendTargets(nil, ids[:min(len(ids), mostWhere)]))
 	}
 	q.conclude(d.Entry, o)
 }
 
 // decodeWhere reads what AppendTargets wrote, if r has anything left.
-func decodeWhere(r *wire.Reader) (ids []QueueID) {
+func decodeWhere(r *wire.Reader) (ids []model.QueueID) {
 	if r.Len() == 0 {
 		return nil
 	}
-	ids = decodeIDList(r)
+	ids = model.DecodeTargets(r)
 	if len(ids) == 0 {
 		r.Fail()
-	}
-	return ids
-}
-
-// decodeIDList reads what AppendTargets wrote.
-func decodeIDList(r *wire.Reader) (ids []QueueID) {
-	for range r.Count(1) {
-		ids = append(ids, QueueID(r.Uvarint()))
 	}
 	return ids
 }
@@ -266,7 +190,7 @@ func (s *statuses) remember(o outcome) {
 }
 
 // forget removes the outcome with a key, if there is one.
-func (s *statuses) forget(key IDKey) {
+func (s *statuses) forget(key model.IDKey) {
 	if k, ok := btree.Delete(s.outcomeKeys, keyed{key: key}); ok {
 		o, _ := btree.Delete(s.outcomes, outcome{number: k.seq})
 		s.bytes -= o.size()
@@ -281,7 +205,7 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 	s, limits := q.status, q.statusMemory()
 	for ; n < most; n++ {
 		o, ok := btree.Min(s.outcomes)
-		early := o.at+Instant(limits.Window) > q.now
+		early := o.at+model.Instant(limits.Window) > q.now
 		if !ok || early && s.bytes <= limits.MaxBytes {
 			break
 		}
@@ -292,7 +216,7 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 }
 
 // outcomesDue returns when forgetOutcomes should be called; 0: never. It is late on purpose, as idIndex.due is.
-func (q *Queue) outcomesDue() Instant {
+func (q *Queue) outcomesDue() model.Instant {
 	o, ok := btree.Min(q.status.outcomes)
 	if !ok {
 		return 0
@@ -302,7 +226,7 @@ func (q *Queue) outcomesDue() Instant {
 		return newest.at // a time that has passed, and is the same after a restart
 	}
 	window := q.statusMemory().Window
-	return o.at + Instant(window+max(window/16, time.Second))
+	return o.at + model.Instant(window+max(window/16, time.Second))
 }
 
 // armOutcomes is arm for a command that lets a message leave q and does not touch q afterwards.
@@ -319,64 +243,48 @@ func (q *Queue) updateStatus() {
 	}
 }
 
-// Status is what a queue knows of an id.
-type Status struct {
-	Position Position // of the message; its State is 0 if it has left
-	Fate     Fate     // 0 if it has not
-	Place    int      // ready: 1 and the number of ready messages before it
-	Attempts uint32   // deliveries that failed, and the one that it is in or that ended it
-	Arrived  Instant  // 0 if it has left
-	At       Instant  // delayed: until when; unacked, dying: since when; else when it left
-	Reason   DeathReason
-	Text     string // the result, or the note of the death
-	Where    []QueueID
-	Error    string // of the latest failed delivery, while the message is in the queue
-	Progress string // likewise, see Progress.Encode
-	Shard    string // see Settings.ShardName
-}
-
 // Status returns the state at a time of the newest message with an id, or the last outcome if there is no such message. It returns false
 // if neither is known.
-func (q *Queue) Status(id string, now Instant) (Status, bool) {
+func (q *Queue) Status(id string, now model.Instant) (model.Status, bool) {
 	if q.status == nil {
-		return Status{}, false
+		return model.Status{}, false
 	}
-	key := KeyOf([]byte(id))
+	key := model.KeyOf([]byte(id))
 	if t, ok := q.status.newest(key); ok {
 		return q.statusOf(t), true
 	}
 	o, ok := q.status.outcomeOf(key)
-	if !ok || o.at+Instant(q.statusMemory().Window) <= now {
-		return Status{}, false
+	if !ok || o.at+model.Instant(q.statusMemory().Window) <= now {
+		return model.Status{}, false
 	}
 	return q.statusOfOutcome(&o), true
 }
 
-func (q *Queue) statusOfOutcome(o *outcome) Status {
+func (q *Queue) statusOfOutcome(o *outcome) model.Status {
 	where := wire.NewReader([]byte(o.where))
-	return Status{
+	return model.Status{
 		Fate: o.fate, Attempts: o.attempts, At: o.at, Reason: o.reason, Text: o.text, Where: decodeWhere(&where), Shard: q.Def.ShardName(),
 	}
 }
 
-func (q *Queue) statusOf(t tracked) Status {
-	lent := Position{Seq: q.seqOf(t.number), State: StateUnacked, slot: t.slot}
+func (q *Queue) statusOf(t tracked) model.Status {
+	lent := model.Position{Seq: q.seqOf(t.number), State: model.StateUnacked, Slot: t.slot}
 	if lent.Seq != t.number {
-		lent.first = t.number
+		lent.OriginalSeq = t.number
 	}
 	p, e, _ := q.Locate(lent)
-	s := Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
+	s := model.Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
 	s.Progress = q.extraOf(&e).progress
 	s.Shard = q.Def.ShardName()
 	switch p.State {
-	case StateReady:
+	case model.StateReady:
 		s.Place = 1 + q.ready.before(e.Level, e.Seq)
-	case StateDelayed:
-		s.At = p.at
-	case StateUnacked:
+	case model.StateDelayed:
+		s.At = p.At
+	case model.StateUnacked:
 		s.At = t.lent
 		s.Attempts++
-	case StateDying:
+	case model.StateDying:
 		d, _ := q.dyingMessage(e.Seq)
 		s.At = d.at
 		s.Reason = d.reason
@@ -425,12 +333,12 @@ func (l *line) before(seq uint64) (n int) {
 }
 
 // weight is what s takes. s may be nil.
-func (s *statuses) weight() Weight {
+func (s *statuses) weight() model.MemoryUsage {
 	if s == nil {
-		return Weight{}
+		return model.MemoryUsage{}
 	}
 	outcomes := btree.Bytes(s.outcomeKeys) + btree.Bytes(s.outcomes) + btree.Bytes(s.listing)
-	return Weight{Messages: btree.Bytes(s.keys) + btree.Bytes(s.messages), IDs: outcomes, Outcomes: outcomes}
+	return model.MemoryUsage{Messages: btree.Bytes(s.keys) + btree.Bytes(s.messages), IDs: outcomes, Outcomes: outcomes}
 }
 
 // len returns the number of outcomes. s may be nil.
@@ -456,23 +364,24 @@ func (s *statuses) view() *statuses {
 func (s *statuses) write(buf *[]byte, flush func() bool) {
 	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.messages)))
 	btree.Ascend(s.messages, func(t tracked) bool {
-		b := t.key.appendTo(wire.AppendUvarint(*buf, t.number))
+		b := t.key.AppendTo(wire.AppendUvarint(*buf, t.number))
 		*buf = wire.AppendUvarint(wire.AppendVarint(b, int64(t.lent)), uint64(t.slot))
 		return flush()
 	})
 	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.outcomes)))
 	btree.Ascend(s.outcomes, func(o outcome) bool {
-		b := wire.AppendUvarint(wire.AppendVarint(o.key.appendTo(*buf), int64(o.at)), uint64(o.attempts))
+		b := wire.AppendUvarint(wire.AppendVarint(o.key.AppendTo(*buf), int64(o.at)), uint64(o.attempts))
 		*buf = wire.AppendString(wire.AppendString(append(b, byte(o.fate), byte(o.reason)), o.text), o.where)
 		return flush()
 	})
 }
 
 // decode reads what write wrote. No outcome is later than now.
-func (s *statuses) decode(r *wire.Reader, now Instant) {
+func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 	last := uint64(0)
 	for range r.Count(smallestID) {
-		t := tracked{number: r.Uvarint(), key: decodeKey(r), lent: Instant(r.Varint()), slot: SlotID(decodeUint32(r))}
+		t := tracked{number: r.Uvarint(), key: model.DecodeIDKey(r), lent: model.Instant(r.Varint()),
+			slot: model.SlotID(model.DecodeUint32(r))}
 		if r.Err() != nil || t.number <= last || t.slot < 0 {
 			r.Fail()
 			return
@@ -480,11 +389,11 @@ func (s *statuses) decode(r *wire.Reader, now Instant) {
 		s.add(t)
 		last = t.number
 	}
-	before := Instant(0)
+	before := model.Instant(0)
 	for range r.Count(smallestID) {
-		o := outcome{key: decodeKey(r), at: Instant(r.Varint()), attempts: decodeUint32(r)}
-		o.fate = Fate(r.Byte())
-		o.reason = DeathReason(r.Byte())
+		o := outcome{key: model.DecodeIDKey(r), at: model.Instant(r.Varint()), attempts: model.DecodeUint32(r)}
+		o.fate = model.Fate(r.Byte())
+		o.reason = model.DeathReason(r.Byte())
 		o.text = r.String()
 		o.where = r.String()
 		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || btree.Has(s.outcomeKeys, keyed{key: o.key}) {
@@ -498,8 +407,9 @@ func (s *statuses) decode(r *wire.Reader, now Instant) {
 
 func (o *outcome) valid() bool {
 	where := wire.NewReader([]byte(o.where))
-	return len(decodeWhere(&where)) <= mostWhere && where.Done() == nil && len(o.text) <= MaxResultBytes &&
-		o.fate >= FateDone && o.fate <= FateCancelled && o.reason <= deadLast && (o.reason != 0) == (o.fate == FateDead)
+	return len(decodeWhere(&where)) <= mostWhere && where.Done() == nil && len(o.text) <= model.MaxResultBytes &&
+		o.fate >= model.FateDone && o.fate <= model.FateCancelled && o.reason <= model.LastDeathReason &&
+		(o.reason != 0) == (o.fate == model.FateDead)
 }
 
 // checkStatus tests the invariants of statuses.
@@ -513,11 +423,11 @@ func (q *Queue) checkStatus(updated bool) {
 	invariant.Check(btree.Len(s.keys) == btree.Len(s.messages) && btree.Len(s.outcomeKeys) == btree.Len(s.outcomes),
 		"statuses 2: the trees differ in length")
 	for t := range btree.All(s.messages) {
-		_, _, there := q.Locate(Position{Seq: t.number})
+		_, _, there := q.Locate(model.Position{Seq: t.number})
 		invariant.Check(there, "statuses 1: message %d is gone", t.number)
 		invariant.Check(btree.Has(s.keys, keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
 	}
-	bytes, before := s.checkListing(), Instant(0)
+	bytes, before := s.checkListing(), model.Instant(0)
 	for o := range btree.All(s.outcomes) {
 		k, _ := btree.Get(s.outcomeKeys, keyed{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)

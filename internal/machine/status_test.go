@@ -14,7 +14,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -24,42 +26,44 @@ import (
 
 // withStatuses returns cmd with a StatusMemory in each queue that it declares or updates, and with a result if it is an ack.
 func withStatuses(cmd []byte) []byte {
-	r := wire.NewReader(cmd[CommandHeader:])
-	switch CommandKind(cmd[0]) {
-	case CmdSettle:
-		c := decodeSettle(&r)
+	r := wire.NewReader(cmd[model.CommandHeader:])
+	switch model.CommandKind(cmd[0]) {
+	case model.CmdSettle:
+		c := model.DecodeSettle(&r)
 		c.Result = fmt.Sprint("result ", c.Tag)
-		return append(bytes.Clone(cmd[:CommandHeader]), c.AppendTo(nil, 0)[CommandHeader:]...)
-	case CmdDeclare:
-		decodeLimits(&r)
-	case CmdUpdate:
+		return append(bytes.Clone(cmd[:model.CommandHeader]), c.AppendTo(nil, 0)[model.CommandHeader:]...)
+	case model.CmdDeclare:
+		DecodeLimits(&r)
+	case model.CmdUpdate:
 	default:
 		return cmd
 	}
 	r.Uint64()
 	head := bytes.Clone(cmd[:len(cmd)-r.Len()])
-	ds := decodeDeclarations(&r)
+	ds := model.DecodeDeclarations(&r)
 	for i, d := range ds {
-		if q, ok := d.(Settings); ok {
-			q.Status = StatusMemory{Window: MaxStatusWindow, MaxBytes: MinStatusBytes, List: true}
+		if q, ok := d.(model.Settings); ok {
+			q.Status = model.StatusMemory{Window: model.MaxStatusWindow, MaxBytes: model.MinStatusBytes, List: true}
 			ds[i] = q
 		}
 	}
-	return append(AppendDeclarations(head, ds), r.Rest()...)
+	return append(model.AppendDeclarations(head, ds), r.Rest()...)
 }
 
 // seenByID returns the newest message with each id, and its place if it is ready. ids keeps the id with which each has come, by queue and
 // number: a walk edits that too, which no broker does.
-func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint64]string) (items map[string]Item, places map[string]int) {
-	items = map[string]Item{}
+func seenByID(
+	t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint64]string,
+) (items map[string]model.Item, places map[string]int) {
+	items = map[string]model.Item{}
 	places = map[string]int{}
 	place := 0
 	for m := range q.Messages {
-		var e Envelope
+		var e model.Envelope
 		if m.Entry.Part == 0 {
 			require.NoError(t, e.Find(log[m.Entry.Ref]))
 		} else {
-			part, err := PartOf(log[m.Entry.Ref], m.Entry.Part)
+			part, err := model.PartOf(log[m.Entry.Ref], m.Entry.Part)
 			require.NoError(t, err)
 			require.NoError(t, e.FindIn(part))
 		}
@@ -67,7 +71,7 @@ func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint
 		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
 		ids[name] = cmp.Or(ids[name], e.IDText())
 		if id := ids[name]; m.Position.Number() > items[id].Position.Number() {
-			places[id] = place * int(bit(m.Position.State == StateReady))
+			places[id] = place * int(bit(m.Position.State == model.StateReady))
 			items[id] = m
 		}
 	}
@@ -75,7 +79,7 @@ func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint
 }
 
 func TestMachineStatusOnRandomWalks(t *testing.T) {
-	states, fates := map[State]int{}, map[Fate]int{}
+	states, fates := map[model.State]int{}, map[model.Fate]int{}
 	for seed := range uint64(patience.Size(4, 20)) {
 		w := newWalker(t, seed)
 		w.open(false)
@@ -89,7 +93,7 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 		}
 		var plain, first, second *Machine
 		for _, m := range []**Machine{&plain, &first, &second} {
-			*m = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+			*m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 		}
 		rng := rand.New(rand.NewPCG(seed, 2))
 		log, ids := map[engine.Ref][]byte{}, map[[2]uint64]string{}
@@ -111,7 +115,7 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 			second.Apply(l.ref, cmd, nil)
 			require.Equal(t, want.Answer.Code, got.Answer.Code, at)
 			first.Check()
-			if i%5 == 0 || CommandKind(cmd[0]) == CmdPurge {
+			if i%5 == 0 || model.CommandKind(cmd[0]) == model.CmdPurge {
 				require.True(t, bytes.Equal(first.AppendTo(nil), second.AppendTo(nil)), at)
 			}
 			for _, q := range plain.Order[1:] { // without the parking queue
@@ -130,26 +134,26 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 	require.Len(t, fates, 3)
 }
 
-func tracking(t *testing.T, d Settings) *single {
+func tracking(t *testing.T, d model.Settings) *single {
 	if d.Status.Window == 0 {
 		d.Status.Window = time.Hour
 	}
 	return newSingle(t, d)
 }
 
-func (s *single) status(id string) Status {
+func (s *single) status(id string) model.Status {
 	s.m.Check()
 	got, _ := s.q.Status(id, s.now)
 	return got
 }
 
 // lend publishes a message with an id, and takes the next one.
-func (s *single) lend(id string) Settle {
-	s.send(Message{ID: id})
+func (s *single) lend(id string) model.Settle {
+	s.send(model.Message{ID: id})
 	s.attach(1, 0)
-	e, err := DecodeLoanEffect(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
+	e, err := DecodeDelivery(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
 	require.NoError(s.t, err)
-	return Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot}
+	return model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot}
 }
 
 func (s *single) finish(id, result string) {
@@ -159,62 +163,67 @@ func (s *single) finish(id, result string) {
 }
 
 func TestMachineStatusOfEachEnd(t *testing.T) {
-	reject := func(s *single, c Settle) {
-		c.Verdict = VerdictReject
+	reject := func(s *single, c model.Settle) {
+		c.Kind = model.SettleReject
 		c.Note = "no"
 		s.apply(c.AppendTo(nil, s.now))
 	}
-	change := func(s *single, what ChangeKind, abort bool) {
-		s.apply(Change{Queue: s.q.Def.ID, Position: Position{Seq: 1}, What: what, Abort: abort}.AppendTo(nil, s.now))
+	change := func(s *single, what model.ChangeKind, abort bool) {
+		s.apply(model.Change{Queue: s.q.Def.ID, Position: model.Position{Seq: 1}, What: what, Abort: abort}.AppendTo(nil, s.now))
 	}
-	done, rejected := Status{Fate: FateDone, Attempts: 1}, Status{Fate: FateDead, Attempts: 1, Reason: DeadRejected, Text: "no"}
-	result := Status{Fate: FateDone, Attempts: 1, Text: "42"}
-	moved := func(where ...QueueID) Status { s := rejected; s.Where = where; return s }
+	done, rejected := model.Status{Fate: model.FateDone, Attempts: 1},
+		model.Status{Fate: model.FateDead, Attempts: 1, Reason: model.DeadRejected, Text: "no"}
+	result := model.Status{Fate: model.FateDone, Attempts: 1, Text: "42"}
+	moved := func(where ...model.QueueID) model.Status { s := rejected; s.Where = where; return s }
 	for name, c := range map[string]struct {
-		def  Settings
-		end  func(s *single, c Settle)
-		want Status
+		def  model.Settings
+		end  func(s *single, c model.Settle)
+		want model.Status
 	}{
-		"ack": {end: func(s *single, c Settle) { c.Result = "42"; s.apply(c.AppendTo(nil, s.now)) }, want: result},
-		"inbox": {want: result, end: func(s *single, c Settle) {
-			c.Key = KeyOf([]byte("a"))
-			c.Verdict = VerdictDone
+		"ack": {end: func(s *single, c model.Settle) { c.Result = "42"; s.apply(c.AppendTo(nil, s.now)) }, want: result},
+		"inbox": {want: result, end: func(s *single, c model.Settle) {
+			c.Key = model.KeyOf([]byte("a"))
+			c.Kind = model.SettleDone
 			c.Result = "42"
 			s.apply(c.AppendTo(nil, s.now))
 		}},
-		"transaction": {want: result, end: func(s *single, c Settle) {
+		"transaction": {want: result, end: func(s *single, c model.Settle) {
 			c.Result = "42"
-			s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), &c, nil, nil))
+			s.apply(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, s.now), &c, nil, nil))
 		}},
-		"acks": {want: done, end: func(s *single, c Settle) {
+		"acks": {want: done, end: func(s *single, c model.Settle) {
 			s.apply(AppendAcks(nil, s.now, c.Queue, c.Consumer, AppendAck(nil, c.Tag, 0, c.Slot), 16))
 		}},
-		"ack up to": {end: func(s *single, c Settle) { s.apply(AckUpTo{c.Queue, c.Consumer, c.Tag}.AppendTo(nil, s.now)) }, want: done},
-		"discarded": {def: Settings{DeadLetter: DeadLetter{Discard: true}}, end: reject, want: rejected},
-		"moved": {want: moved(ParkingID), end: func(s *single, c Settle) {
+		"ack up to": {end: func(s *single, c model.Settle) { s.apply(AckUpTo{c.Queue, c.Consumer, c.Tag}.AppendTo(nil, s.now)) },
+			want: done},
+		"discarded": {def: model.Settings{DeadLetter: model.DeadLetter{Discard: true}}, end: reject, want: rejected},
+		"moved": {want: moved(model.ParkingID), end: func(s *single, c model.Settle) {
 			reject(s, c)
-			s.apply(AppendMessage(AppendTargets(AppendMove(nil, s.now, c.Queue, 1), []QueueID{ParkingID}), &Message{}, MessageID{}, nil))
+			s.apply(model.AppendMessage(model.AppendTargets(model.AppendMove(nil, s.now, c.Queue, 1), []model.QueueID{model.ParkingID}),
+				&model.Message{}, model.MessageID{}, nil))
 		}},
-		"forwarded": {want: moved(7, 9), end: func(s *single, c Settle) {
+		"forwarded": {want: moved(7, 9), end: func(s *single, c model.Settle) {
 			reject(s, c)
-			s.apply(AppendTargets(AppendForwarded(nil, s.now, c.Queue, 1), []QueueID{7, 9}))
+			s.apply(model.AppendTargets(AppendForwarded(nil, s.now, c.Queue, 1), []model.QueueID{7, 9}))
 		}},
-		"cancelled when dying": {end: func(s *single, c Settle) { reject(s, c); change(s, ChangeCancel, false) }, want: rejected},
-		"evicted": {def: Settings{MaxMessages: 1, Overflow: DropHead}, want: Status{Fate: FateDead, Reason: DeadLength},
-			end: func(s *single, c Settle) {
+		"cancelled when dying": {end: func(s *single, c model.Settle) { reject(s, c); change(s, model.ChangeCancel, false) },
+			want: rejected},
+		"evicted": {def: model.Settings{MaxMessages: 1, Overflow: model.DropHead},
+			want: model.Status{Fate: model.FateDead, Reason: model.DeadLength},
+			end: func(s *single, c model.Settle) {
 				s.apply(Detach{c.Queue, c.Consumer, false}.AppendTo(nil, s.now))
-				s.send(Message{})
+				s.send(model.Message{})
 			}},
-		"cancelled": {want: Status{Fate: FateCancelled, Attempts: 1}, end: func(s *single, _ Settle) {
-			change(s, ChangeCancel, false)
+		"cancelled": {want: model.Status{Fate: model.FateCancelled, Attempts: 1}, end: func(s *single, _ model.Settle) {
+			change(s, model.ChangeCancel, false)
 			require.Empty(s.t, s.effects(EffectAbort))
 		}},
-		"aborted": {want: Status{Fate: FateCancelled, Attempts: 1}, end: func(s *single, c Settle) {
-			change(s, ChangeCancel, true)
+		"aborted": {want: model.Status{Fate: model.FateCancelled, Attempts: 1}, end: func(s *single, c model.Settle) {
+			change(s, model.ChangeCancel, true)
 			require.Equal(s.t, []Effect{{Kind: EffectAbort, Queue: c.Queue, Consumer: c.Consumer, Tag: c.Tag}}, s.effects(EffectAbort))
 		}},
-		"replayed": {end: func(s *single, _ Settle) { change(s, ChangeReplayed, false) }},
-		"purged": {end: func(s *single, c Settle) {
+		"replayed": {end: func(s *single, _ model.Settle) { change(s, model.ChangeReplayed, false) }},
+		"purged": {end: func(s *single, c model.Settle) {
 			s.apply(Detach{c.Queue, c.Consumer, false}.AppendTo(nil, s.now))
 			s.apply(AppendPurge(nil, s.now, c.Queue))
 		}},
@@ -239,28 +248,28 @@ func TestMachineStatusOfEachEnd(t *testing.T) {
 }
 
 func TestMachineStatusForgets(t *testing.T) {
-	s := tracking(t, Settings{Status: StatusMemory{Window: time.Hour, MaxBytes: MinStatusBytes}})
+	s := tracking(t, model.Settings{Status: model.StatusMemory{Window: time.Hour, MaxBytes: model.MinStatusBytes}})
 	s.finish("a", "")
-	s.finish("b", strings.Repeat("x", MaxResultBytes))
-	s.finish("c", strings.Repeat("x", MaxResultBytes-3*OutcomeBytes))
+	s.finish("b", strings.Repeat("x", model.MaxResultBytes))
+	s.finish("c", strings.Repeat("x", model.MaxResultBytes-3*model.OutcomeBytes))
 	require.Equal(t, 3, s.q.status.len(), "they fit exactly")
 	s.finish("d", "")
 	require.Zero(t, s.status("a"))
-	require.Equal(t, FateDone, s.status("b").Fate)
+	require.Equal(t, model.FateDone, s.status("b").Fate)
 	require.Equal(t, uint64(1), s.q.Count.Forgotten)
 
-	s.send(Message{ID: "d"})
+	s.send(model.Message{ID: "d"})
 	s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
 	require.Zero(t, s.status("d"), "the outcome is of an earlier message")
 
-	s.now += Instant(time.Hour) - 1
-	require.Equal(t, FateDone, s.status("b").Fate)
+	s.now += model.Instant(time.Hour) - 1
+	require.Equal(t, model.FateDone, s.status("b").Fate)
 	s.now++
 	require.Zero(t, s.status("b"))
 	for s.m.woken != 0 {
 		s.apply(AppendTick(nil, s.m.woken))
 	}
-	require.Zero(t, s.q.Weight().IDs)
+	require.Zero(t, s.q.MemoryUsage().IDs)
 	require.Equal(t, uint64(1), s.q.Count.Forgotten)
 }
 
@@ -268,12 +277,12 @@ func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("thousands of outcomes, walked after each of thousands of commands")
 	}
-	s := newSingle(t, Settings{})
-	update := func(d StatusMemory) {
-		require.Equal(t, AnswerOK, s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q", Status: d})).Answer.Code)
+	s := newSingle(t, model.Settings{})
+	update := func(d model.StatusMemory) {
+		require.Equal(t, AnswerOK, s.apply(AppendUpdate(nil, s.now, 0, model.Settings{Name: "q", Status: d})).Answer.Code)
 	}
 	early := s.lend("early")
-	update(StatusMemory{Window: time.Hour})
+	update(model.StatusMemory{Window: time.Hour})
 	require.False(t, s.q.KnowsAll())
 	s.apply(early.AppendTo(nil, s.now))
 	require.True(t, s.q.KnowsAll())
@@ -282,15 +291,15 @@ func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
 	for i := range n {
 		s.finish(fmt.Sprint(i), "")
 	}
-	update(StatusMemory{Window: time.Hour, MaxBytes: MinStatusBytes})
+	update(model.StatusMemory{Window: time.Hour, MaxBytes: model.MinStatusBytes})
 	for _, left := range []int{n - stepLimit, 100} {
 		require.Equal(t, left, s.q.status.len())
 		require.LessOrEqual(t, s.m.woken, s.now)
 		s.apply(AppendTick(nil, s.now))
 	}
-	require.Equal(t, MinStatusBytes/OutcomeBytes, s.q.status.len())
-	require.Equal(t, FateDone, s.status(fmt.Sprint(n-1)).Fate)
-	update(StatusMemory{})
+	require.Equal(t, model.MinStatusBytes/model.OutcomeBytes, s.q.status.len())
+	require.Equal(t, model.FateDone, s.status(fmt.Sprint(n-1)).Fate)
+	update(model.StatusMemory{})
 	require.Zero(t, s.status(fmt.Sprint(n-1)))
 }
 
@@ -300,11 +309,11 @@ func TestMachineStatusPlace(t *testing.T) {
 		n = 100
 	}
 	for _, group := range []string{"", "g"} {
-		s := tracking(t, Settings{Priorities: 2})
+		s := tracking(t, model.Settings{Priorities: 2})
 		for i := range n {
-			s.send(Message{ID: fmt.Sprint(i), GroupID: group})
+			s.send(model.Message{ID: fmt.Sprint(i), GroupID: group})
 		}
-		s.send(Message{Priority: 1})
+		s.send(model.Message{Priority: 1})
 		for _, i := range []int{0, 1, 50, n / 2, n - 1} {
 			got, _ := s.q.Status(fmt.Sprint(i), s.now)
 			if group != "" {
@@ -317,27 +326,27 @@ func TestMachineStatusPlace(t *testing.T) {
 
 // An earlier release must not take a snapshot with settings that it does not know for a damaged one, and must read all others.
 func TestSnapshotVersionOfStatus(t *testing.T) {
-	require.Equal(t, byte(snapshotVersion), newSingle(t, Settings{}).m.AppendTo(nil)[0])
-	s := tracking(t, Settings{})
+	require.Equal(t, byte(snapshotVersion), newSingle(t, model.Settings{}).m.AppendTo(nil)[0])
+	s := tracking(t, model.Settings{})
 	require.Equal(t, byte(snapshotVersion|snapshotExtended), s.m.AppendTo(nil)[0])
-	s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q"}))
+	s.apply(AppendUpdate(nil, s.now, 0, model.Settings{Name: "q"}))
 	require.Equal(t, byte(snapshotVersion|snapshotExtended), s.m.AppendTo(nil)[0], "the first settings are kept")
 }
 
 func TestSnapshotOfStatusSpoilt(t *testing.T) {
-	key := KeyOf([]byte("a"))
+	key := model.KeyOf([]byte("a"))
 	for name, spoil := range map[string]func(s *statuses){
 		"a message that is not there": func(s *statuses) { s.add(tracked{number: 9}) },
-		"no slot":                     func(s *statuses) { s.add(tracked{number: 2, slot: noSlot}) },
+		"no slot":                     func(s *statuses) { s.add(tracked{number: 2, slot: model.NoSlot}) },
 		"no fate":                     func(s *statuses) { s.remember(outcome{key: key}) },
-		"dead without a reason":       func(s *statuses) { s.remember(outcome{key: key, fate: FateDead}) },
-		"in the future":               func(s *statuses) { s.remember(outcome{key: key, fate: FateDone, at: Never}) },
-		"out of order":                func(s *statuses) { s.remember(outcome{fate: FateDone}) },
-		"half a list of queues":       func(s *statuses) { s.remember(outcome{key: key, fate: FateDone, where: "\x02\x01"}) },
+		"dead without a reason":       func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDead}) },
+		"in the future":               func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDone, at: model.Never}) },
+		"out of order":                func(s *statuses) { s.remember(outcome{fate: model.FateDone}) },
+		"half a list of queues":       func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDone, where: "\x02\x01"}) },
 	} {
-		s := tracking(t, Settings{})
+		s := tracking(t, model.Settings{})
 		s.finish("a", "")
-		s.send(Message{})
+		s.send(model.Message{})
 		spoil(s.q.status)
 		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 		require.ErrorIs(t, err, wire.ErrMalformed, name)
@@ -345,10 +354,10 @@ func TestSnapshotOfStatusSpoilt(t *testing.T) {
 }
 
 func TestStatusMemoryRefused(t *testing.T) {
-	for d, field := range map[StatusMemory]string{
-		{Window: -1}: "Window", {Window: MaxStatusWindow + 1}: "Window", {MaxBytes: MinStatusBytes}: "MaxBytes",
-		{Window: 1, MaxBytes: MinStatusBytes - 1}: "MaxBytes", {Window: 1, MaxBytes: MaxStatusBytes + 1}: "MaxBytes",
+	for d, field := range map[model.StatusMemory]string{
+		{Window: -1}: "Window", {Window: model.MaxStatusWindow + 1}: "Window", {MaxBytes: model.MinStatusBytes}: "MaxBytes",
+		{Window: 1, MaxBytes: model.MinStatusBytes - 1}: "MaxBytes", {Window: 1, MaxBytes: model.MaxStatusBytes + 1}: "MaxBytes",
 	} {
-		require.Equal(t, "Queue.Status."+field, Settings{Name: "q", Status: d}.Validate().Field)
+		require.Equal(t, "Queue.Status."+field, model.Settings{Name: "q", Status: d}.Validate().Field)
 	}
 }

@@ -1,15 +1,18 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // timer says when a queue must be looked at. That may be earlier than needed.
 type timer struct {
-	at    Instant
-	queue QueueID
+	at    model.Instant
+	queue model.QueueID
 }
 
 // earlier returns the earlier of two times, of which 0 stands for never.
-func earlier(a, b Instant) Instant {
+func earlier(a, b model.Instant) model.Instant {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}
@@ -91,7 +94,7 @@ const stepLimit = 4096
 // expire does what is due: deliveries past their deadline fail, delayed messages become ready, and messages that have waited too long
 // die.
 func (q *Queue) expire(out []Effect) []Effect {
-	if s := q.ledger.nextDeadline(); s != noSlot && q.ledger.slots[s].deadline <= q.now {
+	if s := q.ledger.nextDeadline(); s != model.NoSlot && q.ledger.slots[s].deadline <= q.now {
 		out = q.missDeadlines(out)
 	}
 	if q.delayed != nil {
@@ -111,7 +114,7 @@ func (q *Queue) expire(out []Effect) []Effect {
 }
 
 // due returns when a tick next has something to do; 0: never.
-func (q *Queue) due() Instant {
+func (q *Queue) due() model.Instant {
 	if q.eviction.levels > 0 || q.unfinished() {
 		return q.now
 	}

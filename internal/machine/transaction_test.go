@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -34,10 +35,10 @@ at +1s
 `)
 		c := s.consumers["c1"]
 		q := s.m.Queues[c.queue]
-		ack := Settle{Queue: c.queue, Consumer: c.id, Tag: 3, Slot: s.slots[plainTag{c.queue, c.id, 3}]}
-		m := Message{Body: []byte("new"), Priority: row.priority}
-		part := AppendMessage(AppendTargets(nil, []QueueID{c.queue}), &m, MessageID{Instance: 1, Number: 2}, nil)
-		res := s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), &ack, nil, [][]byte{part}))
+		ack := model.Settle{Queue: c.queue, Consumer: c.id, Tag: 3, Slot: s.slots[plainTag{c.queue, c.id, 3}]}
+		m := model.Message{Body: []byte("new"), Priority: row.priority}
+		part := model.AppendMessage(model.AppendTargets(nil, []model.QueueID{c.queue}), &m, model.MessageID{Instance: 1, Number: 2}, nil)
+		res := s.apply(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, s.now), &ack, nil, [][]byte{part}))
 		require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerOK}, Kept: 1}, res)
 		require.Equal(t, row.stay, q.Size(), "%+v", row)
 		require.Equal(t, row.levelOfTheRest, q.ready.any().Level)
@@ -46,52 +47,53 @@ at +1s
 }
 
 func TestBundleDecodes(t *testing.T) {
-	message := func(body string, targets ...QueueID) []byte {
-		return AppendMessage(AppendTargets(nil, targets), &Message{Body: []byte(body), Priority: 3}, MessageID{Instance: 1, Number: 2}, nil)
+	message := func(body string, targets ...model.QueueID) []byte {
+		return model.AppendMessage(model.AppendTargets(nil, targets), &model.Message{Body: []byte(body), Priority: 3},
+			model.MessageID{Instance: 1, Number: 2}, nil)
 	}
 	parts := [][]byte{message("one", 2), message("", 2, 3), message("three", 300)}
-	ack := &Settle{Queue: 2, Consumer: 1 << 40, Tag: 7, Slot: 3}
-	again := []ComesBack{{Part: 3, Queue: 300}, {Part: 255, Queue: 1}}
-	cmd := AppendTransaction(AppendHeader(nil, CmdTransaction, 5), ack, again, parts)
-	decode := func(cmd []byte) (transaction, error) {
-		r := wire.NewReader(cmd[CommandHeader:])
-		x := decodeTransaction(&r)
+	ack := &model.Settle{Queue: 2, Consumer: 1 << 40, Tag: 7, Slot: 3}
+	again := []model.Republished{{Part: 3, Queue: 300}, {Part: 255, Queue: 1}}
+	cmd := model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, 5), ack, again, parts)
+	decode := func(cmd []byte) (model.Transaction, error) {
+		r := wire.NewReader(cmd[model.CommandHeader:])
+		x := model.DecodeTransaction(&r)
 		return x, r.Done()
 	}
 	x, err := decode(cmd)
 	require.NoError(t, err)
-	require.Equal(t, *ack, x.loan)
-	require.Equal(t, again, x.again)
-	require.Len(t, x.parts, 3)
+	require.Equal(t, *ack, x.Ack)
+	require.Equal(t, again, x.Republished)
+	require.Len(t, x.Parts, 3)
 	for i, want := range []string{"one", "", "three"} {
-		b, err := PartOf(cmd, uint8(i+1))
+		b, err := model.PartOf(cmd, uint8(i+1))
 		require.NoError(t, err)
 		require.Equal(t, parts[i], b)
-		require.EqualValues(t, len(b), x.parts[i].size)
-		var env Envelope
+		require.EqualValues(t, len(b), x.Parts[i].Size)
+		var env model.Envelope
 		require.NoError(t, env.FindIn(b))
 		require.Equal(t, want, string(env.Body))
 	}
 	for _, n := range []uint8{0, 4, 255} {
-		_, err := PartOf(cmd, n)
+		_, err := model.PartOf(cmd, n)
 		require.Error(t, err)
 	}
-	_, err = PartOf(AppendTick(nil, 5), 1)
+	_, err = model.PartOf(AppendTick(nil, 5), 1)
 	require.Error(t, err)
-	for n := CommandHeader; n < len(cmd); n++ {
+	for n := model.CommandHeader; n < len(cmd); n++ {
 		_, err := decode(cmd[:n])
 		require.Error(t, err, "%d bytes", n)
 	}
 	_, err = decode(append(cmd, 0))
 	require.Error(t, err, "a byte too many")
-	_, err = decode(AppendTransaction(AppendHeader(nil, CmdTransaction, 5), nil, nil, [][]byte{message("to nobody")}))
+	_, err = decode(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, 5), nil, nil, [][]byte{message("to nobody")}))
 	require.Error(t, err)
 	many := make([][]byte, 256)
 	for i := range many {
 		many[i] = message("x", 2)
 	}
-	_, err = decode(AppendTransaction(AppendHeader(nil, CmdTransaction, 5), nil, nil, many))
+	_, err = decode(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, 5), nil, nil, many))
 	require.Error(t, err)
-	_, err = decode(AppendTransaction(AppendHeader(nil, CmdTransaction, 5), nil, nil, many[:255]))
+	_, err = decode(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, 5), nil, nil, many[:255]))
 	require.NoError(t, err)
 }

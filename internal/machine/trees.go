@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // The trees of a machine. Each is made with its order backwards, as package btree wants it.
 
@@ -30,17 +33,7 @@ var (
 	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
 	newExtended        = btree.Maker(func(a, b extension) bool { return byDeadline(b, a) }, nil)
 	newTimers          = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
-	newReceipts        = btree.Maker(func(a, b Receipt) bool { return byReceipt(b, a) }, nil)
-)
-
-// The trees of a topology.
-var (
-	newQueueNames    = btree.Maker(func(a, b named[*QueueDef]) bool { return b.name < a.name }, nil)
-	newQueueIDs      = btree.Maker(func(a, b numbered) bool { return b.id < a.id }, nil)
-	newUpdated       = btree.Maker(func(a, b updated) bool { return b.id < a.id }, nil)
-	newScheduleNames = btree.Maker(func(a, b named[*ScheduleDef]) bool { return b.name < a.name }, nil)
-	newOwners        = btree.Maker(func(a, b owned) bool { return b.id < a.id }, nil)
-	newHomes         = btree.Maker(func(a, b home) bool { return b.id < a.id }, nil)
+	newReceipts        = btree.Maker(func(a, b model.Receipt) bool { return byReceipt(b, a) }, nil)
 )
 
 // optionalBytes counts the name of a message group with each message that arrived with a delay. Such a message mostly comes before the

@@ -1,26 +1,23 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // loan is an unacked message, with the consumer that holds it.
 type loan struct {
 	Entry
 	holder   *consumer
 	tag      uint64 // names the delivery to its holder
-	deadline Instant
+	deadline model.Instant
 	extended bool // in ledger.extended instead of the list by deadline
 
-	olderOf, newerOf int32 // neighbours among the deliveries of the holder, by tag; or noSlot
+	olderOf, newerOf int32 // neighbours among the deliveries of the holder, by tag; or NoSlot
 	older, newer     int32 // neighbours among all deliveries that were not extended, by deadline
 
 	next *loan // of ledger.spare
 }
-
-// SlotID is an index in the ledger. A consumer sends it back with its ack, nack or reject, so that finding the delivery needs no search.
-// The tag tells whether the slot still holds the same delivery.
-type SlotID = int32
-
-const noSlot SlotID = -1
 
 // ledger records which consumer holds which message, and until when. Its operations cost the same whatever the number of unacked
 // deliveries. Only a delivery that was extended costs a search in a tree.
@@ -37,12 +34,12 @@ const noSlot SlotID = -1
 //  4. n and bytes are the sums over all deliveries.
 //  5. spare is a list of spares loan structs that are in no slot, linked by next.
 type ledger struct {
-	slots    []*loan  // nil: the slot is free
-	free     []SlotID // a stack
+	slots    []*loan        // nil: the slot is free
+	free     []model.SlotID // a stack
 	n        int
 	bytes    int64
-	oldest   SlotID // ends of the list by deadline
-	newest   SlotID
+	oldest   model.SlotID // ends of the list by deadline
+	newest   model.SlotID
 	extended *btree.Tree[extension] // nil until a delivery is extended
 
 	spare  *loan // memory of deliveries that have ended, for the next ones
@@ -55,18 +52,18 @@ type ledger struct {
 const spareLoans = 64
 
 type extension struct {
-	deadline Instant
-	slot     SlotID
+	deadline model.Instant
+	slot     model.SlotID
 }
 
 func byDeadline(a, b extension) bool {
 	return a.deadline < b.deadline || a.deadline == b.deadline && a.slot < b.slot
 }
 
-func newLedger() ledger { return ledger{oldest: noSlot, newest: noSlot} }
+func newLedger() ledger { return ledger{oldest: model.NoSlot, newest: model.NoSlot} }
 
 // fresh returns a slot that was free, with an empty loan. The caller puts the message there and then calls grant.
-func (l *ledger) fresh() SlotID {
+func (l *ledger) fresh() model.SlotID {
 	ln := l.spare
 	if ln == nil {
 		ln = new(loan)
@@ -82,7 +79,7 @@ func (l *ledger) fresh() SlotID {
 		return s
 	}
 	l.slots = append(l.slots, ln)
-	return SlotID(len(l.slots) - 1)
+	return model.SlotID(len(l.slots) - 1)
 }
 
 // trim gives back the memory of ended deliveries if there are far more of them than the next commands are likely to need. It costs the same
@@ -96,7 +93,7 @@ func (l *ledger) trim() {
 
 // grant delivers the message in s, a slot from fresh, to c until deadline, under the next tag of c. The caller has checked the prefetch of
 // c.
-func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
+func (l *ledger) grant(s model.SlotID, c *consumer, deadline model.Instant) {
 	c.lastTag++
 	ln := l.slots[s]
 	ln.holder = c
@@ -109,21 +106,21 @@ func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
 }
 
 // link adds the delivery in slot s to the end of its holder's list and to the deadlines, and counts it.
-func (l *ledger) link(s SlotID) {
+func (l *ledger) link(s model.SlotID) {
 	l.linkToHolder(s)
-	if ln := l.slots[s]; l.newest != noSlot && l.slots[l.newest].deadline > ln.deadline {
+	if ln := l.slots[s]; l.newest != model.NoSlot && l.slots[l.newest].deadline > ln.deadline {
 		l.file(s, ln.deadline)
 	} else {
 		l.append(s)
 	}
 }
 
-func (l *ledger) linkToHolder(s SlotID) {
+func (l *ledger) linkToHolder(s model.SlotID) {
 	ln := l.slots[s]
 	c := ln.holder
 	ln.olderOf = c.newest
-	ln.newerOf = noSlot
-	if c.newest == noSlot {
+	ln.newerOf = model.NoSlot
+	if c.newest == model.NoSlot {
 		c.oldest = s
 	} else {
 		l.slots[c.newest].newerOf = s
@@ -135,12 +132,12 @@ func (l *ledger) linkToHolder(s SlotID) {
 }
 
 // append adds the delivery in s to the end of the list by deadline. No deadline in the list may be later.
-func (l *ledger) append(s SlotID) {
+func (l *ledger) append(s model.SlotID) {
 	ln := l.slots[s]
 	ln.extended = false
 	ln.older = l.newest
-	ln.newer = noSlot
-	if l.newest == noSlot {
+	ln.newer = model.NoSlot
+	if l.newest == model.NoSlot {
 		l.oldest = s
 	} else {
 		l.slots[l.newest].newer = s
@@ -149,28 +146,28 @@ func (l *ledger) append(s SlotID) {
 }
 
 // file puts the delivery in s into the tree, with a deadline.
-func (l *ledger) file(s SlotID, deadline Instant) {
+func (l *ledger) file(s model.SlotID, deadline model.Instant) {
 	makeTree(&l.extended, newExtended)
 	ln := l.slots[s]
 	ln.deadline = deadline
 	ln.extended = true
-	ln.older = noSlot
-	ln.newer = noSlot
+	ln.older = model.NoSlot
+	ln.newer = model.NoSlot
 	btree.ReplaceOrInsert(l.extended, extension{deadline, s})
 }
 
-func (l *ledger) clearDeadline(s SlotID) {
+func (l *ledger) clearDeadline(s model.SlotID) {
 	ln := l.slots[s]
 	if ln.extended {
 		btree.Delete(l.extended, extension{ln.deadline, s})
 		return
 	}
-	if ln.older == noSlot {
+	if ln.older == model.NoSlot {
 		l.oldest = ln.newer
 	} else {
 		l.slots[ln.older].newer = ln.newer
 	}
-	if ln.newer == noSlot {
+	if ln.newer == model.NoSlot {
 		l.newest = ln.older
 	} else {
 		l.slots[ln.newer].older = ln.older
@@ -179,33 +176,33 @@ func (l *ledger) clearDeadline(s SlotID) {
 
 // extend gives the delivery in s another deadline. The delivery moves to the tree, since the end of the list must stay open for new
 // deliveries, whose deadlines are usually earlier.
-func (l *ledger) extend(s SlotID, deadline Instant) {
+func (l *ledger) extend(s model.SlotID, deadline model.Instant) {
 	l.clearDeadline(s)
 	l.file(s, deadline)
 }
 
-// find returns s if that slot still holds the delivery that the consumer knows by tag, and else noSlot.
-func (l *ledger) find(id ConsumerID, tag uint64, s SlotID) SlotID {
+// find returns s if that slot still holds the delivery that the consumer knows by tag, and else NoSlot.
+func (l *ledger) find(id model.ConsumerID, tag uint64, s model.SlotID) model.SlotID {
 	if s < 0 || int(s) >= len(l.slots) {
-		return noSlot
+		return model.NoSlot
 	}
 	if ln := l.slots[s]; ln == nil || ln.holder.id != id || ln.tag != tag {
-		return noSlot
+		return model.NoSlot
 	}
 	return s
 }
 
 // end removes the delivery in s and returns its message.
-func (l *ledger) end(s SlotID) Entry {
+func (l *ledger) end(s model.SlotID) Entry {
 	l.clearDeadline(s)
 	ln := l.slots[s]
 	c := ln.holder
-	if ln.olderOf == noSlot {
+	if ln.olderOf == model.NoSlot {
 		c.oldest = ln.newerOf
 	} else {
 		l.slots[ln.olderOf].newerOf = ln.newerOf
 	}
-	if ln.newerOf == noSlot {
+	if ln.newerOf == model.NoSlot {
 		c.newest = ln.olderOf
 	} else {
 		l.slots[ln.newerOf].olderOf = ln.olderOf
@@ -225,11 +222,11 @@ func (l *ledger) end(s SlotID) Entry {
 	return e
 }
 
-// nextDeadline returns the slot of the delivery with the earliest deadline, or noSlot.
-func (l *ledger) nextDeadline() SlotID {
+// nextDeadline returns the slot of the delivery with the earliest deadline, or NoSlot.
+func (l *ledger) nextDeadline() model.SlotID {
 	first := l.oldest
 	if btree.Len(l.extended) > 0 {
-		if x, _ := btree.Min(l.extended); first == noSlot || x.deadline < l.slots[first].deadline {
+		if x, _ := btree.Min(l.extended); first == model.NoSlot || x.deadline < l.slots[first].deadline {
 			return x.slot
 		}
 	}
@@ -241,7 +238,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 	until := q.horizon()
 	for range q.most() {
 		s := q.ledger.nextDeadline()
-		if s == noSlot || q.ledger.slots[s].deadline > until {
+		if s == model.NoSlot || q.ledger.slots[s].deadline > until {
 			break
 		}
 		ln := q.ledger.slots[s]
@@ -261,14 +258,14 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		out = append(out, missed)
 		q.roster.fix(holder)
 		q.Count.TimedOut++
-		q.noteError(&e, ErrorDeadline)
+		q.noteError(&e, model.ErrorDeadline)
 		out = q.missDeadline(e, deadline, out)
 	}
 	return out
 }
 
 // UnackedOf returns how many unacked deliveries a consumer has.
-func (q *Queue) UnackedOf(id ConsumerID) int {
+func (q *Queue) UnackedOf(id model.ConsumerID) int {
 	if c := q.roster.find(id); c != nil {
 		return int(c.outstanding)
 	}
@@ -277,9 +274,9 @@ func (q *Queue) UnackedOf(id ConsumerID) int {
 
 // AcksDue returns the first deadline of the queue, if nothing else can come to wait for a consumer's acks: no delivery, publish or caller.
 // Otherwise it returns 0.
-func (q *Queue) AcksDue(id ConsumerID) Instant {
+func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
 	c, first := q.roster.find(id), q.ledger.nextDeadline()
-	if c == nil || first == noSlot || c.outstanding > c.prefetch/2 || q.ready.n > 0 || !q.groups.isEmpty() || q.status != nil ||
+	if c == nil || first == model.NoSlot || c.outstanding > c.prefetch/2 || q.ready.n > 0 || !q.groups.isEmpty() || q.status != nil ||
 		q.flows != nil || q.Def.Concurrency != 0 || q.Def.Dedup.UntilDone {
 		return 0
 	}
@@ -288,20 +285,20 @@ func (q *Queue) AcksDue(id ConsumerID) Instant {
 
 // Tags returns the last tag that q gave to a consumer, and the tags of the deliveries that it holds, oldest first. Without such a consumer
 // the result is 0 and nil.
-func (q *Queue) Tags(id ConsumerID) (last uint64, held []uint64) {
+func (q *Queue) Tags(id model.ConsumerID) (last uint64, held []uint64) {
 	c := q.roster.find(id)
 	if c == nil {
 		return 0, nil
 	}
-	for s := c.oldest; s != noSlot; s = q.ledger.slots[s].newerOf {
+	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].newerOf {
 		held = append(held, q.ledger.slots[s].tag)
 	}
 	return c.lastTag, held
 }
 
-// Lent returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the delivery is over.
-func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
-	if s := q.ledger.find(id, tag, slot); s != noSlot {
+// UnackedSeq returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the delivery is over.
+func (q *Queue) UnackedSeq(id model.ConsumerID, tag uint64, slot model.SlotID) uint64 {
+	if s := q.ledger.find(id, tag, slot); s != model.NoSlot {
 		return q.ledger.slots[s].Seq
 	}
 	return 0
@@ -311,7 +308,7 @@ func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
 const AckStep = 2 * paceStep
 
 // StepUpTo returns tag, or a lower one if the consumer holds more than AckStep messages up to tag.
-func (m *Machine) StepUpTo(queue QueueID, id ConsumerID, tag uint64) uint64 {
+func (m *Machine) StepUpTo(queue model.QueueID, id model.ConsumerID, tag uint64) uint64 {
 	if q := m.Queues[queue]; q != nil {
 		if c := q.roster.find(id); c != nil && c.outstanding > AckStep {
 			s := c.oldest

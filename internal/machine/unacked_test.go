@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: the ledger knows who has which message since when, and the roster who is to be served. Method:
@@ -14,7 +16,7 @@ import (
 // checked after each.
 
 // lend is fresh and grant for e.
-func (l *ledger) lend(e Entry, c *consumer, deadline Instant) SlotID {
+func (l *ledger) lend(e Entry, c *consumer, deadline model.Instant) model.SlotID {
 	s := l.fresh()
 	l.slots[s].Entry = e
 	l.grant(s, c, deadline)
@@ -25,18 +27,18 @@ type plainLedgerLoan struct {
 	e        Entry
 	c        *consumer
 	tag      uint64
-	deadline Instant
-	slot     SlotID
+	deadline model.Instant
+	slot     model.SlotID
 }
 
 func TestLedgerModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l, r := newLedger(), roster{}
 		var loans []plainLedgerLoan
-		var free []SlotID // a stack
-		slots := SlotID(0)
-		seq, now := uint64(0), Instant(0)
-		attached := ConsumerID(0)
+		var free []model.SlotID // a stack
+		slots := model.SlotID(0)
+		seq, now := uint64(0), model.Instant(0)
+		attached := model.ConsumerID(0)
 		pick := func(t *rapid.T) int {
 			if len(loans) == 0 {
 				t.Skip("no loan")
@@ -56,9 +58,9 @@ func TestLedgerModel(t *testing.T) {
 				}
 				c := r.all[rapid.IntRange(0, len(r.all)-1).Draw(t, "consumer")]
 				seq++
-				now += Instant(rapid.IntRange(0, 2).Draw(t, "later"))
+				now += model.Instant(rapid.IntRange(0, 2).Draw(t, "later"))
 				e := Entry{Seq: seq, Size: uint32(seq), Deliveries: 1}
-				deadline := now + Instant(rapid.SampledFrom([]int{10, 10, 10, 3}).Draw(t, "deadline"))
+				deadline := now + model.Instant(rapid.SampledFrom([]int{10, 10, 10, 3}).Draw(t, "deadline"))
 				tag := c.lastTag + 1
 				s := l.lend(e, c, deadline)
 				r.fix(c)
@@ -76,7 +78,7 @@ func TestLedgerModel(t *testing.T) {
 				i := pick(t)
 				require.Equal(t, loans[i].e, l.end(loans[i].slot))
 				r.fix(loans[i].c)
-				require.Equal(t, noSlot, l.find(loans[i].c.id, loans[i].tag, loans[i].slot))
+				require.Equal(t, model.NoSlot, l.find(loans[i].c.id, loans[i].tag, loans[i].slot))
 				free = append(free, loans[i].slot)
 				loans = slices.Delete(loans, i, i+1)
 			},
@@ -86,7 +88,7 @@ func TestLedgerModel(t *testing.T) {
 			}, // as trim does
 			"extend": func(t *rapid.T) {
 				i := pick(t)
-				loans[i].deadline = now + Instant(rapid.IntRange(0, 30).Draw(t, "by"))
+				loans[i].deadline = now + model.Instant(rapid.IntRange(0, 30).Draw(t, "by"))
 				l.extend(loans[i].slot, loans[i].deadline)
 			},
 			"detach": func(t *rapid.T) {
@@ -95,7 +97,7 @@ func TestLedgerModel(t *testing.T) {
 				}
 				c := r.all[rapid.IntRange(0, len(r.all)-1).Draw(t, "consumer")]
 				last := uint64(0)
-				for c.oldest != noSlot {
+				for c.oldest != model.NoSlot {
 					tag := l.slots[c.oldest].tag
 					require.Greater(t, tag, last, "a consumer's loans are in the order of their tags")
 					last = tag
@@ -109,7 +111,7 @@ func TestLedgerModel(t *testing.T) {
 				l.check(&r, func(Entry, bool) {})
 				r.check()
 				require.Equal(t, len(loans), l.n)
-				due, bytes := Instant(0), int64(0)
+				due, bytes := model.Instant(0), int64(0)
 				held := map[*consumer]int32{}
 				for i, o := range loans {
 					if i == 0 || o.deadline < due {
@@ -118,15 +120,15 @@ func TestLedgerModel(t *testing.T) {
 					bytes += int64(o.e.Size)
 					held[o.c]++
 					require.Equal(t, o.slot, l.find(o.c.id, o.tag, o.slot))
-					require.Equal(t, noSlot, l.find(o.c.id, o.tag+1, o.slot))
-					require.Equal(t, noSlot, l.find(o.c.id+100, o.tag, o.slot))
+					require.Equal(t, model.NoSlot, l.find(o.c.id, o.tag+1, o.slot))
+					require.Equal(t, model.NoSlot, l.find(o.c.id+100, o.tag, o.slot))
 				}
 				require.Equal(t, bytes, l.bytes)
 				for _, c := range r.all {
 					require.Equal(t, held[c], c.outstanding)
 				}
 				if next := l.nextDeadline(); len(loans) == 0 {
-					require.Equal(t, noSlot, next)
+					require.Equal(t, model.NoSlot, next)
 				} else {
 					require.Equal(t, due, l.slots[next].deadline)
 				}
@@ -137,20 +139,20 @@ func TestLedgerModel(t *testing.T) {
 
 // No slot is found outside the table.
 func TestLedgerFindBeyondTheTable(t *testing.T) {
-	l, c := newLedger(), &consumer{id: 1, oldest: noSlot, newest: noSlot}
-	require.Equal(t, noSlot, l.find(1, 1, 0))
+	l, c := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
+	require.Equal(t, model.NoSlot, l.find(1, 1, 0))
 	s := l.lend(Entry{Seq: 1}, c, 5)
 	require.Equal(t, s, l.find(1, 1, s))
-	require.Equal(t, noSlot, l.find(1, 1, -1))
-	require.Equal(t, noSlot, l.find(1, 1, s+1))
-	require.Equal(t, noSlot, l.find(1, 1, 1<<31-1))
+	require.Equal(t, model.NoSlot, l.find(1, 1, -1))
+	require.Equal(t, model.NoSlot, l.find(1, 1, s+1))
+	require.Equal(t, model.NoSlot, l.find(1, 1, 1<<31-1))
 }
 
 // The next consumer is the one that a scan over all finds.
 func TestRosterModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := roster{}
-		next := ConsumerID(0)
+		next := model.ConsumerID(0)
 		for range rapid.SampledFrom([]int{0, rosterScanned - 1, rosterScanned + 1}).Draw(t, "consumers") {
 			next++
 			r.attach(&consumer{id: next})
@@ -240,7 +242,7 @@ func TestAcksDue(t *testing.T) {
 		if c.change != nil {
 			c.change(q)
 		}
-		want := s.now + Instant(q.Def.AckDeadline)
+		want := s.now + model.Instant(q.Def.AckDeadline)
 		if c.awaited {
 			want = 0
 		}

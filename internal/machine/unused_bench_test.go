@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: priorities, TTL, groups and the rest cost a queue that does not use them nothing. Method: the cycle of one message through
@@ -22,36 +24,38 @@ var unusedMost = flag.Float64("unused.most", 0,
 	"fail if a message costs more than this times what it costs without a feature that is not used; 0: never")
 
 // used is what each other queue declares, and what its messages ask for, in the case "in another queue".
-var used = Settings{
-	Name: "used", Priorities: 256, TTL: time.Hour, GroupConcurrency: 2, Fairness: Fairness{LowerOneIn: 10, Aging: time.Hour},
-	BumpOnRedelivery: true, Dedup: Dedup{Window: time.Hour}, MaxMessages: 100_000, Retry: Backoff{Min: time.Second, Jitter: 0.5},
-	Status: StatusMemory{Window: time.Hour, List: true}, Concurrency: 1000, GroupRate: Rate{Deliveries: 1}, BackoffFreesGroup: true,
+var used = model.Settings{
+	Name: "used", Priorities: 256, TTL: time.Hour, GroupConcurrency: 2, Fairness: model.Fairness{LowerOneIn: 10, Aging: time.Hour},
+	BumpOnRedelivery: true, Dedup: model.Dedup{Window: time.Hour}, MaxMessages: 100_000,
+	Retry:  model.Backoff{Min: time.Second, Jitter: 0.5},
+	Status: model.StatusMemory{Window: time.Hour, List: true}, Concurrency: 1000, GroupRate: model.Rate{Deliveries: 1},
+	BackoffFreesGroup: true,
 }
 
 // unused are the features, idle. Where a queue declares what concerns each of its messages it is not idle: more is what that may
 // cost, beyond the bound.
 var unused = []struct {
 	name      string
-	def       Settings
+	def       model.Settings
 	elsewhere bool // the others of the machine use them all
 	more      float64
 }{
-	{"nothing", Settings{}, false, 0},
-	{"in another queue", Settings{}, true, 0},
-	{"256 priorities, one used", Settings{Priorities: 256}, false, 0},
-	{"groups, no GroupID", Settings{GroupConcurrency: 10}, false, 0},
-	{"retries with a pause", Settings{Priorities: 10, Retry: Backoff{Min: time.Second, Jitter: 0.5}, BumpOnRedelivery: true}, false, 0},
-	{"limits for groups, no GroupID", Settings{GroupRate: Rate{Deliveries: 1}, BackoffFreesGroup: true}, false, 0},
-	{"a concurrency, not reached", Settings{Concurrency: 1000}, false, 0},
-	{"a dead-letter exchange", Settings{DeadLetter: DeadLetter{Exchange: "dead"}}, false, 0},
-	{"fairness, one level used", Settings{Priorities: 256, Fairness: Fairness{LowerOneIn: 10}}, false, 0.1},
-	{"an inbox, no Done", Settings{Inbox: InboxMemory{Window: time.Hour}}, false, 0.1},
-	{"a TTL, nothing expires", Settings{TTL: 24 * time.Hour}, false, 0.3},
-	{"a limit, not reached", Settings{MaxMessages: 1_000_000}, false, 0.3},
+	{"nothing", model.Settings{}, false, 0},
+	{"in another queue", model.Settings{}, true, 0},
+	{"256 priorities, one used", model.Settings{Priorities: 256}, false, 0},
+	{"groups, no GroupID", model.Settings{GroupConcurrency: 10}, false, 0},
+	{"retries with a pause", model.Settings{Priorities: 10, Retry: model.Backoff{Min: time.Second, Jitter: 0.5}, BumpOnRedelivery: true}, false, 0},
+	{"limits for groups, no GroupID", model.Settings{GroupRate: model.Rate{Deliveries: 1}, BackoffFreesGroup: true}, false, 0},
+	{"a concurrency, not reached", model.Settings{Concurrency: 1000}, false, 0},
+	{"a dead-letter exchange", model.Settings{DeadLetter: model.DeadLetter{Exchange: "dead"}}, false, 0},
+	{"fairness, one level used", model.Settings{Priorities: 256, Fairness: model.Fairness{LowerOneIn: 10}}, false, 0.1},
+	{"an inbox, no Done", model.Settings{Inbox: model.InboxMemory{Window: time.Hour}}, false, 0.1},
+	{"a TTL, nothing expires", model.Settings{TTL: 24 * time.Hour}, false, 0.3},
+	{"a limit, not reached", model.Settings{MaxMessages: 1_000_000}, false, 0.3},
 }
 
 // newUnused is a cycle on a queue of def in which so many messages wait.
-func newUnused(t testing.TB, def Settings, elsewhere bool, waiting int) *cycle {
+func newUnused(t testing.TB, def model.Settings, elsewhere bool, waiting int) *cycle {
 	c := &cycle{single: newSingle(t, def), body: make([]byte, 100)}
 	c.q.ready.shape = largeShape
 	if elsewhere {
@@ -66,7 +70,7 @@ func newUnused(t testing.TB, def Settings, elsewhere bool, waiting int) *cycle {
 
 // useAll declares another queue and fills it with messages of every kind.
 func (c *cycle) useAll() {
-	res := c.apply(AppendDeclare(nil, c.now, 0, TopologyLimits{}, []Declaration{used, Settings{Name: "sharded", Shards: 8}}))
+	res := c.apply(AppendDeclare(nil, c.now, 0, topology.Limits{}, []model.Declaration{used, model.Settings{Name: "sharded", Shards: 8}}))
 	require.Equal(c.t, AnswerOK, res.Answer.Code)
 	for _, q := range c.m.Order {
 		if q.Def.Name != used.Name {
@@ -74,15 +78,15 @@ func (c *cycle) useAll() {
 		}
 		c.apply(Attach{Queue: q.Def.ID, Consumer: c.consumer(2), Prefetch: 100}.AppendTo(nil, c.now))
 		for i := range 10_000 {
-			m := Message{
+			m := model.Message{
 				ID: string(rune('a' + i)), Priority: uint8(i), TTL: time.Duration(i+1) * time.Minute, GroupID: string(rune('a' + i%100)),
 				MaxRetries: i % 3,
 			}
 			if i%10 == 0 {
 				m.DeliverAt = time.Unix(0, int64(c.now)).Add(time.Hour)
 			}
-			cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, c.now), []QueueID{q.Def.ID})
-			require.Equal(c.t, AnswerOK, c.apply(AppendMessage(cmd, &m, MessageID{}, nil)).Answer.Code)
+			cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, c.now), []model.QueueID{q.Def.ID})
+			require.Equal(c.t, AnswerOK, c.apply(model.AppendMessage(cmd, &m, model.MessageID{}, nil)).Answer.Code)
 		}
 	}
 }
@@ -91,7 +95,7 @@ func BenchmarkUnused(b *testing.B) {
 	for _, u := range unused {
 		b.Run(u.name, func(b *testing.B) {
 			const round, waiting = 2000, 1000
-			plain, idle := newUnused(b, Settings{}, false, waiting), newUnused(b, u.def, u.elsewhere, waiting)
+			plain, idle := newUnused(b, model.Settings{}, false, waiting), newUnused(b, u.def, u.elsewhere, waiting)
 			var times [2][]time.Duration
 			var ratios []float64
 			for i := 0; b.Loop(); i++ {
@@ -144,7 +148,7 @@ func TestUnusedTakesNoMemory(t *testing.T) {
 		t.Run(u.name, func(t *testing.T) {
 			c := newUnused(t, u.def, u.elsewhere, 0)
 			c.apply(Detach{Queue: c.q.Def.ID, Consumer: c.consumer(1)}.AppendTo(nil, c.now))
-			c.cmd = AppendTargets(AppendHeader(nil, CmdEnqueue, c.now), []QueueID{c.q.Def.ID})
+			c.cmd = model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, c.now), []model.QueueID{c.q.Def.ID})
 			c.cmd = append(c.cmd, 0, 0)
 			before := heap()
 			for range waiting {

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: a view is the state of its moment, whatever the machine does afterwards and while the view is written. Method: a queue goes
@@ -18,8 +20,8 @@ import (
 func TestViewIsOfItsMoment(t *testing.T) {
 	const seed = 7
 	r := rand.New(rand.NewPCG(seed, seed))
-	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-	now, ref := Instant(1), engine.Ref(0)
+	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
+	now, ref := model.Instant(1), engine.Ref(0)
 	held := []Effect{} // loans without a verdict
 	apply := func(cmd []byte) engine.Answer {
 		ref++
@@ -32,10 +34,10 @@ func TestViewIsOfItsMoment(t *testing.T) {
 		return res.Answer
 	}
 	session := uint32(apply(AppendOpen(nil, now, false)).Code - AnswerNumber)
-	q := Settings{Name: "q", Priorities: 3, MaxRetries: 3, Retry: Backoff{Min: time.Millisecond}}
-	apply(AppendDeclare(nil, now, 0, TopologyLimits{}, []Declaration{q}))
+	q := model.Settings{Name: "q", Priorities: 3, MaxRetries: 3, Retry: model.Backoff{Min: time.Millisecond}}
+	apply(AppendDeclare(nil, now, 0, topology.Limits{}, []model.Declaration{q}))
 	def, _ := m.Topology.Queue("q")
-	c := ConsumerID(session)<<32 | 1
+	c := model.ConsumerID(session)<<32 | 1
 	apply(Attach{Queue: def.ID, Consumer: c, Prefetch: 20}.AppendTo(nil, now))
 
 	type taken struct{ want, got []byte }
@@ -48,17 +50,19 @@ func TestViewIsOfItsMoment(t *testing.T) {
 	}
 	var late []func()
 	for step := range 20000 {
-		now += Instant(r.IntN(int(time.Millisecond / 10)))
+		now += model.Instant(r.IntN(int(time.Millisecond / 10)))
 		switch k := r.IntN(10); {
 		case k < 5 && m.Queues[def.ID].Size() < 3000:
-			cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, now), []QueueID{def.ID})
-			apply(AppendMessage(cmd, &Message{Priority: uint8(r.IntN(3)), Body: []byte("x")}, MessageID{Instance: 1, Number: 1}, nil))
+			cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, now), []model.QueueID{def.ID})
+			apply(model.AppendMessage(cmd, &model.Message{Priority: uint8(r.IntN(3)), Body: []byte("x")},
+				model.MessageID{Instance: 1, Number: 1}, nil))
 		case k < 9 && len(held) > 0:
 			i := r.IntN(len(held))
 			e := held[i]
 			held = slices.Delete(held, i, i+1)
-			v := []Verdict{VerdictAck, VerdictAck, VerdictAck, VerdictNack, VerdictReject, VerdictRelease}[r.IntN(6)]
-			s := Settle{Queue: def.ID, Consumer: c, Tag: e.Tag, Slot: e.Slot, Verdict: v}
+			v := []model.SettleKind{model.SettleAck, model.SettleAck, model.SettleAck, model.SettleNack, model.SettleReject,
+				model.SettleRelease}[r.IntN(6)]
+			s := model.Settle{Queue: def.ID, Consumer: c, Tag: e.Tag, Slot: e.Slot, Kind: v}
 			s.Pause = time.Duration(r.IntN(3)) * time.Millisecond
 			apply(s.AppendTo(nil, now))
 		default:

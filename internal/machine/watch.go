@@ -1,10 +1,13 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // watch collects the ids of the messages that end in a queue, for a broker in which somebody waits for one. It is no part of the state.
 type watch struct {
-	ended  []IDKey
+	ended  []model.IDKey
 	purged uint64 // Count.Purged when ended was last taken
 }
 
@@ -19,7 +22,7 @@ func (q *Queue) Watch(on bool) {
 
 // Ended returns the ids of the messages that have died or left q since the last call, some of them twice. With all, any other may have
 // left too: a long purge does not visit its messages. q must be watched, and the result is valid until the next command.
-func (q *Queue) Ended() (keys []IDKey, all bool) {
+func (q *Queue) Ended() (keys []model.IDKey, all bool) {
 	w := q.watch
 	keys = w.ended
 	all = w.purged != q.Count.Purged
@@ -37,6 +40,3 @@ func (q *Queue) noteEnd(e *Entry) {
 		q.watch.ended = append(q.watch.ended, t.key)
 	}
 }
-
-// Final reports whether the message has come to its end: it has left the queue, or is dying.
-func (s *Status) Final() bool { return s.Fate != 0 || s.Position.State == StateDying }

@@ -1,22 +1,24 @@
 package meter
 
 import (
+	"iter"
 	"maps"
 	"sync"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // perQueue has a value for each queue, and forgets those of deleted queues.
 type perQueue[T any] struct {
-	all  map[machine.QueueID]*T
+	all  map[model.QueueID]*T
 	kept int // values after the last pruning
 }
 
-func (p *perQueue[T]) get(id machine.QueueID) *T {
+func (p *perQueue[T]) get(id model.QueueID) *T {
 	if p.all[id] == nil {
 		if p.all == nil {
-			p.all = map[machine.QueueID]*T{}
+			p.all = map[model.QueueID]*T{}
 		}
 		p.all[id] = new(T)
 	}
@@ -26,39 +28,36 @@ func (p *perQueue[T]) get(id machine.QueueID) *T {
 // grown reports whether pruning is due. Queues may come and go while nobody reads their statistics.
 func (p *perQueue[T]) grown() bool { return len(p.all) > 2*p.kept+16 }
 
-func (p *perQueue[T]) prune(t *machine.Topology) {
-	maps.DeleteFunc(p.all, func(id machine.QueueID, _ *T) bool { return t.Deleted(id) })
+func (p *perQueue[T]) prune(t *topology.Topology) {
+	maps.DeleteFunc(p.all, func(id model.QueueID, _ *T) bool { return t.Deleted(id) })
 	p.kept = len(p.all)
 }
 
 // Queues adds up the machines' counters, for each queue and in total. The total includes deleted queues.
 type Queues struct {
 	mu     sync.Mutex // guards below; leaf lock
-	queues perQueue[machine.Activity]
-	total  machine.Activity
+	queues perQueue[model.Activity]
+	total  model.Activity
 }
 
-// Collect moves the counters of some queues of m here, and those of the queues that m has deleted. The caller has locked m.
-func (q *Queues) Collect(t *machine.Topology, m *machine.Machine, queues []*machine.Queue) {
+// Collect adds what has happened in some queues of a machine, and moves here the counters of the queues that the machine has deleted.
+// The caller has locked the machine.
+func (q *Queues) Collect(t *topology.Topology, deleted *model.Activity, queues iter.Seq2[model.QueueID, *model.Activity]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.queues.grown() {
 		q.queues.prune(t)
 	}
-	q.total.Merge(&m.Deleted)
-	m.Deleted = machine.Activity{}
-	var news machine.Activity
-	for _, queue := range queues {
-		if queue.Collect(&news) {
-			q.queues.get(queue.Def.ID).Merge(&news)
-			q.total.Merge(&news)
-			news = machine.Activity{}
-		}
+	q.total.Merge(deleted)
+	*deleted = model.Activity{}
+	for id, activity := range queues {
+		q.queues.get(id).Merge(activity)
+		q.total.Merge(activity)
 	}
 }
 
 // Total returns the counters of all queues, and forgets deleted queues.
-func (q *Queues) Total(t *machine.Topology) machine.Activity {
+func (q *Queues) Total(t *topology.Topology) model.Activity {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.queues.prune(t)
@@ -66,7 +65,7 @@ func (q *Queues) Total(t *machine.Topology) machine.Activity {
 }
 
 // Of returns the sum of the counters of some queues.
-func (q *Queues) Of(queues []machine.QueueDef) (sum machine.Activity) {
+func (q *Queues) Of(queues []model.QueueDef) (sum model.Activity) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i := range queues {
@@ -88,16 +87,16 @@ func (q *Queues) Len() int {
 type Handlers struct {
 	mu     sync.Mutex // guards below; taken before Stopwatch.mu
 	queues perQueue[handled]
-	total  machine.Histogram
+	total  model.Histogram
 }
 
 type handled struct {
 	watch Stopwatch
-	times machine.Histogram // taken from watch
+	times model.Histogram // taken from watch
 }
 
 // Stopwatch returns the stopwatch for the handlers of a queue.
-func (h *Handlers) Stopwatch(t *machine.Topology, id machine.QueueID) *Stopwatch {
+func (h *Handlers) Stopwatch(t *topology.Topology, id model.QueueID) *Stopwatch {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.queues.grown() {
@@ -106,7 +105,7 @@ func (h *Handlers) Stopwatch(t *machine.Topology, id machine.QueueID) *Stopwatch
 	return &h.queues.get(id).watch
 }
 
-func (h *Handlers) collectLocked(t *machine.Topology) {
+func (h *Handlers) collectLocked(t *topology.Topology) {
 	for _, q := range h.queues.all {
 		news := q.watch.Take()
 		q.times.Merge(&news)
@@ -116,7 +115,7 @@ func (h *Handlers) collectLocked(t *machine.Topology) {
 }
 
 // Collect reads all stopwatches, and returns the total.
-func (h *Handlers) Collect(t *machine.Topology) machine.Histogram {
+func (h *Handlers) Collect(t *topology.Topology) model.Histogram {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.collectLocked(t)
@@ -124,7 +123,7 @@ func (h *Handlers) Collect(t *machine.Topology) machine.Histogram {
 }
 
 // Of returns the collected times of some queues together.
-func (h *Handlers) Of(queues []machine.QueueDef) (sum machine.Histogram) {
+func (h *Handlers) Of(queues []model.QueueDef) (sum model.Histogram) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i := range queues {

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Stopwatch is a sampling histogram of durations, for events on which reading the clock is a noticeable cost. It times the first
@@ -18,23 +18,23 @@ type Stopwatch struct {
 	Off  atomic.Bool  // for the benchmark of what the stopwatch costs
 	_    [64]byte     // every event reads the above, and only some write below
 
-	mu    sync.Mutex      // guards below; leaf lock
-	since machine.Instant // the beginning of this period
-	timed int             // events in it
-	h     machine.Histogram
+	mu    sync.Mutex    // guards below; leaf lock
+	since model.Instant // the beginning of this period
+	timed int           // events in it
+	h     model.Histogram
 }
 
 const (
 	exactEvents = 1000
-	exactPeriod = machine.Instant(100 * time.Millisecond)
+	exactPeriod = model.Instant(100 * time.Millisecond)
 	sampleBits  = 6
 	sampleOneIn = 1 << sampleBits
 )
 
 // Weight returns the weight of the event with that number, or 0 if it is not to be timed.
-func (s *Stopwatch) Weight(number uint64, stamp machine.Instant) uint32 {
+func (s *Stopwatch) Weight(number uint64, stamp model.Instant) uint32 {
 	const golden = 0x9e3779b97f4a7c15 // its multiples are spread evenly, also over every second or every 64th number
-	switch full := machine.Instant(s.full.Load()); {
+	switch full := model.Instant(s.full.Load()); {
 	case s.Off.Load():
 	case full == 0 || stamp-full > exactPeriod:
 		return 1
@@ -45,7 +45,7 @@ func (s *Stopwatch) Weight(number uint64, stamp machine.Instant) uint32 {
 }
 
 // Add records a timed event.
-func (s *Stopwatch) Add(begin, end, stamp machine.Instant, weight uint32) {
+func (s *Stopwatch) Add(begin, end, stamp model.Instant, weight uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Duration(end-s.since).Abs() > time.Duration(exactPeriod) {
@@ -61,14 +61,14 @@ func (s *Stopwatch) Add(begin, end, stamp machine.Instant, weight uint32) {
 }
 
 // Read returns what was recorded.
-func (s *Stopwatch) Read() machine.Histogram {
+func (s *Stopwatch) Read() model.Histogram {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.h
 }
 
 // Take returns what was recorded, and forgets it.
-func (s *Stopwatch) Take() (h machine.Histogram) {
+func (s *Stopwatch) Take() (h model.Histogram) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h, s.h = s.h, h

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func TestStopwatch(t *testing.T) {
@@ -22,15 +22,15 @@ func TestStopwatch(t *testing.T) {
 		"in each batch": func(i uint64) time.Duration { return time.Duration(1+i%64) * 10 * time.Microsecond },
 	} {
 		var s Stopwatch
-		number, now := uint64(0), machine.Instant(1e18)
-		run := func(events int, apart time.Duration) (got, want machine.Histogram, timed int) {
+		number, now := uint64(0), model.Instant(1e18)
+		run := func(events int, apart time.Duration) (got, want model.Histogram, timed int) {
 			for range events {
 				number++
-				now += machine.Instant(apart)
+				now += model.Instant(apart)
 				d := took(number)
 				want.Add(d, 1)
-				if weight := s.Weight(number, now-machine.Instant(d)); weight != 0 {
-					s.Add(now-machine.Instant(d), now, now-machine.Instant(d), weight)
+				if weight := s.Weight(number, now-model.Instant(d)); weight != 0 {
+					s.Add(now-model.Instant(d), now, now-model.Instant(d), weight)
 					timed++
 				}
 			}

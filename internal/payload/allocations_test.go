@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/test/sample"
 )
@@ -31,7 +31,7 @@ func TestCompressDoesNotAllocate(t *testing.T) {
 	memory := make([]byte, len(cmd), len(body)+200)
 	require.Less(t, testing.AllocsPerRun(500, func() {
 		copy(memory, cmd)
-		var env machine.Envelope
+		var env model.Envelope
 		err := env.Find(memory)
 		if err == nil {
 			_, err = payload.Expand(&env, memory)

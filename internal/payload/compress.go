@@ -6,7 +6,7 @@ import (
 	"github.com/klauspost/compress/s2"
 
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -16,15 +16,15 @@ const (
 	maxPooledBytes  = 2 << 20 // a larger buffer is left to the garbage collector
 )
 
-var compressors = sync.Pool{New: func() any { return new(machine.Compressed) }}
+var compressors = sync.Pool{New: func() any { return new(model.Compressed) }}
 
 // Compress returns the compressed body, which must be released, or nil if the body is to be stored as it is.
-func Compress(body []byte) *machine.Compressed {
+func Compress(body []byte) *model.Compressed {
 	if len(body) < LeastCompressed {
 		return nil
 	}
 	most := s2.MaxEncodedLen(len(body))
-	c, _ := compressors.Get().(*machine.Compressed) // the pool holds nothing else
+	c, _ := compressors.Get().(*model.Compressed) // the pool holds nothing else
 	if cap(c.Memory) < most {
 		c.Memory = make([]byte, most)
 	}
@@ -38,7 +38,7 @@ func Compress(body []byte) *machine.Compressed {
 }
 
 // Release returns the memory of c to the pool. c may be nil.
-func Release(c *machine.Compressed) {
+func Release(c *model.Compressed) {
 	if c == nil {
 		return
 	}
@@ -54,7 +54,7 @@ var ErrCompressed = errtext.Errorf("%w: a compressed body does not match its mes
 
 // Expand restores the body of m as it was published. cmd ends with the body, and is extended if it has the capacity. The memory that is
 // allocated is limited by the length that the message states, which was checked when its attributes were decoded.
-func Expand(m *machine.Envelope, cmd []byte) ([]byte, error) {
+func Expand(m *model.Envelope, cmd []byte) ([]byte, error) {
 	if m.Saved == 0 {
 		return cmd, nil
 	}
@@ -62,7 +62,7 @@ func Expand(m *machine.Envelope, cmd []byte) ([]byte, error) {
 	if has, err := s2.DecodedLen(m.Body); err != nil || has != n {
 		return nil, ErrCompressed
 	}
-	c, _ := compressors.Get().(*machine.Compressed) // the pool holds nothing else
+	c, _ := compressors.Get().(*model.Compressed) // the pool holds nothing else
 	defer Release(c)
 	c.Memory = append(c.Memory[:0], m.Body...)
 	head := len(cmd) - len(m.Body)

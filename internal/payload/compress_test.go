@@ -10,7 +10,7 @@ import (
 	"github.com/klauspost/compress/s2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/sample"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -59,7 +59,7 @@ func TestCompressedRefused(t *testing.T) {
 	}{
 		{"nothing saved", sample.CompressedCommand(block, 0), true},
 		{"less saved than it costs", sample.CompressedCommand(block, 2), true},
-		{"more saved than a body can have", sample.CompressedCommand(block, machine.MaxBodyBytes+1), true},
+		{"more saved than a body can have", sample.CompressedCommand(block, model.MaxBodyBytes+1), true},
 		{"too little", sample.CompressedCommand(block, saved-1), false},
 		{"too much", sample.CompressedCommand(block, saved+1), false},
 		{"a block of more than it says", sample.CompressedCommand(huge, 100), false},
@@ -80,11 +80,11 @@ func TestCompressedRefused(t *testing.T) {
 	good := sample.CompressedCommand(block, saved)
 	env, err := foundIn(good)
 	require.NoError(t, err)
-	size := env.Plain(len(good))
-	plain := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []machine.QueueID{1})
-	plain = machine.AppendMessage(plain, &machine.Message{RoutingKey: "key", Body: body}, machine.MessageID{Instance: 1, Number: 2}, nil)
+	size := env.UncompressedSize(len(good))
+	plain := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, 1), []model.QueueID{1})
+	plain = model.AppendMessage(plain, &model.Message{RoutingKey: "key", Body: body}, model.MessageID{Instance: 1, Number: 2}, nil)
 	require.Equal(t, size, uint32(len(plain)), "it counts as if it was not compressed")
-	whole, err := Expand(&env, append(make([]byte, 0, int(size)+machine.MessageRoom), good...))
+	whole, err := Expand(&env, append(make([]byte, 0, int(size)+model.MessageRoom), good...))
 	require.NoError(t, err)
 	require.Equal(t, body, env.Body)
 	require.Equal(t, body, whole[len(whole)-len(body):])
@@ -117,7 +117,7 @@ func FuzzExpand(f *testing.F) {
 	})
 }
 
-func foundIn(cmd []byte) (m machine.Envelope, err error) {
+func foundIn(cmd []byte) (m model.Envelope, err error) {
 	err = m.Find(cmd)
 	return m, err
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
@@ -58,8 +58,8 @@ type Reader struct {
 const maxBlindRead = 32 << 10
 
 // Read fills m with the message in the command at ref, or in a part of it, and returns its deaths. The body is stored in memory from in.
-func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
-	var env machine.Envelope
+func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
+	var env model.Envelope
 	cmd, err := r.readEnvelope(&env, in, ref, part, size)
 	if err == nil && env.Saved != 0 {
 		cmd, err = Expand(&env, cmd)
@@ -76,15 +76,15 @@ func (r *Reader) AppendStored(dst []byte, ref engine.Ref, part uint8) ([]byte, e
 	if err != nil || part == 0 {
 		return all, err
 	}
-	found, err := machine.PartOf(all[len(dst):], part)
+	found, err := model.PartOf(all[len(dst):], part)
 	return append(all[:len(dst)], found...), err
 }
 
 // ReadStored is Reader.Read for the result of AppendStored.
-func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
-	var env machine.Envelope
+func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
+	var env model.Envelope
 	var err error
-	cmd := append(in.room(max(len(stored), int(size))+machine.MessageRoom), stored...)
+	cmd := append(in.room(max(len(stored), int(size))+model.MessageRoom), stored...)
 	if part == 0 {
 		err = env.Find(cmd)
 	} else {
@@ -100,8 +100,8 @@ func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *machine.Mes
 }
 
 // ReadCompressed is Read, but returns a compressed body as it is.
-func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *machine.Message) (*machine.Compressed, []machine.Death, error) {
-	var env machine.Envelope
+func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *model.Message) (*model.Compressed, []model.Death, error) {
+	var env model.Envelope
 	cmd, err := r.readEnvelope(&env, nil, ref, part, size)
 	if err != nil {
 		return nil, nil, err
@@ -110,26 +110,26 @@ func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *mach
 	if err != nil || env.Saved == 0 {
 		return nil, deaths, err
 	}
-	return &machine.Compressed{Block: env.Body, Saved: env.Saved}, deaths, nil
+	return &model.Compressed{Block: env.Body, Saved: env.Saved}, deaths, nil
 }
 
 // readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and has room for the body
 // as it was published. A small message for a consumer is not copied if the log can give its memory away. The returned slice has room for an
 // id at its end.
-func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
+func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
 	if part != 0 {
 		return r.readPart(env, in, ref, part, size)
 	}
 	if in != nil && in.Sequential && size <= MostInSlab && r.Store != nil {
 		if _, ok := r.Store.Take(storage.Position(ref), int(size), env.FindPlain); ok {
-			return in.room(2 * machine.MadeIDBytes), nil
+			return in.room(2 * model.GeneratedIDBytes), nil
 		}
 	}
 	known := int(size)
 	if known > maxBlindRead {
 		known = 0
 	}
-	cmd, err = r.Log.Read(ref, known, in.room(int(size)+machine.MessageRoom))
+	cmd, err = r.Log.Read(ref, known, in.room(int(size)+model.MessageRoom))
 	if err == nil {
 		err = env.Find(cmd)
 	}
@@ -137,24 +137,24 @@ func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, p
 }
 
 // readPart reads a part of a transaction into memory of its own.
-func (r *Reader) readPart(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
+func (r *Reader) readPart(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
 	whole, _ := transactionBuffers.Get().(*[]byte) // the pool holds nothing else
 	defer transactionBuffers.Put(whole)
 	*whole, err = r.Log.Read(ref, 0, (*whole)[:0])
 	if err != nil {
 		return nil, err
 	}
-	found, err := machine.PartOf(*whole, part)
+	found, err := model.PartOf(*whole, part)
 	if err != nil {
 		return nil, err
 	}
-	b = append(in.room(max(len(found), int(size))+machine.MessageRoom), found...)
+	b = append(in.room(max(len(found), int(size))+model.MessageRoom), found...)
 	return b, env.FindIn(b)
 }
 
-func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machine.Death, err error) {
+func fill(m *model.Message, cmd []byte, env *model.Envelope) (deaths []model.Death, err error) {
 	if len(env.Deaths) > 0 {
-		deaths, err = machine.DecodeDeaths(env.Deaths)
+		deaths, err = model.DecodeDeaths(env.Deaths)
 		if err != nil {
 			return nil, err
 		}
@@ -170,7 +170,7 @@ func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machi
 const leastDetached = 16 << 10
 
 // detach copies the fields that point into the memory of the body. Otherwise an unacked delivery would keep its body by its ID.
-func detach(m *machine.Message) {
+func detach(m *model.Message) {
 	m.ID = strings.Clone(m.ID)
 	m.Exchange = strings.Clone(m.Exchange)
 	m.RoutingKey = strings.Clone(m.RoutingKey)

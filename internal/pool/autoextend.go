@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // extender extends the ack deadlines of one lane's deliveries: those of running handlers, and those that wait in the buffer. It has one
@@ -21,8 +21,8 @@ type extender struct {
 
 	mu      sync.Mutex // guards below; leaf lock
 	running []*extendable
-	stop    func() bool     // stops the timer
-	next    machine.Instant // when the timer is due
+	stop    func() bool   // stops the timer
+	next    model.Instant // when the timer is due
 	closed  bool
 }
 
@@ -90,7 +90,7 @@ func (x *extender) setLocked(after time.Duration) {
 		return
 	}
 	after = max(after, minScanInterval)
-	x.next = x.clock.Now() + machine.Instant(after)
+	x.next = x.clock.Now() + model.Instant(after)
 	x.stop = x.clock.AfterFunc(after, x.scan)
 }
 
@@ -102,14 +102,14 @@ func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 // scan runs on a timer goroutine.
 func (x *extender) scan() {
 	by := x.ackDeadline()
-	x.extend(by, x.clock.Now()+machine.Instant(by-by/3))
+	x.extend(by, x.clock.Now()+model.Instant(by-by/3))
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.setLocked(x.interval())
 }
 
 // extend extends the deliveries whose deadline is not after limit.
-func (x *extender) extend(by time.Duration, limit machine.Instant) {
+func (x *extender) extend(by time.Duration, limit model.Instant) {
 	x.mu.Lock()
 	running := slices.Clone(x.running)
 	x.mu.Unlock()
@@ -130,17 +130,17 @@ func (x *extender) extend(by time.Duration, limit machine.Instant) {
 // redelivered while the handler is still running, and the handler's result would not count.
 func (x *extender) coverTimeout(d *Lease, ctx *handlerContext) {
 	whole := x.ackDeadline()
-	left := min(ctx.timeoutAt.Sub(x.clock.Time()), machine.MaxAckDeadline)
+	left := min(ctx.timeoutAt.Sub(x.clock.Time()), model.MaxAckDeadline)
 	has := time.Duration(d.Deadline() - x.clock.Now())
 	if has >= left+max(whole/3, returnTimeout) {
 		return
 	}
 	by := left + max(whole, returnTimeout)
-	switch err := d.Extend(min(by, machine.MaxAckDeadline)); {
-	case err == nil && by <= machine.MaxAckDeadline, d.Check() != nil:
+	switch err := d.Extend(min(by, model.MaxAckDeadline)); {
+	case err == nil && by <= model.MaxAckDeadline, d.Check() != nil:
 		return
 	case err == nil: // one extension cannot reach that far
-		has = machine.MaxAckDeadline
+		has = model.MaxAckDeadline
 	default:
 		x.lane.w.Log.Warn("a delivery cannot be extended, so its handler may end before its timeout",
 			"queue", x.lane.Info.Queue.Name, "err", err)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // credit is the prefetch that a pool grants to one queue, or to the overlay of a queue:
@@ -26,7 +26,7 @@ type credit struct {
 	claims      int                         // free handlers that wait for this queue
 	spare       int                         // for idle handlers, which other queues count too
 	backlog     int                         // messages without a claim, as of the last refresh
-	rateOpens   machine.Instant             // when the Rate allows the next delivery, as of the last refresh; 0: now
+	rateOpens   model.Instant               // when the Rate allows the next delivery, as of the last refresh; 0: now
 	requeueCost int                         // 1 if a requeued delivery counts against the Rate, else 0
 	eager       bool                        // spare covers every idle handler, not a fraction of them
 	polled      bool                        // spare stays 0, and idle handlers poll for a backlog instead
@@ -156,7 +156,7 @@ func (c *credit) reconcileLocked() {
 }
 
 func (c *credit) prefetchLocked() int32 {
-	return int32(min(len(c.held)+c.claims+c.spare, machine.MaxPrefetch))
+	return int32(min(len(c.held)+c.claims+c.spare, model.MaxPrefetch))
 }
 
 // updateLocked makes pool.unlock send the prefetch if it has changed.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Job is a delivery whose message has been read. The fields after Delivery are copies, because the handler may modify the delivery.
@@ -49,7 +49,7 @@ func (w *Work) handle(l *lane, j *Job) {
 		l.extender.coverTimeout(d, ctx)
 	}
 	extended := l.extender.begin(ctx, d)
-	r := result{verdict: machine.VerdictNack, backoff: -1, note: "the handler called runtime.Goexit"}
+	r := result{verdict: model.SettleNack, backoff: -1, note: "the handler called runtime.Goexit"}
 	defer func() {
 		l.extender.end(extended)
 		ctx.end(nil)
@@ -71,17 +71,17 @@ func (w *Work) free(d *Lease) {
 // message. The message is then released once the queue can no longer redeliver it to this Work, or requeued when the consumer closes.
 func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	d := j.Lease
-	if r.verdict != machine.VerdictAck && (canceled || r.stopped) {
+	if r.verdict != model.SettleAck && (canceled || r.stopped) {
 		w.Log.Debug("a handler stopped", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 		if canceled || !w.awaitStopped(l) {
 			d.abandonRemoved()
 			return
 		}
-		*r = result{verdict: machine.VerdictRelease}
+		*r = result{verdict: model.SettleRelease}
 	}
 	err := d.Settle(r.verdict, r.backoff, r.note)
 	switch {
-	case err == nil && (r.verdict == machine.VerdictNack || r.verdict == machine.VerdictReject):
+	case err == nil && (r.verdict == model.SettleNack || r.verdict == model.SettleReject):
 		w.Log.Debug("a handler failed", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 		if r.backoff < 0 {
 			w.Nacked(j)
@@ -89,7 +89,7 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	case err != nil && !errors.Is(err, backend.ErrUnknownDelivery):
 		// ErrUnknownDelivery means that the handler settled the delivery itself. ErrStaleDelivery and ErrClosed mean that the delivery has
 		// ended: the message is elsewhere by now, and this result does not count.
-		if r.verdict == machine.VerdictAck && errors.Is(err, backend.ErrStaleDelivery) && !d.removed() {
+		if r.verdict == model.SettleAck && errors.Is(err, backend.ErrStaleDelivery) && !d.removed() {
 			w.Log.Warn("a handler finished after the ack deadline, and its message was requeued", "queue", j.Queue, "id", j.ID,
 				"attempt", j.Attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
 			return
@@ -129,7 +129,7 @@ func (w *Work) call(ctx context.Context, j *Job, r *result) {
 	}()
 	err = w.Handler(ctx, j.Delivery)
 	if err == nil {
-		*r = result{verdict: machine.VerdictAck}
+		*r = result{verdict: model.SettleAck}
 	} else {
 		r.classify(err)
 		r.note = err.Error() // after classify, whose decision holds even if Error panics

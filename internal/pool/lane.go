@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // lane is one consumer of a Work, attached to a queue or a shard. It is also that consumer's backend.Listener.
@@ -149,7 +149,7 @@ func (l *lane) only(j *Job) error {
 
 // renew restarts the ack deadline of a delivery that has spent a tenth of it waiting for a handler.
 func (l *lane) renew(d *Lease) {
-	if whole := l.extender.ackDeadline(); d.Deadline()-l.w.Clock.Now() < machine.Instant(whole-whole/10) {
+	if whole := l.extender.ackDeadline(); d.Deadline()-l.w.Clock.Now() < model.Instant(whole-whole/10) {
 		_ = d.Extend(whole) // after an error the old deadline holds
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The values of Lease.state.
@@ -27,13 +27,13 @@ type Lease struct {
 	lane     *lane  // nil outside a Work; set before the handler runs, like ctx
 	ctx      *handlerContext
 
-	deadline atomic.Int64 // a machine.Instant
+	deadline atomic.Int64 // a model.Instant
 	state    atomic.Uint32
 	left     atomic.Bool            // the credit no longer counts it, see leaveCredit
 	Result   atomic.Pointer[string] // from Delivery.SetResult; may be nil
 
 	unacked atomic.Bool // a nack, reject or release was accepted; verdict and note may be read from then on
-	verdict machine.Verdict
+	verdict model.SettleKind
 	note    string
 }
 
@@ -46,7 +46,7 @@ func (l *Lease) Open(c backend.Consumer, d *backend.Delivery, id string) {
 }
 
 // Deadline returns the current ack deadline.
-func (l *Lease) Deadline() machine.Instant { return machine.Instant(l.deadline.Load()) }
+func (l *Lease) Deadline() model.Instant { return model.Instant(l.deadline.Load()) }
 
 // Check returns why the delivery can no longer be settled, as far as that is known without asking the queue.
 func (l *Lease) Check() error {
@@ -80,8 +80,8 @@ func (l *Lease) reopen() {
 }
 
 // Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
-func (l *Lease) Settle(v machine.Verdict, pause time.Duration, note string) error {
-	if v != machine.VerdictAck || l.Result.Load() != nil {
+func (l *Lease) Settle(v model.SettleKind, pause time.Duration, note string) error {
+	if v != model.SettleAck || l.Result.Load() != nil {
 		return l.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
 	}
 	err := l.begin(context.Background())
@@ -100,12 +100,12 @@ func (l *Lease) Send(ctx context.Context, s *backend.Settlement) error {
 		return err
 	}
 	s.Ticket = l.Ticket
-	s.Note = machine.ClipNote(s.Note)
+	s.Note = model.ClipNote(s.Note)
 	s.Result = l.Result.Load()
 	accepted, err := l.Consumer.Settle(ctx, *s)
 	if !accepted {
 		l.reopen()
-	} else if s.Verdict != machine.VerdictAck && s.Verdict != machine.VerdictDone {
+	} else if s.Verdict != model.SettleAck && s.Verdict != model.SettleDone {
 		l.verdict = s.Verdict
 		l.note = s.Note
 		l.unacked.Store(true)
@@ -115,7 +115,7 @@ func (l *Lease) Send(ctx context.Context, s *backend.Settlement) error {
 
 // AutoAck acks the delivery for SubscribeOptions.AutoAck.
 func (l *Lease) AutoAck() error {
-	err := l.Settle(machine.VerdictAck, 0, "")
+	err := l.Settle(model.SettleAck, 0, "")
 	if err == nil {
 		l.state.Store(leaseAuto)
 	}
@@ -123,7 +123,7 @@ func (l *Lease) AutoAck() error {
 }
 
 // AckAndPublish acks the delivery and publishes ms in one commit.
-func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []machine.Message) error {
+func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []model.Message) error {
 	if err := l.begin(ctx); err != nil {
 		return err
 	}

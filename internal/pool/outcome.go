@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // result says how to settle the delivery of a handler that has returned. It holds only plain values, so using it runs no user code.
 type result struct {
-	verdict machine.Verdict // VerdictAck, VerdictNack, VerdictReject or VerdictRelease
-	backoff time.Duration   // for VerdictNack; negative: use Queue.Retry
-	note    string          // the error text
-	stopped bool            // the handler stopped because its Work did
+	verdict model.SettleKind // SettleAck, SettleNack, SettleReject or SettleRelease
+	backoff time.Duration    // for SettleNack; negative: use Queue.Retry
+	note    string           // the error text
+	stopped bool             // the handler stopped because its Work did
 }
 
 // classify changes r, which must be a nack, to what the handler's error asks for.
@@ -23,19 +23,19 @@ func (r *result) classify(err error) {
 	var retry RetryAfter
 	switch {
 	case errors.As(err, &reject):
-		r.verdict = machine.VerdictReject
+		r.verdict = model.SettleReject
 		r.backoff = 0
 	case errors.As(err, &retry):
 		r.backoff = retry.Pause
 	case errors.Is(err, backend.ErrUnknownKind): // Mux has already released it, unless that failed
-		r.verdict = machine.VerdictRelease
+		r.verdict = model.SettleRelease
 		r.backoff = maxUnknownDelay
 	}
 }
 
 // stopped reports whether the handler returned err because its Work is stopping. r must be classified by err.
 func (w *Work) stopped(r *result, err error) bool {
-	if r.verdict != machine.VerdictNack || r.backoff >= 0 {
+	if r.verdict != model.SettleNack || r.backoff >= 0 {
 		return false
 	}
 	select {
@@ -87,12 +87,12 @@ func (l *Lease) Outcome(err error) (JobEnd, error) {
 	if l.Consumer != nil {
 		why = l.Consumer.Withdrawn(l.Ticket)
 	}
-	r := result{verdict: machine.VerdictAck}
+	r := result{verdict: model.SettleAck}
 	switch {
 	case why.Removed():
 		return EndAborted, err
 	case why == backend.ByDeadline:
-		r.verdict = machine.VerdictNack
+		r.verdict = model.SettleNack
 		if err == nil {
 			err = errTooLate
 		}
@@ -102,20 +102,20 @@ func (l *Lease) Outcome(err error) (JobEnd, error) {
 			err = errors.New(l.note)
 		}
 	case err != nil && l.state.Load() != leaseSettled:
-		r = result{verdict: machine.VerdictNack, backoff: -1}
+		r = result{verdict: model.SettleNack, backoff: -1}
 		r.classify(err)
 		if l.lane != nil && (isClosed(l.lane.w.canceled) || l.lane.w.stopped(&r, err)) {
-			r.verdict = machine.VerdictRelease
+			r.verdict = model.SettleRelease
 		}
 	}
 	switch {
-	case r.verdict == machine.VerdictNack:
+	case r.verdict == model.SettleNack:
 		return EndFailed, err
-	case r.verdict == machine.VerdictReject:
+	case r.verdict == model.SettleReject:
 		return EndRejected, err
-	case r.verdict == machine.VerdictRelease && errors.Is(err, backend.ErrUnknownKind):
+	case r.verdict == model.SettleRelease && errors.Is(err, backend.ErrUnknownKind):
 		return EndUnknownKind, err
-	case r.verdict == machine.VerdictRelease:
+	case r.verdict == model.SettleRelease:
 		return EndReleased, err
 	}
 	return EndDone, err

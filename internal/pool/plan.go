@@ -3,7 +3,7 @@ package pool
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // planLocked gives a claim or spare credit to each free handler that has no claim. last, if not nil, has just finished a job.
@@ -72,7 +72,7 @@ func (p *pool) claimLocked(last *credit) bool {
 // Revoking spare credit costs one command per queue, and granting it again another. A pool with many shards and few handlers would pay that
 // for every job. So trimming is rate-limited: one queue per trimEach, with bursts of trimBurst.
 const (
-	trimEach  = machine.Instant(time.Millisecond)
+	trimEach  = model.Instant(time.Millisecond)
 	trimBurst = 256 * trimEach
 )
 
@@ -86,7 +86,7 @@ func (p *pool) trimLocked(idle, n int) {
 		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
 		return
 	}
-	p.trimmed = max(p.trimmed, now-trimBurst) + machine.Instant(n)*trimEach
+	p.trimmed = max(p.trimmed, now-trimBurst) + model.Instant(n)*trimEach
 	for _, c := range p.credits {
 		if !c.standby() {
 			c.spare = min(c.spare, idle)

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // pool feeds the handlers of a Work that has the default prefetch. No delivery waits for a handler, so the queue's Rate, TTL and Pause
@@ -39,10 +39,10 @@ type pool struct {
 	changed []*credit  // those whose prefetch must be sent, see unlock
 	ready   []assigned // ready[taken:] are the jobs that free handlers are about to take
 	taken   int
-	free    int             // handlers without a job
-	claims  int             // the sum over all credits
-	served  uint64          // counts turns, for laneCredit.served
-	trimmed machine.Instant // see trimLocked
+	free    int           // handlers without a job
+	claims  int           // the sum over all credits
+	served  uint64        // counts turns, for laneCredit.served
+	trimmed model.Instant // see trimLocked
 	timers  [poolTimers]func() bool
 	tickets []backend.Ticket // scratch for credit.reconcileLocked
 	closed  bool

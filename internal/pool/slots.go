@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // slots limits the handler goroutines of one call of Broker.Work. Each session of that call has a Work of its own, and they share the
@@ -19,7 +19,7 @@ type slots struct {
 	// Owned by the goroutine that runs the Works, and afterwards by that of Work.finish.
 	cause     error // why the latest leftovers were canceled
 	stopping  bool  // the grace period has begun
-	stoppedAt machine.Instant
+	stoppedAt model.Instant
 }
 
 var errStillRunning = errors.New("handlers still run")
@@ -58,7 +58,7 @@ func (s *slots) awaitIdle(until, orUntil <-chan struct{}) bool {
 }
 
 // beginGrace notes when the call was first asked to stop.
-func (s *slots) beginGrace(now machine.Instant) {
+func (s *slots) beginGrace(now model.Instant) {
 	if !s.stopping {
 		s.stopping = true
 		s.stoppedAt = now

@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Workers runs and counts the calls of Work of one broker. The broker sets all exported fields before the first call.
@@ -31,7 +31,7 @@ type Workers struct {
 	Closed   chan struct{} // closed by the broker when Close begins
 
 	Open         func() error // ErrClosed once Close has begun
-	HandlerTimes func(machine.QueueID) *meter.Stopwatch
+	HandlerTimes func(model.QueueID) *meter.Stopwatch
 	// Read reads the message of a delivery into j, and fails as backend.Receiver.Read does.
 	Read func(c backend.Consumer, d *backend.Delivery, j *Job) error
 	// Nacked is called after a job has failed, unless its handler has settled it or chosen its backoff.

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Asynchronous acks are batched, because a log record for each would cost as much as the message. The first ack proposes a record with
@@ -68,7 +69,7 @@ type ackRecord struct {
 }
 
 // add puts an ack into the record, if there is room.
-func (rec *ackRecord) add(tag uint64, slot machine.SlotID) bool {
+func (rec *ackRecord) add(tag uint64, slot model.SlotID) bool {
 	n := len(rec.list)
 	rec.list = machine.AppendAck(rec.list, tag, rec.last, slot)
 	if len(rec.list) > rec.room {
@@ -113,7 +114,7 @@ func (rec *ackRecord) Done(engine.Answer, error) {
 }
 
 // ackAsync adds an ack to the open record, or proposes a new record.
-func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot machine.SlotID) error {
+func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot model.SlotID) error {
 	a := &c.acks
 	a.mu.Lock()
 	if rec := a.open; rec != nil {
@@ -122,7 +123,7 @@ func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot machine.SlotI
 			return nil
 		}
 		a.open = nil
-		a.room = min(4*rec.room, machine.MostAckRoom)
+		a.room = min(4*rec.room, machine.MaxAckListBytes)
 	}
 	rec := a.takeLocked(c)
 	uses, fences := rec.uses, a.fences
@@ -141,10 +142,10 @@ func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot machine.SlotI
 }
 
 // ackMargin is how long before a deadline acks stop lingering in the log of a cluster. An ack that came too late would fail its delivery.
-const ackMargin = machine.Instant(time.Second)
+const ackMargin = model.Instant(time.Second)
 
 // acksDueLocked is machine.Queue.AcksDue on the broker's clock.
-func (r *Replica) acksDueLocked(c *Consumer) machine.Instant {
+func (r *Replica) acksDueLocked(c *Consumer) model.Instant {
 	if q := r.m.Queues[c.queue.ID]; q != nil && !r.IsGuest() {
 		if due := q.AcksDue(c.id); due != 0 {
 			return due - r.m.Ahead
@@ -154,6 +155,6 @@ func (r *Replica) acksDueLocked(c *Consumer) machine.Instant {
 }
 
 // ackCanWait reports whether the log may hold back an ack of that time, by the state of the queue at the last delivery.
-func (c *Consumer) ackCanWait(at machine.Instant) bool {
-	return at+ackMargin < machine.Instant(c.acksDue.Load()) && !c.ending.Load()
+func (c *Consumer) ackCanWait(at model.Instant) bool {
+	return at+ackMargin < model.Instant(c.acksDue.Load()) && !c.ending.Load()
 }

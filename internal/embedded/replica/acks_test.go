@@ -8,14 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func TestWhichSettlementsCanWait(t *testing.T) {
-	const deadline = machine.Instant(time.Hour)
+	const deadline = model.Instant(time.Hour)
 	c := new(Consumer)
-	ack := func(at machine.Instant) *settling {
-		return &settling{consumer: c, at: at, command: machine.Settle{Verdict: machine.VerdictAck}}
+	ack := func(at model.Instant) *settling {
+		return &settling{consumer: c, at: at, command: model.Settle{Kind: model.SettleAck}}
 	}
 	require.False(t, ack(1).CanWait(), "the queue waits for acks")
 
@@ -25,7 +25,7 @@ func TestWhichSettlementsCanWait(t *testing.T) {
 	require.False(t, ack(deadline-ackMargin).CanWait())
 	require.False(t, (&acking{consumer: c, at: deadline - ackMargin}).CanWait())
 	require.False(t, (&awaitedSettling{settling: *ack(1)}).CanWait())
-	require.False(t, (&settling{consumer: c, at: 1, command: machine.Settle{Verdict: machine.VerdictNack}}).CanWait())
+	require.False(t, (&settling{consumer: c, at: 1, command: model.Settle{Kind: model.SettleNack}}).CanWait())
 
 	c.ending.Store(true)
 	require.False(t, ack(1).CanWait(), "Drain waits for it")

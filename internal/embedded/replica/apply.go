@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Apply implements engine.Machine. It runs on the log's goroutine.
@@ -35,12 +36,12 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if cap(r.out) > 1<<16 {
 		r.out = nil
 	}
-	if !r.timer.checks && r.m.WaitsForDay() {
+	if !r.timer.checks && r.m.WaitsForWallClock() {
 		r.setTimerLocked()
 	}
 	r.wakeTouchedLocked()
 	r.copyClockLocked()
-	r.weighLocked(r.m.Weigh())
+	r.weighLocked(r.m.MemoryChange())
 	r.weighBodiesLocked(bodies)
 	r.watchStepsLocked()
 	r.noteChangesLocked(entries)
@@ -107,8 +108,8 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 			machine.EffectFlowEnd, machine.EffectDeleted: // handled above
 		case machine.EffectFlowWarning:
 			r.warnOfFlow(e)
-		case machine.EffectParcel:
-			r.env.On.Parcel(e.Queue, machine.QueueID(e.Seq))
+		case machine.EffectEventBatch:
+			r.env.On.Parcel(e.Queue, model.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
 			machine.EffectRecall, machine.EffectGone:
 			if c := r.consumers[e.Consumer]; c == nil {
@@ -121,8 +122,8 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 			}
 		case machine.EffectForward:
 			r.env.On.Dying(e)
-		case machine.EffectFire:
-			r.env.On.Due(machine.ScheduleID(e.Seq))
+		case machine.EffectScheduleDue:
+			r.env.On.Due(model.ScheduleID(e.Seq))
 		case machine.EffectWake:
 			if r.session.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
 				continue
@@ -188,7 +189,7 @@ func (r *Replica) noteChangesLocked(entries []engine.Entry) {
 }
 
 // deliverLocked stages a delivery in c.incoming, until wakeTouchedLocked. ahead and now are those of the machine.
-func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect, ahead, now machine.Instant) {
+func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect, ahead, now model.Instant) {
 	if len(c.incoming) == 0 {
 		r.touched = append(r.touched, c)
 	}
@@ -218,7 +219,7 @@ func (r *Replica) wakeTouchedLocked() {
 // produced no effect.
 func (r *Replica) reportEndingLocked() {
 	for _, q := range r.m.Order {
-		if q.Ending() != machine.EndsNot || q.Sealed() {
+		if q.DeleteReason() != machine.DeleteNone || q.Sealed() {
 			r.env.On.Ending(q.Def.ID)
 		}
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 type attachingMode struct{ followerMode }
 
 func (attachingMode) UnlessDegraded(context.Context, func(context.Context) error) error { return nil }
-func (attachingMode) NewConsumer(*Replica) machine.ConsumerID                           { return 1 }
-func (attachingMode) Lifetime(machine.ConsumerID) context.Context                       { return context.Background() }
+func (attachingMode) NewConsumer(*Replica) model.ConsumerID                             { return 1 }
+func (attachingMode) Lifetime(model.ConsumerID) context.Context                         { return context.Background() }
 
 func TestAStateFromBeforeTheQueue(t *testing.T) {
 	states := map[string]func(*Replica){
@@ -40,7 +41,7 @@ func attachAcross(t *testing.T, replace func(*Replica), deleted bool) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	r.env.Mode = attachingMode{}
 	r.Opened(log)
-	def := machine.QueueDef{ID: 7}
+	def := model.QueueDef{ID: 7}
 	loseQueue := func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

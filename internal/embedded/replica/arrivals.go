@@ -8,31 +8,32 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // arrivals has the queues that callers of Arrivals follow. It is guarded by Replica.mu.
 type arrivals struct {
-	queues map[machine.QueueID]*followed // nil: none
-	until  machine.Instant               // the latest followed.until
+	queues map[model.QueueID]*followed // nil: none
+	until  model.Instant               // the latest followed.until
 }
 
 // followed is a ring of the newest delivered messages of a queue, indexed by seq. It holds no reference to their records, so it pins no
 // disk space. The local log can still read a record that was freed a moment ago, or reports that it cannot.
 type followed struct {
-	until   machine.Instant // of the machine
-	entries [followedEntries]machine.Entry
+	until   model.Instant // of the machine
+	entries [followedEntries]model.Entry
 }
 
 const (
-	followFor       = machine.Instant(10 * time.Second) // after the last call of Arrivals
-	followedEntries = 256                               // of each queue: bourse.MaxArrivals
-	maxFollowed     = 100                               // queues
+	followFor       = model.Instant(10 * time.Second) // after the last call of Arrivals
+	followedEntries = 256                             // of each queue: bourse.MaxArrivals
+	maxFollowed     = 100                             // queues
 )
 
 // ArrivalsRequest asks for the newest messages of a queue after a position.
 type ArrivalsRequest struct {
-	Queue machine.QueueID
+	Queue model.QueueID
 	After Arrived
 	Limit int
 	Bytes int // of their bodies; the message that exceeds it is the last
@@ -85,7 +86,7 @@ func (r *Replica) Arrivals(ctx context.Context, req ArrivalsRequest) (Arrivals, 
 }
 
 // follow returns the position of a queue, and records its deliveries for the next followFor.
-func (r *Replica) follow(id machine.QueueID) Arrived {
+func (r *Replica) follow(id model.QueueID) Arrived {
 	now := r.env.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,9 +96,9 @@ func (r *Replica) follow(id machine.QueueID) Arrived {
 	}
 	if r.Local != nil {
 		now += r.m.Ahead
-		maps.DeleteFunc(r.arrivals.queues, func(_ machine.QueueID, f *followed) bool { return f.until < now })
+		maps.DeleteFunc(r.arrivals.queues, func(_ model.QueueID, f *followed) bool { return f.until < now })
 		if r.arrivals.queues == nil {
-			r.arrivals.queues = map[machine.QueueID]*followed{}
+			r.arrivals.queues = map[model.QueueID]*followed{}
 		}
 		if r.arrivals.queues[id] == nil && len(r.arrivals.queues) < maxFollowed {
 			r.arrivals.queues[id] = &followed{}
@@ -121,7 +122,7 @@ func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 			continue
 		}
 		if f := r.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
-			f.entries[e.Seq%followedEntries] = machine.Entry{
+			f.entries[e.Seq%followedEntries] = model.Entry{
 				Seq: e.Seq, Ref: e.Ref, Size: e.Size, Part: e.Part, Level: e.Level, Arrived: e.Arrived, Deliveries: 1,
 			}
 		}
@@ -133,17 +134,17 @@ type Arrived struct{ Seq, Count uint64 }
 
 // arrival returns the message with a seq. One that has left the queue is returned as it was at its first delivery, if follow recorded it.
 // The error is that of reserve.
-func (r *Replica) arrival(ctx context.Context, id machine.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
+func (r *Replica) arrival(ctx context.Context, id model.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
 	read := func() bool {
 		err = r.reserve(ctx, m.Entry.Size)
 		ok = err == nil && r.fill(&m) && m.Err == nil
 		return ok || err != nil
 	}
-	m, missing := r.locate(id, machine.Position{Seq: seq})
+	m, missing := r.locate(id, model.Position{Seq: seq})
 	if missing == nil && read() {
 		return m, ok, err
 	}
-	m = backend.Browsed{Item: machine.Item{Position: machine.Position{Seq: seq}}, QueueID: id}
+	m = backend.Browsed{Item: model.Item{Position: model.Position{Seq: seq}}, QueueID: id}
 	r.mu.Lock()
 	if f := r.arrivals.queues[id]; f != nil {
 		m.Entry = f.entries[seq%followedEntries]

@@ -9,32 +9,33 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // viewLocked returns the view of a consumer of q.
-func (r *Replica) viewLocked(q *machine.Queue, id machine.ConsumerID) consumerView {
+func (r *Replica) viewLocked(q *machine.Queue, id model.ConsumerID) consumerView {
 	v := r.backlogLocked(q, id)
 	v.peers, v.room = peersOf(q, id)
 	return v
 }
 
 // backlogLocked is viewLocked without the peers.
-func (r *Replica) backlogLocked(q *machine.Queue, id machine.ConsumerID) consumerView {
+func (r *Replica) backlogLocked(q *machine.Queue, id model.ConsumerID) consumerView {
 	now := r.m.Now
 	if q.Def.Rate.Deliveries != 0 {
 		now = r.nowLocked()
 	}
-	v := consumerView{consumer: id, deliverable: q.Deliverable(now), unacked: q.UnackedOf(id), opens: q.HeldUntil(now)}
+	v := consumerView{consumer: id, deliverable: q.Deliverable(now), unacked: q.UnackedOf(id), opens: q.RateLimitedUntil(now)}
 	if v.opens != 0 {
 		v.opens -= r.m.Ahead
 	}
 	if v.deliverable == 0 && v.opens == 0 && !q.Paused() {
-		_, v.grouped = q.Foremost(now)
+		_, v.grouped = q.Head(now)
 	}
 	return v
 }
 
-func peersOf(q *machine.Queue, id machine.ConsumerID) (n int, room bool) {
+func peersOf(q *machine.Queue, id model.ConsumerID) (n int, room bool) {
 	for peer := range q.Consumers {
 		n++
 		room = room || peer.ID != id && !peer.Standby && peer.Unacked < peer.Prefetch
@@ -51,7 +52,7 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	switch q := r.m.Queues[c.queue.ID]; {
 	case r.IsGuest():
 		def, _ := c.env.Routes.Load().QueueByID(c.queue.ID)
-		b.NoWait = def.TTL == machine.NoWait
+		b.NoWait = def.TTL == model.NoWait
 		if v.opens != 0 && v.opens <= c.env.Now() { // no command tells the host when a Rate opens
 			v.deliverable = 1
 			v.opens = 0
@@ -60,11 +61,11 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 		return b, false
 	default:
 		v = r.backlogLocked(q, from.id)
-		b.NoWait = q.Def.TTL == machine.NoWait
+		b.NoWait = q.Def.TTL == model.NoWait
 		rate := q.Def.Rate
 		b.Charged = rate.Deliveries != 0 && r.m.Rules() < machine.RulesJobs
 		if b.Charged {
-			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(machine.MaxDelay)))
+			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(model.MaxDelay)))
 		}
 		if c.merged.Load() != nil {
 			b.Next = r.foremostLocked(c.queue.ID)
@@ -87,7 +88,7 @@ func (c *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 		if from.Replica.IsGuest() {
 			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return !from.endedAtHostLocked(t) })
 		} else if q := m.Queues[c.queue.ID]; q != nil {
-			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.Lent(from.id, t.Tag, t.Slot) != 0 })
+			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.UnackedSeq(from.id, t.Tag, t.Slot) != 0 })
 		}
 	})
 	return ended
@@ -108,7 +109,7 @@ func (c *Consumer) Peers() (n int, room bool) {
 
 // messageID names a message of a queue.
 type messageID struct {
-	Queue machine.QueueID
+	Queue model.QueueID
 	ID    string
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -23,7 +24,7 @@ import (
 // No wakeup is lost: after each Apply and each change of the waiters, the replica checks whether the first waiter fits into the queue. All
 // that fit are proposed together, and the next check follows when the last of them has its answer.
 type fullQueue struct {
-	queue   machine.QueueID
+	queue   model.QueueID
 	waiters list.List // of *Waiter
 	flying  int       // waiters that are proposed and have no answer yet
 	asking  bool      // a guest waits for its host to report room
@@ -42,21 +43,21 @@ type blockedPublish interface {
 	Abandoned() bool
 	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
 	// duplicate qualifies stored.
-	WaitEnded(queue machine.QueueID, stored, duplicate bool, no machine.Refusal, err error)
+	WaitEnded(queue model.QueueID, stored, duplicate bool, no machine.Refusal, err error)
 }
 
 // Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and keeps its place if there is none.
 type Waiter struct {
 	replica  *Replica // fixed, as is this whole block
 	publish  blockedPublish
-	message  *machine.Message // its body and headers may be read only while publish is pinned
-	made     machine.MessageID
-	queue    machine.QueueID
+	message  *model.Message // its body and headers may be read only while publish is pinned
+	made     model.MessageID
+	queue    model.QueueID
 	turn     uint64          // its place in the order of the waiters, from the refusal
 	patience context.Context // ends the wait of a synchronous publish; nil: the caller has a Confirm
 
-	first bool                // first of its batch; written and read within one Propose
-	body  *machine.Compressed // likewise; nil: the body is not compressed
+	first bool              // first of its batch; written and read within one Propose
+	body  *model.Compressed // likewise; nil: the body is not compressed
 
 	size     uint32        // of its command, as far as it is known; guarded by Replica.mu, as are the fields below
 	place    *list.Element // in fullQueue.waiters; nil: not there
@@ -65,7 +66,7 @@ type Waiter struct {
 
 // NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. It does not wait yet.
 func (r *Replica) NewWaiter(
-	patience context.Context, p blockedPublish, m *machine.Message, made machine.MessageID, no machine.Refusal,
+	patience context.Context, p blockedPublish, m *model.Message, made model.MessageID, no machine.Refusal,
 ) *Waiter {
 	size := uint32(len(m.Body)) // an underestimate; the first attempt returns the exact size
 	return &Waiter{replica: r, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
@@ -76,9 +77,9 @@ func (w *Waiter) Patience() context.Context { return w.replica.env.Guard.Shield(
 
 // AppendTo is called while the publish is pinned.
 func (w *Waiter) AppendTo(dst []byte) []byte {
-	dst = machine.AppendEnter(dst, w.replica.env.Now(), w.turn, w.first)
-	dst = machine.AppendTargets(dst, []machine.QueueID{w.queue})
-	return machine.AppendCompressed(dst, w.message, w.body, w.made, nil)
+	dst = machine.AppendBlockedEnqueue(dst, w.replica.env.Now(), w.turn, w.first)
+	dst = model.AppendTargets(dst, []model.QueueID{w.queue})
+	return model.AppendCompressed(dst, w.message, w.body, w.made, nil)
 }
 
 func (w *Waiter) Durable() bool { return true }
@@ -190,11 +191,11 @@ func (r *Replica) removeLocked(full *fullQueue) {
 // done, or when its own queue has room and no waiters. Publishes to other queues do not block.
 //
 // If near is true the publish holds a reservation in the admit.Gate, which the caller must end with Came.
-func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) (near bool, err error) {
+func (r *Replica) Approach(ctx context.Context, queue model.QueueID, n int64) (near bool, err error) {
 	r.mu.Lock()
 	full := r.fullQueues[queue]
 	if full == nil {
-		if q := r.m.Queues[queue]; r.closing || r.IsGuest() || !r.takesPublishesLocked() || q == nil || !q.HoldsUp(n) {
+		if q := r.m.Queues[queue]; r.closing || r.IsGuest() || !r.takesPublishesLocked() || q == nil || !q.WouldBlock(n) {
 			r.mu.Unlock()
 			return false, nil
 		}
@@ -236,7 +237,7 @@ func (r *Replica) admitLocked(full *fullQueue) {
 	q := r.m.Queues[full.queue]
 	if full.waiters.Len() == 0 { // it exists for the outsiders, if there are any
 		if e := full.outside.Front(); e != nil && q != nil && !r.IsGuest() {
-			if o, _ := e.Value.(*admit.Deferred); q.HoldsUp(o.Bytes) { // it holds nothing else
+			if o, _ := e.Value.(*admit.Deferred); q.WouldBlock(o.Bytes) { // it holds nothing else
 				return
 			}
 		}
@@ -272,7 +273,7 @@ func fitting(q *machine.Queue, sizes iter.Seq[uint32]) (n int) {
 
 // roomFor asks how many messages fit into a queue.
 type roomFor struct {
-	Queue machine.QueueID
+	Queue model.QueueID
 	Sizes []uint32
 	Wait  bool // until one does
 }
@@ -289,7 +290,7 @@ var askRoom = newQuestion("room", func(r *Replica, ctx context.Context, a roomFo
 })
 
 // HasRoom reports whether a queue can take another message. It is true if the queue is gone.
-func (r *Replica) HasRoom(ctx context.Context, id machine.QueueID) (bool, error) {
+func (r *Replica) HasRoom(ctx context.Context, id model.QueueID) (bool, error) {
 	n, err := askRoom.ask(ctx, r, roomFor{Queue: id, Sizes: []uint32{0}})
 	return n > 0, err
 }
@@ -381,7 +382,7 @@ func (r *Replica) endWaits(why error) {
 }
 
 // waitersLocked is the number of publishes that wait for room in a queue.
-func (r *Replica) waitersLocked(queue machine.QueueID) int {
+func (r *Replica) waitersLocked(queue model.QueueID) int {
 	if full := r.fullQueues[queue]; full != nil {
 		return full.waiters.Len() + full.outside.Len()
 	}

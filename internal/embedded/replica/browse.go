@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -51,14 +52,14 @@ func (r *Replica) browse(
 	ctx context.Context, req *backend.BrowseRequest, page []backend.Browsed,
 ) ([]backend.Browsed, backend.Cursor, error) {
 	cur, before := req.Cursor, len(page)
-	items := make([]machine.Item, 0, machine.BrowsePage)
+	items := make([]model.Item, 0, model.BrowsePage)
 	var since uint64
-	var offset machine.Instant
+	var offset model.Instant
 	if !r.inQueue(cur.QueueID, func(q *machine.Queue) {
 		cur.End = cmp.Or(cur.End, q.NextSeq)
 		since = req.Since.Last(cur.QueueID, cur.End)
 		offset = r.m.Offset
-		items, cur.After = q.Look(cur.After.SkipTo(since), req.States, machine.BrowsePage, items)
+		items, cur.After = q.Browse(cur.After.SkipTo(since), req.States, model.BrowsePage, items)
 	}) {
 		return page, cur, engine.ErrQueueGone
 	}
@@ -90,8 +91,8 @@ func (r *Replica) browse(
 
 // peek asks for the message that was at a position.
 type peek struct {
-	Queue    machine.QueueID
-	Position machine.Position
+	Queue    model.QueueID
+	Position model.Position
 	Content  bool
 }
 
@@ -115,7 +116,7 @@ var askMessage = newQuestion("peek", func(r *Replica, ctx context.Context, a pee
 })
 
 // Peek returns the message that was at p as it is now.
-func (r *Replica) Peek(ctx context.Context, id machine.QueueID, p machine.Position) (backend.Browsed, error) {
+func (r *Replica) Peek(ctx context.Context, id model.QueueID, p model.Position) (backend.Browsed, error) {
 	outbound.AccountOf(ctx).Release()
 	if err := r.reserveAtGuest(ctx); err != nil {
 		return backend.Browsed{}, err
@@ -126,11 +127,11 @@ func (r *Replica) Peek(ctx context.Context, id machine.QueueID, p machine.Positi
 }
 
 // Locate is Peek without the content.
-func (r *Replica) Locate(ctx context.Context, id machine.QueueID, p machine.Position) (backend.Browsed, error) {
+func (r *Replica) Locate(ctx context.Context, id model.QueueID, p model.Position) (backend.Browsed, error) {
 	return askMessage.ask(ctx, r, peek{Queue: id, Position: p})
 }
 
-func (r *Replica) locate(id machine.QueueID, p machine.Position) (m backend.Browsed, err error) {
+func (r *Replica) locate(id model.QueueID, p model.Position) (m backend.Browsed, err error) {
 	err = engine.ErrQueueGone
 	r.inQueue(id, func(q *machine.Queue) {
 		err = engine.ErrNotFound
@@ -150,19 +151,19 @@ func (r *Replica) fill(m *backend.Browsed) bool {
 		return true
 	}
 	m.Err = errtext.Errorf("%w: %w", backend.ErrUnreadable, err)
-	m.Message = machine.Message{}
+	m.Message = model.Message{}
 	m.Deaths = nil
 	now, err := r.locate(m.QueueID, m.Position)
 	return err == nil && now.Entry.Ref == m.Entry.Ref
 }
 
-var askLastSeq = newQuestion("lastSeq", func(r *Replica, _ context.Context, id machine.QueueID) (seq uint64, _ error) {
+var askLastSeq = newQuestion("lastSeq", func(r *Replica, _ context.Context, id model.QueueID) (seq uint64, _ error) {
 	r.inQueue(id, func(q *machine.Queue) { seq = q.NextSeq - 1 })
 	return seq, nil
 })
 
 // LastSeq returns the highest seq that a queue has assigned. r may be nil.
-func (r *Replica) LastSeq(ctx context.Context, id machine.QueueID) (uint64, error) {
+func (r *Replica) LastSeq(ctx context.Context, id model.QueueID) (uint64, error) {
 	if r == nil {
 		return 0, nil
 	}

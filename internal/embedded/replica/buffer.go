@@ -8,10 +8,11 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // deliveryOf converts an effect to a delivery with times on the broker's clock, which the machine's clock leads by ahead.
-func (c *Consumer) deliveryOf(e *machine.Effect, ahead machine.Instant) backend.Delivery {
+func (c *Consumer) deliveryOf(e *machine.Effect, ahead model.Instant) backend.Delivery {
 	return backend.Delivery{
 		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
 		Deliveries: e.Deliveries, Failures: e.Failures, Part: e.Part, Level: e.Level,
@@ -146,7 +147,7 @@ func (c *Consumer) putBack(rest []backend.Delivery) {
 		return
 	}
 	for i := range rest {
-		rest[i].Recall = machine.Never
+		rest[i].Recall = model.Never
 	}
 	c.buffer = slices.Concat(rest, c.buffer[c.first:])
 	c.first = 0
@@ -167,9 +168,9 @@ func (c *Consumer) GiveBack() {
 	c.first = 0
 	c.mu.Unlock()
 	for i := range rest {
-		cmd := machine.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Verdict: machine.VerdictRelease}
+		cmd := model.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Kind: model.SettleRelease}
 		if c.credit != 0 {
-			cmd.Pause = machine.NotStarted
+			cmd.Pause = model.NotStarted
 		}
 		if i%1024 == 1023 { // wait now and then, so that other proposals get into the log
 			_, _ = c.Replica.Call(c.env.Mode.Lifetime(c.id), Lazily, cmd.AppendTo)
@@ -198,7 +199,7 @@ func (c *Consumer) head() (first backend.Delivery, ok bool) {
 	return c.buffer[c.first], true
 }
 
-func (c *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
+func (c *Consumer) ExtendWaiting(by time.Duration, limit model.Instant) {
 	if j := c.merged.Load(); j != nil {
 		j.overlay.ExtendWaiting(by, limit)
 	}
@@ -219,8 +220,8 @@ func (c *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
 		if at, found := c.findLocked(due[i].Tag); found {
 			d := &c.buffer[at]
 			d.Deadline = until
-			if d.Recall != machine.Never {
-				d.Recall = recallAt(until, machine.Instant(by))
+			if d.Recall != model.Never {
+				d.Recall = recallAt(until, model.Instant(by))
 			}
 		}
 		c.mu.Unlock()

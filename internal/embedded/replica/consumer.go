@@ -13,14 +13,15 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Consumer is a consumer of one queue in this replica. It implements backend.Consumer.
 type Consumer struct {
 	env      *Env     // fixed after Attach, as is this whole block
 	Replica  *Replica // of its queue
-	queue    machine.QueueDef
-	id       machine.ConsumerID
+	queue    model.QueueDef
+	id       model.ConsumerID
 	listener backend.Listener
 	outer    *Consumer // for a consumer in an overlay, the consumer of the durable queue that it serves; else nil
 	// priority is 0 for the consumer of Get. credit and exclusive are those of AttachOptions.
@@ -63,18 +64,18 @@ type Consumer struct {
 
 	_        [64]byte           // keeps the fields of Next on another cache line
 	incoming []backend.Delivery // guarded by Replica.mu: delivered in this Apply and not in buffer yet; see Replica.touched
-	alarm    machine.Instant    // guarded by Replica.mu: its time in Replica.alarms; machine.Never: it is not there
+	alarm    model.Instant      // guarded by Replica.mu: its time in Replica.alarms; model.Never: it is not there
 	lastTag  uint64             // guarded by Replica.mu: of the last delivery that was sent
 	visitor  visitor
 	arrival  arrival // guarded by Replica.mu
 }
 
 // makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
-func (r *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
+func (r *Replica) makeConsumer(def model.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
 	c := &Consumer{
 		env: r.env, Replica: r, queue: def, id: r.env.Mode.NewConsumer(r), listener: listener,
 		priority: opts.Priority, credit: opts.Credit, exclusive: opts.Exclusive,
-		done: make(chan struct{}), alarm: machine.Never, settlements: settlements{none: make(chan struct{}, 1)},
+		done: make(chan struct{}), alarm: model.Never, settlements: settlements{none: make(chan struct{}, 1)},
 	}
 	c.prefetch.Store(opts.Prefetch)
 	return c
@@ -84,7 +85,7 @@ func (c *Consumer) Info() backend.ConsumerInfo {
 	return backend.ConsumerInfo{ID: c.id, Queue: c.queue, Prefetch: c.prefetch.Load()}
 }
 
-func (c *Consumer) Settings() machine.QueueDef {
+func (c *Consumer) Settings() model.QueueDef {
 	return cmp.Or(c.Replica.Base, c.Replica).SettingsOr(c.queue)
 }
 
@@ -97,7 +98,7 @@ func (c *Consumer) AckDeadline() time.Duration {
 
 func (c *Consumer) Epoch() uint64 { return c.epoch.Load() }
 
-func (c *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
+func (c *Consumer) ticket(tag uint64, slot model.SlotID) backend.Ticket {
 	return backend.Ticket{Tag: tag, Slot: slot, Overlay: c.Replica.Base != nil}
 }
 
@@ -106,7 +107,7 @@ func (c *Consumer) notify(e backend.Event) { c.listener.Notify(e, c.ticket(0, 0)
 
 // attachment is the durability of attaching and detaching a consumer. With a single active consumer these commands are fsynced. A full disk
 // still admits them, because consumers free space.
-func attachment(d *machine.QueueDef) Durability {
+func attachment(d *model.QueueDef) Durability {
 	if d.SingleActiveConsumer {
 		return Freeing
 	}
@@ -114,7 +115,7 @@ func attachment(d *machine.QueueDef) Durability {
 }
 
 // Attach registers a consumer here before it proposes the command, because deliveries may come before the answer.
-func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
+func (r *Replica) Attach(ctx context.Context, def model.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
 	if err := r.env.Mode.UnlessDegraded(ctx, r.Serves); errors.Is(err, engine.ErrQueueGone) {
 		return nil, engine.ErrNotFound
 	} else if err != nil {
@@ -202,7 +203,7 @@ func (r *Replica) register(c *Consumer) {
 }
 
 // Subscriptions returns the consumers of a queue, without those that Get uses.
-func (r *Replica) Subscriptions(id machine.QueueID) (all []*Consumer) {
+func (r *Replica) Subscriptions(id model.QueueID) (all []*Consumer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.consumers {

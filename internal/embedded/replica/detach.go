@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // What was acked before a consumer ends stays acked. So Close first marks the consumer as ended, which refuses new settlements. It then
@@ -119,7 +120,7 @@ func (c *Consumer) Cancel(ctx context.Context) error {
 	if err := c.until(ctx, c.Stop()); err != nil {
 		return err
 	}
-	if c.queue.EndsWithConsumers() {
+	if c.queue.DeletedWithLastConsumer() {
 		c.awaitDeadLetters(ctx)
 	}
 	how := Passing
@@ -134,7 +135,7 @@ func (c *Consumer) Cancel(ctx context.Context) error {
 		return err
 	}
 	c.Replica.Finish(ctx, c.queue.ID)
-	if c.queue.EndsWithConsumers() {
+	if c.queue.DeletedWithLastConsumer() {
 		_ = c.env.On.Retire(ctx, c.queue.ID) // after an error the expirer tries again
 	}
 	return nil
@@ -289,7 +290,7 @@ func (r *Replica) forgetLocked(c *Consumer) {
 	}
 	delete(r.consumers, c.id)
 	delete(r.draining, c)
-	r.setAlarmLocked(c, machine.Never)
+	r.setAlarmLocked(c, model.Never)
 }
 
 // EndAll ends all consumers and returns them.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A large Declare, Reconcile or Delete computes the next topology in steps, before its command. That work is a draft. In a cluster every
@@ -30,8 +31,8 @@ const maxRedrafts = 3
 
 // retimed returns a function that encodes cmd with another time.
 func retimed(cmd []byte) Encoder {
-	return func(dst []byte, at machine.Instant) []byte {
-		return append(machine.AppendHeader(dst, machine.CommandKind(cmd[0]), at), cmd[machine.CommandHeader:]...)
+	return func(dst []byte, at model.Instant) []byte {
+		return append(model.AppendHeader(dst, model.CommandKind(cmd[0]), at), cmd[model.CommandHeader:]...)
 	}
 }
 
@@ -39,7 +40,7 @@ func retimed(cmd []byte) Encoder {
 type draft struct {
 	id     uint64
 	cmd    []byte
-	heard  machine.Instant // the time of the machine at its last notice
+	heard  model.Instant // the time of the machine at its last notice
 	done   bool
 	step   chan struct{} // makes the goroutine take a step; closed to end it; nil: it was not started
 	paused chan bool     // the goroutine answers each step, with true after the last one
@@ -67,7 +68,7 @@ func (r *Replica) Draft(ctx context.Context, long bool, encode Encoder) (_ Encod
 	id := RandomID()
 	r.draftEverywhere(ctx, id, cmd)
 	return retimed(cmd), func() {
-		_ = r.Post(machine.Notice{Verb: machine.NoticeEnd, ID: id}.AppendTo) // an error means that the log is closed
+		_ = r.Post(machine.DraftEvent{Verb: machine.DraftEnd, ID: id}.AppendTo) // an error means that the log is closed
 		<-r.drafting
 	}, ctx.Err()
 }
@@ -80,18 +81,18 @@ func (r *Replica) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
 	for attempt, lost := 0, true; lost && attempt < maxDraftAttempts && r.awaitNoDraft(ctx) == nil; attempt++ {
 		begun, rest := false, cmd
 		if r.drive(ctx, Lazily, func() (Encoder, bool) {
-			notice := machine.Notice{Verb: machine.NoticeStep, ID: id}
+			notice := machine.DraftEvent{Verb: machine.DraftStep, ID: id}
 			lost = r.drafted == nil || r.drafted.id != id
 			switch {
 			case !begun:
-				notice.Verb = machine.NoticeBegin
+				notice.Verb = machine.DraftBegin
 				begun = true
 			case lost || r.drafted.done:
 				return nil, true
 			case len(rest) > 0:
 				n := min(len(rest), noticeBytes)
-				notice.Verb = machine.NoticePiece
-				notice.Piece = rest[:n]
+				notice.Verb = machine.DraftChunk
+				notice.Chunk = rest[:n]
 				rest = rest[n:]
 			}
 			return notice.AppendTo, false
@@ -119,18 +120,18 @@ func (r *Replica) awaitNoDraft(ctx context.Context) error {
 	}
 }
 
-// Rehearse is machine.Machine.Rehearse, which releases the lock between its steps.
-func (r *Replica) Rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
+// Rehearse is machine.Machine.DryRun, which releases the lock between its steps.
+func (r *Replica) Rehearse(d *machine.Draft) (model.Reconciled, []model.QueueDef, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.m.Rehearse(d, r.yieldLocked)
+	return r.m.DryRun(d, r.yieldLocked)
 }
 
 // followDraftLocked is called with each command that the metadata group of a cluster has applied.
 func (r *Replica) followDraftLocked(cmd []byte) {
-	n, isNotice := machine.NoticeOf(cmd)
-	begins := isNotice && n.Verb == machine.NoticeBegin
-	if d := r.drafted; d != nil && (r.m.Now-d.heard >= machine.Instant(keepDraft) || begins && n.ID == d.id) {
+	n, isNotice := machine.DraftEventOf(cmd)
+	begins := isNotice && n.Verb == machine.DraftBegin
+	if d := r.drafted; d != nil && (r.m.Now-d.heard >= model.Instant(keepDraft) || begins && n.ID == d.id) {
 		r.dropDraftLocked()
 	}
 	d := r.drafted
@@ -145,12 +146,12 @@ func (r *Replica) followDraftLocked(cmd []byte) {
 		r.drafted = d
 	case d == nil || d.id != n.ID:
 		return
-	case n.Verb == machine.NoticeEnd:
+	case n.Verb == machine.DraftEnd:
 		r.dropDraftLocked()
 		return
-	case n.Verb == machine.NoticePiece && d.step == nil:
-		d.cmd = append(d.cmd, n.Piece...)
-	case n.Verb == machine.NoticeStep && !d.done:
+	case n.Verb == machine.DraftChunk && d.step == nil:
+		d.cmd = append(d.cmd, n.Chunk...)
+	case n.Verb == machine.DraftStep && !d.done:
 		r.stepDraftLocked(d)
 	}
 	if d.stop != nil {
@@ -176,7 +177,7 @@ func (r *Replica) stepDraftLocked(d *draft) {
 		d.paused = make(chan bool)
 		m, cmd := r.m, slices.Clip(d.cmd)
 		r.goroutines.Go(func() { // ends with the work, or by dropDraftLocked
-			m.PrepareNoticed(cmd, maxRedrafts, func() {
+			m.PrepareAnnounced(cmd, maxRedrafts, func() {
 				d.paused <- false
 				if _, more := <-d.step; !more {
 					runtime.Goexit()

@@ -13,17 +13,19 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // A proposer can restart its draft, and the begin of another proposer leaves that draft alone. The replica gets a piece of a command, a
 // second begin and the rest.
 func TestSecondBeginOfADraft(t *testing.T) {
-	ds := []machine.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, machine.Settings{Name: "q"}}
+	ds := []model.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, model.Settings{Name: "q"}}
 	for i := range 1100 {
 		ds = append(ds, route.Binding{Exchange: "x", Queue: "q", Key: fmt.Sprint("a.", i)})
 	}
-	cmd := machine.AppendDeclare(nil, 0, 0, machine.TopologyLimits{}, ds)
+	cmd := machine.AppendDeclare(nil, 0, 0, topology.Limits{}, ds)
 	const ours, other, part = 1, 2, 100
 	for name, c := range map[string]struct {
 		id   uint64
@@ -34,7 +36,7 @@ func TestSecondBeginOfADraft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
-			r := New(env, 1, machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{})))
+			r := New(env, 1, machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{})))
 			apply := func(cmd []byte) engine.Answer {
 				r.mu.Lock()
 				defer r.mu.Unlock()
@@ -42,15 +44,15 @@ func TestSecondBeginOfADraft(t *testing.T) {
 				r.followDraftLocked(cmd)
 				return res.Answer
 			}
-			send := func(verb machine.NoticeVerb, id uint64, piece []byte) {
-				apply(machine.Notice{Verb: verb, ID: id, Piece: piece}.AppendTo(nil, 0))
+			send := func(verb machine.DraftVerb, id uint64, piece []byte) {
+				apply(machine.DraftEvent{Verb: verb, ID: id, Chunk: piece}.AppendTo(nil, 0))
 			}
-			send(machine.NoticeBegin, ours, nil)
-			send(machine.NoticePiece, ours, cmd[:part])
-			send(machine.NoticeBegin, c.id, nil)
-			send(machine.NoticePiece, ours, c.rest)
+			send(machine.DraftBegin, ours, nil)
+			send(machine.DraftChunk, ours, cmd[:part])
+			send(machine.DraftBegin, c.id, nil)
+			send(machine.DraftChunk, ours, c.rest)
 			for done := false; !done; {
-				send(machine.NoticeStep, ours, nil)
+				send(machine.DraftStep, ours, nil)
 				require.EqualValues(t, ours, r.drafted.id)
 				done = r.drafted.done
 			}

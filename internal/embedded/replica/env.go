@@ -12,7 +12,9 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Env is what the replicas of one broker share. All fields but the atomics are fixed before the first replica is opened.
@@ -29,32 +31,32 @@ type Env struct {
 	On         events
 	Over       context.Context // ends when the broker stops its background work
 
-	Routes  atomic.Pointer[machine.Topology] // the topology that the broker routes by
+	Routes  atomic.Pointer[topology.Topology] // the topology that the broker routes by
 	Closing atomic.Bool
 }
 
 // events pass on the work that a replica cannot do itself. All but Deposed, Retire and Forward are called under its lock, and must not
 // block.
 type events struct {
-	Declared func(*machine.Topology)                 // the declarations have changed
-	Ending   func(machine.QueueID)                   // a queue has expired or lost its last consumer
-	Dying    func(*machine.Effect)                   // a message waits to be dead-lettered, or has missed its deadline
-	Dropped  func(machine.QueueDef, *machine.Effect) // a dead letter was discarded
-	Due      func(machine.ScheduleID)                // a schedule is due
-	Parcel   func(from, to machine.QueueID)          // a queue may have a parcel for a queue of another Raft group
-	Members  func()                                  // the sessions of the nodes, or the rules, have changed
-	Led      func()                                  // this broker has opened a session as the leader
-	Deposed  func(*Replica)                          // another node leads now
+	Declared func(*topology.Topology)              // the declarations have changed
+	Ending   func(model.QueueID)                   // a queue has expired or lost its last consumer
+	Dying    func(*machine.Effect)                 // a message waits to be dead-lettered, or has missed its deadline
+	Dropped  func(model.QueueDef, *machine.Effect) // a dead letter was discarded
+	Due      func(model.ScheduleID)                // a schedule is due
+	Parcel   func(from, to model.QueueID)          // a queue may have a parcel for a queue of another Raft group
+	Members  func()                                // the sessions of the nodes, or the rules, have changed
+	Led      func()                                // this broker has opened a session as the leader
+	Deposed  func(*Replica)                        // another node leads now
 
 	// Retire deletes a queue that is ending, and waits for that.
-	Retire func(context.Context, machine.QueueID) error
+	Retire func(context.Context, model.QueueID) error
 	// Forward returns when each dead letter so far has been proposed to its targets, or has been put off.
 	Forward func(context.Context)
 	// Stopped serves Replica.stopped, and takes no lock of a replica. It may be nil.
 	Stopped func(*Replica) (is, may bool)
 }
 
-func (e *Env) Now() machine.Instant { return e.Clock.Now() }
+func (e *Env) Now() model.Instant { return e.Clock.Now() }
 
 // CheckOpen returns ErrClosed once Close has begun.
 func (e *Env) CheckOpen() error {
@@ -65,10 +67,10 @@ func (e *Env) CheckOpen() error {
 }
 
 // QueueName returns "" if the queue is gone.
-func (e *Env) QueueName(id machine.QueueID) string { return e.Routes.Load().NameOf(id) }
+func (e *Env) QueueName(id model.QueueID) string { return e.Routes.Load().NameOf(id) }
 
 // Compress returns nil if body is to be stored as it is.
-func (e *Env) Compress(body []byte) *machine.Compressed {
+func (e *Env) Compress(body []byte) *model.Compressed {
 	if !e.Compresses {
 		return nil
 	}

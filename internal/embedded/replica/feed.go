@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A feed collects, at a host, the effects on the consumers of one guest. Every replica computes the same effects, so any host can feed a
@@ -17,7 +18,7 @@ type feed struct {
 
 	begun   bool // the first news was taken; guarded by Replica.mu, as are the fields below
 	effects []machine.Effect
-	told    map[machine.ConsumerID]consumerView
+	told    map[model.ConsumerID]consumerView
 }
 
 const (
@@ -89,7 +90,7 @@ func (f *feed) Take(always bool) func([]byte) []byte {
 	defer r.mu.Unlock()
 	n := &news{clock: r.m.Clock, now: r.m.Now, effects: f.effects, first: !f.begun}
 	always = always || n.first || len(n.effects) > 0
-	views := make(map[machine.ConsumerID]consumerView, len(f.told))
+	views := make(map[model.ConsumerID]consumerView, len(f.told))
 	for _, q := range r.m.Order {
 		if n.first {
 			n.queues = append(n.queues, q.Def.ID)

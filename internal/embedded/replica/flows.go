@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // flowWaits has a channel for each flow whose end a caller waits for, by its number. It is guarded by Replica.mu.
@@ -32,21 +33,21 @@ func (w flowWaits) wake(number uint64) {
 }
 
 func (r *Replica) wakeSubmittersLocked() {
-	if q := r.m.Queues[machine.ParkingID]; r.flowWaits[submitters] != nil && q != nil && q.Unsent() <= mostUnsent {
+	if q := r.m.Queues[model.ParkingID]; r.flowWaits[submitters] != nil && q != nil && q.Unsent() <= mostUnsent {
 		r.flowWaits.wake(submitters)
 	}
 }
 
 // inFlows calls look under the lock with the queue that holds the flows, the time and the offset of the wall clock.
-func (r *Replica) inFlows(look func(home *machine.Queue, now, offset machine.Instant)) {
-	r.inQueue(machine.ParkingID, func(q *machine.Queue) { look(q, r.nowLocked(), r.m.Offset) })
+func (r *Replica) inFlows(look func(home *machine.Queue, now, offset model.Instant)) {
+	r.inQueue(model.ParkingID, func(q *machine.Queue) { look(q, r.nowLocked(), r.m.Offset) })
 }
 
 // awaitFlows returns when pending, which runs under the lock, returns false. Otherwise pending says what to wait for.
 func (r *Replica) awaitFlows(ctx context.Context, pending func(home *machine.Queue) (key uint64, waits bool)) error {
 	for {
 		r.mu.Lock()
-		key, waits := pending(r.m.Queues[machine.ParkingID])
+		key, waits := pending(r.m.Queues[model.ParkingID])
 		closing, failed, changed := r.closing, r.Alone() && !r.elected.Load(), r.changed
 		if !waits || closing || failed {
 			r.mu.Unlock()
@@ -96,7 +97,7 @@ var askFlow = newQuestion("flow", func(r *Replica, ctx context.Context, q backen
 		if found && !q.Wait && q.Steps != nil {
 			report.Page = home.Steps(report.Flow.Number, q.Steps)
 		}
-		return report.Flow.Number, q.Wait && found && report.Flow.State == machine.FlowRunning
+		return report.Flow.Number, q.Wait && found && report.Flow.State == model.FlowRunning
 	})
 	if err == nil && !found {
 		err = engine.ErrNotFound
@@ -110,8 +111,8 @@ func (r *Replica) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowRe
 }
 
 var askFlows = newQuestion("flows", func(r *Replica, _ context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
-	r.inFlows(func(flows *machine.Queue, now, offset machine.Instant) {
-		var all []machine.FlowStatus
+	r.inFlows(func(flows *machine.Queue, now, offset model.Instant) {
+		var all []model.FlowStatus
 		all, page.Next = flows.Flows(q.Before, q.States, now)
 		for _, f := range all {
 			page.Flows = append(page.Flows, backend.FlowReport{Flow: f, Offset: offset})
@@ -126,7 +127,7 @@ func (r *Replica) Flows(ctx context.Context, q backend.FlowsQuery) (backend.Flow
 }
 
 var askFlowRun = newQuestion("flowRun", func(r *Replica, _ context.Context, id string) (run *int64, _ error) {
-	r.inFlows(func(flows *machine.Queue, _, _ machine.Instant) {
+	r.inFlows(func(flows *machine.Queue, _, _ model.Instant) {
 		if number, ok := flows.FlowRun(id); ok {
 			run = &number
 		}
@@ -141,19 +142,19 @@ func (r *Replica) FlowRun(ctx context.Context, id string) (*int64, error) {
 
 // stepsToCompare has the arguments of machine.Queue.Compare.
 type stepsToCompare struct {
-	Addition     *machine.FlowAddition
+	Addition     *model.FlowAddition
 	Fingerprints []uint64
 }
 
-var askCompare = newQuestion("compareSteps", func(r *Replica, _ context.Context, a stepsToCompare) (c machine.Comparison, err error) {
-	r.inFlows(func(flows *machine.Queue, now, _ machine.Instant) {
+var askCompare = newQuestion("compareSteps", func(r *Replica, _ context.Context, a stepsToCompare) (c model.Comparison, err error) {
+	r.inFlows(func(flows *machine.Queue, now, _ model.Instant) {
 		c, err = flows.Compare(a.Addition, a.Fingerprints, now)
 	})
 	return c, err
 })
 
 // CompareSteps compares an addition with its flow. It needs machine.RulesFlowChecks.
-func (r *Replica) CompareSteps(ctx context.Context, a *machine.FlowAddition, fingerprints []uint64) (machine.Comparison, error) {
+func (r *Replica) CompareSteps(ctx context.Context, a *model.FlowAddition, fingerprints []uint64) (model.Comparison, error) {
 	return askCompare.ask(ctx, r, stepsToCompare{a, fingerprints})
 }
 
@@ -169,8 +170,8 @@ func (r *Replica) warnOfFlow(e *machine.Effect) {
 }
 
 // Destinations returns the queues that have steps of flows, at the leader.
-func (r *Replica) Destinations() (all []machine.QueueID) {
-	r.inQueue(machine.ParkingID, func(q *machine.Queue) { all = q.Destinations() })
+func (r *Replica) Destinations() (all []model.QueueID) {
+	r.inQueue(model.ParkingID, func(q *machine.Queue) { all = q.Destinations() })
 	return all
 }
 
@@ -187,31 +188,31 @@ func (r *Replica) AwaitOutboxes(ctx context.Context) error {
 // MayHaveFlows reports whether a flow was ever started, or this node cannot tell.
 func (r *Replica) MayHaveFlows() bool {
 	had := r.IsGuest()
-	r.inQueue(machine.ParkingID, func(q *machine.Queue) { had = had || q.HadFlows() })
+	r.inQueue(model.ParkingID, func(q *machine.Queue) { had = had || q.HadFlows() })
 	return had
 }
 
-func (r *Replica) hasSteps(id machine.QueueID) (has bool) {
+func (r *Replica) hasSteps(id model.QueueID) (has bool) {
 	r.inQueue(id, func(q *machine.Queue) { has = q.HasSteps() })
 	return has
 }
 
-// Parcel returns the parcel that a queue of r has for another queue.
-func (r *Replica) Parcel(from, to machine.QueueID) (p machine.Parcel, ok bool) {
-	r.inQueue(from, func(q *machine.Queue) { p, ok = q.Parcel(to) })
+// EventBatch returns the parcel that a queue of r has for another queue.
+func (r *Replica) Parcel(from, to model.QueueID) (p machine.EventBatch, ok bool) {
+	r.inQueue(from, func(q *machine.Queue) { p, ok = q.EventBatch(to) })
 	return p, ok
 }
 
 // Ship stores a parcel of r in the replica of its destination, and then ends it in r. Like Transfer it is idempotent, whichever node
 // repeats it. The error is ErrQueueGone if the destination was deleted.
-func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) error {
+func (r *Replica) Ship(ctx context.Context, p *machine.EventBatch, to *Replica) error {
 	parts, err := r.readParcel(p)
 	how := moving // otherwise steps that are released could keep the disk full
 	if len(parts) == 0 {
 		how = Freeing
 	}
 	for {
-		owed, seen, failed := r.owes(ctx, p.Debt())
+		owed, seen, failed := r.owes(ctx, p.TransferID())
 		if !owed { // the messages of a parcel that has arrived may be gone
 			return failed
 		}
@@ -220,11 +221,11 @@ func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) erro
 		}
 		a := engine.Answer{Code: machine.AnswerStale}
 		if seen != 0 {
-			c := machine.Receipt{Source: r.Number, Debt: p.Debt(), Queue: p.To, Seen: seen}
+			c := model.Receipt{Source: r.Number, Transfer: p.TransferID(), Queue: p.To, Seen: seen}
 			if stopped, _ := to.stopped(); stopped { // the queue may be deleted before the next try
 				return errStopped
 			}
-			encode := func(dst []byte, at machine.Instant) []byte { return p.AppendTo(dst, at, c, parts) }
+			encode := func(dst []byte, at model.Instant) []byte { return p.AppendTo(dst, at, c, parts) }
 			a, _, err = to.callUnlessStopped(ctx, how, encode)
 			if err != nil {
 				return err
@@ -232,7 +233,7 @@ func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) erro
 		}
 		switch a.Code {
 		case machine.AnswerOK:
-			_, err = r.Call(ctx, Passing, p.AppendPaid)
+			_, err = r.Call(ctx, Passing, p.AppendDelivered)
 			return err
 		case machine.AnswerGone:
 			return engine.ErrQueueGone
@@ -245,7 +246,7 @@ func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) erro
 }
 
 // readParcel returns the messages of p as they are stored. Neighbours mostly come from one command.
-func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
+func (r *Replica) readParcel(p *machine.EventBatch) (parts [][]byte, err error) {
 	var cmd []byte
 	var read engine.Ref
 	for ref, n := range p.Messages {
@@ -256,7 +257,7 @@ func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
 			}
 			read = ref
 		}
-		part, err := machine.PartOf(cmd, n)
+		part, err := model.PartOf(cmd, n)
 		if err != nil {
 			return nil, err
 		}
@@ -267,10 +268,10 @@ func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
 
 // ReadHeldSteps reads the message of each step that is not in its queue yet, and yields the error or nil.
 func (r *Replica) ReadHeldSteps(yield func(error) bool) {
-	var held []machine.Entry
-	r.inQueue(machine.ParkingID, func(q *machine.Queue) { held = q.HeldSteps() })
+	var held []model.Entry
+	r.inQueue(model.ParkingID, func(q *machine.Queue) { held = q.HeldSteps() })
 	for _, e := range held {
-		if _, err := r.read(nil, e.Ref, e.Part, e.Size, new(machine.Message)); !yield(err) {
+		if _, err := r.read(nil, e.Ref, e.Part, e.Size, new(model.Message)); !yield(err) {
 			return
 		}
 	}

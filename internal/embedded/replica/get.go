@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 var errLater = errors.New("steps are left before a message can be delivered")
@@ -35,7 +36,7 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 		go func() {
 			<-t.done
 			if d, err := t.delivery(); err == nil {
-				_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: machine.VerdictRelease}, nil)
+				_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil)
 			}
 		}()
 		return backend.Delivery{}, ctx.Err()
@@ -66,7 +67,7 @@ func (t *taking) Done(a engine.Answer, err error) {
 	case err != nil:
 		t.err = err
 	case a.Code == machine.AnswerOK:
-		t.effect, t.err = machine.DecodeLoanEffect(a.Data)
+		t.effect, t.err = machine.DecodeDelivery(a.Data)
 	case a.Code == machine.AnswerEmpty:
 		t.err = backend.ErrEmpty
 	case a.Code == machine.AnswerLater:
@@ -85,5 +86,5 @@ func (t *taking) delivery() (backend.Delivery, error) {
 	if t.err != nil {
 		return backend.Delivery{}, t.consumer.Replica.OrGone(t.err)
 	}
-	return t.consumer.deliveryOf(&t.effect, machine.Instant(t.consumer.Replica.ahead.Load())), nil
+	return t.consumer.deliveryOf(&t.effect, model.Instant(t.consumer.Replica.ahead.Load())), nil
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
 )
@@ -45,7 +45,7 @@ func (c *Consumer) Reloader(d *backend.Delivery) outbound.Reload {
 // reloader returns a function that reads a body from the log, or gets it from a host.
 func (r *Replica) reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
 	return func() ([]byte, error) {
-		var m machine.Message
+		var m model.Message
 		if moves := r.moves.Load(); !isGuest(moves) {
 			_, err := r.read(nil, ref, part, size, &m)
 			if err == nil || r.moves.Load() == moves {

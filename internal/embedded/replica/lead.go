@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // session is the state of the session that this broker opens each time it begins to lead. It is guarded by Replica.mu.
@@ -91,7 +92,7 @@ func (r *Replica) leadLocked() {
 		if by := time.Duration(now.Offset - before.Offset); r.Number == 1 && by.Abs() > time.Second {
 			r.env.Log.Warn("the clock was set since it was last checked: times of day follow it, durations do not", "by", by)
 		}
-		answer, err := r.Call(context.Background(), Lazily, func(dst []byte, at machine.Instant) []byte {
+		answer, err := r.Call(context.Background(), Lazily, func(dst []byte, at model.Instant) []byte {
 			if lease != 0 {
 				return machine.AppendLead(dst, at, now, lease)
 			}
@@ -192,13 +193,13 @@ func (r *Replica) Serves(ctx context.Context) error {
 }
 
 // resumeLocked returns the clock with which the machine continues under this broker. set is the correction of the broker's clock.
-func (r *Replica) resumeLocked(set machine.Instant) machine.Clock {
+func (r *Replica) resumeLocked(set model.Instant) machine.Clock {
 	if !r.m.Shared {
 		return r.m.Resume(r.env.Now(), set, r.env.Clock.Corrects())
 	}
 	now := r.m.Clock
 	if !r.m.WallIsLong() {
-		now.Offset, _ = now.Behind(set)
+		now.Offset, _ = now.OffsetFor(set)
 	}
 	return now
 }
@@ -217,9 +218,9 @@ func (r *Replica) EndSession() {
 	before := r.m.Clock
 	r.mu.Unlock()
 	now := before
-	now.Offset, _ = before.Behind(set)
+	now.Offset, _ = before.OffsetFor(set)
 	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
-	_ = r.Post(func(dst []byte, at machine.Instant) []byte {
+	_ = r.Post(func(dst []byte, at model.Instant) []byte {
 		return machine.AppendOpenWithClock(dst, at, false, before, now)
 	})
 }
@@ -230,7 +231,7 @@ func (r *Replica) RemoveNode(session uint32) {
 	consumed := r.consumed // some may have just ended without a detach
 	r.mu.Unlock()
 	if consumed && !r.gone.Load() {
-		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
+		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
 	}
 }
 
@@ -242,11 +243,11 @@ func (r *Replica) MayHaveSession(session uint32) bool {
 }
 
 // NextConsumer returns an id in the session that this broker has opened as the leader.
-func (r *Replica) NextConsumer() machine.ConsumerID {
+func (r *Replica) NextConsumer() model.ConsumerID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.session.consumers++
-	return machine.ConsumerID(r.session.id)<<32 | machine.ConsumerID(r.session.consumers)
+	return model.ConsumerID(r.session.id)<<32 | model.ConsumerID(r.session.consumers)
 }
 
 // LeadingLocked reports whether this replica acts as the leader. That begins some time after IsLeader, when the node knows the time.

@@ -14,6 +14,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // askedLog hands its proposals to the test.
@@ -47,8 +49,8 @@ func (followerMode) IsNew([]byte) bool { return true }
 
 func newTestReplica() *Replica {
 	env := &Env{Clock: clock.New(nil, nil), Log: slog.New(slog.DiscardHandler), LostLog: engine.ErrNotLeader, Mode: followerMode{}}
-	env.On = events{Declared: func(*machine.Topology) {}, Led: func() {}, Deposed: func(*Replica) {}}
-	return New(env, 1, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
+	env.On = events{Declared: func(*topology.Topology) {}, Led: func() {}, Deposed: func(*Replica) {}}
+	return New(env, 1, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
 }
 
 // The replica wins, loses and wins the leadership, and the second session opens. The late failure of the first must not close it.
@@ -89,10 +91,10 @@ func TestNoTickBeforeTheSession(t *testing.T) {
 	wakes := func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.runLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: r.env.Now() + machine.Instant(time.Hour)}})
+		r.runLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: r.env.Now() + model.Instant(time.Hour)}})
 		return r.timer.stop != nil
 	}
-	r.m.Offset = -machine.Instant(72 * time.Hour)
+	r.m.Offset = -model.Instant(72 * time.Hour)
 	r.Opened(log)
 	r.Lead(true)
 	open := <-log.asked

@@ -2,12 +2,12 @@ package replica
 
 import (
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // weighLocked reports to the memory limit what the last commands have changed.
-func (r *Replica) weighLocked(change machine.Weight) {
-	if change != (machine.Weight{}) {
+func (r *Replica) weighLocked(change model.MemoryUsage) {
+	if change != (model.MemoryUsage{}) {
 		r.weight = r.weight.Plus(change)
 		r.env.Gate.AddWeight(change)
 	}
@@ -25,13 +25,13 @@ func (r *Replica) weighLocked(change machine.Weight) {
 
 // weighNothingLocked releases the share of the memory limit of a machine that is closed or replaced.
 func (r *Replica) weighNothingLocked() {
-	r.weighLocked(machine.Weight{}.Minus(r.weight))
+	r.weighLocked(model.MemoryUsage{}.Minus(r.weight))
 }
 
 func (r *Replica) weighBodiesLocked(bodies engine.Bodies) {
 	if w, ok := bodies.(engine.Weighed); ok {
 		before := r.kept
 		r.kept = w.Memory()
-		r.weighLocked(machine.Weight{Messages: r.kept - before})
+		r.weighLocked(model.MemoryUsage{Messages: r.kept - before})
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Mode is what differs for a replica between a single process, a cluster, and an engine that takes calls only at the leader. Package
@@ -51,16 +52,16 @@ type Mode interface {
 	IsNew(cmd []byte) bool
 
 	// NewConsumer returns an id that was never used before. It is 0 while this node has no session.
-	NewConsumer(r *Replica) machine.ConsumerID
+	NewConsumer(r *Replica) model.ConsumerID
 
 	// NodeSession returns the session of this node in a cluster, and 0 while it has none.
 	NodeSession() uint32
 
 	// Lifetime returns a context that ends when a consumer's session does.
-	Lifetime(machine.ConsumerID) context.Context
+	Lifetime(model.ConsumerID) context.Context
 
 	// Holds reports whether a delivery with that deadline still belongs to a consumer of a node.
-	Holds(consumer machine.ConsumerID, deadline machine.Instant) bool
+	Holds(consumer model.ConsumerID, deadline model.Instant) bool
 
 	// Scarce reports whether a cluster refuses publishes for lack of disk space.
 	Scarce() bool

@@ -3,6 +3,7 @@ package replica
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -10,37 +11,37 @@ import (
 // may append to it.
 type news struct {
 	clock    machine.Clock
-	now      machine.Instant
+	now      model.Instant
 	effects  []machine.Effect
 	messages [][]byte // for each effect, the stored message of a delivery; empty: the guest has to ask for it
 	views    []consumerView
 
 	// The first news of a feed has the whole state instead of the effects that led to it.
 	first    bool
-	queues   []machine.QueueID // ascending
+	queues   []model.QueueID // ascending
 	holdings []holding
 }
 
 // consumerView is what a consumer's pool asks about its queue without waiting.
 type consumerView struct {
-	consumer             machine.ConsumerID
+	consumer             model.ConsumerID
 	deliverable, unacked int
 	peers                int
-	opens                machine.Instant
+	opens                model.Instant
 	grouped, room        bool // see backend.Backlog and Consumer.Peers
 }
 
 // holding is the state of one consumer in a machine.
 type holding struct {
-	consumer machine.ConsumerID
+	consumer model.ConsumerID
 	epoch    uint64
 	held     []machine.Effect // its unacked deliveries, by tag
 	holds    []uint64         // see machine.Queue.HoldsOf
 }
 
-func holdingOf(q *machine.Queue, id machine.ConsumerID) (h holding, attached bool) {
+func holdingOf(q *machine.Queue, id model.ConsumerID) (h holding, attached bool) {
 	h = holding{consumer: id, epoch: q.EpochOf(id), holds: q.HoldsOf(id)}
-	h.held, attached = q.Held(id, 0, nil)
+	h.held, attached = q.UnackedAfter(id, 0, nil)
 	return h, attached
 }
 
@@ -83,15 +84,15 @@ func appendEffect(dst []byte, e *machine.Effect) []byte {
 func decodeEffect(r *wire.Reader) machine.Effect {
 	return machine.Effect{
 		Kind: machine.EffectKind(r.Byte()), Part: r.Byte(), Level: r.Byte(),
-		Consumer: machine.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: machine.SlotID(r.Uvarint()), Seq: r.Uvarint(),
+		Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: model.SlotID(r.Uvarint()), Seq: r.Uvarint(),
 		Ref: engine.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
-		At: machine.Instant(r.Uint64()), Arrived: machine.Instant(r.Uint64()),
+		At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),
 	}
 }
 
 // appendTo encodes n. message appends the stored message of an effect, or nothing.
 func (n *news) appendTo(dst []byte, message func(dst []byte, e *machine.Effect) []byte) []byte {
-	for _, at := range []machine.Instant{n.clock.Ahead, n.clock.Offset, n.now} {
+	for _, at := range []model.Instant{n.clock.Ahead, n.clock.Offset, n.now} {
 		dst = wire.AppendVarint(dst, int64(at))
 	}
 	dst = appendEach(dst, n.effects, appendEffect)
@@ -115,9 +116,9 @@ func (n *news) appendTo(dst []byte, message func(dst []byte, e *machine.Effect) 
 func decodeNews(b []byte) (n news, _ error) {
 	in := wire.NewReader(b)
 	r := &in
-	n.clock.Ahead = machine.Instant(r.Varint())
-	n.clock.Offset = machine.Instant(r.Varint())
-	n.now = machine.Instant(r.Varint())
+	n.clock.Ahead = model.Instant(r.Varint())
+	n.clock.Offset = model.Instant(r.Varint())
+	n.now = model.Instant(r.Varint())
 	n.effects = decodeEach(r, leastEffectBytes, decodeEffect)
 	n.messages = make([][]byte, len(n.effects))
 	for i := range n.messages {
@@ -125,15 +126,15 @@ func decodeNews(b []byte) (n news, _ error) {
 	}
 	n.views = decodeEach(r, 7, func(r *wire.Reader) consumerView {
 		return consumerView{
-			machine.ConsumerID(r.Uvarint()), int(r.Uvarint()), int(r.Uvarint()), int(r.Uvarint()), machine.Instant(r.Uvarint()),
+			model.ConsumerID(r.Uvarint()), int(r.Uvarint()), int(r.Uvarint()), int(r.Uvarint()), model.Instant(r.Uvarint()),
 			r.Bool(), r.Bool(),
 		}
 	})
 	n.first = r.Bool()
-	n.queues = decodeEach(r, 1, decodeNumber[machine.QueueID])
+	n.queues = decodeEach(r, 1, decodeNumber[model.QueueID])
 	n.holdings = decodeEach(r, 4, func(r *wire.Reader) holding {
 		return holding{
-			machine.ConsumerID(r.Uvarint()), r.Uvarint(),
+			model.ConsumerID(r.Uvarint()), r.Uvarint(),
 			decodeEach(r, leastEffectBytes, decodeEffect), decodeEach(r, 1, decodeNumber[uint64]),
 		}
 	})

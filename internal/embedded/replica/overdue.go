@@ -6,14 +6,15 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Arrears is what a replica has yet to do after downtime, see internal/machine/downtime.go.
 type Arrears struct {
-	Overdue []machine.Overdue // on the broker's clock
+	Overdue []model.Overdue // on the broker's clock
 }
 
-var askArrears = newQuestion("arrears", func(r *Replica, _ context.Context, before machine.Instant) (a Arrears, _ error) {
+var askArrears = newQuestion("arrears", func(r *Replica, _ context.Context, before model.Instant) (a Arrears, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a.Overdue = r.m.Overdue(before + r.m.Ahead)
@@ -24,7 +25,7 @@ var askArrears = newQuestion("arrears", func(r *Replica, _ context.Context, befo
 })
 
 // Overdue returns what was due before a time on the broker's clock and has not happened. It returns nothing if no host answers soon.
-func (r *Replica) Overdue(before machine.Instant) []machine.Overdue {
+func (r *Replica) Overdue(before model.Instant) []model.Overdue {
 	a, _ := askArrears.glance(r, before)
 	return a.Overdue
 }
@@ -47,6 +48,6 @@ func (r *Replica) Forwards() bool {
 }
 
 // BrokerTime converts a time of the machine.
-func (r *Replica) BrokerTime(at machine.Instant) machine.Instant {
-	return at - machine.Instant(r.ahead.Load())
+func (r *Replica) BrokerTime(at model.Instant) model.Instant {
+	return at - model.Instant(r.ahead.Load())
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The overlay of a durable queue holds its transient messages. It is a replica of its own on a log in memory, with the settings of the
@@ -319,10 +320,10 @@ func (c *Consumer) pauseMerged() {
 }
 
 // FollowBase copies the settings of a queue, and whether it is paused, to its overlay r.
-func (r *Replica) FollowBase(id machine.QueueID) {
+func (r *Replica) FollowBase(id model.QueueID) {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
-	var def machine.QueueDef
+	var def model.QueueDef
 	paused := false
 	if !r.Base.inQueue(id, func(q *machine.Queue) { def, paused = OverlaySettings(q.Def), q.Paused() }) {
 		return // the queue was deleted, and its overlay will be closed
@@ -333,24 +334,24 @@ func (r *Replica) FollowBase(id machine.QueueID) {
 	r.mu.Unlock()
 	// An error means that the overlay has been closed.
 	if !sameDef {
-		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
+		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
 	}
 	if !samePause {
-		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
 	}
 }
 
 // OverlaySettings returns the settings for the overlay of a queue. Features that need all messages of the queue are off.
-func OverlaySettings(d machine.QueueDef) machine.QueueDef {
+func OverlaySettings(d model.QueueDef) model.QueueDef {
 	d.MaxMessages = 0
 	d.MaxBytes = 0
 	d.Overflow = 0
 	d.Expires = 0
-	d.Dedup = machine.Dedup{}
-	d.Inbox = machine.InboxMemory{}
-	d.Status = machine.StatusMemory{}
-	d.Fairness = machine.Fairness{}
-	d.Rate = machine.Rate{}
+	d.Dedup = model.Dedup{}
+	d.Inbox = model.InboxMemory{}
+	d.Status = model.StatusMemory{}
+	d.Fairness = model.Fairness{}
+	d.Rate = model.Rate{}
 	d.Concurrency = 0
-	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
+	return model.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // prefetches orders the changes of a consumer's prefetch. The zero value is ready for use.
@@ -72,7 +73,7 @@ type crediting struct {
 	consumer *Consumer
 	patience context.Context
 	prefetch int32
-	at       machine.Instant
+	at       model.Instant
 }
 
 func (p *crediting) AppendTo(dst []byte) []byte {

@@ -6,9 +6,10 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
-func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine.Progress) error {
+func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.Progress) error {
 	if err := c.env.Mode.Need(ctx, engine.FeatureWorkflows, "Delivery.SaveProgress"); err != nil {
 		return err
 	}
@@ -28,15 +29,15 @@ func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine
 
 // delivery names an unacked delivery.
 type delivery struct {
-	Queue    machine.QueueID
-	Consumer machine.ConsumerID
+	Queue    model.QueueID
+	Consumer model.ConsumerID
 	Ticket   backend.Ticket
 }
 
 var askProgress = newQuestion("progress", func(r *Replica, _ context.Context, d delivery) (encoded string, _ error) {
 	lent := false
 	switch {
-	case !r.inQueue(d.Queue, func(q *machine.Queue) { encoded, lent = q.LentProgress(d.Consumer, d.Ticket.Tag, d.Ticket.Slot) }):
+	case !r.inQueue(d.Queue, func(q *machine.Queue) { encoded, lent = q.UnackedProgress(d.Consumer, d.Ticket.Tag, d.Ticket.Slot) }):
 		return "", engine.ErrQueueGone
 	case !lent:
 		return "", backend.ErrStaleDelivery
@@ -45,17 +46,17 @@ var askProgress = newQuestion("progress", func(r *Replica, _ context.Context, d 
 })
 
 // Progress need not catch up: the replica has made the delivery, so it has applied all that earlier attempts have saved.
-func (c *Consumer) Progress(ctx context.Context, t backend.Ticket) (machine.Progress, error) {
+func (c *Consumer) Progress(ctx context.Context, t backend.Ticket) (model.Progress, error) {
 	from := c.of(t.Overlay)
 	encoded, err := askProgress.ask(ctx, from.Replica, delivery{c.queue.ID, from.id, t})
 	if err != nil {
-		return machine.Progress{}, err
+		return model.Progress{}, err
 	}
-	return machine.DecodeProgress(encoded), nil
+	return model.DecodeProgress(encoded), nil
 }
 
 // DyingProgress returns the encoded progress of a dying message, which its dead letter carries on.
-func (r *Replica) DyingProgress(queue machine.QueueID, seq uint64) (encoded string) {
+func (r *Replica) DyingProgress(queue model.QueueID, seq uint64) (encoded string) {
 	r.inQueue(queue, func(q *machine.Queue) { encoded = q.DyingProgress(seq) })
 	return encoded
 }

@@ -10,10 +10,11 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Encoder appends a command with the time at.
-type Encoder = func(dst []byte, at machine.Instant) []byte
+type Encoder = func(dst []byte, at model.Instant) []byte
 
 // posting is a proposal whose outcome is not needed.
 type posting struct {
@@ -123,12 +124,12 @@ func RefusedForSpace(err error) bool {
 
 // AwaitDurable returns when what the machine did at the instant done is fsynced. A local log applies settlements before it fsyncs them;
 // the log of a cluster fsyncs everything first.
-func (r *Replica) AwaitDurable(ctx context.Context, done machine.Instant) error {
+func (r *Replica) AwaitDurable(ctx context.Context, done model.Instant) error {
 	if r.InMemory || r.env.Mode.SyncsFirst() || !r.elected.Load() || int64(done) < r.synced.Load() {
 		return nil
 	}
 	at := r.env.Now()
-	_, err := r.Call(ctx, Freeing, func(dst []byte, _ machine.Instant) []byte { return machine.AppendTick(dst, at) })
+	_, err := r.Call(ctx, Freeing, func(dst []byte, _ model.Instant) []byte { return machine.AppendTick(dst, at) })
 	if err == nil {
 		r.synced.Store(int64(at) + r.ahead.Load()) // no command after the tick has an earlier time
 	}
@@ -184,7 +185,7 @@ func (r *Replica) Scarce() bool {
 }
 
 // Compress returns nil if body is to be stored as it is, as always in memory.
-func (r *Replica) Compress(body []byte) *machine.Compressed {
+func (r *Replica) Compress(body []byte) *model.Compressed {
 	if r.InMemory {
 		return nil
 	}

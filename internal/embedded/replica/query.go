@@ -6,6 +6,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues change
@@ -18,7 +20,7 @@ func (r *Replica) Look(f func(m *machine.Machine)) (changed <-chan struct{}) {
 }
 
 // inQueue calls f with a queue under the lock. It returns false if the replica does not have the queue. r may be nil.
-func (r *Replica) inQueue(id machine.QueueID, f func(q *machine.Queue)) bool {
+func (r *Replica) inQueue(id model.QueueID, f func(q *machine.Queue)) bool {
 	if r == nil {
 		return false
 	}
@@ -33,7 +35,7 @@ func (r *Replica) inQueue(id machine.QueueID, f func(q *machine.Queue)) bool {
 
 // ScheduleState returns a copy of a schedule's state, and whether the schedule exists. Its times lead the broker's clock by ahead, and the
 // wall clock leads them by shown.
-func (r *Replica) ScheduleState(id machine.ScheduleID) (a machine.ScheduleState, ahead, shown machine.Instant, ok bool) {
+func (r *Replica) ScheduleState(id model.ScheduleID) (a model.ScheduleState, ahead, shown model.Instant, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	found := r.m.Schedule(id)
@@ -45,7 +47,7 @@ func (r *Replica) ScheduleState(id machine.ScheduleID) (a machine.ScheduleState,
 }
 
 // ScheduleStates returns copies of the states of all schedules, by name, and the Offset of the machine.
-func (r *Replica) ScheduleStates() (all []machine.ScheduleState, offset machine.Instant) {
+func (r *Replica) ScheduleStates() (all []model.ScheduleState, offset model.Instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for def := range r.m.Topology.Schedules {
@@ -56,7 +58,7 @@ func (r *Replica) ScheduleStates() (all []machine.ScheduleState, offset machine.
 
 // SettingsOr returns the definition of a queue in this replica, or def if it is gone. Update waits for this copy, and not for the metadata
 // group at each node.
-func (r *Replica) SettingsOr(def machine.QueueDef) machine.QueueDef {
+func (r *Replica) SettingsOr(def model.QueueDef) model.QueueDef {
 	if !r.IsGuest() {
 		r.inQueue(def.ID, func(q *machine.Queue) { def = q.Def })
 	} else if now, ok := r.env.Routes.Load().QueueByID(def.ID); ok {
@@ -68,52 +70,52 @@ func (r *Replica) SettingsOr(def machine.QueueDef) machine.QueueDef {
 // Life is how far a queue is from its deletion.
 type Life struct {
 	Revision uint64 // of its definition in the replica
-	Ending   machine.Ending
+	Ending   machine.DeleteReason
 	Sealed   bool // by a DeleteIf
 	Owes     bool // dead letters have yet to leave it
 
 	// Used and Until are the start and the end of its lifetime, on the broker's clock. They are 0 while that does not run.
-	Used, Until machine.Instant
+	Used, Until model.Instant
 }
 
-var askLife = newQuestion("life", func(r *Replica, _ context.Context, id machine.QueueID) (l Life, _ error) {
+var askLife = newQuestion("life", func(r *Replica, _ context.Context, id model.QueueID) (l Life, _ error) {
 	if !r.inQueue(id, func(q *machine.Queue) { l = r.lifeLocked(q) }) && r.IsGroup {
-		l.Ending = machine.EndsLeft // the metadata group on the asking node may not know yet
+		l.Ending = machine.DeleteNoConsumers // the metadata group on the asking node may not know yet
 	}
 	return l, nil
 })
 
 func (r *Replica) lifeLocked(q *machine.Queue) Life {
-	l := Life{Revision: q.Revision, Ending: q.Ending(), Sealed: q.Sealed()}
+	l := Life{Revision: q.Revision, Ending: q.DeleteReason(), Sealed: q.Sealed()}
 	if until := q.UnusedUntil(); until != 0 {
 		l.Until = until - r.m.Ahead
-		l.Used = l.Until - machine.Instant(q.Def.Expires)
-		l.Owes = q.Owes(until)
+		l.Used = l.Until - model.Instant(q.Def.Expires)
+		l.Owes = q.HasPendingDeadLetters(until)
 	}
 	return l
 }
 
 // Life returns the Life of a queue. r may be nil.
-func (r *Replica) Life(ctx context.Context, id machine.QueueID) (Life, error) {
+func (r *Replica) Life(ctx context.Context, id model.QueueID) (Life, error) {
 	if r == nil {
 		return Life{}, nil
 	}
 	return askLife.ask(ctx, r, id)
 }
 
-var askUnsealed = newQuestion("unsealed", func(r *Replica, ctx context.Context, id machine.QueueID) (none, error) {
+var askUnsealed = newQuestion("unsealed", func(r *Replica, ctx context.Context, id model.QueueID) (none, error) {
 	return none{}, r.await(ctx, func(m *machine.Machine) bool { return m.Queues[id] == nil || !m.Queues[id].Sealed() })
 })
 
 // AwaitUnsealed returns when a queue is not sealed, is gone, or the replica closes.
-func (r *Replica) AwaitUnsealed(ctx context.Context, id machine.QueueID) error {
+func (r *Replica) AwaitUnsealed(ctx context.Context, id model.QueueID) error {
 	_, err := askUnsealed.ask(ctx, r, id)
 	return err
 }
 
 // Revised is a definition of a queue with its revision.
 type Revised struct {
-	Def      machine.QueueDef
+	Def      model.QueueDef
 	Revision uint64
 }
 
@@ -135,7 +137,7 @@ func (r *Replica) Distance(ctx context.Context, to Revised) (Distance, error) {
 }
 
 // Behind reports whether this replica is led here and a queue in it has an older definition than revision.
-func (r *Replica) Behind(id machine.QueueID, revision uint64) (behind bool) {
+func (r *Replica) Behind(id model.QueueID, revision uint64) (behind bool) {
 	r.inQueue(id, func(q *machine.Queue) { behind = r.leading && r.Log != nil && q.Revision < revision })
 	return behind
 }
@@ -144,11 +146,11 @@ func (r *Replica) Behind(id machine.QueueID, revision uint64) (behind bool) {
 func (r *Replica) IsOver(session uint32) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.m.Over(session)
+	return r.m.SessionEnded(session)
 }
 
 // nowLocked returns the time that the machine would have if it got a command now.
-func (r *Replica) nowLocked() machine.Instant { return max(r.m.Now, r.env.Now()+r.m.Ahead) }
+func (r *Replica) nowLocked() model.Instant { return max(r.m.Now, r.env.Now()+r.m.Ahead) }
 
 var askTrack = newQuestion("track", func(r *Replica, _ context.Context, m messageID) (t backend.Tracked, _ error) {
 	if !r.inQueue(m.Queue, func(q *machine.Queue) { t = r.trackLocked(q, m.ID) }) {
@@ -158,7 +160,7 @@ var askTrack = newQuestion("track", func(r *Replica, _ context.Context, m messag
 })
 
 // Track returns what a queue knows of a message id. The error is ErrNotFound if the replica does not have the queue.
-func (r *Replica) Track(ctx context.Context, queue machine.QueueID, id string) (backend.Tracked, error) {
+func (r *Replica) Track(ctx context.Context, queue model.QueueID, id string) (backend.Tracked, error) {
 	return askTrack.ask(ctx, r, messageID{queue, id})
 }
 
@@ -169,12 +171,12 @@ func (r *Replica) trackLocked(q *machine.Queue, id string) backend.Tracked {
 }
 
 // Finished returns a page of the listed outcomes of one queue, once they are durable.
-func (r *Replica) Finished(ctx context.Context, queue machine.QueueID, req *backend.FinishedRequest) (backend.FinishedPage, error) {
+func (r *Replica) Finished(ctx context.Context, queue model.QueueID, req *backend.FinishedRequest) (backend.FinishedPage, error) {
 	return askFinished.ask(ctx, r, finishedIn{queue, *req})
 }
 
 type finishedIn struct {
-	Queue   machine.QueueID
+	Queue   model.QueueID
 	Request backend.FinishedRequest
 }
 
@@ -221,7 +223,7 @@ func (r *Replica) Shards() (all []uint64) {
 	}
 	for def := range t.Queues {
 		if t.Group(def.ID) == 0 {
-			all = append(all, machine.OwnLog(def.ID))
+			all = append(all, topology.OwnLog(def.ID))
 		}
 	}
 	return all
@@ -230,17 +232,17 @@ func (r *Replica) Shards() (all []uint64) {
 // Needs implements engine.Needer.
 func (r *Replica) Needs() []engine.Need { return r.topology().Needs() }
 
-// Apart returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards. Package
-// replicate asks the metadata group for them.
-func (r *Replica) Apart() [][]uint64 { return r.topology().Apart() }
+// ShardGroups returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards.
+// Package replicate asks the metadata group for them.
+func (r *Replica) Apart() [][]uint64 { return r.topology().ShardGroups() }
 
-func (r *Replica) topology() *machine.Topology {
+func (r *Replica) topology() *topology.Topology {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.m.Topology
 }
 
-var askForemost = newQuestion("foremost", func(r *Replica, _ context.Context, id machine.QueueID) (backend.Delivery, error) {
+var askForemost = newQuestion("foremost", func(r *Replica, _ context.Context, id model.QueueID) (backend.Delivery, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.foremostLocked(id), nil
@@ -248,18 +250,18 @@ var askForemost = newQuestion("foremost", func(r *Replica, _ context.Context, id
 
 // Foremost returns the level and arrival of the message that a queue would deliver next. A queue that is empty, or whose hosts do not
 // answer, sorts after all others.
-func (r *Replica) Foremost(id machine.QueueID) backend.Delivery {
+func (r *Replica) Foremost(id model.QueueID) backend.Delivery {
 	if d, ok := askForemost.glance(r, id); ok {
 		return d
 	}
-	return backend.Delivery{Arrived: machine.Never}
+	return backend.Delivery{Arrived: model.Never}
 }
 
-func (r *Replica) foremostLocked(id machine.QueueID) backend.Delivery {
+func (r *Replica) foremostLocked(id model.QueueID) backend.Delivery {
 	if q := r.m.Queues[id]; q != nil {
-		if e, ok := q.Foremost(r.m.Now); ok {
+		if e, ok := q.Head(r.m.Now); ok {
 			return backend.Delivery{Level: e.Level, Arrived: e.Arrived - r.m.Ahead}
 		}
 	}
-	return backend.Delivery{Arrived: machine.Never}
+	return backend.Delivery{Arrived: model.Never}
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/storage"
 )
 
-func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
+func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *model.Message) (backend.Details, error) {
 	if c.id.OfNode() && !c.env.Mode.Holds(c.id, d.Deadline) {
 		return backend.Details{}, backend.ErrStaleDelivery
 	}
@@ -32,11 +33,11 @@ func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *machine.Messag
 			m.DeliverAt = now.Round(0)
 		}
 	}
-	return backend.Details{Queue: c.queue.WholeName(), Tag: public, Deaths: deaths}, nil
+	return backend.Details{Queue: c.queue.DeclaredName(), Tag: public, Deaths: deaths}, nil
 }
 
 // read reads the message of a delivery from the log, or gets it from a host.
-func (c *Consumer) read(in *payload.Slab, d *backend.Delivery, m *machine.Message) ([]machine.Death, error) {
+func (c *Consumer) read(in *payload.Slab, d *backend.Delivery, m *model.Message) ([]model.Death, error) {
 	if moves := c.Replica.moves.Load(); !isGuest(moves) {
 		if deaths, err := c.Replica.read(in, d.Ref, d.Part, d.Size, m); err == nil || c.Replica.moves.Load() == moves {
 			return deaths, err
@@ -62,7 +63,7 @@ func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
 		return backend.ErrStaleDelivery
 	}
 	var seq uint64 // stays 0 if the delivery is over
-	c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { seq = q.Lent(c.id, d.Tag, d.Slot) })
+	c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { seq = q.UnackedSeq(c.id, d.Tag, d.Slot) })
 	c.unreadable(d, cause)
 	return errtext.Errorf("message %d: %w: %w", seq, backend.ErrUnreadable, cause)
 }
@@ -97,16 +98,16 @@ func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
 		return
 	}
 	left := time.Duration(d.Deadline - c.env.Now())
-	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
+	v, pause := model.SettleRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
 	if errors.Is(cause, storage.ErrNoDescriptor) {
 		pause = min(pause, time.Second) // the shortage ends soon, and until then it hits one message after another
 	}
 	var corrupt *storage.CorruptError
 	if !def.DeadLetter.Discard && errors.As(cause, &corrupt) {
-		v = machine.VerdictReject
+		v = model.SettleReject
 		pause = 0
 	}
-	note := machine.ClipNote("it cannot be read: " + cause.Error())
+	note := model.ClipNote("it cannot be read: " + cause.Error())
 	c.listener.Notify(backend.Discarding, d.Ticket)
 	if c.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log is closed or has failed
 		c.listener.Notify(backend.NotSettled, d.Ticket)
@@ -114,7 +115,7 @@ func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
 }
 
 // read is payload.Reader.Read for this log.
-func (r *Replica) read(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
+func (r *Replica) read(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
 	deaths, err := r.Reader.Read(in, ref, part, size, m)
 	m.Transient = r.InMemory && err == nil
 	return deaths, err

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A recall requeues prefetched messages that Next does not take. No handler works on them while they are buffered, and at their deadline
@@ -18,36 +19,36 @@ import (
 
 // alarm is the time at which the replica checks the buffer of a consumer.
 type alarm struct {
-	at       machine.Instant
+	at       model.Instant
 	consumer *Consumer
 }
 
 func afterAlarm(a, b alarm) bool { return a.at > b.at || a.at == b.at && a.consumer.id > b.consumer.id }
 
 // recallAt returns when a buffered delivery is recalled. length is the whole time from its delivery to its deadline.
-func recallAt(deadline, length machine.Instant) machine.Instant { return deadline - length/3 }
+func recallAt(deadline, length model.Instant) model.Instant { return deadline - length/3 }
 
-// setAlarmLocked replaces the alarm of c. machine.Never removes it.
-func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
+// setAlarmLocked replaces the alarm of c. model.Never removes it.
+func (r *Replica) setAlarmLocked(c *Consumer, at model.Instant) {
 	if c.alarm == at {
 		return
 	}
-	if c.alarm != machine.Never {
+	if c.alarm != model.Never {
 		btree.Delete(r.alarms, alarm{c.alarm, c})
 	}
 	c.alarm = at
-	if at != machine.Never {
+	if at != model.Never {
 		btree.ReplaceOrInsert(r.alarms, alarm{at, c})
 	}
 	r.setTimerLocked()
 }
 
 // overdueLocked returns the recalls that are due at now.
-func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
+func (r *Replica) overdueLocked(now model.Instant) (back []machine.Recall) {
 	var due []*Consumer
 	for a, ok := btree.Min(r.alarms); ok && a.at <= now; a, ok = btree.Min(r.alarms) {
 		btree.DeleteMin(r.alarms)
-		a.consumer.alarm = machine.Never
+		a.consumer.alarm = model.Never
 		due = append(due, a.consumer)
 	}
 	for _, c := range due {
@@ -62,17 +63,17 @@ func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
 }
 
 // overdue removes the deliveries from the buffer that are recalled at now. If there are none, next is the time of the next recall, or
-// machine.Never.
-func (c *Consumer) overdue(now machine.Instant) (cmd machine.Recall, next machine.Instant) {
+// model.Never.
+func (c *Consumer) overdue(now model.Instant) (cmd machine.Recall, next model.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Deliveries that putBack has returned stay in the buffer. They precede all that were never taken, and the tags in between may belong
 	// to messages that the consumer is processing.
 	first := c.first
-	for first < len(c.buffer) && c.buffer[first].Recall == machine.Never {
+	for first < len(c.buffer) && c.buffer[first].Recall == model.Never {
 		first++
 	}
-	next = machine.Never
+	next = model.Never
 	for i := first; i < len(c.buffer); i++ {
 		next = min(next, c.buffer[i].Recall)
 	}
@@ -81,7 +82,7 @@ func (c *Consumer) overdue(now machine.Instant) (cmd machine.Recall, next machin
 	}
 	c.leaving = c.buffer[first].Tag
 	c.buffer = c.buffer[:first]
-	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.leaving, Most: c.prefetch.Load()}, next
+	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.leaving, FullPrefetch: c.prefetch.Load()}, next
 }
 
 // recalled records that the deliveries from a tag on were requeued, and whether the queue has reduced the prefetch because of that.
@@ -111,8 +112,8 @@ func (c *Consumer) regain() {
 	}
 	c.prefetches.sending.Lock() // or this could undo a Resize
 	defer c.prefetches.sending.Unlock()
-	all := []machine.Recall{{Queue: c.queue.ID, Consumer: c.id, From: math.MaxUint64, Most: c.prefetch.Load()}}
-	if c.Replica.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
+	all := []machine.Recall{{Queue: c.queue.ID, Consumer: c.id, From: math.MaxUint64, FullPrefetch: c.prefetch.Load()}}
+	if c.Replica.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
 		c.cut.Store(true)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Every command of the metadata group goes to every node. If each node renewed its lease with a command of its own, that traffic would grow
@@ -57,7 +58,7 @@ func (r *Replica) renew(next *renewal, lease time.Duration) {
 	silent := slices.DeleteFunc(r.m.AllSessions(), func(session uint32) bool { return slices.Contains(next.asked, session) })
 	r.goroutines.Go(func() { // ends with the answer, or with the broker
 		defer close(next.done)
-		_, next.err = r.Call(r.env.Over, Lazily, func(dst []byte, _ machine.Instant) []byte {
+		_, next.err = r.Call(r.env.Over, Lazily, func(dst []byte, _ model.Instant) []byte {
 			return machine.AppendRenewAll(dst, lease, silent)
 		})
 		r.Look(func(*machine.Machine) { next.index = r.index })
@@ -79,7 +80,7 @@ func (r *Replica) RenewAtLeader(ctx context.Context, session uint32, lease time.
 	}
 	renewed := false
 	return err == nil && index != 0 && r.await(ctx, func(m *machine.Machine) bool {
-		renewed = r.index >= index && !m.Over(session)
+		renewed = r.index >= index && !m.SessionEnded(session)
 		return r.index >= index
 	}) == nil && renewed
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Replica is a log with its state machine. It applies the commands of the log and carries out the effects that the machine returns. It
@@ -54,17 +56,17 @@ type Replica struct {
 	changed chan struct{} // see Look
 	metered bool          // the replay is over, so what m counts is new activity
 
-	consumers map[machine.ConsumerID]*Consumer
+	consumers map[model.ConsumerID]*Consumer
 	prefetch  int                         // the sum over all consumers
 	consumed  bool                        // a consumer has been registered at some time
 	touched   []*Consumer                 // those that got a delivery in this Apply
 	draining  map[*Consumer]chan struct{} // see idle
 	alarms    *btree.Tree[alarm]
 
-	fullQueues map[machine.QueueID]*fullQueue
-	watches    map[machine.QueueID]queueWatches // no inner map is empty
-	weight     machine.Weight                   // of m, as last reported to the memory limit
-	kept       int64                            // the share of weight that an engine.Weighed has reported
+	fullQueues map[model.QueueID]*fullQueue
+	watches    map[model.QueueID]queueWatches // no inner map is empty
+	weight     model.MemoryUsage              // of m, as last reported to the memory limit
+	kept       int64                          // the share of weight that an engine.Weighed has reported
 
 	session   session
 	timer     timer
@@ -77,10 +79,10 @@ type Replica struct {
 
 	conditions []*condition
 	feeds      []*feed
-	renewal    *renewal                               // that is being gathered; nil: none
-	reviewing  bool                                   // the timer of reviewFeedsLocked is set
-	heard      map[machine.QueueID]backend.QueueStats // at a guest, see RefreshStats
-	followed   *machine.Outline                       // the last that Place has seen followed at a host
+	renewal    *renewal                             // that is being gathered; nil: none
+	reviewing  bool                                 // the timer of reviewFeedsLocked is set
+	heard      map[model.QueueID]backend.QueueStats // at a guest, see RefreshStats
+	followed   *topology.Outline                    // the last that Place has seen followed at a host
 }
 
 // New returns a replica of m that has no log yet, see Opened.
@@ -89,8 +91,8 @@ func New(env *Env, number uint64, m *machine.Machine) *Replica {
 		m.SetRules(machine.RulesLatest)
 	}
 	r := &Replica{
-		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[machine.ConsumerID]*Consumer),
-		fullQueues: make(map[machine.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
+		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[model.ConsumerID]*Consumer),
+		fullQueues: make(map[model.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
 		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.New(afterAlarm),
 		preparing: make(chan struct{}, 1),
 	}
@@ -162,8 +164,8 @@ func (r *Replica) Close(why error) error {
 }
 
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
-func OpenInMemory(env *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
-	r := New(env, machine.OwnLog(id), m)
+func OpenInMemory(env *Env, id model.QueueID, m *machine.Machine, base *Replica) *Replica {
+	r := New(env, topology.OwnLog(id), m)
 	r.Base = base
 	r.InMemory = true
 	r.Lead(true)

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (c *Consumer) Check(t backend.Ticket) error {
@@ -85,7 +86,7 @@ func (c *Consumer) Ack(t backend.Ticket) error {
 	if err := c.Check(t); err != nil {
 		return c.tooLate(t, err)
 	}
-	return c.of(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: machine.VerdictAck})
+	return c.of(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: model.SettleAck})
 }
 
 // tooLate returns err, the result of Check. The consumer is done with a withdrawn delivery once it tries to settle it.
@@ -100,8 +101,8 @@ func (c *Consumer) tooLate(t backend.Ticket, err error) error {
 func (c *Consumer) space(pause, spacing time.Duration) time.Duration {
 	for now := int64(c.env.Now()); ; {
 		last := c.spaced.Load()
-		if next := min(max(last, now)+int64(spacing), now+int64(machine.MaxDelay)); c.spaced.CompareAndSwap(last, next) {
-			return min(max(pause, time.Duration(next-now)), machine.MaxDelay)
+		if next := min(max(last, now)+int64(spacing), now+int64(model.MaxDelay)); c.spaced.CompareAndSwap(last, next) {
+			return min(max(pause, time.Duration(next-now)), model.MaxDelay)
 		}
 	}
 }
@@ -113,14 +114,14 @@ func (c *Consumer) dropsResult() bool {
 		return false
 	}
 	if minute := 1 + int64(c.env.Now()/machine.Instant(time.Minute)); c.Replica.resultsDropped.Swap(minute) != minute {
-		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.WholeName())
+		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.DeclaredName())
 	}
 	return true
 }
 
 // send proposes a settlement whose caller does not wait.
 func (c *Consumer) send(v *backend.Settlement) error {
-	if log := c.Replica.Local; log != nil && v.Verdict == machine.VerdictAck && v.Result == nil {
+	if log := c.Replica.Local; log != nil && v.Verdict == model.SettleAck && v.Result == nil {
 		return c.ackAsync(log, v.Tag, v.Slot)
 	}
 	p, _ := settlings.Get().(*settling) // the pool holds nothing else
@@ -135,18 +136,18 @@ var settlings = sync.Pool{New: func() any { return new(settling) }}
 type settling struct {
 	consuming
 	consumer *Consumer
-	command  machine.Settle
-	at       machine.Instant // read before Propose, which may call AppendTo under a lock
+	command  model.Settle
+	at       model.Instant // read before Propose, which may call AppendTo under a lock
 }
 
 func (p *settling) set(c *Consumer, v *backend.Settlement) {
 	p.at = c.env.Now()
 	p.consumer = c
-	p.command = machine.Settle{
-		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note,
+	p.command = model.Settle{
+		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Kind: v.Verdict, Pause: v.Pause, Note: v.Note,
 	}
-	if v.Verdict == machine.VerdictDone {
-		p.command.Key = machine.KeyOf([]byte(v.Note))
+	if v.Verdict == model.SettleDone {
+		p.command.Key = model.KeyOf([]byte(v.Note))
 	}
 	if v.Result != nil {
 		p.command.Result = *v.Result
@@ -157,7 +158,7 @@ func (p *settling) AppendTo(dst []byte) []byte { return p.command.AppendTo(dst, 
 
 // CanWait lets the log of a cluster collect acks, see engine.Proposal.
 func (p *settling) CanWait() bool {
-	return p.command.Verdict == machine.VerdictAck && p.consumer.ackCanWait(p.at)
+	return p.command.Kind == model.SettleAck && p.consumer.ackCanWait(p.at)
 }
 
 func (p *settling) Done(_ engine.Answer, err error) {
@@ -204,7 +205,7 @@ func (p *awaitedSettling) Done(a engine.Answer, err error) {
 func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	from := c.of(t.Overlay)
 	p := &requeuing{done: make(chan struct{})}
-	p.set(from, &backend.Settlement{Ticket: t, Verdict: machine.VerdictRelease, Pause: machine.NotStarted})
+	p.set(from, &backend.Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted})
 	if err := from.Replica.Log.Propose(p); err != nil {
 		p.Done(engine.Answer{}, err)
 	}
@@ -224,7 +225,7 @@ func (p *requeuing) Done(_ engine.Answer, err error) {
 	close(p.done)
 }
 
-func (c *Consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
+func (c *Consumer) Extend(t backend.Ticket, by time.Duration) (model.Instant, error) {
 	return (&extending{consumer: c.of(t.Overlay), ticket: t, by: by, taken: true}).propose()
 }
 
@@ -233,11 +234,11 @@ type extending struct {
 	consumer *Consumer
 	ticket   backend.Ticket
 	by       time.Duration
-	taken    bool            // the delivery has left the buffer, so the listener hears of a failure
-	until    machine.Instant // set by AppendTo
+	taken    bool          // the delivery has left the buffer, so the listener hears of a failure
+	until    model.Instant // set by AppendTo
 }
 
-func (e *extending) propose() (until machine.Instant, err error) {
+func (e *extending) propose() (until model.Instant, err error) {
 	e.consumer.acksDue.Store(0) // the new deadline may be earlier
 	if err := e.consumer.Replica.Log.Propose(e); err != nil {
 		return 0, err
@@ -247,9 +248,9 @@ func (e *extending) propose() (until machine.Instant, err error) {
 
 func (e *extending) AppendTo(dst []byte) []byte {
 	c, now := e.consumer, e.consumer.env.Now()
-	e.until = now + machine.Instant(e.by)
-	return machine.Settle{
-		Queue: c.queue.ID, Consumer: c.id, Tag: e.ticket.Tag, Slot: e.ticket.Slot, Verdict: machine.VerdictExtend, Pause: e.by,
+	e.until = now + model.Instant(e.by)
+	return model.Settle{
+		Queue: c.queue.ID, Consumer: c.id, Tag: e.ticket.Tag, Slot: e.ticket.Slot, Kind: model.SettleExtend, Pause: e.by,
 	}.AppendTo(dst, now)
 }
 
@@ -293,7 +294,7 @@ type acking struct {
 	consuming
 	consumer *Consumer
 	tag      uint64
-	at       machine.Instant // read before Propose, like settling.at
+	at       model.Instant // read before Propose, like settling.at
 }
 
 // propose passes a to the log. A long range is acked in steps first; if a step fails, the final command does the rest.
@@ -322,9 +323,9 @@ func (a *acking) CanWait() bool { return a.consumer.ackCanWait(a.at) }
 func (a *acking) Done(engine.Answer, error) { a.consumer.returnedUpTo(a.tag) }
 
 // AckAtomically calls publish, which must commit the ack of a delivery together with its messages.
-func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(in *Replica, ack machine.Settle) error) error {
+func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(in *Replica, ack model.Settle) error) error {
 	from := c.of(ack.Overlay)
-	err := publish(from.Replica, machine.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
+	err := publish(from.Replica, model.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
 	if err == nil {
 		from.returned(ack.Tag)
 	}

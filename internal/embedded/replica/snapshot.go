@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -34,7 +35,7 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	r.replaceLocked(m)
 	r.copyClockLocked()
 	r.weighNothingLocked()
-	r.weighLocked(m.Weigh())
+	r.weighLocked(m.MemoryChange())
 	r.reportEndingLocked()
 	if m.Role.Declares() {
 		r.env.On.Declared(m.Topology)
@@ -82,7 +83,7 @@ func (r *Replica) resyncLocked() {
 	r.notifyIdleLocked()
 }
 
-func (r *Replica) resyncConsumerLocked(c *Consumer, h *holding, ahead, now machine.Instant) {
+func (r *Replica) resyncConsumerLocked(c *Consumer, h *holding, ahead, now model.Instant) {
 	held := make(map[uint64]bool, len(h.held))
 	for i := range h.held {
 		held[h.held[i].Tag] = true

@@ -12,11 +12,12 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // UnackedByOwner returns how many messages of the overlay r each consumer of its queue holds. r may be nil.
-func (r *Replica) UnackedByOwner(id machine.QueueID) map[machine.ConsumerID]int {
-	held := map[machine.ConsumerID]int{}
+func (r *Replica) UnackedByOwner(id model.QueueID) map[model.ConsumerID]int {
+	held := map[model.ConsumerID]int{}
 	r.inQueue(id, func(q *machine.Queue) {
 		for stats := range q.Consumers {
 			if c := r.consumers[stats.ID]; c != nil && c.outer != nil {
@@ -28,7 +29,7 @@ func (r *Replica) UnackedByOwner(id machine.QueueID) map[machine.ConsumerID]int 
 }
 
 // askStats returns the statistics of some queues, with an empty name for those that are missing.
-var askStats = newQuestion("stats", func(r *Replica, _ context.Context, ids []machine.QueueID) ([]backend.QueueStats, error) {
+var askStats = newQuestion("stats", func(r *Replica, _ context.Context, ids []model.QueueID) ([]backend.QueueStats, error) {
 	all, now := make([]backend.QueueStats, len(ids)), r.env.Now()
 	for i, id := range ids {
 		r.ownStats(id, now, &all[i])
@@ -37,15 +38,15 @@ var askStats = newQuestion("stats", func(r *Replica, _ context.Context, ids []ma
 })
 
 // RefreshStats asks a host for what QueueStats returns at a guest. If none answers soon, the earlier figures stay.
-func (r *Replica) RefreshStats(ids []machine.QueueID) {
+func (r *Replica) RefreshStats(ids []model.QueueID) {
 	all, ok := askStats.glance(r, ids)
 	t := r.env.Routes.Load()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.heard == nil {
-		r.heard = map[machine.QueueID]backend.QueueStats{}
+		r.heard = map[model.QueueID]backend.QueueStats{}
 	}
-	maps.DeleteFunc(r.heard, func(id machine.QueueID, _ backend.QueueStats) bool { return t.Deleted(id) })
+	maps.DeleteFunc(r.heard, func(id model.QueueID, _ backend.QueueStats) bool { return t.Deleted(id) })
 	for i, id := range ids {
 		stats := r.heard[id]
 		stats.Stale = true
@@ -57,7 +58,7 @@ func (r *Replica) RefreshStats(ids []machine.QueueID) {
 }
 
 // QueueStats fills in the statistics of a queue. It returns false if the replica does not have the queue. r may be nil.
-func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *backend.QueueStats) bool {
+func (r *Replica) QueueStats(id model.QueueID, now model.Instant, stats *backend.QueueStats) bool {
 	if !r.IsGuest() && r.ownStats(id, now, stats) {
 		return true
 	}
@@ -75,20 +76,20 @@ func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *bac
 	return ok
 }
 
-func (r *Replica) ownStats(id machine.QueueID, now machine.Instant, stats *backend.QueueStats) bool {
+func (r *Replica) ownStats(id model.QueueID, now model.Instant, stats *backend.QueueStats) bool {
 	return r.inQueue(id, func(q *machine.Queue) {
 		now += r.m.Ahead
 		*stats = backend.QueueStats{
 			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
 			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: r.waitersLocked(id),
-			HeldUntil: clock.WallTime(cmp.Or(q.HeldUntil(now), q.GroupsOpen()), r.m.Offset), Paused: q.Paused(),
+			HeldUntil: clock.WallTime(cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen()), r.m.Offset), Paused: q.Paused(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 	})
 }
 
 // Messages returns how many messages a queue holds, in any state. r may be nil.
-func (r *Replica) Messages(id machine.QueueID) (n int) {
+func (r *Replica) Messages(id model.QueueID) (n int) {
 	r.inQueue(id, func(q *machine.Queue) {
 		holds := q.Stats()
 		n = holds.Ready + holds.Unacked + holds.Delayed + holds.Dying
@@ -96,13 +97,13 @@ func (r *Replica) Messages(id machine.QueueID) (n int) {
 	return n
 }
 
-var askConsumers = newQuestion("consumers", func(r *Replica, _ context.Context, id machine.QueueID) (all []machine.ConsumerStats, _ error) {
+var askConsumers = newQuestion("consumers", func(r *Replica, _ context.Context, id model.QueueID) (all []model.ConsumerStats, _ error) {
 	r.inQueue(id, func(q *machine.Queue) { all = slices.Collect(q.Consumers) })
 	return all, nil
 })
 
 // ConsumerStats returns the consumers of a queue. r may be nil.
-func (r *Replica) ConsumerStats(id machine.QueueID) (all []machine.ConsumerStats) {
+func (r *Replica) ConsumerStats(id model.QueueID) (all []model.ConsumerStats) {
 	if r != nil {
 		all, _ = askConsumers.glance(r, id)
 	}
@@ -110,10 +111,10 @@ func (r *Replica) ConsumerStats(id machine.QueueID) (all []machine.ConsumerStats
 }
 
 // NodeStats returns the nodes that have a session in the metadata group, by ascending number.
-func (r *Replica) NodeStats(now machine.Instant) (all []backend.NodeStats) {
+func (r *Replica) NodeStats(now model.Instant) (all []backend.NodeStats) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.m.Leases(func(node uint64, session uint32, until machine.Instant) {
+	r.m.Leases(func(node uint64, session uint32, until model.Instant) {
 		all = append(all, backend.NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-r.m.Ahead))})
 	})
 	return all
@@ -143,7 +144,7 @@ func (r *Replica) Collect() {
 // collectLocked is Collect for some queues, and for those that were deleted.
 func (r *Replica) collectLocked(queues []*machine.Queue) {
 	if r.metered {
-		r.env.Meters.Queues.Collect(r.env.Routes.Load(), r.m, queues)
+		r.env.Meters.Queues.Collect(r.env.Routes.Load(), &r.m.Deleted, machine.CollectAll(queues))
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // A command on a queue of millions of messages would hold the lock for seconds, and stall all other queues of its log. So such work is done
@@ -44,7 +46,7 @@ func (r *Replica) yieldLocked() {
 // preparation is the work that a long command needs first. It changes no state, so the command is right without it, only slower.
 type preparation struct {
 	work    machine.Work
-	queue   machine.QueueID
+	queue   model.QueueID
 	long    func() bool        // called under the lock, as is inPlace
 	inPlace func() (done bool) // takes a step in this replica alone
 	command Encoder            // takes a step in all replicas
@@ -89,7 +91,7 @@ func (r *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
 	if r.env.Mode.UnlessDegraded(ctx, r.Serves) == nil {
 		_ = r.drive(ctx, Lazily, func() (Encoder, bool) {
 			if left < 0 {
-				left = r.m.MostSteps() // a bound, since two concurrent updates would restart each other forever
+				left = r.m.MaxSteps() // a bound, since two concurrent updates would restart each other forever
 				return p.command, !p.long()
 			}
 			left--
@@ -138,7 +140,7 @@ func (r *Replica) watchStepsLocked() {
 }
 
 // PrepareUpdates is prepare for new settings of queues, which have their defaults.
-func (r *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
+func (r *Replica) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (end func(), err error) {
 	if r.IsGuest() {
 		_, err = askPrepareUpdates.ask(ctx, r, defs)
 		return func() {}, err
@@ -148,40 +150,40 @@ func (r *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (
 
 // In a cluster a preparation ends by itself.
 var (
-	askPrepareUpdates = newQuestion("prepareUpdates", func(r *Replica, ctx context.Context, defs []machine.QueueDef) (none, error) {
+	askPrepareUpdates = newQuestion("prepareUpdates", func(r *Replica, ctx context.Context, defs []model.QueueDef) (none, error) {
 		_, err := r.prepareUpdates(ctx, defs)
 		return none{}, err
 	})
-	askPreparePurge = newQuestion("preparePurge", func(r *Replica, ctx context.Context, id machine.QueueID) (none, error) {
+	askPreparePurge = newQuestion("preparePurge", func(r *Replica, ctx context.Context, id model.QueueID) (none, error) {
 		_, err := r.preparePurge(ctx, id)
 		return none{}, err
 	})
 )
 
-func (r *Replica) prepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
+func (r *Replica) prepareUpdates(ctx context.Context, defs []model.QueueDef) (end func(), err error) {
 	all := make([]preparation, len(defs))
 	for i, def := range defs {
 		all[i] = preparation{
 			work: machine.WorkUpdate, queue: def.ID,
 			long:    func() bool { return r.m.UpdateIsLong(def.ID) || !r.Alone() && r.m.PurgeIsLong(def.ID) },
 			inPlace: func() bool { return r.m.PrepareUpdate(def.ID, def.Settings, r.env.Now()) },
-			command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) },
+			command: func(dst []byte, at model.Instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) },
 		}
 	}
 	return r.prepare(ctx, all...)
 }
 
-func (r *Replica) preparePurge(ctx context.Context, id machine.QueueID) (end func(), err error) {
+func (r *Replica) preparePurge(ctx context.Context, id model.QueueID) (end func(), err error) {
 	return r.prepare(ctx, preparation{
 		work: machine.WorkPurge, queue: id,
 		long:    func() bool { return r.m.PurgeIsLong(id) },
 		inPlace: func() bool { return r.m.PreparePurge(id) },
-		command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPreparePurge(dst, at, id) },
+		command: func(dst []byte, at model.Instant) []byte { return machine.AppendPreparePurge(dst, at, id) },
 	})
 }
 
 // Purge empties a queue of r.
-func (r *Replica) Purge(ctx context.Context, id machine.QueueID) (_ engine.Answer, err error) {
+func (r *Replica) Purge(ctx context.Context, id model.QueueID) (_ engine.Answer, err error) {
 	end := func() {}
 	if r.IsGuest() {
 		_, err = askPreparePurge.ask(ctx, r, id)
@@ -192,11 +194,11 @@ func (r *Replica) Purge(ctx context.Context, id machine.QueueID) (_ engine.Answe
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	return r.Call(ctx, Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendPurge(dst, at, id) })
+	return r.Call(ctx, Freeing, func(dst []byte, at model.Instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
 // EvictsMany reports whether an update to def should make the queue evict in steps.
-func (r *Replica) EvictsMany(def machine.QueueDef) bool {
+func (r *Replica) EvictsMany(def model.QueueDef) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.knowsStepsLocked() && r.m.EvictsMany(def.ID, def.Settings)
@@ -204,7 +206,7 @@ func (r *Replica) EvictsMany(def machine.QueueDef) bool {
 
 // pace tells the machine to leave the rest of long commands to ticks, if a command at the instant at may be long.
 // prefetch is that of consumers on other nodes.
-func (r *Replica) pace(at machine.Instant, prefetch int32) {
+func (r *Replica) pace(at model.Instant, prefetch int32) {
 	r.mu.Lock()
 	needed := !r.closing && r.knowsStepsLocked() && r.m.NeedsPace(at, r.prefetch+int(prefetch))
 	r.mu.Unlock()
@@ -227,7 +229,7 @@ func (r *Replica) paceFor(prefetch int32) {
 	}
 }
 
-var askFinish = newQuestion("finish", func(r *Replica, ctx context.Context, id machine.QueueID) (none, error) {
+var askFinish = newQuestion("finish", func(r *Replica, ctx context.Context, id model.QueueID) (none, error) {
 	var until uint64
 	return none{}, r.drive(ctx, Passing, func() (Encoder, bool) {
 		var more bool
@@ -237,14 +239,14 @@ var askFinish = newQuestion("finish", func(r *Replica, ctx context.Context, id m
 })
 
 // Finish waits for the steps that a command has left in a queue. After an error they continue without the caller.
-func (r *Replica) Finish(ctx context.Context, id machine.QueueID) { _, _ = askFinish.ask(ctx, r, id) }
+func (r *Replica) Finish(ctx context.Context, id model.QueueID) { _, _ = askFinish.ask(ctx, r, id) }
 
-var askFollows = newQuestion("follows", func(r *Replica, ctx context.Context, o machine.Outline) (none, error) {
+var askFollows = newQuestion("follows", func(r *Replica, ctx context.Context, o topology.Outline) (none, error) {
 	return none{}, r.await(ctx, func(m *machine.Machine) bool { return m.Follows(o) })
 })
 
 // awaitPlaced is Place for a guest. The hosts propose the commands, since they follow the same topology.
-func (r *Replica) awaitPlaced(ctx context.Context, o machine.Outline) bool {
+func (r *Replica) awaitPlaced(ctx context.Context, o topology.Outline) bool {
 	same := false
 	r.Look(func(*machine.Machine) { same = r.followed != nil && r.followed.Same(o) })
 	if same {
@@ -263,11 +265,11 @@ func (r *Replica) awaitPlaced(ctx context.Context, o machine.Outline) bool {
 
 // Place proposes the commands that a Raft group needs to match plan, until this replica matches it, whichever node's command did that. It
 // returns false if ctx ends or the log is closed.
-func (r *Replica) Place(ctx context.Context, plan machine.Plan) bool {
+func (r *Replica) Place(ctx context.Context, plan topology.Plan) bool {
 	var answered chan struct{} // of the command under way; nil: none is
 	for ready := false; ; {
 		r.mu.Lock()
-		step, changed, moves := r.m.Toward(plan), r.changed, r.moves.Load()
+		step, changed, moves := r.m.NextPlacement(plan), r.changed, r.moves.Load()
 		r.mu.Unlock()
 		switch {
 		case isGuest(moves):

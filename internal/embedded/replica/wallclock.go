@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // clockCheckInterval is how often the wall clock is checked while the machine waits for a time of day. There is no notification when the
@@ -19,14 +20,14 @@ const adjustEach = 10 * time.Microsecond
 
 // adjustClock tells the machine the wall-clock time, which is also a tick. If that moves many messages it prepares the move in steps first,
 // and concurrent calls share the work.
-func (r *Replica) adjustClock(at machine.Instant) {
+func (r *Replica) adjustClock(at model.Instant) {
 	if r.adjustClockInSteps() {
 		if at != 0 {
 			r.tick(at, nil)
 		}
 		return
 	}
-	var offset, since machine.Instant
+	var offset, since model.Instant
 	each := adjustEach
 	if !r.env.Clock.Silent() {
 		each = 0 // a TestClock stands still meanwhile
@@ -37,7 +38,7 @@ func (r *Replica) adjustClock(at machine.Instant) {
 		set, now := r.env.Clock.Correction(), r.env.Now()
 		r.mu.Lock()
 		stale = r.session.resuming && !r.m.Shared
-		offset, _ = r.m.Behind(set)
+		offset, _ = r.m.OffsetFor(set)
 		done = stale || r.closing || !r.Alone()
 		if !done {
 			since, done = r.m.PrepareWall(offset, now, each)
@@ -47,7 +48,7 @@ func (r *Replica) adjustClock(at machine.Instant) {
 	if stale {
 		return // the offset would be that of the previous session, and the open brings the right one
 	}
-	err := r.Post(func(dst []byte, now machine.Instant) []byte {
+	err := r.Post(func(dst []byte, now model.Instant) []byte {
 		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
@@ -59,8 +60,8 @@ func (r *Replica) adjustClock(at machine.Instant) {
 // later, see adjustClockInSteps.
 func (r *Replica) KeepTime() {
 	set := r.env.Clock.Correction()
-	if now := (machine.Clock{Ahead: machine.Instant(r.ahead.Load()), Offset: machine.Instant(r.Offset.Load())}); r.elected.Load() {
-		if _, late := now.Behind(set); late && !r.env.Mode.Waits() { // a node that has not joined may not know the time
+	if now := (machine.Clock{Ahead: model.Instant(r.ahead.Load()), Offset: model.Instant(r.Offset.Load())}); r.elected.Load() {
+		if _, late := now.OffsetFor(set); late && !r.env.Mode.Waits() { // a node that has not joined may not know the time
 			r.adjustClock(0)
 		}
 	}
@@ -78,18 +79,18 @@ func (r *Replica) adjustClockInSteps() bool {
 		return true
 	}
 	r.adjusting = true
-	offset, _ := r.m.Behind(set)
+	offset, _ := r.m.OffsetFor(set)
 	r.goroutines.Go(func() { // ends with the work, or with the log
 		over := r.env.Over
 		_ = r.prepareEverywhere(over, preparation{
 			work: machine.WorkWall, long: func() bool { return true },
-			command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPrepareWall(dst, at, offset) },
+			command: func(dst []byte, at model.Instant) []byte { return machine.AppendPrepareWall(dst, at, offset) },
 		})
 		r.mu.Lock()
 		since, leading := r.m.Steps.Since, r.leading
 		r.mu.Unlock()
 		if leading { // after an error the next check of the clock tries again
-			_, _ = r.Call(over, Lazily, func(dst []byte, at machine.Instant) []byte {
+			_, _ = r.Call(over, Lazily, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendWallTickSince(dst, at, offset, since)
 			})
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A watch waits for the end of a job. Every replica applies every command, so it needs neither the leader nor a command of its own, and a
@@ -16,7 +17,7 @@ import (
 // watch is one call of Replica.Watch.
 type watch struct {
 	replica *Replica // fixed, as is this whole block
-	queue   machine.QueueID
+	queue   model.QueueID
 	id      string
 	done    func(backend.Tracked, error)
 
@@ -26,11 +27,11 @@ type watch struct {
 }
 
 // queueWatches is the watches of one queue, by the key of their id.
-type queueWatches map[machine.IDKey]map[*watch]struct{}
+type queueWatches map[model.IDKey]map[*watch]struct{}
 
 // Watch calls done once: when the job with an id has ended and that is durable, when the queue no longer knows the id, or with an error.
 // done is called without a lock, and must not block.
-func (r *Replica) Watch(queue machine.QueueID, id string, done func(backend.Tracked, error)) backend.Abandoner {
+func (r *Replica) Watch(queue model.QueueID, id string, done func(backend.Tracked, error)) backend.Abandoner {
 	w := &watch{replica: r, queue: queue, id: id, done: done}
 	r.mu.Lock()
 	if r.closing {
@@ -50,13 +51,13 @@ func (r *Replica) Watch(queue machine.QueueID, id string, done func(backend.Trac
 		return w
 	}
 	if r.watches == nil {
-		r.watches = map[machine.QueueID]queueWatches{}
+		r.watches = map[model.QueueID]queueWatches{}
 	}
 	if r.watches[queue] == nil {
 		r.watches[queue] = queueWatches{}
 		q.Watch(true)
 	}
-	all, key := r.watches[queue], machine.KeyOf([]byte(id))
+	all, key := r.watches[queue], model.KeyOf([]byte(id))
 	if all[key] == nil {
 		all[key] = map[*watch]struct{}{}
 	}
@@ -121,7 +122,7 @@ func (w *watch) Abandon(why error) {
 
 // unwatchLocked removes w, and reports whether it was there.
 func (r *Replica) unwatchLocked(w *watch) bool {
-	all, key := r.watches[w.queue], machine.KeyOf([]byte(w.id))
+	all, key := r.watches[w.queue], model.KeyOf([]byte(w.id))
 	if _, listed := all[key][w]; !listed {
 		return false
 	}
@@ -143,7 +144,7 @@ func (r *Replica) checkWatchesLocked(restored bool) {
 	var over []*watch
 	for id, watches := range r.watches {
 		q, all := r.m.Queues[id], true
-		var keys []machine.IDKey
+		var keys []model.IDKey
 		if q != nil {
 			q.Watch(true)
 			keys, all = q.Ended()

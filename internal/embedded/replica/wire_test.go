@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // wireSchema has one line for each value that a call carries: the name of the call, the path of field names, and the kind.
@@ -29,6 +30,8 @@ func describeCall[A, R any](s wireSchema, q question[A, R]) {
 // describeType leaves out the names of types, since package codec does not send them. outer is the structs that contain t.
 func describeType(path string, t reflect.Type, outer ...reflect.Type) (lines []string) {
 	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[model.Position](): // it has a binary encoding of its own
+		return []string{path + " position"}
 	case kind == reflect.Pointer:
 		return describeType(path+"*", t.Elem(), outer...)
 	case kind == reflect.Slice || kind == reflect.Array:
@@ -108,7 +111,7 @@ func TestFeedKeepsItsEncoding(t *testing.T) {
 	want := news{
 		clock: machine.Clock{Ahead: 13, Offset: -14}, now: 15, effects: []machine.Effect{effect}, messages: [][]byte{[]byte("body")},
 		views: []consumerView{{consumer: 16, deliverable: 17, unacked: 18, peers: 19, opens: 20, grouped: true}},
-		first: true, queues: []machine.QueueID{21},
+		first: true, queues: []model.QueueID{21},
 		holdings: []holding{{consumer: 22, epoch: 23, held: []machine.Effect{effect}, holds: []uint64{24}}},
 	}
 	encoded := want.appendTo(nil, func(dst []byte, _ *machine.Effect) []byte { return append(dst, "body"...) })

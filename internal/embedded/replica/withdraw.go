@@ -5,7 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // errAbortedDelivery is why the delivery of an aborted message cannot be settled.
@@ -65,7 +65,7 @@ func (c *Consumer) endHold(tag uint64) {
 	holds := c.Replica.IsGuest() || c.Replica.m.Holds(c.queue.ID, c.id, tag)
 	c.Replica.mu.Unlock()
 	if holds {
-		release := machine.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: tag, Verdict: machine.VerdictRelease}
+		release := model.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: tag, Kind: model.SettleRelease}
 		_ = c.Replica.Propose(&posting{env: c.env, how: Passing, encode: release.AppendTo})
 	}
 }

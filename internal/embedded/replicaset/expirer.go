@@ -10,13 +10,15 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // expirer deletes queues that have expired or lost their last consumer, when the topology is in another replica than the queue. That a
 // queue is ending is part of its replica's state, so every host hears of it. The leader of the metadata group proposes the deletion or,
 // where that may be a guest, the leader of the queue.
 type expirer struct {
-	Background[machine.QueueID]
+	Background[model.QueueID]
 	env *replica.Env
 	p   *Placement
 
@@ -24,7 +26,7 @@ type expirer struct {
 }
 
 // expire retires a queue, and retries after a failure.
-func (e *expirer) expire(id *machine.QueueID) {
+func (e *expirer) expire(id *model.QueueID) {
 	overdue, _ := e.overdue.LoadAndDelete(*id)
 	decider := e.p.First
 	if usual, _ := e.p.replicas(); usual != 0 {
@@ -47,16 +49,16 @@ func (e *expirer) expire(id *machine.QueueID) {
 
 // retire deletes a queue from the topology if it is ending, and waits until this node routes without it. It does nothing if another node
 // leads the metadata group.
-func (e *expirer) retire(ctx context.Context, id machine.QueueID) error {
+func (e *expirer) retire(ctx context.Context, id model.QueueID) error {
 	r := e.p.Of(id)
 	if r == nil {
 		return nil // gone already
 	}
 	life, err := r.Life(ctx, id)
-	if err != nil || life.Ending == machine.EndsNot {
+	if err != nil || life.Ending == machine.DeleteNone {
 		return err
 	}
-	if life.Ending == machine.EndsUnused {
+	if life.Ending == machine.DeleteExpired {
 		if life.Owes { // under earlier rules it ends before its dead letters have left
 			e.env.Clock.AfterFunc(retireBackoff, func() { e.Add(id) })
 			return nil
@@ -69,7 +71,7 @@ func (e *expirer) retire(ctx context.Context, id machine.QueueID) error {
 	if def, ok := e.env.Routes.Load().QueueByID(id); ok && def.Transient {
 		how = replica.Passing
 	}
-	a, err := e.p.First.Call(ctx, how, func(dst []byte, at machine.Instant) []byte {
+	a, err := e.p.First.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendRetire(dst, at, id, life.Ending, life.Revision)
 	})
 	if Reissued(err) {
@@ -103,10 +105,10 @@ func (p *Placement) reportAllEnding() {
 
 // Renew restarts the Expires period of redeclared queues. had is the topology before the declaration. If one of its queues was about to be
 // deleted, or has been since, the declaration may have come too late: again is then true, and the caller must repeat it.
-func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machine.Declaration) (again bool, err error) {
+func (p *Placement) Renew(ctx context.Context, had *topology.Topology, ds []model.Declaration) (again bool, err error) {
 	for _, d := range ds {
-		q, ok := d.(machine.Settings)
-		if !ok || q.Expires == 0 && !q.EndsWithConsumers() {
+		q, ok := d.(model.Settings)
+		if !ok || q.Expires == 0 && !q.DeletedWithLastConsumer() {
 			continue
 		}
 		t := p.env.Routes.Load()
@@ -140,7 +142,7 @@ func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machi
 		}
 		if life, err := r.Life(ctx, def.ID); err != nil {
 			return false, err
-		} else if life.Ending == machine.EndsLeft {
+		} else if life.Ending == machine.DeleteNoConsumers {
 			if err := p.Expirer.retire(ctx, def.ID); err != nil {
 				return false, err
 			}

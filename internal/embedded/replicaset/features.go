@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A cluster starts a feature by a command in the metadata group, which its leader proposes once the engine says that all members agree. The
@@ -58,7 +59,7 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
 			return &engine.FeatureError{Field: field, Feature: f, Members: lacking}
 		}
-		pause, end := m.withTimeout(machine.Instant(tickInterval)) // a member may go down before the others have agreed
+		pause, end := m.withTimeout(model.Instant(tickInterval)) // a member may go down before the others have agreed
 		select {
 		case <-changed:
 		case <-pause.Done():

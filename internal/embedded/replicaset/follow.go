@@ -11,13 +11,15 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // openBackoff is the wait before run tries again to open or update a replica.
 const openBackoff = time.Second
 
 // changed is called with each new topology of the first replica.
-func (p *Placement) changed(t *machine.Topology) {
+func (p *Placement) changed(t *topology.Topology) {
 	if !p.Separate {
 		p.followTransient(t)
 		p.env.Routes.Store(t)
@@ -83,7 +85,7 @@ func (p *Placement) follow(ctx, placeCtx context.Context) error {
 	p.reportAllEnding()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.queues, func(id machine.QueueID, _ *replica.Replica) bool { return t.Deleted(id) })
+	maps.DeleteFunc(p.queues, func(id model.QueueID, _ *replica.Replica) bool { return t.Deleted(id) })
 	p.routed = generation
 	p.outdated.Store(p.routed < p.required)
 	close(p.moved)
@@ -92,7 +94,7 @@ func (p *Placement) follow(ctx, placeCtx context.Context) error {
 }
 
 // openGroups opens new Raft groups concurrently, because each takes a Raft tick.
-func (p *Placement) openGroups(ctx context.Context, plans []machine.Plan) error {
+func (p *Placement) openGroups(ctx context.Context, plans []topology.Plan) error {
 	errs := make([]error, len(plans))
 	var opening sync.WaitGroup
 	for i, plan := range plans {
@@ -119,7 +121,7 @@ func (p *Placement) open(ctx context.Context, number uint64, initial func() *mac
 }
 
 // put records that queues are in an open replica.
-func (p *Placement) put(number uint64, ids ...machine.QueueID) {
+func (p *Placement) put(number uint64, ids ...model.QueueID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, id := range ids {
@@ -128,7 +130,7 @@ func (p *Placement) put(number uint64, ids ...machine.QueueID) {
 }
 
 // placeAll returns true when this node's replicas of all groups have followed their plans.
-func (p *Placement) placeAll(ctx context.Context, plans []machine.Plan) bool {
+func (p *Placement) placeAll(ctx context.Context, plans []topology.Plan) bool {
 	var placing sync.WaitGroup
 	var late atomic.Bool
 	for _, plan := range plans {

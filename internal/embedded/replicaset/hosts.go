@@ -12,7 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // replicas is engine.Placer.Replicas, if the engine has that.
@@ -40,7 +41,7 @@ func (p *Placement) stopped(r *replica.Replica) (is, may bool) {
 }
 
 // CheckReplicas returns nil if the cluster can give a queue as many replicas as it asks for.
-func (p *Placement) CheckReplicas(ctx context.Context, q *machine.Settings) error {
+func (p *Placement) CheckReplicas(ctx context.Context, q *model.Settings) error {
 	if q.Replicas == 0 {
 		return nil
 	}
@@ -63,14 +64,14 @@ func (p *Placement) CheckReplicas(ctx context.Context, q *machine.Settings) erro
 }
 
 // AwaitReplicas returns when the queues in ds have as many replicas as they ask for. They may be in a Raft group that had fewer.
-func (p *Placement) AwaitReplicas(ctx context.Context, ds []machine.Declaration) error {
+func (p *Placement) AwaitReplicas(ctx context.Context, ds []model.Declaration) error {
 	usual, most := p.replicas()
 	if usual == 0 {
 		return nil
 	}
 	t := p.env.Routes.Load()
 	for _, d := range ds {
-		q, _ := d.(machine.Settings)
+		q, _ := d.(model.Settings)
 		for _, def := range t.QueuesOf(q.Name) {
 			r, want := p.Of(def.ID), def.Replicas
 			if want == 0 {
@@ -94,7 +95,7 @@ const stallCheck = 250 * time.Millisecond
 
 // place returns true when a Raft group has followed its plan, or is stalled. A stalled group must not keep the other queues from being
 // declared and routed to, so it follows later.
-func (p *Placement) place(ctx context.Context, plan machine.Plan) bool {
+func (p *Placement) place(ctx context.Context, plan topology.Plan) bool {
 	r := p.numbered(plan.Group)
 	if usual, _ := p.replicas(); usual == 0 {
 		return r.Place(ctx, plan)
@@ -153,7 +154,7 @@ func (p *Placement) nameStopped(c *backend.ClusterStats) {
 	}
 	for def := range p.env.Routes.Load().Queues {
 		if nodes := stalled[p.Of(def.ID)]; nodes != nil {
-			c.Stopped = append(c.Stopped, def.WholeName())
+			c.Stopped = append(c.Stopped, def.DeclaredName())
 			missing = append(missing, nodes...)
 		}
 	}

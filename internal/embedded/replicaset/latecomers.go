@@ -10,6 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Latecomers keeps queues from expiring ahead of messages from other replicas that were due before, see internal/machine/downtime.go.
@@ -17,37 +19,37 @@ import (
 // senders before it deletes. Both raise the queue's revision, which defeats a deletion that is under way. All times are the broker's.
 type Latecomers struct {
 	p      *Placement
-	opened machine.Instant // on the node's own clock
+	opened model.Instant // on the node's own clock
 
 	surveyed atomic.Pointer[survey] // the latest; nil: none
 
 	mu       invariant.Mutex // guards below; a leaf
-	expected map[machine.QueueID]expectation
+	expected map[model.QueueID]expectation
 }
 
 // survey has the queues that late messages may reach.
 type survey struct {
-	begun    machine.Instant
-	awaiting map[machine.QueueID]machine.Instant // when the earliest message for each queue was due
+	begun    model.Instant
+	awaiting map[model.QueueID]model.Instant // when the earliest message for each queue was due
 }
 
 // expectation says that Expect has just prepared a queue for messages that were due from a time on.
-type expectation struct{ at, due machine.Instant }
+type expectation struct{ at, due model.Instant }
 
 // mostExpected limits Latecomers.expected.
 const mostExpected = 4096
 
 // Started returns when this node started.
-func (l *Latecomers) Started() machine.Instant { return l.opened + l.p.env.Clock.Skew() }
+func (l *Latecomers) Started() model.Instant { return l.opened + l.p.env.Clock.Skew() }
 
 // LateBefore returns the time before which a message must have been due to be late.
-func (l *Latecomers) LateBefore() machine.Instant {
-	return max(l.Started(), l.p.env.Now()-machine.Late)
+func (l *Latecomers) LateBefore() model.Instant {
+	return max(l.Started(), l.p.env.Now()-machine.LateThreshold)
 }
 
 // Expect must be called before a message that was due at a time goes to targets. If the message is late, Expect restarts the lifetimes
 // of the queues on its way.
-func (l *Latecomers) Expect(ctx context.Context, t *machine.Topology, targets []machine.QueueID, due machine.Instant) error {
+func (l *Latecomers) Expect(ctx context.Context, t *topology.Topology, targets []model.QueueID, due model.Instant) error {
 	if !l.p.Separate || due >= l.LateBefore() {
 		return nil
 	}
@@ -56,10 +58,10 @@ func (l *Latecomers) Expect(ctx context.Context, t *machine.Topology, targets []
 		l.mu.Lock()
 		last, ok := l.expected[id]
 		l.mu.Unlock()
-		if ok && last.due <= due && now-last.at < machine.Late {
+		if ok && last.due <= due && now-last.at < machine.LateThreshold {
 			continue
 		}
-		for _, o := range t.Awaiting([]machine.Overdue{{Queue: id, Due: due, Kind: machine.OverdueInbound}}) {
+		for _, o := range t.Awaiting([]model.Overdue{{Queue: id, Due: due, Kind: model.OverdueInbound}}) {
 			life, err := l.currentLife(ctx, o.Queue)
 			if err == nil && due <= life.Until && life.Used < l.LateBefore() {
 				_, err = l.restart(ctx, o.Queue, life)
@@ -70,7 +72,7 @@ func (l *Latecomers) Expect(ctx context.Context, t *machine.Topology, targets []
 		}
 		l.mu.Lock()
 		if l.expected == nil || len(l.expected) >= mostExpected {
-			l.expected = make(map[machine.QueueID]expectation)
+			l.expected = make(map[model.QueueID]expectation)
 		}
 		l.expected[id] = expectation{at: now, due: due}
 		l.mu.Unlock()
@@ -80,7 +82,7 @@ func (l *Latecomers) Expect(ctx context.Context, t *machine.Topology, targets []
 
 // Expired reports whether the lifetime of a queue is over, so that it would be deleted with a message that arrives now. It completes the
 // deletion if that is under way.
-func (l *Latecomers) Expired(ctx context.Context, id machine.QueueID) (bool, error) {
+func (l *Latecomers) Expired(ctx context.Context, id model.QueueID) (bool, error) {
 	over := func(life replica.Life) bool { return life.Until != 0 && life.Until <= l.p.env.Now() }
 	life, err := l.p.Of(id).Life(ctx, id)
 	if err == nil && over(life) && l.p.Separate {
@@ -96,7 +98,7 @@ func (l *Latecomers) Expired(ctx context.Context, id machine.QueueID) (bool, err
 }
 
 // currentLife is Replica.Life with all that was committed before the call.
-func (l *Latecomers) currentLife(ctx context.Context, id machine.QueueID) (replica.Life, error) {
+func (l *Latecomers) currentLife(ctx context.Context, id model.QueueID) (replica.Life, error) {
 	r := l.p.Of(id)
 	if r != nil {
 		if err := r.CatchUp(ctx); err != nil {
@@ -107,21 +109,21 @@ func (l *Latecomers) currentLife(ctx context.Context, id machine.QueueID) (repli
 }
 
 // restart restarts the lifetime of a queue, and reports whether the rules of the cluster have the command for that.
-func (l *Latecomers) restart(ctx context.Context, id machine.QueueID, life replica.Life) (bool, error) {
+func (l *Latecomers) restart(ctx context.Context, id model.QueueID, life replica.Life) (bool, error) {
 	if l.p.First.Rules() < machine.RulesSeals {
 		return false, nil
 	}
-	return true, l.p.Unseal(ctx, []machine.Seal{{Queue: id, Revision: life.Revision}})
+	return true, l.p.Unseal(ctx, []topology.Seal{{Queue: id, Revision: life.Revision}})
 }
 
 // keep restarts the lifetime of a queue that has expired, if a late message that was due before may still reach it. A message that is
 // stuck for good does so once for each start.
-func (l *Latecomers) keep(ctx context.Context, id machine.QueueID, life replica.Life) (kept bool, _ error) {
+func (l *Latecomers) keep(ctx context.Context, id model.QueueID, life replica.Life) (kept bool, _ error) {
 	if !l.p.Separate || life.Until == 0 || life.Until >= l.LateBefore() && life.Used >= l.Started() {
 		return false, nil
 	}
 	s := l.surveyed.Load()
-	if s == nil || s.begun <= life.Until || l.p.env.Now()-s.begun > machine.Late {
+	if s == nil || s.begun <= life.Until || l.p.env.Now()-s.begun > machine.LateThreshold {
 		s = l.survey(ctx)
 		if err := ctx.Err(); err != nil {
 			return false, err
@@ -136,8 +138,8 @@ func (l *Latecomers) keep(ctx context.Context, id machine.QueueID, life replica.
 
 // survey finds the queues that late messages may reach. Those of a stopped Raft group are left out, and are parked if their queue is gone.
 func (l *Latecomers) survey(ctx context.Context) *survey {
-	s := &survey{begun: l.p.env.Now(), awaiting: make(map[machine.QueueID]machine.Instant)}
-	var overdue []machine.Overdue
+	s := &survey{begun: l.p.env.Now(), awaiting: make(map[model.QueueID]model.Instant)}
+	var overdue []model.Overdue
 	for _, r := range append(l.p.DeadLetterSources(), l.p.First) {
 		_ = r.CatchUp(ctx) // then what this node knows has to do
 		overdue = append(overdue, r.Overdue(l.LateBefore())...)
@@ -151,7 +153,7 @@ func (l *Latecomers) survey(ctx context.Context) *survey {
 // DeadLetterSources returns the replicas on disk whose queues have a dead-letter exchange or key.
 func (p *Placement) DeadLetterSources() (sources []*replica.Replica) {
 	for def := range p.env.Routes.Load().Queues {
-		if r := p.Of(def.ID); def.DeadLetter.Leads() && r != nil && !r.InMemory && !slices.Contains(sources, r) {
+		if r := p.Of(def.ID); def.DeadLetter.HasTarget() && r != nil && !r.InMemory && !slices.Contains(sources, r) {
 			sources = append(sources, r)
 		}
 	}

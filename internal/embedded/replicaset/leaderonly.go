@@ -9,6 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // leaderOnly is the mode in which only a queue's leader takes calls for it, and consumers end when the leader changes. On its own it serves
@@ -17,7 +19,7 @@ import (
 type leaderOnly struct {
 	env *replica.Env
 	p   *Placement
-	id  machine.SessionID
+	id  model.SessionID
 }
 
 func (*leaderOnly) Alone() bool                      { return false }
@@ -37,13 +39,13 @@ func (*leaderOnly) Applied(*machine.Machine, []engine.Entry, bool) bool { return
 func (*leaderOnly) IsNew(cmd []byte) bool                               { return cmd == nil }
 func (*leaderOnly) Leave(r *replica.Replica)                            { r.EndSession() }
 
-func (m *leaderOnly) Session() machine.SessionID                      { return m.id }
-func (*leaderOnly) NewConsumer(r *replica.Replica) machine.ConsumerID { return r.NextConsumer() }
-func (*leaderOnly) NodeSession() uint32                               { return 0 }
-func (*leaderOnly) Lifetime(machine.ConsumerID) context.Context       { return context.Background() }
-func (*leaderOnly) Holds(machine.ConsumerID, machine.Instant) bool    { return true }
+func (m *leaderOnly) Session() model.SessionID                      { return m.id }
+func (*leaderOnly) NewConsumer(r *replica.Replica) model.ConsumerID { return r.NextConsumer() }
+func (*leaderOnly) NodeSession() uint32                             { return 0 }
+func (*leaderOnly) Lifetime(model.ConsumerID) context.Context       { return context.Background() }
+func (*leaderOnly) Holds(model.ConsumerID, model.Instant) bool      { return true }
 
-func (*leaderOnly) Grouping() machine.Grouping                { return machine.Grouping{} }
+func (*leaderOnly) Grouping() topology.Grouping               { return topology.Grouping{} }
 func (*leaderOnly) Ascertain(look func() error) error         { return look() }
 func (*leaderOnly) confirmRoutes(uint64)                      {}
 func (*leaderOnly) AwaitRoutes(context.Context, uint64) error { return nil }
@@ -52,7 +54,7 @@ func (*leaderOnly) Scarce() bool    { return false }
 func (*leaderOnly) Degraded() error { return nil }
 func (*leaderOnly) Foresee(int64)   {}
 
-func (*leaderOnly) Report(*backend.Stats, machine.Instant)       {}
+func (*leaderOnly) Report(*backend.Stats, model.Instant)         {}
 func (*leaderOnly) Locate(*replica.Replica, *backend.QueueStats) {}
 func (*leaderOnly) Traits() backend.Traits                       { return backend.Traits{} }
 

@@ -14,6 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // membership is the mode of a cluster node. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode. session.go
@@ -22,7 +24,7 @@ type membership struct {
 	leaderOnly
 	node     engine.Member   // fixed, as are all fields above listening
 	upgrader engine.Upgrader // node, if it is one; else nil
-	started  machine.Instant // on the scale of Clock.Own
+	started  model.Instant   // on the scale of Clock.Own
 	done     chan struct{}   // closed when run has returned; nil: it was not started
 	wakeup   chan struct{}   // capacity 1; sent by wake, received by run
 	live     chan struct{}   // closed, under the first replica's lock, when its log has the time of a running cluster
@@ -37,15 +39,15 @@ type membership struct {
 	until     atomic.Int64  // when the lease stops being trusted, on the scale of leaseNow
 
 	traffic   traffic
-	rules     machine.Rules              // of the metadata group, as Applied last saw them; guarded by its lock
-	audited   map[uint64]machine.Receipt // by replica: where dropReceipts goes on; owned by the goroutine of audit
-	auditing  sync.WaitGroup             // that goroutine
-	audits    atomic.Bool                // it is running
-	mu        invariant.Mutex            // guards below; a leaf
-	changed   chan struct{}              // closed and replaced when ready changes
-	joined    uint32                     // the session; 0: none
-	consumers uint32                     // ids issued in the session
-	life      context.Context            // ends with the session; nil before the first
+	rules     machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
+	audited   map[uint64]model.Receipt // by replica: where dropReceipts goes on; owned by the goroutine of audit
+	auditing  sync.WaitGroup           // that goroutine
+	audits    atomic.Bool              // it is running
+	mu        invariant.Mutex          // guards below; a leaf
+	changed   chan struct{}            // closed and replaced when ready changes
+	joined    uint32                   // the session; 0: none
+	consumers uint32                   // ids issued in the session
+	life      context.Context          // ends with the session; nil before the first
 	end       context.CancelFunc
 }
 
@@ -56,7 +58,7 @@ const (
 
 func newMembership(base leaderOnly, node engine.Member) *membership {
 	m := &membership{
-		leaderOnly: base, node: node, started: base.env.Clock.Own(), audited: map[uint64]machine.Receipt{},
+		leaderOnly: base, node: node, started: base.env.Clock.Own(), audited: map[uint64]model.Receipt{},
 		wakeup: make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
 	}
 	m.upgrader, _ = node.(engine.Upgrader)
@@ -90,21 +92,21 @@ func (m *membership) Lease(number uint64, state *machine.Machine) time.Duration 
 	return m.node.Lease()
 }
 
-func (m *membership) Grouping() (g machine.Grouping) {
+func (m *membership) Grouping() (g topology.Grouping) {
 	if !m.anyNode.Load() || !m.p.Separate {
 		return g
 	}
-	g.Most = m.node.Groups()
+	g.MaxGroups = m.node.Groups()
 	if m.p.First.Rules() >= machine.RulesPlacement {
 		g.Replicas, _ = m.p.replicas()
 	}
 	for _, r := range m.p.All() {
 		load, _ := m.progress(r)
 		if _, stalled := m.p.hosts(r); stalled {
-			load = machine.Stalled
+			load = topology.Stalled
 		}
 		if r.IsGroup && load >= 1 {
-			g.Loads = append(g.Loads, machine.Load{Group: r.Number, Commands: uint32(load)})
+			g.Loads = append(g.Loads, topology.Load{Group: r.Number, Commands: uint32(load)})
 		}
 	}
 	return g
@@ -162,7 +164,7 @@ func (m *membership) wake() {
 
 // sleep waits for d or until wake. It returns false if the broker is closing.
 func (m *membership) sleep(d time.Duration) bool {
-	ctx, end := m.withTimeout(machine.Instant(d))
+	ctx, end := m.withTimeout(model.Instant(d))
 	defer end()
 	select {
 	case <-ctx.Done():
@@ -172,7 +174,7 @@ func (m *membership) sleep(d time.Duration) bool {
 }
 
 // withTimeout returns a context that ends after d on the broker's clock, or when the broker closes.
-func (m *membership) withTimeout(d machine.Instant) (ctx context.Context, end func()) {
+func (m *membership) withTimeout(d model.Instant) (ctx context.Context, end func()) {
 	ctx, cancel := context.WithCancel(m.env.Over)
 	stop := m.env.Clock.AfterFunc(time.Duration(d), cancel)
 	return ctx, func() { stop(); cancel() }

@@ -8,7 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Mode is what differs between a single process, a cluster, and an engine that takes calls only at a queue's leader. modeOf chooses it
@@ -30,10 +31,10 @@ type Mode interface {
 	HandOver()
 
 	// Session identifies this broker as the owner of exclusive queues.
-	Session() machine.SessionID
+	Session() model.SessionID
 
 	// Grouping is what the metadata group needs to choose Raft groups for new queues.
-	Grouping() machine.Grouping
+	Grouping() topology.Grouping
 
 	// unsure reports whether this node may be far behind, because it has not joined or its lease may have expired.
 	unsure() bool
@@ -49,7 +50,7 @@ type Mode interface {
 	Degraded() error
 
 	// Report adds the engine's statistics. Locate adds the Raft group of a queue in r, its leader and its nodes.
-	Report(stats *backend.Stats, now machine.Instant)
+	Report(stats *backend.Stats, now model.Instant)
 	Locate(r *replica.Replica, stats *backend.QueueStats)
 
 	Health() backend.Health
@@ -62,7 +63,7 @@ type Mode interface {
 
 // modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.
 func modeOf(p *Placement) Mode {
-	base := leaderOnly{env: p.env, p: p, id: machine.SessionID(replica.RandomID() | 1)}
+	base := leaderOnly{env: p.env, p: p, id: model.SessionID(replica.RandomID() | 1)}
 	p.env.LostLog = engine.ErrNotLeader
 	p.env.On.Members = func() {}
 	switch e := p.engine.(type) {

@@ -10,10 +10,12 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // replicasByQueue is immutable once it is stored, so readers need no lock.
-type replicasByQueue map[machine.QueueID]*replica.Replica
+type replicasByQueue map[model.QueueID]*replica.Replica
 
 // overlays are the open overlays. An overlay is a replica in memory that holds the transient messages of a durable queue, whose own replica
 // is its base.
@@ -31,19 +33,19 @@ func (o *overlays) load() replicasByQueue {
 
 // FitsOverlay reports whether the transient message m may go to the queue's overlay. It may not if a setting spans all messages of the
 // queue.
-func FitsOverlay(d *machine.QueueDef, m *machine.Message) bool {
+func FitsOverlay(d *model.QueueDef, m *model.Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
-		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
-		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0
+		d.Dedup == (model.Dedup{}) && d.Inbox == (model.InboxMemory{}) && d.Fairness == (model.Fairness{}) &&
+		d.Rate == (model.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0
 }
 
 // Overlay returns the overlay of a queue, or nil if it is not open.
-func (p *Placement) Overlay(id machine.QueueID) *replica.Replica {
+func (p *Placement) Overlay(id model.QueueID) *replica.Replica {
 	return p.overlays.load()[id]
 }
 
 // openOverlay returns the overlay of a queue, and opens it if necessary.
-func (p *Placement) openOverlay(def machine.QueueDef, base *replica.Replica) (*replica.Replica, error) {
+func (p *Placement) openOverlay(def model.QueueDef, base *replica.Replica) (*replica.Replica, error) {
 	if r := p.Overlay(def.ID); r != nil {
 		return r, nil
 	}
@@ -59,7 +61,7 @@ func (p *Placement) openOverlay(def machine.QueueDef, base *replica.Replica) (*r
 	return r, nil
 }
 
-func (p *Placement) makeOverlay(def machine.QueueDef, base *replica.Replica) (r *replica.Replica, made bool, err error) {
+func (p *Placement) makeOverlay(def model.QueueDef, base *replica.Replica) (r *replica.Replica, made bool, err error) {
 	p.overlays.mu.Lock()
 	defer p.overlays.mu.Unlock()
 	open := p.overlays.load()
@@ -84,7 +86,7 @@ func (p *Placement) makeOverlay(def machine.QueueDef, base *replica.Replica) (r 
 }
 
 // closeOverlays closes the overlays for which gone returns true.
-func (p *Placement) closeOverlays(why error, gone func(id machine.QueueID, r *replica.Replica) bool) {
+func (p *Placement) closeOverlays(why error, gone func(id model.QueueID, r *replica.Replica) bool) {
 	p.overlays.mu.Lock()
 	defer p.overlays.mu.Unlock()
 	before := p.overlays.open.Load()
@@ -105,8 +107,8 @@ func (p *Placement) closeOverlays(why error, gone func(id machine.QueueID, r *re
 }
 
 // closeOverlaysBut closes the overlays of queues that are not in t. The broker must already route by t.
-func (p *Placement) closeOverlaysBut(t *machine.Topology) {
-	p.closeOverlays(engine.ErrQueueGone, func(id machine.QueueID, _ *replica.Replica) bool {
+func (p *Placement) closeOverlaysBut(t *topology.Topology) {
+	p.closeOverlays(engine.ErrQueueGone, func(id model.QueueID, _ *replica.Replica) bool {
 		_, ok := t.QueueByID(id)
 		return !ok
 	})
@@ -114,14 +116,14 @@ func (p *Placement) closeOverlaysBut(t *machine.Topology) {
 
 // SyncOverlay copies the settings of a queue, and whether it is paused, to its overlay. It is called whenever one of them may have changed,
 // and may be called concurrently.
-func (p *Placement) SyncOverlay(id machine.QueueID) {
+func (p *Placement) SyncOverlay(id model.QueueID) {
 	if r := p.Overlay(id); r != nil {
 		r.FollowBase(id)
 	}
 }
 
 // PurgeOverlay purges the overlay of a queue, and returns the number of removed messages.
-func (p *Placement) PurgeOverlay(ctx context.Context, id machine.QueueID) (int, error) {
+func (p *Placement) PurgeOverlay(ctx context.Context, id model.QueueID) (int, error) {
 	r := p.Overlay(id)
 	if r == nil {
 		return 0, nil

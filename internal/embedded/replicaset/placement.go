@@ -14,6 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Placement knows the replica of each queue. With engine.OneShard all durable queues are in the first replica. With engine.ShardPerQueue
@@ -41,9 +43,9 @@ type Placement struct {
 	outdated atomic.Bool // routed < required; stored under mu
 
 	mu         invariant.Mutex // guards below; taken under Replica.mu; a leaf
-	queues     map[machine.QueueID]*replica.Replica
+	queues     map[model.QueueID]*replica.Replica
 	numbers    map[uint64]*replica.Replica // the same by number, and Raft groups without queues
-	newest     *machine.Topology           // the topology of the first replica
+	newest     *topology.Topology          // the topology of the first replica
 	generation uint64                      // number of changes of newest
 	routed     uint64                      // generation of the topology that the broker routes by
 	required   uint64                      // generation at the last call of requireNewest
@@ -56,7 +58,7 @@ type Placement struct {
 func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement {
 	p := &Placement{
 		env: env, engine: e, Separate: e.Placement() == engine.ShardPerQueue, rerouted: rerouted,
-		queues: make(map[machine.QueueID]*replica.Replica), numbers: make(map[uint64]*replica.Replica), done: make(chan struct{}),
+		queues: make(map[model.QueueID]*replica.Replica), numbers: make(map[uint64]*replica.Replica), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
 	p.placer, _ = e.(engine.Placer)
@@ -71,10 +73,10 @@ func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement
 	env.On.Retire = p.Expirer.retire
 	env.On.Stopped = p.stopped
 	env.On.Deposed = func(base *replica.Replica) {
-		p.closeOverlays(env.LostLog, func(_ machine.QueueID, r *replica.Replica) bool { return r.Base == base })
+		p.closeOverlays(env.LostLog, func(_ model.QueueID, r *replica.Replica) bool { return r.Base == base })
 	}
 	env.Over, p.quit = context.WithCancel(context.Background())
-	role, empty := machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})
+	role, empty := machine.RoleAll, topology.New(topology.Limits{})
 	if p.Separate {
 		role = machine.RoleMetadata
 	}
@@ -118,7 +120,7 @@ func (p *Placement) Start(ctx context.Context) (err error) {
 }
 
 // Of returns the replica of a queue, or nil if the queue is not known here.
-func (p *Placement) Of(id machine.QueueID) *replica.Replica {
+func (p *Placement) Of(id model.QueueID) *replica.Replica {
 	if !p.Separate {
 		if r := p.transientQueues.of(id); r != nil {
 			return r
@@ -185,7 +187,7 @@ func (p *Placement) Close() error {
 }
 
 // Holding returns the replica that has message seq of a queue, or nil if that is not known here.
-func (p *Placement) Holding(id machine.QueueID, seq uint64) *replica.Replica {
+func (p *Placement) Holding(id model.QueueID, seq uint64) *replica.Replica {
 	if seq > backend.TransientSeq {
 		return p.Overlay(id)
 	}
@@ -193,12 +195,12 @@ func (p *Placement) Holding(id machine.QueueID, seq uint64) *replica.Replica {
 }
 
 // Target returns the replica in which m is stored for a queue. The error is ErrQueueGone if the queue is not known here.
-func (p *Placement) Target(m *machine.Message, id machine.QueueID) (*replica.Replica, error) {
+func (p *Placement) Target(m *model.Message, id model.QueueID) (*replica.Replica, error) {
 	return p.TargetIn(p.Of(id), m, id)
 }
 
 // TargetIn is Target for a queue whose replica r was looked up before.
-func (p *Placement) TargetIn(r *replica.Replica, m *machine.Message, id machine.QueueID) (*replica.Replica, error) {
+func (p *Placement) TargetIn(r *replica.Replica, m *model.Message, id model.QueueID) (*replica.Replica, error) {
 	if r == nil {
 		return nil, engine.ErrQueueGone
 	}

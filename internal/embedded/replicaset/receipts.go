@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // receiptBatch is how many receipts of a replica dropReceipts checks in one call: more than arrive between two calls.
@@ -28,13 +29,13 @@ func (m *membership) audit() {
 // dropReceipts makes a replica that is led here forget the receipts of completed transfers. A receipt makes the transfer of a message from
 // another replica idempotent, so it is needed as long as the source may retry.
 func (m *membership) dropReceipts(r *replica.Replica) {
-	var some []machine.Receipt
+	var some []model.Receipt
 	r.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Number], receiptBatch) })
 	delete(m.audited, r.Number)
 	if len(some) == receiptBatch {
 		m.audited[r.Number] = some[len(some)-1]
 	}
-	var completed []machine.Receipt
+	var completed []model.Receipt
 	for len(some) > 0 {
 		n := 1
 		for n < len(some) && some[n].Source == some[0].Source {
@@ -44,20 +45,20 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 		some = some[n:]
 	}
 	if len(completed) > 0 { // an error means that the log is closed
-		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendForget(dst, at, completed) })
+		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendForget(dst, at, completed) })
 	}
 }
 
 // completed returns those receipts of one source whose transfers are complete, each with a log index by which it was.
-func (p *Placement) completed(receipts []machine.Receipt) (done []machine.Receipt) {
+func (p *Placement) completed(receipts []model.Receipt) (done []model.Receipt) {
 	t, number := p.env.Routes.Load(), receipts[0].Source // read first, so that all of its replicas are open below
 	source := p.numbered(number)
 	owing := replica.Owing{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
-	known := source == nil && t.Deleted(machine.QueueID(number-1)) // see machine.OwnLog
+	known := source == nil && t.Deleted(model.QueueID(number-1)) // see topology.OwnLog
 	if source != nil {
-		debts := make([]machine.Debt, len(receipts))
+		debts := make([]model.TransferID, len(receipts))
 		for i, c := range receipts {
-			debts[i] = c.Debt
+			debts[i] = c.Transfer
 		}
 		owing, known = source.Owing(debts)
 	}

@@ -7,11 +7,12 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (m *membership) confirmRoutes(reroutes uint64) {
 	// An error means that the log is closed, or that this node has yet to join, which confirms the routes too.
-	_ = m.p.First.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+	_ = m.p.First.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
 }
 
 // AwaitRoutes waits for every node with a session. A dead node keeps its session until its lease expires.

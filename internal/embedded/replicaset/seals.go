@@ -8,6 +8,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // sealPatience is how long the leader of the metadata group leaves a queue sealed before it takes the caller of DeleteIf for dead.
@@ -16,9 +18,9 @@ const sealPatience = 3 * time.Second
 // Seal seals queues for a deletion, see internal/machine/seal.go. It goes through their replicas in turn, so that a queue which fails the
 // conditions holds up as few others as possible. done is the queues that are sealed or may be, also after an error. again means that a
 // queue was changed meanwhile.
-func (p *Placement) Seal(ctx context.Context, only machine.RemoveOnly, seals []machine.Seal) (done []machine.Seal, again bool, err error) {
+func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []topology.Seal) (done []topology.Seal, again bool, err error) {
 	var order []*replica.Replica
-	byReplica := map[*replica.Replica][]machine.Seal{}
+	byReplica := map[*replica.Replica][]topology.Seal{}
 	for _, s := range seals {
 		r := p.Of(s.Queue)
 		if r == nil {
@@ -31,7 +33,7 @@ func (p *Placement) Seal(ctx context.Context, only machine.RemoveOnly, seals []m
 	}
 	for _, r := range order {
 		some := byReplica[r]
-		a, err := r.Call(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte {
+		a, err := r.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendSeal(dst, at, only, some)
 		})
 		switch {
@@ -50,11 +52,11 @@ func (p *Placement) Seal(ctx context.Context, only machine.RemoveOnly, seals []m
 }
 
 // Unseal gives up a deletion, and returns when the queues take messages and consumers again.
-func (p *Placement) Unseal(ctx context.Context, seals []machine.Seal) error {
+func (p *Placement) Unseal(ctx context.Context, seals []topology.Seal) error {
 	if len(seals) == 0 {
 		return nil
 	}
-	_, err := p.First.Call(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte {
+	_, err := p.First.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendUnseal(dst, at, seals)
 	})
 	if err == nil {
@@ -66,7 +68,7 @@ func (p *Placement) Unseal(ctx context.Context, seals []machine.Seal) error {
 	return p.sendRevisions(ctx, seals)
 }
 
-func (p *Placement) sendRevisions(ctx context.Context, seals []machine.Seal) error {
+func (p *Placement) sendRevisions(ctx context.Context, seals []topology.Seal) error {
 	for _, s := range seals {
 		if def, ok := p.env.Routes.Load().QueueByID(s.Queue); ok {
 			if _, err := p.SendUpdate(ctx, def.Name); err != nil && !errors.Is(err, engine.ErrQueueGone) {
@@ -78,13 +80,13 @@ func (p *Placement) sendRevisions(ctx context.Context, seals []machine.Seal) err
 }
 
 // watchSeal ends the seal of a queue if this is the second look at it, after sealPatience. overdue is the revision at the first, or nil.
-func (e *expirer) watchSeal(id machine.QueueID, overdue any) error {
+func (e *expirer) watchSeal(id model.QueueID, overdue any) error {
 	life, err := e.p.Of(id).Life(e.Ctx, id)
 	switch revision := life.Revision; {
 	case !life.Sealed:
 		return err
 	case overdue == any(revision):
-		return e.p.Unseal(e.Ctx, []machine.Seal{{Queue: id, Revision: revision}})
+		return e.p.Unseal(e.Ctx, []topology.Seal{{Queue: id, Revision: revision}})
 	default:
 		e.env.Clock.AfterFunc(sealPatience, func() {
 			e.overdue.Store(id, revision)

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func (m *membership) start() {
@@ -78,13 +79,13 @@ func (m *membership) awaitAnyNode() bool {
 
 // join gets a session from the metadata group. asked is when it was requested, on the scale of leaseNow. lost is the previous
 // session, or 0.
-func (m *membership) join(lost uint32) (session uint32, asked machine.Instant, ok bool) {
+func (m *membership) join(lost uint32) (session uint32, asked model.Instant, ok bool) {
 	start, first := replica.RandomID(), m.p.First
 	reported, ticks := false, uint64(0)
 	for m.env.Over.Err() == nil {
 		asked = m.leaseNow()
 		ctx, end := m.withTimeout(m.trustPeriod() / 2) // so that at least half of the lease is left
-		a, err := first.Call(ctx, replica.Lazily, func(dst []byte, _ machine.Instant) []byte {
+		a, err := first.Call(ctx, replica.Lazily, func(dst []byte, _ model.Instant) []byte {
 			if m.isLive() {
 				return machine.AppendRejoin(dst, m.node.Node(), start, m.node.Lease())
 			}
@@ -126,7 +127,7 @@ func (m *membership) join(lost uint32) (session uint32, asked machine.Instant, o
 
 // keepAlive renews the lease of a session until it is lost, and does the periodic work of leaders. asked is when the last successful
 // renewal was proposed.
-func (m *membership) keepAlive(session uint32, asked machine.Instant) {
+func (m *membership) keepAlive(session uint32, asked model.Instant) {
 	lease, trust := m.node.Lease(), m.trustPeriod()
 	first := m.p.First
 	round := m.renewalRound()
@@ -147,7 +148,7 @@ func (m *membership) keepAlive(session uint32, asked machine.Instant) {
 			m.lose(backend.ErrCutOff)
 			return
 		}
-		if now-asked < machine.Instant(lease)/renewAfter && round == m.renewalRound() {
+		if now-asked < model.Instant(lease)/renewAfter && round == m.renewalRound() {
 			continue
 		}
 		round = m.renewalRound()
@@ -170,17 +171,17 @@ func (m *membership) keepAlive(session uint32, asked machine.Instant) {
 	}
 }
 
-// renew renews a lease. The answer is that of machine.AppendStay.
+// renew renews a lease. The answer is that of machine.AppendRenewLease.
 func (m *membership) renew(ctx context.Context, session uint32, lease time.Duration) (engine.Answer, error) {
 	if m.inStep() {
-		brief, end := m.withTimeout(machine.Instant(tickInterval / 2)) // so that a silent leader costs little of the lease
+		brief, end := m.withTimeout(model.Instant(tickInterval / 2)) // so that a silent leader costs little of the lease
 		defer end()
 		if m.p.First.RenewAtLeader(brief, session, lease) && ctx.Err() == nil {
 			return engine.Answer{Code: machine.AnswerOK}, nil
 		}
 	}
-	return m.p.First.Call(ctx, replica.Lazily, func(dst []byte, _ machine.Instant) []byte {
-		return machine.AppendStay(dst, session, lease)
+	return m.p.First.Call(ctx, replica.Lazily, func(dst []byte, _ model.Instant) []byte {
+		return machine.AppendRenewLease(dst, session, lease)
 	})
 }
 
@@ -201,11 +202,11 @@ func (m *membership) untilTick() time.Duration {
 }
 
 // renewalRound changes on all nodes at once, each time that their leases are to be renewed.
-func (m *membership) renewalRound() machine.Instant {
+func (m *membership) renewalRound() model.Instant {
 	if !m.inStep() {
 		return 0
 	}
-	return (m.env.Now() + machine.Instant(tickInterval/2)) / machine.Instant(m.node.Lease()/renewAfter)
+	return (m.env.Now() + model.Instant(tickInterval/2)) / model.Instant(m.node.Lease()/renewAfter)
 }
 
 // lose ends the session and all its consumers. why is nil if the metadata group ended it.
@@ -223,20 +224,20 @@ func (m *membership) lose(why error) {
 }
 
 // trustPeriod is how long after a renewal no other node can have been given this node's deliveries: two thirds of the lease.
-func (m *membership) trustPeriod() machine.Instant { return machine.Instant(m.node.Lease()) * 2 / 3 }
+func (m *membership) trustPeriod() model.Instant { return model.Instant(m.node.Lease()) * 2 / 3 }
 
 // leaseNow is the time by which this node judges its lease. It advances while the computer is suspended, as the other nodes' time does.
-func (m *membership) leaseNow() machine.Instant {
-	return m.env.Clock.Own() + machine.Instant(m.node.Slept())
+func (m *membership) leaseNow() model.Instant {
+	return m.env.Clock.Own() + model.Instant(m.node.Slept())
 }
 
 // leaseExpired reports whether the other nodes may have ended this node's session.
 func (m *membership) leaseExpired() bool {
-	return m.anyNode.Load() && m.leaseNow() >= machine.Instant(m.until.Load())
+	return m.anyNode.Load() && m.leaseNow() >= model.Instant(m.until.Load())
 }
 
 // Holds checks the lease itself, because a process that was paused may not have noticed yet that it has expired.
-func (m *membership) Holds(consumer machine.ConsumerID, deadline machine.Instant) bool {
+func (m *membership) Holds(consumer model.ConsumerID, deadline model.Instant) bool {
 	if m.leaseExpired() {
 		m.doubted.Store(consumer.Session())
 		return false
@@ -244,11 +245,11 @@ func (m *membership) Holds(consumer machine.ConsumerID, deadline machine.Instant
 	return m.env.Now() < deadline
 }
 
-func (m *membership) Session() machine.SessionID {
+func (m *membership) Session() model.SessionID {
 	if !m.anyNode.Load() {
 		return m.leaderOnly.Session()
 	}
-	return machine.SessionID(m.NodeSession())
+	return model.SessionID(m.NodeSession())
 }
 
 func (m *membership) NodeSession() uint32 {
@@ -257,7 +258,7 @@ func (m *membership) NodeSession() uint32 {
 	return m.joined
 }
 
-func (m *membership) NewConsumer(r *replica.Replica) machine.ConsumerID {
+func (m *membership) NewConsumer(r *replica.Replica) model.ConsumerID {
 	if !m.anyNode.Load() {
 		return m.leaderOnly.NewConsumer(r)
 	}
@@ -267,10 +268,10 @@ func (m *membership) NewConsumer(r *replica.Replica) machine.ConsumerID {
 		return 0
 	}
 	m.consumers++
-	return machine.ConsumerID(m.joined)<<32 | machine.ConsumerID(m.consumers)
+	return model.ConsumerID(m.joined)<<32 | model.ConsumerID(m.consumers)
 }
 
-func (m *membership) Lifetime(id machine.ConsumerID) context.Context {
+func (m *membership) Lifetime(id model.ConsumerID) context.Context {
 	if id.OfNode() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -289,7 +290,7 @@ func (m *membership) Leave(r *replica.Replica) {
 	case session != 0:
 		r.RemoveNode(session)
 		if r == m.p.First {
-			_ = r.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendLeave(dst, session) })
+			_ = r.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendLeave(dst, session) })
 		}
 	}
 }
@@ -305,7 +306,7 @@ func (m *membership) removeLost(r *replica.Replica) {
 	})
 	for _, session := range sessions {
 		if m.p.First.IsOver(session) {
-			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
+			_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
 }
@@ -315,7 +316,7 @@ func (m *membership) removeLost(r *replica.Replica) {
 func (m *membership) dropLost(session uint32) {
 	for _, r := range m.p.All() {
 		if r.MayHaveSession(session) {
-			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
+			_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // single is the mode of one process on the local engine. It leads everything from the start until its log fails.
@@ -30,7 +31,7 @@ func (*single) SetRules(r *replica.Replica) { r.SetRules(machine.RulesLatest) }
 func (*single) Leave(r *replica.Replica) {
 	r.EndSession()
 	owes := false
-	r.Look(func(state *machine.Machine) { owes = state.OwesAfterExpiry() })
+	r.Look(func(state *machine.Machine) { owes = state.KeptForDeadLetters() })
 	if !owes {
 		r.SetRules(machine.RulesFirst)
 	}
@@ -49,7 +50,7 @@ func (m *single) Compact(ctx context.Context) error {
 	return m.engine.Compact(ctx)
 }
 
-func (m *single) Report(stats *backend.Stats, _ machine.Instant) {
+func (m *single) Report(stats *backend.Stats, _ model.Instant) {
 	if log := m.engine.Logger(); log != m.env.Log {
 		stats.LogDropped = logging.Dropped(log)
 	}

@@ -9,12 +9,13 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // maxBusiest limits the length of ClusterStats.Busiest.
 const maxBusiest = 10
 
-func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
+func (m *membership) Report(stats *backend.Stats, now model.Instant) {
 	node, first := m.node, m.p.First
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Number)}
 	if monitor, ok := node.(engine.Monitor); ok {
@@ -95,28 +96,28 @@ func (m *membership) whyNotReady() string {
 
 // traffic apportions the load of each Raft group to its queues, by their recent publishes and deliveries.
 type traffic struct {
-	at    machine.Instant                          // of the last measure; owned by membership.run
-	flows atomic.Pointer[map[machine.QueueID]flow] // of the queues that are not alone in their replicas; a stored map is never changed
+	at    model.Instant                          // of the last measure; owned by membership.run
+	flows atomic.Pointer[map[model.QueueID]flow] // of the queues that are not alone in their replicas; a stored map is never changed
 }
 
 func (t *traffic) measure(p *Placement) {
 	now := p.env.Clock.Own()
-	if now-t.at < machine.Instant(tickInterval) {
+	if now-t.at < model.Instant(tickInterval) {
 		return
 	}
-	var before map[machine.QueueID]flow
+	var before map[model.QueueID]flow
 	t.at = now
 	if t.flows.Load() != nil {
 		before = *t.flows.Load()
 	}
-	flows := make(map[machine.QueueID]flow, len(before))
+	flows := make(map[model.QueueID]flow, len(before))
 	for _, r := range p.All() {
 		r.Look(func(m *machine.Machine) { divide(m.Order, before, flows) })
 	}
 	t.flows.Store(&flows)
 }
 
-func (t *traffic) share(id machine.QueueID) float64 {
+func (t *traffic) share(id model.QueueID) float64 {
 	if flows := t.flows.Load(); flows != nil {
 		if f, ok := (*flows)[id]; ok {
 			return f.share
@@ -132,7 +133,7 @@ type flow struct {
 }
 
 // divide sets the flows of the queues of one replica.
-func divide(queues []*machine.Queue, before, flows map[machine.QueueID]flow) {
+func divide(queues []*machine.Queue, before, flows map[model.QueueID]flow) {
 	if len(queues) < 2 {
 		return
 	}

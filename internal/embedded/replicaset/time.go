@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The time of a cluster is in the log of its metadata group, whose leader proposes a tick each second. Every node derives from those how
@@ -24,19 +25,19 @@ func (m *membership) takeTime() {
 }
 
 // reportAfter is how far the time in the log must lag a node's time to show that ticks are missing.
-const reportAfter = machine.Instant(tickInterval * 3 / 2)
+const reportAfter = model.Instant(tickInterval * 3 / 2)
 
 // reportTime proposes this node's time (local clock + skew) if the log lags it, and reports whether it did. It is called right after an
 // answer, because a report that waited for a quorum would be stale. A clock without a monotonic reading may have been set meanwhile, so it
 // reports nothing.
-func (m *membership) reportTime(skew machine.Instant) bool {
+func (m *membership) reportTime(skew model.Instant) bool {
 	r, k := m.p.First, m.env.Clock
 	if !m.knowsTime.Load() || !k.Corrects() || r.IsLeader() {
 		return false
 	}
-	now, behind := k.Own()+skew, machine.Instant(0)
+	now, behind := k.Own()+skew, model.Instant(0)
 	r.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
-	return behind > reportAfter && r.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
+	return behind > reportAfter && r.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
 }
 
 func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
@@ -99,7 +100,7 @@ func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait fun
 	if !state.Shared || m.knowsTime.Load() {
 		return nil
 	}
-	sessions := state.SessionsBeside(m.node.Node())
+	sessions := state.SessionsExcept(m.node.Node())
 	return func() bool { return m.findTime(sessions) }
 }
 
@@ -118,7 +119,7 @@ func (m *membership) findTime(sessions []uint32) bool {
 		changed := r.Look(func(state *machine.Machine) {
 			now := k.Now()
 			ahead := state.Resume(now, set, k.Corrects()).Ahead
-			sessions = slices.DeleteFunc(sessions, state.Over)
+			sessions = slices.DeleteFunc(sessions, state.SessionEnded)
 			switch {
 			case m.knowsTime.Load() || !r.IsLeader():
 			case m.isLive(), m.running.Load() && ctx.Err() != nil:

@@ -7,18 +7,20 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // transientQueues are the replicas of the transient queues. A program may have one for each request, so a change costs the same however
 // many there are. Changes are made under the lock of the first replica, and reads take no lock.
 type transientQueues struct {
-	byQueue sync.Map // from machine.QueueID to *replica.Replica
+	byQueue sync.Map // from model.QueueID to *replica.Replica
 	count   atomic.Int64
-	newest  machine.QueueID // the last queue that was added
+	newest  model.QueueID // the last queue that was added
 }
 
 // of returns the replica of a queue, or nil if that is not transient.
-func (t *transientQueues) of(id machine.QueueID) *replica.Replica {
+func (t *transientQueues) of(id model.QueueID) *replica.Replica {
 	if t.count.Load() == 0 {
 		return nil
 	}
@@ -27,9 +29,9 @@ func (t *transientQueues) of(id machine.QueueID) *replica.Replica {
 	return r
 }
 
-func (t *transientQueues) all(yield func(machine.QueueID, *replica.Replica) bool) {
+func (t *transientQueues) all(yield func(model.QueueID, *replica.Replica) bool) {
 	t.byQueue.Range(func(key, value any) bool {
-		id, _ := key.(machine.QueueID) // it holds nothing else
+		id, _ := key.(model.QueueID) // it holds nothing else
 		r, _ := value.(*replica.Replica)
 		return yield(id, r)
 	})
@@ -37,7 +39,7 @@ func (t *transientQueues) all(yield func(machine.QueueID, *replica.Replica) bool
 
 // followTransient opens a replica for each new transient queue of t, and closes those of deleted queues. It is called under the lock of the
 // first replica, or before anything runs.
-func (p *Placement) followTransient(t *machine.Topology) {
+func (p *Placement) followTransient(t *topology.Topology) {
 	if !p.First.IsOpen() {
 		return // the log is being replayed, and this queue ended with an earlier process
 	}
@@ -48,7 +50,7 @@ func (p *Placement) followTransient(t *machine.Topology) {
 		open.count.Add(1)
 		open.newest = def.ID
 	}
-	end := func(id machine.QueueID) {
+	end := func(id model.QueueID) {
 		if r := open.of(id); r != nil && t.Deleted(id) {
 			p.closeReplica(r, engine.ErrQueueGone)
 			open.byQueue.Delete(id)

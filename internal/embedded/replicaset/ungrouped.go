@@ -8,11 +8,13 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // followUngrouped opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
 // clusters that declared queues before they shared Raft groups, and third-party engines.
-func (p *Placement) followUngrouped(ctx context.Context, t *machine.Topology) (failed error) {
+func (p *Placement) followUngrouped(ctx context.Context, t *topology.Topology) (failed error) {
 	p.mu.Lock()
 	var gone []*replica.Replica
 	for id, r := range p.queues {
@@ -30,12 +32,12 @@ func (p *Placement) followUngrouped(ctx context.Context, t *machine.Topology) (f
 		if p.Of(def.ID) != nil || t.Group(def.ID) != 0 {
 			continue
 		}
-		first := machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}
-		if err := p.open(ctx, machine.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
+		first := model.QueueDef{ID: def.ID, Settings: t.Declared(def)}
+		if err := p.open(ctx, topology.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
 			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
 			continue
 		}
-		p.put(machine.OwnLog(def.ID), def.ID)
+		p.put(topology.OwnLog(def.ID), def.ID)
 	}
 	return failed
 }

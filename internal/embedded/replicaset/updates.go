@@ -10,18 +10,20 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // PrepareUpdates prepares queues and their overlays for defs, whose defaults are filled in. inSteps goes into the command. The caller must
 // call end, also after an error.
-func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
+func (p *Placement) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (end func(), inSteps bool, err error) {
 	var ends []func()
 	end = func() {
 		for _, end := range ends {
 			end()
 		}
 	}
-	wanted := map[*replica.Replica][]machine.QueueDef{}
+	wanted := map[*replica.Replica][]model.QueueDef{}
 	for _, def := range defs {
 		if r := p.Of(def.ID); r != nil {
 			wanted[r] = append(wanted[r], def)
@@ -59,7 +61,7 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 	if distance.Lacks {
 		how = replica.Freeing // see queueUpdate.Frees
 	}
-	a, err := r.Call(ctx, how, func(dst []byte, _ machine.Instant) []byte { return u.AppendTo(dst) })
+	a, err := r.Call(ctx, how, func(dst []byte, _ model.Instant) []byte { return u.AppendTo(dst) })
 	if how == replica.Durably && replica.RefusedForSpace(err) {
 		return machine.AnswerOK, nil // the queue has the definition already
 	}
@@ -71,7 +73,7 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 
 // sendUpdates sends changed definitions to the replicas that are led here and lack them, as after a crash or a change of leader between the
 // update of the metadata group and that of the queue. It runs whenever the topology changes or a replica begins to lead.
-func (p *Placement) sendUpdates(t *machine.Topology) {
+func (p *Placement) sendUpdates(t *topology.Topology) {
 	for def, revision := range t.Changes {
 		if r := p.Of(def.ID); r != nil && r.Behind(def.ID, revision) {
 			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.EvictsMany(def)}
@@ -85,7 +87,7 @@ func (p *Placement) sendUpdates(t *machine.Topology) {
 // queueUpdate proposes a queue's new definition to its replica.
 type queueUpdate struct {
 	p        *Placement
-	def      machine.QueueDef
+	def      model.QueueDef
 	revision uint64
 	inSteps  bool
 }

@@ -3,6 +3,7 @@ package export
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // replay is a group that applies its recorded commands.
@@ -36,7 +37,7 @@ func align(groups []Group) {
 			return false
 		}
 		from := byNumber[c.Source]
-		return from == nil || from.Index >= c.Seen && !from.Machine.Owes(c.Debt)
+		return from == nil || from.Index >= c.Seen && !from.Machine.TransferPending(c.Transfer)
 	}
 	for moved := true; moved; {
 		moved = false
@@ -61,9 +62,9 @@ func align(groups []Group) {
 	}
 	for _, r := range all {
 		for _, e := range r.Later[r.done:] {
-			kind := machine.CommandKind(e.Cmd[0])
+			kind := model.CommandKind(e.Cmd[0])
 			// A transfer can still be paid here if a repeated one has led beyond the moment of the cut.
-			if r.Number == metadataGroup && kind != machine.CmdFire || kind == machine.CmdPlace || paid(&e) ||
+			if r.Number == metadataGroup && kind != model.CmdScheduleRun || kind == model.CmdPlace || paid(&e) ||
 				e.Answer.Code == machine.AnswerOK && r.Machine.OnlyAdds(e.Cmd) {
 				r.Machine.Apply(e.Ref, e.Cmd, nil)
 			}

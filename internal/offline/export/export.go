@@ -10,6 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
@@ -47,17 +49,17 @@ const metadataGroup = 1
 // that group itself. The result is nil if metadata does not name the group.
 func NewMachine(number uint64, metadata *machine.Machine) *machine.Machine {
 	if number == metadataGroup {
-		return machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{}))
+		return machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))
 	}
 	t := metadata.Topology
-	if slices.ContainsFunc(t.Plans(), func(p machine.Plan) bool { return p.Group == number }) {
+	if slices.ContainsFunc(t.Plans(), func(p topology.Plan) bool { return p.Group == number }) {
 		return machine.NewGroupMachine()
 	}
-	def, ok := t.QueueByID(machine.QueueID(number - 1)) // see machine.OwnLog
+	def, ok := t.QueueByID(model.QueueID(number - 1)) // see topology.OwnLog
 	if !ok || t.Group(def.ID) != 0 {
 		return nil
 	}
-	return machine.NewQueueMachine(machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}, 1)
+	return machine.NewQueueMachine(model.QueueDef{ID: def.ID, Settings: t.Declared(def)}, 1)
 }
 
 // Groups returns the numbers of the groups that the metadata group names, ascending and without its own.
@@ -68,7 +70,7 @@ func Groups(metadata *machine.Machine) (numbers []uint64) {
 	}
 	for def := range t.Queues {
 		if t.Group(def.ID) == 0 {
-			numbers = append(numbers, machine.OwnLog(def.ID))
+			numbers = append(numbers, topology.OwnLog(def.ID))
 		}
 	}
 	slices.Sort(numbers)
@@ -140,7 +142,7 @@ type source struct {
 const madeRef engine.Ref = 1 << 63
 
 // home returns the index of the source that has a command of a queue, or len(b.sources) if none has it.
-func (b *bodies) home(queue machine.QueueID, ref engine.Ref) int {
+func (b *bodies) home(queue model.QueueID, ref engine.Ref) int {
 	if ref&madeRef != 0 {
 		return len(b.sources)
 	}
@@ -214,7 +216,7 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 			}
 		}
 	}
-	state := b.RelocatedView(func(queue machine.QueueID, ref engine.Ref) engine.Ref {
+	state := b.RelocatedView(func(queue model.QueueID, ref engine.Ref) engine.Ref {
 		home := b.home(queue, ref)
 		return engine.Ref(out.Position(before[home] + refs[home].index(ref)))
 	})

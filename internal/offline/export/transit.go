@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
@@ -13,13 +14,13 @@ import (
 // stays, and the restored broker sends the message to all targets again.
 func (b *bodies) completeTransits() error {
 	for _, x := range b.Transits {
-		if c, ok := b.Replaying(x.Debt); ok {
+		if c, ok := b.Replaying(x.Transfer); ok {
 			b.apply(c.AppendTo(nil, b.at()))
 		}
-		if a, fire, ok := b.Running(x.Debt); ok {
+		if a, fire, ok := b.Running(x.Transfer); ok {
 			b.completeRun(a, fire, x.Have)
 		}
-		if e, ok := b.Dying(x.Debt); ok {
+		if e, ok := b.Dying(x.Transfer); ok {
 			if err := b.completeDeath(&e, x.Have); err != nil {
 				return err
 			}
@@ -29,7 +30,7 @@ func (b *bodies) completeTransits() error {
 }
 
 // at returns the time for a command that lets no time pass.
-func (b *bodies) at() machine.Instant { return b.Now - b.Ahead }
+func (b *bodies) at() model.Instant { return b.Now - b.Ahead }
 
 func (b *bodies) apply(cmd []byte) {
 	ref := madeRef | engine.Ref(len(b.made))
@@ -38,45 +39,45 @@ func (b *bodies) apply(cmd []byte) {
 	}
 }
 
-func without(targets, have []machine.QueueID) []machine.QueueID {
-	return slices.DeleteFunc(targets, func(id machine.QueueID) bool { return slices.Contains(have, id) })
+func without(targets, have []model.QueueID) []model.QueueID {
+	return slices.DeleteFunc(targets, func(id model.QueueID) bool { return slices.Contains(have, id) })
 }
 
-func (b *bodies) completeDeath(e *machine.Effect, have []machine.QueueID) error {
-	var m machine.Message
+func (b *bodies) completeDeath(e *machine.Effect, have []model.QueueID) error {
+	var m model.Message
 	reader := payload.Reader{Log: queueLog{b, e.Queue}}
 	body, deaths, err := reader.ReadCompressed(e.Ref, e.Part, e.Size, &m)
 	if err != nil {
 		return err
 	}
-	targets, deaths, _ := b.Topology.RouteDead(b.Queues[e.Queue].Def, e, b.Offset, &m, deaths)
+	targets, deaths, _ := machine.RouteDead(b.Topology, b.Queues[e.Queue].Def, e, b.Offset, &m, deaths)
 	targets = without(targets, have)
 	if len(targets) == 0 {
-		b.apply(machine.AppendTargets(machine.AppendForwarded(nil, b.at(), e.Queue, e.Seq), have))
+		b.apply(model.AppendTargets(machine.AppendForwarded(nil, b.at(), e.Queue, e.Seq), have))
 		return nil
 	}
-	cmd := machine.AppendTargets(machine.AppendMove(nil, b.at(), e.Queue, e.Seq), targets)
-	b.apply(machine.AppendResumed(cmd, &m, body, machine.MessageID{}, deaths, b.Queues[e.Queue].DyingProgress(e.Seq)))
+	cmd := model.AppendTargets(model.AppendMove(nil, b.at(), e.Queue, e.Seq), targets)
+	b.apply(model.AppendResumed(cmd, &m, body, model.MessageID{}, deaths, b.Queues[e.Queue].DyingProgress(e.Seq)))
 	return nil
 }
 
 // queueLog reads the commands of one queue.
 type queueLog struct {
 	*bodies
-	queue machine.QueueID
+	queue model.QueueID
 }
 
 func (l queueLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	return l.read(l.home(l.queue, ref), ref, dst)
 }
 
-func (b *bodies) completeRun(a *machine.ScheduleState, fire machine.Instant, have []machine.QueueID) {
+func (b *bodies) completeRun(a *model.ScheduleState, fire model.Instant, have []model.QueueID) {
 	times, bad := cron.New(a.Schedule, a.Since)
 	if bad != nil { // this system lacks the time zone
 		return
 	}
 	c := cron.Decide(a, &times, fire)
-	if c.Fire != fire { // an update has changed its times
+	if c.RunAt != fire { // an update has changed its times
 		return
 	}
 	wall := a.Wall(b.Offset)
@@ -84,9 +85,9 @@ func (b *bodies) completeRun(a *machine.ScheduleState, fire machine.Instant, hav
 	targets, _ := b.Topology.RouteMessage(&m) // an exchange that is gone has no targets
 	targets = without(targets, have)
 	if len(targets) == 0 {
-		c.Outcome = machine.OutcomeElsewhere
+		c.Outcome = model.OutcomeElsewhere
 		b.apply(c.AppendTo(nil, at))
 		return
 	}
-	b.apply(machine.AppendMessage(machine.AppendTargets(c.AppendTo(nil, at), targets), &m, machine.MessageID{}, nil))
+	b.apply(model.AppendMessage(model.AppendTargets(c.AppendTo(nil, at), targets), &m, model.MessageID{}, nil))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
@@ -84,7 +85,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 			return
 		}
 		if d.Pos != 0 && restored && !missing {
-			if kept, ok := s.Stand(engine.Ref(d.Pos), d.Payloads()[0]); ok {
+			if kept, ok := s.ApplyCorrupt(engine.Ref(d.Pos), d.Payloads()[0]); ok {
 				log.Keep(d.Pos, kept)
 				r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset})
 				return
@@ -92,7 +93,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 		}
 		missing = missing || d.Records > 0
 		if missing && restored {
-			s.Begin()
+			s.BeginGap()
 		}
 		r.note(s.M.Topology, d)
 	}}
@@ -147,13 +148,13 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	}
 	restored = true
 	if missing {
-		s.Begin()
+		s.BeginGap()
 	}
 	if err := log.Replay(func(batch []storage.Committed) error { return replaySalvaged(ctx, s, log, batch) }); err != nil {
 		return err
 	}
-	r.Repeats = s.Again
-	r.Parked = s.Homeless
+	r.Repeats = s.Redelivered
+	r.Parked = s.Parked
 	if err := r.discard(ctx, s, log); err != nil {
 		return err
 	}
@@ -170,17 +171,17 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.Log) error {
 	reader := payload.Reader{Log: records{log}}
 	var unopened error // a file could not be opened, which says nothing about the message
-	s.Discard(func(m *machine.Item) error {
+	s.Discard(func(m *model.Item) error {
 		if ctx.Err() != nil || unopened != nil {
 			return nil // discard returns this error below
 		}
-		_, err := reader.Read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, new(machine.Message))
+		_, err := reader.Read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, new(model.Message))
 		if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "open" || errors.Is(err, storage.ErrNoDescriptor) {
 			unopened = err
 			return nil
 		}
 		return err
-	}, func(queue string, m *machine.Item) {
+	}, func(queue string, m *model.Item) {
 		d := log.DamageAt(storage.Position(m.Entry.Ref))
 		loss := Loss{File: d.File, Offset: d.Offset}
 		r.Losses = slices.DeleteFunc(r.Losses, func(known Loss) bool { return known == loss })
@@ -209,7 +210,7 @@ func remember(s *machine.Salvager, how *storage.Salvaging) {
 	_ = localengine.ScanCheckpoint(bytes.NewReader(how.Remains), func(replica uint64, state io.Reader) error { // an error is why it is lost
 		b, _ := io.ReadAll(state)
 		if replica == firstReplica {
-			s.Remember(b, how.Since)
+			s.UseCheckpoint(b, how.Since)
 		}
 		return nil
 	})

@@ -1,7 +1,8 @@
 package repair
 
 import (
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
@@ -22,7 +23,7 @@ type Loss struct {
 }
 
 // note records the losses at d: one for each message whose id can still be read.
-func (r *Report) note(t *machine.Topology, d storage.Damage) {
+func (r *Report) note(t *topology.Topology, d storage.Damage) {
 	told := len(r.Losses)
 	add := func(id string, targets []byte) {
 		if id != "" {
@@ -30,16 +31,16 @@ func (r *Report) note(t *machine.Topology, d storage.Damage) {
 		}
 	}
 	for _, cmd := range d.Payloads() {
-		if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]).HasParts() {
-			for part := uint8(1); part <= machine.MaxParts; part++ {
-				b, err := machine.PartOf(cmd, part)
+		if len(cmd) > model.CommandHeader && model.CommandKind(cmd[0]).HasParts() {
+			for part := uint8(1); part <= model.MaxParts; part++ {
+				b, err := model.PartOf(cmd, part)
 				if err != nil {
 					break
 				}
 				add(idIn(cmd, part), b)
 			}
-		} else if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]) == machine.CmdEnqueue {
-			add(idIn(cmd, 0), cmd[machine.CommandHeader:])
+		} else if len(cmd) > model.CommandHeader && model.CommandKind(cmd[0]) == model.CmdEnqueue {
+			add(idIn(cmd, 0), cmd[model.CommandHeader:])
 		} else {
 			add(idIn(cmd, 0), nil)
 		}
@@ -51,12 +52,12 @@ func (r *Report) note(t *machine.Topology, d storage.Damage) {
 
 // idIn is the id of the message in a command, or in part of one; empty if it cannot be read.
 func idIn(cmd []byte, part uint8) string {
-	var e machine.Envelope
+	var e model.Envelope
 	err := error(nil)
 	if part == 0 {
 		err = e.Find(cmd)
 	} else {
-		cmd, err = machine.PartOf(cmd, part)
+		cmd, err = model.PartOf(cmd, part)
 		if err == nil {
 			err = e.FindIn(cmd)
 		}
@@ -68,11 +69,11 @@ func idIn(cmd []byte, part uint8) string {
 }
 
 // firstTarget is the name of the first queue in the targets at the start of b, or empty.
-func firstTarget(t *machine.Topology, b []byte) string {
+func firstTarget(t *topology.Topology, b []byte) string {
 	r := wire.NewReader(b)
 	if r.Count(1) == 0 {
 		return ""
 	}
-	def, _ := t.QueueByID(machine.QueueID(r.Uvarint()))
+	def, _ := t.QueueByID(model.QueueID(r.Uvarint()))
 	return def.Name
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
@@ -24,7 +26,7 @@ type Source struct {
 
 // Open recovers the state in dir as a broker would at the wall clock time now, and divides its queues among at most so many Raft groups.
 // The caller holds the lock of dir. The error matches ErrForeignDir, ErrStorage or that of ctx.
-func Open(ctx context.Context, dir string, now machine.Instant, groups int) (*Source, error) {
+func Open(ctx context.Context, dir string, now model.Instant, groups int) (*Source, error) {
 	files := &frozenFS{FS: storage.Shadow()}
 	log, err := storage.Open(dir, storage.Options{
 		FS: files, SegmentBytes: 1 << 20, CacheBytes: -1, Commit: func([]storage.Committed, error) {},
@@ -78,7 +80,7 @@ func replay(ctx context.Context, log *storage.Log) (m *machine.Machine, err erro
 
 // restore returns the machine in the newest checkpoint, or a new one.
 func restore(log *storage.Log) (*machine.Machine, error) {
-	m := machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))
+	m := machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{}))
 	var size int64 // a snapshot can be streamed only if its size is known
 	err := scan(log, func(state io.Reader) (err error) {
 		size, err = io.Copy(io.Discard, state)

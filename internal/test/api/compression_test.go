@@ -17,7 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/sample"
@@ -47,7 +47,7 @@ func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 		s := nodeOf(b).Placement.Holding(id, m.Seq)
 		now, err := s.Locate(t.Context(), id, position)
 		require.NoError(t, err)
-		block, _, err := s.Reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
+		block, _, err := s.Reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(model.Message))
 		require.NoError(t, err)
 		all = append(all, block != nil)
 	}
@@ -168,10 +168,10 @@ func TestCompressedDamaged(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	block := s2.Encode(nil, sample.Text(5000))
-	_, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte { // a log never holds this
-		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []machine.QueueID{def.ID})
-		body := &machine.Compressed{Block: block, Saved: 100 << 20}
-		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, body, machine.MessageID{}, nil)
+	_, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte { // a log never holds this
+		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{def.ID})
+		body := &model.Compressed{Block: block, Saved: 100 << 20}
+		return model.AppendCompressed(dst, &model.Message{ID: "lies"}, body, model.MessageID{}, nil)
 	})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "good", Body: sample.Text(5000)}))
@@ -193,10 +193,10 @@ func TestTransientUnreadable(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "first", Transient: true}))
 	overlay := nodeOf(b).Placement.Overlay(consumerOf(s).Info().Queue.ID)
-	_, err = overlay.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
-		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []machine.QueueID{consumerOf(s).Info().Queue.ID})
-		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
-		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)
+	_, err = overlay.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{consumerOf(s).Info().Queue.ID})
+		lies := &model.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
+		return model.AppendCompressed(dst, &model.Message{ID: "lies"}, lies, model.MessageID{}, nil)
 	})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "last", Transient: true}))
@@ -403,7 +403,7 @@ func TestBodyIsTheReceivers(t *testing.T) {
 		}
 		_ = append(m.Body, "and more"...)
 		require.Equal(t, "one", key)
-		require.Len(t, id, 2*machine.MadeIDBytes)
+		require.Len(t, id, 2*model.GeneratedIDBytes)
 	}
 	look := func(queue string, step int) {
 		i := 0

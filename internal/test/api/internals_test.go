@@ -21,8 +21,10 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -57,7 +59,7 @@ func privateAs[T any](of any, path ...string) T {
 }
 
 // replicaOf returns the replica that has a queue, and the id of the queue.
-func replicaOf(b *bourse.Broker, queue string) (*replica.Replica, machine.QueueID) {
+func replicaOf(b *bourse.Broker, queue string) (*replica.Replica, model.QueueID) {
 	def, _ := nodeOf(b).Routes.Load().Queue(queue)
 	return nodeOf(b).Placement.Of(def.ID), def.ID
 }
@@ -75,7 +77,7 @@ func getConsumers(b *bourse.Broker) int {
 // atRest reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
 // logged has come to the handler then.
 func atRest(b *bourse.Broker) bool {
-	busy := anySchedule(b, func(a *machine.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
+	busy := anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
 	for _, s := range nodeOf(b).Placement.All() {
 		s.Look(func(*machine.Machine) {
 			for _, full := range private(s, "fullQueues").Seq2() {
@@ -89,10 +91,10 @@ func atRest(b *bourse.Broker) bool {
 	return !busy
 }
 
-func anySchedule(b *bourse.Broker, is func(*machine.ScheduleState, bourse.ScheduleStats) bool) bool {
+func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.ScheduleStats) bool) bool {
 	states, _ := nodeOf(b).Placement.First.ScheduleStates()
 	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool {
-		return slices.ContainsFunc(states, func(a machine.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
+		return slices.ContainsFunc(states, func(a model.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
 	})
 }
 
@@ -103,7 +105,7 @@ func stopScheduler(b *bourse.Broker) {
 
 // scheduleAtWork reports whether a schedule is at work. One whose run is held until the program declares it is not.
 func scheduleAtWork(b *bourse.Broker) bool {
-	return anySchedule(b, func(a *machine.ScheduleState, s bourse.ScheduleStats) bool { return a.Asked && !s.Held })
+	return anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Asked && !s.Held })
 }
 
 // transientOverlays is how many queues have one.
@@ -158,18 +160,18 @@ var rewriteGolden = flag.Bool("rewrite", false, "make the answers beside the gol
 // laterCommands are commands that a later version could have written, by what is new in them.
 func laterCommands(queue string, b *bourse.Broker) map[string][]byte {
 	def, _ := nodeOf(b).Routes.Load().Queue(queue)
-	m := machine.AppendMessage(nil, &machine.Message{Body: []byte("later")}, machine.MessageID{Instance: 1, Number: 2}, nil)
+	m := model.AppendMessage(nil, &model.Message{Body: []byte("later")}, model.MessageID{Instance: 1, Number: 2}, nil)
 	flags, n := binary.Uvarint(m)
-	enqueue := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []machine.QueueID{def.ID})
-	ds := []machine.Declaration{machine.Settings{Name: "later"}}
-	declare := machine.AppendDeclare(nil, 1, 0, machine.TopologyLimits{}, ds)
-	declare[len(declare)-len(machine.AppendDeclarations(nil, ds))]++
+	enqueue := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, 1), []model.QueueID{def.ID})
+	ds := []model.Declaration{model.Settings{Name: "later"}}
+	declare := machine.AppendDeclare(nil, 1, 0, topology.Limits{}, ds)
+	declare[len(declare)-len(model.AppendDeclarations(nil, ds))]++
 	return map[string][]byte{
-		"a kind":                  machine.AppendHeader(nil, 200, 1),
-		"a flag of a message":     append(binary.AppendUvarint(enqueue, flags|(machine.FlagsKnown+1)), m[n:]...),
+		"a kind":                  model.AppendHeader(nil, 200, 1),
+		"a flag of a message":     append(binary.AppendUvarint(enqueue, flags|(model.FlagsKnown+1)), m[n:]...),
 		"a version of a declare":  declare,
 		"more behind a command":   append(machine.AppendTick(nil, 1), 1),
-		"a verdict on a delivery": machine.Settle{Queue: def.ID, Verdict: machine.VerdictDone + 1}.AppendTo(nil, 1),
+		"a verdict on a delivery": model.Settle{Queue: def.ID, Kind: model.SettleDone + 1}.AppendTo(nil, 1),
 	}
 }
 
@@ -180,12 +182,12 @@ func homeOf(m *bourse.Browsed) (segment, offset int) {
 }
 
 // locationOf returns the queue's id and the position that m was browsed at.
-func locationOf(m *bourse.Browsed) (machine.QueueID, machine.Position) {
-	return *privateAs[*machine.QueueID](m, "id"), *privateAs[*machine.Position](m, "position")
+func locationOf(m *bourse.Browsed) (model.QueueID, model.Position) {
+	return *privateAs[*model.QueueID](m, "id"), *privateAs[*model.Position](m, "position")
 }
 
 // converted returns declarations as a Broker passes them to its backend.
-func converted(t *testing.T, declarations ...bourse.Declaration) []machine.Declaration {
+func converted(t *testing.T, declarations ...bourse.Declaration) []model.Declaration {
 	var recorder declareRecorder
 	b, _ := backend.NewBroker(&recorder, nil, nil).(*bourse.Broker)
 	require.NoError(t, b.Declare(t.Context(), declarations...))
@@ -193,17 +195,17 @@ func converted(t *testing.T, declarations ...bourse.Declaration) []machine.Decla
 }
 
 // settingsOf is converted for one queue.
-func settingsOf(t *testing.T, q bourse.Queue) machine.Settings {
-	return converted(t, q)[0].(machine.Settings)
+func settingsOf(t *testing.T, q bourse.Queue) model.Settings {
+	return converted(t, q)[0].(model.Settings)
 }
 
 // declareRecorder is a backend that only records the argument of Declare.
 type declareRecorder struct {
 	backend.Backend
-	declared []machine.Declaration
+	declared []model.Declaration
 }
 
-func (r *declareRecorder) Declare(_ context.Context, ds []machine.Declaration) error {
+func (r *declareRecorder) Declare(_ context.Context, ds []model.Declaration) error {
 	r.declared = ds
 	return nil
 }

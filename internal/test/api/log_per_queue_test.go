@@ -13,7 +13,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -153,7 +155,7 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
 	require.NoError(t, err)
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: elsewhere{perQueue{e}, machine.OwnLog(machine.ParkingID + 2)}})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: elsewhere{perQueue{e}, topology.OwnLog(model.ParkingID + 2)}})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"},
 		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"}))
@@ -261,7 +263,7 @@ type deafness struct{ error }
 
 func (e deaf) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.perQueue.Open(ctx, shard, m)
-	if shard > machine.OwnLog(machine.ParkingID) {
+	if shard > topology.OwnLog(model.ParkingID) {
 		log = deafLog{log, e.refuse}
 	}
 	return log, err
@@ -290,11 +292,11 @@ func TestUpdateShardPerQueue(t *testing.T) {
 		require.NoError(t, err)
 		return b
 	}
-	inForce := func(b *bourse.Broker) machine.Settings {
+	inForce := func(b *bourse.Broker) model.Settings {
 		def, ok := nodeOf(b).Routes.Load().Queue("q")
 		require.True(t, ok)
 		s := nodeOf(b).Placement.Of(def.ID)
-		var settings machine.Settings
+		var settings model.Settings
 		s.Look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
 		return settings
 	}
@@ -310,7 +312,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 		def, _ := nodeOf(b).Routes.Load().Queue("q")
 		s := nodeOf(b).Placement.Of(def.ID)
 		s.Look(func(m *machine.Machine) {
-			e, _ := m.Queues[def.ID].Foremost(0)
+			e, _ := m.Queues[def.ID].Head(0)
 			l = e.Level
 		})
 		return l
@@ -351,8 +353,8 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	// A replica whose catalogue lags has nothing to say.
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	s := nodeOf(b).Placement.Of(def.ID)
-	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendQueueUpdate(dst, at, machine.QueueDef{ID: def.ID, Settings: settingsOf(t, declared)}, 1)
+	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+		return machine.AppendQueueUpdate(dst, at, model.QueueDef{ID: def.ID, Settings: settingsOf(t, declared)}, 1)
 	})
 	require.NoError(t, err)
 	require.EqualValues(t, machine.AnswerStale, a.Code)
@@ -360,7 +362,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 
 	// Each start replays the log of the shard from the queue as it was declared.
 	require.EqualValues(t, 3, nodeOf(b).Routes.Load().Revision(def.ID))
-	require.True(t, nodeOf(b).Routes.Load().Declared(def).Equal(machine.Settings{Name: "q"}.WithDefaults()))
+	require.True(t, nodeOf(b).Routes.Load().Declared(def).Equal(model.Settings{Name: "q"}.WithDefaults()))
 	require.NoError(t, b.Close())
 	b = open()
 	follows(b, q)

@@ -36,7 +36,7 @@ func TestBudgetFollowsQueues(t *testing.T) {
 			sum, same := int64(0), false
 			s.Look(func(m *machine.Machine) {
 				for _, q := range m.Queues {
-					sum += q.Weight().Messages
+					sum += q.MemoryUsage().Messages
 				}
 				same = sum == nodeOf(b).Gate.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
 			})
@@ -55,7 +55,7 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	require.NoError(t, err)
 	_, err = s.Next(ctx)
 	require.NoError(t, err)
-	weighs(b, 400*machine.EntryBytes+200*machine.LoanBytes)
+	weighs(b, 400*machine.EntryBytes+200*machine.UnackedBytes)
 	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
 	require.NoError(t, b.Close())
 	fs = image

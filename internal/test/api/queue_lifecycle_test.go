@@ -12,6 +12,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -31,8 +33,8 @@ func TestSemanticsExclusive(t *testing.T) {
 	}
 	b := start()
 	// stranger proposes what another broker would.
-	stranger := func(encode func(dst []byte, at machine.Instant, session machine.SessionID) []byte) error {
-		a, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+	stranger := func(encode func(dst []byte, at model.Instant, session model.SessionID) []byte) error {
+		a, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
 			return encode(dst, at, nodeOf(b).Mode.Session()+2)
 		})
 		require.NoError(t, err)
@@ -44,8 +46,8 @@ func TestSemanticsExclusive(t *testing.T) {
 	}
 	declares := func(declarations ...bourse.Declaration) error {
 		ds := converted(t, declarations...)
-		return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
-			return machine.AppendDeclare(dst, at, session, machine.TopologyLimits{}, ds)
+		return stranger(func(dst []byte, at model.Instant, session model.SessionID) []byte {
+			return machine.AppendDeclare(dst, at, session, topology.Limits{}, ds)
 		})
 	}
 	mine := bourse.Queue{Name: "mine", Transient: true, Exclusive: true}
@@ -101,12 +103,12 @@ func TestSemanticsExclusive(t *testing.T) {
 		"another's declare": func() error { return declares(mine) },
 		"another's bind":    func() error { return declares(bourse.Binding{Exchange: "e", Queue: "mine", Key: "k"}) },
 		"another's update": func() error {
-			return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
+			return stranger(func(dst []byte, at model.Instant, session model.SessionID) []byte {
 				return machine.AppendUpdate(dst, at, session, settingsOf(t, shared))
 			})
 		},
 		"another's delete": func() error {
-			return stranger(func(dst []byte, at machine.Instant, session machine.SessionID) []byte {
+			return stranger(func(dst []byte, at model.Instant, session model.SessionID) []byte {
 				return machine.AppendRemove(dst, at, session, 0, converted(t, bourse.Queue{Name: "open"}, mine))
 			})
 		},
@@ -188,13 +190,13 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	own := nodeOf(b).Placement.Of(def.ID)
 	catalogue.away.Store(true)
-	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendTick(dst, at+machine.Instant(bourse.MaxDelay))
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+		return machine.AppendTick(dst, at+model.Instant(bourse.MaxDelay))
 	})
 	require.NoError(t, err)
 	life, err := own.Life(ctx, def.ID)
 	require.NoError(t, err)
-	require.Equal(t, machine.EndsUnused, life.Ending)
+	require.Equal(t, machine.DeleteExpired, life.Ending)
 	require.NoError(t, nodeOf(b).On.Retire(ctx, def.ID))
 	require.NoError(t, b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
@@ -212,8 +214,8 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	require.NoError(t, d.AckSync(ctx))
 
 	catalogue.away.Store(true)
-	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendTick(dst, at+2*machine.Instant(bourse.MaxDelay))
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+		return machine.AppendTick(dst, at+2*model.Instant(bourse.MaxDelay))
 	})
 	require.NoError(t, err)
 	catalogue.away.Store(false)
@@ -264,7 +266,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	was, _ := nodeOf(b).Routes.Load().Queue("q")
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.NoError(t, err)
-	_, err = consumerOf(s).Replica.Call(ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+	_, err = consumerOf(s).Replica.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.Detach{Queue: was.ID, Consumer: consumerOf(s).Info().ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Browse returns the messages that a queue holds.
@@ -51,7 +52,7 @@ func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &bareMachine{m: machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))}
+	m := &bareMachine{m: machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{}))}
 	_, err = e.Open(ctx, 1, m)
 	if err == nil {
 		err = m.check(e)
@@ -69,7 +70,7 @@ func (b *bareMachine) check(e bourse.Engine) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.m.Check()
-	held := b.m.SetAside()
+	held := b.m.PendingFrees()
 	for _, q := range b.m.Order {
 		held += q.Size()
 	}

@@ -55,5 +55,5 @@ func TestRecoverAfterPurge(t *testing.T) {
 	require.Equal(t, n, purged)
 	m, err := brokertest.Recover("data", bourse.LocalOptions{FS: brokertest.Crashed(fs), SegmentBytes: 64 << 10})
 	require.NoError(t, err)
-	require.Positive(t, m.SetAside(), "nothing is left to count")
+	require.Positive(t, m.PendingFrees(), "nothing is left to count")
 }

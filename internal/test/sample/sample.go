@@ -4,7 +4,7 @@ package sample
 import (
 	"math/rand/v2"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Text returns n bytes that compress well.
@@ -29,7 +29,7 @@ func Noise(n int) []byte {
 
 // CompressedCommand returns an enqueue command whose body is block, and claims to expand by saved bytes.
 func CompressedCommand(block []byte, saved int) []byte {
-	cmd := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []machine.QueueID{1})
-	body := &machine.Compressed{Block: block, Saved: saved}
-	return machine.AppendCompressed(cmd, &machine.Message{RoutingKey: "key"}, body, machine.MessageID{Instance: 1, Number: 2}, nil)
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, 1), []model.QueueID{1})
+	body := &model.Compressed{Block: block, Saved: saved}
+	return model.AppendCompressed(cmd, &model.Message{RoutingKey: "key"}, body, model.MessageID{Instance: 1, Number: 2}, nil)
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -83,7 +85,7 @@ type crashHistory struct {
 
 func newCrashHistory() *crashHistory {
 	h := &crashHistory{seed: maphash.MakeSeed(), last: map[uint64]int{}}
-	h.record(machine.CmdTick, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
+	h.record(model.CmdTick, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
 	return h
 }
 
@@ -91,16 +93,16 @@ func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.
 
 // record adds the state after a command. Some kinds of commands are durable before they are applied, since a consumer must not see what a
 // crash can undo.
-func (h *crashHistory) record(kind machine.CommandKind, m *machine.Machine) {
+func (h *crashHistory) record(kind model.CommandKind, m *machine.Machine) {
 	state := h.hash(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last[state] = h.states
 	switch kind {
-	case machine.CmdEnqueue, machine.CmdMove, machine.CmdDeclare, machine.CmdRemove, machine.CmdPurge, machine.CmdUpdate,
-		machine.CmdTransaction:
+	case model.CmdEnqueue, model.CmdMove, model.CmdDeclare, model.CmdRemove, model.CmdPurge, model.CmdUpdate,
+		model.CmdTransaction:
 		h.durable = h.states
-	case machine.CmdSettle:
+	case model.CmdSettle:
 		if h.syncing {
 			h.durable = h.states
 			h.syncing = false
@@ -129,7 +131,7 @@ func (r *recorder) Open(ctx context.Context, shard uint64, m engine.Machine) (en
 }
 
 // record adds the current state to the history.
-func (r *recorder) record(kind machine.CommandKind) {
+func (r *recorder) record(kind model.CommandKind) {
 	m, err := r.State()
 	if err != nil {
 		panic(err)
@@ -146,14 +148,14 @@ func (m recordedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	for i := range entries {
 		m.Machine.Apply(bodies, entries[i:i+1])
 		if m.r.on.Load() {
-			m.r.record(machine.CommandKind(entries[i].Cmd[0]))
+			m.r.record(model.CommandKind(entries[i].Cmd[0]))
 		}
 	}
 }
 
 // rawEntry is a message in a recovered log, before a broker has opened that log.
 type rawEntry struct {
-	machine.Entry
+	model.Entry
 	unacked bool
 }
 
@@ -171,8 +173,8 @@ func recoverRaw(fs storage.FS, h *crashHistory) (state uint64, held map[rawKey]r
 	held = map[rawKey]rawEntry{}
 	for _, q := range m.Order {
 		for x := range q.Messages {
-			if state := x.Position.State; state != machine.StateDying {
-				held[rawKey{q.Def.Name, x.Entry.Seq}] = rawEntry{x.Entry, state == machine.StateUnacked}
+			if state := x.Position.State; state != model.StateDying {
+				held[rawKey{q.Def.Name, x.Entry.Seq}] = rawEntry{x.Entry, state == model.StateUnacked}
 			}
 		}
 	}

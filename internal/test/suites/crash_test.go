@@ -24,7 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/storage"
@@ -321,7 +321,7 @@ func (r *crashRun) open() error {
 		return err
 	}
 	states.on.Store(true) // nothing is being applied
-	states.record(machine.CmdOpen)
+	states.record(model.CmdOpen)
 	r.unacked = nil
 	return crashDeclare(r.b)
 }

@@ -13,8 +13,10 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: no kind of command leaks. After many commands of one kind on an otherwise idle queue, the directory returns to its minimum size,
@@ -256,11 +258,11 @@ func TestIdleCommands(t *testing.T) {
 		})
 	}
 	for kind := 1; kind <= commandKinds(); kind++ {
-		switch machine.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
-		case machine.CmdLead, machine.CmdMember, machine.CmdDropSession, machine.CmdPrepare, machine.CmdPlace, machine.CmdTransfer,
-			machine.CmdForget, machine.CmdPace, machine.CmdRules, machine.CmdSeal, machine.CmdRemoveSealed, machine.CmdUnseal,
-			machine.CmdFlowAdd, machine.CmdFlow, machine.CmdParcel, machine.CmdProgress,
-			machine.CmdCancel: // this engine cannot start their feature
+		switch model.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
+		case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer,
+			model.CmdForget, model.CmdPace, model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal,
+			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
+			model.CmdCancel: // this engine cannot start their feature
 			continue
 		}
 		if all.n[kind] == 0 {
@@ -276,8 +278,8 @@ func commandKinds() (n int) {
 			_, newer := recover().(machine.NewerCommand) // known kinds panic because the command is truncated
 			known = !newer
 		}()
-		m := machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{}))
-		m.Apply(0, machine.AppendHeader(nil, machine.CommandKind(kind), 1), nil)
+		m := machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{}))
+		m.Apply(0, model.AppendHeader(nil, model.CommandKind(kind), 1), nil)
 		return true
 	}
 	for knows(n + 1) {

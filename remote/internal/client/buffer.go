@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -105,7 +105,7 @@ func (d *consumer) Peek() (first backend.Delivery, ok bool) {
 	return first, ok
 }
 
-func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *machine.Message) (backend.Details, error) {
+func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *model.Message) (backend.Details, error) {
 	key := keyOf(got.Ticket)
 	d.mu.Lock()
 	frame, ok := d.contents[key]
@@ -133,7 +133,7 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *machine.Messa
 	if tag != got.Tag || got.Overlay {
 		d.noteTag(key, tag)
 	}
-	return backend.Details{Queue: d.info.Queue.WholeName(), Tag: tag, Deaths: content.Deaths}, nil
+	return backend.Details{Queue: d.info.Queue.DeclaredName(), Tag: tag, Deaths: content.Deaths}, nil
 }
 
 func (d *consumer) PutBack(ds []backend.Delivery) {
@@ -165,9 +165,9 @@ func (d *consumer) removeLocked(match func(*backend.Delivery) bool) (removed []b
 
 // releaseLocked requeues the waiting deliveries that match, without a failure.
 func (d *consumer) releaseLocked(match func(*backend.Delivery) bool) {
-	release := backend.Settlement{Verdict: machine.VerdictRelease}
+	release := backend.Settlement{Verdict: model.SettleRelease}
 	if d.credit {
-		release.Pause = machine.NotStarted
+		release.Pause = model.NotStarted
 	}
 	for _, release.Ticket = range d.removeLocked(match) {
 		d.commandLocked(protocol.Command{Op: protocol.OpSettle, Settlement: release})
@@ -190,9 +190,9 @@ func (d *consumer) dropBufferLocked() {
 	}
 }
 
-func (d *consumer) setRecallLocked(at machine.Instant) {
+func (d *consumer) setRecallLocked(at model.Instant) {
 	clock := d.s.c.Clock
-	d.recall = clock.AfterFunc(time.Duration(min(at, machine.Never-1)-clock.Now()), d.recallOverdue)
+	d.recall = clock.AfterFunc(time.Duration(min(at, model.Never-1)-clock.Now()), d.recallOverdue)
 }
 
 // recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package replica does. Nobody has
@@ -201,25 +201,25 @@ func (d *consumer) recallOverdue() {
 	now := d.s.c.Clock.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	next := machine.Never
+	next := model.Never
 	for _, got := range d.waiting[d.first:] {
 		next = min(next, got.Recall)
 	}
 	d.recall = nil
 	if next <= now {
 		d.releaseLocked(func(*backend.Delivery) bool { return true })
-	} else if next != machine.Never {
+	} else if next != model.Never {
 		d.setRecallLocked(next)
 	}
 }
 
-func (d *consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
-	until := d.s.c.Clock.Now() + machine.Instant(by)
+func (d *consumer) ExtendWaiting(by time.Duration, limit model.Instant) {
+	until := d.s.c.Clock.Now() + model.Instant(by)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := d.first; i < len(d.waiting); i++ {
 		if got := &d.waiting[i]; got.Deadline <= limit {
-			got.Recall = until - machine.Instant(by/3)
+			got.Recall = until - model.Instant(by/3)
 			got.Deadline = until
 			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -23,26 +24,26 @@ func (c *Client) Pause(ctx context.Context, queue string, paused bool) error {
 	return errorOf(change(ctx, c, protocol.Pause, protocol.Pausing{Queue: queue, Paused: paused}))
 }
 
-func (c *Client) Declare(ctx context.Context, ds []machine.Declaration) error {
+func (c *Client) Declare(ctx context.Context, ds []model.Declaration) error {
 	return c.schedules.declared(errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds})), ds...)
 }
 
-func (c *Client) Check(ds []machine.Declaration) error {
+func (c *Client) Check(ds []model.Declaration) error {
 	return errorOf(query(context.Background(), c, protocol.Check, protocol.Declarations{All: ds}))
 }
 
-func (c *Client) Update(ctx context.Context, d machine.Declaration) error {
-	return c.schedules.declared(errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []machine.Declaration{d}})), d)
+func (c *Client) Update(ctx context.Context, d model.Declaration) error {
+	return c.schedules.declared(errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []model.Declaration{d}})), d)
 }
 
-func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error) {
+func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) (model.Reconciled, error) {
 	done, err := change(ctx, c, protocol.Reconcile, protocol.Reconciling{All: ds, Options: opts})
 	return done, c.schedules.declared(err, ds...)
 }
 
-func (c *Client) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+func (c *Client) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	for i, d := range ds {
-		ds[i] = machine.Identity(d) // its other fields are not validated, and may have no encoding
+		ds[i] = model.Identity(d) // its other fields are not validated, and may have no encoding
 	}
 	return errorOf(change(ctx, c, protocol.Delete, protocol.Deleting{All: ds, Only: only}))
 }
@@ -56,7 +57,7 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 	if err := m.Check(int(c.maxBodyBytes.Load()), c.Clock); err != nil {
 		return false, err
 	}
-	content := machine.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
+	content := model.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
 	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
 	replaced, err := exchange[bool](ctx, c, r, nil)
 	if err == nil && !replaced && !r.doubted.IsZero() { // a resent call may have seen its own change, which must not be applied twice
@@ -189,7 +190,7 @@ func (c *Client) resolve(ctx context.Context, args protocol.Resolving) ([]string
 	return exchange[[]string](ctx, c, r, nil)
 }
 
-func (c *Client) FindInbox(queue string) (machine.QueueID, int, error) {
+func (c *Client) FindInbox(queue string) (model.QueueID, int, error) {
 	in, err := query(context.Background(), c, protocol.FindInbox, protocol.Queue{Queue: queue})
 	return in.First, in.Count, err
 }
@@ -255,7 +256,7 @@ func (c *Client) Activity(queues []string) backend.Activity {
 	return a
 }
 
-func (c *Client) Consumers(queue string) []machine.ConsumerStats {
+func (c *Client) Consumers(queue string) []model.ConsumerStats {
 	all, _ := glance(c, protocol.Consumers, protocol.Queue{Queue: queue})
 	return all
 }
@@ -268,18 +269,18 @@ type topologyCache struct {
 }
 
 type knownTopology struct {
-	*machine.Topology
+	*topology.Topology
 	version string
 }
 
 // ownSession is the owner of this client's exclusive queues in its copy of the topology.
-const ownSession = ^machine.SessionID(0)
+const ownSession = ^model.SessionID(0)
 
-func (c *Client) Topology() (*machine.Topology, machine.SessionID) {
+func (c *Client) Topology() (*topology.Topology, model.SessionID) {
 	known := c.known()
 	u, _ := glance(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
 	if u.Encoded != nil {
-		t, err := machine.DecodeTopology(u.Encoded)
+		t, err := topology.Decode(u.Encoded)
 		if err != nil {
 			c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
 			return known.Topology, ownSession
@@ -295,12 +296,12 @@ func (c *Client) Topology() (*machine.Topology, machine.SessionID) {
 
 func (c *Client) known() *knownTopology {
 	if c.topology.last.Load() == nil {
-		c.topology.last.CompareAndSwap(nil, &knownTopology{Topology: machine.NewTopology(machine.TopologyLimits{})})
+		c.topology.last.CompareAndSwap(nil, &knownTopology{Topology: topology.New(topology.Limits{})})
 	}
 	return c.topology.last.Load()
 }
 
-func (c *Client) Known() *machine.Topology {
+func (c *Client) Known() *topology.Topology {
 	if c.topology.stale.Load() && c.topology.stale.Swap(false) {
 		go c.Topology() // ends within glanceTimeout
 	}

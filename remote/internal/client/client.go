@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -91,7 +91,7 @@ func New(cfg Config) *Client {
 		shares: newCallShares(),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.maxBodyBytes.Store(machine.MaxBodyBytes)
+	c.maxBodyBytes.Store(model.MaxBodyBytes)
 	c.running.Go(c.run) // ends with Close
 	return c
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -28,7 +28,7 @@ type consumer struct {
 	done     chan struct{}
 	info     backend.ConsumerInfo // written before Attach returns
 
-	settings atomic.Pointer[machine.QueueDef]
+	settings atomic.Pointer[model.QueueDef]
 	epoch    atomic.Uint64
 	resized  atomic.Int32 // the prefetch after a Resize; 0: there was none
 	drained  atomic.Bool
@@ -140,7 +140,7 @@ func (d *consumer) Info() backend.ConsumerInfo {
 	return info
 }
 
-func (d *consumer) Settings() machine.QueueDef { return *d.settings.Load() }
+func (d *consumer) Settings() model.QueueDef { return *d.settings.Load() }
 
 func (d *consumer) AckDeadline() time.Duration { return d.settings.Load().AckDeadline }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -35,7 +35,7 @@ type tally struct {
 	lead, total int    // queue has received at least lead of the total publishes
 }
 
-func (t *tally) add(m *machine.Message) {
+func (t *tally) add(m *model.Message) {
 	queue := protocol.DestinationOf(m).Queue
 	t.total++
 	if t.lead == 0 {

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -51,13 +51,13 @@ func (c *Client) Finished(ctx context.Context, r backend.FinishedRequest) (backe
 	return query(ctx, c, protocol.Finished, r)
 }
 
-func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine.Progress) error {
+func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.Progress) error {
 	r := newCall(protocol.SaveProgress, protocol.Progressing{Consumer: d.id, Ticket: t, Progress: p})
 	r.bind(d.s)
 	return staleIfLost(errorOf(exchange[protocol.None](ctx, d.s.c, r, nil)))
 }
 
-func (d *consumer) Progress(ctx context.Context, t backend.Ticket) (machine.Progress, error) {
+func (d *consumer) Progress(ctx context.Context, t backend.Ticket) (model.Progress, error) {
 	p, err := ask(ctx, d.s, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
 	return p, staleIfLost(err)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -25,9 +25,9 @@ type sender struct {
 }
 
 // stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish keeps the floor from advancing,
-// and queues must remember every stamp above the floor. So after half of machine.MaxStampSpan the client continues as a new sender.
-func (c *Client) stampLocked(r *request, n int) machine.MessageID {
-	if c.sender == nil || len(c.sender.answered) > machine.MaxStampSpan/2 {
+// and queues must remember every stamp above the floor. So after half of model.MaxStampSpan the client continues as a new sender.
+func (c *Client) stampLocked(r *request, n int) model.MessageID {
+	if c.sender == nil || len(c.sender.answered) > model.MaxStampSpan/2 {
 		var id [8]byte
 		_, _ = rand.Read(id[:]) // it never fails
 		c.sender = &sender{id: binary.LittleEndian.Uint64(id[:]), floor: 1}
@@ -35,9 +35,9 @@ func (c *Client) stampLocked(r *request, n int) machine.MessageID {
 	s := c.sender
 	r.sender = s
 	r.stamps = n
-	r.stamp = machine.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
+	r.stamp = model.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
 	s.answered = append(s.answered, make([]bool, n)...)
-	return machine.MessageID{Instance: s.id, Number: r.stamp.Seq, Stamp: &r.stamp}
+	return model.MessageID{Instance: s.id, Number: r.stamp.Seq, Stamp: &r.stamp}
 }
 
 func (r *request) releaseStamps() {
@@ -75,21 +75,21 @@ func (c *Client) start(ctx context.Context, r *request) error {
 	return nil
 }
 
-func (c *Client) Publish(ctx context.Context, m machine.Message) (machine.MessageID, error) {
+func (c *Client) Publish(ctx context.Context, m model.Message) (model.MessageID, error) {
 	ctx = c.guard.Shield(ctx)
 	w := make(waiter, 1)
 	r := &request{message: m, done: w}
 	if err := c.start(ctx, r); err != nil {
-		return machine.MessageID{}, err
+		return model.MessageID{}, err
 	}
 	got, known := await(ctx, c, w, r)
 	if !known {
 		got.err = c.unknownOutcome(ctx, &m)
 	}
-	return machine.MessageID{Instance: r.made.Instance, Number: r.made.Number}, got.err
+	return model.MessageID{Instance: r.made.Instance, Number: r.made.Number}, got.err
 }
 
-func (c *Client) unknownOutcome(ctx context.Context, m *machine.Message) error {
+func (c *Client) unknownOutcome(ctx context.Context, m *model.Message) error {
 	return backend.PublishError(m, backend.HalfDone(c.explain(ctx.Err())))
 }
 
@@ -101,16 +101,16 @@ type asyncPublish struct {
 
 func (p *asyncPublish) answered(_ *request, _ []byte, err error) {
 	// Free the message, since the caller may keep the Confirm.
-	p.message = machine.Message{}
+	p.message = model.Message{}
 	p.payload = nil
 	p.confirm.Resolve(err)
 }
 
-func (c *Client) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+func (c *Client) PublishAsync(ctx context.Context, m model.Message) *backend.Confirm {
 	return c.publishAsync(ctx, &m, false)
 }
 
-func (c *Client) TryPublish(ctx context.Context, m machine.Message) *backend.Confirm {
+func (c *Client) TryPublish(ctx context.Context, m model.Message) *backend.Confirm {
 	return c.publishAsync(ctx, &m, true)
 }
 
@@ -133,7 +133,7 @@ func (c *Client) AwaitRoom(ctx context.Context) error {
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
-func (c *Client) publishAsync(ctx context.Context, m *machine.Message, impatient bool) *backend.Confirm {
+func (c *Client) publishAsync(ctx context.Context, m *model.Message, impatient bool) *backend.Confirm {
 	p := new(asyncPublish)
 	p.done = p
 	p.message = *m
@@ -161,25 +161,25 @@ func (p *batchItem) answered(_ *request, result []byte, err error) {
 	}
 }
 
-func (c *Client) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+func (c *Client) PublishBatch(ctx context.Context, ms []model.Message) []error {
 	if _, errs := c.publishBatch(ctx, ms, false); cmp.Or(errs...) != nil {
 		return errs
 	}
 	return nil
 }
 
-func (c *Client) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
 	items, errs := c.publishBatch(ctx, ms, true)
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
 		p := &items[i]
-		all[i] = backend.Submitted{Made: machine.MessageID{Instance: p.made.Instance, Number: p.made.Number}, Err: errs[i]}
+		all[i] = backend.Submitted{Made: model.MessageID{Instance: p.made.Instance, Number: p.made.Number}, Err: errs[i]}
 		all[i].Duplicate = errs[i] == nil && p.duplicate // only an item that has its outcome may be read
 	}
 	return all
 }
 
-func (c *Client) publishBatch(ctx context.Context, ms []machine.Message, reports bool) ([]batchItem, []error) {
+func (c *Client) publishBatch(ctx context.Context, ms []model.Message, reports bool) ([]batchItem, []error) {
 	ctx = c.guard.Shield(ctx)
 	items, started := make([]batchItem, len(ms)), make([]*request, 0, len(ms))
 	left, all := new(atomic.Int64), make(chan struct{})
@@ -209,11 +209,11 @@ func (c *Client) publishBatch(ctx context.Context, ms []machine.Message, reports
 	return items, errs
 }
 
-func (c *Client) PublishAtomic(ctx context.Context, ms []machine.Message) error {
-	return c.RelayAtomic(ctx, ms, machine.MessageID{})
+func (c *Client) PublishAtomic(ctx context.Context, ms []model.Message) error {
+	return c.RelayAtomic(ctx, ms, model.MessageID{})
 }
 
-func (c *Client) RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error {
+func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
 	if _, err := backend.CheckAtomic(ms, int(c.maxBodyBytes.Load()), c.Clock); err != nil {
 		return err
 	}
@@ -253,12 +253,12 @@ func (p *relayedPublish) answered(_ *request, result []byte, err error) {
 
 func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
 
-func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.MessageID, _ bool, done backend.Outcome) backend.Abandoner {
+func (c *Client) Relay(ctx context.Context, m model.Message, id model.MessageID, _ bool, done backend.Outcome) backend.Abandoner {
 	p := &relayedPublish{c: c, to: done}
 	p.done = p
 	p.message = m
 	p.stamp = *id.Stamp
-	p.made = machine.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
+	p.made = model.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
 	if err := c.start(ctx, &p.request); err != nil {
 		done.Published(false, err)
 	}

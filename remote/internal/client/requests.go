@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -42,9 +42,9 @@ type request struct {
 	reports bool   // its caller wants to know whether the publish was a duplicate
 	last    bool   // later requests are held back, see session.hold
 	bound   *session
-	message machine.Message
-	made    machine.MessageID // of a publish
-	stamp   machine.Stamp
+	message model.Message
+	made    model.MessageID // of a publish
+	stamp   model.Stamp
 	sender  *sender // nil unless this client has issued the stamp
 	stamps  int     // the number of stamps
 
@@ -189,7 +189,7 @@ func (s *session) accepts(r *request) error {
 			protocol.ErrUnsupported)
 	case r.message.AMQPField() != "" && !slices.Contains(s.features, protocol.FeatureAMQP):
 		return errtext.Errorf("%w: the server does not know %s; upgrade it", protocol.ErrUnsupported, r.message.AMQPField())
-	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > machine.SenderMemory/2:
+	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > model.SenderMemory/2:
 		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -20,7 +20,7 @@ type scheduleNames struct {
 func (n *scheduleNames) add(names []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.all == nil || len(n.all) > 2*machine.MaxSchedules { // most are deleted by now, and forgetting one only delays its run
+	if n.all == nil || len(n.all) > 2*model.MaxSchedules { // most are deleted by now, and forgetting one only delays its run
 		n.all = map[string]bool{}
 	}
 	for _, name := range names {
@@ -29,9 +29,9 @@ func (n *scheduleNames) add(names []string) {
 }
 
 // declared records the schedules among ds if err is nil, and returns err.
-func (n *scheduleNames) declared(err error, ds ...machine.Declaration) error {
+func (n *scheduleNames) declared(err error, ds ...model.Declaration) error {
 	for _, d := range ds {
-		if s, ok := d.(machine.Schedule); ok && err == nil {
+		if s, ok := d.(model.Schedule); ok && err == nil {
 			n.add([]string{s.Name})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -330,7 +330,7 @@ func (s *session) handleRare(kind byte, body []byte) error {
 		}
 	case protocol.FrameSettings:
 		d := s.find(r.Uvarint())
-		if def, err := codec.Read[machine.QueueDef](&r); d != nil && err == nil {
+		if def, err := codec.Read[model.QueueDef](&r); d != nil && err == nil {
 			d.settings.Store(&def)
 			s.c.topology.stale.Store(true)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -180,7 +180,7 @@ func staleIfLost(err error) error {
 	return err
 }
 
-func (c *Client) AckAndPublish(ctx context.Context, from backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
+func (c *Client) AckAndPublish(ctx context.Context, from backend.Consumer, ack backend.AtomicAck, ms []model.Message) error {
 	d, ok := from.(*consumer)
 	if !ok {
 		return backend.ErrUnknownDelivery
@@ -257,12 +257,12 @@ func (d *consumer) requeuedLocked(t backend.Ticket) {
 }
 
 // Extend returns a deadline that counts from now. The server starts counting a little later, so the handler's deadline always comes first.
-func (d *consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
+func (d *consumer) Extend(t backend.Ticket, by time.Duration) (model.Instant, error) {
 	s := backend.Settlement{Ticket: t, Pause: by}
 	if d.pulled {
 		return ask(context.Background(), d.s, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
 	}
-	until := d.s.c.Clock.Now() + machine.Instant(by)
+	until := d.s.c.Clock.Now() + model.Instant(by)
 	d.command(protocol.Command{Op: protocol.OpExtend, Settlement: s})
 	return until, nil
 }

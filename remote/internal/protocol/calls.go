@@ -5,7 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Call is a request with arguments A and result R. Unless a comment says otherwise, it is the method of package backend with that name.
@@ -26,7 +26,7 @@ var (
 	Pause         = newCall[Pausing, None]("pause")
 	Declare       = newCall[Declarations, None]("declare")
 	Update        = newCall[Declarations, None]("update")
-	Reconcile     = newCall[Reconciling, machine.Reconciled]("reconcile")
+	Reconcile     = newCall[Reconciling, model.Reconciled]("reconcile")
 	Delete        = newCall[Deleting, None]("delete")
 	Change        = newCall[Changing, None]("change")
 	Replace       = newCall[Replacing, bool]("replace")
@@ -57,7 +57,7 @@ var (
 	Stats      = newCall[None, backend.Stats]("stats")
 	QueueStats = newCall[Queue, *backend.QueueStats]("queueStats")
 	Activity   = newCall[Queues, backend.Activity]("activity")
-	Consumers  = newCall[Queue, []machine.ConsumerStats]("consumers")
+	Consumers  = newCall[Queue, []model.ConsumerStats]("consumers")
 
 	CurrentStats = newCall[Queue, backend.QueueStats]("currentStats")
 	AwaitRoom    = newCall[None, None]("awaitRoom") // counts against MaxWatches
@@ -75,10 +75,10 @@ var (
 	Get           = newCall[Getting, Got]("get")
 	Settle        = newCall[Settling, bool]("settle")
 	AckAndPublish = newCall[AckedTransaction, None]("ackAndPublish")
-	Extend        = newCall[Settling, machine.Instant]("extend") // for a Get; Settlement.Pause is the extension
+	Extend        = newCall[Settling, model.Instant]("extend") // for a Get; Settlement.Pause is the extension
 	Seen          = newCall[Seeing, bool]("seen")
 	SaveProgress  = newCall[Progressing, None]("saveProgress")
-	Progress      = newCall[Progressing, machine.Progress]("progress")
+	Progress      = newCall[Progressing, model.Progress]("progress")
 	StandAside    = newCall[StandingAside, None]("standAside")
 	Peers         = newCall[Consumer, PeerCount]("peers")
 	CatchUp       = newCall[Consumer, None]("catchUp")
@@ -103,21 +103,21 @@ type (
 	Consumer  struct{ Consumer uint64 }
 
 	Transaction struct {
-		Messages []machine.Message
-		First    machine.MessageID
+		Messages []model.Message
+		First    model.MessageID
 	}
 	Pausing struct {
 		Queue  string
 		Paused bool
 	}
-	Declarations struct{ All []machine.Declaration }
+	Declarations struct{ All []model.Declaration }
 	Reconciling  struct {
-		All     []machine.Declaration
+		All     []model.Declaration
 		Options backend.ReconcileOptions
 	}
 	Deleting struct {
-		All  []machine.Declaration
-		Only machine.RemoveOnly
+		All  []model.Declaration
+		Only model.RemoveOnly
 	}
 	Changing struct {
 		Locator backend.Locator
@@ -127,7 +127,7 @@ type (
 	Replacing struct {
 		Locator backend.Locator
 		Ref     engine.Ref
-		Message machine.Message // only Body, Headers and Timestamp count
+		Message model.Message // only Body, Headers and Timestamp count
 	}
 	Replaying struct{ Moves []backend.Locator }
 
@@ -141,15 +141,15 @@ type (
 	TopologyQuery  struct{ Have string } // a TopologyUpdate.Version
 	TopologyUpdate struct {
 		Version string
-		Encoded []byte            // machine.Topology.AppendTo; nil if the client has this version
-		Own     []machine.QueueID // the exclusive queues of this session
+		Encoded []byte          // topology.Topology.AppendTo; nil if the client has this version
+		Own     []model.QueueID // the exclusive queues of this session
 	}
 	Resolving struct {
 		Queue string
 		Check bool
 	}
 	Inbox struct {
-		First machine.QueueID
+		First model.QueueID
 		Count int
 	}
 	Page struct {
@@ -181,7 +181,7 @@ type (
 	}
 	Got struct {
 		Info     backend.ConsumerInfo
-		Settings machine.QueueDef
+		Settings model.QueueDef
 		Delivery []byte // see AppendDelivery
 	}
 	Settling struct {
@@ -191,17 +191,17 @@ type (
 	AckedTransaction struct {
 		Consumer uint64
 		Ack      backend.AtomicAck
-		Messages []machine.Message
+		Messages []model.Message
 	}
 	Seeing struct {
 		Consumer uint64
-		Queue    machine.QueueID // for a Get, whose consumer ends when its delivery is settled
+		Queue    model.QueueID // for a Get, whose consumer ends when its delivery is settled
 		ID       string
 	}
 	Progressing struct {
 		Consumer uint64
 		Ticket   backend.Ticket
-		Progress machine.Progress
+		Progress model.Progress
 	}
 	StandingAside struct {
 		Consumer uint64

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -60,7 +60,7 @@ func (c *Command) Decode(body []byte) error {
 		c.Pause = time.Duration(r.Varint())
 		c.Spacing = time.Duration(r.Varint())
 		c.Number = r.Varint()
-		c.Verdict = machine.Verdict(r.Byte())
+		c.Verdict = model.SettleKind(r.Byte())
 		c.Note = r.String()
 		c.Sync = r.Bool()
 		if r.Bool() {
@@ -122,9 +122,9 @@ func DecodeState(r *wire.Reader) (s State) {
 		b.Deliverable = int(r.Varint())
 		b.Buffered = int(r.Varint())
 		b.Unacked = int(r.Varint())
-		b.Opens = machine.Instant(r.Varint())
+		b.Opens = model.Instant(r.Varint())
 		b.Refill = time.Duration(r.Varint())
-		b.Next.Arrived = machine.Instant(r.Varint())
+		b.Next.Arrived = model.Instant(r.Varint())
 		b.Next.Level = r.Byte()
 		b.Grouped = r.Bool()
 		b.NoWait = r.Bool()

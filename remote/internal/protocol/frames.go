@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Version is the version of the protocol. It rises only for a change that features cannot negotiate.
@@ -37,7 +37,7 @@ const (
 	FrameDelivery = 69 // see AppendDelivery
 	FrameEvent    = 70 // see Event
 	FrameState    = 71 // see State
-	FrameSettings = 72 // consumer, machine.QueueDef
+	FrameSettings = 72 // consumer, model.QueueDef
 	FrameEnded    = 73 // consumer, error
 	FrameEnd      = 74 // End
 )
@@ -120,14 +120,14 @@ type Welcome struct {
 	Resumable bool
 
 	MaxBodyBytes int
-	Now          machine.Instant
+	Now          model.Instant
 	Health       backend.Health
 }
 
 // Pong answers a ping. The session lasts for at least a lease from when the ping was sent.
 type Pong struct {
 	Sent   time.Duration
-	Now    machine.Instant
+	Now    model.Instant
 	Health backend.Health
 }
 

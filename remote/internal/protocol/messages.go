@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -35,14 +35,14 @@ const messageOverhead = 160
 // retries is the retry limit and the backoff of a message.
 type retries struct {
 	MaxRetries int
-	Retry      *machine.Backoff
+	Retry      *model.Backoff
 }
 
 // retriesOverhead is an upper bound on the encoded size of a valid retries value.
-const retriesOverhead = 256 + 10*machine.MaxPauses
+const retriesOverhead = 256 + 10*model.MaxPauses
 
 // PublishBytes is an upper bound for the size of a publish frame.
-func PublishBytes(m *machine.Message, headers []byte) int {
+func PublishBytes(m *model.Message, headers []byte) int {
 	overhead := messageOverhead
 	if m.OwnRetries() {
 		overhead += retriesOverhead
@@ -60,7 +60,7 @@ func bitIf(set bool, bit byte) byte {
 	return 0
 }
 
-func appendMessage(dst []byte, m *machine.Message, headers []byte, publish bool) []byte {
+func appendMessage(dst []byte, m *model.Message, headers []byte, publish bool) []byte {
 	withRetries, withProperties := publish && m.OwnRetries(), publish && m.AMQPField() != ""
 	timed := m.TTL|m.Timeout|m.Delay != 0 || !m.DeliverAt.IsZero() || !m.Timestamp.IsZero()
 	flags := bitIf(m.Mandatory, isMandatory) | bitIf(m.Transient, isTransient) | bitIf(timed, hasTimes) | bitIf(withRetries, hasRetries)
@@ -88,7 +88,7 @@ func appendMessage(dst []byte, m *machine.Message, headers []byte, publish bool)
 }
 
 // decodeMessage fills m, whose strings and body then point into the frame.
-func decodeMessage(r *wire.Reader, m *machine.Message) {
+func decodeMessage(r *wire.Reader, m *model.Message) {
 	flags := r.Byte()
 	if flags&^messageFlags != 0 {
 		r.Fail()
@@ -119,7 +119,7 @@ func decodeMessage(r *wire.Reader, m *machine.Message) {
 	if flags&hasProperties != 0 {
 		m.Properties = r.Bytes()
 		keys := r.Count(1)
-		if keys > machine.MaxMoreKeys {
+		if keys > model.MaxMoreKeys {
 			r.Fail()
 			return
 		}
@@ -136,16 +136,16 @@ func text(r *wire.Reader) string {
 }
 
 // AppendPublish appends the body of a publish frame: request id, generated id, stamp, message.
-func AppendPublish(dst []byte, request uint64, id machine.MessageID, m *machine.Message, headers []byte) []byte {
+func AppendPublish(dst []byte, request uint64, id model.MessageID, m *model.Message, headers []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUint64(wire.AppendUvarint(dst, request), id.Instance), id.Number)
 	return appendMessage(id.Stamp.AppendTo(dst), m, headers, true)
 }
 
 // DecodePublish reads what follows the request id of a publish.
-func DecodePublish(r *wire.Reader, m *machine.Message) (id machine.MessageID, stamp machine.Stamp) {
+func DecodePublish(r *wire.Reader, m *model.Message) (id model.MessageID, stamp model.Stamp) {
 	id.Instance = r.Uint64()
 	id.Number = r.Uvarint()
-	stamp = machine.DecodeStamp(r)
+	stamp = model.DecodeStamp(r)
 	decodeMessage(r, m)
 	return id, stamp
 }
@@ -159,25 +159,25 @@ func decodeTicket(r *wire.Reader) backend.Ticket {
 	if slot > 1<<31-1 {
 		r.Fail()
 	}
-	return backend.Ticket{Tag: tag, Slot: machine.SlotID(slot), Overlay: r.Bool()}
+	return backend.Ticket{Tag: tag, Slot: model.SlotID(slot), Overlay: r.Bool()}
 }
 
 // Content holds the rare parts of a delivery: a dead-letter history, a read error, and the message's own retries. They are encoded by field
 // name. So are the properties, because an older client must be able to skip them, like the retries.
 type Content struct {
-	Deaths []machine.Death
+	Deaths []model.Death
 	Err    error
 
 	MaxRetries int // AppendDelivery copies these three fields from the message, and DecodeContent back to it
-	Retry      *machine.Backoff
+	Retry      *model.Backoff
 	Properties []byte
 }
 
 // AppendDelivery appends a delivery: ticket, deadline, recall, arrival, size, deliveries, failures, level and public tag; whether a Content
 // follows; the message. In a frame the consumer comes first.
-func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *machine.Message, headers []byte) []byte {
+func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *model.Message, headers []byte) []byte {
 	dst = appendTicket(dst, d.Ticket)
-	for _, at := range [...]machine.Instant{d.Deadline, d.Recall, d.Arrived} {
+	for _, at := range [...]model.Instant{d.Deadline, d.Recall, d.Arrived} {
 		dst = wire.AppendUint64(dst, uint64(at))
 	}
 	for _, n := range [...]uint32{d.Size, d.Deliveries, d.Failures} {
@@ -197,9 +197,9 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 // DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
 func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
 	d.Ticket = decodeTicket(r)
-	d.Deadline = machine.Instant(r.Uint64())
-	d.Recall = machine.Instant(r.Uint64())
-	d.Arrived = machine.Instant(r.Uint64())
+	d.Deadline = model.Instant(r.Uint64())
+	d.Recall = model.Instant(r.Uint64())
+	d.Arrived = model.Instant(r.Uint64())
 	d.Size = uint32(r.Uvarint())
 	d.Deliveries = uint32(r.Uvarint())
 	d.Failures = uint32(r.Uvarint())
@@ -207,7 +207,7 @@ func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
 }
 
 // DecodeContent reads the rest of a delivery.
-func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err error) {
+func DecodeContent(b []byte, m *model.Message) (tag uint64, c Content, err error) {
 	r := wire.NewReader(b)
 	tag = r.Uvarint()
 	if r.Bool() {
@@ -226,7 +226,7 @@ func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err err
 type Destination struct{ Exchange, Queue string }
 
 // DestinationOf returns the destination of m.
-func DestinationOf(m *machine.Message) Destination {
+func DestinationOf(m *model.Message) Destination {
 	if m.Exchange != "" {
 		return Destination{Exchange: m.Exchange}
 	}

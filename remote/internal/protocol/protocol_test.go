@@ -21,7 +21,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -32,11 +32,11 @@ func through[T any](t *testing.T, v T) T {
 	return got
 }
 
-var fullMessage = machine.Message{
-	Exchange: "x", RoutingKey: "k", Mandatory: true, ID: "id", Priority: 3, Transient: true, GroupID: "\xff", TTL: machine.NoWait,
+var fullMessage = model.Message{
+	Exchange: "x", RoutingKey: "k", Mandatory: true, ID: "id", Priority: 3, Transient: true, GroupID: "\xff", TTL: model.NoWait,
 	Timeout: time.Second, Delay: time.Minute, DeliverAt: time.Unix(1, 2), Timestamp: time.Unix(-3, 4), Body: []byte("body"),
 	Headers:    map[string]any{"text": "t", "number": int64(-1), "bytes": []byte{0}, "float": 0.5},
-	MaxRetries: machine.NoRetry, Retry: &machine.Backoff{Pauses: []time.Duration{0, time.Second}, Jitter: 0.5},
+	MaxRetries: model.NoRetry, Retry: &model.Backoff{Pauses: []time.Duration{0, time.Second}, Jitter: 0.5},
 	Properties: []byte("properties"), MoreKeys: []string{"", "more"},
 }
 
@@ -44,18 +44,18 @@ func TestValuesArrive(t *testing.T) {
 	for field, value := range reflect.ValueOf(fullMessage).Fields() {
 		require.False(t, value.IsZero(), "the fixed layout must carry Message.%s: add it here, and to a new kind of frame", field.Name)
 	}
-	stamp := machine.Stamp{Sender: 1, Seq: 5, Floor: 3}
-	r := wire.NewReader(AppendPublish(nil, 7, machine.MessageID{Instance: 8, Number: 9, Stamp: &stamp}, &fullMessage,
+	stamp := model.Stamp{Sender: 1, Seq: 5, Floor: 3}
+	r := wire.NewReader(AppendPublish(nil, 7, model.MessageID{Instance: 8, Number: 9, Stamp: &stamp}, &fullMessage,
 		codec.EncodeHeaders(fullMessage.Headers)))
 	require.EqualValues(t, 7, r.Uvarint())
-	var m machine.Message
+	var m model.Message
 	id, got := DecodePublish(&r, &m)
 	require.NoError(t, r.Done())
-	require.Equal(t, []any{machine.MessageID{Instance: 8, Number: 9}, stamp, fullMessage}, []any{id, got, m})
+	require.Equal(t, []any{model.MessageID{Instance: 8, Number: 9}, stamp, fullMessage}, []any{id, got, m})
 
-	ds := Declarations{[]machine.Declaration{
-		route.Exchange{Name: "x"}, machine.Settings{Name: "q", MaxRetries: -1}, route.Binding{Headers: fullMessage.Headers},
-		machine.Schedule{Message: fullMessage},
+	ds := Declarations{[]model.Declaration{
+		route.Exchange{Name: "x"}, model.Settings{Name: "q", MaxRetries: -1}, route.Binding{Headers: fullMessage.Headers},
+		model.Schedule{Message: fullMessage},
 	}}
 	require.Equal(t, ds, through(t, ds))
 }
@@ -98,9 +98,9 @@ func TestFieldsOfAnotherRelease(t *testing.T) {
 }
 
 func TestArgumentsCannotExpandWithoutBound(t *testing.T) {
-	_, err := codec.DecodeArguments[Transaction](codec.Append(nil, Transaction{Messages: make([]machine.Message, 100_000)}))
+	_, err := codec.DecodeArguments[Transaction](codec.Append(nil, Transaction{Messages: make([]model.Message, 100_000)}))
 	require.ErrorIs(t, err, wire.ErrMalformed)
-	many := Declarations{slices.Repeat([]machine.Declaration{machine.Settings{Name: "q"}}, 20_000)}
+	many := Declarations{slices.Repeat([]model.Declaration{model.Settings{Name: "q"}}, 20_000)}
 	require.Len(t, through(t, many).All, 20_000)
 }
 
@@ -109,11 +109,11 @@ var rewrite = flag.Bool("rewrite", false, "add new calls and fields to testdata/
 // describe adds a line for each field that can be reached from t, and returns the name of its encoding.
 func describe(t *testing.T, of reflect.Type, lines map[string]bool) string {
 	switch of {
-	case reflect.TypeFor[time.Time](), reflect.TypeFor[machine.Position](), reflect.TypeFor[map[string]any]():
+	case reflect.TypeFor[time.Time](), reflect.TypeFor[model.Position](), reflect.TypeFor[map[string]any]():
 		return of.String()
 	case reflect.TypeFor[error]():
 		return "error"
-	case reflect.TypeFor[machine.Declaration]():
+	case reflect.TypeFor[model.Declaration]():
 		for i, d := range codec.DeclarationTypes {
 			lines[fmt.Sprintf("declaration %d is %s", i, describe(t, d, lines))] = true
 		}
@@ -135,7 +135,7 @@ func describe(t *testing.T, of reflect.Type, lines map[string]bool) string {
 				if f.IsExported() {
 					lines[fmt.Sprintf("%v.%s is %s", of, f.Name, describe(t, f.Type, lines))] = true
 				} else {
-					require.Contains(t, []string{"machine.Entry", "machine.Counters"}, of.String(), "its field %s would be lost", f.Name)
+					t.Errorf("the field %s of %v is not exported, and would be lost", f.Name, of)
 				}
 			}
 		}
@@ -172,12 +172,12 @@ func TestSchemaOnlyGrows(t *testing.T) {
 }
 
 func TestFixedLayoutsStay(t *testing.T) {
-	m := machine.Message{RoutingKey: "q", TTL: 1, Body: []byte("b")}
+	m := model.Message{RoutingKey: "q", TTL: 1, Body: []byte("b")}
 	ticket := backend.Ticket{Tag: 1, Slot: 2, Overlay: true}
-	settlement := backend.Settlement{Ticket: ticket, Verdict: machine.VerdictDone, Pause: 3, Note: "n", Result: new("r")}
+	settlement := backend.Settlement{Ticket: ticket, Verdict: model.SettleDone, Pause: 3, Note: "n", Result: new("r")}
 	var all []string
 	for _, b := range [][]byte{
-		AppendPublish(nil, 1, machine.MessageID{Instance: 2, Number: 3, Stamp: &machine.Stamp{Sender: 4, Seq: 6, Floor: 5}}, &m, nil),
+		AppendPublish(nil, 1, model.MessageID{Instance: 2, Number: 3, Stamp: &model.Stamp{Sender: 4, Seq: 6, Floor: 5}}, &m, nil),
 		AppendDelivery(nil, &backend.Delivery{Ticket: ticket, Deadline: 3, Recall: 4, Arrived: 5, Size: 6, Level: 7}, 8,
 			Content{}, &m, nil),
 		(&Command{Op: OpSettle, Consumer: 9, Settlement: settlement, Number: 4}).AppendTo(nil),

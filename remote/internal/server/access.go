@@ -6,8 +6,9 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -35,7 +36,7 @@ type Access struct {
 func (s *Server) permit(a Access) error {
 	allowed := s.Authorize == nil
 	if !allowed {
-		a.Queue = machine.WholeName(a.Queue)
+		a.Queue = model.DeclaredName(a.Queue)
 		_ = s.guard.Call("ServerOptions.Authorize", a.Queue, "", func() { allowed = s.Authorize(a) })
 	}
 	if allowed {
@@ -74,7 +75,7 @@ func (c *session) mayPublishOrConsume(queue string) error {
 	return c.may(Access{Action: Consume, Queue: queue})
 }
 
-func (c *session) mayPublish(m *machine.Message) error {
+func (c *session) mayPublish(m *model.Message) error {
 	err := c.mayPublishTo(m.Exchange, m.RoutingKey)
 	for i := 0; err == nil && m.Exchange == "" && i < len(m.MoreKeys); i++ {
 		err = c.mayPublishTo("", m.MoreKeys[i])
@@ -97,11 +98,11 @@ func (c *session) mayPublishTo(exchange, key string) error {
 
 // mayDeclare checks the permission on what d declares. Unless removes is set, it also checks the permission to publish to wherever d would
 // send messages.
-func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
+func (c *session) mayDeclare(d model.Declaration, removes bool) error {
 	var own Access
 	var exchange, key string
 	switch d := d.(type) {
-	case machine.Settings:
+	case model.Settings:
 		if d.DeadLetter.DefaultExchange && !removes { // its dead letters can reach any queue
 			if err := c.may(Access{Action: Administer}); err != nil {
 				return err
@@ -113,7 +114,7 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 	case route.Exchange:
 		own = Access{Action: Configure, Exchange: d.Name}
 		exchange = d.Alternate
-	case machine.Schedule:
+	case model.Schedule:
 		if !removes {
 			if err := c.mayAuthor(&d.Message); err != nil {
 				return err
@@ -136,12 +137,12 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 
 // mayRedirect checks a call that updates existing queues or exchanges. A client that redirects the dead letters of a queue, or the
 // unroutable messages of an exchange, could read or drop those messages, and so needs Consume.
-func (c *session) mayRedirect(ctx context.Context, ds []machine.Declaration) error {
-	var t *machine.Topology
+func (c *session) mayRedirect(ctx context.Context, ds []model.Declaration) error {
+	var t *topology.Topology
 	for _, d := range ds {
 		read := Access{Action: Consume}
 		switch d := d.(type) {
-		case machine.Settings:
+		case model.Settings:
 			read.Queue = d.Name
 		case route.Exchange:
 			read.Exchange = d.Name
@@ -167,9 +168,9 @@ func (c *session) mayRedirect(ctx context.Context, ds []machine.Declaration) err
 }
 
 // redirectedField returns the field by which d would send the messages of an existing queue or exchange elsewhere, or "".
-func redirectedField(t *machine.Topology, d machine.Declaration) string {
+func redirectedField(t *topology.Topology, d model.Declaration) string {
 	switch d := d.(type) {
-	case machine.Settings:
+	case model.Settings:
 		if have, ok := t.Named(d.Name); ok && have.DeadLetter != d.WithDefaults().DeadLetter {
 			return "Queue.DeadLetter"
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/wire"
@@ -45,10 +45,10 @@ type releaseCounter struct {
 func (r releaseCounter) ReleaseSchedules(names []string) { r.count.Add(int64(len(names))) }
 
 func stepsIn(flow string, queues ...string) backend.FlowAddition {
-	a := backend.FlowAddition{FlowAddition: machine.FlowAddition{Flow: flow, FlowSettings: machine.FlowSettings{Retention: time.Hour}}}
+	a := backend.FlowAddition{FlowAddition: model.FlowAddition{Flow: flow, FlowSettings: model.FlowSettings{Retention: time.Hour}}}
 	for _, queue := range queues {
-		a.Steps = append(a.Steps, machine.NewStep{Name: queue})
-		a.Messages = append(a.Messages, machine.Message{RoutingKey: queue})
+		a.Steps = append(a.Steps, model.NewStep{Name: queue})
+		a.Messages = append(a.Messages, model.Message{RoutingKey: queue})
 	}
 	return a
 }
@@ -153,7 +153,7 @@ func ofConsumer[A, R any](call protocol.Call[A, R], args A) permissionCase {
 	}}
 }
 
-func publishes(m machine.Message, all ...Access) permissionCase {
+func publishes(m model.Message, all ...Access) permissionCase {
 	return permissionCase{request: "a publish", needs: all, refused: func(c *guardedClient) bool {
 		c.lastID++
 		c.send(protocol.FramePublish, publishOf(c.lastID, m))
@@ -165,15 +165,15 @@ func publishes(m machine.Message, all ...Access) permissionCase {
 func permissionCases() []permissionCase {
 	queue := func(a Action, name string) Access { return Access{Action: a, Queue: name} }
 	exchange := func(a Action, name string) Access { return Access{Action: a, Exchange: name} }
-	declared := func(d machine.Declaration) protocol.Declarations {
-		return protocol.Declarations{All: []machine.Declaration{d}}
+	declared := func(d model.Declaration) protocol.Declarations {
+		return protocol.Declarations{All: []model.Declaration{d}}
 	}
-	reconciled := func(d machine.Declaration) protocol.Reconciling {
-		return protocol.Reconciling{All: []machine.Declaration{d}}
+	reconciled := func(d model.Declaration) protocol.Reconciling {
+		return protocol.Reconciling{All: []model.Declaration{d}}
 	}
-	deleted := func(d machine.Declaration) protocol.Deleting { return protocol.Deleting{All: []machine.Declaration{d}} }
-	deadLetters := func(name string, to machine.DeadLetter) machine.Settings {
-		return machine.Settings{Name: name, DeadLetter: to}
+	deleted := func(d model.Declaration) protocol.Deleting { return protocol.Deleting{All: []model.Declaration{d}} }
+	deadLetters := func(name string, to model.DeadLetter) model.Settings {
+		return model.Settings{Name: name, DeadLetter: to}
 	}
 	listed := func(id string) func(*guardedClient, backend.FlowsPage) bool {
 		return func(_ *guardedClient, page backend.FlowsPage) bool {
@@ -185,16 +185,16 @@ func permissionCases() []permissionCase {
 		administer, schedule        = Access{Action: Administer}, Access{Action: Configure, Schedule: "tick"}
 
 		q, none, one = protocol.Queue{Queue: "q"}, protocol.None{}, protocol.Consumer{Consumer: 1}
-		at           = backend.Locator{Queue: "q", Position: machine.Position{Seq: 3, State: machine.StateReady}}
-		dead         = backend.Locator{Queue: bourse.ParkingQueue, Position: machine.Position{Seq: 1, State: machine.StateReady}}
-		toQ, toR     = machine.Message{RoutingKey: "q"}, machine.Message{RoutingKey: "r"}
-		first        = machine.MessageID{Stamp: &machine.Stamp{Sender: 2, Seq: 1}}
-		tick         = machine.Schedule{Name: "tick", Every: time.Hour, Message: toQ}
+		at           = backend.Locator{Queue: "q", Position: model.Position{Seq: 3, State: model.StateReady}}
+		dead         = backend.Locator{Queue: bourse.ParkingQueue, Position: model.Position{Seq: 1, State: model.StateReady}}
+		toQ, toR     = model.Message{RoutingKey: "q"}, model.Message{RoutingKey: "r"}
+		first        = model.MessageID{Stamp: &model.Stamp{Sender: 2, Seq: 1}}
+		tick         = model.Schedule{Name: "tick", Every: time.Hour, Message: toQ}
 		binding      = route.Binding{Exchange: "x", Queue: "q"}
-		toX          = machine.DeadLetter{Exchange: "x"}
+		toX          = model.DeadLetter{Exchange: "x"}
 		settling     = protocol.Settling{Consumer: 1, Settlement: backend.Settlement{Ticket: held, Pause: time.Second}}
 		progressing  = protocol.Progressing{Consumer: 1, Ticket: held}
-		acked        = protocol.AckedTransaction{Consumer: 1, Ack: backend.AtomicAck{Ticket: held}, Messages: []machine.Message{toR}}
+		acked        = protocol.AckedTransaction{Consumer: 1, Ack: backend.AtomicAck{Ticket: held}, Messages: []model.Message{toR}}
 		attaching    = protocol.Attaching{Consumer: 2, Queue: "q", Options: backend.AttachOptions{Prefetch: 1}}
 	)
 	child, closing := stepsIn("f", "q"), stepsIn("open")
@@ -203,17 +203,17 @@ func permissionCases() []permissionCase {
 	ackAndPublish := needs(protocol.AckAndPublish, acked, queue(Publish, "r"))
 	return []permissionCase{
 		publishes(toQ, publish),
-		publishes(machine.Message{Exchange: "x"}, exchange(Publish, "x")),
-		publishes(machine.Message{RoutingKey: "q", MoreKeys: []string{"r"}}, publish, queue(Publish, "r")),
-		needs(protocol.PublishAtomic, protocol.Transaction{Messages: []machine.Message{toQ, toR}, First: first},
+		publishes(model.Message{Exchange: "x"}, exchange(Publish, "x")),
+		publishes(model.Message{RoutingKey: "q", MoreKeys: []string{"r"}}, publish, queue(Publish, "r")),
+		needs(protocol.PublishAtomic, protocol.Transaction{Messages: []model.Message{toQ, toR}, First: first},
 			publish, queue(Publish, "r")),
 
 		needs(protocol.Browse, backend.BrowseRequest{Queue: "q"}, consume),
 		needs(protocol.Peek, at, consume),
 		needs(protocol.Mark, q, consume),
 		needs(protocol.Arrivals, protocol.Following{Queue: "q"}, consume),
-		needs(protocol.Finished, backend.FinishedRequest{Queue: "q", Before: machine.ListEnd, Limit: 1}, consume),
-		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: machine.ChangeCancel}}, consume),
+		needs(protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 1}, consume),
+		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangeCancel}}, consume),
 		needs(protocol.Replace, protocol.Replacing{Locator: at}, consume, publish),
 		hides(protocol.Replay, protocol.Replaying{Moves: []backend.Locator{dead}}, func(_ *guardedClient, r []backend.ReplayOutcome) bool {
 			return !r[0].Moved
@@ -234,18 +234,18 @@ func permissionCases() []permissionCase {
 
 		needs(protocol.Pause, protocol.Pausing{Queue: "q"}, configure),
 		needs(protocol.Declare, declared(deadLetters("new", toX)), queue(Configure, "new"), exchange(Publish, "x")),
-		needs(protocol.Declare, declared(deadLetters("any", machine.DeadLetter{DefaultExchange: true})),
+		needs(protocol.Declare, declared(deadLetters("any", model.DeadLetter{DefaultExchange: true})),
 			queue(Configure, "any"), administer),
 		needs(protocol.Declare, declared(route.Exchange{Name: "new", Alternate: "x"}), exchange(Configure, "new"), exchange(Publish, "x")),
 		needs(protocol.Declare, declared(binding), exchange(Consume, "x"), publish),
 		needs(protocol.Declare, declared(route.Binding{Exchange: "x", Destination: "y"}), exchange(Consume, "x"), exchange(Publish, "y")),
 		needs(protocol.Declare, declared(tick), schedule, publish),
 		needs(protocol.Update, declared(tick), schedule, publish),
-		needs(protocol.Update, declared(machine.Settings{Name: "routed", DeadLetter: toX, MaxRetries: 2}),
+		needs(protocol.Update, declared(model.Settings{Name: "routed", DeadLetter: toX, MaxRetries: 2}),
 			queue(Configure, "routed"), exchange(Publish, "x")),
 		needs(protocol.Update, declared(deadLetters("r", toX)), queue(Configure, "r"), queue(Consume, "r"), exchange(Publish, "x")),
-		needs(protocol.Update, declared(machine.Settings{Name: "routed"}), queue(Configure, "routed"), queue(Consume, "routed")),
-		needs(protocol.Reconcile, reconciled(deadLetters("s", machine.DeadLetter{Discard: true})),
+		needs(protocol.Update, declared(model.Settings{Name: "routed"}), queue(Configure, "routed"), queue(Consume, "routed")),
+		needs(protocol.Reconcile, reconciled(deadLetters("s", model.DeadLetter{Discard: true})),
 			queue(Configure, "s"), queue(Consume, "s")),
 		needs(protocol.Reconcile, reconciled(deadLetters("newer", toX)), queue(Configure, "newer"), exchange(Publish, "x")),
 		needs(protocol.Reconcile, reconciled(route.Exchange{Name: "y"}), exchange(Configure, "y")),
@@ -257,9 +257,9 @@ func permissionCases() []permissionCase {
 			return c.released.Swap(0) == 0
 		}, schedule),
 		needs(protocol.Delete, deleted(binding), exchange(Consume, "x"), publish),
-		needs(protocol.Delete, deleted(machine.Schedule{Name: "tick"}), schedule),
+		needs(protocol.Delete, deleted(model.Schedule{Name: "tick"}), schedule),
 		needs(protocol.Delete, deleted(route.Exchange{Name: "y"}), exchange(Configure, "y")),
-		needs(protocol.Delete, deleted(machine.Settings{Name: "routed"}), queue(Configure, "routed")),
+		needs(protocol.Delete, deleted(model.Settings{Name: "routed"}), queue(Configure, "routed")),
 
 		needs(protocol.Compact, none, administer),
 		needs(protocol.Backup, protocol.BackupPiece{Backup: 1, First: true, Abort: true}, administer),
@@ -433,6 +433,6 @@ func TestAWaitForAFlowOutlivesItsQueue(t *testing.T) {
 		synctest.Wait()
 		report, err := answerOf[backend.FlowReport](c, c.lastID)
 		require.NoError(c, err)
-		require.NotEqual(c, machine.FlowRunning, report.Flow.State)
+		require.NotEqual(c, model.FlowRunning, report.Flow.State)
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -225,12 +225,12 @@ func init() {
 		return c.backend.AwaitRoom(ctx)
 	})
 	handle(protocol.Activity, largeResult, func(c *session, _ context.Context, a protocol.Queues) (backend.Activity, error) {
-		if len(a.Queues) > machine.MaxQueues { // bound the result, which is far larger than the names, by removing repeats
+		if len(a.Queues) > model.MaxQueues { // bound the result, which is far larger than the names, by removing repeats
 			a.Queues = slices.Compact(slices.Sorted(slices.Values(a.Queues)))
 		}
 		return c.backend.Activity(a.Queues), nil
 	})
-	handle(protocol.Consumers, largeResult, func(c *session, _ context.Context, a protocol.Queue) ([]machine.ConsumerStats, error) {
+	handle(protocol.Consumers, largeResult, func(c *session, _ context.Context, a protocol.Queue) ([]model.ConsumerStats, error) {
 		return c.backend.Consumers(a.Queue), nil
 	})
 }
@@ -255,7 +255,7 @@ func (c *session) publishAtomic(ctx context.Context, a protocol.Transaction) err
 	return err
 }
 
-func (c *session) mayPublishAll(ms []machine.Message) error {
+func (c *session) mayPublishAll(ms []model.Message) error {
 	for i := range ms {
 		if err := c.mayPublish(&ms[i]); err != nil {
 			return backend.RefusedBy(ms, i, err)
@@ -275,12 +275,12 @@ func (c *session) mayLocate(l backend.Locator) error {
 func (c *session) change(ctx context.Context, a protocol.Changing) error {
 	valid := backend.Change{What: a.Change.What}
 	switch a.Change.What { //nolint:exhaustive // the others carry a message, or are the broker's own
-	case machine.ChangeCancel:
+	case model.ChangeCancel:
 		valid.Abort = a.Change.Abort
-	case machine.ChangePriority:
+	case model.ChangePriority:
 		valid.Priority = a.Change.Priority
 	default:
-		valid.What = machine.ChangePromote
+		valid.What = model.ChangePromote
 	}
 	if a.Change != valid {
 		return engine.Invalid("Change", "is not a cancel, a promotion or a new priority")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -45,7 +45,7 @@ func (c *session) command(body []byte) error {
 			d.Notify(backend.NotExtended, t)
 		}
 	case protocol.OpExtendWaiting:
-		d.ExtendWaiting(cmd.Pause, machine.Instant(cmd.Number))
+		d.ExtendWaiting(cmd.Pause, model.Instant(cmd.Number))
 	case protocol.OpAbandon:
 		d.Abandon(t)
 	case protocol.OpSetPrefetch:
@@ -78,7 +78,7 @@ func (d *consumer) permits(cmd *protocol.Command) bool {
 	case protocol.OpAckUpTo:
 		return cmd.Tag <= d.lastTag[0].Load() || d.hasOverlay.Load()
 	case protocol.OpSetPrefetch:
-		return d.credit && cmd.Number >= 0 && cmd.Number <= machine.MaxPrefetch && (!cmd.Overlay || d.hasOverlay.Load())
+		return d.credit && cmd.Number >= 0 && cmd.Number <= model.MaxPrefetch && (!cmd.Overlay || d.hasOverlay.Load())
 	case protocol.OpGiveBack:
 		return true
 	case protocol.OpTaken:
@@ -95,12 +95,12 @@ func (d *consumer) holds(t backend.Ticket) bool {
 	return t.Slot >= 0 && t.Tag > 0 && t.Tag <= d.lastTag[side(t.Overlay)].Load()
 }
 
-func canExtend(by time.Duration) bool { return by > 0 && by <= machine.MaxAckDeadline }
+func canExtend(by time.Duration) bool { return by > 0 && by <= model.MaxAckDeadline }
 
 func (d *consumer) canSettle(s *backend.Settlement) bool {
-	return d.holds(s.Ticket) && s.Verdict <= machine.VerdictDone && s.Verdict != machine.VerdictExtend &&
-		s.Pause >= -1 && s.Pause <= machine.MaxDelay && s.Spacing >= 0 && s.Spacing <= machine.MaxDelay &&
-		s.Note == machine.ClipNote(s.Note) && (s.Result == nil || len(*s.Result) <= machine.MaxResultBytes)
+	return d.holds(s.Ticket) && s.Verdict <= model.SettleDone && s.Verdict != model.SettleExtend &&
+		s.Pause >= -1 && s.Pause <= model.MaxDelay && s.Spacing >= 0 && s.Spacing <= model.MaxDelay &&
+		s.Note == model.ClipNote(s.Note) && (s.Result == nil || len(*s.Result) <= model.MaxResultBytes)
 }
 
 // reportUnsettled tells the client if settling has failed and the delivery is still unacked. The client learns in other ways of a delivery
@@ -187,7 +187,7 @@ func (d *consumer) settle(ctx context.Context, a protocol.Settling) (bool, error
 	return accepted, err
 }
 
-func (d *consumer) extend(_ context.Context, a protocol.Settling) (machine.Instant, error) {
+func (d *consumer) extend(_ context.Context, a protocol.Settling) (model.Instant, error) {
 	t, by := a.Settlement.Ticket, a.Settlement.Pause
 	if !d.holds(t) || !canExtend(by) {
 		return 0, errOutOfRange
@@ -199,7 +199,7 @@ func (d *consumer) extend(_ context.Context, a protocol.Settling) (machine.Insta
 }
 
 func (d *consumer) ackAndPublish(ctx context.Context, a protocol.AckedTransaction) (none protocol.None, err error) {
-	if !d.holds(a.Ack.Ticket) || len(a.Ack.Result) > machine.MaxResultBytes {
+	if !d.holds(a.Ack.Ticket) || len(a.Ack.Result) > model.MaxResultBytes {
 		return none, errOutOfRange
 	}
 	err = d.s.mayPublishAll(a.Messages)
@@ -228,7 +228,7 @@ func (d *consumer) standAside(_ context.Context, a protocol.StandingAside) (prot
 }
 
 func (d *consumer) resize(ctx context.Context, a protocol.Resizing) (protocol.None, error) {
-	if d.credit || a.Prefetch < 1 || a.Prefetch > machine.MaxPrefetch {
+	if d.credit || a.Prefetch < 1 || a.Prefetch > model.MaxPrefetch {
 		return protocol.None{}, errOutOfRange
 	}
 	return protocol.None{}, d.Resize(ctx, a.Prefetch)

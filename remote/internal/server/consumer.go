@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/wire"
@@ -52,7 +52,7 @@ type consumer struct {
 	// These fields are owned by the sender.
 	taken    [1]backend.Delivery
 	state    protocol.State
-	settings machine.Settings
+	settings model.Settings
 	polling  atomic.Bool
 	told     bool // the client has been told that the consumer has ended
 	stopped  bool // it gets no more deliveries; a further Take would only wake it again
@@ -133,8 +133,8 @@ func (c *session) listConsumers(pulled bool) (all []*consumer) {
 }
 
 func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backend.ConsumerInfo, err error) {
-	if o := a.Options; o.Prefetch < 1 || o.Prefetch > machine.MaxPrefetch || o.Credit < 0 || o.Credit > machine.MaxPrefetch ||
-		o.Priority < -machine.MaxConsumerPriority || o.Priority > machine.MaxConsumerPriority {
+	if o := a.Options; o.Prefetch < 1 || o.Prefetch > model.MaxPrefetch || o.Credit < 0 || o.Credit > model.MaxPrefetch ||
+		o.Priority < -model.MaxConsumerPriority || o.Priority > model.MaxConsumerPriority {
 		return info, engine.Invalid("SubscribeOptions", "has a prefetch or a priority that is out of range")
 	}
 	if err := c.mayUse(Consume, a.Queue); err != nil {
@@ -168,7 +168,7 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	if err != nil {
 		return got, err
 	}
-	var m machine.Message
+	var m model.Message
 	var details backend.Details
 	d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue)
 	if err == nil {
@@ -203,9 +203,9 @@ func (d *consumer) close(lost bool) error {
 	d.closed.Store(true)
 	switch {
 	case d.pulled != nil:
-		s := backend.Settlement{Ticket: *d.pulled, Verdict: machine.VerdictRelease}
+		s := backend.Settlement{Ticket: *d.pulled, Verdict: model.SettleRelease}
 		if lost {
-			s.Verdict = machine.VerdictNack
+			s.Verdict = model.SettleNack
 		}
 		_, err := d.Settle(context.Background(), s)
 		return err
@@ -327,7 +327,7 @@ var slabs = sync.Pool{New: func() any { return new(payload.Slab) }}
 
 func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int) {
 	d.sendEpoch() // the consumer may just have become the active one
-	var m machine.Message
+	var m model.Message
 	details, err := d.Read(got, slab, &m)
 	if err != nil && !errors.Is(err, backend.ErrUnreadable) {
 		return 1 // the delivery or the consumer has ended

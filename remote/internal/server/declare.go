@@ -11,8 +11,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -24,7 +25,7 @@ func init() {
 	handle(protocol.Reconcile, afterPublishes, (*session).reconcile)
 	handleAction(protocol.Delete, afterPublishes, (*session).delete)
 	handleAction(protocol.Check, afterPublishes, func(c *session, _ context.Context, a protocol.Declarations) error {
-		if err := machine.ValidateDeclarations(a.All); err != nil {
+		if err := model.ValidateDeclarations(a.All); err != nil {
 			return err
 		}
 		if err := c.checkLocks(a.All); err != nil {
@@ -44,10 +45,10 @@ func init() {
 	handle(protocol.Topology, largeResult, (*session).follow)
 }
 
-func (c *session) mayDeclareAll(ds []machine.Declaration, removes bool) error {
-	validate := machine.ValidateDeclarations
+func (c *session) mayDeclareAll(ds []model.Declaration, removes bool) error {
+	validate := model.ValidateDeclarations
 	if removes {
-		validate = machine.ValidateRemovals
+		validate = model.ValidateRemovals
 	}
 	if err := backend.CheckCount(len(ds)); err != nil {
 		return err
@@ -68,10 +69,10 @@ const exclusiveTimeout = 10 * time.Second
 
 // declare checks ds and calls change, which may create them. In the log an exclusive queue belongs to the server's broker, so the session
 // records which ones belong to its client. For that it must learn the outcome, so the client cannot cancel such a change.
-func (c *session) declare(ctx context.Context, ds []machine.Declaration, change func(context.Context) error) error {
+func (c *session) declare(ctx context.Context, ds []model.Declaration, change func(context.Context) error) error {
 	var exclusive []string
 	for _, d := range ds {
-		if q, ok := d.(machine.Settings); ok && q.Exclusive {
+		if q, ok := d.(model.Settings); ok && q.Exclusive {
 			exclusive = append(exclusive, q.Name)
 		}
 	}
@@ -101,9 +102,9 @@ func (c *session) own(names []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.owned == nil {
-		c.owned = map[machine.QueueID]string{}
+		c.owned = map[model.QueueID]string{}
 	}
-	maps.DeleteFunc(c.owned, func(id machine.QueueID, _ string) bool { return t.Deleted(id) })
+	maps.DeleteFunc(c.owned, func(id model.QueueID, _ string) bool { return t.Deleted(id) })
 	for _, name := range names {
 		if def, ok := t.Queue(name); ok && def.Exclusive {
 			c.owned[def.ID] = name
@@ -123,10 +124,10 @@ func (c *session) deleteOwned() {
 	c.exclusive <- struct{}{}
 	defer func() { <-c.exclusive }()
 	t, _ := c.backend.Topology()
-	var ds []machine.Declaration
+	var ds []model.Declaration
 	for id, name := range owned {
 		if !t.Deleted(id) {
-			ds = append(ds, machine.Settings{Name: name})
+			ds = append(ds, model.Settings{Name: name})
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
@@ -142,7 +143,7 @@ func (c *session) checkLock(queue string) error {
 	return c.checkLockIn(t, queue)
 }
 
-func (c *session) checkLockIn(t *machine.Topology, queue string) error {
+func (c *session) checkLockIn(t *topology.Topology, queue string) error {
 	def, _ := t.Queue(queue)
 	if !def.Exclusive {
 		return nil
@@ -155,12 +156,12 @@ func (c *session) checkLockIn(t *machine.Topology, queue string) error {
 	return nil
 }
 
-func (c *session) checkLocks(ds []machine.Declaration) error {
+func (c *session) checkLocks(ds []model.Declaration) error {
 	t, _ := c.backend.Topology()
 	for _, d := range ds {
 		var name string
 		switch d := d.(type) {
-		case machine.Settings:
+		case model.Settings:
 			name = d.Name
 		case route.Binding:
 			name = d.Queue
@@ -175,7 +176,7 @@ func (c *session) checkLocks(ds []machine.Declaration) error {
 func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 	if len(a.All) == 1 {
 		switch a.All[0].(type) {
-		case machine.Settings, machine.Schedule:
+		case model.Settings, model.Schedule:
 			if err := c.mayDeclareAll(a.All, false); err != nil {
 				return err
 			}
@@ -188,7 +189,7 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 	return engine.Invalid("Declaration", "is not one Queue or Schedule")
 }
 
-func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done machine.Reconciled, err error) {
+func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done model.Reconciled, err error) {
 	err = a.Options.Check()
 	if err == nil && (a.Options.Prune || a.Options.Version != 0) { // both affect declarations that the call does not name
 		err = c.may(Access{Action: Administer})
@@ -207,7 +208,7 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 }
 
 func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
-	if a.Only&^(machine.OnlyUnused|machine.OnlyEmpty) != 0 {
+	if a.Only&^(model.OnlyUnused|model.OnlyEmpty) != 0 {
 		return engine.Invalid("DeleteOnly", "has an unknown condition")
 	}
 	if err := c.mayDeclareAll(a.All, true); err != nil {
@@ -219,7 +220,7 @@ func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
 // topologyCache assigns a version to the current topology, so that a client fetches it only when it has changed.
 type topologyCache struct {
 	mu      sync.Mutex
-	of      *machine.Topology
+	of      *topology.Topology
 	version string
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -85,7 +85,7 @@ func (c *session) mayAddSteps(ctx context.Context, a *backend.FlowAddition) erro
 	}
 	query := backend.FlowQuery{ID: a.Flow}
 	if a.Parent != "" {
-		query.Steps = &machine.StepQuery{Names: []string{a.Parent}}
+		query.Steps = &model.StepQuery{Names: []string{a.Parent}}
 	}
 	have, err := c.backend.Flow(ctx, query)
 	switch {

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -91,9 +91,9 @@ func (d *consumer) saveProgress(ctx context.Context, a protocol.Progressing) (no
 	return none, d.SaveProgress(ctx, a.Ticket, a.Progress)
 }
 
-func (d *consumer) progress(ctx context.Context, a protocol.Progressing) (machine.Progress, error) {
+func (d *consumer) progress(ctx context.Context, a protocol.Progressing) (model.Progress, error) {
 	if !d.holds(a.Ticket) {
-		return machine.Progress{}, errOutOfRange
+		return model.Progress{}, errOutOfRange
 	}
 	return d.Progress(ctx, a.Ticket)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -39,15 +39,15 @@ type publisher struct {
 type submitter struct {
 	ctx             *requestContext
 	cancel          func(error)
-	claimed, sender uint64        // the last argument and result of senderOf
-	stamp           machine.Stamp // a local variable would escape through the backend's interface
+	claimed, sender uint64      // the last argument and result of senderOf
+	stamp           model.Stamp // a local variable would escape through the backend's interface
 }
 
 type decodedPublish struct {
 	*request
-	m     machine.Message
-	id    machine.MessageID
-	stamp machine.Stamp
+	m     model.Message
+	id    model.MessageID
+	stamp model.Stamp
 }
 
 type queuedPublish struct {
@@ -148,7 +148,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	}
 	with.stamp = d.stamp
 	with.stamp.Sender = with.sender
-	id := machine.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
+	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
 	pending := c.backend.Relay(with.ctx, d.m, id, patient, d.request)
 	c.mu.Lock()
 	d.cancel = nil

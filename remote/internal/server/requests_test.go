@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/wire"
@@ -105,15 +105,15 @@ func commandOf(op protocol.Op, s backend.Settlement, number int64) []byte {
 	return (&protocol.Command{Op: op, Consumer: 1, Settlement: s, Number: number}).AppendTo(nil)
 }
 
-func publishOf(id uint64, m machine.Message) []byte {
-	made := machine.MessageID{Stamp: &machine.Stamp{Sender: 1, Seq: id, Floor: id}}
+func publishOf(id uint64, m model.Message) []byte {
+	made := model.MessageID{Stamp: &model.Stamp{Sender: 1, Seq: id, Floor: id}}
 	return protocol.AppendPublish(nil, id, made, &m, codec.EncodeHeaders(m.Headers))
 }
 
 var held = backend.Ticket{Tag: 1}
 
 func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
-	valid := publishOf(firstFreeID, machine.Message{RoutingKey: "q"})
+	valid := publishOf(firstFreeID, model.Message{RoutingKey: "q"})
 	foreign := backend.Settlement{Ticket: backend.Ticket{Tag: 2}}
 	settle := func(s backend.Settlement) []byte { s.Ticket = held; return commandOf(protocol.OpSettle, s, 0) }
 	for name, c := range map[string]struct {
@@ -125,7 +125,7 @@ func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
 		"a server's frame":  {protocol.FrameConfirms, nil, "unknown frame kind"},
 		"a call":            {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "open"}, 0), `unknown call "open"`},
 		"its arguments":     {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "purge"}, 7), "arguments of purge"},
-		"an old id":         {protocol.FramePublish, publishOf(1, machine.Message{}), "follows request"},
+		"an old id":         {protocol.FramePublish, publishOf(1, model.Message{}), "follows request"},
 		"half a publish":    {protocol.FramePublish, valid[:len(valid)/2], "malformed publish"},
 		"a verdict":         {protocol.FrameCommand, settle(backend.Settlement{Verdict: 9}), "out of range"},
 		"a pause":           {protocol.FrameCommand, settle(backend.Settlement{Verdict: 1, Pause: 1 << 62}), "out of range"},
@@ -172,26 +172,26 @@ func TestVersions(t *testing.T) {
 }
 
 func addSeeds(f *testing.F) {
-	m := machine.Message{RoutingKey: "q", ID: "id", Headers: map[string]any{"h": 1}, TTL: time.Hour, Delay: 1, Body: []byte("body")}
-	own := machine.Message{RoutingKey: "q", MaxRetries: 2, Retry: &machine.Backoff{Pauses: []time.Duration{1}}}
-	ms, id := []machine.Message{m, own}, uint64(firstFreeID)
-	at := backend.Locator{Queue: "q", Position: machine.Position{Seq: 5, State: machine.StateReady}}
-	dead := backend.Locator{Queue: bourse.ParkingQueue, Position: machine.Position{Seq: 1}}
-	queue := machine.Settings{Name: "q", Priorities: 2, MaxRetries: 3, TTL: time.Hour, DeadLetter: machine.DeadLetter{RoutingKey: "r"}}
-	ds := []machine.Declaration{
-		route.Exchange{Name: "x", Kind: 1}, machine.Settings{Name: "r", Shards: 2, MaxMessages: 5},
+	m := model.Message{RoutingKey: "q", ID: "id", Headers: map[string]any{"h": 1}, TTL: time.Hour, Delay: 1, Body: []byte("body")}
+	own := model.Message{RoutingKey: "q", MaxRetries: 2, Retry: &model.Backoff{Pauses: []time.Duration{1}}}
+	ms, id := []model.Message{m, own}, uint64(firstFreeID)
+	at := backend.Locator{Queue: "q", Position: model.Position{Seq: 5, State: model.StateReady}}
+	dead := backend.Locator{Queue: bourse.ParkingQueue, Position: model.Position{Seq: 1}}
+	queue := model.Settings{Name: "q", Priorities: 2, MaxRetries: 3, TTL: time.Hour, DeadLetter: model.DeadLetter{RoutingKey: "r"}}
+	ds := []model.Declaration{
+		route.Exchange{Name: "x", Kind: 1}, model.Settings{Name: "r", Shards: 2, MaxMessages: 5},
 		route.Binding{Exchange: "x", Queue: "q"},
-		machine.Schedule{Name: "s", Cron: "@daily", Message: machine.Message{RoutingKey: "q"}},
+		model.Schedule{Name: "s", Cron: "@daily", Message: model.Message{RoutingKey: "q"}},
 	}
-	nack := backend.Settlement{Ticket: held, Verdict: machine.VerdictNack, Pause: time.Second, Note: "note"}
-	done := backend.Settlement{Ticket: held, Verdict: machine.VerdictDone, Result: new("result"), Sync: true}
+	nack := backend.Settlement{Ticket: held, Verdict: model.SettleNack, Pause: time.Second, Note: "note"}
+	done := backend.Settlement{Ticket: held, Verdict: model.SettleDone, Result: new("result"), Sync: true}
 	for _, body := range [][]byte{
-		callOf(id, protocol.PublishAtomic, protocol.Transaction{Messages: ms, First: machine.MessageID{Stamp: &machine.Stamp{Seq: 1}}}),
+		callOf(id, protocol.PublishAtomic, protocol.Transaction{Messages: ms, First: model.MessageID{Stamp: &model.Stamp{Seq: 1}}}),
 		callOf(id, protocol.Declare, protocol.Declarations{All: ds}),
-		callOf(id, protocol.Update, protocol.Declarations{All: []machine.Declaration{queue}}),
+		callOf(id, protocol.Update, protocol.Declarations{All: []model.Declaration{queue}}),
 		callOf(id, protocol.Reconcile, protocol.Reconciling{All: ds, Options: backend.ReconcileOptions{Prune: true, Version: 1}}),
-		callOf(id, protocol.Delete, protocol.Deleting{All: append(ds, queue), Only: machine.OnlyEmpty}),
-		callOf(id, protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: machine.ChangePriority, Priority: 1}}),
+		callOf(id, protocol.Delete, protocol.Deleting{All: append(ds, queue), Only: model.OnlyEmpty}),
+		callOf(id, protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangePriority, Priority: 1}}),
 		callOf(id, protocol.Replace, protocol.Replacing{Locator: at, Ref: 1, Message: m}),
 		callOf(id, protocol.Replay, protocol.Replaying{Moves: []backend.Locator{dead, at}}),
 		callOf(id, protocol.Browse, backend.BrowseRequest{Queue: "q", States: 255, Cursor: backend.Cursor{After: at.Position, End: 9}}),
@@ -199,8 +199,8 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
 		callOf(id, protocol.Track, protocol.Tracking{Queue: "q", ID: "id", Durable: true}),
 		callOf(id, protocol.Watch, protocol.Watching{Queue: "q", ID: "id"}),
-		callOf(id, protocol.Finished, backend.FinishedRequest{Queue: "q", Before: machine.ListEnd, Limit: 5}),
-		callOf(id, protocol.SaveProgress, protocol.Progressing{Consumer: 1, Ticket: held, Progress: machine.Progress{Done: 1}}),
+		callOf(id, protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 5}),
+		callOf(id, protocol.SaveProgress, protocol.Progressing{Consumer: 1, Ticket: held, Progress: model.Progress{Done: 1}}),
 		callOf(id, protocol.Progress, protocol.Progressing{Consumer: 1, Ticket: held}),
 		callOf(id, protocol.Pause, protocol.Pausing{Queue: "q", Paused: true}),
 		callOf(id, protocol.Backup, protocol.BackupPiece{Backup: 1, First: true}),

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -108,7 +108,7 @@ func queueOf(args any) string {
 	case backend.Locator:
 		return a.Queue
 	case backend.FlowQuery, backend.FlowsQuery:
-		return machine.ParkingQueue // where flows live
+		return model.ParkingQueue // where flows live
 	}
 	return ""
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
+	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -38,7 +39,7 @@ type session struct {
 	workers sync.WaitGroup     // the publisher and the calls; added to under mu while ending is nil
 
 	published, delivered atomic.Uint64
-	topology             *machine.Topology // the one whose settings the consumers have; owned by the sender
+	topology             *topology.Topology // the one whose settings the consumers have; owned by the sender
 	waiting              waitingLine
 	publisher            publisher
 
@@ -55,8 +56,8 @@ type session struct {
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
 	outbox    outbox
 	consumers map[uint64]*consumer
-	owned     map[machine.QueueID]string           // its exclusive queues
-	inboxes   map[machine.QueueID]backend.Consumer // the consumers behind Get, for the queues that have an inbox
+	owned     map[model.QueueID]string           // its exclusive queues
+	inboxes   map[model.QueueID]backend.Consumer // the consumers behind Get, for the queues that have an inbox
 	backups   map[uint64]*backup
 }
 
@@ -96,7 +97,7 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 	c := &session{
 		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
 		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), results: newResultSlots(),
-		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[machine.QueueID]backend.Consumer{},
+		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[model.QueueID]backend.Consumer{},
 	}
 	c.link = link.New(c.notify)
 	c.link.Broken = c.bodyGone

@@ -3,12 +3,12 @@ package server
 import (
 	"github.com/boursemq/bourse/internal/amqpuser"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
 // mayAuthor checks a message whose content the client decides. AMQP consumers take its user-id for the verified name of its author.
-func (c *session) mayAuthor(m *machine.Message) error {
+func (c *session) mayAuthor(m *model.Message) error {
 	if c.Authorize == nil {
 		return nil
 	}

@@ -1,0 +1,85 @@
+package model
+
+import (
+	"strconv"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file has the validation and encoding of the queue settings that came with engine.FeatureAMQP.
+
+// AMQPField returns the name of a field of d that needs engine.FeatureAMQP, or "" if none is set.
+func AMQPField(d Declaration) string {
+	switch d := d.(type) {
+	case route.Exchange:
+		return d.AMQPField()
+	case Settings:
+		return d.amqpField()
+	case route.Binding:
+		if d.Note != "" {
+			return "Binding.Note"
+		}
+	case Schedule:
+		if field := d.Message.AMQPField(); field != "" {
+			return "Schedule." + field
+		}
+	}
+	return ""
+}
+
+func (d *Settings) amqpField() string {
+	switch {
+	case d.DeleteOnCancel:
+		return "Queue.DeleteOnCancel"
+	case d.AllowGet:
+		return "Queue.AllowGet"
+	case d.DeadLetter.EmptyKey:
+		return "Queue.DeadLetter.EmptyKey"
+	case d.DeadLetter.DefaultExchange:
+		return "Queue.DeadLetter.DefaultExchange"
+	case d.Note != "":
+		return "Queue.Note"
+	}
+	return ""
+}
+
+func (d *Settings) validateAMQP() *engine.InvalidError {
+	switch to := &d.DeadLetter; {
+	case d.DeleteOnCancel && d.Transient:
+		return engine.Invalid("Queue.DeleteOnCancel", "is set together with Transient; set AutoDelete instead")
+	case d.DeleteOnCancel && d.Shards != 0:
+		return engine.Invalid("Queue.Shards", "is set together with DeleteOnCancel: one shard could be deleted without the others")
+	case d.AllowGet && !d.SingleActiveConsumer:
+		return engine.Invalid("Queue.AllowGet", "is set without SingleActiveConsumer, where Get works anyway")
+	case to.DefaultExchange && (to.Exchange != "" || to.RoutingKey != "" || to.Discard):
+		return engine.Invalid("Queue.DeadLetter.DefaultExchange", "is set together with Exchange, RoutingKey or Discard")
+	case to.EmptyKey && (to.RoutingKey != "" || !to.HasTarget()):
+		return engine.Invalid("Queue.DeadLetter.EmptyKey", "needs an Exchange or DefaultExchange, and no RoutingKey")
+	}
+	return route.ValidateNote("Queue.Note", d.Note)
+}
+
+func (d *Settings) compareAMQP(have *Settings, f *route.Differences) {
+	flag := func(field string, have, want bool) { f.Add(field, strconv.FormatBool(have), strconv.FormatBool(want)) }
+	flag("DeleteOnCancel", have.DeleteOnCancel, d.DeleteOnCancel)
+	flag("AllowGet", have.AllowGet, d.AllowGet)
+	flag("DeadLetter.EmptyKey", have.DeadLetter.EmptyKey, d.DeadLetter.EmptyKey)
+	flag("DeadLetter.DefaultExchange", have.DeadLetter.DefaultExchange, d.DeadLetter.DefaultExchange)
+}
+
+func (d *Settings) appendAMQP(dst []byte) []byte {
+	for _, set := range [...]bool{d.DeleteOnCancel, d.AllowGet, d.DeadLetter.EmptyKey, d.DeadLetter.DefaultExchange} {
+		dst = wire.AppendBool(dst, set)
+	}
+	return wire.AppendString(dst, d.Note)
+}
+
+func (d *Settings) decodeAMQP(r *wire.Reader) {
+	d.DeleteOnCancel = r.Bool()
+	d.AllowGet = r.Bool()
+	d.DeadLetter.EmptyKey = r.Bool()
+	d.DeadLetter.DefaultExchange = r.Bool()
+	d.Note = r.String()
+}

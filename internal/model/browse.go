@@ -1,0 +1,36 @@
+package model
+
+import "github.com/boursemq/bourse/engine"
+
+// Item is a message as Look finds it.
+type Item struct {
+	Position Position
+	Entry    Entry
+	At       Instant // delayed: until when; unacked: the deadline; dying: since when
+	Expires  Instant // ready and delayed; 0: never
+	Holder   ConsumerID
+	Tag      uint64
+	Reason   DeathReason
+	Note     string
+	Error    string // of the latest failed delivery
+	Progress string // see Progress.Encode; "": none
+	Shard    string // see Settings.ShardName
+}
+
+// BrowsePage is how many messages a caller reads at a time while it holds the lock of the replica.
+const BrowsePage = 64
+
+// BrowseSlots is how many slots of the ledger one Look reads at most.
+const BrowseSlots = 4096
+
+// Entry describes a message without its content: where the log has it, and what has happened to it in its queue.
+type Entry struct {
+	Seq        uint64     // order of arrival in the queue, from 1
+	Ref        engine.Ref // the command in the log that holds the message
+	Arrived    Instant    // when the message entered the queue
+	Size       uint32     // uncompressed bytes of the command at Ref, or of the message's part of it
+	Deliveries uint32     // how often the message was delivered
+	Failures   uint32     // how many deliveries failed
+	Level      uint8      // priority level; the highest is served first
+	Part       uint8      // which message of the command at Ref, from 1; 0 if the command holds a single message
+}

@@ -1,0 +1,24 @@
+package model
+
+import (
+	"math"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+func DecodeUint32(r *wire.Reader) uint32 {
+	v := r.Uvarint()
+	if v > math.MaxUint32 {
+		r.Fail()
+		return 0
+	}
+	return uint32(v)
+}
+
+// bit returns 1 for true and 0 for false.
+func bit(set bool) uint64 {
+	if set {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,75 @@
+package model
+
+// FlowState is the state of a flow as a whole.
+type FlowState uint8
+
+const (
+	FlowRunning FlowState = iota
+	FlowDone
+	FlowFailed
+	FlowCancelled
+)
+
+// FlowStatus describes a flow.
+type FlowStatus struct {
+	Number uint64 // higher for a later flow
+	ID     string
+	Run    int64
+	FlowSettings
+	State        FlowState
+	Open         bool // its submitter has not added all steps yet
+	Stopping     bool
+	Began, Ended Instant
+	Counts       []int // by StepState, without the callbacks
+	Queues       []QueueID
+	Forgotten    int  // done steps that are no longer listed, see flowtrim.go
+	LostResults  bool // some of them had a result
+}
+
+// StepState is the state of a step in its flow. The values are part of the format.
+type StepState uint8
+
+const (
+	StepWaiting   StepState = iota // for other steps
+	StepReleased                   // on the way to its queue, or in it
+	StepDead                       // dead-lettered, and the flow waits for the replay
+	StepReplayed                   // in its queue again
+	StepDone                       // this state and the following are final
+	StepFailed                     // dead for good
+	StepCancelled                  // removed, or never released
+	StepSkipped                    // OnSuccess of a flow that did not succeed
+	StepStates
+)
+
+func (s StepState) Final() bool { return s >= StepDone }
+
+// Ran reports whether a step has certainly left its queue, so that the outcome there is its own.
+func (s StepState) Ran() bool { return s == StepDone || s == StepDead }
+
+// StepStatus describes a step.
+type StepStatus struct {
+	Name, Kind string
+	Order      int // rises in the order in which the steps of a flow were added; 0 for a numbered step without dependencies
+	Queue      QueueID
+	State      StepState
+	Parent     string
+	Adds       bool // it is the parent of other steps
+	After      []string
+	Text       string // the result, or why it has ended
+	Dropped    bool   // the text did not fit into MaxFlowResultBytes, or was forgotten
+	Partial    bool   // After leaves out steps that were forgotten
+}
+
+// StepQuery selects the steps of a flow.
+type StepQuery struct {
+	Names  []string // if there are any, only these, in this order
+	States uint8    // a bit for each StepState; 0: all
+	Parent string   // if not "", only the steps that it has added
+	From   uint64   // StepPage.Next of the page before
+}
+
+// StepPage is some steps of a flow. It may be empty before the end.
+type StepPage struct {
+	Steps []StepStatus
+	Next  uint64 // 0: there are no more
+}

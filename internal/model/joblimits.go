@@ -1,0 +1,70 @@
+package model
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file has Settings.Concurrency and Settings.BackoffFreesGroup, and the encoding of the settings that came with them.
+
+func (d *Settings) validateJobLimits() *engine.InvalidError {
+	if d.Concurrency < 0 || d.Concurrency > MaxConcurrency {
+		return engine.Invalid("Queue.Concurrency", "is %d, want 0 (no limit) to %d", d.Concurrency, MaxConcurrency)
+	}
+	err := d.GroupRate.Validate()
+	if err != nil {
+		err.Field = "Queue.GroupRate" + strings.TrimPrefix(err.Field, "Queue.Rate")
+	}
+	return err
+}
+
+func (d *Settings) compareJobLimits(have *Settings, f *route.Differences) {
+	f.Add("Concurrency", strconv.Itoa(have.Concurrency), strconv.Itoa(d.Concurrency))
+	d.GroupRate.compare("GroupRate", have.GroupRate, f)
+	f.Add("BackoffFreesGroup", strconv.FormatBool(have.BackoffFreesGroup), strconv.FormatBool(d.BackoffFreesGroup))
+}
+
+// WorkflowField returns the name of a setting that needs RulesWorkflows, or "" if d has none.
+func (d *Settings) WorkflowField() string {
+	switch {
+	case d.Concurrency != 0:
+		return "Queue.Concurrency"
+	case d.GroupRate != Rate{}:
+		return "Queue.GroupRate"
+	case d.BackoffFreesGroup:
+		return "Queue.BackoffFreesGroup"
+	case d.Status.List:
+		return "Queue.Status.List"
+	}
+	return d.Dedup.WorkflowField()
+}
+
+func (d *Dedup) WorkflowField() string {
+	switch {
+	case d.UntilStarted:
+		return "Queue.Dedup.UntilStarted"
+	case d.OnDuplicate == DebounceWaiting:
+		return "Queue.Dedup.OnDuplicate"
+	}
+	return ""
+}
+
+func (d *Settings) hasJobLimits() bool {
+	return d.Concurrency != 0 || d.GroupRate != Rate{} || d.BackoffFreesGroup || d.Status.List
+}
+
+func (d *Settings) appendJobLimits(dst []byte) []byte {
+	dst = d.GroupRate.appendTo(wire.AppendVarint(dst, int64(d.Concurrency)))
+	return wire.AppendBool(wire.AppendBool(dst, d.BackoffFreesGroup), d.Status.List)
+}
+
+func (d *Settings) decodeJobLimits(r *wire.Reader) {
+	d.Concurrency = r.Int()
+	d.GroupRate = decodeRate(r)
+	d.BackoffFreesGroup = r.Bool()
+	d.Status.List = r.Bool()
+}

@@ -1,0 +1,65 @@
+package model
+
+import (
+	"strconv"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Overflow says what happens at Settings.MaxMessages or Settings.MaxBytes.
+type Overflow uint8
+
+const (
+	// RejectPublish refuses the new message.
+	RejectPublish Overflow = iota
+	// DropHead makes room: the oldest message of the lowest level dies, then the next, until the new one fits. That may be the new one
+	// itself.
+	DropHead
+	// DeadLetterHead is DropHead for a queue whose dead messages go to another queue, so that what is evicted is never dropped.
+	DeadLetterHead
+	// Block lets publishers wait for room, in the order in which they came.
+	Block
+)
+
+func (o Overflow) String() string {
+	if o <= Block {
+		return [...]string{RejectPublish: "RejectPublish", DropHead: "DropHead", DeadLetterHead: "DeadLetterHead", Block: "Block"}[o]
+	}
+	return "overflow " + strconv.Itoa(int(o))
+}
+
+// validateLimits checks the fields of a queue that limit its length.
+func (d Settings) validateLimits() *engine.InvalidError {
+	switch {
+	case d.MaxMessages < 0:
+		return engine.Invalid("Queue.MaxMessages", "is %d, which is negative", d.MaxMessages)
+	case d.MaxBytes < 0:
+		return engine.Invalid("Queue.MaxBytes", "is %d, which is negative", d.MaxBytes)
+	case d.Overflow > Block:
+		return engine.Invalid("Queue.Overflow", "is %d, which is not a valid overflow policy", d.Overflow)
+	case d.Overflow != RejectPublish && d.MaxMessages == 0 && d.MaxBytes == 0:
+		return engine.Invalid("Queue.Overflow", "is %v, but neither MaxMessages nor MaxBytes is set", d.Overflow)
+	case d.Overflow == DeadLetterHead && !d.DeadLetter.HasTarget():
+		return engine.Invalid("Queue.Overflow", "is DeadLetterHead, but there is no DeadLetter.Exchange or DeadLetter.RoutingKey")
+	}
+	return nil
+}
+
+// compareLimits is Settings.Compare for these fields.
+func (d Settings) compareLimits(have Settings, f *route.Differences) {
+	f.Add("MaxMessages", strconv.FormatInt(have.MaxMessages, 10), strconv.FormatInt(d.MaxMessages, 10))
+	f.Add("MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
+	f.Add("Overflow", have.Overflow.String(), d.Overflow.String())
+}
+
+// Limited reports whether the length of the queue is limited.
+func (d *Settings) Limited() bool { return d.MaxMessages > 0 || d.MaxBytes > 0 }
+
+// Evicts reports whether the queue evicts messages to make room for new ones.
+func (d *Settings) Evicts() bool { return d.Overflow == DropHead || d.Overflow == DeadLetterHead }
+
+// Exceeds reports whether a length is above the limits.
+func (d *Settings) Exceeds(messages, bytes int64) bool {
+	return d.MaxMessages > 0 && messages > d.MaxMessages || d.MaxBytes > 0 && bytes > d.MaxBytes
+}

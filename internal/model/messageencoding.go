@@ -1,0 +1,261 @@
+package model
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A message in a command, behind the queue ids:
+//
+//	flags        uvarint   which of the optional fields are there
+//	priority     1 byte
+//	ttl          uvarint, nanoseconds; 0: NoWait     if FlagTTL
+//	ready at     varint, an instant                  if FlagReadyAt; a time of day if FlagTimeOfDay, else one of the proposer
+//	group        length and bytes                    if FlagGroup
+//	saved        uvarint, by how much the body is shorter if FlagCompressed
+//	stamp        see Stamp.AppendTo                  if FlagStamp
+//	job          see appendJob                       if FlagJob
+//	id           length and bytes if FlagGivenID, else the 16 bytes that the broker made
+//	exchange     length and bytes
+//	routing key  length and bytes
+//	timestamp    varint, nanoseconds                 if FlagTimestamp
+//	headers      length and bytes, see route.AppendHeaders if FlagHeaders
+//	properties   length and bytes                    if FlagProperties
+//	more keys    length and bytes, see appendKeys    if FlagMoreKeys
+//	deaths       length and bytes, see appendDeaths  if FlagDeaths
+//	body         the rest; if FlagCompressed one block of S2, see package payload
+const (
+	FlagGivenID uint64 = 1 << iota
+	FlagTimestamp
+	FlagHeaders
+	FlagDeaths
+	FlagTTL
+	FlagReadyAt
+	FlagGroup
+	FlagCompressed
+	FlagTimeOfDay
+	FlagStamp
+	FlagJob
+	FlagProperties
+	FlagMoreKeys
+	FlagsKnown = 1<<iota - 1 // all of them
+)
+
+// Attributes are the fields of a message that decide what a queue does with it. They come first, so that the rest need not be decoded.
+type Attributes struct {
+	Flags    uint64
+	Priority uint8
+	TTL      time.Duration
+	ReadyAt  Instant // 0: at once
+	Part     uint8   // its number in a transaction, else 0; not decoded
+	IDKey    IDKey   // only set where a queue remembers ids, since the id comes behind the attributes
+	Group    []byte  // a slice of the command
+	Saved    int     // by how much compression has made the body shorter; 0: it is not compressed
+	Stamp    Stamp   // if FlagStamp
+	Job      []byte  // if FlagJob, see DecodeJob; a slice of the command
+}
+
+// Decode reads what AppendMessage wrote into a, which is the zero value. It fills in a value of the caller, as Envelope.Decode does: each
+// message is decoded several times, and to return so much costs more than to read it.
+func (a *Attributes) Decode(r *wire.Reader) {
+	a.Flags = r.Uvarint()
+	if a.Flags&^FlagsKnown != 0 {
+		r.Fail()
+	}
+	a.Priority = r.Byte()
+	if a.Flags&FlagTTL != 0 {
+		ttl := r.Uvarint()
+		if ttl > uint64(MaxDelay) {
+			r.Fail()
+		}
+		a.TTL = time.Duration(ttl)
+		if ttl == 0 {
+			a.TTL = NoWait
+		}
+	}
+	if a.Flags&FlagReadyAt != 0 {
+		a.ReadyAt = Instant(r.Varint())
+		if a.ReadyAt == 0 {
+			r.Fail()
+		}
+	} else if a.Flags&FlagTimeOfDay != 0 {
+		r.Fail()
+	}
+	if a.Flags&FlagGroup != 0 {
+		a.Group = r.Bytes()
+		if len(a.Group) == 0 || len(a.Group) > route.MaxNameBytes {
+			r.Fail()
+		}
+	}
+	if a.Flags&FlagCompressed != 0 {
+		a.Saved = int(min(r.Uvarint(), MaxBodyBytes+1))
+		if a.Saved > MaxBodyBytes || a.Saved <= a.compressedCost() {
+			r.Fail()
+			a.Saved = 0
+		}
+	}
+	if a.Flags&FlagStamp != 0 {
+		a.Stamp = DecodeStamp(r)
+	}
+	if a.Flags&FlagJob != 0 {
+		a.Job = r.Bytes()
+		if _, _, ok := DecodeJob(a.Job); !ok {
+			r.Fail()
+		}
+	}
+}
+
+// compressedCost is by how much the attributes are longer because the body is compressed.
+func (a *Attributes) compressedCost() int {
+	return wire.UvarintLen(a.Flags) - wire.UvarintLen(a.Flags&^FlagCompressed) + wire.UvarintLen(uint64(a.Saved))
+}
+
+// UncompressedSize returns what the size of a message with these attributes would be without compression. Queues count by that.
+func (a *Attributes) UncompressedSize(size int) uint32 {
+	if a.Flags&FlagCompressed == 0 {
+		return uint32(size)
+	}
+	return uint32(size + a.Saved - a.compressedCost())
+}
+
+// Compressed is a compressed body as a log keeps it.
+type Compressed struct {
+	Block  []byte // one block of S2, which begins with the length of the body
+	Saved  int    // by how much it is shorter than the body
+	Memory []byte // holds Block, and has room for the next
+}
+
+// AppendMessage appends m to a command, with the id that the broker made, which counts if m has none, and the history of its deaths.
+func AppendMessage(dst []byte, m *Message, made MessageID, deaths []Death) []byte {
+	return AppendCompressed(dst, m, nil, made, deaths)
+}
+
+// AppendCompressed is AppendMessage for a message whose body is in c. If c is nil, the body is in m.
+func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death) []byte {
+	return AppendResumed(dst, m, c, made, deaths, "")
+}
+
+// AppendResumed is AppendCompressed for a message that takes its encoded Progress from one queue to another.
+func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string) []byte {
+	return appendEncoded(dst, m, c, made, deaths, progress, m.EncodedHeaders())
+}
+
+// EncodedHeaders returns the valid headers and the timeout of m as they are stored; nil if it has none.
+func (m *Message) EncodedHeaders() []byte {
+	if len(m.Headers) == 0 && m.Timeout == 0 {
+		return nil
+	}
+	return route.AppendHeaders(nil, m.storedHeaders())
+}
+
+// AppendStep is AppendCompressed for a message with an ID. It stores headers, a result of EncodedHeaders, in place of those of m.
+func AppendStep(dst []byte, m *Message, c *Compressed, headers []byte) []byte {
+	return appendEncoded(dst, m, c, MessageID{}, nil, "", headers)
+}
+
+func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string, headers []byte) []byte {
+	flags := uint64(0)
+	if m.OwnRetries() || progress != "" {
+		flags |= FlagJob
+	}
+	if c != nil {
+		flags |= FlagCompressed
+	}
+	if made.Stamp != nil {
+		flags |= FlagStamp
+	}
+	if m.ID != "" {
+		flags |= FlagGivenID
+	}
+	if !m.Timestamp.IsZero() {
+		flags |= FlagTimestamp
+	}
+	if headers != nil {
+		flags |= FlagHeaders
+	}
+	if len(deaths) > 0 {
+		flags |= FlagDeaths
+	}
+	if len(m.Properties) > 0 {
+		flags |= FlagProperties
+	}
+	if len(m.MoreKeys) > 0 {
+		flags |= FlagMoreKeys
+	}
+	readyAt := Instant(0)
+	if !m.DeliverAt.IsZero() {
+		readyAt = Instant(m.DeliverAt.UnixNano())
+	}
+	if readyAt != 0 {
+		flags |= FlagReadyAt
+		if m.Timed() {
+			flags |= FlagTimeOfDay
+		}
+	}
+	if m.TTL != 0 {
+		flags |= FlagTTL
+	}
+	if m.GroupID != "" {
+		flags |= FlagGroup
+	}
+	dst = append(wire.AppendUvarint(dst, flags), m.Priority)
+	if m.TTL != 0 {
+		dst = wire.AppendUvarint(dst, uint64(max(m.TTL, 0)))
+	}
+	if readyAt != 0 {
+		dst = wire.AppendVarint(dst, int64(readyAt))
+	}
+	if m.GroupID != "" {
+		dst = wire.AppendString(dst, m.GroupID)
+	}
+	if c != nil {
+		dst = wire.AppendUvarint(dst, uint64(c.Saved))
+	}
+	if made.Stamp != nil {
+		dst = made.Stamp.AppendTo(dst)
+	}
+	if flags&FlagJob != 0 {
+		dst = appendJob(dst, m, progress)
+	}
+	if m.ID != "" {
+		dst = wire.AppendString(dst, m.ID)
+	} else {
+		dst = wire.AppendUint64(dst, made.Instance)
+		dst = wire.AppendUint64(dst, made.Number)
+	}
+	dst = wire.AppendString(dst, m.Exchange)
+	dst = wire.AppendString(dst, m.RoutingKey)
+	if flags&FlagTimestamp != 0 {
+		dst = wire.AppendVarint(dst, m.Timestamp.UnixNano())
+	}
+	if flags&FlagHeaders != 0 {
+		dst = wire.AppendBytes(dst, headers)
+	}
+	if flags&FlagProperties != 0 {
+		dst = wire.AppendBytes(dst, m.Properties)
+	}
+	if flags&FlagMoreKeys != 0 {
+		dst = wire.AppendBytes(dst, appendKeys(nil, m.MoreKeys))
+	}
+	if flags&FlagDeaths != 0 {
+		dst = wire.AppendBytes(dst, appendDeaths(nil, deaths))
+	}
+	if c != nil {
+		return append(dst, c.Block...)
+	}
+	return append(dst, m.Body...)
+}
+
+// appendJob appends the field of a message that FlagJob announces: the retry policy and the progress, each with its length.
+func appendJob(dst []byte, m *Message, progress string) []byte {
+	return wire.AppendBytes(dst, wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), progress))
+}
+
+// DecodeJob reads the content of that field. It returns false unless the content is valid and not empty.
+func DecodeJob(b []byte) (retry, progress []byte, ok bool) {
+	r := wire.NewReader(b)
+	retry, progress = r.Bytes(), r.Bytes()
+	return retry, progress, r.Done() == nil && len(retry)+len(progress) > 0 && ValidRetry(retry) && ValidProgress(progress)
+}

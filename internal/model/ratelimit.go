@@ -1,0 +1,154 @@
+package model
+
+import (
+	"cmp"
+	"math/bits"
+	"strconv"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// MaxRate is the limit of Rate.Deliveries and Rate.Burst.
+const MaxRate = 1_000_000_000
+
+// Rate bounds how fast a queue delivers messages, as bourse.Rate describes it. The zero value is no bound. In any time w there are at
+// most Burst + w*Deliveries/Per deliveries, rounded down, and a queue that always has messages and consumers with room reaches that
+// number.
+type Rate struct {
+	Deliveries int           // 1 to MaxRate; 0: no bound
+	Per        time.Duration // 1ns to MaxDelay; default a second
+	Burst      int           // deliveries that can be made at once; default Deliveries
+}
+
+// Validate checks the fields, as those of Queue.Rate.
+func (r Rate) Validate() *engine.InvalidError {
+	switch {
+	case r.Deliveries < 0 || r.Deliveries > MaxRate:
+		return engine.Invalid("Queue.Rate.Deliveries", "is %d, want 0 to %d", r.Deliveries, MaxRate)
+	case r.Per < 0 || r.Per > MaxDelay:
+		return engine.Invalid("Queue.Rate.Per", "is %v, want 0 to %v", r.Per, time.Duration(MaxDelay))
+	case r.Burst < 0 || r.Burst > MaxRate:
+		return engine.Invalid("Queue.Rate.Burst", "is %d, want 0 to %d", r.Burst, MaxRate)
+	case r.Deliveries == 0 && r.Per != 0:
+		return engine.Invalid("Queue.Rate.Per", "is set, but the Rate has no Deliveries")
+	case r.Deliveries == 0 && r.Burst != 0:
+		return engine.Invalid("Queue.Rate.Burst", "is set, but the Rate has no Deliveries")
+	case r.Deliveries == 0:
+		return nil
+	}
+	r = r.withDefaults()
+	high, low := bits.Mul64(uint64(r.Burst), uint64(r.Per))
+	if n := uint64(r.Deliveries); high >= n || quotient(high, low, n) > uint64(MaxDelay) {
+		return engine.Invalid("Queue.Rate.Burst", "is %d, which takes more than %v to refill", r.Burst, time.Duration(MaxDelay))
+	}
+	return nil
+}
+
+func (r Rate) withDefaults() Rate {
+	if r.Deliveries != 0 {
+		r.Per = cmp.Or(r.Per, time.Second)
+		r.Burst = cmp.Or(r.Burst, r.Deliveries)
+	}
+	return r
+}
+
+// compare adds the fields of the setting name in which have is not as r; both have their defaults.
+func (r Rate) compare(name string, have Rate, f *route.Differences) {
+	f.Add(name+".Deliveries", strconv.Itoa(have.Deliveries), strconv.Itoa(r.Deliveries))
+	f.Add(name+".Per", have.Per.String(), r.Per.String())
+	f.Add(name+".Burst", strconv.Itoa(have.Burst), strconv.Itoa(r.Burst))
+}
+
+func (r Rate) appendTo(dst []byte) []byte {
+	dst = wire.AppendVarint(dst, int64(r.Deliveries))
+	dst = wire.AppendVarint(dst, int64(r.Per))
+	return wire.AppendVarint(dst, int64(r.Burst))
+}
+
+func decodeRate(r *wire.Reader) Rate {
+	return Rate{Deliveries: r.Int(), Per: time.Duration(r.Varint()), Burst: r.Int()}
+}
+
+// TokenBucket is a token bucket: the time at which it is full again if nothing is delivered until then. That time is exact: full, and
+// fraction/Deliveries of a nanosecond. Once it has passed the bucket is full, however long ago that was; so the zero value is a full
+// bucket.
+type TokenBucket struct {
+	Full     Instant
+	Fraction uint32
+}
+
+// Span returns how long n deliveries take, at most Burst: whole nanoseconds, and fraction/Deliveries of one.
+func (r Rate) Span(n int) (whole Instant, fraction uint32) {
+	high, low := bits.Mul64(uint64(n), uint64(r.Per))
+	q, rest := bits.Div64(high, low, uint64(r.Deliveries))
+	return Instant(q), uint32(rest)
+}
+
+// OpensAt returns the first time at which b allows a delivery.
+func (r Rate) OpensAt(b TokenBucket) Instant {
+	whole, fraction := r.Span(r.Burst - 1)
+	at := b.Full - whole
+	if b.Fraction > fraction {
+		at++
+	}
+	return at
+}
+
+// Take returns b after a delivery at now, which b allowed. Time comes in whole nanoseconds. So a bucket that became full within the last
+// one is not late, and keeps the fraction: else a rate that is no whole number of nanoseconds would fall behind.
+func (r Rate) Take(b TokenBucket, now Instant) TokenBucket {
+	if b.Full < now-1 || b.Full == now-1 && b.Fraction == 0 {
+		b = TokenBucket{Full: now}
+	}
+	whole, fraction := r.Span(1)
+	b.Full += whole
+	b.Fraction += fraction
+	if b.Fraction >= uint32(r.Deliveries) {
+		b.Fraction -= uint32(r.Deliveries)
+		b.Full++
+	}
+	return b
+}
+
+// Tokens returns how many deliveries b allows at once.
+func (r Rate) Tokens(b TokenBucket, now Instant) int {
+	if b.Full < now {
+		return r.Burst
+	}
+	high, low := bits.Mul64(uint64(b.Full-now), uint64(r.Deliveries))
+	low, carry := bits.Add64(low, uint64(b.Fraction)+uint64(r.Per)-1, 0)
+	return r.Burst - int(quotient(high+carry, low, uint64(r.Per)))
+}
+
+// BucketWith returns a bucket that allows n deliveries at once, or Burst if that is less.
+func (r Rate) BucketWith(n int, now Instant) TokenBucket {
+	if n >= r.Burst {
+		return TokenBucket{}
+	}
+	whole, fraction := r.Span(r.Burst - n)
+	return TokenBucket{now + whole, fraction}
+}
+
+// Refund returns b with a delivery put back.
+func (r Rate) Refund(b TokenBucket, now Instant) TokenBucket {
+	whole, fraction := r.Span(1)
+	if b.Fraction < fraction {
+		b.Fraction += uint32(r.Deliveries)
+		whole++
+	}
+	b.Full = b.Full - whole
+	b.Fraction = b.Fraction - fraction
+	if b.Full < now {
+		return TokenBucket{}
+	}
+	return b
+}
+
+// quotient returns the 128-bit number high:low divided by by, which is more than high.
+func quotient(high, low, by uint64) uint64 {
+	q, _ := bits.Div64(high, low, by)
+	return q
+}

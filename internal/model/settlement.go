@@ -1,0 +1,102 @@
+package model
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// SettleKind is what a consumer says about a delivery.
+type SettleKind byte
+
+const (
+	SettleAck     SettleKind = iota // done
+	SettleNack                      // failed: retry after Pause; below zero: after the pause of the queue's Retry
+	SettleReject                    // failed: dead
+	SettleRelease                   // not a failure: ready again after Pause
+	SettleExtend                    // still working: the new deadline is in Pause from now
+	SettleDone                      // done, and Key goes into the inbox
+)
+
+// NotStarted is the Pause of a SettleRelease whose delivery no handler has started. The message is ready again at once. With
+// RulesJobs the delivery does not count against the queue's Rate; without them this is a release like any other.
+const NotStarted time.Duration = -1
+
+// Settle is a verdict on one delivery. Tag and Slot come from its EffectDeliver.
+type Settle struct {
+	Queue    QueueID
+	Consumer ConsumerID
+	Tag      uint64
+	Slot     SlotID
+	Kind     SettleKind
+	Pause    time.Duration
+	Note     string
+	Key      IDKey
+	Result   string // of SettleAck and SettleDone, for a queue with a StatusMemory; at most MaxResultBytes
+}
+
+// AppendTo appends the command.
+func (c Settle) AppendTo(dst []byte, at Instant) []byte {
+	dst = AppendHeader(dst, CmdSettle, at)
+	dst = wire.AppendUvarint(dst, uint64(c.Queue))
+	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
+	dst = wire.AppendUvarint(dst, c.Tag)
+	dst = wire.AppendUvarint(dst, uint64(uint32(c.Slot)))
+	dst = append(dst, byte(c.Kind))
+	if c.Kind == SettleAck {
+		return appendResult(dst, c.Result)
+	}
+	if c.Kind == SettleDone {
+		return appendResult(c.Key.AppendTo(dst), c.Result)
+	}
+	dst = wire.AppendVarint(dst, int64(c.Pause))
+	return wire.AppendString(dst, c.Note)
+}
+
+func DecodeSettle(r *wire.Reader) (c Settle) {
+	c.Queue = QueueID(r.Uvarint())
+	c.Consumer = ConsumerID(r.Uvarint())
+	c.Tag = r.Uvarint()
+	slot := r.Uvarint()
+	if slot > 1<<31-1 {
+		r.Fail()
+	}
+	c.Slot = SlotID(slot)
+	c.Kind = SettleKind(r.Byte())
+	if c.Kind > SettleDone {
+		r.Fail()
+	}
+	switch c.Kind {
+	case SettleAck, SettleDone:
+		if c.Kind == SettleDone {
+			c.Key = DecodeIDKey(r)
+		}
+		if r.Len() > 0 {
+			c.Result = decodeResult(r)
+		}
+	case SettleNack, SettleReject, SettleRelease, SettleExtend:
+		c.Pause = time.Duration(r.Varint())
+		c.Note = r.String()
+		if c.Pause > MaxDelay {
+			r.Fail()
+		}
+	}
+	return c
+}
+
+// appendResult appends the result of an ack, and nothing if it has none.
+func appendResult(dst []byte, result string) []byte {
+	if result == "" {
+		return dst
+	}
+	return wire.AppendString(dst, result)
+}
+
+func decodeResult(r *wire.Reader) string {
+	result := r.Bytes()
+	if len(result) == 0 || len(result) > MaxResultBytes {
+		r.Fail()
+		return ""
+	}
+	return string(result)
+}

@@ -1,0 +1,70 @@
+package model
+
+import "time"
+
+// Stats is what a queue holds at one moment.
+type Stats struct {
+	Ready     int   // messages that wait for a consumer
+	Unacked   int   // messages that consumers hold
+	Delayed   int   // messages that wait for a time
+	Dying     int   // dead messages that are not in their dead-letter queues yet
+	Bytes     int64 // size of all these messages
+	Consumers int   // consumers that are sent messages; those of Get do not count
+	IDs       int   // message ids that Settings.Dedup remembers; some may have expired
+	InboxIDs  int   // likewise, ids that the inbox remembers
+}
+
+// Counters are totals since the queue was declared. They are part of the state.
+type Counters struct {
+	Enqueued  uint64 // messages that arrived
+	Delivered uint64 // deliveries
+	Acked     uint64 // messages done
+	Failed    uint64 // deliveries that failed: nack, reject, deadline, lost consumer
+	Released  uint64 // deliveries that came back without a failure
+	TimedOut  uint64 // those of Failed whose deadline passed
+	Dead      uint64 // messages that died
+	Expired   uint64 // those of Dead that waited too long
+	Discarded uint64 // those of Dead that were dropped: by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
+	Moved     uint64 // those of Dead that are in their dead-letter queues
+	Purged    uint64 // messages removed by Purge
+	Cancelled uint64 // messages removed by Cancel, without those that were dying
+	Replayed  uint64 // messages that went back to the queue they had died in
+	Rejected  uint64 // publishes refused at a limit
+	Evicted   uint64 // those of Dead that were evicted at a limit
+
+	Duplicates uint64 // publishes that were duplicates
+	Forgotten  uint64 // ids and outcomes forgotten early
+	Done       uint64 // those of Acked that went into the inbox
+
+}
+
+// LevelStats is the state of one level of a queue with priorities.
+type LevelStats struct {
+	Ready  int           // messages that wait for a consumer
+	Oldest time.Duration // how long the first of them has waited since it arrived; 0 if there is none
+}
+
+// ConsumerStats is the state of one consumer.
+type ConsumerStats struct {
+	ID                          ConsumerID
+	Prefetch, Unacked, Priority int
+	Standby                     bool
+}
+
+// MemoryUsage is about how many bytes of memory something takes.
+type MemoryUsage struct {
+	Messages int64 // of messages; it is free again when they are gone
+	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
+	Outcomes int64 // the share of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
+	Done     int64 // the share of IDs that is for ended flows and done steps, which have their own limits and never stop publishers
+}
+
+// Plus returns the sum of w and o.
+func (w MemoryUsage) Plus(o MemoryUsage) MemoryUsage {
+	return MemoryUsage{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes, w.Done + o.Done}
+}
+
+// Minus returns w less o.
+func (w MemoryUsage) Minus(o MemoryUsage) MemoryUsage {
+	return MemoryUsage{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes, w.Done - o.Done}
+}

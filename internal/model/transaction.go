@@ -1,0 +1,134 @@
+package model
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Transaction is several messages in one command, so in one record of a log: after a crash either all of them are there or none. It may
+// also ack a delivery. A message in it is found by the command and its number there, its part, which takes no memory of its own in an
+// Entry. To read one message the whole command is read, since the checksum covers all of it. So transactions are bounded.
+//
+//	loan      1 byte, 1 if a delivery is acked; then queue, consumer, tag, slot. 2 if the message that is acked comes back: then, behind
+//	          these, count, and for each the number of its part and the queue. 4 is added if the result of the ack comes last
+//	messages  count, then for each: length and bytes, which are as in an enqueue: count, queue ids, message
+type Transaction struct {
+	Acks        bool
+	Ack         Settle // the delivery to ack: queue, consumer, tag, slot and result
+	Republished []Republished
+	Parts       []TransactionPart
+}
+
+// Republished says that a part is the acked message again, in a queue where it was before. So it is no duplicate there, whatever ids the
+// queue remembers.
+type Republished struct {
+	Part  uint8 // from 1
+	Queue QueueID
+}
+
+// TransactionPart is one message of a transaction.
+type TransactionPart struct {
+	Targets wire.Reader // at the count of the queue ids
+	Rest    wire.Reader // behind the attributes
+	Attributes
+	Size uint32
+}
+
+// What a transaction says of a delivery.
+const (
+	loanNone byte = iota
+	loanAcked
+	loanComesBack
+	loanResult byte = 4 // added to one of the last two
+)
+
+// AppendTransaction appends the content of a transaction behind the header. ack is the delivery to ack, or nil. Each part is encoded as
+// an enqueue without header.
+func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]byte) []byte {
+	if ack == nil {
+		dst = append(dst, loanNone)
+	} else {
+		kind := loanAcked
+		if len(again) > 0 {
+			kind = loanComesBack
+		}
+		dst = append(dst, kind|loanResult*byte(bit(ack.Result != "")))
+		dst = wire.AppendUvarint(dst, uint64(ack.Queue))
+		dst = wire.AppendUvarint(dst, uint64(ack.Consumer))
+		dst = wire.AppendUvarint(dst, ack.Tag)
+		dst = wire.AppendUvarint(dst, uint64(uint32(ack.Slot)))
+		if kind == loanComesBack {
+			dst = wire.AppendUvarint(dst, uint64(len(again)))
+			for _, c := range again {
+				dst = wire.AppendUvarint(append(dst, c.Part), uint64(c.Queue))
+			}
+		}
+		dst = appendResult(dst, ack.Result)
+	}
+	dst = wire.AppendUvarint(dst, uint64(len(parts)))
+	for _, p := range parts {
+		dst = wire.AppendBytes(dst, p)
+	}
+	return dst
+}
+
+// decodeTransactionHead reads what comes before the messages, and how many messages there are.
+func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
+	first := r.Byte()
+	kind := first &^ loanResult
+	if kind > loanComesBack || first == loanResult {
+		r.Fail()
+	}
+	x.Acks = kind != loanNone
+	if x.Acks {
+		x.Ack.Queue = QueueID(r.Uvarint())
+		x.Ack.Consumer = ConsumerID(r.Uvarint())
+		x.Ack.Tag = r.Uvarint()
+		slot := r.Uvarint()
+		if slot > 1<<31-1 {
+			r.Fail()
+		}
+		x.Ack.Slot = SlotID(slot)
+		if kind == loanComesBack {
+			for range r.Count(2) {
+				x.Republished = append(x.Republished, Republished{r.Byte(), QueueID(r.Uvarint())})
+			}
+		}
+		if first != kind {
+			x.Ack.Result = decodeResult(r)
+		}
+	}
+	n = r.Count(1)
+	if n > MaxParts {
+		r.Fail()
+		n = 0
+	}
+	return x, n
+}
+
+func DecodeTransaction(r *wire.Reader) Transaction {
+	x, n := decodeTransactionHead(r)
+	for range n {
+		b := r.Bytes()
+		p := TransactionPart{Targets: wire.NewReader(b)}
+		p.Rest = p.Targets
+		targets := p.Rest.Count(1)
+		for range targets {
+			p.Rest.Uvarint()
+		}
+		p.Decode(&p.Rest)
+		p.Size = p.UncompressedSize(len(b))
+		if targets == 0 || p.Rest.Err() != nil {
+			r.Fail()
+			return x
+		}
+		x.Parts = append(x.Parts, p)
+	}
+	return x
+}
+
+// Republishes reports whether a part is the acked message again, in that queue.
+func (x *Transaction) Republishes(part uint8, queue QueueID) bool {
+	return len(x.Republished) > 0 && slices.Contains(x.Republished, Republished{part, queue})
+}

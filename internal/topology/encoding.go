@@ -1,0 +1,141 @@
+package topology
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// The encoding of a topology, for checkpoints:
+//
+//	version 1 | next id
+//	count | count times: an exchange                    by name
+//	count | count times: id, a queue, its revision and owner    by name, see appendRevision and appendOwner
+//	count | count times: a binding                      as bindings yields them
+//	count | count times: id, a schedule                 by name
+//
+// with the fields as queuesettings.go encodes them. Everything is in the one order it can have,
+// so equal topologies have equal encodings, whatever their history.
+//
+// The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
+const (
+	topologyVersion     = 1
+	topologyVersionAMQP = 2
+)
+
+// AppendTo appends the topology for a checkpoint.
+func (t *Topology) AppendTo(dst []byte) []byte {
+	dst = append(dst, topologyVersion+byte(bit(t.needsAMQP())))
+	dst = wire.AppendUvarint(dst, uint64(t.nextID))
+	dst = t.AppendExchanges(dst)
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
+	for q := range t.Queues {
+		dst = wire.AppendUvarint(dst, uint64(q.ID))
+		dst = t.appendOwner(t.appendRevision(q.Settings.AppendTo(dst), q.ID), q)
+	}
+	return t.appendSchedules(t.AppendBindings(dst))
+}
+
+// needsAMQP reports whether t, or the first settings of one of its queues, has a field that needs engine.FeatureAMQP.
+func (t *Topology) needsAMQP() bool {
+	for def := range t.Queues {
+		if model.AMQPField(def.Settings) != "" || model.AMQPField(t.Declared(def)) != "" {
+			return true
+		}
+	}
+	for def := range t.Schedules {
+		if def.Message.AMQPField() != "" {
+			return true
+		}
+	}
+	return t.NeedsAMQP()
+}
+
+// Decode is the inverse of AppendTo, for a reader of the declarations. The result has default limits, and neither Raft groups nor
+// the versions of Reconcile, which a checkpoint stores separately.
+func Decode(b []byte) (*Topology, error) {
+	r := wire.NewReader(b)
+	t, err := Read(&r, Limits{})
+	if err != nil {
+		return nil, err
+	}
+	return t, r.Done()
+}
+
+// Read reads what AppendTo wrote. What could not have been declared, or is not in the one order, is wire.ErrMalformed. limits
+// hold for later declarations: what was declared under higher limits is kept, as a broker must open what it stored.
+func Read(r *wire.Reader, limits Limits) (*Topology, error) {
+	t, err := decodeTopologyBody(r)
+	if err != nil {
+		r.Fail()
+		return nil, errtext.Errorf("topology: %w", err)
+	}
+	t.limits = limits.WithDefaults()
+	return t, nil
+}
+
+func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
+	version := r.Byte()
+	if r.Err() != nil {
+		return nil, wire.ErrMalformed
+	} else if version != topologyVersion && version != topologyVersionAMQP {
+		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionAMQP)
+	}
+	e := New(Limits{}).edit()
+	e.copied = true
+	e.nextID = model.QueueID(r.Uvarint())
+	if err := e.routes.DecodeExchanges(r); err != nil {
+		return nil, err
+	}
+	if err := e.decodeQueues(r); err != nil {
+		return nil, err
+	}
+	if err := e.routes.DecodeBindings(r); err != nil {
+		return nil, err
+	}
+	if r.Err() != nil || e.decodeSchedules(r) != nil || e.done().needsAMQP() != (version == topologyVersionAMQP) {
+		return nil, wire.ErrMalformed
+	}
+	return e.done(), nil
+}
+
+func (e *editor) decodeQueues(r *wire.Reader) error {
+	last, parked := "", false
+	for range r.Count(12) {
+		q := &model.QueueDef{ID: model.QueueID(r.Uvarint()), Settings: model.DecodeSettings(r)}
+		if r.Err() != nil || q.Name <= last || q.ID == 0 || q.ID >= e.nextID || !q.Settings.Equal(q.WithDefaults()) {
+			return wire.ErrMalformed
+		}
+		last = q.Name
+		changed := e.decodeRevision(r, q)
+		e.decodeOwner(r, q)
+		if q.Name == model.ParkingQueue {
+			if have, _ := e.Queue(model.ParkingQueue); q.ID != have.ID || !q.Settings.Equal(have.Settings) || changed {
+				return wire.ErrMalformed
+			}
+			parked = true
+			continue
+		}
+		if _, taken := e.QueueByID(q.ID); taken || q.ID >= shardedBit || q.ValidateStored() != nil {
+			return wire.ErrMalformed
+		}
+		if btree.Len(e.queueNames) > model.MaxQueues {
+			return errtext.Errorf("%w: %w", wire.ErrMalformed, engine.ErrTooMany)
+		}
+		e.addDef(q)
+	}
+	if !parked || r.Err() != nil {
+		return wire.ErrMalformed
+	}
+	return e.findSharded()
+}
+
+// bit returns 1 for true and 0 for false.
+func bit(set bool) uint64 {
+	if set {
+		return 1
+	}
+	return 0
+}

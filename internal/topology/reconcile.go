@@ -1,0 +1,137 @@
+package topology
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Reconciliation is what a Draft of a CmdReconcile has beyond that of a CmdDeclare.
+type Reconciliation struct {
+	Pruning model.Pruning
+	Version model.Version
+	DryRun  bool // it needs no answer
+
+	model.Reconciled
+	Answer   []byte              // Reconciled, encoded
+	Updated  []model.QueueDef    // the updated queues, as they are afterwards
+	Replaced []model.Declaration // the updated exchanges, as they were before
+}
+
+// Apply is Topology.Declare, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
+func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func()) (next *Topology, created []model.QueueDef, err error) {
+	c.Reconciled = model.Reconciled{}
+	c.Answer = nil
+	c.Updated = nil
+	c.Replaced = nil
+	if err := model.CheckEach(ds, each, model.ValidateDeclarations); err != nil {
+		return had, nil, err
+	}
+	c.Newer = had.newerThan(c.Version)
+	if c.Newer != 0 {
+		c.Answer = wire.AppendUvarint(model.AppendDifferences(nil, nil, each), c.Newer)
+		return had, nil, nil
+	}
+	gone := had.undeclared(c.Pruning, ds, each)
+	next, _, err = had.RemoveCounted(gone, each)
+	if err != nil {
+		return had, nil, err
+	}
+	_, _, pruned := next.Size()
+	missing := make([]model.Declaration, 0, len(ds)) // long slices get their room at once, since growing copies all in one piece
+	c.Differences = make([]model.Difference, 0, len(ds)+len(gone))
+	for _, d := range ds {
+		model.CountEffort(d, each)
+		var differs *engine.PreconditionError
+		switch err := next.Missing([]model.Declaration{d}); {
+		case errors.As(err, &differs):
+			next, err = c.update(next, d)
+			if err != nil {
+				return had, nil, err
+			}
+			c.Differences = append(c.Differences, model.Difference{model.Updated, d, differs.Fields})
+		case err != nil: // declare refuses it if there is more to it
+			missing = append(missing, d)
+			c.Differences = append(c.Differences, model.Difference{Kind: model.Created, Declaration: d})
+		}
+	}
+	next, created, err = next.DeclareCounted(missing, each)
+	if err != nil {
+		return had, nil, err
+	}
+	next, err = next.withVersion(c.Version)
+	if err != nil {
+		return had, nil, err
+	}
+	_, _, before := had.Size()
+	_, _, bytes := next.Size()
+	if bytes > max(before, route.MaxBindingBytes) {
+		return had, nil, route.TooMany("the declarations", route.MaxBindingBytes, "bytes for all bindings")
+	}
+	for _, d := range gone {
+		each()
+		c.Differences = append(c.Differences, model.Difference{Kind: model.Removed, Declaration: d})
+	}
+	if !c.DryRun {
+		c.Answer = model.AppendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.Differences)), c.Differences, each)
+	}
+	return next, created, nil
+}
+
+// update returns t with d in place of the declaration of that name.
+func (c *Reconciliation) update(t *Topology, d model.Declaration) (*Topology, error) {
+	switch d := d.(type) {
+	case route.Exchange:
+		change := t.edit()
+		before, err := change.routes.UpdateExchange(d)
+		c.Replaced = append(c.Replaced, before)
+		return change.done(), err
+	case model.Settings:
+		next, _, err := t.Update(d)
+		c.Updated = append(c.Updated, next.QueuesOf(d.Name)...)
+		return next, err
+	case model.Schedule:
+		return t.UpdateSchedule(d)
+	}
+	return t, model.NotDeclaration(d) // a binding is there or not
+}
+
+// undeclared returns the bindings and schedules that p removes. A queue that goes by itself belongs to the running program that declared
+// it, and so do the bindings to it.
+func (t *Topology) undeclared(p model.Pruning, ds []model.Declaration, each func()) (gone []model.Declaration) {
+	if !p.On {
+		return nil
+	}
+	bindings, queues, schedules := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, d := range ds {
+		model.CountEffort(d, each)
+		switch d := d.(type) {
+		case route.Binding:
+			kind, _ := t.Kind(d.Exchange)
+			bindings[string(d.Identity(nil, kind))] = true
+		case model.Settings:
+			queues[d.Name] = true
+		case model.Schedule:
+			schedules[d.Name] = true
+		}
+	}
+	for d := range t.Bindings {
+		model.CountEffort(d, each)
+		q, _ := t.Queue(d.Queue)
+		kind, _ := t.Kind(d.Exchange)
+		foreign := (q.Transient || q.DeleteOnCancel || q.Expires != 0) && !queues[d.Queue]
+		if !foreign && strings.HasPrefix(d.Queue+d.Destination, p.Prefix) && !bindings[string(d.Identity(nil, kind))] {
+			gone = append(gone, d)
+		}
+	}
+	for s := range t.Schedules {
+		if strings.HasPrefix(s.Name, p.Prefix) && !schedules[s.Name] {
+			gone = append(gone, s.Schedule)
+		}
+	}
+	return gone
+}

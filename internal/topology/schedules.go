@@ -1,0 +1,115 @@
+package topology
+
+import (
+	"fmt"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+func (e *editor) addSchedule(d model.Schedule) error {
+	if have, ok := e.Schedule(d.Name); ok {
+		return d.Compare(have.Schedule)
+	}
+	if btree.Len(e.scheduleNames) >= e.limits.Schedules {
+		return route.TooMany(fmt.Sprintf("schedule %q", d.Name), e.limits.Schedules, "schedules")
+	}
+	e.putSchedule(d)
+	return nil
+}
+
+// putSchedule adds a new incarnation of a schedule, in place of the one before if there is one.
+func (e *editor) putSchedule(d model.Schedule) {
+	t := e.write()
+	s := &model.ScheduleDef{model.ScheduleID(t.nextID), d}
+	t.nextID++
+	btree.ReplaceOrInsert(e.writeSchedules(), named[*model.ScheduleDef]{d.Name, s})
+}
+
+// UpdateSchedule changes the schedule of d's name to d. It returns t itself if nothing changes. Errors: an *InvalidError; ErrNotFound.
+func (t *Topology) UpdateSchedule(d model.Schedule) (*Topology, error) {
+	if err := d.Validate(); err != nil {
+		return t, err
+	}
+	have, ok := t.Schedule(d.Name)
+	if !ok {
+		return t, errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound)
+	}
+	d = d.WithDefaults()
+	if d.Compare(have.Schedule) == nil {
+		return t, nil
+	}
+	change := editor{Topology: t}
+	change.putSchedule(d)
+	return change.Topology, nil
+}
+
+func (e *editor) removeSchedule(name string) {
+	if _, ok := e.Schedule(name); ok {
+		btree.Delete(e.writeSchedules(), named[*model.ScheduleDef]{name: name})
+	}
+}
+
+// writeSchedules returns the tree to change. The tree is copied only by that, so if two topologies share it, no schedule has changed.
+func (e *editor) writeSchedules() *btree.Tree[named[*model.ScheduleDef]] {
+	t := e.write()
+	if !e.ownSchedules {
+		t.scheduleNames = btree.Clone(t.scheduleNames)
+		e.ownSchedules = true
+	}
+	return t.scheduleNames
+}
+
+// Schedule returns the schedule of that name, and whether it exists.
+func (t *Topology) Schedule(name string) (model.ScheduleDef, bool) {
+	s, ok := btree.Get(t.scheduleNames, named[*model.ScheduleDef]{name: name})
+	if !ok {
+		return model.ScheduleDef{}, false
+	}
+	return *s.value, true
+}
+
+// Schedules yields all schedules in the order of their names.
+func (t *Topology) Schedules(yield func(*model.ScheduleDef) bool) {
+	btree.Ascend(t.scheduleNames, func(s named[*model.ScheduleDef]) bool { return yield(s.value) })
+}
+
+func (t *Topology) appendSchedules(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.scheduleNames)))
+	for s := range t.Schedules {
+		dst = s.AppendTo(wire.AppendUvarint(dst, uint64(s.ID)))
+	}
+	return dst
+}
+
+// decodeSchedules reads what appendSchedules wrote, as strictly as Read.
+func (e *editor) decodeSchedules(r *wire.Reader) error {
+	last := ""
+	taken := map[model.ScheduleID]bool{}
+	for range r.Count(8) {
+		s := &model.ScheduleDef{ID: model.ScheduleID(r.Uvarint()), Schedule: model.DecodeSchedule(r)}
+		if r.Err() != nil || s.Name <= last || s.ID == 0 || model.QueueID(s.ID) >= e.nextID || taken[s.ID] {
+			return wire.ErrMalformed
+		}
+		if s.Validate() != nil || s.Compare(s.Schedule.WithDefaults()) != nil || btree.Len(e.scheduleNames) >= model.MaxSchedules {
+			return wire.ErrMalformed
+		}
+		if _, queue := e.QueueByID(model.QueueID(s.ID)); queue {
+			return wire.ErrMalformed
+		}
+		last = s.Name
+		taken[s.ID] = true
+		btree.ReplaceOrInsert(e.writeSchedules(), named[*model.ScheduleDef]{s.Name, s})
+	}
+	return r.Err()
+}
+
+// ScheduleCount returns how many schedules Schedules yields.
+func (t *Topology) ScheduleCount() int { return btree.Len(t.scheduleNames) }
+
+// SameSchedules reports whether t was derived from other without a change of any schedule.
+func (t *Topology) SameSchedules(other *Topology) bool { return t.scheduleNames == other.scheduleNames }

@@ -1,0 +1,214 @@
+package topology
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A queue with Settings.Shards is that many ordinary queues, its partitions. The API calls them shards.
+// Partitions have reserved names, consecutive ids, and the settings of the whole. The whole has no QueueDef. It is a name in the routing
+// table, whose id is that of the first partition with shardedBit added. So bindings lead to it as to any queue, and whoever routes a
+// message replaces that id by a partition, see Pick.
+
+// shardedBit is set in the id under which the routing table knows a sharded queue.
+const shardedBit model.QueueID = 1 << 63
+
+// ShardedQueue is a queue with partitions. It never changes.
+type ShardedQueue struct {
+	Name   string
+	First  model.QueueID // of partition 0
+	Shards int
+	hash   route.Hash
+}
+
+// Has reports whether the queue with that id is a partition of w.
+func (w *ShardedQueue) Has(id model.QueueID) bool {
+	return id >= w.First && id-w.First < model.QueueID(w.Shards)
+}
+
+// Sharded returns the queue of that name if it has partitions, and else nil.
+func (t *Topology) Sharded(name string) *ShardedQueue { return t.shardedOf(t.Target(name)) }
+
+// shardedOf is Whole for an id of the routing table.
+func (t *Topology) shardedOf(target model.QueueID) *ShardedQueue {
+	if target&shardedBit == 0 {
+		return nil
+	}
+	return t.sharded[target&^shardedBit]
+}
+
+// QueuesOf returns the queue of that name, or its partitions in their order. It returns none if there is no such name.
+func (t *Topology) QueuesOf(name string) (all []model.QueueDef) {
+	if def, ok := t.Queue(name); ok {
+		return []model.QueueDef{def}
+	}
+	if w := t.Sharded(name); w != nil {
+		for id := w.First; w.Has(id); id++ {
+			def, _ := t.QueueByID(id)
+			all = append(all, def)
+		}
+	}
+	return all
+}
+
+// Named is Queue, and also finds a whole. That has the id of its first partition.
+func (t *Topology) Named(name string) (model.QueueDef, bool) {
+	w := t.Sharded(name)
+	if w == nil {
+		return t.Queue(name)
+	}
+	def, ok := t.QueueByID(w.First)
+	def.Name = name
+	return def, ok
+}
+
+// AllNamed is Queues with each whole, as Named returns it, in the place of its partitions.
+func (t *Topology) AllNamed(yield func(model.QueueDef) bool) {
+	if len(t.sharded) == 0 {
+		t.Queues(yield)
+		return
+	}
+	t.Targets(func(name string, id model.QueueID) bool {
+		def, _ := t.QueueByID(id &^ shardedBit)
+		if id&shardedBit == 0 && def.IsShard() {
+			return true
+		}
+		def.Name = name
+		return yield(def)
+	})
+}
+
+// NameOf returns the name that a queue was declared by. id may come from Route. The name is empty if the queue is gone.
+func (t *Topology) NameOf(id model.QueueID) string {
+	def, _ := t.QueueByID(id &^ shardedBit)
+	return def.DeclaredName()
+}
+
+// AnySharded reports whether a result of Route needs Pick. It is in the order of the ids, so wholes are last.
+func AnySharded(targets []model.QueueID) bool {
+	return len(targets) > 0 && targets[len(targets)-1]&shardedBit != 0
+}
+
+// PickShards replaces each whole in a result of t.Route by the partition for a message with that GroupID and id. The key is the GroupID, or
+// else the id.
+func (t *Topology) PickShards(targets []model.QueueID, group, id string) {
+	if !AnySharded(targets) {
+		return
+	}
+	for i, target := range targets {
+		if w := t.shardedOf(target); w != nil {
+			targets[i] = w.hash.Pick(cmp.Or(group, id))
+		}
+	}
+	slices.Sort(targets)
+}
+
+// RouteMessage is RouteKeys and Pick for a message that has its id.
+func (t *Topology) RouteMessage(m *model.Message) ([]model.QueueID, error) {
+	targets, err := t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, nil, false)
+	t.PickShards(targets, m.GroupID, m.ID)
+	return slices.Compact(targets), err // one key may name a whole, and another its partition
+}
+
+// addShards adds a whole that does not exist.
+func (e *editor) addShards(d model.Settings) error {
+	if btree.Len(e.queueNames)-1+d.Shards > e.limits.Queues {
+		return route.TooMany(fmt.Sprintf("queue %q with %d shards", d.Name, d.Shards), e.limits.Queues, "queues")
+	}
+	first := e.nextID
+	for i, partition := 0, d; i < d.Shards; i++ {
+		partition.Name = model.ShardName(d.Name, i)
+		if err := e.createQueue(partition); err != nil {
+			return err
+		}
+	}
+	e.addSharded(d.Name, first, d.Shards)
+	return nil
+}
+
+func (e *editor) addSharded(name string, first model.QueueID, n int) {
+	w := &ShardedQueue{Name: name, First: first, Shards: n}
+	for i := range n {
+		w.hash = w.hash.With(model.ShardName(name, i), first+model.QueueID(i))
+	}
+	e.writeSharded()[first] = w
+	e.routes.AddQueue(name, first|shardedBit)
+	e.done()
+}
+
+func (e *editor) removeSharded(w *ShardedQueue) {
+	for i := range w.Shards {
+		e.routes.Each()
+		e.removeQueue(model.ShardName(w.Name, i))
+	}
+	delete(e.writeSharded(), w.First)
+	e.routes.RemoveQueue(w.Name)
+	e.done()
+}
+
+// writeSharded returns the map to change.
+func (e *editor) writeSharded() map[model.QueueID]*ShardedQueue {
+	t := e.write()
+	if !e.ownSharded {
+		shared := t.sharded
+		t.sharded = make(map[model.QueueID]*ShardedQueue, len(shared)+1)
+		e.ownSharded = true
+		maps.Copy(t.sharded, shared)
+	}
+	return t.sharded
+}
+
+// findSharded adds the wholes of the partitions that were decoded. Each must have all of its partitions, and there must be no others.
+func (e *editor) findSharded() error {
+	var firsts []model.QueueDef
+	strays := 0
+	for def := range e.Queues {
+		if def.Shards != 0 {
+			strays++
+		}
+		if def.Shards != 0 && def.Name == model.ShardName(def.DeclaredName(), 0) {
+			firsts = append(firsts, def)
+		}
+	}
+	for _, first := range firsts {
+		name, want := first.DeclaredName(), first.Settings
+		for i := range first.Shards {
+			want.Name = model.ShardName(name, i)
+			if def, ok := e.QueueByID(first.ID + model.QueueID(i)); !ok || !def.Equal(want) {
+				return wire.ErrMalformed
+			}
+		}
+		if _, taken := e.Named(name); taken {
+			return wire.ErrMalformed
+		}
+		strays -= first.Shards
+		e.addSharded(name, first.ID, first.Shards)
+	}
+	if strays != 0 {
+		return wire.ErrMalformed
+	}
+	return nil
+}
+
+// ShardGroups returns for each whole the Raft groups of its partitions, if those are several.
+func (t *Topology) ShardGroups() (all [][]uint64) {
+	for _, first := range slices.Sorted(maps.Keys(t.sharded)) {
+		var groups []uint64
+		for id := first; t.sharded[first].Has(id); id++ {
+			groups = append(groups, t.Group(id))
+		}
+		slices.Sort(groups)
+		groups = slices.Compact(groups)
+		if len(groups) > 1 {
+			all = append(all, groups)
+		}
+	}
+	return all
+}

@@ -1,0 +1,180 @@
+package topology
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Limits bound what can be declared. 0 is the default, which is also the highest value.
+type Limits struct {
+	Queues    int // default MaxQueues; ParkingQueue does not count
+	Exchanges int // default MaxExchanges; the default exchange does not count
+	Bindings  int // default MaxBindings
+	Schedules int // default MaxSchedules
+}
+
+func (l Limits) WithDefaults() Limits {
+	return Limits{
+		Queues:    limitOr(l.Queues, model.MaxQueues),
+		Exchanges: limitOr(l.Exchanges, route.MaxExchanges),
+		Bindings:  limitOr(l.Bindings, route.MaxBindings),
+		Schedules: limitOr(l.Schedules, model.MaxSchedules),
+	}
+}
+
+func limitOr(n, most int) int {
+	if n <= 0 || n > most {
+		return most
+	}
+	return n
+}
+
+// Topology is what a broker has declared: exchanges, bindings, queues and schedules. It is an immutable value. declare and remove return
+// a new one, which shares with the old what did not change. So any number of goroutines may read and route while one makes the next; two
+// must not call declare or remove on the same value at a time. One change costs time in the logarithm of what exists, and in the number
+// of targets of the key or exchange that it changes.
+//
+// Invariants, tested by check, beside those of route.Table:
+//  1. The table knows exactly the queues and the wholes.
+//  2. Every id is below nextID and belongs to one queue or schedule.
+//  3. What is in updated belongs to a queue.
+//  4. What is in owners is exclusive.
+type Topology struct {
+	*route.Table  // exchanges, bindings, and the names of the queues
+	limits        Limits
+	nextID        model.QueueID
+	queueNames    *btree.Tree[named[*model.QueueDef]]
+	queueIDs      *btree.Tree[numbered]
+	transients    *btree.Tree[numbered] // those of queueIDs that are transient
+	updated       *btree.Tree[updated]  // the queues that were changed since they were declared
+	scheduleNames *btree.Tree[named[*model.ScheduleDef]]
+	owners        *btree.Tree[owned]              // the sessions of exclusive queues
+	homes         *btree.Tree[home]               // of the queues that are in Raft groups
+	raftGroups    []raftGroup                     // by ascending number
+	sharded       map[model.QueueID]*ShardedQueue // by their first partition; replaced, never changed
+	versions      []model.Version                 // by key; replaced, never changed
+	Reroutes      uint64                          // see reroutes.go
+	ended         []model.QueueID                 // see EndedTransients; no part of the state
+}
+
+// named is an item of a tree that is ordered by name. It is passed by value, so that a look-up allocates nothing.
+type named[V any] struct {
+	name  string
+	value V
+}
+
+// numbered is an item of a tree of queues that is ordered by id.
+type numbered struct {
+	id  model.QueueID
+	def *model.QueueDef
+}
+
+// The trees of a topology.
+var (
+	newQueueNames    = btree.Maker(func(a, b named[*model.QueueDef]) bool { return b.name < a.name }, nil)
+	newQueueIDs      = btree.Maker(func(a, b numbered) bool { return b.id < a.id }, nil)
+	newUpdated       = btree.Maker(func(a, b updated) bool { return b.id < a.id }, nil)
+	newScheduleNames = btree.Maker(func(a, b named[*model.ScheduleDef]) bool { return b.name < a.name }, nil)
+	newOwners        = btree.Maker(func(a, b owned) bool { return b.id < a.id }, nil)
+	newHomes         = btree.Maker(func(a, b home) bool { return b.id < a.id }, nil)
+)
+
+// New returns a topology with the default exchange and ParkingQueue.
+func New(limits Limits) *Topology {
+	t := Empty(limits)
+	// A message in ParkingQueue has failed already: no failure there may kill it.
+	t.addOwn(&model.QueueDef{model.ParkingID, model.Settings{Name: model.ParkingQueue, MaxRetries: model.NoLimit}.WithDefaults()})
+	t.nextID = model.ParkingID + 1
+	return t
+}
+
+func Empty(limits Limits) *Topology {
+	return &Topology{
+		Table:         route.NewTable(),
+		limits:        limits.WithDefaults(),
+		queueNames:    newQueueNames(),
+		queueIDs:      newQueueIDs(),
+		transients:    newQueueIDs(),
+		updated:       newUpdated(),
+		scheduleNames: newScheduleNames(),
+		owners:        newOwners(),
+		homes:         newHomes(),
+	}
+}
+
+// OfQueue returns the topology for a machine with RoleQueue: one queue.
+func OfQueue(def model.QueueDef) *Topology {
+	t := Empty(Limits{})
+	t.addOwn(&def)
+	t.nextID = def.ID + 1
+	return t
+}
+
+// addOwn adds a queue that is not declared by a caller. t must not be shared yet.
+func (t *Topology) addOwn(q *model.QueueDef) {
+	e := t.edit()
+	e.copied = true
+	e.addDef(q)
+}
+
+func (t *Topology) Clone() *Topology {
+	next := *t
+	next.ended = nil
+	next.queueNames = btree.Clone(t.queueNames)
+	next.queueIDs = btree.Clone(t.queueIDs)
+	next.transients = btree.Clone(t.transients)
+	next.updated = btree.Clone(t.updated)
+	next.owners = btree.Clone(t.owners)
+	next.homes = btree.Clone(t.homes)
+	return &next
+}
+
+// WithLimits returns t with other limits for the next declare.
+func (t *Topology) WithLimits(limits Limits) *Topology {
+	next := *t
+	next.limits = limits.WithDefaults()
+	return &next
+}
+
+func (t *Topology) put(q *model.QueueDef) {
+	btree.ReplaceOrInsert(t.queueNames, named[*model.QueueDef]{q.Name, q})
+	btree.ReplaceOrInsert(t.queueIDs, numbered{q.ID, q})
+	if q.Transient {
+		btree.ReplaceOrInsert(t.transients, numbered{q.ID, q})
+	}
+}
+
+// Queue returns the queue of that name, and whether it exists.
+func (t *Topology) Queue(name string) (model.QueueDef, bool) {
+	q, ok := btree.Find(t.queueNames, named[*model.QueueDef]{name: name})
+	if !ok {
+		return model.QueueDef{}, false
+	}
+	return *q.value, true
+}
+
+// QueueByID returns the queue with that id. False: it was deleted, even if there is another of its name.
+func (t *Topology) QueueByID(id model.QueueID) (model.QueueDef, bool) {
+	q, ok := btree.Find(t.queueIDs, numbered{id: id})
+	if !ok {
+		return model.QueueDef{}, false
+	}
+	return *q.def, true
+}
+
+// Queues yields all queues, with ParkingQueue, in the order of their names.
+func (t *Topology) Queues(yield func(model.QueueDef) bool) {
+	btree.Ascend(t.queueNames, func(q named[*model.QueueDef]) bool { return yield(*q.value) })
+}
+
+// QueueCount returns how many queues Queues yields.
+func (t *Topology) QueueCount() int { return btree.Len(t.queueNames) }
+
+// Deleted reports whether a queue with that id does not exist, and never will.
+func (t *Topology) Deleted(id model.QueueID) bool {
+	return id < t.nextID && !btree.Has(t.queueIDs, numbered{id: id})
+}
+
+// NextID returns the id that the next queue or schedule will get.
+func (t *Topology) NextID() model.QueueID { return t.nextID }
