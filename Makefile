@@ -116,7 +116,7 @@ model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/test/api "$(MODEL_TESTS)" -sequences $(SEQUENCES)
 
 sim:              ## queues among consumers, clocks and crashes that one seed decides, judged from outside
-	.ci/suite ./internal/embedded "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
+	.ci/suite ./internal/machine/simulation "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
 
 remote:           ## the semantics tests of the public API, with each broker behind a connection
 	.ci/suite ./internal/test/api '$(REMOTE_TESTS)' -remote
@@ -207,7 +207,7 @@ planted:          ## all of them
 planted: planted-machine planted-cluster
 
 planted-machine:  ## those in the state machine, for the simulation; each takes a build
-	.ci/suite ./internal/embedded '^TestSimPlanted$$' -timeout 0 -sim.planted -v
+	.ci/suite ./internal/machine/simulation '^TestSimPlanted$$' -timeout 0 -sim.planted -v
 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v

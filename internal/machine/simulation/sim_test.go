@@ -1,4 +1,4 @@
-package embedded
+package simulation
 
 import (
 	"encoding/json"
@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -132,24 +131,30 @@ func simChange(c *sim.Command) model.Change {
 
 // Resend sends the message as one that was rejected, with its history and without what it said of its time.
 func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
-	var p move
+	var p storedMessage
 	simRead(&p, read)
 	p.message.TTL = 0
 	p.message.DeliverAt = time.Time{}
 	p.deaths = model.AddDeath(p.deaths, model.Death{Queue: "elsewhere", Reason: model.ReasonRejected, Count: 1})
 	dst = model.AppendTargets(simChange(c).AppendTo(dst, model.Instant(c.At)), simIDs(c.Targets))
-	return model.AppendResumed(dst, &p.message, nil, p.made, p.deaths, simProgress(c))
+	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, p.deaths, simProgress(c))
+}
+
+// storedMessage is a message as a command holds it.
+type storedMessage struct {
+	message model.Message
+	deaths  []model.Death
 }
 
 // simRead takes the message out of the command that holds it.
-func simRead(p *move, cmd []byte) {
+func simRead(p *storedMessage, cmd []byte) {
 	var env model.Envelope
 	err := env.Find(cmd)
 	if err == nil {
 		p.deaths, err = model.DecodeDeaths(env.Deaths)
 	}
 	if err == nil {
-		err = env.Message(slices.Clone(cmd), (*model.Message)(&p.message))
+		err = env.Message(slices.Clone(cmd), &p.message)
 	}
 	if err != nil {
 		panic(err)
@@ -200,21 +205,22 @@ func simDeclarations(s *sim.Spec) []model.Declaration {
 	return ds
 }
 
-// DeadLetter uses what the forwarder does between its task and its proposal.
+// DeadLetter does what the broker does with a forward effect: it routes the dead letter, and encodes the command that moves it.
 func (s *simSystem) DeadLetter(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
-	p := &move{source: new(replica.Replica), task: forwardTask{Effect: machine.Effect{
+	e := machine.Effect{
 		Kind: machine.EffectForward, Queue: model.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
 		Reason: model.DeathReason(from.Reason), At: model.Instant(from.At),
-	}}}
-	simRead(p, dead)
-	def, _ := s.m.Topology.QueueByID(p.task.Queue)
-	p.route(s.m.Topology, def)
-	dst = model.AppendTargets(model.AppendMove(dst, model.Instant(at), p.task.Queue, p.task.Seq), p.targets)
-	targets := make([]uint64, len(p.targets))
-	for i, id := range p.targets {
+	}
+	var p storedMessage
+	simRead(&p, dead)
+	def, _ := s.m.Topology.QueueByID(e.Queue)
+	ids, deaths, _ := machine.RouteDead(s.m.Topology, def, &e, 0, &p.message, p.deaths)
+	dst = model.AppendTargets(model.AppendMove(dst, model.Instant(at), e.Queue, e.Seq), ids)
+	targets := make([]uint64, len(ids))
+	for i, id := range ids {
 		targets[i] = uint64(id)
 	}
-	return model.AppendResumed(dst, &p.message, nil, p.made, p.deaths, s.m.Queues[p.task.Queue].DyingProgress(p.task.Seq)), targets
+	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, deaths, s.m.Queues[e.Queue].DyingProgress(e.Seq)), targets
 }
 
 func (s *simSystem) Body(cmd []byte) []byte {
@@ -380,7 +386,7 @@ func simFailed(t *testing.T, seed uint64, err error) {
 		}
 	}
 	t.Errorf("seed %d: %v", seed, err)
-	t.Logf("replay: go test ./internal/embedded -run '^TestSim$' -sim.seeds 1 -sim.steps %d -seed %d", *simSteps, seed)
+	t.Logf("replay: go test ./internal/machine/simulation -run '^TestSim$' -sim.seeds 1 -sim.steps %d -seed %d", *simSteps, seed)
 }
 
 // simTame fails if something hardly happened.
@@ -504,7 +510,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 // mistaken is the text of file with the mistake in it.
 func mistaken(t *testing.T, file, right, wrong string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", file))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -521,7 +527,7 @@ func TestMistakesCanBePlanted(t *testing.T) {
 	}
 }
 
-// plant writes the changed file into a folder of its own and returns the overlay for it. Of the tests only TestSim is left.
+// plant writes the changed file into a folder of its own and returns the overlay for it.
 func plant(t *testing.T, file, right, wrong string) string {
 	t.Helper()
 	text := mistaken(t, file, right, wrong)
@@ -531,18 +537,9 @@ func plant(t *testing.T, file, right, wrong string) string {
 	}
 	dir := t.TempDir()
 	planted := filepath.Join(dir, filepath.Base(file))
-	replace := map[string]string{filepath.Join(root, "..", "..", filepath.FromSlash(file)): planted}
+	replace := map[string]string{filepath.Join(root, "..", "..", "..", filepath.FromSlash(file)): planted}
 	if err := os.WriteFile(planted, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
-	}
-	tests, err := filepath.Glob("*_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range tests {
-		if name != "sim_test.go" {
-			replace[filepath.Join(root, name)] = ""
-		}
 	}
 	b, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
