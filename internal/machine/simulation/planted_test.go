@@ -1,0 +1,167 @@
+package simulation
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// Goal: the simulator finds the mistakes that it is there for. Method: each entry of the table is one mistake of its kind, as a
+// change to one place of the source. The package is built with that change (go test -overlay; no file here is touched), and
+// TestSim must fail in it within plantedSeeds. A place that does not exist any more is an error: the mistake must follow the code.
+
+var simPlanted = flag.Bool("sim.planted", false, "build with each planted mistake, and have TestSim find it")
+
+// plantedSeeds is within how many runs of 500 commands each mistake must be found; plantedFirst is the first of them.
+const plantedSeeds, plantedFirst = 200, 1
+
+// mistakes are the planted ones: what in file is replaced by what.
+var mistakes = []struct{ name, file, right, wrong string }{
+	{"a message that failed is lost", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)\n\t\treturn", "\tif pause <= 0 {\n\t\treturn"},
+	{"a message that failed comes back at the lowest level", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)", "\tif pause <= 0 {\n\t\te.Level = 0\n\t\tq.insertReady(e)"},
+	{"a returned message goes behind all others", "internal/machine/readyset.go", "returned); next == nil || first.Seq < next.Seq {", "returned); next == nil || first.Seq > next.Seq {"},
+	{"the lowest level goes first", "internal/machine/readyset.go", "return w*64 + bits.Len64(r.occupied[w]) - 1", "return w*64 + bits.TrailingZeros64(r.occupied[w])"},
+	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif !q.spares", "\te.Failures += 2\n\tq.Count.Failed++\n\tif !q.spares"},
+	{"the retry limit is one too low", "internal/model/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
+	{"a message's own retry limit is ignored", "internal/machine/retrypolicy.go", "cmp.Or(q.retryPolicyOf(e).Limit, ", "cmp.Or(0, "},
+	{"a dead letter loses its progress", "internal/machine/extras.go", "x.progress = string(progress)", "x.progress = string(progress[:0])"},
+	{"the concurrency is one too high", "internal/machine/joblimits.go", "q.ledger.n >= q.Def.Concurrency", "q.ledger.n > q.Def.Concurrency"},
+	{"a cancelled consumer counts as a failure", "internal/machine/requeue.go", "bit(failed)", "bit(true)"},
+	{"a lost consumer does not count", "internal/machine/requeue.go", "bit(failed)", "bit(false)"},
+	{"each delivery is the first", "internal/machine/queue.go", "\tln.Deliveries++\n", "\tln.Deliveries = 1\n"},
+	{"prefetch is one too many", "internal/machine/consumerturns.go", "return c.outstanding < c.prefetch &&", "return c.outstanding <= c.prefetch &&"},
+	{"the busiest consumer is served", "internal/machine/consumerturns.go", "return a.outstanding < b.outstanding", "return a.outstanding > b.outstanding"},
+	{"a consumer that settles gets nothing more", "internal/machine/acknack.go", "\te := q.ledger.end(s)\n\tq.roster.fix(holder)\n\tswitch", "\te := q.ledger.end(s)\n\t_ = holder\n\tswitch"},
+	{"a tag is used again", "internal/machine/unacked.go", "\tc.lastTag++\n", "\tc.lastTag = uint64(c.outstanding) + 1\n"},
+	{"another's tag can be acked", "internal/machine/unacked.go", "ln == nil || ln.holder.id != id || ln.tag != tag", "ln == nil || ln.tag != tag"},
+	{"an ack up to a tag takes one more", "internal/machine/acknack.go", "q.ledger.slots[c.oldest].tag <= tag {", "q.ledger.slots[c.oldest].tag <= tag+1 {"},
+	{"a deadline passes late", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline >= until {"},
+	{"a deadline passes early", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline > until+1e9 {"},
+	{"an extension does nothing", "internal/machine/acknack.go", "q.ledger.extend(s, q.now+model.Instant(by))", "_ = by"},
+	{"a delay ends early", "internal/machine/delay.go", "\t\tif d.at > until {\n", "\t\tif d.at > until+1e9 {\n"},
+	{"a TTL passes late", "internal/machine/messagettl.go", "if !ok || next.at > until {", "if !ok || next.at >= until {"},
+	{"a returned message does not expire", "internal/machine/messagettl.go", "if at := q.expiry(e); at != 0 {", "if at := q.expiry(e); at != 0 && e.Deliveries == 0 {"},
+	{"what must not wait waits", "internal/machine/messagettl.go", "\tfor _, x := range q.lapsing {\n", "\tfor _, x := range q.lapsing[:0] {\n"},
+	{"a timer is not moved forward", "internal/machine/timers.go", "if due == 0 || q.timer != 0 && q.timer <= due {", "if due == 0 || q.timer != 0 {"},
+	{"a clock goes back", "internal/machine/machine.go", "m.Now = max(m.Now, at+m.Ahead)", "m.Now = at + m.Ahead"},
+	{"a dead message is not ordered to be moved", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn out"},
+	{"a dead message is moved twice", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\tif res.Kept > 1 {\n\t\t_, out = source.moved(seq, where, out)"},
+	{"a move forgets its queue that is gone", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\t{\n\t\t_, out = source.moved(seq, where, out)"},
+	{"a circle of the dead is not seen", "internal/model/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
+	{"a moved message keeps its TTL", "internal/machine/deadroute.go", "death.TTL = m.TTL\n\tm.TTL = 0\n", "death.TTL = m.TTL\n"},
+	{"a new leader orders no moves", "internal/machine/machine.go", "more && !q.dropped", "more && q.dropped"},
+	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
+	{"purged bodies are kept", "internal/machine/purge.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},
+	{"a purge takes what is on loan", "internal/machine/purge.go", "\tn := uint64(0)\n\tfor q.ready.n > 0 {", "\tn := uint64(0)\n\tfor q.ledger.n > 0 {\n\t\tout = q.gone(q.ledger.end(q.ledger.oldest), out)\n\t\tn++\n\t}\n\tfor q.ready.n > 0 {"},
+	{"a message for several queues is in the first", "internal/machine/machine.go", "Duplicates - before\n\t\tout = m.touch(q, out)\n", "Duplicates - before\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
+	{"a session does not end for its last consumer", "internal/machine/nodes.go", "if gone(c.id) {\n", "if gone(c.id) && len(q.roster.all) > 1 {\n"},
+	{"a consumer of an old session attaches", "internal/machine/consumerattach.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
+	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&model.OnlyEmpty != 0 && q.Size() > 0", "only&model.OnlyEmpty != 0 && q.ready.n > 0"},
+	{"consumers are not told of a deleted queue", "internal/machine/purge.go", "\t\tout = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})\n", ""},
+	{"a consumer is not told of a cancelled message", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag})\n", ""},
+	{"an edit replaces what was not read", "internal/machine/editmessage.go", "\tcase c.Ref != e.Ref:\n", "\tcase c.Ref > e.Ref:\n"},
+	{"an edited body is kept", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectFree, Ref: e.Ref})\n", ""},
+	{"a replayed message is in both queues", "internal/machine/editmessage.go", "\treturn res, q.replayed(e, out)", "\tq.putBack(p, e)\n\treturn res, out"},
+	{"an id is remembered for too long", "internal/machine/dedupindex.go", "\t\tid.until = q.now + model.Instant(d.Window)\n", "\t\tid.until = q.now + 2*model.Instant(d.Window)\n"},
+	{"a duplicate is taken", "internal/machine/dedupindex.go", "\tq.Count.Duplicates++\n", "\tq.Count.Duplicates++\n\tif a.Priority == 0 {\n\t\treturn false, 0, out\n\t}\n"},
+	{"a snapshot forgets ids", "internal/machine/dedupindex.go", "\t\tx.add(id, limit)\n\t\tlast = id\n", "\t\tlast = id\n"},
+	{"a snapshot omits failures", "internal/machine/snapshot.go", "dst = wire.AppendUvarint(dst, uint64(e.Failures))", "dst = wire.AppendUvarint(dst, 0)"},
+	{"a snapshot forgets a counter", "internal/machine/snapshot.go", "&c.Released, &c.TimedOut, ", "&c.Released, "},
+	{"a snapshot ends delays", "internal/machine/snapshotdecode.go", "d := delayed{at: model.Instant(r.Varint()), Entry: take()}", "d := delayed{at: model.Instant(r.Varint() &^ (1<<62 - 1)), Entry: take()}"},
+	{"a snapshot ends deadlines", "internal/machine/snapshotdecode.go", "tag: tag, deadline: deadline, extended: extended}", "tag: tag, deadline: deadline + 1, extended: extended}"},
+	{"a snapshot forgets who was served last", "internal/machine/snapshotdecode.go", "c.turn = r.Uvarint()", "c.turn = r.Uvarint() & 0"},
+	{"each command activates a consumer", "internal/machine/singleactive.go", "\tif !q.Def.SingleActiveConsumer || q.singleActive.active != nil {\n", "\tif !q.Def.SingleActiveConsumer {\n"},
+	{"one who stands by is served", "internal/machine/consumerturns.go", "c.outstanding < c.prefetch && !c.standby", "c.outstanding < c.prefetch"},
+	{"the last to come is active next", "internal/machine/singleactive.go", "c.priority > best.priority) {", "c.priority >= best.priority) {"},
+	{"a consumer is active only after the dispatch", "internal/machine/machine.go", "q.dispatch(q.elect(q.expire(out)))", "q.elect(q.dispatch(q.expire(out)))"},
+	{"a missed deadline ends the activity", "internal/machine/unacked.go", "\t\tq.Count.TimedOut++\n", "\t\tq.Count.TimedOut++\n\t\tholder.standby = q.Def.SingleActiveConsumer\n\t\tq.roster.fix(holder)\n"},
+	{"epochs begin anew with each declaration", "internal/machine/singleactive.go", "return uint64(q.Def.ID)<<32 | uint64(q.singleActive.count)", "return uint64(q.singleActive.count)"},
+	{"a snapshot takes epochs back", "internal/machine/singleactive.go", "\ta.count = model.DecodeUint32(r)\n", "\ta.count = min(model.DecodeUint32(r), 2)\n"},
+	{"jitter is drawn, not computed", "internal/machine/backoff.go", "\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures))\n}", "\tscattered++\n\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures) ^ scattered)\n}\n\nvar scattered uint64"},
+	{"the order comes out of a map", "internal/machine/machine.go", "\tfor _, q := range m.Order {\n\t\tq = m.at(q.Def.ID)\n", "\tfor _, q := range m.Queues {\n\t\tq = m.at(q.Def.ID)\n"},
+}
+
+// mistaken is the text of file with the mistake in it.
+func mistaken(t *testing.T, file, right, wrong string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := strings.Count(string(text), right); n != 1 {
+		t.Fatalf("%s holds this %d times, and not once:\n%s", file, n, right)
+	}
+	return strings.Replace(string(text), right, wrong, 1)
+}
+
+// Each mistake has its place in the code as it is now, or the suite that plants them, which takes minutes, would not run when it is asked.
+func TestMistakesCanBePlanted(t *testing.T) {
+	for _, m := range mistakes {
+		t.Run(m.name, func(t *testing.T) { mistaken(t, m.file, m.right, m.wrong) })
+	}
+}
+
+// plant writes the changed file into a folder of its own and returns the overlay for it.
+func plant(t *testing.T, file, right, wrong string) string {
+	t.Helper()
+	text := mistaken(t, file, right, wrong)
+	root, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	planted := filepath.Join(dir, filepath.Base(file))
+	replace := map[string]string{filepath.Join(root, "..", "..", "..", filepath.FromSlash(file)): planted}
+	if err := os.WriteFile(planted, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	overlay := filepath.Join(dir, "overlay.json")
+	if err := os.WriteFile(overlay, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return overlay
+}
+
+var simFound = regexp.MustCompile(`seed (\d+): (\w+): (.*)`)
+
+func TestSimPlanted(t *testing.T) {
+	if !*simPlanted {
+		t.Skip("a build for each mistake takes minutes: make planted")
+	}
+	var caught atomic.Int32
+	t.Cleanup(func() { // runs when all are through
+		t.Logf("%d mistakes planted, %d found", len(mistakes), caught.Load())
+	})
+	for _, m := range mistakes {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			overlay := plant(t, m.file, m.right, m.wrong)
+			// Compiling takes longer than finding the mistake, so the optimizer is off.
+			out, err := exec.Command("go", "test", "-vet=off", "-count=1", "-gcflags=github.com/boursemq/bourse/...=-N -l -dwarf=false",
+				"-overlay", overlay, "-run", "^TestSim$",
+				"-sim.seeds", strconv.Itoa(plantedSeeds), "-seed", strconv.Itoa(plantedFirst), ".").CombinedOutput()
+			found := simFound.FindSubmatch(out)
+			switch {
+			case err == nil:
+				t.Errorf("not found in %d runs", plantedSeeds)
+			case found == nil:
+				t.Errorf("it does not run:\n%s", out)
+			default:
+				caught.Add(1)
+				seed, _ := strconv.Atoi(string(found[1]))
+				t.Logf("found in run %d by %s: %s", seed-plantedFirst+1, found[2], found[3])
+			}
+		})
+	}
+}
