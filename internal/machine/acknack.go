@@ -11,15 +11,15 @@ func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result s
 	}
 	holder := q.ledger.slots[s].holder
 	e := q.ledger.end(s)
-	q.roster.fix(holder)
+	q.consumers.fix(holder)
 	q.Count.Acked++
-	q.concludeDone(&e, result)
-	return AnswerOK, q.gone(e, out)
+	q.recordDone(&e, result)
+	return AnswerOK, q.free(e, out)
 }
 
 // ackUpTo acks all messages that a consumer holds under tags up to the given one. It returns how many there were.
 func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
-	c := q.roster.find(id)
+	c := q.consumers.find(id)
 	if c == nil {
 		return 0, out
 	}
@@ -27,12 +27,12 @@ func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, 
 	n := uint64(0)
 	for c.oldest != model.NoSlot && q.ledger.slots[c.oldest].tag <= tag {
 		e := q.ledger.end(c.oldest)
-		q.concludeDone(&e, "")
-		out = q.gone(e, out)
+		q.recordDone(&e, "")
+		out = q.free(e, out)
 		n++
 	}
 	q.Count.Acked += n
-	q.roster.fix(c)
+	q.consumers.fix(c)
 	return n, out
 }
 
@@ -57,17 +57,17 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	}
 	holder := q.ledger.slots[s].holder
 	e := q.ledger.end(s)
-	q.roster.fix(holder)
+	q.consumers.fix(holder)
 	switch c.Kind {
 	case model.SettleDone:
 		q.Count.Acked++
-		q.record(c.Key)
-		q.concludeDone(&e, c.Result)
-		out = q.gone(e, out)
+		q.addToInbox(c.Key)
+		q.recordDone(&e, c.Result)
+		out = q.free(e, out)
 	case model.SettleNack:
 		pause := c.Pause
 		if pause < 0 {
-			pause = q.retryPause(&e)
+			pause = q.retryBackoff(&e)
 		}
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
@@ -75,14 +75,14 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
-		out = q.kill(e, model.DeadRejected, c.Note, out)
+		out = q.deadLetter(e, model.DeadRejected, c.Note, out)
 	case model.SettleRelease:
 		q.Count.Released++
 		if c.Pause == model.NotStarted && q.rules >= RulesJobs {
-			q.refund()
+			q.refundToken()
 			q.refundGroup(e)
 		}
-		q.rest(e, c.Pause)
+		q.requeueAfter(e, c.Pause)
 	case model.SettleAck, model.SettleExtend: // returned above
 	}
 	return AnswerOK, out

@@ -10,18 +10,18 @@ import (
 
 // This file counts what happens in queues, for monitoring. Nothing here is part of the state, and no command depends on it.
 
-// news is what a queue keeps for Collect.
-type news struct {
-	waited  *model.Histogram // since the last Collect; nil until the first delivery
-	starts  bool             // a message has had an optional.start
-	untimed bool             // see Untimed
-	deaths  [model.LastDeathReason + 1]uint64
-	told    *model.Flow // the totals at the last Collect; nil: all were 0
+// pendingActivity is what a queue keeps for Collect.
+type pendingActivity struct {
+	waited    *model.Histogram // since the last Collect; nil until the first delivery
+	starts    bool             // a message has had an optional.start
+	untimed   bool             // see Untimed
+	deaths    [model.LastDeathReason + 1]uint64
+	collected *model.Flow // the totals at the last Collect; nil: all were 0
 }
 
 // noteWait records the first delivery of e. It takes the times of the commands, so no clock is read for it.
 func (q *Queue) noteWait(e *Entry) {
-	n := &q.news
+	n := &q.activity
 	if e.Deliveries > 0 || n.untimed {
 		return
 	}
@@ -36,24 +36,24 @@ func (q *Queue) noteWait(e *Entry) {
 }
 
 // Untimed switches Activity.Waited off or on, for the benchmark of what it costs.
-func (q *Queue) Untimed(off bool) { q.news.untimed = off }
+func (q *Queue) Untimed(off bool) { q.activity.untimed = off }
 
 // Collect adds to a what has happened in q since the last call, and reports whether there was anything.
 func (q *Queue) Collect(a *model.Activity) bool {
-	c, n := &q.Count, &q.news
+	c, n := &q.Count, &q.activity
 	is := model.Flow{c.Enqueued, c.Delivered, c.Acked, c.Failed, c.Released, c.TimedOut, c.Rejected, c.Duplicates, c.Discarded, n.deaths}
 	var was model.Flow
-	if n.told != nil {
-		was = *n.told
+	if n.collected != nil {
+		was = *n.collected
 	}
 	if is == was {
 		return false
 	}
-	if n.told == nil {
-		n.told = new(model.Flow)
+	if n.collected == nil {
+		n.collected = new(model.Flow)
 	}
 	a.AddChange(&is, &was)
-	*n.told = is
+	*n.collected = is
 	if n.waited != nil {
 		a.Waited.Merge(n.waited)
 		*n.waited = model.Histogram{}

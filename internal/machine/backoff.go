@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// retryPause returns how long e pauses after its next failure.
-func (q *Queue) retryPause(e *Entry) time.Duration {
+// retryBackoff returns how long e pauses after its next failure.
+func (q *Queue) retryBackoff(e *Entry) time.Duration {
 	retry := &q.Def.Retry
 	if own := q.retryPolicyOf(e).Backoff; own != nil {
 		*own = own.WithDefaults()

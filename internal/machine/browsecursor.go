@@ -25,19 +25,19 @@ func (q *Queue) Locate(p model.Position) (model.Position, Entry, bool) {
 
 // search finds a message by its seq alone.
 func (q *Queue) search(seq uint64) (model.Position, Entry, bool) {
-	p, e, ok := q.searchUnlent(seq)
+	p, e, ok := q.searchIndexed(seq)
 	for s := 0; s < len(q.ledger.slots) && !ok; s++ {
-		if ln := q.ledger.slots[s]; ln != nil && ln.Seq == seq {
-			return model.Position{Seq: seq, State: model.StateUnacked, Slot: model.SlotID(s)}, ln.Entry, true
+		if dv := q.ledger.slots[s]; dv != nil && dv.Seq == seq {
+			return model.Position{Seq: seq, State: model.StateUnacked, Slot: model.SlotID(s)}, dv.Entry, true
 		}
 	}
 	return p, e, ok
 }
 
-// searchUnlent is search without the unacked messages, which have no index.
-func (q *Queue) searchUnlent(seq uint64) (model.Position, Entry, bool) {
-	for l := q.ready.occupiedFrom(len(q.ready.lines) - 1); l >= 0; l = q.ready.occupiedFrom(l - 1) {
-		if e, ok := q.ready.find(uint8(l), seq); ok {
+// searchIndexed is search without the unacked messages, which have no index.
+func (q *Queue) searchIndexed(seq uint64) (model.Position, Entry, bool) {
+	for l := q.ready.OccupiedFrom(len(q.ready.levels) - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
+		if e, ok := q.ready.Find(uint8(l), seq); ok {
 			return model.Position{Seq: seq, State: model.StateReady, Level: uint8(l)}, e, true
 		}
 	}
@@ -55,16 +55,16 @@ func (q *Queue) searchUnlent(seq uint64) (model.Position, Entry, bool) {
 func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 	switch p.State {
 	case model.StateReady:
-		if int(p.Level) < len(q.ready.lines) {
-			return q.ready.find(p.Level, p.Seq)
+		if int(p.Level) < len(q.ready.levels) {
+			return q.ready.Find(p.Level, p.Seq)
 		}
 	case model.StateDelayed:
 		d, ok := btree.Get(q.delayed, delayed{p.At, Entry{Seq: p.Seq}})
 		return d.Entry, ok
 	case model.StateUnacked:
 		if p.Slot >= 0 && int(p.Slot) < len(q.ledger.slots) {
-			if ln := q.ledger.slots[p.Slot]; ln != nil {
-				return ln.Entry, ln.Seq == p.Seq
+			if dv := q.ledger.slots[p.Slot]; dv != nil {
+				return dv.Entry, dv.Seq == p.Seq
 			}
 		}
 	case model.StateDying:
@@ -81,7 +81,7 @@ func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 // by seq within a level; delayed ones by time; unacked ones by slot; dying ones by seq. One call may return less than limit before the
 // end. Its cost is that of finding the position, however many messages the queue holds.
 func (q *Queue) Browse(after model.Position, states uint8, limit int, out []model.Item) ([]model.Item, model.Position) {
-	return q.lookBehind(after, states, len(out)+limit, out)
+	return q.browseAfter(after, states, len(out)+limit, out)
 }
 
 // item returns what Browse shows of the message e at p, without the fields that depend on its state.
@@ -105,24 +105,24 @@ func (q *Queue) Messages(yield func(model.Item) bool) {
 	}
 }
 
-func (q *Queue) lookBehind(after model.Position, states uint8, enough int, out []model.Item) ([]model.Item, model.Position) {
+func (q *Queue) browseAfter(after model.Position, states uint8, enough int, out []model.Item) ([]model.Item, model.Position) {
 	for ; after.State <= model.StateDying; after = model.FirstPosition(after.State + 1) {
 		if states&(1<<after.State) == 0 {
 			continue
 		}
 		switch after.State {
 		case model.StateReady:
-			out = q.lookReady(after, enough, out)
+			out = q.browseReady(after, enough, out)
 		case model.StateDelayed:
-			out = q.lookDelayed(after, enough, out)
+			out = q.browseDelayed(after, enough, out)
 		case model.StateUnacked:
 			var over bool
-			out, after.Slot, over = q.lookUnacked(after.Slot, enough, out)
+			out, after.Slot, over = q.browseUnacked(after.Slot, enough, out)
 			if !over {
 				return out, after
 			}
 		case model.StateDying:
-			out = q.lookDying(after, enough, out)
+			out = q.browseDying(after, enough, out)
 		}
 		if len(out) == enough {
 			last := out[len(out)-1].Position
@@ -133,14 +133,14 @@ func (q *Queue) lookBehind(after model.Position, states uint8, enough int, out [
 	return out, after
 }
 
-func (q *Queue) lookReady(after model.Position, enough int, out []model.Item) []model.Item {
+func (q *Queue) browseReady(after model.Position, enough int, out []model.Item) []model.Item {
 	r := &q.ready
-	for l := r.occupiedFrom(int(after.Level)); l >= 0 && len(out) < enough; l = r.occupiedFrom(l - 1) {
+	for l := r.OccupiedFrom(int(after.Level)); l >= 0 && len(out) < enough; l = r.OccupiedFrom(l - 1) {
 		from := uint64(1)
 		if l == int(after.Level) {
 			from = after.Seq + 1
 		}
-		r.from(l, from, func(e Entry) bool {
+		r.From(l, from, func(e Entry) bool {
 			item := q.item(model.Position{Seq: e.Seq, State: model.StateReady, Level: e.Level}, e)
 			item.Expires = q.expiry(e)
 			out = append(out, item)
@@ -150,7 +150,7 @@ func (q *Queue) lookReady(after model.Position, enough int, out []model.Item) []
 	return out
 }
 
-func (q *Queue) lookDelayed(after model.Position, enough int, out []model.Item) []model.Item {
+func (q *Queue) browseDelayed(after model.Position, enough int, out []model.Item) []model.Item {
 	btree.AscendGreaterOrEqual(q.delayed, delayed{after.At, Entry{Seq: after.Seq + 1}}, func(d delayed) bool {
 		item := q.item(model.Position{Seq: d.Seq, State: model.StateDelayed, At: d.at}, d.Entry)
 		item.At = d.at
@@ -161,22 +161,22 @@ func (q *Queue) lookDelayed(after model.Position, enough int, out []model.Item) 
 	return out
 }
 
-// lookUnacked is Queue.Browse for unacked messages. It returns the last slot that it has read, and whether that was the last of all.
-func (q *Queue) lookUnacked(after model.SlotID, enough int, out []model.Item) ([]model.Item, model.SlotID, bool) {
+// browseUnacked is Queue.Browse for unacked messages. It returns the last slot that it has read, and whether that was the last of all.
+func (q *Queue) browseUnacked(after model.SlotID, enough int, out []model.Item) ([]model.Item, model.SlotID, bool) {
 	l := &q.ledger
 	for range model.BrowseSlots {
 		after++
 		if int(after) >= len(l.slots) {
 			return out, after, true
 		}
-		ln := l.slots[after]
-		if ln == nil {
+		dv := l.slots[after]
+		if dv == nil {
 			continue
 		}
-		item := q.item(model.Position{Seq: ln.Seq, State: model.StateUnacked, Slot: after}, ln.Entry)
-		item.At = ln.deadline
-		item.Holder = ln.holder.id
-		item.Tag = ln.tag
+		item := q.item(model.Position{Seq: dv.Seq, State: model.StateUnacked, Slot: after}, dv.Entry)
+		item.At = dv.deadline
+		item.Holder = dv.holder.id
+		item.Tag = dv.tag
 		out = append(out, item)
 		if len(out) == enough {
 			break
@@ -185,7 +185,7 @@ func (q *Queue) lookUnacked(after model.SlotID, enough int, out []model.Item) ([
 	return out, after, false
 }
 
-func (q *Queue) lookDying(after model.Position, enough int, out []model.Item) []model.Item {
+func (q *Queue) browseDying(after model.Position, enough int, out []model.Item) []model.Item {
 	btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: after.Seq + 1}}, func(d dying) bool {
 		item := q.item(model.Position{Seq: d.Seq, State: model.StateDying}, d.Entry)
 		item.At = d.at

@@ -38,11 +38,11 @@ func decodeDifference(r *wire.Reader) model.Instant {
 	return d
 }
 
-// firstRight is before any time that a correct clock can show. Computers whose clock has lost its time show less.
-const firstRight = model.Instant(1_735_689_600) * model.Instant(time.Second) // 2025
+// minPlausibleTime is before any time that a correct clock can show. Computers whose clock has lost its time show less.
+const minPlausibleTime = model.Instant(1_735_689_600) * model.Instant(time.Second) // 2025
 
-// lastRight is after any time that a correct clock can show.
-const lastRight = model.Instant(4_102_444_800) * model.Instant(time.Second) // 2100
+// maxPlausibleTime is after any time that a correct clock can show.
+const maxPlausibleTime = model.Instant(4_102_444_800) * model.Instant(time.Second) // 2100
 
 // Resume returns the clock with which the machine goes on under a broker whose time is now, while the clock on the wall shows now+set.
 // The time that has elapsed since the last command is what the clock on the wall says. If that cannot be, nothing has elapsed: the clock
@@ -58,11 +58,11 @@ func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
 	if passed < 0 && !corrects && time.Duration(-passed) <= model.MaxClockRewind {
 		return m.Clock
 	}
-	if passed < 0 || before < firstRight && shown >= firstRight && passed > model.Instant(30*24*time.Hour) {
+	if passed < 0 || before < minPlausibleTime && shown >= minPlausibleTime && passed > model.Instant(30*24*time.Hour) {
 		passed = 0
 	}
 	// else the errors of a clock that is often wrong would add up
-	passed = min(passed, max(model.Instant(30*24*time.Hour), lastRight-m.Now))
+	passed = min(passed, max(model.Instant(30*24*time.Hour), maxPlausibleTime-m.Now))
 	c := Clock{Ahead: m.Now + passed - now}
 	if model.Near(c.Ahead, m.Ahead, time.Second) { // not worth a change: a command waits for so long, or comes early by that
 		c.Ahead = m.Ahead
@@ -101,7 +101,7 @@ func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 	m.Offset = offset
 	for _, q := range m.Order {
 		if q.timed > 0 {
-			q = m.at(q.Def.ID)
+			q = m.queue(q.Def.ID)
 			q.setWall(by, since)
 			m.arm(q)
 		}
@@ -111,11 +111,11 @@ func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 
 // WaitsForWallClock reports whether something may wait for a time of day, so that corrections of the clock on the wall matter. It may still
 // be true for messages that are gone, until Review is called.
-func (m *Machine) WaitsForWallClock() bool { return m.dated || m.schedules.dated }
+func (m *Machine) WaitsForWallClock() bool { return m.waitsForWall || m.schedules.waitsForWall }
 
 // RefreshWallClockWait finds out whether a message still waits for a time of day.
 func (m *Machine) RefreshWallClockWait() {
-	m.dated = m.dated && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 })
+	m.waitsForWall = m.waitsForWall && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 })
 }
 
 // setWall moves the messages that wait for a time of day, since the clock on the wall was set forward by so much. A message whose time
@@ -156,9 +156,9 @@ func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 		}
 	}, func(dying) {})
 	if q.dedup().FindsMessages() {
-		convert(p, &q.ids.inOrder, func(id remembered) remembered {
+		convert(p, &q.ids.inOrder, func(id idEntry) idEntry {
 			x, _ := btree.Get(q.optionals, optional{seq: id.seq})
-			id.rests = moved(id.rests, x.timed)
+			id.readyAt = moved(id.readyAt, x.timed)
 			return id
 		})
 	}
@@ -185,6 +185,6 @@ func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 			a.Back = a.Last > a.Since
 		}
 	}
-	g.look()
+	g.refresh()
 	return out
 }

@@ -264,9 +264,9 @@ func AppendOpenWithClock(dst []byte, at model.Instant, lost bool, before, now Cl
 	return dst
 }
 
-// openedAhead returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
+// aheadOfOpen returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
 // behind the header.
-func openedAhead(r wire.Reader, before model.Instant) model.Instant {
+func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
 	r.Bool()
 	if r.Len() != clockBytes {
 		return before
@@ -274,8 +274,8 @@ func openedAhead(r wire.Reader, before model.Instant) model.Instant {
 	return decodeClock(&r).Ahead
 }
 
-// ledAhead is openedAhead for the command of AppendLead.
-func ledAhead(r wire.Reader) model.Instant { return decodeClock(&r).Ahead }
+// aheadOfLead is aheadOfOpen for the command of AppendLead.
+func aheadOfLead(r wire.Reader) model.Instant { return decodeClock(&r).Ahead }
 
 // AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
 // command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.

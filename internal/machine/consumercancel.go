@@ -22,29 +22,29 @@ func (c Cancel) AppendTo(dst []byte, at model.Instant) []byte {
 }
 
 func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
-	q, id := m.at(model.QueueID(r.Uvarint())), model.ConsumerID(r.Uvarint())
+	q, id := m.queue(model.QueueID(r.Uvarint())), model.ConsumerID(r.Uvarint())
 	mustDecode(model.CmdCancel, r.Done())
 	if q == nil {
 		return out
 	}
-	c := q.roster.find(id)
-	if c == nil || !c.counts() || c.back.leaves() {
+	c := q.consumers.find(id)
+	if c == nil || !c.receives() || c.requeue.detaches() {
 		return out
 	}
 	c.cancelled = true
 	c.prefetch = 0
 	c.standby = q.Def.SingleActiveConsumer
-	q.roster.fix(c)
-	q.retire(c)
-	out = q.left(out)
+	q.consumers.fix(c)
+	q.deactivate(c)
+	out = q.consumerLeft(out)
 	switch {
-	case !q.Def.DeleteOnCancel || q.attended() || q.lifetime.ending != DeleteNone:
+	case !q.Def.DeleteOnCancel || q.hasConsumers() || q.lifetime.deleteReason != DeleteNone:
 	case m.Role.Declares():
-		q.lifetime.ending = DeleteNoConsumers // for the log
-		return m.dismiss(q.Def, out)
+		q.lifetime.deleteReason = DeleteNoConsumers // for the log
+		return m.deleteQueue(q.Def, out)
 	default:
 		out = append(out, q.retireEffect())
-		q.lifetime.ending = DeleteNoConsumers
+		q.lifetime.deleteReason = DeleteNoConsumers
 	}
-	return m.touch(q, out)
+	return m.advance(q, out)
 }

@@ -39,9 +39,9 @@ func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {
 	require.Equal(t, AnswerOK, exclusive(2))
 	require.Len(t, s.effects(EffectDeliver), 1)
 	s.reload()
-	require.Equal(t, []int{1, 2}, []int{s.q.consumers(), s.q.Size()})
+	require.Equal(t, []int{1, 2}, []int{s.q.consumerCount(), s.q.Size()})
 
-	s.q.roster.all[0].prefetch = 1
+	s.q.consumers.all[0].prefetch = 1
 	_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 	require.Error(t, err, "a cancelled consumer with a prefetch")
 }
@@ -51,6 +51,6 @@ func TestSnapshotLayoutFollowsTheMessages(t *testing.T) {
 		s := newSingle(t, model.Settings{})
 		s.send(m)
 		s.reload()
-		require.Equal(t, m.AMQPField() != "", s.m.ruled() && s.m.appendRules(nil, false, false)[0] == carriedLayout)
+		require.Equal(t, m.AMQPField() != "", s.m.hasRulesState() && s.m.appendRules(nil, false, false)[0] == amqpLayout)
 	}
 }

@@ -12,7 +12,7 @@ type consumer struct {
 	prefetch    int32        // how many messages it may hold; 0: it only gets what it takes
 	outstanding int32        // how many messages it holds
 	lastTag     uint64       // tags count from 1, and none is used again
-	turn        uint64       // when it was served last, by the roster's count of deliveries
+	lastServed  uint64       // when it was served last, by the roster's count of deliveries
 	oldest      model.SlotID // ends of the list of its unacked deliveries
 	newest      model.SlotID
 	priority    int32 // the highest is served first
@@ -21,11 +21,11 @@ type consumer struct {
 	cancelled   bool  // it only keeps the messages that it holds, see consumercancel.go
 	standby     bool  // another consumer is the active one, see singleActive
 	index       int   // in roster.eligible; -1: it is not there
-	back        giveBack
+	requeue     requeueState
 }
 
-// counts reports whether c is a consumer in the users' sense: it is not that of Get, and not cancelled.
-func (c *consumer) counts() bool { return !c.pull && !c.cancelled }
+// receives reports whether c is a consumer in the users' sense: it is not that of Get, and not cancelled.
+func (c *consumer) receives() bool { return !c.pull && !c.cancelled }
 
 // The bits of consumer.flags.
 const (
@@ -48,10 +48,10 @@ func (c *consumer) setFlags(b byte) bool {
 }
 
 func (c *consumer) hasRoom() bool {
-	return c.outstanding < c.prefetch && !c.standby && c.back.why == returnsNot
+	return c.outstanding < c.prefetch && !c.standby && c.requeue.why == requeueNone
 }
 
-// roster holds the consumers of a queue. Of those with room, next is the one with the highest priority; among equals the one with the
+// consumerSet holds the consumers of a queue. Of those with room, next is the one with the highest priority; among equals the one with the
 // fewest unacked messages, and then the one that was served longest ago.
 //
 // Invariants, tested by check:
@@ -59,18 +59,18 @@ func (c *consumer) hasRoom() bool {
 //  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and nothing is on its way back.
 //  3. eligible is a heap: no element comes before its parent.
 //  4. byID, if it exists, has exactly the consumers of all.
-type roster struct {
-	all       []*consumer                    // in order of attachment
-	byID      map[model.ConsumerID]*consumer // the same; nil until there were more than rosterScanned
-	eligible  []*consumer
-	turn      uint64
-	returning int // consumers whose messages are on their way back
+type consumerSet struct {
+	all        []*consumer                    // in order of attachment
+	byID       map[model.ConsumerID]*consumer // the same; nil until there were more than maxLinearSearch
+	eligible   []*consumer
+	deliveries uint64
+	requeueing int // consumers whose messages are on their way back
 }
 
-// rosterScanned is up to how many consumers find looks at each.
-const rosterScanned = 16
+// maxLinearSearch is up to how many consumers find looks at each.
+const maxLinearSearch = 16
 
-func (r *roster) find(id model.ConsumerID) *consumer {
+func (r *consumerSet) find(id model.ConsumerID) *consumer {
 	if r.byID != nil {
 		return r.byID[id]
 	}
@@ -82,13 +82,13 @@ func (r *roster) find(id model.ConsumerID) *consumer {
 	return nil
 }
 
-func (r *roster) attach(c *consumer) {
-	r.list(c)
+func (r *consumerSet) attach(c *consumer) {
+	r.add(c)
 	r.fix(c)
 }
 
-// list adds c, which holds nothing, but does not make it eligible.
-func (r *roster) list(c *consumer) {
+// add adds c, which holds nothing, but does not make it eligible.
+func (r *consumerSet) add(c *consumer) {
 	c.index = -1
 	c.oldest = model.NoSlot
 	c.newest = model.NoSlot
@@ -96,7 +96,7 @@ func (r *roster) list(c *consumer) {
 	switch {
 	case r.byID != nil:
 		r.byID[c.id] = c
-	case len(r.all) > rosterScanned:
+	case len(r.all) > maxLinearSearch:
 		r.byID = make(map[model.ConsumerID]*consumer)
 		for _, c := range r.all {
 			r.byID[c.id] = c
@@ -104,7 +104,7 @@ func (r *roster) list(c *consumer) {
 	}
 }
 
-func (r *roster) detach(c *consumer) {
+func (r *consumerSet) detach(c *consumer) {
 	c.prefetch = 0
 	r.fix(c)
 	delete(r.byID, c.id)
@@ -114,14 +114,14 @@ func (r *roster) detach(c *consumer) {
 }
 
 // next returns the consumer to serve, or nil if none has room.
-func (r *roster) next() *consumer {
+func (r *consumerSet) next() *consumer {
 	if len(r.eligible) == 0 {
 		return nil
 	}
 	return r.eligible[0]
 }
 
-func (r *roster) before(i, j int) bool {
+func (r *consumerSet) before(i, j int) bool {
 	a, b := r.eligible[i], r.eligible[j]
 	if a.priority != b.priority {
 		return a.priority > b.priority
@@ -129,14 +129,14 @@ func (r *roster) before(i, j int) bool {
 	if a.outstanding != b.outstanding {
 		return a.outstanding < b.outstanding
 	}
-	if a.turn != b.turn {
-		return a.turn < b.turn
+	if a.lastServed != b.lastServed {
+		return a.lastServed < b.lastServed
 	}
 	return a.id < b.id
 }
 
 // fix restores the invariants after outstanding, prefetch, turn or standby of c has changed.
-func (r *roster) fix(c *consumer) {
+func (r *consumerSet) fix(c *consumer) {
 	room := c.hasRoom()
 	switch {
 	case room && c.index < 0:
@@ -159,13 +159,13 @@ func (r *roster) fix(c *consumer) {
 	}
 }
 
-func (r *roster) swap(i, j int) {
+func (r *consumerSet) swap(i, j int) {
 	r.eligible[i], r.eligible[j] = r.eligible[j], r.eligible[i]
 	r.eligible[i].index = i
 	r.eligible[j].index = j
 }
 
-func (r *roster) up(i int) {
+func (r *consumerSet) up(i int) {
 	for i > 0 {
 		parent := (i - 1) / 2
 		if !r.before(i, parent) {
@@ -177,7 +177,7 @@ func (r *roster) up(i int) {
 }
 
 // down moves the element at i towards the leaves and reports whether it moved.
-func (r *roster) down(i int) bool {
+func (r *consumerSet) down(i int) bool {
 	start := i
 	for child := 2*i + 1; child < len(r.eligible); child = 2*i + 1 {
 		if child+1 < len(r.eligible) && r.before(child+1, child) {
@@ -194,8 +194,8 @@ func (r *roster) down(i int) bool {
 
 // Consumers yields the consumers that are sent messages, in the order in which they came.
 func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
-	for _, c := range q.roster.all {
-		if c.counts() && !yield(model.ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
+	for _, c := range q.consumers.all {
+		if c.receives() && !yield(model.ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
 			return
 		}
 	}
@@ -203,7 +203,7 @@ func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
 
 // Subscribers is Consumers with the cancelled ones, which may still hold messages.
 func (q *Queue) Subscribers(yield func(model.ConsumerID) bool) {
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		if !c.pull && !yield(c.id) {
 			return
 		}

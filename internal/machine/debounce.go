@@ -18,7 +18,7 @@ func (q *Queue) debounce(p model.Position, a *model.Attributes) {
 	x.start = min(a.ReadyAt, q.now+model.Instant(model.MaxDelay))
 	x.seq = e.Seq
 	x.timed = a.Flags&model.FlagTimeOfDay != 0
-	e.hasOptional = true
+	e.HasOptional = true
 	q.setOptional(x)
 	q.delay(e, x.start)
 }

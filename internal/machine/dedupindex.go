@@ -30,7 +30,7 @@ func (q *Queue) keyOf(a *model.Attributes, r wire.Reader) model.IDKey {
 //  3. generated lists the numbers of the generated ids.
 type idIndex struct {
 	byKey     *btree.Tree[keyed] // nil, as inOrder is, until there is an id
-	inOrder   *btree.Tree[remembered]
+	inOrder   *btree.Tree[idEntry]
 	generated *btree.Tree[uint64] // nil until there is a generated id
 }
 
@@ -39,13 +39,13 @@ type keyed struct {
 	seq uint64
 }
 
-// remembered is an id with what belongs to it.
-type remembered struct {
-	key   model.IDKey
-	seq   uint64        // in Dedup the number of its message
-	until model.Instant // 0: until its message is done
-	rests model.Instant // when its message is ready, if that is delayed and duplicates change what waits
-	now   uint64        // the seq of its message, if that is not its number and duplicates change what waits
+// idEntry is an id with what belongs to it.
+type idEntry struct {
+	key        model.IDKey
+	seq        uint64        // in Dedup the number of its message
+	until      model.Instant // 0: until its message is done
+	readyAt    model.Instant // when its message is ready, if that is delayed and duplicates change what waits
+	currentSeq uint64        // the seq of its message, if that is not its number and duplicates change what waits
 
 	generated bool // by the broker; such ids are forgotten first
 }
@@ -57,34 +57,34 @@ func byKey(a, b keyed) bool {
 func (x *idIndex) len() int { return btree.Len(x.inOrder) }
 
 // find returns the id with a key, even if it has expired.
-func (x *idIndex) find(key model.IDKey) (remembered, bool) {
+func (x *idIndex) find(key model.IDKey) (idEntry, bool) {
 	k, ok := btree.Get(x.byKey, keyed{key: key})
 	if !ok {
-		return remembered{}, false
+		return idEntry{}, false
 	}
 	return x.at(k.seq)
 }
 
 // at returns the id with a number.
-func (x *idIndex) at(seq uint64) (remembered, bool) {
-	return btree.Get(x.inOrder, remembered{seq: seq})
+func (x *idIndex) at(seq uint64) (idEntry, bool) {
+	return btree.Get(x.inOrder, idEntry{seq: seq})
 }
 
 // add inserts an id that is not there, with a number higher than all others. It then forgets ids until at most limit are left, and
 // returns how many these were. limit is not 0.
-func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
+func (x *idIndex) add(id idEntry, limit int) (forgotten uint64) {
 	if x.byKey == nil {
 		x.byKey = newIDKeys()
 		x.inOrder = newIDs()
 	}
 	for x.put(id); x.len() > limit; forgotten++ {
-		x.remove(x.expendable().seq)
+		x.remove(x.evictionCandidate().seq)
 	}
 	return forgotten
 }
 
 // put inserts an id into both trees, which must be there.
-func (x *idIndex) put(id remembered) {
+func (x *idIndex) put(id idEntry) {
 	btree.ReplaceOrInsert(x.byKey, keyed{id.key, id.seq})
 	btree.ReplaceOrInsert(x.inOrder, id)
 	if id.generated {
@@ -93,9 +93,9 @@ func (x *idIndex) put(id remembered) {
 	}
 }
 
-// expendable returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against the
+// evictionCandidate returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against the
 // retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
-func (x *idIndex) expendable() remembered {
+func (x *idIndex) evictionCandidate() idEntry {
 	id, _ := x.oldest()
 	if !id.generated && btree.Len(x.generated) > 0 {
 		seq, _ := btree.Min(x.generated)
@@ -122,12 +122,12 @@ func (x *idIndex) forget(key model.IDKey) {
 	}
 }
 
-func (x *idIndex) has(seq uint64) bool { return btree.Has(x.inOrder, remembered{seq: seq}) }
+func (x *idIndex) has(seq uint64) bool { return btree.Has(x.inOrder, idEntry{seq: seq}) }
 
 // oldest is the id that came first.
-func (x *idIndex) oldest() (remembered, bool) {
+func (x *idIndex) oldest() (idEntry, bool) {
 	if x.inOrder == nil {
-		return remembered{}, false
+		return idEntry{}, false
 	}
 	return btree.Min(x.inOrder)
 }
@@ -156,20 +156,20 @@ func (x *idIndex) due(window time.Duration) model.Instant {
 
 // stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
 // failure or a checkpoint has not started, since it will run from the beginning.
-func (q *Queue) stillCounts(id remembered) bool {
+func (q *Queue) stillCounts(id idEntry) bool {
 	if id.until != 0 && id.until <= q.now {
 		return false
 	}
 	if !q.Def.Dedup.UntilStarted {
 		return true
 	}
-	_, e, waits := q.waiting(id)
+	_, e, waits := q.waitingMessage(id)
 	return waits && e.Failures == 0 && q.extraOf(&e).progress == ""
 }
 
-// repeated reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is
+// handleDuplicate reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is
 // how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
-func (q *Queue) repeated(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
+func (q *Queue) handleDuplicate(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
 	out = q.expire(out)
 	a.IDKey = q.keyOf(a, r)
 	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a retained Dedup only remembers
@@ -183,7 +183,7 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *model.Attributes, r wir
 	if q.Def.Dedup.OnDuplicate == model.IgnoreDuplicate {
 		return true, 0, out
 	}
-	at, e, waits := q.waiting(id)
+	at, e, waits := q.waitingMessage(id)
 	switch {
 	case !waits:
 	case q.Def.Dedup.OnDuplicate.Replaces():
@@ -205,17 +205,17 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *model.Attributes, r wir
 	return true, 0, out
 }
 
-// waiting returns the message of an id, if it is ready or delayed.
-func (q *Queue) waiting(id remembered) (at model.Position, e Entry, ok bool) {
-	seq := cmp.Or(id.now, id.seq)
-	if id.rests != 0 {
-		at = model.Position{Seq: seq, State: model.StateDelayed, At: id.rests}
+// waitingMessage returns the message of an id, if it is ready or delayed.
+func (q *Queue) waitingMessage(id idEntry) (at model.Position, e Entry, ok bool) {
+	seq := cmp.Or(id.currentSeq, id.seq)
+	if id.readyAt != 0 {
+		at = model.Position{Seq: seq, State: model.StateDelayed, At: id.readyAt}
 		e, ok = q.entryAt(at)
 		if ok {
 			return at, e, true
 		}
 	}
-	for l := q.ready.occupiedFrom(len(q.ready.lines) - 1); l >= 0; l = q.ready.occupiedFrom(l - 1) {
+	for l := q.ready.OccupiedFrom(len(q.ready.levels) - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
 		at = model.Position{Seq: seq, State: model.StateReady, Level: uint8(l)}
 		e, ok = q.entryAt(at)
 		if ok {
@@ -232,7 +232,7 @@ func (q *Queue) remember(e *Entry, a *model.Attributes) {
 		return
 	}
 	q.ids.forget(a.IDKey) // it has expired, its message has started, or Dedup is switched off
-	id := remembered{key: a.IDKey, seq: e.Seq, generated: a.Flags&model.FlagGivenID == 0}
+	id := idEntry{key: a.IDKey, seq: e.Seq, generated: a.Flags&model.FlagGivenID == 0}
 	if d.Window != 0 {
 		id.until = q.now + model.Instant(d.Window)
 	}
@@ -242,13 +242,13 @@ func (q *Queue) remember(e *Entry, a *model.Attributes) {
 // expireIDs takes out the ids whose time has come.
 func (q *Queue) expireIDs() {
 	if q.dedup().Window != 0 {
-		q.work += q.ids.expire(q.now, q.most())
+		q.work += q.ids.expire(q.now, q.stepSize())
 	}
 	if q.inboxMemory().Window != 0 {
-		q.work += q.inbox.expire(q.now, q.most())
+		q.work += q.inbox.expire(q.now, q.stepSize())
 	}
 	if q.status != nil {
-		q.work += q.forgetOutcomes(q.most())
+		q.work += q.forgetOutcomes(q.stepSize())
 	}
 	if q.retained != nil {
 		q.endRetained()
@@ -269,8 +269,8 @@ func (q *Queue) idsDue(at model.Instant) model.Instant {
 	return at
 }
 
-// rests notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
-func (q *Queue) rests(e *Entry, at model.Instant) {
+// noteDelay notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
+func (q *Queue) noteDelay(e *Entry, at model.Instant) {
 	if q.dedup().FindsMessages() {
 		q.ids.noteDelay(q.number(*e), at)
 	}
@@ -279,34 +279,34 @@ func (q *Queue) rests(e *Entry, at model.Instant) {
 // noteDelay sets rests of the id with a number, if that is there.
 func (x *idIndex) noteDelay(number uint64, at model.Instant) {
 	if id, ok := x.at(number); ok {
-		id.rests = at
+		id.readyAt = at
 		btree.ReplaceOrInsert(x.inOrder, id)
 	}
 }
 
 // noteSeq sets now of the id of a message, if that is there and the message has another seq than its number.
 func (x *idIndex) noteSeq(of optional) {
-	if of.first == 0 {
+	if of.number == 0 {
 		return
 	}
-	if id, ok := x.at(of.first); ok {
-		id.now = of.seq
+	if id, ok := x.at(of.number); ok {
+		id.currentSeq = of.seq
 		btree.ReplaceOrInsert(x.inOrder, id)
 	}
 }
 
-// done forgets the id of a message that has left the queue or is dead, if ids last until then.
-func (q *Queue) done(e *Entry) {
+// forgetID forgets the id of a message that has left the queue or is dead, if ids last until then.
+func (q *Queue) forgetID(e *Entry) {
 	if q.dedup().EndsWithMessage() {
 		q.ids.remove(q.number(*e))
 	}
 }
 
 // view returns the ids as they are now, unaffected by later changes; nil if there never were any.
-func (x *idIndex) view() *btree.Tree[remembered] { return btree.Clone(x.inOrder) }
+func (x *idIndex) view() *btree.Tree[idEntry] { return btree.Clone(x.inOrder) }
 
 // AppendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
-func (id remembered) appendTo(dst []byte, ruled bool) []byte {
+func (id idEntry) appendTo(dst []byte, ruled bool) []byte {
 	dst = wire.AppendVarint(wire.AppendUvarint(id.key.AppendTo(dst), id.seq), int64(id.until))
 	if ruled {
 		dst = wire.AppendBool(dst, id.generated)
@@ -328,13 +328,13 @@ func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {
 
 // decode reads at most limit ids with numbers below next, which expire or do not.
 func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires, ruled bool) {
-	last := remembered{}
+	last := idEntry{}
 	n := r.Count(smallestID)
 	if n > limit {
 		r.Fail()
 	}
 	for range n {
-		id := remembered{key: model.DecodeIDKey(r), seq: r.Uvarint(), until: model.Instant(r.Varint()), generated: ruled && r.Bool()}
+		id := idEntry{key: model.DecodeIDKey(r), seq: r.Uvarint(), until: model.Instant(r.Varint()), generated: ruled && r.Bool()}
 		_, twice := x.find(id.key)
 		if twice || id.seq <= last.seq || id.seq >= next || id.key == (model.IDKey{}) || id.until < last.until ||
 			(id.until > 0) != expires {

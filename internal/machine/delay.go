@@ -13,8 +13,8 @@ type delayed struct {
 
 func byTime(a, b delayed) bool { return a.at < b.at || a.at == b.at && a.Seq < b.Seq }
 
-// pausing says where a message that was delivered before is among the delayed ones. For the others optional.start says that.
-type pausing struct {
+// backoffEntry says where a message that was delivered before is among the delayed ones. For the others optional.start says that.
+type backoffEntry struct {
 	seq uint64
 	at  model.Instant
 }
@@ -24,31 +24,31 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 	makeTree(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.delayedBytes += int64(e.Size)
-	q.rests(&e, at)
+	q.noteDelay(&e, at)
 	if e.Deliveries > 0 {
-		makeTree(&q.pausing, newPausing)
-		btree.ReplaceOrInsert(q.pausing, pausing{e.Seq, at})
+		makeTree(&q.backoffs, newBackoffs)
+		btree.ReplaceOrInsert(q.backoffs, backoffEntry{e.Seq, at})
 	}
 }
 
-// undelayed notes that d was removed from the delayed messages.
-func (q *Queue) undelayed(d *delayed) {
+// removedFromDelayed notes that d was removed from the delayed messages.
+func (q *Queue) removedFromDelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
 	if d.Deliveries > 0 {
-		btree.Delete(q.pausing, pausing{seq: d.Seq})
+		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
 	}
 }
 
 // delayOf returns until when the message with a seq is delayed, if it is.
 func (q *Queue) delayOf(seq uint64) model.Instant {
-	if p, ok := btree.Get(q.pausing, pausing{seq: seq}); ok {
+	if p, ok := btree.Get(q.backoffs, backoffEntry{seq: seq}); ok {
 		return p.at
 	}
-	return q.optionalOf(Entry{Seq: seq, hasOptional: q.optionals != nil}).start
+	return q.optionalOf(Entry{Seq: seq, HasOptional: q.optionals != nil}).start
 }
 
-// rested makes a message ready whose delay is over. If it must not wait (NoWait), its chance is now, even if the tick comes late.
-func (q *Queue) rested(e Entry) {
+// endDelay makes a message ready whose delay is over. If it must not wait (NoWait), its chance is now, even if the tick comes late.
+func (q *Queue) endDelay(e Entry) {
 	if x := q.optionalOf(e); e.Deliveries == 0 && x.start != 0 {
 		if late := q.noWait(e); late || x.timed {
 			if late {
@@ -64,14 +64,14 @@ func (q *Queue) rested(e Entry) {
 // endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.
 func (q *Queue) endDelays() {
 	until := q.horizon()
-	for n := 0; n < min(4*q.most(), stepLimit) && btree.Len(q.delayed) > 0; n++ {
+	for n := 0; n < min(4*q.stepSize(), stepLimit) && btree.Len(q.delayed) > 0; n++ {
 		d, _ := btree.Min(q.delayed)
 		if d.at > until {
 			break
 		}
 		btree.DeleteMin(q.delayed)
 		q.work++
-		q.undelayed(&d)
-		q.rested(q.toTail(d.Entry))
+		q.removedFromDelayed(&d)
+		q.endDelay(q.toTail(d.Entry))
 	}
 }

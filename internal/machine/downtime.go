@@ -11,7 +11,7 @@ import (
 // After downtime many timers are due at once. Under RulesTimers they take effect as they would have in the order of their times:
 //
 //  1. A queue's timers for messages fire up to the end of its lifetime, and no further (Queue.horizon).
-//  2. A queue does not expire before those timers have fired and its dead letters have left (Queue.lifetimeEnd, Machine.sweep).
+//  2. A queue does not expire before those timers have fired and its dead letters have left (Queue.lifetimeEnd, Machine.deleteExpired).
 //  3. A message that is late restarts the lifetime of each queue on its way that had not expired when the message was due. Its TTL in
 //     such a queue counts from its real arrival, so the queue would otherwise expire under it. Machine.keepAwaited does that where one
 //     machine has all queues, and package replicaset elsewhere.
@@ -22,14 +22,14 @@ const LateThreshold = model.Instant(time.Second)
 
 // horizon returns the time up to which the timers of messages fire.
 func (q *Queue) horizon() model.Instant {
-	if end := q.lastMoment(); end != 0 && end < q.now {
+	if end := q.timerCutoff(); end != 0 && end < q.now {
 		return end
 	}
 	return q.now
 }
 
-// lastMoment returns the time after which no timer of a message fires unless q is used again; 0: there is none.
-func (q *Queue) lastMoment() model.Instant {
+// timerCutoff returns the time after which no timer of a message fires unless q is used again; 0: there is none.
+func (q *Queue) timerCutoff() model.Instant {
 	if !q.lifetime.begun || q.rules < RulesTimers {
 		return 0
 	}
@@ -49,7 +49,7 @@ func (q *Queue) messagesDue() model.Instant {
 	if x, _, ok := q.nextExpiry(); ok {
 		at = earlier(at, x.at)
 	}
-	if end := q.lastMoment(); end != 0 && at > end {
+	if end := q.timerCutoff(); end != 0 && at > end {
 		return 0
 	}
 	return at
@@ -58,7 +58,7 @@ func (q *Queue) messagesDue() model.Instant {
 // HasPendingDeadLetters reports whether dead letters have yet to leave q, or may still result from what was due by now.
 func (q *Queue) HasPendingDeadLetters(now model.Instant) bool {
 	due := q.messagesDue()
-	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.roster.returning > 0
+	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.requeueing > 0
 }
 
 // KeptForDeadLetters reports whether a queue is only kept for its dead letters, so that earlier rules would delete them.
@@ -77,7 +77,7 @@ func (q *Queue) dueOf(d dying) model.Instant {
 // missDeadline fails a delivery that has missed its deadline. If that was long ago, a death has the time of the deadline. So has the
 // start of the backoff in a queue that may expire meanwhile.
 func (q *Queue) missDeadline(e Entry, deadline model.Instant, out []Effect) []Effect {
-	pause := q.retryPause(&e)
+	pause := q.retryBackoff(&e)
 	late := q.rules >= RulesTimers && q.now-deadline > LateThreshold
 	if late && q.lifetime.begun {
 		pause -= time.Duration(q.now - deadline)
@@ -135,7 +135,7 @@ func (m *Machine) keepAwaited(before model.Instant) {
 	}
 	for _, o := range m.Topology.Awaiting(m.Overdue(before)) {
 		if q := m.Queues[o.Queue]; q != nil && o.Due <= q.UnusedUntil() {
-			m.at(o.Queue).use()
+			m.queue(o.Queue).markUsed()
 			m.arm(q)
 		}
 	}

@@ -52,13 +52,13 @@ func SameButForTime(a, b []byte) bool {
 		bytes.Equal(a[model.CommandHeader:], b[model.CommandHeader:])
 }
 
-// noticedPauses is how many pauses of Prepare make one step in a cluster, where a step takes a commit.
-const noticedPauses = 4
+// pausesPerDraftStep is how many pauses of Prepare make one step in a cluster, where a step takes a commit.
+const pausesPerDraftStep = 4
 
 // PrepareAnnounced is NewDraft and Prepare for a command that came in notices. It begins again if the topology has changed meanwhile, up
 // to tries attempts in all. It does nothing for a command that does not decode.
 func (m *Machine) PrepareAnnounced(cmd []byte, tries int, pause func()) {
-	pause = every(noticedPauses, pause)
+	pause = every(pausesPerDraftStep, pause)
 	d, err := decodeDraft(m.Role, cmd, pause)
 	for ; err == nil && d != nil && tries > 0; tries-- {
 		if m.Prepare(d, pause) {

@@ -17,12 +17,12 @@ type dying struct {
 
 func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 
-// kill ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
-func (q *Queue) kill(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
+// deadLetter ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
+func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.Dead++
-	q.news.deaths[reason]++
-	q.done(&e)
+	q.activity.deaths[reason]++
+	q.forgetID(&e)
 	q.noteEnd(&e)
 	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
 	if q.flows != nil {
@@ -30,8 +30,8 @@ func (q *Queue) kill(e Entry, reason model.DeathReason, note string, out []Effec
 	}
 	if dropped {
 		q.Count.Discarded++
-		q.concludeDead(dying{Entry: e, reason: reason, note: note}, wire.Reader{})
-		out = q.gone(e, out)
+		q.recordDead(dying{Entry: e, reason: reason, note: note}, wire.Reader{})
+		out = q.free(e, out)
 		if !reason.DropsByDefault() {
 			lost := &out[len(out)-1]
 			lost.Queue = q.Def.ID
@@ -56,9 +56,9 @@ func (q *Queue) forwardEffect(d dying) Effect {
 	}
 }
 
-// moved ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the message was
+// finishDeadLetter ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the message was
 // still dying: an effect may repeat, but only the first command counts.
-func (q *Queue) moved(seq uint64, where wire.Reader, out []Effect) (bool, []Effect) {
+func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (bool, []Effect) {
 	if q.dying == nil {
 		return false, out
 	}
@@ -68,8 +68,8 @@ func (q *Queue) moved(seq uint64, where wire.Reader, out []Effect) (bool, []Effe
 	}
 	q.dyingBytes -= int64(d.Size)
 	q.Count.Moved++
-	q.concludeDead(d, where)
-	return true, q.gone(d.Entry, out)
+	q.recordDead(d, where)
+	return true, q.free(d.Entry, out)
 }
 
 // armAfterMove sets the timer of a queue that a dead letter has left, for the outcome of that or for the end of the queue.
@@ -98,21 +98,21 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 // move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,
 // an earlier move has done it, and this one does nothing. If a target has no room, the message stays where it is.
 func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	source, seq := m.at(model.QueueID(r.Uvarint())), r.Uvarint()
+	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
 	mustDecode(model.CmdMove, r.Err())
 	d, dies := source.dyingMessage(seq)
 	if !dies {
 		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
 	}
 	var refused []Refusal
-	refused, out = m.refusing(source, d, size, *r, out)
+	refused, out = m.fullTargets(source, d, size, *r, out)
 	if len(refused) > 0 {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	where := *r
 	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
 	if res.Kept > 0 {
-		_, out = source.moved(seq, where, out)
+		_, out = source.finishDeadLetter(seq, where, out)
 		m.armAfterMove(source)
 	}
 	return res, out

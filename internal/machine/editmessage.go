@@ -20,11 +20,11 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		}
 		var a model.Attributes
 		a.Decode(r)
-		m.carried.note(&a)
+		m.sawAMQP.note(&a)
 		plain = a.UncompressedSize(size)
 	}
 	mustDecode(model.CmdChange, r.Err())
-	q := m.at(c.Queue)
+	q := m.queue(c.Queue)
 	if q == nil {
 		res.Answer.Code = AnswerGone
 		return res, out
@@ -56,7 +56,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case c.What == model.ChangeReplay:
 		res, out = m.replay(q, p, ref, size, r, out)
 	}
-	return res, m.touch(q, out)
+	return res, m.advance(q, out)
 }
 
 // replay moves the message at p, which waits in q, to the end of another queue, as the message of the command at ref.
@@ -75,16 +75,16 @@ func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r
 func (q *Queue) replayed(e Entry, out []Effect) []Effect {
 	q.Count.Replayed++
 	if q.flows != nil {
-		q.endStep(&e, noticeDead, "") // a replayed step that is replayed again from its own queue
+		q.endStep(&e, EventDead, "") // a replayed step that is replayed again from its own queue
 	}
-	return q.gone(e, out)
+	return q.free(e, out)
 }
 
 // takeOut removes the message at p, which waits there.
 func (q *Queue) takeOut(p model.Position) Entry {
 	if p.State == model.StateDelayed {
 		d, _ := btree.Delete(q.delayed, delayed{p.At, Entry{Seq: p.Seq}})
-		q.undelayed(&d)
+		q.removedFromDelayed(&d)
 		return d.Entry
 	}
 	e, _ := q.takeReady(p.Level, p.Seq)
@@ -105,11 +105,11 @@ func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 	if p.State != model.StateUnacked {
 		return q.takeOut(p), out
 	}
-	ln := q.ledger.slots[p.Slot]
-	holder := ln.holder
-	out = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag})
+	dv := q.ledger.slots[p.Slot]
+	holder := dv.holder
+	out = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag})
 	e := q.ledger.end(p.Slot)
-	q.roster.fix(holder)
+	q.consumers.fix(holder)
 	return e, out
 }
 
@@ -119,8 +119,8 @@ func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 	if p.State == model.StateUnacked {
 		tell = q.holdGroup(p.Slot)
 		if abort {
-			ln := q.ledger.slots[p.Slot]
-			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag})
+			dv := q.ledger.slots[p.Slot]
+			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag})
 		}
 	}
 	return append(q.cancel(p, out), tell...)
@@ -132,13 +132,13 @@ func (q *Queue) cancel(p model.Position, out []Effect) []Effect {
 		d, _ := btree.Delete(q.dying, dying{Entry: Entry{Seq: p.Seq}})
 		q.dyingBytes -= int64(d.Size)
 		q.Count.Discarded++
-		q.concludeDead(d, wire.Reader{})
-		return q.gone(d.Entry, out)
+		q.recordDead(d, wire.Reader{})
+		return q.free(d.Entry, out)
 	}
 	e, out := q.withdraw(p, out)
 	q.Count.Cancelled++
-	q.conclude(e, outcome{fate: model.FateCancelled, attempts: e.Failures + uint32(bit(p.State == model.StateUnacked))})
-	return q.gone(e, out)
+	q.recordOutcome(e, outcome{fate: model.FateCancelled, attempts: e.Failures + uint32(bit(p.State == model.StateUnacked))})
+	return q.free(e, out)
 }
 
 // promote makes the message at p ready. Its TTL, which would have started at the end of its delay, starts now.
@@ -151,7 +151,7 @@ func (q *Queue) promote(p model.Position) {
 		x.start = q.now
 		q.setOptional(x)
 	}
-	q.rested(e)
+	q.endDelay(e)
 }
 
 // move gives the message at p another level. Within that level its seq decides its place.

@@ -16,7 +16,7 @@ type eviction struct {
 }
 
 // How many messages a publish evicts itself where that goes in steps, and how many a tick.
-const evictBeside, evictStep = 16, 1024
+const evictPerPublish, evictStep = 16, 1024
 
 // EvictsMany reports whether a queue would have more to evict under the settings d than one command should do.
 func (m *Machine) EvictsMany(id model.QueueID, d model.Settings) bool {
@@ -68,7 +68,7 @@ func (q *Queue) decodeEviction(r *wire.Reader, now model.Instant) {
 func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Effect {
 	messages, _ := q.Length()
 	for n, left := 0, messages-before; left > 0 && q.mustEvict(); n++ {
-		if n == evictBeside && q.eviction.inSteps || n == evictStep && q.share > 0 { // the latter after many messages have come back
+		if n == evictPerPublish && q.eviction.inSteps || n == evictStep && q.share > 0 { // the latter after many messages have come back
 			q.eviction.inSteps = true
 			q.evictLater(first)
 			m.arm(q)
@@ -106,7 +106,7 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 	for n := 0; n < evictStep && v.levels > 0; n++ {
 		more := q.mustEvict()
 		if more && q.ready.n > 0 {
-			more = int(q.ready.lowest().Level) < v.levels
+			more = int(q.ready.Lowest().Level) < v.levels
 		} else if more {
 			last, _ := btree.Max(q.delayed)
 			more = v.from != 0 && last.at >= v.from
@@ -131,22 +131,22 @@ func (q *Queue) endEviction() {
 // mustEvict reports whether q is above its limits. A last message stays, even if it does not fit alone.
 func (q *Queue) mustEvict() bool {
 	messages, bytes := q.Length()
-	return !q.spares && messages > 1 && q.Def.Exceeds(messages, bytes)
+	return !q.salvaging && messages > 1 && q.Def.Exceeds(messages, bytes)
 }
 
 func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 	q.Count.Evicted++
-	return q.kill(e, model.DeadLength, "", out)
+	return q.deadLetter(e, model.DeadLength, "", out)
 }
 
 // victim removes and returns the message to evict: the oldest ready one of the lowest level. If none is ready, it is the delayed one that
 // is due last, whatever its level, since that would be served last.
 func (q *Queue) victim() Entry {
 	if q.ready.n > 0 {
-		e := q.ready.lowest()
+		e := q.ready.Lowest()
 		return q.takeOut(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq})
 	}
 	d, _ := btree.DeleteMax(q.delayed)
-	q.undelayed(&d)
+	q.removedFromDelayed(&d)
 	return d.Entry
 }

@@ -26,7 +26,7 @@ func (m *Machine) sessionsChanged(out []Effect) []Effect {
 	had := m.Topology
 	for id, owner := range had.Owners {
 		if def, _ := had.QueueByID(id); m.abandoned(owner) {
-			out = m.dismiss(def, out)
+			out = m.deleteQueue(def, out)
 		}
 	}
 	return append(out, Effect{Kind: EffectMembers})

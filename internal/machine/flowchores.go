@@ -12,18 +12,18 @@ import (
 // with a bounded amount of it. A queue with work left is due at once, so ticks do the rest.
 
 const (
-	flowStep    = 1024 // units of work after a command; logs depend on it
-	flowQuantum = 128  // of one chore, sweep or outbox, before the next has its turn
+	flowStep = 1024 // units of work after a command; logs depend on it
+	Quantum  = 128  // of one chore, sweep or outbox, before the next has its turn
 )
 
 // flowState is what a queue has to do with flows. A queue keeps it for good once it has one, because the numbers of its parcels must not
 // repeat, and because earlier releases cannot read the records of steps.
 type flowState struct {
-	graph    *graph    // only ParkingQueue has one
-	links    links     // only the others have any
-	outboxes []*outbox // by ascending destination
-	parcels  uint64    // the number of the newest parcel
-	listed   bool      // in the agenda of its machine; no part of the state
+	graph     *Graph    // only ParkingQueue has one
+	links     links     // only the others have any
+	outboxes  []*Outbox // by ascending destination
+	lastBatch uint64    // the number of the newest parcel
+	listed    bool      // in the agenda of its machine; no part of the state
 }
 
 // agenda lists at least the queues whose flows have work to do. It is no part of the state.
@@ -46,8 +46,8 @@ func (q *Queue) listFlows() {
 // flowsBusy reports whether work is left for q at its present time.
 func (q *Queue) flowsBusy() bool {
 	s := q.flows
-	return len(s.links.sweeps) > 0 || s.graph != nil && len(s.graph.chores) > 0 ||
-		slices.ContainsFunc(s.outboxes, func(o *outbox) bool { return len(o.waiting) > 0 && len(o.parcel) == 0 })
+	return len(s.links.sweeps) > 0 || s.graph != nil && len(s.graph.tasks) > 0 ||
+		slices.ContainsFunc(s.outboxes, func(o *Outbox) bool { return len(o.waiting) > 0 && len(o.batch) == 0 })
 }
 
 // flowsDue returns when a tick has to look at the flows of q; 0: never.
@@ -83,7 +83,7 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 		slices.SortFunc(busy, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
 		for _, q := range busy {
 			if left > 0 {
-				left, out = m.flowRound(m.at(q.Def.ID), left, out)
+				left, out = m.flowRound(m.queue(q.Def.ID), left, out)
 			}
 		}
 	}
@@ -91,12 +91,12 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 		if q.dropped {
 			return true
 		}
-		s := m.at(q.Def.ID).flows
+		s := m.queue(q.Def.ID).flows
 		if g := s.graph; g != nil {
 			out = append(out, g.effects...)
 			g.effects = g.effects[:0]
 		}
-		s.outboxes = slices.DeleteFunc(s.outboxes, (*outbox).unused)
+		s.outboxes = slices.DeleteFunc(s.outboxes, (*Outbox).unused)
 		m.arm(q)
 		s.listed = q.flowsBusy()
 		return !s.listed
@@ -109,79 +109,79 @@ func (m *Machine) flowRound(q *Queue, left int, out []Effect) (int, []Effect) {
 	s, did := q.flows, 0
 	if len(s.links.sweeps) > 0 {
 		did, out = q.sweepLinks(out)
-		out = m.touch(q, out)
+		out = m.advance(q, out)
 		left = left - did
 	}
-	for most := left - flowQuantum; s.graph != nil && len(s.graph.chores) > 0 && left > most; {
-		left -= s.graph.doChore()
+	for most := left - Quantum; s.graph != nil && len(s.graph.tasks) > 0 && left > most; {
+		left -= s.graph.runTask()
 	}
 	for i := 0; i < len(s.outboxes) && (left > 0 || i == 0); i++ {
-		did, out = m.emptyOutbox(q, s.outboxes[i], out)
+		did, out = m.drainOutbox(q, s.outboxes[i], out)
 		left -= did
 	}
 	return left, out
 }
 
-type choreKind uint8
+type taskKind uint8
 
 // The values are part of the format.
 const (
-	chorePass      choreKind = iota + 1 // remove the edges from a complete step, and release what waited only for them
-	chorePassInner                      // likewise for the edges to the steps that an ended step has added
-	choreComplete                       // the last step that an ended step has added is complete
-	choreStop                           // cancel the steps of a flow that are not in a queue, from a key on
-	choreLose                           // cancel the steps of all flows in a deleted queue, from a step on
-	choreForget                         // remove the steps of a flow whose retention is over
-	choreTrim                           // forget the done steps of a running flow, from a key on
+	taskRemoveEdges      taskKind = iota + 1 // remove the edges from a complete step, and release what waited only for them
+	taskRemoveChildEdges                     // likewise for the edges to the steps that an ended step has added
+	taskComplete                             // the last step that an ended step has added is complete
+	taskStop                                 // cancel the steps of a flow that are not in a queue, from a key on
+	taskQueueDeleted                         // cancel the steps of all flows in a deleted queue, from a step on
+	taskForget                               // remove the steps of a flow whose retention is over
+	taskTrim                                 // forget the done steps of a running flow, from a key on
 )
 
-type chore struct {
-	kind  choreKind
+type task struct {
+	kind  taskKind
 	at    stepID
-	queue model.QueueID // of choreLose
+	queue model.QueueID // of taskQueueDeleted
 }
 
-func (g *graph) do(c chore) { g.chores = append(g.chores, c) }
+func (g *Graph) addTask(c task) { g.tasks = append(g.tasks, c) }
 
-// doChore does a quantum of the first chore, and returns the units of work. What is left of the chore goes behind the others.
-func (g *graph) doChore() (did int) {
-	c := g.chores[0]
-	g.chores = g.chores[1:]
-	if len(g.chores) == 0 {
-		g.chores = nil
+// runTask does a quantum of the first chore, and returns the units of work. What is left of the chore goes behind the others.
+func (g *Graph) runTask() (did int) {
+	c := g.tasks[0]
+	g.tasks = g.tasks[1:]
+	if len(g.tasks) == 0 {
+		g.tasks = nil
 	}
 	f, exists := btree.Get(g.flows, flow{number: c.at.flow})
 	for more := true; more; did++ {
-		if did == flowQuantum {
-			g.do(c)
+		if did == Quantum {
+			g.addTask(c)
 			break
 		}
 		switch c.kind {
-		case chorePass, chorePassInner:
-			more = g.pass(&f, c.at, c.kind == chorePassInner)
-		case choreComplete:
+		case taskRemoveEdges, taskRemoveChildEdges:
+			more = g.removeEdge(&f, c.at, c.kind == taskRemoveChildEdges)
+		case taskComplete:
 			if s, ok := g.step(&f, c.at.key); ok && exists {
 				g.complete(&f, &s)
 			}
 			more = false
-		case choreStop:
+		case taskStop:
 			more = f.stopping && g.stopNext(&f, &c.at)
-		case choreLose:
-			more = g.loseNext(&c)
-		case choreForget:
+		case taskQueueDeleted:
+			more = g.cancelNextOfDeleted(&c)
+		case taskForget:
 			more = g.forgetNext(c.at)
-		case choreTrim:
+		case taskTrim:
 			more = exists && g.trimNext(&f, &c.at)
 		}
 	}
-	if exists && c.kind != choreLose {
+	if exists && c.kind != taskQueueDeleted {
 		g.store(&f)
 	}
 	return did
 }
 
-// pass removes one edge, and reports whether there was one.
-func (g *graph) pass(f *flow, from stepID, inner bool) bool {
+// removeEdge removes one edge, and reports whether there was one.
+func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	e, ok := g.firstEdge(from, inner)
 	if !ok {
 		return false
@@ -192,18 +192,18 @@ func (g *graph) pass(f *flow, from stepID, inner bool) bool {
 		return true // it was cancelled
 	}
 	h.waits--
-	if h.waits > 0 || f.stopping { // choreStop has yet to reach it
+	if h.waits > 0 || f.stopping { // taskStop has yet to reach it
 		btree.ReplaceOrInsert(g.held, h)
 		return true
 	}
 	btree.Delete(g.held, h)
 	s, _ := g.step(f, e.to)
-	g.release(f, s, h.stepMessage)
+	g.release(f, s, h.StepMessage)
 	return true
 }
 
 // next returns the first step from at on, and moves at behind it.
-func (g *graph) next(at *stepID) (first step, ok bool) {
+func (g *Graph) next(at *stepID) (first step, ok bool) {
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
 		first = s
 		ok = true
@@ -216,7 +216,7 @@ func (g *graph) next(at *stepID) (first step, ok bool) {
 	return first, ok
 }
 
-func (g *graph) stopNext(f *flow, at *stepID) bool {
+func (g *Graph) stopNext(f *flow, at *stepID) bool {
 	s, ok := g.next(at)
 	switch {
 	case !ok || s.flow != f.number:
@@ -232,8 +232,8 @@ func (g *graph) stopNext(f *flow, at *stepID) bool {
 // noteQueueGone is why a step is cancelled whose queue was deleted.
 const noteQueueGone = "its queue was deleted"
 
-// loseNext leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
-func (g *graph) loseNext(c *chore) bool {
+// cancelNextOfDeleted leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
+func (g *Graph) cancelNextOfDeleted(c *task) bool {
 	s, ok := g.next(&c.at)
 	if ok && s.queue == c.queue && s.state != model.StepWaiting && !s.state.Final() {
 		f, _ := btree.Get(g.flows, flow{number: s.flow})
@@ -243,7 +243,7 @@ func (g *graph) loseNext(c *chore) bool {
 	return ok
 }
 
-func (g *graph) forgetNext(at stepID) bool {
+func (g *Graph) forgetNext(at stepID) bool {
 	flow := at.flow
 	s, ok := g.next(&at)
 	ok = ok && s.flow == flow
@@ -258,7 +258,7 @@ func (g *graph) forgetNext(at stepID) bool {
 }
 
 // overfull reports whether an ended flow has to be forgotten early. A single one always fits.
-func (g *graph) overfull() bool { return g.ended > model.MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
+func (g *Graph) overfull() bool { return g.ended > model.MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
 // expireFlows cancels the flows whose submitters have gone away, trims running flows, and forgets those whose retention is over.
 func (q *Queue) expireFlows() {
@@ -266,7 +266,7 @@ func (q *Queue) expireFlows() {
 	if g == nil {
 		return
 	}
-	for range flowQuantum {
+	for range Quantum {
 		open, isOpen := g.firstOpen()
 		end, hasEnded := btree.Min(g.ends)
 		switch {
@@ -283,7 +283,7 @@ func (q *Queue) expireFlows() {
 			btree.Delete(g.keys, keyed{key: model.KeyOf([]byte(f.id))})
 			g.ended = g.ended - f.bytes
 			g.recent = flow{}
-			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
+			g.addTask(task{kind: taskForget, at: stepID{flow: f.number}})
 		default:
 			return
 		}
@@ -291,8 +291,8 @@ func (q *Queue) expireFlows() {
 	}
 }
 
-// weight is what s takes. s may be nil.
-func (s *flowState) weight() (w model.MemoryUsage) {
+// MemoryUsage is what s takes. s may be nil.
+func (s *flowState) MemoryUsage() (w model.MemoryUsage) {
 	if s == nil {
 		return w
 	}
@@ -303,7 +303,7 @@ func (s *flowState) weight() (w model.MemoryUsage) {
 	if g := s.graph; g != nil {
 		w.Messages += btree.Bytes(g.held) + btree.Bytes(g.edges)
 		w.IDs = btree.Bytes(g.flows) + btree.Bytes(g.keys) + btree.Bytes(g.opens) + btree.Bytes(g.ends) +
-			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.holders)
+			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.candidates)
 		w.Done = max(w.IDs-g.running.needed, 0)
 	}
 	return w

@@ -8,12 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// runKey identifies a flow in notices and links. No flow has it as the key of its id, since that has no slash.
-func runKey(flow string, run int64) model.IDKey {
+// RunKey identifies a flow in notices and links. No flow has it as the key of its id, since that has no slash.
+func RunKey(flow string, run int64) model.IDKey {
 	return model.KeyOf(wire.AppendVarint(append([]byte(flow), '/'), run))
 }
 
-func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, messages []stepMessage) {
+func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []StepMessage) {
 	head := wire.NewReader(r.Bytes())
 	a.Flow = head.String()
 	a.Name = head.String()
@@ -49,48 +49,48 @@ func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, mess
 		return a, nil
 	}
 	for i := range messages {
-		messages[i].delay = a.Steps[i].Delay
-		messages[i].kind = a.Steps[i].Kind
+		messages[i].Delay = a.Steps[i].Delay
+		messages[i].Kind = a.Steps[i].Kind
 	}
 	return a, messages
 }
 
-// stepMessage is the message of a step that is not in its queue yet.
-type stepMessage struct {
-	queue model.QueueID
-	ref   engine.Ref // 0: Repair has found it corrupt
-	head  string     // its attributes and its id as they are encoded, because the machine cannot read the log later
-	kind  string     // for the listing of its outcome
-	delay time.Duration
-	size  uint32
-	part  uint8
+// StepMessage is the message of a step that is not in its queue yet.
+type StepMessage struct {
+	Queue model.QueueID
+	Ref   engine.Ref // 0: Repair has found it corrupt
+	Head  string     // its attributes and its id as they are encoded, because the machine cannot read the log later
+	Kind  string     // for the listing of its outcome
+	Delay time.Duration
+	Size  uint32
+	Part  uint8
 }
 
-func decodeStepMessages(ref engine.Ref, r *wire.Reader) []stepMessage {
+func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
 	n := r.Count(1)
 	if n > model.MaxParts {
 		r.Fail()
 		return nil
 	}
-	messages := make([]stepMessage, n)
+	messages := make([]StepMessage, n)
 	for i := range messages {
 		b := r.Bytes()
 		part := wire.NewReader(b)
 		targets, queue := part.Count(1), model.QueueID(part.Uvarint())
 		from := len(b) - part.Len()
-		a, ok := decodeStepHead(&part)
+		a, ok := DecodeStepHead(&part)
 		if !ok || targets != 1 || queue <= model.ParkingID {
 			r.Fail()
 			return nil
 		}
 		head := string(b[from : len(b)-part.Len()])
-		messages[i] = stepMessage{queue: queue, ref: ref, head: head, size: a.UncompressedSize(len(b)), part: uint8(i + 1)}
+		messages[i] = StepMessage{Queue: queue, Ref: ref, Head: head, Size: a.UncompressedSize(len(b)), Part: uint8(i + 1)}
 	}
 	return messages
 }
 
-// decodeStepHead reads a stepMessage.head, and reports whether a step can have it.
-func decodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
+// DecodeStepHead reads a StepMessage.Head, and reports whether a step can have it.
+func DecodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
 	a.Decode(r)
 	r.Bytes()
 	return a, r.Err() == nil && a.Flags&(model.FlagGivenID|model.FlagDeaths|model.FlagStamp) == model.FlagGivenID
@@ -99,8 +99,8 @@ func decodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
 // The operations of a CmdFlow, which is one of these bytes and its arguments.
 const (
 	flowCancel byte = iota + 1
-	flowLose
-	flowPaid
+	flowQueueDeleted
+	flowBatchDelivered
 )
 
 // AppendFlowCancel appends a command that cancels a flow. The answer is AnswerOK or AnswerAbsent.
@@ -110,26 +110,26 @@ func AppendFlowCancel(dst []byte, at model.Instant, id string) []byte {
 
 // AppendFlowLose appends a command that tells the flows that a queue of another Raft group was deleted.
 func AppendFlowLose(dst []byte, at model.Instant, queue model.QueueID) []byte {
-	return wire.AppendUvarint(append(model.AppendHeader(dst, model.CmdFlow, at), flowLose), uint64(queue))
+	return wire.AppendUvarint(append(model.AppendHeader(dst, model.CmdFlow, at), flowQueueDeleted), uint64(queue))
 }
 
 // AppendDelivered appends a command that ends p in its source, since its target has it.
 func (p *EventBatch) AppendDelivered(dst []byte, at model.Instant) []byte {
-	dst = append(model.AppendHeader(dst, model.CmdFlow, at), flowPaid)
+	dst = append(model.AppendHeader(dst, model.CmdFlow, at), flowBatchDelivered)
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(p.From)), p.number)
 }
 
 // applyFlow is Apply for the commands of flows. r is behind the header.
 func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	if kind == model.CmdEventBatch {
-		return m.takeParcel(ref, r, out)
+		return m.takeEventBatch(ref, r, out)
 	}
 	if kind == model.CmdFlowAdd {
-		a, messages := decodeFlowAddition(ref, r)
+		a, messages := DecodeAddition(ref, r)
 		mustDecode(kind, r.Done())
 		for i := range messages {
-			head, _ := decodeStepHead(new(wire.NewReader([]byte(messages[i].head))))
-			m.carried.note(&head)
+			head, _ := DecodeStepHead(new(wire.NewReader([]byte(messages[i].Head))))
+			m.sawAMQP.note(&head)
 		}
 		return m.addSteps(&a, messages, out)
 	}
@@ -140,16 +140,16 @@ func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Read
 		if g := m.graph(); g == nil || !g.cancel(key) {
 			res.Answer.Code = AnswerAbsent
 		}
-	case flowLose:
+	case flowQueueDeleted:
 		id := model.QueueID(r.Uvarint())
 		mustDecode(kind, r.Done())
 		if g := m.graph(); g != nil {
-			g.lose(id)
+			g.QueueDeleted(id)
 		}
-	case flowPaid:
+	case flowBatchDelivered:
 		from, number := model.QueueID(r.Uvarint()), r.Uvarint()
 		mustDecode(kind, r.Done())
-		out = m.at(from).paid(number, out)
+		out = m.queue(from).batchDelivered(number, out)
 	default:
 		mustDecode(kind, wire.ErrMalformed)
 	}

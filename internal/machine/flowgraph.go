@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
+// Graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
 // ParkingQueue, because that queue always exists and has a Raft group to itself. It never touches another queue: it releases a step by a
 // notice to the step's queue, and learns of the step's end by a notice from there (flowpost.go).
 //
@@ -22,11 +22,11 @@ import (
 //  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
 //  4. The outbox of a queue counts the steps of that queue which have not ended.
 //  5. running has the sums and the holders of the flows that have not ended.
-type graph struct {
+type Graph struct {
 	home  *Queue
 	last  uint64 // the number of the newest flow
 	flows *btree.Tree[flow]
-	keys  *btree.Tree[keyed] // the number of each flow, by the key of its id and by its runKey
+	keys  *btree.Tree[keyed] // the number of each flow, by the key of its id and by its RunKey
 	opens *btree.Tree[flowTimer]
 	ends  *btree.Tree[flowTimer]
 	ended int64 // the bytes of the flows in ends
@@ -35,11 +35,11 @@ type graph struct {
 	resumed model.Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
 	running runningFlows
 
-	steps  *btree.Tree[step]
-	held   *btree.Tree[heldStep]
-	texts  *btree.Tree[stepText]
-	edges  *btree.Tree[edge]
-	chores []chore // in order; see flowchores.go
+	steps *btree.Tree[step]
+	held  *btree.Tree[heldStep]
+	texts *btree.Tree[stepText]
+	edges *btree.Tree[edge]
+	tasks []task // in order; see flowchores.go
 
 	// No part of the state.
 	effects []Effect // of the present command
@@ -50,15 +50,15 @@ type graph struct {
 type flowPhase uint8
 
 const (
-	flowOpen    flowPhase = iota // the submitter is still adding steps
-	flowRunning                  // steps are left
-	flowCalling                  // only OnSuccess and OnEnd are left
+	flowOpen      flowPhase = iota // the submitter is still adding steps
+	flowRunning                    // steps are left
+	flowCallbacks                  // only OnSuccess and OnEnd are left
 	flowEnded
 )
 
 type flow struct {
 	number uint64
-	key    model.IDKey // its runKey
+	key    model.IDKey // its RunKey
 	id     string
 	run    int64
 	model.FlowSettings
@@ -71,7 +71,7 @@ type flow struct {
 	counts     [model.StepStates]uint32 // without the callbacks
 	added      uint32                   // all steps
 	submitted  uint32                   // steps without a parent
-	unfinished uint32                   // those of them that are not complete, without the callbacks until flowCalling
+	unfinished uint32                   // those of them that are not complete, without the callbacks until flowCallbacks
 	queues     []model.QueueID          // of its steps; replaced, never changed
 	bytes      int64
 	results    int64  // the share of bytes that is texts
@@ -81,10 +81,10 @@ type flow struct {
 
 // What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
 const (
-	flowBytes  = 384
-	stepBytes  = 52
-	aboutBytes = 80
-	textBytes  = 52
+	flowBytes    = 384
+	stepBytes    = 52
+	detailsBytes = 80
+	textBytes    = 52
 )
 
 type flowTimer struct {
@@ -104,9 +104,9 @@ func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.fl
 type step struct {
 	stepID
 	queue       model.QueueID
-	fingerprint uint64     // see Fingerprint
-	about       *stepAbout // nil for a numbered step without parent and dependencies
-	open        uint32     // steps that it has added and that are not complete
+	fingerprint uint64       // see Fingerprint
+	details     *stepDetails // nil for a numbered step without parent and dependencies
+	open        uint32       // steps that it has added and that are not complete
 	state       model.StepState
 	adds        bool // it has added steps
 }
@@ -114,29 +114,29 @@ type step struct {
 func (s *step) complete() bool { return s.state.Final() && s.open == 0 }
 
 func (s *step) parent() model.StepKey {
-	if s.about == nil {
+	if s.details == nil {
 		return 0
 	}
-	return s.about.parent
+	return s.details.parent
 }
 
-type stepAbout struct {
+type stepDetails struct {
 	name, kind string
 	after      []model.StepKey
 	parent     model.StepKey // 0: none
 	order      uint32        // how many steps the flow had before it
 }
 
-func (a *stepAbout) bytes() int {
+func (a *stepDetails) bytes() int {
 	if a == nil {
 		return 0
 	}
-	return aboutBytes + len(a.name) + len(a.kind) + 8*len(a.after)
+	return detailsBytes + len(a.name) + len(a.kind) + 8*len(a.after)
 }
 
 type heldStep struct {
 	stepID
-	stepMessage
+	StepMessage
 	waits uint32 // edges that lead to it
 }
 
@@ -148,18 +148,18 @@ type stepText struct {
 
 // edge says that the step to waits for another. Edges are ordered so that steps are released in the order in which they were added.
 type edge struct {
-	from  stepID
-	to    model.StepKey
-	order uint32
-	inner bool // to was added by from
+	from    stepID
+	to      model.StepKey
+	order   uint32
+	toChild bool // to was added by from
 }
 
 func (a edge) before(b edge) bool {
 	switch {
 	case a.from != b.from:
 		return a.from.before(b.from)
-	case a.inner != b.inner:
-		return b.inner
+	case a.toChild != b.toChild:
+		return b.toChild
 	}
 	return a.order < b.order
 }
@@ -168,22 +168,22 @@ var (
 	newFlows = btree.Maker(func(a, b flow) bool { return b.number < a.number },
 		func(f flow) int { return len(f.id) + len(f.Name) + 8*len(f.queues) })
 	newFlowTimers = btree.Maker(func(a, b flowTimer) bool { return b.at < a.at || b.at == a.at && b.flow < a.flow }, nil)
-	newSteps      = btree.Maker(func(a, b step) bool { return b.before(a.stepID) }, func(s step) int { return s.about.bytes() })
-	newHeldSteps  = btree.Maker(func(a, b heldStep) bool { return b.before(a.stepID) }, func(h heldStep) int { return len(h.head) })
+	newSteps      = btree.Maker(func(a, b step) bool { return b.before(a.stepID) }, func(s step) int { return s.details.bytes() })
+	newHeldSteps  = btree.Maker(func(a, b heldStep) bool { return b.before(a.stepID) }, func(h heldStep) int { return len(h.Head) })
 	newStepTexts  = btree.Maker(func(a, b stepText) bool { return b.before(a.stepID) }, func(t stepText) int { return len(t.text) })
 	newEdges      = btree.Maker(func(a, b edge) bool { return b.before(a) }, nil)
 )
 
-func newGraph(home *Queue) *graph {
-	return &graph{
+func newGraph(home *Queue) *Graph {
+	return &Graph{
 		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
-		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(), running: runningFlows{holders: newHolders()},
+		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(), running: runningFlows{candidates: newTrimCandidates()},
 	}
 }
 
-// graph returns the flows for a command that may change them, or nil if m has never had one.
-func (m *Machine) graph() *graph {
-	q := m.at(model.ParkingID)
+// Graph returns the flows for a command that may change them, or nil if m has never had one.
+func (m *Machine) graph() *Graph {
+	q := m.queue(model.ParkingID)
 	if q == nil || q.flows == nil {
 		return nil
 	}
@@ -192,14 +192,14 @@ func (m *Machine) graph() *graph {
 }
 
 // index adds f to keys, and reports whether no other flow has its id.
-func (g *graph) index(f *flow) bool {
+func (g *Graph) index(f *flow) bool {
 	btree.ReplaceOrInsert(g.keys, keyed{f.key, f.number})
 	_, twice := btree.ReplaceOrInsert(g.keys, keyed{model.KeyOf([]byte(f.id)), f.number})
 	return !twice
 }
 
-// find returns a flow by the key of its id, or by its runKey.
-func (g *graph) find(key model.IDKey) (flow, bool) {
+// find returns a flow by the key of its id, or by its RunKey.
+func (g *Graph) find(key model.IDKey) (flow, bool) {
 	if g.recent.key == key && g.recent.number != 0 {
 		return g.recent, true
 	}
@@ -210,14 +210,14 @@ func (g *graph) find(key model.IDKey) (flow, bool) {
 	return btree.Get(g.flows, flow{number: k.seq})
 }
 
-func (g *graph) step(f *flow, key model.StepKey) (step, bool) {
+func (g *Graph) step(f *flow, key model.StepKey) (step, bool) {
 	return btree.Get(g.steps, step{stepID: stepID{f.number, key}})
 }
 
 // addSteps carries out all of an addition or nothing.
-func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Effect) (res Applied, _ []Effect) {
-	home := m.at(model.ParkingID)
-	if home == nil || m.Role == RoleAll && slices.ContainsFunc(messages, func(s stepMessage) bool { return m.Queues[s.queue] == nil }) {
+func (m *Machine) addSteps(a *Addition, messages []StepMessage, out []Effect) (res Applied, _ []Effect) {
+	home := m.queue(model.ParkingID)
+	if home == nil || m.Role == RoleAll && slices.ContainsFunc(messages, func(s StepMessage) bool { return m.Queues[s.Queue] == nil }) {
 		res.Answer.Code = AnswerTargetGone
 		return res, out
 	}
@@ -231,7 +231,7 @@ func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Eff
 		return res, out
 	}
 	if !exists {
-		f = flow{number: g.last + 1, key: runKey(a.Flow, a.Run), id: a.Flow, run: a.Run, FlowSettings: a.FlowSettings, began: m.Now}
+		f = flow{number: g.last + 1, key: RunKey(a.Flow, a.Run), id: a.Flow, run: a.Run, FlowSettings: a.FlowSettings, began: m.Now}
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 	}
 	fresh, err := g.admit(&f, exists, &a.FlowAddition, messages)
@@ -279,7 +279,7 @@ func (f *flow) timer() flowTimer {
 }
 
 // admit returns the indexes of the steps that f does not have yet, or why a is refused. It adds their queues to f.
-func (g *graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []stepMessage) (fresh []int, err error) {
+func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []StepMessage) (fresh []int, err error) {
 	var parent model.StepKey
 	switch {
 	case !exists && (a.Parent != "" || a.Before > 0):
@@ -306,7 +306,7 @@ func (g *graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []st
 			had, ok = g.step(f, key)
 		}
 		switch {
-		case ok && (had.parent() != parent || had.about != nil && had.about.name != s.Name), added[key]:
+		case ok && (had.parent() != parent || had.details != nil && had.details.name != s.Name), added[key]:
 			return nil, engine.Invalid("Step.Name", "is %q, which another step of the flow has", s.Name)
 		case ok:
 			continue
@@ -321,8 +321,8 @@ func (g *graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []st
 				return nil, engine.Invalid("Step.After", "of %q names %q, which is not an earlier step from the same source", s.Name, name)
 			}
 		}
-		if !slices.Contains(f.queues, messages[i].queue) {
-			f.queues = append(slices.Clip(f.queues), messages[i].queue)
+		if !slices.Contains(f.queues, messages[i].Queue) {
+			f.queues = append(slices.Clip(f.queues), messages[i].Queue)
 		}
 		added[key] = true
 		fresh = append(fresh, i)
@@ -335,7 +335,7 @@ func (g *graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []st
 }
 
 // highestNumber returns the highest key of a numbered step of f, or 0. It saves the look-up of each new job of a batch.
-func (g *graph) highestNumber(f *flow) (key model.StepKey) {
+func (g *Graph) highestNumber(f *flow) (key model.StepKey) {
 	btree.DescendLessOrEqual(g.steps, step{stepID: stepID{f.number, model.NamedStepBit - 1}}, func(s step) bool {
 		if s.flow == f.number {
 			key = s.key
@@ -346,19 +346,19 @@ func (g *graph) highestNumber(f *flow) (key model.StepKey) {
 }
 
 // insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
-func (g *graph) insert(f *flow, n *model.NewStep, message stepMessage, parent model.StepKey, fingerprint uint64) {
-	s := step{stepID: stepID{f.number, model.StepKeyOf(n.Name)}, queue: message.queue, fingerprint: fingerprint}
-	h := heldStep{stepID: s.stepID, stepMessage: message}
+func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent model.StepKey, fingerprint uint64) {
+	s := step{stepID: stepID{f.number, model.StepKeyOf(n.Name)}, queue: message.Queue, fingerprint: fingerprint}
+	h := heldStep{stepID: s.stepID, StepMessage: message}
 	wait := func(from model.StepKey, inner bool) {
 		_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{f.number, from}, s.key, f.added, inner})
 		h.waits += uint32(bit(!twice))
 	}
 	if s.key&model.NamedStepBit != 0 || parent != 0 || len(n.After) > 0 {
-		s.about = &stepAbout{name: n.Name, kind: n.Kind, parent: parent, order: f.added}
+		s.details = &stepDetails{name: n.Name, kind: n.Kind, parent: parent, order: f.added}
 	}
 	for _, name := range n.After {
 		before, _ := g.step(f, model.StepKeyOf(name))
-		s.about.after = append(s.about.after, before.key)
+		s.details.after = append(s.details.after, before.key)
 		if !before.complete() {
 			wait(before.key, false)
 		}
@@ -374,7 +374,7 @@ func (g *graph) insert(f *flow, n *model.NewStep, message stepMessage, parent mo
 		f.unfinished += uint32(bit(parent == 0))
 	}
 	f.added++
-	f.bytes += int64(stepBytes + s.about.bytes())
+	f.bytes += int64(stepBytes + s.details.bytes())
 	g.home.outboxTo(s.queue).users++
 	if h.waits == 0 && !s.key.IsCallback() {
 		g.release(f, s, message)
@@ -384,7 +384,7 @@ func (g *graph) insert(f *flow, n *model.NewStep, message stepMessage, parent mo
 	btree.ReplaceOrInsert(g.held, h)
 }
 
-func (g *graph) setState(f *flow, s *step, state model.StepState) {
+func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 	if !s.key.IsCallback() {
 		f.counts[s.state]--
 		f.counts[state]++
@@ -394,56 +394,56 @@ func (g *graph) setState(f *flow, s *step, state model.StepState) {
 }
 
 // release sends the message of a step to its queue. The outbox ends the step if the message cannot go there any more.
-func (g *graph) release(f *flow, s step, message stepMessage) {
+func (g *Graph) release(f *flow, s step, message StepMessage) {
 	g.setState(f, &s, model.StepReleased)
-	g.home.send(s.queue, notice{kind: noticeStep, flow: f.key, step: s.key, message: message})
+	g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message})
 }
 
 // unhold ends a waiting step without releasing it.
-func (g *graph) unhold(f *flow, s step, state model.StepState) {
+func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 	g.effects = h.free(g.effects)
 	g.end(f, s, state, "")
 }
 
-func (s *stepMessage) free(out []Effect) []Effect {
-	if s.ref == 0 {
+func (s *StepMessage) free(out []Effect) []Effect {
+	if s.Ref == 0 {
 		return out
 	}
-	return append(out, Effect{Kind: EffectFree, Ref: s.ref})
+	return append(out, Effect{Kind: EffectFree, Ref: s.Ref})
 }
 
-// hear follows a notice from the queue of a step. Notices that do not fit the step's state are from a second copy of its dead letter, or
+// handle follows a notice from the queue of a step. Notices that do not fit the step's state are from a second copy of its dead letter, or
 // from a replay that the flow no longer waits for.
-func (g *graph) hear(from model.QueueID, n *notice) {
-	f, ok := g.find(n.flow)
+func (g *Graph) handle(from model.QueueID, n *Event) {
+	f, ok := g.find(n.Flow)
 	if !ok {
 		return
 	}
-	s, ok := g.step(&f, n.step)
+	s, ok := g.step(&f, n.Step)
 	switch {
 	case !ok || s.queue != from:
 		return
-	case n.kind == noticeAgain && s.state == model.StepDead:
+	case n.Kind == EventReplayed && s.state == model.StepDead:
 		g.setState(&f, &s, model.StepReplayed)
-	case n.kind == noticeAgain, !n.replayed && s.state != model.StepReleased,
-		n.replayed && s.state != model.StepReplayed && (s.state != model.StepDead || n.kind != noticeDone):
+	case n.Kind == EventReplayed, !n.Replayed && s.state != model.StepReleased,
+		n.Replayed && s.state != model.StepReplayed && (s.state != model.StepDead || n.Kind != EventDone):
 		return
-	case n.kind == noticeDone:
-		g.end(&f, s, model.StepDone, n.text)
-	case n.kind == noticeCancelled:
-		g.end(&f, s, model.StepCancelled, n.text)
-	case n.kind == noticeDead && f.Policy == model.FlowWaits && !f.stopping:
+	case n.Kind == EventDone:
+		g.end(&f, s, model.StepDone, n.Text)
+	case n.Kind == EventCancelled:
+		g.end(&f, s, model.StepCancelled, n.Text)
+	case n.Kind == EventDead && f.Policy == model.FlowWaits && !f.stopping:
 		g.setState(&f, &s, model.StepDead)
-		g.setText(&f, &s, n.text)
+		g.setText(&f, &s, n.Text)
 	default:
-		g.end(&f, s, model.StepFailed, n.text)
+		g.end(&f, s, model.StepFailed, n.Text)
 	}
 	g.store(&f)
 }
 
 // setText replaces the text of s, which has its new state.
-func (g *graph) setText(f *flow, s *step, text string) {
+func (g *Graph) setText(f *flow, s *step, text string) {
 	if had, ok := btree.Delete(g.texts, stepText{stepID: s.stepID}); ok {
 		f.bytes = f.bytes - int64(textBytes+len(had.text))
 		f.results = f.results - int64(len(had.text))
@@ -460,7 +460,7 @@ func (g *graph) setText(f *flow, s *step, text string) {
 }
 
 // end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
-func (g *graph) end(f *flow, s step, state model.StepState, text string) {
+func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	keeps := s.state == model.StepDead && state == model.StepFailed && text == ""
 	g.setState(f, &s, state)
 	if !keeps {
@@ -477,7 +477,7 @@ func (g *graph) end(f *flow, s step, state model.StepState, text string) {
 		}
 	}
 	if s.adds {
-		g.do(chore{kind: chorePassInner, at: s.stepID})
+		g.addTask(task{kind: taskRemoveChildEdges, at: s.stepID})
 	}
 	if s.open == 0 {
 		g.complete(f, &s)
@@ -485,9 +485,9 @@ func (g *graph) end(f *flow, s step, state model.StepState, text string) {
 }
 
 // complete passes the completion of s on to the steps that wait for it, and to its parent or its flow.
-func (g *graph) complete(f *flow, s *step) {
+func (g *Graph) complete(f *flow, s *step) {
 	if _, ok := g.firstEdge(s.stepID, false); ok {
-		g.do(chore{kind: chorePass, at: s.stepID})
+		g.addTask(task{kind: taskRemoveEdges, at: s.stepID})
 	}
 	if s.parent() == 0 {
 		f.unfinished--
@@ -498,15 +498,15 @@ func (g *graph) complete(f *flow, s *step) {
 	btree.ReplaceOrInsert(g.steps, parent)
 	if parent.complete() {
 		g.noteComplete(f, &parent)
-		g.do(chore{kind: choreComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
+		g.addTask(task{kind: taskComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
 	}
 }
 
-func (g *graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
+func (g *Graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
 	if btree.Len(g.edges) > 0 {
-		btree.AscendGreaterOrEqual(g.edges, edge{from: from, inner: inner}, func(e edge) bool {
+		btree.AscendGreaterOrEqual(g.edges, edge{from: from, toChild: inner}, func(e edge) bool {
 			first = e
-			ok = e.from == from && e.inner == inner
+			ok = e.from == from && e.toChild == inner
 			return false
 		})
 	}
@@ -514,7 +514,7 @@ func (g *graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
 }
 
 // stop begins to cancel the steps of f. It leaves the callbacks alone.
-func (g *graph) stop(f *flow) {
+func (g *Graph) stop(f *flow) {
 	if f.stopping || f.phase > flowRunning {
 		return
 	}
@@ -524,14 +524,14 @@ func (g *graph) stop(f *flow) {
 	f.stopping = true
 	f.phase = flowRunning
 	f.at = 0
-	g.do(chore{kind: choreStop, at: stepID{flow: f.number}})
+	g.addTask(task{kind: taskStop, at: stepID{flow: f.number}})
 	for _, id := range f.queues {
-		g.home.send(id, notice{kind: noticeWithdraw, flow: f.key})
+		g.home.send(id, Event{Kind: EventCancelFlow, Flow: f.key})
 	}
 }
 
 // cancel reports whether there is such a flow. Once only callbacks are left, it gives up those that wait for a replay.
-func (g *graph) cancel(key model.IDKey) bool {
+func (g *Graph) cancel(key model.IDKey) bool {
 	f, ok := g.find(key)
 	if !ok {
 		return false
@@ -550,9 +550,9 @@ func (g *graph) cancel(key model.IDKey) bool {
 }
 
 // store ends each change of a flow. It releases the callbacks, or ends the flow, if no step is left.
-func (g *graph) store(f *flow) {
+func (g *Graph) store(f *flow) {
 	if f.phase == flowRunning && f.unfinished == 0 {
-		f.phase = flowCalling
+		f.phase = flowCallbacks
 		f.stopping = false
 		for _, callback := range [...]model.StepKey{model.KeyOnSuccess, model.KeyOnEnd} {
 			s, ok := g.step(f, callback)
@@ -561,11 +561,11 @@ func (g *graph) store(f *flow) {
 				g.unhold(f, s, model.StepSkipped)
 			} else if ok {
 				h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
-				g.release(f, s, h.stepMessage)
+				g.release(f, s, h.StepMessage)
 			}
 		}
 	}
-	if f.phase == flowCalling && f.unfinished == 0 {
+	if f.phase == flowCallbacks && f.unfinished == 0 {
 		f.phase = flowEnded
 		f.at = g.home.now
 		btree.ReplaceOrInsert(g.ends, f.timer())
@@ -580,26 +580,26 @@ func (g *graph) store(f *flow) {
 	}
 }
 
-// lose begins to cancel the steps of a queue that was deleted.
-func (g *graph) lose(queue model.QueueID) {
+// QueueDeleted begins to cancel the steps of a queue that was deleted.
+func (g *Graph) QueueDeleted(queue model.QueueID) {
 	o := g.home.flows.findOutbox(queue)
 	if o == nil || o.lost {
 		return
 	}
 	o.lost = true
-	o.unseal()
-	g.do(chore{kind: choreLose, queue: queue})
+	o.Unseal()
+	g.addTask(task{kind: taskQueueDeleted, queue: queue})
 }
 
-// loseDeleted calls lose for the queues that a single process no longer has.
-func (m *Machine) loseDeleted() {
+// noteDeletedQueues calls lose for the queues that a single process no longer has.
+func (m *Machine) noteDeletedQueues() {
 	if m.Role != RoleAll {
 		return
 	}
 	if g := m.graph(); g != nil {
 		for _, o := range g.home.flows.outboxes {
 			if m.Queues[o.to] == nil {
-				g.lose(o.to)
+				g.QueueDeleted(o.to)
 			}
 		}
 	}

@@ -33,7 +33,7 @@ type link struct {
 	replayed bool // it is for one message, which has died before
 }
 
-const linkSpan = 64
+const LinkSpan = 64
 
 // sweep ends the links of the messages with numbers from from to below: it cancels those of a flow, or with the zero key reports those
 // that a long purge has set aside.
@@ -57,7 +57,7 @@ func (q *Queue) link(flow model.IDKey, step model.StepKey, replayed bool) {
 	l, number := &q.flowState().links, q.NextSeq-1
 	if btree.Len(l.byNumber) > 0 && !replayed {
 		x, _ := btree.Max(l.byNumber)
-		if d := number - x.first; d < linkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed {
+		if d := number - x.first; d < LinkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed {
 			x.live |= 1 << d
 			btree.ReplaceOrInsert(l.byNumber, x)
 			return
@@ -70,7 +70,7 @@ func (q *Queue) link(flow model.IDKey, step model.StepKey, replayed bool) {
 func (q *Queue) HasSteps() bool { return q.flows != nil && btree.Len(q.flows.links.byNumber) > 0 }
 
 // endStep tells the flow of e, if it has one, that e is leaving the queue. q.flows is not nil.
-func (q *Queue) endStep(e *Entry, kind noticeKind, text string) {
+func (q *Queue) endStep(e *Entry, kind EventKind, text string) {
 	if btree.Len(q.flows.links.byNumber) > 0 {
 		q.unlink(q.number(*e), kind, text)
 	}
@@ -78,9 +78,9 @@ func (q *Queue) endStep(e *Entry, kind noticeKind, text string) {
 
 // stepDied is endStep for a message that dies. Without a dead letter there is nothing to replay.
 func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, dropped bool) {
-	kind := noticeDead
+	kind := EventDead
 	if dropped {
-		kind = noticeDropped
+		kind = EventDropped
 	}
 	q.endStep(e, kind, cmp.Or(model.ClipNote(note), reason.String()))
 }
@@ -89,7 +89,7 @@ func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, droppe
 func (l *links) find(number uint64) (x link, ok bool) {
 	btree.DescendLessOrEqual(l.byNumber, link{first: number}, func(found link) bool { x = found; return false })
 	d := number - x.first
-	return x, d < linkSpan && x.live&(1<<d) != 0
+	return x, d < LinkSpan && x.live&(1<<d) != 0
 }
 
 func (q *Queue) isStep(e Entry) bool {
@@ -100,7 +100,7 @@ func (q *Queue) isStep(e Entry) bool {
 	return ok
 }
 
-func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
+func (q *Queue) unlink(number uint64, kind EventKind, text string) {
 	l := &q.flows.links
 	x, ok := l.find(number)
 	if !ok {
@@ -114,34 +114,34 @@ func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
 		btree.Delete(l.byNumber, x)
 		btree.Delete(l.byFlow, keyed{x.flow, x.first})
 	}
-	q.send(model.ParkingID, notice{kind: kind, flow: x.flow, step: x.step + model.StepKey(d), replayed: x.replayed, text: text})
+	q.send(model.ParkingID, Event{Kind: kind, Flow: x.flow, Step: x.step + model.StepKey(d), Replayed: x.replayed, Text: text})
 }
 
 // takeStep accepts the message of a released step. The length limits do not refuse it, since its flow was confirmed. Dedup ignores it, so
 // that it is no duplicate, and no duplicate replaces it.
-func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
-	r := wire.NewReader([]byte(n.message.head))
+func (m *Machine) takeStep(q *Queue, n *Event, out []Effect) []Effect {
+	r := wire.NewReader([]byte(n.Message.Head))
 	var a model.Attributes
 	a.Decode(&r)
-	a.Part = n.message.part
-	if n.message.delay > 0 {
-		a.ReadyAt = m.Now + model.Instant(n.message.delay)
+	a.Part = n.Message.Part
+	if n.Message.Delay > 0 {
+		a.ReadyAt = m.Now + model.Instant(n.Message.Delay)
 		a.Flags = a.Flags &^ model.FlagTimeOfDay
 	} else if a.ReadyAt != 0 {
 		m.onMachineTime(&a)
 	}
 	before, _ := q.Length()
 	first := q.NextSeq
-	q.enqueue(n.message.ref, n.message.size, &a)
+	q.enqueue(n.Message.Ref, n.Message.Size, &a)
 	if q.status != nil {
 		q.track(idKey(&a, r))
 		if q.Def.Status.List {
-			q.setLabel(newLabel(r.String(), n.message.kind))
+			q.setLabel(newLabel(r.String(), n.Message.Kind))
 		}
 	}
-	q.link(n.flow, n.step, false)
+	q.link(n.Flow, n.Step, false)
 	if q.Def.Evicts() {
-		out = m.evict(q, before, first, m.touch(q, out))
+		out = m.evict(q, before, first, m.advance(q, out))
 	}
 	return out
 }
@@ -163,9 +163,9 @@ func (q *Queue) relinkDecoded(e *model.Envelope) {
 	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
 	flow, name, ok := model.StepOf(string(e.ID), headers)
 	if ok && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }) {
-		key, step := runKey(flow, model.RunOf(headers)), model.StepKeyOf(name)
+		key, step := RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name)
 		q.link(key, step, true)
-		q.send(model.ParkingID, notice{kind: noticeAgain, flow: key, step: step, replayed: true})
+		q.send(model.ParkingID, Event{Kind: EventReplayed, Flow: key, Step: step, Replayed: true})
 	}
 }
 
@@ -203,12 +203,12 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	s.from = x.first + 1
 	l.sweeps = append(l.sweeps, s)
 	if purged { // one look at all unacked messages, where Locate would take one for each message that is gone
-		for _, ln := range q.ledger.slots {
-			if ln != nil && q.number(ln.Entry)-x.first < linkSpan {
-				x.live &^= 1 << (q.number(ln.Entry) - x.first)
+		for _, dv := range q.ledger.slots {
+			if dv != nil && q.number(dv.Entry)-x.first < LinkSpan {
+				x.live &^= 1 << (q.number(dv.Entry) - x.first)
 			}
 		}
-		did += len(q.ledger.slots) / linkSpan
+		did += len(q.ledger.slots) / LinkSpan
 	}
 	for ; x.live != 0; x.live &= x.live - 1 {
 		number := x.first + uint64(bits.TrailingZeros64(x.live))
@@ -217,8 +217,8 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 			break
 		}
 		if purged {
-			if _, e, ok := q.searchUnlent(q.seqOf(number)); !ok || q.number(e) != number {
-				q.unlink(number, noticeCancelled, "")
+			if _, e, ok := q.searchIndexed(q.seqOf(number)); !ok || q.number(e) != number {
+				q.unlink(number, EventCancelled, "")
 			}
 		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // else it is left to the sweep of a purge
 			out = q.cancelAt(p, true, out)

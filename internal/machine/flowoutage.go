@@ -14,7 +14,7 @@ import (
 const outageGap = model.Instant(10 * time.Second)
 
 // firstOpen returns the open flow that counts as abandoned first, and when.
-func (g *graph) firstOpen() (flowTimer, bool) {
+func (g *Graph) firstOpen() (flowTimer, bool) {
 	first, ok := btree.Min(g.opens)
 	if ok && g.resumed != 0 {
 		first.at = max(first.at, g.resumed+model.Instant(model.FlowOpenTimeout))

@@ -15,7 +15,7 @@ const (
 	flowScan      = 8192
 )
 
-func (q *Queue) graph() *graph {
+func (q *Queue) graph() *Graph {
 	if q.flows == nil {
 		return nil
 	}
@@ -130,13 +130,13 @@ func (q *Queue) Steps(number uint64, query *model.StepQuery) (page model.StepPag
 	return page
 }
 
-func (g *graph) stepStatus(s *step) model.StepStatus {
+func (g *Graph) stepStatus(s *step) model.StepStatus {
 	status := model.StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
 	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
 		status.Text = t.text
 		status.Dropped = t.text == ""
 	}
-	if s.about == nil {
+	if s.details == nil {
 		return status
 	}
 	nameOf := func(key model.StepKey) string {
@@ -145,12 +145,12 @@ func (g *graph) stepStatus(s *step) model.StepStatus {
 		}
 		return ""
 	}
-	status.Kind = s.about.kind
-	status.Order = int(s.about.order) + 1
-	if s.about.parent != 0 {
-		status.Parent = nameOf(s.about.parent)
+	status.Kind = s.details.kind
+	status.Order = int(s.details.order) + 1
+	if s.details.parent != 0 {
+		status.Parent = nameOf(s.details.parent)
 	}
-	for _, key := range s.about.after {
+	for _, key := range s.details.after {
 		if name := nameOf(key); name != "" {
 			status.After = append(status.After, name)
 		} else {
@@ -161,8 +161,8 @@ func (g *graph) stepStatus(s *step) model.StepStatus {
 }
 
 func (s *step) name() string {
-	if s.about != nil {
-		return s.about.name
+	if s.details != nil {
+		return s.details.name
 	}
 	return strconv.FormatUint(uint64(s.key), 10)
 }

@@ -12,35 +12,35 @@ import (
 // release what waits for those. They run again instead, and add the missing steps again.
 func (s *Salvager) requeueSteps() {
 	for _, q := range s.M.Order {
-		q = s.M.at(q.Def.ID)
-		for slot, ln := range q.ledger.slots {
-			if ln != nil && q.isStep(ln.Entry) {
-				q.settle(model.Settle{Consumer: ln.holder.id, Tag: ln.tag, Slot: model.SlotID(slot), Kind: model.SettleRelease}, nil)
+		q = s.M.queue(q.Def.ID)
+		for slot, dv := range q.ledger.slots {
+			if dv != nil && q.isStep(dv.Entry) {
+				q.settle(model.Settle{Consumer: dv.holder.id, Tag: dv.tag, Slot: model.SlotID(slot), Kind: model.SettleRelease}, nil)
 			}
 		}
-		q.roster.stop()
+		q.consumers.stop()
 		s.M.arm(q)
 	}
 }
 
-// bringSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are missing,
+// salvageSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are missing,
 // their messages are parked: they must be neither lost nor run too early.
-func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
-	_, messages := decodeFlowAddition(ref, &r)
+func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
+	_, messages := DecodeAddition(ref, &r)
 	mustDecode(model.CmdFlowAdd, r.Done())
-	if !slices.ContainsFunc(messages, func(m stepMessage) bool { return m.queue >= s.known }) {
+	if !slices.ContainsFunc(messages, func(m StepMessage) bool { return m.Queue >= s.known }) {
 		var res Applied
 		res, out = s.M.Apply(ref, cmd, out)
 		if res.Answer.Code == AnswerOK {
 			return res.Kept, out
 		}
 	}
-	parking := s.M.at(model.ParkingID)
+	parking := s.M.queue(model.ParkingID)
 	for _, m := range messages {
-		parking.enqueue(ref, m.size, &model.Attributes{Part: m.part})
+		parking.enqueue(ref, m.Size, &model.Attributes{Part: m.Part})
 		s.Parked++
 	}
-	return len(messages), s.M.touch(parking, out)
+	return len(messages), s.M.advance(parking, out)
 }
 
 // discardSteps is Discard for the steps that are not in their queues. Each fails when it would be released.
@@ -49,21 +49,21 @@ func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue st
 	if parking == nil { // in a cluster, only one Raft group has it
 		return
 	}
-	parking.eachStepMessage(func(m *stepMessage) {
-		item := model.Item{Entry: model.Entry{Ref: m.ref, Part: m.part, Size: m.size}}
-		if m.ref != 0 && read(&item) != nil {
-			lost(s.M.Topology.NameOf(m.queue), &item)
-			free(m.ref)
-			m.ref = 0
+	parking.eachStepMessage(func(m *StepMessage) {
+		item := model.Item{Entry: model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size}}
+		if m.Ref != 0 && read(&item) != nil {
+			lost(s.M.Topology.NameOf(m.Queue), &item)
+			free(m.Ref)
+			m.Ref = 0
 		}
 	})
 }
 
 // HeldSteps returns where the log has the messages of the steps that are not in their queues yet.
 func (q *Queue) HeldSteps() (all []model.Entry) {
-	q.eachStepMessage(func(m *stepMessage) {
-		if m.ref != 0 {
-			all = append(all, model.Entry{Ref: m.ref, Part: m.part, Size: m.size})
+	q.eachStepMessage(func(m *StepMessage) {
+		if m.Ref != 0 {
+			all = append(all, model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size})
 		}
 	})
 	return all

@@ -50,7 +50,7 @@ func (q *Queue) Compare(a *model.FlowAddition, fingerprints []uint64, now model.
 		if key&model.NamedStepBit != 0 || key <= highest {
 			had, ok = g.step(&f, key)
 		}
-		ok = ok && had.parent() == parent && (had.about == nil || had.about.name == name)
+		ok = ok && had.parent() == parent && (had.details == nil || had.details.name == name)
 		forgotten := !ok && parent == 0 && f.forgottenSubmitted > 0 && a.Before+i < int(f.submitted)
 		switch {
 		case ok && (had.fingerprint == 0 || had.fingerprint == fingerprints[i]):
@@ -81,7 +81,7 @@ func errFlowClosed(step string) error {
 }
 
 // compareWhole finds the differences that no single step of a submitter shows.
-func (g *graph) compareWhole(f *flow, a *model.FlowAddition) error {
+func (g *Graph) compareWhole(f *flow, a *model.FlowAddition) error {
 	if f.FlowSettings != a.FlowSettings {
 		return errOtherSettings
 	}
@@ -103,18 +103,18 @@ func (g *graph) compareWhole(f *flow, a *model.FlowAddition) error {
 	return nil
 }
 
-// checkedAddition is the head of a CmdFlowAdd.
-type checkedAddition struct {
+// Addition is the head of a CmdFlowAdd.
+type Addition struct {
 	model.FlowAddition
 	checks *model.StepChecks // nil: it is from before RulesFlowChecks, or only keeps the flow open
 }
 
 // stale reports whether the proposer of a has compared it with other steps than f has now.
-func (a *checkedAddition) stale(f *flow) bool {
+func (a *Addition) stale(f *flow) bool {
 	return a.checks != nil && a.Parent == "" && (len(a.Steps) > 0 || a.Close) && a.checks.Sum != f.sum
 }
 
-func (a *checkedAddition) fingerprint(i int) uint64 {
+func (a *Addition) fingerprint(i int) uint64 {
 	if a.checks == nil {
 		return 0
 	}

@@ -255,7 +255,7 @@ func (s *flowSim) start() {
 func (s *flowSim) started(e *Effect, m *model.Message) {
 	step := s.steps[m.ID]
 	q := s.queue(e.Queue)
-	step.arrivals[cmp.Or(q.optionalOf(Entry{Seq: e.Seq, hasOptional: q.optionals != nil}).first, e.Seq)] = true
+	step.arrivals[cmp.Or(q.optionalOf(Entry{Seq: e.Seq, HasOptional: q.optionals != nil}).number, e.Seq)] = true
 	require.LessOrEqual(s.t, len(step.arrivals), 1+step.replays, "%s was released twice", m.ID)
 	if step.replays > 0 {
 		return // it was checked at its first release

@@ -36,7 +36,7 @@ import (
 const checkedGraph = math.MaxUint64
 
 // checked reports whether g has state that came with RulesFlowChecks.
-func (g *graph) checked() bool { return g.broker != model.FlowBroker{} || g.resumed != 0 }
+func (g *Graph) checked() bool { return g.broker != model.FlowBroker{} || g.resumed != 0 }
 
 // hasCheckedFlows reports whether the snapshot needs checkedLayout.
 func (m *Machine) hasCheckedFlows() bool {
@@ -72,26 +72,26 @@ func appendNumbers(dst []byte, numbers ...uint64) []byte {
 
 func (q *Queue) viewFlows() func(*sectionWriter) {
 	s := q.flows
-	parcels, links, sweeps := s.parcels, btree.Clone(s.links.byNumber), s.links.sweeps
-	outboxes := make([]outbox, 0, len(s.outboxes))
+	parcels, links, sweeps := s.lastBatch, btree.Clone(s.links.byNumber), s.links.sweeps
+	outboxes := make([]Outbox, 0, len(s.outboxes))
 	for _, o := range s.outboxes {
 		if !o.unused() {
 			outboxes = append(outboxes, *o)
 		}
 	}
-	var g *graph
+	var g *Graph
 	if now := s.graph; now != nil {
-		g = &graph{
+		g = &Graph{
 			last: now.last, flows: btree.Clone(now.flows), steps: btree.Clone(now.steps), held: btree.Clone(now.held),
-			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), chores: now.chores, broker: now.broker, resumed: now.resumed,
+			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), tasks: now.tasks, broker: now.broker, resumed: now.resumed,
 		}
 	}
 	return func(w *sectionWriter) {
 		*w.buf = appendNumbers(*w.buf, parcels, uint64(len(outboxes)))
 		for _, o := range outboxes {
 			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
-			writeSlice(w, o.parcel, w.appendNotice)
-			writeSlice(w, o.waiting, w.appendNotice)
+			writeSlice(w, o.batch, w.appendEvent)
+			writeSlice(w, o.waiting, w.appendEvent)
 		}
 		writeTree(w, links, func(b []byte, x link) []byte {
 			return wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
@@ -103,29 +103,29 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 	}
 }
 
-func (w *sectionWriter) appendNotice(dst []byte, n notice) []byte {
+func (w *sectionWriter) appendEvent(dst []byte, n Event) []byte {
 	dst = n.appendTo(dst)
-	if n.kind == noticeStep {
-		dst = w.appendMessage(dst, &n.message)
+	if n.Kind == EventRelease {
+		dst = w.appendMessage(dst, &n.Message)
 	}
 	return dst
 }
 
-func (w *sectionWriter) appendMessage(dst []byte, m *stepMessage) []byte {
-	return wire.AppendString(wire.AppendUvarint(append(wire.AppendUvarint(dst, w.ref(m.ref)), m.part), uint64(m.size)), m.head)
+func (w *sectionWriter) appendMessage(dst []byte, m *StepMessage) []byte {
+	return wire.AppendString(wire.AppendUvarint(append(wire.AppendUvarint(dst, w.ref(m.Ref)), m.Part), uint64(m.Size)), m.Head)
 }
 
-func (m *stepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
-	m.ref = engine.Ref(r.Uvarint())
-	m.part = r.Byte()
-	m.size = model.DecodeUint32(r)
-	m.head = r.String()
-	head := wire.NewReader([]byte(m.head))
-	if _, ok := decodeStepHead(&head); !ok || head.Done() != nil || m.part == 0 {
+func (m *StepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
+	m.Ref = engine.Ref(r.Uvarint())
+	m.Part = r.Byte()
+	m.Size = model.DecodeUint32(r)
+	m.Head = r.String()
+	head := wire.NewReader([]byte(m.Head))
+	if _, ok := DecodeStepHead(&head); !ok || head.Done() != nil || m.Part == 0 {
 		r.Fail()
 	}
-	if r.Err() == nil && m.ref != 0 {
-		keep(m.ref)
+	if r.Err() == nil && m.Ref != 0 {
+		keep(m.Ref)
 	}
 }
 
@@ -133,7 +133,7 @@ func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, 
 
 func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), model.StepKey(r.Uvarint())} }
 
-func (g *graph) write(w *sectionWriter) {
+func (g *Graph) write(w *sectionWriter) {
 	checked := g.checked()
 	if checked {
 		*w.buf = wire.AppendVarint(g.broker.AppendTo(wire.AppendUvarint(*w.buf, checkedGraph)), int64(g.resumed))
@@ -151,8 +151,8 @@ func (g *graph) write(w *sectionWriter) {
 		return b
 	})
 	writeTree(w, g.steps, func(b []byte, s step) []byte {
-		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.about != nil))
-		if a := s.about; a != nil {
+		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.details != nil))
+		if a := s.details; a != nil {
 			b = wire.AppendString(wire.AppendString(b, a.name), a.kind)
 			b = appendNumbers(b, uint64(a.parent), uint64(a.order), uint64(len(a.after)))
 			for _, key := range a.after {
@@ -165,13 +165,13 @@ func (g *graph) write(w *sectionWriter) {
 		return b
 	})
 	writeTree(w, g.held, func(b []byte, h heldStep) []byte {
-		return w.appendMessage(wire.AppendString(wire.AppendUvarint(h.appendTo(b), uint64(h.delay)), h.kind), &h.stepMessage)
+		return w.appendMessage(wire.AppendString(wire.AppendUvarint(h.appendTo(b), uint64(h.Delay)), h.Kind), &h.StepMessage)
 	})
 	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
 	writeTree(w, g.edges, func(b []byte, e edge) []byte {
-		return appendNumbers(e.from.appendTo(b), bit(e.inner), uint64(e.order), uint64(e.to))
+		return appendNumbers(e.from.appendTo(b), bit(e.toChild), uint64(e.order), uint64(e.to))
 	})
-	writeSlice(w, g.chores, func(b []byte, c chore) []byte {
+	writeSlice(w, g.tasks, func(b []byte, c task) []byte {
 		return wire.AppendUvarint(c.at.appendTo(append(b, byte(c.kind))), uint64(c.queue))
 	})
 }
@@ -189,24 +189,24 @@ func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool,
 }
 
 func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
-	s := m.at(q.Def.ID).flowState()
+	s := m.queue(q.Def.ID).flowState()
 	q.listFlows()
-	s.parcels = r.Uvarint()
+	s.lastBatch = r.Uvarint()
 	for range r.Count(5) {
-		o := &outbox{to: model.QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
-		for _, list := range []*[]notice{&o.parcel, &o.waiting} {
-			for range r.Count(smallestNotice) {
-				n := decodeNotice(r, o.to)
-				if n.kind == noticeStep {
-					n.message.queue = o.to
-					n.message.decode(r, keep)
+		o := &Outbox{to: model.QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
+		for _, list := range []*[]Event{&o.batch, &o.waiting} {
+			for range r.Count(smallestEvent) {
+				n := decodeEvent(r, o.to)
+				if n.Kind == EventRelease {
+					n.Message.Queue = o.to
+					n.Message.decode(r, keep)
 				}
 				o.bytes = o.bytes + n.bytes()
 				*list = append(*list, n)
 			}
 		}
 		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == model.ParkingID) == (q.Def.ID == model.ParkingID) ||
-			o.number > s.parcels || (o.number == 0) != (len(o.parcel) == 0) {
+			o.number > s.lastBatch || (o.number == 0) != (len(o.batch) == 0) {
 			r.Fail()
 			return
 		}
@@ -217,7 +217,7 @@ func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 		s.graph = newGraph(q)
 		s.graph.decode(r, keep)
 	}
-	if r.Err() == nil && (s.graph != nil && !s.graph.derive() || slices.ContainsFunc(s.outboxes, (*outbox).unused)) {
+	if r.Err() == nil && (s.graph != nil && !s.graph.derive() || slices.ContainsFunc(s.outboxes, (*Outbox).unused)) {
 		r.Fail()
 	}
 }
@@ -238,7 +238,7 @@ func (l *links) decode(r *wire.Reader, next uint64) {
 	}
 }
 
-func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
+func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	g.last = r.Uvarint()
 	checked := g.last == checkedGraph
 	if checked {
@@ -265,7 +265,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 			f.sum = r.Uint64()
 			f.trimState = decodeTrimState(r)
 		}
-		f.key = runKey(f.id, f.run)
+		f.key = RunKey(f.id, f.run)
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 		valid := (&model.FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
 		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
@@ -274,9 +274,9 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 		s := step{stepID: decodeStepID(r), queue: model.QueueID(r.Uvarint()), state: model.StepState(r.Byte()), open: model.DecodeUint32(r)}
 		s.adds = r.Bool()
 		if r.Bool() {
-			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: model.StepKey(r.Uvarint()), order: model.DecodeUint32(r)}
+			s.details = &stepDetails{name: r.String(), kind: r.String(), parent: model.StepKey(r.Uvarint()), order: model.DecodeUint32(r)}
 			for range r.Count(1) {
-				s.about.after = append(s.about.after, model.StepKey(r.Uvarint()))
+				s.details.after = append(s.details.after, model.StepKey(r.Uvarint()))
 			}
 		}
 		if checked {
@@ -287,18 +287,18 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h := heldStep{stepID: decodeStepID(r)}
 		s, ok := btree.Get(g.steps, step{stepID: h.stepID})
-		h.queue = s.queue
-		h.delay = time.Duration(r.Uvarint())
-		h.kind = r.String()
+		h.Queue = s.queue
+		h.Delay = time.Duration(r.Uvarint())
+		h.Kind = r.String()
 		h.decode(r, keep)
-		return h, ok && s.state == model.StepWaiting && h.delay >= 0 && h.delay <= model.MaxDelay
+		return h, ok && s.state == model.StepWaiting && h.Delay >= 0 && h.Delay <= model.MaxDelay
 	})
 	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
 		t := stepText{decodeStepID(r), r.String()}
 		return t, len(t.text) <= model.MaxResultBytes && btree.Has(g.steps, step{stepID: t.stepID})
 	})
 	readTree(r, g.edges, edge.before, func() (edge, bool) {
-		e := edge{from: decodeStepID(r), inner: r.Bool(), order: model.DecodeUint32(r), to: model.StepKey(r.Uvarint())}
+		e := edge{from: decodeStepID(r), toChild: r.Bool(), order: model.DecodeUint32(r), to: model.StepKey(r.Uvarint())}
 		if h, ok := btree.Get(g.held, heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
 			h.waits++
 			btree.ReplaceOrInsert(g.held, h)
@@ -306,16 +306,16 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 		return e, true
 	})
 	for range r.Count(4) {
-		c := chore{choreKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
-		g.do(c)
-		if c.kind < chorePass || c.kind > choreTrim {
+		c := task{taskKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
+		g.addTask(c)
+		if c.kind < taskRemoveEdges || c.kind > taskTrim {
 			r.Fail()
 		}
 	}
 }
 
 // recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
-func (g *graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool) {
+func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool) {
 	f.counts = [model.StepStates]uint32{model.StepDone: f.forgotten}
 	f.added = f.forgotten
 	f.submitted = f.forgottenSubmitted
@@ -330,7 +330,7 @@ func (g *graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 		f.counts[s.state] += uint32(bit(!s.key.IsCallback()))
 		f.added = f.added + 1
 		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
-		f.bytes = f.bytes + int64(stepBytes+s.about.bytes())
+		f.bytes = f.bytes + int64(stepBytes+s.details.bytes())
 		f.done += g.doneBytes(&s)
 		if !s.state.Final() {
 			unended(s.queue)
@@ -351,7 +351,7 @@ func (g *graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 }
 
 // derive sets what a snapshot leaves out, and reports whether the steps fit their flows.
-func (g *graph) derive() (valid bool) {
+func (g *Graph) derive() (valid bool) {
 	valid = true
 	for f := range btree.All(btree.Clone(g.flows)) {
 		f, ok := g.recount(f, func(id model.QueueID) {
@@ -377,23 +377,23 @@ func (g *graph) derive() (valid bool) {
 }
 
 // eachStepMessage calls change with each message that the flows of q hold, and keeps the result. No view of q is in use.
-func (q *Queue) eachStepMessage(change func(*stepMessage)) {
+func (q *Queue) eachStepMessage(change func(*StepMessage)) {
 	g := q.graph()
 	if g == nil {
 		return
 	}
 	for h := range btree.All(btree.Clone(g.held)) {
-		was := h.ref
-		change(&h.stepMessage)
-		if h.ref != was {
+		was := h.Ref
+		change(&h.StepMessage)
+		if h.Ref != was {
 			btree.ReplaceOrInsert(g.held, h)
 		}
 	}
 	for _, o := range q.flows.outboxes {
-		for _, list := range [...][]notice{o.parcel, o.waiting} {
+		for _, list := range [...][]Event{o.batch, o.waiting} {
 			for i := range list {
-				if list[i].kind == noticeStep {
-					change(&list[i].message)
+				if list[i].Kind == EventRelease {
+					change(&list[i].Message)
 				}
 			}
 		}
@@ -402,9 +402,9 @@ func (q *Queue) eachStepMessage(change func(*stepMessage)) {
 
 // stepRefs yields the refs of those messages.
 func (q *Queue) stepRefs(yield func(engine.Ref)) {
-	q.eachStepMessage(func(m *stepMessage) {
-		if m.ref != 0 {
-			yield(m.ref)
+	q.eachStepMessage(func(m *StepMessage) {
+		if m.Ref != 0 {
+			yield(m.Ref)
 		}
 	})
 }
@@ -447,10 +447,10 @@ func (q *Queue) checkFlows() {
 	}
 }
 
-func (g *graph) check() {
+func (g *Graph) check() {
 	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for look-up only
 	opens, ends, ended := 0, 0, int64(0)
-	running := runningFlows{holders: newHolders()}
+	running := runningFlows{candidates: newTrimCandidates()}
 	for f := range btree.All(g.flows) {
 		want, valid := g.recount(f, func(id model.QueueID) { users[id]++ })
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
@@ -466,7 +466,7 @@ func (g *graph) check() {
 	invariant.Check(opens == btree.Len(g.opens) && ends == btree.Len(g.ends) && ended == g.ended &&
 		btree.Len(g.keys) == 2*btree.Len(g.flows), "graph 3")
 	invariant.Check(running.needed == g.running.needed && running.done == g.running.done &&
-		slices.Equal(slices.Collect(btree.All(running.holders)), slices.Collect(btree.All(g.running.holders))), "graph 5")
+		slices.Equal(slices.Collect(btree.All(running.candidates)), slices.Collect(btree.All(g.running.candidates))), "graph 5")
 	for e := range btree.All(g.edges) {
 		waits[stepID{e.from.flow, e.to}]++
 	}

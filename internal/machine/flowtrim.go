@@ -21,14 +21,14 @@ type trimState struct {
 	forgotten          uint32        // done steps that were removed
 	forgottenSubmitted uint32        // those of them without a parent
 	lostResults        bool          // one of them had a result
-	trimming           bool          // a choreTrim is under way
+	trimming           bool          // a taskTrim is under way
 }
 
 // progressUnit keeps a busy flow from moving among the holders with each ack.
 const progressUnit = model.Instant(time.Minute)
 
-// largeHolderBytes separates the flows that are worth trimming from those that would lose their results for little gain.
-const largeHolderBytes = 64 << 10
+// largeCandidateBytes separates the flows that are worth trimming from those that would lose their results for little gain.
+const largeCandidateBytes = 64 << 10
 
 func (t *trimState) appendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(t.progressed))
@@ -45,24 +45,24 @@ func decodeTrimState(r *wire.Reader) trimState {
 
 // runningFlows sums up the flows that have not ended. It follows from them.
 type runningFlows struct {
-	needed  int64               // their bytes that no trim frees, which count against the memory limit
-	done    int64               // the bytes that trimming the holders would free
-	holders *btree.Tree[holder] // those that can be trimmed, in the order in which they are
+	needed     int64                      // their bytes that no trim frees, which count against the memory limit
+	done       int64                      // the bytes that trimming the holders would free
+	candidates *btree.Tree[trimCandidate] // those that can be trimmed, in the order in which they are
 }
 
-// holder is a flow with done steps. Large ones come first, and among them the one that has been stuck for longest.
-type holder struct {
+// trimCandidate is a flow with done steps. Large ones come first, and among them the one that has been stuck for longest.
+type trimCandidate struct {
 	small      bool
 	progressed model.Instant
 	flow       uint64
 }
 
-var newHolders = btree.Maker(func(a, b holder) bool {
+var newTrimCandidates = btree.Maker(func(a, b trimCandidate) bool {
 	return cmp.Or(cmp.Compare(bit(b.small), bit(a.small)), cmp.Compare(b.progressed, a.progressed), cmp.Compare(b.flow, a.flow)) < 0
 }, nil)
 
 // share returns what f adds to runningFlows. The holder is the zero value if f cannot be trimmed.
-func (f *flow) share() (needed, done int64, h holder) {
+func (f *flow) share() (needed, done int64, h trimCandidate) {
 	if f.phase == flowEnded {
 		return 0, 0, h
 	}
@@ -70,7 +70,7 @@ func (f *flow) share() (needed, done int64, h holder) {
 	if f.done == 0 || f.trimming || unfinishedStart {
 		return f.bytes - f.done, 0, h
 	}
-	return f.bytes - f.done, f.done, holder{small: f.done < largeHolderBytes, progressed: f.progressed, flow: f.number}
+	return f.bytes - f.done, f.done, trimCandidate{small: f.done < largeCandidateBytes, progressed: f.progressed, flow: f.number}
 }
 
 // replace follows the change of a flow. before is the zero value for a new one.
@@ -79,16 +79,16 @@ func (r *runningFlows) replace(before, after *flow) {
 	needed, done, is := after.share()
 	r.needed += needed - hadNeeded
 	r.done += done - hadDone
-	if was != is && was != (holder{}) {
-		btree.Delete(r.holders, was)
+	if was != is && was != (trimCandidate{}) {
+		btree.Delete(r.candidates, was)
 	}
-	if was != is && is != (holder{}) {
-		btree.ReplaceOrInsert(r.holders, is)
+	if was != is && is != (trimCandidate{}) {
+		btree.ReplaceOrInsert(r.candidates, is)
 	}
 }
 
 // doneBytes returns what a trim would free of s. A step whose added steps are not complete loses only its result.
-func (g *graph) doneBytes(s *step) (n int64) {
+func (g *Graph) doneBytes(s *step) (n int64) {
 	if s.state != model.StepDone || s.key.IsCallback() {
 		return 0
 	}
@@ -96,11 +96,11 @@ func (g *graph) doneBytes(s *step) (n int64) {
 	if s.open > 0 {
 		return int64(len(t.text))
 	}
-	return int64(stepBytes+s.about.bytes()+len(t.text)) + textBytes*int64(bit(hasText))
+	return int64(stepBytes+s.details.bytes()+len(t.text)) + textBytes*int64(bit(hasText))
 }
 
 // noteDone counts a step that has just succeeded.
-func (g *graph) noteDone(f *flow, s *step) {
+func (g *Graph) noteDone(f *flow, s *step) {
 	f.done += g.doneBytes(s)
 	if g.broker.MaxDoneBytes > 0 {
 		f.progressed = g.home.now - g.home.now%progressUnit
@@ -108,27 +108,27 @@ func (g *graph) noteDone(f *flow, s *step) {
 }
 
 // noteComplete counts an ended step whose last added step has just become complete.
-func (g *graph) noteComplete(f *flow, s *step) {
+func (g *Graph) noteComplete(f *flow, s *step) {
 	before := *s
 	before.open = 1
 	f.done += g.doneBytes(s) - g.doneBytes(&before)
 }
 
-func (g *graph) mustTrim() bool {
+func (g *Graph) mustTrim() bool {
 	return g.broker.MaxDoneBytes > 0 && g.running.done > g.broker.MaxDoneBytes
 }
 
-func (g *graph) startTrim() {
-	h, _ := btree.Min(g.running.holders)
+func (g *Graph) startTrim() {
+	h, _ := btree.Min(g.running.candidates)
 	f, _ := btree.Get(g.flows, flow{number: h.flow})
 	f.trimming = true
 	g.store(&f)
-	g.do(chore{kind: choreTrim, at: stepID{flow: f.number}})
+	g.addTask(task{kind: taskTrim, at: stepID{flow: f.number}})
 	g.effects = append(g.effects, Effect{Kind: EffectFlowWarning, Note: f.id, Tag: uint64(FlowTrimmed)})
 }
 
 // trimNext trims the first step of f from at on, and reports whether more may follow. It leaves a flow alone that has ended meanwhile.
-func (g *graph) trimNext(f *flow, at *stepID) bool {
+func (g *Graph) trimNext(f *flow, at *stepID) bool {
 	s, ok := g.next(at)
 	if !ok || s.flow != f.number || f.phase == flowEnded {
 		f.trimming = false
@@ -139,9 +139,9 @@ func (g *graph) trimNext(f *flow, at *stepID) bool {
 	return f.trimming
 }
 
-func (g *graph) trimStep(f *flow, s *step) {
+func (g *Graph) trimStep(f *flow, s *step) {
 	freed := g.doneBytes(s)
-	if freed == 0 || s.adds && slices.Contains(g.chores, chore{kind: choreComplete, at: s.stepID}) {
+	if freed == 0 || s.adds && slices.Contains(g.tasks, task{kind: taskComplete, at: s.stepID}) {
 		return
 	}
 	f.done -= freed

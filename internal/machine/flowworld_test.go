@@ -377,7 +377,7 @@ func (w *flowWorld) requireForgotten() {
 	w.rest()
 	for _, g := range w.groups {
 		for _, q := range g.m.Order {
-			require.Zero(w.t, q.flows.weight(), "queue %s", q.Def.Name)
+			require.Zero(w.t, q.flows.MemoryUsage(), "queue %s", q.Def.Name)
 			require.Zero(w.t, q.Unsent())
 		}
 	}

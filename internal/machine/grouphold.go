@@ -36,13 +36,13 @@ type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 // holdGroup makes a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
 // the consumer.
 func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
-	ln := q.ledger.slots[s]
-	c := ln.holder
-	if q.rules < RulesJobs || !ln.counted || c.back.why != returnsNot && ln.tag >= c.back.from { // no handler has what is on its way back
+	dv := q.ledger.slots[s]
+	c := dv.holder
+	if q.rules < RulesJobs || !dv.Counted || c.requeue.why != requeueNone && dv.tag >= c.requeue.from { // no handler has what is on its way back
 		return nil
 	}
-	q.addHold(hold{c.id, ln.tag, ln.deadline, q.groupOf(ln.Entry).name})
-	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.id, Tag: ln.tag}}
+	q.addHold(hold{c.id, dv.tag, dv.deadline, q.groupOf(dv.Entry).name})
+	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.id, Tag: dv.tag}}
 }
 
 func (q *Queue) addHold(h hold) {
@@ -107,7 +107,7 @@ const lastTag = math.MaxUint64
 
 // expireHolds ends the holds whose deadline has passed.
 func (q *Queue) expireHolds() {
-	for n := q.most(); n > 0 && q.holds != nil; n-- {
+	for n := q.stepSize(); n > 0 && q.holds != nil; n-- {
 		h, _ := btree.Min(q.holds.byEnd)
 		if h.deadline > q.now {
 			break
@@ -177,7 +177,7 @@ func (q *Queue) decodeHolds(r *wire.Reader) {
 }
 
 func (q *Queue) mayHold(h hold) bool {
-	c := q.roster.find(h.consumer)
+	c := q.consumers.find(h.consumer)
 	return c != nil && h.tag > 0 && h.tag <= c.lastTag && q.groups != nil && q.groups.byName[h.group] != nil
 }
 

@@ -75,15 +75,15 @@ func (q *Queue) changeBucket(g *group, change func(model.TokenBucket, model.Inst
 // refundGroup puts a delivery of e back into the bucket of its group.
 func (q *Queue) refundGroup(e Entry) {
 	if g := q.groupOf(e); g != nil && q.buckets != nil {
-		q.unseat(g)
+		q.removePosition(g)
 		q.changeBucket(g, q.Def.GroupRate.Refund)
-		q.sit(g)
+		q.addPosition(g)
 	}
 }
 
 // refillBuckets opens the buckets whose time has come, and drops those that are full.
 func (q *Queue) refillBuckets() {
-	for n := q.most(); n > 0 && q.buckets != nil; n-- {
+	for n := q.stepSize(); n > 0 && q.buckets != nil; n-- {
 		b, _ := btree.Min(q.buckets.byNext)
 		if b.next > q.now {
 			return
@@ -106,9 +106,9 @@ func (q *Queue) refillBuckets() {
 			q.putBucket(b)
 			continue
 		}
-		q.unseat(g)
+		q.removePosition(g)
 		q.putBucket(b)
-		q.sit(g)
+		q.addPosition(g)
 	}
 }
 

@@ -2,8 +2,8 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// record adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
-func (q *Queue) record(key model.IDKey) {
+// addToInbox adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
+func (q *Queue) addToInbox(key model.IDKey) {
 	q.Count.Done++
 	memory := q.inboxMemory()
 	if memory.Window == 0 || q.retained != nil && !q.retained.inbox.records(q.now) {
@@ -15,7 +15,7 @@ func (q *Queue) record(key model.IDKey) {
 		}
 		q.inbox.remove(old.seq)
 	}
-	id := remembered{key: key, seq: q.Count.Done, until: q.now + model.Instant(memory.Window)}
+	id := idEntry{key: key, seq: q.Count.Done, until: q.now + model.Instant(memory.Window)}
 	q.Count.Forgotten += q.inbox.add(id, memory.MaxIDs)
 }
 

@@ -49,11 +49,11 @@ func (m *Machine) Check() {
 		due := q.due()
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || btree.Has(m.timers, timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
-		for _, c := range q.roster.all {
-			known := c.id.Session() == m.session || m.Shared && (c.id.OfNode() || c.back.leaves())
+		for _, c := range q.consumers.all {
+			known := c.id.Session() == m.session || m.Shared && (c.id.OfNode() || c.requeue.detaches())
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
 		}
-		m.checkWeight(q)
+		m.checkMemory(q)
 		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its shard", q.Def.ID)
 		q.check(m.updatedHere(q))
 		q.checkStatus(m.updatedHere(q))
@@ -70,21 +70,21 @@ func (q *Queue) walkFrom(first uint64) (n int64) {
 			n++
 		}
 	}
-	q.ready.each(func(e Entry) bool { count(e); return true })
+	q.ready.Each(func(e Entry) bool { count(e); return true })
 	btree.Ascend(q.delayed, func(d delayed) bool { count(d.Entry); return true })
 	return n
 }
 
-func (m *Machine) checkWeight(q *Queue) {
+func (m *Machine) checkMemory(q *Queue) {
 	listed := 0
-	for _, o := range m.scale.due {
+	for _, o := range m.memory.stale {
 		if o == q {
 			listed++
 		}
 	}
-	invariant.Check(listed == 1 == q.scaled.due && listed <= 1, "machine 4: queue %d is listed %d times", q.Def.ID, listed)
-	if w := q.MemoryUsage(); !q.scaled.due {
-		invariant.Check(q.scaled.weight == w, "machine 4: queue %d weighs %+v, not %+v", q.Def.ID, w, q.scaled.weight)
+	invariant.Check(listed == 1 == q.memory.stale && listed <= 1, "machine 4: queue %d is listed %d times", q.Def.ID, listed)
+	if w := q.MemoryUsage(); !q.memory.stale {
+		invariant.Check(q.memory.usage == w, "machine 4: queue %d weighs %+v, not %+v", q.Def.ID, w, q.memory.usage)
 	}
 }
 
@@ -123,25 +123,25 @@ func (q *Queue) checkRate(now model.Instant) {
 // checkExpiry tests invariants 6, 7, 8 and 18 of a queue. once has the seqs of all its messages, and optionals is how many of them have
 // optional attributes.
 func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
-	invariant.Check(len(q.lapsing) == 0, "queue 8: %d messages that must not wait do", len(q.lapsing))
+	invariant.Check(len(q.noWaits) == 0, "queue 8: %d messages that must not wait do", len(q.noWaits))
 	invariant.Check(btree.Len(q.optionals) == optionals, "queue 6: %d optional attributes, %d messages have some", btree.Len(q.optionals),
 		optionals)
 	tailed, timed := 0, 0
 	for x := range btree.All(q.optionals) {
 		invariant.Check(once[x.seq], "queue 6: optional attributes of message %d, which is gone", x.seq)
 		timed += int(bit(x.timed))
-		if x.first != 0 {
+		if x.number != 0 {
 			tailed++
-			invariant.Check(x.first < x.seq && !once[x.first], "queue 18: message %d has the number %d", x.seq, x.first)
-			invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
-			once[x.first] = true
-			id, ok := q.ids.at(x.first)
-			invariant.Check(!ok || !q.dedup().FindsMessages() || id.now == x.seq,
-				"queue 18: message %d is at %d for its id", x.seq, id.now)
+			invariant.Check(x.number < x.seq && !once[x.number], "queue 18: message %d has the number %d", x.seq, x.number)
+			invariant.Check(q.seqOf(x.number) == x.seq, "queue 19: message %d is not found by its number", x.seq)
+			once[x.number] = true
+			id, ok := q.ids.at(x.number)
+			invariant.Check(!ok || !q.dedup().FindsMessages() || id.currentSeq == x.seq,
+				"queue 18: message %d is at %d for its id", x.seq, id.currentSeq)
 		}
 	}
 	invariant.Check(timed == q.timed, "queue 6: %d messages wait for a time of day, counted %d", timed, q.timed)
-	invariant.Check(tailed == q.tailed, "queue 18: %d messages have another number, counted %d", tailed, q.tailed)
+	invariant.Check(tailed == q.renumbered, "queue 18: %d messages have another number, counted %d", tailed, q.renumbered)
 	invariant.Check(tailed == btree.Len(q.numbers), "queue 19: %d numbers, want %d", btree.Len(q.numbers), tailed)
 	listed := 0
 	list := func(e Entry) bool {
@@ -153,8 +153,8 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 		}
 		return true
 	}
-	for i := range q.ready.lines {
-		btree.Ascend(q.ready.lines[i].returned, list)
+	for i := range q.ready.levels {
+		btree.Ascend(q.ready.levels[i].requeued, list)
 	}
 	btree.Ascend(q.ready.grouped, list)
 	invariant.Check(listed == btree.Len(q.expiring), "queue 7: %d listed, %d expire", btree.Len(q.expiring), listed)
@@ -175,13 +175,13 @@ func (q *Queue) checkGroups(updated bool) {
 		want[name] = c
 		members++
 		g := q.groupOf(e)
-		invariant.Check(name != "" && g != nil && !e.counted, "groups 1: message %d is ready in %q", e.Seq, name)
+		invariant.Check(name != "" && g != nil && !e.Counted, "groups 1: message %d is ready in %q", e.Seq, name)
 		is, _ := btree.Get(q.groups.members, member{group: g.number, seq: e.Seq})
 		invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
 	}
 	count := func(e Entry, lent int) {
 		name := q.optionalOf(e).group
-		invariant.Check(e.counted == (name != ""), "groups 1: message %d counts in %q: %v", e.Seq, name, e.counted)
+		invariant.Check(e.Counted == (name != ""), "groups 1: message %d counts in %q: %v", e.Seq, name, e.Counted)
 		if c := want[name]; name != "" {
 			want[name] = tally{c.ready, c.counted + 1, c.lent + lent}
 		}
@@ -192,10 +192,10 @@ func (q *Queue) checkGroups(updated bool) {
 		}
 	}
 	for d := range btree.All(q.delayed) {
-		if q.pausesInGroup(&d.Entry) {
+		if q.backoffHoldsGroup(&d.Entry) {
 			count(d.Entry, 0)
 		} else {
-			invariant.Check(!d.counted, "groups 1: message %d counts before it was ready, or after it freed its group", d.Seq)
+			invariant.Check(!d.Counted, "groups 1: message %d counts before it was ready, or after it freed its group", d.Seq)
 		}
 	}
 	for h := range q.holds.all {
@@ -210,23 +210,23 @@ func (q *Queue) checkGroups(updated bool) {
 		return
 	}
 	s := q.groups
-	invariant.Check(len(s.loose) == q.Def.Priorities, "groups 3: %d levels of turns", len(s.loose))
+	invariant.Check(len(s.ungroupedTurns) == q.Def.Priorities, "groups 3: %d levels of turns", len(s.ungroupedTurns))
 	invariant.Check(btree.Len(s.members) == members, "groups 2: %d members, %d ready", btree.Len(s.members), members)
-	invariant.Check(len(s.byName) == len(want) && btree.Len(s.seats) == len(want), "groups 1: %d, %d seats, %d known",
-		len(want), btree.Len(s.seats), len(s.byName))
+	invariant.Check(len(s.byName) == len(want) && btree.Len(s.positions) == len(want), "groups 1: %d, %d seats, %d known",
+		len(want), btree.Len(s.positions), len(s.byName))
 	turns := make(map[uint64]bool)
-	for _, turn := range s.loose {
+	for _, turn := range s.ungroupedTurns {
 		invariant.Check(turn == 0 || !turns[turn] && turn <= s.turn, "groups 3: turn %d of no group", turn)
 		turns[turn] = true
 	}
-	for at := range btree.All(s.seats) {
+	for at := range btree.All(s.positions) {
 		g := at.group
 		c := want[g.name]
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
 		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
 			g.name, c.ready, c.counted, g.ready, g.counted)
 		invariant.Check(c.lent <= q.Def.GroupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
-		level := held
+		level := noLevel
 		if g.ready > 0 && g.counted < q.Def.GroupLimit() && !q.throttled(&q.Def.Settings, g) {
 			level = int(s.first(g).level)
 		}
@@ -246,7 +246,7 @@ func (q *Queue) check(updated bool) {
 		q.bytesIn, bytes, q.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
-	invariant.Check(!q.servable() || q.heldBack() || q.roster.next() == nil || waits, "queue 3: %d ready while a consumer has room",
+	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil || waits, "queue 3: %d ready while a consumer has room",
 		q.ready.n)
 
 	seen := make(map[uint64]bool, q.Size())
@@ -257,7 +257,7 @@ func (q *Queue) check(updated bool) {
 		alive[q.number(e)] = !dead
 		errors += int(bit(q.lastError(&e) != ""))
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
-		if e.hasOptional {
+		if e.HasOptional {
 			optionals++
 		}
 		if e.Deliveries == 0 && !dead {
@@ -272,9 +272,9 @@ func (q *Queue) check(updated bool) {
 			invariant.Check(e.Failures <= uint32(max(limit, 0)), "queue 5: message %d lives after %d failures", e.Seq, e.Failures)
 		}
 	}
-	q.ready.check(once)
-	q.ledger.check(&q.roster, once)
-	q.roster.check()
+	q.ready.Check(once)
+	q.ledger.check(&q.consumers, once)
+	q.consumers.check()
 	bytes, pausing := int64(0), 0
 	for d := range btree.All(q.delayed) {
 		once(d.Entry, false)
@@ -282,7 +282,7 @@ func (q *Queue) check(updated bool) {
 		pausing += int(bit(d.Deliveries > 0))
 		invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
 	}
-	invariant.Check(pausing == btree.Len(q.pausing), "queue 19: %d messages pause, %d are listed", pausing, btree.Len(q.pausing))
+	invariant.Check(pausing == btree.Len(q.backoffs), "queue 19: %d messages pause, %d are listed", pausing, btree.Len(q.backoffs))
 	invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
 	bytes = 0
 	for d := range btree.All(q.dying) {
@@ -302,11 +302,11 @@ func (q *Queue) check(updated bool) {
 	q.checkSingleActive()
 }
 
-func (r *readySet) check(once func(Entry, bool)) {
+func (r *Set) Check(once func(Entry, bool)) {
 	n, bytes := 0, int64(0)
 	last := Entry{}
 	var per [model.MaxPriorities]int
-	r.each(func(e Entry) bool {
+	r.Each(func(e Entry) bool {
 		inOrder := e.Level > last.Level || e.Level == last.Level && (n == 0 || e.Seq > last.Seq)
 		invariant.Check(inOrder, "ready 1: message %d after %d", e.Seq, last.Seq)
 		once(e, false)
@@ -328,42 +328,42 @@ func (r *readySet) check(once func(Entry, bool)) {
 		invariant.Check(set == (k > 0), "ready 2: level %d holds %d", l, k)
 	}
 	blocks := make(map[*block]bool)
-	for i := range r.lines {
-		l := &r.lines[i]
+	for i := range r.levels {
+		l := &r.levels[i]
 		if l.packed != nil {
 			l.packed.check()
 			invariant.Check(!blocks[l.packed.front] && l.packed.front != r.spare, "ready 4: a block at level %d is used twice", i)
 			blocks[l.packed.front] = true
 		}
-		for _, b := range l.row[l.head:] {
+		for _, b := range l.blocks[l.head:] {
 			invariant.Check(b.first < b.last, "ready 4: an empty block at level %d", i)
 			invariant.Check(!blocks[b] && b != r.spare, "ready 4: a block at level %d is used twice", i)
 			blocks[b] = true
 		}
 	}
-	for l := range r.lines {
-		invariant.Check(r.lines[l].n == per[l], "ready 5: level %d holds %d, counted %d", l, per[l], r.lines[l].n)
+	for l := range r.levels {
+		invariant.Check(r.levels[l].n == per[l], "ready 5: level %d holds %d, counted %d", l, per[l], r.levels[l].n)
 	}
-	weight := weightOf(r.lines)
-	invariant.Check(weight == r.weight, "ready 6: the lines take %d bytes, counted %d", weight, r.weight)
+	weight := memoryOf(r.levels)
+	invariant.Check(weight == r.levelBytes, "ready 6: the lines take %d bytes, counted %d", weight, r.levelBytes)
 	invariant.Check(n == r.n && bytes == r.bytes, "ready 3: %d messages of %d bytes, counted %d and %d", n, bytes, r.n, r.bytes)
 }
 
 func (c *packed) check() {
 	invariant.Check(c.front.first < c.front.last, "packed 1: nothing is at the front")
-	for _, p := range c.row[c.head:] {
+	for _, p := range c.blocks[c.head:] {
 		invariant.Check(p.n > 0 && p.n <= blockEntries, "packed 1: %d packed", p.n)
 		var room [blockEntries]Entry
 		entries := p.unpack(room[:])
 		invariant.Check(entries[0] == p.first && entries[p.n-1] == p.last, "packed 2: from %d to %d are %d to %d", p.first.Seq, p.last.Seq,
 			entries[0].Seq, entries[p.n-1].Seq)
 	}
-	for _, p := range c.row[:c.head] {
+	for _, p := range c.blocks[:c.head] {
 		invariant.Check(p == nil, "packed 3: a block before the head is kept")
 	}
 }
 
-func (l *ledger) check(r *roster, once func(Entry, bool)) {
+func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
 	free := make(map[model.SlotID]bool, len(l.free))
 	for _, s := range l.free {
 		invariant.Check(!free[s] && l.slots[s] == nil, "ledger 1: slot %d is free twice or held", s)
@@ -385,13 +385,13 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 	held := 0
 	for _, c := range r.all {
 		tag, n := uint64(0), int32(0)
-		for s := c.oldest; s != model.NoSlot; s = l.slots[s].newerOf {
-			ln := l.slots[s]
-			invariant.Check(ln.holder == c && ln.tag > tag && ln.tag <= c.lastTag, "ledger 2: slot %d, tag %d", s, ln.tag)
-			invariant.Check(ln.Deliveries > 0, "ledger 2: slot %d was never delivered", s)
-			once(ln.Entry, false)
-			tag = ln.tag
-			bytes += int64(ln.Size)
+		for s := c.oldest; s != model.NoSlot; s = l.slots[s].nextOfHolder {
+			dv := l.slots[s]
+			invariant.Check(dv.holder == c && dv.tag > tag && dv.tag <= c.lastTag, "ledger 2: slot %d, tag %d", s, dv.tag)
+			invariant.Check(dv.Deliveries > 0, "ledger 2: slot %d was never delivered", s)
+			once(dv.Entry, false)
+			tag = dv.tag
+			bytes += int64(dv.Size)
 			n++
 		}
 		invariant.Check(n == c.outstanding, "ledger 2: consumer %x holds %d, counted %d", c.id, n, c.outstanding)
@@ -399,14 +399,14 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 	}
 	invariant.Check(held == l.n && bytes == l.bytes, "ledger 4: %d loans of %d bytes, counted %d and %d", held, bytes, l.n, l.bytes)
 	spares := 0
-	for ln := l.spare; ln != nil; ln = ln.next {
-		invariant.Check(*ln == loan{next: ln.next}, "ledger 5: something is left in a spare loan")
+	for dv := l.spare; dv != nil; dv = dv.next {
+		invariant.Check(*dv == delivery{next: dv.next}, "ledger 5: something is left in a spare loan")
 		spares++
 	}
 	invariant.Check(spares == l.spares, "ledger 5: %d spare loans, counted %d", spares, l.spares)
 }
 
-func (r *roster) check() {
+func (r *consumerSet) check() {
 	eligible := 0
 	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "roster 4: %d consumers, %d by id", len(r.all), len(r.byID))
 	for _, c := range r.all {
@@ -439,7 +439,7 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 	if d.FindsMessages() {
 		for m := range btree.All(q.delayed) {
 			id, ok := q.ids.at(q.number(m.Entry))
-			invariant.Check(!ok || id.rests == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.rests)
+			invariant.Check(!ok || id.readyAt == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.readyAt)
 		}
 	}
 }

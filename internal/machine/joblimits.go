@@ -7,12 +7,12 @@ func (q *Queue) saturated() bool { return q.Def.Concurrency != 0 && q.ledger.n >
 // an update of the setting need not visit the messages that pause.
 func (q *Queue) freeGroup(e *Entry) {
 	x := q.extraOf(e)
-	x.freed = q.Def.BackoffFreesGroup && e.counted
+	x.freed = q.Def.BackoffFreesGroup && e.Counted
 	if x.freed {
 		q.uncount(e)
 	}
 	q.setExtra(x)
 }
 
-// pausesInGroup reports whether e, which is delayed, counts against its message group if it has one.
-func (q *Queue) pausesInGroup(e *Entry) bool { return e.Deliveries > 0 && !q.extraOf(e).freed }
+// backoffHoldsGroup reports whether e, which is delayed, counts against its message group if it has one.
+func (q *Queue) backoffHoldsGroup(e *Entry) bool { return e.Deliveries > 0 && !q.extraOf(e).freed }

@@ -207,7 +207,7 @@ func TestJobStateNeedsTheNewLayout(t *testing.T) {
 	s.send(model.Message{MaxRetries: 1})
 	require.True(t, restored(t, s.m).hasJobState())
 	s.finish("", "")
-	require.False(t, restored(t, s.m).ruled())
+	require.False(t, restored(t, s.m).hasRulesState())
 	schedule := model.Schedule{Name: "s", Every: time.Hour,
 		Message: model.Message{RoutingKey: "q", Retry: &model.Backoff{Min: time.Second}}}
 	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{schedule}))

@@ -28,27 +28,27 @@ type Machine struct {
 	Role Role
 	Now  model.Instant // the time of the machine, see Clock
 	Clock
-	session   uint32
-	rules     Rules
-	Shared    bool // every node proposes, see nodes.go
-	members   members
-	Topology  *topology.Topology // what is declared; a change replaces it
-	placed    model.QueueID      // with RoleGroup: no queue up to this one is added any more
-	receipts  receipts
-	senders   senders
-	carried   carried
-	agenda    agenda
-	Queues    map[model.QueueID]*Queue // for look-up only, never walked
-	last      *Queue                   // the queue that was found last, or nil: the next command is often for the same
-	Order     []*Queue                 // all queues, by ascending id
-	timers    *btree.Tree[timer]
-	woken     model.Instant // the time in the last EffectWake
-	dated     bool          // a message may wait for a time of day, see WaitsForWallClock
-	schedules schedules
-	scale     scale
-	pace      pace
-	remnants  []*remnant // what is left of purged and deleted queues; no part of the state
-	step      int        // how many messages a command frees at once; 0: stepLimit
+	session      uint32
+	rules        Rules
+	Shared       bool // every node proposes, see nodes.go
+	members      members
+	Topology     *topology.Topology // what is declared; a change replaces it
+	placed       model.QueueID      // with RoleGroup: no queue up to this one is added any more
+	receipts     receipts
+	senders      senders
+	sawAMQP      amqpFlag
+	agenda       agenda
+	Queues       map[model.QueueID]*Queue // for look-up only, never walked
+	last         *Queue                   // the queue that was found last, or nil: the next command is often for the same
+	Order        []*Queue                 // all queues, by ascending id
+	timers       *btree.Tree[timer]
+	woken        model.Instant // the time in the last EffectWake
+	waitsForWall bool          // a message may wait for a time of day, see WaitsForWallClock
+	schedules    schedules
+	memory       memoryTracker
+	pace         pace
+	pendingFrees []*pendingFree // what is left of purged and deleted queues; no part of the state
+	step         int            // how many messages a command frees at once; 0: stepLimit
 
 	correction  correction // no part of the state
 	draft       *Draft     // likewise; nil: none
@@ -121,7 +121,7 @@ func (m *Machine) add(q *Queue) {
 	m.Queues[q.Def.ID] = q
 	q.rules = m.rules
 	q.senders = &m.senders
-	q.carried = &m.carried
+	q.sawAMQP = &m.sawAMQP
 	q.agenda = &m.agenda
 	if q.flows != nil { // it comes from another machine
 		q.flows.listed = false
@@ -148,9 +148,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	//exhaustive:ignore
 	switch kind { // their clock applies to their own time already
 	case model.CmdOpen:
-		m.Ahead = openedAhead(r, m.Ahead)
+		m.Ahead = aheadOfOpen(r, m.Ahead)
 	case model.CmdLead:
-		m.Ahead = ledAhead(r)
+		m.Ahead = aheadOfLead(r)
 	}
 	before := m.Now
 	m.Now = max(m.Now, at+m.Ahead)
@@ -165,31 +165,31 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdSettle:
 		c := model.DecodeSettle(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(c.Queue); q != nil {
+		if q := m.queue(c.Queue); q != nil {
 			res.Answer.Code, out = q.settle(c, out)
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		} else {
 			res.Answer.Code = AnswerGone
 		}
 	case model.CmdAckUpTo:
 		c := decodeAckUpTo(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(c.Queue); q != nil {
+		if q := m.queue(c.Queue); q != nil {
 			var n uint64
 			n, out = q.ackUpTo(c.Consumer, c.Tag, out)
 			res.Answer.Code = AnswerNumber + n
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		} else {
 			res.Answer.Code = AnswerGone
 		}
 	case model.CmdAcks:
 		l := decodeAcks(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(l.queue); q != nil {
+		if q := m.queue(l.queue); q != nil {
 			for tag, slot := range l.All {
 				_, out = q.ack(l.consumer, tag, slot, "", out)
 			}
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		} else {
 			res.Answer.Code = AnswerGone
 		}
@@ -200,9 +200,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdDetach:
 		c := decodeDetach(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(c.Queue); q != nil {
+		if q := m.queue(c.Queue); q != nil {
 			out = q.detach(c.Consumer, c.Failed, out)
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		}
 	case model.CmdCancel:
 		out = m.cancelConsumer(&r, out)
@@ -256,14 +256,14 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdMove:
 		res, out = m.move(ref, len(cmd), &r, out)
 	case model.CmdBlockedEnqueue:
-		res, out = m.enter(ref, len(cmd), &r, out)
+		res, out = m.blockedEnqueue(ref, len(cmd), &r, out)
 	case model.CmdForwarded:
 		id, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		where := r
 		decodeWhere(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(id); q != nil {
-			_, out = q.moved(seq, where, out)
+		if q := m.queue(id); q != nil {
+			_, out = q.finishDeadLetter(seq, where, out)
 			m.armAfterMove(q)
 		}
 	case model.CmdChange:
@@ -275,11 +275,11 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdPurge:
 		id := model.QueueID(r.Uvarint())
 		mustDecode(kind, r.Done())
-		if q := m.at(id); q != nil {
+		if q := m.queue(id); q != nil {
 			var n uint64
 			n, out = m.purge(q, out)
 			res.Answer.Code = AnswerNumber + n
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		} else {
 			res.Answer.Code = AnswerGone
 		}
@@ -303,7 +303,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdRetire:
 		res.Answer, out = m.retireNamed(&r, out)
 	case model.CmdScheduleRun:
-		res, out = m.fire(ref, len(cmd), &r, out)
+		res, out = m.runSchedule(ref, len(cmd), &r, out)
 	case model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch:
 		res, out = m.applyFlow(kind, ref, &r, out)
 	default:
@@ -312,15 +312,15 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	if len(m.agenda) > 0 {
 		out = m.runFlows(out)
 	}
-	if len(m.remnants) > 0 {
+	if len(m.pendingFrees) > 0 {
 		limit := m.atOnce()
 		if m.pace.step > 0 {
 			limit = min(limit, paceStep)
 		}
 		if kind != model.CmdTick {
-			limit = min(limit, freeBeside)
+			limit = min(limit, freePerCommand)
 		}
-		out = m.freeRemnants(limit, out)
+		out = m.freePending(limit, out)
 	}
 	out = m.wake(out)
 	if invariant.Costly {
@@ -381,8 +381,8 @@ func mustDecode(kind model.CommandKind, err error) {
 	}
 }
 
-// at returns the queue with an id, with its time set to now; nil if it is gone.
-func (m *Machine) at(id model.QueueID) *Queue {
+// queue returns the queue with an id, with its time set to now; nil if it is gone.
+func (m *Machine) queue(id model.QueueID) *Queue {
 	q := m.last
 	if q == nil || q.Def.ID != id {
 		q = m.Queues[id]
@@ -393,18 +393,18 @@ func (m *Machine) at(id model.QueueID) *Queue {
 	}
 	q.share = m.pace.share()
 	q.now = m.Now
-	m.weighLater(q)
+	m.markMemoryStale(q)
 	return q
 }
 
-// touch ends a command on q: what is due happens, a consumer becomes the active one if the queue needs one, ready messages go to
+// advance ends a command on q: what is due happens, a consumer becomes the active one if the queue needs one, ready messages go to
 // consumers with room, and the timer is set.
-func (m *Machine) touch(q *Queue, out []Effect) []Effect {
+func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 	q.share = m.pace.share()
 	if q.share > 0 {
 		out = m.touchPaced(q, out)
 	} else {
-		out = q.lapse(q.dispatch(q.elect(q.expire(out))))
+		out = q.expireNoWait(q.dispatch(q.elect(q.expire(out))))
 	}
 	if q.eviction.inSteps {
 		q.endEviction()
@@ -445,7 +445,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		if n > 1 {
 			id = ids.Uvarint()
 		}
-		q := m.at(model.QueueID(id))
+		q := m.queue(model.QueueID(id))
 		if q == nil {
 			continue
 		}
@@ -468,7 +468,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		kept, out = q.accept(ref, plain, &a, r, out)
 		res.Kept = res.Kept + kept
 		duplicates = duplicates + q.Count.Duplicates - before
-		out = m.touch(q, out)
+		out = m.advance(q, out)
 	}
 	switch {
 	case len(refused) > 0:
@@ -486,33 +486,33 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 
 // take delivers one message to a consumer, whatever its prefetch. The answer holds the delivery.
 func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
-	q := m.at(c.Queue)
-	if q == nil || q.lifetime.ending != DeleteNone {
+	out = m.deleteExpired(out)
+	q := m.queue(c.Queue)
+	if q == nil || q.lifetime.deleteReason != DeleteNone {
 		return engine.Answer{Code: AnswerGone}, out
 	}
 	out = q.expire(out)
-	holder := q.roster.find(c.Consumer)
-	if holder == nil || holder.back.leaves() {
-		return engine.Answer{Code: AnswerStale}, m.touch(q, out) // what became due above goes to other consumers
+	holder := q.consumers.find(c.Consumer)
+	if holder == nil || holder.requeue.detaches() {
+		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // what became due above goes to other consumers
 	}
 	revived := q.horizon() < q.now
-	q.use()
+	q.markUsed()
 	if revived {
 		out = q.expire(out)
 	}
-	if q.heldBack() || q.Def.RefusesGet() {
-		return engine.Answer{Code: AnswerHeld}, m.touch(q, out)
+	if q.deliveryBlocked() || q.Def.RefusesGet() {
+		return engine.Answer{Code: AnswerHeld}, m.advance(q, out)
 	}
-	if q.share > 0 && q.unsorted() {
-		return engine.Answer{Code: AnswerLater}, m.touch(q, out)
+	if q.share > 0 && q.deliveryMustWait() {
+		return engine.Answer{Code: AnswerLater}, m.advance(q, out)
 	}
 	if !q.servable() {
-		return engine.Answer{Code: AnswerEmpty}, m.touch(q, out)
+		return engine.Answer{Code: AnswerEmpty}, m.advance(q, out)
 	}
-	out = q.lend(holder, out)
+	out = q.deliverNext(holder, out)
 	e := out[len(out)-1] // the delivery goes into the answer instead
-	out = m.touch(q, out[:len(out)-1])
+	out = m.advance(q, out[:len(out)-1])
 	return engine.Answer{Code: AnswerOK, Data: e.appendTo(nil)}, out
 }
 
@@ -532,12 +532,12 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	}
 	m.keepAwaited(m.Now)
 	for _, q := range m.Order {
-		q = m.at(q.Def.ID)
+		q = m.queue(q.Def.ID)
 		out = q.detachAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
-		q.begin()
-		out = m.touch(q, out)
+		q.beginLifetime()
+		out = m.advance(q, out)
 	}
-	return m.sweep(out)
+	return m.deleteExpired(out)
 }
 
 // Lead appends the effects that the broker must carry out when it begins to lead this log: all that was ordered before and is not done.
@@ -562,7 +562,7 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 				out = pause(out)
 			}
 		}
-		if q.lifetime.ending != DeleteNone {
+		if q.lifetime.deleteReason != DeleteNone {
 			out = append(out, q.retireEffect())
 		}
 		out = q.leadFlows(out)

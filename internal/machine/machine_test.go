@@ -79,8 +79,8 @@ func TestMachineStepLimit(t *testing.T) {
 		{"deadlines", func(s *single) {}},
 		{"delays", func(s *single) {
 			for s.q.ledger.n > 0 {
-				ln := s.q.ledger.slots[s.q.ledger.oldest]
-				c := model.Settle{s.q.Def.ID, ln.holder.id, ln.tag, s.q.ledger.oldest, model.SettleRelease, time.Minute, "", model.IDKey{},
+				dv := s.q.ledger.slots[s.q.ledger.oldest]
+				c := model.Settle{s.q.Def.ID, dv.holder.id, dv.tag, s.q.ledger.oldest, model.SettleRelease, time.Minute, "", model.IDKey{},
 					""}
 				require.Equal(s.t, AnswerOK, s.apply(c.AppendTo(nil, s.now)).Answer.Code)
 			}

@@ -13,16 +13,16 @@ import (
 
 // This file is what a queue does at its length limits: which messages come in, and which publishers wait.
 
-// turns is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of publishers
+// blockedPublishes is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of publishers
 // that gave up; their turns are over when a later one comes in.
-type turns struct {
+type blockedPublishes struct {
 	given   uint64 // turns given
 	over    uint64 // turns below are over; at most given
 	stalled bool   // a publish did not fit, so those that were proposed together with it wait too
 }
 
 // end says that a turn is over, if it was given, and with it all turns before it.
-func (t *turns) end(turn uint64) {
+func (t *blockedPublishes) end(turn uint64) {
 	if turn < t.given {
 		t.over = max(t.over, turn+1)
 	}
@@ -49,7 +49,7 @@ func (q *Queue) fits(size uint32) bool {
 // HasRoom reports whether so many messages of so many bytes together may come in. A queue that evicts has room unless it is sealed.
 func (q *Queue) HasRoom(messages, bytes int64) bool {
 	waiting, waitingBytes := q.Length()
-	return !q.takesNone() && (q.Def.Evicts() || !q.Def.Exceeds(waiting+messages, waitingBytes+bytes))
+	return !q.sealedForPublish() && (q.Def.Evicts() || !q.Def.Exceeds(waiting+messages, waitingBytes+bytes))
 }
 
 // WouldBlock reports whether a publish with a body of n bytes has to wait for room. It is an estimate, from before the message is encoded.
@@ -92,15 +92,15 @@ const (
 // not wait, and is not counted as rejected.
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
-	out = m.touch(q, out)
-	if q.knows(a, r) && !q.takesNone() || how == arrivesDecided {
+	out = m.advance(q, out)
+	if q.isDuplicate(a, r) && !q.sealedForPublish() || how == arrivesDecided {
 		kept, out = m.admit(q, ref, size, a, r, out)
 		return kept, no, out
 	}
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
 	case how == arrivesAgain:
-		if !q.takesDead(size, 0, 0) {
+		if !q.acceptsDeadLetter(size, 0, 0) {
 			no.Why = RefusedFull
 		}
 	case q.tooLarge(size):
@@ -109,10 +109,10 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 	case q.Def.Overflow == model.RejectPublish && !q.fits(size):
 		no.Why = RefusedFull
 		q.Count.Rejected++
-	case q.holdsPublishes(), q.Def.Overflow == model.Block && (q.turns.over < q.turns.given || !q.fits(size)):
+	case q.holdsPublishes(), q.Def.Overflow == model.Block && (q.blocked.over < q.blocked.given || !q.fits(size)):
 		no.Why = RefusedWaits
-		no.Turn = q.turns.given
-		q.turns.given++
+		no.Turn = q.blocked.given
+		q.blocked.given++
 	}
 	if no.Why == 0 {
 		kept, out = m.admit(q, ref, size, a, r, out)
@@ -120,8 +120,8 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 	return kept, no, out
 }
 
-// knows reports whether the message with the attributes a is a duplicate. r is behind the attributes.
-func (q *Queue) knows(a *model.Attributes, r *wire.Reader) bool {
+// isDuplicate reports whether the message with the attributes a is a duplicate. r is behind the attributes.
+func (q *Queue) isDuplicate(a *model.Attributes, r *wire.Reader) bool {
 	if a.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, a.Stamp) {
 		return true
 	}
@@ -133,14 +133,14 @@ func (q *Queue) knows(a *model.Attributes, r *wire.Reader) bool {
 	return ok && key != (model.IDKey{}) && q.stillCounts(id)
 }
 
-// takesDead reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same step.
+// acceptsDeadLetter reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same step.
 // Into an empty queue it always may, however large it is: it has to be somewhere.
-func (q *Queue) takesDead(size uint32, lessMessages, lessBytes int64) bool {
+func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bool {
 	messages, bytes := q.Length()
 	messages = messages - lessMessages
 	bytes = bytes - lessBytes
 	switch {
-	case q.takesNone():
+	case q.sealedForPublish():
 		return false
 	case messages == 0:
 		return true
@@ -156,9 +156,9 @@ func (q *Queue) fitsEdited(e Entry, size uint32) bool {
 	return size <= e.Size || !q.Def.Exceeds(min(messages, q.Def.MaxMessages), bytes-int64(e.Size)+int64(size))
 }
 
-// refusing returns the targets that have no room for the dying message d of source, or, without a source, for the message of a schedule.
+// fullTargets returns the targets that have no room for the dying message d of source, or, without a source, for the message of a schedule.
 // A message must not go to some of its queues before all have room.
-func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, out []Effect) ([]Refusal, []Effect) {
+func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reader, out []Effect) ([]Refusal, []Effect) {
 	message := ids
 	for range message.Count(1) {
 		message.Uvarint()
@@ -168,17 +168,17 @@ func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, 
 	size := a.UncompressedSize(length)
 	var refused []Refusal
 	for range ids.Count(1) {
-		q := m.at(model.QueueID(ids.Uvarint()))
-		if q == nil || !q.Def.Limited() && !q.takesNone() {
+		q := m.queue(model.QueueID(ids.Uvarint()))
+		if q == nil || !q.Def.Limited() && !q.sealedForPublish() {
 			continue
 		}
-		out = m.touch(q, out)
+		out = m.advance(q, out)
 		lessMessages, lessBytes := int64(0), int64(0)
 		if q == source && !q.Def.Evicts() {
 			lessMessages = 1
 			lessBytes = int64(d.Size)
 		}
-		if !q.takesDead(size, lessMessages, lessBytes) {
+		if !q.acceptsDeadLetter(size, lessMessages, lessBytes) {
 			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size})
 		}
 	}
@@ -190,7 +190,7 @@ func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *model.Attribut
 	before, _ := q.Length()
 	first := q.NextSeq
 	kept, out = q.accept(ref, size, a, r, out)
-	out = m.touch(q, out)
+	out = m.advance(q, out)
 	if q.Def.Evicts() && first < q.NextSeq {
 		out = m.evict(q, before, first, out)
 	}
@@ -208,9 +208,9 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 		}
 		return true
 	}
-	for level := range q.ready.lines {
-		if q.ready.at(level) > 0 {
-			q.ready.from(level, first, count)
+	for level := range q.ready.levels {
+		if q.ready.LenAt(level) > 0 {
+			q.ready.From(level, first, count)
 		}
 	}
 	if btree.Len(q.delayed) > 0 && btree.Len(q.optionals) > 0 { // each of them that was never delivered says when it is due
@@ -237,7 +237,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	for i := range x.Parts {
 		p := &x.Parts[i]
 		m.each(p, func(q *Queue) {
-			if q.takesNone() && len(refused) == 0 {
+			if q.sealedForPublish() && len(refused) == 0 {
 				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.Size, Turn: uint64(i)})
 			}
 			if !q.Def.Limited() || len(refused) > 0 {
@@ -246,7 +246,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
 			if at < 0 {
 				if !x.Acks || x.Ack.Queue != q.Def.ID { // else the delivery could expire before its ack
-					out = m.touch(q, out)
+					out = m.advance(q, out)
 				}
 				at = len(sums)
 				sums = append(sums, sum{q: q})
@@ -254,7 +254,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			s := &sums[at]
 			// A duplicate needs no room, unless this transaction may make the queue forget its id.
 			mayForget := x.Acks && x.Ack.Queue == q.Def.ID || s.messages > 0 || x.Republishes(uint8(i+1), q.Def.ID)
-			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.knows(&p.Attributes, &p.Rest) {
+			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p.Attributes, &p.Rest) {
 				return
 			}
 			s.messages = s.messages + 1
@@ -274,9 +274,9 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	return refused, out
 }
 
-// enter is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are proposed
+// blockedEnqueue is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are proposed
 // together: if one of them does not fit, those behind it must not overtake it.
-func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	turn, first := r.Uvarint(), r.Bool()
 	if r.Count(1) != 1 {
 		r.Fail()
@@ -288,29 +288,29 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 	if a.ReadyAt != 0 {
 		m.onMachineTime(&a)
 	}
-	q := m.at(id)
+	q := m.queue(id)
 	if q == nil {
 		return Applied{Answer: engine.Answer{Code: AnswerGone}}, out
 	}
-	out = m.touch(q, out)
+	out = m.advance(q, out)
 	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.UncompressedSize(size), Turn: turn}
-	q.turns.stalled = q.turns.stalled && !first
+	q.blocked.stalled = q.blocked.stalled && !first
 	switch {
-	case q.takesNone():
-		q.turns.stalled = q.turns.given > 0
-	case q.knows(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has made it evict
+	case q.sealedForPublish():
+		q.blocked.stalled = q.blocked.given > 0
+	case q.isDuplicate(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has made it evict
 		no.Why = 0
 	case q.tooLarge(no.Size):
 		no.Why = RefusedLarge
 		q.Count.Rejected++
-	case q.turns.stalled:
+	case q.blocked.stalled:
 	case !q.fits(no.Size):
-		q.turns.stalled = q.turns.given > 0
+		q.blocked.stalled = q.blocked.given > 0
 	default:
 		no.Why = 0
 	}
 	if no.Why == 0 {
-		q.turns.end(turn)
+		q.blocked.end(turn)
 		var res Applied
 		before := q.Count.Duplicates
 		res.Kept, out = m.admit(q, ref, no.Size, &a, r, out)
@@ -354,7 +354,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 }
 
 // AppendTo encodes the turns for a snapshot: how many were given and, if any was, how many are over, and stalled.
-func (t turns) appendTo(dst []byte) []byte {
+func (t blockedPublishes) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, t.given)
 	if t.given == 0 {
 		return dst
@@ -362,7 +362,7 @@ func (t turns) appendTo(dst []byte) []byte {
 	return wire.AppendBool(wire.AppendUvarint(dst, t.over), t.stalled)
 }
 
-func decodeTurns(r *wire.Reader) (t turns) {
+func decodeBlockedPublishes(r *wire.Reader) (t blockedPublishes) {
 	t.given = r.Uvarint()
 	if t.given > 0 {
 		t.over = r.Uvarint()
@@ -377,8 +377,8 @@ func decodeTurns(r *wire.Reader) (t turns) {
 // checkLimits tests invariants 12 and 13 of a queue. fresh counts the messages that wait and were never delivered.
 func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(q.Count.Evicted <= q.Count.Dead, "queue 12: %d evicted, %d dead", q.Count.Evicted, q.Count.Dead)
-	invariant.Check(q.turns.over <= q.turns.given, "queue 13: turn %d is over, %d were given", q.turns.over, q.turns.given)
-	invariant.Check(q.turns.given > 0 || q.turns == turns{}, "queue 13: turns %+v", q.turns)
+	invariant.Check(q.blocked.over <= q.blocked.given, "queue 13: turn %d is over, %d were given", q.blocked.over, q.blocked.given)
+	invariant.Check(q.blocked.given > 0 || q.blocked == blockedPublishes{}, "queue 13: turns %+v", q.blocked)
 	if updated || q.flows != nil { // no limit refuses a step
 		return
 	}

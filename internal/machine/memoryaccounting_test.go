@@ -52,7 +52,7 @@ func (s *single) lendSeveral() (lent []Effect) {
 
 // ackAll acks what lendSeveral has lent. Free slots stay, and so they are there before the memory is looked at.
 func (s *single) ackAll() {
-	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), s.q.roster.all[0].lastTag}.AppendTo(nil, s.now))
+	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), s.q.consumers.all[0].lastTag}.AppendTo(nil, s.now))
 	require.Zero(s.t, s.q.Size())
 }
 

@@ -59,13 +59,13 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m.session = max(m.session, 1)
 	var windows []*window
 	for i, g := range groups {
-		g, err := g.handOver(m.Clock)
+		g, err := g.prepareMerge(m.Clock)
 		if err != nil {
 			return nil, err
 		}
 		for _, q := range g.Order {
 			if def, ok := m.Topology.QueueByID(q.Def.ID); ok && m.Queues[def.ID] == nil {
-				m.takeOver(q, def)
+				m.adoptQueue(q, def)
 				x.Home[def.ID] = i
 			}
 		}
@@ -75,7 +75,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 			}
 		}
 		m.senders.used = m.senders.used || g.senders.used
-		m.carried = m.carried || g.carried
+		m.sawAMQP = m.sawAMQP || g.sawAMQP
 	}
 	slices.SortStableFunc(windows, func(a, b *window) int { return cmp.Compare(a.used, b.used) })
 	for _, w := range windows {
@@ -93,12 +93,12 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	return x, nil
 }
 
-// handOver ends the consumers of a group, and returns the group with the given clock.
-func (m *Machine) handOver(c Clock) (*Machine, error) {
+// prepareMerge ends the consumers of a group, and returns the group with the given clock.
+func (m *Machine) prepareMerge(c Clock) (*Machine, error) {
 	m.unpace(nil)
 	for _, q := range m.Order {
-		m.at(q.Def.ID).detachAll(func(model.ConsumerID) bool { return true }, true, nil)
-		m.touch(q, nil)
+		m.queue(q.Def.ID).detachAll(func(model.ConsumerID) bool { return true }, true, nil)
+		m.advance(q, nil)
 	}
 	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with clocks of their own
 		m.shift(by)
@@ -112,20 +112,20 @@ func (m *Machine) handOver(c Clock) (*Machine, error) {
 	return m, nil
 }
 
-// takeOver adds the queue of a group, which has no consumers.
-func (m *Machine) takeOver(q *Queue, def model.QueueDef) {
+// adoptQueue adds the queue of a group, which has no consumers.
+func (m *Machine) adoptQueue(q *Queue, def model.QueueDef) {
 	redeclared := q.Revision < m.Topology.Revision(def.ID)
 	q.timer = 0
-	q.scaled = scaled{}
+	q.memory = trackedMemory{}
 	q.Revision = 0
-	q.lifetime.ending = DeleteNone
+	q.lifetime.deleteReason = DeleteNone
 	q.sealed = 0
 	m.add(q)
-	m.dated = m.dated || q.timed > 0
-	m.at(def.ID).begin()
+	m.waitsForWall = m.waitsForWall || q.timed > 0
+	m.queue(def.ID).beginLifetime()
 	if redeclared || !q.Def.Equal(def.Settings) {
 		q.update(def.Settings, false)
-		m.touch(q, nil)
+		m.advance(q, nil)
 	}
 	m.arm(q)
 }
@@ -174,7 +174,7 @@ func (m *Machine) Replaying(d model.TransferID) (model.Change, bool) {
 
 // Refs yields the ref of each message in q.
 func (q *Queue) Refs(yield func(engine.Ref)) {
-	q.ready.each(func(e Entry) bool { yield(e.Ref); return true })
+	q.ready.Each(func(e Entry) bool { yield(e.Ref); return true })
 	btree.Ascend(q.delayed, func(d delayed) bool { yield(d.Ref); return true })
 	btree.Ascend(q.dying, func(d dying) bool { yield(d.Ref); return true })
 	q.stepRefs(yield)
@@ -190,23 +190,23 @@ func (q *Queue) rewrite(change func(*Entry)) {
 		return entries
 	}
 	var scratch [blockEntries]Entry
-	for i := range q.ready.lines {
-		l := &q.ready.lines[i]
+	for i := range q.ready.levels {
+		l := &q.ready.levels[i]
 		if c := l.packed; c != nil {
 			all(c.front.entries[c.front.first:c.front.last])
-			for n := c.head; n < len(c.row); n++ {
-				was := c.row[n]
-				c.row[n], c.bytes = pack(all(was.unpack(scratch[:])), c.bytes)
-				if bytes.Equal(c.row[n].links, was.links) { // as after a shift in time; the source of a copy has them too
-					c.row[n].links = was.links
+			for n := c.head; n < len(c.blocks); n++ {
+				was := c.blocks[n]
+				c.blocks[n], c.bytes = pack(all(was.unpack(scratch[:])), c.bytes)
+				if bytes.Equal(c.blocks[n].deltas, was.deltas) { // as after a shift in time; the source of a copy has them too
+					c.blocks[n].deltas = was.deltas
 				}
-				q.ready.weight += c.row[n].memory() - was.memory()
+				q.ready.levelBytes += c.blocks[n].memory() - was.memory()
 			}
 		}
-		for _, b := range l.row[l.head:] {
+		for _, b := range l.blocks[l.head:] {
 			all(b.entries[b.first:b.last])
 		}
-		rewriteTree(&l.returned, newReturned, change)
+		rewriteTree(&l.requeued, newRequeued, change)
 	}
 	rewriteTree(&q.ready.grouped, newGrouped, change)
 	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
@@ -248,10 +248,10 @@ func (m *Machine) shift(by model.Instant) {
 		rewriteTree(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
 		rewriteTree(&q.dying, newDying, func(d *dying) { move(&d.at) })
 		rewriteTree(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
-		rewriteTree(&q.ids.inOrder, newIDs, func(id *remembered) { move(&id.until) })
-		rewriteTree(&q.inbox.inOrder, newIDs, func(id *remembered) { move(&id.until) })
+		rewriteTree(&q.ids.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		rewriteTree(&q.inbox.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
 		if s := q.status; s != nil {
-			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.lent) })
+			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
 			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
 		}
 		if s := q.buckets; s != nil {

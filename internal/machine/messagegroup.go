@@ -23,17 +23,17 @@ import (
 // Invariants, tested by check:
 //  1. The groups are those of the messages that are ready, and of those that count against a limit: unacked, or pausing after a failure.
 //     Holds count too. ready and counted are how many.
-//  2. members lists the ready ones, which are those in readySet.grouped.
+//  2. members lists the ready ones, which are those in Set.grouped.
 //  3. Each group has one seat, at its level, and no turn is taken twice.
 //  4. A group has no more unacked messages than the limit, unless that was lowered.
 type groups struct {
-	byName  map[string]*group // for look-up only, never walked
-	seats   *btree.Tree[seat]
-	members *btree.Tree[member]
-	turn    uint64   // the last one taken
-	loose   []uint64 // for each level, the turn in which a message without a group was served last
-	most    int      // how many groups byName has had room for
-	number  uint64   // of the newest group
+	byName         map[string]*group // for look-up only, never walked
+	positions      *btree.Tree[groupPosition]
+	members        *btree.Tree[member]
+	turn           uint64   // the last one taken
+	ungroupedTurns []uint64 // for each level, the turn in which a message without a group was served last
+	capacity       int      // how many groups byName has had room for
+	number         uint64   // of the newest group
 }
 
 type group struct {
@@ -45,17 +45,19 @@ type group struct {
 	counted int
 }
 
-// held is the level of the seat of a group that may not be served.
-const held = -1
+// noLevel is the level of the seat of a group that may not be served.
+const noLevel = -1
 
-// seat is the place of a group in the order of service.
-type seat struct {
+// groupPosition is the place of a group in the order of service.
+type groupPosition struct {
 	level int
 	turn  uint64
 	group *group
 }
 
-func bySeat(a, b seat) bool { return a.level < b.level || a.level == b.level && a.turn < b.turn }
+func byPosition(a, b groupPosition) bool {
+	return a.level < b.level || a.level == b.level && a.turn < b.turn
+}
 
 // member is a ready message of a group.
 type member struct {
@@ -66,13 +68,13 @@ type member struct {
 
 func newGroups(levels int) *groups {
 	return &groups{
-		byName: make(map[string]*group), seats: newSeats(), members: newMembers(),
-		loose: make([]uint64, levels),
+		byName: make(map[string]*group), positions: newPositions(), members: newMembers(),
+		ungroupedTurns: make([]uint64, levels),
 	}
 }
 
 // isEmpty reports whether there is no group, so that the lines alone decide what is next.
-func (s *groups) isEmpty() bool { return s == nil || btree.Len(s.seats) == 0 }
+func (s *groups) isEmpty() bool { return s == nil || btree.Len(s.positions) == 0 }
 
 // groupName returns b as a string. If there is a group of that name it is the string of the group, so that its messages share the memory.
 func (q *Queue) groupName(b []byte) string {
@@ -89,13 +91,13 @@ func (q *Queue) groupName(b []byte) string {
 
 // groupOf returns the group of e; nil if it has none.
 func (q *Queue) groupOf(e Entry) *group {
-	if !e.hasOptional || q.groups == nil {
+	if !e.HasOptional || q.groups == nil {
 		return nil
 	}
 	return q.groups.byName[q.optionalOf(e).group]
 }
 
-// insertGrouped makes a message with a group ready.
+// InsertGrouped makes a message with a group ready.
 func (q *Queue) insertGrouped(e Entry, name string) {
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)
@@ -106,58 +108,58 @@ func (q *Queue) insertGrouped(e Entry, name string) {
 		s.turn++
 		g = s.add(name, s.turn)
 	} else {
-		q.unseat(g)
+		q.removePosition(g)
 	}
-	if e.counted {
-		e.counted = false
+	if e.Counted {
+		e.Counted = false
 		g.counted--
 	}
 	g.ready++
 	btree.ReplaceOrInsert(s.members, member{g.number, e.Seq, e.Level})
-	q.ready.insertGrouped(e)
-	q.sit(g)
+	q.ready.InsertGrouped(e)
+	q.addPosition(g)
 }
 
 // add makes a new group, which has no seat yet.
 func (s *groups) add(name string, turn uint64) *group {
 	s.number++
-	g := &group{name: name, number: s.number, turn: turn, level: held}
+	g := &group{name: name, number: s.number, turn: turn, level: noLevel}
 	s.byName[name] = g
-	s.most = max(s.most, len(s.byName))
+	s.capacity = max(s.capacity, len(s.byName))
 	return g
 }
 
-// sit gives a seat to g, which has none, or ends the group if it has no messages.
-func (q *Queue) sit(g *group) {
+// addPosition gives a seat to g, which has none, or ends the group if it has no messages.
+func (q *Queue) addPosition(g *group) {
 	s := q.groups
 	if g.ready+g.counted == 0 {
 		delete(s.byName, g.name)
-		if btree.Len(s.seats) == 0 {
+		if btree.Len(s.positions) == 0 {
 			s.turn = 0
-			clear(s.loose)
-			if s.most > 1000 { // a map never gives memory back
+			clear(s.ungroupedTurns)
+			if s.capacity > 1000 { // a map never gives memory back
 				s.byName = make(map[string]*group)
-				s.most = 0
+				s.capacity = 0
 			}
 		}
 		return
 	}
 	g.level = q.levelUnder(&q.Def.Settings, g)
-	btree.ReplaceOrInsert(s.seats, seat{g.level, g.turn, g})
+	btree.ReplaceOrInsert(s.positions, groupPosition{g.level, g.turn, g})
 }
 
-// unseat takes the seat of g away. That comes before any change of g or of its members.
-func (q *Queue) unseat(g *group) {
+// removePosition takes the seat of g away. That comes before any change of g or of its members.
+func (q *Queue) removePosition(g *group) {
 	s := q.groups
-	if _, ok := btree.Delete(s.seats, seat{level: g.level, turn: g.turn}); !ok {
-		btree.Delete(s.seats, seat{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
+	if _, ok := btree.Delete(s.positions, groupPosition{level: g.level, turn: g.turn}); !ok {
+		btree.Delete(s.positions, groupPosition{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
 	}
 }
 
 // levelUnder returns the level of the seat of g in a queue with the settings d.
 func (q *Queue) levelUnder(d *model.Settings, g *group) int {
 	if g.ready == 0 || g.counted >= d.GroupLimit() || q.throttled(d, g) {
-		return held
+		return noLevel
 	}
 	return min(int(q.groups.first(g).level), d.Priorities-1)
 }
@@ -182,23 +184,23 @@ func (q *Queue) next(at model.Instant) (level int, g *group) {
 
 // nextFrom is next by strict priority, among the levels up to from.
 func (q *Queue) nextFrom(from int) (level int, g *group) {
-	level = q.ready.lineFrom(from)
+	level = q.ready.UngroupedFrom(from)
 	if q.groups.isEmpty() {
 		return level, nil
 	}
 	s := q.groups
-	top := seat{level: held}
-	btree.DescendLessOrEqual(s.seats, seat{level: from, turn: math.MaxUint64}, func(last seat) bool {
+	top := groupPosition{level: noLevel}
+	btree.DescendLessOrEqual(s.positions, groupPosition{level: from, turn: math.MaxUint64}, func(last groupPosition) bool {
 		top = last
 		return false
 	})
-	if top.level < level || top.level == held {
+	if top.level < level || top.level == noLevel {
 		return level, nil
 	}
 	loose := top.level == level
 	level = top.level
-	btree.AscendGreaterOrEqual(s.seats, seat{level: level}, func(first seat) bool {
-		if !loose || first.turn < s.loose[level] {
+	btree.AscendGreaterOrEqual(s.positions, groupPosition{level: level}, func(first groupPosition) bool {
+		if !loose || first.turn < s.ungroupedTurns[level] {
 			g = first.group
 		}
 		return false
@@ -211,8 +213,8 @@ func (q *Queue) servable() bool {
 	if q.ready.n == 0 || q.groups.isEmpty() {
 		return q.ready.n > 0
 	}
-	top, _ := btree.Max(q.groups.seats)
-	return top.level != held || q.ready.loose() > 0
+	top, _ := btree.Max(q.groups.positions)
+	return top.level != noLevel || q.ready.Ungrouped() > 0
 }
 
 // popNext takes the next message to serve, in a queue that has groups. If the message has a group, it counts against the limit from then
@@ -222,27 +224,27 @@ func (q *Queue) popNext(e *Entry) {
 	s := q.groups
 	s.turn++
 	if g == nil {
-		s.loose[level] = s.turn
-		q.ready.popOf(level, e)
+		s.ungroupedTurns[level] = s.turn
+		q.ready.PopOf(level, e)
 		return
 	}
 	m := s.first(g)
-	*e, _ = q.ready.removeGrouped(m.level, m.seq)
-	q.unseat(g)
+	*e, _ = q.ready.RemoveGrouped(m.level, m.seq)
+	q.removePosition(g)
 	g.turn = s.turn
 	if q.Def.GroupRate.Deliveries != 0 {
 		q.changeBucket(g, q.Def.GroupRate.Take)
 	}
-	q.engage(g, e)
+	q.countInFlight(g, e)
 }
 
-// engage counts a message of g, which is not ready any more, against the limit of g, and gives g a seat, which it must not have.
-func (q *Queue) engage(g *group, e *Entry) {
+// countInFlight counts a message of g, which is not ready any more, against the limit of g, and gives g a seat, which it must not have.
+func (q *Queue) countInFlight(g *group, e *Entry) {
 	btree.Delete(q.groups.members, member{group: g.number, seq: e.Seq})
 	g.ready--
 	g.counted++
-	e.counted = true
-	q.sit(g)
+	e.Counted = true
+	q.addPosition(g)
 }
 
 // Head returns the message that is served next at a time, or would be if its group were not held. False: no message is ready.
@@ -254,29 +256,29 @@ func (q *Queue) Head(at model.Instant) (Entry, bool) {
 	switch {
 	case g != nil:
 		m := q.groups.first(g)
-		return q.ready.find(m.level, m.seq)
-	case level == held:
+		return q.ready.Find(m.level, m.seq)
+	case level == noLevel:
 		e, _ := btree.Max(q.ready.grouped)
 		btree.AscendGreaterOrEqual(q.ready.grouped, Entry{Level: e.Level}, func(first Entry) bool { e = first; return false })
 		return e, true
 	}
-	return q.ready.firstOf(level), true
+	return q.ready.FirstOf(level), true
 }
 
 // uncount takes a message that ends off the count of its group, so that the next may go.
 func (q *Queue) uncount(e *Entry) {
-	if !e.counted {
+	if !e.Counted {
 		return
 	}
-	e.counted = false
+	e.Counted = false
 	q.recount(q.groupOf(*e), -1)
 }
 
 // recount adds n to what counts against the limit of g, and brings its seat up to date.
 func (q *Queue) recount(g *group, n int) {
-	q.unseat(g)
+	q.removePosition(g)
 	g.counted += n
-	q.sit(g)
+	q.addPosition(g)
 }
 
 // head appends what comes before the groups in a snapshot: their number and, if there are any, the last turn and, by level, the last
@@ -285,9 +287,9 @@ func (s *groups) head(dst []byte) []byte {
 	if s.isEmpty() {
 		return wire.AppendUvarint(dst, 0)
 	}
-	dst = wire.AppendUvarint(dst, uint64(btree.Len(s.seats)))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(s.positions)))
 	dst = wire.AppendUvarint(dst, s.turn)
-	for _, turn := range s.loose {
+	for _, turn := range s.ungroupedTurns {
 		dst = wire.AppendUvarint(dst, turn)
 	}
 	return dst
@@ -312,8 +314,8 @@ func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
 		taken[t] = true
 		return t
 	}
-	for l := range s.loose {
-		s.loose[l] = turn(0)
+	for l := range s.ungroupedTurns {
+		s.ungroupedTurns[l] = turn(0)
 	}
 	for range n {
 		turn, name := turn(1), r.String()
@@ -322,14 +324,14 @@ func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
 			return nil
 		}
 		g := s.add(name, turn)
-		btree.ReplaceOrInsert(s.seats, seat{held, turn, g})
+		btree.ReplaceOrInsert(s.positions, groupPosition{noLevel, turn, g})
 		seated = append(seated, g)
 	}
 	return seated
 }
 
-// charge counts a message from a snapshot against its group, if it has one. It reports whether that group exists.
-func (q *Queue) charge(e *Entry) bool {
+// restoreCount counts a message from a snapshot against its group, if it has one. It reports whether that group exists.
+func (q *Queue) restoreCount(e *Entry) bool {
 	if q.optionalOf(*e).group == "" {
 		return true
 	}
@@ -337,14 +339,14 @@ func (q *Queue) charge(e *Entry) bool {
 	if g == nil {
 		return false
 	}
-	e.counted = true
+	e.Counted = true
 	g.counted++
 	return true
 }
 
-// reseat gives seats to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were written in
+// restorePositions gives seats to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were written in
 // the order of their seats.
-func (q *Queue) reseat(seated []*group) bool {
+func (q *Queue) restorePositions(seated []*group) bool {
 	if len(seated) == 0 {
 		return q.groups.isEmpty()
 	}
@@ -352,16 +354,16 @@ func (q *Queue) reseat(seated []*group) bool {
 	if len(s.byName) != len(seated) {
 		return false // a message has another group
 	}
-	btree.Clear(s.seats)
+	btree.Clear(s.positions)
 	for _, g := range seated {
 		if g.ready+g.counted == 0 {
 			return false
 		}
-		last, ok := btree.Max(s.seats)
-		q.sit(g)
-		if at := (seat{g.level, g.turn, g}); ok && !bySeat(last, at) {
+		last, ok := btree.Max(s.positions)
+		q.addPosition(g)
+		if at := (groupPosition{g.level, g.turn, g}); ok && !byPosition(last, at) {
 			return false
 		}
 	}
-	return btree.Len(s.seats) == len(seated)
+	return btree.Len(s.positions) == len(seated)
 }

@@ -78,7 +78,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 	s := manyGroups(t, n)
 	s.m.Check()
 	level, g := s.q.next(s.now)
-	require.Equal(t, held, level)
+	require.Equal(t, noLevel, level)
 	require.Nil(t, g)
 	s.attach(3, 0)
 	for range 3 {
@@ -130,17 +130,17 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 // Messages with and without a group stand in one order for all but who is next.
 func TestReadySetGrouped(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		r := newReadySet(3)
+		r := NewSet(3)
 		var want []Entry
-		var frozen readyView
+		var frozen ReadyView
 		var then []Entry
 		for seq := range rapid.Uint64Range(1, 600).Draw(t, "messages") {
 			e := Entry{Seq: seq, Level: uint8(route.Mix64(seq) % 3), Size: uint32(seq)}
 			if rapid.Bool().Draw(t, "grouped") {
-				e.hasOptional = true
-				r.insertGrouped(e)
+				e.HasOptional = true
+				r.InsertGrouped(e)
 			} else {
-				r.push(&e)
+				r.Push(&e)
 			}
 			want = append(want, e)
 			if rapid.IntRange(0, 3).Draw(t, "remove") == 0 {
@@ -149,21 +149,21 @@ func TestReadySetGrouped(t *testing.T) {
 				want = slices.Delete(want, i, i+1)
 			}
 			if rapid.IntRange(0, 99).Draw(t, "look") == 0 {
-				frozen = r.view()
+				frozen = r.View()
 				then = nil
 				frozen.each(func(e Entry) bool { then = append(then, e); return true })
 			}
 		}
 		slices.SortFunc(want, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Seq, b.Seq)) })
-		r.check(func(Entry, bool) {})
+		r.Check(func(Entry, bool) {})
 		var got, still []Entry
-		r.each(func(e Entry) bool { got = append(got, e); return true })
+		r.Each(func(e Entry) bool { got = append(got, e); return true })
 		require.True(t, slices.Equal(want, got), "got %v\nwant %v", got, want)
 		frozen.each(func(e Entry) bool { still = append(still, e); return true })
 		require.True(t, slices.Equal(then, still), "a view has changed")
 		if len(want) > 1 {
 			got = nil
-			r.each(func(e Entry) bool { got = append(got, e); return len(got) < len(want)/2 })
+			r.Each(func(e Entry) bool { got = append(got, e); return len(got) < len(want)/2 })
 			require.True(t, slices.Equal(want[:max(1, len(want)/2)], got), "each goes on")
 		}
 	})
@@ -199,18 +199,18 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 	}
 	for name, spoil := range map[string]func(q *Queue){
 		"a turn not taken yet":            func(q *Queue) { q.groups.turn = 1 },
-		"a turn of zero":                  func(q *Queue) { spoilSeat(q, func(at *seat) { at.turn = 0 }) },
-		"a turn twice":                    func(q *Queue) { q.groups.loose[0] = q.groups.byName["a"].turn },
-		"a turn of a level not taken yet": func(q *Queue) { q.groups.loose[1] = q.groups.turn + 1 },
+		"a turn of zero":                  func(q *Queue) { spoilSeat(q, func(at *groupPosition) { at.turn = 0 }) },
+		"a turn twice":                    func(q *Queue) { q.groups.ungroupedTurns[0] = q.groups.byName["a"].turn },
+		"a turn of a level not taken yet": func(q *Queue) { q.groups.ungroupedTurns[1] = q.groups.turn + 1 },
 		"a name twice":                    func(q *Queue) { q.groups.byName["a"].name = "b" },
 		"no name":                         func(q *Queue) { q.groups.byName["a"].name = "" },
 		"a group that is not there":       func(q *Queue) { q.groups.byName["a"].name = "z" },
-		"no groups":                       func(q *Queue) { btree.Clear(q.groups.seats) },
+		"no groups":                       func(q *Queue) { btree.Clear(q.groups.positions) },
 		"a group too many": func(q *Queue) {
 			q.groups.turn++
-			btree.ReplaceOrInsert(q.groups.seats, seat{1, q.groups.turn, &group{name: "z"}})
+			btree.ReplaceOrInsert(q.groups.positions, groupPosition{1, q.groups.turn, &group{name: "z"}})
 		},
-		"seats out of order":              func(q *Queue) { spoilSeat(q, func(at *seat) { at.level = 7 }) },
+		"seats out of order":              func(q *Queue) { spoilSeat(q, func(at *groupPosition) { at.level = 7 }) },
 		"a loan of a group not listed":    func(q *Queue) { rename(q, 2, "z") },
 		"a ready message of one":          func(q *Queue) { rename(q, 3, "z") },
 		"a resting message of one":        func(q *Queue) { rename(q, 1, "z") },
@@ -226,17 +226,17 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 }
 
 // spoilSeat changes the first seat.
-func spoilSeat(q *Queue, change func(*seat)) {
-	at, _ := btree.DeleteMin(q.groups.seats)
+func spoilSeat(q *Queue, change func(*groupPosition)) {
+	at, _ := btree.DeleteMin(q.groups.positions)
 	change(&at)
-	btree.ReplaceOrInsert(q.groups.seats, at)
+	btree.ReplaceOrInsert(q.groups.positions, at)
 }
 
 // lentEffects are the deliveries that made the loans of q, by slot.
 func (m *Machine) lentEffects(q *Queue) (out []Effect) {
 	for s := range q.ledger.slots {
 		if q.ledger.slots[s] != nil {
-			out = q.deliver(model.SlotID(s), out)
+			out = q.appendDelivery(model.SlotID(s), out)
 		}
 	}
 	return out

@@ -2,11 +2,11 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// carried says that a machine has had a message with Properties or MoreKeys. Its snapshots then have carriedLayout, so that an earlier
+// amqpFlag says that a machine has had a message with Properties or MoreKeys. Its snapshots then have amqpLayout, so that an earlier
 // release refuses them, and does not take the messages for corrupt. It stays set, since a machine cannot tell when the last one has left.
-type carried bool
+type amqpFlag bool
 
-func (c *carried) note(a *model.Attributes) {
+func (c *amqpFlag) note(a *model.Attributes) {
 	if a.Flags&(model.FlagProperties|model.FlagMoreKeys) != 0 {
 		*c = true
 	}

@@ -32,7 +32,7 @@ func (q *Queue) expiry(e Entry) model.Instant { return q.expiryUnder(q.Def.TTL, 
 // expiryUnder is expiry if the queue has that TTL.
 func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 	start := e.Arrived
-	if e.hasOptional {
+	if e.HasOptional {
 		x := q.optionalOf(e)
 		if x.ttl != 0 && (ttl == 0 || x.ttl < ttl) {
 			ttl = x.ttl
@@ -54,39 +54,39 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 
 // pushReady makes a message ready that has just arrived.
 func (q *Queue) pushReady(e *Entry) {
-	if e.hasOptional || q.Def.TTL == model.NoWait {
+	if e.HasOptional || q.Def.TTL == model.NoWait {
 		q.insertReady(*e)
 		return
 	}
-	q.ready.reach(e.Level)
-	q.ready.push(e)
+	q.ready.Grow(e.Level)
+	q.ready.Push(e)
 }
 
 // insertReady makes a message ready at the place that its seq gives it.
 func (q *Queue) insertReady(e Entry) {
-	q.ready.reach(e.Level)
+	q.ready.Grow(e.Level)
 	if name := q.optionalOf(e).group; name != "" {
 		q.insertGrouped(e, name)
 	} else {
-		q.ready.insert(e)
+		q.ready.Insert(e)
 	}
-	q.list(e)
+	q.trackExpiry(e)
 }
 
-// list adds e, which is ready, to expiring if it expires.
-func (q *Queue) list(e Entry) {
+// trackExpiry adds e, which is ready, to expiring if it expires.
+func (q *Queue) trackExpiry(e Entry) {
 	if at := q.expiry(e); at != 0 {
 		makeTree(&q.expiring, newExpiring)
 		x := expiring{at, e.Seq, e.Level}
 		btree.ReplaceOrInsert(q.expiring, x)
-		q.mayLapse(x, e)
+		q.noteNoWait(x, e)
 	}
 }
 
-// mayLapse notes e, which is listed as x, for lapse if it became ready just now and must not wait.
-func (q *Queue) mayLapse(x expiring, e Entry) {
+// noteNoWait notes e, which is listed as x, for lapse if it became ready just now and must not wait.
+func (q *Queue) noteNoWait(x expiring, e Entry) {
 	if x.at == q.now+1 && e.Deliveries == 0 && q.noWait(e) {
-		q.lapsing = append(q.lapsing, x)
+		q.noWaits = append(q.noWaits, x)
 	}
 }
 
@@ -96,31 +96,31 @@ func (q *Queue) popReady(e *Entry) {
 	case !q.groups.isEmpty():
 		q.popNext(e)
 	case q.Def.Fairness == (model.Fairness{}):
-		q.ready.popOf(q.ready.top(), e)
+		q.ready.PopOf(q.ready.Top(), e)
 	default:
 		level, _ := q.next(q.now)
-		q.ready.popOf(level, e)
+		q.ready.PopOf(level, e)
 	}
-	q.unlist(e)
+	q.untrackExpiry(e)
 }
 
 // takeReady removes a ready message that is not served: it ends, or is put back. Until then it counts against the limit of its message
 // group. False: it is not there.
 func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
-	e, ok := q.ready.remove(level, seq)
+	e, ok := q.ready.Remove(level, seq)
 	if !ok {
 		return e, false
 	}
 	if g := q.groupOf(e); g != nil {
-		q.unseat(g)
-		q.engage(g, &e)
+		q.removePosition(g)
+		q.countInFlight(g, &e)
 	}
-	q.unlist(&e)
+	q.untrackExpiry(&e)
 	return e, true
 }
 
-// unlist removes e, which is not ready any more, from expiring and from what is prepared.
-func (q *Queue) unlist(e *Entry) {
+// untrackExpiry removes e, which is not ready any more, from expiring and from what is prepared.
+func (q *Queue) untrackExpiry(e *Entry) {
 	if p := q.prepared.update; p != nil && p.left != nil {
 		p.left(*e)
 	}
@@ -140,7 +140,7 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 	}
 	for w, set := range q.ready.occupied {
 		for ; set != 0; set &= set - 1 {
-			e := q.ready.lines[w*64+bits.TrailingZeros64(set)].next()
+			e := q.ready.levels[w*64+bits.TrailingZeros64(set)].next()
 			if e == nil {
 				continue
 			}
@@ -156,11 +156,11 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 
 // expireReady ends messages that have waited too long, in the order in which they expire.
 func (q *Queue) expireReady(out []Effect) []Effect {
-	if q.spares || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
+	if q.salvaging || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
 		return out
 	}
 	until := q.horizon()
-	for range q.most() {
+	for range q.stepSize() {
 		next, _, ok := q.nextExpiry()
 		if !ok || next.at > until {
 			break
@@ -168,15 +168,15 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 		e, _ := q.takeReady(next.level, next.seq)
 		q.work++
 		q.Count.Expired++
-		out = q.kill(e, model.DeadExpired, "", out)
+		out = q.deadLetter(e, model.DeadExpired, "", out)
 	}
 	return out
 }
 
-// lapse ends the messages that came with this command, must not wait, and were not delivered.
-func (q *Queue) lapse(out []Effect) []Effect {
-	for _, x := range q.lapsing {
-		if q.spares || !btree.Has(q.expiring, x) {
+// expireNoWait ends the messages that came with this command, must not wait, and were not delivered.
+func (q *Queue) expireNoWait(out []Effect) []Effect {
+	for _, x := range q.noWaits {
+		if q.salvaging || !btree.Has(q.expiring, x) {
 			continue
 		}
 		e, ok := q.takeReady(x.level, x.seq)
@@ -184,8 +184,8 @@ func (q *Queue) lapse(out []Effect) []Effect {
 			continue // it has moved to another level since, and is listed again with that
 		}
 		q.Count.Expired++
-		out = q.kill(e, model.DeadExpired, "", out)
+		out = q.deadLetter(e, model.DeadExpired, "", out)
 	}
-	q.lapsing = q.lapsing[:0]
+	q.noWaits = q.noWaits[:0]
 	return out
 }

@@ -162,7 +162,7 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 	}{{"duplicates", &q.ids, p.known}, {"its inbox", &q.inbox, p.done}} {
 		var got, want []plainID
 		if of.ids.inOrder != nil {
-			btree.Ascend(of.ids.inOrder, func(id remembered) bool {
+			btree.Ascend(of.ids.inOrder, func(id idEntry) bool {
 				if id.until == 0 || id.until > w.m.Now {
 					got = append(got, plainID{key: id.key, seq: id.seq, until: id.until})
 				}

@@ -415,15 +415,15 @@ func (w *walker) state() {
 
 func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	w.t.Helper()
-	if q.Def.ID != p.id || !q.Def.Settings.Equal(p.def) || q.NextSeq != p.nextSeq || q.roster.turn != p.turn ||
+	if q.Def.ID != p.id || !q.Def.Settings.Equal(p.def) || q.NextSeq != p.nextSeq || q.consumers.deliveries != p.turn ||
 		q.throttle.paused != p.paused || q.RateLimitedUntil(p.now) != p.heldUntil() {
 		w.t.Fatalf("queue %+v, next %d, turn %d; want %d %+v, next %d, turn %d",
-			q.Def, q.NextSeq, q.roster.turn, p.id, p.def, p.nextSeq, p.turn)
+			q.Def, q.NextSeq, q.consumers.deliveries, p.id, p.def, p.nextSeq, p.turn)
 	}
 	if p.in(plainReady) > 0 && p.next() == nil {
 		w.count.held++
 	}
-	w.count.tailed += q.tailed
+	w.count.tailed += q.renumbered
 	if p.refills() != 0 {
 		w.count.throttled++
 	}
@@ -433,7 +433,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	if len(p.waiting) > 0 {
 		over = p.waiting[0]
 	}
-	w.same("turns", q.turns, turns{p.given, over, p.stalled})
+	w.same("turns", q.blocked, blockedPublishes{p.given, over, p.stalled})
 	if count != p.count {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
@@ -443,7 +443,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 			q.ready.n, q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainLent), p.in(plainDelayed), p.in(plainDying))
 	}
-	q.ready.each(func(e Entry) bool {
+	q.ready.Each(func(e Entry) bool {
 		w.entry(p, e, plainReady)
 		return true
 	})
@@ -463,19 +463,19 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		})
 	}
 	for s := range q.ledger.slots {
-		if ln := q.ledger.slots[s]; ln != nil {
-			m := w.entry(p, ln.Entry, plainLent)
-			if ln.holder.id != m.holder.id || ln.tag != m.tag || model.SlotID(s) != m.slot || ln.deadline != m.at {
-				w.t.Fatalf("slot %d: %+v, want %+v", s, ln, m)
+		if dv := q.ledger.slots[s]; dv != nil {
+			m := w.entry(p, dv.Entry, plainLent)
+			if dv.holder.id != m.holder.id || dv.tag != m.tag || model.SlotID(s) != m.slot || dv.deadline != m.at {
+				w.t.Fatalf("slot %d: %+v, want %+v", s, dv, m)
 			}
 		}
 	}
 	w.known(q, p)
 	w.activations(q, p)
-	w.same("consumers", len(q.roster.all), len(p.consumers))
-	for i, c := range q.roster.all {
+	w.same("consumers", len(q.consumers.all), len(p.consumers))
+	for i, c := range q.consumers.all {
 		pc := p.consumers[i]
-		got := plainConsumer{c.id, int(c.prefetch), int(c.priority), c.pull, c.lastTag, c.turn}
+		got := plainConsumer{c.id, int(c.prefetch), int(c.priority), c.pull, c.lastTag, c.lastServed}
 		if got != *pc || int(c.outstanding) != p.outstanding(pc) {
 			w.t.Fatalf("consumer %+v holds %d, want %+v holds %d", got, c.outstanding, *pc, p.outstanding(pc))
 		}
@@ -491,8 +491,8 @@ func (w *walker) entry(p *plainQueue, e Entry, state plainState) *plainMessage {
 	m := p.messages[i]
 	want := Entry{
 		Seq: m.seq, Ref: m.ref, Arrived: m.arrived, Size: m.size, Deliveries: m.deliveries, Failures: m.failures, Level: uint8(m.level),
-		hasOptional: e.hasOptional, Part: m.part,
-		counted: m.group != "" && (state == plainLent || state == plainDelayed && m.deliveries > 0 && !m.freed),
+		HasOptional: e.HasOptional, Part: m.part,
+		Counted: m.group != "" && (state == plainLent || state == plainDelayed && m.deliveries > 0 && !m.freed),
 	}
 	w.same("progress", w.m.Queues[p.id].extraOf(&e).progress, m.progress)
 	if e != want || m.state != state {

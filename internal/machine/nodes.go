@@ -96,7 +96,7 @@ type memberVerb byte
 
 const (
 	memberJoins memberVerb = iota
-	memberStays
+	memberRenews
 	memberLeaves
 	memberRoutes
 	memberRenewsAll
@@ -128,7 +128,7 @@ func appendJoin(dst []byte, at model.Instant, node, start uint64, lease time.Dur
 
 // AppendRenewLease appends the command with which a node renews its lease. The answer is AnswerStale if its session has ended.
 func AppendRenewLease(dst []byte, session uint32, lease time.Duration) []byte {
-	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberStays))
+	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberRenews))
 	return wire.AppendUint64(wire.AppendUint32(dst, session), uint64(lease))
 }
 
@@ -165,7 +165,7 @@ func AppendTimeReport(dst []byte, now model.Instant) []byte {
 func ReportedTime(cmd []byte) (now model.Instant, ok bool) {
 	r := wire.NewReader(cmd)
 	kind, _, verb := model.CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
-	if kind != model.CmdMember || verb != memberStays {
+	if kind != model.CmdMember || verb != memberRenews {
 		return 0, false
 	}
 	hours := r.Uint32()
@@ -208,7 +208,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		now.session = l.given | model.NodeSessionBit
 		l.all[at] = now
 		return AnswerNumber + uint64(now.session), m.sessionsChanged(out)
-	case memberStays:
+	case memberRenews:
 		session, lease := r.Uint32(), decodeLease(r)
 		mustDecode(model.CmdMember, r.Done())
 		i := l.find(session)
@@ -273,15 +273,15 @@ func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 		return out
 	}
 	for _, q := range m.Order {
-		q = m.at(q.Def.ID)
-		out = m.touch(q, q.detachAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
+		q = m.queue(q.Def.ID)
+		out = m.advance(q, q.detachAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
 	}
 	return out
 }
 
 // detachAll detaches the consumers for which gone returns true.
 func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []Effect) []Effect {
-	for _, c := range slices.Clone(q.roster.all) {
+	for _, c := range slices.Clone(q.consumers.all) {
 		if gone(c.id) {
 			out = q.detach(c.id, failed, out)
 		}
@@ -292,7 +292,7 @@ func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []E
 // Sessions appends the sessions of nodes that have consumers here.
 func (m *Machine) Sessions(dst []uint32) []uint32 {
 	for _, q := range m.Order {
-		for _, c := range q.roster.all {
+		for _, c := range q.consumers.all {
 			if session := c.id.Session(); c.id.OfNode() && !slices.Contains(dst, session) {
 				dst = append(dst, session)
 			}
@@ -303,13 +303,13 @@ func (m *Machine) Sessions(dst []uint32) []uint32 {
 
 // UnackedAfter appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
 func (q *Queue) UnackedAfter(id model.ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
-	c := q.roster.find(id)
+	c := q.consumers.find(id)
 	if c == nil {
 		return out, false
 	}
-	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].newerOf {
+	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].nextOfHolder {
 		if q.ledger.slots[s].tag > after {
-			out = q.deliver(s, out)
+			out = q.appendDelivery(s, out)
 		}
 	}
 	return out, true

@@ -11,17 +11,17 @@ import (
 // them. They are found by seq, and live as long as the message is in the queue. The values are in a tree and never change in place, so
 // that a snapshot can share the tree.
 type optional struct {
-	seq   uint64
-	ttl   time.Duration // Message.TTL: 0 for ever, or NoWait
-	start model.Instant // the TTL starts here; 0: at the arrival
-	group string        // Message.GroupID
-	first uint64        // its number, if Backoff.AtTail has given it another seq since it arrived; else 0
-	timed bool          // it waits for a time of day: start is that time, by the present offset of the clock on the wall
+	seq    uint64
+	ttl    time.Duration // Message.TTL: 0 for ever, or NoWait
+	start  model.Instant // the TTL starts here; 0: at the arrival
+	group  string        // Message.GroupID
+	number uint64        // its number, if Backoff.AtTail has given it another seq since it arrived; else 0
+	timed  bool          // it waits for a time of day: start is that time, by the present offset of the clock on the wall
 }
 
 // optionalOf returns the optional attributes of e, or the zero value.
 func (q *Queue) optionalOf(e Entry) optional {
-	if !e.hasOptional {
+	if !e.HasOptional {
 		return optional{}
 	}
 	x, _ := btree.Get(q.optionals, optional{seq: e.Seq})
@@ -31,22 +31,22 @@ func (q *Queue) optionalOf(e Entry) optional {
 func (q *Queue) setOptional(x optional) {
 	makeTree(&q.optionals, newOptionals)
 	had, _ := btree.ReplaceOrInsert(q.optionals, x)
-	q.news.starts = q.news.starts || x.start != 0
+	q.activity.starts = q.activity.starts || x.start != 0
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))
-	if x.first != 0 && had.first == 0 {
-		q.tailed++
+	if x.number != 0 && had.number == 0 {
+		q.renumbered++
 		makeTree(&q.numbers, newNumbers)
-		btree.ReplaceOrInsert(q.numbers, renumbered{x.first, x.seq})
+		btree.ReplaceOrInsert(q.numbers, renumbered{x.number, x.seq})
 	}
 }
 
-// forget drops the optional attributes of a message that leaves the queue.
-func (q *Queue) forget(e Entry) {
-	if e.hasOptional {
+// dropOptional drops the optional attributes of a message that leaves the queue.
+func (q *Queue) dropOptional(e Entry) {
+	if e.HasOptional {
 		x, _ := btree.Delete(q.optionals, optional{seq: e.Seq})
-		if x.first != 0 {
-			q.tailed--
-			btree.Delete(q.numbers, renumbered{number: x.first})
+		if x.number != 0 {
+			q.renumbered--
+			btree.Delete(q.numbers, renumbered{number: x.number})
 		}
 		if x.timed {
 			q.timed--

@@ -20,8 +20,8 @@ import (
 const paceStep = 1024
 
 const (
-	leastShare  = 4 // of each queue that a command names, so that a message for thousands of queues is delivered in all of them
-	dismissWork = 8 // what the end of an unused queue counts
+	minShare     = 4 // of each queue that a command names, so that a message for thousands of queues is delivered in all of them
+	deletionWork = 8 // what the end of an unused queue counts
 )
 
 type pace struct {
@@ -52,7 +52,7 @@ func (m *Machine) NeedsPace(at model.Instant, prefetch int) bool {
 	now, work := max(m.Now, at+m.Ahead), m.PendingFrees()
 	btree.Ascend(m.timers, func(t timer) bool {
 		if q := m.Queues[t.queue]; t.at <= now && q.isDue(now) {
-			work += dismissWork + q.elements()
+			work += deletionWork + q.elements()
 		}
 		return t.at <= now && work <= long
 	})
@@ -65,43 +65,45 @@ func (q *Queue) isDue(now model.Instant) bool {
 }
 
 // share is how many messages the present command may still handle in a queue; 0: it is not paced.
-func (p *pace) share() int { return min(p.step, max(p.left, leastShare)) }
+func (p *pace) share() int { return min(p.step, max(p.left, minShare)) }
 
 func (p *pace) spent() bool { return p.step > 0 && p.left <= 0 }
 
-// most is how much one command does of each thing that is due.
-func (q *Queue) most() int { return cmp.Or(q.share, stepLimit) }
+// stepSize is how much one command does of each thing that is due.
+func (q *Queue) stepSize() int { return cmp.Or(q.share, stepLimit) }
 
 // touchPaced does a step of each kind of work. A message that must not wait makes it deliver all that it can.
 func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	q.work = 0
-	if q.roster.returning > 0 {
-		out = q.takeBackSome(q.share, out)
+	if q.consumers.requeueing > 0 {
+		out = q.requeueSome(q.share, out)
 	}
 	out = q.elect(q.expire(out))
-	if !q.unsorted() {
-		for n := q.share; (n > 0 || len(q.lapsing) > 0) && q.lends(); n-- {
-			out = q.lend(q.roster.next(), out)
+	if !q.deliveryMustWait() {
+		for n := q.share; (n > 0 || len(q.noWaits) > 0) && q.canDeliver(); n-- {
+			out = q.deliverNext(q.consumers.next(), out)
 			q.work++
 		}
 	}
 	m.pace.left -= q.work
-	return q.lapse(out)
+	return q.expireNoWait(out)
 }
 
-// lends reports whether a message can go to a consumer now.
-func (q *Queue) lends() bool { return q.roster.next() != nil && !q.heldBack() && q.servable() }
+// canDeliver reports whether a message can go to a consumer now.
+func (q *Queue) canDeliver() bool {
+	return q.consumers.next() != nil && !q.deliveryBlocked() && q.servable()
+}
 
-// unsorted reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come back.
+// deliveryMustWait reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come back.
 // A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
-func (q *Queue) unsorted() bool {
+func (q *Queue) deliveryMustWait() bool {
 	next, _, ok := q.nextExpiry()
-	return ok && next.at <= q.now || q.roster.returning > 0 && len(q.lapsing) == 0 && !q.Def.Limited()
+	return ok && next.at <= q.now || q.consumers.requeueing > 0 && len(q.noWaits) == 0 && !q.Def.Limited()
 }
 
 // unfinished reports whether steps are left to deliver or requeue messages. For a queue with a rate, refills says the former.
 func (q *Queue) unfinished() bool {
-	return q.share > 0 && (q.roster.returning > 0 || q.Def.Rate.Deliveries == 0 && q.lends())
+	return q.share > 0 && (q.consumers.requeueing > 0 || q.Def.Rate.Deliveries == 0 && q.canDeliver())
 }
 
 // StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the latter, for a caller that
@@ -113,12 +115,12 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 	}
 	if until == 0 {
 		until = q.Count.Delivered
-		for _, c := range q.roster.eligible {
+		for _, c := range q.consumers.eligible {
 			until += uint64(c.prefetch - c.outstanding)
 		}
 	}
-	leaves := q.roster.returning > 0 && slices.ContainsFunc(q.roster.all, func(c *consumer) bool { return c.back.leaves() })
-	return leaves || q.Count.Delivered < until && q.lends(), until
+	leaves := q.consumers.requeueing > 0 && slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.requeue.detaches() })
+	return leaves || q.Count.Delivered < until && q.canDeliver(), until
 }
 
 // inTurn sorts the timers of a tick. Their times may differ between replicas, and must not decide where the step ends.
@@ -131,8 +133,8 @@ func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {
 		q.share = 0
-		if q.roster.returning > 0 {
-			out = m.at(q.Def.ID).takeBackSome(math.MaxInt, out)
+		if q.consumers.requeueing > 0 {
+			out = m.queue(q.Def.ID).requeueSome(math.MaxInt, out)
 			m.arm(q)
 		}
 	}
@@ -143,10 +145,10 @@ func (m *Machine) unpace(out []Effect) []Effect {
 func (m *Machine) appendPace(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(m.pace.step)), uint64(m.pace.last))
 	for _, q := range m.Order {
-		for _, c := range q.roster.all {
-			dst = append(dst, byte(c.back.why))
-			if c.back.why != returnsNot {
-				dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.back.from), uint64(c.back.done))
+		for _, c := range q.consumers.all {
+			dst = append(dst, byte(c.requeue.why))
+			if c.requeue.why != requeueNone {
+				dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.requeue.from), uint64(c.requeue.done))
 			}
 		}
 	}
@@ -156,19 +158,19 @@ func (m *Machine) appendPace(dst []byte) []byte {
 func (m *Machine) decodePace(r *wire.Reader) {
 	m.pace = pace{step: decodeStep(r), last: model.QueueID(r.Uvarint())}
 	for _, q := range m.Order {
-		for _, c := range q.roster.all {
-			why := returnReason(r.Byte())
-			if why == returnsNot {
+		for _, c := range q.consumers.all {
+			why := requeueReason(r.Byte())
+			if why == requeueNone {
 				continue
 			}
-			back := giveBack{why: why, from: r.Uvarint(), done: int32(model.DecodeUint32(r))}
-			if why > returnsLost || back.done < 0 || back.leaves() && (back.from != 0 || c.prefetch != 0) {
+			back := requeueState{why: why, from: r.Uvarint(), done: int32(model.DecodeUint32(r))}
+			if why > requeueLost || back.done < 0 || back.detaches() && (back.from != 0 || c.prefetch != 0) {
 				r.Fail()
 			}
-			q.roster.returns(c, back)
+			q.consumers.setRequeue(c, back)
 		}
 		if r.Err() == nil {
-			m.arm(m.at(q.Def.ID))
+			m.arm(m.queue(q.Def.ID))
 		}
 	}
 }

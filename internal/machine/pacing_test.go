@@ -126,7 +126,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			require.Len(t, paced.m.Order, len(plain.m.Order))
 			for i, q := range plain.m.Order {
 				require.Equal(t, q.counters(), paced.m.Order[i].counters())
-				require.Equal(t, q.consumers(), paced.m.Order[i].consumers())
+				require.Equal(t, q.consumerCount(), paced.m.Order[i].consumerCount())
 			}
 		})
 	}

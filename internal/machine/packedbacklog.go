@@ -15,12 +15,12 @@ type blockShape struct {
 	warm int // open blocks that a line has before the first of them is packed; at least 1
 }
 
-// usualShape is the shape of every ready set.
-var usualShape = blockShape{full: blockEntries, warm: 8}
+// defaultShape is the shape of every ready set.
+var defaultShape = blockShape{full: blockEntries, warm: 8}
 
 // ShrinkBlocks makes blocks so small that a short queue has many packed ones. It is for tests, and must be called before there is a
 // queue.
-func ShrinkBlocks() { usualShape = blockShape{full: 3, warm: 1} }
+func ShrinkBlocks() { defaultShape = blockShape{full: 3, warm: 1} }
 
 // packed is the older section of a long line: all of it comes before the row. Only its first block is open. The others are packed into a
 // few bytes a message, since it takes long until they are needed. Each block is packed once, when the row gets too long, and unpacked once,
@@ -31,17 +31,17 @@ func ShrinkBlocks() { usualShape = blockShape{full: 3, warm: 1} }
 //  2. A packed block says what is in it: how many entries, the first and the last.
 //  3. Nothing before head is kept.
 type packed struct {
-	front *block
-	row   []*packedBlock // the blocks behind front are row[head:], in order
-	head  int
-	bytes []byte // memory to pack in, kept for the next time
+	front  *block
+	blocks []*packedBlock // the blocks behind front are row[head:], in order
+	head   int
+	bytes  []byte // memory to pack in, kept for the next time
 }
 
 // packedBlock is a piece of a line that takes little memory. It never changes, so that views can share it.
 type packedBlock struct {
 	first, last Entry
 	n           int
-	links       []byte // a chain of the entries behind the first, see appendLink
+	deltas      []byte // a chain of the entries behind the first, see appendDelta
 }
 
 // A chain holds entries of one level by seq. Each is encoded as its difference from the one before it:
@@ -57,77 +57,77 @@ type packedBlock struct {
 // The first entry of a line is encoded as if an entry of zeros came before it. The same entries always give the same chain. So a piece of
 // it can go into a snapshot as it is, wherever blocks begin and end.
 const (
-	linkSeq      = 1 << iota // unless it is one more
-	linkArrived              // unless it is the same
-	linkSize                 // unless it is the same
-	linkHistory              // unless it was never delivered
-	linkPart                 // unless it is 0
-	linkOptional             // the entry has optional attributes; nothing follows for it
-	linkEnd
+	deltaSeq      = 1 << iota // unless it is one more
+	deltaArrived              // unless it is the same
+	deltaSize                 // unless it is the same
+	deltaHistory              // unless it was never delivered
+	deltaPart                 // unless it is 0
+	deltaOptional             // the entry has optional attributes; nothing follows for it
+	deltaEnd
 )
 
-// smallestLink is the least number of bytes of an entry in a chain.
-const smallestLink = 2
+// smallestDelta is the least number of bytes of an entry in a chain.
+const smallestDelta = 2
 
-// appendLink appends e, which comes after before.
-func appendLink(dst []byte, before, e *Entry) []byte {
+// appendDelta appends e, which comes after before.
+func appendDelta(dst []byte, before, e *Entry) []byte {
 	what := byte(0)
 	at := len(dst)
 	dst = append(dst, 0)
 	if e.Seq != before.Seq+1 {
-		what |= linkSeq
+		what |= deltaSeq
 		dst = wire.AppendUvarint(dst, e.Seq-before.Seq)
 	}
 	dst = wire.AppendVarint(dst, int64(e.Ref-before.Ref))
 	if e.Arrived != before.Arrived {
-		what |= linkArrived
+		what |= deltaArrived
 		dst = wire.AppendVarint(dst, int64(e.Arrived-before.Arrived))
 	}
 	if e.Size != before.Size {
-		what |= linkSize
+		what |= deltaSize
 		dst = wire.AppendUvarint(dst, uint64(e.Size))
 	}
 	if e.Deliveries != 0 || e.Failures != 0 {
-		what |= linkHistory
+		what |= deltaHistory
 		dst = wire.AppendUvarint(dst, uint64(e.Deliveries))
 		dst = wire.AppendUvarint(dst, uint64(e.Failures))
 	}
 	if e.Part != 0 {
-		what |= linkPart
+		what |= deltaPart
 		dst = append(dst, e.Part)
 	}
-	if e.hasOptional {
-		what |= linkOptional
+	if e.HasOptional {
+		what |= deltaOptional
 	}
 	dst[at] = what
 	return dst
 }
 
-// decodeLink reads the entry that comes after before. It refuses what appendLink would have written in another way.
-func decodeLink(r *wire.Reader, before *Entry) Entry {
+// decodeDelta reads the entry that comes after before. It refuses what appendDelta would have written in another way.
+func decodeDelta(r *wire.Reader, before *Entry) Entry {
 	what := r.Byte()
-	e := Entry{Seq: before.Seq + 1, Arrived: before.Arrived, Size: before.Size, Level: before.Level, hasOptional: what&linkOptional != 0}
-	if what&linkSeq != 0 {
+	e := Entry{Seq: before.Seq + 1, Arrived: before.Arrived, Size: before.Size, Level: before.Level, HasOptional: what&deltaOptional != 0}
+	if what&deltaSeq != 0 {
 		e.Seq = before.Seq + r.Uvarint()
 	}
 	e.Ref = before.Ref + engine.Ref(r.Varint())
-	if what&linkArrived != 0 {
+	if what&deltaArrived != 0 {
 		e.Arrived += model.Instant(r.Varint())
 	}
-	if what&linkSize != 0 {
+	if what&deltaSize != 0 {
 		e.Size = model.DecodeUint32(r)
 	}
-	if what&linkHistory != 0 {
+	if what&deltaHistory != 0 {
 		e.Deliveries = model.DecodeUint32(r)
 		e.Failures = model.DecodeUint32(r)
 	}
-	if what&linkPart != 0 {
+	if what&deltaPart != 0 {
 		e.Part = r.Byte()
 	}
-	if what >= linkEnd || e.Seq <= before.Seq || what&linkSeq != 0 && e.Seq == before.Seq+1 ||
-		what&linkArrived != 0 && e.Arrived == before.Arrived || what&linkSize != 0 && e.Size == before.Size ||
-		what&linkHistory != 0 && e.Deliveries|e.Failures == 0 ||
-		what&linkPart != 0 && e.Part == 0 {
+	if what >= deltaEnd || e.Seq <= before.Seq || what&deltaSeq != 0 && e.Seq == before.Seq+1 ||
+		what&deltaArrived != 0 && e.Arrived == before.Arrived || what&deltaSize != 0 && e.Size == before.Size ||
+		what&deltaHistory != 0 && e.Deliveries|e.Failures == 0 ||
+		what&deltaPart != 0 && e.Part == 0 {
 		r.Fail()
 		return Entry{Level: before.Level}
 	}
@@ -138,11 +138,11 @@ func decodeLink(r *wire.Reader, before *Entry) Entry {
 func pack(entries []Entry, buf []byte) (*packedBlock, []byte) {
 	buf = buf[:0]
 	for i := 1; i < len(entries); i++ {
-		buf = appendLink(buf, &entries[i-1], &entries[i])
+		buf = appendDelta(buf, &entries[i-1], &entries[i])
 	}
 	links := make([]byte, len(buf))
 	copy(links, buf)
-	return &packedBlock{first: entries[0], last: entries[len(entries)-1], n: len(entries), links: links}, buf
+	return &packedBlock{first: entries[0], last: entries[len(entries)-1], n: len(entries), deltas: links}, buf
 }
 
 // unpack writes the entries of p to to, which has room for a block, and returns them.
@@ -151,17 +151,17 @@ func (p *packedBlock) unpack(to []Entry) []Entry {
 	e, at := p.first, 0
 	to[0] = e
 	for i := 1; i < len(to); i++ {
-		at = nextLink(p.links, at, &e)
+		at = applyDelta(p.deltas, at, &e)
 		to[i] = e
 	}
 	return to
 }
 
-// nextLink changes e into the entry after it, whose link is at index at of b. It returns the index behind that link.
-func nextLink(b []byte, at int, e *Entry) int {
+// applyDelta changes e into the entry after it, whose link is at index at of b. It returns the index behind that link.
+func applyDelta(b []byte, at int, e *Entry) int {
 	what, v := b[at], uint64(0)
 	at++
-	if what&linkSeq != 0 {
+	if what&deltaSeq != 0 {
 		v, at = uvarintAt(b, at)
 		e.Seq += v
 	} else {
@@ -169,28 +169,28 @@ func nextLink(b []byte, at int, e *Entry) int {
 	}
 	v, at = uvarintAt(b, at)
 	e.Ref += engine.Ref(unzigzag(v))
-	if what&linkArrived != 0 {
+	if what&deltaArrived != 0 {
 		v, at = uvarintAt(b, at)
 		e.Arrived += model.Instant(unzigzag(v))
 	}
-	if what&linkSize != 0 {
+	if what&deltaSize != 0 {
 		v, at = uvarintAt(b, at)
 		e.Size = uint32(v)
 	}
 	e.Deliveries = 0
 	e.Failures = 0
 	e.Part = 0
-	e.hasOptional = what&linkOptional != 0
-	if what&(linkHistory|linkPart) == 0 {
+	e.HasOptional = what&deltaOptional != 0
+	if what&(deltaHistory|deltaPart) == 0 {
 		return at
 	}
-	if what&linkHistory != 0 {
+	if what&deltaHistory != 0 {
 		v, at = uvarintAt(b, at)
 		e.Deliveries = uint32(v)
 		v, at = uvarintAt(b, at)
 		e.Failures = uint32(v)
 	}
-	if what&linkPart != 0 {
+	if what&deltaPart != 0 {
 		e.Part = b[at]
 		at++
 	}
@@ -200,8 +200,8 @@ func nextLink(b []byte, at int, e *Entry) int {
 // find returns the entry with a seq, and whether it is in p.
 func (p *packedBlock) find(seq uint64) (Entry, bool) {
 	e, at := p.first, 0
-	for e.Seq < seq && at < len(p.links) {
-		at = nextLink(p.links, at, &e)
+	for e.Seq < seq && at < len(p.deltas) {
+		at = applyDelta(p.deltas, at, &e)
 	}
 	return e, e.Seq == seq
 }
@@ -210,10 +210,10 @@ func (p *packedBlock) find(seq uint64) (Entry, bool) {
 func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	var before Entry
 	e, start, end := p.first, 0, 0
-	for e.Seq < seq && end < len(p.links) {
+	for e.Seq < seq && end < len(p.deltas) {
 		before = e
 		start = end
-		end = nextLink(p.links, end, &e)
+		end = applyDelta(p.deltas, end, &e)
 	}
 	if e.Seq != seq {
 		return Entry{}, nil, false
@@ -224,17 +224,17 @@ func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	rest := *p
 	rest.n--
 	switch behind := e; {
-	case end == len(p.links):
+	case end == len(p.deltas):
 		rest.last = before
-		rest.links = slices.Clone(p.links[:start])
+		rest.deltas = slices.Clone(p.deltas[:start])
 	case seq == p.first.Seq:
-		end = nextLink(p.links, end, &behind)
+		end = applyDelta(p.deltas, end, &behind)
 		rest.first = behind
-		rest.links = slices.Clone(p.links[end:])
+		rest.deltas = slices.Clone(p.deltas[end:])
 	default:
-		end = nextLink(p.links, end, &behind)
-		rest.links = append(make([]byte, 0, len(p.links)+8), p.links[:start]...)
-		rest.links = append(appendLink(rest.links, &before, &behind), p.links[end:]...)
+		end = applyDelta(p.deltas, end, &behind)
+		rest.deltas = append(make([]byte, 0, len(p.deltas)+8), p.deltas[:start]...)
+		rest.deltas = append(appendDelta(rest.deltas, &before, &behind), p.deltas[end:]...)
 	}
 	return e, &rest, true
 }
@@ -255,8 +255,8 @@ func uvarintAt(b []byte, at int) (v uint64, next int) {
 func unzigzag(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }
 
 // packOld shortens the row of a long line: its first block goes to the packed section.
-func (r *readySet) packOld(l *line) {
-	b := l.row[l.head]
+func (r *Set) packOld(l *fifo) {
+	b := l.blocks[l.head]
 	l.cut(l.head)
 	c := l.packed
 	if c == nil {
@@ -267,35 +267,35 @@ func (r *readySet) packOld(l *line) {
 	for entries := range slices.Chunk(b.entries[b.first:b.last], (b.len()+1)/2) {
 		var p *packedBlock
 		p, c.bytes = pack(entries, c.bytes)
-		c.row = appendToRow(c.row, &c.head, p)
-		r.weight += p.memory()
+		c.blocks = appendBlock(c.blocks, &c.head, p)
+		r.levelBytes += p.memory()
 	}
 	r.recycle(b)
 }
 
 // dropFirst removes the first entry of the packed section of l. If front is empty then, the next block is unpacked.
-func (c *packed) dropFirst(r *readySet, l *line) {
+func (c *packed) dropFirst(r *Set, l *fifo) {
 	b := c.front
 	b.first++
 	if b.first < b.last {
 		return
 	}
 	r.recycle(b)
-	if c.head == len(c.row) {
+	if c.head == len(c.blocks) {
 		l.packed = nil
 		return
 	}
-	b = r.fresh()
-	r.weight -= c.row[c.head].memory()
-	b.last = len(c.row[c.head].unpack(b.entries[:]))
+	b = r.newBlock()
+	r.levelBytes -= c.blocks[c.head].memory()
+	b.last = len(c.blocks[c.head].unpack(b.entries[:]))
 	c.front = b
-	c.row[c.head] = nil
+	c.blocks[c.head] = nil
 	c.head++
 }
 
 // search returns the index of the first packed block that ends at seq or later; the length of the row if there is none.
 func (c *packed) search(seq uint64) int {
-	n, _ := slices.BinarySearchFunc(c.row[c.head:], seq, func(p *packedBlock, seq uint64) int { return cmp.Compare(p.last.Seq, seq) })
+	n, _ := slices.BinarySearchFunc(c.blocks[c.head:], seq, func(p *packedBlock, seq uint64) int { return cmp.Compare(p.last.Seq, seq) })
 	return c.head + n
 }
 
@@ -308,14 +308,14 @@ func (c *packed) find(seq uint64) (Entry, bool) {
 		return Entry{}, false
 	}
 	n := c.search(seq)
-	if n == len(c.row) || seq < c.row[n].first.Seq {
+	if n == len(c.blocks) || seq < c.blocks[n].first.Seq {
 		return Entry{}, false
 	}
-	return c.row[n].find(seq)
+	return c.blocks[n].find(seq)
 }
 
 // remove removes the entry with a seq from the packed section of l. False: it is not there.
-func (c *packed) remove(r *readySet, l *line, seq uint64) (Entry, bool) {
+func (c *packed) remove(r *Set, l *fifo, seq uint64) (Entry, bool) {
 	if b := c.front; seq <= b.entries[b.last-1].Seq {
 		i, ok := b.search(seq)
 		if !ok {
@@ -330,22 +330,22 @@ func (c *packed) remove(r *readySet, l *line, seq uint64) (Entry, bool) {
 		return e, true
 	}
 	n := c.search(seq)
-	if n == len(c.row) || seq < c.row[n].first.Seq {
+	if n == len(c.blocks) || seq < c.blocks[n].first.Seq {
 		return Entry{}, false
 	}
-	e, rest, ok := c.row[n].without(seq)
+	e, rest, ok := c.blocks[n].without(seq)
 	if !ok {
 		return e, false
 	}
-	r.weight -= c.row[n].memory()
+	r.levelBytes -= c.blocks[n].memory()
 	if rest == nil {
-		c.row = slices.Delete(c.row, n, n+1)
+		c.blocks = slices.Delete(c.blocks, n, n+1)
 	} else {
-		c.row[n] = rest
-		r.weight += rest.memory()
-		if n+1 < len(c.row) && rest.n+c.row[n+1].n <= r.shape.full/2 {
+		c.blocks[n] = rest
+		r.levelBytes += rest.memory()
+		if n+1 < len(c.blocks) && rest.n+c.blocks[n+1].n <= r.shape.full/2 {
 			c.merge(r, n)
-		} else if n > c.head && c.row[n-1].n+rest.n <= r.shape.full/2 {
+		} else if n > c.head && c.blocks[n-1].n+rest.n <= r.shape.full/2 {
 			c.merge(r, n-1)
 		}
 	}
@@ -353,13 +353,13 @@ func (c *packed) remove(r *readySet, l *line, seq uint64) (Entry, bool) {
 }
 
 // merge joins packed block n and the one behind it, which fit into one.
-func (c *packed) merge(r *readySet, n int) {
-	a, b := c.row[n], c.row[n+1]
-	r.weight -= a.memory() + b.memory()
-	links := append(appendLink(slices.Clone(a.links), &a.last, &b.first), b.links...)
-	c.row[n] = &packedBlock{first: a.first, last: b.last, n: a.n + b.n, links: slices.Clip(links)}
-	r.weight += c.row[n].memory()
-	c.row = slices.Delete(c.row, n+1, n+2)
+func (c *packed) merge(r *Set, n int) {
+	a, b := c.blocks[n], c.blocks[n+1]
+	r.levelBytes -= a.memory() + b.memory()
+	links := append(appendDelta(slices.Clone(a.deltas), &a.last, &b.first), b.deltas...)
+	c.blocks[n] = &packedBlock{first: a.first, last: b.last, n: a.n + b.n, deltas: slices.Clip(links)}
+	r.levelBytes += c.blocks[n].memory()
+	c.blocks = slices.Delete(c.blocks, n+1, n+2)
 }
 
 // packedCursor is the position of a walk through the packed section of a line.
@@ -375,9 +375,9 @@ type packedCursor struct {
 func (c *packed) from(seq uint64) (w packedCursor) {
 	if b := c.front; seq <= b.entries[b.last-1].Seq {
 		i, _ := b.search(seq)
-		return packedCursor{front: b.entries[i:b.last], packed: c.row[c.head:]}
+		return packedCursor{front: b.entries[i:b.last], packed: c.blocks[c.head:]}
 	}
-	w.packed = c.row[c.search(seq):]
+	w.packed = c.blocks[c.search(seq):]
 	w.before(seq, func(Entry) bool { return true }, nil)
 	return w
 }
@@ -413,11 +413,11 @@ func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*pa
 			return true
 		}
 		e := w.next
-		if w.at == len(p.links) {
+		if w.at == len(p.deltas) {
 			w.inside = false
 			w.packed = w.packed[1:]
 		} else {
-			w.at = nextLink(p.links, w.at, &w.next)
+			w.at = applyDelta(p.deltas, w.at, &w.next)
 		}
 		if !yield(e) {
 			return false
@@ -426,34 +426,34 @@ func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*pa
 	return true
 }
 
-// write appends the messages to buf for a snapshot. After each message, or packed block, it calls room, which returns the buffer to go on
+// Write appends the messages to buf for a snapshot. After each message, or packed block, it calls room, which returns the buffer to go on
 // with, and whether to go on.
-func (v readyView) write(buf []byte, moved relocation, room func([]byte) ([]byte, bool)) []byte {
+func (v ReadyView) Write(buf []byte, moved relocation, room func([]byte) ([]byte, bool)) []byte {
 	levels := 0
-	for i := range v.lines {
-		if v.lines[i].n > 0 {
+	for i := range v.levels {
+		if v.levels[i].n > 0 {
 			levels++
 		}
 	}
 	buf = wire.AppendUvarint(buf, uint64(levels))
 	more := true
-	for i := range v.lines {
-		l := &v.lines[i]
+	for i := range v.levels {
+		l := &v.levels[i]
 		if l.n == 0 || !more {
 			continue
 		}
 		buf = wire.AppendUvarint(append(buf, l.level), uint64(l.n))
 		before := Entry{Level: l.level}
-		c := lineCursor{
+		c := fifoCursor{
 			yield: func(e Entry) bool {
 				e.Ref = moved.of(e.Ref)
-				buf = appendLink(buf, &before, &e)
+				buf = appendDelta(buf, &before, &e)
 				before = e
 				buf, more = room(buf)
 				return more
 			},
 			whole: func(p *packedBlock) bool {
-				buf = append(appendLink(buf, &before, &p.first), p.links...)
+				buf = append(appendDelta(buf, &before, &p.first), p.deltas...)
 				before = p.last
 				buf, more = room(buf)
 				return more
@@ -467,13 +467,13 @@ func (v readyView) write(buf []byte, moved relocation, room func([]byte) ([]byte
 	return buf
 }
 
-// decodeReady reads what readyView.write wrote, and makes these messages ready. It passes each through taken. source is the lines
+// decodeReady reads what ReadyView.Write wrote, and makes these messages ready. It passes each through taken. source is the lines
 // that were written, if they are still in memory.
-func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry, source []lineView) {
+func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry, source []fifoView) {
 	last := -1
-	for range r.Count(2 + smallestLink) {
+	for range r.Count(2 + smallestDelta) {
 		level := int(r.Byte())
-		n := r.Count(smallestLink)
+		n := r.Count(smallestDelta)
 		if level <= last || level >= q.Def.Priorities || n == 0 {
 			r.Fail()
 			return
@@ -481,7 +481,7 @@ func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry, source []li
 		last = level
 		before, sharing := Entry{Level: uint8(level)}, sharingWith(source, uint8(level))
 		for range n {
-			e := taken(decodeLink(r, &before))
+			e := taken(decodeDelta(r, &before))
 			if r.Err() != nil {
 				return
 			}

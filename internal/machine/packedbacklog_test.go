@@ -60,8 +60,8 @@ func drawnEntry(seq uint64) Entry {
 }
 
 // readyChain is what a snapshot holds of v.
-func readyChain(v readyView) []byte {
-	return v.write(nil, nil, func(b []byte) ([]byte, bool) { return b, true })
+func readyChain(v ReadyView) []byte {
+	return v.Write(nil, nil, func(b []byte) ([]byte, bool) { return b, true })
 }
 
 // plainChain is the same of sorted entries.
@@ -78,7 +78,7 @@ func plainChain(sorted []Entry) []byte {
 		b = wire.AppendUvarint(append(b, level[0].Level), uint64(len(level)))
 		before := Entry{}
 		for _, e := range level {
-			b = appendLink(b, &before, &e)
+			b = appendDelta(b, &before, &e)
 			before = e
 		}
 	}
@@ -99,7 +99,7 @@ func TestColdChain(t *testing.T) {
 				e.Arrived = model.Instant(rapid.Int64().Draw(t, "arrived"))
 				e.Deliveries = rapid.Uint32().Draw(t, "deliveries")
 			}
-			e.hasOptional = rapid.IntRange(0, 9).Draw(t, "extra") == 0
+			e.HasOptional = rapid.IntRange(0, 9).Draw(t, "extra") == 0
 			e.Level = level
 			entries[i] = e
 		}
@@ -114,8 +114,8 @@ func TestColdChain(t *testing.T) {
 			var got []Entry
 			r.Byte()
 			before := Entry{Level: level}
-			for range r.Count(smallestLink) {
-				e := decodeLink(&r, &before)
+			for range r.Count(smallestDelta) {
+				e := decodeDelta(&r, &before)
 				got = append(got, e)
 				before = e
 			}
@@ -134,20 +134,20 @@ func TestColdChainRefuses(t *testing.T) {
 	before := Entry{Seq: 5, Ref: 100, Arrived: 50, Size: 9}
 	for name, b := range map[string][]byte{
 		"nothing":                  {},
-		"an unknown bit":           {linkEnd, 0},
-		"the same seq":             {linkSeq, 0, 0},
-		"a seq that needs no byte": {linkSeq, 1, 0},
-		"a seq that goes back":     append(wire.AppendUvarint([]byte{linkSeq}, 1<<64-1), 0),
-		"the same time":            {linkArrived, 0, 0},
-		"the same size":            {linkSize, 0, 9},
-		"a size too large":         wire.AppendUvarint([]byte{linkSize, 0}, 1<<32),
-		"a history of nothing":     {linkHistory, 0, 0, 0},
-		"too many deliveries":      append(wire.AppendUvarint([]byte{linkHistory, 0}, 1<<32), 1),
-		"too many failures":        wire.AppendUvarint([]byte{linkHistory, 0, 1}, 1<<32),
-		"a part of zero":           {linkPart, 0, 0},
+		"an unknown bit":           {deltaEnd, 0},
+		"the same seq":             {deltaSeq, 0, 0},
+		"a seq that needs no byte": {deltaSeq, 1, 0},
+		"a seq that goes back":     append(wire.AppendUvarint([]byte{deltaSeq}, 1<<64-1), 0),
+		"the same time":            {deltaArrived, 0, 0},
+		"the same size":            {deltaSize, 0, 9},
+		"a size too large":         wire.AppendUvarint([]byte{deltaSize, 0}, 1<<32),
+		"a history of nothing":     {deltaHistory, 0, 0, 0},
+		"too many deliveries":      append(wire.AppendUvarint([]byte{deltaHistory, 0}, 1<<32), 1),
+		"too many failures":        wire.AppendUvarint([]byte{deltaHistory, 0, 1}, 1<<32),
+		"a part of zero":           {deltaPart, 0, 0},
 	} {
 		r := wire.NewReader(b)
-		decodeLink(&r, &before)
+		decodeDelta(&r, &before)
 		require.Error(t, r.Err(), name)
 	}
 	for name, b := range map[string][]byte{
@@ -157,7 +157,7 @@ func TestColdChainRefuses(t *testing.T) {
 		"an empty level":        {1, 1, 0, 0, 0, 0},
 		"more than there is":    {1, 1, 2, 0, 2},
 		"more levels than fit":  {2, 1, 1, 0, 2},
-		"a message without seq": {1, 1, 1, linkSeq, 0, 2},
+		"a message without seq": {1, 1, 1, deltaSeq, 0, 2},
 	} {
 		q := newQueue(model.QueueDef{ID: 1, Settings: model.Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		r := wire.NewReader(b)
@@ -174,15 +174,15 @@ func FuzzColdChain(f *testing.F) {
 		var all []Entry
 		r := wire.NewReader(b)
 		q.decodeReady(&r, func(e Entry) Entry {
-			e.hasOptional = false // would need a table
+			e.HasOptional = false // would need a table
 			all = append(all, e)
 			return e
 		}, nil)
 		if r.Err() != nil {
 			return
 		}
-		q.ready.check(func(Entry, bool) {})
-		written := readyChain(q.ready.view())
+		q.ready.Check(func(Entry, bool) {})
+		written := readyChain(q.ready.View())
 		require.Equal(t, plainChain(all), written)
 		require.LessOrEqual(t, len(written), len(b)-r.Len())
 	})
@@ -194,23 +194,23 @@ func TestColdSnapshotShowsNoBlocks(t *testing.T) {
 	var want []byte
 	for _, shape := range coldShapes {
 		for _, stray := range []uint64{0, 7, 64} { // each of so many comes back
-			r := newReadySet(2)
+			r := NewSet(2)
 			r.shape = shape
 			var back []Entry
 			for seq := uint64(1); seq <= n; seq++ {
 				e := drawnEntry(seq)
 				e.Level = uint8(seq / 2 % 2)
-				r.push(&e)
+				r.Push(&e)
 				if stray > 0 && seq%stray == 3 {
-					e, ok := r.remove(e.Level, seq)
+					e, ok := r.Remove(e.Level, seq)
 					require.True(t, ok)
 					back = append(back, e)
 				}
 			}
 			for _, e := range back {
-				r.insert(e)
+				r.Insert(e)
 			}
-			got := readyChain(r.view())
+			got := readyChain(r.View())
 			if want == nil {
 				want = got
 			}
@@ -229,10 +229,10 @@ func TestColdMemory(t *testing.T) {
 		return s.HeapAlloc
 	}
 	before := heap()
-	r := newReadySet(1)
+	r := NewSet(1)
 	r.shape = largeShape
 	for seq := range uint64(n) {
-		r.push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
+		r.Push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
 	}
 	each := float64(int64(heap()-before)) / n
 	require.Less(t, each, 9.0, "bytes of a message")
@@ -240,15 +240,15 @@ func TestColdMemory(t *testing.T) {
 	for seq := range uint64(n) {
 		require.Equal(t, seq+1, r.pop().Seq)
 	}
-	require.Nil(t, r.lines[0].packed)
+	require.Nil(t, r.levels[0].packed)
 }
 
 // In a short line nothing is packed; what goes through a long one allocates less than one thing a message.
 func TestColdOnlyWhenDeep(t *testing.T) {
-	r := newReadySet(1)
+	r := NewSet(1)
 	r.shape = largeShape
 	seq := uint64(0)
-	push := func() { seq++; r.push(&Entry{Seq: seq}) }
+	push := func() { seq++; r.Push(&Entry{Seq: seq}) }
 	for range largeShape.warm * blockEntries {
 		push()
 	}
@@ -256,15 +256,15 @@ func TestColdOnlyWhenDeep(t *testing.T) {
 		r.pop()
 		push()
 	}
-	require.Nil(t, r.lines[0].packed)
+	require.Nil(t, r.levels[0].packed)
 	for range 100 * blockEntries {
 		push()
 	}
-	require.Len(t, r.lines[0].packed.row[r.lines[0].packed.head:], 2*(100-1))
+	require.Len(t, r.levels[0].packed.blocks[r.levels[0].packed.head:], 2*(100-1))
 	require.Zero(t, testing.AllocsPerRun(5000, func() { push(); r.pop() }))
 	for r.n > 0 {
 		r.pop()
 	}
-	require.Nil(t, r.lines[0].packed)
+	require.Nil(t, r.levels[0].packed)
 	require.True(t, slices.Equal([]uint64{0, 0, 0, 0}, r.occupied[:]))
 }

@@ -12,8 +12,8 @@ type throttle struct {
 	bucket model.TokenBucket // of Settings.Rate
 }
 
-// heldBack reports whether q delivers nothing now, to any consumer: it is paused, or at its rate limit or its Concurrency.
-func (q *Queue) heldBack() bool {
+// deliveryBlocked reports whether q delivers nothing now, to any consumer: it is paused, or at its rate limit or its Concurrency.
+func (q *Queue) deliveryBlocked() bool {
 	return q.throttle.paused || q.saturated() || q.RateLimitedUntil(q.now) != 0
 }
 
@@ -48,12 +48,12 @@ func AppendPause(dst []byte, at model.Instant, queue model.QueueID, paused bool)
 func (m *Machine) pause(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	id, paused := model.QueueID(r.Uvarint()), r.Bool()
 	mustDecode(model.CmdPause, r.Done())
-	q := m.at(id)
+	q := m.queue(id)
 	if q == nil {
 		return engine.Answer{Code: AnswerGone}, out
 	}
 	q.throttle.paused = paused
-	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
+	return engine.Answer{Code: AnswerOK}, m.advance(q, out)
 }
 
 // Paused reports whether Broker.Pause has stopped the deliveries of q.

@@ -17,13 +17,13 @@ const (
 
 // Pinned returns the bytes that q has for each use. With inMemory the bodies of its messages count.
 func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
-	flows := q.flows.weight()
+	flows := q.flows.MemoryUsage()
 	if q.graph() != nil {
 		bytes[PinnedFlows] = flows.Messages + flows.IDs - flows.Done
 	}
 	if n := btree.Len(q.delayed); n > 0 {
 		own := btree.Bytes(q.delayed)
-		shared := q.MemoryUsage().Messages - own - q.ready.memory() - q.ledger.memory() - btree.Bytes(q.dying)
+		shared := q.MemoryUsage().Messages - own - q.ready.Memory() - q.ledger.memory() - btree.Bytes(q.dying)
 		if q.graph() != nil {
 			shared -= flows.Messages
 		}
@@ -31,7 +31,7 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	}
 	bytes[PinnedDedup] = q.ids.memory()
 	bytes[PinnedInbox] = q.inbox.memory()
-	bytes[PinnedStatus] = q.status.weight().IDs
+	bytes[PinnedStatus] = q.status.memory().IDs
 	bytes[PinnedRates] = q.buckets.memory()
 	return bytes
 }

@@ -130,9 +130,9 @@ func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
 // makeTrees makes the trees that q would make when it needs them, so that a preparation can follow them.
 func (q *Queue) makeTrees() {
 	r := &q.ready
-	r.reach(uint8(q.Def.Priorities - 1))
-	for i := range r.lines {
-		makeTree(&r.lines[i].returned, newReturned)
+	r.Grow(uint8(q.Def.Priorities - 1))
+	for i := range r.levels {
+		makeTree(&r.levels[i].requeued, newRequeued)
 	}
 	if r.grouped == nil {
 		r.grouped = newGrouped()

@@ -22,7 +22,7 @@ func (q *Queue) preparePurge() *preparation {
 	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
 	if q.dedup().EndsWithMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
-		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
+		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id idEntry) { k.kept.ids.remove(id.seq) }))
 	}
 	p.walks = append(p.walks, k)
 	return p
@@ -44,7 +44,7 @@ func (k *survivors) Step(most int) (did int) {
 		s := k.slot
 		k.slot++
 		if slots[s] != nil {
-			k.lent(s, slots[s].Entry)
+			k.delivered(s, slots[s].Entry)
 			did++
 		}
 	}
@@ -54,7 +54,7 @@ func (k *survivors) Step(most int) (did int) {
 // Stop implements btree.Walk.
 func (k *survivors) Stop() { k.q.ledger.survivors = nil }
 
-func (k *survivors) lent(s model.SlotID, e Entry) {
+func (k *survivors) delivered(s model.SlotID, e Entry) {
 	if s >= k.slot {
 		k.count(e, 0) // its message group has a new turn
 		return
@@ -85,7 +85,7 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 
 // keep adds what the queue knows of e beside the entry, and drop removes it.
 func (k *survivors) keep(e Entry) {
-	if e.hasOptional {
+	if e.HasOptional {
 		k.kept.setOptional(k.q.optionalOf(e))
 	}
 	if text := k.q.lastError(&e); text != "" {
@@ -105,10 +105,10 @@ func (k *survivors) drop(e Entry) {
 	}
 	k.kept.setExtra(extra{number: k.q.number(e)})
 	k.kept.forgetError(&e)
-	k.kept.forget(e)
+	k.kept.dropOptional(e)
 }
 
-func (k *survivors) keepID(id remembered) {
+func (k *survivors) keepID(id idEntry) {
 	if k.numbers[id.seq] {
 		k.kept.ids.put(id)
 	}
@@ -116,7 +116,7 @@ func (k *survivors) keepID(id remembered) {
 
 // count adds n to the unacked messages of the message group of e, and brings its seat up to date.
 func (k *survivors) count(e Entry, n int) {
-	if e.counted {
+	if e.Counted {
 		k.countIn(k.q.groupOf(e), n)
 	}
 }
@@ -126,10 +126,10 @@ func (k *survivors) countIn(now *group, n int) {
 	s := k.groups
 	g := s.byName[now.name]
 	if g == nil {
-		g = &group{name: now.name, number: now.number, level: held}
+		g = &group{name: now.name, number: now.number, level: noLevel}
 		s.byName[g.name] = g
 	} else {
-		btree.Delete(s.seats, seat{level: held, turn: g.turn})
+		btree.Delete(s.positions, groupPosition{level: noLevel, turn: g.turn})
 	}
 	g.turn = now.turn
 	g.counted = g.counted + n
@@ -137,14 +137,14 @@ func (k *survivors) countIn(now *group, n int) {
 		delete(s.byName, g.name)
 		return
 	}
-	btree.ReplaceOrInsert(s.seats, seat{held, g.turn, g})
+	btree.ReplaceOrInsert(s.positions, groupPosition{noLevel, g.turn, g})
 }
 
 func (k *survivors) swap() {
 	q := k.q
 	q.optionals = k.kept.optionals
 	q.numbers = k.kept.numbers
-	q.tailed = k.kept.tailed
+	q.renumbered = k.kept.renumbered
 	q.timed = k.kept.timed
 	q.lastErrors = k.kept.lastErrors
 	q.extras = k.kept.extras
@@ -159,11 +159,11 @@ func (k *survivors) swap() {
 	}
 	if s := q.groups; !s.isEmpty() {
 		s.byName = k.groups.byName
-		s.seats = k.groups.seats
+		s.positions = k.groups.positions
 		s.members = k.groups.members
 		if s.isEmpty() {
 			s.turn = 0
-			clear(s.loose)
+			clear(s.ungroupedTurns)
 		}
 	}
 }

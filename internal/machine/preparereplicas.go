@@ -60,8 +60,8 @@ func AppendPrepareWall(dst []byte, at, offset model.Instant) []byte {
 	return wire.AppendUint64(append(model.AppendHeader(dst, model.CmdPrepare, at), byte(WorkWall)), uint64(offset))
 }
 
-// replicatedEach is how long those commands may take for each message, generously.
-const replicatedEach = 100 * time.Microsecond
+// replicatedTimePerMessage is how long those commands may take for each message, generously.
+const replicatedTimePerMessage = 100 * time.Microsecond
 
 func (m *Machine) prepare(r *wire.Reader) {
 	s, at := &m.Steps, m.Now-m.Ahead
@@ -78,7 +78,7 @@ func (m *Machine) prepare(r *wire.Reader) {
 	case WorkWall:
 		offset := decodeDifference(r)
 		mustDecode(model.CmdPrepare, r.Done())
-		s.Since, s.wall = m.PrepareWall(offset, at, replicatedEach)
+		s.Since, s.wall = m.PrepareWall(offset, at, replicatedTimePerMessage)
 	case works:
 		r.Fail()
 		mustDecode(model.CmdPrepare, r.Err())

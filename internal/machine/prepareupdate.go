@@ -55,16 +55,16 @@ func clamp(d *model.Settings, e Entry) Entry {
 type nextReady struct {
 	q        *Queue
 	p        *preparation
-	from     int      // the lowest level whose line changes
-	ready    readySet // those lines
+	from     int // the lowest level whose line changes
+	ready    Set // those lines
 	expiring *btree.Tree[expiring]
 	seq      uint64  // the walk has passed what is below
 	window   []Entry // memory of Step
 }
 
 func (q *Queue) prepareReady(p *preparation) {
-	d, lines := p.settings, q.ready.lines
-	n := &nextReady{q: q, p: p, from: len(lines), ready: newReadySet(min(len(lines), d.Priorities)), expiring: newExpiring()}
+	d, lines := p.settings, q.ready.levels
+	n := &nextReady{q: q, p: p, from: len(lines), ready: NewSet(min(len(lines), d.Priorities)), expiring: newExpiring()}
 	switch {
 	case d.TTL == model.NoWait && q.Def.TTL != model.NoWait:
 		n.from = 0
@@ -73,9 +73,9 @@ func (q *Queue) prepareReady(p *preparation) {
 	}
 	for level := range lines {
 		if level < n.from {
-			follow(p, lines[level].returned, n.list, n.unlist)
+			follow(p, lines[level].requeued, n.list, n.unlist)
 		} else {
-			follow(p, lines[level].returned, n.insert, func(Entry) {}) // left hears of it
+			follow(p, lines[level].requeued, n.insert, func(Entry) {}) // left hears of it
 		}
 	}
 	follow(p, q.ready.grouped, n.list, n.unlist)
@@ -97,7 +97,7 @@ func (n *nextReady) list(e Entry) {
 func (n *nextReady) unlist(e Entry) { btree.Delete(n.expiring, n.expiry(e)) }
 
 func (n *nextReady) insert(e Entry) {
-	n.ready.insert(clamp(n.p.settings, e))
+	n.ready.Insert(clamp(n.p.settings, e))
 	n.list(e)
 }
 
@@ -108,11 +108,11 @@ func (n *nextReady) push(e Entry) {
 		return
 	}
 	e = clamp(n.p.settings, e)
-	n.ready.push(&e)
+	n.ready.Push(&e)
 }
 
 func (n *nextReady) left(e Entry) {
-	if _, ok := n.ready.remove(clamp(n.p.settings, e).Level, e.Seq); ok {
+	if _, ok := n.ready.Remove(clamp(n.p.settings, e).Level, e.Seq); ok {
 		n.unlist(e)
 	}
 }
@@ -150,8 +150,8 @@ func (n *nextReady) Step(most int) (did int) {
 
 // inBlocks yields, for each line that changes, the messages in its blocks that the walk has not passed, until yield returns false.
 func (n *nextReady) inBlocks(yield func(Entry) bool) {
-	for _, l := range n.q.ready.lines[n.from:] {
-		l.returned = nil // in this copy
+	for _, l := range n.q.ready.levels[n.from:] {
+		l.requeued = nil // in this copy
 		l.from(n.seq, yield)
 	}
 }
@@ -161,11 +161,11 @@ func (n *nextReady) Stop() {}
 
 func (n *nextReady) swap() {
 	q, r := n.q, &n.q.ready
-	r.weight += n.ready.weight - weightOf(r.lines[n.from:])
-	r.lines = slices.Concat(r.lines[:n.from], n.ready.lines[n.from:])
+	r.levelBytes += n.ready.levelBytes - memoryOf(r.levels[n.from:])
+	r.levels = slices.Concat(r.levels[:n.from], n.ready.levels[n.from:])
 	clear(r.occupied[:])
-	for level := range r.lines {
-		r.occupied[level/64] |= bit(r.lines[level].n > 0) << (level % 64)
+	for level := range r.levels {
+		r.occupied[level/64] |= bit(r.levels[level].n > 0) << (level % 64)
 	}
 	q.expiring = n.expiring
 }
@@ -179,7 +179,7 @@ func (q *Queue) prepareGroups(p *preparation) {
 		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
 	}
 	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
-		convert(p, &s.seats, func(at seat) seat { at.level = q.levelUnder(d, at.group); return at })
+		convert(p, &s.positions, func(at groupPosition) groupPosition { at.level = q.levelUnder(d, at.group); return at })
 	}
 	p.swaps = append(p.swaps, func() {
 		for l, per := top+1, q.ready.perLevel; l < len(per); l++ {
@@ -187,10 +187,10 @@ func (q *Queue) prepareGroups(p *preparation) {
 			per[l] = 0
 		}
 		loose := make([]uint64, top+1)
-		for l, turn := range s.loose {
+		for l, turn := range s.ungroupedTurns {
 			loose[min(l, top)] = max(loose[min(l, top)], turn)
 		}
-		s.loose = loose
+		s.ungroupedTurns = loose
 	})
 }
 
@@ -215,7 +215,7 @@ type nextIDs struct {
 	limit int
 	kept  idIndex
 	// over has the ids beyond the limit, the given ones and the generated ones. They move up if others go before the command comes.
-	over [2]*btree.Tree[remembered]
+	over [2]*btree.Tree[idEntry]
 }
 
 func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit int) {
@@ -233,7 +233,7 @@ func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit i
 // expired reports whether an id that lasts until then by the new window has expired, by that or by the old one.
 func (n *nextIDs) expired(until model.Instant) bool { return min(until, until-n.by) <= n.p.now }
 
-func (n *nextIDs) add(id remembered) {
+func (n *nextIDs) add(id idEntry) {
 	if id.until != 0 {
 		id.until += n.by
 		if n.expired(id.until) {
@@ -242,13 +242,13 @@ func (n *nextIDs) add(id remembered) {
 	}
 	n.kept.put(id)
 	if n.kept.len() > n.limit {
-		out := n.kept.expendable()
+		out := n.kept.evictionCandidate()
 		n.kept.remove(out.seq)
 		btree.ReplaceOrInsert(n.over[bit(out.generated)], out)
 	}
 }
 
-func (n *nextIDs) remove(id remembered) {
+func (n *nextIDs) remove(id idEntry) {
 	btree.Delete(n.over[bit(id.generated)], id)
 	n.kept.remove(id.seq)
 	for _, over := range n.over {

@@ -10,24 +10,24 @@ type contender struct {
 }
 
 func (c contender) before(o contender) bool {
-	return o.level == held || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
+	return o.level == noLevel || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
 }
 
 // fairNext is next under Fairness. It looks at the next message of each level only. Without message groups that is the one that came first,
 // and no message behind it has risen further.
 func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	f := q.Def.Fairness
-	first, second := contender{level: held}, contender{level: held} // the best, and the best of those that have risen less
-	for level, g := q.nextFrom(model.MaxPriorities - 1); level != held; level, g = q.nextFrom(level - 1) {
+	first, second := contender{level: noLevel}, contender{level: noLevel} // the best, and the best of those that have risen less
+	for level, g := q.nextFrom(model.MaxPriorities - 1); level != noLevel; level, g = q.nextFrom(level - 1) {
 		var e Entry
 		if g == nil {
-			e = q.ready.firstOf(level)
+			e = q.ready.FirstOf(level)
 		} else {
-			e, _ = q.ready.find(uint8(level), q.groups.first(g).seq)
+			e, _ = q.ready.Find(uint8(level), q.groups.first(g).seq)
 		}
 		c := contender{level, q.raised(&e, at), e.Seq, g}
 		switch {
-		case first.level == held || c.raised > first.raised:
+		case first.level == noLevel || c.raised > first.raised:
 			second = first
 			first = c
 		case c.raised == first.raised:
@@ -37,11 +37,11 @@ func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 		case c.before(second):
 			second = c
 		}
-		if f.Aging == 0 && second.level != held {
+		if f.Aging == 0 && second.level != noLevel {
 			break
 		}
 	}
-	if n := f.LowerOneIn; n > 0 && second.level != held && (q.roster.turn+1)%uint64(n) == 0 {
+	if n := f.LowerOneIn; n > 0 && second.level != noLevel && (q.consumers.deliveries+1)%uint64(n) == 0 {
 		first = second
 	}
 	return first.level, first.group

@@ -37,13 +37,13 @@ func decodeSaveProgress(r *wire.Reader) SaveProgress {
 func (m *Machine) saveProgress(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	c := decodeSaveProgress(r)
 	mustDecode(model.CmdProgress, r.Done())
-	q := m.at(c.Queue)
+	q := m.queue(c.Queue)
 	if q == nil {
 		return AnswerGone, out
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
-		return AnswerStale, m.touch(q, out)
+		return AnswerStale, m.advance(q, out)
 	}
 	x := q.extraOf(&q.ledger.slots[s].Entry)
 	x.progress = c.Progress
@@ -51,7 +51,7 @@ func (m *Machine) saveProgress(r *wire.Reader, out []Effect) (uint64, []Effect) 
 	if k := q.ledger.survivors; k != nil && s < k.slot {
 		k.kept.setExtra(x)
 	}
-	return AnswerOK, m.touch(q, out)
+	return AnswerOK, m.advance(q, out)
 }
 
 // UnackedProgress returns the encoded progress of the message that a consumer holds. It returns false if the delivery is over.

@@ -15,9 +15,9 @@ import (
 // What is set aside is no part of the state. A snapshot does not hold it, and no answer depends on it. Who starts from a snapshot has no
 // references to these records in the first place.
 
-// remnant is what is left of a queue that was purged or deleted.
-type remnant struct {
-	ready   readySet
+// pendingFree is what is left of a queue that was purged or deleted.
+type pendingFree struct {
+	ready   Set
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
 	ledger  ledger
@@ -25,8 +25,8 @@ type remnant struct {
 	since   model.Instant // when it was set aside
 }
 
-// freeBeside is how many messages of remnants a command frees that is no tick. So they go too where another replica sets the pace.
-const freeBeside = 16
+// freePerCommand is how many messages of remnants a command frees that is no tick. So they go too where another replica sets the pace.
+const freePerCommand = 16
 
 // atOnce returns how many messages a command may free by itself.
 func (m *Machine) atOnce() int {
@@ -39,7 +39,7 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	if n <= m.atOnce() {
 		return q.purge(out)
 	}
-	m.remnants = append(m.remnants, &remnant{
+	m.pendingFrees = append(m.pendingFrees, &pendingFree{
 		ready: q.ready, delayed: q.delayed, ledger: newLedger(), durable: !q.Def.Transient, since: m.Now,
 	})
 	q.Count.Purged += uint64(n)
@@ -54,14 +54,14 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 		out = append(out, m.Deletion(q))
 	}
 	q.unprepare()
-	q.flows = nil                                         // its flows learn of the deletion as a whole, see loseDeleted
+	q.flows = nil                                         // its flows learn of the deletion as a whole, see noteDeletedQueues
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
 	}
-	for _, told := range q.roster.all {
+	for _, told := range q.consumers.all {
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: told.id})
 	}
-	m.remnants = append(m.remnants, &remnant{
+	m.pendingFrees = append(m.pendingFrees, &pendingFree{
 		ready: q.ready, delayed: q.delayed, dying: q.dying, ledger: q.ledger, durable: !q.Def.Transient, since: m.Now,
 	})
 	return out
@@ -69,7 +69,7 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 
 // Deletion returns the EffectDeleted for q.
 func (m *Machine) Deletion(q *Queue) Effect {
-	why := q.lifetime.ending
+	why := q.lifetime.deleteReason
 	if why == DeleteNone && m.Role == RoleAll && q.expired(m.Now) {
 		why = DeleteExpired
 	}
@@ -86,21 +86,21 @@ func (e *Effect) Cause() string {
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
 	q.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
-	q.ready = newReadySet(1)
+	q.ready = NewSet(1)
 	q.delayed = nil
-	q.pausing = nil
+	q.backoffs = nil
 	q.delayedBytes = 0
 	q.expiring = nil
 }
 
-// freeRemnants frees messages that were set aside, up to a limit.
-func (m *Machine) freeRemnants(limit int, out []Effect) []Effect {
-	for ; limit > 0 && len(m.remnants) > 0; limit-- {
-		r := m.remnants[0]
+// freePending frees messages that were set aside, up to a limit.
+func (m *Machine) freePending(limit int, out []Effect) []Effect {
+	for ; limit > 0 && len(m.pendingFrees) > 0; limit-- {
+		r := m.pendingFrees[0]
 		if r.size() == 0 {
-			m.remnants = m.remnants[1:]
-			if len(m.remnants) == 0 {
-				m.remnants = nil
+			m.pendingFrees = m.pendingFrees[1:]
+			if len(m.pendingFrees) == 0 {
+				m.pendingFrees = nil
 			}
 			continue
 		}
@@ -110,13 +110,13 @@ func (m *Machine) freeRemnants(limit int, out []Effect) []Effect {
 }
 
 // take removes one of the messages. There must be one.
-func (r *remnant) take() Entry {
+func (r *pendingFree) take() Entry {
 	switch {
-	case r.ready.loose() > 0:
+	case r.ready.Ungrouped() > 0:
 		return r.ready.pop()
 	case r.ready.n > 0:
 		first, _ := btree.Min(r.ready.grouped)
-		e, _ := r.ready.removeGrouped(first.Level, first.Seq)
+		e, _ := r.ready.RemoveGrouped(first.Level, first.Seq)
 		return e
 	case btree.Len(r.delayed) > 0:
 		d, _ := btree.DeleteMin(r.delayed)
@@ -132,19 +132,19 @@ func (r *remnant) take() Entry {
 
 // PendingFrees returns how many messages of purged and deleted queues the log has yet to hear of.
 func (m *Machine) PendingFrees() (n int) {
-	for _, r := range m.remnants {
+	for _, r := range m.pendingFrees {
 		n += r.size()
 	}
 	return n
 }
 
-func (r *remnant) size() int {
+func (r *pendingFree) size() int {
 	return r.ready.n + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
 }
 
-// weight is what the messages that were set aside take.
-func (r *remnant) weight() int64 {
-	w := r.ready.memory() + r.ledger.memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
+// memory is what the messages that were set aside take.
+func (r *pendingFree) memory() int64 {
+	w := r.ready.Memory() + r.ledger.memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
 	if r.durable {
 		w += RecordBytes * int64(r.size())
 	}
@@ -155,15 +155,15 @@ func (r *remnant) weight() int64 {
 func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 	n := uint64(0)
 	for q.ready.n > 0 {
-		e := q.ready.any()
+		e := q.ready.Any()
 		e, _ = q.takeReady(e.Level, e.Seq)
-		out = q.gone(e, out)
+		out = q.free(e, out)
 		n++
 	}
 	for btree.Len(q.delayed) > 0 {
 		d, _ := btree.DeleteMin(q.delayed)
-		q.undelayed(&d)
-		out = q.gone(d.Entry, out)
+		q.removedFromDelayed(&d)
+		out = q.free(d.Entry, out)
 		n++
 	}
 	q.Count.Purged += n
@@ -172,7 +172,7 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 
 // drop frees all messages of a queue that is deleted, and tells its consumers.
 func (q *Queue) drop(out []Effect) []Effect {
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		for c.oldest != model.NoSlot {
 			out = append(out, Effect{Kind: EffectFree, Ref: q.ledger.end(c.oldest).Ref})
 		}

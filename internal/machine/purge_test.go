@@ -46,7 +46,7 @@ func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
 
 // rest lets the ticks pass that the machine asks for until nothing is left to free, and returns how many there were.
 func (k *bookkeeper) rest(ref engine.Ref, now model.Instant) (ticks int) {
-	for ; len(k.m.remnants) > 0; ticks++ {
+	for ; len(k.m.pendingFrees) > 0; ticks++ {
 		require.NotZero(k.t, k.m.woken, "records wait to be freed, and no tick is ordered")
 		require.LessOrEqual(k.t, k.m.woken, now)
 		k.apply(ref, AppendTick(nil, now))
@@ -82,14 +82,14 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 		bits.m.step = 1
 		weight := model.MemoryUsage{}
 		for i, l := range w.log {
-			before := len(bits.m.remnants)
+			before := len(bits.m.pendingFrees)
 			want, got := all.apply(l.ref, l.cmd), bits.apply(l.ref, l.cmd)
 			require.Equal(t, want, got, "seed %d, command %d, %s", seed, i, describeCommand(l.cmd))
-			if len(bits.m.remnants) > before {
+			if len(bits.m.pendingFrees) > before {
 				asides++
 			}
 			weight = weight.Plus(bits.m.MemoryChange())
-			if before+len(bits.m.remnants) > 0 || i%20 == 0 {
+			if before+len(bits.m.pendingFrees) > 0 || i%20 == 0 {
 				bits.m.Check()
 				require.True(t, bytes.Equal(all.m.AppendTo(nil), bits.m.AppendTo(nil)),
 					"seed %d, command %d, %s: another state", seed, i, describeCommand(l.cmd))
@@ -163,10 +163,10 @@ func TestMachineSnapshotOfAPurge(t *testing.T) {
 	}
 	res := s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
 	require.Equal(t, AnswerNumber+10, res.Answer.Code)
-	require.NotEmpty(t, s.m.remnants)
+	require.NotEmpty(t, s.m.pendingFrees)
 	kept := 0
 	m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) { kept++ })
 	require.NoError(t, err)
 	require.Zero(t, kept)
-	require.Empty(t, m.remnants)
+	require.Empty(t, m.pendingFrees)
 }

@@ -39,29 +39,29 @@ import (
 type Queue struct {
 	Def     model.QueueDef
 	now     model.Instant
-	rules   Rules    // those of its machine
-	senders *senders // of its machine
-	carried *carried // likewise
-	agenda  *agenda  // likewise
-	NextSeq uint64   // of the next message that arrives; the first is 1
+	rules   Rules     // those of its machine
+	senders *senders  // of its machine
+	sawAMQP *amqpFlag // likewise
+	agenda  *agenda   // likewise
+	NextSeq uint64    // of the next message that arrives; the first is 1
 	// Revision is the number of the last change that has come here from the metadata group.
 	Revision uint64
 
-	ready     readySet
-	ledger    ledger
-	roster    roster
-	throttle  throttle
-	delayed   *btree.Tree[delayed]    // nil until a message waits for a time
-	dying     *btree.Tree[dying]      // nil until a message dies
-	optionals *btree.Tree[optional]   // nil until a message has one
-	tailed    int                     // of optionals, how many have first set
-	pausing   *btree.Tree[pausing]    // of delayed, those that were delivered before; nil until there is one
-	numbers   *btree.Tree[renumbered] // of optionals, those that have first set; nil until there is one
-	timed     int                     // of optionals, how many have timed set
-	expiring  *btree.Tree[expiring]   // of the ready messages; nil until one must be listed
-	groups    *groups                 // nil until a message has a GroupID
-	holds     *holds                  // nil while there is none
-	lapsing   []expiring              // messages that came with this command and must not wait; empty between commands
+	ready      Set
+	ledger     ledger
+	consumers  consumerSet
+	throttle   throttle
+	delayed    *btree.Tree[delayed]      // nil until a message waits for a time
+	dying      *btree.Tree[dying]        // nil until a message dies
+	optionals  *btree.Tree[optional]     // nil until a message has one
+	renumbered int                       // of optionals, how many have first set
+	backoffs   *btree.Tree[backoffEntry] // of delayed, those that were delivered before; nil until there is one
+	numbers    *btree.Tree[renumbered]   // of optionals, those that have first set; nil until there is one
+	timed      int                       // of optionals, how many have timed set
+	expiring   *btree.Tree[expiring]     // of the ready messages; nil until one must be listed
+	groups     *groups                   // nil until a message has a GroupID
+	holds      *holds                    // nil while there is none
+	noWaits    []expiring                // messages that came with this command and must not wait; empty between commands
 
 	delayedBytes, dyingBytes int64
 	ids                      idIndex                // remembered for Settings.Dedup
@@ -73,25 +73,25 @@ type Queue struct {
 	extras                   *btree.Tree[extra]     // nil until a message has one
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
 	timer                    model.Instant          // when the machine looks at this queue; 0: not set
-	turns                    turns
+	blocked                  blockedPublishes
 	singleActive             singleActive
 	lifetime                 lifetime
 	sealed                   model.RemoveOnly // the conditions that it keeps meeting, see seal.go
 	Count                    model.Counters
 	bytesIn                  uint64 // total size of the messages that have arrived
 	bytesGone                uint64 // total size of the messages that are gone
-	spares                   bool   // no message dies of time, failures or limits, see Salvager
+	salvaging                bool   // no message dies of time, failures or limits, see Salvager
 	dropped                  bool   // its machine does not have it any more
-	scaled                   scaled
+	memory                   trackedMemory
 	eviction                 eviction
-	share, work              int          // of the present command, see pace.share; no part of the state
-	prepared                 preparations // no part of the state
-	news                     news         // likewise
-	watch                    *watch       // likewise; nil: nobody waits for a job
+	share, work              int             // of the present command, see pace.share; no part of the state
+	prepared                 preparations    // no part of the state
+	activity                 pendingActivity // likewise
+	watch                    *watch          // likewise; nil: nobody waits for a job
 }
 
 func newQueue(def model.QueueDef) *Queue {
-	return &Queue{Def: def, NextSeq: 1, ready: newReadySet(1), ledger: newLedger(), status: newStatuses(def.Status)}
+	return &Queue{Def: def, NextSeq: 1, ready: NewSet(1), ledger: newLedger(), status: newStatuses(def.Status)}
 }
 
 // enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
@@ -112,8 +112,8 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
 		x.start = min(a.ReadyAt, q.now+model.Instant(model.MaxDelay))
 		x.timed = a.Flags&model.FlagTimeOfDay != 0
 	}
-	e.hasOptional = x != (optional{seq: e.Seq})
-	if e.hasOptional {
+	e.HasOptional = x != (optional{seq: e.Seq})
+	if e.HasOptional {
 		q.setOptional(x)
 	}
 	if x.start != 0 {
@@ -128,62 +128,62 @@ func (q *Queue) level(priority uint8) uint8 { return uint8(min(int(priority), q.
 
 // dispatch delivers ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
 func (q *Queue) dispatch(out []Effect) []Effect {
-	for !q.heldBack() && q.servable() {
-		c := q.roster.next()
+	for !q.deliveryBlocked() && q.servable() {
+		c := q.consumers.next()
 		if c == nil {
 			break
 		}
-		out = q.lend(c, out)
+		out = q.deliverNext(c, out)
 	}
 	return out
 }
 
-// lend gives the next ready message to c. The caller has checked the prefetch of c.
-func (q *Queue) lend(c *consumer, out []Effect) []Effect {
-	s := q.ledger.fresh()
-	ln := q.ledger.slots[s]
-	q.popReady(&ln.Entry)
-	q.noteWait(&ln.Entry)
-	ln.Deliveries++
+// deliverNext gives the next ready message to c. The caller has checked the prefetch of c.
+func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
+	s := q.ledger.allocate()
+	dv := q.ledger.slots[s]
+	q.popReady(&dv.Entry)
+	q.noteWait(&dv.Entry)
+	dv.Deliveries++
 	if q.status != nil {
-		q.trackLoan(&ln.Entry, s)
+		q.trackDelivery(&dv.Entry, s)
 	}
 	q.ledger.grant(s, c, q.now+model.Instant(q.Def.AckDeadline))
 	q.Count.Delivered++
-	q.spend()
-	q.roster.turn++
-	c.turn = q.roster.turn
-	q.roster.fix(c)
-	return q.deliver(s, out)
+	q.takeToken()
+	q.consumers.deliveries++
+	c.lastServed = q.consumers.deliveries
+	q.consumers.fix(c)
+	return q.appendDelivery(s, out)
 }
 
-// deliver appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
-func (q *Queue) deliver(s model.SlotID, out []Effect) []Effect {
-	ln := q.ledger.slots[s]
+// appendDelivery appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
+func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
+	dv := q.ledger.slots[s]
 	out = append(out, Effect{})
 	e := &out[len(out)-1]
 	e.Kind = EffectDeliver
 	e.Queue = q.Def.ID
-	e.Consumer = ln.holder.id
-	e.Tag = ln.tag
+	e.Consumer = dv.holder.id
+	e.Tag = dv.tag
 	e.Slot = s
-	e.Seq = ln.Seq
-	e.Ref = ln.Ref
-	e.Part = ln.Part
-	e.Level = ln.Level
-	e.Size = ln.Size
-	e.Deliveries = ln.Deliveries
-	e.Failures = ln.Failures
-	e.At = ln.deadline
-	e.Arrived = ln.Arrived
+	e.Seq = dv.Seq
+	e.Ref = dv.Ref
+	e.Part = dv.Part
+	e.Level = dv.Level
+	e.Size = dv.Size
+	e.Deliveries = dv.Deliveries
+	e.Failures = dv.Failures
+	e.At = dv.deadline
+	e.Arrived = dv.Arrived
 	return out
 }
 
-// gone orders that e is freed, since this queue does not refer to it any more.
-func (q *Queue) gone(e Entry, out []Effect) []Effect {
+// free orders that e is freed, since this queue does not refer to it any more.
+func (q *Queue) free(e Entry, out []Effect) []Effect {
 	q.uncount(&e)
 	q.bytesGone += uint64(e.Size)
-	q.done(&e)
+	q.forgetID(&e)
 	if q.status != nil {
 		q.noteEnd(&e)
 		q.status.remove(q.number(e))
@@ -192,10 +192,10 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 		btree.Delete(q.extras, extra{number: q.number(e)})
 	}
 	if q.flows != nil {
-		q.endStep(&e, noticeCancelled, "") // unless an ack or a death has ended it
+		q.endStep(&e, EventCancelled, "") // unless an ack or a death has ended it
 	}
 	q.forgetError(&e)
-	q.forget(e)
+	q.dropOptional(e)
 	out = append(out, Effect{})
 	free := &out[len(out)-1]
 	free.Kind = EffectFree

@@ -25,9 +25,9 @@ import (
 
 // lifetime says when a queue was last used. The zero value belongs to a queue that does not expire.
 type lifetime struct {
-	begun  bool          // false: the queue does not expire, or has a log of its own in which no session was opened yet
-	since  model.Instant // the last use, if begun; it does not matter while there are consumers
-	ending DeleteReason
+	begun        bool          // false: the queue does not expire, or has a log of its own in which no session was opened yet
+	since        model.Instant // the last use, if begun; it does not matter while there are consumers
+	deleteReason DeleteReason
 }
 
 // DeleteReason says why a queue with a log of its own is about to be deleted.
@@ -37,7 +37,7 @@ const (
 	DeleteNone        DeleteReason = iota // it is not
 	DeleteExpired                         // its lifetime is over
 	DeleteNoConsumers                     // its last consumer has left, see Settings.AutoDelete
-	endsLast          = DeleteNoConsumers
+	lastDeleteReason  = DeleteNoConsumers
 )
 
 // renew starts the lifetime of q anew.
@@ -48,38 +48,38 @@ func (q *Queue) renew() {
 	}
 }
 
-// use notes a use that starts the lifetime anew, but does not bring back a queue that is ending.
-func (q *Queue) use() {
+// markUsed notes a use that starts the lifetime anew, but does not bring back a queue that is ending.
+func (q *Queue) markUsed() {
 	if q.lifetime.begun {
 		q.lifetime.since = q.now
 	}
 }
 
-// begin starts the lifetime of a queue with a log of its own, if it has not started.
-func (q *Queue) begin() {
-	if !q.lifetime.begun && q.lifetime.ending == DeleteNone {
+// beginLifetime starts the lifetime of a queue with a log of its own, if it has not started.
+func (q *Queue) beginLifetime() {
+	if !q.lifetime.begun && q.lifetime.deleteReason == DeleteNone {
 		q.renew()
 	}
 }
 
-// left ends the queue if the consumer that has just left was the last, and the queue goes with that. Consumers of Get do not count.
-func (q *Queue) left(out []Effect) []Effect {
-	q.use()
-	if !q.Def.AutoDelete || q.lifetime.ending != DeleteNone || q.attended() {
+// consumerLeft ends the queue if the consumer that has just left was the last, and the queue goes with that. Consumers of Get do not count.
+func (q *Queue) consumerLeft(out []Effect) []Effect {
+	q.markUsed()
+	if !q.Def.AutoDelete || q.lifetime.deleteReason != DeleteNone || q.hasConsumers() {
 		return out
 	}
-	q.lifetime.ending = DeleteNoConsumers
+	q.lifetime.deleteReason = DeleteNoConsumers
 	return append(out, q.retireEffect())
 }
 
-// attended reports whether q has consumers that are sent messages.
-func (q *Queue) attended() bool {
-	return slices.ContainsFunc(q.roster.all, (*consumer).counts)
+// hasConsumers reports whether q has consumers that are sent messages.
+func (q *Queue) hasConsumers() bool {
+	return slices.ContainsFunc(q.consumers.all, (*consumer).receives)
 }
 
 // UnusedUntil returns when the lifetime of q is or was over; 0 while it does not run.
 func (q *Queue) UnusedUntil() model.Instant {
-	if !q.lifetime.begun || q.attended() {
+	if !q.lifetime.begun || q.hasConsumers() {
 		return 0
 	}
 	return q.lifetime.since + model.Instant(q.Def.Expires)
@@ -94,15 +94,15 @@ func (q *Queue) expired(now model.Instant) bool {
 // lifetimeEnd returns when q is to be deleted; 0 while its lifetime does not run, or it waits for its dead letters to leave. A use keeps a
 // queue that waits.
 func (q *Queue) lifetimeEnd() model.Instant {
-	if !q.lifetime.begun || q.lifetime.ending != DeleteNone || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
+	if !q.lifetime.begun || q.lifetime.deleteReason != DeleteNone || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
 		return 0
 	}
 	return q.UnusedUntil()
 }
 
-// sweep deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
+// deleteExpired deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
 // whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
-func (m *Machine) sweep(out []Effect) []Effect {
+func (m *Machine) deleteExpired(out []Effect) []Effect {
 	if first, ok := btree.Min(m.timers); !ok || first.at > m.Now {
 		return out
 	}
@@ -122,18 +122,18 @@ func (m *Machine) sweep(out []Effect) []Effect {
 			break
 		}
 		if m.rules >= RulesTimers && q.HasPendingDeadLetters(m.Now) {
-			out = m.touch(m.at(q.Def.ID), out)
+			out = m.advance(m.queue(q.Def.ID), out)
 			if q.HasPendingDeadLetters(m.Now) {
-				m.pace.left -= dismissWork
+				m.pace.left -= deletionWork
 				continue
 			}
 		}
-		m.pace.left -= dismissWork + min(q.Size(), stepLimit)
+		m.pace.left -= deletionWork + min(q.Size(), stepLimit)
 		if m.Role.Declares() {
-			out = m.dismiss(q.Def, out)
+			out = m.deleteQueue(q.Def, out)
 			continue
 		}
-		q.lifetime.ending = DeleteExpired
+		q.lifetime.deleteReason = DeleteExpired
 		out = append(out, q.retireEffect())
 	}
 	return out
@@ -141,8 +141,8 @@ func (m *Machine) sweep(out []Effect) []Effect {
 
 func (q *Queue) retireEffect() Effect { return Effect{Kind: EffectRetire, Queue: q.Def.ID} }
 
-// dismiss removes a queue from the topology, with its messages if they are here.
-func (m *Machine) dismiss(def model.QueueDef, out []Effect) []Effect {
+// deleteQueue removes a queue from the topology, with its messages if they are here.
+func (m *Machine) deleteQueue(def model.QueueDef, out []Effect) []Effect {
 	next, removed, err := m.Topology.Remove([]model.Declaration{model.Settings{Name: def.Name}})
 	invariant.Check(err == nil && len(removed) == 1, "queue %q cannot be removed: %v", def.Name, err)
 	return append(m.dropAll(removed, m.adopt(next, out)), Effect{Kind: EffectTopology})
@@ -159,7 +159,7 @@ func AppendRetire(dst []byte, at model.Instant, id model.QueueID, why DeleteReas
 // change brings the queue back. A redeclare is such a change.
 func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	id, why, revision := model.QueueID(r.Uvarint()), DeleteReason(r.Byte()), r.Uvarint()
-	if why == DeleteNone || why > endsLast {
+	if why == DeleteNone || why > lastDeleteReason {
 		r.Fail()
 	}
 	mustDecode(model.CmdRetire, r.Done())
@@ -170,7 +170,7 @@ func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Ef
 	case m.holds(def) || why == DeleteExpired && m.Topology.Revision(id) != revision:
 		return engine.Answer{Code: AnswerStale}, out
 	}
-	return engine.Answer{Code: AnswerOK}, m.dismiss(def, out)
+	return engine.Answer{Code: AnswerOK}, m.deleteQueue(def, out)
 }
 
 // renewed starts the lifetime of the queues among ds that had knows already. For a queue with a log of its own that takes a change
@@ -185,7 +185,7 @@ func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, 
 		if !ok || def.Expires == 0 {
 			continue
 		}
-		if q := m.at(def.ID); q != nil {
+		if q := m.queue(def.ID); q != nil {
 			q.renew()
 			m.arm(q) // its messages may be due in the new lifetime
 			continue
@@ -201,7 +201,7 @@ func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, 
 // appendLifetime encodes the lifetime for a snapshot: one byte for begun, Ending and the seal; since, if it has begun.
 func (q *Queue) appendLifetime(dst []byte) []byte {
 	l := q.lifetime
-	dst = append(dst, byte(q.sealed)<<3|byte(l.ending)<<1|byte(bit(l.begun)))
+	dst = append(dst, byte(q.sealed)<<3|byte(l.deleteReason)<<1|byte(bit(l.begun)))
 	if l.begun {
 		dst = wire.AppendVarint(dst, int64(l.since))
 	}
@@ -212,15 +212,15 @@ func (q *Queue) appendLifetime(dst []byte) []byte {
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
 	q.lifetime.begun = b&1 != 0
-	q.lifetime.ending = DeleteReason(b >> 1 & 3)
+	q.lifetime.deleteReason = DeleteReason(b >> 1 & 3)
 	q.sealed = model.RemoveOnly(b >> 3)
 	if q.lifetime.begun {
 		q.lifetime.since = model.Instant(r.Varint())
 	}
 	l := q.lifetime
-	if q.sealed > model.OnlyUnused|model.OnlyEmpty || q.Sealed() && !own || l.ending > endsLast ||
-		l.ending != DeleteNone && !own || l.ending == DeleteExpired && !l.begun ||
-		l.ending == DeleteNoConsumers && !q.Def.DeletedWithLastConsumer() || l.begun && q.Def.Expires == 0 ||
+	if q.sealed > model.OnlyUnused|model.OnlyEmpty || q.Sealed() && !own || l.deleteReason > lastDeleteReason ||
+		l.deleteReason != DeleteNone && !own || l.deleteReason == DeleteExpired && !l.begun ||
+		l.deleteReason == DeleteNoConsumers && !q.Def.DeletedWithLastConsumer() || l.begun && q.Def.Expires == 0 ||
 		!l.begun && !own && q.Def.Expires != 0 {
 		r.Fail()
 	}
@@ -232,9 +232,9 @@ func (q *Queue) checkLifetime(own bool, now model.Instant) {
 	invariant.Check(l.begun == (q.Def.Expires != 0) || !l.begun && own, "queue 16: a lifetime of %v has begun: %v", q.Def.Expires, l.begun)
 	invariant.Check(l.begun || l.since == 0, "queue 16: a lifetime that has not begun is from %d", l.since)
 	invariant.Check(l.since <= now, "queue 16: a lifetime from %d, now is %d", l.since, now)
-	invariant.Check(l.ending != DeleteNoConsumers || q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
-	invariant.Check(l.ending == DeleteNone || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
+	invariant.Check(l.deleteReason != DeleteNoConsumers || q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
+	invariant.Check(l.deleteReason == DeleteNone || own && !q.hasConsumers(), "queue 17: a queue is ending (%d) that may not", l.deleteReason)
 }
 
 // DeleteReason returns why q is about to be deleted from the metadata group.
-func (q *Queue) DeleteReason() DeleteReason { return q.lifetime.ending }
+func (q *Queue) DeleteReason() DeleteReason { return q.lifetime.deleteReason }

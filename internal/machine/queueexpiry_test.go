@@ -49,7 +49,7 @@ func (c *couple) tell(m *Machine, cmd []byte) Applied {
 
 // retire proposes to the catalogue what the queue ordered.
 func (c *couple) retire() {
-	id, revision, why := c.id, c.own.Order[0].Revision, c.own.Order[0].lifetime.ending
+	id, revision, why := c.id, c.own.Order[0].Revision, c.own.Order[0].lifetime.deleteReason
 	c.pending = append(c.pending, func() {
 		before := c.catalogue.Topology
 		res := c.tell(c.catalogue, AppendRetire(nil, c.now, id, why, revision))
@@ -64,8 +64,8 @@ func (c *couple) retire() {
 			c.saved++
 			c.redefine() // as the expirer does
 		case AnswerOK:
-			require.False(c.t, q.attended())
-			require.Equal(c.t, why, q.lifetime.ending)
+			require.False(c.t, q.hasConsumers())
+			require.Equal(c.t, why, q.lifetime.deleteReason)
 			if why == DeleteExpired {
 				require.LessOrEqual(c.t, c.used+model.Instant(c.def.Expires), c.now)
 				c.ends++
@@ -93,7 +93,7 @@ func (c *couple) redefine() {
 		require.Equal(c.t, c.left, res.Answer.Code == AnswerGone)
 		if c.own.Order[0].Revision > had {
 			c.used = c.now
-			require.Equal(c.t, DeleteNone, c.own.Order[0].lifetime.ending)
+			require.Equal(c.t, DeleteNone, c.own.Order[0].lifetime.deleteReason)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func (c *couple) reload(m *Machine) *Machine {
 func (c *couple) step() {
 	q := c.own.Order[0]
 	consumer := model.ConsumerID(c.own.session)<<32 | model.ConsumerID(1+c.rng.IntN(3))
-	lasts := q.lifetime.ending == DeleteNone
+	lasts := q.lifetime.deleteReason == DeleteNone
 	switch c.rng.IntN(12) {
 	case 0, 1:
 		c.now += model.Instant(c.rng.IntN(12)) * model.Instant(time.Second)
@@ -144,9 +144,9 @@ func (c *couple) step() {
 			c.used = c.now
 		}
 	case 6:
-		was := q.attended()
+		was := q.hasConsumers()
 		c.tell(c.own, Detach{Queue: c.id, Consumer: consumer}.AppendTo(nil, c.now))
-		if was && !q.attended() {
+		if was && !q.hasConsumers() {
 			c.used = c.now
 			c.left = c.def.AutoDelete
 		}
@@ -159,7 +159,7 @@ func (c *couple) step() {
 		c.declare()
 	case 9:
 		if c.rng.IntN(4) == 0 {
-			was := q.attended()
+			was := q.hasConsumers()
 			c.tell(c.own, AppendOpen(nil, c.now, c.rng.IntN(2) == 0))
 			if was {
 				c.used = c.now
@@ -203,7 +203,7 @@ func TestLeaseOfOwnShard(t *testing.T) {
 			c.step()
 		}
 		// Everybody leaves, and leaders are made anew until nothing is left to do.
-		c.left = c.left || c.def.AutoDelete && c.own.Order[0].attended()
+		c.left = c.left || c.def.AutoDelete && c.own.Order[0].hasConsumers()
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		c.pending = nil
 		id := c.id
@@ -212,7 +212,7 @@ func TestLeaseOfOwnShard(t *testing.T) {
 			if c.id == id {
 				c.tell(c.own, AppendTick(nil, c.now))
 				c.redefine()
-				if c.own.Order[0].lifetime.ending != DeleteNone {
+				if c.own.Order[0].lifetime.deleteReason != DeleteNone {
 					c.retire()
 				}
 			}
@@ -238,19 +238,19 @@ func TestLeaseDecodesStrictly(t *testing.T) {
 		expires time.Duration // -1: it goes with its last consumer
 		own, ok bool
 	}{
-		{"ending without its last consumer", lifetime{ending: DeleteNoConsumers}, -1, true, true},
-		{"ending without its last consumer beside the catalogue", lifetime{ending: DeleteNoConsumers}, -1, false, false},
-		{"ending without its last consumer, which it bears", lifetime{ending: DeleteNoConsumers}, 0, true, false},
+		{"ending without its last consumer", lifetime{deleteReason: DeleteNoConsumers}, -1, true, true},
+		{"ending without its last consumer beside the catalogue", lifetime{deleteReason: DeleteNoConsumers}, -1, false, false},
+		{"ending without its last consumer, which it bears", lifetime{deleteReason: DeleteNoConsumers}, 0, true, false},
 		{"none", lifetime{}, 0, false, true},
 		{"begun", lifetime{begun: true, since: 7}, 1, false, true},
 		{"begun in its shard", lifetime{begun: true, since: 7}, 1, true, true},
 		{"not begun", lifetime{}, 1, false, false},
 		{"not begun in its shard", lifetime{}, 1, true, true},
 		{"of a queue that does not expire", lifetime{begun: true}, 0, true, false},
-		{"ending", lifetime{begun: true, ending: DeleteExpired}, 1, true, true},
-		{"ending beside the catalogue", lifetime{begun: true, ending: DeleteExpired}, 1, false, false},
-		{"ending before it began", lifetime{ending: DeleteExpired}, 1, true, false},
-		{"ending in a way that there is not", lifetime{begun: true, ending: endsLast + 1}, 1, true, false},
+		{"ending", lifetime{begun: true, deleteReason: DeleteExpired}, 1, true, true},
+		{"ending beside the catalogue", lifetime{begun: true, deleteReason: DeleteExpired}, 1, false, false},
+		{"ending before it began", lifetime{deleteReason: DeleteExpired}, 1, true, false},
+		{"ending in a way that there is not", lifetime{begun: true, deleteReason: lastDeleteReason + 1}, 1, true, false},
 	} {
 		q := Queue{Def: model.QueueDef{Settings: model.Settings{Expires: max(c.expires, 0), AutoDelete: c.expires < 0}}}
 		r := wire.NewReader((&Queue{lifetime: c.lease}).appendLifetime(nil))

@@ -14,7 +14,7 @@ func (q *Queue) Stats() model.Stats {
 	return model.Stats{
 		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Dying: btree.Len(q.dying),
 		Bytes:     q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
-		Consumers: q.consumers(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
+		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 	}
 }
 
@@ -40,9 +40,9 @@ func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 		return nil
 	}
 	all := make([]model.LevelStats, q.Def.Priorities)
-	for i := range q.ready.lines {
-		all[i].Ready = q.ready.at(i)
-		q.ready.from(i, 0, func(e Entry) bool {
+	for i := range q.ready.levels {
+		all[i].Ready = q.ready.LenAt(i)
+		q.ready.From(i, 0, func(e Entry) bool {
 			all[i].Oldest = max(0, time.Duration(now-e.Arrived))
 			return false
 		})

@@ -52,7 +52,7 @@ func decodeOneQueue(r *wire.Reader) model.Settings {
 
 // UpdateSchedule changes a schedule.
 func (m *Machine) updateSchedule(d model.Schedule, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
+	out = m.deleteExpired(out)
 	next, err := m.Topology.UpdateSchedule(d)
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
@@ -65,7 +65,7 @@ func (m *Machine) updateSchedule(d model.Schedule, out []Effect) (engine.Answer,
 
 // update changes a queue in the metadata group, and the queue itself if it is here.
 func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
+	out = m.deleteExpired(out)
 	if err := m.Topology.AnyLockedFor(session, []model.Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
@@ -83,9 +83,9 @@ func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool
 // updateHere gives queues the settings that the metadata group has just given them, as far as they are in this machine.
 func (m *Machine) updateHere(changed []model.QueueDef, inSteps bool, out []Effect) []Effect {
 	for _, def := range changed {
-		if q := m.at(def.ID); q != nil {
+		if q := m.queue(def.ID); q != nil {
 			q.update(def.Settings, inSteps)
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		}
 	}
 	return out
@@ -93,8 +93,8 @@ func (m *Machine) updateHere(changed []model.QueueDef, inSteps bool, out []Effec
 
 // updateQueue brings a change of the metadata group into the log of the queue. One that is not newer than the last does nothing.
 func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
-	q := m.at(id)
-	if q == nil || q.lifetime.ending == DeleteNoConsumers {
+	q := m.queue(id)
+	if q == nil || q.lifetime.deleteReason == DeleteNoConsumers {
 		return engine.Answer{Code: AnswerGone}, out
 	}
 	if m.Role.Declares() || revision <= q.Revision {
@@ -114,7 +114,7 @@ func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Setting
 	if m.Role == RoleQueue {
 		m.Topology = topology.OfQueue(q.Def)
 	}
-	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
+	return engine.Answer{Code: AnswerOK}, m.advance(q, out)
 }
 
 // updatedHere reports whether q was changed since it was declared.
@@ -148,21 +148,21 @@ func (q *Queue) update(d model.Settings, evictInSteps bool) {
 	q.renew()
 	q.updateStatus()
 	q.updateEviction(&had, evictInSteps)
-	q.rerate(had.Rate)
+	q.updateRate(had.Rate)
 	if d.GroupRate != had.GroupRate {
 		q.buckets = nil
 	}
 	if d.Priorities < had.Priorities {
-		for _, ln := range q.ledger.slots {
-			if ln != nil {
-				ln.Entry = clamp(&d, ln.Entry)
+		for _, dv := range q.ledger.slots {
+			if dv != nil {
+				dv.Entry = clamp(&d, dv.Entry)
 			}
 		}
 	}
 	if d.TTL != had.TTL || d.Priorities < had.Priorities {
 		btree.AscendGreaterOrEqual(q.expiring, expiring{at: q.now + 1}, func(x expiring) bool {
-			e, _ := q.ready.find(x.level, x.seq)
-			q.mayLapse(x, e)
+			e, _ := q.ready.Find(x.level, x.seq)
+			q.noteNoWait(x, e)
 			return x.at == q.now+1
 		})
 	}

@@ -2,23 +2,23 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// spend takes a delivery out of the bucket.
-func (q *Queue) spend() {
+// takeToken takes a delivery out of the bucket.
+func (q *Queue) takeToken() {
 	if q.Def.Rate.Deliveries != 0 {
 		q.throttle.bucket = q.Def.Rate.Take(q.throttle.bucket, q.now)
 	}
 }
 
-// refund puts a delivery back into the bucket, unless that is full.
-func (q *Queue) refund() {
+// refundToken puts a delivery back into the bucket, unless that is full.
+func (q *Queue) refundToken() {
 	if q.Def.Rate.Deliveries != 0 {
 		q.throttle.bucket = q.Def.Rate.Refund(q.throttle.bucket, q.now)
 	}
 }
 
-// rerate adapts the bucket after the rate has changed from had. It allows as many whole deliveries at once as before, up to the new
+// updateRate adapts the bucket after the rate has changed from had. It allows as many whole deliveries at once as before, up to the new
 // Burst. If there was no rate, it is full.
-func (q *Queue) rerate(had model.Rate) {
+func (q *Queue) updateRate(had model.Rate) {
 	now, t := q.Def.Rate, &q.throttle
 	switch {
 	case now == had:
@@ -29,9 +29,9 @@ func (q *Queue) rerate(had model.Rate) {
 	}
 }
 
-// refills returns when the rate allows the next delivery, if that is all that a message waits for; 0 otherwise.
-func (q *Queue) refills() model.Instant {
-	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.roster.next() == nil {
+// nextTokenAt returns when the rate allows the next delivery, if that is all that a message waits for; 0 otherwise.
+func (q *Queue) nextTokenAt() model.Instant {
+	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.consumers.next() == nil {
 		return 0
 	}
 	return q.Def.Rate.OpensAt(q.throttle.bucket)

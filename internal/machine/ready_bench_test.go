@@ -18,11 +18,11 @@ import (
 
 var waitingCounts = []int{1_000, 1_000_000}
 
-func waitingReadySet(levels, waiting int) (readySet, uint64) {
-	r, seq := newReadySet(levels), uint64(0)
+func waitingReadySet(levels, waiting int) (Set, uint64) {
+	r, seq := NewSet(levels), uint64(0)
 	for range waiting {
 		seq++
-		r.push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
+		r.Push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
 	}
 	return r, seq
 }
@@ -35,7 +35,7 @@ func BenchmarkReadySet(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					seq++
-					r.push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
+					r.Push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
 					r.pop()
 				}
 			})
@@ -50,7 +50,7 @@ func BenchmarkReadySetReturn(b *testing.B) {
 			r, _ := waitingReadySet(1, waiting)
 			b.ReportAllocs()
 			for b.Loop() {
-				r.insert(r.pop())
+				r.Insert(r.pop())
 			}
 		})
 	}
@@ -65,9 +65,9 @@ func BenchmarkReadySetRemove(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				seq++
-				r.push(&Entry{Seq: seq})
+				r.Push(&Entry{Seq: seq})
 				next++
-				r.remove(0, next)
+				r.Remove(0, next)
 			}
 		})
 	}
@@ -179,7 +179,7 @@ func TestMachineAllocatesNothing(t *testing.T) {
 	r.shape = largeShape
 	require.Zero(t, testing.AllocsPerRun(5000, func() {
 		seq++
-		r.push(&Entry{Seq: seq, Level: uint8(seq % 10)})
+		r.Push(&Entry{Seq: seq, Level: uint8(seq % 10)})
 		r.pop()
 	}), "push and pop")
 	l, holder := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
@@ -193,9 +193,9 @@ func TestMachineAllocatesNothing(t *testing.T) {
 	require.LessOrEqual(t, testing.AllocsPerRun(5000, func() {
 		c.now++
 		oldest := c.q.ledger.oldest
-		ln := c.q.ledger.slots[oldest]
+		dv := c.q.ledger.slots[oldest]
 		c.cmd = model.Settle{
-			Queue: c.q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag, Slot: oldest, Kind: model.SettleRelease, Pause: time.Duration(0),
+			Queue: c.q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag, Slot: oldest, Kind: model.SettleRelease, Pause: time.Duration(0),
 		}.AppendTo(c.cmd[:0], c.now)
 		c.apply(c.cmd)
 	}), 1.0, "release and dispatch")

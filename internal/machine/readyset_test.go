@@ -30,34 +30,34 @@ func (p *plainReadySet) sort() {
 }
 
 // requireReady compares the content of a ready set with the twin's.
-func requireReady(t require.TestingT, r *readySet, p *plainReadySet) {
-	r.check(func(Entry, bool) {})
+func requireReady(t require.TestingT, r *Set, p *plainReadySet) {
+	r.Check(func(Entry, bool) {})
 	var got []Entry
-	r.each(func(e Entry) bool { got = append(got, e); return true })
+	r.Each(func(e Entry) bool { got = append(got, e); return true })
 	want := slices.Clone(*p)
 	// each goes from the lowest level.
 	slices.SortFunc(want, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Seq, b.Seq)) })
 	if len(want) > 0 {
-		require.Equal(t, want[0], r.lowest())
+		require.Equal(t, want[0], r.Lowest())
 	}
 	require.True(t, slices.Equal(got, want), "got %v\nwant %v", got, want)
 	require.Equal(t, len(want), r.n)
-	require.Equal(t, plainChain(want), readyChain(r.look(false)), "in a snapshot")
+	require.Equal(t, plainChain(want), readyChain(r.viewOf(false)), "in a snapshot")
 	if r.n > 0 {
 		p.sort()
-		require.Equal(t, (*p)[0], r.firstOf(r.top()))
+		require.Equal(t, (*p)[0], r.FirstOf(r.Top()))
 	}
 }
 
 func TestReadySetModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		levels := rapid.SampledFrom([]int{1, 2, 10, 64, 65, 256}).Draw(t, "levels")
-		r, p := newReadySet(levels), plainReadySet{}
+		r, p := NewSet(levels), plainReadySet{}
 		r.shape = rapid.SampledFrom(coldShapes).Draw(t, "shape")
 		seq := uint64(0)
 		var out []Entry // popped or removed, may come back
 		type seen struct {
-			view  readyView
+			view  ReadyView
 			want  []Entry
 			chain []byte
 		}
@@ -67,14 +67,14 @@ func TestReadySetModel(t *testing.T) {
 				seq++
 				e := drawnEntry(seq)
 				e.Level = uint8((seq * 2654435761 >> 7) % uint64(levels))
-				r.push(&e)
+				r.Push(&e)
 				p = append(p, e)
 			}
 		}
 		pop := func(n int) {
 			for range min(n, r.n) {
 				want := p.pop()
-				require.Equal(t, want, r.firstOf(r.top()))
+				require.Equal(t, want, r.FirstOf(r.Top()))
 				got := r.pop()
 				require.Equal(t, want, got)
 				out = append(out, got)
@@ -95,7 +95,7 @@ func TestReadySetModel(t *testing.T) {
 					e := out[i]
 					out = slices.Delete(out, i, i+1)
 					e.Failures++
-					r.insert(e)
+					r.Insert(e)
 					p = append(p, e)
 				}
 			},
@@ -128,15 +128,15 @@ func TestReadySetModel(t *testing.T) {
 				if slices.ContainsFunc(p, func(e Entry) bool { return e.Seq == at && e.Level == level }) {
 					return
 				}
-				_, found := r.find(level, at)
-				_, removed := r.remove(level, at)
+				_, found := r.Find(level, at)
+				_, removed := r.Remove(level, at)
 				require.False(t, found || removed, "message %d", at)
 			},
 			"view": func(t *rapid.T) {
 				if len(views) == 3 {
 					views = views[1:]
 				}
-				v := seen{view: r.view()}
+				v := seen{view: r.View()}
 				v.chain = readyChain(v.view)
 				v.view.each(func(e Entry) bool { v.want = append(v.want, e); return true })
 				views = append(views, v)
@@ -149,7 +149,7 @@ func TestReadySetModel(t *testing.T) {
 				slices.SortFunc(want, bySeqOrder)
 				want = want[:min(len(want), limit)]
 				var got []Entry
-				r.from(int(level), at, func(e Entry) bool { got = append(got, e); return len(got) < limit })
+				r.From(int(level), at, func(e Entry) bool { got = append(got, e); return len(got) < limit })
 				require.True(t, slices.Equal(want, got), "from %d: got %v\nwant %v", at, got, want)
 			},
 			"": func(t *rapid.T) {
@@ -165,14 +165,14 @@ func TestReadySetModel(t *testing.T) {
 	})
 }
 
-func requireRemove(t require.TestingT, r *readySet, want Entry) {
-	found, ok := r.find(want.Level, want.Seq)
+func requireRemove(t require.TestingT, r *Set, want Entry) {
+	found, ok := r.Find(want.Level, want.Seq)
 	require.True(t, ok, "message %d is not found", want.Seq)
 	require.Equal(t, want, found)
-	got, ok := r.remove(want.Level, want.Seq)
+	got, ok := r.Remove(want.Level, want.Seq)
 	require.True(t, ok, "message %d is not removed", want.Seq)
 	require.Equal(t, want, got)
-	_, ok = r.find(want.Level, want.Seq)
+	_, ok = r.Find(want.Level, want.Seq)
 	require.False(t, ok, "message %d is still found", want.Seq)
 }
 
@@ -184,10 +184,10 @@ func TestReadySetMergesBlocks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const n, keep = 100 * blockEntries, 97
-			r := newReadySet(1)
+			r := NewSet(1)
 			r.shape = largeShape
 			for seq := range uint64(n) {
-				r.push(&Entry{Seq: seq})
+				r.Push(&Entry{Seq: seq})
 			}
 			left := 0
 			for i := range n {
@@ -198,11 +198,11 @@ func TestReadySetMergesBlocks(t *testing.T) {
 				}
 			}
 			require.Equal(t, left, r.n)
-			r.check(func(Entry, bool) {})
-			l := &r.lines[0]
-			blocks := len(l.row) - l.head
+			r.Check(func(Entry, bool) {})
+			l := &r.levels[0]
+			blocks := len(l.blocks) - l.head
 			if l.packed != nil {
-				blocks += 1 + len(l.packed.row) - l.packed.head
+				blocks += 1 + len(l.packed.blocks) - l.packed.head
 			}
 			require.LessOrEqual(t, blocks, 2+4*left/blockEntries, "%d messages", left)
 		})
@@ -214,15 +214,15 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 	const n = 3 * blockEntries
 	for _, shape := range coldShapes {
 		for _, gone := range [][]uint64{{0}, {5}, {blockEntries - 1}, {blockEntries}, {n - 1}, {5, 6, blockEntries + 7, n - 2, n - 1}} {
-			r := newReadySet(1)
+			r := NewSet(1)
 			r.shape = shape
 			for seq := range uint64(n) {
-				r.push(&Entry{Seq: seq})
+				r.Push(&Entry{Seq: seq})
 			}
-			v := r.view()
+			v := r.View()
 			for i, seq := range gone {
 				requireRemove(t, &r, Entry{Seq: seq})
-				r.push(&Entry{Seq: uint64(n + i)})
+				r.Push(&Entry{Seq: uint64(n + i)})
 			}
 			want := uint64(0)
 			v.each(func(e Entry) bool {
@@ -231,47 +231,47 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 				return true
 			})
 			require.Equal(t, uint64(n), want)
-			r.check(func(Entry, bool) {})
+			r.Check(func(Entry, bool) {})
 		}
 	}
 }
 
 // A row whose head moves on for ever does not grow.
 func TestReadySetRowIsUsedAgain(t *testing.T) {
-	r, seq := newReadySet(1), uint64(0)
+	r, seq := NewSet(1), uint64(0)
 	for r.shape = largeShape; seq < 20*blockEntries; {
 		seq++
-		r.push(&Entry{Seq: seq})
+		r.Push(&Entry{Seq: seq})
 	}
 	for range 1000 * blockEntries {
 		seq++
-		r.push(&Entry{Seq: seq})
+		r.Push(&Entry{Seq: seq})
 		r.pop()
 	}
-	require.Less(t, cap(r.lines[0].row)+cap(r.lines[0].packed.row), 100)
-	r.check(func(Entry, bool) {})
+	require.Less(t, cap(r.levels[0].blocks)+cap(r.levels[0].packed.blocks), 100)
+	r.Check(func(Entry, bool) {})
 }
 
 // Ten returned in any order come back by seq, before, between and behind what waits.
 func TestReadySetReturnsToItsPlace(t *testing.T) {
 	for _, waiting := range []int{0, 1, blockEntries - 1, blockEntries, blockEntries + 1} {
 		for _, order := range [][]int{{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {9, 8, 7, 6, 5, 4, 3, 2, 1, 0}, {4, 9, 0, 7, 2, 5, 8, 1, 6, 3}} {
-			r := newReadySet(1)
+			r := NewSet(1)
 			for seq := range uint64(10 + waiting) {
-				r.push(&Entry{Seq: seq + 1})
+				r.Push(&Entry{Seq: seq + 1})
 			}
 			var held []Entry
 			for range 10 {
 				held = append(held, r.pop())
 			}
 			for _, i := range order {
-				r.insert(held[i])
+				r.Insert(held[i])
 			}
 			for seq := range uint64(10 + waiting) {
 				require.Equal(t, seq+1, r.pop().Seq)
 			}
 			require.Zero(t, r.n)
-			r.check(func(Entry, bool) {})
+			r.Check(func(Entry, bool) {})
 		}
 	}
 }
@@ -279,13 +279,13 @@ func TestReadySetReturnsToItsPlace(t *testing.T) {
 // The borders of blocks, and the one spare block.
 func TestReadySetBlocks(t *testing.T) {
 	for _, n := range []int{1, blockEntries - 1, blockEntries, blockEntries + 1, 2 * blockEntries, 3*blockEntries + 1} {
-		r, p := newReadySet(2), plainReadySet{}
+		r, p := NewSet(2), plainReadySet{}
 		seq := uint64(0)
 		for round := range 3 {
 			for range n {
 				seq++
 				e := Entry{Seq: seq, Level: uint8(seq % 2), Size: 3}
-				r.push(&e)
+				r.Push(&e)
 				p = append(p, e)
 			}
 			keep := round % 2
@@ -298,33 +298,33 @@ func TestReadySetBlocks(t *testing.T) {
 }
 
 func TestReadySetLevels(t *testing.T) {
-	r := newReadySet(model.MaxPriorities)
+	r := NewSet(model.MaxPriorities)
 	for l := range model.MaxPriorities {
-		r.push(&Entry{Seq: uint64(l + 1), Level: uint8(l)})
-		require.Equal(t, l, r.top())
+		r.Push(&Entry{Seq: uint64(l + 1), Level: uint8(l)})
+		require.Equal(t, l, r.Top())
 	}
 	for l := model.MaxPriorities - 1; l >= 0; l-- {
 		require.Equal(t, uint8(l), r.pop().Level)
 	}
 	require.Panics(t, func() { r.pop() })
 	// A level is occupied by what was returned too.
-	r.insert(Entry{Seq: 1, Level: 200})
-	require.Equal(t, 200, r.top())
+	r.Insert(Entry{Seq: 1, Level: 200})
+	require.Equal(t, 200, r.Top())
 	r.pop()
 	require.Equal(t, [4]uint64{}, r.occupied)
 }
 
 // each stops when it is told to.
 func TestReadySetEachStops(t *testing.T) {
-	r := newReadySet(2)
+	r := NewSet(2)
 	for seq := range uint64(6) {
-		r.push(&Entry{Seq: seq + 1, Level: uint8(seq % 2)})
+		r.Push(&Entry{Seq: seq + 1, Level: uint8(seq % 2)})
 	}
 	back := r.pop()
-	r.insert(back)
+	r.Insert(back)
 	for n := 1; n <= 6; n++ {
 		seen := 0
-		r.each(func(Entry) bool {
+		r.Each(func(Entry) bool {
 			seen++
 			return seen < n
 		})

@@ -27,10 +27,10 @@ import (
 //
 // So messages may come again, and none is missing.
 type Salvager struct {
-	M       *Machine // the machine, as far as it has come
-	lost    bool
-	known   model.QueueID            // queues with this id or a higher one were declared after the loss, so the id may mean another queue
-	certain map[model.QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
+	M        *Machine // the machine, as far as it has come
+	afterGap bool
+	known    model.QueueID            // queues with this id or a higher one were declared after the loss, so the id may mean another queue
+	certain  map[model.QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
 
 	applied uint64   // sequence of the last command
 	later   *Machine // what was declared at the newest checkpoint, if only that section of it can be read
@@ -47,7 +47,7 @@ func NewSalvager() *Salvager {
 
 // BeginGap says that a range of the log is missing from here on.
 func (s *Salvager) BeginGap() {
-	if s.lost {
+	if s.afterGap {
 		return
 	}
 	if s.later != nil && s.applied < s.since {
@@ -55,7 +55,7 @@ func (s *Salvager) BeginGap() {
 	} else {
 		s.since = 0
 	}
-	s.lost = true
+	s.afterGap = true
 	s.known = s.M.Topology.NextID()
 	s.certain = make(map[model.QueueID]uint64)
 	for _, q := range s.M.Order {
@@ -64,22 +64,22 @@ func (s *Salvager) BeginGap() {
 			a.count += epochsLost
 		}
 	}
-	s.spare()
+	s.suspend()
 	_ = s.M.unpace(nil) // nothing dies now, so nothing is freed
 	s.requeueSteps()
 }
 
-// spare keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been delivered,
+// suspend keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been delivered,
 // so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold may be
 // beyond their limits.
-func (s *Salvager) spare() {
+func (s *Salvager) suspend() {
 	t := s.M.Topology.Clone()
 	for _, q := range s.M.Order {
-		if def := q.Def; !q.spares && def.ID != model.ParkingID {
+		if def := q.Def; !q.salvaging && def.ID != model.ParkingID {
 			t.MarkUpdated(def)
 		}
-		q.spares = true
-		q.roster.stop()
+		q.salvaging = true
+		q.consumers.stop()
 	}
 	s.M.Topology = t
 }
@@ -123,7 +123,7 @@ func (s *Salvager) adopt() {
 }
 
 // stop keeps all consumers from getting more.
-func (r *roster) stop() {
+func (r *consumerSet) stop() {
 	for _, c := range r.all {
 		c.prefetch = 0
 		r.fix(c)
@@ -140,37 +140,37 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
 	at := model.Instant(r.Uint64())
-	if s.lost {
+	if s.afterGap {
 		s.M.Now = max(s.M.Now, at+s.M.Ahead)
 		if kind.HoldsMessage() {
-			return s.bring(kind, ref, cmd, r, out)
+			return s.salvageMessages(kind, ref, cmd, r, out)
 		}
 		if kind == model.CmdRecall {
 			for _, c := range decodeRecalls(&r) {
-				if q := s.M.at(c.Queue); q != nil {
+				if q := s.M.queue(c.Queue); q != nil {
 					out = q.recall(c, out) // else an ack of all deliveries up to a tag would include these
-					q.roster.stop()
-					out = s.M.touch(q, out)
+					q.consumers.stop()
+					out = s.M.advance(q, out)
 				}
 			}
 			return 0, out
 		}
-		if !s.heeds(kind, r) || s.applied < s.since && kind.ChangesTopology() {
+		if !s.applies(kind, r) || s.applied < s.since && kind.ChangesTopology() {
 			return 0, out
 		}
 	}
 	res, out := s.M.Apply(ref, cmd, out)
-	if s.lost && res.Answer.Code == AnswerStale {
+	if s.afterGap && res.Answer.Code == AnswerStale {
 		s.Redelivered++
 	}
-	if s.lost && kind.ChangesTopology() {
-		s.spare() // includes queues that were declared just now
+	if s.afterGap && kind.ChangesTopology() {
+		s.suspend() // includes queues that were declared just now
 	}
 	return res.Kept, out
 }
 
-// heeds reports whether a command without messages is carried out as it is.
-func (s *Salvager) heeds(kind model.CommandKind, r wire.Reader) bool {
+// applies reports whether a command without messages is carried out as it is.
+func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
 	// Others are carried out, or the machine does not know them and panics.
 	//exhaustive:ignore
 	switch kind {
@@ -204,14 +204,14 @@ func (s *Salvager) renew() {
 	}
 }
 
-// bring takes in the messages of a command.
-func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
+// salvageMessages takes in the messages of a command.
+func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	m := s.M
 	// Others bring no message.
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdFlowAdd:
-		return s.bringSteps(ref, cmd, r, out)
+		return s.salvageSteps(ref, cmd, r, out)
 	case model.CmdBlockedEnqueue:
 		r.Uvarint()
 		r.Bool()
@@ -220,7 +220,7 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 		if seq >= s.certain[source] {
 			break
 		}
-		q := m.at(source)
+		q := m.queue(source)
 		if q == nil {
 			break
 		}
@@ -231,13 +231,13 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 		if q.isStep(e) { // it runs again, since its flow would take its removal for a cancel
 			return 0, out
 		}
-		kept, out = s.take(ref, 0, uint32(len(cmd)), r, out)
+		kept, out = s.enqueue(ref, 0, uint32(len(cmd)), r, out)
 		p, _, waits = q.search(seq)
 		if !waits {
 			return kept, out
 		}
 		if kept > 0 && p.State == model.StateDying {
-			_, out = q.moved(seq, r, out)
+			_, out = q.finishDeadLetter(seq, r, out)
 		} else if kept > 0 {
 			q.untrack(p)
 			out = q.cancel(p, out) // its death is in the missing range
@@ -256,7 +256,7 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 				a.Last = c.RunAt
 				a.Fired++
 			}
-			m.schedules.look()
+			m.schedules.refresh()
 		}
 		if c.Outcome != model.OutcomeHere {
 			return 0, out
@@ -264,22 +264,22 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 	case model.CmdTransaction:
 		x := model.DecodeTransaction(&r)
 		mustDecode(kind, r.Done())
-		if q := m.at(x.Ack.Queue); x.Acks && q != nil {
+		if q := m.queue(x.Ack.Queue); x.Acks && q != nil {
 			var code uint64
 			code, out = q.settle(x.Ack, out)
 			if code == AnswerStale {
 				s.Redelivered++
 			}
-			out = m.touch(q, out)
+			out = m.advance(q, out)
 		}
 		for _, c := range x.Republished { // the acked message again: the id that its queues remember is its own
-			if q := m.at(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
+			if q := m.queue(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
 				q.ids.forget(q.keyOf(&x.Parts[c.Part-1].Attributes, x.Parts[c.Part-1].Rest))
 			}
 		}
 		for i := range x.Parts {
 			n := 0
-			n, out = s.take(ref, uint8(i+1), x.Parts[i].Size, x.Parts[i].Targets, out)
+			n, out = s.enqueue(ref, uint8(i+1), x.Parts[i].Size, x.Parts[i].Targets, out)
 			kept += n
 		}
 		return kept, out
@@ -293,7 +293,7 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 			_, out = m.Apply(ref, cmd, out)
 			return 0, out
 		}
-		if q := m.at(c.Queue); !exact && q != nil {
+		if q := m.queue(c.Queue); !exact && q != nil {
 			_, e, there := q.Locate(c.Position)
 			exact = there && e.Ref == c.Ref && e.Part == 0 // in a transaction it could be another message
 		}
@@ -305,10 +305,10 @@ func (s *Salvager) bring(kind model.CommandKind, ref engine.Ref, cmd []byte, r w
 			}
 		}
 		if c.What == model.ChangeEdit { // what was edited is not there, but here it is whole
-			return s.take(ref, 0, uint32(len(cmd)), r, out, c.Queue)
+			return s.enqueue(ref, 0, uint32(len(cmd)), r, out, c.Queue)
 		}
 	}
-	return s.take(ref, 0, uint32(len(cmd)), r, out)
+	return s.enqueue(ref, 0, uint32(len(cmd)), r, out)
 }
 
 // isUncertain reports whether one of the queue ids with which r begins may mean another queue.
@@ -316,10 +316,10 @@ func (s *Salvager) isUncertain(r wire.Reader) bool {
 	return slices.ContainsFunc(model.DecodeTargets(&r), func(id model.QueueID) bool { return id >= s.known })
 }
 
-// take puts a message into its queues. r begins with their ids, and also names more of them. If it is uncertain which queue an id means,
+// enqueue puts a message into its queues. r begins with their ids, and also names more of them. If it is uncertain which queue an id means,
 // the message goes where its exchange sends it now, and else to ParkingQueue. size is that of the command or, for a part, what the queue
 // is to count.
-func (s *Salvager) take(
+func (s *Salvager) enqueue(
 	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...model.QueueID,
 ) (kept int, _ []Effect) {
 	named := slices.Concat(also, model.DecodeTargets(&r))
@@ -354,12 +354,12 @@ func (s *Salvager) take(
 		size = e.UncompressedSize(int(size))
 	}
 	for _, id := range ids {
-		if q := s.M.at(id); q != nil {
-			if s.repeats(q, e.Attributes.IDKey) {
+		if q := s.M.queue(id); q != nil {
+			if s.isDuplicate(q, e.Attributes.IDKey) {
 				q.Count.Duplicates++
 				continue
 			}
-			q.carried.note(&e.Attributes)
+			q.sawAMQP.note(&e.Attributes)
 			q.enqueue(ref, size, &e.Attributes)
 			if q.status != nil {
 				q.track(model.KeyOf([]byte(e.IDText())))
@@ -370,7 +370,7 @@ func (s *Salvager) take(
 			if e.Flags&model.FlagDeaths != 0 {
 				q.relinkDecoded(&e)
 			}
-			out = s.M.touch(q, out)
+			out = s.M.advance(q, out)
 			kept++
 		}
 	}
@@ -387,9 +387,9 @@ func (s *Salvager) route(e *model.Envelope, headers map[string]any) ([]model.Que
 	return s.M.Topology.RouteMessage(&m)
 }
 
-// repeats reports whether a publish with that id is certainly a duplicate: of a message from before the loss, whatever happened to that
+// isDuplicate reports whether a publish with that id is certainly a duplicate: of a message from before the loss, whatever happened to that
 // since.
-func (s *Salvager) repeats(q *Queue, key model.IDKey) bool {
+func (s *Salvager) isDuplicate(q *Queue, key model.IDKey) bool {
 	if key == (model.IDKey{}) || q.Def.Dedup.Window == 0 || q.Def.Dedup.OnDuplicate != model.IgnoreDuplicate {
 		return false
 	}
@@ -405,7 +405,7 @@ func (s *Salvager) repeats(q *Queue, key model.IDKey) bool {
 // priority level, a time or another attribute that a queue acts on are left out.
 func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	r := wire.NewReader(cmd)
-	if s.lost || model.CommandKind(r.Byte()) != model.CmdEnqueue {
+	if s.afterGap || model.CommandKind(r.Byte()) != model.CmdEnqueue {
 		return 0, false
 	}
 	at := model.Instant(r.Uint64()) + s.M.Ahead
@@ -449,7 +449,7 @@ func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string,
 				continue
 			}
 			lost(q.Def.Name, &m)
-			s.M.at(q.Def.ID).roster.stop() // a consumer that held the message has room now
+			s.M.queue(q.Def.ID).consumers.stop() // a consumer that held the message has room now
 			q.untrack(m.Position)
 			out = q.cancel(m.Position, out[:0])
 			for j := range out {

@@ -8,44 +8,44 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// giveBack says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
+// requeueState says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
 // more than one command.
-type giveBack struct {
-	why  returnReason
+type requeueState struct {
+	why  requeueReason
 	from uint64 // the lowest tag
 	done int32  // how many are back
 }
 
 // The values are part of the data format.
-type returnReason byte
+type requeueReason byte
 
 const (
-	returnsNot      returnReason = iota
-	returnsRecalled              // the consumer stays
-	returnsClosed
-	returnsLost // each message has failed once more
+	requeueNone     requeueReason = iota
+	requeueRecalled               // the consumer stays
+	requeueClosed
+	requeueLost // each message has failed once more
 )
 
-func (b giveBack) leaves() bool { return b.why >= returnsClosed }
+func (b requeueState) detaches() bool { return b.why >= requeueClosed }
 
-func (r *roster) returns(c *consumer, back giveBack) {
-	r.returning += int(bit(back.why != returnsNot)) - int(bit(c.back.why != returnsNot))
-	c.back = back
+func (r *consumerSet) setRequeue(c *consumer, back requeueState) {
+	r.requeueing += int(bit(back.why != requeueNone)) - int(bit(c.requeue.why != requeueNone))
+	c.requeue = back
 	r.fix(c)
 }
 
 // detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. In a paced
 // machine that is left to touch.
 func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect {
-	c := q.roster.find(id)
-	if c == nil || c.back.leaves() {
+	c := q.consumers.find(id)
+	if c == nil || c.requeue.detaches() {
 		return out
 	}
 	q.endHolds(id, 0, lastTag)
 	c.prefetch = 0
-	q.roster.returns(c, giveBack{why: returnsClosed + returnReason(bit(failed))})
+	q.consumers.setRequeue(c, requeueState{why: requeueClosed + requeueReason(bit(failed))})
 	if q.share == 0 {
-		out = q.takeBack(c, math.MaxInt, out)
+		out = q.requeueDeliveries(c, math.MaxInt, out)
 	}
 	return out
 }
@@ -54,44 +54,44 @@ func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect 
 // taken everything, and has its full prefetch again. A consumer without a prefetch stays so.
 func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	q.endHolds(r.Consumer, r.From, lastTag)
-	c := q.roster.find(r.Consumer)
-	if c == nil || c.back.why != returnsNot {
+	c := q.consumers.find(r.Consumer)
+	if c == nil || c.requeue.why != requeueNone {
 		return out
 	}
 	none := c.newest == model.NoSlot || q.ledger.slots[c.newest].tag < r.From
 	if none && c.prefetch > 0 {
 		c.prefetch = r.FullPrefetch
 	}
-	q.roster.returns(c, giveBack{why: returnsRecalled, from: r.From})
+	q.consumers.setRequeue(c, requeueState{why: requeueRecalled, from: r.From})
 	if none || q.share == 0 {
-		out = q.takeBack(c, math.MaxInt, out)
+		out = q.requeueDeliveries(c, math.MaxInt, out)
 	}
 	return out
 }
 
-// takeBackSome takes back up to so many of the messages that are on their way back.
-func (q *Queue) takeBackSome(most int, out []Effect) []Effect {
+// requeueSome takes back up to so many of the messages that are on their way back.
+func (q *Queue) requeueSome(most int, out []Effect) []Effect {
 	before := q.ledger.n
-	for _, c := range slices.Clone(q.roster.all) {
-		if left := most - (before - q.ledger.n); c.back.why != returnsNot && (left > 0 || c.outstanding == 0) {
-			out = q.takeBack(c, left, out)
+	for _, c := range slices.Clone(q.consumers.all) {
+		if left := most - (before - q.ledger.n); c.requeue.why != requeueNone && (left > 0 || c.outstanding == 0) {
+			out = q.requeueDeliveries(c, left, out)
 		}
 	}
 	return out
 }
 
-// takeBack is takeBackSome for one consumer, whose oldest deliveries come first.
-func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
+// requeueDeliveries is requeueSome for one consumer, whose oldest deliveries come first.
+func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect {
 	s := c.oldest
-	if s != model.NoSlot && q.ledger.slots[s].tag < c.back.from {
+	if s != model.NoSlot && q.ledger.slots[s].tag < c.requeue.from {
 		s = model.NoSlot
-		for t := c.newest; q.ledger.slots[t].tag >= c.back.from; t = q.ledger.slots[t].olderOf {
+		for t := c.newest; q.ledger.slots[t].tag >= c.requeue.from; t = q.ledger.slots[t].prevOfHolder {
 			s = t
 		}
 	}
 	for ; s != model.NoSlot && most > 0; most-- {
-		next := q.ledger.slots[s].newerOf
-		if e := q.ledger.end(s); c.back.why == returnsLost {
+		next := q.ledger.slots[s].nextOfHolder
+		if e := q.ledger.end(s); c.requeue.why == requeueLost {
 			q.noteError(&e, model.ErrorLost)
 			out = q.fail(e, 0, "", out)
 		} else {
@@ -99,31 +99,31 @@ func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
 			q.insertReady(e)
 		}
 		s = next
-		c.back.done++
+		c.requeue.done++
 		q.work++
 	}
 	if s != model.NoSlot {
 		return out
 	}
-	return q.allBack(c, out)
+	return q.finishRequeue(c, out)
 }
 
-// allBack completes a detach or a recall. A consumer that stays was sent more than it can use. So its new prefetch is the number of
+// finishRequeue completes a detach or a recall. A consumer that stays was sent more than it can use. So its new prefetch is the number of
 // messages that it works on, and half the number that came back, at least one.
-func (q *Queue) allBack(c *consumer, out []Effect) []Effect {
-	back, less := c.back, int32(0)
+func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
+	back, less := c.requeue, int32(0)
 	if back.done > 0 {
 		less = max(c.prefetch-c.outstanding-(back.done+1)/2, 0)
 	}
 	c.prefetch -= less
-	q.roster.returns(c, giveBack{})
-	if !back.leaves() {
+	q.consumers.setRequeue(c, requeueState{})
+	if !back.detaches() {
 		return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.id, Tag: back.from, Seq: uint64(less)})
 	}
-	q.roster.detach(c)
-	q.retire(c)
-	if c.counts() {
-		out = q.left(out)
+	q.consumers.detach(c)
+	q.deactivate(c)
+	if c.receives() {
+		out = q.consumerLeft(out)
 	}
 	return out
 }
@@ -132,7 +132,7 @@ func (q *Queue) allBack(c *consumer, out []Effect) []Effect {
 // consumers with room.
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	for _, c := range list {
-		if q := m.at(c.Queue); q != nil {
+		if q := m.queue(c.Queue); q != nil {
 			out = q.recall(c, out)
 			if q.share > 0 {
 				m.arm(q) // or the tick would come here only on replicas with an early timer
@@ -141,15 +141,15 @@ func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	}
 	out = m.tick(out)
 	for _, c := range list {
-		if q := m.at(c.Queue); q != nil {
-			out = m.touch(q, out)
+		if q := m.queue(c.Queue); q != nil {
+			out = m.advance(q, out)
 		}
 	}
 	return out
 }
 
-// rest makes e ready after a pause, at its old place.
-func (q *Queue) rest(e Entry, pause time.Duration) {
+// requeueAfter makes e ready after a pause, at its old place.
+func (q *Queue) requeueAfter(e Entry, pause time.Duration) {
 	if pause <= 0 {
 		q.insertReady(e)
 		return

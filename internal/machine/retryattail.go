@@ -7,7 +7,7 @@ import (
 )
 
 // A message has a number and a seq. The number, by arrival, names it to the outside and in the ids that the queue remembers. The seq
-// orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.first then keeps the
+// orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.number then keeps the
 // number. Seqs and numbers come from one row, so the number of a message is never the seq of another.
 
 // toTail gives e, whose pause is over, a place behind all messages that are here, if Backoff.AtTail is set. A message that was never
@@ -18,23 +18,23 @@ func (q *Queue) toTail(e Entry) Entry {
 		return e
 	}
 	x := q.optionalOf(e)
-	q.forget(e)
-	x.first = cmp.Or(x.first, e.Seq)
+	q.dropOptional(e)
+	x.number = cmp.Or(x.number, e.Seq)
 	e.Seq = q.NextSeq
-	e.hasOptional = true
+	e.HasOptional = true
 	x.seq = e.Seq
 	q.NextSeq++
 	q.setOptional(x)
-	q.names(x)
+	q.noteSeq(x)
 	return e
 }
 
 // number returns the number of e.
 func (q *Queue) number(e Entry) uint64 {
-	if q.tailed == 0 {
+	if q.renumbered == 0 {
 		return e.Seq
 	}
-	return cmp.Or(q.optionalOf(e).first, e.Seq)
+	return cmp.Or(q.optionalOf(e).number, e.Seq)
 }
 
 // renumbered is a message whose seq is not its number.
@@ -48,18 +48,18 @@ func (q *Queue) seqOf(number uint64) uint64 {
 	return number
 }
 
-// nameAll calls names for all messages.
-func (q *Queue) nameAll() {
-	if q.tailed == 0 {
+// noteSeqs calls names for all messages.
+func (q *Queue) noteSeqs() {
+	if q.renumbered == 0 {
 		return
 	}
 	for x := range btree.All(q.optionals) {
-		q.names(x)
+		q.noteSeq(x)
 	}
 }
 
-// names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
-func (q *Queue) names(x optional) {
+// noteSeq notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
+func (q *Queue) noteSeq(x optional) {
 	if q.dedup().FindsMessages() {
 		q.ids.noteSeq(x)
 	}

@@ -10,10 +10,10 @@ import (
 func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
 	e.Failures++
 	q.Count.Failed++
-	if !q.spares && model.OverLimit(e.Failures, q.maxRetries(&e)) {
-		return q.kill(e, model.DeadLimit, note, out)
+	if !q.salvaging && model.OverLimit(e.Failures, q.maxRetries(&e)) {
+		return q.deadLetter(e, model.DeadLimit, note, out)
 	}
 	q.bump(&e)
-	q.rest(e, pause)
+	q.requeueAfter(e, pause)
 	return out
 }

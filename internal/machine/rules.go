@@ -100,8 +100,8 @@ func (m *Machine) SetRules(r Rules) {
 	}
 }
 
-// ruled reports whether the snapshot needs the sections that came with RulesJobs.
-func (m *Machine) ruled() bool {
+// hasRulesState reports whether the snapshot needs the sections that came with RulesJobs.
+func (m *Machine) hasRulesState() bool {
 	if m.rules != RulesFirst || m.Topology.HasVersions() || m.senders.used || m.sectioned() {
 		return true
 	}
@@ -119,16 +119,16 @@ const (
 	sendersLayout  = 2 // the senders follow the rules
 	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
 	jobsLayout     = 4 // likewise, and each queue has a jobsView
-	carriedLayout  = 5 // the same, and a message may have properties or further keys
-	checkedLayout  = 6 // as jobsLayout, a byte says whether it is carriedLayout too, and the flows are checked, see graph.checked
+	amqpLayout     = 5 // the same, and a message may have properties or further keys
+	checkedLayout  = 6 // as jobsLayout, a byte says whether it is amqpLayout too, and the flows are checked, see graph.checked
 )
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
 	case m.hasCheckedFlows():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.carried)), m.senders.used)
-	case bool(m.carried):
-		dst = wire.AppendBool(append(dst, carriedLayout, byte(m.rules)), m.senders.used)
+		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
+	case bool(m.sawAMQP):
+		dst = wire.AppendBool(append(dst, amqpLayout, byte(m.rules)), m.senders.used)
 	case jobs:
 		dst = wire.AppendBool(append(dst, jobsLayout, byte(m.rules)), m.senders.used)
 	case sectioned:
@@ -153,9 +153,9 @@ func (m *Machine) readRules(r *wire.Reader) error {
 	m.rules = rules
 	m.readsSections = layout >= sectionsLayout
 	m.readsJobs = layout >= jobsLayout
-	m.carried = layout == carriedLayout
+	m.sawAMQP = layout == amqpLayout
 	if layout == checkedLayout {
-		m.carried = carried(r.Bool())
+		m.sawAMQP = amqpFlag(r.Bool())
 	}
 	if layout == sendersLayout || m.readsSections && r.Bool() {
 		m.senders.decode(r)

@@ -22,10 +22,10 @@ import (
 //  4. Last < Due, if Due is known.
 //  5. Last is set if and only if a run was counted.
 type schedules struct {
-	all    []*model.ScheduleState
-	next   model.Instant // by the time of the machine
-	offset model.Instant // Clock.Offset
-	dated  bool          // one of them waits for a time of day
+	all          []*model.ScheduleState
+	next         model.Instant // by the time of the machine
+	offset       model.Instant // Clock.Offset
+	waitsForWall bool          // one of them waits for a time of day
 }
 
 // Schedule returns the state of a schedule; nil if there is none. It belongs to the machine, which changes it in place.
@@ -60,7 +60,7 @@ func (g *schedules) follow(t *topology.Topology, now model.Instant, out []Effect
 		}
 	}
 	slices.SortFunc(g.all, func(a, b *model.ScheduleState) int { return cmp.Compare(a.ID, b.ID) })
-	g.look()
+	g.refresh()
 	return out
 }
 
@@ -69,8 +69,8 @@ func dueEffect(a *model.ScheduleState) Effect {
 	return Effect{Kind: EffectScheduleDue, Seq: uint64(a.ID), At: a.Due}
 }
 
-// ask asks the broker about all schedules that are due.
-func (g *schedules) ask(now model.Instant, out []Effect) []Effect {
+// askDue asks the broker about all schedules that are due.
+func (g *schedules) askDue(now model.Instant, out []Effect) []Effect {
 	if g.next == 0 || g.next > now {
 		return out
 	}
@@ -80,19 +80,19 @@ func (g *schedules) ask(now model.Instant, out []Effect) []Effect {
 			out = append(out, dueEffect(a))
 		}
 	}
-	g.look()
+	g.refresh()
 	return out
 }
 
-// look computes next and dated.
-func (g *schedules) look() {
+// refresh computes next and dated.
+func (g *schedules) refresh() {
 	g.next = 0
-	g.dated = false
+	g.waitsForWall = false
 	for _, a := range g.all {
 		if a.Asked || a.Due == model.Never {
 			continue
 		}
-		g.dated = g.dated || a.Cron != ""
+		g.waitsForWall = g.waitsForWall || a.Cron != ""
 		if at := a.Due - a.Wall(g.offset); g.next == 0 || at < g.next {
 			g.next = at
 		}
@@ -109,8 +109,8 @@ func (g *schedules) lead(out []Effect) []Effect {
 	return out
 }
 
-// fire carries out a CmdScheduleRun. It does nothing if the command is about another time than the one that is due, or comes too early.
-func (m *Machine) fire(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+// runSchedule carries out a CmdScheduleRun. It does nothing if the command is about another time than the one that is due, or comes too early.
+func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	c := model.DecodeScheduleRun(r)
 	if c.Outcome == model.OutcomeHere {
 		mustDecode(model.CmdScheduleRun, r.Err())
@@ -124,7 +124,7 @@ func (m *Machine) fire(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	var res Applied
 	if c.Outcome == model.OutcomeHere {
 		var refused []Refusal
-		refused, out = m.refusing(nil, dying{}, size, *r, out)
+		refused, out = m.fullTargets(nil, dying{}, size, *r, out)
 		if len(refused) > 0 {
 			return Applied{Answer: refusedAnswer(0, refused)}, out
 		}
@@ -150,8 +150,8 @@ func (m *Machine) fire(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	a.Due = c.Next
 	a.Asked = false
 	a.Back = false
-	m.schedules.look()
-	return res, m.schedules.ask(m.Now, out)
+	m.schedules.refresh()
+	return res, m.schedules.askDue(m.Now, out)
 }
 
 // AppendTo encodes the state for a snapshot, behind the topology: for each schedule by ascending id since, due, asked, last, fired,
@@ -186,6 +186,6 @@ func decodeScheduleStates(r *wire.Reader, t *topology.Topology, offset model.Ins
 			r.Fail()
 		}
 	}
-	g.look()
+	g.refresh()
 	return g
 }

@@ -474,7 +474,7 @@ func (s *script) amend(a *scriptArgs) {
 	e := s.entry(a.word(1), id)
 	c := model.Change{Queue: id, Position: model.Position{Seq: e.Seq}, Ref: e.Ref}
 	if q := s.m.Queues[id]; q != nil {
-		c.Position.Seq = q.number(Entry{Seq: e.Seq, hasOptional: q.optionals != nil})
+		c.Position.Seq = q.number(Entry{Seq: e.Seq, HasOptional: q.optionals != nil})
 	}
 	for ref, name := range s.messages {
 		if name == a.value["read"] {
@@ -638,7 +638,7 @@ func (s *script) death(name string, reason model.DeathReason, note string, at mo
 // show says what q holds, in the order in which it would be served.
 func (s *script) show(q *Queue) {
 	var ready []string
-	q.ready.each(func(e Entry) bool {
+	q.ready.Each(func(e Entry) bool {
 		text := s.messages[e.Ref] + counts(e.Deliveries, 0, e.Failures)
 		if q.Def.Priorities > 1 {
 			text = fmt.Sprintf("%d:%s", e.Level, text)
@@ -649,11 +649,11 @@ func (s *script) show(q *Queue) {
 	// each goes from the lowest level; what is served first stands first here.
 	slices.SortStableFunc(ready, func(a, b string) int { return s.level(b) - s.level(a) })
 	s.say("%s", strings.TrimSpace("ready: "+strings.Join(ready, ", ")))
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		text := fmt.Sprintf("%s holds %d of %d:", s.consumerName(c.id), c.outstanding, c.prefetch)
-		for slot := c.oldest; slot != model.NoSlot; slot = q.ledger.slots[slot].newerOf {
-			ln := q.ledger.slots[slot]
-			text += fmt.Sprintf(" %s(%d)", s.messages[ln.Ref], ln.tag)
+		for slot := c.oldest; slot != model.NoSlot; slot = q.ledger.slots[slot].nextOfHolder {
+			dv := q.ledger.slots[slot]
+			text += fmt.Sprintf(" %s(%d)", s.messages[dv.Ref], dv.tag)
 		}
 		if q.singleActive.active == c {
 			text += " active"
@@ -681,8 +681,8 @@ func (s *script) show(q *Queue) {
 	if c.Rejected+c.Evicted > 0 {
 		s.say("rejected %d evicted %d", c.Rejected, c.Evicted)
 	}
-	if q.turns != (turns{}) {
-		s.say("turns given %d over %d stalled %v", q.turns.given, q.turns.over, q.turns.stalled)
+	if q.blocked != (blockedPublishes{}) {
+		s.say("turns given %d over %d stalled %v", q.blocked.given, q.blocked.over, q.blocked.stalled)
 	}
 	if c.Cancelled+c.Replayed > 0 {
 		s.say("cancelled %d replayed %d", c.Cancelled, c.Replayed)

@@ -46,7 +46,7 @@ func (m *Machine) seal(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	}
 	mustDecode(model.CmdSeal, r.Done())
 	for _, s := range seals {
-		q := m.at(s.Queue)
+		q := m.queue(s.Queue)
 		if q == nil || q.Revision != s.Revision {
 			return engine.Answer{Code: AnswerStale}, out
 		}
@@ -113,10 +113,10 @@ func (m *Machine) unseal(r *wire.Reader, out []Effect) []Effect {
 // Sealed reports whether a deletion with conditions has sealed q.
 func (q *Queue) Sealed() bool { return q.sealed != 0 }
 
-// takesNone reports whether q is sealed against messages.
-func (q *Queue) takesNone() bool { return q.sealed&model.OnlyEmpty != 0 }
+// sealedForPublish reports whether q is sealed against messages.
+func (q *Queue) sealedForPublish() bool { return q.sealed&model.OnlyEmpty != 0 }
 
 // holdsPublishes reports whether a publish must wait for a seal, or for the publishes that did. Only a change ends a seal.
 func (q *Queue) holdsPublishes() bool {
-	return q.takesNone() || q.turns.over < q.turns.given && q.Revision > 0 && q.rules >= RulesSeals
+	return q.sealedForPublish() || q.blocked.over < q.blocked.given && q.Revision > 0 && q.rules >= RulesSeals
 }

@@ -52,7 +52,7 @@ func (q *Queue) elect(out []Effect) []Effect {
 	q.singleActive.count++
 	q.singleActive.active = c
 	c.standby = false
-	q.roster.fix(c)
+	q.consumers.fix(c)
 	return append(out, Effect{Kind: EffectActive, Queue: q.Def.ID, Consumer: c.id, Seq: q.Epoch()})
 }
 
@@ -62,7 +62,7 @@ func (q *Queue) candidate() (best *consumer) {
 	if q.singleActive.count == math.MaxUint32 {
 		return nil
 	}
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		if !c.pull && c.prefetch > 0 && (best == nil || c.priority > best.priority) {
 			best = c
 		}
@@ -70,8 +70,8 @@ func (q *Queue) candidate() (best *consumer) {
 	return best
 }
 
-// retire is called for a consumer that is cancelled, or is detached and holds nothing any more.
-func (q *Queue) retire(c *consumer) {
+// deactivate is called for a consumer that is cancelled, or is detached and holds nothing any more.
+func (q *Queue) deactivate(c *consumer) {
 	if q.singleActive.active == c {
 		q.singleActive.active = nil
 	}
@@ -79,7 +79,7 @@ func (q *Queue) retire(c *consumer) {
 
 // onlyActiveHolds reports whether no consumer on standby holds a message, other than a cancelled one or that of Get.
 func (q *Queue) onlyActiveHolds() bool {
-	return !slices.ContainsFunc(q.roster.all, func(c *consumer) bool { return c.standby && c.counts() && c.outstanding > 0 })
+	return !slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.standby && c.receives() && c.outstanding > 0 })
 }
 
 func (q *Queue) checkSingleActive() {
@@ -89,7 +89,7 @@ func (q *Queue) checkSingleActive() {
 		return
 	}
 	active := 0
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		invariant.Check(c.standby == (c != a.active), "queue 14: consumer %x is on standby: %v", c.id, c.standby)
 		if c == a.active {
 			active++
@@ -100,7 +100,7 @@ func (q *Queue) checkSingleActive() {
 		invariant.Check(q.candidate() == nil, "queue 14: no consumer is active, and there is a candidate")
 		return
 	}
-	invariant.Check(active == 1 && a.active.counts() && a.count > 0, "queue 14: consumer %x is active, by change %d", a.active.id, a.count)
+	invariant.Check(active == 1 && a.active.receives() && a.count > 0, "queue 14: consumer %x is active, by change %d", a.active.id, a.count)
 }
 
 // appendSingleActive appends the count, and the index of the active consumer in roster.all, from 1; 0: none.
@@ -108,7 +108,7 @@ func (q *Queue) appendSingleActive(dst []byte) []byte {
 	if !q.Def.SingleActiveConsumer {
 		return dst
 	}
-	place := slices.Index(q.roster.all, q.singleActive.active) + 1
+	place := slices.Index(q.consumers.all, q.singleActive.active) + 1
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(q.singleActive.count)), uint64(place))
 }
 
@@ -120,7 +120,7 @@ func (q *Queue) decodeSingleActive(r *wire.Reader) {
 	a := &q.singleActive
 	a.count = model.DecodeUint32(r)
 	place := r.Uvarint()
-	for _, c := range q.roster.all {
+	for _, c := range q.consumers.all {
 		c.standby = true
 	}
 	if place == 0 {
@@ -129,10 +129,10 @@ func (q *Queue) decodeSingleActive(r *wire.Reader) {
 		}
 		return
 	}
-	if place > uint64(len(q.roster.all)) || a.count == 0 || !q.roster.all[place-1].counts() {
+	if place > uint64(len(q.consumers.all)) || a.count == 0 || !q.consumers.all[place-1].receives() {
 		r.Fail()
 		return
 	}
-	a.active = q.roster.all[place-1]
+	a.active = q.consumers.all[place-1]
 	a.active.standby = false
 }

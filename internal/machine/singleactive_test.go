@@ -32,9 +32,9 @@ func succession(t testing.TB) *single {
 func TestActivationOfNoMachine(t *testing.T) {
 	for name, spoil := range map[string]func(q *Queue){
 		"nobody active":              func(q *Queue) { q.singleActive.active = nil },
-		"one who takes is active":    func(q *Queue) { q.singleActive.active = q.roster.all[2] },
+		"one who takes is active":    func(q *Queue) { q.singleActive.active = q.consumers.all[2] },
 		"active without activations": func(q *Queue) { q.singleActive.count = 0 },
-		"another has the loan":       func(q *Queue) { q.singleActive.active = q.roster.all[1] },
+		"another has the loan":       func(q *Queue) { q.singleActive.active = q.consumers.all[1] },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := succession(t)
@@ -46,7 +46,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 	idle := newSingle(t, model.Settings{SingleActiveConsumer: true})
 	idle.attach(1, 1)
 	idle.attach(2, 0)
-	idle.q.singleActive.active = idle.q.roster.all[1]
+	idle.q.singleActive.active = idle.q.consumers.all[1]
 	_, err := DecodeMachine(idle.m.AppendTo(nil), func(engine.Ref) {})
 	require.Error(t, err, "one who takes is active, and nobody has a loan")
 	good := succession(t).m.AppendTo(nil)

@@ -13,7 +13,7 @@ import (
 //
 //	version   1 byte: 1, without the sections in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
 //	          16 if there is something in the section for clusters, 32 while the machine is paced, 64 see Machine.extended, and
-//	          128 for the sections in braces, see Machine.ruled
+//	          128 for the sections in braces, see Machine.hasRulesState
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -34,7 +34,7 @@ import (
 //	          status    with Settings.Status: see statuses.write
 //	          {errors   count, then by number: number, text}
 //	          jobs      see jobsView.write; only with jobsLayout
-//	          ready     count of levels, then by level: level, count, then by seq a chain, see appendLink
+//	          ready     count of levels, then by level: level, count, then by seq a chain, see appendDelta
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note
 //	          consumers count, then by attachment: id, prefetch, priority, flags, lastTag, turn
@@ -95,7 +95,7 @@ func appendEntry(dst []byte, e *Entry) []byte {
 	dst = wire.AppendUvarint(dst, uint64(e.Ref))
 	dst = wire.AppendVarint(dst, int64(e.Arrived))
 	dst = wire.AppendUvarint(dst, uint64(e.Size))
-	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|bit(e.Part != 0)<<1|bit(e.hasOptional))
+	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|bit(e.Part != 0)<<1|bit(e.HasOptional))
 	if e.Part != 0 {
 		dst = wire.AppendUvarint(dst, uint64(e.Part))
 	}
@@ -127,13 +127,13 @@ type View struct {
 type queueView struct {
 	head      []byte
 	optionals *btree.Tree[optional]
-	ids       [2]*btree.Tree[remembered] // of Dedup, of the inbox
+	ids       [2]*btree.Tree[idEntry] // of Dedup, of the inbox
 	status    *statuses
 	errors    *btree.Tree[lastError]
 	jobs      jobsView
-	groups    *btree.Tree[seat]
+	groups    *btree.Tree[groupPosition]
 	order     []byte // of the message groups
-	ready     readyView
+	ready     ReadyView
 	delayed   *btree.Tree[delayed]
 	dying     *btree.Tree[dying]
 	tail      []byte
@@ -143,7 +143,7 @@ type queueView struct {
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), ruled: m.ruled(), sectioned: m.sectioned(), jobs: m.hasJobState()}
+	v := &View{timed: m.timed(), ruled: m.hasRulesState(), sectioned: m.sectioned(), jobs: m.hasJobState()}
 	v.queues = make([]queueView, 0, len(m.Order))
 	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
@@ -203,7 +203,7 @@ func (m *Machine) appendDeclared(dst []byte) []byte {
 }
 
 func (q *Queue) view(ruled bool) queueView {
-	v := queueView{ready: q.ready.view(), status: q.status.view(), jobs: q.viewJobs(), sections: q.viewSections()}
+	v := queueView{ready: q.ready.View(), status: q.status.view(), jobs: q.viewJobs(), sections: q.viewSections()}
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
 	}
@@ -211,19 +211,19 @@ func (q *Queue) view(ruled bool) queueView {
 	for _, n := range q.counters() {
 		v.head = wire.AppendUvarint(v.head, *n)
 	}
-	v.head = wire.AppendUvarint(v.head, q.roster.turn)
+	v.head = wire.AppendUvarint(v.head, q.consumers.deliveries)
 	v.head = q.throttle.appendTo(v.head, q.Def.Rate)
-	v.head = q.appendLifetime(q.turns.appendTo(v.head))
+	v.head = q.appendLifetime(q.blocked.appendTo(v.head))
 	if q.optionals != nil {
 		v.optionals = btree.Clone(q.optionals)
 	}
-	v.ids = [...]*btree.Tree[remembered]{q.ids.view(), q.inbox.view()}
+	v.ids = [...]*btree.Tree[idEntry]{q.ids.view(), q.inbox.view()}
 	if q.lastErrors != nil {
 		v.errors = btree.Clone(q.lastErrors)
 	}
 	v.order = q.groups.head(nil)
 	if !q.groups.isEmpty() {
-		v.groups = btree.Clone(q.groups.seats)
+		v.groups = btree.Clone(q.groups.positions)
 	}
 	if q.delayed != nil {
 		v.delayed = btree.Clone(q.delayed)
@@ -231,17 +231,17 @@ func (q *Queue) view(ruled bool) queueView {
 	if q.dying != nil {
 		v.dying = btree.Clone(q.dying)
 	}
-	v.tail = wire.AppendUvarint(v.tail, uint64(len(q.roster.all)))
-	for _, c := range q.roster.all {
+	v.tail = wire.AppendUvarint(v.tail, uint64(len(q.consumers.all)))
+	for _, c := range q.consumers.all {
 		v.tail = wire.AppendUvarint(v.tail, uint64(c.id))
 		v.tail = wire.AppendUvarint(v.tail, uint64(c.prefetch))
 		v.tail = wire.AppendVarint(v.tail, int64(c.priority))
 		v.tail = append(v.tail, c.flags())
 		v.tail = wire.AppendUvarint(v.tail, c.lastTag)
-		v.tail = wire.AppendUvarint(v.tail, c.turn)
+		v.tail = wire.AppendUvarint(v.tail, c.lastServed)
 	}
 	v.tail = q.appendSingleActive(v.tail)
-	v.tail = q.appendLoans(v.tail)
+	v.tail = q.appendUnacked(v.tail)
 	if ruled {
 		v.tail = q.holds.appendTo(v.tail)
 	}
@@ -283,7 +283,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				buf = wire.AppendUvarint(buf, x.seq)
 				buf = wire.AppendVarint(buf, int64(x.ttl))
 				buf = wire.AppendVarint(buf, int64(x.start))
-				buf = wire.AppendUvarint(wire.AppendString(buf, x.group), x.first)
+				buf = wire.AppendUvarint(wire.AppendString(buf, x.group), x.number)
 				if v.timed {
 					buf = wire.AppendBool(buf, x.timed)
 				}
@@ -292,7 +292,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		}
 		buf = append(buf, q.order...)
 		if q.groups != nil {
-			btree.Ascend(q.groups, func(s seat) bool {
+			btree.Ascend(q.groups, func(s groupPosition) bool {
 				buf = wire.AppendString(wire.AppendUvarint(buf, s.turn), s.group.name)
 				return room()
 			})
@@ -300,7 +300,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		for _, ids := range q.ids {
 			buf = wire.AppendUvarint(buf, uint64(btree.Len(ids)))
 			if ids != nil {
-				btree.Ascend(ids, func(id remembered) bool {
+				btree.Ascend(ids, func(id idEntry) bool {
 					buf = id.appendTo(buf, v.ruled)
 					return room()
 				})
@@ -321,7 +321,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		if v.jobs {
 			q.jobs.write(&buf, room)
 		}
-		buf = q.ready.write(buf, q.moved, func(b []byte) ([]byte, bool) {
+		buf = q.ready.Write(buf, q.moved, func(b []byte) ([]byte, bool) {
 			buf = b
 			more := room()
 			return buf, more
@@ -361,20 +361,20 @@ func (v *View) Write(emit func(piece []byte) error) error {
 	return failed
 }
 
-func (q *Queue) appendLoans(dst []byte) []byte {
+func (q *Queue) appendUnacked(dst []byte) []byte {
 	l := &q.ledger
-	index := make(map[model.ConsumerID]int, len(q.roster.all))
-	for i, c := range q.roster.all {
+	index := make(map[model.ConsumerID]int, len(q.consumers.all))
+	for i, c := range q.consumers.all {
 		index[c.id] = i
 	}
 	one := func(s model.SlotID) {
-		ln := l.slots[s]
+		dv := l.slots[s]
 		dst = wire.AppendUvarint(dst, uint64(s))
-		dst = wire.AppendUvarint(dst, uint64(index[ln.holder.id]))
-		dst = wire.AppendUvarint(dst, ln.tag)
-		dst = wire.AppendVarint(dst, int64(ln.deadline))
-		dst = wire.AppendBool(dst, ln.extended)
-		dst = appendEntry(dst, &ln.Entry)
+		dst = wire.AppendUvarint(dst, uint64(index[dv.holder.id]))
+		dst = wire.AppendUvarint(dst, dv.tag)
+		dst = wire.AppendVarint(dst, int64(dv.deadline))
+		dst = wire.AppendBool(dst, dv.extended)
+		dst = appendEntry(dst, &dv.Entry)
 	}
 	dst = wire.AppendUvarint(dst, uint64(len(l.slots)))
 	dst = wire.AppendUvarint(dst, uint64(l.n))

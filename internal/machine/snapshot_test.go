@@ -61,7 +61,7 @@ func TestSnapshotIsComplete(t *testing.T) {
 	require.Equal(t, q.Def, again.Def)
 	require.Equal(t, q.counters(), again.counters())
 	require.Equal(t, q.NextSeq, again.NextSeq)
-	require.Equal(t, q.roster.turn, again.roster.turn)
+	require.Equal(t, q.consumers.deliveries, again.consumers.deliveries)
 	require.Equal(t, q.due(), again.due())
 	require.Equal(t, []int64{q.ready.bytes, q.ledger.bytes, q.delayedBytes, q.dyingBytes},
 		[]int64{again.ready.bytes, again.ledger.bytes, again.delayedBytes, again.dyingBytes})
@@ -120,7 +120,7 @@ func TestSnapshotStreamed(t *testing.T) {
 }
 
 func TestSnapshotSpoilt(t *testing.T) {
-	held := func(q *Queue, i int) *loan {
+	held := func(q *Queue, i int) *delivery {
 		s := q.ledger.oldest
 		for range i {
 			s = q.ledger.slots[s].newer
@@ -128,9 +128,9 @@ func TestSnapshotSpoilt(t *testing.T) {
 		return q.ledger.slots[s]
 	}
 	block := func(q *Queue) []Entry {
-		for i := range q.ready.lines {
-			l := &q.ready.lines[i]
-			open := l.row[l.head:]
+		for i := range q.ready.levels {
+			l := &q.ready.levels[i]
+			open := l.blocks[l.head:]
 			if l.packed != nil {
 				open = append([]*block{l.packed.front}, open...)
 			}
@@ -150,8 +150,8 @@ func TestSnapshotSpoilt(t *testing.T) {
 		"a tag never given":       func(q *Queue) { held(q, 0).tag = held(q, 0).holder.lastTag + 1 },
 		"a tag of zero":           func(q *Queue) { held(q, 0).tag = 0 },
 		"deadlines out of order":  func(q *Queue) { held(q, 0).deadline = held(q, 1).deadline + 1 },
-		"a consumer twice":        func(q *Queue) { q.roster.all[0].id = q.roster.all[1].id },
-		"a prefetch too high":     func(q *Queue) { q.roster.all[0].prefetch = model.MaxPrefetch + 1 },
+		"a consumer twice":        func(q *Queue) { q.consumers.all[0].id = q.consumers.all[1].id },
+		"a prefetch too high":     func(q *Queue) { q.consumers.all[0].prefetch = model.MaxPrefetch + 1 },
 		"a level too high":        func(q *Queue) { held(q, 0).Level = 3 },
 		"ready out of order":      func(q *Queue) { e := block(q); e[0], e[1] = e[1], e[0] },
 		"a death without reason": func(q *Queue) {

@@ -17,11 +17,11 @@ func (v *View) ReadCopy(r wire.Reader) (*Machine, error) {
 }
 
 // linesOf returns the ready messages of the queue with an index. v may be nil.
-func (v *View) linesOf(queue int) []lineView {
+func (v *View) linesOf(queue int) []fifoView {
 	if v == nil {
 		return nil
 	}
-	return v.queues[queue].ready.lines
+	return v.queues[queue].ready.levels
 }
 
 // blockSharing replaces the blocks of a line that is being decoded by the equal blocks of its source.
@@ -30,8 +30,8 @@ type blockSharing struct {
 	from   int            // where the first of them begins in the packed row; -1: nowhere
 }
 
-func sharingWith(source []lineView, level uint8) blockSharing {
-	if i := slices.IndexFunc(source, func(l lineView) bool { return l.level == level }); i >= 0 {
+func sharingWith(source []fifoView, level uint8) blockSharing {
+	if i := slices.IndexFunc(source, func(l fifoView) bool { return l.level == level }); i >= 0 {
 		return blockSharing{blocks: source[i].packed}
 	}
 	return blockSharing{}
@@ -55,29 +55,29 @@ func (s *blockSharing) push(q *Queue, e *Entry) {
 	if s.from < 0 {
 		return
 	}
-	end, c, n, weight := r.packAll(e.Level), r.lines[e.Level].packed, 0, p.memory()
-	for _, own := range c.row[s.from:end] {
+	end, c, n, weight := r.packAll(e.Level), r.levels[e.Level].packed, 0, p.memory()
+	for _, own := range c.blocks[s.from:end] {
 		weight = weight - own.memory()
 		n = n + own.n
 	}
 	// The count differs if the source had requeued messages between those of the block.
-	if n == p.n && c.row[s.from].first == p.first && c.row[end-1].last == p.last {
-		c.row = slices.Replace(c.row, s.from, end, p)
-		r.weight = r.weight + weight
+	if n == p.n && c.blocks[s.from].first == p.first && c.blocks[end-1].last == p.last {
+		c.blocks = slices.Replace(c.blocks, s.from, end, p)
+		r.levelBytes = r.levelBytes + weight
 	}
 }
 
 // packAll packs the open blocks of a level, and returns the length of its packed row, or -1 if it has no packed section.
-func (r *readySet) packAll(level uint8) int {
-	r.reach(level)
-	l := &r.lines[level]
-	for l.head < len(l.row) {
+func (r *Set) packAll(level uint8) int {
+	r.Grow(level)
+	l := &r.levels[level]
+	for l.head < len(l.blocks) {
 		r.packOld(l)
 	}
 	if l.packed == nil {
 		return -1
 	}
-	return len(l.packed.row)
+	return len(l.packed.blocks)
 }
 
 // relocation returns where another log has a command. nil leaves refs as they are.

@@ -31,11 +31,11 @@ func TestACopySharesTheBacklog(t *testing.T) {
 
 	copied.shift(model.Instant(time.Minute))
 	for _, level := range []int{0, 2} {
-		theirs, own := source.Queues[q[0]].ready.lines[level].packed.row, copied.Queues[q[0]].ready.lines[level].packed.row
+		theirs, own := source.Queues[q[0]].ready.levels[level].packed.blocks, copied.Queues[q[0]].ready.levels[level].packed.blocks
 		theirs = slices.DeleteFunc(slices.Clone(theirs), func(p *packedBlock) bool { return p.n == 1 })
 		require.NotEmpty(t, theirs)
 		for _, p := range theirs {
-			require.True(t, slices.ContainsFunc(own, func(o *packedBlock) bool { return o.n > 1 && &o.links[0] == &p.links[0] }))
+			require.True(t, slices.ContainsFunc(own, func(o *packedBlock) bool { return o.n > 1 && &o.deltas[0] == &p.deltas[0] }))
 		}
 	}
 	require.Equal(t, state, source.AppendTo(nil))

@@ -24,7 +24,7 @@ func decodeEntry(r *wire.Reader, levels int) Entry {
 		r.Fail()
 	}
 	e.Deliveries = uint32(deliveries >> 2)
-	e.hasOptional = deliveries&1 != 0
+	e.HasOptional = deliveries&1 != 0
 	if deliveries&2 != 0 {
 		part := r.Uvarint()
 		if part == 0 || part > model.MaxParts {
@@ -146,13 +146,13 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())
 		}
 		m.arm(q)
-		m.weighLater(q)
+		m.markMemoryStale(q)
 	}
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
-		ruled != m.ruled() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
+		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
 		r.Fail() // a machine would have written another version
 	}
 	m.readsSections = false
@@ -166,7 +166,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []lineView) {
+func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []fifoView) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -174,14 +174,14 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 	for _, n := range q.counters() {
 		*n = r.Uvarint()
 	}
-	q.roster.turn = r.Uvarint()
+	q.consumers.deliveries = r.Uvarint()
 	q.decodeThrottle(r)
-	q.turns = decodeTurns(r)
+	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, own)
 	q.decodeOptionals(r, timed)
 	seated := q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
-	q.nameAll()
+	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
 	if q.status != nil {
 		q.status.decode(r, now)
@@ -202,11 +202,11 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		if q.dedup().EndsWithMessage() && q.ids.has(q.number(e)) {
 			ids++
 		}
-		if e.hasOptional {
+		if e.HasOptional {
 			optionals++
 			if q.optionals == nil || !btree.Has(q.optionals, optional{seq: e.Seq}) {
 				r.Fail()
-				e.hasOptional = false
+				e.HasOptional = false
 			}
 		}
 		if r.Err() == nil {
@@ -223,7 +223,7 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		last := delayed{}
 		for i := range n {
 			d := delayed{at: model.Instant(r.Varint()), Entry: take()}
-			if i > 0 && !byTime(last, d) || q.pausesInGroup(&d.Entry) && !q.charge(&d.Entry) {
+			if i > 0 && !byTime(last, d) || q.backoffHoldsGroup(&d.Entry) && !q.restoreCount(&d.Entry) {
 				r.Fail()
 				return
 			}
@@ -258,24 +258,24 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		flags := r.Byte()
 		c.prefetch = int32(min(prefetch, model.MaxPrefetch))
 		c.lastTag = r.Uvarint()
-		c.turn = r.Uvarint()
-		if prefetch > model.MaxPrefetch || !c.setFlags(flags) || q.roster.find(c.id) != nil {
+		c.lastServed = r.Uvarint()
+		if prefetch > model.MaxPrefetch || !c.setFlags(flags) || q.consumers.find(c.id) != nil {
 			r.Fail()
 			return
 		}
-		q.roster.list(c)
+		q.consumers.add(c)
 	}
 	q.decodeSingleActive(r)
-	q.decodeLoans(r, take)
+	q.decodeUnacked(r, take)
 	if ruled {
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.reseat(seated) || !q.onlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.restorePositions(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
-	for _, c := range q.roster.all {
-		q.roster.fix(c)
+	for _, c := range q.consumers.all {
+		q.consumers.fix(c)
 	}
 }
 
@@ -290,9 +290,9 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 			}
 			x.group = names[string(name)]
 		}
-		x.first = r.Uvarint()
+		x.number = r.Uvarint()
 		x.timed = timed && r.Bool()
-		if len(x.group) > route.MaxNameBytes || x.seq <= last || x.first >= x.seq || x.ttl < model.NoWait || x.ttl > model.MaxDelay ||
+		if len(x.group) > route.MaxNameBytes || x.seq <= last || x.number >= x.seq || x.ttl < model.NoWait || x.ttl > model.MaxDelay ||
 			x == (optional{seq: x.seq}) || x.timed && x.start == 0 {
 			r.Fail()
 			return
@@ -302,7 +302,7 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 	}
 }
 
-func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
+func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 	l := &q.ledger
 	slots := r.Uvarint()
 	loans := r.Count(smallestEntry)
@@ -311,7 +311,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 		r.Fail()
 		return
 	}
-	l.slots = make([]*loan, slots)
+	l.slots = make([]*delivery, slots)
 	type held struct {
 		extension
 		extended bool
@@ -321,7 +321,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 		s, index := r.Uvarint(), r.Uvarint()
 		tag, deadline, extended := r.Uvarint(), model.Instant(r.Varint()), r.Bool()
 		e := take()
-		if s >= slots || !q.charge(&e) || index >= uint64(len(q.roster.all)) || r.Err() != nil || l.slots[s] != nil {
+		if s >= slots || !q.restoreCount(&e) || index >= uint64(len(q.consumers.all)) || r.Err() != nil || l.slots[s] != nil {
 			r.Fail()
 			return
 		}
@@ -334,7 +334,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 				return
 			}
 		}
-		l.slots[s] = &loan{Entry: e, holder: q.roster.all[index], tag: tag, deadline: deadline, extended: extended}
+		l.slots[s] = &delivery{Entry: e, holder: q.consumers.all[index], tag: tag, deadline: deadline, extended: extended}
 		inOrder = append(inOrder, next)
 	}
 	taken := make([]bool, slots)
@@ -362,9 +362,9 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 	}
 	slices.SortFunc(inOrder, func(a, b held) int { return cmp.Compare(l.slots[a.slot].tag, l.slots[b.slot].tag) })
 	for _, h := range inOrder {
-		ln := l.slots[h.slot]
-		newest := ln.holder.newest
-		if ln.tag == 0 || ln.tag > ln.holder.lastTag || newest != model.NoSlot && l.slots[newest].tag == ln.tag {
+		dv := l.slots[h.slot]
+		newest := dv.holder.newest
+		if dv.tag == 0 || dv.tag > dv.holder.lastTag || newest != model.NoSlot && l.slots[newest].tag == dv.tag {
 			r.Fail()
 			return
 		}

@@ -51,7 +51,7 @@ func (q *Queue) decodeJobs(r *wire.Reader) {
 // hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
 // snapshot for its layout, and not take it for a damaged one.
 func (m *Machine) hasJobState() bool {
-	if bool(m.carried) || m.hasCheckedFlows() { // their layouts include jobsLayout
+	if bool(m.sawAMQP) || m.hasCheckedFlows() { // their layouts include jobsLayout
 		return true
 	}
 	for def := range m.Topology.Queues {

@@ -51,12 +51,12 @@ func (m *Machine) Split(now model.Instant, groups int) []Piece {
 		home := homes[q.Def.ID]
 		q.Revision = t.Revision(q.Def.ID)
 		q.timer = 0
-		q.scaled = scaled{}
+		q.memory = trackedMemory{}
 		home.senders.used = m.senders.used // its messages may have stamps whose windows are forgotten
-		home.carried = m.carried
+		home.sawAMQP = m.sawAMQP
 		home.add(q)
 		home.arm(q)
-		home.weighLater(q)
+		home.markMemoryStale(q)
 	}
 	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
 		if w, _ := e.Value.(*window); homes[w.queue] != nil { // else the queue is deleted

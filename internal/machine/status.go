@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// mostWhere is how many queues the outcome of a dead message names at most.
-const mostWhere = 64
+// maxOutcomeQueues is how many queues the outcome of a dead message names at most.
+const maxOutcomeQueues = 64
 
 // statuses is what a queue with a StatusMemory knows by id. Elements never change in place, so that a snapshot can share the trees.
 //
@@ -39,10 +39,10 @@ type present struct {
 
 // tracked is a message that is in its queue.
 type tracked struct {
-	number uint64
-	key    model.IDKey
-	lent   model.Instant // when it was last delivered; 0: never
-	slot   model.SlotID  // of that delivery
+	number      uint64
+	key         model.IDKey
+	deliveredAt model.Instant // when it was last delivered; 0: never
+	slot        model.SlotID  // of that delivery
 }
 
 // outcome is what is remembered of a message that has left its queue.
@@ -113,17 +113,17 @@ func (q *Queue) track(key model.IDKey) {
 	}
 }
 
-// trackLoan notes that e is unacked, in a slot.
-func (q *Queue) trackLoan(e *Entry, slot model.SlotID) {
+// trackDelivery notes that e is unacked, in a slot.
+func (q *Queue) trackDelivery(e *Entry, slot model.SlotID) {
 	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
-		t.lent = q.now
+		t.deliveredAt = q.now
 		t.slot = slot
 		btree.ReplaceOrInsert(q.status.messages, t)
 	}
 }
 
-// conclude remembers o for e, which is about to leave the queue.
-func (q *Queue) conclude(e Entry, o outcome) {
+// recordOutcome remembers o for e, which is about to leave the queue.
+func (q *Queue) recordOutcome(e Entry, o outcome) {
 	if q.status == nil {
 		return
 	}
@@ -146,26 +146,26 @@ func (q *Queue) untrack(p model.Position) {
 	}
 }
 
-// concludeDone is conclude for an ack.
-func (q *Queue) concludeDone(e *Entry, result string) {
+// recordDone is conclude for an ack.
+func (q *Queue) recordDone(e *Entry, result string) {
 	if q.status != nil {
-		q.conclude(*e, outcome{fate: model.FateDone, attempts: e.Failures + 1, text: result})
+		q.recordOutcome(*e, outcome{fate: model.FateDone, attempts: e.Failures + 1, text: result})
 	}
 	if q.flows != nil {
-		q.endStep(e, noticeDone, result)
+		q.endStep(e, EventDone, result)
 	}
 }
 
-// concludeDead is conclude for a dead message. where is at the queues that have it now, or empty.
-func (q *Queue) concludeDead(d dying, where wire.Reader) {
+// recordDead is conclude for a dead message. where is at the queues that have it now, or empty.
+func (q *Queue) recordDead(d dying, where wire.Reader) {
 	if q.status == nil {
 		return
 	}
 	o := outcome{fate: model.FateDead, attempts: d.Failures, reason: d.reason, text: model.ClipNote(d.note)}
 	if ids := decodeWhere(&where); len(ids) > 0 {
-		o.where = string(model.AppendTargets(nil, ids[:min(len(ids), mostWhere)]))
+		o.where = string(model.AppendTargets(nil, ids[:min(len(ids), maxOutcomeQueues)]))
 	}
-	q.conclude(d.Entry, o)
+	q.recordOutcome(d.Entry, o)
 }
 
 // decodeWhere reads what AppendTargets wrote, if r has anything left.
@@ -278,11 +278,11 @@ func (q *Queue) statusOf(t tracked) model.Status {
 	s.Shard = q.Def.ShardName()
 	switch p.State {
 	case model.StateReady:
-		s.Place = 1 + q.ready.before(e.Level, e.Seq)
+		s.Place = 1 + q.ready.CountBefore(e.Level, e.Seq)
 	case model.StateDelayed:
 		s.At = p.At
 	case model.StateUnacked:
-		s.At = t.lent
+		s.At = t.deliveredAt
 		s.Attempts++
 	case model.StateDying:
 		d, _ := q.dyingMessage(e.Seq)
@@ -299,8 +299,8 @@ func (q *Queue) KnowsAll() bool { return q.status != nil && btree.Len(q.status.m
 // ExactPlaces is up to where Status.Place is sure to be exact. Trees cannot say how many elements come before one, so they are walked.
 const ExactPlaces = 10_000
 
-// before returns how many messages are at higher levels, or at that level with a lower seq. See ExactPlaces.
-func (r *readySet) before(level uint8, seq uint64) int {
+// CountBefore returns how many messages are at higher levels, or at that level with a lower seq. See ExactPlaces.
+func (r *Set) CountBefore(level uint8, seq uint64) int {
 	walked := 0
 	count := func(e Entry) bool {
 		if e.Level != level || e.Seq >= seq {
@@ -309,20 +309,20 @@ func (r *readySet) before(level uint8, seq uint64) int {
 		walked++
 		return walked < ExactPlaces
 	}
-	l := &r.lines[level]
-	btree.Ascend(l.returned, count)
+	l := &r.levels[level]
+	btree.Ascend(l.requeued, count)
 	btree.AscendGreaterOrEqual(r.grouped, Entry{Level: level}, count)
 	n := walked + l.before(seq)
-	for above := int(level) + 1; above < len(r.lines); above++ {
-		n += r.at(above)
+	for above := int(level) + 1; above < len(r.levels); above++ {
+		n += r.LenAt(above)
 	}
 	return n
 }
 
 // before returns how many messages with a lower seq are in the blocks of l.
-func (l *line) before(seq uint64) (n int) {
-	v := l.look(false)
-	c := lineCursor{packed: packedCursor{packed: v.packed}, blocks: v.blocks}
+func (l *fifo) before(seq uint64) (n int) {
+	v := l.view(false)
+	c := fifoCursor{packed: packedCursor{packed: v.packed}, blocks: v.blocks}
 	if v.front.block != nil {
 		c.packed.front = v.front.entries()
 	}
@@ -332,8 +332,8 @@ func (l *line) before(seq uint64) (n int) {
 	return n
 }
 
-// weight is what s takes. s may be nil.
-func (s *statuses) weight() model.MemoryUsage {
+// memory is what s takes. s may be nil.
+func (s *statuses) memory() model.MemoryUsage {
 	if s == nil {
 		return model.MemoryUsage{}
 	}
@@ -365,7 +365,7 @@ func (s *statuses) write(buf *[]byte, flush func() bool) {
 	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.messages)))
 	btree.Ascend(s.messages, func(t tracked) bool {
 		b := t.key.AppendTo(wire.AppendUvarint(*buf, t.number))
-		*buf = wire.AppendUvarint(wire.AppendVarint(b, int64(t.lent)), uint64(t.slot))
+		*buf = wire.AppendUvarint(wire.AppendVarint(b, int64(t.deliveredAt)), uint64(t.slot))
 		return flush()
 	})
 	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.outcomes)))
@@ -380,7 +380,7 @@ func (s *statuses) write(buf *[]byte, flush func() bool) {
 func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 	last := uint64(0)
 	for range r.Count(smallestID) {
-		t := tracked{number: r.Uvarint(), key: model.DecodeIDKey(r), lent: model.Instant(r.Varint()),
+		t := tracked{number: r.Uvarint(), key: model.DecodeIDKey(r), deliveredAt: model.Instant(r.Varint()),
 			slot: model.SlotID(model.DecodeUint32(r))}
 		if r.Err() != nil || t.number <= last || t.slot < 0 {
 			r.Fail()
@@ -407,7 +407,7 @@ func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 
 func (o *outcome) valid() bool {
 	where := wire.NewReader([]byte(o.where))
-	return len(decodeWhere(&where)) <= mostWhere && where.Done() == nil && len(o.text) <= model.MaxResultBytes &&
+	return len(decodeWhere(&where)) <= maxOutcomeQueues && where.Done() == nil && len(o.text) <= model.MaxResultBytes &&
 		o.fate >= model.FateDone && o.fate <= model.FateCancelled && o.reason <= model.LastDeathReason &&
 		(o.reason != 0) == (o.fate == model.FateDead)
 }

@@ -22,7 +22,7 @@ func earlier(a, b model.Instant) model.Instant {
 // arm sets the timer of q to when something becomes due there. A timer that is too early stays: to move it with every ack would cost more
 // than the one tick that it may waste.
 func (m *Machine) arm(q *Queue) {
-	m.dated = m.dated || q.timed > 0
+	m.waitsForWall = m.waitsForWall || q.timed > 0
 	due := q.due()
 	if due == 0 || q.timer != 0 && q.timer <= due {
 		return
@@ -38,8 +38,8 @@ func (m *Machine) arm(q *Queue) {
 func (m *Machine) wake(out []Effect) []Effect {
 	first, _ := btree.Min(m.timers)
 	at := earlier(first.at, m.schedules.next)
-	if len(m.remnants) > 0 && (at == 0 || m.remnants[0].since < at) {
-		at = m.remnants[0].since
+	if len(m.pendingFrees) > 0 && (at == 0 || m.pendingFrees[0].since < at) {
+		at = m.pendingFrees[0].since
 	}
 	if at == m.woken {
 		return out
@@ -58,7 +58,7 @@ func (m *Machine) tick(out []Effect) []Effect {
 	if m.woken <= m.Now {
 		m.woken = 0 // that wake has come: what stepLimit leaves due needs another one, for the same time
 	}
-	out = m.endLeases(m.sweep(out))
+	out = m.endLeases(m.deleteExpired(out))
 	var due []timer
 	for t := range m.dueTimers {
 		due = append(due, t)
@@ -72,20 +72,20 @@ func (m *Machine) tick(out []Effect) []Effect {
 			break
 		}
 		btree.Delete(m.timers, t)
-		q := m.at(t.queue)
+		q := m.queue(t.queue)
 		q.timer = 0
 		if !q.isDue(m.Now) {
 			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
 			continue
 		}
 		evicted := q.Count.Evicted
-		out = m.touch(q, q.evictMore(out))
+		out = m.advance(q, q.evictMore(out))
 		if m.pace.step > 0 {
 			m.pace.last = t.queue
 			m.pace.left -= 1 + int(q.Count.Evicted-evicted)
 		}
 	}
-	return m.schedules.ask(m.Now, out)
+	return m.schedules.askDue(m.Now, out)
 }
 
 // stepLimit bounds how much one command does of what is due. If more is due, the queue asks for the next tick at once.
@@ -130,5 +130,5 @@ func (q *Queue) due() model.Instant {
 		b, _ := btree.Min(q.buckets.byNext)
 		at = earlier(at, b.next)
 	}
-	return earlier(q.idsDue(earlier(at, q.refills())), q.lifetimeEnd())
+	return earlier(q.idsDue(earlier(at, q.nextTokenAt())), q.lifetimeEnd())
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
+	out = m.deleteExpired(out)
 	m.complete(d)
 	session, ds, had, next, created, err := d.session, d.ds, d.had, d.next, d.queues, d.err
 	if err == nil {
@@ -51,7 +51,7 @@ func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	if d == nil { // the program stopped at this command, so it has removed nothing, and it must not keep the directory from opening
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}, out
 	}
-	out = m.sweep(out)
+	out = m.deleteExpired(out)
 	m.complete(d)
 	ds, next, removed, err := d.ds, d.next, d.queues, d.err
 	if err == nil && d.only != 0 {
@@ -79,7 +79,7 @@ func (m *Machine) dropAll(removed []model.QueueDef, out []Effect) []Effect {
 		if q.timer != 0 {
 			btree.Delete(m.timers, timer{q.timer, def.ID})
 		}
-		m.weighNoMore(q)
+		m.untrackMemory(q)
 		q.Collect(&m.Deleted)
 		delete(m.Queues, def.ID)
 		m.last = nil
@@ -87,7 +87,7 @@ func (m *Machine) dropAll(removed []model.QueueDef, out []Effect) []Effect {
 	}
 	if len(m.Order) > len(m.Queues) {
 		m.Order = slices.DeleteFunc(m.Order, func(q *Queue) bool { return q.dropped })
-		m.loseDeleted()
+		m.noteDeletedQueues()
 	}
 	return out
 }
@@ -118,8 +118,8 @@ func (m *Machine) removable(only model.RemoveOnly, ds []model.Declaration, seale
 func (m *Machine) queueRemovable(only model.RemoveOnly, def *model.QueueDef) error {
 	switch q := m.Queues[def.ID]; {
 	case q == nil:
-	case only&model.OnlyUnused != 0 && q.consumers() > 0:
-		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumers(), engine.ErrInUse)
+	case only&model.OnlyUnused != 0 && q.consumerCount() > 0:
+		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumerCount(), engine.ErrInUse)
 	case only&model.OnlyEmpty != 0 && q.Size() > 0:
 		return errtext.Errorf("queue %q holds %d messages: %w", def.Name, q.Size(), engine.ErrNotEmpty)
 	}

@@ -12,7 +12,7 @@ import (
 func (m *Machine) each(p *model.TransactionPart, yield func(*Queue)) {
 	targets := p.Targets
 	for range targets.Count(1) {
-		if q := m.at(model.QueueID(targets.Uvarint())); q != nil {
+		if q := m.queue(model.QueueID(targets.Uvarint())); q != nil {
 			yield(q)
 		}
 	}
@@ -30,7 +30,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		}
 	}
 	if x.Acks {
-		q := m.at(x.Ack.Queue)
+		q := m.queue(x.Ack.Queue)
 		switch {
 		case q == nil:
 			res.Answer.Code = AnswerGone
@@ -38,7 +38,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		case q.ledger.find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot) == model.NoSlot:
 			res.Answer.Code = AnswerStale
 			if q.endHolds(x.Ack.Consumer, x.Ack.Tag, x.Ack.Tag) {
-				out = m.touch(q, out)
+				out = m.advance(q, out)
 			}
 			return res, out
 		}
@@ -57,7 +57,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	if x.Acks {
-		q := m.at(x.Ack.Queue)
+		q := m.queue(x.Ack.Queue)
 		_, out = q.settle(x.Ack, out)
 		touch(q)
 	}
@@ -78,7 +78,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		})
 	}
 	for i, q := range touched {
-		out = m.touch(q, out)
+		out = m.advance(q, out)
 		if messages, bytes := q.Length(); q.Def.Evicts() && q.Def.Exceeds(messages, bytes) {
 			out = m.evict(q, messages-q.waitingFrom(first[i]), first[i], out)
 		}
@@ -92,10 +92,10 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire
 	if a.Flags&model.FlagStamp != 0 && !q.senders.add(q.Def.ID, a.Stamp, q.now) {
 		return 0, out
 	}
-	q.carried.note(a)
+	q.sawAMQP.note(a)
 	if q.dedup().Enabled() {
 		var again bool
-		again, kept, out = q.repeated(ref, size, a, *r, out)
+		again, kept, out = q.handleDuplicate(ref, size, a, *r, out)
 		if again {
 			return kept, out
 		}

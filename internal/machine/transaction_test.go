@@ -41,7 +41,7 @@ at +1s
 		res := s.apply(model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, s.now), &ack, nil, [][]byte{part}))
 		require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerOK}, Kept: 1}, res)
 		require.Equal(t, row.stay, q.Size(), "%+v", row)
-		require.Equal(t, row.levelOfTheRest, q.ready.any().Level)
+		require.Equal(t, row.levelOfTheRest, q.ready.Any().Level)
 		require.EqualValues(t, row.evicted, q.Count.Evicted)
 	}
 }

@@ -8,18 +8,18 @@ import (
 // The trees of a machine. Each is made with its order backwards, as package btree wants it.
 
 var (
-	newReturned        = btree.Maker(func(a, b Entry) bool { return b.Seq < a.Seq }, nil)
+	newRequeued        = btree.Maker(func(a, b Entry) bool { return b.Seq < a.Seq }, nil)
 	newGrouped         = btree.Maker(func(a, b Entry) bool { return byLevel(b, a) }, nil)
 	newDelayed         = btree.Maker(func(a, b delayed) bool { return byTime(b, a) }, nil)
-	newPausing         = btree.Maker(func(a, b pausing) bool { return b.seq < a.seq }, nil)
+	newBackoffs        = btree.Maker(func(a, b backoffEntry) bool { return b.seq < a.seq }, nil)
 	newNumbers         = btree.Maker(func(a, b renumbered) bool { return b.number < a.number }, nil)
 	newDying           = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 	newOptionals       = btree.Maker(func(a, b optional) bool { return b.seq < a.seq }, optionalBytes)
 	newExpiring        = btree.Maker(func(a, b expiring) bool { return byExpiry(b, a) }, nil)
-	newSeats           = btree.Maker(func(a, b seat) bool { return bySeat(b, a) }, seatBytes)
+	newPositions       = btree.Maker(func(a, b groupPosition) bool { return byPosition(b, a) }, positionBytes)
 	newMembers         = btree.Maker(func(a, b member) bool { return b.group < a.group || b.group == a.group && b.seq < a.seq }, nil)
 	newIDKeys          = btree.Maker(func(a, b keyed) bool { return byKey(b, a) }, nil)
-	newIDs             = btree.Maker(func(a, b remembered) bool { return b.seq < a.seq }, nil)
+	newIDs             = btree.Maker(func(a, b idEntry) bool { return b.seq < a.seq }, nil)
 	newGenerated       = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
 	newLastErrors      = btree.Maker(func(a, b lastError) bool { return b.number < a.number }, lastErrorBytes)
 	newHoldsByDelivery = btree.Maker(func(a, b hold) bool { return byDelivery(b, a) }, nil)
@@ -45,8 +45,8 @@ func optionalBytes(x optional) int {
 	return len(x.group)
 }
 
-// seatBytes counts the message groups with their seats. groupBytes is for a group and its place in groups.byName.
-func seatBytes(s seat) int {
+// positionBytes counts the message groups with their seats. groupBytes is for a group and its place in groups.byName.
+func positionBytes(s groupPosition) int {
 	const groupBytes = 104
 	return groupBytes + len(s.group.name)
 }

@@ -5,18 +5,18 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// loan is an unacked message, with the consumer that holds it.
-type loan struct {
+// delivery is an unacked message, with the consumer that holds it.
+type delivery struct {
 	Entry
 	holder   *consumer
 	tag      uint64 // names the delivery to its holder
 	deadline model.Instant
 	extended bool // in ledger.extended instead of the list by deadline
 
-	olderOf, newerOf int32 // neighbours among the deliveries of the holder, by tag; or NoSlot
-	older, newer     int32 // neighbours among all deliveries that were not extended, by deadline
+	prevOfHolder, nextOfHolder int32 // neighbours among the deliveries of the holder, by tag; or NoSlot
+	older, newer               int32 // neighbours among all deliveries that were not extended, by deadline
 
-	next *loan // of ledger.spare
+	next *delivery // of ledger.spare
 }
 
 // ledger records which consumer holds which message, and until when. Its operations cost the same whatever the number of unacked
@@ -34,7 +34,7 @@ type loan struct {
 //  4. n and bytes are the sums over all deliveries.
 //  5. spare is a list of spares loan structs that are in no slot, linked by next.
 type ledger struct {
-	slots    []*loan        // nil: the slot is free
+	slots    []*delivery    // nil: the slot is free
 	free     []model.SlotID // a stack
 	n        int
 	bytes    int64
@@ -42,14 +42,14 @@ type ledger struct {
 	newest   model.SlotID
 	extended *btree.Tree[extension] // nil until a delivery is extended
 
-	spare  *loan // memory of deliveries that have ended, for the next ones
+	spare  *delivery // memory of deliveries that have ended, for the next ones
 	spares int
 
 	survivors *survivors // is told of deliveries while a purge is prepared; else nil
 }
 
-// spareLoans is how many loan structs trim leaves in ledger.spare, beside one for eight that are in slots.
-const spareLoans = 64
+// spareDeliveries is how many loan structs trim leaves in ledger.spare, beside one for eight that are in slots.
+const spareDeliveries = 64
 
 type extension struct {
 	deadline model.Instant
@@ -62,30 +62,30 @@ func byDeadline(a, b extension) bool {
 
 func newLedger() ledger { return ledger{oldest: model.NoSlot, newest: model.NoSlot} }
 
-// fresh returns a slot that was free, with an empty loan. The caller puts the message there and then calls grant.
-func (l *ledger) fresh() model.SlotID {
-	ln := l.spare
-	if ln == nil {
-		ln = new(loan)
+// allocate returns a slot that was free, with an empty loan. The caller puts the message there and then calls grant.
+func (l *ledger) allocate() model.SlotID {
+	dv := l.spare
+	if dv == nil {
+		dv = new(delivery)
 	} else {
-		l.spare = ln.next
-		ln.next = nil
+		l.spare = dv.next
+		dv.next = nil
 		l.spares--
 	}
 	if n := len(l.free); n > 0 {
 		s := l.free[n-1]
 		l.free = l.free[:n-1]
-		l.slots[s] = ln
+		l.slots[s] = dv
 		return s
 	}
-	l.slots = append(l.slots, ln)
+	l.slots = append(l.slots, dv)
 	return model.SlotID(len(l.slots) - 1)
 }
 
 // trim gives back the memory of ended deliveries if there are far more of them than the next commands are likely to need. It costs the same
 // for any number of them.
 func (l *ledger) trim() {
-	if l.spares > spareLoans+l.n/8 {
+	if l.spares > spareDeliveries+l.n/8 {
 		l.spare = nil
 		l.spares = 0
 	}
@@ -95,48 +95,48 @@ func (l *ledger) trim() {
 // c.
 func (l *ledger) grant(s model.SlotID, c *consumer, deadline model.Instant) {
 	c.lastTag++
-	ln := l.slots[s]
-	ln.holder = c
-	ln.tag = c.lastTag
-	ln.deadline = deadline
+	dv := l.slots[s]
+	dv.holder = c
+	dv.tag = c.lastTag
+	dv.deadline = deadline
 	l.link(s)
 	if l.survivors != nil {
-		l.survivors.lent(s, ln.Entry)
+		l.survivors.delivered(s, dv.Entry)
 	}
 }
 
 // link adds the delivery in slot s to the end of its holder's list and to the deadlines, and counts it.
 func (l *ledger) link(s model.SlotID) {
 	l.linkToHolder(s)
-	if ln := l.slots[s]; l.newest != model.NoSlot && l.slots[l.newest].deadline > ln.deadline {
-		l.file(s, ln.deadline)
+	if dv := l.slots[s]; l.newest != model.NoSlot && l.slots[l.newest].deadline > dv.deadline {
+		l.insertExtended(s, dv.deadline)
 	} else {
 		l.append(s)
 	}
 }
 
 func (l *ledger) linkToHolder(s model.SlotID) {
-	ln := l.slots[s]
-	c := ln.holder
-	ln.olderOf = c.newest
-	ln.newerOf = model.NoSlot
+	dv := l.slots[s]
+	c := dv.holder
+	dv.prevOfHolder = c.newest
+	dv.nextOfHolder = model.NoSlot
 	if c.newest == model.NoSlot {
 		c.oldest = s
 	} else {
-		l.slots[c.newest].newerOf = s
+		l.slots[c.newest].nextOfHolder = s
 	}
 	c.newest = s
 	c.outstanding++
 	l.n++
-	l.bytes += int64(ln.Size)
+	l.bytes += int64(dv.Size)
 }
 
 // append adds the delivery in s to the end of the list by deadline. No deadline in the list may be later.
 func (l *ledger) append(s model.SlotID) {
-	ln := l.slots[s]
-	ln.extended = false
-	ln.older = l.newest
-	ln.newer = model.NoSlot
+	dv := l.slots[s]
+	dv.extended = false
+	dv.older = l.newest
+	dv.newer = model.NoSlot
 	if l.newest == model.NoSlot {
 		l.oldest = s
 	} else {
@@ -145,32 +145,32 @@ func (l *ledger) append(s model.SlotID) {
 	l.newest = s
 }
 
-// file puts the delivery in s into the tree, with a deadline.
-func (l *ledger) file(s model.SlotID, deadline model.Instant) {
+// insertExtended puts the delivery in s into the tree, with a deadline.
+func (l *ledger) insertExtended(s model.SlotID, deadline model.Instant) {
 	makeTree(&l.extended, newExtended)
-	ln := l.slots[s]
-	ln.deadline = deadline
-	ln.extended = true
-	ln.older = model.NoSlot
-	ln.newer = model.NoSlot
+	dv := l.slots[s]
+	dv.deadline = deadline
+	dv.extended = true
+	dv.older = model.NoSlot
+	dv.newer = model.NoSlot
 	btree.ReplaceOrInsert(l.extended, extension{deadline, s})
 }
 
 func (l *ledger) clearDeadline(s model.SlotID) {
-	ln := l.slots[s]
-	if ln.extended {
-		btree.Delete(l.extended, extension{ln.deadline, s})
+	dv := l.slots[s]
+	if dv.extended {
+		btree.Delete(l.extended, extension{dv.deadline, s})
 		return
 	}
-	if ln.older == model.NoSlot {
-		l.oldest = ln.newer
+	if dv.older == model.NoSlot {
+		l.oldest = dv.newer
 	} else {
-		l.slots[ln.older].newer = ln.newer
+		l.slots[dv.older].newer = dv.newer
 	}
-	if ln.newer == model.NoSlot {
-		l.newest = ln.older
+	if dv.newer == model.NoSlot {
+		l.newest = dv.older
 	} else {
-		l.slots[ln.newer].older = ln.older
+		l.slots[dv.newer].older = dv.older
 	}
 }
 
@@ -178,7 +178,7 @@ func (l *ledger) clearDeadline(s model.SlotID) {
 // deliveries, whose deadlines are usually earlier.
 func (l *ledger) extend(s model.SlotID, deadline model.Instant) {
 	l.clearDeadline(s)
-	l.file(s, deadline)
+	l.insertExtended(s, deadline)
 }
 
 // find returns s if that slot still holds the delivery that the consumer knows by tag, and else NoSlot.
@@ -186,7 +186,7 @@ func (l *ledger) find(id model.ConsumerID, tag uint64, s model.SlotID) model.Slo
 	if s < 0 || int(s) >= len(l.slots) {
 		return model.NoSlot
 	}
-	if ln := l.slots[s]; ln == nil || ln.holder.id != id || ln.tag != tag {
+	if dv := l.slots[s]; dv == nil || dv.holder.id != id || dv.tag != tag {
 		return model.NoSlot
 	}
 	return s
@@ -195,27 +195,27 @@ func (l *ledger) find(id model.ConsumerID, tag uint64, s model.SlotID) model.Slo
 // end removes the delivery in s and returns its message.
 func (l *ledger) end(s model.SlotID) Entry {
 	l.clearDeadline(s)
-	ln := l.slots[s]
-	c := ln.holder
-	if ln.olderOf == model.NoSlot {
-		c.oldest = ln.newerOf
+	dv := l.slots[s]
+	c := dv.holder
+	if dv.prevOfHolder == model.NoSlot {
+		c.oldest = dv.nextOfHolder
 	} else {
-		l.slots[ln.olderOf].newerOf = ln.newerOf
+		l.slots[dv.prevOfHolder].nextOfHolder = dv.nextOfHolder
 	}
-	if ln.newerOf == model.NoSlot {
-		c.newest = ln.olderOf
+	if dv.nextOfHolder == model.NoSlot {
+		c.newest = dv.prevOfHolder
 	} else {
-		l.slots[ln.newerOf].olderOf = ln.olderOf
+		l.slots[dv.nextOfHolder].prevOfHolder = dv.prevOfHolder
 	}
 	c.outstanding--
 	l.n--
-	l.bytes -= int64(ln.Size)
-	e := ln.Entry
+	l.bytes -= int64(dv.Size)
+	e := dv.Entry
 	if l.survivors != nil {
 		l.survivors.ended(s, e)
 	}
-	*ln = loan{next: l.spare}
-	l.spare = ln
+	*dv = delivery{next: l.spare}
+	l.spare = dv
 	l.spares++
 	l.slots[s] = nil
 	l.free = append(l.free, s)
@@ -236,19 +236,19 @@ func (l *ledger) nextDeadline() model.SlotID {
 // missDeadlines fails the deliveries that are past their deadline.
 func (q *Queue) missDeadlines(out []Effect) []Effect {
 	until := q.horizon()
-	for range q.most() {
+	for range q.stepSize() {
 		s := q.ledger.nextDeadline()
 		if s == model.NoSlot || q.ledger.slots[s].deadline > until {
 			break
 		}
-		ln := q.ledger.slots[s]
-		holder := ln.holder
-		if holder.back.why != returnsNot && ln.tag >= holder.back.from {
+		dv := q.ledger.slots[s]
+		holder := dv.holder
+		if holder.requeue.why != requeueNone && dv.tag >= holder.requeue.from {
 			break // it was given back in time
 		}
 		q.work++
-		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
-		deadline := ln.deadline
+		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag}
+		deadline := dv.deadline
 		e := q.ledger.end(s)
 		missed.Seq = e.Seq
 		missed.Ref = e.Ref
@@ -256,7 +256,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		missed.Size = e.Size
 		missed.Failures = e.Failures + 1
 		out = append(out, missed)
-		q.roster.fix(holder)
+		q.consumers.fix(holder)
 		q.Count.TimedOut++
 		q.noteError(&e, model.ErrorDeadline)
 		out = q.missDeadline(e, deadline, out)
@@ -266,7 +266,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 
 // UnackedOf returns how many unacked deliveries a consumer has.
 func (q *Queue) UnackedOf(id model.ConsumerID) int {
-	if c := q.roster.find(id); c != nil {
+	if c := q.consumers.find(id); c != nil {
 		return int(c.outstanding)
 	}
 	return 0
@@ -275,7 +275,7 @@ func (q *Queue) UnackedOf(id model.ConsumerID) int {
 // AcksDue returns the first deadline of the queue, if nothing else can come to wait for a consumer's acks: no delivery, publish or caller.
 // Otherwise it returns 0.
 func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
-	c, first := q.roster.find(id), q.ledger.nextDeadline()
+	c, first := q.consumers.find(id), q.ledger.nextDeadline()
 	if c == nil || first == model.NoSlot || c.outstanding > c.prefetch/2 || q.ready.n > 0 || !q.groups.isEmpty() || q.status != nil ||
 		q.flows != nil || q.Def.Concurrency != 0 || q.Def.Dedup.UntilDone {
 		return 0
@@ -286,11 +286,11 @@ func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
 // Tags returns the last tag that q gave to a consumer, and the tags of the deliveries that it holds, oldest first. Without such a consumer
 // the result is 0 and nil.
 func (q *Queue) Tags(id model.ConsumerID) (last uint64, held []uint64) {
-	c := q.roster.find(id)
+	c := q.consumers.find(id)
 	if c == nil {
 		return 0, nil
 	}
-	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].newerOf {
+	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].nextOfHolder {
 		held = append(held, q.ledger.slots[s].tag)
 	}
 	return c.lastTag, held
@@ -310,10 +310,10 @@ const AckStep = 2 * paceStep
 // StepUpTo returns tag, or a lower one if the consumer holds more than AckStep messages up to tag.
 func (m *Machine) StepUpTo(queue model.QueueID, id model.ConsumerID, tag uint64) uint64 {
 	if q := m.Queues[queue]; q != nil {
-		if c := q.roster.find(id); c != nil && c.outstanding > AckStep {
+		if c := q.consumers.find(id); c != nil && c.outstanding > AckStep {
 			s := c.oldest
 			for n := 1; n < AckStep && q.ledger.slots[s].tag < tag; n++ {
-				s = q.ledger.slots[s].newerOf
+				s = q.ledger.slots[s].nextOfHolder
 			}
 			return min(tag, q.ledger.slots[s].tag)
 		}

@@ -17,7 +17,7 @@ import (
 
 // lend is fresh and grant for e.
 func (l *ledger) lend(e Entry, c *consumer, deadline model.Instant) model.SlotID {
-	s := l.fresh()
+	s := l.allocate()
 	l.slots[s].Entry = e
 	l.grant(s, c, deadline)
 	return s
@@ -33,7 +33,7 @@ type plainLedgerLoan struct {
 
 func TestLedgerModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		l, r := newLedger(), roster{}
+		l, r := newLedger(), consumerSet{}
 		var loans []plainLedgerLoan
 		var free []model.SlotID // a stack
 		slots := model.SlotID(0)
@@ -151,9 +151,9 @@ func TestLedgerFindBeyondTheTable(t *testing.T) {
 // The next consumer is the one that a scan over all finds.
 func TestRosterModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		r := roster{}
+		r := consumerSet{}
 		next := model.ConsumerID(0)
-		for range rapid.SampledFrom([]int{0, rosterScanned - 1, rosterScanned + 1}).Draw(t, "consumers") {
+		for range rapid.SampledFrom([]int{0, maxLinearSearch - 1, maxLinearSearch + 1}).Draw(t, "consumers") {
 			next++
 			r.attach(&consumer{id: next})
 		}
@@ -183,8 +183,8 @@ func TestRosterModel(t *testing.T) {
 			},
 			"serve": func(t *rapid.T) {
 				if c := r.next(); c != nil {
-					r.turn++
-					c.turn = r.turn
+					r.deliveries++
+					c.lastServed = r.deliveries
 					c.outstanding++
 					r.fix(c)
 				}
@@ -197,7 +197,7 @@ func TestRosterModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				r.check()
-				require.True(t, len(r.all) <= rosterScanned || r.byID != nil, "many consumers are scanned")
+				require.True(t, len(r.all) <= maxLinearSearch || r.byID != nil, "many consumers are scanned")
 				var want *consumer
 				for _, c := range r.all {
 					require.Same(t, c, r.find(c.id))
@@ -208,7 +208,7 @@ func TestRosterModel(t *testing.T) {
 					case c.priority < want.priority:
 					case c.outstanding < want.outstanding:
 						want = c
-					case c.outstanding == want.outstanding && c.turn < want.turn:
+					case c.outstanding == want.outstanding && c.lastServed < want.lastServed:
 						want = c
 					}
 				}

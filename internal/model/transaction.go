@@ -37,28 +37,28 @@ type TransactionPart struct {
 
 // What a transaction says of a delivery.
 const (
-	loanNone byte = iota
-	loanAcked
-	loanComesBack
-	loanResult byte = 4 // added to one of the last two
+	ackNone byte = iota
+	ackPlain
+	ackRepublishes
+	ackHasResult byte = 4 // added to one of the last two
 )
 
 // AppendTransaction appends the content of a transaction behind the header. ack is the delivery to ack, or nil. Each part is encoded as
 // an enqueue without header.
 func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]byte) []byte {
 	if ack == nil {
-		dst = append(dst, loanNone)
+		dst = append(dst, ackNone)
 	} else {
-		kind := loanAcked
+		kind := ackPlain
 		if len(again) > 0 {
-			kind = loanComesBack
+			kind = ackRepublishes
 		}
-		dst = append(dst, kind|loanResult*byte(bit(ack.Result != "")))
+		dst = append(dst, kind|ackHasResult*byte(bit(ack.Result != "")))
 		dst = wire.AppendUvarint(dst, uint64(ack.Queue))
 		dst = wire.AppendUvarint(dst, uint64(ack.Consumer))
 		dst = wire.AppendUvarint(dst, ack.Tag)
 		dst = wire.AppendUvarint(dst, uint64(uint32(ack.Slot)))
-		if kind == loanComesBack {
+		if kind == ackRepublishes {
 			dst = wire.AppendUvarint(dst, uint64(len(again)))
 			for _, c := range again {
 				dst = wire.AppendUvarint(append(dst, c.Part), uint64(c.Queue))
@@ -76,11 +76,11 @@ func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]b
 // decodeTransactionHead reads what comes before the messages, and how many messages there are.
 func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
 	first := r.Byte()
-	kind := first &^ loanResult
-	if kind > loanComesBack || first == loanResult {
+	kind := first &^ ackHasResult
+	if kind > ackRepublishes || first == ackHasResult {
 		r.Fail()
 	}
-	x.Acks = kind != loanNone
+	x.Acks = kind != ackNone
 	if x.Acks {
 		x.Ack.Queue = QueueID(r.Uvarint())
 		x.Ack.Consumer = ConsumerID(r.Uvarint())
@@ -90,7 +90,7 @@ func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
 			r.Fail()
 		}
 		x.Ack.Slot = SlotID(slot)
-		if kind == loanComesBack {
+		if kind == ackRepublishes {
 			for range r.Count(2) {
 				x.Republished = append(x.Republished, Republished{r.Byte(), QueueID(r.Uvarint())})
 			}
