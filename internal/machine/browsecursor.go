@@ -36,7 +36,7 @@ func (q *Queue) search(seq uint64) (model.Position, Entry, bool) {
 
 // searchIndexed is search without the unacked messages, which have no index.
 func (q *Queue) searchIndexed(seq uint64) (model.Position, Entry, bool) {
-	for l := q.ready.OccupiedFrom(len(q.ready.levels) - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
+	for l := q.ready.OccupiedFrom(q.ready.Levels() - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
 		if e, ok := q.ready.Find(uint8(l), seq); ok {
 			return model.Position{Seq: seq, State: model.StateReady, Level: uint8(l)}, e, true
 		}
@@ -55,7 +55,7 @@ func (q *Queue) searchIndexed(seq uint64) (model.Position, Entry, bool) {
 func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 	switch p.State {
 	case model.StateReady:
-		if int(p.Level) < len(q.ready.levels) {
+		if int(p.Level) < q.ready.Levels() {
 			return q.ready.Find(p.Level, p.Seq)
 		}
 	case model.StateDelayed:

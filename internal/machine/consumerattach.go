@@ -34,7 +34,9 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 
 // conflictsWithExclusive reports whether a new consumer conflicts with another because one of the two is exclusive.
 func (q *Queue) conflictsWithExclusive(exclusive bool) bool {
-	return slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return (exclusive || c.exclusive) && c.receives() && !c.requeue.detaches() })
+	return slices.ContainsFunc(q.consumers.all, func(c *consumer) bool {
+		return (exclusive || c.exclusive) && c.receives() && !c.requeue.detaches()
+	})
 }
 
 // attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.

@@ -93,8 +93,8 @@ func (x *idIndex) put(id idEntry) {
 	}
 }
 
-// evictionCandidate returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against the
-// retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
+// evictionCandidate returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against
+// the retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
 func (x *idIndex) evictionCandidate() idEntry {
 	id, _ := x.oldest()
 	if !id.generated && btree.Len(x.generated) > 0 {
@@ -167,9 +167,11 @@ func (q *Queue) stillCounts(id idEntry) bool {
 	return waits && e.Failures == 0 && q.extraOf(&e).progress == ""
 }
 
-// handleDuplicate reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is
-// how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
-func (q *Queue) handleDuplicate(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
+// handleDuplicate reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a.
+// kept is how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
+func (q *Queue) handleDuplicate(
+	ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect,
+) (again bool, kept int, _ []Effect) {
 	out = q.expire(out)
 	a.IDKey = q.keyOf(a, r)
 	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a retained Dedup only remembers
@@ -215,7 +217,7 @@ func (q *Queue) waitingMessage(id idEntry) (at model.Position, e Entry, ok bool)
 			return at, e, true
 		}
 	}
-	for l := q.ready.OccupiedFrom(len(q.ready.levels) - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
+	for l := q.ready.OccupiedFrom(q.ready.Levels() - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
 		at = model.Position{Seq: seq, State: model.StateReady, Level: uint8(l)}
 		e, ok = q.entryAt(at)
 		if ok {

@@ -85,7 +85,7 @@ var depthOperations = []struct {
 	{"dispatch and nack", model.Settings{}, func(d *deep) { d.verdict(model.SettleNack) }},
 	{"browse a page", model.Settings{}, (*deep).browse},
 	{"publish and expire", model.Settings{TTL: deepTTL}, func(d *deep) {
-		d.now += model.Instant(deepTTL) / model.Instant(d.q.ready.n+1)
+		d.now += model.Instant(deepTTL) / model.Instant(d.q.ready.Len()+1)
 		d.publish()
 	}},
 }

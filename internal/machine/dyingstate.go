@@ -56,8 +56,8 @@ func (q *Queue) forwardEffect(d dying) Effect {
 	}
 }
 
-// finishDeadLetter ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the message was
-// still dying: an effect may repeat, but only the first command counts.
+// finishDeadLetter ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the
+// message was still dying: an effect may repeat, but only the first command counts.
 func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (bool, []Effect) {
 	if q.dying == nil {
 		return false, out

@@ -24,8 +24,8 @@ func (m *Machine) EvictsMany(id model.QueueID, d model.Settings) bool {
 	if q == nil || !d.Evicts() {
 		return false
 	}
-	n := int64(q.ready.n + btree.Len(q.delayed))
-	return n > stepLimit && d.Exceeds(n-stepLimit, q.ready.bytes+q.delayedBytes)
+	n := int64(q.ready.Len() + btree.Len(q.delayed))
+	return n > stepLimit && d.Exceeds(n-stepLimit, q.ready.Bytes()+q.delayedBytes)
 }
 
 // AppendEvictInSteps appends to the command of AppendUpdate or AppendQueueUpdate that the queue evicts in steps, if that is set.
@@ -105,7 +105,7 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 	v := &q.eviction
 	for n := 0; n < evictStep && v.levels > 0; n++ {
 		more := q.mustEvict()
-		if more && q.ready.n > 0 {
+		if more && q.ready.Len() > 0 {
 			more = int(q.ready.Lowest().Level) < v.levels
 		} else if more {
 			last, _ := btree.Max(q.delayed)
@@ -142,7 +142,7 @@ func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 // victim removes and returns the message to evict: the oldest ready one of the lowest level. If none is ready, it is the delayed one that
 // is due last, whatever its level, since that would be served last.
 func (q *Queue) victim() Entry {
-	if q.ready.n > 0 {
+	if q.ready.Len() > 0 {
 		e := q.ready.Lowest()
 		return q.takeOut(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq})
 	}

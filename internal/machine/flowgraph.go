@@ -177,7 +177,8 @@ var (
 func newGraph(home *Queue) *Graph {
 	return &Graph{
 		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
-		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(), running: runningFlows{candidates: newTrimCandidates()},
+		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
+		running: runningFlows{candidates: newTrimCandidates()},
 	}
 }
 

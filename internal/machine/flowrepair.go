@@ -23,8 +23,8 @@ func (s *Salvager) requeueSteps() {
 	}
 }
 
-// salvageSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are missing,
-// their messages are parked: they must be neither lost nor run too early.
+// salvageSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are
+// missing, their messages are parked: they must be neither lost nor run too early.
 func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
 	_, messages := DecodeAddition(ref, &r)
 	mustDecode(model.CmdFlowAdd, r.Done())

@@ -38,7 +38,8 @@ type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
 	dv := q.ledger.slots[s]
 	c := dv.holder
-	if q.rules < RulesJobs || !dv.Counted || c.requeue.why != requeueNone && dv.tag >= c.requeue.from { // no handler has what is on its way back
+	// no handler has what is on its way back
+	if q.rules < RulesJobs || !dv.Counted || c.requeue.why != requeueNone && dv.tag >= c.requeue.from {
 		return nil
 	}
 	q.addHold(hold{c.id, dv.tag, dv.deadline, q.groupOf(dv.Entry).name})

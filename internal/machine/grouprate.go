@@ -115,7 +115,7 @@ func (q *Queue) refillBuckets() {
 // GroupsOpen returns when GroupRate next lets a message group go on, if messages are ready and none can be delivered; else 0. It looks at a
 // bounded number of buckets, so the time may be too early.
 func (q *Queue) GroupsOpen() (at model.Instant) {
-	if q.buckets == nil || q.ready.n == 0 || q.servable() {
+	if q.buckets == nil || q.ready.Len() == 0 || q.servable() {
 		return 0
 	}
 	n := 0

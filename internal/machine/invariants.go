@@ -153,10 +153,8 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 		}
 		return true
 	}
-	for i := range q.ready.levels {
-		btree.Ascend(q.ready.levels[i].requeued, list)
-	}
-	btree.Ascend(q.ready.grouped, list)
+	q.ready.Requeued(list)
+	q.ready.Grouped(list)
 	invariant.Check(listed == btree.Len(q.expiring), "queue 7: %d listed, %d expire", btree.Len(q.expiring), listed)
 	if next, _, ok := q.nextExpiry(); ok && next.at <= q.horizon() {
 		invariant.Check(q.timer != 0 && q.timer <= q.now, "queue 8: message %d expired at %d, now is %d", next.seq, next.at, q.now)
@@ -168,7 +166,7 @@ func (q *Queue) checkGroups(updated bool) {
 	type tally struct{ ready, counted, lent int }
 	want := make(map[string]tally)
 	members := 0
-	for e := range btree.All(q.ready.grouped) {
+	for e := range q.ready.Grouped {
 		name := q.optionalOf(e).group
 		c := want[name]
 		c.ready++
@@ -241,13 +239,14 @@ func (q *Queue) check(updated bool) {
 	held := uint64(q.Size())
 	gone := q.Count.Acked + q.Count.Discarded + q.Count.Moved + q.Count.Purged + q.Count.Cancelled + q.Count.Replayed
 	invariant.Check(q.Count.Enqueued == held+gone, "queue 1: %d arrived, %d held, %d gone", q.Count.Enqueued, held, gone)
-	bytes := q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes
+	bytes := q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes
 	invariant.Check(q.bytesIn == uint64(bytes)+q.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.bytesIn, bytes, q.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
-	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil || waits, "queue 3: %d ready while a consumer has room",
-		q.ready.n)
+	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil ||
+		waits, "queue 3: %d ready while a consumer has room",
+		q.ready.Len())
 
 	seen := make(map[uint64]bool, q.Size())
 	optionals, errors, extras := 0, 0, 0
@@ -300,67 +299,6 @@ func (q *Queue) check(updated bool) {
 	q.checkGroups(updated)
 	q.checkLimits(fresh, freshBytes, updated)
 	q.checkSingleActive()
-}
-
-func (r *Set) Check(once func(Entry, bool)) {
-	n, bytes := 0, int64(0)
-	last := Entry{}
-	var per [model.MaxPriorities]int
-	r.Each(func(e Entry) bool {
-		inOrder := e.Level > last.Level || e.Level == last.Level && (n == 0 || e.Seq > last.Seq)
-		invariant.Check(inOrder, "ready 1: message %d after %d", e.Seq, last.Seq)
-		once(e, false)
-		per[e.Level]++
-		n++
-		bytes += int64(e.Size)
-		last = e
-		return true
-	})
-	if r.grouped != nil {
-		var grouped [model.MaxPriorities]int
-		btree.Ascend(r.grouped, func(e Entry) bool { per[e.Level]--; grouped[e.Level]++; return true })
-		for l, k := range grouped {
-			invariant.Check(r.perLevel[l] == k, "ready 5: %d grouped at level %d, counted %d", k, l, r.perLevel[l])
-		}
-	}
-	for l, k := range per {
-		set := r.occupied[l/64]&(1<<(l%64)) != 0
-		invariant.Check(set == (k > 0), "ready 2: level %d holds %d", l, k)
-	}
-	blocks := make(map[*block]bool)
-	for i := range r.levels {
-		l := &r.levels[i]
-		if l.packed != nil {
-			l.packed.check()
-			invariant.Check(!blocks[l.packed.front] && l.packed.front != r.spare, "ready 4: a block at level %d is used twice", i)
-			blocks[l.packed.front] = true
-		}
-		for _, b := range l.blocks[l.head:] {
-			invariant.Check(b.first < b.last, "ready 4: an empty block at level %d", i)
-			invariant.Check(!blocks[b] && b != r.spare, "ready 4: a block at level %d is used twice", i)
-			blocks[b] = true
-		}
-	}
-	for l := range r.levels {
-		invariant.Check(r.levels[l].n == per[l], "ready 5: level %d holds %d, counted %d", l, per[l], r.levels[l].n)
-	}
-	weight := memoryOf(r.levels)
-	invariant.Check(weight == r.levelBytes, "ready 6: the lines take %d bytes, counted %d", weight, r.levelBytes)
-	invariant.Check(n == r.n && bytes == r.bytes, "ready 3: %d messages of %d bytes, counted %d and %d", n, bytes, r.n, r.bytes)
-}
-
-func (c *packed) check() {
-	invariant.Check(c.front.first < c.front.last, "packed 1: nothing is at the front")
-	for _, p := range c.blocks[c.head:] {
-		invariant.Check(p.n > 0 && p.n <= blockEntries, "packed 1: %d packed", p.n)
-		var room [blockEntries]Entry
-		entries := p.unpack(room[:])
-		invariant.Check(entries[0] == p.first && entries[p.n-1] == p.last, "packed 2: from %d to %d are %d to %d", p.first.Seq, p.last.Seq,
-			entries[0].Seq, entries[p.n-1].Seq)
-	}
-	for _, p := range c.blocks[:c.head] {
-		invariant.Check(p == nil, "packed 3: a block before the head is kept")
-	}
 }
 
 func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {

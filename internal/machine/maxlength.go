@@ -13,8 +13,8 @@ import (
 
 // This file is what a queue does at its length limits: which messages come in, and which publishers wait.
 
-// blockedPublishes is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of publishers
-// that gave up; their turns are over when a later one comes in.
+// blockedPublishes is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of
+// publishers that gave up; their turns are over when a later one comes in.
 type blockedPublishes struct {
 	given   uint64 // turns given
 	over    uint64 // turns below are over; at most given
@@ -31,8 +31,8 @@ func (t *blockedPublishes) end(turn uint64) {
 // Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
 // queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
 func (q *Queue) Length() (messages, bytes int64) {
-	messages = int64(q.ready.n + btree.Len(q.delayed))
-	bytes = q.ready.bytes + q.delayedBytes
+	messages = int64(q.ready.Len() + btree.Len(q.delayed))
+	bytes = q.ready.Bytes() + q.delayedBytes
 	if !q.Def.Evicts() {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
@@ -133,8 +133,8 @@ func (q *Queue) isDuplicate(a *model.Attributes, r *wire.Reader) bool {
 	return ok && key != (model.IDKey{}) && q.stillCounts(id)
 }
 
-// acceptsDeadLetter reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same step.
-// Into an empty queue it always may, however large it is: it has to be somewhere.
+// acceptsDeadLetter reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same
+// step. Into an empty queue it always may, however large it is: it has to be somewhere.
 func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bool {
 	messages, bytes := q.Length()
 	messages = messages - lessMessages
@@ -208,7 +208,7 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 		}
 		return true
 	}
-	for level := range q.ready.levels {
+	for level := range q.ready.Levels() {
 		if q.ready.LenAt(level) > 0 {
 			q.ready.From(level, first, count)
 		}
@@ -274,8 +274,8 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	return refused, out
 }
 
-// blockedEnqueue is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are proposed
-// together: if one of them does not fit, those behind it must not overtake it.
+// blockedEnqueue is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are
+// proposed together: if one of them does not fit, those behind it must not overtake it.
 func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	turn, first := r.Uvarint(), r.Bool()
 	if r.Count(1) != 1 {

@@ -4,44 +4,18 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 )
 
 // What counts, in bytes. Trees say themselves what they take.
 const (
-	EntryBytes  = 42                        // of a message in a full block
-	blockBytes  = blockEntries * EntryBytes // of a block, however many messages are in it
-	packedBytes = 120                       // of a packed block, without its links
-
 	UnackedBytes = ledgerBytes + bufferBytes // of an unacked message
 	ledgerBytes  = 110                       // of its unacked delivery and its slot
 	bufferBytes  = 80                        // of its place in the buffer of the subscription
 
 	RecordBytes = 8 // of a message in any queue but a transient one: what the log knows of the record, see storage.Log.Keep
 )
-
-// RequeuedBytes is what a message takes that has come back from a consumer.
-var RequeuedBytes = btree.ElementBytes[Entry]()
-
-// Memory is what the messages in r take. What views hold does not count.
-func (r *Set) Memory() int64 { return r.levelBytes + btree.Bytes(r.grouped) }
-
-// memoryOf is what these lines take: their blocks, and what was returned to them.
-func memoryOf(lines []fifo) (weight int64) {
-	for i := range lines {
-		l := &lines[i]
-		weight += blockBytes*int64(len(l.blocks)-l.head) + RequeuedBytes*int64(btree.Len(l.requeued))
-		if c := l.packed; c != nil {
-			weight += blockBytes
-			for _, p := range c.blocks[c.head:] {
-				weight += p.memory()
-			}
-		}
-	}
-	return weight
-}
-
-func (p *packedBlock) memory() int64 { return packedBytes + int64(len(p.deltas)) }
 
 // memory is what the unacked messages take. Free slots do not count.
 func (l *ledger) memory() int64 { return UnackedBytes*int64(l.n) + btree.Bytes(l.extended) }
@@ -130,3 +104,12 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	m.memory.pending = rest
 	return change
 }
+
+// EntryBytes is the memory that a ready message takes in a full block.
+const EntryBytes = backlog.EntryBytes
+
+// RequeuedBytes is the memory that a ready message takes after it was requeued.
+var RequeuedBytes = backlog.RequeuedBytes
+
+// ShrinkBlocks is backlog.ShrinkBlocks, for the tests of other packages.
+func ShrinkBlocks() { backlog.ShrinkBlocks() }

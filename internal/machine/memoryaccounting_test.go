@@ -186,7 +186,7 @@ func TestWeightIsMemory(t *testing.T) {
 	for _, f := range memoryFeatures {
 		t.Run(f.name, func(t *testing.T) {
 			s := newSingle(t, f.def)
-			s.q.ready.shape = largeShape
+			s.q.ready.UseFullBlocks()
 			if f.before != nil {
 				f.before(s)
 			}
@@ -219,7 +219,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSingle(t, model.Settings{})
-			s.q.ready.shape = largeShape
+			s.q.ready.UseFullBlocks()
 			_, before := s.memory()
 			c.fill(s)
 			s.ackAll()

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -183,32 +182,7 @@ func (q *Queue) Refs(yield func(engine.Ref)) {
 // rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
 // use. change must leave seq, level and size.
 func (q *Queue) rewrite(change func(*Entry)) {
-	all := func(entries []Entry) []Entry {
-		for i := range entries {
-			change(&entries[i])
-		}
-		return entries
-	}
-	var scratch [blockEntries]Entry
-	for i := range q.ready.levels {
-		l := &q.ready.levels[i]
-		if c := l.packed; c != nil {
-			all(c.front.entries[c.front.first:c.front.last])
-			for n := c.head; n < len(c.blocks); n++ {
-				was := c.blocks[n]
-				c.blocks[n], c.bytes = pack(all(was.unpack(scratch[:])), c.bytes)
-				if bytes.Equal(c.blocks[n].deltas, was.deltas) { // as after a shift in time; the source of a copy has them too
-					c.blocks[n].deltas = was.deltas
-				}
-				q.ready.levelBytes += c.blocks[n].memory() - was.memory()
-			}
-		}
-		for _, b := range l.blocks[l.head:] {
-			all(b.entries[b.first:b.last])
-		}
-		rewriteTree(&l.requeued, newRequeued, change)
-	}
-	rewriteTree(&q.ready.grouped, newGrouped, change)
+	q.ready.Rewrite(change)
 	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
 	rewriteTree(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
 }

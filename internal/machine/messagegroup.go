@@ -210,8 +210,8 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 
 // servable reports whether popReady has something to take. It has not if all ready messages belong to message groups that are held.
 func (q *Queue) servable() bool {
-	if q.ready.n == 0 || q.groups.isEmpty() {
-		return q.ready.n > 0
+	if q.ready.Len() == 0 || q.groups.isEmpty() {
+		return q.ready.Len() > 0
 	}
 	top, _ := btree.Max(q.groups.positions)
 	return top.level != noLevel || q.ready.Ungrouped() > 0
@@ -249,7 +249,7 @@ func (q *Queue) countInFlight(g *group, e *Entry) {
 
 // Head returns the message that is served next at a time, or would be if its group were not held. False: no message is ready.
 func (q *Queue) Head(at model.Instant) (Entry, bool) {
-	if q.ready.n == 0 {
+	if q.ready.Len() == 0 {
 		return Entry{}, false
 	}
 	level, g := q.next(at)
@@ -258,9 +258,7 @@ func (q *Queue) Head(at model.Instant) (Entry, bool) {
 		m := q.groups.first(g)
 		return q.ready.Find(m.level, m.seq)
 	case level == noLevel:
-		e, _ := btree.Max(q.ready.grouped)
-		btree.AscendGreaterOrEqual(q.ready.grouped, Entry{Level: e.Level}, func(first Entry) bool { e = first; return false })
-		return e, true
+		return q.ready.FirstGrouped(), true
 	}
 	return q.ready.FirstOf(level), true
 }
@@ -344,8 +342,8 @@ func (q *Queue) restoreCount(e *Entry) bool {
 	return true
 }
 
-// restorePositions gives seats to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were written in
-// the order of their seats.
+// restorePositions gives seats to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were
+// written in the order of their seats.
 func (q *Queue) restorePositions(seated []*group) bool {
 	if len(seated) == 0 {
 		return q.groups.isEmpty()

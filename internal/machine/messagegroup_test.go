@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -9,7 +8,6 @@ import (
 	"unsafe"
 
 	"github.com/stretchr/testify/require"
-	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
@@ -46,7 +44,7 @@ func manyGroups(t testing.TB, n int) *single {
 		lent = append(lent, s.effects(EffectDeliver)...)
 	}
 	require.Len(t, lent, n)
-	require.Equal(t, n, s.q.ready.n)
+	require.Equal(t, n, s.q.ready.Len())
 	s.attach(1, 0)
 	s.attach(2, 0)
 	s.settleLoans(lent[:n/2], model.SettleRelease, time.Hour)
@@ -107,7 +105,7 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 	s.attach(1, 1)
 	s.enqueue(0)
 	require.Nil(t, s.q.groups)
-	require.Nil(t, s.q.ready.grouped)
+	require.Nil(t, s.q.ready.FollowGrouped(nil, nil), "there is a tree to follow")
 	require.Nil(t, s.q.optionals)
 	require.Equal(t, uintptr(40), unsafe.Sizeof(Entry{}))
 	s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
@@ -125,48 +123,6 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 	}
 	require.Equal(t, again.m.AppendTo(nil), s.m.AppendTo(nil), "a group that is gone leaves something behind")
 	require.NotEqual(t, before, s.m.AppendTo(nil))
-}
-
-// Messages with and without a group stand in one order for all but who is next.
-func TestReadySetGrouped(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		r := NewSet(3)
-		var want []Entry
-		var frozen ReadyView
-		var then []Entry
-		for seq := range rapid.Uint64Range(1, 600).Draw(t, "messages") {
-			e := Entry{Seq: seq, Level: uint8(route.Mix64(seq) % 3), Size: uint32(seq)}
-			if rapid.Bool().Draw(t, "grouped") {
-				e.HasOptional = true
-				r.InsertGrouped(e)
-			} else {
-				r.Push(&e)
-			}
-			want = append(want, e)
-			if rapid.IntRange(0, 3).Draw(t, "remove") == 0 {
-				i := rapid.IntRange(0, len(want)-1).Draw(t, "which")
-				requireRemove(t, &r, want[i])
-				want = slices.Delete(want, i, i+1)
-			}
-			if rapid.IntRange(0, 99).Draw(t, "look") == 0 {
-				frozen = r.View()
-				then = nil
-				frozen.each(func(e Entry) bool { then = append(then, e); return true })
-			}
-		}
-		slices.SortFunc(want, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Seq, b.Seq)) })
-		r.Check(func(Entry, bool) {})
-		var got, still []Entry
-		r.Each(func(e Entry) bool { got = append(got, e); return true })
-		require.True(t, slices.Equal(want, got), "got %v\nwant %v", got, want)
-		frozen.each(func(e Entry) bool { still = append(still, e); return true })
-		require.True(t, slices.Equal(then, still), "a view has changed")
-		if len(want) > 1 {
-			got = nil
-			r.Each(func(e Entry) bool { got = append(got, e); return len(got) < len(want)/2 })
-			require.True(t, slices.Equal(want[:max(1, len(want)/2)], got), "each goes on")
-		}
-	})
 }
 
 func TestSnapshotOfGroupsSpoilt(t *testing.T) {

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"math/bits"
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
@@ -138,17 +137,15 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 	if q.Def.TTL == 0 {
 		return next, listed, ok
 	}
-	for w, set := range q.ready.occupied {
-		for ; set != 0; set &= set - 1 {
-			e := q.ready.levels[w*64+bits.TrailingZeros64(set)].next()
-			if e == nil {
-				continue
-			}
-			if x := (expiring{q.expiry(*e), e.Seq, e.Level}); !ok || byExpiry(x, next) {
-				next = x
-				listed = false
-				ok = true
-			}
+	for level := q.ready.UngroupedFrom(q.ready.Levels() - 1); level >= 0; level = q.ready.UngroupedFrom(level - 1) {
+		e := q.ready.FirstInBlocks(level)
+		if e == nil {
+			continue
+		}
+		if x := (expiring{q.expiry(*e), e.Seq, e.Level}); !ok || byExpiry(x, next) {
+			next = x
+			listed = false
+			ok = true
 		}
 	}
 	return next, listed, ok

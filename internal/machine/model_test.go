@@ -437,10 +437,10 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	if count != p.count {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
-	if q.ready.n != p.in(plainReady) || q.ledger.n != p.in(plainLent) ||
+	if q.ready.Len() != p.in(plainReady) || q.ledger.n != p.in(plainLent) ||
 		btree.Len(q.delayed) != p.in(plainDelayed) || btree.Len(q.dying) != p.in(plainDying) {
 		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
-			q.ready.n, q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
+			q.ready.Len(), q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainLent), p.in(plainDelayed), p.in(plainDying))
 	}
 	q.ready.Each(func(e Entry) bool {

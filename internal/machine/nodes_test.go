@@ -153,15 +153,15 @@ func TestConsumersOfNodes(t *testing.T) {
 
 	// The other one leaves by itself: no failure.
 	s.apply(AppendDropSession(nil, s.now, other, false))
-	require.Equal(t, 4, q.ready.n)
+	require.Equal(t, 4, q.ready.Len())
 	require.EqualValues(t, 4, q.Count.Failed)
 
 	// It was lost twice with two of them: these are dead.
 	attach(id(one, 3))
 	s.apply(AppendDropSession(nil, s.now, one, true))
-	require.Equal(t, []int{2, 2}, []int{q.ready.n, btree.Len(q.dying)})
+	require.Equal(t, []int{2, 2}, []int{q.ready.Len(), btree.Len(q.dying)})
 	s.apply(AppendDropSession(nil, s.now, 1, true))
-	require.Equal(t, 2, q.ready.n, "no session of a node")
+	require.Equal(t, 2, q.ready.Len(), "no session of a node")
 }
 
 // Times in the commands of a shared shard are those of the cluster, and only a leader sets the clock on the wall.

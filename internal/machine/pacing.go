@@ -94,8 +94,8 @@ func (q *Queue) canDeliver() bool {
 	return q.consumers.next() != nil && !q.deliveryBlocked() && q.servable()
 }
 
-// deliveryMustWait reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come back.
-// A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
+// deliveryMustWait reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come
+// back. A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
 func (q *Queue) deliveryMustWait() bool {
 	next, _, ok := q.nextExpiry()
 	return ok && next.at <= q.now || q.consumers.requeueing > 0 && len(q.noWaits) == 0 && !q.Def.Limited()

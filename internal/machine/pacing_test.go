@@ -150,7 +150,7 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 	s.apply(AppendOpen(nil, s.now, true))
 	for _, m := range []*Machine{s.m, repair.M} {
 		m.Check()
-		require.Equal(t, 20, m.Order[1].ready.n)
+		require.Equal(t, 20, m.Order[1].ready.Len())
 		require.Zero(t, m.Order[1].Count.Failed)
 		require.EqualValues(t, snapshotVersion, m.AppendTo(nil)[0])
 	}

@@ -129,15 +129,7 @@ func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
 
 // makeTrees makes the trees that q would make when it needs them, so that a preparation can follow them.
 func (q *Queue) makeTrees() {
-	r := &q.ready
-	r.Grow(uint8(q.Def.Priorities - 1))
-	for i := range r.levels {
-		makeTree(&r.levels[i].requeued, newRequeued)
-	}
-	if r.grouped == nil {
-		r.grouped = newGrouped()
-		r.perLevel = make([]int, model.MaxPriorities)
-	}
+	q.ready.MakeTrees(q.Def.Priorities)
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)
 	}
@@ -203,5 +195,12 @@ func convert[T comparable](p *preparation, tree **btree.Tree[T], f func(T) T) {
 		next, w := btree.Map(*tree, f)
 		p.walks = append(p.walks, w)
 		p.swaps = append(p.swaps, func() { *tree = next })
+	}
+}
+
+// add appends a walk to p, unless it is nil.
+func (p *preparation) add(w btree.Walk) {
+	if w != nil {
+		p.walks = append(p.walks, w)
 	}
 }

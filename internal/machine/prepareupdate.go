@@ -2,9 +2,9 @@ package machine
 
 import (
 	"math"
-	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -55,30 +55,30 @@ func clamp(d *model.Settings, e Entry) Entry {
 type nextReady struct {
 	q        *Queue
 	p        *preparation
-	from     int // the lowest level whose line changes
-	ready    Set // those lines
+	from     int         // the lowest level whose line changes
+	ready    backlog.Set // those lines
 	expiring *btree.Tree[expiring]
 	seq      uint64  // the walk has passed what is below
 	window   []Entry // memory of Step
 }
 
 func (q *Queue) prepareReady(p *preparation) {
-	d, lines := p.settings, q.ready.levels
-	n := &nextReady{q: q, p: p, from: len(lines), ready: NewSet(min(len(lines), d.Priorities)), expiring: newExpiring()}
+	d, levels := p.settings, q.ready.Levels()
+	n := &nextReady{q: q, p: p, from: levels, ready: backlog.New(min(levels, d.Priorities)), expiring: newExpiring()}
 	switch {
 	case d.TTL == model.NoWait && q.Def.TTL != model.NoWait:
 		n.from = 0
-	case d.Priorities < len(lines):
+	case d.Priorities < levels:
 		n.from = d.Priorities - 1
 	}
-	for level := range lines {
+	for level := range levels {
 		if level < n.from {
-			follow(p, lines[level].requeued, n.list, n.unlist)
+			p.add(q.ready.FollowRequeued(level, n.list, n.unlist))
 		} else {
-			follow(p, lines[level].requeued, n.insert, func(Entry) {}) // left hears of it
+			p.add(q.ready.FollowRequeued(level, n.insert, func(Entry) {})) // left hears of it
 		}
 	}
-	follow(p, q.ready.grouped, n.list, n.unlist)
+	p.add(q.ready.FollowGrouped(n.list, n.unlist))
 	p.walks = append(p.walks, n)
 	p.swaps = append(p.swaps, n.swap)
 	p.left = n.left
@@ -150,24 +150,15 @@ func (n *nextReady) Step(most int) (did int) {
 
 // inBlocks yields, for each line that changes, the messages in its blocks that the walk has not passed, until yield returns false.
 func (n *nextReady) inBlocks(yield func(Entry) bool) {
-	for _, l := range n.q.ready.levels[n.from:] {
-		l.requeued = nil // in this copy
-		l.from(n.seq, yield)
-	}
+	n.q.ready.InBlocks(n.from, n.seq, yield)
 }
 
 // Stop implements btree.Walk.
 func (n *nextReady) Stop() {}
 
 func (n *nextReady) swap() {
-	q, r := n.q, &n.q.ready
-	r.levelBytes += n.ready.levelBytes - memoryOf(r.levels[n.from:])
-	r.levels = slices.Concat(r.levels[:n.from], n.ready.levels[n.from:])
-	clear(r.occupied[:])
-	for level := range r.levels {
-		r.occupied[level/64] |= bit(r.levels[level].n > 0) << (level % 64)
-	}
-	q.expiring = n.expiring
+	n.q.ready.ReplaceLevels(n.from, &n.ready)
+	n.q.expiring = n.expiring
 }
 
 func (q *Queue) prepareGroups(p *preparation) {
@@ -175,17 +166,17 @@ func (q *Queue) prepareGroups(p *preparation) {
 	top := d.Priorities - 1
 	fewer := d.Priorities < q.Def.Priorities
 	if fewer {
-		convert(p, &q.ready.grouped, func(e Entry) Entry { return clamp(d, e) })
+		if walk, swap := q.ready.MapGrouped(func(e Entry) Entry { return clamp(d, e) }); walk != nil {
+			p.add(walk)
+			p.swaps = append(p.swaps, swap)
+		}
 		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
 	}
 	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
 		convert(p, &s.positions, func(at groupPosition) groupPosition { at.level = q.levelUnder(d, at.group); return at })
 	}
 	p.swaps = append(p.swaps, func() {
-		for l, per := top+1, q.ready.perLevel; l < len(per); l++ {
-			per[top] = per[top] + per[l]
-			per[l] = 0
-		}
+		q.ready.FoldGroupedCounts(top)
 		loose := make([]uint64, top+1)
 		for l, turn := range s.ungroupedTurns {
 			loose[min(l, top)] = max(loose[min(l, top)], turn)

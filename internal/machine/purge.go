@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -17,7 +18,7 @@ import (
 
 // pendingFree is what is left of a queue that was purged or deleted.
 type pendingFree struct {
-	ready   Set
+	ready   backlog.Set
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
 	ledger  ledger
@@ -35,7 +36,7 @@ func (m *Machine) atOnce() int {
 
 // purge removes what is ready or delayed in q, and returns how many messages that was.
 func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
-	n := q.ready.n + btree.Len(q.delayed)
+	n := q.ready.Len() + btree.Len(q.delayed)
 	if n <= m.atOnce() {
 		return q.purge(out)
 	}
@@ -85,8 +86,8 @@ func (e *Effect) Cause() string {
 // messages, unless it was prepared.
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
-	q.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
-	q.ready = NewSet(1)
+	q.bytesGone += uint64(q.ready.Bytes() + q.delayedBytes)
+	q.ready = backlog.New(1)
 	q.delayed = nil
 	q.backoffs = nil
 	q.delayedBytes = 0
@@ -112,12 +113,8 @@ func (m *Machine) freePending(limit int, out []Effect) []Effect {
 // take removes one of the messages. There must be one.
 func (r *pendingFree) take() Entry {
 	switch {
-	case r.ready.Ungrouped() > 0:
-		return r.ready.pop()
-	case r.ready.n > 0:
-		first, _ := btree.Min(r.ready.grouped)
-		e, _ := r.ready.RemoveGrouped(first.Level, first.Seq)
-		return e
+	case r.ready.Len() > 0:
+		return r.ready.PopAny()
 	case btree.Len(r.delayed) > 0:
 		d, _ := btree.DeleteMin(r.delayed)
 		return d.Entry
@@ -139,7 +136,7 @@ func (m *Machine) PendingFrees() (n int) {
 }
 
 func (r *pendingFree) size() int {
-	return r.ready.n + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
+	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
 }
 
 // memory is what the messages that were set aside take.
@@ -154,7 +151,7 @@ func (r *pendingFree) memory() int64 {
 // purge removes what is ready or delayed, and returns how many messages that was. Unacked messages stay, and may come back.
 func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 	n := uint64(0)
-	for q.ready.n > 0 {
+	for q.ready.Len() > 0 {
 		e := q.ready.Any()
 		e, _ = q.takeReady(e.Level, e.Seq)
 		out = q.free(e, out)

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -47,7 +48,7 @@ type Queue struct {
 	// Revision is the number of the last change that has come here from the metadata group.
 	Revision uint64
 
-	ready      Set
+	ready      backlog.Set
 	ledger     ledger
 	consumers  consumerSet
 	throttle   throttle
@@ -91,7 +92,7 @@ type Queue struct {
 }
 
 func newQueue(def model.QueueDef) *Queue {
-	return &Queue{Def: def, NextSeq: 1, ready: NewSet(1), ledger: newLedger(), status: newStatuses(def.Status)}
+	return &Queue{Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status)}
 }
 
 // enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
@@ -204,4 +205,9 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 }
 
 // Size returns the number of messages in the queue, whatever their state.
-func (q *Queue) Size() int { return q.ready.n + q.ledger.n + btree.Len(q.delayed) + btree.Len(q.dying) }
+func (q *Queue) Size() int {
+	return q.ready.Len() + q.ledger.n + btree.Len(q.delayed) + btree.Len(q.dying)
+}
+
+// Entry is a message as its queue holds it, in any state.
+type Entry = backlog.Entry

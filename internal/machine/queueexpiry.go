@@ -100,8 +100,8 @@ func (q *Queue) lifetimeEnd() model.Instant {
 	return q.UnusedUntil()
 }
 
-// deleteExpired deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
-// whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
+// deleteExpired deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend
+// on whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
 func (m *Machine) deleteExpired(out []Effect) []Effect {
 	if first, ok := btree.Min(m.timers); !ok || first.at > m.Now {
 		return out
@@ -232,8 +232,10 @@ func (q *Queue) checkLifetime(own bool, now model.Instant) {
 	invariant.Check(l.begun == (q.Def.Expires != 0) || !l.begun && own, "queue 16: a lifetime of %v has begun: %v", q.Def.Expires, l.begun)
 	invariant.Check(l.begun || l.since == 0, "queue 16: a lifetime that has not begun is from %d", l.since)
 	invariant.Check(l.since <= now, "queue 16: a lifetime from %d, now is %d", l.since, now)
-	invariant.Check(l.deleteReason != DeleteNoConsumers || q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
-	invariant.Check(l.deleteReason == DeleteNone || own && !q.hasConsumers(), "queue 17: a queue is ending (%d) that may not", l.deleteReason)
+	invariant.Check(l.deleteReason != DeleteNoConsumers ||
+		q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
+	invariant.Check(l.deleteReason == DeleteNone ||
+		own && !q.hasConsumers(), "queue 17: a queue is ending (%d) that may not", l.deleteReason)
 }
 
 // DeleteReason returns why q is about to be deleted from the metadata group.

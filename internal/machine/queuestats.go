@@ -12,8 +12,8 @@ import (
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() model.Stats {
 	return model.Stats{
-		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Dying: btree.Len(q.dying),
-		Bytes:     q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
+		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Dying: btree.Len(q.dying),
+		Bytes:     q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 	}
 }
@@ -21,7 +21,7 @@ func (q *Queue) Stats() model.Stats {
 // Deliverable returns an upper bound of the messages that a consumer with room would get at a time. It is 0 only if there are none: the
 // queue is empty, paused or at a limit, or all ready messages belong to message groups that are held.
 func (q *Queue) Deliverable(now model.Instant) int {
-	most := q.ready.n
+	most := q.ready.Len()
 	if q.Def.Concurrency != 0 {
 		most = min(most, q.Def.Concurrency-q.ledger.n)
 	}
@@ -40,7 +40,7 @@ func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 		return nil
 	}
 	all := make([]model.LevelStats, q.Def.Priorities)
-	for i := range q.ready.levels {
+	for i := range q.ready.Levels() {
 		all[i].Ready = q.ready.LenAt(i)
 		q.ready.From(i, 0, func(e Entry) bool {
 			all[i].Oldest = max(0, time.Duration(now-e.Arrived))

@@ -16,63 +16,6 @@ import (
 // nothing. Method: benchmarks of one message in and one out, so that what waits stays the same; and
 // the same under testing.AllocsPerRun, whose mean says amortised.
 
-var waitingCounts = []int{1_000, 1_000_000}
-
-func waitingReadySet(levels, waiting int) (Set, uint64) {
-	r, seq := NewSet(levels), uint64(0)
-	for range waiting {
-		seq++
-		r.Push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
-	}
-	return r, seq
-}
-
-func BenchmarkReadySet(b *testing.B) {
-	for _, levels := range []int{1, 10, 256} {
-		for _, waiting := range waitingCounts {
-			b.Run(fmt.Sprintf("levels=%d/waiting=%d", levels, waiting), func(b *testing.B) {
-				r, seq := waitingReadySet(levels, waiting)
-				b.ReportAllocs()
-				for b.Loop() {
-					seq++
-					r.Push(&Entry{Seq: seq, Level: uint8(seq % uint64(levels))})
-					r.pop()
-				}
-			})
-		}
-	}
-}
-
-// The message that was popped comes back each time.
-func BenchmarkReadySetReturn(b *testing.B) {
-	for _, waiting := range waitingCounts {
-		b.Run(fmt.Sprintf("waiting=%d", waiting), func(b *testing.B) {
-			r, _ := waitingReadySet(1, waiting)
-			b.ReportAllocs()
-			for b.Loop() {
-				r.Insert(r.pop())
-			}
-		})
-	}
-}
-
-// One message is pushed, and one from the middle of what waits is removed.
-func BenchmarkReadySetRemove(b *testing.B) {
-	for _, waiting := range waitingCounts {
-		b.Run(fmt.Sprintf("waiting=%d", waiting), func(b *testing.B) {
-			r, seq := waitingReadySet(1, waiting)
-			next := uint64(waiting / 2)
-			b.ReportAllocs()
-			for b.Loop() {
-				seq++
-				r.Push(&Entry{Seq: seq})
-				next++
-				r.Remove(0, next)
-			}
-		})
-	}
-}
-
 // One loan is made and the oldest one ends, with so many outstanding.
 func BenchmarkLedger(b *testing.B) {
 	for _, outstanding := range waitingCounts {
@@ -102,7 +45,7 @@ type cycle struct {
 
 func newCycle(t testing.TB, waiting int) *cycle {
 	c := &cycle{single: newSingle(t, model.Settings{}), body: make([]byte, 100)}
-	c.q.ready.shape = largeShape
+	c.q.ready.UseFullBlocks()
 	for range waiting {
 		c.enqueue(0)
 	}
@@ -175,13 +118,7 @@ func TestMachineAllocatesNothing(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("the costly checks allocate")
 	}
-	r, seq := waitingReadySet(10, 10_000)
-	r.shape = largeShape
-	require.Zero(t, testing.AllocsPerRun(5000, func() {
-		seq++
-		r.Push(&Entry{Seq: seq, Level: uint8(seq % 10)})
-		r.pop()
-	}), "push and pop")
+
 	l, holder := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
 	require.Zero(t, testing.AllocsPerRun(5000, func() {
 		l.lend(Entry{Seq: 1}, holder, 1)
@@ -200,3 +137,6 @@ func TestMachineAllocatesNothing(t *testing.T) {
 		c.apply(c.cmd)
 	}), 1.0, "release and dispatch")
 }
+
+// waitingCounts are the sizes of the backlog with which benchmarks run.
+var waitingCounts = []int{1_000, 1_000_000}

@@ -69,9 +69,9 @@ func (s *Salvager) BeginGap() {
 	s.requeueSteps()
 }
 
-// suspend keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been delivered,
-// so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold may be
-// beyond their limits.
+// suspend keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been
+// delivered, so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold
+// may be beyond their limits.
 func (s *Salvager) suspend() {
 	t := s.M.Topology.Clone()
 	for _, q := range s.M.Order {

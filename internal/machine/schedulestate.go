@@ -109,7 +109,8 @@ func (g *schedules) lead(out []Effect) []Effect {
 	return out
 }
 
-// runSchedule carries out a CmdScheduleRun. It does nothing if the command is about another time than the one that is due, or comes too early.
+// runSchedule carries out a CmdScheduleRun. It does nothing if the command is about another time than the one that is due, or comes too
+// early.
 func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	c := model.DecodeScheduleRun(r)
 	if c.Outcome == model.OutcomeHere {

@@ -100,7 +100,8 @@ func (q *Queue) checkSingleActive() {
 		invariant.Check(q.candidate() == nil, "queue 14: no consumer is active, and there is a candidate")
 		return
 	}
-	invariant.Check(active == 1 && a.active.receives() && a.count > 0, "queue 14: consumer %x is active, by change %d", a.active.id, a.count)
+	invariant.Check(active == 1 && a.active.receives() &&
+		a.count > 0, "queue 14: consumer %x is active, by change %d", a.active.id, a.count)
 }
 
 // appendSingleActive appends the count, and the index of the active consumer in roster.all, from 1; 0: none.

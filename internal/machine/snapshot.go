@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -133,7 +134,7 @@ type queueView struct {
 	jobs      jobsView
 	groups    *btree.Tree[groupPosition]
 	order     []byte // of the message groups
-	ready     ReadyView
+	ready     backlog.View
 	delayed   *btree.Tree[delayed]
 	dying     *btree.Tree[dying]
 	tail      []byte

@@ -42,7 +42,7 @@ func everyAccount(t testing.TB) *single {
 		s.apply(c.AppendTo(nil, s.now))
 	}
 	q := s.q
-	require.Positive(t, q.ready.n)
+	require.Positive(t, q.ready.Len())
 	require.Equal(t, []int{3, 2}, []int{btree.Len(q.delayed), btree.Len(q.dying)})
 	require.Equal(t, 1, btree.Len(q.ledger.extended))
 	require.GreaterOrEqual(t, len(q.ledger.free), 2)
@@ -63,8 +63,8 @@ func TestSnapshotIsComplete(t *testing.T) {
 	require.Equal(t, q.NextSeq, again.NextSeq)
 	require.Equal(t, q.consumers.deliveries, again.consumers.deliveries)
 	require.Equal(t, q.due(), again.due())
-	require.Equal(t, []int64{q.ready.bytes, q.ledger.bytes, q.delayedBytes, q.dyingBytes},
-		[]int64{again.ready.bytes, again.ledger.bytes, again.delayedBytes, again.dyingBytes})
+	require.Equal(t, []int64{q.ready.Bytes(), q.ledger.bytes, q.delayedBytes, q.dyingBytes},
+		[]int64{again.ready.Bytes(), again.ledger.bytes, again.delayedBytes, again.dyingBytes})
 	// Both go on alike: the next command finds the same slot, consumer and message.
 	for range 20 {
 		s.now += model.Instant(5 * time.Second)
@@ -127,21 +127,7 @@ func TestSnapshotSpoilt(t *testing.T) {
 		}
 		return q.ledger.slots[s]
 	}
-	block := func(q *Queue) []Entry {
-		for i := range q.ready.levels {
-			l := &q.ready.levels[i]
-			open := l.blocks[l.head:]
-			if l.packed != nil {
-				open = append([]*block{l.packed.front}, open...)
-			}
-			for _, b := range open {
-				if b.len() > 1 {
-					return b.entries[b.first:b.last]
-				}
-			}
-		}
-		return nil
-	}
+	block := func(q *Queue) []Entry { return q.ready.OpenBlock() }
 	cases := map[string]func(q *Queue){
 		"a slot free twice":       func(q *Queue) { q.ledger.free[0] = q.ledger.free[1] },
 		"a held slot free":        func(q *Queue) { q.ledger.free[0] = q.ledger.oldest },

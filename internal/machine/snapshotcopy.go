@@ -1,9 +1,8 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -16,68 +15,12 @@ func (v *View) ReadCopy(r wire.Reader) (*Machine, error) {
 	return readMachine(r, func(engine.Ref) {}, v)
 }
 
-// linesOf returns the ready messages of the queue with an index. v may be nil.
-func (v *View) linesOf(queue int) []fifoView {
+// readyOf returns the ready messages of the queue with an index. v may be nil.
+func (v *View) readyOf(queue int) backlog.View {
 	if v == nil {
-		return nil
+		return backlog.View{}
 	}
-	return v.queues[queue].ready.levels
-}
-
-// blockSharing replaces the blocks of a line that is being decoded by the equal blocks of its source.
-type blockSharing struct {
-	blocks []*packedBlock // of the source, that are not decoded completely
-	from   int            // where the first of them begins in the packed row; -1: nowhere
-}
-
-func sharingWith(source []fifoView, level uint8) blockSharing {
-	if i := slices.IndexFunc(source, func(l fifoView) bool { return l.level == level }); i >= 0 {
-		return blockSharing{blocks: source[i].packed}
-	}
-	return blockSharing{}
-}
-
-// push is Queue.pushReady.
-func (s *blockSharing) push(q *Queue, e *Entry) {
-	if len(s.blocks) == 0 {
-		q.pushReady(e)
-		return
-	}
-	r, p := &q.ready, s.blocks[0]
-	if e.Seq == p.first.Seq {
-		s.from = r.packAll(e.Level)
-	}
-	q.pushReady(e)
-	if e.Seq != p.last.Seq {
-		return
-	}
-	s.blocks = s.blocks[1:]
-	if s.from < 0 {
-		return
-	}
-	end, c, n, weight := r.packAll(e.Level), r.levels[e.Level].packed, 0, p.memory()
-	for _, own := range c.blocks[s.from:end] {
-		weight = weight - own.memory()
-		n = n + own.n
-	}
-	// The count differs if the source had requeued messages between those of the block.
-	if n == p.n && c.blocks[s.from].first == p.first && c.blocks[end-1].last == p.last {
-		c.blocks = slices.Replace(c.blocks, s.from, end, p)
-		r.levelBytes = r.levelBytes + weight
-	}
-}
-
-// packAll packs the open blocks of a level, and returns the length of its packed row, or -1 if it has no packed section.
-func (r *Set) packAll(level uint8) int {
-	r.Grow(level)
-	l := &r.levels[level]
-	for l.head < len(l.blocks) {
-		r.packOld(l)
-	}
-	if l.packed == nil {
-		return -1
-	}
-	return len(l.packed.blocks)
+	return v.queues[queue].ready
 }
 
 // relocation returns where another log has a command. nil leaves refs as they are.

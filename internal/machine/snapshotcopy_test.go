@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -31,12 +30,9 @@ func TestACopySharesTheBacklog(t *testing.T) {
 
 	copied.shift(model.Instant(time.Minute))
 	for _, level := range []int{0, 2} {
-		theirs, own := source.Queues[q[0]].ready.levels[level].packed.blocks, copied.Queues[q[0]].ready.levels[level].packed.blocks
-		theirs = slices.DeleteFunc(slices.Clone(theirs), func(p *packedBlock) bool { return p.n == 1 })
-		require.NotEmpty(t, theirs)
-		for _, p := range theirs {
-			require.True(t, slices.ContainsFunc(own, func(o *packedBlock) bool { return o.n > 1 && &o.deltas[0] == &p.deltas[0] }))
-		}
+		all, shared := source.Queues[q[0]].ready.SharedBlocks(level, &copied.Queues[q[0]].ready)
+		require.Positive(t, all)
+		require.Equal(t, all, shared)
 	}
 	require.Equal(t, state, source.AppendTo(nil))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -135,7 +136,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
 	for i, q := range m.Order {
-		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep, source.linesOf(i))
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep, source.readyOf(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -166,7 +167,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []fifoView) {
+func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source backlog.View) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -215,7 +216,7 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		return e
 	}
 	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
-	q.decodeReady(r, taken, source)
+	q.ready.Decode(r, q.Def.Priorities, source, taken, func(e Entry) { q.pushReady(&e) })
 	if r.Err() != nil {
 		return
 	}

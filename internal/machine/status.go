@@ -296,42 +296,6 @@ func (q *Queue) statusOf(t tracked) model.Status {
 // KnowsAll reports whether Status knows each message that is in q.
 func (q *Queue) KnowsAll() bool { return q.status != nil && btree.Len(q.status.messages) == q.Size() }
 
-// ExactPlaces is up to where Status.Place is sure to be exact. Trees cannot say how many elements come before one, so they are walked.
-const ExactPlaces = 10_000
-
-// CountBefore returns how many messages are at higher levels, or at that level with a lower seq. See ExactPlaces.
-func (r *Set) CountBefore(level uint8, seq uint64) int {
-	walked := 0
-	count := func(e Entry) bool {
-		if e.Level != level || e.Seq >= seq {
-			return false
-		}
-		walked++
-		return walked < ExactPlaces
-	}
-	l := &r.levels[level]
-	btree.Ascend(l.requeued, count)
-	btree.AscendGreaterOrEqual(r.grouped, Entry{Level: level}, count)
-	n := walked + l.before(seq)
-	for above := int(level) + 1; above < len(r.levels); above++ {
-		n += r.LenAt(above)
-	}
-	return n
-}
-
-// before returns how many messages with a lower seq are in the blocks of l.
-func (l *fifo) before(seq uint64) (n int) {
-	v := l.view(false)
-	c := fifoCursor{packed: packedCursor{packed: v.packed}, blocks: v.blocks}
-	if v.front.block != nil {
-		c.packed.front = v.front.entries()
-	}
-	c.yield = func(Entry) bool { n++; return true }
-	c.whole = func(p *packedBlock) bool { n += p.n; return true }
-	c.inBlocks(seq)
-	return n
-}
-
 // memory is what s takes. s may be nil.
 func (s *statuses) memory() model.MemoryUsage {
 	if s == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/topology"
@@ -304,7 +305,7 @@ func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
 }
 
 func TestMachineStatusPlace(t *testing.T) {
-	n := 3 * ExactPlaces / 2
+	n := 3 * backlog.ExactPlaces / 2
 	if invariant.Costly {
 		n = 100
 	}
@@ -317,7 +318,7 @@ func TestMachineStatusPlace(t *testing.T) {
 		for _, i := range []int{0, 1, 50, n / 2, n - 1} {
 			got, _ := s.q.Status(fmt.Sprint(i), s.now)
 			if group != "" {
-				i = min(i, ExactPlaces)
+				i = min(i, backlog.ExactPlaces)
 			}
 			require.Equal(t, i+2, got.Place)
 		}

@@ -8,8 +8,6 @@ import (
 // The trees of a machine. Each is made with its order backwards, as package btree wants it.
 
 var (
-	newRequeued        = btree.Maker(func(a, b Entry) bool { return b.Seq < a.Seq }, nil)
-	newGrouped         = btree.Maker(func(a, b Entry) bool { return byLevel(b, a) }, nil)
 	newDelayed         = btree.Maker(func(a, b delayed) bool { return byTime(b, a) }, nil)
 	newBackoffs        = btree.Maker(func(a, b backoffEntry) bool { return b.seq < a.seq }, nil)
 	newNumbers         = btree.Maker(func(a, b renumbered) bool { return b.number < a.number }, nil)

@@ -276,7 +276,7 @@ func (q *Queue) UnackedOf(id model.ConsumerID) int {
 // Otherwise it returns 0.
 func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
 	c, first := q.consumers.find(id), q.ledger.nextDeadline()
-	if c == nil || first == model.NoSlot || c.outstanding > c.prefetch/2 || q.ready.n > 0 || !q.groups.isEmpty() || q.status != nil ||
+	if c == nil || first == model.NoSlot || c.outstanding > c.prefetch/2 || q.ready.Len() > 0 || !q.groups.isEmpty() || q.status != nil ||
 		q.flows != nil || q.Def.Concurrency != 0 || q.Def.Dedup.UntilDone {
 		return 0
 	}

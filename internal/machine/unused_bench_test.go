@@ -57,7 +57,7 @@ var unused = []struct {
 // newUnused is a cycle on a queue of def in which so many messages wait.
 func newUnused(t testing.TB, def model.Settings, elsewhere bool, waiting int) *cycle {
 	c := &cycle{single: newSingle(t, def), body: make([]byte, 100)}
-	c.q.ready.shape = largeShape
+	c.q.ready.UseFullBlocks()
 	if elsewhere {
 		c.useAll()
 	}
@@ -155,7 +155,7 @@ func TestUnusedTakesNoMemory(t *testing.T) {
 				c.apply(c.cmd)
 			}
 			each := float64(heap()-before) / waiting
-			require.Equal(t, waiting, c.q.ready.n)
+			require.Equal(t, waiting, c.q.ready.Len())
 			t.Logf("%.1f bytes for each message that waits", each)
 			require.LessOrEqual(t, each, float64(most))
 		})

@@ -1,4 +1,4 @@
-package machine
+package backlog
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
 )
 
 // Goal: a ready set is the sorted list that it stands for, whatever is pushed, popped, removed and put back, and a view is
@@ -52,12 +53,12 @@ func requireReady(t require.TestingT, r *Set, p *plainReadySet) {
 func TestReadySetModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		levels := rapid.SampledFrom([]int{1, 2, 10, 64, 65, 256}).Draw(t, "levels")
-		r, p := NewSet(levels), plainReadySet{}
+		r, p := New(levels), plainReadySet{}
 		r.shape = rapid.SampledFrom(coldShapes).Draw(t, "shape")
 		seq := uint64(0)
 		var out []Entry // popped or removed, may come back
 		type seen struct {
-			view  ReadyView
+			view  View
 			want  []Entry
 			chain []byte
 		}
@@ -184,8 +185,8 @@ func TestReadySetMergesBlocks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const n, keep = 100 * blockEntries, 97
-			r := NewSet(1)
-			r.shape = largeShape
+			r := New(1)
+			r.shape = fullShape
 			for seq := range uint64(n) {
 				r.Push(&Entry{Seq: seq})
 			}
@@ -214,7 +215,7 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 	const n = 3 * blockEntries
 	for _, shape := range coldShapes {
 		for _, gone := range [][]uint64{{0}, {5}, {blockEntries - 1}, {blockEntries}, {n - 1}, {5, 6, blockEntries + 7, n - 2, n - 1}} {
-			r := NewSet(1)
+			r := New(1)
 			r.shape = shape
 			for seq := range uint64(n) {
 				r.Push(&Entry{Seq: seq})
@@ -238,8 +239,8 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 
 // A row whose head moves on for ever does not grow.
 func TestReadySetRowIsUsedAgain(t *testing.T) {
-	r, seq := NewSet(1), uint64(0)
-	for r.shape = largeShape; seq < 20*blockEntries; {
+	r, seq := New(1), uint64(0)
+	for r.shape = fullShape; seq < 20*blockEntries; {
 		seq++
 		r.Push(&Entry{Seq: seq})
 	}
@@ -256,7 +257,7 @@ func TestReadySetRowIsUsedAgain(t *testing.T) {
 func TestReadySetReturnsToItsPlace(t *testing.T) {
 	for _, waiting := range []int{0, 1, blockEntries - 1, blockEntries, blockEntries + 1} {
 		for _, order := range [][]int{{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {9, 8, 7, 6, 5, 4, 3, 2, 1, 0}, {4, 9, 0, 7, 2, 5, 8, 1, 6, 3}} {
-			r := NewSet(1)
+			r := New(1)
 			for seq := range uint64(10 + waiting) {
 				r.Push(&Entry{Seq: seq + 1})
 			}
@@ -279,7 +280,7 @@ func TestReadySetReturnsToItsPlace(t *testing.T) {
 // The borders of blocks, and the one spare block.
 func TestReadySetBlocks(t *testing.T) {
 	for _, n := range []int{1, blockEntries - 1, blockEntries, blockEntries + 1, 2 * blockEntries, 3*blockEntries + 1} {
-		r, p := NewSet(2), plainReadySet{}
+		r, p := New(2), plainReadySet{}
 		seq := uint64(0)
 		for round := range 3 {
 			for range n {
@@ -298,7 +299,7 @@ func TestReadySetBlocks(t *testing.T) {
 }
 
 func TestReadySetLevels(t *testing.T) {
-	r := NewSet(model.MaxPriorities)
+	r := New(model.MaxPriorities)
 	for l := range model.MaxPriorities {
 		r.Push(&Entry{Seq: uint64(l + 1), Level: uint8(l)})
 		require.Equal(t, l, r.Top())
@@ -316,7 +317,7 @@ func TestReadySetLevels(t *testing.T) {
 
 // each stops when it is told to.
 func TestReadySetEachStops(t *testing.T) {
-	r := NewSet(2)
+	r := New(2)
 	for seq := range uint64(6) {
 		r.Push(&Entry{Seq: seq + 1, Level: uint8(seq % 2)})
 	}
@@ -330,4 +331,46 @@ func TestReadySetEachStops(t *testing.T) {
 		})
 		require.Equal(t, n, seen)
 	}
+}
+
+// Messages with and without a group stand in one order for all but who is next.
+func TestReadySetGrouped(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		r := New(3)
+		var want []Entry
+		var frozen View
+		var then []Entry
+		for seq := range rapid.Uint64Range(1, 600).Draw(t, "messages") {
+			e := Entry{Seq: seq, Level: uint8(route.Mix64(seq) % 3), Size: uint32(seq)}
+			if rapid.Bool().Draw(t, "grouped") {
+				e.HasOptional = true
+				r.InsertGrouped(e)
+			} else {
+				r.Push(&e)
+			}
+			want = append(want, e)
+			if rapid.IntRange(0, 3).Draw(t, "remove") == 0 {
+				i := rapid.IntRange(0, len(want)-1).Draw(t, "which")
+				requireRemove(t, &r, want[i])
+				want = slices.Delete(want, i, i+1)
+			}
+			if rapid.IntRange(0, 99).Draw(t, "look") == 0 {
+				frozen = r.View()
+				then = nil
+				frozen.each(func(e Entry) bool { then = append(then, e); return true })
+			}
+		}
+		slices.SortFunc(want, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Seq, b.Seq)) })
+		r.Check(func(Entry, bool) {})
+		var got, still []Entry
+		r.Each(func(e Entry) bool { got = append(got, e); return true })
+		require.True(t, slices.Equal(want, got), "got %v\nwant %v", got, want)
+		frozen.each(func(e Entry) bool { still = append(still, e); return true })
+		require.True(t, slices.Equal(then, still), "a view has changed")
+		if len(want) > 1 {
+			got = nil
+			r.Each(func(e Entry) bool { got = append(got, e); return len(got) < len(want)/2 })
+			require.True(t, slices.Equal(want[:max(1, len(want)/2)], got), "each goes on")
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package machine
+package backlog
 
 import (
 	"bytes"
@@ -19,24 +19,9 @@ import (
 )
 
 // Goal: messages that nobody needs soon take some bytes each, are what they were when they are needed, and cost nothing while the
-// queue is short; and a snapshot does not show which are packed. Method: the models of ready sets (priorityfairness_test.go), of
+// queue is short; and a snapshot does not show which are packed. Method: the models of ready sets (set_test.go), of
 // the machine and of the whole broker run with blocks so small that most messages get packed; a chain is compared with its
 // entries and with a naive one, cut, and read from random bytes; memory and allocations of a million messages are measured.
-
-// TestMain makes blocks small, but where it matters how large they are.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
-		ShrinkBlocks()
-	}
-	os.Exit(m.Run())
-}
-
-var (
-	largeShape = blockShape{full: blockEntries, warm: 8}
-	smallShape = blockShape{full: 3, warm: 1}
-	coldShapes = []blockShape{{1, 1}, smallShape, {7, 2}, {blockEntries, 1}, largeShape}
-)
 
 func bySeqOrder(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) }
 
@@ -60,7 +45,7 @@ func drawnEntry(seq uint64) Entry {
 }
 
 // readyChain is what a snapshot holds of v.
-func readyChain(v ReadyView) []byte {
+func readyChain(v View) []byte {
 	return v.Write(nil, nil, func(b []byte) ([]byte, bool) { return b, true })
 }
 
@@ -159,9 +144,8 @@ func TestColdChainRefuses(t *testing.T) {
 		"more levels than fit":  {2, 1, 1, 0, 2},
 		"a message without seq": {1, 1, 1, deltaSeq, 0, 2},
 	} {
-		q := newQueue(model.QueueDef{ID: 1, Settings: model.Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		r := wire.NewReader(b)
-		q.decodeReady(&r, func(e Entry) Entry { return e }, nil)
+		decoded(&r, func(Entry) {})
 		require.Error(t, r.Err(), name)
 	}
 }
@@ -170,23 +154,82 @@ func TestColdChainRefuses(t *testing.T) {
 func FuzzColdChain(f *testing.F) {
 	f.Add(plainChain([]Entry{{Seq: 1, Ref: 3, Size: 5}, drawnEntry(16), drawnEntry(17), {Seq: 18, Level: 2, Ref: 4}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		q := newQueue(model.QueueDef{ID: 1, Settings: model.Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		var all []Entry
 		r := wire.NewReader(b)
-		q.decodeReady(&r, func(e Entry) Entry {
-			e.HasOptional = false // would need a table
-			all = append(all, e)
-			return e
-		}, nil)
+		set := decoded(&r, func(e Entry) { all = append(all, e) })
 		if r.Err() != nil {
 			return
 		}
-		q.ready.Check(func(Entry, bool) {})
-		written := readyChain(q.ready.View())
+		set.Check(func(Entry, bool) {})
+		written := readyChain(set.View())
 		require.Equal(t, plainChain(all), written)
 		require.LessOrEqual(t, len(written), len(b)-r.Len())
 	})
 }
+
+// A message that waits far behind takes a few bytes.
+func TestColdMemory(t *testing.T) {
+	const n = 300_000
+	heap := func() uint64 {
+		var s runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&s)
+		return s.HeapAlloc
+	}
+	before := heap()
+	r := New(1)
+	r.shape = fullShape
+	for seq := range uint64(n) {
+		r.Push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
+	}
+	each := float64(int64(heap()-before)) / n
+	require.Less(t, each, 9.0, "bytes of a message")
+	require.Equal(t, n, r.n)
+	for seq := range uint64(n) {
+		require.Equal(t, seq+1, r.pop().Seq)
+	}
+	require.Nil(t, r.levels[0].packed)
+}
+
+// In a short line nothing is packed; what goes through a long one allocates less than one thing a message.
+func TestColdOnlyWhenDeep(t *testing.T) {
+	r := New(1)
+	r.shape = fullShape
+	seq := uint64(0)
+	push := func() { seq++; r.Push(&Entry{Seq: seq}) }
+	for range fullShape.warm * blockEntries {
+		push()
+	}
+	for range 10 * blockEntries {
+		r.pop()
+		push()
+	}
+	require.Nil(t, r.levels[0].packed)
+	for range 100 * blockEntries {
+		push()
+	}
+	require.Len(t, r.levels[0].packed.blocks[r.levels[0].packed.head:], 2*(100-1))
+	require.Zero(t, testing.AllocsPerRun(5000, func() { push(); r.pop() }))
+	for r.n > 0 {
+		r.pop()
+	}
+	require.Nil(t, r.levels[0].packed)
+	require.True(t, slices.Equal([]uint64{0, 0, 0, 0}, r.occupied[:]))
+}
+
+// TestMain makes blocks small, but where it matters how large they are.
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
+		ShrinkBlocks()
+	}
+	os.Exit(m.Run())
+}
+
+var (
+	smallShape = blockShape{full: 3, warm: 1}
+	coldShapes = []blockShape{{1, 1}, smallShape, {7, 2}, {blockEntries, 1}, fullShape}
+)
 
 // Sets of equal content write equal bytes, whatever has happened to them.
 func TestColdSnapshotShowsNoBlocks(t *testing.T) {
@@ -194,7 +237,7 @@ func TestColdSnapshotShowsNoBlocks(t *testing.T) {
 	var want []byte
 	for _, shape := range coldShapes {
 		for _, stray := range []uint64{0, 7, 64} { // each of so many comes back
-			r := NewSet(2)
+			r := New(2)
 			r.shape = shape
 			var back []Entry
 			for seq := uint64(1); seq <= n; seq++ {
@@ -219,52 +262,13 @@ func TestColdSnapshotShowsNoBlocks(t *testing.T) {
 	}
 }
 
-// A message that waits far behind takes a few bytes.
-func TestColdMemory(t *testing.T) {
-	const n = 300_000
-	heap := func() uint64 {
-		var s runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&s)
-		return s.HeapAlloc
+// decoded reads a set of up to three levels, and tells seen each message.
+func decoded(in *wire.Reader, seen func(Entry)) *Set {
+	set := New(3)
+	accept := func(e Entry) Entry {
+		seen(e)
+		return e
 	}
-	before := heap()
-	r := NewSet(1)
-	r.shape = largeShape
-	for seq := range uint64(n) {
-		r.Push(&Entry{Seq: seq + 1, Ref: engine.Ref(seq * 1100), Arrived: model.Instant(1<<60 + seq*20_000), Size: 1024, Level: 0})
-	}
-	each := float64(int64(heap()-before)) / n
-	require.Less(t, each, 9.0, "bytes of a message")
-	require.Equal(t, n, r.n)
-	for seq := range uint64(n) {
-		require.Equal(t, seq+1, r.pop().Seq)
-	}
-	require.Nil(t, r.levels[0].packed)
-}
-
-// In a short line nothing is packed; what goes through a long one allocates less than one thing a message.
-func TestColdOnlyWhenDeep(t *testing.T) {
-	r := NewSet(1)
-	r.shape = largeShape
-	seq := uint64(0)
-	push := func() { seq++; r.Push(&Entry{Seq: seq}) }
-	for range largeShape.warm * blockEntries {
-		push()
-	}
-	for range 10 * blockEntries {
-		r.pop()
-		push()
-	}
-	require.Nil(t, r.levels[0].packed)
-	for range 100 * blockEntries {
-		push()
-	}
-	require.Len(t, r.levels[0].packed.blocks[r.levels[0].packed.head:], 2*(100-1))
-	require.Zero(t, testing.AllocsPerRun(5000, func() { push(); r.pop() }))
-	for r.n > 0 {
-		r.pop()
-	}
-	require.Nil(t, r.levels[0].packed)
-	require.True(t, slices.Equal([]uint64{0, 0, 0, 0}, r.occupied[:]))
+	set.Decode(in, 3, View{}, accept, func(e Entry) { set.Push(&e) })
+	return &set
 }

@@ -1,12 +1,8 @@
-package machine
+package backlog
 
 import (
 	"cmp"
 	"slices"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // blockShape says when the blocks of a line are packed.
@@ -15,12 +11,11 @@ type blockShape struct {
 	warm int // open blocks that a line has before the first of them is packed; at least 1
 }
 
-// defaultShape is the shape of every ready set.
-var defaultShape = blockShape{full: blockEntries, warm: 8}
+// fullShape is the shape of all sets outside of tests.
+var fullShape = blockShape{full: blockEntries, warm: 8}
 
-// ShrinkBlocks makes blocks so small that a short queue has many packed ones. It is for tests, and must be called before there is a
-// queue.
-func ShrinkBlocks() { defaultShape = blockShape{full: 3, warm: 1} }
+// defaultShape is the shape of new sets. Only ShrinkBlocks changes it.
+var defaultShape = fullShape
 
 // packed is the older section of a long line: all of it comes before the row. Only its first block is open. The others are packed into a
 // few bytes a message, since it takes long until they are needed. Each block is packed once, when the row gets too long, and unpacked once,
@@ -44,96 +39,6 @@ type packedBlock struct {
 	deltas      []byte // a chain of the entries behind the first, see appendDelta
 }
 
-// A chain holds entries of one level by seq. Each is encoded as its difference from the one before it:
-//
-//	what      1 byte, the sum of the constants below for what follows
-//	seq       uvarint
-//	ref       varint
-//	arrived   varint
-//	size      uvarint, the value itself
-//	history   uvarint deliveries, uvarint failures, the values themselves
-//	part      1 byte, the value itself
-//
-// The first entry of a line is encoded as if an entry of zeros came before it. The same entries always give the same chain. So a piece of
-// it can go into a snapshot as it is, wherever blocks begin and end.
-const (
-	deltaSeq      = 1 << iota // unless it is one more
-	deltaArrived              // unless it is the same
-	deltaSize                 // unless it is the same
-	deltaHistory              // unless it was never delivered
-	deltaPart                 // unless it is 0
-	deltaOptional             // the entry has optional attributes; nothing follows for it
-	deltaEnd
-)
-
-// smallestDelta is the least number of bytes of an entry in a chain.
-const smallestDelta = 2
-
-// appendDelta appends e, which comes after before.
-func appendDelta(dst []byte, before, e *Entry) []byte {
-	what := byte(0)
-	at := len(dst)
-	dst = append(dst, 0)
-	if e.Seq != before.Seq+1 {
-		what |= deltaSeq
-		dst = wire.AppendUvarint(dst, e.Seq-before.Seq)
-	}
-	dst = wire.AppendVarint(dst, int64(e.Ref-before.Ref))
-	if e.Arrived != before.Arrived {
-		what |= deltaArrived
-		dst = wire.AppendVarint(dst, int64(e.Arrived-before.Arrived))
-	}
-	if e.Size != before.Size {
-		what |= deltaSize
-		dst = wire.AppendUvarint(dst, uint64(e.Size))
-	}
-	if e.Deliveries != 0 || e.Failures != 0 {
-		what |= deltaHistory
-		dst = wire.AppendUvarint(dst, uint64(e.Deliveries))
-		dst = wire.AppendUvarint(dst, uint64(e.Failures))
-	}
-	if e.Part != 0 {
-		what |= deltaPart
-		dst = append(dst, e.Part)
-	}
-	if e.HasOptional {
-		what |= deltaOptional
-	}
-	dst[at] = what
-	return dst
-}
-
-// decodeDelta reads the entry that comes after before. It refuses what appendDelta would have written in another way.
-func decodeDelta(r *wire.Reader, before *Entry) Entry {
-	what := r.Byte()
-	e := Entry{Seq: before.Seq + 1, Arrived: before.Arrived, Size: before.Size, Level: before.Level, HasOptional: what&deltaOptional != 0}
-	if what&deltaSeq != 0 {
-		e.Seq = before.Seq + r.Uvarint()
-	}
-	e.Ref = before.Ref + engine.Ref(r.Varint())
-	if what&deltaArrived != 0 {
-		e.Arrived += model.Instant(r.Varint())
-	}
-	if what&deltaSize != 0 {
-		e.Size = model.DecodeUint32(r)
-	}
-	if what&deltaHistory != 0 {
-		e.Deliveries = model.DecodeUint32(r)
-		e.Failures = model.DecodeUint32(r)
-	}
-	if what&deltaPart != 0 {
-		e.Part = r.Byte()
-	}
-	if what >= deltaEnd || e.Seq <= before.Seq || what&deltaSeq != 0 && e.Seq == before.Seq+1 ||
-		what&deltaArrived != 0 && e.Arrived == before.Arrived || what&deltaSize != 0 && e.Size == before.Size ||
-		what&deltaHistory != 0 && e.Deliveries|e.Failures == 0 ||
-		what&deltaPart != 0 && e.Part == 0 {
-		r.Fail()
-		return Entry{Level: before.Level}
-	}
-	return e
-}
-
 // pack returns a packed block of entries, of which there is at least one. buf is memory to work in, returned for the next time.
 func pack(entries []Entry, buf []byte) (*packedBlock, []byte) {
 	buf = buf[:0]
@@ -155,46 +60,6 @@ func (p *packedBlock) unpack(to []Entry) []Entry {
 		to[i] = e
 	}
 	return to
-}
-
-// applyDelta changes e into the entry after it, whose link is at index at of b. It returns the index behind that link.
-func applyDelta(b []byte, at int, e *Entry) int {
-	what, v := b[at], uint64(0)
-	at++
-	if what&deltaSeq != 0 {
-		v, at = uvarintAt(b, at)
-		e.Seq += v
-	} else {
-		e.Seq++
-	}
-	v, at = uvarintAt(b, at)
-	e.Ref += engine.Ref(unzigzag(v))
-	if what&deltaArrived != 0 {
-		v, at = uvarintAt(b, at)
-		e.Arrived += model.Instant(unzigzag(v))
-	}
-	if what&deltaSize != 0 {
-		v, at = uvarintAt(b, at)
-		e.Size = uint32(v)
-	}
-	e.Deliveries = 0
-	e.Failures = 0
-	e.Part = 0
-	e.HasOptional = what&deltaOptional != 0
-	if what&(deltaHistory|deltaPart) == 0 {
-		return at
-	}
-	if what&deltaHistory != 0 {
-		v, at = uvarintAt(b, at)
-		e.Deliveries = uint32(v)
-		v, at = uvarintAt(b, at)
-		e.Failures = uint32(v)
-	}
-	if what&deltaPart != 0 {
-		e.Part = b[at]
-		at++
-	}
-	return at
 }
 
 // find returns the entry with a seq, and whether it is in p.
@@ -238,21 +103,6 @@ func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	}
 	return e, &rest, true
 }
-
-// uvarintAt reads what AppendUvarint wrote at index at of b, and returns the index behind it.
-func uvarintAt(b []byte, at int) (v uint64, next int) {
-	for shift := 0; ; shift += 7 {
-		c := b[at]
-		at++
-		v |= uint64(c&0x7f) << shift
-		if c < 0x80 {
-			return v, at
-		}
-	}
-}
-
-// unzigzag returns the number that AppendVarint wrote as the uvarint v.
-func unzigzag(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }
 
 // packOld shortens the row of a long line: its first block goes to the packed section.
 func (r *Set) packOld(l *fifo) {
@@ -424,69 +274,4 @@ func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*pa
 		}
 	}
 	return true
-}
-
-// Write appends the messages to buf for a snapshot. After each message, or packed block, it calls room, which returns the buffer to go on
-// with, and whether to go on.
-func (v ReadyView) Write(buf []byte, moved relocation, room func([]byte) ([]byte, bool)) []byte {
-	levels := 0
-	for i := range v.levels {
-		if v.levels[i].n > 0 {
-			levels++
-		}
-	}
-	buf = wire.AppendUvarint(buf, uint64(levels))
-	more := true
-	for i := range v.levels {
-		l := &v.levels[i]
-		if l.n == 0 || !more {
-			continue
-		}
-		buf = wire.AppendUvarint(append(buf, l.level), uint64(l.n))
-		before := Entry{Level: l.level}
-		c := fifoCursor{
-			yield: func(e Entry) bool {
-				e.Ref = moved.of(e.Ref)
-				buf = appendDelta(buf, &before, &e)
-				before = e
-				buf, more = room(buf)
-				return more
-			},
-			whole: func(p *packedBlock) bool {
-				buf = append(appendDelta(buf, &before, &p.first), p.deltas...)
-				before = p.last
-				buf, more = room(buf)
-				return more
-			},
-		}
-		if moved != nil {
-			c.whole = nil
-		}
-		more = l.walk(c)
-	}
-	return buf
-}
-
-// decodeReady reads what ReadyView.Write wrote, and makes these messages ready. It passes each through taken. source is the lines
-// that were written, if they are still in memory.
-func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry, source []fifoView) {
-	last := -1
-	for range r.Count(2 + smallestDelta) {
-		level := int(r.Byte())
-		n := r.Count(smallestDelta)
-		if level <= last || level >= q.Def.Priorities || n == 0 {
-			r.Fail()
-			return
-		}
-		last = level
-		before, sharing := Entry{Level: uint8(level)}, sharingWith(source, uint8(level))
-		for range n {
-			e := taken(decodeDelta(r, &before))
-			if r.Err() != nil {
-				return
-			}
-			sharing.push(q, &e)
-			before = e
-		}
-	}
 }

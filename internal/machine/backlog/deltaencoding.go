@@ -1,0 +1,152 @@
+package backlog
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A chain holds entries of one level by seq. Each is encoded as its difference from the one before it:
+//
+//	what      1 byte, the sum of the constants below for what follows
+//	seq       uvarint
+//	ref       varint
+//	arrived   varint
+//	size      uvarint, the value itself
+//	history   uvarint deliveries, uvarint failures, the values themselves
+//	part      1 byte, the value itself
+//
+// The first entry of a line is encoded as if an entry of zeros came before it. The same entries always give the same chain. So a piece of
+// it can go into a snapshot as it is, wherever blocks begin and end.
+const (
+	deltaSeq      = 1 << iota // unless it is one more
+	deltaArrived              // unless it is the same
+	deltaSize                 // unless it is the same
+	deltaHistory              // unless it was never delivered
+	deltaPart                 // unless it is 0
+	deltaOptional             // the entry has optional attributes; nothing follows for it
+	deltaEnd
+)
+
+// smallestDelta is the least number of bytes of an entry in a chain.
+const smallestDelta = 2
+
+// appendDelta appends e, which comes after before.
+func appendDelta(dst []byte, before, e *Entry) []byte {
+	what := byte(0)
+	at := len(dst)
+	dst = append(dst, 0)
+	if e.Seq != before.Seq+1 {
+		what |= deltaSeq
+		dst = wire.AppendUvarint(dst, e.Seq-before.Seq)
+	}
+	dst = wire.AppendVarint(dst, int64(e.Ref-before.Ref))
+	if e.Arrived != before.Arrived {
+		what |= deltaArrived
+		dst = wire.AppendVarint(dst, int64(e.Arrived-before.Arrived))
+	}
+	if e.Size != before.Size {
+		what |= deltaSize
+		dst = wire.AppendUvarint(dst, uint64(e.Size))
+	}
+	if e.Deliveries != 0 || e.Failures != 0 {
+		what |= deltaHistory
+		dst = wire.AppendUvarint(dst, uint64(e.Deliveries))
+		dst = wire.AppendUvarint(dst, uint64(e.Failures))
+	}
+	if e.Part != 0 {
+		what |= deltaPart
+		dst = append(dst, e.Part)
+	}
+	if e.HasOptional {
+		what |= deltaOptional
+	}
+	dst[at] = what
+	return dst
+}
+
+// decodeDelta reads the entry that comes after before. It refuses what appendDelta would have written in another way.
+func decodeDelta(r *wire.Reader, before *Entry) Entry {
+	what := r.Byte()
+	e := Entry{Seq: before.Seq + 1, Arrived: before.Arrived, Size: before.Size, Level: before.Level, HasOptional: what&deltaOptional != 0}
+	if what&deltaSeq != 0 {
+		e.Seq = before.Seq + r.Uvarint()
+	}
+	e.Ref = before.Ref + engine.Ref(r.Varint())
+	if what&deltaArrived != 0 {
+		e.Arrived += model.Instant(r.Varint())
+	}
+	if what&deltaSize != 0 {
+		e.Size = model.DecodeUint32(r)
+	}
+	if what&deltaHistory != 0 {
+		e.Deliveries = model.DecodeUint32(r)
+		e.Failures = model.DecodeUint32(r)
+	}
+	if what&deltaPart != 0 {
+		e.Part = r.Byte()
+	}
+	if what >= deltaEnd || e.Seq <= before.Seq || what&deltaSeq != 0 && e.Seq == before.Seq+1 ||
+		what&deltaArrived != 0 && e.Arrived == before.Arrived || what&deltaSize != 0 && e.Size == before.Size ||
+		what&deltaHistory != 0 && e.Deliveries|e.Failures == 0 ||
+		what&deltaPart != 0 && e.Part == 0 {
+		r.Fail()
+		return Entry{Level: before.Level}
+	}
+	return e
+}
+
+// applyDelta changes e into the entry after it, whose link is at index at of b. It returns the index behind that link.
+func applyDelta(b []byte, at int, e *Entry) int {
+	what, v := b[at], uint64(0)
+	at++
+	if what&deltaSeq != 0 {
+		v, at = uvarintAt(b, at)
+		e.Seq += v
+	} else {
+		e.Seq++
+	}
+	v, at = uvarintAt(b, at)
+	e.Ref += engine.Ref(unzigzag(v))
+	if what&deltaArrived != 0 {
+		v, at = uvarintAt(b, at)
+		e.Arrived += model.Instant(unzigzag(v))
+	}
+	if what&deltaSize != 0 {
+		v, at = uvarintAt(b, at)
+		e.Size = uint32(v)
+	}
+	e.Deliveries = 0
+	e.Failures = 0
+	e.Part = 0
+	e.HasOptional = what&deltaOptional != 0
+	if what&(deltaHistory|deltaPart) == 0 {
+		return at
+	}
+	if what&deltaHistory != 0 {
+		v, at = uvarintAt(b, at)
+		e.Deliveries = uint32(v)
+		v, at = uvarintAt(b, at)
+		e.Failures = uint32(v)
+	}
+	if what&deltaPart != 0 {
+		e.Part = b[at]
+		at++
+	}
+	return at
+}
+
+// uvarintAt reads what AppendUvarint wrote at index at of b, and returns the index behind it.
+func uvarintAt(b []byte, at int) (v uint64, next int) {
+	for shift := 0; ; shift += 7 {
+		c := b[at]
+		at++
+		v |= uint64(c&0x7f) << shift
+		if c < 0x80 {
+			return v, at
+		}
+	}
+}
+
+// unzigzag returns the number that AppendVarint wrote as the uvarint v.
+func unzigzag(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }

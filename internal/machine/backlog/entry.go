@@ -1,0 +1,31 @@
+package backlog
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Entry is a message as a queue knows it: where its content is, and what has happened to it. Body, headers and names stay in the log, so
+// that millions of waiting messages fit into memory.
+type Entry struct {
+	Seq         uint64        // order of arrival in this queue, from 1
+	Ref         engine.Ref    // the command in the log that holds the message
+	Arrived     model.Instant // when it came to this queue
+	Size        uint32        // bytes of the command at Ref, or of its part there, without compression
+	Deliveries  uint32        // times it was delivered
+	Failures    uint32        // deliveries that failed
+	Level       uint8         // its priority level; the highest is served first
+	HasOptional bool          // there is more about it in Queue.optionals
+	Counted     bool          // it counts against the limit of its message group: it is unacked, or pauses after a failure
+	Part        uint8         // which message of the command at Ref, from 1; 0: the command holds one
+}
+
+// Public returns e without the flags that only its queue needs.
+func (e Entry) Public() model.Entry {
+	return model.Entry{
+		Seq: e.Seq, Ref: e.Ref, Arrived: e.Arrived, Size: e.Size, Deliveries: e.Deliveries, Failures: e.Failures, Level: e.Level,
+		Part: e.Part,
+	}
+}
+
+func byLevel(a, b Entry) bool { return a.Level < b.Level || a.Level == b.Level && a.Seq < b.Seq }

@@ -1,0 +1,33 @@
+package backlog
+
+import "github.com/boursemq/bourse/internal/btree"
+
+// RequeuedBytes is what a message takes that has come back from a consumer.
+var RequeuedBytes = btree.ElementBytes[Entry]()
+
+// Memory is what the messages in r take. What views hold does not count.
+func (r *Set) Memory() int64 { return r.levelBytes + btree.Bytes(r.grouped) }
+
+// memoryOf is what these lines take: their blocks, and what was returned to them.
+func memoryOf(lines []fifo) (weight int64) {
+	for i := range lines {
+		l := &lines[i]
+		weight += blockBytes*int64(len(l.blocks)-l.head) + RequeuedBytes*int64(btree.Len(l.requeued))
+		if c := l.packed; c != nil {
+			weight += blockBytes
+			for _, p := range c.blocks[c.head:] {
+				weight += p.memory()
+			}
+		}
+	}
+	return weight
+}
+
+func (p *packedBlock) memory() int64 { return packedBytes + int64(len(p.deltas)) }
+
+// The memory that a Set takes, in bytes.
+const (
+	EntryBytes  = 42                        // one message in a full block
+	blockBytes  = blockEntries * EntryBytes // one block, however many messages it holds
+	packedBytes = 120                       // one packed block, without its deltas
+)

@@ -1,0 +1,390 @@
+package backlog
+
+import (
+	"math"
+	"math/bits"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Set holds the messages that wait for a consumer. There is one line for each priority level, in order of arrival. Push and pop cost
+// the same for 1 level or 256, and for ten messages or ten million. A message that comes back goes to its old place.
+//
+// Messages with a GroupID are in grouped, beside the lines, since they may have to wait for others of their message group. messagegroup.go
+// decides which of them is next. The methods top, pop and FirstOf only look at the lines; all others look at both.
+//
+// Invariants, tested by check:
+//  1. Each line is in ascending order of seq, and all messages in it have its level.
+//  2. Bit l of occupied is set if and only if line l is not empty.
+//  3. n and bytes are the sums over all lines and grouped.
+//  4. No block is empty, and none is the spare one.
+//  5. n of a line is the number of its messages, and perLevel that of the grouped.
+//  6. weight is memoryOf all lines.
+type Set struct {
+	levels     []fifo // by level; they end at the highest level that has had a message, see reach
+	occupied   [model.MaxPriorities / 64]uint64
+	grouped    *btree.Tree[Entry] // messages with a GroupID, by level and seq; nil until there is one
+	perLevel   []int              // how many of grouped are at each level; nil as long as grouped is
+	n          int
+	bytes      int64
+	levelBytes int64  // bytes of memory that the lines take
+	spare      *block // one emptied block, kept for the next push
+	shape      blockShape
+}
+
+func New(levels int) Set {
+	return Set{levels: make([]fifo, levels), shape: defaultShape}
+}
+
+// Grow makes sure that there are lines up to a level. Most queues with 256 levels use few of them, and each line takes memory.
+func (r *Set) Grow(level uint8) {
+	if more := int(level) + 1 - len(r.levels); more > 0 {
+		r.levels = append(r.levels, make([]fifo, more)...)
+	}
+}
+
+// Push adds e to the end of its level. Its seq must be higher than that of any message pushed before.
+func (r *Set) Push(e *Entry) {
+	l := &r.levels[e.Level]
+	n := len(l.blocks)
+	if n == l.head || l.blocks[n-1].last == r.shape.full {
+		if n-l.head >= r.shape.warm {
+			r.packOld(l)
+		}
+		l.blocks = appendBlock(l.blocks, &l.head, r.newBlock())
+		n = len(l.blocks)
+	}
+	b := l.blocks[n-1]
+	b.entries[b.last] = *e
+	b.last++
+	r.added(e)
+}
+
+// Insert adds e at the place that its seq gives it in its level.
+func (r *Set) Insert(e Entry) {
+	l := &r.levels[e.Level]
+	if l.requeued == nil {
+		l.requeued = newRequeued()
+	}
+	btree.ReplaceOrInsert(l.requeued, e)
+	r.levelBytes += RequeuedBytes
+	r.added(&e)
+}
+
+// InsertGrouped adds e, which has a GroupID.
+func (r *Set) InsertGrouped(e Entry) {
+	if r.grouped == nil {
+		r.grouped = newGrouped()
+		r.perLevel = make([]int, model.MaxPriorities)
+	}
+	btree.ReplaceOrInsert(r.grouped, e)
+	r.perLevel[e.Level]++
+	r.n++
+	r.bytes += int64(e.Size)
+}
+
+// RemoveGrouped removes a message with a GroupID. False: it is not there.
+func (r *Set) RemoveGrouped(level uint8, seq uint64) (Entry, bool) {
+	if r.grouped == nil {
+		return Entry{}, false
+	}
+	e, ok := btree.Delete(r.grouped, Entry{Level: level, Seq: seq})
+	if ok {
+		r.perLevel[level]--
+		r.n--
+		r.bytes -= int64(e.Size)
+	}
+	return e, ok
+}
+
+// LenAt returns the number of messages at a level.
+func (r *Set) LenAt(level int) int {
+	if r.grouped == nil {
+		return r.levels[level].n
+	}
+	return r.levels[level].n + r.perLevel[level]
+}
+
+// Ungrouped returns the number of messages without a GroupID.
+func (r *Set) Ungrouped() int { return r.n - btree.Len(r.grouped) }
+
+func (r *Set) added(e *Entry) {
+	r.occupied[e.Level/64] |= 1 << (e.Level % 64)
+	r.levels[e.Level].n++
+	r.n++
+	r.bytes += int64(e.Size)
+}
+
+// Top returns the highest level whose line is not empty. There must be one.
+func (r *Set) Top() int {
+	for w := len(r.occupied) - 1; w >= 0; w-- {
+		if r.occupied[w] != 0 {
+			return w*64 + bits.Len64(r.occupied[w]) - 1
+		}
+	}
+	panic("bourse: top of an empty ready set")
+}
+
+// OccupiedFrom returns the highest level, up to the given one, that has messages, with or without a GroupID; -1 if there is none.
+func (r *Set) OccupiedFrom(level int) int {
+	found := r.UngroupedFrom(level)
+	if level >= 0 && r.grouped != nil {
+		btree.DescendLessOrEqual(r.grouped, Entry{Level: uint8(level), Seq: math.MaxUint64}, func(e Entry) bool {
+			found = max(found, int(e.Level))
+			return false
+		})
+	}
+	return found
+}
+
+// UngroupedFrom returns the highest level, up to the given one, whose line is not empty; -1 if there is none.
+func (r *Set) UngroupedFrom(level int) int {
+	for ; level >= 0; level-- {
+		if w := r.occupied[level/64] << (63 - level%64); w != 0 {
+			return level - bits.LeadingZeros64(w)
+		}
+		level &^= 63 // the rest of this word is empty
+	}
+	return -1
+}
+
+// pop removes and returns the first message of the highest level. The lines must not be empty.
+func (r *Set) pop() (e Entry) {
+	r.PopOf(r.Top(), &e)
+	return e
+}
+
+// PopOf removes the first message from the line of a level, which must not be empty, and writes it to e. (To pass an entry by value
+// copies it at each call. For each message of a queue that would cost more than the rest.)
+func (r *Set) PopOf(level int, e *Entry) {
+	l := &r.levels[level]
+	next := l.next()
+	if btree.Len(l.requeued) > 0 {
+		if first, _ := btree.Min(l.requeued); next == nil || first.Seq < next.Seq {
+			*e, _ = btree.DeleteMin(l.requeued)
+			r.levelBytes -= RequeuedBytes
+			r.removed(e)
+			return
+		}
+	}
+	*e = *next
+	r.dropFirst(l)
+	r.removed(e)
+}
+
+func (r *Set) removed(e *Entry) {
+	l := &r.levels[e.Level]
+	l.n--
+	if l.n == 0 {
+		r.occupied[e.Level/64] &^= 1 << (e.Level % 64)
+	}
+	r.n--
+	r.bytes -= int64(e.Size)
+}
+
+// Lowest returns the oldest message of the lowest level, with or without a GroupID: the first to be evicted. The set must not be empty.
+func (r *Set) Lowest() Entry {
+	if r.Ungrouped() == 0 {
+		e, _ := btree.Min(r.grouped)
+		return e
+	}
+	w := 0
+	for r.occupied[w] == 0 {
+		w++
+	}
+	e := r.FirstOf(w*64 + bits.TrailingZeros64(r.occupied[w]))
+	if btree.Len(r.grouped) > 0 {
+		if g, _ := btree.Min(r.grouped); byLevel(g, e) {
+			return g
+		}
+	}
+	return e
+}
+
+// FirstOf returns the message that PopOf would take.
+func (r *Set) FirstOf(level int) Entry {
+	l := &r.levels[level]
+	next := l.next()
+	if btree.Len(l.requeued) > 0 {
+		if oldest, _ := btree.Min(l.requeued); next == nil || oldest.Seq < next.Seq {
+			return oldest
+		}
+	}
+	return *next
+}
+
+// Any returns one of the messages: the first of the highest level or, if all have a GroupID, one of these. The set must not be empty.
+func (r *Set) Any() Entry {
+	if r.Ungrouped() > 0 {
+		return r.FirstOf(r.Top())
+	}
+	e, _ := btree.Min(r.grouped)
+	return e
+}
+
+// Find returns the message with a seq at a level, and whether it is there. It costs the logarithm of the number of messages.
+func (r *Set) Find(level uint8, seq uint64) (Entry, bool) {
+	l := &r.levels[level]
+	if n, i, ok := l.search(seq); ok {
+		return l.blocks[n].entries[i], true
+	}
+	if l.packed != nil {
+		if e, ok := l.packed.find(seq); ok {
+			return e, true
+		}
+	}
+	if e, ok := btree.Get(l.requeued, Entry{Seq: seq}); ok {
+		return e, true
+	}
+	return btree.Get(r.grouped, Entry{Level: level, Seq: seq})
+}
+
+// From yields the messages of a level in order, beginning at seq.
+func (r *Set) From(level int, seq uint64, yield func(Entry) bool) {
+	l := &r.levels[level]
+	if btree.Len(r.grouped) == 0 {
+		l.from(seq, yield)
+		return
+	}
+	for {
+		next, ok := Entry{}, false
+		l.from(seq, func(e Entry) bool {
+			next = e
+			ok = true
+			return false
+		})
+		btree.AscendGreaterOrEqual(r.grouped, Entry{Level: uint8(level), Seq: seq}, func(e Entry) bool {
+			if int(e.Level) == level && (!ok || e.Seq < next.Seq) {
+				next = e
+				ok = true
+			}
+			return false
+		})
+		if !ok || !yield(next) {
+			return
+		}
+		seq = next.Seq + 1
+	}
+}
+
+// Remove removes the message with a seq from a level. False: it is not there. It costs as much as find, and moves what is behind the
+// message in its block.
+func (r *Set) Remove(level uint8, seq uint64) (Entry, bool) {
+	l := &r.levels[level]
+	n, i, ok := l.search(seq)
+	if !ok {
+		if l.packed != nil {
+			if e, ok := l.packed.remove(r, l, seq); ok {
+				r.removed(&e)
+				return e, true
+			}
+		}
+		if l.requeued != nil {
+			if e, ok := btree.Delete(l.requeued, Entry{Seq: seq}); ok {
+				r.levelBytes -= RequeuedBytes
+				r.removed(&e)
+				return e, true
+			}
+		}
+		return r.RemoveGrouped(level, seq)
+	}
+	b := l.blocks[n]
+	e := b.entries[i]
+	switch {
+	case l.packed == nil && n == l.head && i == b.first:
+		r.dropFirst(l)
+	case b.first+1 == b.last:
+		l.cut(n)
+		r.recycle(b)
+	default:
+		b = r.without(b, i)
+		l.blocks[n] = b
+		if n+1 < len(l.blocks) && b.len()+l.blocks[n+1].len() <= r.shape.full/2 {
+			r.merge(l, n)
+		} else if n > l.head && l.blocks[n-1].len()+b.len() <= r.shape.full/2 {
+			r.merge(l, n-1)
+		}
+	}
+	r.removed(&e)
+	return e, true
+}
+
+// Each yields every message, by level from the lowest, and by seq within a level. The set must not change meanwhile.
+func (r *Set) Each(yield func(Entry) bool) { r.viewOf(false).each(yield) }
+
+// ExactPlaces is up to where Status.Place is sure to be exact. Trees cannot say how many elements come before one, so they are walked.
+const ExactPlaces = 10_000
+
+// CountBefore returns how many messages are at higher levels, or at that level with a lower seq. See ExactPlaces.
+func (r *Set) CountBefore(level uint8, seq uint64) int {
+	walked := 0
+	count := func(e Entry) bool {
+		if e.Level != level || e.Seq >= seq {
+			return false
+		}
+		walked++
+		return walked < ExactPlaces
+	}
+	l := &r.levels[level]
+	btree.Ascend(l.requeued, count)
+	btree.AscendGreaterOrEqual(r.grouped, Entry{Level: level}, count)
+	n := walked + l.before(seq)
+	for above := int(level) + 1; above < len(r.levels); above++ {
+		n += r.LenAt(above)
+	}
+	return n
+}
+
+// The constructors of the trees. Package btree wants the order reversed.
+var (
+	newRequeued = btree.Maker(func(a, b Entry) bool { return b.Seq < a.Seq }, nil)
+	newGrouped  = btree.Maker(func(a, b Entry) bool { return byLevel(b, a) }, nil)
+)
+
+// Len returns the number of messages.
+func (r *Set) Len() int { return r.n }
+
+// Bytes returns the total size of the messages.
+func (r *Set) Bytes() int64 { return r.bytes }
+
+// Levels returns the number of priority levels that r has room for, see Grow.
+func (r *Set) Levels() int { return len(r.levels) }
+
+// FirstInBlocks returns the first message of a level that was added by Push, or nil. A message added by Insert may come before it. The
+// result is valid until r changes.
+func (r *Set) FirstInBlocks(level int) *Entry { return r.levels[level].next() }
+
+// FirstGrouped returns the oldest message with a GroupID at the highest level that has one. There must be such a message.
+func (r *Set) FirstGrouped() Entry {
+	e, _ := btree.Max(r.grouped)
+	btree.AscendGreaterOrEqual(r.grouped, Entry{Level: e.Level}, func(first Entry) bool {
+		e = first
+		return false
+	})
+	return e
+}
+
+// PopAny removes and returns the message that Any returns. The set must not be empty.
+func (r *Set) PopAny() Entry {
+	if r.Ungrouped() > 0 {
+		return r.pop()
+	}
+	first, _ := btree.Min(r.grouped)
+	e, _ := r.RemoveGrouped(first.Level, first.Seq)
+	return e
+}
+
+// Requeued yields the messages that were added by Insert, by level and seq.
+func (r *Set) Requeued(yield func(Entry) bool) {
+	for i := range r.levels {
+		for e := range btree.All(r.levels[i].requeued) {
+			if !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// Grouped yields the messages with a GroupID, by level and seq.
+func (r *Set) Grouped(yield func(Entry) bool) { btree.Ascend(r.grouped, yield) }
