@@ -328,8 +328,8 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 	mustDecode(model.CmdEventBatch, r.Done())
 	q, s := m.queue(c.Queue), &m.receipts
 	s.open()
-	switch floor, _ := btree.Get(s.floors, model.Receipt{Source: c.Source}); {
-	case btree.Has(s.kept, c):
+	switch floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); {
+	case btree.Has(s.kept, receipt(c)):
 	case c.Seen < floor.Seen:
 		res.Answer.Code = AnswerStale
 	case q == nil:
@@ -337,7 +337,7 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 	case steps > 0 && q.sealedForPublish():
 		res.Answer.Code = AnswerFull
 	default:
-		btree.ReplaceOrInsert(s.kept, c)
+		btree.ReplaceOrInsert(s.kept, receipt(c))
 		for i := range notices {
 			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &notices[i], out)
 		}

@@ -254,7 +254,7 @@ func TransferIn(cmd []byte) (model.Receipt, bool) {
 func (m *Machine) Seen(yield func(source, index uint64) bool) {
 	if s := &m.receipts; s.kept != nil {
 		more := true
-		each := func(c model.Receipt) bool { more = more && yield(c.Source, c.Seen); return more }
+		each := func(c receipt) bool { more = more && yield(c.Source, c.Seen); return more }
 		btree.Ascend(s.kept, each)
 		btree.Ascend(s.floors, each)
 	}

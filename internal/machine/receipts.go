@@ -40,10 +40,13 @@ func byReceipt(a, b model.Receipt) bool {
 		cmp.Compare(a.Transfer.Which, b.Transfer.Which), cmp.Compare(a.Transfer.Ref, b.Transfer.Ref), cmp.Compare(a.Queue, b.Queue)) < 0
 }
 
+// receipt is the element of the trees. It is a type of this package, so that no other package compiles those trees (see package btree).
+type receipt model.Receipt
+
 // receipts are those of all queues of a machine. Both trees are nil until there is one.
 type receipts struct {
-	kept   *btree.Tree[model.Receipt]
-	floors *btree.Tree[model.Receipt] // only Source and Seen: transfers that were decided earlier are refused
+	kept   *btree.Tree[receipt]
+	floors *btree.Tree[receipt] // only Source and Seen: transfers that were decided earlier are refused
 }
 
 func (s *receipts) open() {
@@ -59,8 +62,8 @@ func (s *receipts) isEmpty() bool { return s.kept == nil || btree.Len(s.kept)+bt
 func (m *Machine) Receipts(after model.Receipt, n int) (some []model.Receipt) {
 	after.Queue++
 	if m.receipts.kept != nil {
-		btree.AscendGreaterOrEqual(m.receipts.kept, after, func(c model.Receipt) bool {
-			some = append(some, c)
+		btree.AscendGreaterOrEqual(m.receipts.kept, receipt(after), func(c receipt) bool {
+			some = append(some, model.Receipt(c))
 			return len(some) < n
 		})
 	}
@@ -80,16 +83,16 @@ func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effec
 	c, s := model.DecodeReceipt(r), &m.receipts
 	mustDecode(model.CmdTransfer, r.Err())
 	s.open()
-	if btree.Has(s.kept, c) {
+	if btree.Has(s.kept, receipt(c)) {
 		return res, out
 	}
-	if floor, _ := btree.Get(s.floors, model.Receipt{Source: c.Source}); c.Seen < floor.Seen {
+	if floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); c.Seen < floor.Seen {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
 	res, out = m.enqueue(ref, size, r, arrivesAgain, out)
 	if res.Answer.Code == AnswerOK {
-		btree.ReplaceOrInsert(s.kept, c)
+		btree.ReplaceOrInsert(s.kept, receipt(c))
 	}
 	return res, out
 }
@@ -111,19 +114,19 @@ func (s *receipts) forget(r *wire.Reader) {
 	mustDecode(model.CmdForget, r.Done())
 	s.open()
 	for _, c := range paid {
-		btree.Delete(s.kept, c)
-		floor, _ := btree.Get(s.floors, model.Receipt{Source: c.Source})
-		btree.ReplaceOrInsert(s.floors, model.Receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
+		btree.Delete(s.kept, receipt(c))
+		floor, _ := btree.Get(s.floors, receipt{Source: c.Source})
+		btree.ReplaceOrInsert(s.floors, receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
 	}
 }
 
 // AppendTo encodes the receipts for a snapshot: count and each in order, for kept and then for floors.
 func (s *receipts) appendTo(dst []byte) []byte {
 	s.open()
-	for _, tree := range []*btree.Tree[model.Receipt]{s.kept, s.floors} {
+	for _, tree := range []*btree.Tree[receipt]{s.kept, s.floors} {
 		dst = wire.AppendUvarint(dst, uint64(btree.Len(tree)))
 		for c := range btree.All(tree) {
-			dst = c.AppendTo(dst)
+			dst = model.Receipt(c).AppendTo(dst)
 		}
 	}
 	return dst
@@ -131,13 +134,13 @@ func (s *receipts) appendTo(dst []byte) []byte {
 
 func (s *receipts) decode(r *wire.Reader) {
 	s.open()
-	for _, tree := range []*btree.Tree[model.Receipt]{s.kept, s.floors} {
+	for _, tree := range []*btree.Tree[receipt]{s.kept, s.floors} {
 		for range r.Count(smallestReceipt) {
 			c := model.DecodeReceipt(r)
-			if last, ok := btree.Max(tree); ok && !byReceipt(last, c) {
+			if last, ok := btree.Max(tree); ok && !byReceipt(model.Receipt(last), c) {
 				r.Fail()
 			}
-			btree.ReplaceOrInsert(tree, c)
+			btree.ReplaceOrInsert(tree, receipt(c))
 		}
 	}
 }

@@ -31,7 +31,7 @@ var (
 	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
 	newExtended        = btree.Maker(func(a, b extension) bool { return byDeadline(b, a) }, nil)
 	newTimers          = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
-	newReceipts        = btree.Maker(func(a, b model.Receipt) bool { return byReceipt(b, a) }, nil)
+	newReceipts        = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
 )
 
 // optionalBytes counts the name of a message group with each message that arrived with a delay. Such a message mostly comes before the
