@@ -30,7 +30,7 @@ const modulePath = "github.com/boursemq/bourse"
 
 // pureFolders hold what has no I/O, clock, goroutine or randomness: what it computes must be equal on every replica and after every
 // restart.
-var pureFolders = []string{"internal/machine", "internal/route"}
+var pureFolders = []string{"internal/machine", "internal/machine/backlog", "internal/model", "internal/route", "internal/topology"}
 
 // pureImports is all that pure files may import. The list is closed because a ban would
 // have to know every package with a clock, a lock or a random seed (hash/maphash has one).
@@ -40,6 +40,8 @@ var pureImports = []string{
 	"math/bits",
 	"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "unsafe",
 	modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
+	modulePath + "/internal/model", modulePath + "/internal/topology",
+	modulePath + "/internal/machine/backlog", modulePath + "/internal/machine/flowgraph",
 	modulePath + "/internal/btree",
 	modulePath + "/internal/wire",
 	modulePath + "/internal/invariant",
@@ -52,9 +54,8 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 // value type of headers, a field of declarations and a part of the history of the dead, and
 // it names the run of a schedule. None of them asks what time it is: time.Now is as closed to them as to the others.
 var calendarFiles = []string{
-	"internal/route/headers.go", "internal/machine/queuesettings.go", "internal/machine/deathhistory.go",
-	"internal/machine/messageencoding.go", "internal/machine/messagecheck.go", "internal/machine/deadroute.go",
-	"internal/machine/schedulestate.go",
+	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
+	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadroute.go",
 }
 
 // Modules by who may use them. linkedModules is all that a program with a broker links.
@@ -74,43 +75,50 @@ var layout = map[string]struct {
 	".": {
 		tests: testModules,
 		imports: []string{
-			"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/logging", "internal/backend",
+			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
+			"internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
 			"internal/outbound",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
 		}},
-	"internal/pool": {tests: append([]string{".", "storage"}, testModules...), imports: []string{
-		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
+	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
+		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter",
 	}},
 	"internal/embedded": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
-		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/invariant", "internal/logging",
+		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/route", "internal/errtext",
+		"internal/invariant", "internal/logging",
 		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/localengine",
 		"internal/payload", "internal/embedded/replica", "internal/embedded/replicaset",
 	}},
 	"internal/embedded/replicaset": {tests: testModules, imports: []string{
-		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging", "internal/backend", "internal/chans",
+		"engine", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging",
+		"internal/backend", "internal/chans",
 		"internal/localengine", "internal/embedded/replica", "internal/offline/export",
 	}},
 	"internal/offline/export": {tests: testModules, imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/localengine", "internal/payload", "internal/cron",
+		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/localengine",
+		"internal/payload", "internal/cron",
 		"internal/wire",
 	}},
 	"internal/offline/split": {imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine",
+		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
+		"internal/localengine",
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
+		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
+		"internal/invariant", "internal/backend",
 		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine",
 		"internal/payload",
 		"internal/codec", "internal/btree", "internal/outbound",
 	}},
 	"internal/codec": {imports: []string{
-		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
+		"engine", "storage", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
 	}},
 	"internal/backend": {tests: testModules, imports: []string{
-		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
+		"engine", "internal/model", "internal/topology", "internal/errtext", "internal/chans", "internal/payload", "internal/clock",
+		"internal/route",
 		"internal/outbound",
 	}},
 	// These two forward to the packages that the released versions of replicate know under their former paths.
@@ -118,30 +126,42 @@ var layout = map[string]struct {
 	"internal/split":  {imports: []string{"internal/offline/split"}},
 
 	"internal/offline/repair": {tests: append([]string{"."}, testModules...), imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/localengine", "internal/payload",
+		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
+		"internal/localengine", "internal/payload",
 	}},
 	"internal/payload": {tests: append([]string{"internal/invariant"}, testModules...), imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
+		"engine", "storage", "internal/model", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
 	}},
 	"internal/localengine": {tests: testModules, imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/logging",
+		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
+		"internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
 	}},
 	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
-	"internal/admit": {tests: testModules, imports: []string{
-		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
+	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
+		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
 	}},
-	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
-	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/machine"}},
-	"internal/meter": {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/model", "internal/zones", "github.com/robfig/cron/v3"}},
+	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/model"}},
+	"internal/meter": {tests: testModules, imports: []string{"internal/model", "internal/topology"}},
 	"internal/guard": {tests: testModules, imports: []string{"internal/errtext"}},
 	"internal/chans": {tests: testModules},
 	"storage": {imports: []string{"internal/wire", "internal/invariant", "internal/logging", "github.com/klauspost/compress"},
 		tests: testModules},
 	"engine": {imports: []string{"internal/errtext"}},
+	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
-		"engine", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
+		"internal/btree", "internal/machine/backlog", "internal/machine/flowgraph",
 	}},
+	"internal/machine/backlog": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
+		"engine", "internal/model", "internal/wire", "internal/invariant", "internal/btree",
+	}},
+	"internal/machine/simulation": {tests: []string{"engine", "internal/machine", "internal/model", "internal/topology", "internal/route"}},
+	"internal/topology": {tests: testModules, imports: []string{
+		"engine", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
+	}},
+	"internal/model": {tests: testModules, imports: []string{"engine", "internal/route", "internal/wire", "internal/invariant"}},
 	"internal/route": {tests: testModules, imports: []string{
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
@@ -151,20 +171,21 @@ var layout = map[string]struct {
 	"internal/invariant": {tests: testModules},
 	"internal/logging":   {tests: testModules},
 	"internal/zones":     {tests: testModules},
-	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
+	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
-	"admin": {tests: append(testModules, "storage", "remote", "internal/machine"), imports: []string{
+	"admin": {tests: append(testModules, "storage", "remote", "internal/model", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "internal/outbound", "admin/internal",
 		"internal/amqpuser",
 	}},
 	"remote": {below: true, tests: append([]string{"admin", "amqp", "flow", "remote", "storage"}, testModules...), imports: []string{
-		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
+		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
+		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
 		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
 	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
-		"internal/backend", "internal/machine", // for the ack deadline of a delivery
+		"internal/backend", "internal/model", // for the ack deadline of a delivery
 	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
@@ -190,7 +211,7 @@ var layout = map[string]struct {
 		tests: append(testModules, "boursetest")},
 	"cmd":                {below: true, imports: []string{"internal/cli"}},
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":         {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
+	"otelbourse":         {imports: []string{".", "internal/model", "internal/machine", "*"}, tests: []string{"remote"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":    {imports: []string{".", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "replicate"}},
@@ -203,7 +224,8 @@ var layout = map[string]struct {
 		"*",
 	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
-		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
+		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
+		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",
 	}},
 }
