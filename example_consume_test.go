@@ -1,6 +1,6 @@
 package bourse_test
 
-// Examples of consuming: subscriptions, acks, workers. The helpers are in example_test.go.
+// This file has the examples of consuming: subscriptions, acks and workers. Their helpers are in example_test.go.
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// A subscription is for those who drive themselves. The prefetch bounds what is unacked.
+// With a subscription, you write the receive loop yourself. The prefetch limits the number of unacked deliveries.
 func ExampleBroker_Subscribe() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -31,7 +31,7 @@ func ExampleBroker_Subscribe() {
 	// true
 }
 
-// Many messages can be taken, and acked, at once.
+// A consumer can receive and ack many messages at once.
 func ExampleSubscription_AckUpTo() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -50,7 +50,7 @@ func ExampleSubscription_AckUpTo() {
 	// 2 1
 }
 
-// A subscription can be ranged over.
+// All lets you receive messages in a range loop.
 func ExampleSubscription_All() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -85,7 +85,7 @@ func ExampleBroker_Get() {
 	// true
 }
 
-// AckSync returns when the ack is durable: this message will not come back, whatever crashes.
+// AckSync returns when the ack is durable, so no crash can cause a redelivery.
 func ExampleDelivery_AckSync() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -98,7 +98,7 @@ func ExampleDelivery_AckSync() {
 	// Output: 1 0
 }
 
-// A subscription of a higher priority is served first, as long as it has room: the spare one gets what is left.
+// The subscription with the higher priority gets the messages as long as its prefetch has room. The standby subscription gets the rest.
 func ExampleSubscribeOptions_priority() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "jobs"})
@@ -122,7 +122,8 @@ func ExampleSubscribeOptions_priority() {
 	// false three
 }
 
-// Drain stops a consumer that has work under way: it gets nothing more, finishes what it has, and the rest goes to others at once.
+// Drain stops a consumer gracefully. The consumer gets no more deliveries and finishes those that it has. Its prefetched messages go to
+// other consumers at once.
 func ExampleSubscription_Drain() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -160,7 +161,7 @@ func ExampleSubscription_Drain() {
 	// a is done
 }
 
-// A consumer that works for long without a look at Next learns by Done that its deliveries are not its own any more.
+// A consumer that is busy and does not call Next can watch Done, to learn that its subscription has ended and its deliveries are requeued.
 func ExampleSubscription_Done() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -180,7 +181,7 @@ func ExampleSubscription_Done() {
 	// a is given up: bourse: queue gone
 }
 
-// ledger is a resource outside of the broker. It knows the highest epoch that has written to it.
+// ledger is a resource outside the broker. It remembers the highest epoch that has written to it.
 type ledger struct{ epoch uint64 }
 
 func (l *ledger) write(d *bourse.Delivery) {
@@ -192,7 +193,7 @@ func (l *ledger) write(d *bourse.Delivery) {
 	fmt.Printf("%s: written\n", d.Body)
 }
 
-// A consumer that was replaced, and does not know yet, cannot spoil what the next one does.
+// The epoch is a fencing token: a consumer that has been replaced, and does not know it yet, cannot overwrite the work of its successor.
 func ExampleDelivery_Epoch() {
 	b := memory(bourse.Queue{Name: "payments", SingleActiveConsumer: true})
 	defer b.Close()
@@ -227,7 +228,7 @@ func ExampleDelivery_Epoch() {
 	// 17: refused, its consumer was replaced
 }
 
-// Handle decodes bodies for a handler of a type. What does not decode is rejected, since it would fail each time.
+// Handle decodes each body for a typed handler. A body that cannot be decoded is rejected, since every retry would fail too.
 func ExampleHandle() {
 	type order struct{ ID, Total int }
 	b := memory(bourse.Queue{Name: "orders"})
@@ -245,7 +246,7 @@ func ExampleHandle() {
 	// Output: order 17 costs 40
 }
 
-// StartWork returns when the queue serves the handlers, so a program that is not set up right ends at its start, and not in the night.
+// StartWork returns once it has subscribed, so a mistake such as a wrong queue name stops the program when it starts.
 func ExampleBroker_StartWork() {
 	b := memory(bourse.Queue{Name: "mail"})
 	defer b.Close()
@@ -268,7 +269,8 @@ func ExampleBroker_StartWork() {
 	// hello is sent
 }
 
-// Concurrency is how many handlers of a Work run at once. Each has a delivery of its own; what they share is theirs to guard.
+// Concurrency is the number of handlers that run at once. Each has its own delivery, and must guard any state that it shares with the
+// others.
 func ExampleWorkOptions_concurrency() {
 	b := memory(bourse.Queue{Name: "pages"})
 	defer b.Close()
@@ -291,8 +293,8 @@ func ExampleWorkOptions_concurrency() {
 	// Output: three at once, and done: 3
 }
 
-// With AutoExtend the deadline may be short, so that what a lost process held comes back soon, and a handler may still run for
-// hours.
+// With AutoExtend, a handler can run for hours although the ack deadline is short. A short deadline requeues the jobs of a lost process
+// sooner.
 func ExampleWorkOptions_autoExtend() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -314,7 +316,7 @@ func ExampleWorkOptions_autoExtend() {
 	// missed deadlines: 0
 }
 
-// A job that takes longer than expected says so, and keeps its message: the deadline counts from the call.
+// A job that takes longer than expected extends its ack deadline. The new deadline counts from the call.
 func ExampleDelivery_Extend() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -335,8 +337,8 @@ func ExampleDelivery_Extend() {
 	// its verdict counts: true
 }
 
-// When the context of a Work ends, no job is cut off: what runs has Grace to come to its end, and what has not begun waits for the next
-// Work, without a failure.
+// When the context of a Work ends, running jobs have the Grace period to finish. Jobs that have not started wait for the next Work, and
+// count no failure.
 func ExampleWorkOptions_grace() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -356,8 +358,8 @@ func ExampleWorkOptions_grace() {
 	// jobs: b
 }
 
-// A handler that panics has failed, as if it had returned an error: the program and the other jobs go on, and the message is tried
-// again, or dead.
+// A panic in a handler counts as a failure, like a returned error. The program and the other jobs continue, and the message is retried or
+// dead-lettered.
 func ExampleHandler_panic() {
 	b := memory(bourse.Queue{Name: "jobs", MaxRetries: bourse.NoRetry})
 	defer b.Close()

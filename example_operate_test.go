@@ -1,6 +1,6 @@
 package bourse_test
 
-// Examples of running a broker: look at it, change it, back it up, repair it. The helpers are in example_test.go.
+// This file has the examples of operating a broker: inspection, changes, backup and repair. Their helpers are in example_test.go.
 
 import (
 	"bytes"
@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Stats is a picture of all queues.
+// Stats returns a snapshot of all queues.
 func ExampleBroker_Stats() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -57,7 +57,7 @@ func ExampleBroker_Shutdown() {
 	// true
 }
 
-// A paused queue takes messages and hands out none.
+// A paused queue accepts messages, but delivers none.
 func ExampleBroker_Pause() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "mail"})
@@ -73,7 +73,7 @@ func ExampleBroker_Pause() {
 	// mail: hello
 }
 
-// Purge removes what waits. What a consumer holds stays with it, and may come back.
+// Purge removes the backlog. Unacked messages stay with their consumers, and can still be requeued.
 func ExampleBroker_Purge() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -92,7 +92,7 @@ func ExampleBroker_Purge() {
 	// jobs: a
 }
 
-// A queue is changed while it is in use: what it holds stays, and follows the new settings.
+// Update changes a queue while it is in use. Its messages stay, and the new settings apply to them.
 func ExampleBroker_Update() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -116,7 +116,7 @@ func ExampleBroker_Update() {
 	// hello
 }
 
-// Browse shows what a queue holds and takes nothing.
+// Browse lists the messages of a queue without consuming them.
 func ExampleBroker_Browse() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -137,7 +137,7 @@ func ExampleBroker_Browse() {
 	// 3 unacked: urgent, delivered 1 times
 }
 
-// A message that waits can be changed, hurried or removed, by what Browse or Find says of it.
+// A waiting message can be edited, promoted or cancelled. Browse and Find return the Locator that identifies it.
 func ExampleBroker_Find() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -168,7 +168,7 @@ func ExampleBroker_Find() {
 	// true
 }
 
-// When the cause is gone, the dead go back to where they died.
+// Once the cause of the failures is fixed, Replay moves the dead letters back to the queue where they died.
 func ExampleBroker_Replay() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -203,7 +203,7 @@ func ExampleBroker_Replay() {
 	// c ready failures 0 died before: no such address
 }
 
-// A copy of a broker at work, and a broker on that copy.
+// Backup copies a running broker, and Restore creates a data directory from the copy.
 func ExampleBroker_Backup() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -228,7 +228,7 @@ func ExampleBroker_Backup() {
 	// before, bourse: get from "jobs": queue is empty
 }
 
-// A directory that is to be kept or sent somewhere takes little more than what waits in it.
+// Compact shrinks a directory to little more than the size of its backlog, for example before you archive it.
 func ExampleBroker_Compact() {
 	dir, err := os.MkdirTemp("", "bourse")
 	check(err)
@@ -253,7 +253,7 @@ func ExampleBroker_Compact() {
 	// less than 4 KiB: true
 }
 
-// A program that goes on without what a damaged disk has lost, and says what that is.
+// This program repairs a corrupt directory, reports the lost messages, and continues without them.
 func ExampleRepair() {
 	dir := damagedDir()
 	defer os.RemoveAll(dir)
@@ -274,7 +274,7 @@ func ExampleRepair() {
 	// 2 messages are whole, the old files are in damaged-1
 }
 
-// damagedDir is a directory as a process leaves it that was killed, in which the body of a message has changed since.
+// damagedDir returns the directory of a killed process, in which the body of one message is corrupt.
 func damagedDir() string {
 	of, err := os.MkdirTemp("", "bourse")
 	check(err)
@@ -301,7 +301,7 @@ func damagedDir() string {
 	return dir
 }
 
-// Below the mark nothing new comes in, and what waits goes out.
+// While free space is below MinFreeDisk, publishes fail but the backlog can still be consumed.
 func ExampleOptions_minFreeDisk() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "bourse")
@@ -339,7 +339,7 @@ func ExampleOptions_minFreeDisk() {
 	// <nil>
 }
 
-// A broker keeps to a limit of memory: while consumers are behind, publishers wait.
+// At the memory limit the broker applies backpressure: publishers wait until consumers have caught up.
 func ExampleOptions_memoryLimit() {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 8 << 20})

@@ -1,6 +1,6 @@
 package bourse_test
 
-// Examples of the settings of a queue: order, limits, lifetime, retries, schedules. The helpers are in example_test.go.
+// This file has the examples of queue settings: order, limits, lifetime, retries and schedules. Their helpers are in example_test.go.
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// The highest level goes first, and within one level the oldest.
+// The highest priority level is delivered first, and within a level the oldest message.
 func ExampleQueue_priorities() {
 	b := memory(bourse.Queue{Name: "jobs", Priorities: 10})
 	defer b.Close()
@@ -26,7 +26,7 @@ func ExampleQueue_priorities() {
 	// Output: jobs: 1/9 3/9 2/5 0/0
 }
 
-// Every third delivery goes to a lower level, though urgent ones wait. With Aging nothing waits for longer than it says.
+// Every third delivery goes to a lower level, even while urgent messages are waiting. Aging bounds how long any message can be overtaken.
 func ExampleFairness() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "jobs", Priorities: 2, Fairness: bourse.Fairness{LowerOneIn: 3, Aging: time.Hour}})
@@ -46,7 +46,7 @@ func ExampleFairness() {
 	// jobs: urgent 1 urgent 2 report urgent 3 backup
 }
 
-// At most two calls at once, and a hundred a day, whoever makes them.
+// A rate limit applies to all consumers together. This one allows a hundred deliveries a day, in bursts of at most two.
 func ExampleRate() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "calls", Rate: bourse.Rate{Deliveries: 100, Per: 24 * time.Hour, Burst: 2}})
@@ -71,7 +71,7 @@ func ExampleRate() {
 	// next in 14m0s
 }
 
-// A queue with a limit refuses what does not fit, and says so.
+// By default, a full queue refuses further messages with an error.
 func ExampleRejectedError() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "orders", MaxMessages: 2})
@@ -89,7 +89,7 @@ func ExampleRejectedError() {
 	// orders: order 0 order 1
 }
 
-// A queue that keeps the newest messages, and sends the others to a dead-letter exchange.
+// This queue keeps the newest messages, and sends the evicted ones to a dead-letter exchange.
 func ExampleOverflow_dropHead() {
 	ctx := context.Background()
 	b := memory(
@@ -111,7 +111,7 @@ func ExampleOverflow_dropHead() {
 	// archive: 10.1, maxlen in prices
 }
 
-// A publisher that waits for room, but not for ever.
+// With Block, a publisher waits for room in the queue until its context ends.
 func ExampleOverflow_block() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "jobs", MaxMessages: 1, Overflow: bourse.Block})
@@ -142,7 +142,7 @@ func onceItWaits(b *bourse.Broker, queue string, f func()) {
 	f()
 }
 
-// A queue for replies goes when nobody has used it for a while: no subscription, no Get, no Declare.
+// A reply queue is deleted after a period without a subscription, a Get or a Declare.
 func ExampleQueue_expires() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "replies", Expires: time.Millisecond})
@@ -159,7 +159,7 @@ func ExampleQueue_expires() {
 	// true
 }
 
-// A queue for the updates that one visitor sees goes when the visitor does.
+// The queue with the updates for one visitor is deleted when that visitor's subscription ends.
 func ExampleQueue_autoDelete() {
 	ctx := context.Background()
 	b := memory(bourse.Exchange{Name: "updates", Kind: bourse.Fanout})
@@ -182,7 +182,7 @@ func ExampleQueue_autoDelete() {
 	// false
 }
 
-// An exclusive queue belongs to the broker that declares it, and goes with it.
+// An exclusive queue belongs to the broker that declares it, and is deleted when that broker closes.
 func ExampleQueue_exclusive() {
 	ctx := context.Background()
 	b := memory()
@@ -197,8 +197,7 @@ func ExampleQueue_exclusive() {
 	// replies: yes
 }
 
-// A message with a TTL of its own: NoWait is the shortest one. Nobody consumes here, so it is dead at once, and the dead-letter
-// exchange leads it on.
+// NoWait is the shortest TTL. This queue has no consumer, so the message expires at once and goes to the dead-letter exchange.
 func ExampleMessage_ttl() {
 	b := memory(
 		bourse.Queue{Name: "quotes", DeadLetter: bourse.DeadLetter{Exchange: "missed"}},
@@ -217,7 +216,7 @@ func ExampleMessage_ttl() {
 	// Output: 101.5 died in quotes: expired
 }
 
-// Failures are retried after a pause that doubles. A test moves the clock itself.
+// The backoff doubles with each failure. The test clock skips the waiting.
 func ExampleBackoff() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -240,7 +239,7 @@ func ExampleBackoff() {
 	// 12s 4
 }
 
-// A queue may list its pauses. The last one repeats until Queue.MaxRetries.
+// A queue can list its backoff delays. The last delay repeats until Queue.MaxRetries is reached.
 func ExampleBackoff_pauses() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -265,7 +264,7 @@ func ExampleBackoff_pauses() {
 	// 10m11s 4
 }
 
-// A message that failed comes back behind those that wait, and not before them.
+// With AtTail, a failed message is requeued behind the backlog instead of at its original position.
 func ExampleBackoff_atTail() {
 	ctx := context.Background()
 	b := memory(bourse.Queue{Name: "jobs", Retry: bourse.Backoff{Min: time.Microsecond, AtTail: true}})
@@ -288,7 +287,7 @@ func ExampleBackoff_atTail() {
 	// broken 1
 }
 
-// RetryAfter and Reject say more than that a handler failed.
+// A handler can choose the backoff with RetryAfter, or skip the retries with Reject.
 func ExampleRetryAfter() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -307,7 +306,7 @@ func ExampleRetryAfter() {
 	// Output: 1 delayed, 1 dead
 }
 
-// NackAfter is for a failure that says when to try again, as a busy server does. The pause of Queue.Retry is for the others.
+// NackAfter suits a failure that comes with a time to retry, as from a busy server. Other failures use the backoff of Queue.Retry.
 func ExampleDelivery_NackAfter() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -334,7 +333,7 @@ func ExampleDelivery_NackAfter() {
 	// 20m1s: call Ada, after 2 failures
 }
 
-// With NoRetry the first failure is death: for what must not be tried again before somebody has looked.
+// With NoRetry, the first failure dead-letters the message. That suits jobs that a person must check before they run again.
 func ExampleQueue_noRetry() {
 	b := memory(
 		bourse.Queue{Name: "payments", MaxRetries: bourse.NoRetry, DeadLetter: bourse.DeadLetter{Exchange: "doubts"}},
@@ -353,7 +352,7 @@ func ExampleQueue_noRetry() {
 	// Output: 100 to Ada: delivery_limit after 1 failure
 }
 
-// Release gives a message back without a failure, now or later. What comes back keeps its place.
+// Release requeues a message without counting a failure, at once or after a delay. The message keeps its position.
 func ExampleDelivery_Release() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -379,7 +378,7 @@ func ExampleDelivery_Release() {
 	// first, failures 0, redelivered true
 }
 
-// Without a dead-letter exchange the dead are parked, never dropped.
+// Without a dead-letter exchange, dead letters go to ParkingQueue. They are never dropped.
 func ExampleDelivery_Reject() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -395,7 +394,7 @@ func ExampleDelivery_Reject() {
 	// Output: rejected - not a job
 }
 
-// A message that fails too often, or is rejected, goes to the dead-letter exchange, and its history with it.
+// A message that fails too often, or is rejected, goes to the dead-letter exchange together with its history.
 func ExampleQueue_deadLetter() {
 	b := memory(bourse.Exchange{Name: "dead"}, bourse.Queue{Name: "post-mortem"},
 		bourse.Queue{Name: "jobs", MaxRetries: 2, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
@@ -427,7 +426,7 @@ func ExampleQueue_deadLetter() {
 	// poison died in jobs: delivery_limit, cannot digest
 }
 
-// A RoutingKey alone names the queue for the dead. Each dead letter says where it died, and why.
+// A RoutingKey without an Exchange names the dead-letter queue directly. Each dead letter records where it died, and why.
 func ExampleDeadLetter() {
 	b := memory(bourse.Queue{Name: "mail.dead"},
 		bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff, DeadLetter: bourse.DeadLetter{RoutingKey: "mail.dead"}})
@@ -446,7 +445,7 @@ func ExampleDeadLetter() {
 	// Output: to nobody: died in mail, rejected: no such address
 }
 
-// A schedule publishes by itself. What it missed while no broker was open comes as CatchUp says: here the last of it, once.
+// A schedule publishes periodically. CatchUp decides about the runs that were missed during downtime: here only the latest is published.
 func ExampleSchedule() {
 	dir, err := os.MkdirTemp("", "schedule")
 	check(err)
@@ -482,7 +481,8 @@ func ExampleSchedule() {
 	// passed over: 21
 }
 
-// A release moves a job from three to four o'clock. Declare finds that it exists with other times, Update changes it.
+// A new release moves a job from three to four o'clock. Declare refuses because the schedule exists with other times, and Update changes
+// it.
 func ExampleBroker_Update_schedule() {
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -510,7 +510,7 @@ func ExampleBroker_Update_schedule() {
 	// 2
 }
 
-// A delayed message is in its queue, and nobody gets it before its time.
+// A delayed message is stored in its queue, but is not delivered before its time.
 func ExampleMessage_delay() {
 	b := memory(bourse.Queue{Name: "reminders"})
 	defer b.Close()
@@ -529,7 +529,7 @@ func ExampleMessage_delay() {
 	// delayed: 1
 }
 
-// A test moves the clock, and looks at what has become of its messages.
+// A test advances the clock, and then checks the state of its messages.
 func ExampleTestClock() {
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -548,8 +548,8 @@ func ExampleTestClock() {
 	// 2030-01-02 00:00:00 1
 }
 
-// In a bubble of testing/synctest a broker in memory runs on the time of the bubble, which jumps to the next timer whenever all goroutines
-// wait. So a test of handlers and their pauses takes no time, and needs neither a Clock nor a Sleep that hopes.
+// In a testing/synctest bubble, an in-memory broker uses the bubble's fake time, which jumps to the next timer whenever all goroutines are
+// blocked. A test of handlers and their backoff therefore takes no real time, and needs no Clock.
 func Example_synctest() {
 	t := new(testing.T) // a test has one: func TestReminder(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {

@@ -1,7 +1,7 @@
 package bourse_test
 
-// Goal: one runnable program per concept, which a reader can copy and whose output is checked. Method: Go examples
-// against a broker in memory. What would depend on the time uses no pause, or a clock of its own.
+// Goal: each concept has one runnable example that a reader can copy, and whose output is checked. Method: Go examples on an in-memory
+// broker. Examples that depend on time use a test clock.
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ import (
 // ctx stands for the context of the program.
 var ctx = context.Background()
 
-// A job queue in one process. Options{Dir: "data"} would make it durable.
+// This is a job queue in one process. Options{Dir: "data"} would make it durable.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: slog.Default()})
@@ -83,7 +83,7 @@ func ExampleJobQueue() {
 	// done at attempt 3
 }
 
-// memory opens a broker in memory with declarations. The examples below start with it.
+// memory opens an in-memory broker and declares ds. Most examples start with it.
 func memory(ds ...bourse.Declaration) *bourse.Broker {
 	b, err := bourse.NewBroker(context.Background(), bourse.Options{})
 	if err == nil {
@@ -93,14 +93,14 @@ func memory(ds ...bourse.Declaration) *bourse.Broker {
 	return b
 }
 
-// check ends an example at an error.
+// check ends the example if err is not nil.
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-// show prints and acks what is ready in queues.
+// show prints and acks the ready messages of the queues.
 func show(b *bourse.Broker, queues ...string) {
 	for _, queue := range queues {
 		fmt.Print(queue, ":")
@@ -117,8 +117,7 @@ func show(b *bourse.Broker, queues ...string) {
 	}
 }
 
-// Topology is declared as values, all or none. To declare again what exists is no error, so every program can
-// declare what it needs when it starts.
+// Declare is atomic and idempotent, so every program can declare what it needs when it starts.
 func ExampleBroker_Declare() {
 	b := memory()
 	defer b.Close()
@@ -143,7 +142,7 @@ func ExampleBroker_Declare() {
 	// true
 }
 
-// Delete undoes declarations; DeleteIf does it only if nothing would be lost.
+// Delete removes declarations. DeleteIf does so only if its conditions hold, for example if the queue is empty.
 func ExampleBroker_DeleteIf() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -208,7 +207,7 @@ func ExampleHeadersMatch() {
 	// Output: thumbnails: a
 }
 
-// A consistent-hash exchange gives every key to one queue, always the same, so what belongs together stays in order.
+// A consistent-hash exchange always routes a key to the same queue, so messages with the same key stay in order.
 func ExampleConsistentHash() {
 	b := memory(bourse.Exchange{Name: "users", Kind: bourse.ConsistentHash}, bourse.Queue{Name: "shard-1"}, bourse.Queue{Name: "shard-2"},
 		bourse.Binding{Exchange: "users", Queue: "shard-1"}, bourse.Binding{Exchange: "users", Queue: "shard-2", Weight: 3})
@@ -224,8 +223,8 @@ func ExampleConsistentHash() {
 	// Output: 0 0 12
 }
 
-// The alternate exchange gets what no binding matches. Without one a message that must arrive is refused, and any other
-// is dropped and counted.
+// The alternate exchange gets the messages that match no binding. Without one, a mandatory message is refused, and any other is dropped and
+// counted.
 func ExampleExchange_alternate() {
 	b := memory(bourse.Exchange{Name: "known", Alternate: "rest"}, bourse.Exchange{Name: "rest", Kind: bourse.Fanout},
 		bourse.Exchange{Name: "strict"}, bourse.Queue{Name: "unknown"}, bourse.Binding{Exchange: "rest", Queue: "unknown"})
@@ -242,7 +241,7 @@ func ExampleExchange_alternate() {
 	// 1
 }
 
-// Exchanges can be bound to exchanges. A queue that is reached on two ways gets one copy.
+// Exchanges can be bound to exchanges. A queue that a message reaches by two paths gets one copy.
 func ExampleBinding_destination() {
 	b := memory(bourse.Exchange{Name: "in", Kind: bourse.Fanout}, bourse.Exchange{Name: "audit", Kind: bourse.Topic},
 		bourse.Queue{Name: "log"},
@@ -255,7 +254,7 @@ func ExampleBinding_destination() {
 	// Output: log: once
 }
 
-// A batch waits once for all its messages, and tells the outcome of each.
+// PublishBatch waits once for all its messages, and reports the outcome of each.
 func ExampleBroker_PublishBatch() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -276,7 +275,7 @@ func ExampleBroker_PublishBatch() {
 	// jobs: a c
 }
 
-// PublishAsync goes on at once; the Confirm tells when the message is durable.
+// PublishAsync returns at once, and its Confirm reports when the message is durable.
 func ExampleBroker_PublishAsync() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
@@ -292,7 +291,7 @@ func ExampleBroker_PublishAsync() {
 	// Output: 100
 }
 
-// Enqueue returns an error where there is no queue of that name, so that no job is lost by a typo.
+// Enqueue returns an error if the queue does not exist, so a typo loses no job.
 func ExampleBroker_Enqueue() {
 	b := memory(bourse.JobQueue("mail"))
 	defer b.Close()
@@ -305,8 +304,8 @@ func ExampleBroker_Enqueue() {
 	// true bourse: enqueue: queue "mial": not found
 }
 
-// Who cannot wait any longer does not know whether the message is stored. To publish it again with the same ID is right in either
-// case, if the queue remembers ids.
+// A publisher that stops waiting does not know whether its message is stored. If the queue has Dedup, publishing again with the same ID is
+// correct in both cases.
 func ExampleConfirm_Wait_unknownOutcome() {
 	var hang sync.RWMutex // while it is locked, every fsync of this simulated disk hangs
 	disk := &storage.FaultFS{FS: &storage.MemFS{}, Rule: func(op, _ string, _ int) error {
@@ -338,7 +337,7 @@ func ExampleConfirm_Wait_unknownOutcome() {
 	// orders: two tickets
 }
 
-// An order and its bill are both there or neither is.
+// An order and its bill are either both stored, or neither is.
 func ExampleBroker_PublishAtomic() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -359,7 +358,7 @@ func ExampleBroker_PublishAtomic() {
 	// orders 1
 }
 
-// A step of a pipeline takes a message from one queue and puts its result into the next, never half.
+// A stage of a pipeline acks its input and publishes its result in one transaction.
 func ExampleDelivery_AckAndPublish() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -375,8 +374,8 @@ func ExampleDelivery_AckAndPublish() {
 	// Output: 5
 }
 
-// A job that is done in steps goes back for the next one, or for later, as often as it takes. Each time it is acked and published again in
-// one commit.
+// A job with several steps requeues itself for the next step, at once or with a delay. Each time it is acked and published again in one
+// commit.
 func ExampleDelivery_AckAndPublish_again() {
 	b := memory(bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff, Dedup: bourse.Dedup{Window: time.Hour}})
 	defer b.Close()
@@ -403,7 +402,7 @@ func ExampleDelivery_AckAndPublish_again() {
 	// newsletter Q to Z
 }
 
-// A publish that is sent twice, after a timeout or a crash of its sender, is stored once.
+// With Dedup, a message that is published twice, after a timeout or a crash of its publisher, is stored once.
 func ExampleDedup() {
 	clock := bourse.NewTestClock(time.Now())
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
@@ -425,7 +424,7 @@ func ExampleDedup() {
 	// 2 ready
 }
 
-// A job that is asked for while it waits already is not done twice, and is done on what was said last.
+// A job that is enqueued again while it is waiting runs once, with the latest arguments.
 func ExampleDedup_untilDone() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -449,7 +448,7 @@ func ExampleDedup_untilDone() {
 	// revision 3
 }
 
-// A payment that was published twice, and a consumer that charges once.
+// A payment is published twice, but the consumer charges once.
 func ExampleInbox() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -478,7 +477,7 @@ func ExampleInbox() {
 	// order-17 was charged before
 }
 
-// The same around a handler.
+// Handle makes a handler skip the messages that it has already processed.
 func ExampleInbox_Handle() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
@@ -503,8 +502,8 @@ func ExampleInbox_Handle() {
 	// charge order-18
 }
 
-// Two kinds of messages in one durable queue: orders, which must not be lost, and position updates, of which the next one
-// is worth more than the last. The latter are never written to the log.
+// One durable queue has two kinds of messages: orders, which must not be lost, and position updates, which the next update makes obsolete.
+// The updates are transient, and are never written to disk.
 func ExampleMessage_transient() {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -548,7 +547,7 @@ func ExampleMessage_transient() {
 	// deliver order 1, in memory only: false
 }
 
-// What compresses well takes little room on disk, and consumers do not notice.
+// Compression saves disk space, and is transparent to consumers.
 func ExampleCompression() {
 	ctx := context.Background()
 	body := bytes.Repeat([]byte(`{"city": "Lyon", "paid": true}`+"\n"), 10_000)
@@ -571,7 +570,7 @@ func ExampleCompression() {
 	// the same body: true - a tenth of its size is enough: false
 }
 
-// The events of one order are worked on one at a time, in order; those of others go on meanwhile.
+// The events of one order are processed one at a time and in order, while those of other orders run concurrently.
 func ExampleMessage_group() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a job that is aborted or cancelled while it runs keeps its group until its consumer is done with it, and no longer. Method: the
-// first of two jobs of a group is removed, and the test looks at what the queue has delivered when the log is at rest.
+// Goal: a job that is aborted or cancelled while it runs blocks its message group until its consumer has finished with it, and no longer.
+// Method: the first of two jobs of a group is removed, and the test checks what the queue has delivered once the log is idle.
 
 func TestAbortHoldsTheGroupUntilTheHandlerReturns(t *testing.T) {
 	for name, transient := range map[string]bool{"durable": false, "transient": true} {
@@ -85,7 +85,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 	}
 }
 
-// With AutoExtend the deadline is short, and says nothing of how long a handler runs.
+// With AutoExtend the ack deadline is short, so it must not limit how long the group stays blocked.
 func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 	for _, remove := range []string{"Abort", "Cancel"} {
 		t.Run(remove, func(t *testing.T) {

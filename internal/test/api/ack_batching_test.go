@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: acks that come together are one record, none is lost or counted twice, and they take effect before what the same goroutine
-// does next. Method: brokers on a file system whose writes can be held up, so that acks pile up, and whose syncs can fail.
+// Goal: concurrent acks share one log record, none is lost or counted twice, and each takes effect before the next call of the same
+// goroutine. Method: a file system whose writes can be blocked, so that acks pile up, and whose fsyncs can fail.
 
-// heldUp is a broker whose log waits in its next write while hold is locked.
+// heldUp is a broker whose log blocks in its next write while hold is locked.
 type heldUp struct {
 	*bourse.Broker
 	hold    sync.RWMutex
@@ -81,7 +81,7 @@ func TestAcksGoTogether(t *testing.T) {
 	b.hold.Unlock()
 	acked(n)
 
-	// Later, one at a time, they take no more log than one needs.
+	// Acks that come one at a time afterwards must get small records again.
 	for i := n; i < n+100; i++ {
 		require.NoError(t, ds[i].AckSync(ctx)) // brings what came before with it
 		i++
@@ -104,7 +104,7 @@ func TestAcksGoTogether(t *testing.T) {
 	}
 }
 
-// An id that is remembered until its message is done is free for who has acked it. Others keep the log busy.
+// With Dedup.UntilDone, the goroutine that has acked a message can reuse its ID at once. Other goroutines keep the log busy.
 func TestAcksComeBeforeWhatFollows(t *testing.T) {
 	ctx := context.Background()
 	b := openHeld(t, &storage.MemFS{})
@@ -194,7 +194,7 @@ func make100(queue string) []bourse.Message {
 	return batch
 }
 
-// Once the log has failed an ack says so, also if there was room in a record that was under way.
+// Once the log has failed, Ack returns an error, even if a record in flight still has room for the ack.
 func TestAcksOfAFailedLog(t *testing.T) {
 	ctx := context.Background()
 	b := openHeld(t, &storage.MemFS{})

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: the histograms cost the path of a message nothing that could be told from noise. Method: pairs of rounds on one broker, with the
-// histograms on and off. The case "noise" has them on in both rounds.
+// Goal: the histograms add no measurable cost to a message. Method: pairs of rounds on one broker, with the histograms on and off. The case
+// "noise" has them on in both rounds.
 
 import (
 	"context"

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: Activity counts what has happened since the open, once, and its histograms have the times that their comments name. Method: a
-// clock that the test moves, so that each duration is known.
+// Goal: Activity counts each event since the broker was opened exactly once, and its histograms measure the documented intervals. Method: a
+// test clock, so that each duration is known.
 
 import (
 	"context"
@@ -130,7 +130,8 @@ func TestActivityDeathsByReason(t *testing.T) {
 	require.Equal(t, bourse.DeathCounts{Rejected: 1, DeliveryLimit: 2, Expired: 3, MaxLength: 4}, activityOf(t, b, "q").Deaths)
 }
 
-// A counter that began at its old value after a start, or a bit below it, would be one huge step for whoever takes differences.
+// Counters restart at zero. A counter that resumed at or slightly below its old value would look like a huge increase to a monitor that
+// takes differences.
 func TestActivityBeginsWithTheOpen(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "gone"})

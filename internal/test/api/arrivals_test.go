@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: Arrivals shows each new message once or counts it as missed, also if a consumer has finished it, and takes none.
-// Method: a broker on disk and one in memory, whose queue is used between two calls.
+// Goal: Arrivals shows each new message once or counts it as missed, even if a consumer has already acked it, and consumes none. Method: a
+// broker on disk and one in memory, whose queue is used between two calls.
 
 import (
 	"context"

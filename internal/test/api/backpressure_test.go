@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: a publish to a full queue of Overflow Block waits, neither too short nor for ever, in its order, and nothing of
-// what its caller may take back is touched. Method: in a synctest bubble all goroutines of the broker are blocked when a
-// publisher is, so a test knows that it waits and not only that it has not ended yet.
+// Goal: a publish to a full queue with Overflow Block waits exactly until there is room, keeps its order, and stores nothing if its caller
+// gives up. Method: in a synctest bubble, the test can wait until all goroutines are blocked. It therefore knows that a publisher is
+// blocked, and not merely slow.
 
 import (
 	"bytes"
@@ -23,7 +23,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// blocking runs test in a bubble, with a broker that has a queue of two messages, which is full.
+// blocking runs test in a bubble, with a broker whose queue is full at two messages.
 func blocking(t *testing.T, test func(t *testing.T, b *bourse.Broker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,7 +37,7 @@ func blocking(t *testing.T, test func(t *testing.T, b *bourse.Broker)) {
 	})
 }
 
-// waits starts a call and checks that it does not return. The channel has its error when it does.
+// waits starts a call and checks that it blocks. The channel receives the call's error when it returns.
 func waits(t *testing.T, b *bourse.Broker, waiting int, call func() error) chan error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -83,7 +83,7 @@ func TestBlockPublish(t *testing.T) {
 	})
 }
 
-// A consumer makes room by what it is lent.
+// Delivering a message makes room, since unacked messages do not count.
 func TestBlockUntilLent(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		done := waits(t, b, 1, func() error { return publish(b, "q", "c") })
@@ -102,7 +102,7 @@ func TestBlockUntilLent(t *testing.T) {
 	})
 }
 
-// Who stops waiting is told that nothing is stored, and has his message back.
+// A publisher that gives up learns that nothing is stored, and may reuse its message.
 func TestBlockGivesUp(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		bounded, cancel := context.WithTimeout(ctx, time.Minute)
@@ -138,7 +138,7 @@ func TestBlockGivesUp(t *testing.T) {
 	})
 }
 
-// If all who waited have given up, the queue does not wait for them.
+// If all blocked publishers have given up, the queue reserves no room for them.
 func TestBlockAllGiveUp(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		bounded, cancel := context.WithCancel(ctx)
@@ -151,7 +151,8 @@ func TestBlockAllGiveUp(t *testing.T) {
 	})
 }
 
-// The first that waits may be too large for what is free, if only by its name and id. When it gives up, the next is let in.
+// The first blocked message may be too large for the free room, if only by its name and ID. When its publisher gives up, the next message
+// is admitted.
 func TestBlockLargeFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -180,7 +181,7 @@ func TestBlockLargeFirst(t *testing.T) {
 	})
 }
 
-// The publishes of one goroutine come in in its order, also if some of them meet room by chance.
+// The publishes of one goroutine keep their order, even if a later one happens to find room.
 func TestBlockKeepsOrder(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
@@ -243,7 +244,7 @@ func TestBlockAsync(t *testing.T) {
 	})
 }
 
-// A publish to several queues is in those that have room, and waits for the others.
+// A publish to several queues is stored in those that have room, and waits for the others.
 func TestBlockOneOfSeveral(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "e", Queue: "other"},
@@ -269,7 +270,7 @@ func TestBlockOneOfSeveral(t *testing.T) {
 	})
 }
 
-// If the queue is deleted, the message is routed anew.
+// If the queue is deleted, the message is routed again.
 func TestBlockQueueDeleted(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "spare", Kind: bourse.Fanout},
@@ -296,7 +297,7 @@ func TestBlockClose(t *testing.T) {
 	})
 }
 
-// Turns that a crash took away do not hold up those who come later.
+// Publishers that were blocked at a crash do not hold up later ones.
 func TestBlockAfterCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := new(storage.MemFS)
@@ -319,7 +320,7 @@ func TestBlockAfterCrash(t *testing.T) {
 	})
 }
 
-// Publishers that come, wait, and give up at any moment lose nothing that was confirmed, and are not lost themselves.
+// Publishers block and give up at random moments. No confirmed message is lost, and no publisher hangs.
 func TestBlockStorm(t *testing.T) {
 	const publishers, each = 20, 100
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxMessages: 3, MaxBytes: 600, Overflow: bourse.Block})
@@ -382,7 +383,7 @@ done:
 	require.Zero(t, b.Stats().Storage.References)
 }
 
-// While the disk hangs, one who waited for room and is let in at that moment can still give up. With a Confirm he need not: it waits on.
+// While the disk hangs, a blocked Publish that has just been admitted can still give up. The Confirm of a PublishAsync keeps waiting.
 func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	log, b := openHanging(t, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 	send(t, b, "q", "first")
@@ -414,7 +415,7 @@ func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	require.Equal(t, "third", string(d.Body))
 }
 
-// While the disk hangs, Get and AckSync can give up, and then nothing has happened to the message.
+// While the disk hangs, Get and AckSync can give up, and leave the message unchanged.
 func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 	log, b := openHanging(t, bourse.Queue{Name: "q"})
 	send(t, b, "q", "one", "two")
@@ -444,7 +445,8 @@ func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 	require.NoError(t, d.Ack())
 }
 
-// So can a publish that is routed anew, since its queue was deleted before the log took it, and waits for room in the next of that name.
+// While the disk hangs, a publish can give up after it was routed again: its queue was deleted before the log accepted it, and the new
+// queue of that name is full.
 func TestBlockRoutedAnewGivesUp(t *testing.T) {
 	full := bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block}
 	log, b := openHanging(t, full)
@@ -468,7 +470,7 @@ func TestBlockRoutedAnewGivesUp(t *testing.T) {
 	require.ErrorIs(t, given(t, outcome), context.Canceled)
 }
 
-// So can Replay, and what it was about to move stays.
+// While the disk hangs, Replay can give up, and the message that it was about to move stays.
 func TestReplayGivesUpWhileTheLogHangs(t *testing.T) {
 	log, b := openHanging(t, bourse.Queue{Name: "q"})
 	send(t, b, "q", "one")
@@ -491,7 +493,7 @@ func TestReplayGivesUpWhileTheLogHangs(t *testing.T) {
 	require.Equal(t, 1, stats(t, b, bourse.ParkingQueue).Ready)
 }
 
-// given is the outcome of a call whose context has ended.
+// given returns the outcome of a call whose context has ended.
 func given(t *testing.T, outcome chan error) error {
 	t.Helper()
 	select {
@@ -503,8 +505,8 @@ func given(t *testing.T, outcome chan error) error {
 	}
 }
 
-// hangingEngine has logs that, while they hang, take nothing that must be durable from who may give up, and with takesNothing nothing
-// else from him: whoever proposes it waits until it is over, or his patience is.
+// hangingEngine has logs that can hang. They then block each durable proposal whose caller can give up, and with takesNothing the other
+// proposals of such callers too. A proposal waits until the hang or its context ends.
 type hangingEngine struct {
 	bourse.Engine
 	hangs        atomic.Bool
@@ -514,7 +516,7 @@ type hangingEngine struct {
 	goOn         func()
 }
 
-// openHanging opens a broker whose log can hang, and does so no longer than the test.
+// openHanging opens a broker whose log can hang. The hang ends with the test at the latest.
 func openHanging(t *testing.T, q bourse.Queue) (*hangingEngine, *bourse.Broker) {
 	log := &hangingEngine{Engine: onFS(t, new(storage.MemFS)), hang: make(chan struct{}), hung: make(chan struct{}, 10)}
 	log.goOn = sync.OnceFunc(func() { close(log.hang) })

@@ -21,11 +21,12 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a backup that is taken while a broker works is a state of one moment of the call, with all that was confirmed before; nothing of a
-// damaged, cut off or newer one is ever restored; half a restore is no log. Method: publishers and consumers beside backups, and what is
-// restored compared with what was confirmed before and begun after; every kind of damage; disks that are full or lose power at any point.
+// Goal: a backup of a running broker is a consistent snapshot with everything that was confirmed before the call. A corrupt, truncated or
+// newer backup is never restored, and a partial restore cannot be opened. Method: publishers and consumers run during backups, and the
+// restored state is compared with what was confirmed before and begun after. Further tests apply every kind of corruption, and use disks
+// that fill up or lose power at any point.
 
-// restored is a file system with what a backup holds.
+// restored returns a file system with the restored backup.
 func restored(t *testing.T, backup []byte) *storage.MemFS {
 	t.Helper()
 	files := new(storage.MemFS)
@@ -100,8 +101,8 @@ func TestBackupUnderLoad(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// TestBackupOfDamage: whatever byte of the log has changed, a backup is an error that names the file, or all in it is as it was. A
-// message that nobody wants any more keeps no backup from being made.
+// Whichever byte of the log is corrupt, Backup either fails with the name of the file or writes intact data. Corruption in a message that
+// is no longer needed does not prevent a backup.
 func TestBackupOfDamage(t *testing.T) {
 	disk := new(storage.MemFS)
 	stored(t, disk, bourse.Queue{Name: "q"}, "gone", "broken", "third")
@@ -174,7 +175,7 @@ func TestBackupOfDamage(t *testing.T) {
 	require.Equal(t, []string{"third", "fourth"}, content(out.Bytes()))
 }
 
-// requireNoRestore expects that nothing is made of a backup.
+// requireNoRestore checks that Restore refuses a backup.
 func requireNoRestore(t *testing.T, backup []byte) {
 	t.Helper()
 	files := new(storage.MemFS)
@@ -183,7 +184,7 @@ func requireNoRestore(t *testing.T, backup []byte) {
 	requireNoLog(t, files, "a backup that failed")
 }
 
-// slowWriter does something before the first byte comes.
+// slowWriter calls a function before it accepts the first byte.
 type slowWriter struct {
 	bytes.Buffer
 	before func()
@@ -197,7 +198,7 @@ func (w *slowWriter) Write(b []byte) (int, error) {
 	return w.Buffer.Write(b)
 }
 
-// TestBackupKeepsItsFiles: what a backup has not read yet is not used again, though nothing else needs it any more.
+// Segments that a backup has not read yet are not reused, even if nothing else needs them any more.
 func TestBackupKeepsItsFiles(t *testing.T) {
 	noLeaks(t)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, new(storage.MemFS)), Compression: bourse.CompressOff})
@@ -232,7 +233,7 @@ func TestBackupKeepsItsFiles(t *testing.T) {
 	require.NoError(t, copied.Close())
 }
 
-// backedUp is a broker with something of each kind in more than one segment, and its backup.
+// backedUp returns a broker with messages of each kind in several segments, and its backup.
 func backedUp(t *testing.T) (state string, backup []byte) {
 	t.Helper()
 	dir := t.TempDir()
@@ -256,7 +257,7 @@ func TestBackupIsWhole(t *testing.T) {
 	require.ErrorIs(t, bourse.Restore(dir, bytes.NewReader(backup)), fs.ErrExist, "never over a log")
 }
 
-// requireNoLog expects that a failed restore has left nothing that opens.
+// requireNoLog checks that a failed restore has left nothing that can be opened.
 func requireNoLog(t *testing.T, files *storage.MemFS, what string) {
 	t.Helper()
 	names, err := files.ReadDir("data")
@@ -281,7 +282,7 @@ func TestRestoreDamaged(t *testing.T) {
 	}
 	try("nothing", nil)
 	try("another archive", make([]byte, 4096))
-	// Where the content of each file begins, and how long it is.
+	// Find the offset and the length of each file's content in the archive.
 	r := tar.NewReader(bytes.NewReader(backup))
 	end := 0
 	for at := 0; ; {
@@ -326,7 +327,7 @@ func TestRestoreDiskFull(t *testing.T) {
 	}
 }
 
-// cutReader fails at a point, as a process that is killed there.
+// cutReader fails at a given point, like a process that is killed there.
 type cutReader struct {
 	r    io.Reader
 	left int

@@ -1,9 +1,8 @@
 package api_test
 
-// Goal: the promises of the API that a single call does not show: order, fan-out, dead letters, restarts and crashes,
-// confirms, back-pressure, and many goroutines at once. Method: small scenarios against a broker in memory, with the
-// file system of a killed process where one is needed (MemFS.Crash), and syncs that are held where the moment
-// before durability matters. Every test ends with a look for goroutines that were left.
+// Goal: the guarantees that no single call shows hold: ordering, fan-out, dead letters, restarts and crashes, confirms, backpressure and
+// concurrency. Method: small scenarios on an in-memory broker. MemFS.Crash simulates a killed process, and blocked fsyncs expose the moment
+// before durability. Every test ends with a check for leaked goroutines.
 
 import (
 	"context"
@@ -53,7 +52,7 @@ func TestPrioritiesOvertake(t *testing.T) {
 	require.Equal(t, []string{"2-1", "255-3", "2-6", "1-2", "1-5", "0-0", "0-4"}, drain(t, b, "q"))
 }
 
-// Priorities above the levels of one queue are kept for the next.
+// A priority above the levels of one queue still counts in the next queue.
 func TestPriorityIsCarried(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "dlx"}, bourse.Queue{Name: "flat",
 		DeadLetter: bourse.DeadLetter{Exchange: "dlx"}},
@@ -111,7 +110,7 @@ func TestFanoutIsStoredOnce(t *testing.T) {
 	require.Equal(t, before.References, b.Stats().Storage.References)
 }
 
-// deaths is a history in short: queue/reason/count.
+// deaths abbreviates a dead-letter history as queue/reason/count.
 func deaths(d *bourse.Delivery) (short []string) {
 	for _, x := range d.Deaths {
 		short = append(short, fmt.Sprintf("%s/%s/%d", x.Queue, x.Reason, x.Count))
@@ -119,7 +118,7 @@ func deaths(d *bourse.Delivery) (short []string) {
 	return short
 }
 
-// reject kills the next message of queue and returns the next of target.
+// reject rejects the next message of queue, and returns the next delivery from target.
 func reject(t require.TestingT, b *bourse.Broker, queue, target, why string) *bourse.Delivery {
 	d, err := b.Get(ctx, queue)
 	require.NoError(t, err)
@@ -161,7 +160,7 @@ func TestDeadLetterHistory(t *testing.T) {
 	require.True(t, top.First.Equal(first))
 	require.True(t, top.Last.Equal(first.Add(2*time.Minute)))
 
-	// A client cannot give a message a history.
+	// A publisher cannot forge a dead-letter history.
 	require.NoError(t, b.Publish(ctx, d.Message))
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "in", RoutingKey: "work", Headers: d.Headers}))
 	d, err := b.Get(ctx, "work")
@@ -224,7 +223,7 @@ func TestDeadEnds(t *testing.T) {
 	require.Equal(t, 1, stats(t, b, "self").Ready)
 }
 
-// Nothing that happens to a message in the parking queue loses it.
+// No failure loses a message that is in the parking queue.
 func TestParkedStays(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
@@ -282,7 +281,7 @@ func TestRestartKeepsWhatIsTold(t *testing.T) {
 	}
 }
 
-// A message that kills its process each time is handed out MaxRetries+1 times, and then dead.
+// A message that kills its process each time is delivered MaxRetries+1 times, and then dead-lettered.
 func TestPoisonDies(t *testing.T) {
 	const retries = 4
 	fs := new(storage.MemFS)
@@ -304,7 +303,7 @@ func TestPoisonDies(t *testing.T) {
 	require.Equal(t, []string{"q/delivery_limit/1"}, deaths(d))
 }
 
-// What a crash interrupts on the way to a dead-letter queue arrives once.
+// A dead letter whose move is interrupted by a crash arrives exactly once.
 func TestDyingSurvivesCrash(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -329,7 +328,7 @@ func TestDyingSurvivesCrash(t *testing.T) {
 	}
 }
 
-// A confirm, and a consumer, wait for the sync; a crash before it may lose the message, after it not.
+// The confirm and the delivery both wait for the fsync. A crash before the fsync may lose the message, and a crash after it may not.
 func TestConfirmIsDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newHeldFS()
@@ -388,7 +387,7 @@ func TestConfirmIsDurable(t *testing.T) {
 	})
 }
 
-// Acks alone cost no sync.
+// Acks alone cause no fsync.
 func TestAckNeedsNoSync(t *testing.T) {
 	b := open(t, bourse.Options{Engine: onFS(t, new(storage.MemFS))}, bourse.Queue{Name: "q"})
 	for i := range 50 {
@@ -415,7 +414,7 @@ func TestConfirmsInOrder(t *testing.T) {
 				}
 			}
 			for i := len(cs) - 1; i >= 0; i-- {
-				// Once the last is done all before it are.
+				// Once the last confirm is done, all earlier ones are.
 				<-cs[i].Done()
 				if i < len(cs)-1 {
 					continue
@@ -490,14 +489,14 @@ func TestMaxPendingBlocks(t *testing.T) {
 			require.NoError(t, c.Wait(ctx))
 		}
 		require.Equal(t, []string{"in", "in", "in", "waits"}, drain(t, b, "q"))
-		// Refusals give their place back.
+		// Refused publishes release their slots.
 		for range 10 {
 			require.Error(t, b.Publish(ctx, bourse.Message{Exchange: "no"}))
 			require.Error(t, b.Publish(ctx, bourse.Message{Exchange: "e", Mandatory: true}))
 			require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
 		}
 		require.Zero(t, b.Stats().Pending)
-		// Close lets nobody wait for ever.
+		// Close wakes all blocked publishers.
 		fs.hold(true)
 		for range 3 {
 			b.PublishAsync(ctx, bourse.Message{RoutingKey: "q"})
@@ -512,7 +511,7 @@ func TestMaxPendingBlocks(t *testing.T) {
 	})
 }
 
-// Publishers, consumers of all kinds, declarations and deletions at once; then the sums must be right.
+// Publishers, consumers of all kinds, declarations and deletions run concurrently. The counters must add up afterwards.
 func TestManyAtOnce(t *testing.T) {
 	const publishers, each = 4, 200
 	b := open(t, bourse.Options{MaxPending: 50}, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "q",
@@ -601,7 +600,7 @@ func TestManyAtOnce(t *testing.T) {
 	require.Zero(t, b.Stats().Storage.References, "nothing refers to the log any more")
 }
 
-// Close in the middle of everything: every call returns, and what was confirmed is there afterwards.
+// Close interrupts calls of every kind. Every call returns, and every confirmed message is there afterwards.
 func TestCloseDuringEverything(t *testing.T) {
 	noLeaks(t)
 	for round := range 20 {
@@ -680,7 +679,7 @@ func TestCloseDuringEverything(t *testing.T) {
 	}
 }
 
-// Many wait on one subscription: each message wakes one, and the end wakes all.
+// Many goroutines wait in Next of one subscription. Each message wakes one, and the end of the subscription wakes all.
 func TestManyWaitForNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -709,7 +708,7 @@ func TestManyWaitForNext(t *testing.T) {
 	})
 }
 
-// What is confirmed, or refused, gives its bytes back.
+// A publish that is confirmed or refused no longer counts against MaxPendingBytes.
 func TestPendingBytesComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newHeldFS()

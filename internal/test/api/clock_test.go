@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: durations follow what elapses, and times of day follow the clock on the wall, whatever that shows and whenever it is corrected.
-// Method: brokers that were run with a wrong clock are opened with a right one; and a clock moved by hand that can be set apart from what
-// elapses, with one of each that waits for time.
+// Goal: durations follow monotonic time, and times of day follow the wall clock, whatever it shows and whenever it is corrected. Method:
+// brokers that ran with a wrong clock are reopened with a correct one. A test clock whose wall time can be set separately drives one timer
+// of each kind.
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func (c *wallClock) Now() time.Time { return c.TestClock.Now().Add(time.Duration
 
 func (c *wallClock) set(by time.Duration) { c.by.Add(int64(by)) }
 
-// pass lets time elapse, from timer to timer.
+// pass advances the clock from timer to timer.
 func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) {
 	c.settle(t, b)
 	limit := c.TestClock.Now().Add(d)
@@ -45,7 +45,7 @@ func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) 
 	c.settle(t, b)
 }
 
-// settle is barrier for a clock that shows something else than elapses.
+// settle is barrier for a clock whose wall time differs from its monotonic time.
 func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
 	for {
 		fired := brokertest.Rest(c.TestClock)
@@ -66,7 +66,7 @@ func wallOnly(c *bourse.TestClock) bourse.Clock { return struct{ bourse.Clock }{
 
 var day = 24 * time.Hour
 
-// After a run with a clock three days ahead, or with one that had lost its time, all that waits for time goes on at once.
+// After a run with a clock that was three days ahead or had lost its time, all timers resume at once.
 func TestClockWrongBefore(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -113,12 +113,12 @@ func TestClockWrongBefore(t *testing.T) {
 	}
 }
 
-// corrections are by how much a clock is set.
+// corrections are the amounts by which the tests set a clock.
 var corrections = []time.Duration{
 	-time.Hour, time.Hour, -20 * time.Minute, 20 * time.Minute, -3 * day, 3 * day, -20 * 365 * day, 20 * 365 * day,
 }
 
-// Each kind of wait meets each correction, in a broker that stays open, that is closed, and that is killed.
+// Each kind of timer meets each correction, in a broker that stays open, one that is closed and one that is killed.
 func TestClockCorrected(t *testing.T) {
 	for i, by := range corrections {
 		for j, end := range []string{"open", "closed before", "closed after", "each in its log"} {
@@ -180,7 +180,7 @@ func TestClockCorrected(t *testing.T) {
 				send(t, b, "loans", "a")
 				loan := mustGet(t, b, "loans")
 				require.Equal(t, clock.Now().Add(3*time.Hour).UTC(), loan.Deadline().UTC())
-				// What was late by the correction, or is missed by it, is over: now the hours come as they are.
+				// The runs that the correction made late or missed are over. From here on, each hour has its regular run.
 				drain(t, b, "cron")
 				clock.pass(t, b, 3*time.Hour-15*time.Second-1)
 				waits := func() []int {
@@ -225,7 +225,7 @@ func (c *farClock) Now() time.Time {
 	return c.wallClock.Now()
 }
 
-// A clock may show any year, while a broker is open or when it is opened. Then it is wrong, and all goes on when it is right again.
+// A clock may show any year, while a broker is open or when it is opened. All timers resume once the clock is correct again.
 func TestClockFarOff(t *testing.T) {
 	patience.OnlyLong(t)
 	clock := &farClock{wallClock: newWallClock()}
@@ -252,7 +252,7 @@ func TestClockFarOff(t *testing.T) {
 	}
 }
 
-// holdsBack is 1 if a queue that has messages hands out none now.
+// holdsBack returns 1 if a queue that has messages delivers none now.
 func holdsBack(t *testing.T, b *bourse.Broker, queue string) int {
 	d, err := b.Get(ctx, queue)
 	if err != nil {
@@ -263,8 +263,8 @@ func holdsBack(t *testing.T, b *bourse.Broker, queue string) int {
 	return 0
 }
 
-// What has fired does not fire again when a clock is set back a little, and fires again when it was wrong. Of those of every hour each
-// that passes fires.
+// A run is not repeated when the clock is set back a little, but is repeated if the clock was far off. An hourly schedule runs for each
+// hour that elapses.
 func TestClockSetBackOverFires(t *testing.T) {
 	for _, row := range []struct {
 		by            time.Duration
@@ -299,7 +299,7 @@ func TestClockSetBackOverFires(t *testing.T) {
 	}
 }
 
-// A clock that is set while a zone is about to put its clocks forward: the time that is skipped comes when they are, as ever.
+// The clock is set just before daylight saving time begins. A skipped time of day still runs at the moment of the change.
 func TestClockSetBeforeSummer(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "30 2 * * *",
@@ -309,7 +309,7 @@ func TestClockSetBeforeSummer(t *testing.T) {
 	require.Equal(t, []string{"s@2030-03-31T01:00:00Z", "s@2030-04-01T00:30:00Z"}, fires(t, b, "q"))
 }
 
-// readingClock is the system's clock by way of a program, which adds to what it shows.
+// readingClock is a program's own wrapper of the system clock, which adds an offset.
 type readingClock struct{}
 
 func (readingClock) Now() time.Time { return time.Now() }
@@ -318,7 +318,7 @@ func (readingClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return time.AfterFunc(d, f).Stop
 }
 
-// The results of time.Now say both what elapses and what a clock shows.
+// The results of time.Now carry both the monotonic and the wall-clock time.
 func TestClockOfAProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{Clock: readingClock{}})
@@ -336,7 +336,7 @@ func TestClockOfAProgram(t *testing.T) {
 	})
 }
 
-// Where nothing waits for a time of day the clock is left alone: in a test with a clock of its own years pass at once.
+// The broker does not poll the clock while nothing waits for a time of day, so a test can skip years at once.
 func TestClockIsLeftAlone(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Every: 300 * day})
@@ -351,7 +351,7 @@ func TestClockIsLeftAlone(t *testing.T) {
 	require.InDelta(t, time.Hour/(15*time.Second), rings, 5)
 }
 
-// To look at the clock writes nothing.
+// Checking the clock for corrections writes nothing to the log.
 func TestClockLooksWriteNothing(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "0 0 1 6 *"})
@@ -364,7 +364,7 @@ func TestClockLooksWriteNothing(t *testing.T) {
 	require.Equal(t, records, b.Stats().Storage.Records)
 }
 
-// A schedule that is changed while the clock is set back behind its last fire goes on from now.
+// A schedule that is updated while the clock is set back before its last run continues from now.
 func TestClockSetBackBeforeUpdate(t *testing.T) {
 	for _, row := range []struct{ ahead, back time.Duration }{{0, time.Hour}, {10 * day, 0}} {
 		t.Run(row.ahead.String(), func(t *testing.T) {
@@ -387,7 +387,7 @@ func TestClockSetBackBeforeUpdate(t *testing.T) {
 	}
 }
 
-// The first transient message after a sleep of the computer waits as long as it says.
+// The first transient message after the computer has been suspended gets its full delay.
 func TestClockSetBeforeTransient(t *testing.T) {
 	for range 20 {
 		clock := bourse.NewTestClock(newYear)
@@ -399,7 +399,7 @@ func TestClockSetBeforeTransient(t *testing.T) {
 	}
 }
 
-// What is published right after an open counts by the time of that open, also where each queue has a log of its own.
+// A message that is published right after an open is timed by the clock of that open, also with a log for each queue.
 func TestClockSetBeforeAnOpen(t *testing.T) {
 	dir, clock := t.TempDir(), newWallClock()
 	begin := func() *bourse.Broker {
@@ -422,7 +422,7 @@ func TestClockSetBeforeAnOpen(t *testing.T) {
 	}
 }
 
-// What was delayed under a clock that was wrong then can be published again as it is.
+// A message that was delayed while the clock was wrong can be published again unchanged.
 func TestClockSetBeforeRepublish(t *testing.T) {
 	clock := bourse.NewTestClock(newYear.Add(2 * time.Hour))
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
@@ -433,7 +433,7 @@ func TestClockSetBeforeRepublish(t *testing.T) {
 	require.Equal(t, 1, stats(t, b, "q").Ready)
 }
 
-// The computer has slept, and nothing has looked at the clock since.
+// The computer has been suspended, and the broker has not read the clock since.
 func TestClockSetUnseen(t *testing.T) {
 	clock := newWallClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Hour}, bourse.Queue{Name: "cron"})
@@ -446,7 +446,7 @@ func TestClockSetUnseen(t *testing.T) {
 	require.Zero(t, stats(t, b, "cron").Ready, "a new schedule has missed nothing")
 }
 
-// A test of a far future, in which a handler has its time.
+// With a test clock in the far future, a handler still gets its full time.
 func TestClockOfAFarFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(102 * 366 * day)
@@ -462,7 +462,7 @@ func TestClockOfAFarFuture(t *testing.T) {
 	})
 }
 
-// Time that has passed while no broker was open counts, behind a far clock, and over the year that tells who has lost its time.
+// Downtime counts as elapsed, also after a clock far in the future, and across the year below which a clock counts as having lost its time.
 func TestClockCountsDowntime(t *testing.T) {
 	for name, row := range map[string]struct {
 		start time.Time
@@ -489,12 +489,12 @@ func TestClockCountsDowntime(t *testing.T) {
 	}
 }
 
-// Goal: what a test sees after Advance is what a broker would have done in that time, each thing when it was due. Method: whatever waits
-// for time, alone and in chains, in a log in memory, on disk and of a queue of its own, looked at with calls that do not wait.
+// Goal: after Advance, a test sees what a broker would have done in that time, with each event at its due time. Method: timers of each
+// kind, alone and in chains, in a log in memory, on disk and per queue. The test inspects them with calls that do not wait.
 
 var newYear = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Each kind of wait is as long as it was told, to the nanosecond.
+// Each kind of timer is exact to the nanosecond.
 func TestClockAdvance(t *testing.T) {
 	for _, place := range []string{"memory", "disk", "transient queue", "transient message"} {
 		t.Run(place, func(t *testing.T) {
@@ -512,7 +512,7 @@ func TestClockAdvance(t *testing.T) {
 				m.Transient = place == "transient message"
 				require.NoError(t, b.Publish(ctx, m))
 			}
-			// until is what comes about when d has passed, and no earlier.
+			// until checks that something happens when d has passed, and no earlier.
 			until := func(d time.Duration, what func() bool) {
 				t.Helper()
 				clock.Advance(d - 1)
@@ -558,7 +558,7 @@ func TestClockAdvance(t *testing.T) {
 	}
 }
 
-// A message expires, goes to another queue and expires there too, while schedules fire all the time.
+// A message expires, goes to another queue and expires there too, while schedules run all the time.
 func TestClockAdvanceChains(t *testing.T) {
 	clock := bourse.NewTestClock(newYear)
 	b := open(t, bourse.Options{Dir: t.TempDir(), Clock: clock}, bourse.Exchange{Name: "dead"},
@@ -580,7 +580,7 @@ func TestClockAdvanceChains(t *testing.T) {
 	}
 }
 
-// A correction moves what has a time of day, and nothing else.
+// A correction of the clock moves the timers that have a time of day, and no others.
 func TestClockSet(t *testing.T) {
 	clock := bourse.NewTestClock(newYear)
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "date"}, bourse.Queue{Name: "cron"},

@@ -1,9 +1,8 @@
 package api_test
 
-// Goal: the life cycle of brokers, subscriptions and workers has no moment in which a caller waits for ever, an
-// outcome is left to chance, or a message is counted wrong. Method: each test is one that failed once. Where it
-// takes two goroutines to meet, the meeting is repeated in a synctest bubble, in which a lost wake-up is a
-// deadlock that the bubble reports, or is forced by a file system whose syncs are held.
+// Goal: at no moment in the life cycle of a broker, subscription or worker does a caller hang, an outcome depend on chance, or a message
+// get miscounted. Method: each test is a regression test, and its comment describes the bug. A race is either repeated in a synctest
+// bubble, which reports a lost wake-up as a deadlock, or forced by blocking the fsyncs.
 
 import (
 	"bytes"
@@ -25,7 +24,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Close of a subscription waited for a detach that the broker's Close had done in its place.
+// Subscription.Close waited for a detach that Broker.Close had already done.
 func TestSubscriptionCloseAfterBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -45,8 +44,8 @@ func TestSubscriptionCloseAfterBroker(t *testing.T) {
 
 func acks(context.Context, *bourse.Delivery) error { return nil }
 
-// An attach that came into the log behind the detach of Close left a consumer that nobody ended: what it held counted
-// as failed when the broker was opened again.
+// An attach that entered the log after the detach of Close left an orphaned consumer. Its deliveries counted as failures when the broker
+// was reopened.
 func TestSubscribeWhileClosing(t *testing.T) {
 	fs := new(storage.MemFS)
 	synctest.Test(t, func(t *testing.T) {
@@ -91,8 +90,8 @@ func TestSubscribeWhileClosing(t *testing.T) {
 	require.Equal(t, q.Delivered, q.Released)
 }
 
-// One step makes at most 4096 messages due. What it left was not woken for, since the wake had the same time as the
-// one before, and stayed until something else touched the queue.
+// One command makes at most 4096 messages ready. No timer was set for the rest, since it would have had the same time as the previous
+// timer. They stayed delayed until another command touched the queue.
 func TestManyDueAtOnce(t *testing.T) {
 	const n = 9000
 	clock := newClock()
@@ -117,8 +116,8 @@ func TestManyDueAtOnce(t *testing.T) {
 	require.Equal(t, n, stats(t, b, "q").Unacked)
 }
 
-// With an outcome and an ended context at hand the answer was drawn by lot: a batch of which nothing was proposed
-// said half of the time that its outcome was unknown.
+// If the outcome was known and the context had ended too, a select chose at random. A batch of which nothing was proposed reported an
+// unknown outcome half of the time.
 func TestKnownOutcomeWins(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	ended, cancel := context.WithCancel(ctx)
@@ -146,8 +145,8 @@ func TestKnownOutcomeWins(t *testing.T) {
 	require.NoError(t, d.AckSync(ctx)) // nothing was said before
 }
 
-// Two wait, a message comes, and the one that receives the signal leaves since its context has ended: the other slept
-// on beside a full buffer.
+// Two goroutines waited in Next, and the one that got the signal for a new message left because its context had ended. The other stayed
+// blocked although the buffer had a message.
 func TestLeavingWakesAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -173,7 +172,7 @@ func TestLeavingWakesAnother(t *testing.T) {
 	})
 }
 
-// endsAfterWait is a context that ends in the moment in which its owner is woken by something else.
+// endsAfterWait is a context that ends just as its owner is woken by something else.
 type endsAfterWait struct {
 	context.Context
 	asked bool
@@ -187,7 +186,7 @@ func (c *endsAfterWait) Err() error {
 	return nil
 }
 
-// Brokers shared a pool of channels. One that was made in a synctest bubble came out of it elsewhere, which is fatal.
+// Brokers shared a pool of channels. A channel that was made in a synctest bubble was later used outside it, which is fatal.
 func TestBubblesShareNothing(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -202,8 +201,8 @@ func TestBubblesShareNothing(t *testing.T) {
 	send(t, b, "q", "a")
 }
 
-// Close detached the consumers one after the other, and what one gave back was lent to the next: each loan more
-// made a message look redelivered.
+// Close detached the consumers one by one, so the messages that one requeued were delivered to the next. Each such delivery made a message
+// look redelivered.
 func TestCloseLendsNothing(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -222,7 +221,7 @@ func TestCloseLendsNothing(t *testing.T) {
 	}
 }
 
-// A local engine that was passed in Options.Engine counted no failure for what was on loan at a crash.
+// A local engine that was passed in Options.Engine counted no failure for the messages that were unacked at a crash.
 func TestCrashCountsWithOwnEngine(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -241,7 +240,7 @@ func TestCrashCountsWithOwnEngine(t *testing.T) {
 	require.Equal(t, []int{1, 0}, []int{d.Deliveries, d.Failures})
 }
 
-// A timestamp that nanoseconds in 64 bits do not hold was accepted, and came back as another.
+// A timestamp that does not fit into 64 bits of nanoseconds was accepted, and delivered with another value.
 func TestTimestampOutOfRange(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for _, year := range []int{1600, 1678, 1969, 2261, 2262, 3000} {
@@ -289,7 +288,7 @@ func TestHandlerEndsAtDeadline(t *testing.T) {
 	})
 }
 
-// A publish that gave up waiting for room left those behind it waiting that would have fitted.
+// A blocked publish that gave up did not wake the publishes behind it, although they would have fitted.
 func TestGivingUpLetsOthersIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newHeldFS()
@@ -320,7 +319,7 @@ func TestGivingUpLetsOthersIn(t *testing.T) {
 	})
 }
 
-// Work on a broker that was closed under it returned nil or ErrClosed, as it happened.
+// If the broker was closed during a Work, the Work returned nil or ErrClosed at random.
 func TestWorkTellsCloseFromShutdown(t *testing.T) {
 	for i := range 100 {
 		synctest.Test(t, func(t *testing.T) {
@@ -344,8 +343,8 @@ func TestWorkTellsCloseFromShutdown(t *testing.T) {
 
 var _ = []any{errors.Is, fmt.Sprint, new(sync.Mutex), synctest.Wait, time.Second, context.Background, storage.OS, require.Equal}
 
-// A message that cannot be read was the end of its batch: what NextBatch had taken behind it stayed on loan, unseen, until
-// its deadline, and AckUpTo settled it.
+// An unreadable message ended its batch. The messages that NextBatch had taken after it stayed unacked and unseen until their deadline, and
+// AckUpTo acked them.
 func TestNextBatchAfterReadError(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Engine: unreadableEngine{onFS(t, new(storage.MemFS))}, Clock: clock}, bourse.Queue{Name: "q"})
@@ -407,8 +406,8 @@ func (l unreadableLog) Read(ref engine.Ref, size int, dst []byte) ([]byte, error
 	return cmd, err
 }
 
-// The consumers behind Get outlived their queues, one for each that was ever asked; and after a change of the leader Get
-// went on with one that the new session did not know, and found the broker closed for ever.
+// The hidden consumers of Get outlived their queues, one for each queue that was ever polled. After a change of leader, Get also kept using
+// a consumer that the new session did not know, and returned ErrClosed forever.
 func TestGetForgets(t *testing.T) {
 	e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}
 	b := open(t, bourse.Options{Engine: e})
@@ -440,7 +439,7 @@ func TestGetForgets(t *testing.T) {
 	require.NoError(t, again.AckSync(ctx))
 }
 
-// leadEngine lets a test tell the machine of the one shard who leads.
+// leadEngine lets a test tell the state machine of the only shard whether it leads.
 type leadEngine struct {
 	bourse.Engine
 	machine engine.Machine
@@ -451,7 +450,7 @@ func (e *leadEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (
 	return e.Engine.Open(ctx, shard, m)
 }
 
-// A tick that was refused on a full disk was never proposed again: what was due then waited until something else happened.
+// A tick that was refused on a full disk was never proposed again, so due timers waited until another command came.
 func TestTickOnFullDisk(t *testing.T) {
 	clock := newClock()
 	e := &fullEngine{Engine: onFS(t, new(storage.MemFS))}
@@ -493,8 +492,8 @@ func (l fullLog) Propose(p engine.Proposal) error {
 	return l.Log.Propose(p)
 }
 
-// Subscribe gave up while the disk hung, and its consumer came to be when that went on: it must not keep the messages. The same holds for
-// the other calls that attach one, and for a message that Get did not wait for.
+// Subscribe gave up while the disk hung, but its consumer was created when the disk resumed. That consumer must not keep any messages. The
+// same holds for the other calls that attach a consumer, and for a message that Get did not wait for.
 func TestGivingUpLeavesNoConsumer(t *testing.T) {
 	gives := map[string]func(ctx context.Context, b *bourse.Broker) error{
 		"Subscribe": func(ctx context.Context, b *bourse.Broker) error {
@@ -567,11 +566,11 @@ func TestGivingUpLeavesNoConsumer(t *testing.T) {
 	}
 }
 
-// Goal: a verdict that returned nil stands, whatever ends at that moment. Method: the verdict is held where its loan is known to be open
-// and the log does not have it yet, until whoever ends the subscription has come as far as he can; then many verdicts that race with
-// ends of all kinds, on the local engine as it is.
+// Goal: an ack, nack or reject that returned nil takes effect, whatever ends at that moment. Method: the settlement is blocked after its
+// delivery was checked and before the log has it, until the call that ends the subscription has got as far as it can. Then many settlements
+// race with ends of all kinds, on the unmodified local engine.
 
-// turnpike holds the next proposal after stop, until open.
+// turnpike blocks the first proposal after stop, until open is called.
 type turnpike struct {
 	armed atomic.Bool
 	open  chan struct{}
@@ -654,7 +653,7 @@ func TestVerdictsBeforeAnEnd(t *testing.T) {
 	}
 }
 
-// Acks of the local engine go into the log together, and those on transient messages into another one.
+// The local engine batches acks in its log, and the acks of transient messages go to another log.
 func TestAcksRaceWithEnds(t *testing.T) {
 	const rounds, each = 300, 8
 	for name, transient := range map[string]bool{"durable": false, "transient": true} {
@@ -705,7 +704,7 @@ func TestAcksRaceWithEnds(t *testing.T) {
 	}
 }
 
-// A Next after Close, such as the last one of All, attaches nobody.
+// A Next after Close, such as the last one of All, attaches no consumer.
 func TestNextAfterClose(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	transient := bourse.Message{RoutingKey: "q", Transient: true}

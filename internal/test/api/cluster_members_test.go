@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: an operator's changes of the members reach the engine, and their progress and refusals come back. Method: a made-up cluster.
-// replicate/cmd/bourse-node has the same with real nodes.
+// Goal: an operator's membership changes reach the engine, and their progress and errors come back. Method: a fake cluster.
+// replicate/cmd/bourse-node tests the same with real nodes.
 
 import (
 	"testing"

@@ -24,9 +24,9 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a body is what it was on every way through a broker, is kept compressed where that pays and nowhere else, counts as published,
-// and a block that is not what its message says is an error that costs no memory. Method: one broker with compression and one
-// without do the same and must look the same; envelopes that lie; a fuzz target for the decoder.
+// Goal: a body survives every path through a broker unchanged, is stored compressed only where that pays, and counts with its uncompressed
+// size. A compressed block that contradicts its message is an error that costs no memory. Method: a broker with compression and one without
+// do the same work, and must look the same. Other tests forge messages with false sizes.
 
 // openCompressing opens a broker on fs.
 func openCompressing(t *testing.T, fs *storage.MemFS, how bourse.Compression) *bourse.Broker {
@@ -38,7 +38,7 @@ func openCompressing(t *testing.T, fs *storage.MemFS, how bourse.Compression) *b
 	return b
 }
 
-// keptCompressed says for each message of a queue whether its body is compressed where it is kept, in order of arrival.
+// keptCompressed reports for each message of a queue, in order of arrival, whether its body is stored compressed.
 func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 	t.Helper()
 	for m, err := range b.Browse(context.Background(), queue, bourse.BrowseOptions{}) {
@@ -54,7 +54,7 @@ func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 	return all
 }
 
-// TestCompressEveryWay: all ways in, through and out of a broker bring the body that was published, and count it alike.
+// Every path into, through and out of a broker yields the published body, and counts the same size for it.
 func TestCompressEveryWay(t *testing.T) {
 	ctx := context.Background()
 	var seen [2]string
@@ -140,7 +140,7 @@ func browseWhole(t *testing.T, b *bourse.Broker, queue string) (all []*bourse.Br
 	return all
 }
 
-// TestCompressedMovesAsItIs: a dead letter is not compressed anew, and comes whole from a broker that compresses nothing.
+// A dead letter is not compressed again, and is intact even if the broker that moves it has compression off.
 func TestCompressedMovesAsItIs(t *testing.T) {
 	ctx := context.Background()
 	fs := new(storage.MemFS)
@@ -161,7 +161,7 @@ func TestCompressedMovesAsItIs(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// TestCompressedDamaged: a message whose block is none any more is unreadable, and the others are not.
+// A message with a corrupt compressed block is unreadable, and the others are unaffected.
 func TestCompressedDamaged(t *testing.T) {
 	ctx := context.Background()
 	b := openCompressing(t, new(storage.MemFS), bourse.CompressAuto)
@@ -183,7 +183,7 @@ func TestCompressedDamaged(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// The same among transient messages: those behind it come though the prefetch is one.
+// An unreadable transient message does not block those behind it, even with a prefetch of one.
 func TestTransientUnreadable(t *testing.T) {
 	ctx, cancel := patience.Context(context.Background())
 	defer cancel()
@@ -213,9 +213,9 @@ func TestTransientUnreadable(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Goal: the threshold of compression, and its default, come from figures: what it takes off, and by how much a broker is faster or slower
-// with it. That depends on the disk. Method: two brokers, one with compression and one without, do the same work in turn; publishers,
-// and a consumer who acks; on the disk as it is, and as if it wrote no more than so much a second.
+// Goal: measure what compression saves and how it changes throughput, which depends on the disk. The threshold and the default of
+// compression come from these figures. Method: a broker with compression and one without take turns at the same work of publishing and
+// acking, on the real disk and on disks with a simulated bandwidth limit.
 
 func testJSON(n int) []byte {
 	r := rand.New(rand.NewPCG(3, uint64(n)))
@@ -251,7 +251,7 @@ func BenchmarkCompression(b *testing.B) {
 	}
 }
 
-// benchCompression reports how many times as fast the work is done with compression, and how much of the log there is.
+// benchCompression reports the speed-up by compression, and the relative size of the log.
 func benchCompression(b *testing.B, body []byte, rate int64) {
 	const rounds = 11
 	total := 48 << 20 // bytes of a round, about a tenth of a second
@@ -298,7 +298,7 @@ func newCompressionSide(b *testing.B, how bourse.Compression, rate int64) compre
 
 func (s compressionSide) written() uint64 { return s.broker.Stats().Storage.Written }
 
-// work publishes so many bytes from four goroutines, in batches of 256 KiB or one message, and consumes them.
+// work publishes total bytes from four goroutines, in batches of 256 KiB or one message, and consumes them.
 func (s compressionSide) work(b *testing.B, body []byte, total int) time.Duration {
 	ctx := context.Background()
 	batch := make([]bourse.Message, max(1, (256<<10)/len(body)))
@@ -330,7 +330,7 @@ func (s compressionSide) work(b *testing.B, body []byte, total int) time.Duratio
 	return time.Since(begin)
 }
 
-// slowDisk is a disk that writes no more than rate bytes a second. Like a real one it takes them at once, and a sync waits for them.
+// slowDisk is a disk that writes at most rate bytes a second. Like a real disk it accepts writes at once, and an fsync waits for them.
 type slowDisk struct {
 	storage.FS
 	rate int64
@@ -375,8 +375,8 @@ func (f *slowFile) Sync() error {
 	return err
 }
 
-// Goal: a body is its receiver's, and nobody else sees what he does to it: not who gets the message after a failure, nor who gets it from
-// another queue, nor who looks at it. Method: every receiver writes over all that it gets.
+// Goal: the receiver owns a body, and its changes are invisible to a redelivery, to the consumers of other queues and to Browse. Method:
+// every receiver overwrites all that it gets.
 func TestBodyIsTheReceivers(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: t.TempDir()})

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 )
 
-// Goal: whoever waits for a confirm learns of its outcome, whenever they come. Method: several come while it is told, and each must
-// find its channel closed and the outcome behind it.
+// Goal: every goroutine that waits for a Confirm learns its outcome, whenever it begins to wait. Method: several goroutines race with the
+// resolution, and each must find the channel closed and the outcome set.
 func TestConfirmFindsWhoWaits(t *testing.T) {
 	refused := errors.New("refused")
 	for range 200 {
@@ -38,7 +38,7 @@ func TestConfirmFindsWhoWaits(t *testing.T) {
 	}
 }
 
-// A confirm that waits has one channel, the same for all.
+// A pending Confirm returns the same channel to all callers.
 func TestConfirmHasOneChannel(t *testing.T) {
 	c := new(bourse.Confirm)
 	first := c.Done()

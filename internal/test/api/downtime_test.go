@@ -50,7 +50,7 @@ func TestDowntimeKeepsTheOrderOfTimers(t *testing.T) {
 	}
 }
 
-// More messages are due than one command lets expire, and a queue with later ones takes its turns in between.
+// More messages are due than one command can expire, and a queue with later timers gets its commands in between.
 func TestDowntimeWithALongBacklog(t *testing.T) {
 	const many = 5000
 	clock, fs := newClock(), new(storage.MemFS)
@@ -71,7 +71,7 @@ func TestDowntimeWithALongBacklog(t *testing.T) {
 	require.Equal(t, "last", string(held[many].Body))
 }
 
-// The dead-letter queue is full, so the dead letters cannot leave before the queue's time is over, nor before a restart.
+// The dead-letter queue is full, so the dead letters cannot leave before their queue expires, nor before a restart.
 func TestQueueOutlastsItsDeadLetters(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestQueueOutlastsItsDeadLetters(t *testing.T) {
 	}
 }
 
-// A full target that nobody uses still expires, and what waited for it is parked.
+// A full dead-letter queue that is unused still expires, and the dead letters that waited for it are parked.
 func TestFullTargetExpires(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "work", MaxMessages: 1, Expires: 10 * time.Second},

@@ -1,8 +1,7 @@
 package api_test
 
-// Goal: in the log of a program an error says that it is from this package, once. Method: every exported call that returns an error is
-// made where it must fail: on what is closed, with a context that has ended, and with names of nothing. Methods are found by reflection,
-// so that a new one is among them.
+// Goal: the text of every error names this package exactly once. Method: every exported call that returns an error is made to fail: on a
+// closed object, with an ended context, and with unknown names. Methods are found by reflection, so new ones are covered too.
 
 import (
 	"context"
@@ -115,7 +114,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 	require.Positive(t, failing(t, ctx, s))
 	require.Positive(t, failing(t, ctx, d))
 
-	// Work, and what its handler can ask of its context.
+	// Check Work, and the errors of its handler's context.
 	started, cause := make(chan struct{}, 2), make(chan error, 2) // for two messages
 	worker, err := b.StartWork(ctx, "q", func(ctx context.Context, _ *bourse.Delivery) error {
 		started <- struct{}{}
@@ -150,7 +149,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 	prefixed(t, "Restore", bourse.Restore(dir, strings.NewReader("")))
 }
 
-// What errors.As finds and errors.Is compares is printed by itself too.
+// Sentinels and error types name the package too, since a program may print them by themselves.
 func TestPartsOfErrorsNameThePackage(t *testing.T) {
 	var variables [][]string
 	for _, file := range []string{"internal/backend/errors.go", "engine/errors.go"} {

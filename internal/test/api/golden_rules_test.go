@@ -101,8 +101,8 @@ func TestGoldenRules(t *testing.T) {
 	}
 }
 
-// Goal: a directory that was closed in good order has the format of earlier releases, unless it holds what only the new rules create. So a
-// newer CLI can work on the directory of an older service, and a deploy can be rolled back.
+// Goal: a directory that was closed cleanly has the format of earlier releases, unless it holds what only the new rules create. So a newer
+// CLI can work on the directory of an older service, and a deploy can be rolled back.
 func TestCloseLeavesTheFirstRules(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, bourse.Options{Dir: dir}, bourse.Queue{Name: "q"})

@@ -33,7 +33,7 @@ import (
 
 const goldenDir = repositoryRoot + "/testdata/golden"
 
-// goldenBroker opens dir with a clock at the time when the directories were made.
+// goldenBroker opens dir with a clock at the time when the golden directories were made.
 func goldenBroker(t *testing.T, dir string) (*bourse.Broker, *bourse.TestClock) {
 	t.Helper()
 	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{SegmentBytes: 4 << 10, CheckpointBytes: 5 << 10})
@@ -75,7 +75,7 @@ func tryCopyDir(t *testing.T, from, to string) (whole bool) {
 	return slices.EqualFunc(files, again, func(a, b os.DirEntry) bool { return a.Name() == b.Name() })
 }
 
-// makeGolden writes the directories closed and killed below to.
+// makeGolden writes the directories "closed" and "killed" into the directory to.
 func makeGolden(t *testing.T, to string) {
 	dir := t.TempDir()
 	b, _ := goldenBroker(t, dir)
@@ -221,7 +221,7 @@ func drainGolden(t *testing.T, from string) string {
 	copyDir(t, from, dir)
 	b, clock := goldenBroker(t, dir)
 	got := wholeState(t, b)
-	// It goes on, and can be drained.
+	// The broker keeps working, and can be drained.
 	require.NoError(t, b.Resume(ctx, "paused"))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "dedup", ID: "in dedup"}))
 	require.Equal(t, 1, stats(t, b, "dedup").Ready, "the id is remembered")
@@ -254,8 +254,8 @@ func drainGolden(t *testing.T, from string) string {
 	return got
 }
 
-// Goal: a directory with anything of a newer version in it is refused with a typed error, and not a byte of it changes. Method: a
-// directory as the golden ones, in which one version after the other is made a higher one, with the checksum right.
+// Goal: a directory that has any data of a newer version is refused with a typed error, and stays unchanged. Method: in a directory like
+// the golden ones, each version number in turn is raised, and the checksum is corrected.
 
 // raw writes bytes as a checkpoint.
 type raw []byte
@@ -285,7 +285,7 @@ func TestNewerVersionRefused(t *testing.T) {
 		require.NoError(t, os.WriteFile(name, change(b), 0o600))
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
-	// withLog opens the log below a broker.
+	// withLog opens the storage log directly, without a broker.
 	withLog := func(dir string, f func(l *storage.Log, checkpoint []byte)) {
 		commit := func(_ []storage.Committed, err error) { require.NoError(t, err) }
 		l, err := storage.Open(dir, storage.Options{SegmentBytes: 4 << 10, Commit: commit})

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: the ctx of a handler ends exactly after the timeout that counts, and a Message.Timeout is within the limits of what releases
-// without it can read. Method: synctest bubbles. Package jobtest has the ways that a message goes.
+// Goal: the context of a handler ends exactly after the timeout that takes precedence, and a Message.Timeout stays within the limits that
+// releases without it can read. Method: synctest bubbles. Package jobtest checks that the timeout survives each path of a message.
 
 import (
 	"context"

@@ -1,7 +1,7 @@
 package api_test
 
-// What the tests of the public API share, so that none of them sleeps or guesses. Most of it is in internal/test/brokertest, which the long
-// suites use too; only these tests have a file system whose syncs can be held, and an engine with hooks.
+// This file has the helpers that let the tests wait without sleeping. Most come from internal/test/brokertest, which the long suites use
+// too. Only this package has a file system whose fsyncs can be blocked, and an engine with hooks.
 
 import (
 	"context"
@@ -75,7 +75,7 @@ func inProcessOnly(t *testing.T, why string) {
 	}
 }
 
-// heldFS is a file system in memory whose syncs wait while it is held.
+// heldFS is an in-memory file system whose fsyncs block while it is held.
 type heldFS struct {
 	*storage.MemFS
 	mu   sync.Mutex

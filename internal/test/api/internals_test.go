@@ -66,7 +66,7 @@ func replicaOf(b *bourse.Broker, queue string) (*replica.Replica, model.QueueID)
 
 func encodedTopology(b *bourse.Broker) []byte { return nodeOf(b).Routes.Load().AppendTo(nil) }
 
-// getConsumers is how many queues a consumer for Get is kept for.
+// getConsumers returns the number of queues for which the broker keeps a hidden consumer for Get.
 func getConsumers(b *bourse.Broker) int {
 	mu := privateAs[sync.Locker](nodeOf(b), "pullers", "mu")
 	mu.Lock()
@@ -74,8 +74,8 @@ func getConsumers(b *bourse.Broker) int {
 	return private(nodeOf(b), "pullers", "all").Len()
 }
 
-// atRest reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
-// logged has come to the handler then.
+// atRest reports whether no blocked publish is on its way into a queue, and each schedule has its next run in the log. If so, it also
+// flushes the logger.
 func atRest(b *bourse.Broker) bool {
 	busy := anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
 	for _, s := range nodeOf(b).Placement.All() {
@@ -98,17 +98,17 @@ func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.Schedule
 	})
 }
 
-// stopScheduler leaves schedules as they are when they have just been declared.
+// stopScheduler stops the scheduler, so that schedules stay as they are right after their declaration.
 func stopScheduler(b *bourse.Broker) {
 	privateAs[interface{ Stop() }](nodeOf(b), "scheduler", "Background").Stop()
 }
 
-// scheduleAtWork reports whether a schedule is at work. One whose run is held until the program declares it is not.
+// scheduleAtWork reports whether a schedule is publishing a run. A run that is held until the program declares its schedule does not count.
 func scheduleAtWork(b *bourse.Broker) bool {
 	return anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Asked && !s.Held })
 }
 
-// transientOverlays is how many queues have one.
+// transientOverlays returns the number of durable queues that have an overlay for transient messages.
 func transientOverlays(b *bourse.Broker) (n int) {
 	for _, s := range nodeOf(b).Placement.All() {
 		if s.Base != nil {
@@ -137,7 +137,8 @@ func awaitServed(ctx context.Context, b *bourse.Broker) {
 	}
 }
 
-// blockedPublishers is what is at the doors of full queues or near them, and how many stand outside. At rest there are none, and no doors.
+// blockedPublishers returns the number of publishes that are blocked at full queues, the number that wait for a slot in that budget, and
+// the number of queues with a waiting line. All three are zero in an idle broker.
 func blockedPublishers(b *bourse.Broker) (near int64, outside, doors int) {
 	near, outside = nodeOf(b).Gate.Crowd()
 	for _, s := range nodeOf(b).Placement.All() {
@@ -146,18 +147,18 @@ func blockedPublishers(b *bourse.Broker) (near int64, outside, doors int) {
 	return near, outside, doors
 }
 
-// accountedBytes is what the budget counts of messages and ids.
+// accountedBytes returns the memory of messages and IDs that counts against the memory limit.
 func accountedBytes(b *bourse.Broker) int64 {
 	m := nodeOf(b).Gate.Usage()
 	return m.Waiting + m.Transient + m.IDs
 }
 
-// rewriting reports whether what is in testdata is to be made anew.
+// rewriting reports whether the flag -rewrite asks to regenerate the test data.
 func rewriting() bool { return *rewriteGolden }
 
 var rewriteGolden = flag.Bool("rewrite", false, "make the answers beside the golden directories anew")
 
-// laterCommands are commands that a later version could have written, by what is new in them.
+// laterCommands returns commands that a later version could have written, keyed by what is new in them.
 func laterCommands(queue string, b *bourse.Broker) map[string][]byte {
 	def, _ := nodeOf(b).Routes.Load().Queue(queue)
 	m := model.AppendMessage(nil, &model.Message{Body: []byte("later")}, model.MessageID{Instance: 1, Number: 2}, nil)
@@ -210,13 +211,13 @@ func (r *declareRecorder) Declare(_ context.Context, ds []model.Declaration) err
 	return nil
 }
 
-// repairOn is Repair on a file system of which shadow gives a copy.
+// repairOn is Repair on a given file system. shadow returns a copy of that file system.
 func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (bourse.RepairReport, error) {
 	report, err := repair.OnFS(ctx, files, shadow, dir)
 	return report.(bourse.RepairReport), err
 }
 
-// TestMain makes blocks small, but where it matters how large they are.
+// TestMain shrinks the blocks of the backlog, so that small tests cross block boundaries. Benchmarks keep the real size.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
@@ -225,14 +226,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// unprepared is how many messages of a queue its commands have gone over themselves.
+// unprepared returns the number of messages of a queue that commands had to process themselves, because no caller had prepared the work.
 func unprepared(b *bourse.Broker, queue string) (n int) {
 	s, id := replicaOf(b, queue)
 	s.Look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
 	return n
 }
 
-// undrafted is how many declarations and bindings commands have gone over themselves.
+// undrafted returns the number of declarations and bindings that commands had to process themselves.
 func undrafted(b *bourse.Broker) (n int) {
 	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { n = m.Undrafted() })
 	return n
@@ -245,7 +246,7 @@ func commandCount(b *bourse.Broker) (n int) {
 	return n
 }
 
-// meteredQueues returns for how many queues figures are kept.
+// meteredQueues returns the number of queues for which the broker keeps metrics.
 func meteredQueues(b *bourse.Broker) int {
 	return max(nodeOf(b).Meters.Queues.Len(), handlerMeters(b).Len())
 }
@@ -263,28 +264,28 @@ func setUntimed(b *bourse.Broker, queue string, off bool) {
 	s.Look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
 }
 
-// alwaysBatch lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
+// alwaysBatch makes every eligible Publish join a batch, even without concurrency. Call it before b is used.
 func alwaysBatch(b *bourse.Broker) { private(nodeOf(b), "convoys", "from").SetInt(0) }
 
-// alwaysStripe lets convoys use several stops as soon as there are several callers. Call it before b is used.
+// alwaysStripe makes publish batching use several stripes as soon as there are several callers. Call it before b is used.
 func alwaysStripe(b *bourse.Broker) { private(nodeOf(b), "convoys", "each").SetInt(1) }
 
-// stripesInUse is how many stops callers go to.
+// stripesInUse returns the number of stripes over which callers of Publish are spread.
 func stripesInUse(b *bourse.Broker) int {
 	return int(privateAs[*atomic.Uint32](nodeOf(b), "convoys", "served").Load())
 }
 
-// forgetStripe makes the caller draw another stop, as if it ran on another processor.
+// forgetStripe makes the caller pick another stripe, as if it ran on another CPU.
 func forgetStripe(b *bourse.Broker) {
 	for privateAs[*sync.Pool](nodeOf(b), "convoys", "numbers").Get() != nil {
 		continue
 	}
 }
 
-// batchesPublishes reports whether a Publish can take a convoy.
+// batchesPublishes reports whether the broker batches concurrent calls of Publish.
 func batchesPublishes(b *bourse.Broker) bool { return batchLog(b) != nil }
 
-// holdWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
+// holdWriter blocks the log's writer, so that no batch is written until release is called. It returns once the writer is blocked.
 func holdWriter(b *bourse.Broker) (release func()) {
 	held, free := make(chan struct{}), make(chan struct{})
 	batchLog(b).BeforeWrite(func(localengine.ProposeMany) { close(held); <-free })
@@ -292,7 +293,7 @@ func holdWriter(b *bourse.Broker) (release func()) {
 	return func() { close(free) }
 }
 
-// slotsTaken is how many seats are taken in the convoys that are open.
+// slotsTaken returns the number of publishes in the batches that are still open.
 func slotsTaken(b *bourse.Broker) (n int) {
 	stops := private(nodeOf(b), "convoys", "stops")
 	for i := range stops.Len() {
@@ -307,7 +308,7 @@ func slotsTaken(b *bourse.Broker) (n int) {
 	return n
 }
 
-// refuseProposals makes the log refuse as it does during Close.
+// refuseProposals makes the log refuse proposals, as it does during Close.
 func refuseProposals(b *bourse.Broker) { batchLog(b).Refuse() }
 
 // hasSlab reports whether a transient queue has taken a slab for its commands.

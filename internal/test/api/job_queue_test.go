@@ -95,7 +95,7 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 				_, err = b.StartWork(ctx, "mail", c.handler, bourse.WorkOptions{})
 				require.NoError(t, err)
 
-				// Jobs die one by one, so that the warning about a wave of deaths has no cause.
+				// The jobs die one by one, so that they do not trigger the warning about a burst of deaths.
 				longEnough := time.Minute
 				if c.queue.Retry.Max > 0 {
 					longEnough = 6 * 24 * time.Hour

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: a Kind makes the message that it says, and a kind that a Mux does not know harms nothing: it does not fail, spin, fill the log or
-// starve other kinds. Method: synctest bubbles, in which an hour passes. Package jobtest has the cases for three nodes.
+// Goal: a Kind builds the documented message. A job whose kind a Mux does not know does not fail, spin, flood the log or starve other
+// kinds. Method: synctest bubbles, in which an hour passes. Package jobtest has the cases for three nodes.
 
 import (
 	"context"

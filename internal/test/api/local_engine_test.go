@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: a broker waits for a directory that is in use as long as it is told to, and no longer. Method: brokers that want the directory of
-// another one, on a clock that is moved by hand, and that of another process, which ends once somebody waits for it.
+// Goal: a broker waits for a directory that is in use for exactly Options.DirWait. Method: a broker opens the directory of another broker
+// under a test clock, and that of another process, which exits once it is waited for.
 
 import (
 	"bufio"
@@ -56,7 +56,7 @@ func waitFor(ctx context.Context, dir string, most time.Duration) *waiter {
 	return w
 }
 
-// rests returns when the broker waits for its clock, or is done.
+// rests returns when the broker is waiting for its clock, or has been opened.
 func (w *waiter) rests(t *testing.T) (done bool) {
 	t.Helper()
 	patience.Until(t, func() bool {
@@ -122,7 +122,7 @@ func TestDirWait(t *testing.T) {
 
 const dirChildEnv = "BOURSE_DIR_CHILD"
 
-// In a rolling deploy the new process waits for the old one, which may not end in good order.
+// In a rolling deploy the new process waits for the old one, which may not exit cleanly.
 func TestDirWaitForAProcess(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestDirChild$", "-test.timeout=300s")
@@ -145,7 +145,7 @@ func TestDirWaitForAProcess(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// TestDirChild is not a test of its own.
+// TestDirChild is the child process of TestDirWaitForAProcess.
 func TestDirChild(t *testing.T) {
 	dir := os.Getenv(dirChildEnv)
 	if dir == "" {
@@ -160,8 +160,8 @@ func TestDirChild(t *testing.T) {
 	os.Exit(3)
 }
 
-// Goal: a broker stays in the directory that it has opened. Method: the path of an open broker is made to mean another directory, where
-// somebody else has one.
+// Goal: a broker keeps using the directory that it has opened. Method: while the broker is open, its path is made to refer to the directory
+// of another broker.
 
 // openSmall opens a broker with small files in a directory.
 func openSmall(t *testing.T, dir string) *bourse.Broker {
@@ -229,9 +229,9 @@ func TestBrokerStaysInItsDirectory(t *testing.T) {
 	}
 }
 
-// Goal: Compact makes a directory small while the broker works on, loses nothing, whatever is cut off under it, and ends when it is to.
-// Method: publishers and consumers beside it, and what is found when the directory is opened again; each call of the file system
-// failing in turn. The log alone: storage/shrink_test.go.
+// Goal: Compact shrinks a directory while the broker keeps working, loses nothing if it is interrupted, and ends when it is cancelled.
+// Method: publishers and consumers run meanwhile, and the directory is checked after reopening. Each call of the file system fails in turn.
+// The tests of package storage cover the log alone.
 
 func TestCompact(t *testing.T) {
 	noLeaks(t)
@@ -304,11 +304,10 @@ func TestCompactRefused(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Goal: a broker that was closed in good order has its messages below a checkpoint, where a damaged one costs itself alone, and Close
-// takes no more than that is worth. Method: directories in memory, with a bit of a message changed, with a large state, and on a disk that
-// refuses the checkpoint.
+// Goal: Close writes a checkpoint where that is worthwhile, so that a corrupt message later costs only itself. Method: in-memory
+// directories with a flipped bit in a message, with a large state, and on a disk that refuses the checkpoint.
 
-// checkpoints is the names of those in the directory.
+// checkpoints returns the names of the checkpoint files in the directory.
 func checkpoints(t *testing.T, fs storage.FS) (names []string) {
 	all, err := fs.ReadDir("data")
 	require.NoError(t, err)
@@ -351,7 +350,7 @@ func TestCloseLeavesCheckpoint(t *testing.T) {
 	require.Equal(t, 99, whole)
 }
 
-// A state that takes more to write than an open takes to replay stays in the log.
+// Close writes no checkpoint if that would take longer than replaying the log.
 func TestCloseSparesLargeState(t *testing.T) {
 	fs := new(storage.MemFS)
 	engine := func() bourse.Engine {
@@ -382,7 +381,7 @@ func TestCloseSparesLargeState(t *testing.T) {
 	require.Equal(t, 50_001, stats(t, b, "q").Ready)
 }
 
-// Close is as good without it.
+// Close succeeds even if the checkpoint cannot be written.
 func TestCloseWithoutCheckpoint(t *testing.T) {
 	for _, op := range []string{"create", "write", "sync", "rename"} {
 		disk := new(storage.MemFS)
@@ -403,8 +402,8 @@ func TestCloseWithoutCheckpoint(t *testing.T) {
 	}
 }
 
-// Goal: what checkpoints write follows what has changed, however much waits: not more than an eighth of the log. Also after a start,
-// when the last one was of another process. Method: a deep queue that grows, on a file system that counts.
+// Goal: checkpoints write at most an eighth as much as the log, however large the backlog is. That also holds after a restart, when the
+// last checkpoint was written by another process. Method: a growing backlog, on a file system that counts bytes.
 
 // checkpointFS counts the bytes of checkpoints.
 type checkpointFS struct {
@@ -434,7 +433,7 @@ func (f checkpointFile) WriteAt(p []byte, off int64) (int, error) {
 
 func TestCheckpointsCostAShareOfTheLog(t *testing.T) {
 	fs := &checkpointFS{MemFS: new(storage.MemFS)}
-	// Each has a group, so that little can be packed and the state is large.
+	// Each message has a group, so that little can be packed and the state is large.
 	fill := func(b *bourse.Broker, from, to int) {
 		for ; from < to; from += 100 {
 			ms := make([]bourse.Message, 100)
@@ -463,8 +462,8 @@ func TestCheckpointsCostAShareOfTheLog(t *testing.T) {
 	require.Zero(t, image.written.Load(), "the tail was not long enough for one when it was written")
 }
 
-// Goal: the features of queues are what they were after a restart of the local engine, as after another leader in package replicate.
-// Method: the same checks, suite.Features, with the broker closed and opened, or killed and recovered, in between.
+// Goal: the features of queues survive a restart of the local engine, as they survive a change of leader in package replicate. Method: the
+// same checks, suite.Features, with the broker closed and reopened, or killed and recovered, in between.
 
 func TestLocalFeatures(t *testing.T) {
 	noLeaks(t)
@@ -500,8 +499,8 @@ func TestLocalFeatures(t *testing.T) {
 	}
 }
 
-// Goal: the local engine is an Engine. Method: the conformance suite, with default sizes on the operating system's files, and
-// in a file system in memory with segments and checkpoints so small that every case goes through many of them.
+// Goal: the local engine conforms to package engine. Method: the conformance suite, once with default sizes on real files, and once in
+// memory with segments and checkpoints so small that every case goes through many of them.
 
 func TestLocalEngine(t *testing.T) {
 	for name, local := range map[string]struct {
@@ -523,7 +522,7 @@ func TestLocalEngine(t *testing.T) {
 	}
 }
 
-// remote is an engine whose first log belongs to several nodes: what others have declared comes with the next CatchUp.
+// remote is an engine whose first log is shared by several nodes. The declarations of other nodes arrive with the next CatchUp.
 type remote struct {
 	bourse.Engine
 	behind atomic.Bool
@@ -550,7 +549,7 @@ func (l remoteLog) CatchUp(context.Context) error {
 	return l.r.learn()
 }
 
-// What another node has declared counts from the moment that its Declare has returned, also for a broker that has not heard of it.
+// A declaration of another node counts as soon as its Declare has returned, even for a broker that has not applied it yet.
 func TestCatalogueOfOthers(t *testing.T) {
 	r := &remote{Engine: brokertest.PerQueue(onFS(t, &storage.MemFS{})), learn: func() error { return nil }}
 	b := open(t, bourse.Options{Engine: r}, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "here"},
@@ -584,7 +583,7 @@ func TestCatalogueOfOthers(t *testing.T) {
 		require.Equal(t, 1, stats(t, b, queue).Ready, what)
 	}
 
-	// Without a reason to doubt what it knows, a broker asks only before it says that something is missing.
+	// A broker that is not behind catches up only before it reports that something is missing.
 	queue := others()
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: queue}))
 	require.Equal(t, 1, stats(t, b, queue).Ready)

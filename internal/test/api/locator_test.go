@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: what the API over HTTP needs of a broker holds by itself: tokens, marks, and the lists of declarations, consumers and queues of
-// dead letters.
+// Goal: the calls that the HTTP API needs work by themselves: tokens, marks, and the lists of declarations, consumers and dead-letter
+// queues.
 
 import (
 	"encoding/base64"

@@ -19,8 +19,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a broker works with a log for each queue as it does with one for all. Method: the local engine, which can hold many
-// shards, dressed as one that gives each queue its own.
+// Goal: a broker behaves the same with a log for each queue as with one log for all. Method: the local engine, which can hold many shards,
+// is wrapped to report the placement ShardPerQueue.
 
 type perQueue struct{ bourse.Engine }
 
@@ -93,7 +93,7 @@ func TestShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Where queues have logs of their own, a dead message is brought back by a copy and the end of the old one.
+// With a log for each queue, Replay copies a dead letter and then removes the original.
 func TestShardPerQueueReplay(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: &storage.MemFS{}})
@@ -132,7 +132,7 @@ func TestShardPerQueueReplay(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// elsewhere is an engine whose shards from refused on another node leads.
+// elsewhere is an engine in which another node leads the shards numbered refused and above.
 type elsewhere struct {
 	perQueue
 	refused uint64
@@ -150,7 +150,7 @@ type notLed struct{ engine.Log }
 
 func (notLed) Propose(engine.Proposal) error { return bourse.ErrNotLeader }
 
-// A message that one of its queues took and another did not is not one of which it is known that it is not stored.
+// If one queue has stored a message and another has not, the outcome is unknown.
 func TestPublishToSomeOfItsQueues(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
@@ -171,7 +171,7 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Limits where each queue has a log of its own: what TestShardPerQueue is for the rest.
+// Length limits work with a log for each queue too.
 func TestShardPerQueueLimits(t *testing.T) {
 	ctx := context.Background()
 	clock := &standingClock{make(chan func(), 10)}
@@ -198,7 +198,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 		return d
 	}
 
-	// A publish is in those that have room, waits for one, and says who refused it.
+	// A publish is stored in the queues that have room, waits for one, and names the queue that refused it.
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "all"}))
 	confirm := b.PublishAsync(ctx, bourse.Message{Exchange: "all"})
 	for s, _ := b.QueueStats("wait"); s.Waiting == 0; s, _ = b.QueueStats("wait") {
@@ -210,7 +210,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	require.Equal(t, &bourse.RejectedError{Refusals: []bourse.Refusal{{"full", bourse.ErrQueueFull}}, Stored: 2}, rejected)
 	require.Equal(t, []int{2, 1, 1}, []int{ready("free"), ready("full"), ready("wait")})
 
-	// A dead letter stays until all have it, and comes to none of them twice.
+	// A dead letter stays until all its targets have it, and reaches none of them twice.
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
 	require.NoError(t, take("q").Reject("no"))
 	for range 3 {
@@ -235,7 +235,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	require.ErrorIs(t, confirm.Wait(ctx), bourse.ErrClosed)
 }
 
-// standingClock does not move. What the forwarder waits for is let go by hand.
+// standingClock does not move. The test fires the forwarder's timers itself.
 type standingClock struct{ timers chan func() }
 
 func (c *standingClock) Now() time.Time { return time.Unix(1_700_000_000, 0) }
@@ -247,13 +247,13 @@ func (c *standingClock) AfterFunc(d time.Duration, f func()) (stop func() bool) 
 	return func() bool { return true }
 }
 
-// wait returns when the forwarder has given up for now, with what makes it try again.
+// wait returns when the forwarder has backed off. Calling the result makes it retry.
 func (c *standingClock) wait() func() { return <-c.timers }
 
-// Goal: a change of a queue reaches whoever must know of it. Method: the placement with a shard for each queue is cut off between the
-// catalogue and the shard, and opened again.
+// Goal: an Update reaches the log of its queue. Method: with a log for each queue, the broker is interrupted between the metadata group and
+// the queue's log, and then reopened.
 
-// deaf is an engine whose logs of queues are led elsewhere, or fail, as long as refuse is set.
+// deaf is an engine whose queue logs refuse proposals while refuse is set, as if they had failed or another node led them.
 type deaf struct {
 	perQueue
 	refuse *atomic.Value // of deafness
@@ -322,7 +322,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Update(ctx, q))
 	require.True(t, inForce(b).Equal(settingsOf(t, q).WithDefaults()), "Update waits for a queue that is led here")
 
-	// Another node leads the queue, and hears of the change when it learns of it itself. This one looks when it leads.
+	// Another node leads the queue, and applies the change when it learns of it. This node applies it when it becomes the leader.
 	declared := q
 	refuse.Store(deafness{bourse.ErrNotLeader})
 	q.AckDeadline = time.Minute
@@ -350,7 +350,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Check(q))
 	require.Zero(t, level(b), "it came when the queue had one level, and the log is replayed from there")
 
-	// A replica whose catalogue lags has nothing to say.
+	// A replica whose metadata lags must not revert the settings.
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	s := nodeOf(b).Placement.Of(def.ID)
 	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
@@ -380,8 +380,8 @@ func mustStats(t *testing.T, b *bourse.Broker, queue string) bourse.QueueStats {
 	return s
 }
 
-// Goal: what is atomic stays so with a log for each queue, or is refused. Method: the local engine, dressed as one that gives each queue
-// its own.
+// Goal: with a log for each queue, a transaction is either atomic or refused. Method: the local engine is wrapped to report the placement
+// ShardPerQueue.
 
 func TestAtomicShardPerQueue(t *testing.T) {
 	ctx := context.Background()

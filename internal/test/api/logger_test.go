@@ -20,8 +20,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: who looks at the log learns which message died of what, and what failed if they ask for Debug; a million of them are a few lines.
-// Method: messages that die in every way, and a clock that tells how many more there were.
+// Goal: the log shows which message died and why, and at Debug which deliveries failed. A million deaths take a few lines. Method: messages
+// die in every way, and a test clock triggers the summary lines.
 
 func TestDeathsAreTold(t *testing.T) {
 	l, clock := new(logged), newClock()
@@ -68,7 +68,7 @@ func TestDeathsAreTold(t *testing.T) {
 	told(`"a message is dropped, since its queue discards dead letters" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
 }
 
-// A wave of deaths has a line for each of the first, then one a minute with how many more there were, and at last one at the end.
+// A wave of deaths logs a line for each of the first few, then one count per minute, and a last count at Close.
 func TestManyDeathsAreCounted(t *testing.T) {
 	l, clock := new(logged), newClock()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))})
@@ -100,7 +100,7 @@ func TestManyDeathsAreCounted(t *testing.T) {
 	require.Equal(t, []string{more + "3"}, l.since())
 }
 
-// A queue that does not pause loses in a moment what an outage of a moment fails. It is told once, with the cure.
+// A queue without backoff dead-letters many messages in a short outage. That is logged once, with the remedy.
 func TestQueueWithoutPauseIsTold(t *testing.T) {
 	l, clock := new(logged), newClock()
 	limited := func(name string, retries int, retry bourse.Backoff) bourse.Queue {
@@ -156,8 +156,8 @@ type quietFailure struct{}
 
 func (*quietFailure) Error() string { return "quiet" }
 
-// What goes on failing without a death is told once, with what to do: a nil pointer as error, and a handler that takes longer than its
-// deadline, so that its work is done again and again.
+// Repeated failures that cause no death are logged once, with the remedy: a nil pointer returned as an error, and a handler that exceeds
+// its ack deadline, so that its work is repeated again and again.
 func TestUselessWorkIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := new(logged)
@@ -191,7 +191,7 @@ func TestUselessWorkIsTold(t *testing.T) {
 	})
 }
 
-// A schedule that does nothing says so: once if no queue gets its message, and each time that it passes over what it has missed.
+// A schedule without effect is logged: once if no queue gets its message, and each time that it skips missed runs.
 func TestIdleScheduleIsTold(t *testing.T) {
 	l, clock := new(logged), newClock()
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
@@ -211,8 +211,8 @@ func TestIdleScheduleIsTold(t *testing.T) {
 		`cure=Schedule.CatchUp`}, l.told(t, b))
 }
 
-// Goal: a log handler may do what it likes, and the broker that logs to it goes on. Method: handlers that block, panic, and use the broker,
-// each called for what the broker finds out where nobody else could wait: on the goroutine that applies its log.
+// Goal: whatever a log handler does, the broker keeps running. Method: handlers that block, panic or call the broker get a record from the
+// goroutine that applies the log, where blocking would be worst.
 
 // handling is a log handler that only calls a function, which gets the message.
 type handling func(text string)
@@ -228,7 +228,7 @@ func (h handling) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// cramped has a queue whose dead letters find no room, which is logged on the goroutine that applies the log.
+// cramped declares a queue whose dead-letter queue is full, which is logged on the goroutine that applies the log.
 var cramped = []bourse.Declaration{
 	bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
 	bourse.Queue{Name: "small", MaxMessages: 1}, bourse.Binding{Exchange: "dead", Queue: "small"},
@@ -237,7 +237,7 @@ var cramped = []bourse.Declaration{
 
 const noRoom = "a dead letter cannot be moved now"
 
-// cramp has a dead letter find no room.
+// cramp makes a dead letter meet the full dead-letter queue.
 func cramp(t *testing.T, b *bourse.Broker) {
 	send(t, b, "small", "x")
 	send(t, b, "q", "dead")
@@ -271,7 +271,7 @@ func TestLogHandlerPublishes(t *testing.T) {
 	})
 }
 
-// A handler that closes the broker has done so when it returns.
+// A log handler can close the broker, and Close returns to it.
 func TestLogHandlerCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var at atomic.Pointer[bourse.Broker]
@@ -330,7 +330,7 @@ func TestLogHandlerBlocks(t *testing.T) {
 	})
 }
 
-// Whatever a handler has missed is counted, and told by the next record that it gets.
+// Records that a slow handler has missed are counted, and reported in the next record that it gets.
 func TestLogRecordsDropped(t *testing.T) {
 	l, release := new(logged), make(chan struct{})
 	text := slog.NewTextHandler(l, nil)
@@ -350,7 +350,7 @@ func TestLogRecordsDropped(t *testing.T) {
 	require.Equal(t, dropped, b.Stats().LogDropped)
 }
 
-// slowly is a handler that begins when it is released.
+// slowly is a log handler that blocks until it is released.
 type slowly struct {
 	slog.Handler
 	release chan struct{}
@@ -361,7 +361,7 @@ func (s slowly) Handle(ctx context.Context, r slog.Record) error {
 	return s.Handler.Handle(ctx, r)
 }
 
-// The panic of a handler is its own affair. What was logged before Close has come when that returns.
+// A panic in a log handler does not affect the broker. Records that were logged before Close have arrived when Close returns.
 func TestLogHandlerPanics(t *testing.T) {
 	l := new(logged)
 	text := slog.NewTextHandler(l, nil)
@@ -379,7 +379,7 @@ func TestLogHandlerPanics(t *testing.T) {
 	require.Contains(t, lines[1], "queue=mial")
 }
 
-// panicky is a handler that cannot bear one message.
+// panicky is a log handler that panics at one message.
 type panicky struct{ slog.Handler }
 
 func (p panicky) Handle(ctx context.Context, r slog.Record) error {
@@ -389,10 +389,10 @@ func (p panicky) Handle(ctx context.Context, r slog.Record) error {
 	return p.Handler.Handle(ctx, r)
 }
 
-// Goal: whoever sets up a dead-letter exchange that leads nowhere is told so, when the queue is declared and when the first message
-// dies, and not once for each message. Method: what the Logger got, after each step.
+// Goal: a dead-letter exchange that routes to no queue is logged when the queue is declared and when the first message dies, and not for
+// each message. Method: the test checks the Logger's output after each step.
 
-// logged is the warnings of a broker so far.
+// logged collects the output of a broker's logger.
 type logged struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -460,7 +460,8 @@ func TestDeadEndsAreTold(t *testing.T) {
 	require.Equal(t, []string{parked + "queue=round exchange=loop reason=cycle"}, told())
 	parkedSoFar(6)
 
-	// An exchange without bindings is no better than none, and that was said. A queue without an exchange means it.
+	// An exchange without bindings routes nothing either, which has been logged already. A queue without a dead-letter exchange parks on
+	// purpose.
 	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "dead", Kind: bourse.Fanout}))
 	die("q", reject)
 	die("plain", reject)
@@ -472,7 +473,7 @@ func TestDeadEndsAreTold(t *testing.T) {
 	parkedSoFar(9)
 	require.Empty(t, told())
 
-	// A queue for the dead that does not exist, or is the one where they die.
+	// The dead-letter queue does not exist, or is the queue in which the messages die.
 	direct := bourse.Queue{Name: "direct", DeadLetter: bourse.DeadLetter{RoutingKey: "graev"}}
 	require.NoError(t, b.Declare(ctx, direct, bourse.Queue{Name: "grave"},
 		bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "grave"}}))
@@ -494,14 +495,14 @@ func TestDeadEndsAreTold(t *testing.T) {
 	require.Equal(t, []string{noQueue + "right key=evarg"}, told())
 	parkedSoFar(15)
 
-	// From a log of its own it comes by a copy, and counts as well.
+	// From a separate log the dead letter arrives as a copy, and is counted too.
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true, DeadLetter: bourse.DeadLetter{Exchange: "none"}}))
 	die("t", reject)
 	require.Len(t, told(), 2)
 	parkedSoFar(18)
 }
 
-// A message for a queue that is none is confirmed, as in AMQP, unless it is mandatory. The name may be a mistake.
+// As in AMQP, a message for a queue that does not exist is confirmed unless it is mandatory. It is logged, since the name may be a typo.
 func TestStraysAreTold(t *testing.T) {
 	l := new(logged)
 	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Exchange{Name: "e"})

@@ -15,10 +15,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: the budget counts what there is, and the in-flight limit keeps to it whoever comes and goes at once. Method: publishers and a
-// consumer at the in-flight limit alone, with a look at the sums at every step; a memory log whose figures are compared with what it has.
+// Goal: the memory accounting matches the contents of the queues. Method: the test compares the broker's total with the sum over the queues
+// after each step.
 
-// What the budget counts is what the queues weigh, also once loans came back at a start, and when queues are gone.
+// The total stays correct when unacked messages are requeued at a restart, and when queues are deleted.
 func TestBudgetFollowsQueues(t *testing.T) {
 	ctx := context.Background()
 	fs := &storage.MemFS{}
@@ -70,8 +70,8 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Goal: what it costs to take a deep backlog, which is no longer in memory, with acks. Method: so many messages of 1 KiB are published
-// to a broker on disk, and then drained in two ways, without a publisher beside them. Compare with bench/floor.go on the same disk.
+// Goal: measure the cost of draining a backlog that is no longer cached, with acks. Method: b.N messages of 1 KiB are published to a broker
+// on disk, and then drained in two ways without a concurrent publisher. Compare with the floor of package bench on the same disk.
 
 func BenchmarkDrain(b *testing.B) {
 	for _, how := range []struct {
@@ -120,7 +120,7 @@ func BenchmarkDrain(b *testing.B) {
 	}
 }
 
-// Callers of Publish that share a context and take no convoy get their own outcomes, and give up with the context.
+// Unbatched calls of Publish that share a context get their own outcomes, and give up when the context ends.
 func TestPublishersShareAContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(context.Background(), bourse.Options{})

@@ -1,9 +1,9 @@
 package api_test
 
-// Goal: what Options.MemoryLimit counts stays below it, but for what is on its way; who publishes above it waits, in order, neither for
-// ever nor in vain, and nothing else does. Method: in a synctest bubble all goroutines are blocked when a publisher is; the smallest
-// limit, filled with large transient bodies or with many messages that wait; publishers and consumers at once, and a look at
-// the figures all the time.
+// Goal: the memory that Options.MemoryLimit counts stays below it, apart from publishes in flight. Above the limit, publishers block in
+// order and resume when there is room, and no other call blocks. Method: in a synctest bubble the test can tell that a publisher is
+// blocked. The smallest limit is filled with large transient bodies or with a long backlog. Other tests sample the statistics while
+// publishers and consumers run concurrently.
 
 import (
 	"bytes"
@@ -47,7 +47,7 @@ func narrow(t *testing.T, test func(t *testing.T, b *bourse.Broker), ds ...bours
 	})
 }
 
-// stuff fills the memory with transient messages, which are numbered.
+// stuff fills the memory with numbered transient messages.
 func stuff(t *testing.T, b *bourse.Broker, queue string) int {
 	t.Helper()
 	for n := range 100 {
@@ -71,7 +71,7 @@ func stuff(t *testing.T, b *bourse.Broker, queue string) int {
 	return 0
 }
 
-// lingers starts a call and checks that it does not return.
+// lingers starts a call and checks that it blocks.
 func lingers(t *testing.T, b *bourse.Broker, waiters int, call func() error) chan error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -96,7 +96,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 		require.Zero(t, m.Pending)
 		require.LessOrEqual(t, m.Used, m.Limit)
 		require.Equal(t, m.Used, m.Waiting+m.Transient+m.IDs+m.Pending+m.Cached+m.ReadAhead)
-		// All ways to publish wait.
+		// Every way to publish blocks.
 		done := make([]chan error, 0, 4)
 		for i, call := range []func() error{
 			publishing(b, "d", "0"),
@@ -131,7 +131,7 @@ func stuffed(b *bourse.Broker) bool {
 	return b.Publish(ended, bourse.Message{RoutingKey: "nowhere"}) != nil
 }
 
-// From high to low nobody is let in.
+// No publisher resumes until usage has fallen from the high to the low watermark.
 func TestMemoryLimitHysteresis(t *testing.T) {
 	const small = 100 << 10
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
@@ -156,7 +156,7 @@ func TestMemoryLimitHysteresis(t *testing.T) {
 	})
 }
 
-// Who waits comes in by the order of coming, a little one not before a large one.
+// Blocked publishers resume in order: a small message does not overtake a large one.
 func TestMemoryLimitOrder(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
 		n := stuff(t, b, "t")
@@ -180,7 +180,7 @@ func TestMemoryLimitOrder(t *testing.T) {
 	})
 }
 
-// Who gives up lets in those behind for whom there is room.
+// A publisher that gives up unblocks those behind it for which there is room.
 func TestMemoryLimitGivesUp(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
 		stuff(t, b, "t")
@@ -202,7 +202,7 @@ func TestMemoryLimitGivesUp(t *testing.T) {
 	})
 }
 
-// What frees memory, and what the broker does by itself, goes on.
+// Calls that free memory, and the broker's own work, do not block.
 func TestMemoryLimitFrees(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
 		for _, body := range []string{"ack", "nack", "reject", "replace"} {
@@ -240,7 +240,7 @@ func TestMemoryLimitFrees(t *testing.T) {
 		bourse.Schedule{Name: "tick", Every: time.Minute, Message: bourse.Message{RoutingKey: "ticks", Body: []byte("tick")}})
 }
 
-// Each way to free memory lets in who waits.
+// Each way of freeing memory wakes the blocked publishers.
 func TestMemoryLimitWakes(t *testing.T) {
 	for name, free := range map[string]func(t *testing.T, b *bourse.Broker){
 		"purge":  func(t *testing.T, b *bourse.Broker) { _, err := b.Purge(ctx, "t"); require.NoError(t, err) },
@@ -292,7 +292,7 @@ func TestMemoryLimitCloses(t *testing.T) {
 	})
 }
 
-// One message may be larger than the limit, and comes in when nothing else waits.
+// A single message may exceed the limit, and is admitted when the backlog is empty.
 func TestMemoryLimitLargeMessage(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
 		large := bourse.Message{RoutingKey: "t", Body: make([]byte, 10<<20)}
@@ -308,7 +308,7 @@ func TestMemoryLimitLargeMessage(t *testing.T) {
 	})
 }
 
-// Bodies of durable messages are no reason to wait; so many messages that they alone are the memory are one.
+// The bodies of durable messages do not count against the limit, but their index entries do.
 func TestMemoryLimitDurable(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("all of the 30,000 messages that wait are looked at after each command")
@@ -332,7 +332,7 @@ func testMemoryLimitDurable(t *testing.T) {
 	require.Equal(t, 100, n)
 	require.Zero(t, b.Stats().Memory.Waiting)
 
-	// A delay and a TTL take more than the message.
+	// A message with a delay or a TTL takes more memory than a plain one.
 	full, cancel := context.WithCancel(ctx)
 	batch := make([]bourse.Message, 1000)
 	for i := range batch {
@@ -358,7 +358,7 @@ func testMemoryLimitDurable(t *testing.T) {
 	require.Greater(t, stored, 30_000)
 	require.NoError(t, b.Close())
 
-	// A broker that is opened with more than its limit serves, and lets nobody in before there is room.
+	// A broker whose recovered backlog exceeds its limit delivers, and admits no publish until there is room.
 	b, err = bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), MemoryLimit: leastMemory})
 	require.NoError(t, err)
 	require.Equal(t, m.Waiting, b.Stats().Memory.Waiting)
@@ -372,8 +372,8 @@ func testMemoryLimitDurable(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Publishers and consumers at once, of both kinds: the limit holds all the time, all comes through, in order, and at the end nothing is
-// counted.
+// With concurrent publishers and consumers of durable and transient messages, the limit always holds, all messages arrive in order, and the
+// usage returns to zero.
 func TestMemoryLimitConcurrent(t *testing.T) {
 	const publishers, each, size = 8, 150, 60 << 10
 	b := open(t, bourse.Options{MemoryLimit: leastMemory}, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "d"})
@@ -449,11 +449,11 @@ func TestMemoryLimitConcurrent(t *testing.T) {
 	require.False(t, stuffed(b))
 }
 
-// Goal: publishes that wait for room in one queue keep nobody from publishing to another, however many they are, and are bounded all
-// the same. Method: in a synctest bubble as in backpressure_test.go, with room for three; then stages of work one behind the other, of
-// which each is full most of the time, with more publishers than may be pending.
+// Goal: any number of publishes that are blocked at one full queue do not block publishes to another queue, and their number is still
+// bounded. Method: a synctest bubble as in backpressure_test.go, with three pending publishes allowed. Then a pipeline whose queues are
+// full most of the time, with more publishers than may be pending.
 
-// crowding runs test in a bubble, with a full queue at which as many wait as may be pending.
+// crowding runs test in a bubble, with a full queue at which the maximum number of publishes is blocked.
 func crowding(t *testing.T, opts bourse.Options, test func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -518,7 +518,7 @@ func TestCrowdHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// Who is not let near the door may give up, and what becomes of the queue concerns him too.
+// A publisher that waits for a slot among the blocked publishes can give up, and notices what happens to the queue.
 func TestCrowdEnds(t *testing.T) {
 	ends := map[string]func(t *testing.T, b *bourse.Broker) (want error){
 		"delete": func(t *testing.T, b *bourse.Broker) error {
@@ -572,7 +572,8 @@ func TestCrowdEnds(t *testing.T) {
 	}
 }
 
-// Who stands outside goes on when the crowd is gone, though nobody has left the queue that he publishes to, and before who comes later.
+// A publisher that waits for a slot resumes when the blocked publishes are gone, even if no message has left its own queue. Later
+// publishers do not overtake it.
 func TestCrowdEndsElsewhere(t *testing.T) {
 	crowding(t, bourse.Options{MaxPending: 4}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "r", MaxMessages: 1, Overflow: bourse.Block}))
@@ -601,7 +602,8 @@ func TestCrowdEndsElsewhere(t *testing.T) {
 	})
 }
 
-// Who would be the first to wait at another queue stands outside too, until that has room, or is gone, or the crowd is.
+// The first publisher to block at another queue needs a slot too. It waits until that queue has room or is deleted, or until a slot is
+// free.
 func TestCrowdAtSeveralQueues(t *testing.T) {
 	r := bourse.Queue{Name: "r", MaxMessages: 1, Overflow: bourse.Block}
 	for name, end := range map[string]func(*testing.T, *bourse.Broker){
@@ -676,8 +678,8 @@ func TestCrowdedStages(t *testing.T) {
 	}
 }
 
-// Many publishers come and give up at several queues that are full most of the time: all find their way in or out, and none is counted
-// at a door for ever.
+// Many publishers block and give up at several queues that are full most of the time. Every call returns, and none stays counted as
+// blocked.
 func TestCrowdStorm(t *testing.T) {
 	const publishers, each = 30, 60
 	for _, pending := range []int{1, 5} {

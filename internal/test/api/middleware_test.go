@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: the middleware of this package reports each way in which a handler ends, and middleware of the user can harm no Work. Method:
-// one handler for each way. handler_timeout_test.go has the times of Timeout.
+// Goal: the built-in middleware reports each way in which a handler can end, and a user's middleware cannot break a Work. Method: one
+// handler for each outcome. handler_timeout_test.go checks the timing of Timeout.
 
 import (
 	"context"

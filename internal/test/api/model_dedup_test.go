@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: say which publishes are repetitions, for model_test.go. Method: one list of ids for each queue, searched from end to end.
+// Goal: decide which publishes are duplicates, for model_test.go. Method: one list of IDs for each queue, with a linear search.
 
 // refID is an id that a queue remembers.
 type refID struct {
@@ -21,7 +21,7 @@ type refID struct {
 
 func (k refID) is(id string) bool { return id != "" && (k.id == id || k.made != nil && *k.made == id) }
 
-// refMemory is the setting by which a queue keeps ids. That is the last one that was not switched off.
+// refMemory is the setting by which a queue remembers IDs. After Dedup is switched off, the previous setting still applies.
 type refMemory[T comparable] struct {
 	last T
 	off  time.Time // since when; zero: it is on
@@ -51,7 +51,7 @@ func (q *refQueue) limitKnown() {
 	}
 }
 
-// repeats reports whether q has m already, and does to the waiting message what duplicates do.
+// repeats reports whether m is a duplicate in q. If so, it applies the duplicate action to the waiting original.
 func (q *refQueue) repeats(m *refMessage, now time.Time) bool {
 	i := q.knows(m, now)
 	if i < 0 {
@@ -72,7 +72,7 @@ func (q *refQueue) repeats(m *refMessage, now time.Time) bool {
 	return true
 }
 
-// knows is which of the known ids m has; less than 0: none.
+// knows returns the index of the ID of m among the remembered IDs, or a negative number.
 func (q *refQueue) knows(m *refMessage, now time.Time) int {
 	if len(m.deaths) > 0 || q.Dedup == (bourse.Dedup{}) {
 		return -1
@@ -105,8 +105,8 @@ func (q *refQueue) remember(e *refEntry, now time.Time) {
 	q.limitKnown()
 }
 
-// rememberAnew makes what is remembered follow an update: ids stay while the way to remember is the same, for the new window from
-// when their messages came.
+// rememberAnew applies an Update to the remembered IDs. They stay if the mode of Dedup is the same, and the new window counts from the
+// arrival of their messages.
 func (q *refQueue) rememberAnew(now time.Time) {
 	was := q.dedup.last
 	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) })
@@ -143,7 +143,7 @@ func (q *refQueue) seen(id string, now time.Time) bool {
 	return slices.ContainsFunc(q.done, func(k refID) bool { return k.id == id && now.Before(k.until) })
 }
 
-// done ends d in the inbox of its queue. Without one, an ack is as good.
+// done calls Inbox.Done for d, or Ack if the queue has no inbox.
 func (s *sequence) done(d held) error {
 	inbox, err := s.b.Inbox(d.consumer.q.Name)
 	if d.consumer.q != s.ref.queue(d.Queue) || d.consumer.q.Inbox.Window == 0 {
@@ -170,7 +170,7 @@ func (s *sequence) seen(d *bourse.Delivery, q *refQueue) {
 	require.Equal(s.t, q.seen(d.ID, s.clock.Now()), seen)
 }
 
-// redefinedInbox gives what is in the inbox the window that q has now, from when it was done.
+// redefinedInbox applies the current window of q to the IDs in its inbox, counted from their Done.
 func (q *refQueue) redefinedInbox(now time.Time) {
 	was := q.inbox.last
 	q.inbox.set(q.Inbox, now)

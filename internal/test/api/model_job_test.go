@@ -12,11 +12,11 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal and method as in model_reference_test.go: what single jobs have, and the limits of a queue's work.
+// Goal and method as in model_reference_test.go, for the settings of single jobs and the concurrency limits of a queue.
 
 func (q *refQueue) saturated() bool { return q.Concurrency > 0 && len(q.loans) >= q.Concurrency }
 
-// isFatal reports whether m dies of so many failures.
+// isFatal reports whether the given number of failures dead-letters m.
 func (q *refQueue) isFatal(m *refMessage, failures int) bool {
 	limit := cmp.Or(m.MaxRetries, q.MaxRetries)
 	return limit != bourse.NoLimit && q.Name != bourse.ParkingQueue && failures > max(limit, 0)
@@ -53,7 +53,7 @@ func (q *refQueue) debounce(e *refEntry, now time.Time) {
 	}
 }
 
-// submit publishes to a queue where nobody waits for room, and compares whether that was a duplicate.
+// submit publishes to a queue without blocked publishers, and compares whether the message was a duplicate.
 func (s *sequence) submit() {
 	m := s.message()
 	m.RoutingKey = one(s.t, "queue", modelQueues)

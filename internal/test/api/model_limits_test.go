@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: full queues, and publishes that wait for room, among all other calls of TestModelAPI. Method: the reference adds up what
-// waits whenever it is asked, and keeps those who wait in a slice for each queue. It knows of sizes only the bodies, so the model
-// draws limits between which and what fits no header counts.
+// Goal: TestModelAPI covers full queues and blocked publishes. Method: the reference sums up the backlog whenever it is asked, and keeps
+// the blocked publishes of each queue in a slice. It counts only the sizes of bodies, so the model draws limits at which the size of
+// headers makes no difference.
 
 import (
 	"context"
@@ -47,7 +47,7 @@ func (q *refQueue) evicts() bool {
 
 func (q *refQueue) limited() bool { return q.MaxMessages > 0 || q.MaxBytes > 0 }
 
-// length is what counts against the limits, between two operations: nothing is on the way to another queue then.
+// length returns the backlog that counts against the limits. It is called between operations, when no dead letter is in transit.
 func (q *refQueue) length() (n, bytes int64) {
 	for _, e := range slices.Concat(q.ready, q.delayed) {
 		n++
@@ -56,7 +56,7 @@ func (q *refQueue) length() (n, bytes int64) {
 	return n, bytes
 }
 
-// exceeds reports whether so much would be too much.
+// exceeds reports whether the given amounts exceed the limits.
 func (q *refQueue) exceeds(n, bytes int64) bool {
 	return q.MaxMessages > 0 && n > q.MaxMessages || q.MaxBytes > 0 && bytes > q.MaxBytes
 }
@@ -74,7 +74,7 @@ func (q *refQueue) takesAgain(m *refMessage) bool {
 	return n == 0 || q.evicts() && !q.tooLarge(m) || !q.evicts() && q.fits(m)
 }
 
-// goTo brings a publication to the queues that it is routed to.
+// goTo offers a publication to each queue that it is routed to.
 func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
 	if err == nil && len(routed) == 0 && p.m.Mandatory {
 		err = bourse.ErrUnroutable
@@ -110,7 +110,7 @@ func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
 	r.partDone(p)
 }
 
-// partDone says that one queue has answered.
+// partDone records that one queue has accepted or refused the publication.
 func (r *reference) partDone(p *refPublication) {
 	p.left--
 	switch {
@@ -124,7 +124,7 @@ func (r *reference) partDone(p *refPublication) {
 	}
 }
 
-// letIn lets those in who wait and for whom there is room, and reports whether there was anybody.
+// letIn admits the blocked publishes that now fit, and reports whether there were any.
 func (r *reference) letIn() (any bool) {
 	for _, q := range r.queues {
 		for len(q.line) > 0 && (q.evicts() || q.fits(q.line[0].p.m)) {
@@ -140,7 +140,7 @@ func (r *reference) letIn() (any bool) {
 	return any
 }
 
-// giveUp takes a publication away from where it waits.
+// giveUp removes a publication from the queues at which it is blocked.
 func (r *reference) giveUp(p *refPublication) {
 	for _, q := range r.queues {
 		i := slices.IndexFunc(q.line, func(w refWait) bool { return w.p == p })
@@ -152,7 +152,7 @@ func (r *reference) giveUp(p *refPublication) {
 	}
 }
 
-// admit takes a message in, hands it out if it can, and else makes room for it.
+// admit stores a message and delivers it if possible. Otherwise it evicts messages to make room.
 func (r *reference) admit(m *refMessage, q *refQueue) {
 	from := q.seq + 1
 	r.put(m, q)
@@ -178,7 +178,7 @@ func (r *reference) evict(q *refQueue, from uint64) {
 	}
 }
 
-// victim is the oldest of the lowest level, or if nothing is ready, what would be ready last.
+// victim returns the message to evict: the oldest of the lowest level or, if none is ready, the delayed message that is due last.
 func (q *refQueue) victim() (v *refEntry) {
 	for _, e := range q.ready {
 		if v == nil || e.level < v.level || e.level == v.level && e.seq < v.seq {
@@ -196,8 +196,8 @@ func (q *refQueue) victim() (v *refEntry) {
 	return v
 }
 
-// refusesBundle says why there is no room for all of ms, while a loan of the queue acked may be over with them, and its message
-// come again.
+// refusesBundle returns why ms do not all fit, or nil. The transaction may ack a delivery of the queue acked, and publish its message
+// again.
 func (r *reference) refusesBundle(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, again *back) error {
 	more, moreBytes := map[*refQueue]int64{}, map[*refQueue]int64{}
 	for i := range ms {
@@ -226,8 +226,8 @@ func (r *reference) refusesBundle(ms []bourse.Message, routes [][]*refQueue, ack
 	return nil
 }
 
-// limit draws limits for a queue. Only the queue "full" refuses and lets wait: no dead letter goes there, which would be tried again
-// after pauses that the reference does not know.
+// limit draws limits for a queue. Only the queue "full" refuses or blocks publishes. No dead letter goes there, since it would be retried
+// after backoffs that the reference does not know.
 func (s *sequence) limit(q *bourse.Queue) {
 	if rapid.Bool().Draw(s.t, "unlimited") {
 		return
@@ -243,7 +243,7 @@ func (s *sequence) limit(q *bourse.Queue) {
 	}
 	q.Overflow = one(s.t, "overflow", policies)
 	if q.Overflow == bourse.RejectPublish || q.Overflow == bourse.Block {
-		// what expires on its way out would count while others come
+		// An expired message that is still in transit would count while others arrive.
 		q.DeadLetter.Exchange = ""
 		q.DeadLetter.RoutingKey = ""
 	}
@@ -257,8 +257,8 @@ type pending struct {
 	confirm *bourse.Confirm    // nil: a Publish
 }
 
-// submittedContext tells when a Publish has proposed its message: it then waits for the outcome, and asks for Done there. The log asks
-// too, where the message waits for a segment, and that is before.
+// submittedContext detects when a Publish has proposed its message, because Publish then calls Done to wait for the outcome. The log may
+// call Done earlier, if the message waits for a segment.
 type submittedContext struct {
 	context.Context
 	asked chan struct{} // capacity 1
@@ -276,7 +276,7 @@ func (c submittedContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// send publishes m, of which the reference says p.
+// send publishes m, for which the reference predicts p.
 func (s *sequence) send(m bourse.Message, p *refPublication) {
 	s.ref.rests()
 	if p.known {
@@ -301,7 +301,7 @@ func (s *sequence) send(m bourse.Message, p *refPublication) {
 	s.waiting = append(s.waiting, w)
 }
 
-// crowd sends several where they may have to wait.
+// crowd sends several messages to a queue where they may block.
 func (s *sequence) crowd() {
 	for range rapid.IntRange(1, 4).Draw(s.t, "crowd") {
 		m := s.message()
@@ -333,8 +333,8 @@ func (w *pending) end(t require.TestingT) error {
 	}
 }
 
-// heard compares the publishes that waited, and checks that the others wait still. One whose queue was deleted has been routed
-// anew, behind what the caller has waited for.
+// heard compares the outcomes of the publishes that were blocked, and checks that the others still are. A publish whose queue was deleted
+// has been routed again, after the call that the test has waited for.
 func (s *sequence) heard() {
 	defer barrier(s.t, s.b, s.clock)
 	s.waiting = slices.DeleteFunc(s.waiting, func(w *pending) bool {
@@ -377,7 +377,7 @@ func (s *sequence) giveUp() {
 	s.ref.rests()
 }
 
-// closed compares what becomes of those who wait when the broker is closed.
+// closed compares the outcomes of the blocked publishes when the broker is closed.
 func (s *sequence) closed() {
 	for _, w := range s.waiting {
 		err := w.end(s.t)
@@ -390,11 +390,11 @@ func (s *sequence) closed() {
 	s.waiting = nil
 }
 
-// Goal: PublishAtomic and AckAndPublish do what a naive reading says, among all other calls of TestModelAPI. Method: the reference
-// looks for a refusal first, and lets the messages in one by one before it hands anything out.
+// Goal: TestModelAPI covers PublishAtomic and AckAndPublish. Method: the reference first looks for a refusal, and then stores the messages
+// one by one before it delivers any.
 
-// transaction draws messages, and says what the first refusal among them is, before any queue is asked, and where they go. A loan from
-// the queue of may be acked with them, and its message published again.
+// transaction draws messages, and returns their targets and the first refusal that does not depend on a queue. The transaction may ack a
+// delivery from the queue of, and publish its message again.
 func (s *sequence) bundle(of *refQueue, acked *bourse.Message) (ms []bourse.Message, routes [][]*refQueue, refused error) {
 	for range rapid.IntRange(1, 4).Draw(s.t, "bundle") {
 		m := s.message()
@@ -425,7 +425,7 @@ func (s *sequence) bundle(of *refQueue, acked *bourse.Message) (ms []bourse.Mess
 	return ms, routes, refused
 }
 
-// again is a message that was delivered, as it is or with a delay, to be published.
+// again returns a delivered message to publish again, unchanged or with a delay.
 func (s *sequence) again(m bourse.Message) bourse.Message {
 	if rapid.Bool().Draw(s.t, "later") {
 		m.Delay = 3 * time.Second
@@ -434,13 +434,13 @@ func (s *sequence) again(m bourse.Message) bourse.Message {
 	return m
 }
 
-// back is where a message that is acked may come back to.
+// back describes the queues to which an acked message may return without counting as a duplicate.
 type back struct {
 	id   string
 	into []*refQueue // which have not had it yet
 }
 
-// comesBack is where d may come back to: where it came from, and where it died.
+// comesBack returns the queues to which d may return: its current queue, and those where it died.
 func (r *reference) comesBack(d *bourse.Delivery, from *refQueue) *back {
 	c := &back{id: d.ID}
 	for _, q := range r.queues {
@@ -451,12 +451,12 @@ func (r *reference) comesBack(d *bourse.Delivery, from *refQueue) *back {
 	return c
 }
 
-// knows reports whether q takes m for that message.
+// knows reports whether q recognizes m as the acked message.
 func (c *back) knows(m *bourse.Message, q *refQueue) bool {
 	return c != nil && m.ID == c.id && slices.Contains(c.into, q)
 }
 
-// enqueueAll is enqueue for several messages, among which may be one that is acked, and for a queue that a loan has left.
+// enqueueAll is enqueue for several messages, which may include the acked one. It also serves the queue of the acked delivery.
 func (r *reference) enqueueAll(ms []bourse.Message, routes [][]*refQueue, acked *back, also ...*refQueue) {
 	first := map[*refQueue]uint64{}
 	for i, m := range ms {
@@ -523,7 +523,7 @@ func (s *sequence) ackAndPublish() {
 	s.same(d.AckAndPublish(ctx, ms...), err, "ack %d of %s and publish %+v", d.Tag, d.Queue, ms)
 }
 
-// put takes a message without handing it out.
+// put stores a message without delivering it.
 func (r *reference) put(m *refMessage, q *refQueue) {
 	now := r.clock.Now()
 	if q.repeats(m, now) {
@@ -546,7 +546,7 @@ func (r *reference) put(m *refMessage, q *refQueue) {
 	q.remember(e, now)
 }
 
-// refuses says why a verdict on a delivery does not count; nil: it does.
+// refuses returns why a delivery cannot be settled, or nil.
 func (c *refConsumer) refuses(tag uint64) error {
 	switch {
 	case c.settled[tag]:
@@ -563,7 +563,7 @@ func (c *refConsumer) refuses(tag uint64) error {
 	return nil
 }
 
-// ack ends a loan, without handing anything out.
+// ack ends a delivery, without making further deliveries.
 func (c *refConsumer) ack(tag uint64) {
 	c.settled[tag] = true
 	c.q.back(c.q.loans[slices.IndexFunc(c.q.loans, func(l *refLoan) bool { return l.consumer == c && l.tag == tag })])

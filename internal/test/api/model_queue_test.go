@@ -12,9 +12,10 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal and method as in model_reference_test.go: groups. Who has a turn is found by looking at everything in the queue.
+// Goal and method as in model_reference_test.go, for message groups. A scan of the whole queue finds the group to serve next.
 
-// atWork is how many messages of a group are on loan, rest after a loan, or were cancelled and still hold it.
+// atWork returns the number of messages that block a group: those that are unacked or in backoff, or were cancelled while their handler
+// still runs.
 func (q *refQueue) atWork(group string) (n int) {
 	count := func(e *refEntry) {
 		if e.group == group {
@@ -35,14 +36,14 @@ func (q *refQueue) atWork(group string) (n int) {
 	return n
 }
 
-// endHolds ends those of a consumer, and reports whether it had any.
+// endHolds releases the groups that the cancelled deliveries of a consumer block, and reports whether there were any.
 func (q *refQueue) endHolds(c *refConsumer, ends func(l *refLoan) bool) bool {
 	had := len(q.holds)
 	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return l.consumer == c && ends(l) })
 	return len(q.holds) < had
 }
 
-// tooLate is what settling a delivery does that was taken back.
+// tooLate models settling a delivery that the broker has already ended.
 func (r *reference) tooLate(c *refConsumer, tag uint64) {
 	if c.q.endHolds(c, func(l *refLoan) bool { return l.tag == tag }) {
 		r.dispatch(c.q)
@@ -63,7 +64,7 @@ func (q *refQueue) prune() {
 	}
 }
 
-// join gives a group that was not there the last turn.
+// join puts a new group at the end of the rotation.
 func (q *refQueue) join(group string) {
 	q.prune()
 	if group != "" && q.turns[group] == 0 {
@@ -72,7 +73,7 @@ func (q *refQueue) join(group string) {
 	}
 }
 
-// served takes a turn for e.
+// served moves the group of e to the end of the rotation.
 func (q *refQueue) served(e *refEntry) {
 	if len(q.turns) == 0 {
 		return
@@ -85,7 +86,7 @@ func (q *refQueue) served(e *refEntry) {
 	}
 }
 
-// heads are the messages that may be served, one of each level: that of a group, or without one, which was served longest ago.
+// heads returns the next message of each level: that of the least recently served group, where all messages without a group count as one.
 func (q *refQueue) heads() (heads []*refEntry) {
 	q.prune()
 	slices.SortFunc(q.ready, func(a, b *refEntry) int { return cmp.Compare(a.seq, b.seq) })
@@ -119,7 +120,7 @@ func (q *refQueue) heads() (heads []*refEntry) {
 	return heads
 }
 
-// mergeTurns makes the turns of levels that are gone those of the highest one that there is.
+// mergeTurns moves the groups of removed levels to the highest remaining level.
 func (q *refQueue) mergeTurns() {
 	q.prune()
 	top := q.Priorities - 1
@@ -131,7 +132,7 @@ func (q *refQueue) mergeTurns() {
 	}
 }
 
-// Goal and method as in model_reference_test.go: Queue.Rate. What may still go is a fraction, which time adds to.
+// Goal and method as in model_reference_test.go, for Queue.Rate. The token bucket is a fraction that grows with time.
 
 type refCredit struct {
 	left *big.Rat // deliveries that were allowed at that time
@@ -140,7 +141,7 @@ type refCredit struct {
 
 func wholes(n int) *big.Rat { return big.NewRat(int64(n), 1) }
 
-// allowed is what may go at a time, fractions of a delivery included.
+// allowed returns the tokens at a given time, including fractions.
 func (q *refQueue) allowed(now time.Time) *big.Rat {
 	sum := new(big.Rat).Mul(big.NewRat(int64(now.Sub(q.lent.at)), int64(q.Rate.Per)), wholes(q.Rate.Deliveries))
 	nanosecond := big.NewRat(int64(q.Rate.Deliveries), int64(q.Rate.Per)) // what it adds is not cut off
@@ -157,7 +158,7 @@ func (q *refQueue) spend(now time.Time) {
 	}
 }
 
-// opens is the first instant at which one may go.
+// opens returns the first instant at which a delivery is allowed.
 func (q *refQueue) opens() time.Time {
 	need := new(big.Rat).Sub(wholes(1), q.lent.left)
 	if need.Sign() <= 0 {
@@ -175,7 +176,7 @@ func (q *refQueue) heldUntil(now time.Time) time.Time {
 	return time.Unix(0, q.opens().UnixNano())
 }
 
-// rerate goes on with what may go now, in whole deliveries and up to the new Burst.
+// rerate applies a new rate. It keeps the whole tokens, up to the new Burst.
 func (q *refQueue) rerate(was bourse.Rate, now time.Time) {
 	is := q.Rate
 	if is == was {
@@ -191,11 +192,11 @@ func (q *refQueue) rerate(was bourse.Rate, now time.Time) {
 	q.lent = refCredit{wholes(n), now}
 }
 
-// Goal: the model does not ask for an order that nobody promises. What comes to the parking queue at one instant, one message directly
-// and another by way of a second queue where it dies at that instant too, is in the order in which the log got their moves. Method: the
-// reference takes over the order of what has just come, as long as it is the same messages.
+// Goal: the model does not require an order that the broker does not promise. Two dead letters can reach the parking queue at the same
+// instant, one directly and one through a second queue. Their order is then that of their moves in the log. Method: the reference adopts
+// the broker's order of the new arrivals, provided that they are the same messages.
 
-// align takes over the order among those that have come to the parking queue with the last operation, at one instant, and wait there.
+// align adopts the broker's order of the messages that the last operation has parked at one instant.
 func (s *sequence) align() {
 	q := s.ref.queue(bourse.ParkingQueue)
 	var fresh []*refEntry
@@ -226,9 +227,9 @@ func (s *sequence) align() {
 	}
 }
 
-// straighten keeps the reference from having to say in which order messages arrive that die at one instant, some of them in several
-// queues one after the other: the forwarder proposes their moves while others go on. So dead letters go to an exchange from one queue
-// only, in which none dies when it comes.
+// straighten restricts the dead-letter settings, so that the reference need not predict the order of messages that die at one instant in a
+// chain of queues. The forwarder proposes those moves concurrently. So only one queue dead-letters to an exchange, and no message dies on
+// arrival in that queue.
 func (s *sequence) straighten(q *bourse.Queue) {
 	switch {
 	case q.DeadLetter.Exchange+q.DeadLetter.RoutingKey == "":
@@ -248,9 +249,9 @@ func (s *sequence) straighten(q *bourse.Queue) {
 	}
 }
 
-// Goal and method as in model_test.go: who is the single active consumer.
+// Goal and method as in model_test.go, for the single active consumer.
 
-// elect lets a consumer of q become active, if q is of that kind and the one that was has gone.
+// elect chooses the active consumer of q, if q has SingleActiveConsumer and the previous one has left.
 func (q *refQueue) elect() {
 	if !q.SingleActiveConsumer || slices.Contains(q.attached, q.active) {
 		return
@@ -263,10 +264,10 @@ func (q *refQueue) elect() {
 	}
 }
 
-// serves reports whether q has messages for c at all.
+// serves reports whether q may deliver to c.
 func (q *refQueue) serves(c *refConsumer) bool { return !q.SingleActiveConsumer || c == q.active }
 
-// activity compares who is active. Epochs are not predicted: each must be higher than those before it under the queue's name.
+// activity compares which consumer is active. Epochs are not predicted, but each must exceed the earlier ones of a queue with that name.
 func (s *sequence) activity() {
 	for n, sub := range s.subs {
 		c := s.ref.consumers[n]
@@ -285,14 +286,14 @@ func (s *sequence) activity() {
 	}
 }
 
-// keepKind makes q be, most of the time, of the kind that the queue of its name is, since that is fixed.
+// keepKind usually gives q the SingleActiveConsumer setting of the existing queue, since that setting cannot be updated.
 func (s *sequence) keepKind(q *bourse.Queue) {
 	if have := s.ref.queue(q.Name); have != nil && s.sent%8 != 0 {
 		q.SingleActiveConsumer = have.SingleActiveConsumer
 	}
 }
 
-// epochOf asks that the epoch in st is that of the active consumer, and takes it out.
+// epochOf checks that the epoch in st is that of the active consumer, and clears it.
 func (s *sequence) epochOf(st *bourse.QueueStats) {
 	want := uint64(0)
 	if q := s.ref.queue(st.Name); q.SingleActiveConsumer && slices.Contains(q.attached, q.active) {
@@ -302,7 +303,7 @@ func (s *sequence) epochOf(st *bourse.QueueStats) {
 	st.Epoch = 0
 }
 
-// Goal and method as in model_reference_test.go: which message is next.
+// Goal and method as in model_reference_test.go, for the choice of the next message.
 
 func (q *refQueue) pop(now time.Time) *refEntry {
 	heads := q.heads() // the next of each level, the next to serve first

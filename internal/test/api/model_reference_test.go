@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: say what a broker must do as plainly as can be, for model_test.go to compare with. Method: slices that are
-// searched from end to end, and one rule of the semantics after the other. Nothing here is shared with the broker.
+// Goal: state what a broker must do as plainly as possible, for model_test.go to compare with. Method: slices with linear searches, and one
+// rule of the semantics after the other. No code is shared with the broker.
 
 import (
 	"cmp"
@@ -183,7 +183,7 @@ func (r *reference) queue(name string) *refQueue {
 	return nil
 }
 
-// publish does what a publish that was routed so does.
+// publish models a publish with the given route.
 func (r *reference) publish(m bourse.Message, routed []*refQueue, err error) *refPublication {
 	p := &refPublication{m: newRefMessage(m)}
 	if m.Delay > 0 {
@@ -194,14 +194,14 @@ func (r *reference) publish(m bourse.Message, routed []*refQueue, err error) *re
 	return p
 }
 
-// enqueue brings a message to queues that take it.
+// enqueue stores a message in the queues that accept it.
 func (r *reference) enqueue(m *refMessage, queues []*refQueue) {
 	for _, q := range queues {
 		r.admit(m, q)
 	}
 }
 
-// dispatch is what each change of a queue ends with.
+// dispatch makes all possible deliveries. Each change of a queue ends with it.
 func (r *reference) dispatch(q *refQueue) {
 	maps.DeleteFunc(q.throttled, func(_ string, until time.Time) bool { return !until.After(r.clock.Now()) })
 	q.elect()
@@ -220,7 +220,7 @@ func (r *reference) lendAll(q *refQueue) {
 	}
 }
 
-// eligible is the consumer to serve, if any has room.
+// eligible returns the consumer to serve next, if any has room.
 func (q *refQueue) eligible() (to *refConsumer) {
 	for _, c := range q.attached {
 		if c.outstandingLoan >= c.prefetch || !q.serves(c) {
@@ -250,7 +250,7 @@ func (r *reference) lend(q *refQueue, c *refConsumer) *refLoan {
 	return l
 }
 
-// back takes a loan out of the ledger.
+// back removes a delivery from the unacked ones.
 func (q *refQueue) back(l *refLoan) {
 	q.loans = slices.DeleteFunc(q.loans, func(o *refLoan) bool { return o == l })
 	l.consumer.outstandingLoan--
@@ -279,7 +279,7 @@ func (r *reference) fail(q *refQueue, e *refEntry, pause time.Duration) {
 	r.rest(q, e, pause)
 }
 
-// backoff is the pause after one failure more.
+// backoff returns the delay after one more failure.
 func (q *refQueue) backoff(e *refEntry) time.Duration {
 	retry := q.Retry
 	if e.m.Retry != nil {
@@ -305,7 +305,7 @@ func (r *reference) kill(q *refQueue, e *refEntry, reason string) {
 	r.dead = append(r.dead, refDeath{q, e, reason})
 }
 
-// moveDead brings the dead to where they go.
+// moveDead moves the dead letters to their targets.
 func (r *reference) moveDead() {
 	for len(r.dead) > 0 {
 		d := r.dead[0]
@@ -361,7 +361,7 @@ func bury(history []bourse.Death, of refDeath, reason string) []bourse.Death {
 	return append([]bourse.Death{d}, rest...)
 }
 
-// roundAgain: the message died in queue, and nobody has rejected it since, that death included.
+// roundAgain detects a dead-letter cycle: the message has died in queue, and has not been rejected then or since.
 func roundAgain(history []bourse.Death, queue string) bool {
 	for _, h := range history {
 		if h.Reason == bourse.ReasonRejected || h.Queue == queue {
@@ -405,7 +405,7 @@ func (r *reference) closeConsumer(n int) {
 	r.dispatch(c.q)
 }
 
-// giveBack ends all loans of c in the order of their tags.
+// giveBack requeues all unacked deliveries of c in the order of their tags.
 func (r *reference) giveBack(c *refConsumer, failed bool) {
 	c.q.endHolds(c, func(*refLoan) bool { return true })
 	for _, l := range slices.Clone(c.q.loans) {
@@ -422,7 +422,7 @@ func (r *reference) giveBack(c *refConsumer, failed bool) {
 	}
 }
 
-// next is what Next must return: neither a loan nor an error means that it must wait.
+// next predicts the result of Next. If it returns neither a delivery nor an error, Next must block.
 func (r *reference) next(n int) (*refLoan, error) {
 	c := r.consumers[n]
 	if c.ended != nil || len(c.buffer) == 0 {
@@ -464,7 +464,7 @@ func (r *reference) get(queue string) (*refLoan, *refConsumer, error) {
 	return l, c, nil
 }
 
-// settle gives a verdict on the loan that c has, or had, under tag.
+// settle acks, nacks, rejects or releases the delivery that c has, or had, under tag.
 func (r *reference) settle(c *refConsumer, tag uint64, verdict string, pause time.Duration) error {
 	if err := c.refuses(tag); err != nil {
 		if verdict != "extend" && errors.Is(err, bourse.ErrStaleDelivery) {
@@ -547,7 +547,7 @@ func (r *reference) purge(queue string) (int, error) {
 	return n, nil
 }
 
-// due is when the next thing happens in q by itself; zero for never.
+// due returns the time of the next timer of q, or zero if there is none.
 func (q *refQueue) due() (at time.Time) {
 	sooner := func(t time.Time) {
 		if at.IsZero() || t.Before(at) {
@@ -579,8 +579,8 @@ func (q *refQueue) due() (at time.Time) {
 	return at
 }
 
-// pass lets everything happen that is due by limit, one instant after the other. It moves the clock back to them
-// meanwhile, since what happens is dated by it.
+// pass fires all timers that are due by limit, one instant after the other. It sets the clock to each instant meanwhile, since events take
+// their times from it.
 func (r *reference) pass(limit time.Time) {
 	real := r.clock
 	defer func() { r.clock = real }()
@@ -613,7 +613,7 @@ func (r *reference) pass(limit time.Time) {
 func (r *reference) expire(q *refQueue, now time.Time) {
 	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return !l.deadline.After(now) })
 	loans := slices.Clone(q.loans)
-	// Those that were extended come behind those that were not, if both are due.
+	// If both are due, extended deliveries expire after those that were not extended.
 	sort.SliceStable(loans, func(i, j int) bool { return !loans[i].extended && loans[j].extended })
 	for _, l := range loans {
 		if l.deadline.After(now) {
@@ -640,7 +640,8 @@ func (r *reference) expire(q *refQueue, now time.Time) {
 	r.dispatch(q)
 }
 
-// recall takes back what has waited for Next too long, and all that came to that consumer behind it. It is lent again by expire.
+// recall requeues the prefetched messages that have waited too long for Next, and all later ones of that consumer. expire delivers them
+// again.
 func (r *reference) recall(now time.Time) {
 	for _, n := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[n]
@@ -660,7 +661,7 @@ func (r *reference) recall(now time.Time) {
 	}
 }
 
-// regain is what a Next that finds nothing does.
+// regain models the effect of a Next that finds no message.
 func (r *reference) regain(c *refConsumer) {
 	if c.cut {
 		c.prefetch = c.most
@@ -669,7 +670,7 @@ func (r *reference) regain(c *refConsumer) {
 	}
 }
 
-// toTail gives e, which was failed or released and has rested, the last place, unless it has a group.
+// toTail moves e to the tail after its backoff or delayed release, unless it has a group.
 func (q *refQueue) toTail(e *refEntry) {
 	if q.Retry.AtTail && e.deliveries > 0 && e.group == "" {
 		q.seq++
@@ -677,7 +678,7 @@ func (q *refQueue) toTail(e *refEntry) {
 	}
 }
 
-// reopen starts a new session: the consumers are gone, in good order or lost.
+// reopen starts a new session. The consumers are gone, after a clean close or a crash.
 func (r *reference) reopen(lost bool) {
 	r.queues = slices.DeleteFunc(r.queues, func(q *refQueue) bool {
 		r.bindings = slices.DeleteFunc(r.bindings, func(b bourse.Binding) bool { return q.Transient && b.Queue == q.Name })
@@ -696,7 +697,7 @@ func (r *reference) reopen(lost bool) {
 	r.rests()
 }
 
-// rests lets everything happen that comes of what has happened, at the same instant.
+// rests runs all consequences of the last event that happen at the same instant.
 func (r *reference) rests() {
 	for again := true; again; {
 		r.moveDead()
@@ -749,8 +750,7 @@ func (r *reference) lends() bool {
 	return slices.ContainsFunc(r.queues, func(q *refQueue) bool { return len(q.loans) > 0 })
 }
 
-// Goal: what waits for a time, and what waits too long, in the reference of TestModelAPI. Method: the time of each message is
-// computed whenever somebody asks.
+// Goal: the reference of TestModelAPI covers delays and TTLs. Method: it computes the times of a message whenever they are needed.
 
 func (q *refQueue) lifetime(e *refEntry) time.Duration {
 	if e.ttl != 0 && (q.TTL == 0 || e.ttl < q.TTL) { // NoWait is less than all
@@ -759,7 +759,7 @@ func (q *refQueue) lifetime(e *refEntry) time.Duration {
 	return q.TTL
 }
 
-// expiry is when e, which is ready, expires; zero for never. What may not wait has the instant in which it arrived.
+// expiry returns when the ready message e expires, or zero if it never does. With NoWait it is the instant of arrival.
 func (q *refQueue) expiry(e *refEntry) time.Time {
 	switch ttl := q.lifetime(e); {
 	case ttl == 0:
@@ -788,7 +788,7 @@ func (q *refQueue) awake(e *refEntry, now time.Time) {
 	q.ready = append(q.ready, e)
 }
 
-// expireReady ends what has waited too long.
+// expireReady dead-letters the ready messages whose TTL has passed.
 func (r *reference) expireReady(q *refQueue) {
 	var over []*refEntry
 	for _, e := range q.ready {
@@ -800,7 +800,7 @@ func (r *reference) expireReady(q *refQueue) {
 	r.expireAll(q, over)
 }
 
-// lapse ends what could not be handed out when it came, and may not wait.
+// lapse dead-letters the messages with NoWait that could not be delivered on arrival.
 func (r *reference) lapse(q *refQueue) {
 	var over []*refEntry
 	for _, e := range q.ready {

@@ -1,11 +1,9 @@
 package api_test
 
-// Goal: whatever sequence of calls is made, the broker does what a naive reading of the semantics says. Method:
-// rapid draws sequences of operations, which go to a broker and to the reference in model_reference_test.go. After
-// every operation the broker comes to rest, and then deliveries, answers and statistics of every queue must be
-// equal. The broker lives in a file system in memory with small segments, is closed and opened again, or dies and is
-// recovered from what a killed process leaves, and its clock is moved by hand. A failure prints its seed, and
-// "-rapid.seed" with it replays the sequence.
+// Goal: for any sequence of calls, the broker does what a naive reading of the semantics says. Method: rapid draws sequences of operations,
+// which go to a broker and to the reference in model_reference_test.go. After every operation the test waits until the broker is idle, and
+// compares the deliveries, results and statistics of every queue. The broker has a test clock and an in-memory file system with small
+// segments. It is closed and reopened, or killed and recovered. A failure prints its seed, which -rapid.seed replays.
 
 import (
 	"errors"
@@ -114,7 +112,7 @@ func (s *sequence) openBroker() {
 	require.NoError(s.t, err)
 }
 
-// one of list.
+// one draws an element of list.
 func one[T any](t *rapid.T, what string, list []T) T { return rapid.SampledFrom(list).Draw(t, what) }
 
 func (s *sequence) exchange(name string) bourse.Exchange {
@@ -125,8 +123,8 @@ func (s *sequence) exchange(name string) bourse.Exchange {
 		s.later(name)...))}
 }
 
-// later are the exchanges that an exchange may lead to: without circles, in which what is asked first decides, and not to
-// the hash exchange, whose choice is not predicted.
+// later returns the exchanges that an exchange may be bound to. It excludes cycles, where the order of traversal would matter, and the hash
+// exchange, whose choice is not predicted.
 func (s *sequence) later(name string) []string {
 	if name == "hash" {
 		return modelExchanges[:4]
@@ -241,7 +239,7 @@ func (s *sequence) message() bourse.Message {
 	}
 	if rapid.IntRange(0, 9).Draw(s.t, "large") == 0 {
 		m.Body = append(m.Body, make([]byte, largeBody)...)
-		// A huge one is only sent where it is refused: no queue that it died from would bring it to one that has a limit.
+		// A huge message is sent only where it is refused, so that it cannot reach a limited queue as a dead letter.
 		if q := s.ref.queue(m.RoutingKey); m.Exchange == "" && q != nil && q.MaxBytes > 0 && rapid.Bool().Draw(s.t, "huge") {
 			m.Body = append(m.Body, make([]byte, hugeBody)...)
 		}
@@ -249,7 +247,7 @@ func (s *sequence) message() bourse.Message {
 	return m
 }
 
-// operation draws one operation and does it on both sides.
+// operation draws one operation, and applies it to the broker and to the reference.
 func (s *sequence) operation() {
 	pass := func() {
 		s.pass(one(s.t, "time", []time.Duration{time.Second, 3 * time.Second, 10 * time.Second, time.Minute, time.Hour}))
@@ -307,7 +305,8 @@ func (s *sequence) remove() {
 	s.same(s.b.DeleteIf(ctx, only, d), s.ref.remove(only, d), "delete %+v %+v", only, d)
 }
 
-// removable draws a queue to delete. Not one where several wait who would go elsewhere then: nobody says in which order.
+// removable draws a queue to delete. It avoids a queue with several blocked publishes that would be routed elsewhere, since their order is
+// unspecified.
 func (s *sequence) removable() string {
 	name := one(s.t, "queue", allQueues)
 	if q := s.ref.queue(name); q != nil && len(q.line) > 1 {
@@ -327,7 +326,7 @@ func (s *sequence) publish() {
 	shares := s.ref.shares()
 	if m.Exchange == "hash" {
 		m.TTL = 0
-		// What leaves a queue again at once arrives elsewhere, and hides what was chosen.
+		// A message that leaves its queue at once arrives elsewhere, which hides the queue that the hash chose.
 		if slices.ContainsFunc(shares, func(name string) bool {
 			q := s.ref.queue(name)
 			return q.limited() || q.TTL == bourse.NoWait
@@ -340,7 +339,7 @@ func (s *sequence) publish() {
 		s.send(m, s.ref.publish(m, routed, want))
 		return
 	}
-	// The hash chooses one of the shares, and the same whenever key and shares are the same.
+	// The hash chooses one of the bound queues, and always the same for the same key and bindings.
 	before := s.arrived()
 	require.NoError(s.t, s.b.Publish(ctx, m))
 	var chosen []string
@@ -412,7 +411,7 @@ func (s *sequence) subscribe() {
 	}
 }
 
-// consumer draws one of those that were made and not closed here.
+// consumer draws one of the consumers that the sequence has opened and not closed.
 func (s *sequence) consumer() (int, bool) {
 	if len(s.subs) == 0 {
 		return 0, false
@@ -571,7 +570,7 @@ func (s *sequence) purge() {
 	require.Equal(s.t, count, n)
 }
 
-// pass moves the clock, and both sides from one instant with something due to the next.
+// pass advances the clock, and takes the broker and the reference from one due timer to the next.
 func (s *sequence) pass(d time.Duration) {
 	limit := s.clock.Now().Add(d)
 	for brokertest.Step(s.clock, limit) {
@@ -595,7 +594,8 @@ func (s *sequence) crash() {
 }
 
 func (s *sequence) reopened(lost bool) {
-	// Time passes only if there were no loans: who finds first that one is over, its deadline or the new session, is open.
+	// Time passes only if there were no unacked deliveries, since it is unspecified whether their deadline or the new session ends them
+	// first.
 	if down := one(s.t, "down", []time.Duration{0, 0, time.Minute, 50 * time.Minute, 9 * time.Hour}); !s.ref.lends() {
 		brokertest.Step(s.clock, s.clock.Now().Add(down))
 	}
@@ -605,7 +605,7 @@ func (s *sequence) reopened(lost bool) {
 	s.ref.reopen(lost)
 }
 
-// compare lets the broker come to rest and compares all that Stats shows.
+// compare waits until the broker is idle, and compares all that Stats shows.
 func (s *sequence) compare() {
 	barrier(s.t, s.b, s.clock)
 	s.ref.rests()
@@ -757,10 +757,10 @@ func TestModelDrawsAll(t *testing.T) {
 	}
 }
 
-// drawnAs are the model's names for what it draws.
+// drawnAs maps the model's variable names to the types that they hold.
 var drawnAs = map[string]string{"q": "Queue", "m": "Message", "d": "Binding", "x": "Schedule"}
 
-// set notes the fields that a literal sets. Of a literal in one of a list or a map, the type is that of its elements.
+// set records the fields that a composite literal sets. A nested literal without a type has the element type of its parent.
 func set(used map[string]bool, n *ast.CompositeLit, of string) {
 	elements := ""
 	switch typ := n.Type.(type) {

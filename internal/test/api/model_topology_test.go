@@ -134,7 +134,7 @@ func (r *reference) forget(q *refQueue) {
 	}
 }
 
-// route is where a message goes, but for the hash exchange, whose choice is not predicted.
+// route returns the queues of a message, except for the hash exchange, whose choice is not predicted.
 func (r *reference) route(exchange, key string, headers map[string]any) (routed []*refQueue, err error) {
 	found := map[string]bool{}
 	if exchange == "" {
@@ -152,7 +152,7 @@ func (r *reference) route(exchange, key string, headers map[string]any) (routed 
 	return routed, nil
 }
 
-// visit asks an exchange, unless asked is true already, and reports whether it brought the message to a queue.
+// visit routes through an exchange that has not been visited yet, and reports whether the message reached a queue.
 func (r *reference) visit(exchange, key string, headers map[string]any, asked, found map[string]bool) bool {
 	ex, ok := r.exchanges[exchange]
 	if routed, again := asked[exchange]; again || !ok {
@@ -256,7 +256,7 @@ func (r *reference) shares() (names []string) {
 	return names
 }
 
-// hashBindings tells when the hash exchange may choose anew.
+// hashBindings identifies the bindings of the hash exchange. When they change, it may choose other queues.
 func (r *reference) hashBindings() (all []string) {
 	for _, b := range r.bindings {
 		if b.Exchange == "hash" {
@@ -267,8 +267,8 @@ func (r *reference) hashBindings() (all []string) {
 	return all
 }
 
-// Goal: looking at messages and acting on them where they are, for model_test.go. Method: the reference searches its slices
-// from end to end; Browse is compared with all that they hold.
+// Goal: model_test.go covers browsing messages and changing them in place. Method: the reference searches its slices linearly, and Browse
+// is compared with their whole contents.
 
 // refSeen is a message as Browse should give it.
 type refSeen struct {
@@ -319,7 +319,7 @@ func (q *refQueue) takeOut(e *refEntry) {
 	q.delayed = slices.DeleteFunc(q.delayed, same)
 }
 
-// withdraw ends a loan without asking its consumer.
+// withdraw ends an unacked delivery without its consumer.
 func (q *refQueue) withdraw(l *refLoan) {
 	q.back(l)
 	if c := l.consumer; l.tag > c.handed {
@@ -406,7 +406,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 	return done
 }
 
-// find looks for a message by its id. Of several on loan any may come.
+// find looks for a message by its ID. Of several unacked messages with that ID, the broker may return any.
 func (s *sequence) find(q *refQueue) {
 	id := one(s.t, "id", []string{"x", "y", "z"})
 	got, err := s.b.Find(ctx, q.Name, id)
@@ -422,7 +422,7 @@ func (s *sequence) find(q *refQueue) {
 	require.True(s.t, got.Seq == all[i].number || all[i].loan != nil)
 }
 
-// change draws a message, in whatever state it is or gone, and something to do with it.
+// change draws a message, in any state or already gone, and an operation on it.
 func (s *sequence) amend() {
 	barrier(s.t, s.b, s.clock)
 	s.ref.rests()
@@ -517,8 +517,8 @@ func (s *sequence) browse(q *refQueue) []*bourse.Browsed {
 	return got
 }
 
-// Goal: schedules among all other calls of TestModelAPI, over restarts with time in between. Method: the reference asks of each second
-// whether it is one. What fires goes to a queue where nothing else arrives at such instants, see sequence.schedule.
+// Goal: TestModelAPI covers schedules, also across restarts with downtime. Method: the reference checks for each second whether a run is
+// due. The runs go to a queue where nothing else arrives at those instants; see sequence.schedule.
 
 type refSchedule struct {
 	bourse.Schedule
@@ -526,7 +526,7 @@ type refSchedule struct {
 	fired, skipped, unroutable uint64
 }
 
-// modelCrons are expressions with what they say of a time without seconds.
+// modelCrons are cron expressions, each with a function that reports whether it matches a whole minute.
 var modelCrons = map[string]func(t time.Time) bool{
 	"*/20 * * * *": func(t time.Time) bool { return t.Minute()%20 == 0 },
 	"30 */2 * * *": func(t time.Time) bool { return t.Minute() == 30 && t.Hour()%2 == 0 },
@@ -568,7 +568,7 @@ func (r *reference) declareSchedule(d bourse.Schedule) error {
 	return nil
 }
 
-// updateSchedule changes a schedule. The model is never late, so nothing is due here: other times begin now.
+// updateSchedule changes a schedule. The model is never late, so no run is overdue and the new times count from now.
 func (r *reference) updateSchedule(d bourse.Schedule) error {
 	if d.Cron != "" && d.TimeZone == "" {
 		d.TimeZone = "UTC"
@@ -591,7 +591,7 @@ func (r *reference) updateSchedule(d bourse.Schedule) error {
 	return nil
 }
 
-// fire does what is due, in the order in which the schedules were declared, or changed.
+// fire publishes the due runs, in the order in which the schedules were declared or changed.
 func (r *reference) fire(now time.Time) {
 	for again := true; again; {
 		again = false
@@ -632,7 +632,7 @@ func (r *reference) fireOne(s *refSchedule, now time.Time) {
 	r.enqueue(m, routed)
 }
 
-// schedule draws one. Its messages go to the queue "plan", at their instants the only ones.
+// schedule draws a schedule. Its messages go to the queue "plan", where nothing else arrives at those instants.
 func (s *sequence) schedule() bourse.Schedule {
 	x := bourse.Schedule{Name: one(s.t, "schedule", []string{"x", "y"}), CatchUp: one(s.t, "catch up", []bourse.CatchUp{
 		bourse.CatchUpSkip, bourse.CatchUpOne, bourse.CatchUpAll,
@@ -652,7 +652,7 @@ func (s *sequence) schedule() bourse.Schedule {
 	return x
 }
 
-// plan declares, changes or deletes a schedule, or what is between it and its queue.
+// plan declares, changes or deletes a schedule, or a part of the route to its queue.
 func (s *sequence) plan() {
 	ds := []bourse.Declaration{
 		bourse.Exchange{Name: "plan", Kind: bourse.Fanout}, bourse.Binding{Exchange: "plan", Queue: "plan"}, s.schedule(), s.schedule(),
@@ -669,7 +669,7 @@ func (s *sequence) plan() {
 	}
 }
 
-// compareSchedules compares all that Stats shows of them.
+// compareSchedules compares all that Stats shows of the schedules.
 func (s *sequence) compareSchedules() {
 	want := []string{}
 	for _, x := range s.ref.schedules {

@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: a caller of Publish cannot tell that its message went in a convoy: the same is stored, and the same errors say what is known.
-// Method: the log's writer is held, so that callers take their seats in a known order; then something happens before or after the convoy
-// departs. One test lets real goroutines give up at random.
+// Goal: a caller of Publish cannot tell that its message was batched with others: the same is stored, and the errors are the same. Method:
+// the log's writer is blocked, so that callers join the batch in a known order. Then something happens before or after the batch is
+// written. One test lets real goroutines give up at random.
 
 import (
 	"bytes"
@@ -27,7 +27,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// inConvoys runs f in a bubble, with a broker on fs whose publishes all go in convoys.
+// inBatches runs f in a bubble, with a broker on fs that batches all publishes.
 func inConvoys(t *testing.T, fs storage.FS, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
@@ -164,7 +164,7 @@ func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
 	})
 }
 
-// Stops come with the load and go with it, and a lone caller is alone again afterwards.
+// The number of stripes follows the load, and a lone caller publishes without a batch again afterwards.
 func TestConvoyStopsFollowTheLoad(t *testing.T) {
 	bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
@@ -189,7 +189,7 @@ func TestConvoyStopsFollowTheLoad(t *testing.T) {
 	})
 }
 
-// Convoys at several stops, routes that need the id beforehand, and lone callers all draw ids.
+// Generated IDs are unique across batches on several stripes, routes that need the ID beforehand, and unbatched callers.
 func TestConvoysMakeEachIDOnce(t *testing.T) {
 	const callers = 1500
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "wide", Shards: 3}}
@@ -291,7 +291,7 @@ func TestConvoyWithOtherOutcomes(t *testing.T) {
 	})
 }
 
-// The first context of a convoy is watched by one caller for all who share it. Other callers wait for their own.
+// One caller watches the first context of a batch for all callers that share it. The other callers watch their own.
 func TestConvoyGivenUp(t *testing.T) {
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}}
 	for _, departed := range []bool{false, true} {
@@ -365,7 +365,7 @@ func (c *endsLate) Err() error {
 	return c.Context.Err()
 }
 
-// A caller must not rely on a watcher that has already passed the end of their context on.
+// A caller must not rely on a watcher that has already reported the end of their shared context.
 func TestConvoyWhoseWatcherHasLeft(t *testing.T) {
 	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
@@ -382,7 +382,7 @@ func TestConvoyWhoseWatcherHasLeft(t *testing.T) {
 	})
 }
 
-// Callers that give up before a disk that hangs must not leave a convoy each.
+// Callers that give up while the disk hangs must not leave one batch each behind.
 func TestConvoyFillsWithCallersWhoGiveUp(t *testing.T) {
 	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
@@ -444,8 +444,8 @@ func TestConvoyWhenTheDiskFails(t *testing.T) {
 	})
 }
 
-// A file system that copies on write has no block for records, and the writer waits for one. Publishes are refused meanwhile, also those
-// that took a seat just before.
+// A copy-on-write file system has no free block, and the writer waits for one. Publishes are refused meanwhile, including those that have
+// just joined a batch.
 func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
 	var full atomic.Bool
 	var writes chan struct{} // of the bubble
@@ -476,7 +476,7 @@ func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
 	})
 }
 
-// The writer does not wait for the next segment. Callers whose messages find no room do.
+// The writer does not wait for the next segment, but the callers whose messages do not fit do.
 func TestConvoyWithoutRoomInTheLog(t *testing.T) {
 	const callers = 300 // of 1 KB, which is more than the segments that are prepared hold
 	var hangs atomic.Pointer[chan struct{}]
@@ -508,7 +508,7 @@ func TestConvoyWithoutRoomInTheLog(t *testing.T) {
 	})
 }
 
-// A confirmed message is there once. One whose error does not say that the outcome is unknown is not there.
+// A confirmed message is stored once. A message whose error is not ErrUnknownOutcome is not stored.
 func TestConvoysAmongCallersWhoGiveUp(t *testing.T) {
 	t.Run("one stop", func(t *testing.T) { amongCallersWhoGiveUp(t, func(*bourse.Broker) {}) })
 	t.Run("several stops", func(t *testing.T) { amongCallersWhoGiveUp(t, alwaysStripe) })

@@ -23,12 +23,11 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: what was delivered, or was seen by Browse or Find, can be published again as it is or with a Delay, by each call that publishes and
-// as often as one likes: without an error, without loss, and with all that its publisher said. Method: one message with random fields
-// goes round in a queue of each kind, and after each round exactly one is there. TestModelAPI and TestMachineModel publish delivered
-// messages among all else.
+// Goal: a message from a delivery, Browse or Find can be published again any number of times, unchanged or with a Delay, by every call that
+// publishes. It keeps all its fields. Method: one message with random fields circulates in a queue of each kind, and exactly one message
+// must be there after each round. TestModelAPI and TestMachineModel also republish delivered messages.
 
-// circling is where a message goes round.
+// circling is a queue in which one message circulates.
 type circling struct {
 	queue bourse.Queue
 	also  []bourse.Declaration
@@ -132,7 +131,7 @@ func (c circling) goRound(t *rapid.T) {
 	}
 }
 
-// only is the one message that there is, wherever it waits.
+// only returns the one message of the broker, wherever it is.
 func (c circling) only(t *rapid.T, b *bourse.Broker) *bourse.Browsed {
 	var all []*bourse.Browsed
 	for _, q := range b.Stats().Queues {
@@ -146,7 +145,7 @@ func (c circling) only(t *rapid.T, b *bourse.Broker) *bourse.Browsed {
 	return all[0]
 }
 
-// round looks at the message in one way, publishes it again by one call, and lets go of the first.
+// round reads the message in one way, publishes it again by one call, and removes the original.
 func (c circling) round(t *rapid.T, b *bourse.Broker, clock *bourse.TestClock) (again bourse.Message) {
 	change := func(m bourse.Message, keeps bool) bourse.Message {
 		if rapid.Bool().Draw(t, "later") {
@@ -209,8 +208,8 @@ func (c circling) round(t *rapid.T, b *bourse.Broker, clock *bourse.TestClock) (
 	return again
 }
 
-// A dead letter that its consumer sends back to where it died is no repetition there, however long its id is remembered. In a queue that
-// had the first as well, and where it did not die, it is one.
+// A dead letter that its consumer sends back to the queue where it died is no duplicate there, however long its ID is remembered. It is a
+// duplicate in a queue that had the original too, but where it did not die.
 func TestAckAndPublishTheDead(t *testing.T) {
 	for _, dedup := range []bourse.Dedup{{Window: 24 * time.Hour}, {UntilDone: true}} {
 		clock, fs := newClock(), new(storage.MemFS)
@@ -249,7 +248,8 @@ func TestAckAndPublishTheDead(t *testing.T) {
 	}
 }
 
-// What a consumer puts back in the commit of its ack is no repetition of what it acks, and is remembered anew. All others with its id are.
+// A message that AckAndPublish republishes is no duplicate of the acked one, and its ID is remembered again. Any other message with that ID
+// is a duplicate.
 func TestAckAndPublishIsNoRepetition(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}},
@@ -273,7 +273,7 @@ func TestAckAndPublishIsNoRepetition(t *testing.T) {
 		require.NoError(t, b.Publish(ctx, job))
 		left("q", 1, 3*(round+1))
 	}
-	// The other queue has a message of that id from somebody else.
+	// The other queue has a message with that ID from another publisher.
 	require.NoError(t, b.Publish(ctx, other))
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
@@ -293,8 +293,8 @@ func TestAckAndPublishIsNoRepetition(t *testing.T) {
 	left("q", 1, 11)
 }
 
-// Goal: whoever gives up a batch learns what is known of each message, and nothing that is not so. Method: a disk whose syncs are held,
-// so that some outcomes are there and others are not; then contexts that end while the log brings the outcomes.
+// Goal: a caller that gives up on a batch gets a truthful outcome for each message. Method: the fsyncs are blocked, so that only some
+// outcomes are known. Then contexts end while the log is reporting the outcomes.
 
 func TestBatchGivenUpTellsEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -324,7 +324,7 @@ func TestBatchGivenUpTellsEach(t *testing.T) {
 			require.Equal(t, errors.Is(want, bourse.ErrUnknownOutcome), errors.Is(told[i], context.DeadlineExceeded), "message %d", i)
 		}
 
-		// What comes later changes nothing in what the caller has.
+		// Later outcomes do not modify the error that the caller has got.
 		fs.hold(false)
 		synctest.Wait()
 		require.Equal(t, told, batch.Errs)
@@ -367,7 +367,8 @@ func (p toldProposal) Done(a engine.Answer, err error) {
 	p.told()
 }
 
-// Outcomes come in while the caller gives up: what it is told is stored is there, and only what is unknown may be there or not.
+// Outcomes arrive while the caller gives up. A message that is reported as stored is there, and only one with an unknown outcome may or may
+// not be.
 func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 	const size = 100
 	e := &toldEngine{Engine: onFS(t, new(storage.MemFS))}
@@ -434,8 +435,8 @@ func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 	require.Positive(t, unknown)
 }
 
-// Goal: a message that is put into a queue by name is there, under the id that was returned, or the error names the queue. Method:
-// names of queues that are there and that are not, messages that came from elsewhere, and a disk that hangs.
+// Goal: after Enqueue, either the message is in the queue under the returned ID, or the error names the queue. Method: existing and missing
+// queues, messages from other queues, and a disk that hangs.
 
 func TestEnqueue(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "memory", Transient: true},
@@ -474,7 +475,7 @@ func TestEnqueue(t *testing.T) {
 	require.Equal(t, "Message.Delay", wrong.Field)
 }
 
-// Who gives up while the disk hangs has the id, by which the message is found when it has come after all.
+// A caller that gives up while the disk hangs gets the ID, by which it finds the message if that is stored after all.
 func TestEnqueueUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := newHeldFS()
@@ -502,9 +503,9 @@ func TestEnqueueUnknownOutcome(t *testing.T) {
 	})
 }
 
-// Goal: below Options.MinFreeDisk publishes and declarations are refused with the figures, and all that gives space back goes on;
-// above it everything does, without a restart or a call. Method: a file system in memory with a capacity; one test on the real one,
-// where no disk is large enough. internal/test/suites does the same on small real disks.
+// Goal: below Options.MinFreeDisk, publishes and declarations are refused with the figures, and all calls that free space continue. Above
+// it everything works again without a restart. Method: an in-memory file system with a capacity, and one test on the real file system with
+// a limit that no disk meets. internal/test/suites does the same on small real disks.
 
 // openLow opens a broker with small files that leaves minFree bytes of its disk free.
 func openLow(t *testing.T, fs storage.FS, minFree int64) *bourse.Broker {
@@ -609,7 +610,7 @@ func TestMinFreeDisk(t *testing.T) {
 	require.Greater(t, total, 1000)
 }
 
-// Without a word the watermark is at 64 MiB; a negative one is none.
+// The default is 64 MiB, and a negative value means no limit.
 func TestMinFreeDiskDefault(t *testing.T) {
 	noLeaks(t)
 	fs := &storage.MemFS{}
@@ -645,7 +646,7 @@ func TestMinFreeDiskDefault(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// On the disk of the system, through Options.
+// Options.MinFreeDisk works on the real file system.
 func TestMinFreeDiskOfTheSystem(t *testing.T) {
 	noLeaks(t)
 	dir := filepath.Join(t.TempDir(), "data")

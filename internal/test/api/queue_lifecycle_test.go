@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: an exclusive queue belongs to the session that declared it, by SEMANTICS 6. Method: a broker beside the commands of another
-// one, as a log with several proposers would bring them, and each call that a queue can be named in.
+// Goal: an exclusive queue belongs to the session that declared it. Method: the test proposes the commands of a second broker, as a shared
+// log would bring them, and tries each call that takes a queue.
 
 func TestSemanticsExclusive(t *testing.T) {
 	ctx := context.Background()
@@ -120,12 +120,12 @@ func TestSemanticsExclusive(t *testing.T) {
 	s, _ := b.QueueStats("theirs")
 	require.Equal(t, 2, s.Ready)
 
-	// With the declaration goes the lock: of another queue of that name somebody else is the owner.
+	// The lock ends with the queue: a new queue of that name can have another owner.
 	require.NoError(t, b.Delete(ctx, mine))
 	require.NoError(t, declares(mine))
 	require.ErrorIs(t, b.Declare(ctx, mine), bourse.ErrLocked)
 
-	// The state with its owners comes through a checkpoint, and is gone with the session.
+	// The owners survive a checkpoint, and their queues are deleted with the session.
 	var state []byte
 	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
 	m, err := machine.DecodeMachine(state, func(engine.Ref) {})
@@ -148,10 +148,10 @@ func TestSemanticsExclusive(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Goal: a queue that ends is gone for whoever uses it, wherever its catalogue and its shard are led. Method: an engine with a log for each
-// queue that loses one of both.
+// Goal: a queue that ends is gone for all its users, whichever nodes lead the metadata group and the queue's log. Method: an engine with a
+// log for each queue, which loses the leadership of one of the two.
 
-// deposed is an engine with a log for each queue whose catalogue another node leads while away is set.
+// deposed is an engine with a log for each queue. While away is set, another node leads its metadata group.
 type deposed struct {
 	perQueue
 	away atomic.Bool
@@ -177,8 +177,8 @@ func (l deposedLog) Propose(p engine.Proposal) error {
 	return l.Log.Propose(p)
 }
 
-// Where another node leads the catalogue that node deletes the queue; until then it is ending here and lets nobody in. What
-// failed in between is made up for when it is led here.
+// If another node leads the metadata group, that node deletes an expired queue. Until then this node refuses consumers. It catches up on a
+// failed deletion when it becomes the leader.
 func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: &storage.MemFS{}})
@@ -227,7 +227,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// A call that finds the log of a transient queue closed, since its queue is gone, says so, and a publish to others beside it goes on.
+// A call that finds the log of a transient queue closed reports that the queue is gone. A publish that also has other targets succeeds.
 func TestLaneIsGone(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -255,7 +255,7 @@ func TestLaneIsGone(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// A declare that finds a queue on its way out, since its last consumer has left, ends it and makes another.
+// A Declare that finds a queue being auto-deleted completes the deletion, and creates a new queue.
 func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -281,7 +281,8 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Calls that go over a long queue do that before their command, so that the log is not held up. A replay comes to the same state.
+// Calls that must process a long backlog do so before they propose their command, so that they do not block the log. Replaying the log
+// gives the same state.
 func TestLongQueueIsPrepared(t *testing.T) {
 	const n = 4500
 	for _, where := range []string{"durable", "transient queue", "transient messages"} {

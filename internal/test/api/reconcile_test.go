@@ -95,7 +95,7 @@ func TestReconcileIsOneCommand(t *testing.T) {
 	require.Equal(t, before+1, b.Stats().Storage.Records)
 }
 
-// No command goes over thousands of messages or bindings.
+// No command processes thousands of messages or bindings itself.
 func TestLongReconcileIsPrepared(t *testing.T) {
 	b := open(t, bourse.Options{})
 	ds := []bourse.Declaration{bourse.Queue{Name: "q", Priorities: 3}, bourse.Queue{Name: "r", Priorities: 3}, bourse.Exchange{Name: "x"}}
@@ -132,7 +132,7 @@ func TestReconcileLimitsAndRefusals(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrClosed)
 }
 
-// As a Declare does, a Reconcile that changes nothing restarts the time of a queue that expires.
+// Like Declare, a Reconcile that changes nothing restarts the timer of Queue.Expires.
 func TestReconcileRenews(t *testing.T) {
 	clock, q := newClock(), bourse.Queue{Name: "q", Expires: time.Hour}
 	b := open(t, bourse.Options{Clock: clock}, q)

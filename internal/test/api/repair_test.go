@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: a damaged directory opens after Repair, nothing is missing that is whole, and nothing is left that cannot be read. Method: brokers
-// that were killed, and the golden directories, of which a part is damaged that a seed draws. The test knows which bytes it changed, so
-// it knows which messages may be missing: those whose record these are in. Also a repair that is cut off at each of its calls.
+// Goal: a corrupt directory opens after Repair, with every intact message and no unreadable one. Method: a seed draws the bytes to corrupt
+// in the directories of killed brokers and in the golden directories. Only the messages whose records contain those bytes may be missing.
+// Another test interrupts a repair at each of its file operations.
 
 import (
 	"bytes"
@@ -65,7 +65,7 @@ func offDiskIn(t *testing.T, fs storage.FS, dir string) files {
 	return f
 }
 
-// wholeIn is the bodies of all messages, by queue. Each can be read.
+// wholeIn returns the bodies of all messages by queue, and checks that each is readable.
 func wholeIn(t *testing.T, fs storage.FS, what string) map[string][]string {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: newClock()})
 	require.NoError(t, err, what)
@@ -80,7 +80,7 @@ func wholeIn(t *testing.T, fs storage.FS, what string) map[string][]string {
 	return all
 }
 
-// killedWith is what a broker leaves that was killed after it had these messages in "q".
+// killedWith returns the files of a broker that was killed with these messages in "q".
 func killedWith(t *testing.T, bodies []string) *storage.MemFS {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -108,7 +108,7 @@ func numberedBodies(n int) (bodies []string) {
 	return bodies
 }
 
-// One flipped bit among a hundred messages costs nothing, and a spoilt record only itself.
+// A flipped bit among a hundred messages loses nothing, and a corrupt record loses only its own message.
 func TestRepairOneOfAHundred(t *testing.T) {
 	bodies := numberedBodies(100)
 	left := killedWith(t, bodies)
@@ -148,8 +148,8 @@ func TestRepairOneOfAHundred(t *testing.T) {
 	require.Equal(t, before, offDisk(t, fs), "there is nothing more to do")
 }
 
-// What was acked stays acked, though the body of a message before it is lost. With one publish less, consumers would have got other
-// messages, and these acks would remove those.
+// Acked messages stay acked even if the body of an earlier message is lost. If that publish were simply dropped, consumers would get other
+// messages in the replay, and the acks would remove the wrong ones.
 func TestRepairBesideAcks(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -186,7 +186,7 @@ func TestRepairBesideAcks(t *testing.T) {
 		require.Zero(t, r.Repeats)
 	}
 
-	// Without the header of a record nothing is known of what came after it: acked messages come again, and none is missing.
+	// If the header of a record is lost, later acks cannot be attributed. The acked messages are redelivered, and none is missing.
 	for _, spoilt := range bodies {
 		f := files{}
 		for name, b := range image {
@@ -208,7 +208,7 @@ func TestRepairBesideAcks(t *testing.T) {
 	}
 }
 
-// A message that cannot be read keeps no broker from opening. It is reported once, and then it is gone.
+// An unreadable message does not keep a broker from opening. Repair reports it once, and removes it.
 func TestRepairUnreadable(t *testing.T) {
 	fs := new(storage.MemFS)
 	stored(t, fs, bourse.Queue{Name: "q"}, "first", "broken", "third")
@@ -224,7 +224,7 @@ func TestRepairUnreadable(t *testing.T) {
 	require.Equal(t, bourse.RepairReport{Messages: 2}, r)
 }
 
-// mixed is a broker with all that can happen to a message, killed at some time.
+// mixed returns a broker with messages in every state, which is killed at some moment.
 func mixed(t *testing.T, rng *rand.Rand) *storage.MemFS {
 	fs := new(storage.MemFS)
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{
@@ -303,7 +303,7 @@ func TestRepairDrawn(t *testing.T) {
 		*repairs, refused, missing, again)
 }
 
-// repairDrawn damages a copy of clean, repairs it, and looks for what is whole.
+// repairDrawn corrupts a copy of clean, repairs it, and checks that the intact messages are there.
 func repairDrawn(t *testing.T, rng *rand.Rand, clean files, want map[string][]string, what string) (missing, again int, refused bool) {
 	f, names := files{}, []string(nil)
 	for name, b := range clean {
@@ -345,7 +345,7 @@ func repairDrawn(t *testing.T, rng *rand.Rand, clean files, want map[string][]st
 				continue
 			}
 			missing++
-			// It may be missing only if what was changed is in its record, and then the report says so.
+			// A message may be missing only if its record was corrupted, and then the report must say so.
 			near := false
 			for file, b := range clean {
 				for i := 0; file == name && i < len(b); i++ {
@@ -388,8 +388,8 @@ func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
 	return all
 }
 
-// Whatever is wrong with a directory of an earlier release, it opens afterwards, with each message that is whole as it was. One flipped
-// bit changes nothing at all.
+// Whatever is corrupt in a directory of an earlier release, it opens after Repair, with each intact message unchanged. A single flipped bit
+// changes nothing at all.
 func TestRepairGolden(t *testing.T) {
 	seed := *repairSeed
 	if seed == 0 {
@@ -400,7 +400,7 @@ func TestRepairGolden(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		name, spared := "closed", ""
 		if rng.IntN(2) == 0 {
-			// what is damaged there may be what was written last, and is cut off
+			// Corruption there may hit the last write, which then looks torn and is truncated.
 			name = "killed"
 			spared = brokertest.NewestKilled
 		}
@@ -485,8 +485,8 @@ func TestRepairTornCheckpoint(t *testing.T) {
 	}
 }
 
-// A repair that is cut off at any call, or has no space from there on, can be made again, and loses nothing: the old files are there, and
-// what opens is complete.
+// A repair that is interrupted at any call, or runs out of space there, can be repeated and loses nothing. The old files are kept, and a
+// directory that opens is complete.
 func TestRepairCutOff(t *testing.T) {
 	bodies := numberedBodies(10)
 	left := new(storage.MemFS)
@@ -552,7 +552,7 @@ func TestRepairCutOff(t *testing.T) {
 	}
 }
 
-// spoilt is a directory in which text is something else wherever it is first in a file.
+// spoilt returns a directory in which the first occurrence of text in each file is corrupt.
 func spoilt(t *testing.T, f files, text string) *storage.MemFS {
 	changed, found := files{}, false
 	for name, b := range f {
@@ -563,7 +563,7 @@ func spoilt(t *testing.T, f files, text string) *storage.MemFS {
 	return changed.Disk(t)
 }
 
-// Messages whose queue is not known are parked until it is declared again, and go there by name from then on.
+// Messages whose queue is unknown are parked. Once the queue is declared again, they can be sent there by name.
 func TestRepairWithoutDeclaration(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "the queue"}, bourse.Queue{Name: "another"})
@@ -580,7 +580,7 @@ func TestRepairWithoutDeclaration(t *testing.T) {
 		wholeIn(t, disk, "a declaration"))
 }
 
-// What is no record is damaged as well.
+// Files that hold no records can be corrupt too.
 func TestRepairOtherFiles(t *testing.T) {
 	bodies := numberedBodies(10)
 	fs := new(storage.MemFS)
@@ -620,7 +620,7 @@ func TestRepairOtherFiles(t *testing.T) {
 	}
 }
 
-// A message that its consumer acked and put back in one commit is there after a repair, also if the damage lies before that commit.
+// A message that was acked and republished in one commit survives a repair, even if the corruption precedes that commit.
 func TestRepairKeepsWhatCameBack(t *testing.T) {
 	for _, from := range []string{"q", "failed"} {
 		t.Run(from, func(t *testing.T) {
@@ -647,10 +647,11 @@ func TestRepairKeepsWhatCameBack(t *testing.T) {
 	}
 }
 
-// Goal: a repair that is cut off, or meets a passing error, takes nothing away from the next one. Method: a directory of which one thing is
-// left in a single place, and a cut in each write.
+// Goal: a repair that is interrupted, or meets a transient error, destroys nothing that the next repair needs. Method: a directory in which
+// some data has only one copy, and a power cut at each write.
 
-// moved is a directory whose first files are gone: what is left of them was copied to others, and only the checkpoint has the queue.
+// moved returns a directory whose first segments are gone. Their live messages were copied to other segments, and only the checkpoint has
+// the queue.
 func moved(t *testing.T) (disk *storage.MemFS, bodies []string) {
 	disk = new(storage.MemFS)
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: disk, SegmentBytes: 4 << 10})

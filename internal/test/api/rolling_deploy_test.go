@@ -94,7 +94,7 @@ func TestInboxSwitchedOffAndOnAgain(t *testing.T) {
 	require.True(t, seen)
 }
 
-// A setting that stays off costs nothing in the end.
+// A setting that stays off eventually uses no memory.
 func TestSwitchedOffMemoryRunsOut(t *testing.T) {
 	d := newDeploys(t)
 	newer := bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}, Status: bourse.StatusMemory{Window: time.Hour}}

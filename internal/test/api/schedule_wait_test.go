@@ -21,8 +21,8 @@ type deploy struct {
 	b     *bourse.Broker
 }
 
-// newDeploy declares the queue "q" and ds at the start of 2030, and opens the directory again after the downtime. Everything that the new
-// broker does unasked has happened when it returns.
+// newDeploy declares the queue "q" and ds at the start of 2030, and reopens the directory after the downtime. It returns once the new
+// broker is idle.
 func newDeploy(t *testing.T, opts bourse.Options, downtime time.Duration, ds ...bourse.Declaration) *deploy {
 	d := &deploy{T: t, clock: bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)), opts: opts}
 	d.opts.Dir = t.TempDir()

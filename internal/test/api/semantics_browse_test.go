@@ -19,10 +19,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: every rule of SEMANTICS 6 (purge), 10 (Replay) and 11 (delayed messages can be listed, cancelled and promoted), and what
-// each operation on one message does in each state, is a case here. Method: brokers in memory with a clock moved by hand.
+// Goal: check the rules for Purge, for listing, cancelling and promoting delayed messages, and for each operation on a single message in
+// each state. Method: in-memory brokers with a test clock.
 
-// browsed is all that Browse gives.
+// browsed returns all results of Browse.
 func browsed(t require.TestingT, b *bourse.Broker, queue string, opts bourse.BrowseOptions) (all []*bourse.Browsed) {
 	for m, err := range b.Browse(ctx, queue, opts) {
 		require.NoError(t, err)
@@ -31,7 +31,7 @@ func browsed(t require.TestingT, b *bourse.Broker, queue string, opts bourse.Bro
 	return all
 }
 
-// seen is what Browse gives, in short: the state of the messages with those that are in it, in order.
+// seen abbreviates the results of Browse: each state with its messages, in order.
 func seen(t require.TestingT, b *bourse.Broker, queue string, states ...bourse.State) string {
 	text, last := "", bourse.State(0)
 	for _, m := range browsed(t, b, queue, bourse.BrowseOptions{States: states}) {
@@ -69,7 +69,7 @@ func openInAllStates(t *testing.T) *inAllStates {
 	return s
 }
 
-// where is the locator of the message with that body.
+// where returns the locator of the message with that body.
 func (s *inAllStates) where(t *testing.T, body string) bourse.Locator {
 	for _, m := range browsed(t, s.Broker, "q", bourse.BrowseOptions{}) {
 		if string(m.Body) == body {
@@ -105,7 +105,7 @@ func TestSemanticsBrowse(t *testing.T) {
 	require.NotEqual(t, s.sub.ID(), consume(t, s.Broker, "q", 0).ID())
 }
 
-// Failures and deaths of what came back and of what died show.
+// Browse shows the failures of requeued messages, and the history of dead letters.
 func TestSemanticsBrowseTheDead(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", TTL: time.Hour})
@@ -124,7 +124,7 @@ func TestSemanticsBrowseTheDead(t *testing.T) {
 	require.True(t, clock.Now().Add(time.Hour).Equal(all[0].ExpiresAt))
 }
 
-// While its move waits for the disk, a dead message is dying where it died. A Cancel that comes behind the move finds nothing.
+// While its move waits for the disk, a dead letter is dying in its old queue. A Cancel that is ordered after the move finds nothing.
 func TestSemanticsBrowseDying(t *testing.T) {
 	fs := newHeldFS()
 	engine, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs})
@@ -151,7 +151,7 @@ func TestSemanticsBrowseDying(t *testing.T) {
 	require.ErrorIs(t, b.Cancel(ctx, all[0].Locator), bourse.ErrNotFound)
 }
 
-// A queue of many pages, levels and states is given whole, and again from every place.
+// A queue with many pages, levels and states is listed completely, and the listing can resume from every position.
 func TestSemanticsBrowsePages(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 5})
@@ -194,7 +194,7 @@ func TestSemanticsBrowsePages(t *testing.T) {
 	require.Empty(t, browsed(t, b, "q", bourse.BrowseOptions{After: all[len(all)-1].Locator}))
 }
 
-// What goes while one looks is skipped, what comes is left out, and the place of what is gone is still good.
+// Messages that leave or arrive during a Browse are omitted. The position of a removed message is still valid for resuming.
 func TestSemanticsBrowseWhileThingsChange(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "r"})
 	var bodies []string
@@ -221,7 +221,7 @@ func TestSemanticsBrowseWhileThingsChange(t *testing.T) {
 	}
 	require.NoError(t, b.Cancel(ctx, last))
 	require.Equal(t, "new", string(browsed(t, b, "q", bourse.BrowseOptions{After: last})[0].Body))
-	// The end of the queue ends it.
+	// Deleting the queue ends the Browse.
 	n, failed := 0, error(nil)
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
 		failed = err
@@ -287,7 +287,7 @@ func TestSemanticsCancel(t *testing.T) {
 	require.Empty(t, browsed(t, s.Broker, bourse.ParkingQueue, bourse.BrowseOptions{}))
 }
 
-// A loan that was not handed over yet goes without a trace.
+// A prefetched message that Next has not returned yet is cancelled without the consumer noticing.
 func TestSemanticsCancelBeforeNext(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	s := consume(t, b, "q", 10)
@@ -369,7 +369,7 @@ func TestSemanticsEdit(t *testing.T) {
 	require.Equal(t, "B2", string(next(t, s.sub).Body))
 }
 
-// Two who edit at the same time both have their effect.
+// Two concurrent edits both take effect.
 func TestSemanticsEditTogether(t *testing.T) {
 	s := openInAllStates(t)
 	calls := 0
@@ -383,7 +383,7 @@ func TestSemanticsEditTogether(t *testing.T) {
 	}))
 	require.Equal(t, 2, calls)
 	require.Equal(t, "ready:b a12 delayed:d c unacked:e f ", seen(t, s.Broker, "q"))
-	// One that is lent meanwhile stays as it is.
+	// A message that is delivered during the edit stays unchanged.
 	require.ErrorIs(t, s.Edit(ctx, s.where(t, "b"), func(m *bourse.Message) error {
 		require.NoError(t, s.loans[0].AckSync(ctx))
 		m.Body = nil
@@ -392,7 +392,7 @@ func TestSemanticsEditTogether(t *testing.T) {
 	require.Equal(t, "b", string(next(t, s.sub).Body))
 }
 
-// A locator means the message of one queue, whatever has the name later.
+// A locator refers to a message of one queue, and not of a later queue with the same name.
 func TestSemanticsLocator(t *testing.T) {
 	s := openInAllStates(t)
 	a := s.where(t, "a")
@@ -429,7 +429,7 @@ func TestSemanticsPurge(t *testing.T) {
 	require.Zero(t, stats(t, s.Broker, "q").Dead)
 }
 
-// All of it survives a restart.
+// All these changes survive a restart.
 func TestSemanticsReviseSurvives(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, bourse.Options{Dir: dir}, bourse.Queue{Name: "q", Priorities: 3})
@@ -447,9 +447,9 @@ func TestSemanticsReviseSurvives(t *testing.T) {
 	require.NoError(t, brokertest.References(b))
 }
 
-// Goal: the rules of SEMANTICS 10 for Replay are cases here: what goes where, in what order, with which counts and history, what
-// stays and why, how fast, and that a crash at any step leaves each message in exactly one queue. Method: brokers in memory,
-// time in a synctest bubble, and crashes as copies of the disk taken before each step.
+// Goal: check the rules of Replay: which messages go where, in what order and at what rate, with which counters and history, and which stay
+// and why. A crash at any step leaves each message in exactly one queue. Method: in-memory brokers, time in a synctest bubble, and crashes
+// as copies of the disk taken before each step.
 
 // die publishes the bodies to queue and rejects each.
 func die(t testing.TB, b *bourse.Broker, queue string, bodies ...string) {
@@ -497,12 +497,12 @@ func TestSemanticsReplay(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 2, Body: []byte("there")}))
 	published := b.Stats().Published
 	require.Equal(t, bourse.Replayed{Moved: 3}, replay(t, b, "graves", bourse.ReplayOptions{}))
-	// Directly: no sibling gets a copy; the other dead-letter queue has its own.
+	// The message goes directly to its queue, so no other bound queue gets a copy. The other dead-letter queue keeps its own.
 	require.Equal(t, published, b.Stats().Published)
 	require.Equal(t, []int{4, 3, 0, 3}, []int{stats(t, b, "q").Ready, stats(t, b, "sibling").Ready, stats(t, b, "graves").Ready,
 		stats(t, b, "mirror").Ready})
 	require.EqualValues(t, 3, stats(t, b, "graves").Replayed)
-	// At the end of its level, as it was before, with its history.
+	// The message is at the tail of its level, unchanged and with its history.
 	require.Equal(t, "ready:there m1 m2 m0 ", seen(t, b, "q"))
 	m := browsed(t, b, "q", bourse.BrowseOptions{})[1]
 	require.Equal(t, []any{"1", "in", "k.1", uint8(2), int64(1), 0, 0, time.Duration(0)},
@@ -511,7 +511,7 @@ func TestSemanticsReplay(t *testing.T) {
 	death := m.Deaths[0]
 	require.Equal(t, []any{"q", bourse.ReasonRejected, 1, time.Hour}, []any{death.Queue, death.Reason, death.Count, death.TTL})
 	require.NoError(t, brokertest.References(b))
-	// It dies again: counted in the same entry.
+	// A second death is counted in the same entry.
 	s = consume(t, b, "q", 4)
 	for range 4 {
 		require.NoError(t, next(t, s).Reject("again"))
@@ -539,7 +539,7 @@ func TestSemanticsReplayTargets(t *testing.T) {
 	}
 	require.Equal(t, []string{"ready:q1 q2 ", "ready:r1 ", "ready:g1 g2 "},
 		[]string{seen(t, b, "q"), seen(t, b, "r"), seen(t, b, bourse.ParkingQueue)})
-	// The queue is there again: so they can go.
+	// The queue exists again, so its messages can be replayed.
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "gone"}))
 	require.Equal(t, bourse.Replayed{Moved: 2}, replay(t, b, bourse.ParkingQueue, bourse.ReplayOptions{}))
 }
@@ -560,7 +560,7 @@ func TestSemanticsReplayChoice(t *testing.T) {
 	require.Equal(t, bourse.Replayed{}, replay(t, b, from, bourse.ReplayOptions{}))
 }
 
-// Only what is ready or delayed goes; what has not died stays; what is named and on loan is skipped.
+// Only ready and delayed messages are moved. A message that has never died stays, and a named message that is unacked is skipped.
 func TestSemanticsReplayStates(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
@@ -575,7 +575,7 @@ func TestSemanticsReplayStates(t *testing.T) {
 	require.Equal(t, "ready:1 ", seen(t, b, "q"))
 	r := replay(t, b, from, bourse.ReplayOptions{IDs: []string{"2"}})
 	require.Equal(t, []int{0, 1}, []int{r.Moved, r.Failed}, "not among what waits")
-	// It goes on loan after it was looked at.
+	// The message is delivered after Replay has read it.
 	require.NoError(t, s.Close())
 	require.ErrorIs(t, lent[0].Ack(), bourse.ErrUnknownDelivery)
 	took := false
@@ -590,7 +590,7 @@ func TestSemanticsReplayStates(t *testing.T) {
 	require.Equal(t, bourse.Replayed{Moved: 1, Skipped: 2}, replay(t, b, from, bourse.ReplayOptions{Filter: lend}))
 }
 
-// What is edited between the look and the move goes as it is then.
+// A message that is edited between the read and the move is moved with its new content.
 func TestSemanticsReplayOfTheEdited(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	die(t, b, "q", "1", "2")
@@ -631,7 +631,7 @@ func TestSemanticsReplayEnds(t *testing.T) {
 	require.Equal(t, 300, stats(t, b, bourse.ParkingQueue).Ready+stats(t, b, "q").Ready)
 }
 
-// Who ends a Replay while a move is under way is told that this one may have happened.
+// A caller that cancels a Replay while a move is in flight learns that the outcome is unknown.
 func TestSemanticsReplayUnknown(t *testing.T) {
 	t.Run("not answered", func(t *testing.T) {
 		fs := newHeldFS()
@@ -701,7 +701,7 @@ func TestSemanticsReplayRate(t *testing.T) {
 			gaps = append(gaps, m.EnqueuedAt.Sub(start))
 		}
 		require.Equal(t, []time.Duration{0, 250 * time.Millisecond, 500 * time.Millisecond, 750 * time.Millisecond, time.Second}, gaps)
-		// The end of ctx and that of the broker end it.
+		// Replay ends with ctx, and with the broker.
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 		require.NoError(t, err)
 		for range 5 {

@@ -18,11 +18,11 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: SEMANTICS 7, the single active consumer, as a program sees it: one subscription at a time has messages, what the old one
-// held is back before the next has any, and epochs never go back. Method: a case for each rule and for each feature that has a say in who
-// gets what. internal/machine/testdata/scripts/single_active.txt has the rules command by command.
+// Goal: with a single active consumer, one subscription at a time has messages, the unacked messages of the old one are requeued before the
+// next gets any, and epochs never decrease. Method: a case for each rule, and for each feature that affects dispatch.
+// internal/machine/testdata/scripts/single_active.txt has the rules command by command.
 
-// active asks that s is the active subscription of its queue, and returns its epoch.
+// active checks that s is the active subscription of its queue, and returns its epoch.
 func active(t require.TestingT, s *bourse.Subscription) uint64 {
 	epoch, is := s.Active()
 	require.True(t, is)
@@ -58,7 +58,8 @@ func TestSemanticsActiveConsumer(t *testing.T) {
 	require.Equal(t, "3", string(next(t, first).Body))
 	nothing(t, b, clock, third)
 
-	// The active one closes while it holds messages. They are in their places when the next is served: by priority, with its own prefetch.
+	// The active consumer closes with unacked messages. They are requeued before its successor is served, which is chosen by priority and
+	// has its own prefetch.
 	require.NoError(t, first.Close())
 	standsBy(t, first)
 	require.Greater(t, active(t, third), epoch)
@@ -72,7 +73,7 @@ func TestSemanticsActiveConsumer(t *testing.T) {
 	require.Equal(t, 3, stats(t, b, "q").Unacked)
 	require.NotEqual(t, epoch, one.Epoch(), "a delivery keeps its epoch")
 
-	// One that stands by leaves: nothing changes.
+	// A standby consumer leaves, which changes nothing.
 	fourth := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 1})
 	require.NoError(t, second.Close())
 	require.Equal(t, epoch, active(t, third))
@@ -83,7 +84,8 @@ func TestSemanticsActiveConsumer(t *testing.T) {
 	require.Equal(t, []int{2, 0}, []int{d.Deliveries, d.Failures}, "closing is no failure")
 }
 
-// A deadline that passes takes the message, not the place: the late delivery is stale, and the next one is of the same consumer.
+// A missed ack deadline requeues the message, but the consumer stays active: the late delivery is stale, and the redelivery goes to the
+// same consumer.
 func TestSemanticsActiveMissesADeadline(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", SingleActiveConsumer: true, AckDeadline: time.Minute})
@@ -104,7 +106,7 @@ func TestSemanticsActiveMissesADeadline(t *testing.T) {
 	nothing(t, b, clock, second)
 }
 
-// Features that decide what is next, or whether anything is, do so for the active consumer.
+// Features that choose or hold back the next message apply to the active consumer.
 func TestSemanticsActiveAndOthers(t *testing.T) {
 	for name, c := range map[string]struct {
 		def  bourse.Queue
@@ -189,7 +191,7 @@ func TestSemanticsActiveAndOthers(t *testing.T) {
 	}
 }
 
-// A paused queue has an active consumer, and gets another, and delivers to nobody.
+// A paused queue still has an active consumer and fails over, but delivers nothing.
 func TestSemanticsActivePause(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", SingleActiveConsumer: true})
@@ -205,7 +207,7 @@ func TestSemanticsActivePause(t *testing.T) {
 	require.Equal(t, active(t, second), next(t, second).Epoch())
 }
 
-// Work that stops keeps its place while its handlers run, so that no two of them work at a time.
+// A Work that is stopping stays active while its handlers run, so that two Works never overlap.
 func TestSemanticsActiveWork(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", SingleActiveConsumer: true})
 	var running atomic.Int32
@@ -303,7 +305,7 @@ func TestSemanticsActiveNotSet(t *testing.T) {
 	require.Zero(t, new(bourse.Delivery).Epoch())
 }
 
-// Epochs rise over everything that a queue can go through, the loss of all that was not synced too.
+// Epochs rise across everything that can happen to a queue, including the loss of all data that was not fsynced.
 func TestSemanticsEpochsRise(t *testing.T) {
 	noLeaks(t)
 	for name, placed := range map[string]func(bourse.Engine) bourse.Engine{
@@ -361,7 +363,7 @@ func TestSemanticsEpochsRise(t *testing.T) {
 	}
 }
 
-// On a full disk consumers can still come, and take over, since they give space back.
+// On a full disk consumers can still subscribe and take over, since they free space.
 func TestActiveOnAFullDisk(t *testing.T) {
 	noLeaks(t)
 	fs := &storage.MemFS{}
@@ -382,7 +384,8 @@ func TestActiveOnAFullDisk(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Consumers come and go at once: no two have messages at a time, and a resource that looks at the epochs never refuses one in order.
+// Consumers subscribe and leave concurrently. No two have messages at the same time, and a resource that fences by epoch never refuses the
+// active one.
 func TestActiveConcurrent(t *testing.T) {
 	const messages, workers = 300, 6
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", SingleActiveConsumer: true})
@@ -433,7 +436,7 @@ func TestActiveConcurrent(t *testing.T) {
 	require.Zero(t, stats(t, b, "q").Ready)
 }
 
-// TestCrashEpochs cuts the power before every call to the disk: an epoch that anybody had heard of by then does not come again.
+// The power is cut before each call to the disk. An epoch that any consumer had seen by then is never used again.
 func TestCrashEpochs(t *testing.T) {
 	noLeaks(t)
 	type image struct {
@@ -489,8 +492,8 @@ func TestCrashEpochs(t *testing.T) {
 	require.Greater(t, len(images), 50)
 }
 
-// Goal: who of several consumers is served, by SEMANTICS 7, as a program sees it. Method: a broker in memory, with bodies
-// that say the order of arrival. internal/machine/testdata/scripts/dispatch-*.txt has the same rules command by command.
+// Goal: check which of several consumers is served. Method: an in-memory broker, with bodies that show the order of arrival.
+// internal/machine/testdata/scripts/dispatch-*.txt has the same rules command by command.
 
 // takeBodies takes n deliveries of s and returns what they hold.
 func takeBodies(t testing.TB, s *bourse.Subscription, n int) (all []string) {
@@ -524,7 +527,7 @@ func TestSemanticsConsumerPriority(t *testing.T) {
 	require.Equal(t, []string{"7"}, takeBodies(t, high, 1))
 }
 
-// Work hands its priority on, and gives it up only when it ends.
+// Work subscribes with its priority, and keeps it until it ends.
 func TestSemanticsWorkPriority(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	other := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 1})
@@ -560,9 +563,9 @@ func TestSemanticsWorkPriority(t *testing.T) {
 	require.Equal(t, []string{"last"}, takeBodies(t, other, 1))
 }
 
-// Goal: only what Next has returned can miss its deadline. What waits goes back at two thirds of it, uncounted and in order, from every
-// kind of queue, and a consumer that is too slow for its prefetch makes no work without end. Method: a hand clock that stops one
-// nanosecond before the time, and at it; and in a bubble, a backlog that takes a consumer many deadlines.
+// Goal: only a delivery that Next has returned can miss its deadline. Prefetched messages are requeued after two thirds of the deadline, in
+// order and without a failure, in every kind of queue. A consumer that is too slow for its prefetch causes no endless redeliveries. Method:
+// a test clock that stops one nanosecond before the time and at it; and in a bubble, a backlog that takes a consumer many deadlines.
 
 func TestSemanticsUntakenGoesBack(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -609,7 +612,8 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 	}
 }
 
-// A process that was stopped for longer than the deadline comes too late for both, and still only what was taken has failed.
+// A process that was stopped for longer than the deadline misses both times. Still, only the deliveries that Next has returned count as
+// failed.
 func TestSemanticsUntakenAfterAStop(t *testing.T) {
 	inProcessOnly(t, "a server cannot know what its client has taken")
 	clock := newClock()
@@ -626,7 +630,7 @@ func TestSemanticsUntakenAfterAStop(t *testing.T) {
 	}
 }
 
-// The deadline of each loan is that of when it was lent.
+// Each delivery keeps the ack deadline that applied when it was made.
 func TestSemanticsUntakenAfterUpdate(t *testing.T) {
 	clock := newClock()
 	def := bourse.Queue{Name: "q", AckDeadline: 30 * time.Second}
@@ -648,8 +652,8 @@ func TestSemanticsUntakenAfterUpdate(t *testing.T) {
 	require.Zero(t, stats(t, b, "q").Failed)
 }
 
-// A consumer with a job of 5 ms has a backlog of 300 and a deadline of 200 ms. It gets each message once, in order, and those that go back
-// on the way are not many more than there are: the queue sends it less at a time.
+// A consumer with jobs of 5 ms has a backlog of 300 and a deadline of 200 ms. It gets each message once and in order. The number of
+// requeues stays near the number of messages, because the queue reduces the prefetch.
 func TestSemanticsSlowConsumerLosesNothing(t *testing.T) {
 	const n = 300
 	for _, prefetch := range []int{0, 10, bourse.MaxPrefetch} {
@@ -683,7 +687,8 @@ func TestSemanticsSlowConsumerLosesNothing(t *testing.T) {
 	}
 }
 
-// Who lets messages go back is sent less at a time, down to one, and all again once it has taken what it was sent.
+// A consumer whose prefetched messages are requeued gets fewer at a time, down to one. It gets its full prefetch again once it has caught
+// up.
 func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
 	inProcessOnly(t, "a client requeues its buffer, and keeps its prefetch")
 	clock := newClock()
@@ -704,7 +709,8 @@ func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
 	require.Zero(t, stats(t, b, "q").Failed)
 }
 
-// Who comes while messages go back, as a slow disk has it, gets one too, though fewer are sent now than there are who wait.
+// A caller of Next that arrives during a slow requeue gets a message too, although the reduced prefetch is below the number of waiting
+// callers.
 func TestSemanticsWhoComesLateIsServed(t *testing.T) {
 	const n = 4
 	synctest.Test(t, func(t *testing.T) {
@@ -739,7 +745,7 @@ func TestSemanticsWhoComesLateIsServed(t *testing.T) {
 	})
 }
 
-// A timer is set only while something waits, and ends with the subscription.
+// A timer is set only while prefetched messages wait, and ends with the subscription.
 func TestSemanticsNothingRingsForNothing(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second})

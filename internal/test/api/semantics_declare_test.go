@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: a queue ends by itself when SEMANTICS 6 says so, at that nanosecond, and not before; and nobody sees half of it. Method: a
-// case for each rule on a clock moved by hand, for queues in the log of the broker, in memory, and with logs of their own; then
-// over restarts and crashes, and with consumers that come at the same moment.
+// Goal: a queue with Expires or AutoDelete is deleted at exactly the documented moment, and no caller sees a half-deleted queue. Method: a
+// case for each rule under a test clock, for queues in the broker's log, in memory and with their own logs. Further cases add restarts,
+// crashes, and consumers that arrive at the same moment.
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// homes are where a queue can be.
+// homes are the kinds of log that can hold a queue.
 var homes = []home{{name: "broker's log"}, {name: "memory", transient: true}, {name: "own log", own: true}}
 
 type home struct {
@@ -52,7 +52,7 @@ func ends(t require.TestingT, b *bourse.Broker, queue string) {
 	}
 }
 
-// What is a use starts the time anew; what is none does not.
+// Only a use of the queue restarts its timer.
 func TestSemanticsExpires(t *testing.T) {
 	const lease = 10 * time.Minute
 	for _, c := range []struct {
@@ -141,7 +141,7 @@ func TestSemanticsExpires(t *testing.T) {
 	}
 }
 
-// On expiry as on delete: bindings and messages are gone, nothing is dead-lettered, and another queue of that name is another.
+// Expiry is like Delete: bindings and messages are gone, nothing is dead-lettered, and a new queue of that name starts empty.
 func TestSemanticsExpiresAsDelete(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
@@ -174,8 +174,7 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 	}
 }
 
-// The time passes while no broker has the data open. What was attended at the end of a broker has its whole time from that end, if it was
-// in good order, and from the next open after a crash.
+// Downtime counts. For a queue that had consumers, the timer starts at a clean Close, or after a crash at the next open.
 func TestSemanticsExpiresOverRestarts(t *testing.T) {
 	const lease = time.Hour
 	for _, p := range homes {
@@ -231,7 +230,7 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 	}
 }
 
-// A consumer that comes when the lifetime is over either has the queue, which then stays, or is told that there is none.
+// A consumer that subscribes just as the queue expires either keeps the queue alive, or gets ErrNotFound.
 func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
@@ -266,7 +265,7 @@ func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 	}
 }
 
-// A declare at that moment leaves a queue that can be used, the old one or another.
+// A Declare just as the queue expires leaves a usable queue: the old one or a new one.
 func TestSemanticsExpiresOrIsDeclared(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
@@ -296,7 +295,7 @@ func TestSemanticsExpiresOrIsDeclared(t *testing.T) {
 	}
 }
 
-// A queue with AutoDelete goes with its last consumer, and with it all that it holds.
+// A queue with AutoDelete is deleted with all its messages when its last consumer leaves.
 func TestSemanticsAutoDelete(t *testing.T) {
 	def := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}
 	bound := bourse.Binding{Exchange: "e", Queue: "q"}
@@ -404,7 +403,8 @@ func TestSemanticsAutoDelete(t *testing.T) {
 	})
 }
 
-// One who comes while the last one leaves has the queue, or there is none; and a declare makes one that stays until it is used.
+// A consumer that subscribes while the last one leaves either keeps the queue, or finds none. A Declare then creates a queue that stays
+// until it is used.
 func TestSemanticsAutoDeleteAtOnce(t *testing.T) {
 	b := open(t, bourse.Options{})
 	def := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}
@@ -443,7 +443,7 @@ func TestSemanticsAutoDeleteAtOnce(t *testing.T) {
 	t.Logf("%d kept, %d gone", kept, gone)
 }
 
-// A publish to an exchange goes on when one of its queues ends beside it: the others have it.
+// A publish to an exchange succeeds although one of its queues is being deleted, and the other queues get the message.
 func TestSemanticsAutoDeletePublish(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "kept"},
 		bourse.Binding{Exchange: "e", Queue: "kept"})
@@ -481,7 +481,7 @@ func TestSemanticsAutoDeletePublish(t *testing.T) {
 	require.Equal(t, n, stats(t, b, "kept").Ready)
 }
 
-// A queue whose messages must not be lost with it: they expire first, in one step, and then it goes when it is empty.
+// To delete a queue without losing its messages, let them all expire at once, and delete the queue when it is empty.
 func TestSemanticsDeleteDeadLetters(t *testing.T) {
 	clock, fs := newClock(), new(storage.MemFS)
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "dead"},
@@ -506,9 +506,8 @@ func TestSemanticsDeleteDeadLetters(t *testing.T) {
 	require.ElementsMatch(t, []string{"held", "a", "b", "memory"}, drain(t, b, "dead"))
 }
 
-// Goal: SEMANTICS 6 and 9, changing a queue in use: Update loses no message and no consumer, what waits follows the new
-// settings, and Declare compares with them. Method: a row for each field, on a clock moved by hand; then over a restart, and
-// a crash.
+// Goal: Update of a queue in use loses no message and no consumer, the backlog follows the new settings, and Declare compares with them.
+// Method: a row for each field, under a test clock; then across a restart and a crash.
 
 func TestSemanticsUpdateTTL(t *testing.T) {
 	const s = time.Second
@@ -562,7 +561,7 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 	}
 }
 
-// Messages of all kinds expire under the new TTL in the order of their arrival; what has its own time is among them.
+// Messages of all kinds expire under the new TTL in their order of arrival, interleaved with those that have their own TTL.
 func TestSemanticsUpdateTTLOfMany(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 3})
@@ -638,7 +637,7 @@ func withoutFirst(t *testing.T, b *bourse.Broker) []string {
 	return append([]string{first}, drain(t, b, "q")...)
 }
 
-// A context may end anywhere in a Declare or an Update. Where the error does not say that the outcome is unknown, nothing was changed.
+// A context may end at any point of a Declare or an Update. Unless the error is ErrUnknownOutcome, nothing has changed.
 func TestDeclareAndUpdateGivenUp(t *testing.T) {
 	for name, q := range map[string]bourse.Queue{
 		"durable": {Name: "q"}, "expires": {Name: "q", Expires: time.Hour}, "transient": {Name: "q", Transient: true},
@@ -676,7 +675,7 @@ func TestDeclareAndUpdateGivenUp(t *testing.T) {
 	}
 }
 
-// endsAfter is a context that was asked so many times whether it has ended when it ends.
+// endsAfter is a context that ends after it has been checked a given number of times.
 func endsAfter(looks int) context.Context {
 	inner, end := context.WithCancel(ctx)
 	return &countedContext{inner, end, looks}
@@ -696,10 +695,9 @@ func (c *countedContext) Err() error {
 	return c.Context.Err()
 }
 
-// Goal: calls treat a declaration alike, whatever else they look at. Method: what Declare refuses or spells differently is given to the
-// other calls.
+// Goal: all calls validate and normalize a declaration alike. Method: what Declare refuses or normalizes is passed to the other calls.
 
-// Only the names of what is deleted count. Settings that nobody could declare must not get into the log, where they would not decode.
+// Delete uses only the names. Invalid settings must not reach the log, where they could not be decoded.
 func TestDeleteLooksAtNames(t *testing.T) {
 	dir := t.TempDir()
 	ds := []bourse.Declaration{
@@ -736,7 +734,7 @@ func TestCheckReadsCronAsDeclareDoes(t *testing.T) {
 	require.ErrorIs(t, b.Check(s), bourse.ErrPrecondition)
 }
 
-// What is beyond a limit does not come into the log, and neither does what a call repeats.
+// Declarations beyond a limit do not reach the log, and neither do duplicates within a call.
 func TestSemanticsDeclareCountsFirst(t *testing.T) {
 	inProcessOnly(t, "a call of that size is refused before it is sent")
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "h", Kind: bourse.HeadersMatch}, bourse.Queue{Name: "q"})
@@ -767,7 +765,7 @@ func TestSemanticsDeclareCountsFirst(t *testing.T) {
 	require.Less(t, b.Stats().Storage.Written-before.Written, uint64(16<<20), "6 MB for each call")
 }
 
-// What is too many here may not be too many for the node that leads.
+// A call that exceeds a limit by this node's view may not exceed it at the leader.
 func TestSemanticsDeclareCountsWhereItLeads(t *testing.T) {
 	e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}
 	b := open(t, bourse.Options{Engine: e, MaxQueues: 1}, bourse.Queue{Name: "q"})
@@ -778,7 +776,7 @@ func TestSemanticsDeclareCountsWhereItLeads(t *testing.T) {
 	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrTooMany)
 }
 
-// No command goes over thousands of bindings.
+// No command processes thousands of bindings itself.
 func TestLongDeclareAndDeleteAreDrafted(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	require.NoError(t, err)

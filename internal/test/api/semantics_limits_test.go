@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: what a full queue does is what SEMANTICS 9, 4 and 10 say of length, through the public API. Method: a case for each rule,
-// with queues of a few messages; backpressure_test.go has what publishers see that wait.
+// Goal: check the behaviour of a full queue through the public API. Method: a case for each rule, with queues of a few messages.
+// backpressure_test.go covers blocked publishers.
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// requireFull checks that err is a refusal by exactly these queues, and that so many others have stored the message.
+// requireFull checks that err is a refusal by exactly these queues, and that the given number of others have stored the message.
 func requireFull(t require.TestingT, err error, stored int, queues ...string) {
 	require.ErrorIs(t, err, bourse.ErrQueueFull)
 	var rejected *bourse.RejectedError
@@ -68,7 +68,7 @@ func TestLengthRejects(t *testing.T) {
 	send(t, b, "q", "d")
 }
 
-// What is delayed counts, from its publish on.
+// A delayed message counts from its publish on.
 func TestLengthCountsDelayed(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2})
@@ -85,7 +85,7 @@ func TestLengthCountsDelayed(t *testing.T) {
 	require.Zero(t, stats(t, b, "q").Length)
 }
 
-// The default is that the others keep the message.
+// By default, the queues that have room keep the message.
 func TestLengthOfSeveralTargets(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, bourse.Queue{Name: "a", MaxMessages: 1},
 		bourse.Queue{Name: "b"}, bourse.Queue{Name: "c", MaxMessages: 1}, bourse.Binding{Exchange: "e", Queue: "a"},
@@ -140,7 +140,7 @@ func TestLengthDropsHead(t *testing.T) {
 	require.Zero(t, stats(t, b, bourse.ParkingQueue).Ready)
 }
 
-// A message that a consumer takes at once needs no room, and one that comes back takes none.
+// A message that is delivered at once needs no room, and a requeued message evicts nothing.
 func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.DropHead,
@@ -162,7 +162,7 @@ func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
 	require.Equal(t, 2, stats(t, b, "q").Delayed)
 }
 
-// If nothing is ready the delayed message that is due last goes.
+// If no message is ready, the delayed message that is due last is evicted.
 func TestLengthDropsDelayed(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.DropHead})
@@ -196,8 +196,8 @@ func TestLengthDeadLetters(t *testing.T) {
 	}
 }
 
-// A dead letter whose target is full stays where it died, counts there and is brought again, at longer and longer
-// intervals. Others go on.
+// A dead letter whose target is full stays in its old queue and counts there. Its move is retried with backoff, and other dead letters pass
+// it.
 func TestLengthOfDeadLetterQueue(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "dlx"}, bourse.Queue{Name: "narrow", MaxMessages: 1},
@@ -264,7 +264,7 @@ func TestLengthOfDeadLetterQueueThatDrops(t *testing.T) {
 	require.Equal(t, []string{"b"}, drain(t, b, "dead"))
 }
 
-// A dead letter that is larger than its target may be waits until nothing else is there. It is not lost, and not stuck.
+// A dead letter that exceeds its target's MaxBytes waits until that queue is empty. It is neither lost nor stuck.
 func TestLengthOfLargeDeadLetter(t *testing.T) {
 	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.DropHead, bourse.Block} {
 		t.Run(overflow.String(), func(t *testing.T) {
@@ -289,7 +289,7 @@ func TestLengthOfLargeDeadLetter(t *testing.T) {
 	}
 }
 
-// A replay is refused by a full queue, and an edit by one that has no room for what the message grows by.
+// A full queue refuses a replay, and an edit that makes a message too large for the free room.
 func TestLengthOfReplayAndEdit(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", MaxMessages: 1}, bourse.Queue{Name: "narrow", MaxBytes: 200})
 	send(t, b, "q", "a")
@@ -322,7 +322,7 @@ func TestLengthOfReplayAndEdit(t *testing.T) {
 	require.Len(t, drain(t, b, "narrow")[0], 100)
 }
 
-// A transaction is taken as a whole or not at all, and does not wait; a refusal leaves the loan as it is.
+// A transaction is accepted whole or not at all, and never blocks. A refusal leaves the delivery unsettled.
 func TestLengthOfBundle(t *testing.T) {
 	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.Block} {
 		b := open(t, bourse.Options{}, bourse.Queue{Name: "in"}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: overflow},
@@ -434,8 +434,8 @@ func TestLengthIsExact(t *testing.T) {
 	}
 }
 
-// Goal: SEMANTICS 9 on TTL and 11 on delays, row by row, as a user sees them. Method: as in timers_test.go, each row with the
-// system's clock in a bubble and with one moved by hand, to one nanosecond before an instant and to it.
+// Goal: check the rules for TTLs and delays as a user sees them. Method: as in timers_test.go, each row runs in a bubble and with a test
+// clock, to one nanosecond before an instant and then to that instant.
 
 // sendWith publishes one message to queue.
 func sendWith(t require.TestingT, b *bourse.Broker, queue, body string, m bourse.Message) {
@@ -470,7 +470,7 @@ func TestTTLEffective(t *testing.T) {
 	}
 }
 
-// A message on loan does not expire; what comes back keeps its time, and dies at once if that is over.
+// An unacked message does not expire. When it is requeued it keeps its expiry time, and dies at once if that has passed.
 func TestTTLOnLoan(t *testing.T) {
 	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "early", "late", "acked")
@@ -503,7 +503,7 @@ func TestTTLOnLoan(t *testing.T) {
 	})
 }
 
-// NoWait is delivery to a consumer with room in the same step, or death.
+// With NoWait, a message is delivered on arrival if a consumer has room, and otherwise expires.
 func TestTTLNoWait(t *testing.T) {
 	for name, def := range map[string]struct {
 		queue   bourse.Queue
@@ -531,7 +531,7 @@ func TestTTLNoWait(t *testing.T) {
 	}
 }
 
-// A message expires wherever it stands: behind those that stay, in any level, and without consumers.
+// A message expires at any position: behind others that stay, in any level, and without consumers.
 func TestTTLAnyPosition(t *testing.T) {
 	q := bourse.Queue{Name: "q", Priorities: 10}
 	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
@@ -556,8 +556,8 @@ func TestTTLAnyPosition(t *testing.T) {
 	})
 }
 
-// The dead-letter queue gets the expired in the order in which they expired, without their TTL, which the history notes; the TTL
-// of that queue counts afresh.
+// Expired messages reach the dead-letter queue in the order of their expiry. They lose their TTL, which the history records, and the TTL of
+// that queue counts from their arrival there.
 func TestTTLDeadLetter(t *testing.T) {
 	q := bourse.Queue{Name: "q", Priorities: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
 	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
@@ -624,7 +624,7 @@ func TestDelay(t *testing.T) {
 	})
 }
 
-// What is due while nothing runs happens once when the broker is opened again; nothing happens early.
+// Timers that become due during downtime fire once when the broker is reopened, and none fires early.
 func TestDelayWhileDown(t *testing.T) {
 	fs := &storage.MemFS{}
 	clock := newClock()
@@ -645,7 +645,7 @@ func TestDelayWhileDown(t *testing.T) {
 	require.Equal(t, []string{"later"}, drain(t, b, "q"))
 }
 
-// A computer's clock that goes back holds the broker's still; it makes nothing early, and nothing later than it went back.
+// If the system clock goes back, the broker's time stands still. No timer fires early, or later than the clock went back.
 func TestDelayClockBack(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: wallOnly(clock)}, bourse.Queue{Name: "q"})
@@ -658,7 +658,7 @@ func TestDelayClockBack(t *testing.T) {
 	require.Equal(t, []string{"m"}, drain(t, b, "q"))
 }
 
-// 100,000 delays from a second to seven months, on a clock moved by hand: none early, none late, each once.
+// 100,000 delays from a second to seven months each end once and on time, under a test clock.
 func TestDelayMany(t *testing.T) {
 	inProcessOnly(t, "a barrier does not wait for more deliveries than a connection carries at once")
 	n := patience.Size(2_000, 20_000)
@@ -684,8 +684,8 @@ func TestDelayMany(t *testing.T) {
 	require.Equal(t, n, stats(t, b, "q").Delayed)
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	// The bodies are in the log, which is in memory here: about 100 bytes each. What is held beside it is bounded.
-	// It may be less than before: what other tests left in pools goes with the second collection.
+	// The bodies, of about 100 bytes each, are in the log, which is in memory here. All other memory is bounded. The heap may even shrink,
+	// since the second collection frees what other tests left in pools.
 	require.Less(t, int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(n)*1000, "bytes for each delayed message")
 	s := consume(t, b, "q", bourse.MaxPrefetch)
 	seen := 0

@@ -15,8 +15,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a queue with a rate hands out as much as it says, to whoever asks, and only holds back. Method: a broker in memory with a
-// clock that is moved by hand. internal/machine has the arithmetic, and in testdata/scripts/rate*.txt the rules command by command.
+// Goal: a rate limit allows exactly the documented number of deliveries over all consumers, and only delays them. Method: an in-memory
+// broker with a test clock. internal/machine tests the arithmetic, and has the rules command by command in testdata/scripts/rate*.txt.
 
 // perSecond is a broker with one queue q of that rate.
 func perSecond(t *testing.T, clock *bourse.TestClock, r bourse.Rate, change ...func(*bourse.Queue)) *bourse.Broker {
@@ -33,7 +33,7 @@ func handedOut(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) int {
 	return int(stats(t, b, "q").Delivered)
 }
 
-// Whatever makes a delivery counts, and is held back.
+// Every kind of delivery counts against the rate, and is limited by it.
 func TestSemanticsRateCounts(t *testing.T) {
 	fill := func(t *testing.T, b *bourse.Broker, n int) {
 		for i := range n {
@@ -99,7 +99,7 @@ func TestSemanticsRateCounts(t *testing.T) {
 	}
 }
 
-// What is next, and for whom, is as without a rate; pauses, deadlines and expiry go on.
+// A rate changes neither the order nor the consumer of deliveries. Backoffs, deadlines and TTLs keep running.
 func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 	single := bourse.Rate{Deliveries: 1, Burst: 1}
 	bodies := func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, n int) (got []string) {
@@ -190,7 +190,7 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 	})
 }
 
-// A queue that holds nothing, or has nobody to give it to, sets no timer for its rate.
+// A queue without messages or without consumers sets no timer for its rate.
 func TestSemanticsRateWakesNobody(t *testing.T) {
 	clock := newClock()
 	b := perSecond(t, clock, bourse.Rate{Deliveries: 1, Burst: 1})
@@ -208,7 +208,7 @@ func TestSemanticsRateWakesNobody(t *testing.T) {
 	require.Zero(t, stats(t, b, "q").HeldUntil)
 }
 
-// The default is one second, and all of it at once.
+// Per defaults to one second, and Burst to Deliveries.
 func TestSemanticsRateDefaults(t *testing.T) {
 	clock := newClock()
 	b := perSecond(t, clock, bourse.Rate{Deliveries: 3})
@@ -219,7 +219,7 @@ func TestSemanticsRateDefaults(t *testing.T) {
 	require.Equal(t, 6, handedOut(t, b, clock))
 }
 
-// A restart and a crash keep what is left, and a wall clock that was set back in between gives nothing more.
+// The tokens survive a restart and a crash. Setting the wall clock back in between adds none.
 func TestSemanticsRateOverARestart(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprint("crash ", crash), func(t *testing.T) {
@@ -261,13 +261,13 @@ func TestSemanticsRateOverARestart(t *testing.T) {
 	}
 }
 
-// A changed rate goes on with what was left, in whole deliveries; one that is new begins full.
+// A changed rate keeps the whole tokens that were left. A rate that is newly set starts with a full bucket.
 func TestSemanticsRateUpdate(t *testing.T) {
 	clock := newClock()
 	q := bourse.Queue{Name: "q"}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	send(t, b, "q", make([]string, 60)...)
-	// left is how many can be had at once.
+	// left returns the number of deliveries that are allowed at once.
 	left := func() (n int) {
 		for ; ; n++ {
 			d, err := b.Get(ctx, "q")
@@ -304,7 +304,7 @@ func TestSemanticsRateUpdate(t *testing.T) {
 	change(bourse.Rate{Deliveries: 2, Per: time.Hour})
 	require.Equal(t, 2, left())
 
-	// Who waits is served when the new rate allows it.
+	// A waiting consumer is served when the new rate allows it.
 	s := consume(t, b, "q", 1)
 	nothing(t, b, clock, s)
 	change(bourse.Rate{Deliveries: 1})
@@ -312,9 +312,9 @@ func TestSemanticsRateUpdate(t *testing.T) {
 	next(t, s)
 }
 
-// Goal: which message of a queue with priorities is next, by SEMANTICS 3 and 9, and the promises about it: the share of the lower
-// levels, and the longest wait. Method: a broker in memory with a clock that is moved by hand, and a queue that is kept
-// full. internal/machine/testdata/scripts/fairness-*.txt and bump*.txt have the same rules command by command.
+// Goal: check which message of a priority queue is next, including the guarantees of Fairness: the share of the lower levels, and the
+// longest wait. Method: an in-memory broker with a test clock, and a queue that is kept full.
+// internal/machine/testdata/scripts/fairness-*.txt and bump*.txt have the same rules command by command.
 
 // publishAt publishes one message of a priority.
 func publishAt(t testing.TB, b *bourse.Broker, queue, body string, priority uint8) {
@@ -365,8 +365,8 @@ func TestSemanticsLowerShare(t *testing.T) {
 	}
 }
 
-// With aging no message waits longer than (highest-level)*Aging, and for what arrived before it. Here one message a period arrives
-// at the highest level and one is served: without aging the lower ones would wait for ever.
+// With aging, a message waits at most (highest-level)*Aging, plus the time for older messages. Here one message per period arrives at the
+// highest level and one is delivered, so without aging the lower levels would starve.
 func TestSemanticsAgingLongestWait(t *testing.T) {
 	const period = 100 * time.Millisecond
 	for _, levels := range []int{2, 5, 70} {
@@ -460,7 +460,7 @@ func TestSemanticsLevelStats(t *testing.T) {
 	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels)
 }
 
-// Oldest is of the message that is next, whichever level is served.
+// Oldest is the age of the next message, whichever level is served.
 func TestSemanticsOldestIsOfTheNext(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 2, Fairness: bourse.Fairness{Aging: time.Minute}})
@@ -472,9 +472,8 @@ func TestSemanticsOldestIsOfTheNext(t *testing.T) {
 	require.Equal(t, time.Minute, stats(t, b, "q").Oldest)
 }
 
-// Goal: SEMANTICS 7, the group rule of dispatch, and Message.GroupID with all that can happen to a message: of each group one
-// is on loan, in order, and nobody else waits for it. Method: a row for each way in which a message leaves its consumer, with what the
-// group may do then; and a publisher that floods one group.
+// Goal: whatever happens to its messages, each message group has one unacked message at a time, keeps its order, and blocks no other group.
+// Method: a row for each way in which a delivery ends, with what the group may do next; and a publisher that floods one group.
 
 // sendGroup publishes bodies to q; the group is what precedes the digit, "-" is none.
 func sendGroup(t require.TestingT, b *bourse.Broker, bodies ...string) {
@@ -487,7 +486,7 @@ func sendGroup(t require.TestingT, b *bourse.Broker, bodies ...string) {
 	}
 }
 
-// bodies of the next deliveries of s.
+// bodies returns the bodies of the next deliveries of s.
 func nexts(t require.TestingT, s *bourse.Subscription, n int) (ds []*bourse.Delivery, bodies []string) {
 	for range n {
 		d := next(t, s)
@@ -574,7 +573,7 @@ func TestSemanticsGroups(t *testing.T) {
 	}
 }
 
-// Whoever has much waiting does not hold up the others: each delivery is of another group than the one before.
+// A group with a large backlog does not starve the others: consecutive deliveries are of different groups.
 func TestSemanticsGroupsTakeTurns(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for range 500 {
@@ -603,7 +602,7 @@ func TestSemanticsGroupsAndPriorities(t *testing.T) {
 	require.Equal(t, []string{"b1", "x", "a1", "a2", "b2"}, drain(t, b, "q"))
 }
 
-// More than one at a time begin in order; what rests counts as one of them.
+// With GroupConcurrency above 1, messages still start in order, and a message in backoff counts against the limit.
 func TestSemanticsGroupConcurrency(t *testing.T) {
 	for _, row := range []struct {
 		concurrency int
@@ -630,7 +629,7 @@ func TestSemanticsGroupConcurrency(t *testing.T) {
 	}
 }
 
-// A message that its publisher delayed holds nobody back, and is in its place once it is ready.
+// A message that its publisher delayed does not block its group, and takes its position once it is ready.
 func TestSemanticsGroupsDelayed(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
@@ -645,7 +644,7 @@ func TestSemanticsGroupsDelayed(t *testing.T) {
 	require.Equal(t, "a0", string(next(t, s).Body))
 }
 
-// The group goes with a dead message, and orders it where the dead are worked on.
+// A dead letter keeps its group, which orders it in the dead-letter queue.
 func TestSemanticsGroupsOfTheDead(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
@@ -668,7 +667,7 @@ func TestSemanticsGroupsOfTheDead(t *testing.T) {
 	require.Equal(t, "a2", string(next(t, parked).Body))
 }
 
-// A restart keeps the order of groups, their turns, and what holds them back.
+// A restart keeps the order within groups, their rotation, and what blocks them.
 func TestSemanticsGroupsRestart(t *testing.T) {
 	clock, dir := newClock(), t.TempDir()
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: SEMANTICS 4, the consumer's side: what was done once is recognised, and the record and the ack are one commit. Method: brokers
-// that die between any two steps, a clock moved by hand, and messages that come back in each way there is.
+// Goal: an Inbox recognizes a message that was processed before, and records the ID and the ack in one commit. Method: brokers that crash
+// between any two steps, a test clock, and messages that are redelivered in every possible way.
 
 import (
 	"bytes"
@@ -90,8 +90,8 @@ func TestSemanticsInboxWindow(t *testing.T) {
 	require.True(t, hasSeen(t, inbox, third))
 }
 
-// A broker that dies after the work and before Done gives the message again, as new; one that dies after Done does not, and
-// knows it: it is never one without the other. That snapshots hold the inbox is for the scripts and the models.
+// After a crash between the work and Done, the message is redelivered and is not seen. After a crash following Done, it is acked and its ID
+// is recorded: never one without the other. The scripts and models of the state machine check that snapshots hold the inbox.
 func TestSemanticsInboxCrash(t *testing.T) {
 	clock, fs := newClock(), new(storage.MemFS)
 	q := bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}}
@@ -120,7 +120,7 @@ func TestSemanticsInboxCrash(t *testing.T) {
 	}
 }
 
-// A delivery that was taken back records nothing: another consumer has the message.
+// A stale delivery records nothing, since another consumer has the message.
 func TestSemanticsInboxStale(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
@@ -135,7 +135,7 @@ func TestSemanticsInboxStale(t *testing.T) {
 	require.NoError(t, inbox.Done(ctx, d))
 }
 
-// The id stays the same over dead letters: what died, and is brought back, is recognised.
+// The ID survives dead-lettering, so a dead letter that is brought back is recognized.
 func TestSemanticsInboxDeadLetter(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
@@ -159,7 +159,7 @@ func TestSemanticsInboxDeadLetter(t *testing.T) {
 	require.True(t, hasSeen(t, inbox, d))
 }
 
-// A replay goes back to the queue with the id that it always had, also one that the broker made, and past Dedup.
+// A replayed message keeps its ID, even a generated one, and bypasses Dedup.
 func TestSemanticsInboxReplay(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{
@@ -275,8 +275,8 @@ func TestSemanticsInboxUpdate(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrInvalid)
 }
 
-// Goal: SEMANTICS 4, atomic mode, and an ack and a publish in one commit: all or nothing, whatever goes wrong. Method: each
-// refusal in the middle of good messages, after which no queue has changed; what is stored, read back in every way.
+// Goal: PublishAtomic and AckAndPublish store all or nothing, whatever goes wrong. Method: each kind of refusal occurs among good messages,
+// and must leave all queues unchanged. Stored messages are read back in every way.
 
 func atomicTopology() []bourse.Declaration {
 	return []bourse.Declaration{
@@ -322,7 +322,7 @@ func TestSemanticsAtomicPublish(t *testing.T) {
 	require.Equal(t, []string{"two"}, drain(t, b, bourse.ParkingQueue))
 }
 
-// A repetition in a transaction is one, of what was there before and of what stands before it.
+// A message in a transaction can be a duplicate of a stored message, or of an earlier one in the same transaction.
 func TestSemanticsAtomicDedup(t *testing.T) {
 	b := open(t, bourse.Options{}, atomicTopology()...)
 	m := func(id, body string) bourse.Message {
@@ -335,7 +335,7 @@ func TestSemanticsAtomicDedup(t *testing.T) {
 	require.Equal(t, []string{"first", "second", "third"}, drain(t, b, "once"))
 }
 
-// refusedBundles are transactions that are not stored, with the number of the message that is why; -1: all of them.
+// refusedBundles are transactions that must be refused, each with the index of the offending message, or -1 for the whole call.
 func refusedBundles() []struct {
 	name string
 	ms   []bourse.Message
@@ -446,7 +446,7 @@ func TestSemanticsAckAndPublish(t *testing.T) {
 	require.Zero(t, stats(t, b, "b").Ready)
 }
 
-// A consumer that lost its loan in the log, without knowing it, publishes nothing.
+// A consumer whose delivery has ended in the log, without its knowledge, publishes nothing.
 func TestSemanticsAckAndPublishTooLate(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, atomicTopology()...)
@@ -458,7 +458,7 @@ func TestSemanticsAckAndPublishTooLate(t *testing.T) {
 	require.Zero(t, stats(t, b, "b").Ready)
 }
 
-// A queue that is deleted after the routing and before the commit: all is routed anew.
+// If a queue is deleted between the routing and the commit, the whole transaction is routed again.
 func TestSemanticsAtomicRoutedAnew(t *testing.T) {
 	nothing := func() {}
 	e := &hookedEngine{Engine: onFS(t, &storage.MemFS{}), propose: nothing, closing: nothing}
@@ -503,9 +503,9 @@ func TestSemanticsAtomicBrowse(t *testing.T) {
 	require.Equal(t, []string{"m", ""}, drain(t, b, "memory"))
 }
 
-// Goal: SEMANTICS 4, deduplication: a retried publish is stored exactly once inside the window, or while its message is alive, whatever
-// happens in between. Method: a clock moved by hand to one nanosecond before the end of a window, and to it; brokers that are closed
-// and opened again, or die; and the statistics, which tell a duplicate from what was stored.
+// Goal: with Dedup, a retried publish is stored exactly once within the window, or while its message is in the queue, whatever happens in
+// between. Method: a test clock moves to one nanosecond before the end of a window, and then to its end. Brokers are reopened or crash. The
+// statistics distinguish duplicates from stored messages.
 
 // give publishes a message with an id to a queue.
 func give(t require.TestingT, b *bourse.Broker, queue, id, body string) {
@@ -619,7 +619,8 @@ func TestSemanticsDedupDelete(t *testing.T) {
 	}
 }
 
-// What is remembered survives a restart and a crash, for the rest of the window. That snapshots hold it is for the scripts and the models.
+// Remembered IDs survive a restart and a crash for the rest of the window. The scripts and models of the state machine check that snapshots
+// hold them.
 func TestSemanticsDedupSurvives(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		clock, fs := newClock(), new(storage.MemFS)
@@ -673,7 +674,7 @@ func TestSemanticsDedupUnknownOutcome(t *testing.T) {
 	require.EqualValues(t, 1, stats(t, b, "q").Duplicates)
 }
 
-// A dead letter is not a repetition of the message that it was, and is not lost to one.
+// A dead letter is no duplicate of its original, and deduplication never drops it.
 func TestSemanticsDedupDeadLetter(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
@@ -692,7 +693,7 @@ func TestSemanticsDedupDeadLetter(t *testing.T) {
 	require.Equal(t, []string{"direct", "one", "two"}, drain(t, b, "dead"))
 }
 
-// A message that waits is replaced, or raised, by its duplicate; one on loan is left alone.
+// A duplicate replaces or bumps a waiting message, but leaves an unacked one unchanged.
 func TestSemanticsDedupOnDuplicate(t *testing.T) {
 	publish := func(b *bourse.Broker, id, body string, priority uint8) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{

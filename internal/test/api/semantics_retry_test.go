@@ -19,9 +19,9 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: SEMANTICS 3, D-7: with Backoff.AtTail what has rested goes last, and is the same message to all that name it. Method: one row
-// for each way back; then each thing that knows a message by its number.
-// internal/machine/testdata/scripts/retry-at-tail.txt has the same command by command.
+// Goal: with Backoff.AtTail, a message goes to the tail after its backoff, and keeps its identity. Method: one row for each way of being
+// requeued, and then a test for each feature that refers to a message by its number. internal/machine/testdata/scripts/retry-at-tail.txt
+// has the same command by command.
 
 const rest = 5 * time.Second
 
@@ -108,7 +108,7 @@ func TestSemanticsTailOfADelay(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
 }
 
-// Several that are due at one command come in the order in which they are, and new ones behind them.
+// Messages that become due in one command are requeued in the order of their times, and new messages go behind them.
 func TestSemanticsTailInOrder(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, tailQueue())
@@ -126,7 +126,7 @@ func TestSemanticsTailInOrder(t *testing.T) {
 	require.Equal(t, []string{"b", "d", "c", "a", "e"}, drain(t, b, "q"))
 }
 
-// tailed is a broker in which message 1 has gone behind 2 and 3, twice, and where that was seen before, in between and after.
+// tailed returns a broker in which message 1 has gone behind 2 and 3 twice, and its locators from before, in between and after.
 func tailed(t *testing.T, clock *bourse.TestClock, change ...func(*bourse.Queue)) (b *bourse.Broker, seen []bourse.Locator) {
 	b = open(t, bourse.Options{Clock: clock}, tailQueue(change...))
 	look := func() {
@@ -166,7 +166,7 @@ func drainOnce(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) (bodies 
 	return bodies
 }
 
-// It is named by the number that it came with, wherever it was seen.
+// A message keeps its sequence number, so a locator from any time finds it.
 func TestSemanticsTailKeepsItsNumber(t *testing.T) {
 	for i := range 4 {
 		clock := newClock()
@@ -199,7 +199,7 @@ func TestSemanticsTailKeepsItsNumber(t *testing.T) {
 	}
 }
 
-// Browse gives messages in the order in which they go, by pages too, and goes on behind one of them.
+// Browse lists messages in delivery order, also across pages, and can resume after a message that was moved to the tail.
 func TestSemanticsTailInBrowse(t *testing.T) {
 	b, _ := tailed(t, newClock())
 	var seqs []uint64
@@ -215,7 +215,7 @@ func TestSemanticsTailInBrowse(t *testing.T) {
 	require.Equal(t, []uint64{2, 3, 1}, seqs)
 }
 
-// Its id is remembered as ever, and finds it.
+// Dedup still remembers the ID of a message at the tail, and finds the message.
 func TestSemanticsTailWithIDs(t *testing.T) {
 	for name, dedup := range map[string]bourse.Dedup{
 		"window":     {Window: time.Hour, OnDuplicate: bourse.ReplaceWaiting},
@@ -252,7 +252,7 @@ func TestSemanticsTailWithIDs(t *testing.T) {
 	}
 }
 
-// An update that makes duplicates replace what waits finds what has gone to the tail before.
+// After an Update to ReplaceWaiting, a duplicate finds a message that was moved to the tail before.
 func TestSemanticsTailBeforeAnUpdate(t *testing.T) {
 	ignoring := func(q *bourse.Queue) { q.Dedup = bourse.Dedup{Window: time.Hour} }
 	b, _ := tailed(t, newClock(), ignoring)
@@ -291,7 +291,7 @@ func TestSemanticsTailKeepsItsTimes(t *testing.T) {
 	require.EqualValues(t, 2, stats(t, b, "q").Acked)
 }
 
-// The place is the same after a restart and after a crash, and an update changes it from the next pause on.
+// The position survives a restart and a crash. An Update applies from the next backoff on.
 func TestSemanticsTailOverARestart(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprint("crash ", crash), func(t *testing.T) {
@@ -332,8 +332,8 @@ func TestSemanticsTailOverARestart(t *testing.T) {
 	}
 }
 
-// Goal: SEMANTICS 11, delayed retry: a failed message is ready again at the very instant that its queue's policy says, and
-// at none before. Method: a clock moved by hand to one nanosecond before each instant, and to it.
+// Goal: a failed message becomes ready exactly when its backoff ends. Method: a test clock moves to one nanosecond before each instant, and
+// then to that instant.
 
 func TestSemanticsRetry(t *testing.T) {
 	const s = time.Second
@@ -385,7 +385,7 @@ func TestSemanticsRetry(t *testing.T) {
 	}
 }
 
-// A missed deadline rests as a nack does; what comes back without a failure does not.
+// A missed deadline causes a backoff as a nack does. A requeue without a failure causes none.
 func TestSemanticsRetryByCause(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute,
@@ -402,7 +402,7 @@ func TestSemanticsRetryByCause(t *testing.T) {
 	require.Equal(t, 1, next(t, c).Failures)
 }
 
-// Messages that failed together come back apart, each within its range, and alike in every broker that does the same.
+// Jitter spreads the retries of messages that failed together, each within its range, and equally in every broker with the same history.
 func TestSemanticsRetryJitter(t *testing.T) {
 	const n = 200
 	run := func() (at [n]time.Duration) {
@@ -441,7 +441,7 @@ func TestSemanticsRetryJitter(t *testing.T) {
 	require.Greater(t, first[n-1], 12*time.Second)
 }
 
-// A message that rests uses no prefetch and no deadline, and goes on resting over a restart.
+// A message in backoff counts against no prefetch and no deadline, and its backoff continues across a restart.
 func TestSemanticsRetryRests(t *testing.T) {
 	clock, dir := newClock(), t.TempDir()
 	q := bourse.Queue{Name: "q", AckDeadline: time.Second, Retry: bourse.Backoff{Pauses: []time.Duration{time.Hour}}}
@@ -461,7 +461,7 @@ func TestSemanticsRetryRests(t *testing.T) {
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
-// A handler's error rests by the policy, RetryAfter by its own pause.
+// A handler's error uses the queue's backoff, and RetryAfter its own.
 func TestSemanticsRetryOfAHandler(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q",
@@ -492,11 +492,10 @@ func TestSemanticsRetryOfAHandler(t *testing.T) {
 	require.NoError(t, <-worked)
 }
 
-// Goal: a job that fails every time, however it fails and however often it may, takes one of the places where handlers run and no
-// more, so that with 20 of them the other jobs keep 95 % of their rate, and costs none of the others a retry; and where there is
-// one place only, MaxRetries or a pause gives it back. Method: the broker and Work in a bubble, where a handler takes exactly its
-// time, so how many other jobs end does not depend on the machine. BenchmarkPoison (make poison) is the other half: handlers
-// that take no time, so that what is scarce is the processor.
+// Goal: a poison job, which fails every time, occupies at most one handler, however it fails and however often it is retried. With 20
+// handlers, the other jobs keep 95 % of their throughput and lose no retry. With a single handler, MaxRetries or a backoff frees it.
+// Method: the broker and Work run in a bubble, where a handler takes exactly its time, so the result does not depend on the machine.
+// BenchmarkPoison (make poison) covers the other case, in which the CPU is the bottleneck.
 
 var errPoison = errors.New("poison")
 
@@ -542,8 +541,7 @@ var poisons = []struct {
 	}},
 }
 
-// poisoned is how many other jobs end in a length of time behind one that fails as fail does, and how many of them came
-// with a failure.
+// poisoned returns how many other jobs finish in a given time beside a job that fails by fail, and how many of them had a failure.
 func poisoned(t *testing.T, p place, queue bourse.Queue, length time.Duration, fail poison) (ended, failed int64) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -586,7 +584,7 @@ func poisoned(t *testing.T, p place, queue bourse.Queue, length time.Duration, f
 	return ended, failed
 }
 
-// poisonJob is the time of the other jobs.
+// poisonJob is the run time of the other jobs.
 const poisonJob = time.Millisecond
 
 // place is where handlers run.
@@ -617,8 +615,8 @@ func TestPoisonTakesOnePlace(t *testing.T) {
 	}
 }
 
-// With one place and nothing prefetched the poison takes it, since what comes back goes before what came later, until it is dead
-// or rests. With something prefetched it waits behind that.
+// With one handler and no prefetch, the poison job keeps the handler until it is dead or in backoff, since a requeued message precedes
+// later ones. With prefetch, it waits behind the prefetched jobs.
 func TestPoisonInTheOnlyPlace(t *testing.T) {
 	const length = 400 * poisonJob
 	slow := func(_ context.Context, job time.Duration) error {
@@ -644,9 +642,9 @@ func TestPoisonInTheOnlyPlace(t *testing.T) {
 	}
 }
 
-// Goal: a DeadLetter with a RoutingKey alone brings the dead to the queue of that name, and one that says nothing means what it always has.
-// Method: a queue that an earlier release has declared is updated from each kind to the next, and loses a message by a verdict and one by
-// its TTL each time, after a restart and after a crash.
+// Goal: a DeadLetter with only a RoutingKey sends dead letters to the queue of that name, and an empty DeadLetter keeps its old meaning.
+// Method: a queue that an earlier release declared is updated from each form to the next. Each time, one message is dead-lettered by its
+// consumer and one by its TTL, after a restart and after a crash.
 func TestDeadLetterToAQueue(t *testing.T) {
 	const gone = ""
 	def := bourse.Queue{Name: "times", TTL: 24 * time.Hour} // as golden_test.go has it

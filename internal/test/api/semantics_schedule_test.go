@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: SEMANTICS 11, schedules: each time of a schedule brings one message, which names that time, whatever restarts and
-// clocks do in between, and what was missed is treated as CatchUp says. Method: a clock moved by hand, through years where
-// that is what it takes. Which times an expression means is the business of schedule_test.go.
+// Goal: each run of a schedule publishes one message, whose ID has the scheduled time, whatever restarts and clock corrections occur.
+// Missed runs follow CatchUp. Method: a test clock, which moves through years where necessary. Package cron tests the meaning of
+// expressions.
 
 import (
 	"context"
@@ -24,7 +24,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// fires are the ids of all messages in queue, which is emptied.
+// fires drains queue and returns the IDs of its messages.
 func fires(t require.TestingT, b *bourse.Broker, queue string) (ids []string) {
 	for {
 		d, err := b.Get(ctx, queue)
@@ -42,7 +42,7 @@ func fires(t require.TestingT, b *bourse.Broker, queue string) (ids []string) {
 	}
 }
 
-// hours are the ids of the fires of "s" so many hours after 2030 began.
+// hours returns the IDs of the runs of "s" at the given hours after the start of 2030.
 func hours(ns ...int) (ids []string) {
 	for _, n := range ns {
 		ids = append(ids, "s@"+time.Date(2030, 1, 1, n, 0, 0, 0, time.UTC).Format(time.RFC3339))
@@ -102,7 +102,7 @@ func TestSemanticsScheduleFires(t *testing.T) {
 	require.EqualValues(t, 4, st.Fired)
 	require.Zero(t, st.Skipped+st.Unroutable)
 
-	// Redeclared: nothing changes. Deleted: nothing fires.
+	// Declaring the schedule again changes nothing, and after Delete it no longer runs.
 	require.NoError(t, b.Declare(ctx, s))
 	require.NoError(t, b.Check(s))
 	advance(t, b, clock, 30*time.Minute)
@@ -116,7 +116,7 @@ func TestSemanticsScheduleFires(t *testing.T) {
 	require.Zero(t, brokertest.Pending(clock))
 }
 
-// A year of three schedules in a zone with summer time: each fires exactly at its times.
+// Three schedules run for a year in a zone with daylight saving time, each exactly at its times.
 func TestSemanticsScheduleOverAYear(t *testing.T) {
 	clock := newClock()
 	zone, err := time.LoadLocation("America/New_York")
@@ -156,7 +156,7 @@ func TestSemanticsScheduleOverAYear(t *testing.T) {
 	}
 }
 
-// policies are what fires when five and a half hours pass without a broker, by the state of the schedule in hours.
+// policies lists for each CatchUp the runs, in hours, that are published after five and a half hours of downtime.
 var policies = []struct {
 	policy  bourse.CatchUp
 	late    time.Duration // after the fifth time that was missed
@@ -193,7 +193,7 @@ func TestSemanticsScheduleAfterADownTime(t *testing.T) {
 	}
 }
 
-// A clock that jumps ahead is a down time.
+// A clock that jumps ahead is treated like downtime.
 func TestSemanticsScheduleAfterAJump(t *testing.T) {
 	for _, row := range policies {
 		t.Run(fmt.Sprint(row.policy, row.late), func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestSemanticsScheduleAfterAJump(t *testing.T) {
 	}
 }
 
-// A year is missed by a schedule that makes up for all: the latest thousand come, and the rest is counted as far as it is.
+// A schedule with CatchUpAll misses a year. The latest thousand runs are published, and the others are counted up to a limit.
 func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 	patience.OnlyLong(t)
 	clock, dir := newClock(), t.TempDir()
@@ -226,7 +226,7 @@ func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 	require.EqualValues(t, 365*24-1000, schedule(t, b, "s").Skipped)
 }
 
-// A clock that is set back fires nothing twice: over a restart, or under a broker.
+// Setting the clock back repeats no run, whether the broker is open or restarts.
 func TestSemanticsScheduleSetBack(t *testing.T) {
 	clock, dir := newClock(), t.TempDir()
 	s := bourse.Schedule{Name: "s", Cron: "@hourly", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
@@ -245,7 +245,7 @@ func TestSemanticsScheduleSetBack(t *testing.T) {
 	require.Equal(t, hours(4), fires(t, b, "q"))
 }
 
-// A crash at any time fires nothing twice and forgets nothing.
+// A crash at any time neither repeats nor loses a run.
 func TestSemanticsScheduleOverCrashes(t *testing.T) {
 	clock, fs := newClock(), newHeldFS()
 	s := bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
@@ -265,7 +265,7 @@ func TestSemanticsScheduleOverCrashes(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// Fires that lead nowhere are counted, and the schedule goes on.
+// Unroutable runs are counted, and the schedule continues.
 func TestSemanticsScheduleUnroutable(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"},
@@ -288,7 +288,7 @@ func TestSemanticsScheduleUnroutable(t *testing.T) {
 	require.Zero(t, b.Stats().Unroutable, "which is of publishes")
 }
 
-// Where each queue has a log of its own, a fire reaches all of them, under the one id.
+// With a log for each queue, a run reaches all its queues under one ID.
 func TestSemanticsScheduleOverShards(t *testing.T) {
 	clock := newClock()
 	local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
@@ -321,7 +321,7 @@ func TestSemanticsScheduleToTransientQueues(t *testing.T) {
 	}
 }
 
-// A fire that finds no room is late, not lost.
+// A run that meets a full disk is late, but not lost.
 func TestSemanticsScheduleOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
@@ -346,8 +346,8 @@ func TestSemanticsScheduleOnAFullDisk(t *testing.T) {
 	})
 }
 
-// A queue without room makes a fire late, and the other queues still get it once: those that share its log with it, the
-// transient ones before.
+// A full queue delays a run, and the other queues still get it once: the transient queues at once, and those in the same log together with
+// the full queue.
 func TestSemanticsScheduleToAFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -384,7 +384,7 @@ func TestSemanticsScheduleToAFullQueue(t *testing.T) {
 	})
 }
 
-// With the system's clock a schedule fires at its times and asks for nothing in between.
+// With the system clock, a schedule runs at its times and does not poll in between.
 func TestSemanticsScheduleBySystemClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -412,7 +412,7 @@ func TestSemanticsScheduleBySystemClock(t *testing.T) {
 	})
 }
 
-// minutes are the ids of the fires of "s" so many minutes after start.
+// minutes returns the IDs of the runs of "s" at the given minutes after start.
 func minutes(start time.Time, ns ...int) (ids []string) {
 	for _, n := range ns {
 		ids = append(ids, "s@"+start.Add(time.Duration(n)*time.Minute).UTC().Format(time.RFC3339))
@@ -420,7 +420,7 @@ func minutes(start time.Time, ns ...int) (ids []string) {
 	return ids
 }
 
-// Other times begin with the change, the same go on; the message is the new one, and the counters stay.
+// Changed times count from the Update, and unchanged times continue. The message is the new one, and the counters stay.
 func TestSemanticsUpdateSchedule(t *testing.T) {
 	to := func(queue string) bourse.Message { return bourse.Message{RoutingKey: queue} }
 	for _, row := range []struct {
@@ -470,7 +470,7 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 	}
 }
 
-// A fire that was due before the change, and had no room, happens by the new definition; the times after it are the new ones.
+// A run that was due before the Update but blocked by a full queue publishes the new message. Later runs follow the new times.
 func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 	for _, row := range []struct {
 		name    string
@@ -510,8 +510,8 @@ func TestSemanticsUpdateScheduleThatIsDue(t *testing.T) {
 	}
 }
 
-// Of fires that wait for room in one queue when the change comes, the transient queue that has them already gets no second copy. With
-// CatchUpOne the second has taken the place of the first, which comes back with CatchUpAll.
+// Runs are blocked at one full queue when the Update comes. A transient queue that already has them gets no second copy. With CatchUpOne
+// the second run has replaced the first, which comes back with CatchUpAll.
 func TestSemanticsUpdateScheduleThatIsHalfDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -537,8 +537,8 @@ func TestSemanticsUpdateScheduleThatIsHalfDone(t *testing.T) {
 	})
 }
 
-// Where nobody knows its time zone any more, a schedule that exists waits and says why. When the zone is known again, to the same program
-// or to a later one, it catches up as its CatchUp says.
+// An existing schedule whose time zone is no longer known is suspended, and reports why. When this or a later program knows the zone again,
+// the schedule catches up by its CatchUp.
 func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 	const here = "BOURSE_TEST_ZONEINFO"
 	if os.Getenv(here) == "" { // package time reads ZONEINFO once, so this takes a process of its own

@@ -1,8 +1,8 @@
 package api_test
 
-// Goal: transient messages in durable queues. They never come to the log; consumers see them with the durable ones as one queue, under
-// one prefetch; every operation on the queue reaches them; they are gone with the broker. Method: what the log has written is counted, the
-// order of deliveries is compared with that of a sort, and many publishers and consumers run at once under one account of who holds what.
+// Goal: transient messages in a durable queue are never written to the log, and are gone with the broker. Consumers see them and the
+// durable messages as one queue under one prefetch, and every operation on the queue covers them. Method: the test counts the log's writes,
+// compares the order of deliveries with a sort, and tracks who holds which message while many publishers and consumers run concurrently.
 
 import (
 	"cmp"
@@ -86,7 +86,7 @@ func TestTransientMessageIsGone(t *testing.T) {
 	}
 }
 
-// Both kinds come in the order of level and arrival, whatever the prefetch, and never more of them than that are out.
+// Both kinds are delivered by level and arrival, whatever the prefetch, and together never exceed the prefetch.
 func TestTransientMessageMerged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := newClock()
@@ -154,7 +154,7 @@ func TestTransientMessageMerged(t *testing.T) {
 	})
 }
 
-// A subscription that holds durable messages when the first transient one comes counts them.
+// Durable deliveries that are unacked when the first transient message arrives count against the prefetch.
 func TestTransientMessageJoins(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	s := consume(t, b, "q", 3)
@@ -205,7 +205,7 @@ func TestTransientMessageGoesToWhoIsFree(t *testing.T) {
 	require.ElementsMatch(t, []string{"x", "y"}, bodies([]*bourse.Delivery{next(t, busy), next(t, free)}))
 }
 
-// One that has come to a consumer already is given back as soon as that takes a durable one.
+// A transient message that a consumer has prefetched is requeued as soon as that consumer takes a durable one.
 func TestTransientMessageIsGivenBack(t *testing.T) {
 	inProcessOnly(t, "the server takes the durable message before Next does")
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
@@ -217,7 +217,7 @@ func TestTransientMessageIsGivenBack(t *testing.T) {
 	require.Equal(t, "m", string(next(t, consume(t, b, "q", 1)).Body))
 }
 
-// What a consumer holds comes back when it goes: to its place, without a failure.
+// When a consumer leaves, its unacked messages are requeued at their positions without a failure.
 func TestTransientMessageComesBack(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute, MaxRetries: 1})
@@ -244,7 +244,7 @@ func TestTransientMessageComesBack(t *testing.T) {
 	require.Equal(t, uint64(1), stats(t, b, "q").TimedOut)
 }
 
-// Time passes for them as for others.
+// Timers apply to transient messages as to others.
 func TestTransientMessageTimes(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "dead"}, bourse.Queue{Name: "q"},
@@ -335,7 +335,7 @@ func TestTransientMessagePause(t *testing.T) {
 	}
 }
 
-// A changed definition holds for them too.
+// An Update applies to transient messages too.
 func TestTransientMessageUpdate(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxRetries: 5, AckDeadline: time.Hour})
@@ -353,7 +353,7 @@ func TestTransientMessageUpdate(t *testing.T) {
 	require.False(t, next(t, s).Transient)
 }
 
-// An inbox that a queue got later does not know what is in memory, and says so.
+// An inbox that was added later refuses the transient messages that are already in the queue.
 func TestTransientMessageInbox(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	sendWith(t, b, "q", "m", inMemory)
@@ -366,7 +366,7 @@ func TestTransientMessageInbox(t *testing.T) {
 	require.NoError(t, d.Ack())
 }
 
-// Where something holds for all messages together they are stored as durable ones.
+// If a setting spans all messages of the queue, transient messages are stored durably.
 func TestTransientMessageStored(t *testing.T) {
 	for name, c := range map[string]struct {
 		queue bourse.Queue
@@ -425,7 +425,7 @@ func TestTransientMessageDelete(t *testing.T) {
 	require.Equal(t, 1, transientOverlays(b))
 }
 
-// A message that ended together with a publish makes room as any other does.
+// AckAndPublish frees room in the prefetch like any other ack.
 func TestTransientMessageAckAndPublish(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "to"})
 	s := consume(t, b, "q", 1)
@@ -440,7 +440,7 @@ func TestTransientMessageAckAndPublish(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "to"))
 }
 
-// What waits for a handler for most of its deadline goes back, of both kinds.
+// Prefetched messages of both kinds are requeued if they wait for a handler for most of their deadline.
 func TestTransientMessageWaits(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
@@ -513,7 +513,7 @@ func TestTransientMessageFanOut(t *testing.T) {
 	require.Equal(t, []int{2, 1, 2}, []int{stats(t, b, "d").Transient, stats(t, b, "l").Ready, stats(t, b, "t").Ready})
 }
 
-// Who loses the leadership of a queue loses its transient messages: another leader does not have them.
+// A node that loses the leadership of a queue loses its transient messages, since the new leader does not have them.
 func TestTransientMessageLeader(t *testing.T) {
 	inProcessOnly(t, "a client hears of the end of its consumer a moment later")
 	e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}
@@ -532,7 +532,7 @@ func TestTransientMessageLeader(t *testing.T) {
 	require.Equal(t, []string{"n"}, drain(t, b, "q"))
 }
 
-// Many at once: each message is done once, and no subscription holds more than its prefetch.
+// With many concurrent consumers, each message is processed once, and no subscription exceeds its prefetch.
 func TestTransientMessageTogether(t *testing.T) {
 	const publishers, each, consumers, prefetch = 4, 500, 3, 3
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Priorities: 2, MaxRetries: bourse.NoLimit})
@@ -550,7 +550,7 @@ func TestTransientMessageTogether(t *testing.T) {
 		group.Go(func() {
 			var held []*bourse.Delivery
 			for n := 0; ; n++ {
-				// Half the time it takes as much as it may hold.
+				// Half of the time the consumer takes its whole prefetch.
 				if len(held) < prefetch && (n%2 == 0 || len(held) == 0) {
 					d, err := s.Next(bounded)
 					if errors.Is(err, bourse.ErrClosed) {
@@ -617,7 +617,7 @@ func TestTransientMessageTogether(t *testing.T) {
 	}
 }
 
-// A subscription that Work has stopped takes no more, whether it had a part in the transient part then or not.
+// A subscription that Work has stopped gets no more messages, whether or not it was attached to the overlay at that time.
 func TestTransientMessageStopped(t *testing.T) {
 	inProcessOnly(t, "it reaches into the consumer")
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})

@@ -39,7 +39,7 @@ func readyInShards(t *testing.T, b *bourse.Broker, queue string) (ready []int) {
 	return ready
 }
 
-// Where a key goes is a format: another hash would break the order of keys with messages in the queue.
+// The mapping of keys to shards is a format: another hash would break the order of the keys that have messages in the queue.
 func TestShardsSurvive(t *testing.T) {
 	for name, engine := range map[string]func(bourse.Engine) bourse.Engine{
 		"one log": func(e bourse.Engine) bourse.Engine { return e }, "a log for each queue": brokertest.PerQueue,
@@ -158,7 +158,7 @@ func TestShardsByOneName(t *testing.T) {
 	require.Equal(t, []any{"q", uint64(40), uint64(20)}, []any{a.Name, a.Enqueued, a.Acked})
 }
 
-// A message without group and id is where its generated id would send it. So it comes back to that shard.
+// A message without a group or an ID goes to the shard of its generated ID, so it returns to that shard when it is republished.
 func TestShardsKeepAGeneratedID(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Shards: 4})
 	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, 200)))
@@ -173,7 +173,7 @@ func TestShardsKeepAGeneratedID(t *testing.T) {
 	require.Equal(t, before, readyInShards(t, b, "q"))
 }
 
-// Of one id in several shards, Status shows a message before an outcome, and else the newest.
+// If several shards know an ID, Status prefers a queued message to an outcome, and otherwise the newest.
 func TestShardsStatusOfOneIDInMany(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Shards: 3, Status: bourse.StatusMemory{Window: time.Hour}})
@@ -198,7 +198,7 @@ func TestShardsStatusOfOneIDInMany(t *testing.T) {
 	is(bourse.JobDone)
 }
 
-// Dead letters that lead back to the queue go round no more than those of an ordinary one.
+// Dead-letter cycles are detected as in an ordinary queue.
 func TestShardsDetectACycle(t *testing.T) {
 	clock := newClock()
 	q := bourse.Queue{Name: "q", Shards: 2, TTL: time.Second, DeadLetter: bourse.DeadLetter{RoutingKey: "q"}}

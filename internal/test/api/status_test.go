@@ -22,8 +22,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: Status has the right times, and what it or Abort has said holds after a power cut. Method: a clock that the test moves, and a disk
-// in memory that loses all that was not synced. Package jobtest has the cases that need neither.
+// Goal: Status reports correct times, and the results of Status and Abort hold after a power cut. Method: a test clock, and an in-memory
+// disk that loses all data that was not fsynced. Package jobtest has the cases that need neither.
 
 var tracking = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}, Retry: bourse.Backoff{Min: time.Minute}}
 

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: who consumes without Next, or wants to stop without losing a moment's work, learns what it needs to know and nothing fails for it.
-// Method: each way in which a subscription or a Work ends, in synctest bubbles, and what became of each message.
+// Goal: a consumer learns when its subscription ends even without calling Next, and can stop gracefully without losing work or causing
+// failures. Method: in synctest bubbles, subscriptions and Works end in every way, and the test checks the fate of each message.
 
 import (
 	"context"
@@ -112,7 +112,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// A Next that waits returns, and what lies behind an unreadable message of a batch goes back too.
+// Drain wakes a blocked Next, and also requeues the messages behind an unreadable one in a batch.
 func TestDrainEndsWhoWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -219,8 +219,8 @@ func TestStartWork(t *testing.T) {
 	require.ErrorIs(t, w.Err(), bourse.ErrQueueGone)
 }
 
-// A handler that stops since its Work was told to has not failed, whatever error says so. Another consumer has the message at once, though
-// a second handler still uses its grace.
+// A handler that stops because its Work is stopping has not failed, whichever error reports that. Another consumer gets the message at
+// once, although a second handler is still within its grace period.
 func TestHandlersThatStopWithTheirWork(t *testing.T) {
 	reason := errors.New("deploy")
 	canceled := func(stop context.Context) error { return stop.Err() }
@@ -289,10 +289,10 @@ func TestHandlersThatStopWithTheirWork(t *testing.T) {
 	}
 }
 
-// Goal: what two callers do in the same moment ends as the log orders it. Method: an engine that holds one proposal
-// back while something else overtakes it, so that the moment is met every time.
+// Goal: the order in the log decides a race between two calls. Method: an engine blocks one proposal while another overtakes it, so that
+// the race occurs every time.
 
-// overtaking opens a broker of which hold holds the proposal after the next skip ones, until release.
+// overtaking opens a broker in which hold lets skip proposals pass, and blocks the next until release.
 func overtaking(t *testing.T, clock bourse.Clock, ds ...bourse.Declaration) (b *bourse.Broker, hold func(skip int) (release func())) {
 	t.Helper()
 	var mu sync.Mutex
@@ -326,7 +326,7 @@ func overtaking(t *testing.T, clock bourse.Clock, ds ...bourse.Declaration) (b *
 	}
 }
 
-// A queue that is deleted between routing and the log is routed around.
+// If a queue is deleted between routing and the log, the message is routed again.
 func TestDeletedUnderPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, hold := overtaking(t, nil, bourse.Exchange{Name: "e", Kind: bourse.Fanout, Alternate: "spare"},
@@ -351,7 +351,7 @@ func TestDeletedUnderPublish(t *testing.T) {
 	})
 }
 
-// So is the queue of a dead-letter exchange.
+// The same holds for the target of a dead letter.
 func TestDeletedUnderMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, hold := overtaking(t, nil, bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Queue{Name: "grave"},
@@ -374,7 +374,7 @@ func TestDeletedUnderMove(t *testing.T) {
 	})
 }
 
-// An ack that the deadline overtakes is told so if it waits, and does no harm to the next loan.
+// If the ack deadline overtakes an ack, AckSync reports that, and the late ack does not affect the redelivery.
 func TestDeadlineOvertakesAck(t *testing.T) {
 	for _, sync := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -423,8 +423,8 @@ func TestDueBeforeTick(t *testing.T) {
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
-// Goal: a paused queue hands out nothing, by whatever way a message may go, until it is resumed; and that is durable. Method: each
-// thing that would deliver is done on a paused queue. internal/machine/testdata/scripts/pause.txt has the rules command by command.
+// Goal: a paused queue delivers nothing by any path until it is resumed, and the pause is durable. Method: each call that would cause a
+// delivery is made on a paused queue. internal/machine/testdata/scripts/pause.txt has the rules command by command.
 
 func TestPauseStopsDeliveries(t *testing.T) {
 	clock := newClock()
@@ -464,7 +464,7 @@ func TestPauseStopsDeliveries(t *testing.T) {
 	}
 }
 
-// Paused is paused after a restart and after a crash, and resumed likewise.
+// Pause and Resume both survive a restart and a crash.
 func TestPauseIsDurable(t *testing.T) {
 	noLeaks(t)
 	fs := new(storage.MemFS)
@@ -505,7 +505,7 @@ func TestPauseIsDurable(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// A message that may not wait expires at a paused queue, and what expires in time does so.
+// Messages expire in a paused queue, both with NoWait and with a TTL.
 func TestPauseLetsExpire(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
@@ -521,9 +521,9 @@ func TestPauseLetsExpire(t *testing.T) {
 	nothing(t, b, clock, s)
 }
 
-// A read error is dealt with where messages come and go: no lock may be taken there in another order than elsewhere, or broker and
-// consumer wait for each other one day. With the tag invariants each order is checked, whether they meet or not. Every other read of the
-// log fails here, for all who read messages, and none of them is lost.
+// Read errors are handled on the delivery path, which must keep the lock order, or broker and consumer could deadlock. With the tag
+// invariants the order is checked even if no deadlock occurs. Every other read of the log fails here, for every kind of reader, and no
+// message is lost.
 func TestReadErrorsUnderTraffic(t *testing.T) {
 	defer invariant.WatchLocks()()
 	synctest.Test(t, func(t *testing.T) {
@@ -608,8 +608,8 @@ func TestReadErrorsUnderTraffic(t *testing.T) {
 	})
 }
 
-// Goal: a broker at rest writes nothing. Method: queues of many kinds, with messages that wait and consumers that have nothing to do; the
-// clock is moved by hand through a day, and what reaches the file system and the log is counted.
+// Goal: an idle broker writes nothing. Method: queues of many kinds have backlogs and idle consumers. The test clock moves through a day,
+// and the test counts what reaches the file system and the log.
 
 func TestRestWritesNothing(t *testing.T) {
 	noLeaks(t)
@@ -647,7 +647,7 @@ func TestRestWritesNothing(t *testing.T) {
 	patience.Until(t, func() bool { return stats(t, b, "worked").Consumers == 1 })
 	barrier(t, b, clock)
 
-	// What a look costs in the log, which is an empty Declare, ordered behind all that was proposed before.
+	// Measure the log's cost of one check, which is an empty Declare that is ordered after all earlier proposals.
 	look := func() (records int64) {
 		records = int64(b.Stats().Storage.Records)
 		require.NoError(t, b.Declare(ctx))
@@ -661,8 +661,8 @@ func TestRestWritesNothing(t *testing.T) {
 		}
 		settled(func() int { return int(changes.Load()) })
 	}
-	// The last calls of a look may come late, and one look may take a call more than another: so the calls are counted between
-	// looks, and the quietest hour of a day counts. What a broker does by itself, it does in each.
+	// The last file operations of a check may come late, and their number may vary by one. So they are counted between checks, and the
+	// quietest hour of the day counts. Periodic work of the broker would show in every hour.
 	wasRecords, least := int64(b.Stats().Storage.Records), int64(math.MaxInt64)
 	for range 24 {
 		was := changes.Load()
@@ -673,7 +673,7 @@ func TestRestWritesNothing(t *testing.T) {
 	require.Equal(t, records, int64(b.Stats().Storage.Records)-wasRecords, "records in a day of rest, and of a look")
 	require.Zero(t, least, "calls that write, in an hour of rest")
 
-	// What is due costs what it takes, once.
+	// A timer that becomes due is written once.
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "soon", Delay: 30 * time.Minute}))
 	wasRecords = int64(b.Stats().Storage.Records)
 	pass(time.Hour)

@@ -1,10 +1,9 @@
 package api_test
 
-// Goal: everything that waits for time waits on the broker's clock and happens at the very instant that is
-// promised, no earlier and no later. Method: the same promises twice. In a synctest bubble the system clock is
-// virtual, so sleeping to one nanosecond before an instant, and to the instant, is exact and costs nothing; that
-// the bubble's time moves at all shows that every goroutine of the broker is blocked for good and none polls. With
-// a clock moved by hand the bubble is not needed, and a broker whose clock stands still does nothing.
+// Goal: every timer follows the broker's clock, and fires exactly at the promised instant. Method: each case runs twice. In a synctest
+// bubble the system clock is virtual, so sleeping to one nanosecond before an instant, and then to that instant, is exact and free. That
+// the bubble's time moves at all shows that no goroutine of the broker polls. The second run uses a test clock, and shows that a broker
+// whose clock stands still does nothing.
 
 import (
 	"context"
@@ -26,10 +25,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// passing moves the time of a broker and lets everything happen that is due by then.
+// passing advances the time of a broker, and fires all timers that are due by then.
 type passing func(d time.Duration)
 
-// bothClocks runs test with the system's clock in a bubble and with one moved by hand.
+// bothClocks runs test with the system clock in a bubble, and with a test clock.
 func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing)) {
 	t.Run("system", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -152,7 +151,7 @@ func TestTimeDelays(t *testing.T) {
 	})
 }
 
-// What comes back from a delay stands at its old place.
+// A message whose delay ends takes its position by arrival.
 func TestTimeDelayedAreEarly(t *testing.T) {
 	bothClocks(t, bourse.Queue{Name: "q", Priorities: 2}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "1", "2", "3")
@@ -196,7 +195,7 @@ func TestTimeWorkTimeout(t *testing.T) {
 		})
 }
 
-// A handler whose ctx ends with the grace has a second to return. Only one that does not is reported.
+// A handler whose context ends with the grace period has a second to return. Only a handler that takes longer is reported.
 func TestTimeWorkGrace(t *testing.T) {
 	for name, deaf := range map[string]bool{"heeds its ctx": false, "is deaf": true} {
 		t.Run(name, func(t *testing.T) {
@@ -352,7 +351,7 @@ func TestTimeSetBack(t *testing.T) {
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
-// Delays go on over a restart by the time that has passed meanwhile.
+// Downtime counts towards a delay.
 func TestTimeOverRestart(t *testing.T) {
 	clock, dir := newClock(), t.TempDir()
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
@@ -372,8 +371,8 @@ func TestTimeOverRestart(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
 }
 
-// Goal: with AutoExtend a handler may run as long as Timeout says, whatever the deadline, and not longer; one that is fast
-// costs nothing. Method: handlers that run for hours of a bubble's or of a hand clock's time, and the counters of queue and log.
+// Goal: with AutoExtend, a handler may run exactly as long as Timeout allows, whatever the ack deadline, and a fast handler costs nothing.
+// Method: handlers run for hours of virtual time, and the test checks the counters of the queue and the log.
 
 // inBubble works on "q", with a deadline of three minutes, in a bubble. The handler ends the Work by calling end.
 func inBubble(t *testing.T, opts bourse.WorkOptions, bodies []string, h func(t *testing.T, b *bourse.Broker, ctx context.Context,
@@ -433,7 +432,7 @@ func TestAutoExtendEndsWithTimeout(t *testing.T) {
 	require.Equal(t, []uint64{1, 2, 1}, []uint64{q.Acked, q.Failed, q.TimedOut})
 }
 
-// The loan of a handler that does not end with its ctx is over within one deadline.
+// The delivery of a handler that ignores the end of its context fails within one ack deadline.
 func TestAutoExtendLosesTheDeaf(t *testing.T) {
 	inBubble(t, bourse.WorkOptions{Timeout: time.Hour}, []string{"a"}, func(t *testing.T, b *bourse.Broker, ctx context.Context,
 		d *bourse.Delivery, end func()) error {
@@ -469,7 +468,7 @@ func TestAutoExtendDefault(t *testing.T) {
 	})
 }
 
-// What the handler extends itself is not cut, and goes on from there.
+// AutoExtend does not shorten a deadline that the handler has extended, and resumes from there.
 func TestAutoExtendAfterExtend(t *testing.T) {
 	q := inBubble(t, bourse.WorkOptions{}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, _ context.Context, d *bourse.Delivery,
 		end func()) error {
@@ -487,7 +486,7 @@ func TestAutoExtendAfterExtend(t *testing.T) {
 	require.Equal(t, []uint64{1, 0}, []uint64{q.Acked, q.TimedOut})
 }
 
-// What waits for a handler is extended too, however long.
+// Prefetched messages are extended too, however long they wait for a handler.
 func TestAutoExtendOfWhatWaits(t *testing.T) {
 	var started []string
 	q := inBubble(t, bourse.WorkOptions{Prefetch: 3}, []string{"a", "b", "c"}, func(t *testing.T, b *bourse.Broker, _ context.Context,
@@ -505,7 +504,7 @@ func TestAutoExtendOfWhatWaits(t *testing.T) {
 	require.Equal(t, []uint64{3, 3, 0}, []uint64{q.Acked, q.Delivered, q.TimedOut})
 }
 
-// All handlers of a Work share one timer, and one that returns within a third of the deadline leaves nothing in the log.
+// All handlers of a Work share one timer. A handler that returns within a third of the deadline causes no extension in the log.
 func TestAutoExtendIsCheap(t *testing.T) {
 	const n = 8
 	run := func(t *testing.T, auto bool) (timers int, records uint64) {
@@ -547,14 +546,14 @@ func TestAutoExtendIsCheap(t *testing.T) {
 	require.Equal(t, records, same)
 }
 
-// barrierless lets others run, without a command in the log.
+// barrierless lets other goroutines run, without adding a command to the log.
 func barrierless(t *testing.T, b *bourse.Broker) {
 	t.Helper()
 	require.NoError(t, b.Check())
 	runtime.Gosched()
 }
 
-// crammedLog has no room for what does not give some back.
+// crammedLog refuses every proposal that does not free space.
 type crammedLog struct {
 	engine.Log
 	full *atomic.Bool
@@ -577,7 +576,7 @@ func (e *crammedEngine) Open(ctx context.Context, shard uint64, m engine.Machine
 	return crammedLog{log, &e.full}, err
 }
 
-// An extension that finds the disk full is tried again before the loan ends.
+// An extension that finds the disk full is retried before the ack deadline.
 func TestAutoExtendOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
@@ -606,7 +605,7 @@ func TestAutoExtendOnAFullDisk(t *testing.T) {
 	})
 }
 
-// A Work that stops goes on extending what still runs, until its grace is over.
+// A Work that is stopping keeps extending its running jobs until its grace period is over.
 func TestAutoExtendInTheGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -626,7 +625,7 @@ func TestAutoExtendInTheGrace(t *testing.T) {
 	})
 }
 
-// In the last second of a Work too, so that a handler that does not heed its ctx costs its message no retry.
+// Extensions continue in the last second of a Work too, so a handler that ignores its context costs its message no retry.
 func TestAutoExtendToTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -646,7 +645,7 @@ func TestAutoExtendToTheEnd(t *testing.T) {
 	})
 }
 
-// An Update changes the deadline under a Work, which looks as often as the new one asks.
+// If an Update changes the ack deadline, a running Work adapts the interval of its extensions.
 func TestAutoExtendFollowsAnUpdate(t *testing.T) {
 	for _, deadline := range []time.Duration{time.Minute, 5 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -678,7 +677,7 @@ func TestAutoExtendFollowsAnUpdate(t *testing.T) {
 	}
 }
 
-// Calls on thousands of deliveries go in steps, and are done when they return. A crash finds the same steps in the log.
+// Calls that affect thousands of deliveries run in steps, and are complete when they return. Recovery replays the same steps.
 func TestLargePrefetchGoesInSteps(t *testing.T) {
 	const n = 5000
 	clock, fs := bourse.NewTestClock(time.Now()), new(storage.MemFS)
@@ -708,7 +707,7 @@ func TestLargePrefetchGoesInSteps(t *testing.T) {
 	require.EqualValues(t, 1, stats(t, open(t, bourse.Options{Clock: clock, Engine: onFS(t, crashed(fs))}), "q").Ready)
 }
 
-// More messages expire at once than a command can end. No consumer gets one of the rest.
+// More messages expire at once than one command can remove. None of the remaining ones is delivered.
 func TestManyExpiredAreNotDelivered(t *testing.T) {
 	clock := &silentTimers{bourse.NewTestClock(time.Now())}
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})

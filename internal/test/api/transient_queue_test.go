@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: a transient queue does what any queue does, no message in it comes to the log, and nothing of it survives its broker. Method: the
-// same steps on both kinds where they must not differ, records of the log counted where nothing may be written, restarts and crashes.
+// Goal: a transient queue behaves like any queue, but none of its messages is written to the log, and nothing of it survives its broker.
+// Method: the same steps on both kinds of queue, counts of the log's records, restarts and crashes.
 
 import (
 	"bytes"
@@ -51,7 +51,7 @@ func TestTransientWritesNothing(t *testing.T) {
 	require.Equal(t, []uint64{100, 125, 100}, []uint64{q.Enqueued, q.Delivered, q.Acked})
 }
 
-// A queue for the answer to one request must not cost syncs of the disk: not when it is declared and bound, nor when it ends.
+// A reply queue for one request must cause no fsync when it is declared, bound or deleted.
 func TestTransientQueueNeedsNoSync(t *testing.T) {
 	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "durable"}, bourse.Exchange{Name: "topic", Kind: bourse.Topic})
 	barrier(t, b, nil)
@@ -83,7 +83,7 @@ func TestTransientQueueNeedsNoSync(t *testing.T) {
 	require.Greater(t, b.Stats().Storage.Syncs, before, "a durable queue was bound without a sync")
 }
 
-// The queue for one request costs about the same beside those of thousands of others. Bytes allocated stand for the work.
+// A reply queue costs about the same beside thousands of others. The test measures the work in allocated bytes.
 func TestTransientQueueBesideMany(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("the assertions go over all queues")
@@ -204,7 +204,7 @@ func TestTransientIsGone(t *testing.T) {
 	}
 }
 
-// Dead letters go from one kind to the other, and to both.
+// Dead letters move from durable to transient queues, the other way, and to both kinds at once.
 func TestTransientDeadLetters(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "dead", Kind: bourse.Topic},
 		bourse.Queue{
@@ -254,7 +254,7 @@ func TestTransientUpdate(t *testing.T) {
 	require.Error(t, b.Update(ctx, bourse.Queue{Name: "q"}))
 }
 
-// Publishers and consumers of several transient queues at once, while queues come and go: each message is seen once.
+// Each message is delivered once while publishers and consumers use several transient queues, and queues are declared and deleted.
 func TestTransientConcurrent(t *testing.T) {
 	const queues, each = 4, 2000
 	b := open(t, bourse.Options{})
@@ -314,12 +314,12 @@ func TestTransientBatchOrder(t *testing.T) {
 	require.Equal(t, []string{"c", "e", "f"}, drain(t, b, "d"))
 }
 
-// Goal: a message of a transient queue is what was published, though the memory of those before it is used again at once.
-// Method: publishers and consumers at the same time, bodies of all sizes that say themselves what they must be, some messages that
-// come back, loans that are taken away while their consumer reads; with the race detector, memory that is written to too early
-// is a race.
+// Goal: a message of a transient queue stays intact although the memory of earlier messages is reused at once. Method: concurrent
+// publishers and consumers, self-checking bodies of all sizes, some requeues, and deliveries that end while their consumer reads them. The
+// race detector reports memory that is reused too early.
 
-// patterned is a body that begins with n and goes on with bytes that follow from it, up to twice what a slab is used for.
+// patterned returns a body that begins with n and continues with bytes derived from n. Its size is up to twice the largest that goes into a
+// slab.
 func patterned(n int) []byte {
 	body := fmt.Appendf(nil, "%d ", n)
 	return append(body, bytes.Repeat([]byte{byte(n)}, n*37%8000)...)

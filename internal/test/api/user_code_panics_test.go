@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: whatever code of the user does where the broker calls it, the program goes on, the job has failed, and the log tells which one
-// and where. Method: errors, codecs, filters and contexts that panic in each method that they have, or end their goroutine.
+// Goal: whatever user code does when the broker calls it, the program continues, the job fails, and the log says which job and where.
+// Method: errors, codecs, filters and contexts that panic in each of their methods, or end their goroutine.
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// failure is what every Go programmer writes once: a handler returns a nil one as an error, which is not nil.
+// failure reproduces a common mistake: a handler returns a nil *failure, which is a non-nil error.
 type failure struct{ code int }
 
 func (f *failure) Error() string { return fmt.Sprint("code ", f.code) }
@@ -74,7 +74,7 @@ func (l *logbook) Write(p []byte) (int, error) {
 	return l.all.Write(p)
 }
 
-// lines are those that have all of the words. Read them when the broker has been closed.
+// lines returns the lines that contain all the words. Call it after the broker is closed.
 func (l *logbook) lines(words ...string) (found []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,7 +154,7 @@ func TestErrorsOfHandlersThatPanic(t *testing.T) {
 	}
 }
 
-// hostileContext is one of the user's own type, whose methods panic once it has ended.
+// hostileContext is a context of a user's own type, whose methods panic once it has ended.
 type hostileContext struct {
 	context.Context
 	over chan struct{}
@@ -200,7 +200,7 @@ func TestWorkWithAContextThatPanics(t *testing.T) {
 	})
 }
 
-// A filter that panics keeps back the message that it was asked about, and no other.
+// If a filter panics, only the message that it was called for stays behind.
 func TestFiltersThatPanic(t *testing.T) {
 	var log logbook
 	b, err := bourse.NewBroker(ctx, bourse.Options{Logger: log.logger()})
@@ -239,7 +239,7 @@ func TestFiltersThatPanic(t *testing.T) {
 	require.Len(t, log.lines("level=ERROR", "the change of an Edit panicked", "id=3", "user_code_panics_test.go"), 1)
 }
 
-// hook is a context that ends when Done is asked for, which calls done first, as Err calls err.
+// hook is a context that ends when Done is called. Done first calls done, and Err first calls err.
 type hook struct {
 	context.Context
 	done, err func()
@@ -249,7 +249,7 @@ func (c hook) Done() <-chan struct{} { c.done(); return brokertest.Ended }
 
 func (c hook) Err() error { c.err(); return c.Context.Err() }
 
-// A call whose context panics while it waits leaves nothing behind: no consumer, no loan, no place in the line of publishers.
+// A call whose context panics while it waits leaves nothing behind: no consumer, no unacked delivery and no blocked publish.
 func TestContextsThatPanicInACall(t *testing.T) {
 	for name, call := range map[string]func(ctx context.Context, b *bourse.Broker) error{
 		"Subscribe": func(ctx context.Context, b *bourse.Broker) error {
@@ -294,7 +294,7 @@ func TestContextsThatPanicInACall(t *testing.T) {
 	}
 }
 
-// A context may ask the broker whatever it likes, also when a Backup gives up that waits for its moment.
+// A context may call the broker, even while a Backup that waits for its snapshot gives up.
 func TestBackupAsksItsContextUnderNoLock(t *testing.T) {
 	fs := newHeldFS()
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
@@ -311,7 +311,7 @@ func TestBackupAsksItsContextUnderNoLock(t *testing.T) {
 	require.Equal(t, 0, stats(t, b, "q").Unacked)
 }
 
-// A transaction whose context panics while it waits for others leaves no place taken.
+// A transaction whose context panics while it is blocked releases its slots.
 func TestAtomicWithAContextThatPanics(t *testing.T) {
 	fs := newHeldFS()
 	b := open(t, bourse.Options{Engine: onFS(t, fs), MaxPending: 1}, bourse.Queue{Name: "q"})

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// browseRefusals adds the rows, for a broker in which queue q, of ten levels, has two messages on loan and message 3 ready.
+// browseRefusals adds the rows, for a broker in which queue q, with ten levels, has two unacked messages and message 3 ready.
 func browseRefusals(b *bourse.Broker, row func(name string, is error, call func() error, says ...string) *refusal) {
 	invalid := bourse.ErrInvalid
 	browse := func(name string, is error, queue string, opts bourse.BrowseOptions, says ...string) {

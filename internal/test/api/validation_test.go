@@ -1,9 +1,8 @@
 package api_test
 
-// Goal: every input that a caller can get wrong is refused with the error that the documentation names, the text
-// says what and where, and nothing has changed. Method: one table. Before and after each row the topology and the
-// statistics are compared, and rows that need no look at the queues must not even reach the log. What stands
-// at a limit is in the table of what is accepted.
+// Goal: every invalid input is refused with the documented error, whose text says what is wrong and where, and nothing changes. Method: one
+// table. The topology and the statistics are compared before and after each row, and rows that do not depend on the state of queues must
+// not even reach the log. Values exactly at a limit are in the table of accepted inputs.
 
 import (
 	"context"
@@ -31,7 +30,7 @@ type refusal struct {
 
 func long(n int) string { return strings.Repeat("x", n) }
 
-// badNames are names that nothing may have, with what the error says of them.
+// badNames are invalid names, each with the text of its error.
 var badNames = []struct{ what, name, says string }{
 	{"too long", long(256), "256 bytes"},
 	{"endless", long(1 << 20), "1048576 bytes"},
@@ -103,7 +102,7 @@ func TestRefusals(t *testing.T) {
 				row("update to "+name, is, func() error { return b.Update(ctx, d) }, says...)
 			}
 		}
-		// A good declaration before and behind shows all or none.
+		// Valid declarations before and after the invalid one show that the call is atomic.
 		return row("declare "+name, is, func() error {
 			return b.Declare(ctx, bourse.Exchange{Name: "before"}, d, bourse.Exchange{Name: "behind"})
 		}, says...)
@@ -331,7 +330,7 @@ func TestRefusals(t *testing.T) {
 	publish("a header that is nil", invalid, bourse.Message{RoutingKey: "q", Headers: map[string]any{"h": nil}}, "Message.Headers",
 		`"h" is nil`)
 
-	// What exists already, with other settings.
+	// Declarations that exist with other settings.
 	redeclare := func(field string, change func(*bourse.Queue)) {
 		d := base[4].(bourse.Queue)
 		change(&d)
@@ -488,7 +487,7 @@ func TestRefusals(t *testing.T) {
 	row("a batch of none", invalid, func() error { _, err := s.NextBatch(ctx, 0); return err }, "limit", "0", `"q"`)
 	row("a batch of less than none", invalid, func() error { _, err := s.NextBatch(ctx, -1); return err }, "limit")
 
-	// Verdicts on an open loan.
+	// Settling an unacked delivery.
 	for _, d := range []time.Duration{-1, bourse.MaxDelay + 1} {
 		row(fmt.Sprint("nack after ", d), invalid, func() error { return lent.NackAfter(d) }, "pause", d.String(), `1 of "q"`)
 		row(fmt.Sprint("release after ", d), invalid, func() error { return lent.Release(d) }, "after", d.String(), `1 of "q"`)
@@ -516,7 +515,7 @@ func TestRefusals(t *testing.T) {
 	t.Logf("%d refusals", len(rows))
 }
 
-// checkRefusals runs the rows; none may leave a trace in b.
+// checkRefusals runs the rows, and checks that none changes b.
 func checkRefusals(t *testing.T, b *bourse.Broker, rows []refusal) {
 	t.Helper()
 	for _, r := range rows {
@@ -540,7 +539,7 @@ func checkRefusals(t *testing.T, b *bourse.Broker, rows []refusal) {
 	}
 }
 
-// What stands at a limit is accepted, and comes back as it was.
+// Values exactly at a limit are accepted, and read back unchanged.
 func TestLimitsAccepted(t *testing.T) {
 	b := open(t, bourse.Options{MaxBodyBytes: 1000, MaxQueues: 3, MaxBindings: 2},
 		bourse.Exchange{Name: long(255)}, bourse.Queue{Name: long(255), Priorities: 256, MaxRetries: math.MaxInt32,
@@ -685,7 +684,7 @@ func TestVerdictEdges(t *testing.T) {
 	require.ErrorIs(t, auto.AckUpTo(0), bourse.ErrAutoAck)
 	require.NoError(t, auto.Close())
 
-	// A queue that is deleted, and declared again, does not know what was lent before.
+	// A queue that is deleted and declared again does not know the deliveries of the old queue.
 	send(t, b, "gone", "old")
 	g := consume(t, b, "gone", 10)
 	old := next(t, g)
@@ -704,7 +703,7 @@ func TestVerdictEdges(t *testing.T) {
 	require.Equal(t, []any{"new", uint64(1), 1}, []any{string(fresh.Body), fresh.Tag, fresh.Deliveries})
 }
 
-// What no binding wants and is not mandatory is confirmed, counted, and stored nowhere.
+// An unroutable message that is not mandatory is confirmed, counted and dropped.
 func TestUnroutableIsCounted(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "e"}, bourse.Queue{Name: "q"})
 	before := b.Stats()

@@ -1,7 +1,7 @@
 package api_test
 
-// Goal: a handler's result becomes the verdict that is documented, whatever it does, and a Work ends as it
-// says: drained, in time, or late. Method: handlers that do the worst, in synctest bubbles where time matters.
+// Goal: a handler's result settles its delivery as documented, whatever the handler does, and a Work stops as documented: drained, in time
+// or late. Method: misbehaving handlers, in synctest bubbles where time matters.
 
 import (
 	"context"
@@ -93,8 +93,8 @@ func TestHandlerResults(t *testing.T) {
 	}
 }
 
-// Extend prolongs, or shortens, the ctx of the handler with the loan. WorkOptions.Timeout ends it all the same, and so does a
-// loan that was over before Extend came into the log.
+// Extend moves the deadline of the handler's context together with the ack deadline. The context still ends at WorkOptions.Timeout, or if
+// the delivery had ended before Extend reached the log.
 func TestExtendMovesTheHandlersContext(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout, after, by time.Duration // Extend(by) after a while, once
@@ -131,7 +131,7 @@ func TestExtendMovesTheHandlersContext(t *testing.T) {
 	}
 }
 
-// A handler that looks at its ctx for the first time after its end finds what it would have been told.
+// A handler that first checks its context after that has ended gets the same error as one that was watching.
 func TestHandlersContextAskedLate(t *testing.T) {
 	for name, c := range map[string]struct {
 		wait  time.Duration // before the handler looks
@@ -177,7 +177,7 @@ func TestHandlersContextAskedLate(t *testing.T) {
 	}
 }
 
-// One that never looked at its ctx, and kept it, finds that it is over.
+// A context that its handler never checked, but kept, has ended afterwards.
 func TestHandlersContextKept(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
@@ -188,7 +188,7 @@ func TestHandlersContextKept(t *testing.T) {
 	require.Equal(t, context.Canceled, context.Cause(kept))
 }
 
-// The loan ended in the log before Extend came there. Extend cannot say so, but the ctx ends.
+// The delivery ended in the log before Extend got there. Extend cannot report that, but the context ends.
 func TestExtendTooLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newHeldFS()
@@ -271,7 +271,7 @@ func TestWorkConcurrency(t *testing.T) {
 	})
 }
 
-// Shutdown lets handlers that run finish, takes nothing more, and gives back what waited.
+// Shutdown lets running handlers finish, takes no more deliveries, and requeues the prefetched ones.
 func TestShutdownDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -329,8 +329,8 @@ func TestShutdownGivesUp(t *testing.T) {
 	})
 }
 
-// When the broker is closed, the ctx of a handler that runs has ended, and its error is no failure: whoever opens the directory next
-// hands the message out again.
+// Close cancels the context of a running handler, whose error is then no failure. The next broker on the directory delivers the message
+// again.
 func TestCloseStopsHandlers(t *testing.T) {
 	for name, closing := range map[string]func(t *testing.T, b *bourse.Broker){
 		"Close": func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Close()) },
@@ -374,7 +374,7 @@ func TestCloseStopsHandlers(t *testing.T) {
 	}
 }
 
-// A subscription that ends by itself takes the loans with it, so handlers are told at once, also if none waits for a delivery.
+// A subscription that ends by itself ends its deliveries, so its handlers are cancelled at once, even if none is waiting for a delivery.
 func TestHandlersEndWithTheSubscription(t *testing.T) {
 	for name, c := range map[string]struct {
 		end  func(b *bourse.Broker, e *leadEngine) error
@@ -428,7 +428,7 @@ func TestHandlersEndWithTheSubscription(t *testing.T) {
 	}
 }
 
-// A signal that comes while the program starts ends a Work as one that comes later does.
+// A signal during start-up ends a Work just as a later one does.
 func TestWorkWithAnEndedContext(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
@@ -443,7 +443,7 @@ func TestWorkWithAnEndedContext(t *testing.T) {
 	require.NoError(t, b.Work(ended, "q", never, bourse.WorkOptions{}))
 }
 
-// A handler runs on a goroutine of its Work, and its ctx has none.
+// A handler runs on a goroutine of its Work, and its context needs no goroutine.
 func TestHandlersTakeOneGoroutineEach(t *testing.T) {
 	const n = 1000
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
@@ -540,7 +540,7 @@ func TestNextBatch(t *testing.T) {
 	require.Equal(t, []int{0, 25}, []int{q.Ready + q.Unacked, int(q.Acked)})
 }
 
-// AckUpTo settles exactly what was handed over up to its tag, whatever was settled in between.
+// AckUpTo acks exactly the deliveries that were returned up to its tag, whatever was settled in between.
 func TestAckUpToIsExact(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "1", "2", "3", "4", "5", "6")
@@ -563,7 +563,7 @@ func TestAckUpToIsExact(t *testing.T) {
 	require.Equal(t, "6", string(next(t, s).Body))
 }
 
-// What is lent goes to the one with the least, and round among equals.
+// A delivery goes to the consumer with the fewest unacked messages, and round-robin among equals.
 func TestDispatchIsFair(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	var subs []*bourse.Subscription
@@ -594,7 +594,7 @@ func TestDispatchIsFair(t *testing.T) {
 	require.True(t, slices.Equal(want, rest), "%v", rest)
 }
 
-// A Work that stops keeps what its handlers work on, and nobody waits for the rest until they are done.
+// A Work that is stopping keeps the running jobs, and requeues the others without waiting for its handlers.
 func TestWorkGivesBackAtOnce(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	stop, end := context.WithCancel(ctx)
@@ -628,9 +628,9 @@ func TestWorkGivesBackAtOnce(t *testing.T) {
 	require.EqualValues(t, 7, stats(t, b, "q").Acked)
 }
 
-// Goal and method as for TestPoisonTakesOnePlace. Each of the other jobs computes for a while, so that what is scarce is the processor,
-// of which a place has its share. A round is so many of them through one broker, behind a poison and without, in turn and in changing
-// order; the figure is the median of the ratios of the rates. -poison.least makes the benchmark fail below a ratio.
+// Goal and method as for TestPoisonTakesOneHandler. Each of the other jobs computes for a while, so that the CPU is the bottleneck and each
+// handler has its share. A round runs a fixed number of jobs through one broker, with and without a poison job, in alternating order. The
+// result is the median ratio of the throughputs. -poison.least makes the benchmark fail below a ratio.
 
 var poisonLeast = flag.Float64("poison.least", 0, "fail if a poison leaves the other jobs less than this share of their rate; 0: never")
 
@@ -640,7 +640,7 @@ const (
 	poisonPlaces = 40
 )
 
-// compute is what an other job does: some 50 microseconds of it.
+// compute is the work of a healthy job, which takes about 50 microseconds.
 func compute() uint64 {
 	x := uint64(1)
 	for range 50_000 {
@@ -699,7 +699,7 @@ func BenchmarkPoison(b *testing.B) {
 	}
 }
 
-// poisonedRound is how long so many other jobs take.
+// poisonedRound returns how long the given number of healthy jobs take.
 func poisonedRound(b *testing.B, broker *bourse.Broker, p place, round int, poison bool, fail poison) (took time.Duration) {
 	if poison {
 		send(b, broker, "q", "poison")

@@ -28,12 +28,12 @@ import (
 
 const modulePath = "github.com/boursemq/bourse"
 
-// pureFolders hold what has no I/O, clock, goroutine or randomness: what it computes must be equal on every replica and after every
-// restart.
+// pureFolders are the packages without I/O, clocks, goroutines or randomness. They must compute the same results on every replica and after
+// every restart.
 var pureFolders = []string{"internal/machine", "internal/machine/backlog", "internal/model", "internal/route", "internal/topology"}
 
-// pureImports is all that pure files may import. The list is closed because a ban would
-// have to know every package with a clock, a lock or a random seed (hash/maphash has one).
+// pureImports lists everything that pure files may import. It is an allow list because a deny list would have to know every package with a
+// clock, a lock or a random seed (hash/maphash has one).
 var pureImports = []string{
 	"bytes", "cmp", "container/list", "crypto/sha256", "encoding/binary", "encoding/hex",
 	"errors", "fmt", "hash/crc32", "hash/fnv", "io", "iter", "maps", "math",
@@ -47,18 +47,17 @@ var pureImports = []string{
 	modulePath + "/internal/invariant",
 }
 
-// pureTime is what pure files may use of package time: a length of time, never a point in it.
+// pureTime lists the names of package time that pure files may use: durations, but no points in time.
 var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"}
 
-// calendarFiles may hold a time.Time, and make one from the numbers in a command: it is a
-// value type of headers, a field of declarations and a part of the history of the dead, and
-// it names the run of a schedule. None of them asks what time it is: time.Now is as closed to them as to the others.
+// calendarFiles may hold a time.Time, and build one from the numbers in a command. Times occur as header values, in declarations, in the
+// history of dead letters and in the IDs of scheduled runs. These files still may not call time.Now.
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
 	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadroute.go",
 }
 
-// Modules by who may use them. linkedModules is all that a program with a broker links.
+// linkedModules are the only modules that a program with a broker links. Tests may also use testModules.
 var (
 	linkedModules = []string{"github.com/google/btree", "github.com/klauspost/compress", "github.com/robfig/cron/v3"}
 	testModules   = []string{"github.com/stretchr/testify", "pgregory.net/rapid", "github.com/anishathalye/porcupine", "go.uber.org/goleak"}
@@ -242,8 +241,7 @@ var otherTestPackages = []string{
 	"replicate/internal/faults", "replicate/internal/simnet", "replicate/internal/bubble",
 }
 
-// Calls that have one home each, so that tests can put a clock and a disk of
-// their own in their place.
+// These calls are confined to one package each, so that tests can substitute their own clock and disk.
 var (
 	clockCalls = []string{"Now", "Sleep", "After", "NewTimer", "AfterFunc", "Tick", "NewTicker", "Since", "Until"}
 	fileCalls  = []string{
@@ -280,7 +278,7 @@ func (s *source) under(folders ...string) bool {
 	return slices.ContainsFunc(folders, func(f string) bool { return strings.HasPrefix(s.path, f+"/") })
 }
 
-// at makes a finding of a place in s.
+// at formats a finding at a position in s.
 func (s *source) at(pos token.Pos, format string, args ...any) string {
 	return s.line(s.fset.Position(pos).Line, format, args...)
 }
@@ -310,7 +308,7 @@ func (s *source) selectors(f func(pkg, name string, pos token.Pos)) {
 	})
 }
 
-// rule finds what breaks it in a file.
+// rule is a named check that returns its findings for one file.
 type rule struct {
 	name  string
 	check func(*source) []string
@@ -456,14 +454,14 @@ func exportData(t *testing.T, packages ...string) (lookup importer.Lookup, files
 	t.Helper()
 	exports := map[string]string{}
 	for _, l := range goList(t, append([]string{"-export", "-deps"}, packages...)...) {
-		// dependencies come first
+		// Dependencies come first, so the last entry is the last requested package.
 		exports[l.ImportPath] = l.Export
 		files = l.GoFiles
 	}
 	return func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) }, files
 }
 
-// typeCheckPure gives types to the pure files.
+// typeCheckPure adds type information to the pure files.
 func typeCheckPure(t *testing.T, files []*source) {
 	t.Helper()
 	for _, folder := range pureFolders {
@@ -480,7 +478,7 @@ func typeCheckPure(t *testing.T, files []*source) {
 	}
 }
 
-// typeCheck gives types to the files of one package.
+// typeCheck adds type information to the files of one package.
 func typeCheck(pkg []*source, lookup importer.Lookup) error {
 	fset := token.NewFileSet() // one for all of them, as go/types asks
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}

@@ -1,7 +1,7 @@
 package architecture_test
 
-// Goal: each rule of architecture_test.go finds what it is for, and nothing else. Method: sources
-// with one planted violation each, and ones that only look like it.
+// Goal: each rule finds the violations that it is meant for, and nothing else. Method: sources with one planted violation each, and sources
+// that only resemble a violation.
 
 import (
 	"path"
@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// planted is a small source, and a part of the one finding that the rule must make in it;
-// clean if there is to be none. A source without a package clause gets one.
+// planted lists small sources. want is a part of the one finding that the rule must report, or clean if it must report none. A source
+// without a package clause gets one.
 var planted = []struct{ rule, path, text, want string }{
 	{"imports", "broker.go", `import "github.com/lni/dragonboat/v4"`, ". may not import github.com/lni/dragonboat/v4"},
 	{"imports", "broker.go", `import "github.com/boursemq/bourse/replicate"`, ". may not import"},
@@ -195,7 +195,7 @@ func TestArchitectureCatches(t *testing.T) {
 	}
 }
 
-// An untyped pure file must not pass for one without a range over a map.
+// A pure file without type information must fail the check of map order, since its ranges cannot be checked.
 func TestArchitectureNeedsTypes(t *testing.T) {
 	s, err := newSource("internal/machine/queue.go", "package machine")
 	if err != nil {

@@ -1,6 +1,6 @@
 package architecture_test
 
-// The rules of architecture_test.go: each function returns what in a file breaks its rule.
+// This file has the rules. Each function returns the violations of its rule in one file.
 
 import (
 	"go/ast"
@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// checkImports holds the import directions.
+// checkImports enforces the import directions of layout.
 func checkImports(s *source) (found []string) {
 	folder, ok := s.dir(), false
 	for f := folder; ; f = path.Dir(f) {
@@ -41,7 +41,7 @@ func checkImports(s *source) (found []string) {
 		foreign := local == p
 		allowed := func(list []string) bool {
 			return slices.ContainsFunc(list, func(a string) bool {
-				// A package of the root's internal/ is always named itself, since those below it are other layers.
+				// An entry for a package in internal/ does not cover the packages below it, since those are separate layers.
 				below := strings.HasPrefix(local, a+"/") && a != "." && !strings.HasPrefix(a, "internal/")
 				return local == a || below || a == "*" && foreign || a == "./..." && !foreign
 			})
@@ -64,8 +64,8 @@ func checkImports(s *source) (found []string) {
 	return found
 }
 
-// checkBackend keeps the API and the pool on their side of package backend. Only the files that open a broker or a directory know what is
-// behind it, and none holds the state of a machine.
+// checkBackend makes the API and the handler pool reach queues only through package backend. Only the files that open a broker or a
+// directory may name its implementation, and none may hold the state of a state machine.
 func checkBackend(s *source) (found []string) {
 	if s.isTest() || s.dir() != "." && !s.under("internal/pool", "internal/backend") {
 		return nil
@@ -127,8 +127,8 @@ func checkPure(s *source) (found []string) {
 	return found
 }
 
-// checkMapOrder keeps the order of a map, which is random, out of pure files. A map is gone
-// through by slices.Sorted(maps.Keys(m)), or by a slice that is sorted in the next statement.
+// checkMapOrder keeps the random iteration order of maps out of pure files. They must iterate over slices.Sorted(maps.Keys(m)), or collect
+// the keys into a slice and sort it in the next statement.
 func checkMapOrder(s *source) (found []string) {
 	if !s.isPure() {
 		return nil
@@ -228,9 +228,8 @@ func hasMap(t types.Type) bool {
 	return ok
 }
 
-// checkClock keeps the system clock behind the Clock interface. The programs that are not
-// the library are free, and so are replicate, whose Raft library reads the clock anyway, and
-// logging and remote: how long a log handler or the network may take is no affair of the broker's time.
+// checkClock keeps the system clock behind the Clock interface. Programs are exempt, and so is replicate, whose Raft library reads the
+// clock anyway. So are logging and remote, whose timeouts for log handlers and the network must follow real time.
 func checkClock(s *source) (found []string) {
 	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "internal/cli", "replicate", "internal/logging", "remote") {
 		return nil
@@ -272,9 +271,9 @@ func checkFileCalls(s *source) (found []string) {
 	return found
 }
 
-// checkRandomness keeps math/rand to code that prints its seed.
+// checkRandomness confines math/rand to code that prints its seed.
 func checkRandomness(s *source) (found []string) {
-	// A client spreads its reconnects.
+	// A client adds jitter to its reconnects.
 	if s.isTestCode() || s.under("bench", "internal/test/sim", "remote/internal/client") {
 		return nil
 	}
