@@ -46,8 +46,8 @@ REMOTE_TESTS  = ^Test(Semantics|Active|Length|TTL|Delay|Poison|DeadLetterToAQueu
 # The race detector leaves these out, which would take most of its time. The first work on one goroutine, or on some that share nothing. The
 # others try with many clocks and damaged files what is tried anyway. So it is with whole packages: theirs is one goroutine, or a process.
 RACE_ALONE  = Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
-RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
-RACE_FILES  = Repair.*|BackupOfDamage
+RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverRuns)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
+RACE_FILES  = Repair.*|BackupOfCorruption
 RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
 RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|model|topology|test/(architecture|sim)|wire|zones))(/|$$)
 

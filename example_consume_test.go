@@ -25,7 +25,7 @@ func ExampleBroker_Subscribe() {
 	check(err)
 	fmt.Printf("%d: %s, n=%v\n", d.Tag, d.Body, d.Headers["n"])
 	check(d.Ack())
-	fmt.Println(errors.Is(d.Ack(), bourse.ErrUnknownDelivery)) // the first verdict counts
+	fmt.Println(errors.Is(d.Ack(), bourse.ErrUnknownDelivery)) // a delivery is settled only once
 	// Output:
 	// 1: a, n=1
 	// true
@@ -330,11 +330,11 @@ func ExampleDelivery_Extend() {
 	check(d.Extend(time.Hour))
 	clock.Advance(50 * time.Minute)
 	fmt.Println("left:", d.Deadline().Sub(clock.Now()))
-	fmt.Println("its verdict counts:", d.AckSync(ctx) == nil)
+	fmt.Println("its ack counts:", d.AckSync(ctx) == nil)
 	// Output:
 	// left: 1m0s
 	// left: 10m0s
-	// its verdict counts: true
+	// its ack counts: true
 }
 
 // When the context of a Work ends, running jobs have the Grace period to finish. Jobs that have not started wait for the next Work, and

@@ -255,7 +255,7 @@ func ExampleBroker_Compact() {
 
 // This program repairs a corrupt directory, reports the lost messages, and continues without them.
 func ExampleRepair() {
-	dir := damagedDir()
+	dir := corruptDir()
 	defer os.RemoveAll(dir)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	if errors.Is(err, bourse.ErrStorage) { // no backup is newer than what is left here
@@ -274,8 +274,8 @@ func ExampleRepair() {
 	// 2 messages are whole, the old files are in damaged-1
 }
 
-// damagedDir returns the directory of a killed process, in which the body of one message is corrupt.
-func damagedDir() string {
+// corruptDir returns the directory of a killed process, in which the body of one message is corrupt.
+func corruptDir() string {
 	of, err := os.MkdirTemp("", "bourse")
 	check(err)
 	defer os.RemoveAll(of)

@@ -127,7 +127,7 @@ func ExampleOverflow_block() {
 	confirm := b.PublishAsync(ctx, job) // waits in the background
 	d, err := b.Get(ctx, "jobs")
 	check(err)
-	check(d.AckSync(ctx)) // a message on loan takes no room: the other one has come in by now
+	check(d.AckSync(ctx)) // an unacked message takes no room, so the blocked message is stored by now
 	fmt.Printf("%s, %v\n", d.Body, confirm.Wait(ctx))
 	// Output:
 	// true true
@@ -314,7 +314,7 @@ func ExampleDelivery_NackAfter() {
 	defer b.Close()
 	check(b.Declare(ctx, bourse.Queue{Name: "calls", Retry: bourse.Backoff{Min: time.Second}}))
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "calls", Body: []byte("call Ada")}))
-	for _, verdict := range []func(*bourse.Delivery) error{
+	for _, settle := range []func(*bourse.Delivery) error{
 		func(d *bourse.Delivery) error { return d.NackAfter(20 * time.Minute) }, // "after lunch, please"
 		(*bourse.Delivery).Nack, // no answer
 		(*bourse.Delivery).Ack,
@@ -325,7 +325,7 @@ func ExampleDelivery_NackAfter() {
 		}
 		check(err)
 		fmt.Printf("%s: %s, after %d failures\n", clock.Elapsed(), d.Body, d.Failures)
-		check(verdict(d))
+		check(settle(d))
 	}
 	// Output:
 	// 0s: call Ada, after 0 failures

@@ -84,7 +84,7 @@ func TestBlockPublish(t *testing.T) {
 }
 
 // Delivering a message makes room, since unacked messages do not count.
-func TestBlockUntilLent(t *testing.T) {
+func TestBlockUntilDelivered(t *testing.T) {
 	blocking(t, func(t *testing.T, b *bourse.Broker) {
 		done := waits(t, b, 1, func() error { return publish(b, "q", "c") })
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
@@ -437,7 +437,7 @@ func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
 	}
 	log.hangs.Store(false)
-	require.NoError(t, d.AckSync(ctx), "the loan goes on")
+	require.NoError(t, d.AckSync(ctx), "the delivery is still unsettled")
 	d, err = b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.Equal(t, "two", string(d.Body))

@@ -103,7 +103,7 @@ func TestBackupUnderLoad(t *testing.T) {
 
 // Whichever byte of the log is corrupt, Backup either fails with the name of the file or writes intact data. Corruption in a message that
 // is no longer needed does not prevent a backup.
-func TestBackupOfDamage(t *testing.T) {
+func TestBackupOfCorruption(t *testing.T) {
 	disk := new(storage.MemFS)
 	stored(t, disk, bourse.Queue{Name: "q"}, "gone", "broken", "third")
 	b := open(t, bourse.Options{Engine: onFS(t, disk)})
@@ -147,10 +147,10 @@ func TestBackupOfDamage(t *testing.T) {
 			out.Reset()
 			if err := b.Backup(ctx, &out); err != nil {
 				noticed++
-				var damage *storage.CorruptError
-				require.ErrorAs(t, err, &damage)
-				require.Equal(t, filepath.Join("data", name), damage.File)
-				require.LessOrEqual(t, damage.Offset, i)
+				var corrupt *storage.CorruptError
+				require.ErrorAs(t, err, &corrupt)
+				require.Equal(t, filepath.Join("data", name), corrupt.File)
+				require.LessOrEqual(t, corrupt.Offset, i)
 				requireNoRestore(t, out.Bytes())
 			} else {
 				harmless++
@@ -179,8 +179,8 @@ func TestBackupOfDamage(t *testing.T) {
 func requireNoRestore(t *testing.T, backup []byte) {
 	t.Helper()
 	files := new(storage.MemFS)
-	var damage *storage.BackupError
-	require.ErrorAs(t, storage.Restore(files, "data", bytes.NewReader(backup)), &damage)
+	var corrupt *storage.BackupError
+	require.ErrorAs(t, storage.Restore(files, "data", bytes.NewReader(backup)), &corrupt)
 	requireNoLog(t, files, "a backup that failed")
 }
 
@@ -268,14 +268,14 @@ func requireNoLog(t *testing.T, files *storage.MemFS, what string) {
 	require.ErrorIs(t, err, bourse.ErrForeignDir, "%s: it left %v", what, names)
 }
 
-func TestRestoreDamaged(t *testing.T) {
+func TestRestoreCorrupt(t *testing.T) {
 	_, backup := backedUp(t)
 	try := func(what string, b []byte) {
 		t.Helper()
 		files := new(storage.MemFS)
 		err := storage.Restore(files, "data", bytes.NewReader(b))
-		var damaged *storage.BackupError
-		if !errors.As(err, &damaged) && !errors.Is(err, storage.ErrForeign) {
+		var corrupt *storage.BackupError
+		if !errors.As(err, &corrupt) && !errors.Is(err, storage.ErrForeign) {
 			t.Errorf("%s: %v", what, err)
 		}
 		requireNoLog(t, files, what)

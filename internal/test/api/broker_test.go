@@ -241,12 +241,12 @@ func TestParkedStays(t *testing.T) {
 	require.Equal(t, "a", string(d.Body))
 }
 
-func TestRestartKeepsWhatIsTold(t *testing.T) {
+func TestRestartKeepsWhatIsConfirmed(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Exchange{Name: "e", Kind: bourse.Topic}, bourse.Queue{Name: "q",
 		Priorities: 5},
 		bourse.Binding{Exchange: "e", Queue: "q", Key: "a.*"})
-	for _, body := range []string{"lent", "failed", "released", "never"} {
+	for _, body := range []string{"delivered", "failed", "released", "never"} {
 		require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e", RoutingKey: "a.b", Body: []byte(body),
 			Headers: map[string]any{"h": 1.5}}))
 	}
@@ -272,7 +272,7 @@ func TestRestartKeepsWhatIsTold(t *testing.T) {
 	for _, want := range []struct {
 		body                 string
 		deliveries, failures int
-	}{{"lent", 2, 0}, {"failed", 3, 1}, {"released", 3, 0}, {"never", 1, 0}} {
+	}{{"delivered", 2, 0}, {"failed", 3, 1}, {"released", 3, 0}, {"never", 1, 0}} {
 		d := next(t, s)
 		require.Equal(t, want.body, string(d.Body))
 		require.Equal(t, want.failures, d.Failures, want.body)

@@ -76,7 +76,7 @@ func TestClockWrongBefore(t *testing.T) {
 			dir, wrong, right := t.TempDir(), newClock(), newClock()
 			wrong.Set(wrong.Now().Add(row.wrong))
 			b := open(t, bourse.Options{Dir: dir, Clock: wrong}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "ttl"},
-				bourse.Queue{Name: "loans", AckDeadline: time.Hour}, bourse.Queue{Name: "fires"},
+				bourse.Queue{Name: "slow", AckDeadline: time.Hour}, bourse.Queue{Name: "fires"},
 				bourse.Queue{Name: "rate", Rate: bourse.Rate{Deliveries: 1, Per: time.Hour}},
 				bourse.Schedule{Name: "hourly", Cron: "@hourly", Message: bourse.Message{RoutingKey: "fires"}})
 			advance(t, b, wrong, 90*time.Minute)
@@ -94,15 +94,15 @@ func TestClockWrongBefore(t *testing.T) {
 			}
 			advance(t, b, right, 0)
 			drain(t, b, "fires") // of the present hour, if that was due
-			send(t, b, "loans", "a")
-			d := mustGet(t, b, "loans")
+			send(t, b, "slow", "a")
+			d := mustGet(t, b, "slow")
 			require.Equal(t, right.Now().UTC(), d.EnqueuedAt.UTC())
 			require.Equal(t, right.Now().Add(time.Hour).UTC(), d.Deadline().UTC())
 			advance(t, b, right, time.Hour-1)
 			require.Equal(t, 1, holdsBack(t, b, "rate"))
-			require.Equal(t, []int{1, 0, 1}, []int{stats(t, b, "q").Delayed, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
+			require.Equal(t, []int{1, 0, 1}, []int{stats(t, b, "q").Delayed, int(stats(t, b, "slow").TimedOut), stats(t, b, "ttl").Ready})
 			advance(t, b, right, 1)
-			require.Equal(t, []int{1, 1, 1}, []int{stats(t, b, "q").Ready, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
+			require.Equal(t, []int{1, 1, 1}, []int{stats(t, b, "q").Ready, int(stats(t, b, "slow").TimedOut), stats(t, b, "ttl").Ready})
 			require.Zero(t, holdsBack(t, b, "rate"))
 			require.Equal(t, []string{"hourly@2030-01-01T01:00:00Z"}, fires(t, b, "fires"))
 			advance(t, b, right, 23*time.Hour-1)
@@ -135,7 +135,7 @@ func TestClockCorrected(t *testing.T) {
 					opts.Dir = ""
 				}
 				b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "time"}, bourse.Queue{Name: "ttl"},
-					bourse.Queue{Name: "loans", AckDeadline: 3 * time.Hour}, bourse.Queue{Name: "cron"}, bourse.Queue{Name: "every"},
+					bourse.Queue{Name: "slow", AckDeadline: 3 * time.Hour}, bourse.Queue{Name: "cron"}, bourse.Queue{Name: "every"},
 					bourse.Queue{Name: "rate", Rate: bourse.Rate{Deliveries: 1, Per: 3 * time.Hour}},
 					bourse.Queue{Name: "dedup", Dedup: bourse.Dedup{Window: 3 * time.Hour}},
 					bourse.Queue{Name: "leased", Expires: 3 * time.Hour},
@@ -177,9 +177,9 @@ func TestClockCorrected(t *testing.T) {
 				if end == "closed after" {
 					again()
 				}
-				send(t, b, "loans", "a")
-				loan := mustGet(t, b, "loans")
-				require.Equal(t, clock.Now().Add(3*time.Hour).UTC(), loan.Deadline().UTC())
+				send(t, b, "slow", "a")
+				delivery := mustGet(t, b, "slow")
+				require.Equal(t, clock.Now().Add(3*time.Hour).UTC(), delivery.Deadline().UTC())
 				// The runs that the correction made late or missed are over. From here on, each hour has its regular run.
 				drain(t, b, "cron")
 				clock.pass(t, b, 3*time.Hour-15*time.Second-1)
@@ -205,7 +205,7 @@ func TestClockCorrected(t *testing.T) {
 					require.False(t, there)
 				}
 				clock.pass(t, b, 15*time.Second)
-				require.EqualValues(t, 1, stats(t, b, "loans").TimedOut)
+				require.EqualValues(t, 1, stats(t, b, "slow").TimedOut)
 				require.Zero(t, told(), "it was told once")
 			})
 		}
@@ -265,7 +265,7 @@ func holdsBack(t *testing.T, b *bourse.Broker, queue string) int {
 
 // A run is not repeated when the clock is set back a little, but is repeated if the clock was far off. An hourly schedule runs for each
 // hour that elapses.
-func TestClockSetBackOverFires(t *testing.T) {
+func TestClockSetBackOverRuns(t *testing.T) {
 	for _, row := range []struct {
 		by            time.Duration
 		daily, hourly []int // from when the clock is set, by hours of the first day and of the second

@@ -203,7 +203,7 @@ func TestBubblesShareNothing(t *testing.T) {
 
 // Close detached the consumers one by one, so the messages that one requeued were delivered to the next. Each such delivery made a message
 // look redelivered.
-func TestCloseLendsNothing(t *testing.T) {
+func TestCloseDeliversNothing(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
 	for _, body := range []string{"1", "2", "3", "4"} {
@@ -225,14 +225,14 @@ func TestCloseLendsNothing(t *testing.T) {
 func TestCrashCountsWithOwnEngine(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
-	send(t, b, "q", "lent", "waiting")
+	send(t, b, "q", "delivered", "waiting")
 	next(t, consume(t, b, "q", 1))
 
 	b = open(t, bourse.Options{Engine: onFS(t, crashed(fs))})
 	require.EqualValues(t, 1, stats(t, b, "q").Failed)
 	s := consume(t, b, "q", 2)
 	d := next(t, s)
-	require.Equal(t, "lent", string(d.Body))
+	require.Equal(t, "delivered", string(d.Body))
 	require.Equal(t, []int{2, 1}, []int{d.Deliveries, d.Failures})
 	require.True(t, d.Redelivered())
 	d = next(t, s)
@@ -507,10 +507,10 @@ func TestGivingUpLeavesNoConsumer(t *testing.T) {
 		},
 	}
 	for _, c := range []struct {
-		call   string
-		queue  bourse.Queue
-		warm   bool // a Get before: its consumer is there already
-		loaned int  // times that the messages were lent, at most
+		call       string
+		queue      bourse.Queue
+		warm       bool // a Get before: its consumer is there already
+		deliveries int  // times that the messages were delivered, at most
 	}{
 		{"Subscribe", bourse.Queue{}, false, 2},
 		{"Subscribe", bourse.Queue{SingleActiveConsumer: true}, false, 2},
@@ -557,7 +557,7 @@ func TestGivingUpLeavesNoConsumer(t *testing.T) {
 					d := next(t, s)
 					require.Equal(t, body, string(d.Body))
 					require.Zero(t, d.Failures)
-					require.LessOrEqual(t, d.Deliveries, c.loaned)
+					require.LessOrEqual(t, d.Deliveries, c.deliveries)
 					require.NoError(t, d.Ack())
 				}
 				require.NoError(t, b.Close())
@@ -570,21 +570,21 @@ func TestGivingUpLeavesNoConsumer(t *testing.T) {
 // delivery was checked and before the log has it, until the call that ends the subscription has got as far as it can. Then many settlements
 // race with ends of all kinds, on the unmodified local engine.
 
-// turnpike blocks the first proposal after stop, until open is called.
-type turnpike struct {
+// proposalGate blocks the first proposal after stop, until open is called.
+type proposalGate struct {
 	armed atomic.Bool
 	open  chan struct{}
 }
 
-func (p *turnpike) pass() {
+func (p *proposalGate) pass() {
 	if p.armed.CompareAndSwap(true, false) {
 		<-p.open
 	}
 }
 
-func TestVerdictsBeforeAnEnd(t *testing.T) {
+func TestSettlementsBeforeAnEnd(t *testing.T) {
 	const body = "a"
-	verdicts := map[string]struct {
+	settlements := map[string]struct {
 		give func(s *bourse.Subscription, d *bourse.Delivery) error
 		want string // what is in the queue after it, with failures, and in the parking queue
 	}{
@@ -601,11 +601,11 @@ func TestVerdictsBeforeAnEnd(t *testing.T) {
 		"Broker.Close": func(b *bourse.Broker, _ *bourse.Subscription) error { return b.Close() },
 		"Shutdown":     func(b *bourse.Broker, _ *bourse.Subscription) error { return b.Shutdown(ctx) },
 	}
-	for verdict, c := range verdicts {
+	for how, c := range settlements {
 		for end, stop := range ends {
-			t.Run(verdict+" and "+end, func(t *testing.T) {
+			t.Run(how+" and "+end, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					fs, pike := new(storage.MemFS), &turnpike{open: make(chan struct{})}
+					fs, pike := new(storage.MemFS), &proposalGate{open: make(chan struct{})}
 					b, err := bourse.NewBroker(ctx, bourse.Options{Engine: &hookedEngine{onFS(t, fs), pike.pass, func() {}}})
 					require.NoError(t, err)
 					require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
@@ -622,7 +622,7 @@ func TestVerdictsBeforeAnEnd(t *testing.T) {
 						pike.armed.Store(true)
 						go func() { given <- c.give(s, d) }()
 					}
-					synctest.Wait() // the verdict is held
+					synctest.Wait() // the settlement is blocked
 					require.False(t, pike.armed.Load())
 					ended := make(chan error, 1)
 					go func() { ended <- stop(b, s) }()

@@ -62,8 +62,8 @@ func TestCompressEveryWay(t *testing.T) {
 		fs := new(storage.MemFS)
 		b := openCompressing(t, fs, how)
 		require.NoError(t, b.Declare(ctx,
-			bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"},
-			bourse.Binding{Exchange: "dead", Queue: "graves"},
+			bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "dlq"},
+			bourse.Binding{Exchange: "dead", Queue: "dlq"},
 			bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "q"},
 			bourse.Binding{Exchange: "all", Queue: "other"},
 			bourse.Binding{Exchange: "all", Queue: "memory"},
@@ -106,13 +106,13 @@ func TestCompressEveryWay(t *testing.T) {
 			require.Equal(t, bodies[k], d.Body)
 			require.NoError(t, d.Reject("for the test"))
 		}
-		patience.Until(t, func() bool { return len(browseWhole(t, b, "graves")) == 3 })
-		graves := browseWhole(t, b, "graves")
-		require.Equal(t, []bool{i == 0, false, i == 0}, keptCompressed(t, b, "graves"))
-		require.NoError(t, b.Edit(ctx, graves[1].Locator, func(m *bourse.Message) error { m.Body = sample.Text(3000); return nil }))
-		require.Equal(t, []bool{i == 0, i == 0, i == 0}, keptCompressed(t, b, "graves"))
+		patience.Until(t, func() bool { return len(browseWhole(t, b, "dlq")) == 3 })
+		dlq := browseWhole(t, b, "dlq")
+		require.Equal(t, []bool{i == 0, false, i == 0}, keptCompressed(t, b, "dlq"))
+		require.NoError(t, b.Edit(ctx, dlq[1].Locator, func(m *bourse.Message) error { m.Body = sample.Text(3000); return nil }))
+		require.Equal(t, []bool{i == 0, i == 0, i == 0}, keptCompressed(t, b, "dlq"))
 
-		done, err := b.Replay(ctx, "graves", bourse.ReplayOptions{})
+		done, err := b.Replay(ctx, "dlq", bourse.ReplayOptions{})
 		require.NoError(t, err)
 		require.Equal(t, 3, done.Moved)
 		require.Equal(t, []bool{i == 0, i == 0, i == 0}, keptCompressed(t, b, "q")[4:])
@@ -162,7 +162,7 @@ func TestCompressedMovesAsItIs(t *testing.T) {
 }
 
 // A message with a corrupt compressed block is unreadable, and the others are unaffected.
-func TestCompressedDamaged(t *testing.T) {
+func TestCompressedCorrupt(t *testing.T) {
 	ctx := context.Background()
 	b := openCompressing(t, new(storage.MemFS), bourse.CompressAuto)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))

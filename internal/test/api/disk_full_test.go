@@ -15,12 +15,12 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-type crowdedFS struct {
+type fullFS struct {
 	storage.FS
 	full atomic.Bool
 }
 
-func (c *crowdedFS) Free(string) (int64, error) {
+func (c *fullFS) Free(string) (int64, error) {
 	if c.full.Load() {
 		return 0, nil
 	}
@@ -28,7 +28,7 @@ func (c *crowdedFS) Free(string) (int64, error) {
 }
 
 func TestProgramStartsOnFullDisk(t *testing.T) {
-	fs, clock := &crowdedFS{FS: new(storage.MemFS)}, newClock()
+	fs, clock := &fullFS{FS: new(storage.MemFS)}, newClock()
 	start := func() *bourse.Broker {
 		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 64 << 10})
 		require.NoError(t, err)

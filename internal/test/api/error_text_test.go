@@ -105,7 +105,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 		require.Positive(t, failing(t, ctx, inbox))
 	}
 	prefixed(t, "a batch", b.PublishBatch(ctx, []bourse.Message{{Exchange: "none"}, {RoutingKey: "q"}}))
-	prefixed(t, "a bundle", b.PublishAtomic(ctx, []bourse.Message{{Exchange: "none"}, {RoutingKey: "q"}}))
+	prefixed(t, "a transaction", b.PublishAtomic(ctx, []bourse.Message{{Exchange: "none"}, {RoutingKey: "q"}}))
 	prefixed(t, "ack and publish", d.AckAndPublish(ctx, bourse.Message{Exchange: "none"}))
 	prefixed(t, "work", b.Work(ctx, "none", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{}))
 	l := bourse.Locator{Queue: "q", Seq: 2}

@@ -139,12 +139,12 @@ func awaitServed(ctx context.Context, b *bourse.Broker) {
 
 // blockedPublishers returns the number of publishes that are blocked at full queues, the number that wait for a slot in that budget, and
 // the number of queues with a waiting line. All three are zero in an idle broker.
-func blockedPublishers(b *bourse.Broker) (near int64, outside, doors int) {
+func blockedPublishers(b *bourse.Broker) (near int64, outside, lines int) {
 	near, outside = nodeOf(b).Gate.Crowd()
 	for _, s := range nodeOf(b).Placement.All() {
-		s.Look(func(*machine.Machine) { doors += private(s, "fullQueues").Len() })
+		s.Look(func(*machine.Machine) { lines += private(s, "fullQueues").Len() })
 	}
-	return near, outside, doors
+	return near, outside, lines
 }
 
 // accountedBytes returns the memory of messages and IDs that counts against the memory limit.
@@ -168,11 +168,11 @@ func laterCommands(queue string, b *bourse.Broker) map[string][]byte {
 	declare := machine.AppendDeclare(nil, 1, 0, topology.Limits{}, ds)
 	declare[len(declare)-len(model.AppendDeclarations(nil, ds))]++
 	return map[string][]byte{
-		"a kind":                  model.AppendHeader(nil, 200, 1),
-		"a flag of a message":     append(binary.AppendUvarint(enqueue, flags|(model.FlagsKnown+1)), m[n:]...),
-		"a version of a declare":  declare,
-		"more behind a command":   append(machine.AppendTick(nil, 1), 1),
-		"a verdict on a delivery": model.Settle{Queue: def.ID, Kind: model.SettleDone + 1}.AppendTo(nil, 1),
+		"a kind":                     model.AppendHeader(nil, 200, 1),
+		"a flag of a message":        append(binary.AppendUvarint(enqueue, flags|(model.FlagsKnown+1)), m[n:]...),
+		"a version of a declare":     declare,
+		"more behind a command":      append(machine.AppendTick(nil, 1), 1),
+		"a settlement of a delivery": model.Settle{Queue: def.ID, Kind: model.SettleDone + 1}.AppendTo(nil, 1),
 	}
 }
 

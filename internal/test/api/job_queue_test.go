@@ -118,7 +118,8 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 	}
 }
 
-// An outage kills many jobs at once, which is also the cause of the warning of TestQueueWithoutPauseIsTold. A queue gets one of the two.
+// An outage kills many jobs at once, which is also the cause of the warning of TestQueueWithoutBackoffIsLogged. A queue gets one of the
+// two.
 func TestOutageWarnsOncePerQueue(t *testing.T) {
 	log := new(logged)
 	opts := bourse.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}

@@ -150,13 +150,13 @@ func TestWithResultWithoutStatus(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, b.WorkOne(ctx, "q", h, bourse.WorkOptions{}))
 	}
-	told := l.told(t, b)
+	told := l.flushed(t, b)
 	require.EqualValues(t, len(results), stats(t, b, "q").Acked)
 	const discarded = `level=WARN msg="results of jobs are discarded, since their queue has no Status" queue=q cure=Queue.Status`
 	require.Equal(t, []string{discarded}, told)
 }
 
-func TestUnknownKindIsToldOnce(t *testing.T) {
+func TestUnknownKindIsLoggedOnce(t *testing.T) {
 	l := new(logged)
 	opts := bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}
 	bubble(t, opts, queuesLike(bourse.Queue{MaxRetries: bourse.NoRetry}, "q"), func(t *testing.T, b *bourse.Broker) {
@@ -164,7 +164,7 @@ func TestUnknownKindIsToldOnce(t *testing.T) {
 		backlog(t, b, 2, bourse.Message{}, "q")
 		startQueues(t, b, map[string]int{"q": 1}, bourse.Mux(), bourse.WorkOptions{})
 		elapse(time.Hour)
-		told := strings.Join(l.told(t, b), "\n")
+		told := strings.Join(l.flushed(t, b), "\n")
 		require.Equal(t, 2, strings.Count(told, "no handler for this kind"), told)
 		require.Contains(t, told, `level=WARN msg="no handler for this kind; its messages are requeued" queue=q kind=new`)
 		require.Contains(t, told, `kind=""`)
@@ -177,7 +177,7 @@ func TestUnknownKindIsToldOnce(t *testing.T) {
 			elapse(0) // so that the logger drops nothing
 		}
 		elapse(time.Second)
-		lines := l.told(t, b)
+		lines := l.flushed(t, b)
 		require.Len(t, lines, 999)
 		require.Contains(t, lines[998], "further unknown kinds are not logged")
 	})

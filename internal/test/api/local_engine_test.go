@@ -339,8 +339,8 @@ func TestCloseLeavesCheckpoint(t *testing.T) {
 	whole := 0
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
 		if m.Seq == 43 {
-			var damage *storage.CorruptError
-			require.ErrorAs(t, err, &damage)
+			var corrupt *storage.CorruptError
+			require.ErrorAs(t, err, &corrupt)
 			continue
 		}
 		require.NoError(t, err)
@@ -550,7 +550,7 @@ func (l remoteLog) CatchUp(context.Context) error {
 }
 
 // A declaration of another node counts as soon as its Declare has returned, even for a broker that has not applied it yet.
-func TestCatalogueOfOthers(t *testing.T) {
+func TestDeclarationsOfOtherNodes(t *testing.T) {
 	r := &remote{Engine: brokertest.PerQueue(onFS(t, &storage.MemFS{})), learn: func() error { return nil }}
 	b := open(t, bourse.Options{Engine: r}, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "here"},
 		bourse.Binding{Exchange: "all", Queue: "here"})

@@ -39,15 +39,15 @@ func TestShardPerQueue(t *testing.T) {
 	b := open()
 	require.NoError(t, b.Declare(ctx,
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
-		bourse.Queue{Name: "a", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "graves"},
+		bourse.Queue{Name: "a", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}, bourse.Queue{Name: "b"}, bourse.Queue{Name: "dlq"},
 		bourse.Binding{Exchange: "all", Queue: "a"}, bourse.Binding{Exchange: "all", Queue: "b"},
-		bourse.Binding{Exchange: "dead", Queue: "graves"}))
+		bourse.Binding{Exchange: "dead", Queue: "dlq"}))
 	require.NoError(t, b.Check(bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "b"},
 		bourse.Binding{Exchange: "all", Queue: "b"}))
 	require.ErrorIs(t, b.Check(bourse.Queue{Name: "c"}), bourse.ErrNotFound)
 	require.ErrorIs(t, b.Check(bourse.Exchange{Name: "c"}), bourse.ErrNoExchange)
 	require.ErrorIs(t, b.Check(bourse.Queue{Name: "b", Priorities: 2}), bourse.ErrPrecondition)
-	require.ErrorIs(t, b.Check(bourse.Binding{Exchange: "all", Queue: "graves"}), bourse.ErrNotFound)
+	require.ErrorIs(t, b.Check(bourse.Binding{Exchange: "all", Queue: "dlq"}), bourse.ErrNotFound)
 	const n = 200
 	for i := range n {
 		require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "all", Body: fmt.Appendf(nil, "m%d", i)}))
@@ -67,9 +67,9 @@ func TestShardPerQueue(t *testing.T) {
 		}
 		require.NoError(t, s.Close())
 	}
-	graves, err := b.Subscribe(ctx, "graves", bourse.SubscribeOptions{})
+	dlq, err := b.Subscribe(ctx, "dlq", bourse.SubscribeOptions{})
 	require.NoError(t, err)
-	d, err := graves.Next(ctx)
+	d, err := dlq.Next(ctx)
 	require.NoError(t, err)
 	require.Equal(t, "m0", string(d.Body))
 	require.Equal(t, "a", d.Deaths[0].Queue)
@@ -327,7 +327,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	refuse.Store(deafness{bourse.ErrNotLeader})
 	q.AckDeadline = time.Minute
 	require.NoError(t, b.Update(ctx, q))
-	require.NoError(t, b.Check(q), "in the catalogue it is")
+	require.NoError(t, b.Check(q), "the metadata group has the change")
 	require.True(t, inForce(b).Equal(settingsOf(t, declared).WithDefaults()))
 	refuse.Store(deafness{})
 	led, _ := nodeOf(b).Routes.Load().Queue("q")

@@ -23,10 +23,10 @@ import (
 // Goal: the log shows which message died and why, and at Debug which deliveries failed. A million deaths take a few lines. Method: messages
 // die in every way, and a test clock triggers the summary lines.
 
-func TestDeathsAreTold(t *testing.T) {
+func TestDeathsAreLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
 	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))},
-		bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"}, bourse.Binding{Exchange: "dead", Queue: "graves"},
+		bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "dlq"}, bourse.Binding{Exchange: "dead", Queue: "dlq"},
 		bourse.Queue{Name: "mail", MaxRetries: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 		bourse.Queue{Name: "kept", MaxMessages: 1, Overflow: bourse.DeadLetterHead, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 		bourse.Queue{Name: "plain", AckDeadline: time.Minute, MaxRetries: bourse.NoRetry},
@@ -37,35 +37,35 @@ func TestDeathsAreTold(t *testing.T) {
 		require.NoError(t, err)
 		return d
 	}
-	told := func(lines ...string) {
+	requireLogged := func(lines ...string) {
 		t.Helper()
 		for i, line := range lines {
 			lines[i] = "level=WARN msg=" + line
 		}
-		require.Equal(t, lines, l.told(t, b))
+		require.Equal(t, lines, l.flushed(t, b))
 	}
 
 	put(bourse.Message{RoutingKey: "mail", ID: "m1"})
 	require.NoError(t, get("mail").Nack())
-	require.Empty(t, l.told(t, b), "it comes again")
+	require.Empty(t, l.flushed(t, b), "it comes again")
 	require.NoError(t, get("mail").Nack())
-	told(`"a message is dead-lettered" queue=mail id=m1 attempt=2 reason=delivery_limit err=""`)
+	requireLogged(`"a message is dead-lettered" queue=mail id=m1 attempt=2 reason=delivery_limit err=""`)
 	put(bourse.Message{RoutingKey: "mail", ID: "m2"})
 	require.NoError(t, get("mail").Reject("no such address"))
-	told(`"a message is dead-lettered" queue=mail id=m2 attempt=1 reason=rejected err="no such address"`)
+	requireLogged(`"a message is dead-lettered" queue=mail id=m2 attempt=1 reason=rejected err="no such address"`)
 	put(bourse.Message{RoutingKey: "mail", ID: "m3", TTL: time.Second})
 	advance(t, b, clock, time.Second)
-	told(`"a message is dead-lettered" queue=mail id=m3 attempt=0 reason=expired err=""`)
+	requireLogged(`"a message is dead-lettered" queue=mail id=m3 attempt=0 reason=expired err=""`)
 	put(bourse.Message{RoutingKey: "kept", ID: "k1"})
 	put(bourse.Message{RoutingKey: "kept", ID: "k2"})
-	told(`"a message is dead-lettered" queue=kept id=k1 attempt=0 reason=maxlen err=""`)
+	requireLogged(`"a message is dead-lettered" queue=kept id=k1 attempt=0 reason=maxlen err=""`)
 	put(bourse.Message{RoutingKey: "plain", ID: "p1"})
 	get("plain")
 	advance(t, b, clock, time.Minute)
-	told(`"a message is parked" queue=plain id=p1 attempt=1 reason=delivery_limit err="no verdict before the deadline"`)
+	requireLogged(`"a message is parked" queue=plain id=p1 attempt=1 reason=delivery_limit err="no verdict before the deadline"`)
 	put(bourse.Message{RoutingKey: "lost", ID: "l1"})
 	require.NoError(t, get("lost").Nack())
-	told(`"a message is dropped, since its queue discards dead letters" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
+	requireLogged(`"a message is dropped, since its queue discards dead letters" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
 }
 
 // A wave of deaths logs a line for each of the first few, then one count per minute, and a last count at Close.
@@ -85,23 +85,23 @@ func TestManyDeathsAreCounted(t *testing.T) {
 	const alone = 10
 	const more = `level=WARN msg="more messages died" queue=q reason=rejected count=`
 	die(500)
-	lines := l.told(t, b)
+	lines := l.flushed(t, b)
 	require.Len(t, lines, alone)
 	advance(t, b, clock, time.Minute)
-	require.Equal(t, []string{fmt.Sprint(more, 500-alone)}, l.told(t, b))
+	require.Equal(t, []string{fmt.Sprint(more, 500-alone)}, l.flushed(t, b))
 	die(7)
-	require.Empty(t, l.told(t, b))
+	require.Empty(t, l.flushed(t, b))
 	advance(t, b, clock, time.Minute)
-	require.Equal(t, []string{more + "7"}, l.told(t, b))
+	require.Equal(t, []string{more + "7"}, l.flushed(t, b))
 	advance(t, b, clock, time.Minute+1)
 	die(alone + 3)
-	require.Len(t, l.told(t, b), alone, "another wave")
+	require.Len(t, l.flushed(t, b), alone, "another wave")
 	require.NoError(t, b.Close())
 	require.Equal(t, []string{more + "3"}, l.since())
 }
 
 // A queue without backoff dead-letters many messages in a short outage. That is logged once, with the remedy.
-func TestQueueWithoutPauseIsTold(t *testing.T) {
+func TestQueueWithoutBackoffIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
 	limited := func(name string, retries int, retry bourse.Backoff) bourse.Queue {
 		return bourse.Queue{Name: name, MaxRetries: retries, Retry: retry}
@@ -121,7 +121,7 @@ func TestQueueWithoutPauseIsTold(t *testing.T) {
 			}
 			advance(t, b, clock, apart)
 		}
-		for _, line := range l.told(t, b) {
+		for _, line := range l.flushed(t, b) {
 			if !strings.Contains(line, " attempt=") {
 				told = append(told, line)
 			}
@@ -136,7 +136,7 @@ func TestQueueWithoutPauseIsTold(t *testing.T) {
 	require.Empty(t, die("once", 0), "a pause would not help")
 }
 
-func TestMissedDeadlineIsTold(t *testing.T) {
+func TestMissedDeadlineIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
 	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))},
 		bourse.Queue{Name: "q", AckDeadline: time.Minute})
@@ -146,7 +146,7 @@ func TestMissedDeadlineIsTold(t *testing.T) {
 		require.NoError(t, err)
 		advance(t, b, clock, time.Minute)
 		var lines []string
-		patience.Until(t, func() bool { lines = append(lines, l.told(t, b)...); return len(lines) > 0 })
+		patience.Until(t, func() bool { lines = append(lines, l.flushed(t, b)...); return len(lines) > 0 })
 		require.Equal(t, []string{fmt.Sprintf(`level=DEBUG msg="a deadline was missed" queue=q id=m1 attempt=%d`, i+1)}, lines)
 		require.ErrorIs(t, d.AckSync(ctx), bourse.ErrStaleDelivery)
 	}
@@ -158,7 +158,7 @@ func (*quietFailure) Error() string { return "quiet" }
 
 // Repeated failures that cause no death are logged once, with the remedy: a nil pointer returned as an error, and a handler that exceeds
 // its ack deadline, so that its work is repeated again and again.
-func TestUselessWorkIsTold(t *testing.T) {
+func TestRepeatedFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := new(logged)
 		b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))},
@@ -180,19 +180,19 @@ func TestUselessWorkIsTold(t *testing.T) {
 			return nobody
 		})
 		const hollow = `level=WARN msg="a handler returned a nil pointer as its error, which counts as a failure: return nil itself" `
-		require.Equal(t, []string{hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`}, l.told(t, b))
+		require.Equal(t, []string{hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`}, l.flushed(t, b))
 		work("slow", func(int) error {
 			<-time.After(time.Minute + time.Second/2)
 			return nil
 		})
 		const late = `level=WARN msg="a handler finished after the ack deadline, and its message was requeued" queue=slow id=m attempt=`
 		const cure = ` cure="WorkOptions.AutoExtend, or a longer Queue.AckDeadline"`
-		require.Equal(t, []string{late + "1" + cure, late + "2" + cure}, l.told(t, b))
+		require.Equal(t, []string{late + "1" + cure, late + "2" + cure}, l.flushed(t, b))
 	})
 }
 
 // A schedule without effect is logged: once if no queue gets its message, and each time that it skips missed runs.
-func TestIdleScheduleIsTold(t *testing.T) {
+func TestIdleScheduleIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
 	b := open(t, opts, bourse.Queue{Name: "mail"},
@@ -200,7 +200,7 @@ func TestIdleScheduleIsTold(t *testing.T) {
 		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	advance(t, b, clock, 3*time.Hour)
 	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
-	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.told(t, b))
+	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.flushed(t, b))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "astray"}))
 	require.NoError(t, b.Close())
 	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
@@ -208,7 +208,7 @@ func TestIdleScheduleIsTold(t *testing.T) {
 	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)
 	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5 ` +
-		`cure=Schedule.CatchUp`}, l.told(t, b))
+		`cure=Schedule.CatchUp`}, l.flushed(t, b))
 }
 
 // Goal: whatever a log handler does, the broker keeps running. Method: handlers that block, panic or call the broker get a record from the
@@ -342,7 +342,7 @@ func TestLogRecordsDropped(t *testing.T) {
 	dropped := b.Stats().LogDropped
 	require.Greater(t, dropped, uint64(strays/2))
 	close(release)
-	lines := l.told(t, b)
+	lines := l.flushed(t, b)
 	require.Len(t, lines, strays-int(dropped)+1)
 	require.Equal(t, fmt.Sprintf(
 		`level=WARN msg="log records are missing, since their handler is slower than they come" count=%d`, dropped),
@@ -404,8 +404,8 @@ func (l *logged) Write(b []byte) (int, error) {
 	return l.text.Write(b)
 }
 
-// told returns what b has logged since the last call, without the time.
-func (l *logged) told(t *testing.T, b *bourse.Broker) []string {
+// flushed returns what b has logged since the last call, without the time.
+func (l *logged) flushed(t *testing.T, b *bourse.Broker) []string {
 	barrier(t, b, nil)
 	require.NoError(t, b.Declare(ctx)) // a death is told behind the command that takes the message out of its queue
 	atRest(b)                          // the handler has had all
@@ -423,7 +423,7 @@ func (l *logged) since() (lines []string) {
 	return lines
 }
 
-func TestDeadEndsAreTold(t *testing.T) {
+func TestUnroutableDeadLettersAreLogged(t *testing.T) {
 	l := new(logged)
 	q := bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
 	round := bourse.Queue{Name: "round", DeadLetter: bourse.DeadLetter{Exchange: "loop"}, MaxRetries: bourse.NoRetry}
@@ -431,19 +431,19 @@ func TestDeadEndsAreTold(t *testing.T) {
 		round, bourse.Exchange{Name: "loop", Kind: bourse.Fanout}, bourse.Binding{Exchange: "loop", Queue: "round"},
 		bourse.Queue{Name: "plain"})
 	const declared = `level=WARN msg="a queue was declared whose dead-letter exchange does not exist" queue=q exchange=dead`
-	require.Equal(t, []string{declared}, l.told(t, b))
+	require.Equal(t, []string{declared}, l.flushed(t, b))
 	require.NoError(t, b.Declare(ctx, q))
-	require.Empty(t, l.told(t, b), "it was there")
+	require.Empty(t, l.flushed(t, b), "it was there")
 
-	told := func() []string { // but for the line that each death has
-		return slices.DeleteFunc(l.told(t, b), func(line string) bool { return strings.Contains(line, " attempt=") })
+	warnings := func() []string { // but for the line that each death has
+		return slices.DeleteFunc(l.flushed(t, b), func(line string) bool { return strings.Contains(line, " attempt=") })
 	}
-	die := func(queue string, verdict func(*bourse.Delivery) error) {
+	die := func(queue string, settle func(*bourse.Delivery) error) {
 		send(t, b, queue, "a", "b", "c")
 		for range 3 {
 			d, err := b.Get(ctx, queue)
 			require.NoError(t, err)
-			require.NoError(t, verdict(d))
+			require.NoError(t, settle(d))
 		}
 		barrier(t, b, nil)
 	}
@@ -454,10 +454,10 @@ func TestDeadEndsAreTold(t *testing.T) {
 	reject := func(d *bourse.Delivery) error { return d.Reject("no") }
 	const parked = `level=WARN msg="dead letters are parked, since their dead-letter exchange does not route them to a queue" `
 	die("q", reject)
-	require.Equal(t, []string{parked + "queue=q exchange=dead reason=unroutable"}, told())
+	require.Equal(t, []string{parked + "queue=q exchange=dead reason=unroutable"}, warnings())
 	parkedSoFar(3)
 	die("round", (*bourse.Delivery).Nack)
-	require.Equal(t, []string{parked + "queue=round exchange=loop reason=cycle"}, told())
+	require.Equal(t, []string{parked + "queue=round exchange=loop reason=cycle"}, warnings())
 	parkedSoFar(6)
 
 	// An exchange without bindings routes nothing either, which has been logged already. A queue without a dead-letter exchange parks on
@@ -471,39 +471,39 @@ func TestDeadEndsAreTold(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "dead", Queue: "plain"}))
 	die("q", reject)
 	parkedSoFar(9)
-	require.Empty(t, told())
+	require.Empty(t, warnings())
 
 	// The dead-letter queue does not exist, or is the queue in which the messages die.
 	direct := bourse.Queue{Name: "direct", DeadLetter: bourse.DeadLetter{RoutingKey: "graev"}}
 	require.NoError(t, b.Declare(ctx, direct, bourse.Queue{Name: "grave"},
 		bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "grave"}}))
 	const noQueue = `level=WARN msg="a queue was declared whose dead-letter queue does not exist" queue=`
-	require.Equal(t, []string{noQueue + "direct key=graev"}, told())
+	require.Equal(t, []string{noQueue + "direct key=graev"}, warnings())
 	die("direct", reject)
 	const parkedBy = `level=WARN msg="dead letters are parked, since their dead-letter queue does not exist or forms a cycle" queue=`
-	require.Equal(t, []string{parkedBy + "direct key=graev reason=unroutable"}, told())
+	require.Equal(t, []string{parkedBy + "direct key=graev reason=unroutable"}, warnings())
 	die("right", reject)
 	parkedSoFar(12)
 	require.Equal(t, 3, stats(t, b, "grave").Ready)
 	right := bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "right"}, MaxRetries: bourse.NoRetry}
 	require.NoError(t, b.Update(ctx, right))
-	require.Empty(t, told())
+	require.Empty(t, warnings())
 	die("right", (*bourse.Delivery).Nack)
-	require.Equal(t, []string{parkedBy + "right key=right reason=cycle"}, told())
+	require.Equal(t, []string{parkedBy + "right key=right reason=cycle"}, warnings())
 	right.DeadLetter.RoutingKey = "evarg"
 	require.NoError(t, b.Update(ctx, right))
-	require.Equal(t, []string{noQueue + "right key=evarg"}, told())
+	require.Equal(t, []string{noQueue + "right key=evarg"}, warnings())
 	parkedSoFar(15)
 
 	// From a separate log the dead letter arrives as a copy, and is counted too.
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true, DeadLetter: bourse.DeadLetter{Exchange: "none"}}))
 	die("t", reject)
-	require.Len(t, told(), 2)
+	require.Len(t, warnings(), 2)
 	parkedSoFar(18)
 }
 
 // As in AMQP, a message for a queue that does not exist is confirmed unless it is mandatory. It is logged, since the name may be a typo.
-func TestStraysAreTold(t *testing.T) {
+func TestUnroutableIsLogged(t *testing.T) {
 	l := new(logged)
 	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Exchange{Name: "e"})
 	const stray = `level=WARN msg="a message is dropped, since there is no queue of that name" queue=`
@@ -512,6 +512,6 @@ func TestStraysAreTold(t *testing.T) {
 		require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "mali"}, {Exchange: "e"}}))
 		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "mlai", Mandatory: true}), bourse.ErrUnroutable)
 	}
-	require.Equal(t, []string{stray + "mial", stray + "mali"}, l.told(t, b))
+	require.Equal(t, []string{stray + "mial", stray + "mali"}, l.flushed(t, b))
 	require.EqualValues(t, 6, b.Stats().Unroutable)
 }

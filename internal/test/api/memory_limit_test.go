@@ -266,7 +266,7 @@ func TestMemoryLimitWakes(t *testing.T) {
 			})
 		})
 	}
-	t.Run("annex", func(t *testing.T) {
+	t.Run("overlay", func(t *testing.T) {
 		narrow(t, func(t *testing.T, b *bourse.Broker) {
 			stuff(t, b, "d")
 			require.EqualValues(t, 1, transientOverlays(b))
@@ -453,8 +453,8 @@ func TestMemoryLimitConcurrent(t *testing.T) {
 // bounded. Method: a synctest bubble as in backpressure_test.go, with three pending publishes allowed. Then a pipeline whose queues are
 // full most of the time, with more publishers than may be pending.
 
-// crowding runs test in a bubble, with a full queue at which the maximum number of publishes is blocked.
-func crowding(t *testing.T, opts bourse.Options, test func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm)) {
+// withBlockedPublishers runs test in a bubble, with a full queue at which the maximum number of publishes is blocked.
+func withBlockedPublishers(t *testing.T, opts bourse.Options, test func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, opts)
@@ -474,10 +474,10 @@ func crowding(t *testing.T, opts bourse.Options, test func(t *testing.T, b *bour
 	})
 }
 
-func TestCrowdHoldsUpNoOther(t *testing.T) {
+func TestBlockedPublishersHoldUpNoOther(t *testing.T) {
 	for name, opts := range map[string]bourse.Options{"messages": {MaxPending: 3}, "bytes": {MaxPendingBytes: 3}} {
 		t.Run(name, func(t *testing.T) {
-			crowding(t, opts, func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm) {
+			withBlockedPublishers(t, opts, func(t *testing.T, b *bourse.Broker, waiting []*bourse.Confirm) {
 				for _, queue := range []string{"other", "roomy"} {
 					done := make(chan error, 3)
 					go func() { // ends with the calls
@@ -519,7 +519,7 @@ func TestCrowdHoldsUpNoOther(t *testing.T) {
 }
 
 // A publisher that waits for a slot among the blocked publishes can give up, and notices what happens to the queue.
-func TestCrowdEnds(t *testing.T) {
+func TestBlockedPublishersEnd(t *testing.T) {
 	ends := map[string]func(t *testing.T, b *bourse.Broker) (want error){
 		"delete": func(t *testing.T, b *bourse.Broker) error {
 			require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
@@ -540,7 +540,7 @@ func TestCrowdEnds(t *testing.T) {
 	}
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
-			crowding(t, bourse.Options{MaxPending: 3}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
+			withBlockedPublishers(t, bourse.Options{MaxPending: 3}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
 				bounded, cancel := context.WithCancel(ctx)
 				var gaveUp, stayed sync.WaitGroup
 				for range 2 {
@@ -574,8 +574,8 @@ func TestCrowdEnds(t *testing.T) {
 
 // A publisher that waits for a slot resumes when the blocked publishes are gone, even if no message has left its own queue. Later
 // publishers do not overtake it.
-func TestCrowdEndsElsewhere(t *testing.T) {
-	crowding(t, bourse.Options{MaxPending: 4}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
+func TestBlockedPublishersEndElsewhere(t *testing.T) {
+	withBlockedPublishers(t, bourse.Options{MaxPending: 4}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "r", MaxMessages: 1, Overflow: bourse.Block}))
 		send(t, b, "r", "x")
 		b.PublishAsync(ctx, bourse.Message{RoutingKey: "r"})
@@ -604,16 +604,16 @@ func TestCrowdEndsElsewhere(t *testing.T) {
 
 // The first publisher to block at another queue needs a slot too. It waits until that queue has room or is deleted, or until a slot is
 // free.
-func TestCrowdAtSeveralQueues(t *testing.T) {
+func TestBlockedPublishersAtSeveralQueues(t *testing.T) {
 	r := bourse.Queue{Name: "r", MaxMessages: 1, Overflow: bourse.Block}
 	for name, end := range map[string]func(*testing.T, *bourse.Broker){
-		"room":   func(t *testing.T, b *bourse.Broker) { getAndAck(t, b, "r") },
-		"crowd":  func(t *testing.T, b *bourse.Broker) { getAndAck(t, b, "q") },
-		"delete": func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Delete(ctx, r)) },
-		"close":  func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Close()) },
+		"room":    func(t *testing.T, b *bourse.Broker) { getAndAck(t, b, "r") },
+		"blocked": func(t *testing.T, b *bourse.Broker) { getAndAck(t, b, "q") },
+		"delete":  func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Delete(ctx, r)) },
+		"close":   func(t *testing.T, b *bourse.Broker) { require.NoError(t, b.Close()) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			crowding(t, bourse.Options{MaxPending: 3}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
+			withBlockedPublishers(t, bourse.Options{MaxPending: 3}, func(t *testing.T, b *bourse.Broker, _ []*bourse.Confirm) {
 				require.NoError(t, b.Declare(ctx, r))
 				send(t, b, "r", "x")
 				bounded, cancel := context.WithCancel(ctx)
@@ -635,7 +635,7 @@ func TestCrowdAtSeveralQueues(t *testing.T) {
 	}
 }
 
-func TestCrowdedStages(t *testing.T) {
+func TestBlockedPipeline(t *testing.T) {
 	const publishers, each, stages = 40, 50, 3
 	for _, atomically := range []bool{false, true} {
 		t.Run(fmt.Sprint(atomically), func(t *testing.T) {
@@ -680,7 +680,7 @@ func TestCrowdedStages(t *testing.T) {
 
 // Many publishers block and give up at several queues that are full most of the time. Every call returns, and none stays counted as
 // blocked.
-func TestCrowdStorm(t *testing.T) {
+func TestBlockedPublishersStorm(t *testing.T) {
 	const publishers, each = 30, 60
 	for _, pending := range []int{1, 5} {
 		t.Run(fmt.Sprint(pending), func(t *testing.T) {
@@ -721,8 +721,8 @@ func TestCrowdStorm(t *testing.T) {
 			}
 			all.Wait()
 			patience.Until(t, func() bool { return b.Stats().Pending == 0 })
-			near, outside, doors := blockedPublishers(b)
-			require.Equal(t, [3]int64{}, [3]int64{near, int64(outside), int64(doors)}, "near doors, outside, doors")
+			near, outside, lines := blockedPublishers(b)
+			require.Equal(t, [3]int64{}, [3]int64{near, int64(outside), int64(lines)}, "blocked, waiting for a slot, queues with a line")
 			cancel()
 			workers.Wait()
 		})

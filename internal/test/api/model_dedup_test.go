@@ -78,7 +78,7 @@ func (q *refQueue) knows(m *refMessage, now time.Time) int {
 		return -1
 	}
 	return slices.IndexFunc(q.known, func(k refID) bool {
-		started := q.Dedup.UntilStarted && (q.isLent(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
+		started := q.Dedup.UntilStarted && (q.isDelivered(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
 		return k.is(m.ID) && q.remembers(k, now) && !started
 	})
 }
@@ -87,11 +87,11 @@ func (q *refQueue) remembers(k refID, now time.Time) bool {
 	if q.dedup.last.Window > 0 {
 		return now.Before(k.until)
 	}
-	return q.isLent(k.e) || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
+	return q.isDelivered(k.e) || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
 }
 
-func (q *refQueue) isLent(e *refEntry) bool {
-	return slices.ContainsFunc(q.loans, func(l *refLoan) bool { return l.refEntry == e })
+func (q *refQueue) isDelivered(e *refEntry) bool {
+	return slices.ContainsFunc(q.deliveries, func(l *refDelivery) bool { return l.refEntry == e })
 }
 
 // remember keeps the id of the message of e, which has just come.

@@ -14,7 +14,7 @@ import (
 
 // Goal and method as in model_reference_test.go, for the settings of single jobs and the concurrency limits of a queue.
 
-func (q *refQueue) saturated() bool { return q.Concurrency > 0 && len(q.loans) >= q.Concurrency }
+func (q *refQueue) saturated() bool { return q.Concurrency > 0 && len(q.deliveries) >= q.Concurrency }
 
 // isFatal reports whether the given number of failures dead-letters m.
 func (q *refQueue) isFatal(m *refMessage, failures int) bool {
@@ -31,7 +31,7 @@ func (q *refQueue) spendInGroup(group string, now time.Time) {
 		q.throttled = map[string]time.Time{}
 	}
 	if q.groupRates[group] == nil {
-		q.groupRates[group] = &refQueue{Queue: bourse.Queue{Rate: q.GroupRate}, lent: refCredit{wholes(q.GroupRate.Burst), now}}
+		q.groupRates[group] = &refQueue{Queue: bourse.Queue{Rate: q.GroupRate}, tokens: refCredit{wholes(q.GroupRate.Burst), now}}
 	}
 	q.groupRates[group].spend(now)
 	if until := q.groupRates[group].heldUntil(now); !until.IsZero() {
@@ -79,14 +79,14 @@ func (s *sequence) submit() {
 }
 
 func (s *sequence) saveProgress() {
-	if len(s.loans) == 0 {
+	if len(s.deliveries) == 0 {
 		return
 	}
-	d := one(s.t, "loan", s.loans)
+	d := one(s.t, "delivery", s.deliveries)
 	s.sent++
 	want := d.consumer.refuses(d.Tag)
 	s.same(d.SaveProgress(ctx, bourse.Progress{Done: int64(s.sent)}), want, "save the progress of tag %d of %s", d.Tag, d.Queue)
-	for _, l := range d.consumer.q.loans {
+	for _, l := range d.consumer.q.deliveries {
 		if want == nil && l.consumer == d.consumer && l.tag == d.Tag {
 			m := *l.m // its other queues keep theirs
 			l.m = &m
@@ -95,7 +95,7 @@ func (s *sequence) saveProgress() {
 	}
 }
 
-func (s *sequence) compareJob(d *bourse.Delivery, want *refLoan) {
+func (s *sequence) compareJob(d *bourse.Delivery, want *refDelivery) {
 	m := want.m
 	require.Equal(s.t, []any{m.MaxRetries, m.Retry}, []any{d.MaxRetries, d.Retry})
 	require.Equal(s.t, want.consumer.q.isFatal(m, want.failures+1), d.LastAttempt())

@@ -196,9 +196,9 @@ func (q *refQueue) victim() (v *refEntry) {
 	return v
 }
 
-// refusesBundle returns why ms do not all fit, or nil. The transaction may ack a delivery of the queue acked, and publish its message
+// refusesTransaction returns why ms do not all fit, or nil. The transaction may ack a delivery of the queue acked, and publish its message
 // again.
-func (r *reference) refusesBundle(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, again *back) error {
+func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, again *back) error {
 	more, moreBytes := map[*refQueue]int64{}, map[*refQueue]int64{}
 	for i := range ms {
 		m := &refMessage{Message: ms[i]}
@@ -301,9 +301,9 @@ func (s *sequence) send(m bourse.Message, p *refPublication) {
 	s.waiting = append(s.waiting, w)
 }
 
-// crowd sends several messages to a queue where they may block.
-func (s *sequence) crowd() {
-	for range rapid.IntRange(1, 4).Draw(s.t, "crowd") {
+// flood sends several messages to a queue where they may block.
+func (s *sequence) flood() {
+	for range rapid.IntRange(1, 4).Draw(s.t, "flood") {
 		m := s.message()
 		m.Exchange = ""
 		m.RoutingKey = "full"
@@ -395,8 +395,8 @@ func (s *sequence) closed() {
 
 // transaction draws messages, and returns their targets and the first refusal that does not depend on a queue. The transaction may ack a
 // delivery from the queue of, and publish its message again.
-func (s *sequence) bundle(of *refQueue, acked *bourse.Message) (ms []bourse.Message, routes [][]*refQueue, refused error) {
-	for range rapid.IntRange(1, 4).Draw(s.t, "bundle") {
+func (s *sequence) transaction(of *refQueue, acked *bourse.Message) (ms []bourse.Message, routes [][]*refQueue, refused error) {
+	for range rapid.IntRange(1, 4).Draw(s.t, "transaction") {
 		m := s.message()
 		if acked != nil && rapid.IntRange(0, 2).Draw(s.t, "again") == 0 {
 			m = s.again(*acked)
@@ -488,9 +488,9 @@ func (r *reference) enqueueAll(ms []bourse.Message, routes [][]*refQueue, acked 
 }
 
 func (s *sequence) publishAtomic() {
-	ms, routes, want := s.bundle(nil, nil)
+	ms, routes, want := s.transaction(nil, nil)
 	if want == nil {
-		want = s.ref.refusesBundle(ms, routes, nil, nil)
+		want = s.ref.refusesTransaction(ms, routes, nil, nil)
 	}
 	if want == nil {
 		s.ref.enqueueAll(ms, routes, nil)
@@ -499,19 +499,19 @@ func (s *sequence) publishAtomic() {
 }
 
 func (s *sequence) ackAndPublish() {
-	if len(s.loans) == 0 {
+	if len(s.deliveries) == 0 {
 		return
 	}
-	d := one(s.t, "loan", s.loans)
+	d := one(s.t, "delivery", s.deliveries)
 	q := d.consumer.q
 	again := s.ref.comesBack(d.Delivery, q)
-	ms, routes, want := s.bundle(q, &d.Message)
+	ms, routes, want := s.transaction(q, &d.Message)
 	err := d.consumer.refuses(d.Tag)
 	if errors.Is(err, bourse.ErrStaleDelivery) {
 		s.ref.tooLate(d.consumer, d.Tag)
 	}
 	if err == nil && want == nil {
-		want = s.ref.refusesBundle(ms, routes, q, again)
+		want = s.ref.refusesTransaction(ms, routes, q, again)
 	}
 	if err == nil && want == nil {
 		d.consumer.ack(d.Tag)
@@ -566,6 +566,6 @@ func (c *refConsumer) refuses(tag uint64) error {
 // ack ends a delivery, without making further deliveries.
 func (c *refConsumer) ack(tag uint64) {
 	c.settled[tag] = true
-	c.q.back(c.q.loans[slices.IndexFunc(c.q.loans, func(l *refLoan) bool { return l.consumer == c && l.tag == tag })])
+	c.q.back(c.q.deliveries[slices.IndexFunc(c.q.deliveries, func(l *refDelivery) bool { return l.consumer == c && l.tag == tag })])
 	c.q.count.Acked++
 }

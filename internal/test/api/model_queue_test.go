@@ -22,7 +22,7 @@ func (q *refQueue) atWork(group string) (n int) {
 			n++
 		}
 	}
-	for _, l := range slices.Concat(q.loans, q.holds) {
+	for _, l := range slices.Concat(q.deliveries, q.holds) {
 		count(l.refEntry)
 	}
 	for _, e := range q.delayed {
@@ -37,15 +37,15 @@ func (q *refQueue) atWork(group string) (n int) {
 }
 
 // endHolds releases the groups that the cancelled deliveries of a consumer block, and reports whether there were any.
-func (q *refQueue) endHolds(c *refConsumer, ends func(l *refLoan) bool) bool {
+func (q *refQueue) endHolds(c *refConsumer, ends func(l *refDelivery) bool) bool {
 	had := len(q.holds)
-	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return l.consumer == c && ends(l) })
+	q.holds = slices.DeleteFunc(q.holds, func(l *refDelivery) bool { return l.consumer == c && ends(l) })
 	return len(q.holds) < had
 }
 
 // tooLate models settling a delivery that the broker has already ended.
 func (r *reference) tooLate(c *refConsumer, tag uint64) {
-	if c.q.endHolds(c, func(l *refLoan) bool { return l.tag == tag }) {
+	if c.q.endHolds(c, func(l *refDelivery) bool { return l.tag == tag }) {
 		r.dispatch(c.q)
 	}
 }
@@ -143,9 +143,9 @@ func wholes(n int) *big.Rat { return big.NewRat(int64(n), 1) }
 
 // allowed returns the tokens at a given time, including fractions.
 func (q *refQueue) allowed(now time.Time) *big.Rat {
-	sum := new(big.Rat).Mul(big.NewRat(int64(now.Sub(q.lent.at)), int64(q.Rate.Per)), wholes(q.Rate.Deliveries))
+	sum := new(big.Rat).Mul(big.NewRat(int64(now.Sub(q.tokens.at)), int64(q.Rate.Per)), wholes(q.Rate.Deliveries))
 	nanosecond := big.NewRat(int64(q.Rate.Deliveries), int64(q.Rate.Per)) // what it adds is not cut off
-	sum.Add(sum, q.lent.left)
+	sum.Add(sum, q.tokens.left)
 	if sum.Cmp(nanosecond.Add(nanosecond, wholes(q.Rate.Burst))) >= 0 {
 		return wholes(q.Rate.Burst)
 	}
@@ -154,19 +154,19 @@ func (q *refQueue) allowed(now time.Time) *big.Rat {
 
 func (q *refQueue) spend(now time.Time) {
 	if q.Rate.Deliveries > 0 {
-		q.lent = refCredit{new(big.Rat).Sub(q.allowed(now), wholes(1)), now}
+		q.tokens = refCredit{new(big.Rat).Sub(q.allowed(now), wholes(1)), now}
 	}
 }
 
 // opens returns the first instant at which a delivery is allowed.
 func (q *refQueue) opens() time.Time {
-	need := new(big.Rat).Sub(wholes(1), q.lent.left)
+	need := new(big.Rat).Sub(wholes(1), q.tokens.left)
 	if need.Sign() <= 0 {
-		return q.lent.at
+		return q.tokens.at
 	}
 	need.Mul(need, big.NewRat(int64(q.Rate.Per), int64(q.Rate.Deliveries)))
 	up := new(big.Int).Add(need.Num(), new(big.Int).Sub(need.Denom(), big.NewInt(1)))
-	return q.lent.at.Add(time.Duration(up.Div(up, need.Denom()).Int64()))
+	return q.tokens.at.Add(time.Duration(up.Div(up, need.Denom()).Int64()))
 }
 
 func (q *refQueue) heldUntil(now time.Time) time.Time {
@@ -189,7 +189,7 @@ func (q *refQueue) rerate(was bourse.Rate, now time.Time) {
 		n = min(n, was.Burst, int(new(big.Int).Div(have.Num(), have.Denom()).Int64()))
 		q.Rate = is
 	}
-	q.lent = refCredit{wholes(n), now}
+	q.tokens = refCredit{wholes(n), now}
 }
 
 // Goal: the model does not require an order that the broker does not promise. Two dead letters can reach the parking queue at the same

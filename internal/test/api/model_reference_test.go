@@ -30,8 +30,8 @@ type reference struct {
 type refQueue struct {
 	bourse.Queue
 	ready, delayed []*refEntry
-	loans          []*refLoan // in order of dispatch
-	holds          []*refLoan // cancelled, and still at work in their groups
+	deliveries     []*refDelivery // in order of dispatch
+	holds          []*refDelivery // cancelled, and still at work in their groups
 	attached       []*refConsumer
 	known          []refID // that deduplication remembers
 	done           []refID // that the inbox does
@@ -51,7 +51,7 @@ type refQueue struct {
 	seq, turn  uint64
 	listed     uint64 // counts what becomes ready for the first time
 	paused     bool
-	lent       refCredit            // see model_queue_test.go
+	tokens     refCredit            // see model_queue_test.go
 	groupRates map[string]*refQueue // for each group, a queue that has GroupRate as its Rate
 	throttled  map[string]time.Time // the groups at their rate, and until when
 	count      bourse.QueueStats
@@ -93,7 +93,7 @@ type refEntry struct {
 	freed                bool      // while it rests it is not at work in its group
 }
 
-type refLoan struct {
+type refDelivery struct {
 	*refEntry
 	consumer             *refConsumer
 	tag                  uint64
@@ -104,19 +104,19 @@ type refLoan struct {
 }
 
 type refConsumer struct {
-	n, prefetch     int
-	most            int  // of prefetch
-	cut             bool // prefetch was
-	priority        int
-	q               *refQueue
-	pull, auto      bool
-	tag, handed     uint64
-	ackedTo, turn   uint64
-	buffer          []*refLoan
-	settled, stale  map[uint64]bool
-	ended           error
-	epoch           uint64 // as the broker said it first
-	outstandingLoan int
+	n, prefetch         int
+	most                int  // of prefetch
+	cut                 bool // prefetch was
+	priority            int
+	q                   *refQueue
+	pull, auto          bool
+	tag, handed         uint64
+	ackedTo, turn       uint64
+	buffer              []*refDelivery
+	settled, stale      map[uint64]bool
+	ended               error
+	epoch               uint64 // as the broker said it first
+	outstandingDelivery int
 }
 
 type refDeath struct {
@@ -170,7 +170,7 @@ func withDefaults(q bourse.Queue) bourse.Queue {
 
 func (r *reference) addQueue(q bourse.Queue) {
 	q = withDefaults(q)
-	r.queues = append(r.queues, &refQueue{Queue: q, count: bourse.QueueStats{Name: q.Name}, lent: refCredit{left: wholes(q.Rate.Burst)},
+	r.queues = append(r.queues, &refQueue{Queue: q, count: bourse.QueueStats{Name: q.Name}, tokens: refCredit{left: wholes(q.Rate.Burst)},
 		dedup: refMemory[bourse.Dedup]{last: q.Dedup}, inbox: refMemory[bourse.InboxMemory]{last: q.Inbox}})
 }
 
@@ -206,35 +206,35 @@ func (r *reference) dispatch(q *refQueue) {
 	maps.DeleteFunc(q.throttled, func(_ string, until time.Time) bool { return !until.After(r.clock.Now()) })
 	q.elect()
 	r.expireReady(q)
-	r.lendAll(q)
+	r.deliverAll(q)
 	r.lapse(q)
 }
 
-func (r *reference) lendAll(q *refQueue) {
+func (r *reference) deliverAll(q *refQueue) {
 	for len(q.heads()) > 0 && !q.paused && !q.saturated() && q.heldUntil(r.clock.Now()).IsZero() {
 		to := q.eligible()
 		if to == nil {
 			return
 		}
-		to.buffer = append(to.buffer, r.lend(q, to))
+		to.buffer = append(to.buffer, r.deliver(q, to))
 	}
 }
 
 // eligible returns the consumer to serve next, if any has room.
 func (q *refQueue) eligible() (to *refConsumer) {
 	for _, c := range q.attached {
-		if c.outstandingLoan >= c.prefetch || !q.serves(c) {
+		if c.outstandingDelivery >= c.prefetch || !q.serves(c) {
 			continue
 		}
 		if to == nil || c.priority > to.priority || c.priority == to.priority &&
-			(c.outstandingLoan < to.outstandingLoan || c.outstandingLoan == to.outstandingLoan && c.turn < to.turn) {
+			(c.outstandingDelivery < to.outstandingDelivery || c.outstandingDelivery == to.outstandingDelivery && c.turn < to.turn) {
 			to = c
 		}
 	}
 	return to
 }
 
-func (r *reference) lend(q *refQueue, c *refConsumer) *refLoan {
+func (r *reference) deliver(q *refQueue, c *refConsumer) *refDelivery {
 	e := q.pop(r.clock.Now())
 	e.deliveries++
 	q.spend(r.clock.Now())
@@ -243,17 +243,17 @@ func (r *reference) lend(q *refQueue, c *refConsumer) *refLoan {
 	q.turn++
 	c.turn = q.turn
 	c.tag++
-	c.outstandingLoan++
-	l := &refLoan{refEntry: e, consumer: c, tag: c.tag, deadline: r.clock.Now().Add(q.AckDeadline), deliveries: e.deliveries,
+	c.outstandingDelivery++
+	l := &refDelivery{refEntry: e, consumer: c, tag: c.tag, deadline: r.clock.Now().Add(q.AckDeadline), deliveries: e.deliveries,
 		failures: e.failures, recall: r.clock.Now().Add(q.AckDeadline - q.AckDeadline/3)}
-	q.loans = append(q.loans, l)
+	q.deliveries = append(q.deliveries, l)
 	return l
 }
 
 // back removes a delivery from the unacked ones.
-func (q *refQueue) back(l *refLoan) {
-	q.loans = slices.DeleteFunc(q.loans, func(o *refLoan) bool { return o == l })
-	l.consumer.outstandingLoan--
+func (q *refQueue) back(l *refDelivery) {
+	q.deliveries = slices.DeleteFunc(q.deliveries, func(o *refDelivery) bool { return o == l })
+	l.consumer.outstandingDelivery--
 }
 
 func (r *reference) rest(q *refQueue, e *refEntry, pause time.Duration) {
@@ -407,8 +407,8 @@ func (r *reference) closeConsumer(n int) {
 
 // giveBack requeues all unacked deliveries of c in the order of their tags.
 func (r *reference) giveBack(c *refConsumer, failed bool) {
-	c.q.endHolds(c, func(*refLoan) bool { return true })
-	for _, l := range slices.Clone(c.q.loans) {
+	c.q.endHolds(c, func(*refDelivery) bool { return true })
+	for _, l := range slices.Clone(c.q.deliveries) {
 		switch {
 		case l.consumer != c:
 		case failed:
@@ -423,7 +423,7 @@ func (r *reference) giveBack(c *refConsumer, failed bool) {
 }
 
 // next predicts the result of Next. If it returns neither a delivery nor an error, Next must block.
-func (r *reference) next(n int) (*refLoan, error) {
+func (r *reference) next(n int) (*refDelivery, error) {
 	c := r.consumers[n]
 	if c.ended != nil || len(c.buffer) == 0 {
 		return nil, c.ended
@@ -439,7 +439,7 @@ func (r *reference) next(n int) (*refLoan, error) {
 	return l, nil
 }
 
-func (r *reference) get(queue string) (*refLoan, *refConsumer, error) {
+func (r *reference) get(queue string) (*refDelivery, *refConsumer, error) {
 	q := r.queue(queue)
 	if q == nil {
 		return nil, nil, bourse.ErrNotFound
@@ -459,29 +459,29 @@ func (r *reference) get(queue string) (*refLoan, *refConsumer, error) {
 		return nil, nil, bourse.ErrEmpty
 	}
 	c := q.attached[i]
-	l := r.lend(q, c)
+	l := r.deliver(q, c)
 	c.handed = l.tag
 	return l, c, nil
 }
 
 // settle acks, nacks, rejects or releases the delivery that c has, or had, under tag.
-func (r *reference) settle(c *refConsumer, tag uint64, verdict string, pause time.Duration) error {
+func (r *reference) settle(c *refConsumer, tag uint64, how string, pause time.Duration) error {
 	if err := c.refuses(tag); err != nil {
-		if verdict != "extend" && errors.Is(err, bourse.ErrStaleDelivery) {
+		if how != "extend" && errors.Is(err, bourse.ErrStaleDelivery) {
 			r.tooLate(c, tag)
 		}
 		return err
 	}
 	q := c.q
-	l := q.loans[slices.IndexFunc(q.loans, func(l *refLoan) bool { return l.consumer == c && l.tag == tag })]
-	if verdict == "extend" {
+	l := q.deliveries[slices.IndexFunc(q.deliveries, func(l *refDelivery) bool { return l.consumer == c && l.tag == tag })]
+	if how == "extend" {
 		l.deadline = r.clock.Now().Add(pause + time.Second)
 		l.extended = true
 		return nil
 	}
 	c.settled[tag] = true
 	q.back(l)
-	switch verdict {
+	switch how {
 	case "ack", "done":
 		q.count.Acked++
 	case "nack":
@@ -514,8 +514,8 @@ func (r *reference) ackUpTo(n int, tag uint64) error {
 		tag = c.handed
 	}
 	c.ackedTo = max(c.ackedTo, tag)
-	c.q.endHolds(c, func(l *refLoan) bool { return l.tag <= tag })
-	for _, l := range slices.Clone(c.q.loans) {
+	c.q.endHolds(c, func(l *refDelivery) bool { return l.tag <= tag })
+	for _, l := range slices.Clone(c.q.deliveries) {
 		if l.consumer == c && l.tag <= tag {
 			c.q.back(l)
 			c.q.count.Acked++
@@ -554,7 +554,7 @@ func (q *refQueue) due() (at time.Time) {
 			at = t
 		}
 	}
-	for _, l := range slices.Concat(q.loans, q.holds) {
+	for _, l := range slices.Concat(q.deliveries, q.holds) {
 		sooner(l.deadline)
 	}
 	for _, until := range q.throttled {
@@ -611,18 +611,18 @@ func (r *reference) pass(limit time.Time) {
 }
 
 func (r *reference) expire(q *refQueue, now time.Time) {
-	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return !l.deadline.After(now) })
-	loans := slices.Clone(q.loans)
+	q.holds = slices.DeleteFunc(q.holds, func(l *refDelivery) bool { return !l.deadline.After(now) })
+	deliveries := slices.Clone(q.deliveries)
 	// If both are due, extended deliveries expire after those that were not extended.
-	sort.SliceStable(loans, func(i, j int) bool { return !loans[i].extended && loans[j].extended })
-	for _, l := range loans {
+	sort.SliceStable(deliveries, func(i, j int) bool { return !deliveries[i].extended && deliveries[j].extended })
+	for _, l := range deliveries {
 		if l.deadline.After(now) {
 			continue
 		}
 		c := l.consumer
 		q.back(l)
 		if l.tag > c.handed {
-			c.buffer = slices.DeleteFunc(c.buffer, func(o *refLoan) bool { return o == l })
+			c.buffer = slices.DeleteFunc(c.buffer, func(o *refDelivery) bool { return o == l })
 		} else {
 			c.stale[l.tag] = true
 		}
@@ -645,7 +645,7 @@ func (r *reference) expire(q *refQueue, now time.Time) {
 func (r *reference) recall(now time.Time) {
 	for _, n := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[n]
-		if c.ended != nil || !slices.ContainsFunc(c.buffer, func(l *refLoan) bool { return !l.recall.After(now) }) {
+		if c.ended != nil || !slices.ContainsFunc(c.buffer, func(l *refDelivery) bool { return !l.recall.After(now) }) {
 			continue
 		}
 		for _, l := range c.buffer {
@@ -653,7 +653,7 @@ func (r *reference) recall(now time.Time) {
 			c.q.count.Released++
 			c.q.ready = append(c.q.ready, l.refEntry)
 		}
-		if fewer := c.outstandingLoan + (len(c.buffer)+1)/2; fewer < c.prefetch {
+		if fewer := c.outstandingDelivery + (len(c.buffer)+1)/2; fewer < c.prefetch {
 			c.prefetch = fewer
 			c.cut = true
 		}
@@ -708,7 +708,7 @@ func (r *reference) rests() {
 func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 	s := q.count
 	s.Ready = len(q.ready)
-	s.Unacked = len(q.loans)
+	s.Unacked = len(q.deliveries)
 	s.Delayed = len(q.delayed)
 	s.HeldUntil = q.heldUntil(now)
 	s.Paused = q.paused
@@ -746,8 +746,8 @@ func (r *reference) stats() (all []bourse.QueueStats) {
 	return all
 }
 
-func (r *reference) lends() bool {
-	return slices.ContainsFunc(r.queues, func(q *refQueue) bool { return len(q.loans) > 0 })
+func (r *reference) hasUnacked() bool {
+	return slices.ContainsFunc(r.queues, func(q *refQueue) bool { return len(q.deliveries) > 0 })
 }
 
 // Goal: the reference of TestModelAPI covers delays and TTLs. Method: it computes the times of a message whenever they are needed.

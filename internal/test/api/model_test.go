@@ -54,14 +54,14 @@ func TestModelAPI(t *testing.T) {
 
 // sequence is one sequence in progress.
 type sequence struct {
-	t     *rapid.T
-	clock *bourse.TestClock
-	fs    *storage.MemFS
-	b     *bourse.Broker
-	ref   *reference
-	subs  map[int]*bourse.Subscription // by the number of the consumer in ref
-	loans []held
-	sent  int
+	t          *rapid.T
+	clock      *bourse.TestClock
+	fs         *storage.MemFS
+	b          *bourse.Broker
+	ref        *reference
+	subs       map[int]*bourse.Subscription // by the number of the consumer in ref
+	deliveries []held
+	sent       int
 
 	aligned uint64            // see align
 	epochs  map[string]uint64 // the highest, by queue
@@ -260,7 +260,7 @@ func (s *sequence) operation() {
 		},
 		func() { s.declare(s.exchange(one(s.t, "exchange", modelExchanges))) }, s.remove, s.update,
 		s.publishAtomic, s.ackAndPublish, s.ackAndPublish,
-		s.pause, s.plan, s.giveUp, s.crowd, s.submit, s.submit, s.saveProgress, s.saveProgress,
+		s.pause, s.plan, s.giveUp, s.flood, s.submit, s.submit, s.saveProgress, s.saveProgress,
 	}
 	ops[rapid.IntRange(0, len(ops)-1).Draw(s.t, "operation")]()
 }
@@ -317,8 +317,8 @@ func (s *sequence) removable() string {
 
 func (s *sequence) publish() {
 	m := s.message()
-	if len(s.loans) > 0 && rapid.IntRange(0, 5).Draw(s.t, "again") == 0 {
-		m = s.again(one(s.t, "loan", s.loans).Message)
+	if len(s.deliveries) > 0 && rapid.IntRange(0, 5).Draw(s.t, "again") == 0 {
+		m = s.again(one(s.t, "delivery", s.deliveries).Message)
 		if m.Exchange == "hash" {
 			m.Exchange = "" // it has an id, so it may not be seen to arrive
 		}
@@ -448,7 +448,7 @@ func (s *sequence) take() {
 	s.same(err, wantErr, "next")
 	if err == nil {
 		s.delivered(d, want)
-		s.loans = append(s.loans, held{d, c})
+		s.deliveries = append(s.deliveries, held{d, c})
 	}
 }
 
@@ -460,7 +460,7 @@ func (s *sequence) takeBatch(n, limit int) {
 		case want != nil:
 			require.Less(s.t, i, len(ds))
 			s.delivered(ds[i], want)
-			s.loans = append(s.loans, held{ds[i], s.ref.consumers[n]})
+			s.deliveries = append(s.deliveries, held{ds[i], s.ref.consumers[n]})
 			continue
 		case wantErr != nil:
 			require.ErrorIs(s.t, err, wantErr)
@@ -482,11 +482,11 @@ func (s *sequence) get() {
 	s.same(err, wantErr, "get from %s", name)
 	if err == nil {
 		s.delivered(d, want)
-		s.loans = append(s.loans, held{d, c})
+		s.deliveries = append(s.deliveries, held{d, c})
 	}
 }
 
-func (s *sequence) delivered(d *bourse.Delivery, want *refLoan) {
+func (s *sequence) delivered(d *bourse.Delivery, want *refDelivery) {
 	type view struct {
 		body, exchange, key, deaths string
 		group                       string
@@ -517,16 +517,16 @@ func (s *sequence) delivered(d *bourse.Delivery, want *refLoan) {
 }
 
 func (s *sequence) settle() {
-	if len(s.loans) == 0 {
+	if len(s.deliveries) == 0 {
 		return
 	}
-	i := rapid.IntRange(0, len(s.loans)-1).Draw(s.t, "loan")
-	d := s.loans[i]
+	i := rapid.IntRange(0, len(s.deliveries)-1).Draw(s.t, "delivery")
+	d := s.deliveries[i]
 	if rapid.IntRange(0, 5).Draw(s.t, "forget") > 0 { // else it may be settled again
-		s.loans = append(s.loans[:i:i], s.loans[i+1:]...)
+		s.deliveries = append(s.deliveries[:i:i], s.deliveries[i+1:]...)
 	}
 	pause := one(s.t, "pause", []time.Duration{0, time.Second, 10 * time.Second})
-	verdicts := []struct {
+	settlements := []struct {
 		name string
 		call func() error
 	}{
@@ -535,7 +535,7 @@ func (s *sequence) settle() {
 		{"done", func() error { return s.done(d) }}, {"done", func() error { return s.done(d) }},
 		{"release", func() error { return d.Release(pause) }}, {"extend", func() error { return d.Extend(pause + time.Second) }},
 	}
-	v := verdicts[rapid.IntRange(0, len(verdicts)-1).Draw(s.t, "verdict")]
+	v := settlements[rapid.IntRange(0, len(settlements)-1).Draw(s.t, "how")]
 	err := v.call()
 	want := s.ref.settle(d.consumer, d.Tag, v.name, pause)
 	s.same(err, want, "%s tag %d of %s", v.name, d.Tag, d.Queue)
@@ -596,12 +596,12 @@ func (s *sequence) crash() {
 func (s *sequence) reopened(lost bool) {
 	// Time passes only if there were no unacked deliveries, since it is unspecified whether their deadline or the new session ends them
 	// first.
-	if down := one(s.t, "down", []time.Duration{0, 0, time.Minute, 50 * time.Minute, 9 * time.Hour}); !s.ref.lends() {
+	if down := one(s.t, "down", []time.Duration{0, 0, time.Minute, 50 * time.Minute, 9 * time.Hour}); !s.ref.hasUnacked() {
 		brokertest.Step(s.clock, s.clock.Now().Add(down))
 	}
 	s.openBroker()
 	s.subs = map[int]*bourse.Subscription{}
-	s.loans = nil
+	s.deliveries = nil
 	s.ref.reopen(lost)
 }
 
@@ -640,7 +640,7 @@ func (s *sequence) compare() {
 // undrawn is what the model does not draw, and why.
 var undrawn = map[string]string{
 	"Backoff.Jitter":          "the pause is a hash that the reference would have to share: semantics_retry_test.go",
-	"Message.Transient":       "a queue with an annex is two: semantics_transient_test.go has a model of the two as one",
+	"Message.Transient":       "a queue with an overlay is two queues: semantics_transient_test.go has a model of the two as one",
 	"Broker.Backup":           "backup_test.go compares whole states",
 	"Broker.Compact":          "local_engine_test.go has it beside publishers, internal/test/suites each call under it failing",
 	"Broker.Enqueue":          "it is Publish with a name for a key: publish_test.go",
@@ -675,7 +675,7 @@ var undrawn = map[string]string{
 	"Subscription.All":        "it calls Next: example_consume_test.go",
 	"Subscription.ID":         "a name without meaning",
 	"Subscription.Done":       "it ends as Next does: close_test.go",
-	"Subscription.Drain":      "it waits for verdicts that the model gives one after the other: close_test.go",
+	"Subscription.Drain":      "it waits for settlements that the model gives one after the other: close_test.go",
 	"Subscription.Err":        "it ends as Next does: close_test.go",
 	"BrowseOptions.After":     "semantics_browse_test.go",
 	"BrowseOptions.Limit":     "semantics_browse_test.go",

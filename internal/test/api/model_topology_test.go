@@ -77,7 +77,7 @@ func (r *reference) update(d bourse.Queue) error {
 	q.rememberAnew(r.clock.Now())
 	q.redefinedInbox(r.clock.Now())
 	all := slices.Concat(q.ready, q.delayed)
-	for _, l := range q.loans {
+	for _, l := range q.deliveries {
 		all = append(all, l.refEntry)
 	}
 	for _, e := range all {
@@ -273,8 +273,8 @@ func (r *reference) hashBindings() (all []string) {
 // refSeen is a message as Browse should give it.
 type refSeen struct {
 	*refEntry
-	state bourse.State
-	loan  *refLoan
+	state    bourse.State
+	delivery *refDelivery
 }
 
 // browse is all messages of q in the order of Browse; the unacked are by number.
@@ -285,7 +285,7 @@ func (q *refQueue) browse() (all []refSeen) {
 	for _, e := range q.delayed {
 		all = append(all, refSeen{e, bourse.StateDelayed, nil})
 	}
-	for _, l := range q.loans {
+	for _, l := range q.deliveries {
 		all = append(all, refSeen{l.refEntry, bourse.StateUnacked, l})
 	}
 	slices.SortFunc(all, func(a, b refSeen) int {
@@ -320,10 +320,10 @@ func (q *refQueue) takeOut(e *refEntry) {
 }
 
 // withdraw ends an unacked delivery without its consumer.
-func (q *refQueue) withdraw(l *refLoan) {
+func (q *refQueue) withdraw(l *refDelivery) {
 	q.back(l)
 	if c := l.consumer; l.tag > c.handed {
-		c.buffer = slices.DeleteFunc(c.buffer, func(o *refLoan) bool { return o == l })
+		c.buffer = slices.DeleteFunc(c.buffer, func(o *refDelivery) bool { return o == l })
 	} else {
 		c.stale[l.tag] = true
 	}
@@ -334,16 +334,16 @@ func (r *reference) cancel(q *refQueue, seq uint64) error {
 	if s == nil {
 		return bourse.ErrNotFound
 	}
-	if s.loan != nil {
-		q.withdraw(s.loan)
+	if s.delivery != nil {
+		q.withdraw(s.delivery)
 	}
 	q.takeOut(s.refEntry)
 	q.count.Cancelled++
-	if s.loan != nil && s.group != "" {
-		q.holds = append(q.holds, s.loan)
+	if s.delivery != nil && s.group != "" {
+		q.holds = append(q.holds, s.delivery)
 	}
 	r.dispatch(q)
-	if l := s.loan; l != nil && l.tag > l.consumer.handed {
+	if l := s.delivery; l != nil && l.tag > l.consumer.handed {
 		r.tooLate(l.consumer, l.tag)
 	}
 	return nil
@@ -355,7 +355,7 @@ func (r *reference) change(q *refQueue, seq uint64, act func(e *refEntry)) error
 	switch {
 	case s == nil:
 		return bourse.ErrNotFound
-	case s.loan != nil:
+	case s.delivery != nil:
 		return bourse.ErrNotWaiting
 	}
 	act(s.refEntry)
@@ -369,7 +369,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		if limit > 0 && done.Moved == limit {
 			return done
 		}
-		if s.loan != nil || len(ids) > 0 && !slices.Contains(ids, s.m.ID) {
+		if s.delivery != nil || len(ids) > 0 && !slices.Contains(ids, s.m.ID) {
 			continue
 		}
 		missing = slices.DeleteFunc(missing, func(id string) bool { return id == s.m.ID })
@@ -419,7 +419,7 @@ func (s *sequence) find(q *refQueue) {
 	require.NoError(s.t, err)
 	require.Equal(s.t, id, got.ID)
 	require.Equal(s.t, all[i].state, got.State)
-	require.True(s.t, got.Seq == all[i].number || all[i].loan != nil)
+	require.True(s.t, got.Seq == all[i].number || all[i].delivery != nil)
 }
 
 // change draws a message, in any state or already gone, and an operation on it.
@@ -505,9 +505,9 @@ func (s *sequence) browse(q *refQueue) []*bourse.Browsed {
 		if e.state == bourse.StateDelayed {
 			m.ReadyAt = e.readyAt
 		}
-		if e.loan != nil {
-			m.Deadline = e.loan.deadline
-			m.Tag = e.loan.tag
+		if e.delivery != nil {
+			m.Deadline = e.delivery.deadline
+			m.Tag = e.delivery.tag
 		}
 		want = append(want, fmt.Sprintf("%v %d %.9s at %d from %v until %v %v tag %d: %d %d %s/%s %s", e.state, e.number, e.m.Body, e.level,
 			e.arrived.UnixNano(), m.ReadyAt.UnixNano(), m.Deadline.UnixNano(), m.Tag, e.deliveries, e.failures, e.m.Exchange,

@@ -28,7 +28,7 @@ import (
 )
 
 // inBatches runs f in a bubble, with a broker on fs that batches all publishes.
-func inConvoys(t *testing.T, fs storage.FS, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
+func inBatches(t *testing.T, fs storage.FS, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
 		require.NoError(t, err)
@@ -61,13 +61,13 @@ func to(queue, body string) bourse.Message {
 	return bourse.Message{RoutingKey: queue, Body: []byte(body), Mandatory: true}
 }
 
-func TestConvoyStoresEach(t *testing.T) {
+func TestBatchingStoresEach(t *testing.T) {
 	const callers = 150
 	ds := append(queuesLike(bourse.Queue{Priorities: 5}, "q", "a", "b", "c"), bourse.Queue{Name: "wide", Shards: 3},
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "a"},
 		bourse.Binding{Exchange: "all", Queue: "b"}, bourse.Binding{Exchange: "all", Queue: "c"})
 	fs := newHeldFS()
-	inConvoys(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		var calls []call
 		want := map[string][]bourse.Message{}
@@ -107,7 +107,7 @@ func TestConvoyStoresEach(t *testing.T) {
 		}
 		activity := b.Activity()
 		require.Equal(t, []uint64{callers, callers}, []uint64{activity.Confirmed, activity.Confirm.Count()})
-		require.InDelta(t, 64*151+64*87+22*23, activity.Confirm.Seconds(), 0.001, "from the first seat of each convoy")
+		require.InDelta(t, 64*151+64*87+22*23, activity.Confirm.Seconds(), 0.001, "timed from the first publish of each batch")
 
 		after, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
 		require.NoError(t, err)
@@ -129,7 +129,7 @@ func TestConvoyStoresEach(t *testing.T) {
 	})
 }
 
-func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
+func TestBatchingIsForManyAndPlainMessages(t *testing.T) {
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "memory", Transient: true}}
 	bubble(t, bourse.Options{MaxPending: 50}, ds, func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
@@ -165,7 +165,7 @@ func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
 }
 
 // The number of stripes follows the load, and a lone caller publishes without a batch again afterwards.
-func TestConvoyStopsFollowTheLoad(t *testing.T) {
+func TestBatchingStripesFollowTheLoad(t *testing.T) {
 	bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		var calls []call
@@ -190,10 +190,10 @@ func TestConvoyStopsFollowTheLoad(t *testing.T) {
 }
 
 // Generated IDs are unique across batches on several stripes, routes that need the ID beforehand, and unbatched callers.
-func TestConvoysMakeEachIDOnce(t *testing.T) {
+func TestBatchingMakesEachIDOnce(t *testing.T) {
 	const callers = 1500
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "wide", Shards: 3}}
-	inConvoys(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
 		alwaysStripe(b)
 		release := holdWriter(b)
 		var all sync.WaitGroup
@@ -213,7 +213,7 @@ func TestConvoysMakeEachIDOnce(t *testing.T) {
 			synctest.Wait()
 			most = max(most, slotsTaken(b))
 		}
-		require.Greater(t, most, 64, "one convoy at a time")
+		require.Greater(t, most, 64, "one batch at a time")
 		release()
 		all.Wait()
 		require.NoError(t, errors.Join(errs...))
@@ -246,14 +246,14 @@ func TestConvoysMakeEachIDOnce(t *testing.T) {
 	})
 }
 
-func TestConvoyIsNotForTheClockOfAProgram(t *testing.T) {
+func TestBatchingIsNotForTheClockOfAProgram(t *testing.T) {
 	bubble(t, bourse.Options{Clock: readingClock{}}, nil, func(t *testing.T, b *bourse.Broker) { require.False(t, batchesPublishes(b)) })
 }
 
-func TestConvoyWithOtherOutcomes(t *testing.T) {
+func TestBatchingWithOtherOutcomes(t *testing.T) {
 	ds := append(queuesLike(bourse.Queue{}, "q", "gone"), bourse.Queue{Name: "rejects", MaxMessages: 1},
 		bourse.Queue{Name: "blocks", MaxMessages: 1, Overflow: bourse.Block})
-	inConvoys(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		go func() { _ = b.Delete(ctx, bourse.Queue{Name: "gone"}) }() // ends after release
 		synctest.Wait()
@@ -292,12 +292,12 @@ func TestConvoyWithOtherOutcomes(t *testing.T) {
 }
 
 // One caller watches the first context of a batch for all callers that share it. The other callers watch their own.
-func TestConvoyGivenUp(t *testing.T) {
+func TestBatchingGivenUp(t *testing.T) {
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}}
 	for _, departed := range []bool{false, true} {
 		for ending := range 2 {
 			fs := newHeldFS()
-			inConvoys(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
+			inBatches(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
 				send(t, b, "full", "first")
 				release := holdWriter(b)
 				ends, end := context.WithCancel(ctx)
@@ -366,8 +366,8 @@ func (c *endsLate) Err() error {
 }
 
 // A caller must not rely on a watcher that has already reported the end of their shared context.
-func TestConvoyWhoseWatcherHasLeft(t *testing.T) {
-	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+func TestBatchingWhoseWatcherHasLeft(t *testing.T) {
+	inBatches(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		shared, end := context.WithCancel(ctx)
 		watcher := calling(shared, b, to("q", "watcher"))
@@ -383,23 +383,23 @@ func TestConvoyWhoseWatcherHasLeft(t *testing.T) {
 }
 
 // Callers that give up while the disk hangs must not leave one batch each behind.
-func TestConvoyFillsWithCallersWhoGiveUp(t *testing.T) {
-	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+func TestBatchingFillsWithCallersWhoGiveUp(t *testing.T) {
+	inBatches(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		for range 63 {
 			brief, stop := context.WithTimeout(ctx, time.Second)
 			require.ErrorIs(t, b.Publish(brief, to("q", "")), context.DeadlineExceeded)
 			stop()
 		}
-		seated := slotsTaken(b)
+		joined := slotsTaken(b)
 		release()
-		require.Equal(t, 63, seated)
+		require.Equal(t, 63, joined)
 	})
 }
 
-func TestConvoyIsFinishedByClose(t *testing.T) {
+func TestBatchingIsFinishedByClose(t *testing.T) {
 	fs := new(storage.MemFS)
-	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		one, two := calling(ctx, b, to("q", "1")), calling(ctx, b, to("q", "2"))
 		closed := make(call, 1)
@@ -413,14 +413,14 @@ func TestConvoyIsFinishedByClose(t *testing.T) {
 }
 
 // A caller that has passed the in-flight limit just before Close finds the log closed.
-func TestConvoyAtAClosedLog(t *testing.T) {
-	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+func TestBatchingAtAClosedLog(t *testing.T) {
+	inBatches(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		refuseProposals(b)
 		require.ErrorIs(t, b.Publish(ctx, to("q", "")), bourse.ErrClosed)
 	})
 }
 
-func TestConvoyWhenTheDiskFails(t *testing.T) {
+func TestBatchingWhenTheDiskFails(t *testing.T) {
 	var fails atomic.Bool
 	fs := &storage.FaultFS{FS: new(storage.MemFS), Rule: func(op, _ string, _ int) error {
 		if op == "sync" && fails.Load() {
@@ -428,7 +428,7 @@ func TestConvoyWhenTheDiskFails(t *testing.T) {
 		}
 		return nil
 	}}
-	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		release := holdWriter(b)
 		calls := []call{calling(ctx, b, to("q", "1")), calling(ctx, b, to("q", "2"))}
 		fails.Store(true)
@@ -446,7 +446,7 @@ func TestConvoyWhenTheDiskFails(t *testing.T) {
 
 // A copy-on-write file system has no free block, and the writer waits for one. Publishes are refused meanwhile, including those that have
 // just joined a batch.
-func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
+func TestBatchingWhileTheWriterWaitsForBlocks(t *testing.T) {
 	var full atomic.Bool
 	var writes chan struct{} // of the bubble
 	disk := new(storage.MemFS)
@@ -457,16 +457,16 @@ func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
 		}
 		return nil
 	}}
-	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		synctest.Wait()
 		writes = make(chan struct{})
 		disk.SetCapacity(1)
 		full.Store(true)
-		accepted, seated := calling(ctx, b, to("q", "accepted")), calling(ctx, b, to("q", "seated"))
+		accepted, joined := calling(ctx, b, to("q", "accepted")), calling(ctx, b, to("q", "joined"))
 		require.Equal(t, 1, slotsTaken(b))
 		close(writes)
-		require.False(t, seated.waits())
-		require.ErrorIs(t, <-seated, bourse.ErrDiskFull)
+		require.False(t, joined.waits())
+		require.ErrorIs(t, <-joined, bourse.ErrDiskFull)
 		require.ErrorIs(t, b.Publish(ctx, to("q", "later")), bourse.ErrDiskFull)
 		require.True(t, accepted.waits())
 		full.Store(false)
@@ -477,7 +477,7 @@ func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
 }
 
 // The writer does not wait for the next segment, but the callers whose messages do not fit do.
-func TestConvoyWithoutRoomInTheLog(t *testing.T) {
+func TestBatchingWithoutRoomInTheLog(t *testing.T) {
 	const callers = 300 // of 1 KB, which is more than the segments that are prepared hold
 	var hangs atomic.Pointer[chan struct{}]
 	fs := &storage.FaultFS{FS: new(storage.MemFS), Rule: func(op, _ string, _ int) error {
@@ -486,7 +486,7 @@ func TestConvoyWithoutRoomInTheLog(t *testing.T) {
 		}
 		return nil
 	}}
-	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+	inBatches(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 		synctest.Wait()
 		goesOn := make(chan struct{})
 		hangs.Store(&goesOn)
@@ -509,7 +509,7 @@ func TestConvoyWithoutRoomInTheLog(t *testing.T) {
 }
 
 // A confirmed message is stored once. A message whose error is not ErrUnknownOutcome is not stored.
-func TestConvoysAmongCallersWhoGiveUp(t *testing.T) {
+func TestBatchingAmongCallersWhoGiveUp(t *testing.T) {
 	t.Run("one stop", func(t *testing.T) { amongCallersWhoGiveUp(t, func(*bourse.Broker) {}) })
 	t.Run("several stops", func(t *testing.T) { amongCallersWhoGiveUp(t, alwaysStripe) })
 }
@@ -550,7 +550,7 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 		all.Wait()
 		end()
 	}
-	synced := holdWriter(b) // all convoys have departed by then
+	synced := holdWriter(b) // all batches have been written by then
 	synced()
 	barrier(t, b, nil)
 	there := map[string]int{}

@@ -210,7 +210,7 @@ func (c circling) round(t *rapid.T, b *bourse.Broker, clock *bourse.TestClock) (
 
 // A dead letter that its consumer sends back to the queue where it died is no duplicate there, however long its ID is remembered. It is a
 // duplicate in a queue that had the original too, but where it did not die.
-func TestAckAndPublishTheDead(t *testing.T) {
+func TestAckAndPublishDeadLetters(t *testing.T) {
 	for _, dedup := range []bourse.Dedup{{Window: 24 * time.Hour}, {UntilDone: true}} {
 		clock, fs := newClock(), new(storage.MemFS)
 		ds := []bourse.Declaration{
@@ -250,7 +250,7 @@ func TestAckAndPublishTheDead(t *testing.T) {
 
 // A message that AckAndPublish republishes is no duplicate of the acked one, and its ID is remembered again. Any other message with that ID
 // is a duplicate.
-func TestAckAndPublishIsNoRepetition(t *testing.T) {
+func TestAckAndPublishIsNoDuplicate(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}},
 		bourse.Queue{Name: "other", Dedup: bourse.Dedup{Window: time.Hour}})
@@ -318,60 +318,60 @@ func TestBatchGivenUpTellsEach(t *testing.T) {
 		require.ErrorContains(t, err, "2 of 5 messages not stored, and 2 with an unknown outcome")
 		var batch *bourse.BatchError
 		require.ErrorAs(t, err, &batch)
-		told := slices.Clone(batch.Errs)
+		notify := slices.Clone(batch.Errs)
 		for i, want := range []error{nil, bourse.ErrUnknownOutcome, bourse.ErrQueueFull, bourse.ErrNoExchange, bourse.ErrUnknownOutcome} {
-			require.ErrorIs(t, told[i], want, "message %d", i)
-			require.Equal(t, errors.Is(want, bourse.ErrUnknownOutcome), errors.Is(told[i], context.DeadlineExceeded), "message %d", i)
+			require.ErrorIs(t, notify[i], want, "message %d", i)
+			require.Equal(t, errors.Is(want, bourse.ErrUnknownOutcome), errors.Is(notify[i], context.DeadlineExceeded), "message %d", i)
 		}
 
 		// Later outcomes do not modify the error that the caller has got.
 		fs.hold(false)
 		synctest.Wait()
-		require.Equal(t, told, batch.Errs)
+		require.Equal(t, notify, batch.Errs)
 		require.Equal(t, []string{"1", "4"}, drain(t, b, "disk"))
 		require.Equal(t, []string{"0"}, drain(t, b, "memory"))
 		require.NoError(t, b.Close())
 	})
 }
 
-// toldEngine calls told after each outcome of a proposal, on the log's goroutine, while there is one.
-type toldEngine struct {
+// notifyingEngine calls notify after each outcome of a proposal, on the log's goroutine, while there is one.
+type notifyingEngine struct {
 	bourse.Engine
-	told atomic.Pointer[func()]
+	notify atomic.Pointer[func()]
 }
 
-func (e *toldEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+func (e *notifyingEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	log, err := e.Engine.Open(ctx, shard, m)
-	return toldLog{log, e}, err
+	return notifyingLog{log, e}, err
 }
 
-type toldLog struct {
+type notifyingLog struct {
 	engine.Log
-	e *toldEngine
+	e *notifyingEngine
 }
 
-func (l toldLog) Propose(p engine.Proposal) error {
-	if told := l.e.told.Load(); told != nil {
-		p = toldProposal{p, *told}
+func (l notifyingLog) Propose(p engine.Proposal) error {
+	if notify := l.e.notify.Load(); notify != nil {
+		p = notifyingProposal{p, *notify}
 	}
 	return l.Log.Propose(p)
 }
 
-type toldProposal struct {
+type notifyingProposal struct {
 	engine.Proposal
-	told func()
+	notify func()
 }
 
-func (p toldProposal) Done(a engine.Answer, err error) {
+func (p notifyingProposal) Done(a engine.Answer, err error) {
 	p.Proposal.Done(a, err)
-	p.told()
+	p.notify()
 }
 
 // Outcomes arrive while the caller gives up. A message that is reported as stored is there, and only one with an unknown outcome may or may
 // not be.
 func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 	const size = 100
-	e := &toldEngine{Engine: onFS(t, new(storage.MemFS))}
+	e := &notifyingEngine{Engine: onFS(t, new(storage.MemFS))}
 	b := open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "q"})
 	ms := make([]bourse.Message, size)
 	for i := range ms {
@@ -382,7 +382,7 @@ func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 		bounded, cancel := context.WithCancel(ctx)
 		returned := make(chan struct{})
 		outcomes := 0 // owned by the log's goroutine
-		told := func() {
+		notify := func() {
 			outcomes++
 			if outcomes == round {
 				cancel()
@@ -395,9 +395,9 @@ func TestBatchGivenUpAmongOutcomes(t *testing.T) {
 				runtime.Gosched() // the rest comes meanwhile
 			}
 		}
-		e.told.Store(&told)
+		e.notify.Store(&notify)
 		err := b.PublishBatch(bounded, ms)
-		e.told.Store(nil)
+		e.notify.Store(nil)
 		errs := make([]error, size)
 		var batch *bourse.BatchError
 		if errors.As(err, &batch) {
@@ -467,7 +467,7 @@ func TestEnqueue(t *testing.T) {
 		require.ErrorContains(t, err, fmt.Sprintf("queue %.255q", name))
 	}
 	require.Equal(t, published, b.Stats().Published)
-	require.Zero(t, b.Stats().Unroutable, "the caller was told")
+	require.Zero(t, b.Stats().Unroutable, "the caller was notify")
 
 	_, err := b.Enqueue(ctx, "mail", bourse.Message{Delay: -1})
 	var wrong *bourse.InvalidError

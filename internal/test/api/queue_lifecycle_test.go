@@ -179,17 +179,17 @@ func (l deposedLog) Propose(p engine.Proposal) error {
 
 // If another node leads the metadata group, that node deletes an expired queue. Until then this node refuses consumers. It catches up on a
 // failed deletion when it becomes the leader.
-func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
+func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	ctx := context.Background()
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: &storage.MemFS{}})
 	require.NoError(t, err)
-	catalogue := &deposed{perQueue: perQueue{e}}
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: catalogue})
+	metadata := &deposed{perQueue: perQueue{e}}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: metadata})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	own := nodeOf(b).Placement.Of(def.ID)
-	catalogue.away.Store(true)
+	metadata.away.Store(true)
 	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendTick(dst, at+model.Instant(bourse.MaxDelay))
 	})
@@ -205,7 +205,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}), "it may still be kept")
 
-	catalogue.away.Store(false)
+	metadata.away.Store(false)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}), "which keeps it")
 	again, _ := nodeOf(b).Routes.Load().Queue("q")
 	require.Equal(t, def.ID, again.ID)
@@ -213,12 +213,12 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, d.AckSync(ctx))
 
-	catalogue.away.Store(true)
+	metadata.away.Store(true)
 	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendTick(dst, at+2*model.Instant(bourse.MaxDelay))
 	})
 	require.NoError(t, err)
-	catalogue.away.Store(false)
+	metadata.away.Store(false)
 	nodeOf(b).On.Led() // as when it begins to be led here
 	for b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
@@ -228,7 +228,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 }
 
 // A call that finds the log of a transient queue closed reports that the queue is gone. A publish that also has other targets succeeds.
-func TestLaneIsGone(t *testing.T) {
+func TestTransientLogIsGone(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	require.NoError(t, err)
@@ -270,7 +270,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 		return machine.Detach{Queue: was.ID, Consumer: consumerOf(s).Info().ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)
-	require.NoError(t, b.Check(q), "nobody has told the catalogue")
+	require.NoError(t, b.Check(q), "the metadata group does not know yet")
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	require.NoError(t, b.Declare(ctx, q))

@@ -47,9 +47,9 @@ func seen(t require.TestingT, b *bourse.Broker, queue string, states ...bourse.S
 // inAllStates is a broker with queue q: a and b are ready, c and d delayed, e and f unacked.
 type inAllStates struct {
 	*bourse.Broker
-	clock *bourse.TestClock
-	sub   *bourse.Subscription
-	loans []*bourse.Delivery
+	clock      *bourse.TestClock
+	sub        *bourse.Subscription
+	deliveries []*bourse.Delivery
 }
 
 func openInAllStates(t *testing.T) *inAllStates {
@@ -58,7 +58,7 @@ func openInAllStates(t *testing.T) *inAllStates {
 		bourse.Queue{Name: "q", Priorities: 3, AckDeadline: 24 * time.Hour, DeadLetter: bourse.DeadLetter{Exchange: "x"}})
 	s.sub = consume(t, s.Broker, "q", 2)
 	send(t, s.Broker, "q", "e", "f")
-	s.loans = []*bourse.Delivery{next(t, s.sub), next(t, s.sub)}
+	s.deliveries = []*bourse.Delivery{next(t, s.sub), next(t, s.sub)}
 	for _, m := range []bourse.Message{
 		{Body: []byte("a")}, {Body: []byte("b"), Priority: 1, ID: "B"}, {Body: []byte("c"), Delay: time.Hour},
 		{Body: []byte("d"), Delay: time.Minute, Priority: 9, Headers: map[string]any{"h": 1}},
@@ -101,7 +101,7 @@ func TestSemanticsBrowse(t *testing.T) {
 	require.Equal(t, []any{2, int64(1), uint8(9)}, []any{d.Level, d.Headers["h"], d.Priority})
 	require.True(t, now.Add(time.Minute).Equal(d.ReadyAt))
 	require.Equal(t, []any{1, 0, uint64(1), s.sub.ID()}, []any{e.Deliveries, e.Failures, e.Tag, e.Holder})
-	require.True(t, s.loans[0].Deadline().Equal(e.Deadline))
+	require.True(t, s.deliveries[0].Deadline().Equal(e.Deadline))
 	require.NotEqual(t, s.sub.ID(), consume(t, s.Broker, "q", 0).ID())
 }
 
@@ -264,7 +264,7 @@ func TestSemanticsFind(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	_, err = s.Find(ctx, "no", "B")
 	require.ErrorIs(t, err, bourse.ErrNotFound)
-	m, err = s.Find(ctx, "q", s.loans[1].ID)
+	m, err = s.Find(ctx, "q", s.deliveries[1].ID)
 	require.NoError(t, err)
 	require.Equal(t, bourse.StateUnacked, m.State)
 }
@@ -278,10 +278,10 @@ func TestSemanticsCancel(t *testing.T) {
 		require.ErrorIs(t, s.Cancel(ctx, l), bourse.ErrNotFound)
 		require.EqualValues(t, i+1, stats(t, s.Broker, "q").Cancelled)
 	}
-	require.ErrorIs(t, s.loans[0].Ack(), bourse.ErrStaleDelivery)
-	require.ErrorIs(t, s.loans[0].Extend(time.Hour), bourse.ErrStaleDelivery)
+	require.ErrorIs(t, s.deliveries[0].Ack(), bourse.ErrStaleDelivery)
+	require.ErrorIs(t, s.deliveries[0].Extend(time.Hour), bourse.ErrStaleDelivery)
 	require.Equal(t, "b", string(next(t, s.sub).Body), "the consumer has room again")
-	require.NoError(t, s.loans[1].AckSync(ctx))
+	require.NoError(t, s.deliveries[1].AckSync(ctx))
 	advance(t, s.Broker, s.clock, 2*time.Hour)
 	require.Zero(t, stats(t, s.Broker, "q").Dead)
 	require.Empty(t, browsed(t, s.Broker, bourse.ParkingQueue, bourse.BrowseOptions{}))
@@ -304,7 +304,7 @@ func TestSemanticsPromote(t *testing.T) {
 	require.NoError(t, s.Promote(ctx, s.where(t, "a")), "what is ready stays")
 	require.Equal(t, "ready:d b a delayed:c unacked:e f ", seen(t, s.Broker, "q"))
 	require.ErrorIs(t, s.Promote(ctx, s.where(t, "e")), bourse.ErrNotWaiting)
-	require.NoError(t, s.loans[0].Ack())
+	require.NoError(t, s.deliveries[0].Ack())
 	require.Equal(t, "d", string(next(t, s.sub).Body))
 }
 
@@ -318,7 +318,7 @@ func TestSemanticsSetPriority(t *testing.T) {
 	require.ErrorIs(t, s.SetPriority(ctx, s.where(t, "e"), 2), bourse.ErrNotWaiting)
 	advance(t, s.Broker, s.clock, time.Hour)
 	require.Equal(t, "ready:a b c d unacked:e f ", seen(t, s.Broker, "q"))
-	require.NoError(t, s.loans[0].Ack())
+	require.NoError(t, s.deliveries[0].Ack())
 	d := next(t, s.sub)
 	require.Equal(t, []any{"a", uint8(0)}, []any{string(d.Body), d.Priority}, "the message itself is as it was")
 }
@@ -365,7 +365,7 @@ func TestSemanticsEdit(t *testing.T) {
 	require.ErrorIs(t, edit("e", func(*bourse.Message) error { return nil }), bourse.ErrNotWaiting)
 	require.Equal(t, "ready:B2 a delayed:d c unacked:e f ", seen(t, s.Broker, "q"))
 	require.NoError(t, brokertest.References(s.Broker))
-	require.NoError(t, s.loans[0].Ack())
+	require.NoError(t, s.deliveries[0].Ack())
 	require.Equal(t, "B2", string(next(t, s.sub).Body))
 }
 
@@ -385,7 +385,7 @@ func TestSemanticsEditTogether(t *testing.T) {
 	require.Equal(t, "ready:b a12 delayed:d c unacked:e f ", seen(t, s.Broker, "q"))
 	// A message that is delivered during the edit stays unchanged.
 	require.ErrorIs(t, s.Edit(ctx, s.where(t, "b"), func(m *bourse.Message) error {
-		require.NoError(t, s.loans[0].AckSync(ctx))
+		require.NoError(t, s.deliveries[0].AckSync(ctx))
 		m.Body = nil
 		return nil
 	}), bourse.ErrNotWaiting)
@@ -423,7 +423,7 @@ func TestSemanticsPurge(t *testing.T) {
 	require.Equal(t, 4, n)
 	require.EqualValues(t, 4, stats(t, s.Broker, "q").Purged)
 	require.Equal(t, "unacked:e f ", seen(t, s.Broker, "q"))
-	require.NoError(t, s.loans[0].Release(0))
+	require.NoError(t, s.deliveries[0].Release(0))
 	require.Equal(t, "e", string(next(t, s.sub).Body))
 	advance(t, s.Broker, s.clock, 2*time.Hour)
 	require.Zero(t, stats(t, s.Broker, "q").Dead)
@@ -477,8 +477,8 @@ func TestSemanticsReplay(t *testing.T) {
 	b := open(t, bourse.Options{},
 		bourse.Exchange{Name: "in", Kind: bourse.Topic}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
 		bourse.Queue{Name: "q", Priorities: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "d"}},
-		bourse.Queue{Name: "sibling"}, bourse.Queue{Name: "graves"}, bourse.Queue{Name: "mirror"},
-		bourse.Binding{Exchange: "dead", Queue: "graves"}, bourse.Binding{Exchange: "dead", Queue: "mirror"},
+		bourse.Queue{Name: "sibling"}, bourse.Queue{Name: "dlq"}, bourse.Queue{Name: "mirror"},
+		bourse.Binding{Exchange: "dead", Queue: "dlq"}, bourse.Binding{Exchange: "dead", Queue: "mirror"},
 		bourse.Binding{Exchange: "in", Queue: "q", Key: "#"}, bourse.Binding{Exchange: "in", Queue: "sibling", Key: "#"})
 	for i, p := range []uint8{0, 2, 1} {
 		require.NoError(t, b.Publish(ctx, bourse.Message{
@@ -496,12 +496,12 @@ func TestSemanticsReplay(t *testing.T) {
 	require.NoError(t, s.Close())
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 2, Body: []byte("there")}))
 	published := b.Stats().Published
-	require.Equal(t, bourse.Replayed{Moved: 3}, replay(t, b, "graves", bourse.ReplayOptions{}))
+	require.Equal(t, bourse.Replayed{Moved: 3}, replay(t, b, "dlq", bourse.ReplayOptions{}))
 	// The message goes directly to its queue, so no other bound queue gets a copy. The other dead-letter queue keeps its own.
 	require.Equal(t, published, b.Stats().Published)
-	require.Equal(t, []int{4, 3, 0, 3}, []int{stats(t, b, "q").Ready, stats(t, b, "sibling").Ready, stats(t, b, "graves").Ready,
+	require.Equal(t, []int{4, 3, 0, 3}, []int{stats(t, b, "q").Ready, stats(t, b, "sibling").Ready, stats(t, b, "dlq").Ready,
 		stats(t, b, "mirror").Ready})
-	require.EqualValues(t, 3, stats(t, b, "graves").Replayed)
+	require.EqualValues(t, 3, stats(t, b, "dlq").Replayed)
 	// The message is at the tail of its level, unchanged and with its history.
 	require.Equal(t, "ready:there m1 m2 m0 ", seen(t, b, "q"))
 	m := browsed(t, b, "q", bourse.BrowseOptions{})[1]
@@ -517,7 +517,7 @@ func TestSemanticsReplay(t *testing.T) {
 		require.NoError(t, next(t, s).Reject("again"))
 	}
 	barrier(t, b, nil)
-	m, err = b.Find(ctx, "graves", "1")
+	m, err = b.Find(ctx, "dlq", "1")
 	require.NoError(t, err)
 	require.Equal(t, []any{1, 2, "again"}, []any{len(m.Deaths), m.Deaths[0].Count, m.Deaths[0].Note})
 }
@@ -568,7 +568,7 @@ func TestSemanticsReplayStates(t *testing.T) {
 	from := bourse.ParkingQueue
 	s := consume(t, b, from, 2)
 	require.NoError(t, next(t, s).NackAfter(time.Hour))
-	lent := []*bourse.Delivery{next(t, s), next(t, s)}
+	delivered := []*bourse.Delivery{next(t, s), next(t, s)}
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: from, Body: []byte("live")}))
 	require.Equal(t, "ready:live delayed:1 ", seen(t, b, from, bourse.StateReady, bourse.StateDelayed))
 	require.Equal(t, bourse.Replayed{Moved: 1, Skipped: 1}, replay(t, b, from, bourse.ReplayOptions{}))
@@ -577,9 +577,9 @@ func TestSemanticsReplayStates(t *testing.T) {
 	require.Equal(t, []int{0, 1}, []int{r.Moved, r.Failed}, "not among what waits")
 	// The message is delivered after Replay has read it.
 	require.NoError(t, s.Close())
-	require.ErrorIs(t, lent[0].Ack(), bourse.ErrUnknownDelivery)
+	require.ErrorIs(t, delivered[0].Ack(), bourse.ErrUnknownDelivery)
 	took := false
-	lend := func(*bourse.Browsed) bool {
+	deliver := func(*bourse.Browsed) bool {
 		if !took {
 			took = true
 			_, err := b.Get(ctx, from)
@@ -587,7 +587,7 @@ func TestSemanticsReplayStates(t *testing.T) {
 		}
 		return true
 	}
-	require.Equal(t, bourse.Replayed{Moved: 1, Skipped: 2}, replay(t, b, from, bourse.ReplayOptions{Filter: lend}))
+	require.Equal(t, bourse.Replayed{Moved: 1, Skipped: 2}, replay(t, b, from, bourse.ReplayOptions{Filter: deliver}))
 }
 
 // A message that is edited between the read and the move is moved with its new content.

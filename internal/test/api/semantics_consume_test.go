@@ -576,7 +576,7 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 		"durable":         {},
 		"AutoAck":         {auto: true},
 		"transient queue": {queue: bourse.Queue{Transient: true}},
-		"annex":           {transient: true},
+		"overlay":         {transient: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			clock := newClock()
@@ -697,9 +697,9 @@ func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
 		send(t, b, "q", strconv.Itoa(i))
 	}
 	s := consume(t, b, "q", 0)
-	for _, lent := range []int{256, 128, 64, 32, 16, 8, 4, 2, 1, 1} {
+	for _, delivered := range []int{256, 128, 64, 32, 16, 8, 4, 2, 1, 1} {
 		barrier(t, b, clock)
-		require.Equal(t, lent, stats(t, b, "q").Unacked)
+		require.Equal(t, delivered, stats(t, b, "q").Unacked)
 		advance(t, b, clock, 2*time.Second)
 	}
 	require.Equal(t, "0", string(next(t, s).Body))
@@ -746,7 +746,7 @@ func TestSemanticsWhoComesLateIsServed(t *testing.T) {
 }
 
 // A timer is set only while prefetched messages wait, and ends with the subscription.
-func TestSemanticsNothingRingsForNothing(t *testing.T) {
+func TestSemanticsNoNeedlessPrefetchTimer(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second})
 	s := consume(t, b, "q", 0)

@@ -497,7 +497,7 @@ func TestSemanticsDeleteDeadLetters(t *testing.T) {
 	require.NoError(t, b.Update(ctx, def))
 	barrier(t, b, clock)
 	empty := bourse.DeleteOnly{IfEmpty: true}
-	require.ErrorIs(t, b.DeleteIf(ctx, empty, bourse.Queue{Name: "q"}), bourse.ErrNotEmpty, "one is on loan")
+	require.ErrorIs(t, b.DeleteIf(ctx, empty, bourse.Queue{Name: "q"}), bourse.ErrNotEmpty, "one is unacked")
 	require.NoError(t, b.Close())
 	b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, crashed(fs))})
 	require.ErrorIs(t, d.Ack(), bourse.ErrUnknownDelivery)
@@ -537,7 +537,7 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 			back := next(t, c) // comes back with the rest of its time
 			require.NoError(t, b.Publish(ctx, m))
 			require.NoError(t, back.Release(0))
-			lent := next(t, c)
+			delivered := next(t, c)
 			advance(t, b, clock, 5*s) // Update comes after that
 			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", TTL: row.to}))
 			switch {
@@ -553,7 +553,7 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 			}
 			require.Zero(t, stats(t, b, "q").Ready)
 			require.EqualValues(t, 1, stats(t, b, "q").Expired)
-			require.NoError(t, lent.Release(0)) // over, too
+			require.NoError(t, delivered.Release(0)) // over, too
 			barrier(t, b, clock)
 			require.Zero(t, stats(t, b, "q").Ready)
 			require.EqualValues(t, 2, stats(t, b, "q").Expired)
@@ -588,7 +588,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 	q := bourse.Queue{Name: "q", Priorities: 5, MaxRetries: bourse.NoLimit}
 	fs := &storage.MemFS{}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, q, bourse.Exchange{Name: "dead"},
-		bourse.Queue{Name: "graves"}, bourse.Binding{Exchange: "dead", Queue: "graves", Key: "q"})
+		bourse.Queue{Name: "dlq"}, bourse.Binding{Exchange: "dead", Queue: "dlq", Key: "q"})
 	c := consume(t, b, "q", 2)
 	for i := range 10 {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: uint8(i % 5), Body: []byte{'a' + byte(i)}}))
@@ -606,9 +606,9 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 
 	before := stats(t, b, "q")
 	require.Equal(t, []int{8, 2, 1}, []int{before.Ready, before.Unacked, before.Consumers})
-	require.NoError(t, one.Ack()) // the loans hold
+	require.NoError(t, one.Ack()) // the deliveries stay valid
 	require.NoError(t, two.Nack())
-	require.Equal(t, clock.Now().Add(time.Minute).UnixNano(), next(t, c).Deadline().UnixNano(), "a new loan")
+	require.Equal(t, clock.Now().Add(time.Minute).UnixNano(), next(t, c).Deadline().UnixNano(), "a new delivery")
 	advance(t, b, clock, time.Second) // the new pause
 	require.Zero(t, stats(t, b, "q").Delayed)
 
@@ -624,7 +624,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 	// After the restart the consumers are gone; levels above the highest are the highest, in order of arrival.
 	require.Equal(t, []string{"b", "c", "d", "e", "g", "h", "i", "j", "f"}, withoutFirst(t, b))
 	barrier(t, b, clock)
-	require.Equal(t, 1, stats(t, b, "graves").Ready, "a second failure is one too many now")
+	require.Equal(t, 1, stats(t, b, "dlq").Ready, "a second failure is one too many now")
 }
 
 // withoutFirst drains q, after the death of its first message.

@@ -58,7 +58,7 @@ func TestLengthRejects(t *testing.T) {
 
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
-	send(t, b, "q", "c") // what is on loan does not count
+	send(t, b, "q", "c") // unacked messages do not count
 	requireFull(t, publish(b, "q", "d"), 0, "q")
 	require.NoError(t, d.Nack()) // a requeue may exceed the limit, and nothing goes for it
 	barrier(t, b, nil)
@@ -323,7 +323,7 @@ func TestLengthOfReplayAndEdit(t *testing.T) {
 }
 
 // A transaction is accepted whole or not at all, and never blocks. A refusal leaves the delivery unsettled.
-func TestLengthOfBundle(t *testing.T) {
+func TestLengthOfTransaction(t *testing.T) {
 	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.Block} {
 		b := open(t, bourse.Options{}, bourse.Queue{Name: "in"}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: overflow},
 			bourse.Queue{Name: "last", MaxMessages: 1, Overflow: bourse.DropHead})
@@ -471,7 +471,7 @@ func TestTTLEffective(t *testing.T) {
 }
 
 // An unacked message does not expire. When it is requeued it keeps its expiry time, and dies at once if that has passed.
-func TestTTLOnLoan(t *testing.T) {
+func TestTTLWhileUnacked(t *testing.T) {
 	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "early", "late", "acked")
 		s := consume(t, b, "q", 3)

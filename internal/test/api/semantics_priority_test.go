@@ -198,7 +198,7 @@ func TestSemanticsRateWakesNobody(t *testing.T) {
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.AckSync(ctx))
-	advance(t, b, clock, 31*time.Minute) // the deadline of the loan that is over
+	advance(t, b, clock, 31*time.Minute) // the deadline of the delivery that has ended
 	require.Zero(t, brokertest.Pending(clock), "one is ready, but nobody is there")
 	s := consume(t, b, "q", 1)
 	d = next(t, s)
@@ -451,7 +451,7 @@ func TestSemanticsLevelStats(t *testing.T) {
 	require.NoError(t, next(t, s).Ack())
 	require.NoError(t, next(t, s).Ack())
 	barrier(t, b, clock)
-	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels, "the last is on loan, one is delayed")
+	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels, "the last is unacked, one is delayed")
 	advance(t, b, clock, time.Minute)
 	require.Equal(t, []bourse.LevelStats{{}, {}, {1, time.Minute + 3*time.Second}}, stats(t, b, "q").Levels, "since it arrived")
 	require.Equal(t, time.Minute+3*time.Second, stats(t, b, "q").Oldest)
@@ -534,7 +534,7 @@ func TestSemanticsGroups(t *testing.T) {
 			sendGroup(t, b, "a9")
 			return errors.Join(err, purge)
 		}, then: "a9"},
-		{name: "waiting ones expire, not the one on loan", q: bourse.Queue{TTL: time.Minute, AckDeadline: time.Hour},
+		{name: "waiting ones expire, not the one unacked", q: bourse.Queue{TTL: time.Minute, AckDeadline: time.Hour},
 			do: func(*bourse.Broker, *bourse.Delivery) error { return nil }, rest: time.Hour},
 	} {
 		t.Run(row.name, func(t *testing.T) {

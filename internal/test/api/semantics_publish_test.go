@@ -335,8 +335,8 @@ func TestSemanticsAtomicDedup(t *testing.T) {
 	require.Equal(t, []string{"first", "second", "third"}, drain(t, b, "once"))
 }
 
-// refusedBundles are transactions that must be refused, each with the index of the offending message, or -1 for the whole call.
-func refusedBundles() []struct {
+// refusedTransactions are transactions that must be refused, each with the index of the offending message, or -1 for the whole call.
+func refusedTransactions() []struct {
 	name string
 	ms   []bourse.Message
 	is   error
@@ -371,7 +371,7 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 	send(t, b, "a", "work")
 	d := next(t, consume(t, b, "a", 1))
 	before := b.Stats().Queues
-	for _, row := range refusedBundles() {
+	for _, row := range refusedTransactions() {
 		for name, err := range map[string]error{
 			"publish": b.PublishAtomic(ctx, row.ms), "ack and publish": d.AckAndPublish(ctx, row.ms...),
 		} {
@@ -386,7 +386,7 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 		}
 	}
 	require.Zero(t, b.Stats().Pending)
-	require.NoError(t, d.Ack(), "the loan goes on")
+	require.NoError(t, d.Ack(), "the delivery is still unsettled")
 
 	// At the limits.
 	require.NoError(t, b.PublishAtomic(ctx, nil))
@@ -711,13 +711,13 @@ func TestSemanticsDedupOnDuplicate(t *testing.T) {
 		t.Run(row.action.String(), func(t *testing.T) {
 			b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Priorities: 10,
 				Dedup: bourse.Dedup{Window: time.Hour, OnDuplicate: row.action}})
-			publish(b, "lent", "lent1", 9)
-			lent, err := b.Get(ctx, "q")
+			publish(b, "delivered", "lent1", 9)
+			delivered, err := b.Get(ctx, "q")
 			require.NoError(t, err)
 			publish(b, "a", "a1", 3)
 			publish(b, "b", "b1", 5)
 			publish(b, "c", "c1", 2)
-			publish(b, "lent", "lent2", 9)
+			publish(b, "delivered", "lent2", 9)
 			publish(b, "b", "b2", 1)
 			publish(b, "c", "c2", 7)
 			publish(b, "a", "a2", 4)
@@ -728,8 +728,8 @@ func TestSemanticsDedupOnDuplicate(t *testing.T) {
 				require.Equal(t, body, string(d.Body))
 				require.Equal(t, body, d.Headers["body"])
 			}
-			require.Equal(t, "lent1", string(lent.Body))
-			require.NoError(t, lent.Release(0))
+			require.Equal(t, "lent1", string(delivered.Body))
+			require.NoError(t, delivered.Release(0))
 			require.Equal(t, []string{"lent1"}, drain(t, b, "q"))
 			require.EqualValues(t, 3, b.Stats().Storage.References)
 		})

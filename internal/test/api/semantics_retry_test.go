@@ -241,7 +241,7 @@ func TestSemanticsTailWithIDs(t *testing.T) {
 			advance(t, b, clock, time.Minute)
 			d = next(t, s)
 			require.Equal(t, "resting", string(d.Body))
-			again("on loan")
+			again("unacked")
 			require.NoError(t, d.Ack())
 			nothing(t, b, clock, s)
 			again("done")
@@ -442,7 +442,7 @@ func TestSemanticsRetryJitter(t *testing.T) {
 }
 
 // A message in backoff counts against no prefetch and no deadline, and its backoff continues across a restart.
-func TestSemanticsRetryRests(t *testing.T) {
+func TestSemanticsRetryBacksOff(t *testing.T) {
 	clock, dir := newClock(), t.TempDir()
 	q := bourse.Queue{Name: "q", AckDeadline: time.Second, Retry: bourse.Backoff{Pauses: []time.Duration{time.Hour}}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, q)
@@ -592,7 +592,7 @@ type place struct{ works, concurrency, prefetch int }
 
 func (p place) places() int { return p.works * p.concurrency }
 
-func TestPoisonTakesOnePlace(t *testing.T) {
+func TestPoisonTakesOneHandler(t *testing.T) {
 	length := time.Duration(patience.Size(40, 100)) * poisonJob
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		length = 40 * poisonJob
@@ -617,7 +617,7 @@ func TestPoisonTakesOnePlace(t *testing.T) {
 
 // With one handler and no prefetch, the poison job keeps the handler until it is dead or in backoff, since a requeued message precedes
 // later ones. With prefetch, it waits behind the prefetched jobs.
-func TestPoisonInTheOnlyPlace(t *testing.T) {
+func TestPoisonInTheOnlyHandler(t *testing.T) {
 	const length = 400 * poisonJob
 	slow := func(_ context.Context, job time.Duration) error {
 		<-time.After(job)

@@ -73,7 +73,7 @@ func TestSemanticsScheduleHasANextAtOnce(t *testing.T) {
 	require.Equal(t, 5*time.Hour, schedule(t, b, "cron").Next.Sub(clock.Now()))
 }
 
-func TestSemanticsScheduleFires(t *testing.T) {
+func TestSemanticsScheduleRuns(t *testing.T) {
 	clock := newClock()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", Message: bourse.Message{
 		Exchange: "all", RoutingKey: "k", Priority: 3, TTL: time.Hour * 24, Headers: map[string]any{"a": "b"}, Body: []byte("body"),
@@ -407,7 +407,7 @@ func TestSemanticsScheduleBySystemClock(t *testing.T) {
 		records := b.Stats().Storage.Records
 		<-time.After(100 * time.Second)
 		synctest.Wait()
-		require.EqualValues(t, 20, b.Stats().Storage.Records-records, "a tick and a fire each")
+		require.EqualValues(t, 20, b.Stats().Storage.Records-records, "a tick and a run each")
 		require.NoError(t, b.Close())
 	})
 }
@@ -426,7 +426,7 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		from, to bourse.Schedule
-		want     []int // minutes of the fires after the change at 2:30, until 6:00
+		want     []int // minutes of the runs after the change at 2:30, until 6:00
 	}{
 		{"a later hour", bourse.Schedule{Cron: "0 * * * *"}, bourse.Schedule{Cron: "45 * * * *"}, []int{165, 225, 285, 345}},
 		{"an earlier hour", bourse.Schedule{Cron: "0 3 * * *"}, bourse.Schedule{Cron: "0 2 * * *"}, nil},
@@ -559,7 +559,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 	midnight := time.Date(2030, 1, 1, 15, 0, 0, 0, time.UTC) // in that zone
 	for _, row := range []struct {
 		policy  bourse.CatchUp
-		want    []int // of the fires that were missed, in minutes after midnight
+		want    []int // of the runs that were missed, in minutes after midnight
 		skipped uint64
 	}{{bourse.CatchUpSkip, nil, 4}, {bourse.CatchUpOne, []int{20}, 3}, {bourse.CatchUpAll, []int{5, 10, 15, 20}, 0}} {
 		for _, restart := range []bool{false, true} {
@@ -580,7 +580,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 				clock.Advance(21 * time.Minute)
 				require.Empty(t, fires(t, b, "q"))
 				require.Equal(t, []string{`level=WARN msg="a schedule cannot run now" schedule=s ` +
-					`err="bourse: Schedule.TimeZone: \"Test_Zone\": unknown time zone Test_Zone"`}, l.told(t, b), "once")
+					`err="bourse: Schedule.TimeZone: \"Test_Zone\": unknown time zone Test_Zone"`}, l.flushed(t, b), "once")
 				require.Contains(t, schedule(t, b, "s").Waiting, "unknown time zone Test_Zone")
 				other := s
 				other.Name = "other"

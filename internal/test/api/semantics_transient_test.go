@@ -317,7 +317,7 @@ func TestTransientMessageBrowse(t *testing.T) {
 
 func TestTransientMessagePause(t *testing.T) {
 	for _, early := range []bool{false, true} {
-		t.Run(fmt.Sprint("annex before ", early), func(t *testing.T) {
+		t.Run(fmt.Sprint("overlay before ", early), func(t *testing.T) {
 			b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 			if early {
 				sendWith(t, b, "q", "x", inMemory)

@@ -169,7 +169,7 @@ func TestDrainIsCutShort(t *testing.T) {
 				require.ErrorIs(t, <-drained, c.want)
 				if c.ctx == over {
 					require.Equal(t, []string{"b"}, drain(t, b, "q"))
-					require.NoError(t, d.Ack(), "it is still on loan")
+					require.NoError(t, d.Ack(), "it is still unacked")
 					require.NoError(t, s.Drain(ctx))
 				} else {
 					require.ErrorIs(t, s.Drain(ctx), c.want)
@@ -611,7 +611,7 @@ func TestReadErrorsUnderTraffic(t *testing.T) {
 // Goal: an idle broker writes nothing. Method: queues of many kinds have backlogs and idle consumers. The test clock moves through a day,
 // and the test counts what reaches the file system and the log.
 
-func TestRestWritesNothing(t *testing.T) {
+func TestIdleBrokerWritesNothing(t *testing.T) {
 	noLeaks(t)
 	var changes atomic.Int64
 	ffs := &storage.FaultFS{FS: &storage.MemFS{}, Rule: func(op, _ string, _ int) error {

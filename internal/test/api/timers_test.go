@@ -320,7 +320,7 @@ func TestTimeStandsStill(t *testing.T) {
 	send(t, b, "q", "a", "b")
 	require.Zero(t, brokertest.Pending(clock), "ready messages wait for no time")
 	s := consume(t, b, "q", 2)
-	require.Equal(t, 1, brokertest.Pending(clock), "one timer, however many loans")
+	require.Equal(t, 1, brokertest.Pending(clock), "one timer, however many deliveries")
 	require.NoError(t, next(t, s).AckSync(ctx))
 	require.NoError(t, next(t, s).AckSync(ctx))
 	records := b.Stats().Storage.Records
@@ -391,7 +391,7 @@ func inBubble(t *testing.T, opts bourse.WorkOptions, bodies []string, h func(t *
 	return after
 }
 
-func TestAutoExtendKeepsTheLoan(t *testing.T) {
+func TestAutoExtendKeepsTheDelivery(t *testing.T) {
 	q := inBubble(t, bourse.WorkOptions{}, []string{"a"}, func(t *testing.T, _ *bourse.Broker, ctx context.Context, d *bourse.Delivery,
 		end func()) error {
 		start := time.Now()
@@ -433,7 +433,7 @@ func TestAutoExtendEndsWithTimeout(t *testing.T) {
 }
 
 // The delivery of a handler that ignores the end of its context fails within one ack deadline.
-func TestAutoExtendLosesTheDeaf(t *testing.T) {
+func TestAutoExtendEndsForAStuckHandler(t *testing.T) {
 	inBubble(t, bourse.WorkOptions{Timeout: time.Hour}, []string{"a"}, func(t *testing.T, b *bourse.Broker, ctx context.Context,
 		d *bourse.Delivery, end func()) error {
 		if d.Deliveries > 1 {

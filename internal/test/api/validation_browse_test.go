@@ -59,7 +59,7 @@ func browseRefusals(b *bourse.Broker, row func(name string, is error, call func(
 			row(name+" of no message", bourse.ErrNotFound, at("q", seq), `"q"`).log = 1
 		}
 		if name != "cancel" {
-			row(name+" of one on loan", bourse.ErrNotWaiting, at("q", 1), `"q"`, "message 1").log = 1
+			row(name+" of one unacked", bourse.ErrNotWaiting, at("q", 1), `"q"`, "message 1").log = 1
 		}
 		row(name+" with an ended context", context.Canceled, func() error { return op(canceled(), third) }).log = 0
 	}

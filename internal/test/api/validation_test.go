@@ -88,7 +88,7 @@ func TestRefusals(t *testing.T) {
 	b := open(t, bourse.Options{Clock: clock, MaxBodyBytes: maxBody, MaxQueues: 4, MaxBindings: 3}, base...)
 	send(t, b, "q", "one", "two", "three")
 	s := consume(t, b, "q", 2)
-	lent := next(t, s)
+	delivered := next(t, s)
 
 	var rows []refusal
 	row := func(name string, is error, call func() error, says ...string) *refusal {
@@ -111,7 +111,7 @@ func TestRefusals(t *testing.T) {
 		row("publish "+name, is, func() error { return b.Publish(ctx, m) }, says...)
 		row("publish async "+name, is, func() error { return b.PublishAsync(ctx, m).Wait(ctx) }, says...)
 		row("publish atomically "+name, is, func() error { return b.PublishAtomic(ctx, []bourse.Message{m}) }, says...)
-		row("ack and publish "+name, is, func() error { return lent.AckAndPublish(ctx, m) }, says...)
+		row("ack and publish "+name, is, func() error { return delivered.AckAndPublish(ctx, m) }, says...)
 		row("publish a batch with "+name, is, func() error { return b.PublishBatch(ctx, []bourse.Message{m}) }, says...)
 	}
 	invalid := bourse.ErrInvalid
@@ -422,14 +422,14 @@ func TestRefusals(t *testing.T) {
 		"publish async":      func() error { return b.PublishAsync(ended, bourse.Message{RoutingKey: "q"}).Wait(ctx) },
 		"publish a batch":    func() error { return b.PublishBatch(ended, []bourse.Message{{RoutingKey: "q"}}) },
 		"publish atomically": func() error { return b.PublishAtomic(ended, []bourse.Message{{RoutingKey: "q"}}) },
-		"ack and publish":    func() error { return lent.AckAndPublish(ended, bourse.Message{RoutingKey: "q"}) },
+		"ack and publish":    func() error { return delivered.AckAndPublish(ended, bourse.Message{RoutingKey: "q"}) },
 		"declare":            func() error { return b.Declare(ended, bourse.Queue{Name: "n"}) },
 		"update":             func() error { return b.Update(ended, bourse.Queue{Name: "q"}) },
 		"delete":             func() error { return b.Delete(ended, bourse.Queue{Name: "empty"}) },
 		"purge":              func() error { _, err := b.Purge(ended, "q"); return err },
 		"get":                func() error { _, err := b.Get(ended, "q"); return err },
 		"subscribe":          func() error { _, err := b.Subscribe(ended, "q", bourse.SubscribeOptions{}); return err },
-		"ack":                func() error { return lent.AckSync(ended) },
+		"ack":                func() error { return delivered.AckSync(ended) },
 		"pause":              func() error { return b.Pause(ended, "q") },
 		"resume":             func() error { return b.Resume(ended, "q") },
 	} {
@@ -489,13 +489,13 @@ func TestRefusals(t *testing.T) {
 
 	// Settling an unacked delivery.
 	for _, d := range []time.Duration{-1, bourse.MaxDelay + 1} {
-		row(fmt.Sprint("nack after ", d), invalid, func() error { return lent.NackAfter(d) }, "pause", d.String(), `1 of "q"`)
-		row(fmt.Sprint("release after ", d), invalid, func() error { return lent.Release(d) }, "after", d.String(), `1 of "q"`)
+		row(fmt.Sprint("nack after ", d), invalid, func() error { return delivered.NackAfter(d) }, "pause", d.String(), `1 of "q"`)
+		row(fmt.Sprint("release after ", d), invalid, func() error { return delivered.Release(d) }, "after", d.String(), `1 of "q"`)
 	}
 	for _, d := range []time.Duration{-1, 0, bourse.MaxAckDeadline + 1} {
-		row(fmt.Sprint("extend by ", d), invalid, func() error { return lent.Extend(d) }, "by", d.String(), `1 of "q"`)
+		row(fmt.Sprint("extend by ", d), invalid, func() error { return delivered.Extend(d) }, "by", d.String(), `1 of "q"`)
 	}
-	row("ack up to a tag that was lent but not handed over", bourse.ErrUnknownDelivery, func() error { return s.AckUpTo(2) },
+	row("ack up to a tag that was prefetched but not returned by Next", bourse.ErrUnknownDelivery, func() error { return s.AckUpTo(2) },
 		"ack up to 2", `"q"`)
 	row("ack up to a tag never issued", bourse.ErrUnknownDelivery, func() error { return s.AckUpTo(math.MaxUint64) }, `"q"`)
 
@@ -511,7 +511,7 @@ func TestRefusals(t *testing.T) {
 	}, `queue "q"`, "3 messages").log = 1
 
 	checkRefusals(t, b, rows)
-	require.NoError(t, lent.AckSync(ctx), "after all that the loan is still open")
+	require.NoError(t, delivered.AckSync(ctx), "after all that the delivery is still unsettled")
 	t.Logf("%d refusals", len(rows))
 }
 
@@ -622,19 +622,19 @@ func TestConsumerLimit(t *testing.T) {
 	consume(t, b, "other", 1)
 }
 
-func TestVerdictEdges(t *testing.T) {
+func TestSettlementEdges(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute}, bourse.Queue{Name: "gone"})
 	all := func(d *bourse.Delivery, is error) {
 		t.Helper()
 		barrier(t, b, clock)
 		before := b.Stats().Queues
-		for name, verdict := range map[string]func() error{
+		for name, settle := range map[string]func() error{
 			"ack": d.Ack, "ack sync": func() error { return d.AckSync(ctx) }, "nack": d.Nack,
 			"nack after": func() error { return d.NackAfter(1) }, "reject": func() error { return d.Reject("no") },
 			"release": func() error { return d.Release(1) }, "extend": func() error { return d.Extend(1) },
 		} {
-			require.ErrorIs(t, verdict(), is, name)
+			require.ErrorIs(t, settle(), is, name)
 		}
 		barrier(t, b, clock)
 		require.Equal(t, before, b.Stats().Queues)
@@ -664,11 +664,11 @@ func TestVerdictEdges(t *testing.T) {
 	require.ErrorIs(t, other.AckUpTo(5), bourse.ErrUnknownDelivery, "tags of another subscription")
 	require.Equal(t, 2, stats(t, b, "q").Unacked)
 
-	advance(t, b, clock, time.Minute) // both loans are over, and one message each goes to s and other
+	advance(t, b, clock, time.Minute) // both deliveries have timed out, and one message each goes to s and other
 	all(five, bourse.ErrStaleDelivery)
 	all(again, bourse.ErrStaleDelivery)
 	require.EqualValues(t, 2, stats(t, b, "q").TimedOut)
-	require.Equal(t, 2, stats(t, b, "q").Unacked, "the newer loans are untouched")
+	require.Equal(t, 2, stats(t, b, "q").Unacked, "the newer deliveries are untouched")
 	newer := next(t, s)
 	require.NoError(t, newer.Release(0))
 	require.NoError(t, s.Close())

@@ -116,5 +116,5 @@ func TestUniqueKindWarnsWithoutDedup(t *testing.T) {
 		_, err = kind.Call(ctx, b, n)
 		require.NoError(t, err)
 	}
-	require.Equal(t, 1, strings.Count(strings.Join(log.told(t, b), ""), "are not unique"))
+	require.Equal(t, 1, strings.Count(strings.Join(log.flushed(t, b), ""), "are not unique"))
 }

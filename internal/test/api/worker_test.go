@@ -53,7 +53,7 @@ func TestHandlerResults(t *testing.T) {
 			Dead: 1}, note: "panic: failure"},
 		"Goexit nacks": {h: func(context.Context, *bourse.Delivery) error { runtime.Goexit(); return nil },
 			want: bourse.QueueStats{Failed: 3, Dead: 1}, note: "the handler called runtime.Goexit"},
-		"Goexit after a verdict": {h: func(_ context.Context, d *bourse.Delivery) error { _ = d.Ack(); runtime.Goexit(); return nil },
+		"Goexit after an ack": {h: func(_ context.Context, d *bourse.Delivery) error { _ = d.Ack(); runtime.Goexit(); return nil },
 			want: bourse.QueueStats{Acked: 1}},
 		"Reject": {h: func(context.Context, *bourse.Delivery) error { return bourse.Reject(failure) },
 			want: bourse.QueueStats{Failed: 1, Dead: 1}, note: "failure"},
@@ -67,7 +67,7 @@ func TestHandlerResults(t *testing.T) {
 			want: bourse.QueueStats{Failed: 1, Delayed: 1}},
 		"RetryAfter at once": {h: func(context.Context, *bourse.Delivery) error { return bourse.RetryAfter(nil, -time.Hour) },
 			want: bourse.QueueStats{Failed: 3, Dead: 1}, note: "retry"},
-		"a verdict of its own": {h: func(_ context.Context, d *bourse.Delivery) error { return errors.Join(d.Ack(), failure) },
+		"an ack of its own": {h: func(_ context.Context, d *bourse.Delivery) error { return errors.Join(d.Ack(), failure) },
 			want: bourse.QueueStats{Acked: 1}},
 		"released, then an error": {h: func(_ context.Context, d *bourse.Delivery) error {
 			return errors.Join(d.Release(time.Hour),
@@ -255,7 +255,7 @@ func TestWorkConcurrency(t *testing.T) {
 			for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
 			}
 			if n := stats(t, b, "q").Unacked; n > 7 {
-				t.Errorf("%d on loan", n)
+				t.Errorf("%d unacked", n)
 			}
 			<-time.After(time.Second)
 			running.Add(-1)
@@ -595,7 +595,7 @@ func TestDispatchIsFair(t *testing.T) {
 }
 
 // A Work that is stopping keeps the running jobs, and requeues the others without waiting for its handlers.
-func TestWorkGivesBackAtOnce(t *testing.T) {
+func TestWorkRequeuesAtOnce(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	stop, end := context.WithCancel(ctx)
 	begun, goOn, worked := make(chan struct{}), make(chan struct{}), make(chan error, 1)
