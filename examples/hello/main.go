@@ -1,42 +1,51 @@
-// Hello enqueues one message in a durable queue and processes it.
+// Hello enqueues a job, and runs jobs until it gets Ctrl-C or SIGTERM.
 package main
 
 import (
 	"context"
-	"fmt"
 	"log"
 	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
 
 	"github.com/boursemq/bourse"
 )
 
+type User struct{ Email string }
+
+var welcome = bourse.Kind[User]{Name: "welcome", Queue: "mail"}
+
+func sendWelcome(ctx context.Context, u User, _ *bourse.Delivery) error {
+	slog.InfoContext(ctx, "welcome", "to", u.Email)
+	return nil // nil acks the job; an error retries it
+}
+
 func main() {
-	if err := run(context.Background()); err != nil {
+	if err := run(); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context) error {
+func run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "hello-data", Logger: slog.Default()})
 	if err != nil {
 		return err
 	}
 	defer b.Close()
-
-	if err := b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff}); err != nil {
-		return err
-	}
-	if _, err := b.Enqueue(ctx, "mail", bourse.Message{Body: []byte("hello, world")}); err != nil {
+	if err := b.Declare(ctx, bourse.JobQueue("mail")); err != nil {
 		return err
 	}
 
-	// Work runs until its context ends. A real service would use signal.NotifyContext.
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	handle := func(_ context.Context, d *bourse.Delivery) error {
-		fmt.Println(string(d.Body))
-		stop()
-		return nil // nil acks the message; an error retries it
+	if _, err := welcome.Enqueue(ctx, b, User{Email: "ann@example.com"}); err != nil {
+		return err
 	}
-	return b.Work(ctx, "mail", handle, bourse.WorkOptions{})
+
+	// After a signal, Work lets the running jobs finish, and returns.
+	jobs := bourse.Mux(welcome.Handle(sendWelcome))
+	return b.Work(ctx, "mail", jobs, bourse.WorkOptions{Concurrency: 8, Timeout: time.Minute})
 }
