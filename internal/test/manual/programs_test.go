@@ -1,0 +1,152 @@
+//go:build ci
+
+package manual
+
+// Goal: a reader who follows a page gets the programs and the output that it shows. Method: the test reads a page from top to bottom, as
+// that reader does. A block with a source file creates or replaces the file, a block named diff edits one, and a block named console is
+// played against the program as it stands at that point; see terminal.
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// finishedPrograms has the directory that holds the files which a page ends up with.
+var finishedPrograms = map[string]string{"README.md": "examples/hello", "docs/tutorial.md": "examples/tutorial"}
+
+// program holds the texts of source files, by name.
+type program map[string]string
+
+// step is a block named console, with the program that the page has built up before it.
+type step struct {
+	transcript block
+	program    program
+}
+
+func TestPrograms(t *testing.T) {
+	steps := map[string][]step{}
+	var programs []program
+	for _, p := range readManual(t) {
+		steps[p.path] = stepsOf(t, p)
+		for _, s := range steps[p.path] {
+			if indexOf(programs, s.program) < 0 {
+				programs = append(programs, s.program)
+			}
+		}
+	}
+	for name, dir := range finishedPrograms {
+		require.NotEmpty(t, steps[name], "%s runs no program", name)
+		requireFiles(t, dir, name, steps[name][len(steps[name])-1].program)
+	}
+
+	binary := linkTogether(t, programs)
+	for name, steps := range steps {
+		if len(steps) == 0 {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			term := newTerminal(t)
+			for _, s := range steps {
+				term.play(s.transcript, binary, fmt.Sprint("MANUAL_PROGRAM=", indexOf(programs, s.program)))
+			}
+			term.awaitExit()
+		})
+	}
+}
+
+func indexOf(programs []program, p program) int {
+	return slices.IndexFunc(programs, func(other program) bool { return maps.Equal(p, other) })
+}
+
+// stepsOf follows the blocks of p. A page that changes its program after the last transcript gets another, which only runs it.
+func stepsOf(t *testing.T, p page) (steps []step) {
+	files := program{}
+	var changed *block
+	for _, b := range p.blocks {
+		name := cmp.Or(b.file, "main.go")
+		switch {
+		case b.language == "go" && b.isSourceFile():
+			files[name] = b.text
+			changed = &b
+		case b.language == "diff" && b.file != "":
+			files[name] = applyDiff(t, files[name], b)
+			changed = &b
+		case b.language == "console":
+			require.NotEmpty(t, files, "%s: the page has no program yet; name the block text", b)
+			steps = append(steps, step{b, maps.Clone(files)})
+			changed = nil
+		}
+	}
+	if changed != nil {
+		steps = append(steps, step{block{page: p.path, line: changed.line, text: "$ go run .\n"}, files})
+	}
+	return steps
+}
+
+// applyDiff applies a single hunk without a header, whose old lines must occur exactly once in text.
+func applyDiff(t *testing.T, text string, diff block) string {
+	var before, after string
+	for line := range strings.Lines(diff.text) {
+		if line[0] != '+' {
+			before += line[1:]
+		}
+		if line[0] != '-' {
+			after += line[1:]
+		}
+	}
+	require.Equal(t, 1, strings.Count(text, before), "%s: occurrences of the old lines in %s", diff, diff.file)
+	return strings.Replace(text, before, after, 1)
+}
+
+// requireFiles compares the Go files in dir with those of a page. The tests among them run with `go test ./...`.
+func requireFiles(t *testing.T, dir, page string, want program) {
+	names, err := filepath.Glob(filepath.Join(root, dir, "*.go"))
+	require.NoError(t, err)
+	for _, name := range names {
+		name = filepath.Base(name)
+		require.Equal(t, want[name], readFile(t, path.Join(dir, name)), "%s/%s differs from %s", dir, name, page)
+	}
+	require.Len(t, names, len(want), "%s lacks a file of %s", dir, page)
+}
+
+// linkTogether builds one executable that runs the program whose index is in the variable MANUAL_PROGRAM, because linking takes about two
+// CPU seconds each time. Each program becomes a package in an overlay, so nothing is written to the repository.
+func linkTogether(t *testing.T, programs []program) (binary string) {
+	const parent = "internal/test/manual/generated"
+	scratch := t.TempDir()
+	overlay := map[string]string{}
+	add := func(name, text string) {
+		overlay[filepath.FromSlash(path.Join(parent, name))] = writeFile(t, scratch, fmt.Sprint(len(overlay)), text)
+	}
+
+	var imports, mains string
+	for i, files := range programs {
+		pkg := fmt.Sprint("program", i)
+		for name, text := range files {
+			add(path.Join(pkg, name), strings.Replace(text, "package main\n", "package "+pkg+"\n", 1))
+		}
+		add(path.Join(pkg, "export.go"), "package "+pkg+"\nvar Main = main\n")
+		imports += fmt.Sprintf("import %q\n", path.Join(bourse, parent, pkg))
+		mains += fmt.Sprintf(`"%d": %s.Main, `, i, pkg)
+	}
+	add("main.go", fmt.Sprintf(`package main
+import "os"
+%s
+func main() { map[string]func(){%s}[os.Getenv("MANUAL_PROGRAM")]() }
+`, imports, mains))
+
+	config, err := json.Marshal(map[string]any{"Replace": overlay})
+	require.NoError(t, err)
+	binary = filepath.Join(scratch, "programs")
+	run(t, root, "go", "build", "-overlay", writeFile(t, scratch, "overlay.json", string(config)), "-o", binary, "./"+parent)
+	return binary
+}
