@@ -214,7 +214,8 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 			return Reject(err)
 		}
 		if b, queue := d.b, d.lease.Consumer.Info().Queue; b.noStatus.First(queue.DeclaredName()) {
-			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.DeclaredName(), "cure", "Queue.Status")
+			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.DeclaredName(),
+				"cure", "Queue.Status")
 		}
 		return nil
 	}
