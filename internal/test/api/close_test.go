@@ -361,7 +361,7 @@ func TestNextBatchAfterReadError(t *testing.T) {
 	batch, err = s.NextBatch(ctx, 2)
 	require.NoError(t, err)
 	require.Equal(t, []string{"4", "5"}, bodies(batch))
-	advance(t, b, clock, bourse.DefaultDeadline) // takes back what waits, and then what was returned and what cannot be read
+	advance(t, b, clock, bourse.DefaultDeadline) // requeues the prefetched messages, then the returned and the unreadable ones
 	require.ErrorIs(t, batch[0].Ack(), bourse.ErrStaleDelivery)
 	for _, want := range []string{"6", "", "4", "5"} {
 		d, err := s.Next(ctx)

@@ -407,7 +407,7 @@ func (l *logged) Write(b []byte) (int, error) {
 // flushed returns what b has logged since the last call, without the time.
 func (l *logged) flushed(t *testing.T, b *bourse.Broker) []string {
 	barrier(t, b, nil)
-	require.NoError(t, b.Declare(ctx)) // a death is told behind the command that takes the message out of its queue
+	require.NoError(t, b.Declare(ctx)) // a death is logged after the command that removes the message
 	atRest(b)                          // the handler has had all
 	return l.since()
 }

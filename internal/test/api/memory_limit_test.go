@@ -351,7 +351,7 @@ func testMemoryLimitDurable(t *testing.T) {
 	stored := stats(t, b, "small").Delayed
 	m := b.Stats().Memory
 	require.Greater(t, m.Waiting, m.Limit*3/4)
-	require.LessOrEqual(t, m.Used-m.Cached, m.Limit) // the cache is the engine's, and lets go when it needs room
+	require.LessOrEqual(t, m.Used-m.Cached, m.Limit) // the engine's cache evicts entries when it needs room
 	require.Greater(t, stored, 30_000)
 	require.NoError(t, b.Close())
 

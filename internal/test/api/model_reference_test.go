@@ -775,7 +775,7 @@ func (q *refQueue) expiry(e *refEntry) time.Time {
 // awake makes a delayed message ready.
 func (q *refQueue) awake(e *refEntry, now time.Time) {
 	q.takeOut(e)
-	if e.deliveries == 0 { // its publisher delayed it: else its group has been there all the time
+	if e.deliveries == 0 { // its publisher delayed it; otherwise its group has existed throughout
 		if e.start.After(now) || q.lifetime(e) == bourse.NoWait {
 			e.start = now
 		}

@@ -177,7 +177,7 @@ func (s *sequence) queue(name string) bourse.Queue {
 		q.DeadLetter.Exchange = one(s.t, "dead-letter exchange", append([]string{"missing"}, modelExchanges[:4]...))
 		q.DeadLetter.RoutingKey = one(s.t, "dead-letter key", modelKeys)
 	}
-	if q.Transient { // what dies by itself in two shards at one instant would arrive in any order
+	if q.Transient { // messages that expire in two shards at one instant would arrive in any order
 		q.DeadLetter = bourse.DeadLetter{Discard: rapid.Bool().Draw(s.t, "discard")}
 		q.MaxRetries = bourse.NoLimit
 	}
@@ -587,7 +587,7 @@ func (s *sequence) restart() {
 
 func (s *sequence) crash() {
 	fs := crashed(s.fs)
-	require.NoError(s.t, s.b.Close()) // the old one goes on, in a file system that nobody looks at again
+	require.NoError(s.t, s.b.Close()) // the old broker keeps running, on a file system that is no longer used
 	s.closed()
 	s.fs = fs
 	s.reopened(true)

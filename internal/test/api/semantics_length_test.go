@@ -153,7 +153,7 @@ func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
 	require.NoError(t, s.Close())
 	barrier(t, b, clock)
 	require.EqualValues(t, 3, stats(t, b, "q").Length)
-	send(t, b, "q", "d") // now it has to wait: what is ready goes first, from the oldest on, and that ends with itself
+	send(t, b, "q", "d") // it cannot be delivered now, so ready messages are evicted, oldest first, and finally itself
 	require.EqualValues(t, 2, stats(t, b, "q").Evicted)
 	require.Equal(t, 2, stats(t, b, "q").Delayed)
 }
