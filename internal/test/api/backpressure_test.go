@@ -403,7 +403,7 @@ func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	giveUp()
 	err = <-outcome
 	require.ErrorIs(t, err, context.Canceled)
-	if !errors.Is(err, bourse.ErrUnknownOutcome) { // the caller left before the log reported that it had refused the message
+	if !errors.Is(err, bourse.ErrUnknownOutcome) { // the outcome is unknown if the caller left before the log refused the message
 		require.ErrorIs(t, err, bourse.ErrQueueFull)
 	}
 	<-log.hung // now the third is

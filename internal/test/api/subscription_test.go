@@ -598,7 +598,7 @@ func TestReadErrorsUnderTraffic(t *testing.T) {
 			})
 		}
 		publish(count / 2)
-		for handled.Load()+int64(stats(t, b, "q").Dying) < count { // a dead letter that the forwarder could not read stays until the next start
+		for handled.Load()+int64(stats(t, b, "q").Dying) < count { // an unreadable dead letter stays until the next start
 			<-time.After(time.Minute) // virtual
 		}
 		stop()
