@@ -2,16 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
-	"sync/atomic"
-	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -124,57 +118,6 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// inSession calls f with the current session, and waits for one if necessary. If the session is lost and f returns again, it calls f with
-// the next session.
-func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, err error)) error {
-	for {
-		if err := c.Await(ctx, false); err != nil {
-			return err
-		}
-		if s := c.current(); s != nil {
-			again, err := f(s)
-			if _, lost := errors.AsType[lostError](err); !lost || !again {
-				return err
-			}
-		}
-	}
-}
-
-// despiteRefusals makes a call that starts a consumer. If servers refuse a client that they have accepted before, it waits and retries. A
-// deploy with a wrong secret is usually rolled back, and a Work that had returned meanwhile would leave a healthy process that consumes
-// nothing.
-func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
-	for ctx = c.guard.Shield(ctx); ; {
-		c.mu.Lock()
-		changed := c.changed
-		c.mu.Unlock()
-		err := call()
-		if _, is := errors.AsType[refused](err); !is || !c.accepted.Load() {
-			return err
-		}
-		select {
-		case <-changed:
-		case <-c.closing:
-			return engine.ErrClosed
-		case <-ctx.Done():
-			return disconnected(err, ctx.Err())
-		}
-	}
-}
-
-// ask makes a call that only s can answer, and whose effects end with s.
-func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
-	r := newCall(call, args)
-	r.bind(s)
-	r.query = true
-	return exchange[R](ctx, s.c, r, nil)
-}
-
-// post is like ask, but runs in the background and drops the result.
-func post[A, R any](s *session, call protocol.Call[A, R], args A) {
-	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
-}
-
 func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
 	err = c.despiteRefusals(ctx, func() (err error) {
 		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: check})
@@ -216,24 +159,6 @@ func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (bac
 	return query(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable})
 }
 
-// glanceTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
-const glanceTimeout = 5 * time.Second
-
-// glance is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that makes
-// several such calls waits only once.
-func glance[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
-	deadline := time.Now()
-	c.mu.Lock()
-	if c.trouble != nil {
-		deadline = c.since
-	}
-	c.mu.Unlock()
-	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(glanceTimeout))
-	defer cancel()
-	result, err := query(ctx, c, call, args)
-	return result, err == nil
-}
-
 func (c *Client) Stats() backend.Stats {
 	stats, _ := glance(c, protocol.Stats, protocol.None{})
 	stats.Clients = append(stats.Clients, c.servers.Clients()...)
@@ -259,51 +184,4 @@ func (c *Client) Activity(queues []string) backend.Activity {
 func (c *Client) Consumers(queue string) []model.ConsumerStats {
 	all, _ := glance(c, protocol.Consumers, protocol.Queue{Queue: queue})
 	return all
-}
-
-// topologyCache holds the topology that a server last sent. It is fetched on demand, since pushing it would send the whole topology to
-// every client on every change.
-type topologyCache struct {
-	last  atomic.Pointer[knownTopology]
-	stale atomic.Bool // a consumer was told of a change
-}
-
-type knownTopology struct {
-	*topology.Topology
-	version string
-}
-
-// ownSession is the owner of this client's exclusive queues in its copy of the topology.
-const ownSession = ^model.SessionID(0)
-
-func (c *Client) Topology() (*topology.Topology, model.SessionID) {
-	known := c.known()
-	u, _ := glance(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
-	if u.Encoded != nil {
-		t, err := topology.Decode(u.Encoded)
-		if err != nil {
-			c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
-			return known.Topology, ownSession
-		}
-		known = &knownTopology{t, u.Version}
-		c.topology.last.Store(known)
-	}
-	if len(u.Own) > 0 {
-		return known.OwnedBy(ownSession, u.Own), ownSession
-	}
-	return known.Topology, ownSession
-}
-
-func (c *Client) known() *knownTopology {
-	if c.topology.last.Load() == nil {
-		c.topology.last.CompareAndSwap(nil, &knownTopology{Topology: topology.New(topology.Limits{})})
-	}
-	return c.topology.last.Load()
-}
-
-func (c *Client) Known() *topology.Topology {
-	if c.topology.stale.Load() && c.topology.stale.Swap(false) {
-		go c.Topology() // ends within glanceTimeout
-	}
-	return c.known().Topology
 }

@@ -12,16 +12,18 @@
 //
 // Files:
 //   - client.go: the Client and its health
-//   - closing.go: Shutdown and Close, and the publishes that they drop
-//   - connect.go: finding a server, and the handshake
-//   - follow.go: moving to the leader of the queue that gets most publishes
-//   - session.go, lease.go: incoming frames, and the end of a session; renewing its lease
+//   - close.go: Shutdown and Close, and the publishes that they drop
+//   - connect.go, handshake.go: choosing a server and reconnecting; the handshake with one server
+//   - followleader.go: moving to the leader of the queue that gets most publishes
+//   - session.go, frames.go, lease.go: starting and ending a session; its incoming frames; renewing its lease
 //   - requests.go: sending, resending, cancelling and answering requests
+//   - rpc.go: making a call and waiting for its result
 //   - budget.go: keeping calls that block from using up the budget that consumers need
 //   - publish.go: publishes and their stamps
 //   - calls.go: declarations, queries and maintenance
+//   - topology.go: the cached copy of the server's topology
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - flows.go: the calls of package flow
 //   - schedules.go: telling a restarted server which schedules this process has declared
-//   - consumer.go, buffer.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks
+//   - consumer.go, prefetch.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks
 package client

@@ -11,7 +11,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -374,67 +373,3 @@ func await[T any](ctx context.Context, c *Client, done <-chan T, all ...*request
 	defer cancel()
 	return chans.Await(brief, done)
 }
-
-// reply is the answer to a call.
-type reply struct {
-	result []byte
-	err    error
-}
-
-// waiter receives the outcome of a request whose caller is blocked on it.
-type waiter chan reply
-
-func (w waiter) answered(_ *request, result []byte, err error) { w <- reply{result, err} }
-
-func newCall[A, R any](call protocol.Call[A, R], args A) *request {
-	payload := codec.Append(nil, args)
-	return &request{class: calling, bytes: len(payload), call: call.Name, payload: payload}
-}
-
-// exchange submits a call and decodes its result. If ctx ends first, late, unless it is nil, is called with the error that the server
-// eventually sends.
-func exchange[R any](ctx context.Context, c *Client, r *request, late func(error)) (result R, err error) {
-	ctx = c.guard.Shield(ctx)
-	w := make(waiter, 1)
-	err = ctx.Err()
-	r.done = w
-	if err == nil {
-		err = c.submit(ctx, r)
-	}
-	if err != nil {
-		return result, err
-	}
-	got, known := await(ctx, c, w, r)
-	if !known {
-		if late != nil {
-			go func() { late((<-w).err) }() // ends with the session at the latest
-		}
-		err = c.explain(ctx.Err())
-		if !r.query {
-			err = backend.HalfDone(err)
-		}
-		return result, err
-	}
-	if len(got.result) > 0 {
-		in := wire.NewReader(got.result)
-		result, err = codec.Read[R](&in)
-		if err != nil {
-			return result, backend.HalfDone(errtext.Errorf("the server's answer to %s: %w", r.call, err))
-		}
-	}
-	return result, got.err
-}
-
-// change makes a call that is safe to repeat.
-func change[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
-	return exchange[R](ctx, c, newCall(call, args), nil)
-}
-
-// query makes a call that changes nothing.
-func query[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
-	r := newCall(call, args)
-	r.query = true
-	return exchange[R](ctx, c, r, nil)
-}
-
-func errorOf[R any](_ R, err error) error { return err }

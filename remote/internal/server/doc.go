@@ -14,14 +14,17 @@
 // Files:
 //   - server.go: listeners, sessions and shutdown
 //   - handshake.go: TLS, authentication, and starting or resuming a session
-//   - session.go, ending.go: reading and sending frames; how a session ends
+//   - session.go, sender.go: the state of a session and its reader; its sender
+//   - lease.go, sessionend.go: detecting a silent client; how a session ends
 //   - publish.go: the publisher
-//   - calls.go: running calls, and those on queues and messages
-//   - results.go: limiting the calls with large results
+//   - calls.go: registering and running calls
+//   - queuecalls.go: calls on queues and messages, and administration
+//   - largeresults.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - flows.go: the calls of package flow
-//   - declare.go: calls on the topology, and exclusive queues
-//   - consumer.go, commands.go: sending deliveries and events; what a client may do with them
+//   - declare.go, exclusive.go: calls on the topology; exclusive queues
+//   - consumer.go, deliver.go: attaching and closing consumers; sending their deliveries and events
+//   - commands.go, consumercalls.go: what a consumer may do, without an answer and with one
 //   - largebodies.go: deliveries that wait for room in the broker's budget for large bodies
 //   - locate.go: telling a client whether this node is near its queue
 //   - backup.go: sending a backup in pieces

@@ -1,4 +1,4 @@
-package flow_test
+package remote_test
 
 // Goal: a client's calls that block at the memory limit do not hold up its calls that free memory.
 
@@ -19,6 +19,7 @@ import (
 )
 
 func TestBlockedStartsHoldUpNoOtherCall(t *testing.T) {
+	step := func(name string) flow.Step { return flow.NewStep(name, bourse.Kind[int]{Name: "number", Queue: "q"}, 1) }
 	for _, c := range []struct{ starts, bodyBytes int }{{300, 0}, {12, 3 << 20}} { // more than a client may have unanswered
 		t.Run(fmt.Sprintf("%d of %d bytes", c.starts, c.bodyBytes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -28,7 +29,7 @@ func TestBlockedStartsHoldUpNoOtherCall(t *testing.T) {
 				client, err := remotetest.Through(far, bourse.Options{})
 				require.NoError(t, err)
 				defer func() { require.NoError(t, client.Close()) }()
-				_, err = flow.Start(ctx, client, one(step("a"), step("b")))
+				_, err = flow.Start(ctx, client, flow.Flow{ID: "f", Steps: []flow.Step{step("a"), step("b")}})
 				require.NoError(t, err)
 				brief, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()

@@ -1,0 +1,88 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// attempt dials one server and does the handshake. reached is true if the server has answered, even with a refusal.
+func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	raw, err := t.Dial(ctx)
+	if op, ok := err.(*net.OpError); ok && op.Op == "dial" { //nolint:errorlint // a wrapper's text must stay
+		err = op.Err // the address is added below
+	}
+	if err != nil {
+		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
+	}
+	conn := &connection{Conn: raw, target: t, sent: time.Now()}
+	stop := context.AfterFunc(ctx, func() { hangUp(raw) })
+	conn.welcome, err = greet(raw, hello)
+	reached = err == nil
+	if !stop() {
+		err = fmt.Errorf("no answer to the hello: %w", ctx.Err())
+	}
+	if conn.welcome.Elsewhere {
+		conn.welcome.Refusal = errElsewhere
+	}
+	err = cmp.Or(err, conn.welcome.Refusal)
+	if err != nil {
+		hangUp(raw)
+		return nil, reached, errtext.Errorf("%s: %w", t.Name, err)
+	}
+	return conn, true, nil
+}
+
+func (c *Client) hello(needsReady, resume bool) protocol.Hello {
+	h := protocol.Hello{
+		Version: protocol.Version, OldestVersion: protocol.Version, Name: c.Name, Key: c.Key, PID: os.Getpid(), NeedsReady: needsReady,
+	}
+	h.Host, _ = os.Hostname()
+	if len(os.Args) > 0 {
+		h.Program = filepath.Base(os.Args[0])
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h.Replaces = c.replaces
+	if c.session != nil && resume {
+		h.Received = c.session.link.Received()
+		h.Resume = c.session.secret
+	}
+	return h
+}
+
+func greet(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err error) {
+	if _, err := conn.Write(link.Finish(codec.Append(link.AppendHeader(nil, protocol.FrameHello), hello), 0)); err != nil {
+		return w, err
+	}
+	kind, body, err := link.ReadOne(conn, protocol.MaxWelcomeBytes)
+	// This is how TLS 1.3 reports a refused client certificate.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		return w, fmt.Errorf("%w: %w", protocol.ErrDenied, err)
+	} else if err != nil {
+		return w, err
+	}
+	r := wire.NewReader(body)
+	w, err = codec.Read[protocol.Welcome](&r)
+	switch {
+	case err != nil || kind != protocol.FrameWelcome || w.Refusal == nil && (w.Session == "" || w.Lease <= 0):
+		return w, errors.New("the answer is not that of a bourse server")
+	case w.Refusal == nil && w.Version != protocol.Version:
+		return w, errtext.Errorf("%w: the server needs protocol version %d, and this client has %d; upgrade the client",
+			protocol.ErrUnsupported, w.Version, protocol.Version)
+	}
+	return w, nil
+}

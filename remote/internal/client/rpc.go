@@ -1,0 +1,147 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// inSession calls f with the current session, and waits for one if necessary. If the session is lost and f returns again, it calls f with
+// the next session.
+func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, err error)) error {
+	for {
+		if err := c.Await(ctx, false); err != nil {
+			return err
+		}
+		if s := c.current(); s != nil {
+			again, err := f(s)
+			if _, lost := errors.AsType[lostError](err); !lost || !again {
+				return err
+			}
+		}
+	}
+}
+
+// despiteRefusals makes a call that starts a consumer. If servers refuse a client that they have accepted before, it waits and retries. A
+// deploy with a wrong secret is usually rolled back, and a Work that had returned meanwhile would leave a healthy process that consumes
+// nothing.
+func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
+	for ctx = c.guard.Shield(ctx); ; {
+		c.mu.Lock()
+		changed := c.changed
+		c.mu.Unlock()
+		err := call()
+		if _, is := errors.AsType[refused](err); !is || !c.accepted.Load() {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-c.closing:
+			return engine.ErrClosed
+		case <-ctx.Done():
+			return disconnected(err, ctx.Err())
+		}
+	}
+}
+
+// ask makes a call that only s can answer, and whose effects end with s.
+func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
+	r := newCall(call, args)
+	r.bind(s)
+	r.query = true
+	return exchange[R](ctx, s.c, r, nil)
+}
+
+// post is like ask, but runs in the background and drops the result.
+func post[A, R any](s *session, call protocol.Call[A, R], args A) {
+	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
+}
+
+// glanceTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
+const glanceTimeout = 5 * time.Second
+
+// glance is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that makes
+// several such calls waits only once.
+func glance[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
+	deadline := time.Now()
+	c.mu.Lock()
+	if c.trouble != nil {
+		deadline = c.since
+	}
+	c.mu.Unlock()
+	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(glanceTimeout))
+	defer cancel()
+	result, err := query(ctx, c, call, args)
+	return result, err == nil
+}
+
+// reply is the answer to a call.
+type reply struct {
+	result []byte
+	err    error
+}
+
+// waiter receives the outcome of a request whose caller is blocked on it.
+type waiter chan reply
+
+func (w waiter) answered(_ *request, result []byte, err error) { w <- reply{result, err} }
+
+func newCall[A, R any](call protocol.Call[A, R], args A) *request {
+	payload := codec.Append(nil, args)
+	return &request{class: calling, bytes: len(payload), call: call.Name, payload: payload}
+}
+
+// exchange submits a call and decodes its result. If ctx ends first, late, unless it is nil, is called with the error that the server
+// eventually sends.
+func exchange[R any](ctx context.Context, c *Client, r *request, late func(error)) (result R, err error) {
+	ctx = c.guard.Shield(ctx)
+	w := make(waiter, 1)
+	err = ctx.Err()
+	r.done = w
+	if err == nil {
+		err = c.submit(ctx, r)
+	}
+	if err != nil {
+		return result, err
+	}
+	got, known := await(ctx, c, w, r)
+	if !known {
+		if late != nil {
+			go func() { late((<-w).err) }() // ends with the session at the latest
+		}
+		err = c.explain(ctx.Err())
+		if !r.query {
+			err = backend.HalfDone(err)
+		}
+		return result, err
+	}
+	if len(got.result) > 0 {
+		in := wire.NewReader(got.result)
+		result, err = codec.Read[R](&in)
+		if err != nil {
+			return result, backend.HalfDone(errtext.Errorf("the server's answer to %s: %w", r.call, err))
+		}
+	}
+	return result, got.err
+}
+
+// change makes a call that is safe to repeat.
+func change[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
+	return exchange[R](ctx, c, newCall(call, args), nil)
+}
+
+// query makes a call that changes nothing.
+func query[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
+	r := newCall(call, args)
+	r.query = true
+	return exchange[R](ctx, c, r, nil)
+}
+
+func errorOf[R any](_ R, err error) error { return err }

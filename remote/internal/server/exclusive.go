@@ -1,0 +1,122 @@
+package server
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// exclusiveTimeout limits the wait for declaring or deleting exclusive queues. Only a cluster without a quorum takes that long.
+const exclusiveTimeout = 10 * time.Second
+
+// declare checks ds and calls change, which may create them. In the log an exclusive queue belongs to the server's broker, so the session
+// records which ones belong to its client. For that it must learn the outcome, so the client cannot cancel such a change.
+func (c *session) declare(ctx context.Context, ds []model.Declaration, change func(context.Context) error) error {
+	var exclusive []string
+	for _, d := range ds {
+		if q, ok := d.(model.Settings); ok && q.Exclusive {
+			exclusive = append(exclusive, q.Name)
+		}
+	}
+	if len(exclusive) > 0 {
+		select {
+		case c.exclusive <- struct{}{}:
+			defer func() { <-c.exclusive }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.Background(), exclusiveTimeout)
+		defer cancel()
+	}
+	if err := c.mayDeclareAll(ds, false); err != nil {
+		return err
+	}
+	err := change(ctx)
+	if len(exclusive) > 0 {
+		c.own(exclusive)
+	}
+	return err
+}
+
+func (c *session) own(names []string) {
+	t, _ := c.backend.Topology()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.owned == nil {
+		c.owned = map[model.QueueID]string{}
+	}
+	maps.DeleteFunc(c.owned, func(id model.QueueID, _ string) bool { return t.Deleted(id) })
+	for _, name := range names {
+		if def, ok := t.Queue(name); ok && def.Exclusive {
+			c.owned[def.ID] = name
+		}
+	}
+}
+
+// deleteOwned deletes the exclusive queues of a session whose calls have ended.
+func (c *session) deleteOwned() {
+	c.mu.Lock()
+	owned := c.owned
+	c.owned = nil
+	c.mu.Unlock()
+	if len(owned) == 0 {
+		return
+	}
+	c.exclusive <- struct{}{}
+	defer func() { <-c.exclusive }()
+	t, _ := c.backend.Topology()
+	var ds []model.Declaration
+	for id, name := range owned {
+		if !t.Deleted(id) {
+			ds = append(ds, model.Settings{Name: name})
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
+	defer cancel()
+	if err := c.backend.Delete(ctx, 0, ds); err != nil && c.ctx.Err() == nil {
+		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)
+	}
+}
+
+// checkLock returns ErrLocked if a queue is exclusive to another client, or to the server's own broker.
+func (c *session) checkLock(queue string) error {
+	t, _ := c.backend.Topology()
+	return c.checkLockIn(t, queue)
+}
+
+func (c *session) checkLockIn(t *topology.Topology, queue string) error {
+	def, _ := t.Queue(queue)
+	if !def.Exclusive {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, own := c.owned[def.ID]; !own {
+		return engine.ErrLocked
+	}
+	return nil
+}
+
+func (c *session) checkLocks(ds []model.Declaration) error {
+	t, _ := c.backend.Topology()
+	for _, d := range ds {
+		var name string
+		switch d := d.(type) {
+		case model.Settings:
+			name = d.Name
+		case route.Binding:
+			name = d.Queue
+		}
+		if err := c.checkLockIn(t, name); err != nil {
+			return errtext.Errorf("queue %q: %w", name, err)
+		}
+	}
+	return nil
+}
