@@ -164,7 +164,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 	if err != nil {
 		return err
 	}
-	if own := pageOf(&r).Steps; len(own) == 0 || own[0].Queue != d.Queue && own[0].Queue != s.wholeName(d.Queue) {
+	if own := pageOf(&r).Steps; len(own) == 0 || own[0].Queue != d.Queue && own[0].Queue != s.declaredName(d.Queue) {
 		return errtext.Errorf("%w: the job in queue %q is a dead letter or a copy of step %q, and only the step itself can add steps",
 			bourse.ErrPrecondition, d.Queue, s.next.Parent)
 	}
@@ -176,8 +176,8 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 	return nil
 }
 
-// wholeName returns the name of the declared queue, given that name or the name of one of its shards.
-func (s *submission) wholeName(queue string) string {
+// declaredName returns the name of the declared queue, given that name or the name of one of its shards.
+func (s *submission) declaredName(queue string) string {
 	t, _ := s.Backend.Topology()
 	if def, ok := t.Named(queue); ok {
 		return def.DeclaredName()

@@ -21,7 +21,7 @@ import (
 )
 
 func TestABlockedPublisherHoldsUpNoAckAndNoLease(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.broker.MemoryLimit = 8 << 20
 		s.start(bourse.Queue{Name: "q", Transient: true, AckDeadline: time.Hour})
 		c := s.client("c")
@@ -42,7 +42,7 @@ func TestABlockedPublisherHoldsUpNoAckAndNoLease(t *testing.T) {
 }
 
 func TestAPublishThatGivesUpIsNotStored(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "first")
@@ -58,7 +58,7 @@ func TestAPublishThatGivesUpIsNotStored(t *testing.T) {
 
 func TestCloseFailsBlockedPublishesAsInOneProcess(t *testing.T) {
 	for _, q := range []bourse.Queue{{Name: "q", MaxMessages: 1, Overflow: bourse.Block}, {Name: "q", Transient: true}} {
-		inBubble(t, func(s *site) {
+		inBubble(t, func(s *testServer) {
 			s.broker.MemoryLimit = 8 << 20
 			s.start(q)
 			c := s.failingClient("c")
@@ -78,7 +78,7 @@ func TestCloseFailsBlockedPublishesAsInOneProcess(t *testing.T) {
 }
 
 func TestASlowConsumerGetsAWindowOfDeliveries(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", Transient: true})
 		const n, size = 64, 256 << 10
 		require.NoError(s, s.b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: make([]byte, size)}}, n)))
@@ -92,10 +92,10 @@ func TestASlowConsumerGetsAWindowOfDeliveries(t *testing.T) {
 }
 
 func TestAClientThatDoesNotAcknowledgeStopsItsSender(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", Transient: true})
 		brokertest.Consume(s, s.client("c"), "q", 1000)
-		s.deaf.Store(true)
+		s.dropReplies.Store(true)
 		const size = 64 << 10
 		require.NoError(s, s.b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: make([]byte, size)}}, 100)))
 		synctest.Wait()
@@ -105,7 +105,7 @@ func TestAClientThatDoesNotAcknowledgeStopsItsSender(t *testing.T) {
 }
 
 func TestLimitsOfTheServerApply(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.broker.MaxBodyBytes = 100
 		s.opts.MaxClients = 1
 		c := s.client("early")
@@ -128,7 +128,7 @@ func TestLimitsOfTheServerApply(t *testing.T) {
 
 // More publishes wait at a full queue than the server or the client admits. The handlers that drain it publish through the same client.
 func TestBlockedPublishesHoldUpNoOtherQueue(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.broker.MaxPending = 5
 		s.start(bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block, Transient: true}, bourse.Queue{Name: "next"})
 		c := s.client("c")

@@ -20,14 +20,14 @@ import (
 const many = protocol.MaxCalls + 10
 
 // within returns a context that ends after d.
-func (s *site) within(d time.Duration) context.Context {
+func (s *testServer) within(d time.Duration) context.Context {
 	limited, cancel := context.WithTimeout(ctx, d)
 	s.Cleanup(cancel)
 	return limited
 }
 
 func TestDrainsHoldUpNoAck(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour, Transient: true})
 		brokertest.Backlog(s.T, s.b, many, bourse.Message{}, "q")
 		c := s.client("c")
@@ -53,7 +53,7 @@ func TestDrainsHoldUpNoAck(t *testing.T) {
 }
 
 // stall makes the server block each call on the queue "stalled" until the test ends, as when its Raft group has no quorum.
-func (s *site) stall() {
+func (s *testServer) stall() {
 	s.opts.Authorize = func(a remote.Access) bool {
 		if a.Queue == "stalled" {
 			<-s.Context().Done()
@@ -63,7 +63,7 @@ func (s *site) stall() {
 }
 
 func TestCallsOnAStalledQueueHoldUpNoConsumer(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.stall()
 		s.start(brokertest.QueuesLike(bourse.Queue{}, "q", "stalled")...)
 		brokertest.Send(s, s.b, "q", "job")
@@ -82,7 +82,7 @@ func TestCallsOnAStalledQueueHoldUpNoConsumer(t *testing.T) {
 }
 
 func TestCallsThatWaitForAServerHoldUpNoStoppingWork(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("c")
 		working, stop := context.WithCancel(ctx)
@@ -100,7 +100,7 @@ func TestCallsThatWaitForAServerHoldUpNoStoppingWork(t *testing.T) {
 }
 
 func TestReadsOfAStalledQueueHoldUpNoGet(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.stall()
 		s.start(brokertest.QueuesLike(bourse.Queue{}, "q", "stalled")...)
 		brokertest.Send(s, s.b, "q", "job")

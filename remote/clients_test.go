@@ -19,7 +19,7 @@ import (
 )
 
 func TestClientsAreVisible(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("mailer")
 		brokertest.Send(s, c, "q", "a", "b", "c")
@@ -43,7 +43,7 @@ func TestClientsAreVisible(t *testing.T) {
 }
 
 func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		servers, replies := bourse.Queue{Name: "server's", Transient: true, Exclusive: true}, bourse.Queue{Name: "replies"}
 		replies.Transient = true
 		replies.Exclusive = true
@@ -69,7 +69,7 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 
 // The client gives up its session before the server does, and reconnects while the server still has the queue.
 func TestAnExclusiveQueueCanBeDeclaredAgainAtOnce(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		slow, connects := make(chan struct{}), 0
 		s.opts.Authorize = func(a remote.Access) bool { // a publish keeps the old session from ending for a moment
 			if a.Action == remote.Publish {

@@ -17,11 +17,11 @@ import (
 )
 
 // outages are the ways in which a server stops answering.
-var outages = map[string]func(s *site) (heal func()){
-	"down": func(s *site) func() { return s.cut(true) },
-	"silent": func(s *site) func() {
-		s.deaf.Store(true)
-		return func() { s.deaf.Store(false) }
+var outages = map[string]func(s *testServer) (heal func()){
+	"down": func(s *testServer) func() { return s.cut(true) },
+	"silent": func(s *testServer) func() {
+		s.dropReplies.Store(true)
+		return func() { s.dropReplies.Store(false) }
 	},
 }
 
@@ -39,23 +39,23 @@ func publishAsync(c *bourse.Broker, n int) (confirms []*bourse.Confirm) {
 func TestClosingReportsDroppedPublishes(t *testing.T) {
 	for outage, begin := range outages {
 		for name, c := range map[string]struct {
-			end   func(*site, *bourse.Broker) error
+			end   func(*testServer, *bourse.Broker) error
 			takes time.Duration
 			want  error
 		}{
-			"Close":    {func(_ *site, b *bourse.Broker) error { return b.Close() }, 5 * time.Second, bourse.ErrClosed},
-			"no limit": {func(_ *site, b *bourse.Broker) error { return b.Shutdown(ctx) }, 5 * time.Second, bourse.ErrClosed},
+			"Close":    {func(_ *testServer, b *bourse.Broker) error { return b.Close() }, 5 * time.Second, bourse.ErrClosed},
+			"no limit": {func(_ *testServer, b *bourse.Broker) error { return b.Shutdown(ctx) }, 5 * time.Second, bourse.ErrClosed},
 			"short limit": {
-				func(s *site, b *bourse.Broker) error { return b.Shutdown(s.within(time.Second)) },
+				func(s *testServer, b *bourse.Broker) error { return b.Shutdown(s.within(time.Second)) },
 				time.Second + byeTime, context.DeadlineExceeded,
 			},
 			"long limit": {
-				func(s *site, b *bourse.Broker) error { return b.Shutdown(s.within(20 * time.Second)) },
+				func(s *testServer, b *bourse.Broker) error { return b.Shutdown(s.within(20 * time.Second)) },
 				20*time.Second + byeTime, context.DeadlineExceeded,
 			},
 		} {
 			t.Run(outage+", "+name, func(t *testing.T) {
-				inBubble(t, func(s *site) {
+				inBubble(t, func(s *testServer) {
 					s.start(bourse.Queue{Name: "q"})
 					b := s.failingClient("c")
 					begin(s)
@@ -79,7 +79,7 @@ func TestClosingReportsDroppedPublishes(t *testing.T) {
 func TestShutdownOutlastsAnOutage(t *testing.T) {
 	for outage, begin := range outages {
 		for _, async := range []bool{false, true} {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				s.start(bourse.Queue{Name: "q"})
 				c := s.client("c")
 				time.AfterFunc(20*time.Second, begin(s))
@@ -101,7 +101,7 @@ func TestShutdownOutlastsAnOutage(t *testing.T) {
 }
 
 func TestShutdownDeliversAcksAfterAnOutageWithinTheLease(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.opts.Lease = time.Minute
 		s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
 		c := s.client("c")
@@ -115,7 +115,7 @@ func TestShutdownDeliversAcksAfterAnOutageWithinTheLease(t *testing.T) {
 }
 
 func TestShutdownWaitsForRoom(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 		c := s.client("c")
 		confirms := publishAsync(c, 3)
@@ -127,7 +127,7 @@ func TestShutdownWaitsForRoom(t *testing.T) {
 }
 
 func TestShutdownFailsABlockedPublishCallAsInOneProcess(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "first")
@@ -141,13 +141,13 @@ func TestShutdownFailsABlockedPublishCallAsInOneProcess(t *testing.T) {
 
 func TestShutdownKeepsToItsContextWithoutPublishes(t *testing.T) {
 	for _, name := range []string{"idle", "with a Work", "during Close"} {
-		inBubble(t, func(s *site) {
+		inBubble(t, func(s *testServer) {
 			s.start(bourse.Queue{Name: "q"})
 			c := s.client("c")
 			if name == "with a Work" {
 				holdJobs(s.T, c, "q")
 			}
-			s.deaf.Store(true)
+			s.dropReplies.Store(true)
 			if name == "during Close" {
 				go c.Close() // Shutdown waits for it
 			}
@@ -160,7 +160,7 @@ func TestShutdownKeepsToItsContextWithoutPublishes(t *testing.T) {
 }
 
 func TestShutdownWithAnEndedContextStillSaysBye(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "held")
@@ -176,7 +176,7 @@ func TestShutdownWithAnEndedContextStillSaysBye(t *testing.T) {
 }
 
 func TestShutdownReportsPublishesOfAClientThatIsRefused(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		var refuses atomic.Bool
 		s.opts.Authorize = func(remote.Access) bool { return !refuses.Load() }
 		s.start(bourse.Queue{Name: "q"})

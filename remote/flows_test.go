@@ -19,7 +19,9 @@ import (
 )
 
 func TestBlockedStartsHoldUpNoOtherCall(t *testing.T) {
-	step := func(name string) flow.Step { return flow.NewStep(name, bourse.Kind[int]{Name: "number", Queue: "q"}, 1) }
+	step := func(name string) flow.Step {
+		return flow.NewStep(name, bourse.Kind[int]{Name: "number", Queue: "q"}, 1)
+	}
 	for _, c := range []struct{ starts, bodyBytes int }{{300, 0}, {12, 3 << 20}} { // more than a client may have unanswered
 		t.Run(fmt.Sprintf("%d of %d bytes", c.starts, c.bodyBytes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

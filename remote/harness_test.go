@@ -24,8 +24,8 @@ import (
 
 var ctx = context.Background()
 
-// site is a server with its disk and its network.
-type site struct {
+// testServer is a server with its disk and its network.
+type testServer struct {
 	*testing.T
 	opts   remote.ServerOptions
 	broker bourse.Options
@@ -33,23 +33,23 @@ type site struct {
 	b      *bourse.Broker
 	srv    *remote.Server
 
-	mu      sync.Mutex
-	pipes   *remotetest.Pipes // nil: connections are refused
-	conns   []*faultyConn
-	deaf    atomic.Bool // drop everything that the server sends
-	budget  func() int  // bytes after which a new connection breaks; nil: never
-	dialled int
-	rate    atomic.Int64 // bytes per second of each connection and direction; 0: no limit
+	mu          sync.Mutex
+	pipes       *remotetest.Pipes // nil: connections are refused
+	conns       []*faultyConn
+	dropReplies atomic.Bool // drop everything that the server sends
+	budget      func() int  // bytes after which a new connection breaks; nil: never
+	dialled     int
+	rate        atomic.Int64 // bytes per second of each connection and direction; 0: no limit
 }
 
 // inBubble runs f in a synctest bubble, with a server that is not started yet.
-func inBubble(t *testing.T, f func(s *site)) {
+func inBubble(t *testing.T, f func(s *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		f(&site{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)})
+		f(&testServer{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)})
 	})
 }
 
-func (s *site) start(ds ...bourse.Declaration) {
+func (s *testServer) start(ds ...bourse.Declaration) {
 	s.Helper()
 	opts := s.broker
 	opts.Engine = brokertest.OnFS(s, s.disk)
@@ -61,7 +61,7 @@ func (s *site) start(ds ...bourse.Declaration) {
 	s.serve()
 }
 
-func (s *site) serve() {
+func (s *testServer) serve() {
 	srv, err := remote.NewServer(s.b, s.opts)
 	require.NoError(s, err)
 	pipes := remotetest.NewPipes()
@@ -73,7 +73,7 @@ func (s *site) serve() {
 }
 
 // cut breaks all connections. If refuse is set, new connections fail until the returned function is called.
-func (s *site) cut(refuse bool) (heal func()) {
+func (s *testServer) cut(refuse bool) (heal func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pipes := s.pipes
@@ -92,15 +92,15 @@ func (s *site) cut(refuse bool) (heal func()) {
 }
 
 // crash ends the server as a kill does: the clients receive nothing more, and the disk keeps what was written.
-func (s *site) crash() {
+func (s *testServer) crash() {
 	s.cut(true)
 	synctest.Wait()
 	s.disk = brokertest.Crashed(s.disk)
 	require.NoError(s, s.b.Close())
-	s.deaf.Store(false)
+	s.dropReplies.Store(false)
 }
 
-func (s *site) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (s *testServer) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	s.mu.Lock()
 	pipes := s.pipes
 	s.dialled++
@@ -123,14 +123,14 @@ func (s *site) Dial(ctx context.Context, network, address string) (net.Conn, err
 	return c, nil
 }
 
-func (s *site) dials() int {
+func (s *testServer) dials() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.dialled
 }
 
 // client returns a client with that name, which is closed at the end.
-func (s *site) client(name string) *bourse.Broker {
+func (s *testServer) client(name string) *bourse.Broker {
 	s.Helper()
 	b := s.failingClient(name)
 	s.Cleanup(func() { require.NoError(s, b.Close()) })
@@ -138,7 +138,7 @@ func (s *site) client(name string) *bourse.Broker {
 }
 
 // failingClient is client for a test in which Close returns an error.
-func (s *site) failingClient(name string) *bourse.Broker {
+func (s *testServer) failingClient(name string) *bourse.Broker {
 	s.Helper()
 	b, err := remote.Dial(ctx, "site:1", remote.Options{Token: remotetest.Token(s, name), Dialer: s.Dial})
 	require.NoError(s, err)
@@ -149,7 +149,7 @@ func (s *site) failingClient(name string) *bourse.Broker {
 // faultyConn is the client's end of a connection.
 type faultyConn struct {
 	net.Conn
-	s    *site
+	s    *testServer
 	left atomic.Int64
 }
 
@@ -169,7 +169,7 @@ func (c *faultyConn) Read(p []byte) (int, error) {
 		if passed := c.spend(n); passed < n {
 			return passed, errors.Join(net.ErrClosed, c.Close())
 		}
-		if err != nil || !c.s.deaf.Load() {
+		if err != nil || !c.s.dropReplies.Load() {
 			return n, err
 		}
 	}

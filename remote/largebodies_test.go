@@ -45,7 +45,7 @@ func (c *stallingConn) Read(p []byte) (int, error) {
 }
 
 // stallingClient returns a client that stops reading in the middle of its first large message.
-func (s *site) stallingClient(resume <-chan struct{}) *bourse.Broker {
+func (s *testServer) stallingClient(resume <-chan struct{}) *bourse.Broker {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := s.Dial(ctx, network, address)
 		return &stallingConn{Conn: conn, resume: resume}, err
@@ -57,7 +57,7 @@ func (s *site) stallingClient(resume <-chan struct{}) *bourse.Broker {
 }
 
 // startWithLargeMessages starts a server whose budget has room for two bodies, and fans one out to the queues "0" up to crowd.
-func (s *site) startWithLargeMessages() (body []byte) {
+func (s *testServer) startWithLargeMessages() (body []byte) {
 	s.broker.MemoryLimit = 8 << 20
 	s.start(bourse.Exchange{Name: "all", Kind: bourse.Fanout})
 	for i := range crowd + 1 {
@@ -113,7 +113,7 @@ var readers = map[string]func(b *bourse.Broker, queue string) []byte{
 func TestLargeMessagesShareABudget(t *testing.T) {
 	for name, read := range readers {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				body := s.startWithLargeMessages()
 				resume, intact := make(chan struct{}), make(chan bool, crowd)
 				var clients []*bourse.Broker
@@ -146,7 +146,7 @@ func TestLargeMessagesShareABudget(t *testing.T) {
 }
 
 func TestLargeAndSmallDeliveriesKeepTheirOrderAcrossBrokenConnections(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.broker.MemoryLimit = 8 << 20
 		s.start(bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"})
 		cuts := 0
@@ -174,7 +174,7 @@ func TestLargeAndSmallDeliveriesKeepTheirOrderAcrossBrokenConnections(t *testing
 }
 
 func TestADroppedBodyThatIsGoneEndsItsSession(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.broker.MemoryLimit = 8 << 20
 		s.start(bourse.Queue{Name: "brief", Transient: true}, bourse.Queue{Name: "other"}, bourse.Queue{Name: "jobs"})
 		body, resume := string(brokertest.Noise(0, 2*largeBytes)), make(chan struct{})

@@ -15,19 +15,19 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
-// deafHandlers ignore their contexts. Each returns when it gets a value from finish.
-type deafHandlers struct {
+// stubbornHandlers ignore their contexts. Each returns when it gets a value from finish.
+type stubbornHandlers struct {
 	running atomic.Int32
 	finish  chan struct{}
 }
 
-func newDeafHandlers(s *site) *deafHandlers {
-	h := &deafHandlers{finish: make(chan struct{})}
+func newStubbornHandlers(s *testServer) *stubbornHandlers {
+	h := &stubbornHandlers{finish: make(chan struct{})}
 	s.Cleanup(func() { close(h.finish) })
 	return h
 }
 
-func (h *deafHandlers) handle(context.Context, *bourse.Delivery) error {
+func (h *stubbornHandlers) handle(context.Context, *bourse.Delivery) error {
 	h.running.Add(1)
 	defer h.running.Add(-1)
 	<-h.finish
@@ -35,7 +35,7 @@ func (h *deafHandlers) handle(context.Context, *bourse.Delivery) error {
 }
 
 // endSessions restarts the server, and lets its clients connect again.
-func (s *site) endSessions() {
+func (s *testServer) endSessions() {
 	require.NoError(s, s.srv.Shutdown(ctx))
 	s.serve()
 	brokertest.Elapse(5 * time.Second)
@@ -45,11 +45,11 @@ func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
 	for _, weights := range []map[string]int{{"q": 1}, {"q": 1, "other": 1}} {
 		for _, opts := range []bourse.WorkOptions{{Concurrency: 1}, {Concurrency: 3}, {Concurrency: 2, Prefetch: 4, AutoExtend: true}} {
 			t.Run(fmt.Sprintf("%d queues, %d handlers, prefetch %d", len(weights), opts.Concurrency, opts.Prefetch), func(t *testing.T) {
-				inBubble(t, func(s *site) {
+				inBubble(t, func(s *testServer) {
 					s.start(brokertest.QueuesLike(bourse.Queue{AckDeadline: time.Hour}, "q", "other")...)
 					const jobs = 6
 					brokertest.Backlog(s.T, s.b, jobs, bourse.Message{}, "q")
-					h := newDeafHandlers(s)
+					h := newStubbornHandlers(s)
 					c := s.client("c")
 					brokertest.StartQueues(s.T, c, weights, h.handle, opts)
 					brokertest.Elapse(time.Second)
@@ -75,11 +75,11 @@ func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
 
 func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
 	const grace = time.Minute
-	losses := map[string]func(s *site){
-		"restart": (*site).endSessions,
-		"outage":  func(s *site) { s.cut(true) },
-		"deleted": func(s *site) { require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"})) },
-		"deleted in an outage": func(s *site) {
+	losses := map[string]func(s *testServer){
+		"restart": (*testServer).endSessions,
+		"outage":  func(s *testServer) { s.cut(true) },
+		"deleted": func(s *testServer) { require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"})) },
+		"deleted in an outage": func(s *testServer) {
 			heal := s.cut(true)
 			brokertest.Elapse(time.Minute)
 			require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"}))
@@ -89,10 +89,10 @@ func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
 	for name, lose := range losses {
 		for _, returns := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, returns=%v", name, returns), func(t *testing.T) {
-				inBubble(t, func(s *site) {
+				inBubble(t, func(s *testServer) {
 					s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
 					brokertest.Send(s, s.b, "q", "job")
-					h := newDeafHandlers(s)
+					h := newStubbornHandlers(s)
 					c := s.client("c")
 					w, err := c.StartWork(ctx, "q", h.handle, bourse.WorkOptions{Grace: grace})
 					require.NoError(s, err)
@@ -127,13 +127,13 @@ func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
 
 func TestWorkReportsHandlersOfALostSession(t *testing.T) {
 	for _, closes := range []bool{false, true} {
-		inBubble(t, func(s *site) {
+		inBubble(t, func(s *testServer) {
 			s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
 			brokertest.Send(s, s.b, "q", "job")
 			c := s.client("c")
 			working, stop := context.WithCancel(ctx)
 			defer stop()
-			w, err := c.StartWork(working, "q", newDeafHandlers(s).handle, bourse.WorkOptions{Grace: time.Minute})
+			w, err := c.StartWork(working, "q", newStubbornHandlers(s).handle, bourse.WorkOptions{Grace: time.Minute})
 			require.NoError(s, err)
 			brokertest.Elapse(time.Second)
 			s.endSessions()

@@ -35,7 +35,7 @@ func numbers(n int) (all []string) {
 }
 
 func TestAClientMayStartBeforeItsServer(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		c := s.client("early")
 		h := c.Health()
 		require.True(s, h.Live)
@@ -61,18 +61,18 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 
 // The server stores the publishes, but its confirms are lost. The client resends them to the next server.
 func TestAResentPublishIsStoredOnce(t *testing.T) {
-	for name, end := range map[string]func(s *site){
-		"from the log":      (*site).crash,
-		"from a checkpoint": func(s *site) { require.NoError(s, s.b.Close()); s.cut(true); s.deaf.Store(false) },
+	for name, end := range map[string]func(s *testServer){
+		"from the log":      (*testServer).crash,
+		"from a checkpoint": func(s *testServer) { require.NoError(s, s.b.Close()); s.cut(true); s.dropReplies.Store(false) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "full", MaxMessages: 2, Overflow: bourse.Block},
 					bourse.Queue{Name: "shards", Shards: 4}, bourse.Exchange{Name: "all", Kind: bourse.Fanout},
 					bourse.Binding{Exchange: "all", Queue: "q"}, bourse.Binding{Exchange: "all", Queue: "full"},
 					bourse.Binding{Exchange: "all", Queue: "shards"}, bourse.Queue{Name: "atomic"})
 				c := s.client("c")
-				s.deaf.Store(true)
+				s.dropReplies.Store(true)
 				var confirms []*bourse.Confirm
 				for i := range 5 { // three wait at the full queue, and are in the other two
 					confirms = append(confirms, c.PublishAsync(ctx, bourse.Message{Exchange: "all", Body: []byte(strconv.Itoa(i))}))
@@ -110,7 +110,7 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 // A blocked publish keeps its sender's floor from advancing. Later publishes still proceed, and are stored once.
 func TestABlockedPublishDoesNotLimitTheOthers(t *testing.T) {
 	patience.OnlyLong(t)
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}, bourse.Queue{Name: "q", Transient: true})
 		c := s.client("c")
 		brokertest.Send(s, c, "full", "first")
@@ -126,7 +126,7 @@ func TestABlockedPublishDoesNotLimitTheOthers(t *testing.T) {
 
 // Connections break at random bytes, in both directions. No consumer ends, and everything arrives once and in order.
 func TestAShortInterruptionIsInvisible(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		random := rand.New(rand.NewPCG(1, 2))
 		s.budget = func() int { return 5_000 + random.IntN(40_000) }
 		s.start(bourse.Queue{Name: "q"})
@@ -149,15 +149,15 @@ func TestAShortInterruptionIsInvisible(t *testing.T) {
 
 // A connection that goes silent is replaced before the lease is over.
 func TestASilentConnectionIsReplaced(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "job")
 		started, _, _ := holdJobs(s.T, c, "q")
 		job := <-started
-		s.deaf.Store(true)
+		s.dropReplies.Store(true)
 		<-time.After(5 * time.Second)
-		s.deaf.Store(false)
+		s.dropReplies.Store(false)
 		<-time.After(time.Minute)
 		require.NoError(s, job.ctx.Err())
 		require.NoError(s, job.AckSync(ctx))
@@ -166,7 +166,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 
 // Pings and pongs wait behind a message that takes several leases to cross.
 func TestASlowLinkKeepsItsLease(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "large", AckDeadline: time.Hour})
 		c := s.client("c")
 		brokertest.Send(s, c, "q", "job")
@@ -191,7 +191,7 @@ func TestASlowLinkKeepsItsLease(t *testing.T) {
 
 // A restarted server holds back a schedule until a program declares it. A client that has declared it before need not do so again.
 func TestSchedulesOfAClientRunAfterARestart(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		every := func(name string) bourse.Schedule {
 			return bourse.Schedule{Name: name, Every: time.Minute, Message: bourse.Message{RoutingKey: name}}
 		}
@@ -209,7 +209,7 @@ func TestSchedulesOfAClientRunAfterARestart(t *testing.T) {
 }
 
 func TestALostClientsJobsFailOnce(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour}, bourse.Queue{Name: "pulled", AckDeadline: time.Hour},
 			bourse.Queue{Name: "late"})
 		c := s.client("c")
@@ -249,13 +249,13 @@ func TestALostClientsJobsFailOnce(t *testing.T) {
 // Work continues after each of these events. Only a crash counts a failure.
 func TestWorkOutlivesItsSession(t *testing.T) {
 	for name, c := range map[string]struct {
-		end      func(s *site)
+		end      func(s *testServer)
 		failures int
 	}{
-		"a crash":  {func(s *site) { s.crash(); s.start() }, 1},
-		"Close":    {func(s *site) { require.NoError(s, s.b.Close()); s.start() }, 0},
-		"Shutdown": {func(s *site) { require.NoError(s, s.srv.Shutdown(ctx)); s.serve() }, 0},
-		"a wrong secret for a while": {func(s *site) {
+		"a crash":  {func(s *testServer) { s.crash(); s.start() }, 1},
+		"Close":    {func(s *testServer) { require.NoError(s, s.b.Close()); s.start() }, 0},
+		"Shutdown": {func(s *testServer) { require.NoError(s, s.srv.Shutdown(ctx)); s.serve() }, 0},
+		"a wrong secret for a while": {func(s *testServer) {
 			require.NoError(s, s.srv.Shutdown(ctx))
 			s.opts.Secret += " of another deploy"
 			s.serve()
@@ -264,13 +264,13 @@ func TestWorkOutlivesItsSession(t *testing.T) {
 			s.opts.Secret = remotetest.Secret
 			s.serve()
 		}, 0},
-		"Disconnect": {func(s *site) {
+		"Disconnect": {func(s *testServer) {
 			require.NoError(s, s.b.Disconnect(ctx, s.b.Stats().Clients[0].ID))
 			require.ErrorIs(s, s.b.Disconnect(ctx, "nobody"), bourse.ErrNotFound)
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				s.start(bourse.Queue{Name: "q"})
 				client := s.client("c")
 				brokertest.Send(s, client, "q", "job")
@@ -289,14 +289,14 @@ func TestWorkOutlivesItsSession(t *testing.T) {
 
 // A call that is not idempotent must not say that it changed nothing.
 func TestAResentCancelHasAnUnknownOutcome(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"})
 		c := s.client("c")
 		id, err := c.Enqueue(ctx, "q", bourse.Message{})
 		require.NoError(s, err)
 		m, err := c.Find(ctx, "q", id)
 		require.NoError(s, err)
-		s.deaf.Store(true)
+		s.dropReplies.Store(true)
 		cancelled := make(chan error)
 		go func() { cancelled <- c.Cancel(ctx, m.Locator) }()
 		synctest.Wait()
@@ -307,7 +307,7 @@ func TestAResentCancelHasAnUnknownOutcome(t *testing.T) {
 }
 
 func TestCloseCompletesPublishesAndAcks(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "in"})
 		c := s.client("c")
 		brokertest.Send(s, c, "in", "acked", "held")
@@ -327,7 +327,7 @@ func TestCloseCompletesPublishesAndAcks(t *testing.T) {
 }
 
 func TestCloseWithoutAServerFailsItsPublishes(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		c := s.failingClient("c")
 		confirm := c.PublishAsync(ctx, message("q", 0))
 		require.ErrorIs(s, c.Close(), remote.ErrDisconnected)
@@ -337,17 +337,17 @@ func TestCloseWithoutAServerFailsItsPublishes(t *testing.T) {
 }
 
 func TestAClientMovesToAnotherServer(t *testing.T) {
-	inBubble(t, func(first *site) {
-		second := &site{T: first.T, opts: first.opts, disk: new(storage.MemFS)}
+	inBubble(t, func(first *testServer) {
+		second := &testServer{T: first.T, opts: first.opts, disk: new(storage.MemFS)}
 		first.start(bourse.Queue{Name: "q"})
 		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-			return map[string]*site{"first:1": first, "second:1": second}[address].Dial(ctx, network, address)
+			return map[string]*testServer{"first:1": first, "second:1": second}[address].Dial(ctx, network, address)
 		}
 		c, err := remote.Dial(ctx, "first:1, second:1", remote.Options{Token: remotetest.Token(first, "c"), Dialer: dial})
 		require.NoError(first, err)
 		second.b = first.b // as two nodes have the same queues
 		second.serve()
-		first.deaf.Store(true)
+		first.dropReplies.Store(true)
 		confirm := c.PublishAsync(ctx, message("q", 0))
 		synctest.Wait()
 		first.cut(true)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestARefusedTokenStopsConsuming(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		var banned atomic.Bool
 		s.opts.Authorize = func(remote.Access) bool { return !banned.Load() }
 		s.start(bourse.Queue{Name: "q"})
@@ -40,7 +40,7 @@ func TestARefusedTokenStopsConsuming(t *testing.T) {
 }
 
 func TestARefusedQueueEndsOnlyItsConsumers(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		var banned atomic.Bool
 		s.opts.Authorize = func(a remote.Access) bool { return a.Queue != "q" || !banned.Load() }
 		s.start(bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}}, bourse.Queue{Name: "other"})

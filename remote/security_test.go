@@ -30,7 +30,7 @@ import (
 
 const otherSecret = "another secret, which is long enough too"
 
-func (s *site) tryDial(opts remote.Options) error {
+func (s *testServer) tryDial(opts remote.Options) error {
 	opts.Dialer = s.Dial
 	b, err := remote.Dial(ctx, "site:1", opts)
 	if err != nil {
@@ -63,7 +63,7 @@ func TestTokens(t *testing.T) {
 		require.NotContains(t, err.Error(), args[0])
 	}
 
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start()
 		require.NoError(s, s.tryDial(remote.Options{Token: " " + token + "\r\n"}))
 		for says, wrong := range map[string]string{"is empty": "", "does not begin": remotetest.Secret, "mistyped": token[:len(token)-3]} {
@@ -101,7 +101,7 @@ func TestAddresses(t *testing.T) {
 }
 
 func TestTCPIsNeverPlain(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start()
 		open, err := remote.NewServer(s.b, remote.ServerOptions{})
 		require.NoError(s, err)
@@ -231,7 +231,7 @@ func TestPermissions(t *testing.T) {
 		"voters":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.SetVoters(ctx, 3) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				var granted sync.Map
 				s.opts.Authorize = func(a remote.Access) bool {
 					client := a.Client
@@ -264,7 +264,7 @@ func TestPermissions(t *testing.T) {
 }
 
 func TestARefusedClientIsToldAndCanComeBack(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		var banned atomic.Bool
 		s.opts.Authorize = func(a remote.Access) bool {
 			if a.Queue == "panic" {
@@ -287,8 +287,8 @@ func TestARefusedClientIsToldAndCanComeBack(t *testing.T) {
 }
 
 // Connections that send nothing, or garbage, are limited in number and keep no client out.
-func TestStrangersKeepNobodyOut(t *testing.T) {
-	inBubble(t, func(s *site) {
+func TestUnauthenticatedConnectionsKeepNobodyOut(t *testing.T) {
+	inBubble(t, func(s *testServer) {
 		s.start()
 		var open atomic.Int64
 		for i := range 400 {

@@ -47,7 +47,7 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	wait := cmp.Or(opts.DirWait, defaultDirWait)
 	opts.Dir = dir
 	opts.DirWait = min(opts.DirWait, 0)
-	if b, err := own(ctx, opts); !errors.Is(err, bourse.ErrDirInUse) {
+	if b, err := openAsOwner(ctx, opts); !errors.Is(err, bourse.ErrDirInUse) {
 		return b, err
 	}
 	waiting, cancel := context.WithTimeout(ctx, wait)
@@ -59,8 +59,8 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	return b, nil
 }
 
-// guest is the state of a process that has joined a shared directory. It takes the directory over when that has no owner.
-type guest struct {
+// sharer is the state of a process that has joined a shared directory. It takes the directory over when that has no owner.
+type sharer struct {
 	opts      bourse.Options
 	dir       *sharedDir
 	log       *slog.Logger
@@ -74,7 +74,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &guest{opts: opts, dir: dir, log: logging.Detach(opts.Logger)}
+	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger)}
 	defer logging.Flush(g.log)
 	socket := []client.Target{{Name: filepath.Join(opts.Dir, socketName), Dial: g.dial}}
 	b, err := connect(ctx, client.Config{
@@ -92,7 +92,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 		bourse.ErrDirInUse, errtext.Unnamed(err.Error()))
 }
 
-func (g *guest) dial(ctx context.Context) (net.Conn, error) {
+func (g *sharer) dial(ctx context.Context) (net.Conn, error) {
 	path, err := g.dir.path()
 	if err != nil {
 		return nil, err
@@ -104,14 +104,14 @@ func (g *guest) dial(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-func (g *guest) takeOver(ctx context.Context) (retryNow bool, err error) {
+func (g *sharer) takeOver(ctx context.Context) (retryNow bool, err error) {
 	opts := g.opts
 	opts.Dir, err = g.dir.path()
 	g.gone.Store(err != nil)
 	if err != nil || g.owned.Load() != nil {
 		return false, err
 	}
-	b, err := own(ctx, opts)
+	b, err := openAsOwner(ctx, opts)
 	if errors.Is(err, bourse.ErrDirInUse) {
 		return false, nil
 	} else if err == nil {
@@ -121,7 +121,7 @@ func (g *guest) takeOver(ctx context.Context) (retryNow bool, err error) {
 	return err == nil, err
 }
 
-func (g *guest) health() (h backend.Health, ok bool) {
+func (g *sharer) health() (h backend.Health, ok bool) {
 	if g.gone.Load() {
 		return backend.Health{SafeToStop: true, WhyNotReady: errDirGone.Error()}, true
 	} else if b := g.owned.Load(); b != nil {
@@ -130,7 +130,7 @@ func (g *guest) health() (h backend.Health, ok bool) {
 	return h, false
 }
 
-func (g *guest) close() error {
+func (g *sharer) close() error {
 	defer g.dir.close()
 	if b := g.owned.Load(); b != nil {
 		return b.Close()
@@ -146,8 +146,8 @@ func relock(b *bourse.Broker) {
 	_ = b.Declare(ctx) // after a failure the listener calls relock again
 }
 
-// own opens the directory, and serves it until the broker is closed.
-func own(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
+// openAsOwner opens the directory, and serves it until the broker is closed.
+func openAsOwner(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	b, err := bourse.NewBroker(ctx, opts)
 	if err != nil {
 		return nil, err

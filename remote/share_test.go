@@ -81,20 +81,20 @@ func TestManyComeAndGo(t *testing.T) {
 // Two processes share a directory and serve it, so a publish reaches the owner directly or through the other one.
 func TestAPublishResentToAnotherSharerIsStoredOnce(t *testing.T) {
 	dir := t.TempDir()
-	owner := &site{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret, Lease: time.Hour}, b: share(t, dir)}
-	guest := &site{T: t, opts: owner.opts, b: share(t, dir)}
+	owner := &testServer{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret, Lease: time.Hour}, b: share(t, dir)}
+	joiner := &testServer{T: t, opts: owner.opts, b: share(t, dir)}
 	require.NoError(t, owner.b.Declare(ctx, bourse.Queue{Name: "q"}))
-	guest.serve()
+	joiner.serve()
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return map[string]*site{"owner:1": owner, "guest:1": guest}[address].Dial(ctx, network, address)
+		return map[string]*testServer{"owner:1": owner, "guest:1": joiner}[address].Dial(ctx, network, address)
 	}
 	c, err := remote.Dial(ctx, "owner:1,guest:1", remote.Options{Token: remotetest.Token(t, "c"), Dialer: dial})
 	require.NoError(t, err)
-	guest.deaf.Store(true)
+	joiner.dropReplies.Store(true)
 	confirm := c.PublishAsync(ctx, message("q", 0))
 	patience.Until(t, func() bool { return brokertest.Stats(t, owner.b, "q").Ready == 1 })
 	owner.serve()
-	guest.cut(true)
+	joiner.cut(true)
 	require.NoError(t, confirm.Wait(ctx))
 	require.Equal(t, numbers(1), bodies(t, c, "q"))
 	require.NoError(t, c.Close())
@@ -114,12 +114,12 @@ func TestATakeoverKeepsToItsDirectory(t *testing.T) {
 			base := t.TempDir()
 			require.NoError(t, errors.Join(os.Mkdir(base+"/first", 0o700), os.Mkdir(base+"/second", 0o700)))
 			require.NoError(t, os.Symlink("first", base+"/current"))
-			owner, guest := share(t, base+"/current/data"), share(t, base+"/current/data")
-			require.NoError(t, guest.Declare(ctx, bourse.Queue{Name: "q"}))
-			brokertest.Send(t, guest, "q", "job")
+			owner, joiner := share(t, base+"/current/data"), share(t, base+"/current/data")
+			require.NoError(t, joiner.Declare(ctx, bourse.Queue{Name: "q"}))
+			brokertest.Send(t, joiner, "q", "job")
 			require.NoError(t, change(base))
 			require.NoError(t, owner.Close())
-			require.Equal(t, []string{"job"}, bodies(t, guest, "q"))
+			require.Equal(t, []string{"job"}, bodies(t, joiner, "q"))
 			require.NoDirExists(t, base+"/current/data")
 		})
 	}
@@ -132,11 +132,11 @@ func TestARemovedDirectoryIsNotMadeAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	owner, err := remote.Share(ctx, bourse.Options{Dir: dir, Preallocate: 1})
 	require.NoError(t, err)
-	guest := share(t, dir)
+	joiner := share(t, dir)
 	patience.Until(t, func() bool { return os.RemoveAll(dir) == nil }) // the owner may add a file
 	_ = owner.Close()
-	require.ErrorContains(t, guest.Declare(ctx, bourse.Queue{Name: "q"}), "removed or moved")
-	require.False(t, guest.Health().Live)
+	require.ErrorContains(t, joiner.Declare(ctx, bourse.Queue{Name: "q"}), "removed or moved")
+	require.False(t, joiner.Health().Live)
 	require.NoDirExists(t, dir)
 }
 

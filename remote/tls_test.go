@@ -46,7 +46,7 @@ func presenting(own []tls.Certificate) remote.Options {
 }
 
 func TestTheRootsOfTheSystemAdmitNobody(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		clients := x509.NewCertPool()
 		client := selfSigned(clients, x509.Certificate{Subject: pkix.Name{CommonName: "worker"}})
 		careless := &tls.Config{Certificates: client, ClientAuth: tls.RequireAndVerifyClientCert}
@@ -79,7 +79,7 @@ func TestTheRootsOfTheSystemAdmitNobody(t *testing.T) {
 }
 
 func TestACertificateWithoutACommonName(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		clients := x509.NewCertPool()
 		nameless := selfSigned(clients, x509.Certificate{Subject: pkix.Name{Organization: []string{"company"}}})
 		alternative := selfSigned(clients, x509.Certificate{Subject: pkix.Name{Country: []string{"NZ"}}, DNSNames: []string{"admin"}})

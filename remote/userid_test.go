@@ -15,27 +15,27 @@ import (
 
 // Each way to write a message needs the client's own name as its AMQP user-id, or the permission Impersonate.
 func TestUserIDIsChecked(t *testing.T) {
-	for name, write := range map[string]func(s *site, c *bourse.Broker, m bourse.Message) error{
-		"publish": func(_ *site, c *bourse.Broker, m bourse.Message) error { return c.Publish(ctx, m) },
-		"transaction": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+	for name, write := range map[string]func(s *testServer, c *bourse.Broker, m bourse.Message) error{
+		"publish": func(_ *testServer, c *bourse.Broker, m bourse.Message) error { return c.Publish(ctx, m) },
+		"transaction": func(_ *testServer, c *bourse.Broker, m bourse.Message) error {
 			return c.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "q"}, m})
 		},
-		"ack and publish": func(s *site, c *bourse.Broker, m bourse.Message) error {
+		"ack and publish": func(s *testServer, c *bourse.Broker, m bourse.Message) error {
 			require.NoError(s, s.b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
 			d, err := c.Get(ctx, "q")
 			require.NoError(s, err)
 			return d.AckAndPublish(ctx, m)
 		},
-		"schedule": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+		"schedule": func(_ *testServer, c *bourse.Broker, m bourse.Message) error {
 			_, err := c.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.Schedule{Name: "s", Every: time.Hour, Message: m})
 			return err
 		},
-		"flow": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+		"flow": func(_ *testServer, c *bourse.Broker, m bourse.Message) error {
 			kind := bourse.Kind[int]{Name: "job", Queue: "q", Defaults: bourse.Message{Properties: m.Properties}}
 			_, err := flow.Start(ctx, c, flow.Flow{Steps: []flow.Step{flow.NewStep("a", kind, 1)}})
 			return err
 		},
-		"edit": func(s *site, c *bourse.Broker, m bourse.Message) error {
+		"edit": func(s *testServer, c *bourse.Broker, m bourse.Message) error {
 			id, err := s.b.Enqueue(ctx, "q", m)
 			found, missing := s.b.Find(ctx, "q", id)
 			require.NoError(s, errors.Join(err, missing))
@@ -46,7 +46,7 @@ func TestUserIDIsChecked(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				s.opts.Authorize = func(a remote.Access) bool { return a.Action != remote.Impersonate || a.Client == "relay" }
 				s.start(bourse.Queue{Name: "q"})
 				as := func(user string) bourse.Message {

@@ -40,7 +40,7 @@ func finishJob(t require.TestingT, b *bourse.Broker) {
 }
 
 func TestWaitsKeepNoCallOut(t *testing.T) {
-	inBubble(t, func(s *site) {
+	inBubble(t, func(s *testServer) {
 		s.start(withStatus)
 		b := s.client("a")
 		id, err := b.Enqueue(ctx, "q", bourse.Message{})
@@ -66,20 +66,20 @@ func TestWaitsKeepNoCallOut(t *testing.T) {
 }
 
 func TestWaitOutlastsItsServer(t *testing.T) {
-	for name, interrupt := range map[string]func(s *site){
-		"cut":   func(s *site) { s.cut(false) },
-		"crash": func(s *site) { s.crash(); s.start() },
-		"server closes": func(s *site) {
+	for name, interrupt := range map[string]func(s *testServer){
+		"cut":   func(s *testServer) { s.cut(false) },
+		"crash": func(s *testServer) { s.crash(); s.start() },
+		"server closes": func(s *testServer) {
 			require.NoError(s, s.srv.Shutdown(ctx))
 			s.serve()
 		},
-		"broker closes": func(s *site) {
+		"broker closes": func(s *testServer) {
 			require.NoError(s, s.b.Close())
 			s.start()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(s *site) {
+			inBubble(t, func(s *testServer) {
 				s.start(withStatus)
 				b := s.client("a")
 				id, err := b.Enqueue(ctx, "q", bourse.Message{})

@@ -54,7 +54,7 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 	content := model.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
 	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
 	replaced, err := exchange[bool](ctx, c, r, nil)
-	if err == nil && !replaced && !r.doubted.IsZero() { // a resent call may have seen its own change, which must not be applied twice
+	if err == nil && !replaced && !r.unknownSince.IsZero() { // a resent call may have seen its own change, which must not be applied twice
 		err = backend.HalfDone(protocol.ErrDisconnected)
 	}
 	return replaced, err
@@ -103,7 +103,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	return c.inSession(ctx, func(s *session) (again bool, err error) {
 		a := protocol.BackupPiece{Backup: c.consumerIDs.Add(1), First: true}
 		for ; ; a.First = false {
-			piece, err := ask(ctx, s, protocol.Backup, a)
+			piece, err := sessionCall(ctx, s, protocol.Backup, a)
 			if err == nil && len(piece) == 0 {
 				return false, nil
 			} else if err == nil {
@@ -111,7 +111,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 				_, err = w.Write(piece)
 			}
 			if err != nil {
-				post(s, protocol.Backup, protocol.BackupPiece{Backup: a.Backup, Abort: true})
+				sessionCallAsync(s, protocol.Backup, protocol.BackupPiece{Backup: a.Backup, Abort: true})
 				return a.First, err
 			}
 		}
@@ -119,7 +119,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 }
 
 func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
-	err = c.despiteRefusals(ctx, func() (err error) {
+	err = c.retryWhileRefused(ctx, func() (err error) {
 		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: check})
 		return err
 	})
@@ -160,13 +160,13 @@ func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (bac
 }
 
 func (c *Client) Stats() backend.Stats {
-	stats, _ := glance(c, protocol.Stats, protocol.None{})
+	stats, _ := queryBriefly(c, protocol.Stats, protocol.None{})
 	stats.Clients = append(stats.Clients, c.servers.Clients()...)
 	return stats
 }
 
 func (c *Client) QueueStats(queue string) (backend.QueueStats, bool) {
-	if stats, _ := glance(c, protocol.QueueStats, protocol.Queue{Queue: queue}); stats != nil {
+	if stats, _ := queryBriefly(c, protocol.QueueStats, protocol.Queue{Queue: queue}); stats != nil {
 		return *stats, true
 	}
 	return backend.QueueStats{}, false
@@ -177,11 +177,11 @@ func (c *Client) CurrentStats(ctx context.Context, queue string) (backend.QueueS
 }
 
 func (c *Client) Activity(queues []string) backend.Activity {
-	a, _ := glance(c, protocol.Activity, protocol.Queues{Queues: queues})
+	a, _ := queryBriefly(c, protocol.Activity, protocol.Queues{Queues: queues})
 	return a
 }
 
 func (c *Client) Consumers(queue string) []model.ConsumerStats {
-	all, _ := glance(c, protocol.Consumers, protocol.Queue{Queue: queue})
+	all, _ := queryBriefly(c, protocol.Consumers, protocol.Queue{Queue: queue})
 	return all
 }

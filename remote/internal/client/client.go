@@ -63,22 +63,22 @@ type Client struct {
 	schedules    scheduleNames
 	shares       callShares
 
-	mu        sync.Mutex
-	session   *session // nil: there is none
-	replaces  string   // the secret of the previous session, if its server may still have it
-	trouble   error    // why there is no connection; nil while there is one
-	since     time.Time
-	refusal   error         // set if the servers refuse the client, so that waiting will not help
-	changed   chan struct{} // closed and replaced when one of the fields above changes
-	lastID    uint64
-	requests  map[uint64]*request
-	budgets   [3]protocol.Budget                       // by request.class
-	reserved  map[protocol.Destination]protocol.Budget // see admitsLocked
-	room      chan struct{}                            // closed when a request leaves a budget; nil if nothing is waiting
-	sender    *sender
-	tally     tally
-	dropped   droppedPublishes
-	announced bool // the loss of the connection has been logged
+	mu           sync.Mutex
+	session      *session // nil: there is none
+	replaces     string   // the secret of the previous session, if its server may still have it
+	connErr      error    // why there is no connection; nil while there is one
+	since        time.Time
+	refusal      error         // set if the servers refuse the client, so that waiting will not help
+	changed      chan struct{} // closed and replaced when one of the fields above changes
+	lastID       uint64
+	requests     map[uint64]*request
+	budgets      [3]protocol.Budget                       // by request.class
+	reserved     map[protocol.Destination]protocol.Budget // see admitsLocked
+	room         chan struct{}                            // closed when a request leaves a budget; nil if nothing is waiting
+	sender       *sender
+	busiestQueue busiestQueue
+	dropped      droppedPublishes
+	outageLogged bool // the loss of the connection has been logged
 }
 
 var errNotYet = errors.New("no attempt has ended yet")
@@ -87,7 +87,7 @@ var errNotYet = errors.New("no attempt has ended yet")
 func New(cfg Config) *Client {
 	c := &Client{
 		Config: cfg, guard: guard.Guard{Log: cfg.Log}, closing: make(chan struct{}), changed: make(chan struct{}),
-		trouble: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Destination]protocol.Budget{},
+		connErr: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Destination]protocol.Budget{},
 		shares: newCallShares(),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -107,9 +107,9 @@ func (c *Client) Await(ctx context.Context, firstAttempt bool) error {
 	ctx = c.guard.Shield(ctx)
 	for {
 		c.mu.Lock()
-		trouble, refusal, changed := c.trouble, c.refusal, c.changed
+		connErr, refusal, changed := c.connErr, c.refusal, c.changed
 		c.mu.Unlock()
-		if refusal != nil || trouble == nil || firstAttempt && !errors.Is(trouble, errNotYet) {
+		if refusal != nil || connErr == nil || firstAttempt && !errors.Is(connErr, errNotYet) {
 			return refusal
 		}
 		select {
@@ -117,14 +117,14 @@ func (c *Client) Await(ctx context.Context, firstAttempt bool) error {
 		case <-c.closing:
 			return engine.ErrClosed
 		case <-ctx.Done():
-			return disconnected(trouble, ctx.Err())
+			return disconnected(connErr, ctx.Err())
 		}
 	}
 }
 
 // disconnected is the error of a call that has waited for a connection until its context ended.
-func disconnected(trouble, why error) error {
-	return errtext.Errorf("%w (%s): %w", protocol.ErrDisconnected, errtext.Unnamed(trouble.Error()), why)
+func disconnected(connErr, why error) error {
+	return errtext.Errorf("%w (%s): %w", protocol.ErrDisconnected, errtext.Unnamed(connErr.Error()), why)
 }
 
 func (c *Client) isClosing() bool {
@@ -147,8 +147,8 @@ func (c *Client) Health() backend.Health {
 	defer c.mu.Unlock()
 	h := backend.Health{Live: true, SafeToStop: true}
 	switch s := c.session; {
-	case c.trouble != nil:
-		h.WhyNotReady = "not connected to a server: " + errtext.Unnamed(c.trouble.Error())
+	case c.connErr != nil:
+		h.WhyNotReady = "not connected to a server: " + errtext.Unnamed(c.connErr.Error())
 	case s.link.Silence() > s.lease:
 		h.WhyNotReady = "the server does not answer; is its process suspended?"
 	case !s.health.Ready:

@@ -18,10 +18,10 @@ const closeTimeout = 5 * time.Second
 // droppedPublishes counts the publishes that fail because the client closes, so that Close can report them. A program may never check each
 // Confirm, since an in-process broker completes them all in Close. Client.mu guards it.
 type droppedPublishes struct {
-	counting bool // Shutdown or Close has begun
-	count    int
-	doubtful int   // how many of them may have been stored
-	cause    error // the error of the first one
+	counting    bool // Shutdown or Close has begun
+	count       int
+	maybeStored int   // how many of them may have been stored
+	cause       error // the error of the first one
 }
 
 // addLocked counts the publishes among the requests that fail with err, except those that their callers have abandoned.
@@ -31,8 +31,8 @@ func (d *droppedPublishes) addLocked(err error, failed ...*request) {
 			continue
 		}
 		d.count++
-		if !r.doubted.IsZero() || errors.Is(err, engine.ErrUnknownOutcome) {
-			d.doubtful++
+		if !r.unknownSince.IsZero() || errors.Is(err, engine.ErrUnknownOutcome) {
+			d.maybeStored++
 		}
 		if d.cause == nil {
 			d.cause = err
@@ -45,11 +45,11 @@ func (d *droppedPublishes) errorLocked() error {
 	switch {
 	case d.count == 0:
 		return nil
-	case d.doubtful == 0:
+	case d.maybeStored == 0:
 		return errtext.Errorf("unconfirmed publishes were dropped (%d): %w", d.count, d.cause)
 	}
 	return errtext.Errorf("unconfirmed publishes were dropped (%d, of which %d may be stored): %w",
-		d.count, d.doubtful, backend.HalfDone(d.cause))
+		d.count, d.maybeStored, backend.HalfDone(d.cause))
 }
 
 var errNoRoom = errtext.Errorf("%w while they waited for room at the server; Shutdown waits for that until its context ends",
@@ -92,7 +92,7 @@ func (c *Client) Flush(ctx context.Context) {
 	}
 	// This answer comes after the server has applied the acks of the subscriptions. There is no point in waiting beyond their session.
 	if s := c.current(); s != nil && s.hasConsumers() {
-		_, _ = ask(ctx, s, protocol.Resolve, protocol.Resolving{})
+		_, _ = sessionCall(ctx, s, protocol.Resolve, protocol.Resolving{})
 	}
 }
 
@@ -161,7 +161,7 @@ func (c *Client) Close() error {
 
 	c.mu.Lock()
 	failed = c.removeLocked(func(*request) bool { return true })
-	why := disconnected(c.trouble, engine.ErrClosed)
+	why := disconnected(c.connErr, engine.ErrClosed)
 	c.dropped.addLocked(why, failed...)
 	err := c.dropped.errorLocked()
 	c.mu.Unlock()

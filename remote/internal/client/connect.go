@@ -31,8 +31,8 @@ type connection struct {
 	welcome protocol.Welcome
 }
 
-// hangUp closes the connection without waiting to write a TLS alert.
-func hangUp(conn net.Conn) {
+// closeConn closes the connection without waiting to write a TLS alert.
+func closeConn(conn net.Conn) {
 	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secured.NetConn()
 	}
@@ -119,9 +119,9 @@ func (c *Client) failed(err error) (retryNow bool) {
 	}
 	c.mu.Lock()
 	// A shared directory has no server for a moment whenever its owner changes.
-	announce := !c.announced && (permanent || c.Unreachable == nil || time.Since(c.since) > time.Second)
-	c.announced = c.announced || announce
-	c.trouble = err
+	announce := !c.outageLogged && (permanent || c.Unreachable == nil || time.Since(c.since) > time.Second)
+	c.outageLogged = c.outageLogged || announce
+	c.connErr = err
 	c.refusal = nil
 	if permanent {
 		failed = c.removeLocked(func(*request) bool { return true })
@@ -215,8 +215,8 @@ func (c *Client) attemptContext() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// elsewhere returns a connection to another server that accepts the hello, or nil.
-func (c *Client) elsewhere(ctx context.Context, s *session, hello protocol.Hello) *connection {
+// connectElsewhere returns a connection to another server that accepts the hello, or nil.
+func (c *Client) connectElsewhere(ctx context.Context, s *session, hello protocol.Hello) *connection {
 	targets, _ := c.Targets(ctx)
 	for _, i := range rand.Perm(len(targets)) {
 		if t := targets[i]; t.Name != s.target && ctx.Err() == nil {

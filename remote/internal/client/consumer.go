@@ -37,7 +37,7 @@ type consumer struct {
 
 	mu sync.Mutex // guards the fields below; held while a command is queued, so that none follows the close
 	buffer
-	ledger
+	deliveryStates
 	backlogs   [2]backend.Backlog
 	hasOverlay bool
 	attached   bool          // Attach has returned, so the listener is told of the end
@@ -98,7 +98,7 @@ func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOp
 		}
 		return true, err
 	}
-	if err := c.despiteRefusals(ctx, func() error { return c.inSession(ctx, attach) }); err != nil {
+	if err := c.retryWhileRefused(ctx, func() error { return c.inSession(ctx, attach) }); err != nil {
 		return nil, err
 	}
 	d.settings.CompareAndSwap(nil, &d.info.Queue)
@@ -258,7 +258,7 @@ func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n int32, resend 
 }
 
 func (d *consumer) StandAside(aside bool) error {
-	return errorOf(ask(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
+	return errorOf(sessionCall(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
 }
 
 // Peers gives up after a second, because a pool may hold a lock during the call. The answer only decides whether to hand messages to other
@@ -266,12 +266,12 @@ func (d *consumer) StandAside(aside bool) error {
 func (d *consumer) Peers() (n int, room bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	peers, _ := ask(ctx, d.s, protocol.Peers, protocol.Consumer{Consumer: d.id})
+	peers, _ := sessionCall(ctx, d.s, protocol.Peers, protocol.Consumer{Consumer: d.id})
 	return peers.Count, peers.Room
 }
 
 func (d *consumer) wait(ctx context.Context, call protocol.Call[protocol.Consumer, protocol.None]) error {
-	return errorOf(ask(ctx, d.s, call, protocol.Consumer{Consumer: d.id}))
+	return errorOf(sessionCall(ctx, d.s, call, protocol.Consumer{Consumer: d.id}))
 }
 
 func (d *consumer) CatchUp() { _ = d.wait(context.Background(), protocol.CatchUp) }
@@ -317,7 +317,7 @@ func (d *consumer) Cancel(ctx context.Context) error {
 func (d *consumer) Resize(ctx context.Context, n int32) error {
 	err := d.Err()
 	if err == nil {
-		err = errorOf(ask(ctx, d.s, protocol.Resize, protocol.Resizing{Consumer: d.id, Prefetch: n}))
+		err = errorOf(sessionCall(ctx, d.s, protocol.Resize, protocol.Resizing{Consumer: d.id, Prefetch: n}))
 	}
 	if err != nil {
 		return cmp.Or(d.Err(), err)
@@ -380,7 +380,7 @@ func (d *consumer) close(lost bool) error {
 		d.mu.Unlock()
 		d.listener.Wake()
 		d.s.unregister(d)
-		err := errorOf(ask(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
+		err := errorOf(sessionCall(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
 		if before == nil && !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrClosed) &&
 			!errors.Is(err, backend.ErrStaleDelivery) { // in these cases the consumer has ended anyway
 			d.err = err

@@ -29,13 +29,13 @@ const (
 	holdTimeout       = 250 * time.Millisecond
 )
 
-// tally finds the queue that gets the most publishes, with the Boyer-Moore majority vote. Client.mu guards it.
-type tally struct {
+// busiestQueue finds the queue that gets the most publishes, with the Boyer-Moore majority vote. Client.mu guards it.
+type busiestQueue struct {
 	queue       string // "" stands for all exchanges
 	lead, total int    // queue has received at least lead of the total publishes
 }
 
-func (t *tally) add(m *model.Message) {
+func (t *busiestQueue) add(m *model.Message) {
 	queue := protocol.DestinationOf(m).Queue
 	t.total++
 	if t.lead == 0 {
@@ -53,8 +53,8 @@ func (t *tally) add(m *model.Message) {
 func (c *Client) takeBusiest() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := c.tally
-	c.tally = (tally{})
+	t := c.busiestQueue
+	c.busiestQueue = (busiestQueue{})
 	if t.total < followPublishes || t.lead < t.total-t.total/4 || c.Near != "" && c.Near != t.queue {
 		return ""
 	}
@@ -83,7 +83,7 @@ func (s *session) follow() {
 		var at protocol.Located
 		queue := c.takeBusiest()
 		if queue != "" {
-			at, _ = ask(ctx, s, protocol.Locate, protocol.Queue{Queue: queue})
+			at, _ = sessionCall(ctx, s, protocol.Locate, protocol.Queue{Queue: queue})
 		}
 		switch {
 		case at.Leader == 0 || at.Leader == at.Node || at.Pinned:
@@ -103,7 +103,7 @@ func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 	hello := s.c.hello(true, false)
 	hello.Near = queue
 	hello.NeedsLeader = true
-	conn := s.c.elsewhere(ctx, s, hello)
+	conn := s.c.connectElsewhere(ctx, s, hello)
 	if conn == nil {
 		return false
 	}
@@ -111,7 +111,7 @@ func (s *session) moveToLeader(ctx context.Context, queue string) bool {
 	defer cancel()
 	if slices.Contains(conn.welcome.Features, protocol.Locate.Name) && s.hold(ctx) { // an earlier release ignores NeedsLeader
 		select {
-		case s.better <- conn:
+		case s.moveTo <- conn:
 			<-s.done
 			s.c.Log.Debug("the client has moved to the leader of its queue", "queue", queue, "server", conn.target.Name)
 			return true
@@ -182,5 +182,5 @@ var errMoving = errors.New("the client is moving to the leader of its queue")
 func (conn *connection) leave() {
 	_ = conn.SetWriteDeadline(time.Now().Add(holdTimeout))
 	_, _ = conn.Write(link.Finish(link.AppendHeader(nil, protocol.FrameBye), 0)) // if this fails, the lease ends the session
-	hangUp(conn.Conn)
+	closeConn(conn.Conn)
 }

@@ -29,8 +29,8 @@ func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_
 		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
 	}
 	conn := &connection{Conn: raw, target: t, sent: time.Now()}
-	stop := context.AfterFunc(ctx, func() { hangUp(raw) })
-	conn.welcome, err = greet(raw, hello)
+	stop := context.AfterFunc(ctx, func() { closeConn(raw) })
+	conn.welcome, err = exchangeHello(raw, hello)
 	reached = err == nil
 	if !stop() {
 		err = fmt.Errorf("no answer to the hello: %w", ctx.Err())
@@ -40,7 +40,7 @@ func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_
 	}
 	err = cmp.Or(err, conn.welcome.Refusal)
 	if err != nil {
-		hangUp(raw)
+		closeConn(raw)
 		return nil, reached, errtext.Errorf("%s: %w", t.Name, err)
 	}
 	return conn, true, nil
@@ -64,7 +64,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	return h
 }
 
-func greet(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err error) {
+func exchangeHello(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err error) {
 	if _, err := conn.Write(link.Finish(codec.Append(link.AppendHeader(nil, protocol.FrameHello), hello), 0)); err != nil {
 		return w, err
 	}

@@ -58,6 +58,6 @@ func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.P
 }
 
 func (d *consumer) Progress(ctx context.Context, t backend.Ticket) (model.Progress, error) {
-	p, err := ask(ctx, d.s, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
+	p, err := sessionCall(ctx, d.s, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
 	return p, staleIfLost(err)
 }

@@ -50,10 +50,10 @@ func (s *session) tick() {
 	switch overdue := time.Duration(s.validFor.Load())-now < s.lease/2; {
 	case c.SameHost:
 		s.renew(now)
-	case !s.resumable || c.trouble != nil:
+	case !s.resumable || c.connErr != nil:
 	case s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence():
-		c.troubleLocked(s.silence())
-		hangUp(s.conn.Conn)
+		c.setConnErrLocked(s.silence())
+		closeConn(s.conn.Conn)
 	case overdue && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
 		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
 	}
@@ -89,7 +89,7 @@ func (s *session) probe(at Target) {
 	if err != nil {
 		return
 	}
-	hangUp(conn.Conn)
+	closeConn(conn.Conn)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn.welcome.Session == s.secret && !s.expired() {

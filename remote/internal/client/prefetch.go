@@ -126,7 +126,7 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *model.Message
 		content.Err = errtext.Errorf("%w: the server has sent a malformed delivery", backend.ErrUnreadable)
 	}
 	if content.Err != nil {
-		d.forsake(got.Ticket)
+		d.markEnded(got.Ticket)
 		d.listener.Notify(backend.Discarding, got.Ticket)
 		return backend.Details{}, content.Err
 	}

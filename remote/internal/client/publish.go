@@ -133,11 +133,11 @@ func (c *Client) AwaitRoom(ctx context.Context) error {
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
-func (c *Client) publishAsync(ctx context.Context, m *model.Message, impatient bool) *backend.Confirm {
+func (c *Client) publishAsync(ctx context.Context, m *model.Message, nonBlocking bool) *backend.Confirm {
 	p := new(asyncPublish)
 	p.done = p
 	p.message = *m
-	p.impatient = impatient
+	p.nonBlocking = nonBlocking
 	if err := c.start(c.guard.Shield(ctx), &p.request); err != nil {
 		p.answered(nil, nil, err)
 	}

@@ -32,8 +32,8 @@ type request struct {
 	bytes int
 	done  outcome
 
-	reserved  bool // it counts in Client.reserved
-	impatient bool // from TryPublish: fail instead of waiting for room
+	reserved    bool // it counts in Client.reserved
+	nonBlocking bool // from TryPublish: fail instead of waiting for room
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -47,10 +47,10 @@ type request struct {
 	sender  *sender // nil unless this client has issued the stamp
 	stamps  int     // the number of stamps
 
-	sent       bool      // in the current session
-	doubted    time.Time // when a session ended that may have carried it out; zero if none did
-	abandoned  bool      // its caller has stopped waiting, so it is not resent
-	unsendable error
+	sent         bool      // in the current session
+	unknownSince time.Time // when a session ended that may have carried it out; zero if none did
+	abandoned    bool      // its caller has stopped waiting, so it is not resent
+	unsendable   error
 }
 
 // outcome receives the answer to a request. It is called once, without a lock, and must not block.
@@ -76,7 +76,7 @@ func (c *Client) register(ctx context.Context, r *request) error {
 	for !c.admitsLocked(r) && !c.isClosing() && (r.bound == nil || r.bound == c.session) {
 		room := c.roomLocked()
 		c.mu.Unlock()
-		if r.impatient {
+		if r.nonBlocking {
 			return backend.ErrWouldBlock
 		}
 		select {
@@ -105,7 +105,7 @@ func (c *Client) register(ctx context.Context, r *request) error {
 		r.made = c.stampLocked(r, 1)
 	}
 	if r.call == "" {
-		c.tally.add(&r.message)
+		c.busiestQueue.add(&r.message)
 	}
 	c.lastID++
 	c.requests[c.lastID] = r
@@ -167,8 +167,8 @@ func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
 func (c *Client) explain(why error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.trouble != nil {
-		return disconnected(c.trouble, why)
+	if c.connErr != nil {
+		return disconnected(c.connErr, why)
 	}
 	return why
 }
@@ -188,7 +188,7 @@ func (s *session) accepts(r *request) error {
 			protocol.ErrUnsupported)
 	case r.message.AMQPField() != "" && !slices.Contains(s.features, protocol.FeatureAMQP):
 		return errtext.Errorf("%w: the server does not know %s; upgrade it", protocol.ErrUnsupported, r.message.AMQPField())
-	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > model.SenderMemory/2:
+	case !r.unknownSince.IsZero() && r.made.Stamp != nil && time.Since(r.unknownSince) > model.SenderMemory/2:
 		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
 	}
 	return nil
@@ -270,7 +270,7 @@ func (r *request) fail(err error) {
 // finish reports the outcome of r. If an earlier session may have carried r out, an error becomes an unknown outcome, unless that session
 // would have given the same error. This includes rejections, because a queue that has stored a publish does not refuse its resend.
 func (r *request) finish(result []byte, err error) {
-	if err != nil && !r.doubted.IsZero() && !r.query {
+	if err != nil && !r.unknownSince.IsZero() && !r.query {
 		_, rejected := errors.AsType[*backend.RejectedError](err)
 		same := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrPrecondition) ||
 			r.class == publishing && (rejected || errors.Is(err, backend.ErrUnroutable))
@@ -343,7 +343,7 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 		s.link.End(wire.AppendBool(b, errors.Is(why, context.DeadlineExceeded)))
 		s.flush()
 		defer c.mu.Unlock()
-		return c.trouble == nil
+		return c.connErr == nil
 	}
 	c.forgetLocked(r)
 	c.mu.Unlock()

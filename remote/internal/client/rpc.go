@@ -29,10 +29,10 @@ func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, er
 	}
 }
 
-// despiteRefusals makes a call that starts a consumer. If servers refuse a client that they have accepted before, it waits and retries. A
+// retryWhileRefused makes a call that starts a consumer. If servers refuse a client that they have accepted before, it waits and retries. A
 // deploy with a wrong secret is usually rolled back, and a Work that had returned meanwhile would leave a healthy process that consumes
 // nothing.
-func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
+func (c *Client) retryWhileRefused(ctx context.Context, call func() error) error {
 	for ctx = c.guard.Shield(ctx); ; {
 		c.mu.Lock()
 		changed := c.changed
@@ -51,32 +51,32 @@ func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
 	}
 }
 
-// ask makes a call that only s can answer, and whose effects end with s.
-func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
+// sessionCall makes a call that only s can answer, and whose effects end with s.
+func sessionCall[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
 	r.bind(s)
 	r.query = true
 	return exchange[R](ctx, s.c, r, nil)
 }
 
-// post is like ask, but runs in the background and drops the result.
-func post[A, R any](s *session, call protocol.Call[A, R], args A) {
-	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
+// sessionCallAsync is like sessionCall, but runs in the background and drops the result.
+func sessionCallAsync[A, R any](s *session, call protocol.Call[A, R], args A) {
+	go func() { _, _ = sessionCall(context.Background(), s, call, args) }() // ends with the session at the latest
 }
 
-// glanceTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
-const glanceTimeout = 5 * time.Second
+// briefQueryTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
+const briefQueryTimeout = 5 * time.Second
 
-// glance is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that makes
-// several such calls waits only once.
-func glance[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
+// queryBriefly is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that
+// makes several such calls waits only once.
+func queryBriefly[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
 	deadline := time.Now()
 	c.mu.Lock()
-	if c.trouble != nil {
+	if c.connErr != nil {
 		deadline = c.since
 	}
 	c.mu.Unlock()
-	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(glanceTimeout))
+	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(briefQueryTimeout))
 	defer cancel()
 	result, err := query(ctx, c, call, args)
 	return result, err == nil

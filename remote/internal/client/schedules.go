@@ -43,7 +43,7 @@ func (c *Client) announceSchedules(s *session) {
 	names := slices.Sorted(maps.Keys(c.schedules.all))
 	c.schedules.mu.Unlock()
 	if len(names) > 0 {
-		post(s, protocol.ReleaseSchedules, protocol.Schedules{Schedules: names})
+		sessionCallAsync(s, protocol.ReleaseSchedules, protocol.Schedules{Schedules: names})
 	}
 }
 

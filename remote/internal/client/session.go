@@ -32,7 +32,7 @@ type session struct {
 	link      *link.Link
 	wake      chan struct{}    // capacity 1: the writer has work
 	unready   chan struct{}    // capacity 1: the server has not been ready for a while
-	better    chan *connection // unbuffered; follow sends use a connection to move to
+	moveTo    chan *connection // unbuffered; follow sends use a connection to move to
 	done      chan struct{}    // closed when the session has been dropped
 
 	validFor atomic.Int64 // time from began until which the server will not give the session's deliveries to others
@@ -58,7 +58,7 @@ func (s *session) flush() { chans.Notify(s.wake) }
 func (c *Client) use(conn *connection) (next *connection) {
 	s := c.adopt(conn)
 	if s == nil {
-		hangUp(conn.Conn)
+		closeConn(conn.Conn)
 		return nil
 	}
 	read := make(chan error, 1)
@@ -68,25 +68,25 @@ func (c *Client) use(conn *connection) (next *connection) {
 		case <-s.unready:
 			if conn.others && next == nil {
 				ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
-				next = c.elsewhere(ctx, s, c.hello(true, false))
+				next = c.connectElsewhere(ctx, s, c.hello(true, false))
 				cancel()
 				if next != nil {
 					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true})
 				}
 			}
-		case better := <-s.better:
+		case moveTo := <-s.moveTo:
 			c.drop(s, ending{cause: errMoving, bye: true})
 			if next == nil {
-				next = better
+				next = moveTo
 			} else {
-				better.leave()
+				moveTo.leave()
 			}
 		case <-giveUp:
 			giveUp = nil
 			c.mu.Lock()
-			c.troubleLocked(s.silence())
+			c.setConnErrLocked(s.silence())
 			c.mu.Unlock()
-			hangUp(conn.Conn)
+			closeConn(conn.Conn)
 		case err := <-read:
 			c.interrupted(s, conn, err)
 			return next
@@ -108,7 +108,7 @@ func (c *Client) adopt(conn *connection) *session {
 		_, inProcess = c.Own()
 	}
 	c.mu.Lock()
-	s, announced := c.session, c.announced
+	s, outageLogged := c.session, c.outageLogged
 	begins := s == nil
 	var failed []*request
 	if s == nil && w.Session == c.replaces {
@@ -120,9 +120,9 @@ func (c *Client) adopt(conn *connection) *session {
 	}
 	s.conn = conn
 	s.health = w.Health
-	c.trouble = nil
+	c.connErr = nil
 	c.refusal = nil
-	c.announced = false
+	c.outageLogged = false
 	s.renew(conn.sent.Sub(s.began))
 	c.changeLocked()
 	closing := c.isClosing()
@@ -133,7 +133,7 @@ func (c *Client) adopt(conn *connection) *session {
 	if begins {
 		c.announceSchedules(s)
 	}
-	if announced {
+	if outageLogged {
 		c.Log.Info("the client is connected to a server", "server", conn.target.Name)
 	}
 	if closing {
@@ -148,7 +148,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	s := &session{
 		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
 		lease: w.Lease, resumable: w.Resumable, began: conn.sent, consumers: map[uint64]*consumer{},
-		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), better: make(chan *connection),
+		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), moveTo: make(chan *connection),
 	}
 	s.link = link.New(s.flush)
 	s.nextPing = s.pingInterval()
@@ -163,7 +163,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
 	c.Clock.Adopt(w.Now)
 	c.running.Go(s.write) // ends with the session
-	c.tally = (tally{})
+	c.busiestQueue = (busiestQueue{})
 	if conn.others && slices.Contains(s.features, protocol.Locate.Name) {
 		c.running.Go(s.follow) // ends with the session, or when Close begins
 	}
@@ -181,7 +181,7 @@ func (s *session) write() {
 			}
 		case <-s.done:
 			s.link.Flush()
-			hangUp(s.conn.Conn)
+			closeConn(s.conn.Conn)
 			return
 		}
 	}
@@ -199,19 +199,19 @@ func (c *Client) interrupted(s *session, conn *connection, err error) {
 	if errors.Is(err, errEnded) {
 		return // the writer closes the connection
 	}
-	hangUp(conn.Conn)
+	closeConn(conn.Conn)
 	err = errtext.Errorf("%s: the connection was lost: %w", conn.target.Name, err)
 	if !s.resumable || errors.Is(err, link.ErrProtocol) {
 		c.drop(s, ending{cause: err})
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.troubleLocked(err)
+	c.setConnErrLocked(err)
 }
 
-func (c *Client) troubleLocked(err error) {
-	if c.trouble == nil {
-		c.trouble = err
+func (c *Client) setConnErrLocked(err error) {
+	if c.connErr == nil {
+		c.connErr = err
 		c.since = time.Now()
 		c.changeLocked()
 	}
@@ -245,12 +245,12 @@ func (c *Client) drop(s *session, how ending) {
 	}
 	c.session = nil
 	c.replaces = s.secret
-	c.troubleLocked(how.cause)
+	c.setConnErrLocked(how.cause)
 	s.timer.Stop()
 	now := time.Now()
 	for _, r := range c.requests {
-		if r.sent && (how.end == nil || r.id <= how.end.Accepted) && r.doubted.IsZero() {
-			r.doubted = now
+		if r.sent && (how.end == nil || r.id <= how.end.Accepted) && r.unknownSince.IsZero() {
+			r.unknownSince = now
 		}
 		r.sent = false
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// ledger tracks the deliveries that a consumer has handed out. Its maps are nil until they are needed.
-type ledger struct {
+// deliveryStates tracks the deliveries that a consumer has handed out. Its maps are nil until they are needed.
+type deliveryStates struct {
 	over     map[deliveryKey]backend.Withdrawal // deliveries that the queue has ended; NotWithdrawn if the client does not know why
 	ackedTo  [2]uint64                          // the highest tags acked by AckUpTo, in the queue and in its overlay
 	lastRead uint64                             // the highest tag read from the queue itself, not from its overlay
@@ -66,8 +66,8 @@ func (d *consumer) markLocked(t backend.Ticket, why backend.Withdrawal) {
 	delete(d.publicTags, keyOf(t))
 }
 
-// forsake records that the queue may have ended a delivery.
-func (d *consumer) forsake(t backend.Ticket) {
+// markEnded records that the queue may have ended a delivery.
+func (d *consumer) markEnded(t backend.Ticket) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.markLocked(t, d.over[keyOf(t)])
@@ -260,7 +260,7 @@ func (d *consumer) requeuedLocked(t backend.Ticket) {
 func (d *consumer) Extend(t backend.Ticket, by time.Duration) (model.Instant, error) {
 	s := backend.Settlement{Ticket: t, Pause: by}
 	if d.pulled {
-		return ask(context.Background(), d.s, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
+		return sessionCall(context.Background(), d.s, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
 	}
 	until := d.s.c.Clock.Now() + model.Instant(by)
 	d.command(protocol.Command{Op: protocol.OpExtend, Settlement: s})
@@ -268,5 +268,5 @@ func (d *consumer) Extend(t backend.Ticket, by time.Duration) (model.Instant, er
 }
 
 func (d *consumer) Seen(id string) (bool, error) {
-	return ask(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, Queue: d.info.Queue.ID, ID: id})
+	return sessionCall(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, Queue: d.info.Queue.ID, ID: id})
 }

@@ -26,7 +26,7 @@ const ownSession = ^model.SessionID(0)
 
 func (c *Client) Topology() (*topology.Topology, model.SessionID) {
 	known := c.known()
-	u, _ := glance(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
+	u, _ := queryBriefly(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)
 		if err != nil {
@@ -51,7 +51,7 @@ func (c *Client) known() *knownTopology {
 
 func (c *Client) Known() *topology.Topology {
 	if c.topology.stale.Load() && c.topology.stale.Swap(false) {
-		go c.Topology() // ends within glanceTimeout
+		go c.Topology() // ends within briefQueryTimeout
 	}
 	return c.known().Topology
 }

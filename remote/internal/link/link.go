@@ -53,19 +53,19 @@ type Link struct {
 	wake  func() // fixed, like began
 	began time.Time
 
-	heard    atomic.Int64  // time from began to the last read
-	wrote    atomic.Int64  // time from began to the last write
-	received atomic.Uint64 // bytes of the frames that were handled
-	backlog  atomic.Int64  // bytes that are not acknowledged
-	owes     atomic.Bool   // KeepAlive has made an acknowledgement due
-	idle     atomic.Bool   // Rest was called, and the reader has not dropped its buffer yet
+	lastRead  atomic.Int64  // time from began to the last read
+	lastWrite atomic.Int64  // time from began to the last write
+	received  atomic.Uint64 // bytes of the frames that were handled
+	backlog   atomic.Int64  // bytes that are not acknowledged
+	ackDue    atomic.Bool   // KeepAlive has made an acknowledgement due
+	idle      atomic.Bool   // Rest was called, and the reader has not dropped its buffer yet
 
 	mu      sync.Mutex // guards the fields below; leaf lock
 	out     []byte     // the stream from the offset base on; only Flush moves bytes within it
 	base    uint64
 	acked   uint64
 	written uint64 // on the current connection
-	told    uint64 // the value of received in the last acknowledgement
+	lastAck uint64 // the value of received in the last acknowledgement
 	conn    io.Writer
 }
 
@@ -103,7 +103,7 @@ func (l *Link) Backlog() int64 { return l.backlog.Load() }
 func (l *Link) Received() uint64 { return l.received.Load() }
 
 // Silence returns the time since the peer was last heard.
-func (l *Link) Silence() time.Duration { return time.Since(l.began) - time.Duration(l.heard.Load()) }
+func (l *Link) Silence() time.Duration { return time.Since(l.began) - time.Duration(l.lastRead.Load()) }
 
 // Rest shrinks the buffers after a burst. The owner calls it from time to time, on the goroutine that calls Flush.
 func (l *Link) Rest() {
@@ -132,10 +132,10 @@ func (l *Link) Flush() {
 		l.out = l.out[:copy(l.out, l.out[done:])]
 		l.base = l.acked
 	}
-	if got := l.received.Load(); l.owes.Swap(false) || got-l.told >= ackBytes || got > l.told && l.written < l.endLocked() {
+	if got := l.received.Load(); l.ackDue.Swap(false) || got-l.lastAck >= ackBytes || got > l.lastAck && l.written < l.endLocked() {
 		start := len(l.out)
 		l.out = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start)
-		l.told = got
+		l.lastAck = got
 		l.backlog.Add(int64(len(l.out) - start))
 	}
 	from, inChunks := l.written, l.written < l.base
@@ -146,7 +146,7 @@ func (l *Link) Flush() {
 		return
 	}
 	if l.KeepAlive > 0 {
-		l.wrote.Store(l.heard.Load()) // close enough, and saves reading the clock
+		l.lastWrite.Store(l.lastRead.Load()) // close enough, and saves reading the clock
 	}
 	var err error
 	if inChunks {
@@ -194,9 +194,9 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 	l.written = from
 	_ = l.acknowledgeLocked(from) // cannot fail: from has just become written
 	l.mu.Unlock()
-	l.heard.Store(int64(time.Since(l.began)))
+	l.lastRead.Store(int64(time.Since(l.began)))
 	l.wake()
-	in, asked := Reader{From: heardReader{l, conn}, MaxFrame: maxFrame}, l.received.Load()
+	in, asked := Reader{From: trackingReader{l, conn}, MaxFrame: maxFrame}, l.received.Load()
 	for {
 		kind, body, err := in.Next()
 		switch {
@@ -236,18 +236,18 @@ func (l *Link) handleAck(body []byte) error {
 	return err
 }
 
-// heardReader records the time of every read, so that a peer in the middle of a large frame does not count as silent.
-type heardReader struct {
+// trackingReader records the time of every read, so that a peer in the middle of a large frame does not count as silent.
+type trackingReader struct {
 	l    *Link
 	from io.Reader
 }
 
-func (r heardReader) Read(p []byte) (int, error) {
+func (r trackingReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	if l := r.l; n > 0 {
 		now := int64(time.Since(l.began))
-		l.heard.Store(now)
-		if l.KeepAlive > 0 && now-l.wrote.Load() > int64(l.KeepAlive) && !l.owes.Swap(true) {
+		l.lastRead.Store(now)
+		if l.KeepAlive > 0 && now-l.lastWrite.Load() > int64(l.KeepAlive) && !l.ackDue.Swap(true) {
 			l.wake()
 		}
 	}

@@ -36,8 +36,8 @@ const (
 	asWatch
 )
 
-// publisherPatience is how long a call waits for earlier publishes that make no progress.
-const publisherPatience = 100 * time.Millisecond
+// publisherTimeout is how long a call waits for earlier publishes that make no progress.
+const publisherTimeout = 100 * time.Millisecond
 
 var handlers = map[string]handler{}
 
@@ -103,7 +103,7 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 	start := func() {
 		c.workers.Go(func() { // ends with ctx at the latest
 			defer cancel(nil)
-			c.publisher.awaitMark(c, mark, publisherPatience)
+			c.publisher.awaitMark(c, mark, publisherTimeout)
 			c.runCall(ctx, r, h, args)
 		})
 	}
@@ -135,7 +135,7 @@ func (c *session) runCall(ctx context.Context, r *request, h handler, args []byt
 	}
 	answer, err := h.run(ctx, c, args)
 	if err != nil {
-		c.violated(err)
+		c.endForViolation(err)
 		return
 	}
 	if account != nil {

@@ -45,12 +45,12 @@ type consumer struct {
 	attaching sync.Mutex
 
 	// These fields are owned by the sender.
-	taken    [1]backend.Delivery
-	state    protocol.State
-	settings model.Settings
-	polling  atomic.Bool
-	told     bool // the client has been told that the consumer has ended
-	stopped  bool // it gets no more deliveries; a further Take would only wake it again
+	taken       [1]backend.Delivery
+	state       protocol.State
+	settings    model.Settings
+	polling     atomic.Bool
+	endReported bool // the client has been told that the consumer has ended
+	stopped     bool // it gets no more deliveries; a further Take would only wake it again
 
 	awaitedBytes int64 // the size of the delivery for which it waits in session.waiting, or 0
 }

@@ -39,7 +39,7 @@ func init() {
 		}))
 		return nil
 	})
-	handle(protocol.Topology, largeResult, (*session).follow)
+	handle(protocol.Topology, largeResult, (*session).currentTopology)
 }
 
 func (c *session) mayDeclareAll(ds []model.Declaration, removes bool) error {
@@ -112,7 +112,7 @@ type topologyCache struct {
 	version string
 }
 
-func (c *session) follow(_ context.Context, a protocol.TopologyQuery) (u protocol.TopologyUpdate, _ error) {
+func (c *session) currentTopology(_ context.Context, a protocol.TopologyQuery) (u protocol.TopologyUpdate, _ error) {
 	t, _ := c.backend.Topology()
 	cache := &c.Server.topology
 	cache.mu.Lock()

@@ -76,7 +76,7 @@ func (d *consumer) send() {
 	if sent := d.sent.Load(); sent != nil {
 		defer d.reportSent(sent)
 	}
-	if d.closed.Load() || d.told {
+	if d.closed.Load() || d.endReported {
 		return
 	}
 	c, answered := d.s, d.answered.Swap(false)
@@ -101,7 +101,7 @@ func (d *consumer) send() {
 	}
 	slabs.Put(slab)
 	if err := d.Err(); err != nil && !d.closed.Load() {
-		d.told = true
+		d.endReported = true
 		c.link.End(codec.Append(wire.AppendUvarint(c.link.Begin(protocol.FrameEnded), d.id), err))
 		c.unregister(d) // a program need not close a subscription that has ended
 		c.workers.Go(func() { _ = d.close(false) })

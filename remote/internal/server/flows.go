@@ -128,7 +128,7 @@ func (c *session) flowAccess() flowAccess { return c.newFlowAccess(c.mayPublishO
 
 func (c *session) newFlowAccess(mayUse func(queue string) error) flowAccess {
 	return flowAccess{
-		queue:    remembered(mayUse),
+		queue:    memoize(mayUse),
 		anyQueue: sync.OnceValue(func() error { return c.mayUseAnyQueue(mayUse) }),
 		orphaned: sync.OnceValue(func() error { return c.may(Access{Action: Administer}) }),
 	}

@@ -52,7 +52,7 @@ func (s *Server) accept(raw net.Conn, local bool) {
 		defer slot.End()
 		defer context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })()
 		conn := &connection{ReadWriter: raw, raw: raw, done: make(chan struct{})}
-		if err := s.greet(conn, local); err != nil {
+		if err := s.handshake(conn, local); err != nil {
 			_ = raw.Close()
 			s.warnOfRefusal(raw, err)
 		}
@@ -73,8 +73,8 @@ func addressOf(conn net.Conn) string {
 	return ""
 }
 
-// greet does the handshake, and hands the connection to its session.
-func (s *Server) greet(conn *connection, local bool) error {
+// handshake does the handshake, and hands the connection to its session.
+func (s *Server) handshake(conn *connection, local bool) error {
 	_ = conn.raw.SetDeadline(time.Now().Add(handshakeTimeout))
 	var secured *link.Secured
 	if !local {

@@ -32,7 +32,7 @@ func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	answer := func(t backend.Tracked, err error) { r.finish(codec.Append(codec.Append(nil, err), t)) }
 	a, err := codec.DecodeArguments[protocol.Watching](encoded)
 	if err != nil && !errors.Is(err, protocol.ErrUnsupported) {
-		c.violated(link.Violation("malformed arguments of %s", protocol.Watch.Name))
+		c.endForViolation(link.Violation("malformed arguments of %s", protocol.Watch.Name))
 		return
 	}
 	if err == nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// waitingLine queues the consumers of a session whose next delivery is large and has to wait for room, in the broker's outbound.Budget or
+// waitQueue holds the consumers of a session whose next delivery is large and has to wait for room, in the broker's outbound.Budget or
 // in the link. The delivery stays in the backend meanwhile, and the sender continues with everything else. It is owned by the sender.
-type waitingLine struct {
+type waitQueue struct {
 	consumers []*consumer
 	room      *outbound.Reservation // requested for the first consumer; may be nil
 	served    *consumer             // the consumer that may use room now
@@ -39,7 +39,7 @@ func (d *consumer) deliverLarge(got []backend.Delivery, slab *payload.Slab) (byt
 	return d.deliver(&got[0], slab)
 }
 
-// serveWaiting lets the consumers in the waiting line send, as far as there is room. A session requests room only while its link can take a
+// serveWaiting lets the consumers in the wait queue send, as far as there is room. A session requests room only while its link can take a
 // message, so a client that has stopped reading does not block the other sessions that wait for the budget.
 func (c *session) serveWaiting() {
 	line := &c.waiting
@@ -62,7 +62,7 @@ func (c *session) serveWaiting() {
 }
 
 // awaitSent waits until the sender has sent the deliveries in d's buffer, as far as the client has room for them. Otherwise an answer could
-// overtake a delivery in the waiting line, and WorkOne would conclude that its queue is empty.
+// overtake a delivery in the wait queue, and WorkOne would conclude that its queue is empty.
 func (d *consumer) awaitSent(ctx context.Context) error {
 	sent := make(chan struct{})
 	if !d.sent.CompareAndSwap(nil, &sent) {
@@ -77,7 +77,7 @@ func (d *consumer) awaitSent(ctx context.Context) error {
 	}
 }
 
-// reportSent ends awaitSent, unless d waits in line.
+// reportSent ends awaitSent, unless d is in the wait queue.
 func (d *consumer) reportSent(sent *chan struct{}) {
 	if d.awaitedBytes == 0 {
 		d.sent.Store(nil)

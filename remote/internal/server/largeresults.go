@@ -13,15 +13,15 @@ import (
 const (
 	// maxResults limits the large results that a session is building or has not sent yet.
 	maxResults = 4
-	// resultPatience is how long a call may run before it is assumed to be blocked, and gives up its session slot.
-	resultPatience = time.Second
+	// resultTimeout is how long a call may run before it is assumed to be blocked, and gives up its session slot.
+	resultTimeout = time.Second
 )
 
 // resultSlots bounds the memory of the large results of one session.
 //
 // A call on a queue whose Raft group has no quorum waits until its context ends. It must not hold up a Get from another queue, or the
 // handlers that read results of their flow. So each call takes two slots. It holds a slot of its queue until its answer is sent. It also
-// holds a slot of the session, but gives that up early if it is still running after resultPatience.
+// holds a slot of the session, but gives that up early if it is still running after resultTimeout.
 type resultSlots struct {
 	session chan struct{} // a semaphore; fixed
 
@@ -59,7 +59,7 @@ func (s *resultSlots) take(ctx context.Context, queue string) (built, sent func(
 		return nil, nil, ctx.Err()
 	}
 	freeSession := sync.OnceFunc(func() { <-s.session })
-	waiting := time.AfterFunc(resultPatience, freeSession)
+	waiting := time.AfterFunc(resultTimeout, freeSession)
 	built = func() { waiting.Stop() }
 	sent = func() {
 		freeSession()

@@ -7,9 +7,9 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// place returns this node, the leader of a queue, and the nodes that store it. All are zero if no node is nearer to the queue than
+// placement returns this node, the leader of a queue, and the nodes that store it. All are zero if no node is nearer to the queue than
 // another: every member stores it, it has shards, or it does not exist.
-func (s *Server) place(queue string) (node, leader uint64, nodes []uint64) {
+func (s *Server) placement(queue string) (node, leader uint64, nodes []uint64) {
 	if queue == "" {
 		return 0, 0, nil
 	}
@@ -25,7 +25,7 @@ func (s *Server) place(queue string) (node, leader uint64, nodes []uint64) {
 
 // isNear reports whether this node satisfies Near and NeedsLeader of the hello.
 func (s *Server) isNear(hello *protocol.Hello) bool {
-	node, leader, nodes := s.place(hello.Near)
+	node, leader, nodes := s.placement(hello.Near)
 	if hello.NeedsLeader {
 		return node != 0 && node == leader
 	}
@@ -33,7 +33,7 @@ func (s *Server) isNear(hello *protocol.Hello) bool {
 }
 
 func (c *session) locate(_ context.Context, a protocol.Queue) (protocol.Located, error) {
-	node, leader, _ := c.place(a.Queue)
+	node, leader, _ := c.placement(a.Queue)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	calls := 0 // counts this call too; any other may be about to pin the session

@@ -30,9 +30,9 @@ type publisher struct {
 
 	stuckAt atomic.Uint64 // started + 1 at the time when a wait for the publisher last timed out
 
-	// detours holds, by destination, the publishes that would block at a full queue where too many are waiting already. Each destination
+	// blocked holds, by destination, the publishes that would block at a full queue where too many are waiting already. Each destination
 	// has a goroutine of its own, so that handlers can still publish elsewhere and thus drain that queue. It is guarded by session.mu.
-	detours map[protocol.Destination][]decodedPublish
+	blocked map[protocol.Destination][]decodedPublish
 }
 
 // submitter is the state of a goroutine that submits publishes. They share one context, which is replaced when it has been cancelled.
@@ -107,7 +107,7 @@ func (c *session) publishAll() {
 			if q.call != nil {
 				q.call()
 			} else if err := c.publish(with, q); err != nil {
-				c.violated(err)
+				c.endForViolation(err)
 				return
 			}
 			c.started()
@@ -123,14 +123,14 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 	}
 	if err := c.mayPublish(&d.m); err != nil {
 		d.Published(false, backend.PublishError(&d.m, err))
-	} else if !c.detour(&d, false) && !c.submit(with, &d, false) {
-		c.detour(&d, true)
+	} else if !c.queueBlocked(&d, false) && !c.submit(with, &d, false) {
+		c.queueBlocked(&d, true)
 	}
 	return nil
 }
 
 // submit hands d to the backend. Unless patient is set, it returns false instead of blocking at a full queue.
-func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool {
+func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool {
 	if with.ctx == nil || with.ctx.Err() != nil {
 		with.ctx, with.cancel = newRequestContext(c.calling)
 	}
@@ -149,7 +149,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	with.stamp = d.stamp
 	with.stamp.Sender = with.sender
 	id := model.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
-	pending := c.backend.Relay(with.ctx, d.m, id, patient, d.request)
+	pending := c.backend.Relay(with.ctx, d.m, id, mayBlock, d.request)
 	c.mu.Lock()
 	d.cancel = nil
 	d.pending = pending
@@ -161,33 +161,33 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	return pending != nil
 }
 
-// detour queues d behind the blocked publishes to its destination. If there are none it returns false, unless first is set, which starts a
-// new queue.
-func (c *session) detour(d *decodedPublish, first bool) bool {
+// queueBlocked queues d behind the blocked publishes to its destination. If there are none it returns false, unless first is set, which
+// starts a new queue.
+func (c *session) queueBlocked(d *decodedPublish, first bool) bool {
 	p, to := &c.publisher, protocol.DestinationOf(&d.m)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	behind, open := p.detours[to]
+	behind, open := p.blocked[to]
 	if !open && !first {
 		return false
 	}
-	if p.detours == nil {
-		p.detours = map[protocol.Destination][]decodedPublish{}
+	if p.blocked == nil {
+		p.blocked = map[protocol.Destination][]decodedPublish{}
 	}
-	p.detours[to] = append(behind, *d)
+	p.blocked[to] = append(behind, *d)
 	if !open {
-		c.workers.Go(func() { c.followDetour(to) }) // ends when the detour is empty, with c.calling at the latest
+		c.workers.Go(func() { c.submitBlocked(to) }) // ends when none is left, with c.calling at the latest
 	}
 	return true
 }
 
-func (c *session) followDetour(to protocol.Destination) {
-	for with, detours := new(submitter), c.publisher.detours; ; {
+func (c *session) submitBlocked(to protocol.Destination) {
+	for with, blocked := new(submitter), c.publisher.blocked; ; {
 		c.mu.Lock()
-		batch := detours[to]
-		detours[to] = nil
+		batch := blocked[to]
+		blocked[to] = nil
 		if len(batch) == 0 {
-			delete(detours, to)
+			delete(blocked, to)
 			c.mu.Unlock()
 			return
 		}
@@ -259,15 +259,15 @@ func (p *publisher) markLocked() <-chan struct{} {
 }
 
 // await waits until the backend has taken all publishes received so far, or has taken none for the length of the timeout.
-func (p *publisher) await(c *session, patience time.Duration) {
+func (p *publisher) await(c *session, timeout time.Duration) {
 	c.mu.Lock()
 	p.stuckAt.Store(0)
 	mark := p.markLocked()
 	c.mu.Unlock()
-	p.awaitMark(c, mark, patience)
+	p.awaitMark(c, mark, timeout)
 }
 
-func (p *publisher) awaitMark(c *session, mark <-chan struct{}, patience time.Duration) {
+func (p *publisher) awaitMark(c *session, mark <-chan struct{}, timeout time.Duration) {
 	for before := ^uint64(0); mark != chans.Closed; {
 		c.mu.Lock()
 		now := p.started
@@ -277,7 +277,7 @@ func (p *publisher) awaitMark(c *session, mark <-chan struct{}, patience time.Du
 			return
 		}
 		before = now
-		if await(mark, patience) {
+		if await(mark, timeout) {
 			return
 		}
 	}

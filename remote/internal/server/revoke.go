@@ -32,7 +32,7 @@ func (c *session) reauthorize() {
 	c.mu.Unlock()
 
 	var revocations []func()
-	mayConsume := remembered(func(queue string) error { return c.may(Access{Action: Consume, Queue: queue}) })
+	mayConsume := memoize(func(queue string) error { return c.may(Access{Action: Consume, Queue: queue}) })
 	for _, d := range consumers {
 		if err := mayConsume(d.info.Queue.Name); err != nil {
 			revocations = append(revocations, func() { d.revoke(err) })
@@ -68,8 +68,8 @@ func (c *session) reauthorize() {
 	}
 }
 
-// remembered memoizes check, so that it is called once for each queue.
-func remembered(check func(queue string) error) func(queue string) error {
+// memoize memoizes check, so that it is called once for each queue.
+func memoize(check func(queue string) error) func(queue string) error {
 	answers := map[string]error{}
 	return func(queue string) error {
 		err, ok := answers[queue]

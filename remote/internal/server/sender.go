@@ -59,7 +59,7 @@ func (c *session) send(spare *outbox) {
 	for _, d := range box.dirty {
 		d.send()
 	}
-	c.serveWaiting() // for the consumers that have just joined the line
+	c.serveWaiting() // for the consumers that have just joined the wait queue
 	c.sendAnswers(box.answers)
 	if box.ping != nil {
 		pong := protocol.Pong{Sent: *box.ping, Now: c.clock.Now(), Health: c.backend.Health()}

@@ -47,7 +47,7 @@ type Server struct {
 	handshakes   *accept.Handshakes
 	refusals     *accept.Refusals
 	maxBodyBytes atomic.Int64  // 0 until the backend can relay
-	node         atomic.Uint64 // this node's ID in the cluster; 0 until place needs it
+	node         atomic.Uint64 // this node's ID in the cluster; 0 until placement needs it
 	topology     topologyCache
 	exclusive    chan struct{} // capacity 1: held while an exclusive queue is declared or deleted
 
@@ -165,7 +165,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	for _, c := range s.list() {
-		c.hangUp()
+		c.closeConn()
 	}
 	return errtext.Errorf("shut down the server: %w", ctx.Err())
 }

@@ -30,7 +30,7 @@ type session struct {
 	local   bool // on a Unix socket
 	link    *link.Link
 	wake    chan struct{} // capacity 1: the sender has work
-	over    chan struct{} // closed when the session has nothing more to send; see wind
+	over    chan struct{} // closed when the session has nothing more to send; see windDown
 	gone    chan struct{} // closed when its consumers and exclusive queues have ended
 	results *resultSlots
 	calling context.Context
@@ -39,7 +39,7 @@ type session struct {
 
 	published, delivered atomic.Uint64
 	topology             *topology.Topology // the one whose settings the consumers have; owned by the sender
-	waiting              waitingLine
+	waiting              waitQueue
 	publisher            publisher
 
 	mu        sync.Mutex
@@ -123,7 +123,7 @@ func (c *session) read(conn *connection, from uint64) {
 	defer close(conn.done)
 	err := c.link.Run(conn, from, protocol.MaxFrameBytes(int(c.maxBodyBytes.Load())), c.handle)
 	if errors.Is(err, link.ErrProtocol) {
-		c.violated(err) // the sender tells the client why, and then closes the connection
+		c.endForViolation(err) // the sender tells the client why, and then closes the connection
 		return
 	}
 	_ = conn.raw.Close()
@@ -135,7 +135,7 @@ func (c *session) read(conn *connection, from uint64) {
 	}
 }
 
-func (c *session) violated(err error) {
+func (c *session) endForViolation(err error) {
 	c.end(ending{reason: err.Error(), lost: true, violation: true})
 }
 

@@ -25,8 +25,8 @@ type ending struct {
 const (
 	// finishTimeout is how long an orderly end waits for running requests. Any that remain are blocked, and their client resends them.
 	finishTimeout = 200 * time.Millisecond
-	// farewellTimeout is how long a client has to read the End frame, send its last acks and close the connection.
-	farewellTimeout = time.Second
+	// endTimeout is how long a client has to read the End frame, send its last acks and close the connection.
+	endTimeout = time.Second
 	// byeTimeout bounds each wait for the publishes of a closing client.
 	byeTimeout = 2 * time.Second
 )
@@ -39,12 +39,12 @@ func (c *session) end(how ending) bool {
 		return false
 	}
 	c.ending = &how
-	go c.wind(&how) // ends within its timeouts, and the sender waits for it
+	go c.windDown(&how) // ends within its timeouts, and the sender waits for it
 	return true
 }
 
-// wind gives the requests in flight time to finish, while the sender still runs.
-func (c *session) wind(how *ending) {
+// windDown gives the requests in flight time to finish, while the sender still runs.
+func (c *session) windDown(how *ending) {
 	defer close(c.over)
 	c.dropWatches()
 	switch {
@@ -58,7 +58,7 @@ func (c *session) wind(how *ending) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if how.orderly || how.violation {
-		_ = c.conn.raw.SetDeadline(time.Now().Add(farewellTimeout)) // the sender may be blocked by a client that does not read
+		_ = c.conn.raw.SetDeadline(time.Now().Add(endTimeout)) // the sender may be blocked by a client that does not read
 	} else {
 		_ = c.conn.raw.SetDeadline(time.Now())
 	}
@@ -83,7 +83,7 @@ func (c *session) cancelRequests() {
 	}
 }
 
-func (c *session) hangUp() {
+func (c *session) closeConn() {
 	c.mu.Lock()
 	conn := c.conn
 	c.mu.Unlock()
@@ -98,9 +98,9 @@ func (c *session) finishSession(spare *outbox) {
 		c.release(false)
 	}
 	if how.orderly || how.violation {
-		c.farewell(spare, how)
+		c.sendEnd(spare, how)
 	}
-	c.hangUp()
+	c.closeConn()
 	<-c.conn.done
 	if how.lost && (how.violation || c.delivered.Load() > 0) {
 		c.log.Warn("a client is lost, and its unacked messages count a failure",
@@ -116,12 +116,12 @@ func (c *session) finishSession(spare *outbox) {
 	delete(c.sessions, c.secret)
 }
 
-func (c *session) farewell(spare *outbox, how *ending) {
-	_ = c.conn.raw.SetDeadline(time.Now().Add(farewellTimeout))
+func (c *session) sendEnd(spare *outbox, how *ending) {
+	_ = c.conn.raw.SetDeadline(time.Now().Add(endTimeout))
 	c.send(spare)
 	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted}
 	c.link.End(codec.Append(c.link.Begin(protocol.FrameEnd), end))
-	late := time.NewTimer(farewellTimeout)
+	late := time.NewTimer(endTimeout)
 	defer late.Stop()
 	for {
 		c.link.Flush()
