@@ -37,21 +37,21 @@ func (o op) AppendTo(dst []byte) []byte {
 
 // app is the application. mu guards all; the log's goroutines call report.
 type app struct {
-	mu       sync.Mutex
-	cond     sync.Cond
-	log      *Log
-	ops      []op // ops[i].id == i+1: what was appended
-	last     uint64
-	live     map[uint64]Position
-	reported uint64 // id of the last record reported without an error
-	synced   uint64 // id of the last one of these that asked for a sync
-	failed   error
-	wantMark bool
-	mark     *Mark
-	state    []byte
-	bad      error
-	insists  bool // work goes on when the disk is full
-	refused  int  // how often it was
+	mu          sync.Mutex
+	cond        sync.Cond
+	log         *Log
+	ops         []op // ops[i].id == i+1: what was appended
+	last        uint64
+	live        map[uint64]Position
+	reported    uint64 // id of the last record reported without an error
+	fsynced     uint64 // id of the last one of these that asked for a sync
+	failed      error
+	wantMark    bool
+	mark        *Mark
+	state       []byte
+	bad         error
+	ignoresFull bool // work goes on when the disk is full
+	refused     int  // how often it was
 }
 
 func newApp() *app {
@@ -112,7 +112,7 @@ func (a *app) recover() error {
 	a.mu.Lock()
 	a.ops = a.ops[:a.last]
 	a.reported = a.last
-	a.synced = a.last
+	a.fsynced = a.last
 	a.mu.Unlock()
 	return a.check()
 }
@@ -157,7 +157,7 @@ func (a *app) report(batch []Committed, err error) {
 		}
 		a.reported = a.last
 		if c.Owner.(op).sync {
-			a.synced = a.last
+			a.fsynced = a.last
 		}
 	}
 	if a.wantMark {
@@ -265,7 +265,7 @@ func (a *app) writeCheckpoint(salt uint64) error {
 
 // room is err, or nil if that only says that the disk is full and work is to go on then.
 func (a *app) room(err error) error {
-	if a.insists && errors.Is(err, ErrDiskFull) {
+	if a.ignoresFull && errors.Is(err, ErrDiskFull) {
 		a.refused++
 		return nil
 	}

@@ -43,13 +43,13 @@ type Pinned struct {
 func (l *Log) Pin() *Pinned {
 	p := &Pinned{Mark: l.Mark(), log: l}
 	l.rollMu.Lock() // the counts are still those of the mark: they change only on the goroutine that makes marks
-	for i := range p.rolls {
-		p.refs = append(p.refs, slices.Clone(l.rolls[p.rolls[i].segment].refs))
+	for i := range p.tables {
+		p.refs = append(p.refs, slices.Clone(l.rolls[p.tables[i].segment].refs))
 	}
 	l.rollMu.Unlock()
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
-	for _, n := range append(p.live[:len(p.live):len(p.live)], p.base.segment) {
+	for _, n := range append(p.live[:len(p.live):len(p.live)], p.start.segment) {
 		if s := l.segments[n]; s != nil {
 			s.pins++
 			p.segments = append(p.segments, s)
@@ -80,7 +80,7 @@ func (p *Pinned) Unpin() {
 // *CorruptError, and Restore rejects the partial output.
 func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 	if len(p.segments) != len(p.live)+1 {
-		return p.log.corrupt(p.base.segment, int64(p.base.offset), "all segments of the backup", "a missing segment")
+		return p.log.corrupt(p.start.segment, int64(p.start.offset), "all segments of the backup", "a missing segment")
 	}
 	a := &archive{tar: tar.NewWriter(out)}
 	if err := a.add(backupName, int64(len(backupText)), writing([]byte(backupText))); err != nil {
@@ -91,15 +91,15 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 		name := filepath.Base(p.log.segmentName(s.number))
 		size, err := s.file.Size()
 		if err == nil && i == len(p.live) {
-			if size < int64(p.base.offset) {
+			if size < int64(p.start.offset) {
 				return p.log.corrupt(s.number, size, "records", "the end of the file")
 			}
-			size = int64(p.base.offset)
+			size = int64(p.start.offset)
 		}
 		if err == nil {
 			content = slices.Grow(content[:0], int(size))[:size]
 			if n, failed := s.file.ReadAt(content, 0); n < len(content) {
-				err = cmpErr(failed, io.ErrUnexpectedEOF)
+				err = errUnlessEOF(failed, io.ErrUnexpectedEOF)
 			}
 		}
 		if err != nil {
@@ -111,7 +111,7 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 		if i == len(p.live) {
 			h, bad := decodeSegmentHeader(content)
 			if bad != "" || h.segment != s.number { // the segment has no records yet
-				h = segmentHeader{segment: s.number, first: p.base.next}
+				h = segmentHeader{segment: s.number, first: p.start.next}
 			}
 			h.size = size
 			putSegmentHeader(content, h)
@@ -129,7 +129,7 @@ func (a *archive) finish(l *Log, m Mark, state io.WriterTo) error {
 	if err := l.writeCheckpoint(count, m, state); err != nil {
 		return err
 	}
-	err := a.add(filepath.Base(l.checkpointName(m.base.next-1)), count.n, func(w io.Writer) error {
+	err := a.add(filepath.Base(l.checkpointName(m.start.next-1)), count.n, func(w io.Writer) error {
 		return l.writeCheckpoint(&sequentialFile{w: w}, m, state)
 	})
 	if err != nil {
@@ -172,12 +172,12 @@ func (p *Pinned) verify(number uint32, b []byte) error {
 		i += r.size
 	}
 	var first *CorruptError
-	for i, v := range p.rolls {
+	for i, v := range p.tables {
 		for j, offset := range v.offsets {
 			home := at(v.segment, offset)
 			place := home
-			if v.where != nil {
-				place = v.where[j]
+			if v.locations != nil {
+				place = v.locations[j]
 			}
 			if place.segment() != number || p.refs[i][j] == 0 || first != nil && first.Offset < int64(place.offset()) {
 				continue
@@ -258,7 +258,7 @@ func Restore(files FS, dir string, from io.Reader) error {
 	if files == nil {
 		files = OS
 	}
-	r := &restoring{above: files, fs: unrooted{files}, dir: dir}
+	r := &restorer{outer: files, fs: unrooted{files}, dir: dir}
 	err := r.run(from)
 	if err != nil && r.began {
 		r.clear()
@@ -270,8 +270,8 @@ func Restore(files FS, dir string, from io.Reader) error {
 	return nil
 }
 
-type restoring struct {
-	above FS // for everything outside dir
+type restorer struct {
+	outer FS // for everything outside dir
 	fs    Root
 	dir   string
 	began bool
@@ -290,16 +290,16 @@ func isSparse(h *tar.Header) bool {
 	return false
 }
 
-func (r *restoring) path(name string) string { return filepath.Join(r.dir, name) }
+func (r *restorer) path(name string) string { return filepath.Join(r.dir, name) }
 
 // run writes the files under their names. FORMAT, without which the directory is not a log, follows only when all of
 // them are durable and verified. RESTORING exists from before the first file until after FORMAT, so that the files left
 // by a crash are not taken for a new log.
-func (r *restoring) run(from io.Reader) error {
-	if err := makeDir(r.above, r.dir); err != nil {
+func (r *restorer) run(from io.Reader) error {
+	if err := makeDir(r.outer, r.dir); err != nil {
 		return err
 	}
-	root, err := rooted(r.above, r.dir)
+	root, err := rooted(r.outer, r.dir)
 	if err != nil {
 		return err
 	}
@@ -308,7 +308,7 @@ func (r *restoring) run(from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	names = slices.DeleteFunc(names, isLitter)
+	names = slices.DeleteFunc(names, isIgnoredName)
 	if len(names) > 0 {
 		return fmt.Errorf("%w: the directory must be empty, but contains %s", fs.ErrExist, names[0])
 	}
@@ -320,7 +320,7 @@ func (r *restoring) run(from io.Reader) error {
 	if text != backupText {
 		return fmt.Errorf("%w: the backup has format %q, this release reads %q", ErrForeign, text, backupText)
 	}
-	if err := syncName(r.above, r.dir); err != nil { // as in createDir
+	if err := syncName(r.outer, r.dir); err != nil { // as in createDir
 		return err
 	}
 	r.began = true
@@ -334,13 +334,13 @@ func (r *restoring) run(from io.Reader) error {
 	for {
 		h, err := t.Next()
 		if err != nil {
-			return damagedTar("", err)
+			return asBackupError("", err)
 		}
 		if h.Name == formatName {
 			break
 		}
-		_, segment := numbered(h.Name, segmentSuffix)
-		_, check := numbered(h.Name, checkSuffix)
+		_, segment := parseNumberedName(h.Name, segmentSuffix)
+		_, check := parseNumberedName(h.Name, checkpointSuffix)
 		if h.Typeflag != tar.TypeReg || isSparse(h) || checkpoints > 0 || !segment && !check {
 			return &BackupError{h.Name, "unexpected file"}
 		}
@@ -349,7 +349,7 @@ func (r *restoring) run(from io.Reader) error {
 		}
 		sum := sha256.New()
 		err = r.write(h.Name, func(w io.Writer) error {
-			_, err := io.Copy(io.MultiWriter(w, sum), readDamage{t, h.Name})
+			_, err := io.Copy(io.MultiWriter(w, sum), archiveReader{t, h.Name})
 			return err
 		})
 		if err != nil {
@@ -360,7 +360,7 @@ func (r *restoring) run(from io.Reader) error {
 	if checkpoints != 1 {
 		return &BackupError{"", "it has no checkpoint"}
 	}
-	format, err := io.ReadAll(io.LimitReader(readDamage{t, formatName}, 64))
+	format, err := io.ReadAll(io.LimitReader(archiveReader{t, formatName}, 64))
 	if err != nil {
 		return err
 	}
@@ -399,15 +399,15 @@ func (r *restoring) run(from io.Reader) error {
 }
 
 // text reads the next file, which must have the given name.
-func (r *restoring) text(t *tar.Reader, name string, most int64) (string, error) {
+func (r *restorer) text(t *tar.Reader, name string, most int64) (string, error) {
 	h, err := t.Next()
 	if err != nil {
-		return "", damagedTar(name, err)
+		return "", asBackupError(name, err)
 	}
 	if h.Name != name || h.Size > most {
 		return "", &BackupError{h.Name, "expected " + name + " here"}
 	}
-	b, err := io.ReadAll(readDamage{t, name})
+	b, err := io.ReadAll(archiveReader{t, name})
 	if err == nil && name == backupName {
 		sum := sha256.Sum256(b)
 		r.sum(sum[:], name)
@@ -415,10 +415,10 @@ func (r *restoring) text(t *tar.Reader, name string, most int64) (string, error)
 	return string(b), err
 }
 
-func (r *restoring) sum(sum []byte, name string) { _, _ = fmt.Fprintf(&r.sums, "%x  %s\n", sum, name) } // it cannot fail
+func (r *restorer) sum(sum []byte, name string) { _, _ = fmt.Fprintf(&r.sums, "%x  %s\n", sum, name) } // it cannot fail
 
 // write creates a file and syncs it. Its name is durable only after SyncDir.
-func (r *restoring) write(name string, fn func(io.Writer) error) error {
+func (r *restorer) write(name string, fn func(io.Writer) error) error {
 	f, err := r.fs.Create(r.path(name))
 	if err != nil {
 		return err
@@ -428,30 +428,30 @@ func (r *restoring) write(name string, fn func(io.Writer) error) error {
 }
 
 // clear removes the created files, FORMAT first and RESTORING last. If some cannot be removed, dir is still not a log.
-func (r *restoring) clear() {
+func (r *restorer) clear() {
 	for i := range r.made {
 		_ = r.fs.Remove(r.path(r.made[len(r.made)-1-i]))
 	}
 	_ = r.fs.SyncDir(r.dir)
 }
 
-// readDamage turns read errors of an archive into BackupErrors.
-type readDamage struct {
+// archiveReader turns read errors of an archive into BackupErrors.
+type archiveReader struct {
 	r    io.Reader
 	file string
 }
 
-func (r readDamage) Read(b []byte) (int, error) {
+func (r archiveReader) Read(b []byte) (int, error) {
 	n, err := r.r.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = damagedTar(r.file, err)
+		err = asBackupError(r.file, err)
 	}
 	return n, err
 }
 
-// damagedTar returns a BackupError for an error that means a damaged archive. It returns errors of the underlying
+// asBackupError returns a BackupError for an error that means a damaged archive. It returns errors of the underlying
 // reader unchanged.
-func damagedTar(file string, err error) error {
+func asBackupError(file string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return &BackupError{file, "it is truncated"}
 	}

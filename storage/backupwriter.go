@@ -12,16 +12,16 @@ import (
 // BackupWriter writes the backup of a log that never existed, from records and a state that refers to them. It needs memory for one
 // segment, and about 2 bytes for each record.
 type BackupWriter struct {
-	archive archive
-	log     Log // never opened: it names the files and encodes the checkpoint
-	stream  uint64
-	most    int        // bytes of a segment, unless one record is larger
-	segment []byte     // the open one, beginning with room for its header
-	first   uint64     // its first sequence
-	next    uint64     // the next sequence
-	rolls   []rollView // by segment; the last is of the open one
-	ends    []int      // for each finished segment, the number of records up to its end
-	records int
+	archive      archive
+	log          Log // never opened: it names the files and encodes the checkpoint
+	stream       uint64
+	segmentBytes int            // bytes of a segment, unless one record is larger
+	segment      []byte         // the open one, beginning with room for its header
+	first        uint64         // its first sequence
+	next         uint64         // the next sequence
+	tables       []refTableView // by segment; the last is of the open one
+	ends         []int          // for each finished segment, the number of records up to its end
+	records      int
 }
 
 // NewBackupWriter begins a backup whose records belong to stream. A segmentBytes of 0 is DefaultSegmentBytes. After an error of this or any
@@ -31,13 +31,13 @@ func NewBackupWriter(out io.Writer, stream uint64, segmentBytes int) (*BackupWri
 		segmentBytes = DefaultSegmentBytes
 	}
 	w := &BackupWriter{
-		archive: archive{tar: tar.NewWriter(out)}, stream: stream, most: segmentBytes, segment: make([]byte, headerBytes),
-		first: 1, next: 1, rolls: []rollView{{segment: 1, packed: new(recordSizes)}},
+		archive: archive{tar: tar.NewWriter(out)}, stream: stream, segmentBytes: segmentBytes, segment: make([]byte, headerBytes),
+		first: 1, next: 1, tables: []refTableView{{segment: 1, packed: new(recordSizes)}},
 	}
 	return w, w.archive.add(backupName, int64(len(backupText)), writing([]byte(backupText)))
 }
 
-func (w *BackupWriter) open() *rollView { return &w.rolls[len(w.rolls)-1] }
+func (w *BackupWriter) open() *refTableView { return &w.tables[len(w.tables)-1] }
 
 // Add appends a record. It does not keep data.
 func (w *BackupWriter) Add(data []byte) error {
@@ -45,7 +45,7 @@ func (w *BackupWriter) Add(data []byte) error {
 		return ErrTooLarge
 	}
 	size := recordSize(len(data))
-	if len(w.segment) > headerBytes && len(w.segment)+size+endBytes > w.most {
+	if len(w.segment) > headerBytes && len(w.segment)+size+endBytes > w.segmentBytes {
 		if err := w.endSegment(); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (w *BackupWriter) Add(data []byte) error {
 	offset, b := w.grow(size)
 	copy(b[recordBytes:], data)
 	putRecord(b, len(data), w.next, roll.segment, kindData, flagSync, w.stream)
-	sealRecord(b, offset, w.next-1)
+	checksumRecord(b, offset, w.next-1)
 	roll.packed.add(offset, size)
 	w.next++
 	w.records++
@@ -64,8 +64,8 @@ func (w *BackupWriter) Add(data []byte) error {
 // grow adds n bytes to the open segment, and returns them with their offset.
 func (w *BackupWriter) grow(n int) (offset uint32, b []byte) {
 	had := len(w.segment)
-	if had > 1<<16 && had < w.most { // growing in steps would leave several times its size as garbage
-		w.segment = slices.Grow(w.segment, w.most-had)
+	if had > 1<<16 && had < w.segmentBytes { // growing in steps would leave several times its size as garbage
+		w.segment = slices.Grow(w.segment, w.segmentBytes-had)
 	}
 	w.segment = slices.Grow(w.segment, n)[:had+n]
 	return uint32(had), w.segment[had:]
@@ -77,7 +77,7 @@ func (w *BackupWriter) Position(i int) Position {
 	if n > 0 {
 		i -= w.ends[n-1]
 	}
-	return at(w.rolls[n].segment, w.rolls[n].packed.offset(i))
+	return at(w.tables[n].segment, w.tables[n].packed.offset(i))
 }
 
 // endSegment writes the open segment with an end record, and begins the next.
@@ -85,16 +85,16 @@ func (w *BackupWriter) endSegment() error {
 	roll := w.open()
 	offset, b := w.grow(endBytes)
 	putEnd(b, w.next, roll.segment, roll.segment+1, w.next+1)
-	sealRecord(b, offset, w.next-1)
+	checksumRecord(b, offset, w.next-1)
 	err := w.writeSegment()
 	w.next++
 	w.first = w.next
 	w.segment = w.segment[:headerBytes]
 	full := roll.packed
-	next := rollView{segment: roll.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
+	next := refTableView{segment: roll.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
 	full.sizes = slices.Clone(full.sizes)
 	full.marks = slices.Clone(full.marks)
-	w.rolls = append(w.rolls, next)
+	w.tables = append(w.tables, next)
 	w.ends = append(w.ends, w.records)
 	return err
 }
@@ -116,8 +116,8 @@ func (w *BackupWriter) Finish(state io.WriterTo) error {
 	if err := w.writeSegment(); err != nil {
 		return fmt.Errorf("the last segment: %w", err)
 	}
-	m := Mark{base: base{w.open().segment, headerBytes, w.next}, rolls: w.rolls[:len(w.rolls)-1]}
-	for _, roll := range m.rolls {
+	m := Mark{start: replayStart{w.open().segment, headerBytes, w.next}, tables: w.tables[:len(w.tables)-1]}
+	for _, roll := range m.tables {
 		m.live = append(m.live, roll.segment)
 	}
 	return w.archive.finish(&w.log, m, state)

@@ -10,18 +10,18 @@ type batch struct {
 	// owners has an element for each record of kindData, in log order. The other fields of Committed are read from the
 	// headers of the records. So these need no second copy that would also travel from the processor of Append to that
 	// of the committer.
-	owners   []owner
-	pieces   []piece
-	last     uint64   // sequence of its last record
-	end      Position // behind its last record
-	file     *segment // the segment of its last record; set when it is written
-	bytes    int
-	sync     bool
-	poked    bool // to be reported even if it is empty
-	inner    bool // it contains records of the log itself
-	moves    []Committed
-	unsealed []unsealed
-	err      error
+	owners      []owner
+	pieces      []piece
+	last        uint64   // sequence of its last record
+	end         Position // behind its last record
+	lastSegment *segment // the segment of its last record; set when it is written
+	bytes       int
+	sync        bool
+	poked       bool // to be reported even if it is empty
+	internal    bool // it contains records of the log itself
+	moves       []Committed
+	unsealed    []unsealed
+	err         error
 }
 
 // owner is the payload of a record, and where that record begins.
@@ -58,13 +58,13 @@ func (b *batch) appendTo(told []Committed) []Committed {
 	told = slices.Grow(told, len(b.owners))[:n+len(b.owners)]
 	for i := range b.owners {
 		o := &b.owners[i]
-		o.chunk.commit(o.from, o.payload, &told[n+i])
+		o.chunk.describe(o.from, o.payload, &told[n+i])
 	}
 	return told
 }
 
-// empty prepares b for reuse and keeps its memory.
-func (b *batch) empty() {
+// reset prepares b for reuse and keeps its memory.
+func (b *batch) reset() {
 	clear(b.owners)
 	clear(b.moves)
 	clear(b.unsealed)
@@ -74,11 +74,11 @@ func (b *batch) empty() {
 
 // committed returns the record at from in c as it is reported.
 func (c *chunk) committed(from int, owner Payload) (t Committed) {
-	c.commit(from, owner, &t)
+	c.describe(from, owner, &t)
 	return t
 }
 
-func (c *chunk) commit(from int, owner Payload, t *Committed) {
+func (c *chunk) describe(from int, owner Payload, t *Committed) {
 	r := c.mem[from:]
 	body := r[recordBytes : recordBytes+binary.LittleEndian.Uint32(r[4:])]
 	t.Stream = streamOf(r)

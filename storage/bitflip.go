@@ -15,9 +15,9 @@ type span struct {
 	b  []byte
 }
 
-// mendMost is the maximum length in which a flipped bit is looked for. At this length, other damage looks like a single
+// maxRepairBytes is the maximum length in which a flipped bit is looked for. At this length, other damage looks like a single
 // flipped bit with a probability of 1 in 2,000.
-const mendMost = 256 << 10
+const maxRepairBytes = 256 << 10
 
 // mend looks for a single flipped bit in the spans or in their checksum, and repairs it. sum is the offset of the
 // checksum, and diff is the stored checksum XOR the computed one. A CRC is linear: how a bit changes it depends only on
@@ -34,7 +34,7 @@ func (l *Log) mend(f File, name string, spans []span, sum int64, diff uint32) bo
 	for _, s := range slices.Backward(spans) {
 		for i := len(s.b) - 1; i >= 0; i-- {
 			length++
-			if length > mendMost {
+			if length > maxRepairBytes {
 				return false
 			}
 			for bit := range change {
@@ -61,9 +61,9 @@ func (l *Log) flip(f File, name string, at int64, bit byte) bool {
 	return true
 }
 
-// mendRecord repairs a single flipped bit in the damaged record at the start of b, which was read from offset of s. It
+// repairRecord repairs a single flipped bit in the damaged record at the start of b, which was read from offset of s. It
 // returns false if that does not explain the damage.
-func (l *Log) mendRecord(s *segment, b []byte, offset uint32) bool {
+func (l *Log) repairRecord(s *segment, b []byte, offset uint32) bool {
 	if len(b) < recordBytes || allZeros(b[:recordBytes]) {
 		return false
 	}
@@ -85,7 +85,7 @@ func (l *Log) mendRecord(s *segment, b []byte, offset uint32) bool {
 		le.PutUint32(b[4:], n)
 	}
 	if mended {
-		readWhatIs(s.file, b[:min(len(b), recordBytes+mendMost+chunkAlign)], int64(offset))
+		readOrZero(s.file, b[:min(len(b), recordBytes+maxRepairBytes+chunkAlign)], int64(offset))
 	}
 	return mended
 }
@@ -94,17 +94,17 @@ func (l *Log) mendRecord(s *segment, b []byte, offset uint32) bool {
 // payload, another record or unused space must seem to follow. Otherwise the attempts at many damaged places would take
 // too long.
 func isFollowed(b []byte, n, segment uint32) bool {
-	if n > mendMost || recordSize(int(n)) > len(b) {
+	if n > maxRepairBytes || recordSize(int(n)) > len(b) {
 		return false
 	}
 	rest := b[recordSize(int(n)):]
 	return n <= 4<<10 || len(rest) < recordBytes || binary.LittleEndian.Uint32(rest[16:]) == segment || allZeros(rest[:recordBytes])
 }
 
-func (l *Log) mendCheckpointHeader(name string, f File) bool {
+func (l *Log) repairCheckpointHeader(name string, f File) bool {
 	b := make([]byte, 64<<10)
-	readWhatIs(f, b, 0)
-	return l.mendCounted(f, name, b, 12, 0, func(count uint32) (spans []span, sum int64, diff uint32) {
+	readOrZero(f, b, 0)
+	return l.repairLengthPrefixed(f, name, b, 12, 0, func(count uint32) (spans []span, sum int64, diff uint32) {
 		n := checkpointHeader + 4*int64(count)
 		if n+4 > int64(len(b)) {
 			return nil, 0, 0
@@ -113,10 +113,10 @@ func (l *Log) mendCheckpointHeader(name string, f File) bool {
 	})
 }
 
-func (l *Log) mendBlock(r *blockReader) bool {
+func (l *Log) repairBlock(r *blockReader) bool {
 	b := make([]byte, maxBlock)
-	readWhatIs(r.file, b, r.offset)
-	return l.mendCounted(r.file, r.name, b, 0, r.offset, func(n uint32) (spans []span, sum int64, diff uint32) {
+	readOrZero(r.file, b, r.offset)
+	return l.repairLengthPrefixed(r.file, r.name, b, 0, r.offset, func(n uint32) (spans []span, sum int64, diff uint32) {
 		if n > maxBlock-blockHeader {
 			return nil, 0, 0
 		}
@@ -126,10 +126,10 @@ func (l *Log) mendBlock(r *blockReader) bool {
 	})
 }
 
-// mendCounted is mend for data that contains its own length, at index place of b, which was read from offset. For a
+// repairLengthPrefixed is mend for data that contains its own length, at index place of b, which was read from offset. For a
 // given length, what returns the spans that the checksum covers, the offset of the checksum, and the difference as for
 // mend. It returns no spans for an impossible length.
-func (l *Log) mendCounted(f File, name string, b []byte, place int, offset int64, what func(uint32) ([]span, int64, uint32)) bool {
+func (l *Log) repairLengthPrefixed(f File, name string, b []byte, place int, offset int64, what func(uint32) ([]span, int64, uint32)) bool {
 	le := binary.LittleEndian
 	n := le.Uint32(b[place:])
 	if spans, sum, diff := what(n); spans != nil && l.mend(f, name, spans, sum, diff) {
@@ -153,7 +153,7 @@ func nextRecord(b []byte, segment, base uint32, start int, after uint64) (int, r
 	if budget >= 0 {
 		return i, r
 	}
-	le, sums := binary.LittleEndian, newSums(b[start:])
+	le, sums := binary.LittleEndian, newPrefixSums(b[start:])
 	for i := start; i+recordBytes <= len(b); i += chunkAlign {
 		n := le.Uint32(b[i+4:])
 		if le.Uint32(b[i+16:]) != segment || n > maxPayload || recordSize(int(n)) > len(b)-i ||
@@ -167,16 +167,16 @@ func nextRecord(b []byte, segment, base uint32, start int, after uint64) (int, r
 	return -1, record{}
 }
 
-// sums computes CRC32C over any part of b, in a time that hardly depends on the length of the part.
-type sums struct {
+// prefixSums computes CRC32C over any part of b, in a time that hardly depends on the length of the part.
+type prefixSums struct {
 	b    []byte
 	upTo []uint32 // upTo[i] is the CRC register after the first sumEvery*i bytes, starting from 0
 }
 
 const sumEvery = 64
 
-func newSums(b []byte) sums {
-	s := sums{b, make([]uint32, 1, len(b)/sumEvery+1)}
+func newPrefixSums(b []byte) prefixSums {
+	s := prefixSums{b, make([]uint32, 1, len(b)/sumEvery+1)}
 	for i := sumEvery; i <= len(b); i += sumEvery {
 		s.upTo = append(s.upTo, register(s.upTo[len(s.upTo)-1], b[i-sumEvery:i]))
 	}
@@ -186,20 +186,20 @@ func newSums(b []byte) sums {
 // register returns the CRC register r after the bytes b.
 func register(r uint32, b []byte) uint32 { return ^crc32.Update(^r, castagnoli, b) }
 
-func (s *sums) register(end int) uint32 {
+func (s *prefixSums) register(end int) uint32 {
 	return register(s.upTo[end/sumEvery], s.b[end/sumEvery*sumEvery:end])
 }
 
 // of returns crc32.Update(crc, castagnoli, b[from:to]).
-func (s *sums) of(crc uint32, from, to int) uint32 {
-	return ^(behind(^crc^s.register(from), to-from) ^ s.register(to))
+func (s *prefixSums) of(crc uint32, from, to int) uint32 {
+	return ^(shiftByZeros(^crc^s.register(from), to-from) ^ s.register(to))
 }
 
-// behind returns the register r after n zero bytes: r multiplied by x to the power of 8n.
-func behind(r uint32, n int) uint32 {
+// shiftByZeros returns the register r after n zero bytes: r multiplied by x to the power of 8n.
+func shiftByZeros(r uint32, n int) uint32 {
 	for i := 3; n > 0; i, n = i+1, n>>1 {
 		if n&1 != 0 {
-			r = times(r, powers[i])
+			r = multiply(r, powers[i])
 		}
 	}
 	return r
@@ -210,13 +210,13 @@ func behind(r uint32, n int) uint32 {
 var powers = func() (p [40]uint32) {
 	p[0] = 1 << 30
 	for i := 1; i < len(p); i++ {
-		p[i] = times(p[i-1], p[i-1])
+		p[i] = multiply(p[i-1], p[i-1])
 	}
 	return p
 }()
 
-// times multiplies two polynomials modulo the polynomial of the CRC.
-func times(a, b uint32) (product uint32) {
+// multiply multiplies two polynomials modulo the polynomial of the CRC.
+func multiply(a, b uint32) (product uint32) {
 	for ; a != 0; a <<= 1 {
 		if a&(1<<31) != 0 {
 			product ^= b

@@ -35,8 +35,8 @@ type ring struct {
 	asked  atomic.Bool // there was such a look-up since the last chunk was begun; set under the read lock
 }
 
-// unreadCache is the size of the cache while no recent record is read.
-const unreadCache = 2 * chunkBytes
+// unreadCacheBytes is the size of the cache while no recent record is read.
+const unreadCacheBytes = 2 * chunkBytes
 
 // cacheBytesLocked is called for each new chunk, and returns how large the cache may be. It is small once it has been filled without a
 // read of a recent record, as when a program only publishes or its consumers are far behind. That saves memory, and records go into
@@ -48,7 +48,7 @@ func (l *Log) cacheBytesLocked() int {
 		r.unread = 0
 	}
 	if r.unread >= l.opts.CacheBytes {
-		return min(l.opts.CacheBytes, unreadCache)
+		return min(l.opts.CacheBytes, unreadCacheBytes)
 	}
 	r.unread += min(l.memory, l.opts.CacheBytes-r.unread)
 	return l.opts.CacheBytes
@@ -91,7 +91,7 @@ func (l *Log) newChunkLocked(size int) *chunk {
 		r.chunks[gone] != l.chunk {
 		c := r.chunks[gone]
 		r.bytes -= len(c.mem)
-		if len(c.mem) == l.memory && len(l.chunks) < 8 && !c.claims.given.Load() {
+		if len(c.mem) == l.memory && len(l.chunks) < 8 && !c.claims.taken.Load() {
 			l.chunks = append(l.chunks, c)
 		}
 		gone++

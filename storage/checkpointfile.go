@@ -38,23 +38,23 @@ const (
 	maxBlock         = 64 << 10
 )
 
-// base is where replay starts.
-type base struct {
+// replayStart is where replay starts.
+type replayStart struct {
 	segment, offset uint32
 	next            uint64 // sequence of the record there
 }
 
-// reported is how far the log has been reported to its owner.
-type reported struct {
+// commitPoint is how far the log has been reported to its owner.
+type commitPoint struct {
 	next uint64 // sequence of the first record that is not reported yet
 	end  Position
 }
 
 // Mark is a point in the log, together with the segments that were in use at that point. See Log.Mark.
 type Mark struct {
-	base       base
+	start      replayStart
 	live       []uint32 // segments before base.segment that have references, ascending
-	rolls      []rollView
+	tables     []refTableView
 	refs       int64
 	logged     int64
 	generation uint64 // number of the mark: of two marks at one sequence, the later one may need fewer segments
@@ -68,17 +68,17 @@ func (l *Log) Mark() Mark {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
 	m := Mark{
-		base:   base{l.reported.end.segment(), l.reported.end.offset(), l.reported.next},
+		start:  replayStart{l.reported.end.segment(), l.reported.end.offset(), l.reported.next},
 		logged: l.logged.Load(),
 	}
-	m.rolls = l.viewRollsLocked()
+	m.tables = l.viewRollsLocked()
 	m.refs = l.refs
 	l.marks++
 	m.generation = l.marks
 	l.segMu.RLock()
 	defer l.segMu.RUnlock()
 	for n, s := range l.segments {
-		if n < m.base.segment && s.live.Load() > 0 {
+		if n < m.start.segment && s.live.Load() > 0 {
 			m.live = append(m.live, n)
 		}
 	}
@@ -113,19 +113,19 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 
 	// 1. Sync the records that w refers to, since they may only be written yet. Earlier segments are synced already
 	// (invariant 2). syncTo remembers a failure, so that the syncer does not trust a sync that succeeds after a failed one.
-	if s := l.segment(m.base.segment); s == nil || m.base.next < l.saved || m.generation < l.savedGeneration {
+	if s := l.segment(m.start.segment); s == nil || m.start.next < l.saved || m.generation < l.savedGeneration {
 		return fmt.Errorf("write checkpoint: %w", ErrSuperseded)
-	} else if err := l.syncTo(s, m.base.next-1); err != nil {
+	} else if err := l.syncTo(s, m.start.next-1); err != nil {
 		return err
 	}
 
 	// 2. Write and sync the file before it gets its name. In the other order a power cut after the rename could leave a
 	// name without content.
-	name := l.checkpointName(m.base.next - 1)
+	name := l.checkpointName(m.start.next - 1)
 	if err := l.replaceFile(name, func(f File) error { return l.writeCheckpoint(f, m, w) }); err != nil {
 		return fmt.Errorf("write checkpoint: %w", asFull(err))
 	}
-	if err := l.fs.SyncDir(l.dir); noDescriptor(err) {
+	if err := l.fs.SyncDir(l.dir); isOutOfDescriptors(err) {
 		if name != l.checkpoint {
 			_ = l.fs.Remove(name) // if it remains or comes back it is valid, since nothing was freed for it
 		}
@@ -139,7 +139,7 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 		l.remove(l.checkpoint) // an error does no harm: only the newest is valid
 	}
 	l.checkpoint = name
-	l.saved = m.base.next
+	l.saved = m.start.next
 	l.savedGeneration = m.generation
 	l.sinceBase.Store(m.logged)
 	l.rollMu.Lock()
@@ -154,20 +154,20 @@ func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
 	b := append([]byte(checkpointMagic), make([]byte, checkpointHeader-8)...)
 	le.PutUint32(b[8:], formatVersion)
 	le.PutUint32(b[12:], uint32(len(m.live)))
-	le.PutUint64(b[16:], m.base.next)
-	le.PutUint32(b[24:], m.base.segment)
-	le.PutUint32(b[28:], m.base.offset)
+	le.PutUint64(b[16:], m.start.next)
+	le.PutUint32(b[24:], m.start.segment)
+	le.PutUint32(b[28:], m.start.offset)
 	for _, n := range m.live {
 		b = le.AppendUint32(b, n)
 	}
 	crc := crc32.Checksum(b, castagnoli)
 	b = le.AppendUint32(b, crc)
-	f = reserveFile{f, l}
+	f = reserveBackedFile{f, l}
 	if _, err := f.WriteAt(b, 0); err != nil {
 		return err
 	}
 	bw := &blockWriter{file: f, offset: int64(len(b)), crc: crc, block: make([]byte, blockHeader, maxBlock)}
-	if err := writeTable(bw, m.rolls); err != nil {
+	if err := writeTable(bw, m.tables); err != nil {
 		return err
 	}
 	if _, err := w.WriteTo(bw); err != nil {
@@ -181,14 +181,14 @@ func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
 	return bw.err
 }
 
-// reserveFile is a temporary checkpoint file. When a write finds no space, it gives up the reserve and writes again.
+// reserveBackedFile is a temporary checkpoint file. When a write finds no space, it gives up the reserve and writes again.
 // That is safe because nothing relies on the file yet.
-type reserveFile struct {
+type reserveBackedFile struct {
 	File
 	log *Log
 }
 
-func (f reserveFile) WriteAt(b []byte, offset int64) (int, error) {
+func (f reserveBackedFile) WriteAt(b []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(b, offset)
 	if err != nil && isFull(err) && f.log.lendReserve() {
 		n, err = f.File.WriteAt(b, offset)
@@ -275,12 +275,12 @@ func readCheckpointHeader(name string, f File) (m Mark, length int64, crc uint32
 	if v := le.Uint32(b[8:]); v != formatVersion {
 		return m, 0, 0, fmt.Errorf("%w: %s has format %d, this release reads %d", ErrForeign, name, v, formatVersion)
 	}
-	m.base = base{segment: le.Uint32(b[24:]), offset: le.Uint32(b[28:]), next: le.Uint64(b[16:])}
+	m.start = replayStart{segment: le.Uint32(b[24:]), offset: le.Uint32(b[28:]), next: le.Uint64(b[16:])}
 	for i := range count {
 		m.live = append(m.live, le.Uint32(b[checkpointHeader+4*i:]))
 	}
-	if m.base.offset < headerBytes || m.base.segment == 0 || m.base.next == 0 {
-		return m, 0, 0, bad(16, "the start of replay", fmt.Sprintf("segment %d, offset %d", m.base.segment, m.base.offset))
+	if m.start.offset < headerBytes || m.start.segment == 0 || m.start.next == 0 {
+		return m, 0, 0, bad(16, "the start of replay", fmt.Sprintf("segment %d, offset %d", m.start.segment, m.start.offset))
 	}
 	return m, length, crc, nil
 }
@@ -308,7 +308,7 @@ func (l *Log) Checkpoint() (r io.ReadCloser, found bool, err error) {
 	}
 	br := &blockReader{file: f, name: l.checkpoint, offset: offset, crc: crc}
 	in := bufio.NewReaderSize(br, maxBlock)
-	rolls := make(map[uint32]*roll)
+	rolls := make(map[uint32]*refTable)
 	if err := readTable(in, rolls); err != nil {
 		f.Close()
 		if br.err == nil || errors.Is(br.err, io.EOF) {
@@ -367,7 +367,7 @@ func (r *blockReader) next() error {
 	}
 	read := func(b []byte) error {
 		if n, err := r.file.ReadAt(b, r.offset); n < len(b) {
-			return cmpErr(err, bad("the end of the file"))
+			return errUnlessEOF(err, bad("the end of the file"))
 		}
 		return nil
 	}

@@ -84,7 +84,7 @@ func (l *Log) survey() (u usage, full bool) {
 		case s.live.Load() == 0:
 			u.dead += s.length()
 			u.free++
-		case s.stuck.Load() == nil:
+		case s.unreadable.Load() == nil:
 			u.garbage += max(s.length()-bytes, 0)
 			if share := float64(bytes) / float64(s.length()); u.best == nil || share < least {
 				u.best = s
@@ -149,7 +149,7 @@ func (l *Log) pause(adds bool) (quiet, ok bool) {
 func (l *Log) passBy(sync, adds bool) (seq uint64, ok bool) {
 	nothing := &l.nothing
 	if nothing.done == nil {
-		*nothing = step{list: []moved{{}}, done: make(chan error, 1)}
+		*nothing = moveRecord{list: []move{{}}, done: make(chan error, 1)}
 	}
 	if _, err := l.append(kindMove, 0, sync, adds, nothing); err != nil {
 		return 0, false
@@ -182,14 +182,14 @@ func (l *Log) stays(s *segment, adds bool) bool {
 	return ok && s.live.Load() == before
 }
 
-// restPauses is how many pauses in a row must pass without an append before a log counts as idle. One pause may fit
+// quietProbes is how many pauses in a row must pass without an append before a log counts as idle. One pause may fit
 // between two acks of a consumer: these reach the log in batches of hundreds. Some dozens may fit into the time in which
 // the consumer has no processor.
-const restPauses = 128
+const quietProbes = 128
 
-// lightPauses is after how many pauses a log counts as idle although appends have interrupted them, unless it has written a quarter of a
+// maxProbes is after how many pauses a log counts as idle although appends have interrupted them, unless it has written a quarter of a
 // segment meanwhile. Under a light and steady load the compactor would otherwise probe, and call fsync, after every record for ever.
-const lightPauses = 2048
+const maxProbes = 2048
 
 // rests reports whether the log has become idle and has garbage that a busy log tolerates. If a checkpoint would free
 // enough for an idle log, rests asks for one.
@@ -198,8 +198,8 @@ func (l *Log) rests() bool {
 	if full || !l.restless(u) {
 		return false
 	}
-	for range restPauses {
-		if l.pauses.Add(1) > lightPauses {
+	for range quietProbes {
+		if l.pauses.Add(1) > maxProbes {
 			break
 		}
 		if quiet, ok := l.pause(true); !quiet || !ok {
@@ -212,29 +212,29 @@ func (l *Log) rests() bool {
 	return u.garbage > l.slack(u, false)
 }
 
-// moved is a record to be copied: its name, where it is, and where its copy is.
-type moved struct{ home, at, to Position }
+// move is a record to be copied: its name, where it is, and where its copy is.
+type move struct{ home, at, to Position }
 
 // survivors returns the records in s that have references, in the order of their positions.
 //
 // All records in s were reported, and only the compactor adds copies to a segment.
-func (l *Log) survivors(s *segment) (list []moved) {
+func (l *Log) survivors(s *segment) (list []move) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
 	if r := l.rollOfLocked(s.number); r != nil {
 		for i, offset := range r.offsets {
-			if home := at(s.number, offset); r.refs[i] > 0 && r.place(home, i) == home {
-				list = append(list, moved{home: home, at: home})
+			if home := at(s.number, offset); r.refs[i] > 0 && r.location(home, i) == home {
+				list = append(list, move{home: home, at: home})
 			}
 		}
 	}
 	for _, home := range s.copies {
-		if r, i := l.findKeptLocked(home); r != nil && r.place(home, i).segment() == s.number {
-			list = append(list, moved{home: home, at: r.place(home, i)})
+		if r, i := l.findKeptLocked(home); r != nil && r.location(home, i).segment() == s.number {
+			list = append(list, move{home: home, at: r.location(home, i)})
 		}
 	}
-	slices.SortFunc(list, func(a, b moved) int { return cmp.Compare(a.at, b.at) })
-	list = slices.CompactFunc(list, func(a, b moved) bool { return a.home == b.home })
+	slices.SortFunc(list, func(a, b move) int { return cmp.Compare(a.at, b.at) })
+	list = slices.CompactFunc(list, func(a, b move) bool { return a.home == b.home })
 	invariant.Check(int64(len(list)) == s.live.Load(), "segment %d has %d records with references, and %d are known", s.number,
 		s.live.Load(), len(list))
 	return list
@@ -263,21 +263,21 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 				if l.segment(s.number) != s {
 					return nil // the segment was freed meanwhile
 				}
-				if noDescriptor(err) {
+				if isOutOfDescriptors(err) {
 					return asFull(err) // the record is intact, and the next run tries again
 				}
-				s.stuck.Store(&err)
+				s.unreadable.Store(&err)
 				l.opts.Logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
 			}
-			m.to, err = l.append(kindCopy, 0, false, adds, &copied{m.home, body})
+			m.to, err = l.append(kindCopy, 0, false, adds, &copyRecord{m.home, body})
 			if err != nil {
 				return err
 			}
 			bytes += recordSize(len(body) + homeBytes)
 			n++
 		}
-		made := &step{list: list[:n], done: make(chan error, 1)}
+		made := &moveRecord{list: list[:n], done: make(chan error, 1)}
 		if _, err := l.append(kindMove, 0, true, adds, made); err != nil {
 			return err
 		}
@@ -292,29 +292,29 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 	return nil
 }
 
-// copied is the payload of a kindCopy. It is accepted below the watermark of the disk, since it will free space.
-type copied struct {
+// copyRecord is the payload of a kindCopy. It is accepted below the watermark of the disk, since it will free space.
+type copyRecord struct {
 	home Position
 	body []byte
 }
 
-func (c *copied) AppendTo(dst []byte) []byte {
+func (c *copyRecord) AppendTo(dst []byte) []byte {
 	return append(binary.LittleEndian.AppendUint64(dst, uint64(c.home)), c.body...)
 }
 
 // Moves implements Mover.
-func (c *copied) Moves() bool { return true }
+func (c *copyRecord) Moves() bool { return true }
 
-// step is the payload of a kindMove.
-type step struct {
-	list []moved
+// moveRecord is the payload of a kindMove.
+type moveRecord struct {
+	list []move
 	done chan error // capacity 1; sent when the moves are applied, or lost
 }
 
 // Moves implements Mover.
-func (m *step) Moves() bool { return true }
+func (m *moveRecord) Moves() bool { return true }
 
-func (m *step) AppendTo(dst []byte) []byte {
+func (m *moveRecord) AppendTo(dst []byte) []byte {
 	for _, r := range m.list {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.home))
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.to))
@@ -331,10 +331,10 @@ func (l *Log) applyMoves(payload []byte) error {
 		home := Position(binary.LittleEndian.Uint64(payload))
 		to := Position(binary.LittleEndian.Uint64(payload[8:]))
 		r, i := l.findKeptLocked(home)
-		if r == nil || r.place(home, i) == to {
+		if r == nil || r.location(home, i) == to {
 			continue
 		}
-		old, now := l.segment(r.place(home, i).segment()), l.segment(to.segment())
+		old, now := l.segment(r.location(home, i).segment()), l.segment(to.segment())
 		if old == nil || now == nil {
 			return l.corrupt(to.segment(), int64(to.offset()), "a copy of a record", "no such segment")
 		}
@@ -350,16 +350,16 @@ func (l *Log) applyMoves(payload []byte) error {
 }
 
 // move sets where record i is.
-func (r *roll) move(segment uint32, i int, to Position) {
+func (r *refTable) move(segment uint32, i int, to Position) {
 	switch {
-	case r.where == nil:
-		r.where = make([]Position, len(r.offsets))
+	case r.locations == nil:
+		r.locations = make([]Position, len(r.offsets))
 		for j, offset := range r.offsets {
-			r.where[j] = at(segment, offset)
+			r.locations[j] = at(segment, offset)
 		}
 	case r.shared:
-		r.where = slices.Clone(r.where)
+		r.locations = slices.Clone(r.locations)
 	}
 	r.shared = false
-	r.where[i] = to
+	r.locations[i] = to
 }

@@ -17,15 +17,15 @@ import (
 func TestCheckpointsBetweenCopyAndMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count, size = 400, 150
-		fs, k := &MemFS{}, newKeeper()
+		fs, k := &MemFS{}, newTestOwner()
 		k.saving = true // it takes no checkpoints of its own
 		k.open(t, fs, 256<<10)
 		for id := uint64(1); id <= count; id++ {
-			k.do(t, keepRecord{id, size, true})
+			k.do(t, ownerRecord{id, size, true})
 		}
 		require.NoError(t, k.l.Close())
 
-		k = newKeeper()
+		k = newTestOwner()
 		k.saving = true
 		var step atomic.Bool // the checkpoints of this test are on
 		begun, over := make(chan struct{}), make(chan struct{})
@@ -71,22 +71,22 @@ func TestCheckpointsBetweenCopyAndMove(t *testing.T) {
 		defer func() { end(); _ = l.Close() }() // after a failure
 		require.NoError(t, l.Replay(func(batch []Committed) error { k.applyLocked(batch); return nil }))
 		for id := uint64(count + 1); id <= count+2; id++ {
-			k.do(t, keepRecord{id, 200 << 10, true}) // behind these segments are small: one step is copied into many
+			k.do(t, ownerRecord{id, 200 << 10, true}) // behind these segments are small: one step is copied into many
 		}
 		step.Store(true)
 		for id := uint64(1); id <= count; id += 4 {
-			k.do(t, keepRecord{id, -1, true})
+			k.do(t, ownerRecord{id, -1, true})
 		}
-		err = l.Shrink(func() error { k.do(t, keepRecord{size: 10}); return nil })
+		err = l.Shrink(func() error { k.do(t, ownerRecord{size: 10}); return nil })
 		end()
 		require.NoError(t, err)
-		k.do(t, keepRecord{size: 10}) // behind the last checkpoint
+		k.do(t, ownerRecord{size: 10}) // behind the last checkpoint
 		require.GreaterOrEqual(t, l.Stats().Moved, int64(count*3/4))
 		require.Greater(t, checkpoints, count/2)
 		k.check(t)
 		require.NoError(t, l.Close())
 
-		again := newKeeper()
+		again := newTestOwner()
 		again.open(t, fs, 4096)
 		require.Len(t, again.at, count*3/4+2)
 		again.check(t)

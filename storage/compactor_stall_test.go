@@ -52,14 +52,14 @@ func (f *meteredFile) Sync() error {
 
 // syncProbe is a record that counts the syncs of the log from its Append to its Commit.
 type syncProbe struct {
-	keepRecord
+	ownerRecord
 	l     *Log
 	syncs int64 // when it was appended, and after Commit the difference
 }
 
 func (p *syncProbe) AppendTo(dst []byte) []byte {
 	p.syncs = p.l.counts.syncs.Load()
-	return p.keepRecord.AppendTo(dst)
+	return p.ownerRecord.AppendTo(dst)
 }
 
 // A publish waits for a few syncs at most while the compactor copies what is left in segments that are mostly garbage, and none of
@@ -69,7 +69,7 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 	const segment, size, count = 4 << 20, 4 << 10, 20_000
 	const mostSyncs = 6         // of both steps, of a segment that is full, of a checkpoint, of the probe, and one that was under way
 	const mostBytes = 600 << 10 // a step, and a record more; without steps it would be all that is left in a segment, 800 KiB
-	k, fs := newKeeper(), &syncMeter{MemFS: &MemFS{}}
+	k, fs := newTestOwner(), &syncMeter{MemFS: &MemFS{}}
 	l, err := Open("d", Options{FS: fs, SegmentBytes: segment, CacheBytes: -1, Commit: func(batch []Committed, err error) {
 		for _, c := range batch {
 			if p, ok := c.Owner.(*syncProbe); ok {
@@ -81,11 +81,11 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 	require.NoError(t, err)
 	k.l = l
 	require.NoError(t, l.Replay(nil))
-	var gone []keepRecord
+	var gone []ownerRecord
 	for id := uint64(1); id <= count; id++ {
-		k.do(t, keepRecord{id, size, id%50 == 0})
+		k.do(t, ownerRecord{id, size, id%50 == 0})
 		if id%5 > 0 {
-			gone = append(gone, keepRecord{id, -1, id%50 == 1})
+			gone = append(gone, ownerRecord{id, -1, id%50 == 1})
 		}
 	}
 	k.do(t, gone...)
@@ -97,13 +97,13 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 			runtime.Gosched()
 		}
 		for ; l.counts.moved.Load() < count/10; probes++ {
-			p := &syncProbe{keepRecord: keepRecord{size: 100, sync: true}, l: l}
+			p := &syncProbe{ownerRecord: ownerRecord{size: 100, sync: true}, l: l}
 			k.mu.Lock()
-			want := k.told + 1
+			want := k.committed + 1
 			k.mu.Unlock()
 			require.NoError(t, l.Append(0, true, p))
 			k.mu.Lock()
-			for k.told < want && k.err == nil {
+			for k.committed < want && k.err == nil {
 				k.cond.Wait()
 			}
 			require.NoError(t, k.err)

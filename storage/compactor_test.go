@@ -25,34 +25,34 @@ import (
 // log at rest writes nothing. Method: an owner that takes checkpoints as the broker's engine does, and patterns that have
 // blown up other logs.
 
-// keeper is an owner of a log. Its records put a body, or take one away, or say nothing.
-type keeper struct {
+// testOwner is an owner of a log. Its records put a body, or take one away, or say nothing.
+type testOwner struct {
 	l *Log
 
-	mu     sync.Mutex
-	cond   sync.Cond
-	at     map[uint64]Position
-	size   map[uint64]int
-	told   int
-	err    error
-	saving bool
-	saves  int
+	mu        sync.Mutex
+	cond      sync.Cond
+	at        map[uint64]Position
+	size      map[uint64]int
+	committed int
+	err       error
+	saving    bool
+	saves     int
 }
 
-func newKeeper() *keeper {
-	k := &keeper{at: map[uint64]Position{}, size: map[uint64]int{}}
+func newTestOwner() *testOwner {
+	k := &testOwner{at: map[uint64]Position{}, size: map[uint64]int{}}
 	k.cond.L = &k.mu
 	return k
 }
 
-// keepRecord is what a keeper appends: id, bytes of the body or -1 to take it away.
-type keepRecord struct {
+// ownerRecord is what a keeper appends: id, bytes of the body or -1 to take it away.
+type ownerRecord struct {
 	id   uint64
 	size int
 	sync bool
 }
 
-func (r keepRecord) AppendTo(dst []byte) []byte {
+func (r ownerRecord) AppendTo(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(dst, r.id), uint64(int64(r.size)))
 	for i := range max(r.size, 0) {
 		dst = append(dst, byte(r.id)^byte(i>>3))
@@ -60,7 +60,7 @@ func (r keepRecord) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-func (k *keeper) open(t *testing.T, fs FS, segment int) {
+func (k *testOwner) open(t *testing.T, fs FS, segment int) {
 	t.Helper()
 	l, err := Open("d", Options{FS: fs, SegmentBytes: segment, CacheBytes: -1, Commit: k.commit})
 	require.NoError(t, err)
@@ -80,7 +80,7 @@ func (k *keeper) open(t *testing.T, fs FS, segment int) {
 	require.NoError(t, l.Replay(func(batch []Committed) error { k.applyLocked(batch); return nil }))
 }
 
-func (k *keeper) applyLocked(batch []Committed) {
+func (k *testOwner) applyLocked(batch []Committed) {
 	for _, c := range batch {
 		id, size := binary.LittleEndian.Uint64(c.Data), int(int64(binary.LittleEndian.Uint64(c.Data[8:])))
 		switch {
@@ -97,7 +97,7 @@ func (k *keeper) applyLocked(batch []Committed) {
 	}
 }
 
-func (k *keeper) commit(batch []Committed, err error) {
+func (k *testOwner) commit(batch []Committed, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	defer k.cond.Broadcast()
@@ -106,7 +106,7 @@ func (k *keeper) commit(batch []Committed, err error) {
 		return
 	}
 	k.applyLocked(batch)
-	k.told += len(batch)
+	k.committed += len(batch)
 	if !k.saving && (k.l.SinceCheckpoint() >= 1<<20 || k.l.Reclaimable() > 0) {
 		k.saving = true
 		m, state := k.l.Mark(), k.encodeLocked()
@@ -127,7 +127,7 @@ func (k *keeper) commit(batch []Committed, err error) {
 	}
 }
 
-func (k *keeper) encodeLocked() (b []byte) {
+func (k *testOwner) encodeLocked() (b []byte) {
 	for _, id := range sortedIDs(k.at) {
 		b = binary.LittleEndian.AppendUint64(b, id)
 		b = binary.LittleEndian.AppendUint64(b, uint64(k.at[id]))
@@ -137,24 +137,24 @@ func (k *keeper) encodeLocked() (b []byte) {
 }
 
 // do appends records and waits until they are reported.
-func (k *keeper) do(t *testing.T, records ...keepRecord) {
+func (k *testOwner) do(t *testing.T, records ...ownerRecord) {
 	t.Helper()
 	k.mu.Lock()
-	want := k.told + len(records)
+	want := k.committed + len(records)
 	k.mu.Unlock()
 	for _, r := range records {
 		require.NoError(t, k.l.Append(r.id, r.sync, r))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.told < want && k.err == nil {
+	for k.committed < want && k.err == nil {
 		k.cond.Wait()
 	}
 	require.NoError(t, k.err)
 }
 
 // rest waits until the log has nothing to do, and returns what the directory takes and what of it is live.
-func (k *keeper) rest(t *testing.T, fs *MemFS) (used, live int64) {
+func (k *testOwner) rest(t *testing.T, fs *MemFS) (used, live int64) {
 	t.Helper()
 	deadline := time.Now().Add(patience.Limit)
 	for quiet := 0; quiet < 100; runtime.Gosched() {
@@ -163,14 +163,14 @@ func (k *keeper) rest(t *testing.T, fs *MemFS) (used, live int64) {
 		segment := int64(k.l.opts.SegmentBytes)
 		k.mu.Lock()
 		busy := k.saving || k.l.Reclaimable() > 0 || k.l.restless(u) ||
-			u.garbage > u.live/2+segment/2+2*segment/weighEvery && u.best.bytes.Load() <= u.best.length()/4*3
+			u.garbage > u.live/2+segment/2+2*segment/checksPerSegment && u.best.bytes.Load() <= u.best.length()/4*3
 		err := k.err
 		k.mu.Unlock()
 		require.NoError(t, err)
 		// Files that are being removed are in no list any more. Beside those of the log there are a checkpoint and its reserve.
 		busy = busy || fs.Used() > k.l.Stats().Bytes+k.l.checkpointBytes.Load()+2*segment
 		k.l.mu.Lock()
-		busy = busy || len(k.l.free) > keepFree || len(k.l.spares) < k.l.opts.Spare || !k.l.reserve.Load()
+		busy = busy || len(k.l.free) > keptFreeFiles || len(k.l.spares) < k.l.opts.Spare || !k.l.reserve.Load()
 		k.l.mu.Unlock()
 		quiet++
 		if busy {
@@ -186,14 +186,14 @@ func (k *keeper) rest(t *testing.T, fs *MemFS) (used, live int64) {
 }
 
 // check reads all bodies.
-func (k *keeper) check(t *testing.T) {
+func (k *testOwner) check(t *testing.T) {
 	t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, pos := range k.at {
 		b, err := k.l.Read(pos, 0, nil)
 		require.NoError(t, err, "record %d", id)
-		require.True(t, bytes.Equal(keepRecord{id: id, size: k.size[id]}.AppendTo(nil), b), "record %d", id)
+		require.True(t, bytes.Equal(ownerRecord{id: id, size: k.size[id]}.AppendTo(nil), b), "record %d", id)
 	}
 }
 
@@ -202,27 +202,27 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 	const constant = 8*segment + segment*3/4 // the reserve is a whole segment of this size, and a quarter of one by default
 	rng := rand.New(rand.NewSource(5))
 	next := uint64(0)
-	put := func(k *keeper, size int) uint64 {
+	put := func(k *testOwner, size int) uint64 {
 		next++
-		k.do(t, keepRecord{next, size, next%16 == 0})
+		k.do(t, ownerRecord{next, size, next%16 == 0})
 		return next
 	}
-	drop := func(k *keeper, id uint64) { k.do(t, keepRecord{id: id, size: -1}) }
-	for name, fill := range map[string]func(k *keeper){
-		"one old record under many newer ones that are gone": func(k *keeper) {
+	drop := func(k *testOwner, id uint64) { k.do(t, ownerRecord{id: id, size: -1}) }
+	for name, fill := range map[string]func(k *testOwner){
+		"one old record under many newer ones that are gone": func(k *testOwner) {
 			put(k, 100)
 			for range 20_000 {
 				drop(k, put(k, 1000))
 			}
 		},
-		"one of a hundred stays": func(k *keeper) {
+		"one of a hundred stays": func(k *testOwner) {
 			for i := range 30_000 {
 				if id := put(k, 500); i%100 != 0 {
 					drop(k, id)
 				}
 			}
 		},
-		"at random": func(k *keeper) {
+		"at random": func(k *testOwner) {
 			var ids []uint64
 			for range 30_000 {
 				if len(ids) < 200 || rng.Intn(2) == 0 && len(ids) < 5000 {
@@ -235,13 +235,13 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 				ids = ids[:len(ids)-1]
 			}
 		},
-		"what says nothing passes over one that stays": func(k *keeper) {
+		"what says nothing passes over one that stays": func(k *testOwner) {
 			put(k, 100)
 			for range 30_000 {
-				k.do(t, keepRecord{size: 40})
+				k.do(t, ownerRecord{size: 40})
 			}
 		},
-		"big ones among small ones": func(k *keeper) {
+		"big ones among small ones": func(k *testOwner) {
 			var big []uint64
 			for i := range 300 {
 				put(k, 50)
@@ -251,19 +251,19 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 				}
 			}
 		},
-		"what is larger than half a segment": func(k *keeper) {
+		"what is larger than half a segment": func(k *testOwner) {
 			for range 14 {
 				put(k, segment*52/100)
 			}
 		},
-		"two of which fit, and not three": func(k *keeper) {
+		"two of which fit, and not three": func(k *testOwner) {
 			for i := range 60 {
 				if id := put(k, segment*34/100); i%3 == 0 {
 					drop(k, id)
 				}
 			}
 		},
-		"twice over": func(k *keeper) { // what was moved is moved again
+		"twice over": func(k *testOwner) { // what was moved is moved again
 			var old []uint64
 			for range 3 {
 				for i := range 4000 {
@@ -290,7 +290,7 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := &MemFS{Volatile: true}
-			k := newKeeper()
+			k := newTestOwner()
 			k.open(t, fs, segment)
 			fill(k)
 			used, live := k.rest(t, fs)
@@ -317,12 +317,12 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 
 			for range 2 { // from a checkpoint, and one that was written after that
 				require.NoError(t, k.l.Close())
-				again := newKeeper()
+				again := newTestOwner()
 				again.open(t, fs, segment)
 				require.Equal(t, k.at, again.at)
 				again.check(t)
 				k = again
-				k.do(t, keepRecord{size: 10, sync: true})
+				k.do(t, ownerRecord{size: 10, sync: true})
 			}
 			for id := range k.at {
 				drop(k, id)
@@ -337,14 +337,14 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 // A log with one caller is idle after each record. That must not make it go over all its segments each time.
 func TestDeepLogIsSeldomSurveyed(t *testing.T) {
 	const segment, deep, singles = 64 << 10, 200, 500
-	k := newKeeper()
+	k := newTestOwner()
 	k.open(t, &MemFS{}, segment)
 	for id := uint64(1); id <= deep; id++ {
-		k.do(t, keepRecord{id, segment / 8, true})
+		k.do(t, ownerRecord{id, segment / 8, true})
 	}
 	before := k.l.counts.surveys.Load()
 	for id := uint64(deep + 1); id <= deep+singles; id++ {
-		k.do(t, keepRecord{id, 10, true})
+		k.do(t, ownerRecord{id, 10, true})
 	}
 	require.Less(t, k.l.counts.surveys.Load()-before, int64(singles/10))
 	require.NoError(t, k.l.Close())
@@ -361,7 +361,7 @@ func TestLightLoadEndsProbing(t *testing.T) {
 		fs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
 			if l := log.Load(); l != nil && op == "sync" && filepath.Base(name) == formatName {
 				<-filled // a quarter of a segment that came later would rightly make the compactor count anew
-				if n := probes.Add(1); n%10 == 0 && n < 2*lightPauses {
+				if n := probes.Add(1); n%10 == 0 && n < 2*maxProbes {
 					return l.Append(1, false, raw("light"))
 				}
 			}
@@ -370,13 +370,13 @@ func TestLightLoadEndsProbing(t *testing.T) {
 		l, _ := open(t, "d", Options{FS: fs, SegmentBytes: segment, Commit: func([]Committed, error) {}})
 		log.Store(l)
 		for range 5 { // one segment without references, which is too little for a checkpoint of a busy log
-			require.NoError(t, l.Append(1, true, raw(make([]byte, segment/weighEvery))))
+			require.NoError(t, l.Append(1, true, raw(make([]byte, segment/checksPerSegment))))
 		}
 		synctest.Wait()
 		close(filled)
 		synctest.Wait()
-		require.Greater(t, probes.Load(), int64(restPauses))
-		require.Less(t, probes.Load(), int64(lightPauses+restPauses))
+		require.Greater(t, probes.Load(), int64(quietProbes))
+		require.Less(t, probes.Load(), int64(maxProbes+quietProbes))
 		require.Positive(t, l.due.Load(), "it asks for the checkpoint that an idle log would get")
 		require.NoError(t, l.Close())
 	})

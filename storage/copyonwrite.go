@@ -159,7 +159,7 @@ func occupy(f File, size int64) error {
 	if err := f.Allocate(size); err != nil {
 		return err
 	}
-	t, ok := f.(takenFile)
+	t, ok := f.(allocatedFile)
 	if !ok || t.Taken() >= size {
 		return nil
 	}

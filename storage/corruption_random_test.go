@@ -182,7 +182,7 @@ var fileDamages = []struct {
 		return "from " + other
 	}},
 	{"doubled", func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, name string) string {
-		number, ok := numbered(name, filepath.Ext(name))
+		number, ok := parseNumberedName(name, filepath.Ext(name))
 		if !ok {
 			return ""
 		}
@@ -211,13 +211,13 @@ var fileDamages = []struct {
 	{"older checkpoint", func(t *testing.T, g *ground, _ *rand.Rand, fs *MemFS, _ string) string {
 		what := ""
 		for _, old := range g.gone {
-			if strings.HasSuffix(old, checkSuffix) {
+			if strings.HasSuffix(old, checkpointSuffix) {
 				putBytes(t, fs, old, bytesOf(t, g.early, old))
 				what = old
 			}
 		}
 		for _, name := range g.names {
-			if what != "" && strings.HasSuffix(name, checkSuffix) {
+			if what != "" && strings.HasSuffix(name, checkpointSuffix) {
 				require.NoError(t, fs.Remove(filepath.Join("d", name)))
 			}
 		}

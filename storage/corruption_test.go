@@ -148,7 +148,7 @@ func TestDamage(t *testing.T) {
 			if closed {
 				fs := good.Crash(CrashKept, nil)
 				require.NoError(t, fs.Remove(filepath.Join("d", name)))
-				if !strings.HasSuffix(name, checkSuffix) { // without it, the first segment is asked for
+				if !strings.HasSuffix(name, checkpointSuffix) { // without it, the first segment is asked for
 					try(fs, "", "remove "+name)
 				}
 				for _, other := range names {

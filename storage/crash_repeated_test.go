@@ -20,7 +20,7 @@ func crashChain(seed int64, opens, full *int) error {
 	im := image{fs: &MemFS{}}
 	for range generations {
 		fs, a := im.fs, newApp()
-		a.insists = true
+		a.ignoresFull = true
 		fs.SetCapacity(0)
 		if rng.Intn(3) == 0 {
 			fs.SetCapacity(fs.Used() + 1 + int64(rng.Intn(6000)))

@@ -99,7 +99,7 @@ func atEveryCall(fs *MemFS, what string, rng *source, pick func() bool, view fun
 func (a *app) view() (ops []op, synced, reported int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Clone(a.ops), int(a.synced), int(a.reported)
+	return slices.Clone(a.ops), int(a.fsynced), int(a.reported)
 }
 
 // recoverImage recovers an image and goes on from there, and returns what is wrong.

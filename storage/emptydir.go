@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// litter lists what systems and tools put into directories by themselves, and the files that keep an empty directory in
+// ignoredNames lists what systems and tools put into directories by themselves, and the files that keep an empty directory in
 // a repository. A directory with nothing else in it counts as empty: Open makes a log in it, Restore restores to it,
 // and both leave these files alone. Everything else is taken for data. A * stands for any ending; upper and lower case
 // are the same.
-var litter = []string{
+var ignoredNames = []string{
 	// file systems and volumes
 	"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group", "System Volume Information",
 	".nfs*", ".fuse_hidden*", // files that were removed while they were open
@@ -26,9 +26,9 @@ var litter = []string{
 	"CACHEDIR.TAG", ".nobackup", ".stfolder", ".stignore", ".dropbox", ".dropbox.attr",
 }
 
-// isLitter reports whether a file or directory with that name does not count as data.
-func isLitter(name string) bool {
-	return slices.ContainsFunc(litter, func(l string) bool {
+// isIgnoredName reports whether a file or directory with that name does not count as data.
+func isIgnoredName(name string) bool {
+	return slices.ContainsFunc(ignoredNames, func(l string) bool {
 		if start, any := strings.CutSuffix(l, "*"); any {
 			return len(name) > len(start) && strings.EqualFold(name[:len(start)], start)
 		}

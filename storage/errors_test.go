@@ -17,20 +17,20 @@ import (
 
 func TestErrorsOfWindows(t *testing.T) {
 	for _, c := range []struct {
-		number             syscall.Errno
-		full, noDescriptor bool
+		number                   syscall.Errno
+		full, isOutOfDescriptors bool
 	}{
-		{number: 112, full: true},                   // ERROR_DISK_FULL
-		{number: 39, full: true},                    // ERROR_HANDLE_DISK_FULL
-		{number: 1295, full: true},                  // ERROR_DISK_QUOTA_EXCEEDED
-		{number: 4, full: true, noDescriptor: true}, // ERROR_TOO_MANY_OPEN_FILES
+		{number: 112, full: true},                         // ERROR_DISK_FULL
+		{number: 39, full: true},                          // ERROR_HANDLE_DISK_FULL
+		{number: 1295, full: true},                        // ERROR_DISK_QUOTA_EXCEEDED
+		{number: 4, full: true, isOutOfDescriptors: true}, // ERROR_TOO_MANY_OPEN_FILES
 		{number: 5},    // ERROR_ACCESS_DENIED
 		{number: 32},   // ERROR_SHARING_VIOLATION
 		{number: 1117}, // ERROR_IO_DEVICE
 	} {
 		err := fmt.Errorf("wrapped: %w", &os.PathError{Op: "write", Path: "x", Err: c.number})
 		require.Equal(t, c.full, isFullOn("windows", err), "%d", c.number)
-		require.Equal(t, c.noDescriptor, noDescriptorOn("windows", err), "%d", c.number)
+		require.Equal(t, c.isOutOfDescriptors, isOutOfDescriptorsOn("windows", err), "%d", c.number)
 		require.False(t, isFullOn("linux", err), "%d is another error there", c.number)
 	}
 }

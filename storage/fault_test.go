@@ -68,7 +68,7 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 		}
 	}
 	first := l.Stats().Sequence
-	const synced = 2 + commitAhead // one in the callback, one that the syncer cannot hand over
+	const synced = 2 + pipelineDepth // one in the callback, one that the syncer cannot hand over
 	for i := range uint64(synced) {
 		require.NoError(t, l.Append(1, true, raw("synced")))
 		until(&l.synced, first+i+1)
@@ -275,7 +275,7 @@ func TestReserveIsForTheCheckpoint(t *testing.T) {
 	fs, asked := &MemFS{}, 0
 	a := newApp()
 	rule := func(op, name string, _ int) error {
-		if op == "write" && strings.HasSuffix(name, checkSuffix+tempSuffix) && !a.log.reserve.Load() {
+		if op == "write" && strings.HasSuffix(name, checkpointSuffix+tempSuffix) && !a.log.reserve.Load() {
 			asked++
 			for range 1000 { // what it does beside a write gives no sign
 				a.log.wakePreparer()

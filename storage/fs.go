@@ -54,22 +54,22 @@ type File interface {
 	Sync() error
 }
 
-// aheadFile is an optional extension of File: it can be told what will be read soon.
-type aheadFile interface {
+// readAheadFile is an optional extension of File: it can be told what will be read soon.
+type readAheadFile interface {
 	// ReadAhead starts to load n bytes from off on into the system's cache, or as many as there are. It does not wait
 	// for them.
 	ReadAhead(off, n int64)
 }
 
-// backFile is an optional extension of File: it can be told what will be synced soon.
-type backFile interface {
+// writeBackFile is an optional extension of File: it can be told what will be synced soon.
+type writeBackFile interface {
 	// WriteBack starts to write n bytes from off on to the disk. It waits at most for room in the disk's queue, and makes
 	// nothing durable.
 	WriteBack(off, n int64) error
 }
 
-// takenFile is an optional extension of File: it can tell how much of the disk it has.
-type takenFile interface {
+// allocatedFile is an optional extension of File: it can tell how much of the disk it has.
+type allocatedFile interface {
 	// Taken returns the size of its blocks in bytes, as far as they are allocated.
 	Taken() int64
 }
@@ -80,14 +80,14 @@ func isFull(err error) bool { return isFullOn(runtime.GOOS, err) }
 
 func isFullOn(system string, err error) bool {
 	return errors.Is(err, ErrDiskFull) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
-		system == "windows" && isOneOf(err, windowsFull) || noDescriptorOn(system, err)
+		system == "windows" && isOneOf(err, windowsFull) || isOutOfDescriptorsOn(system, err)
 }
 
-// noDescriptor reports whether err means that no file descriptor was left. A sync never returns such an error. So if
+// isOutOfDescriptors reports whether err means that no file descriptor was left. A sync never returns such an error. So if
 // SyncDir does, nothing was synced or lost, and unlike a failed sync it can be retried.
-func noDescriptor(err error) bool { return noDescriptorOn(runtime.GOOS, err) }
+func isOutOfDescriptors(err error) bool { return isOutOfDescriptorsOn(runtime.GOOS, err) }
 
-func noDescriptorOn(system string, err error) bool {
+func isOutOfDescriptorsOn(system string, err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) ||
 		system == "windows" && isOneOf(err, windowsNoDescriptor)
 }
@@ -103,9 +103,9 @@ func isOneOf(err error, list []syscall.Errno) bool {
 	return ok && slices.Contains(list, number)
 }
 
-// cannot reports whether err means that this user or this file system cannot do something at all. It is for calls that
+// isRefused reports whether err means that this user or this file system cannot do something at all. It is for calls that
 // the log can do without.
-func cannot(err error) bool {
+func isRefused(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL)
 }
 
@@ -162,14 +162,14 @@ var OS FS = osFS{}
 type osFS struct{}
 
 func (osFS) Mkdir(dir string) error {
-	if r, err := following(dir); err != nil {
+	if r, err := openParentToInherit(dir); err != nil {
 		return err
 	} else if r != nil {
 		defer func() { _ = r.Close() }()
 		return r.mkdirTop(dir)
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return explain(err)
+		return explainPermission(err)
 	}
 	return restrict(func(mode fs.FileMode) error { return os.Chmod(dir, mode) }, 0o700)
 }
@@ -177,14 +177,14 @@ func (osFS) Mkdir(dir string) error {
 func (osFS) ReadDir(dir string) ([]string, error) {
 	f, err := os.Open(dir)
 	if err != nil {
-		return nil, explain(err)
+		return nil, explainPermission(err)
 	}
 	defer func() { _ = f.Close() }()
 	return f.Readdirnames(-1)
 }
 
-// private makes a file that was created, or found, accessible to this user only, whatever the umask.
-func private(f *os.File, err error) (*os.File, error) {
+// makePrivate makes a file that was created, or found, accessible to this user only, whatever the umask.
+func makePrivate(f *os.File, err error) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func private(f *os.File, err error) (*os.File, error) {
 // restrict sets the permissions of a file or directory. They stay as they are where this user cannot set them: on a
 // volume that a group shares the file may be another user's, and some file systems have no permissions.
 func restrict(chmod func(fs.FileMode) error, mode fs.FileMode) error {
-	if err := chmod(mode); !cannot(err) {
+	if err := chmod(mode); !isRefused(err) {
 		return err
 	}
 	return nil
@@ -212,17 +212,17 @@ func asFile(f *os.File, err error) (File, error) {
 }
 
 func (osFS) Create(name string) (File, error) {
-	if r, err := following(name); err != nil {
+	if r, err := openParentToInherit(name); err != nil {
 		return nil, err
 	} else if r != nil {
 		defer func() { _ = r.Close() }()
 		return r.Create(name)
 	}
-	return asFile(private(openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
+	return asFile(makePrivate(openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
 }
 
 func (osFS) Open(name string) (File, error) {
-	if r, err := following(name); err != nil {
+	if r, err := openParentToInherit(name); err != nil {
 		return nil, err
 	} else if r != nil {
 		defer func() { _ = r.Close() }()
@@ -251,13 +251,13 @@ func (osFS) Free(dir string) (int64, error) {
 func (osFS) Lock(name string) (io.Closer, error) { return lockWithDir(osFS{}, name) }
 
 func (osFS) lockAlone(name string) (io.Closer, error) {
-	if r, err := following(name); err != nil {
+	if r, err := openParentToInherit(name); err != nil {
 		return nil, err
 	} else if r != nil {
 		defer func() { _ = r.Close() }()
 		return r.lockAlone(name)
 	}
-	return locked(private(openFile(name, os.O_RDWR|os.O_CREATE)))
+	return locked(makePrivate(openFile(name, os.O_RDWR|os.O_CREATE)))
 }
 
 type osFile struct{ *os.File }
@@ -272,13 +272,13 @@ func (f osFile) Size() (int64, error) {
 
 func (f osFile) Sync() error { return datasync(f.File) }
 
-// ReadAhead implements aheadFile. An error does no harm: the file is read later.
+// ReadAhead implements readAheadFile. An error does no harm: the file is read later.
 func (f osFile) ReadAhead(off, n int64) { _ = readAhead(f.File, off, n) }
 
-// WriteBack implements backFile.
+// WriteBack implements writeBackFile.
 func (f osFile) WriteBack(off, n int64) error { return writeBack(f.File, off, n) }
 
-// Taken implements takenFile. After an error it returns 0.
+// Taken implements allocatedFile. After an error it returns 0.
 func (f osFile) Taken() int64 {
 	s, err := f.Stat()
 	if err != nil {

@@ -43,7 +43,7 @@ func lockFile(f *os.File, err error, shared bool) (io.Closer, error) {
 	return nil, err
 }
 
-const signed = "process %d on %s\n"
+const signatureFormat = "process %d on %s\n"
 
 // sign writes the id of this process into the lock file, for the error message of others that find it locked. A failure
 // does no harm. The file is written before it is truncated, so that it keeps its block on a full disk.
@@ -52,7 +52,7 @@ func sign(f *os.File) {
 	if err != nil {
 		return
 	}
-	text := fmt.Sprintf(signed, os.Getpid(), host)
+	text := fmt.Sprintf(signatureFormat, os.Getpid(), host)
 	if _, err := f.WriteAt([]byte(text), 0); err == nil {
 		_ = f.Truncate(int64(len(text)))
 	}
@@ -63,7 +63,7 @@ func sign(f *os.File) {
 func signature(f *os.File) string {
 	var process int
 	var host string
-	if _, err := fmt.Fscanf(io.NewSectionReader(f, 0, 1<<10), signed, &process, &host); err != nil {
+	if _, err := fmt.Fscanf(io.NewSectionReader(f, 0, 1<<10), signatureFormat, &process, &host); err != nil {
 		return ""
 	}
 	return fmt.Sprintf("; last opened for writing by process %d on %s", process, host)

@@ -50,9 +50,9 @@ func accessIn(dir fs.FileInfo) (a access, ok bool) {
 	return a, a.user != os.Geteuid() || a.shared != 0 || dir.Mode()&0o022 != 0
 }
 
-// give sets the owners and the mode of f, which was just created, as far as this user may, and makes that durable. private is the mode
+// apply sets the owners and the mode of f, which was just created, as far as this user may, and makes that durable. private is the mode
 // without the group's bits. The group gets access only if it is the directory's group.
-func (a access) give(f *os.File, private fs.FileMode) error {
+func (a access) apply(f *os.File, private fs.FileMode) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (a access) give(f *os.File, private fs.FileMode) error {
 		mode |= a.shared & fs.ModeSetgid
 	}
 	if had.group != a.group {
-		if err := f.Chown(-1, a.group); cannot(err) {
+		if err := f.Chown(-1, a.group); isRefused(err) {
 			mode = private
 		} else if err != nil {
 			return err
@@ -73,7 +73,7 @@ func (a access) give(f *os.File, private fs.FileMode) error {
 		return err
 	}
 	if had.user != a.user { // last, since a process may be allowed to give a file away but not to change it afterwards
-		if err := f.Chown(a.user, -1); err != nil && !cannot(err) {
+		if err := f.Chown(a.user, -1); err != nil && !isRefused(err) {
 			return err
 		}
 	}
@@ -100,8 +100,8 @@ func (r *osRoot) access() (a access, ok bool, _ error) {
 	return a, ok, nil
 }
 
-// unfinished calls create with a temporary name in the directory of name, and returns that name.
-func unfinished(name string, create func(temp string) error) (string, error) {
+// createUnderTempName calls create with a temporary name in the directory of name, and returns that name.
+func createUnderTempName(name string, create func(temp string) error) (string, error) {
 	for {
 		temp := filepath.Join(filepath.Dir(name), fmt.Sprintf("%s%d-%d", unfinishedPrefix, os.Getpid(), unfinishedCount.Add(1)))
 		if err := create(temp); !errors.Is(err, fs.ErrExist) {
@@ -113,14 +113,14 @@ func unfinished(name string, create func(temp string) error) (string, error) {
 // createAs creates an empty file with access a, and calls place to give it the name path.
 func (r *osRoot) createAs(a access, path string, place func(temp, name string) error) error {
 	var f *os.File
-	temp, err := unfinished(r.name(path), func(temp string) (err error) {
+	temp, err := createUnderTempName(r.name(path), func(temp string) (err error) {
 		f, err = r.root.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 		return err
 	})
 	if err != nil {
-		return explain(pathError(err, path))
+		return explainPermission(pathError(err, path))
 	}
-	err = cmp.Or(a.give(f, 0o600), f.Close())
+	err = cmp.Or(a.apply(f, 0o600), f.Close())
 	if err == nil {
 		err = place(temp, r.name(path))
 	}
@@ -144,7 +144,7 @@ func (r *osRoot) createLock(a access, path string) error {
 		} else if err != nil {
 			return err
 		}
-		return cmp.Or(a.give(f, 0o600), f.Close())
+		return cmp.Or(a.apply(f, 0o600), f.Close())
 	})
 }
 
@@ -154,11 +154,11 @@ func (r *osRoot) mkdirAs(a access, path string) error {
 	if _, err := r.root.Lstat(name); err == nil {
 		return &fs.PathError{Op: "mkdir", Path: path, Err: syscall.EEXIST}
 	}
-	temp, err := unfinished(name, func(temp string) error { return r.root.Mkdir(temp, 0o700) })
+	temp, err := createUnderTempName(name, func(temp string) error { return r.root.Mkdir(temp, 0o700) })
 	if err != nil {
-		return explain(pathError(err, path))
+		return explainPermission(pathError(err, path))
 	}
-	err = r.giveDir(a, temp)
+	err = r.applyToDir(a, temp)
 	if err == nil {
 		err = r.root.Rename(temp, name) // fs.ErrExist if another process was faster
 	}
@@ -171,9 +171,9 @@ func (r *osRoot) mkdirAs(a access, path string) error {
 	return pathError(err, path)
 }
 
-// giveDir is give for a directory that was just created. Mkdir returns no descriptor, so it checks that the name still leads to an empty
+// applyToDir is give for a directory that was just created. Mkdir returns no descriptor, so it checks that the name still leads to an empty
 // directory, and not through a link.
-func (r *osRoot) giveDir(a access, name string) error {
+func (r *osRoot) applyToDir(a access, name string) error {
 	f, err := r.root.Open(name)
 	if errors.Is(err, fs.ErrPermission) && r.root.Chmod(name, 0o700) == nil { // the umask took the owner's own bits
 		f, err = r.root.Open(name)
@@ -182,14 +182,14 @@ func (r *osRoot) giveDir(a access, name string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	info, err := r.stillNamed(f, name)
+	info, err := r.statIfStillNamed(f, name)
 	if err != nil {
 		return err
 	}
 	if names, _ := f.Readdirnames(1); !info.IsDir() || len(names) > 0 {
 		return &fs.PathError{Op: "mkdir", Path: name, Err: errReplaced}
 	}
-	return a.give(f, 0o700)
+	return a.apply(f, 0o700)
 }
 
 var (
@@ -198,8 +198,8 @@ var (
 		"to it; run as the owner of the directory, or replace the file with a copy", fs.ErrPermission)
 )
 
-// stillNamed describes f, if name leads to it directly.
-func (r *osRoot) stillNamed(f *os.File, name string) (fs.FileInfo, error) {
+// statIfStillNamed describes f, if name leads to it directly.
+func (r *osRoot) statIfStillNamed(f *os.File, name string) (fs.FileInfo, error) {
 	opened, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (r *osRoot) openToWrite(path string) (*os.File, error) {
 	if err != nil || os.Geteuid() != 0 {
 		return f, err
 	}
-	info, err := r.stillNamed(f, r.name(path))
+	info, err := r.statIfStillNamed(f, r.name(path))
 	if err == nil && linksOf(info) > 1 {
 		var dir fs.FileInfo
 		dir, err = r.self.Stat()
@@ -235,8 +235,8 @@ func (r *osRoot) openToWrite(path string) (*os.File, error) {
 	return f, nil
 }
 
-// following opens the directory that contains name, if accessIn says that it matters. Otherwise it returns nil, and name is used as a path.
-func following(name string) (*osRoot, error) {
+// openParentToInherit opens the directory that contains name, if accessIn says that it matters. Otherwise it returns nil, and name is used as a path.
+func openParentToInherit(name string) (*osRoot, error) {
 	dir := filepath.Dir(filepath.Clean(name))
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		if _, ok := accessIn(info); ok {
@@ -266,8 +266,8 @@ func isMember(group int) bool {
 	return os.Getegid() == group || slices.Contains(groups, group)
 }
 
-// explain adds the cause and the remedy to the error for a file or directory that this user may not open or create.
-func explain(err error) error {
+// explainPermission adds the cause and the remedy to the error for a file or directory that this user may not open or create.
+func explainPermission(err error) error {
 	p, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !errors.Is(p.Err, syscall.EACCES) {
 		return err

@@ -65,14 +65,14 @@ func (osFS) OpenRoot(dir string) (Root, error) {
 }
 
 func openRoot(dir string) (*osRoot, error) {
-	root, err := os.OpenRoot(lastingPath(dir))
+	root, err := os.OpenRoot(stablePath(dir))
 	if err != nil {
-		return nil, explain(pathError(err, dir))
+		return nil, explainPermission(pathError(err, dir))
 	}
 	self, err := root.Open(".")
 	if err != nil {
 		_ = root.Close()
-		return nil, explain(pathError(err, dir))
+		return nil, explainPermission(pathError(err, dir))
 	}
 	return &osRoot{dir: dir, root: root, self: self}, nil
 }
@@ -104,7 +104,7 @@ func (r *osRoot) openFile(path string, flag int) (*os.File, error) {
 	}
 	f, err := r.root.OpenFile(name, flag, 0o600)
 	if err != nil {
-		return nil, explain(pathError(err, path))
+		return nil, explainPermission(pathError(err, path))
 	}
 	return f, nil
 }
@@ -117,7 +117,7 @@ func (r *osRoot) Mkdir(dir string) error {
 		return r.mkdirAs(a, dir)
 	}
 	if err := r.root.Mkdir(r.name(dir), 0o700); err != nil {
-		return explain(pathError(err, dir))
+		return explainPermission(pathError(err, dir))
 	}
 	return pathError(restrict(func(mode fs.FileMode) error { return r.root.Chmod(r.name(dir), mode) }, 0o700), dir)
 }
@@ -137,7 +137,7 @@ func (r *osRoot) Create(name string) (File, error) {
 	case err != nil:
 		return nil, err
 	case !follows:
-		return asFile(private(r.openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
+		return asFile(makePrivate(r.openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
 	}
 	if err := r.createAs(a, name, r.root.Rename); err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (r *osRoot) lockAlone(name string) (io.Closer, error) {
 	case err != nil:
 		return nil, err
 	case !follows:
-		return locked(private(r.openFile(name, os.O_RDWR|os.O_CREATE)))
+		return locked(makePrivate(r.openFile(name, os.O_RDWR|os.O_CREATE)))
 	}
 	if err := r.createLock(a, name); err != nil {
 		return nil, err

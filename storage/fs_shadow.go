@@ -65,12 +65,12 @@ const shadowPage = 64 << 10
 type shadowFile struct {
 	name string // on disk
 
-	mu     sync.RWMutex // guards below
-	opened int          // number of open handles
-	disk   *os.File     // the file on disk while it is open; nil if it does not exist there
-	lower  int64        // how many bytes of the file on disk are valid; the rest was truncated
-	size   int64
-	pages  map[int64][]byte // by offset, each of shadowPage bytes
+	mu        sync.RWMutex // guards below
+	opened    int          // number of open handles
+	disk      *os.File     // the file on disk while it is open; nil if it does not exist there
+	diskBytes int64        // how many bytes of the file on disk are valid; the rest was truncated
+	size      int64
+	pages     map[int64][]byte // by offset, each of shadowPage bytes
 }
 
 func (s *shadowFS) Mkdir(dir string) error {
@@ -121,7 +121,7 @@ func (s *shadowFS) Open(name string) (File, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.opened == 0 && f.lower > 0 {
+	if f.opened == 0 && f.diskBytes > 0 {
 		f.disk, err = s.disk.openRead(f.name)
 		if err != nil {
 			return nil, err
@@ -143,7 +143,7 @@ func (s *shadowFS) findLocked(name string) (*shadowFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &shadowFile{name: name, lower: info.Size(), size: info.Size(), pages: make(map[int64][]byte)}
+	f := &shadowFile{name: name, diskBytes: info.Size(), size: info.Size(), pages: make(map[int64][]byte)}
 	s.files.known[path] = f
 	return f, nil
 }
@@ -233,12 +233,12 @@ func (f *shadowFile) readPage(b []byte, off int64) (int, error) {
 	if p := f.pages[off-in]; p != nil {
 		return copy(b, p[in:]), nil
 	}
-	return len(b), f.readLower(b, off)
+	return len(b), f.readDisk(b, off)
 }
 
-// readLower fills b from the file on disk, and with zeros behind its valid part.
-func (f *shadowFile) readLower(b []byte, off int64) error {
-	there := max(0, min(int64(len(b)), f.lower-off))
+// readDisk fills b from the file on disk, and with zeros behind its valid part.
+func (f *shadowFile) readDisk(b []byte, off int64) error {
+	there := max(0, min(int64(len(b)), f.diskBytes-off))
 	clear(b[there:])
 	if there == 0 {
 		return nil
@@ -272,7 +272,7 @@ func (f *shadowFile) pageLocked(off int64) ([]byte, error) {
 	p := f.pages[off]
 	if p == nil {
 		p = make([]byte, shadowPage)
-		if err := f.readLower(p, off); err != nil {
+		if err := f.readDisk(p, off); err != nil {
 			return nil, err
 		}
 		f.pages[off] = p
@@ -291,7 +291,7 @@ func (f *shadowFile) Truncate(size int64) error {
 			clear(p[size-off:])
 		}
 	}
-	f.lower = min(f.lower, size)
+	f.diskBytes = min(f.diskBytes, size)
 	f.size = size
 	return nil
 }

@@ -15,11 +15,11 @@ import (
 // openFile opens a file. It follows no symbolic link.
 func openFile(name string, flag int) (*os.File, error) {
 	f, err := os.OpenFile(name, flag|syscall.O_NOFOLLOW|syscall.O_CLOEXEC, 0o600)
-	return f, explain(err)
+	return f, explainPermission(err)
 }
 
-// lastingPath returns a path that leads to dir as long as dir is held open. Here none is needed.
-func lastingPath(dir string) string { return dir }
+// stablePath returns a path that leads to dir as long as dir is held open. Here none is needed.
+func stablePath(dir string) string { return dir }
 
 // descriptorLimit returns how many files the process may have open.
 func descriptorLimit() uint64 {

@@ -43,9 +43,9 @@ func openFile(name string, flag int) (*os.File, error) {
 	return f, nil
 }
 
-// lastingPath returns a path that leads to dir as long as dir is held open. Until then nobody can rename dir or what is
+// stablePath returns a path that leads to dir as long as dir is held open. Until then nobody can rename dir or what is
 // above it, so the full path does.
-func lastingPath(dir string) string {
+func stablePath(dir string) string {
 	if full, err := filepath.Abs(dir); err == nil {
 		return full
 	}
@@ -90,9 +90,9 @@ func diskSpace(dir string) (free, total int64, _ error) {
 // freeBytesOf returns the free bytes of diskSpace for a directory that openRoot opened.
 func freeBytesOf(dir *os.File) (int64, error) { return osFS{}.Free(dir.Name()) }
 
-// behindAll is the upper half of the offset of the locked byte. No file is that long, so the lock does not keep others
+// lockOffsetHigh is the upper half of the offset of the locked byte. No file is that long, so the lock does not keep others
 // from reading the file.
-const behindAll = 1 << 30
+const lockOffsetHigh = 1 << 30
 
 func tryLock(f *os.File, shared bool) error {
 	const failImmediately, exclusive = 1, 2
@@ -100,7 +100,7 @@ func tryLock(f *os.File, shared bool) error {
 	if shared {
 		how = failImmediately
 	}
-	at := &syscall.Overlapped{OffsetHigh: behindAll}
+	at := &syscall.Overlapped{OffsetHigh: lockOffsetHigh}
 	if ok, _, err := lockFileEx.Call(f.Fd(), how, 0, 1, 0, uintptr(unsafe.Pointer(at))); ok == 0 {
 		return err
 	}
@@ -124,7 +124,7 @@ type fileState struct{}
 func stateOf(*os.File) fileState { return fileState{} }
 
 func unlock(f *os.File) {
-	at := &syscall.Overlapped{OffsetHigh: behindAll}
+	at := &syscall.Overlapped{OffsetHigh: lockOffsetHigh}
 	_, _, _ = unlockFileEx.Call(f.Fd(), 0, 1, 0, uintptr(unsafe.Pointer(at)))
 }
 

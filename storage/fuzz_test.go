@@ -53,8 +53,8 @@ func FuzzCheckpointSealed(f *testing.F) {
 	seedFile(f, name)
 	full := &bytes.Buffer{} // with a table
 	l := &Log{}
-	views := []rollView{{segment: 1, offsets: []uint32{64, 128}, sizes: []uint8{6, 8}, where: []Position{at(1, 64), at(1, 64)}}}
-	m := Mark{base: base{segment: 1, offset: headerBytes, next: 2}, live: []uint32{1}, rolls: views}
+	views := []refTableView{{segment: 1, offsets: []uint32{64, 128}, sizes: []uint8{6, 8}, locations: []Position{at(1, 64), at(1, 64)}}}
+	m := Mark{start: replayStart{segment: 1, offset: headerBytes, next: 2}, live: []uint32{1}, tables: views}
 	if err := l.writeCheckpoint(&sequentialFile{w: full}, m, bytes.NewReader([]byte("state"))); err != nil {
 		f.Fatal(err)
 	}
@@ -63,10 +63,10 @@ func FuzzCheckpointSealed(f *testing.F) {
 }
 
 func FuzzTable(f *testing.F) {
-	for _, views := range [][]rollView{
+	for _, views := range [][]refTableView{
 		nil,
 		{{segment: 3, offsets: []uint32{64, 72}, sizes: []uint8{1, 9}}, {segment: 9}},
-		{{segment: 1, offsets: []uint32{64, 4096}, sizes: []uint8{1, 9}, where: []Position{at(1, 64), at(7, 8)}}},
+		{{segment: 1, offsets: []uint32{64, 4096}, sizes: []uint8{1, 9}, locations: []Position{at(1, 64), at(7, 8)}}},
 	} {
 		var b bytes.Buffer
 		if err := writeTable(&b, views); err != nil {
@@ -75,25 +75,25 @@ func FuzzTable(f *testing.F) {
 		f.Add(b.Bytes())
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		rolls := map[uint32]*roll{}
+		rolls := map[uint32]*refTable{}
 		if err := readTable(bufio.NewReader(bytes.NewReader(in)), rolls); err != nil {
 			return
 		}
 		// Written again it reads back the same: nothing was misread without an error.
-		l := &Log{rolls: rolls, reported: reported{end: at(1, 0)}}
+		l := &Log{rolls: rolls, reported: commitPoint{end: at(1, 0)}}
 		for _, r := range rolls {
 			r.live = len(r.refs) // else they would be left out
 		}
 		views := l.viewRollsLocked()
 		var out bytes.Buffer
 		require.NoError(t, writeTable(&out, views))
-		again := map[uint32]*roll{}
+		again := map[uint32]*refTable{}
 		require.NoError(t, readTable(bufio.NewReader(&out), again))
 		for _, v := range views {
 			r := again[v.segment]
 			require.Equal(t, v.offsets, r.offsets)
 			require.Equal(t, v.sizes, r.sizes)
-			require.Equal(t, v.where, r.where)
+			require.Equal(t, v.locations, r.locations)
 			for i := 1; i < len(r.offsets); i++ {
 				require.Less(t, r.offsets[i-1], r.offsets[i])
 			}
@@ -186,8 +186,8 @@ func FuzzRestore(f *testing.F) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"d"}, around)
 		for _, name := range dataFiles(t, fs) {
-			_, segment := numbered(name, segmentSuffix)
-			_, check := numbered(name, checkSuffix)
+			_, segment := parseNumberedName(name, segmentSuffix)
+			_, check := parseNumberedName(name, checkpointSuffix)
 			require.True(t, segment || check || name == formatName, "%q was restored", name)
 		}
 		require.NoError(t, openAnyway(fs))

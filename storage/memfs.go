@@ -41,14 +41,14 @@ func (m *MemFS) Used() int64 { return m.used.Load() }
 
 // memDir is one directory. Crash uses durable and pending.
 type memDir struct {
-	names   map[string]*memNode
-	durable map[string]*memNode
-	pending []nameOp // since SyncDir
-	named   bool     // its own name is durable
+	names       map[string]*memNode
+	durable     map[string]*memNode
+	pending     []nameOp // since SyncDir
+	nameDurable bool     // its own name is durable
 }
 
 func newMemDir(named bool) *memDir {
-	return &memDir{names: map[string]*memNode{}, durable: map[string]*memNode{}, named: named}
+	return &memDir{names: map[string]*memNode{}, durable: map[string]*memNode{}, nameDurable: named}
 }
 
 // nameOp is one change of a directory: it makes name refer to node, and removes old unless that is empty. If node is
@@ -336,7 +336,7 @@ func (m *MemFS) SyncDir(dir string) error {
 	}
 	d.pending = nil
 	for _, below := range m.belowLocked(filepath.Clean(dir)) {
-		m.dirs[below].named = true
+		m.dirs[below].nameDurable = true
 	}
 	return nil
 }
@@ -540,7 +540,7 @@ func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 		if above := filepath.Dir(dir); above != dir && out.dirs[above] == nil { // the parent directory is lost
 			continue
 		}
-		if !d.named && (mode == CrashLost || mode == CrashRandom && choose(2) == 0) {
+		if !d.nameDurable && (mode == CrashLost || mode == CrashRandom && choose(2) == 0) {
 			continue
 		}
 		names := maps.Clone(d.durable)
@@ -581,7 +581,7 @@ func (d *memDir) clone(clones map[*memNode]*memNode) *memDir {
 		}
 		return clones[n]
 	}
-	e := newMemDir(d.named)
+	e := newMemDir(d.nameDurable)
 	for name, n := range d.names {
 		e.names[name] = node(n)
 	}

@@ -26,10 +26,10 @@ import (
 // Numbers are uvarints. The table contains all records that had references, and may contain some that had none.
 
 // writeTable writes the table of views, which are in the order of their segments.
-func writeTable(w io.Writer, views []rollView) error {
+func writeTable(w io.Writer, views []refTableView) error {
 	buf := binary.AppendUvarint(make([]byte, 0, maxBlock+64), uint64(len(views)))
 	last := uint32(0)
-	var unpacked rollView
+	var unpacked refTableView
 	for i := range views {
 		v := &views[i]
 		if v.packed != nil {
@@ -40,14 +40,14 @@ func writeTable(w io.Writer, views []rollView) error {
 		buf = binary.AppendUvarint(buf, uint64(v.segment-last))
 		last = v.segment
 		buf = binary.AppendUvarint(buf, uint64(len(v.offsets)))
-		buf = wire.AppendBool(buf, v.where != nil)
+		buf = wire.AppendBool(buf, v.locations != nil)
 		before := uint32(0)
 		for j, offset := range v.offsets {
 			buf = binary.AppendUvarint(buf, uint64(offset-before)/chunkAlign)
 			before = offset
 			buf = append(buf, v.sizes[j])
-			if v.where != nil {
-				place := v.where[j]
+			if v.locations != nil {
+				place := v.locations[j]
 				if place == at(v.segment, offset) {
 					place = 0
 				}
@@ -67,7 +67,7 @@ func writeTable(w io.Writer, views []rollView) error {
 
 // readTable reads what writeTable wrote, as rolls without references. It allocates memory for what it has read, not for
 // what a count claims.
-func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
+func readTable(r *bufio.Reader, rolls map[uint32]*refTable) error {
 	var failed error
 	fail := func(err error) { failed = cmp.Or(failed, err) }
 	number := func(most uint64) uint64 {
@@ -76,7 +76,7 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 		}
 		n, err := binary.ReadUvarint(r)
 		if err != nil || n > most {
-			fail(cmpErr(err, errTable))
+			fail(errUnlessEOF(err, errTable))
 			return 0
 		}
 		return n
@@ -89,19 +89,19 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 		if step == 0 || segment > math.MaxUint32 {
 			fail(errTable)
 		}
-		roll, offset := &roll{}, uint64(0)
+		roll, offset := &refTable{}, uint64(0)
 		for range count {
 			step := number(math.MaxUint32/chunkAlign) * chunkAlign
 			offset += step
 			size, err := r.ReadByte()
 			if err != nil || step == 0 || offset > math.MaxUint32 {
-				fail(cmpErr(err, errTable))
+				fail(errUnlessEOF(err, errTable))
 				return failed
 			}
 			roll.offsets = append(roll.offsets, uint32(offset))
 			roll.sizes = append(roll.sizes, size)
 			if moved {
-				roll.where = append(roll.where, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
+				roll.locations = append(roll.locations, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
 			}
 		}
 		if failed != nil {
@@ -110,7 +110,7 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 		roll.refs = make([]uint8, count)
 		roll.offsets = slices.Clip(roll.offsets)
 		roll.sizes = slices.Clip(roll.sizes)
-		roll.where = slices.Clip(roll.where)
+		roll.locations = slices.Clip(roll.locations)
 		rolls[uint32(segment)] = roll
 	}
 	return failed

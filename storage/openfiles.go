@@ -20,21 +20,21 @@ import (
 // A file is closed for good before it is renamed or removed. So a late reader gets an error and looks the record up again, and no
 // segmentFile ever opens a name that has come to mean another file.
 const (
-	leastOpenSegments = 8
-	mostOpenSegments  = 128
-	descriptorShare   = 8 // by default a log uses at most an eighth of the process's descriptors for segments
+	minOpenSegments = 8
+	maxOpenSegments = 128
+	descriptorShare = 8 // by default a log uses at most an eighth of the process's descriptors for segments
 
-	// pinnedAhead limits the optional pins. The writer and the preparer may add one each, which leaves two files for readers.
-	pinnedAhead = 4
-	// readersShare is how many idle files are not closed to create a file. Draining the backlog comes before adding to it.
-	readersShare = 2
+	// maxPinnedSpares limits the optional pins. The writer and the preparer may add one each, which leaves two files for readers.
+	maxPinnedSpares = 4
+	// filesKeptForReaders is how many idle files are not closed to create a file. Draining the backlog comes before adding to it.
+	filesKeptForReaders = 2
 	// openTries limits the attempts to open a file without a free descriptor. The program may take the one that was just freed.
 	openTries = 3
 )
 
 // openSegmentsFor returns the default of Options.OpenSegments in a process that may have limit descriptors.
 func openSegmentsFor(limit uint64) int {
-	return int(min(max(limit/descriptorShare, leastOpenSegments), mostOpenSegments))
+	return int(min(max(limit/descriptorShare, minOpenSegments), maxOpenSegments))
 }
 
 // openFiles holds the open segment files of a log.
@@ -76,7 +76,9 @@ func (e *openError) Error() string { return e.cause.Error() }
 func (e *openError) Unwrap() error { return e.cause }
 
 // Is makes the error match ErrNoDescriptor if that is the cause.
-func (e *openError) Is(target error) bool { return target == ErrNoDescriptor && noDescriptor(e.cause) }
+func (e *openError) Is(target error) bool {
+	return target == ErrNoDescriptor && isOutOfDescriptors(e.cause)
+}
 
 func isOpenError(err error) bool {
 	_, is := errors.AsType[*openError](err)
@@ -167,12 +169,12 @@ func (t *openFiles) retry(leave int, open func() error) error {
 	t.opening.RLock()
 	err := open()
 	t.opening.RUnlock()
-	if !noDescriptor(err) {
+	if !isOutOfDescriptors(err) {
 		return err
 	}
 	t.opening.Lock()
 	defer t.opening.Unlock()
-	for try := 1; try < openTries && noDescriptor(err); try++ {
+	for try := 1; try < openTries && isOutOfDescriptors(err); try++ {
 		t.mu.Lock()
 		had := len(t.list)
 		for len(t.list) >= had && t.evictOrWaitLocked(leave) {
@@ -245,7 +247,7 @@ func (f *segmentFile) setPinnedLocked(pinned bool) {
 
 // create creates the file and pins it.
 func (f *segmentFile) create() error {
-	if err := f.open(f.fs.Create, readersShare); err != nil {
+	if err := f.open(f.fs.Create, filesKeptForReaders); err != nil {
 		return err
 	}
 	defer f.done()
@@ -270,13 +272,13 @@ func (f *segmentFile) unpin() {
 	f.setPinnedLocked(false)
 }
 
-// pinSpare pins the file of a spare segment, or unpins it if pinnedAhead others are pinned.
+// pinSpare pins the file of a spare segment, or unpins it if maxPinnedSpares others are pinned.
 func (f *segmentFile) pinSpare() error {
 	f.all.mu.Lock()
-	if f.all.pinned > pinnedAhead {
+	if f.all.pinned > maxPinnedSpares {
 		f.setPinnedLocked(false)
 	}
-	room := f.all.pinned < pinnedAhead
+	room := f.all.pinned < maxPinnedSpares
 	f.all.mu.Unlock()
 	if !room {
 		return nil
@@ -362,20 +364,20 @@ func (f *segmentFile) Allocate(size int64) error {
 	return f.call(func(file File) error { return file.Allocate(size) })
 }
 
-// ReadAhead implements aheadFile.
+// ReadAhead implements readAheadFile.
 func (f *segmentFile) ReadAhead(off, n int64) {
 	_ = f.call(func(file File) error { // the read that follows reports the error
-		if ahead, ok := file.(aheadFile); ok {
+		if ahead, ok := file.(readAheadFile); ok {
 			ahead.ReadAhead(off, n)
 		}
 		return nil
 	})
 }
 
-// WriteBack implements backFile.
+// WriteBack implements writeBackFile.
 func (f *segmentFile) WriteBack(off, n int64) error {
 	return f.call(func(file File) error {
-		if back, ok := file.(backFile); ok {
+		if back, ok := file.(writeBackFile); ok {
 			return back.WriteBack(off, n)
 		}
 		return nil

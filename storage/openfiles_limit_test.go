@@ -100,7 +100,7 @@ func (f *limitedFile) Close() error {
 
 func fewFiles(files FS) Options {
 	o := crashOptions(files)
-	o.OpenSegments = leastOpenSegments
+	o.OpenSegments = minOpenSegments
 	o.AheadBytes = -1
 	return o
 }
@@ -151,7 +151,7 @@ func readers(t *testing.T, a *app) (stop func()) {
 	}
 	var stopped atomic.Bool
 	var all sync.WaitGroup
-	for reader := range int64(2 * leastOpenSegments) {
+	for reader := range int64(2 * minOpenSegments) {
 		all.Go(func() {
 			rng := rand.New(rand.NewSource(patience.Seed() + reader))
 			for n := 0; n < 200 || !stopped.Load() && n < 2000; n++ {
@@ -193,14 +193,14 @@ func TestOpenSegmentsAreBounded(t *testing.T) {
 		pinned.Unpin()
 		require.NoError(t, a.log.Close())
 
-		require.LessOrEqual(t, files.most, leastOpenSegments)
+		require.LessOrEqual(t, files.most, minOpenSegments)
 		l, err := Salvage("d", o, &Salvaging{Found: func(d Damage) { t.Errorf("found %+v", d) }})
 		require.NoError(t, err)
 		records := 0
 		require.NoError(t, l.Replay(func(batch []Committed) error { records += len(batch); return nil }))
 		require.Len(t, ops, records)
 		require.NoError(t, l.Close())
-		require.LessOrEqual(t, files.most, leastOpenSegments)
+		require.LessOrEqual(t, files.most, minOpenSegments)
 
 		a = newApp()
 		require.NoError(t, a.open("d", o, ops))
@@ -211,7 +211,7 @@ func TestOpenSegmentsAreBounded(t *testing.T) {
 		require.Positive(t, a.log.Stats().Moved)
 		require.NoError(t, a.log.Close())
 
-		require.LessOrEqual(t, files.most, leastOpenSegments)
+		require.LessOrEqual(t, files.most, minOpenSegments)
 		require.Zero(t, files.open)
 		require.Empty(t, files.unsynced)
 		require.Empty(t, files.FS.(*holding).refused)
@@ -245,7 +245,7 @@ func TestWrittenSegmentStaysOpenUntilSync(t *testing.T) {
 func TestBacklogDrainsWithoutFreeDescriptors(t *testing.T) {
 	files := &limitedFS{FS: &MemFS{}}
 	o := fewFiles(files)
-	o.OpenSegments = mostOpenSegments
+	o.OpenSegments = maxOpenSegments
 	a := backlog(t, o)
 	require.NoError(t, a.log.Close())
 	files.limit = 8

@@ -111,7 +111,7 @@ func TestOpenFilesKeepTheirNames(t *testing.T) {
 	names, err := fs.ReadDir("d")
 	require.NoError(t, err)
 	for _, name := range names {
-		if strings.HasSuffix(name, checkSuffix) {
+		if strings.HasSuffix(name, checkpointSuffix) {
 			require.NoError(t, fs.Remove(filepath.Join("d", name)))
 		}
 	}

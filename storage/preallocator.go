@@ -23,8 +23,8 @@ import (
 // records where writing over prepared blocks takes new ones (copyonwrite.go).
 const reserveBytes = 4 << 20
 
-// leastLastResort is the smallest segment in which Open continues on a full disk.
-const leastLastResort = 64 << 10
+// minLastResortBytes is the smallest segment in which Open continues on a full disk.
+const minLastResortBytes = 64 << 10
 
 func (l *Log) reserveSize() int64 { return int64(min(l.opts.SegmentBytes, reserveBytes)) }
 
@@ -67,9 +67,9 @@ func (l *Log) prepare() {
 	}
 }
 
-// keepFree is how many unused files are kept for reuse besides the spares. If Options.Spare is larger, that many are
+// keptFreeFiles is how many unused files are kept for reuse besides the spares. If Options.Spare is larger, that many are
 // kept. An idle log keeps none, unless Options.Spare is above the minimum.
-const keepFree = 3
+const keptFreeFiles = 3
 
 // prepareOne prepares one segment if one is missing. It reports whether it should be called again.
 func (l *Log) prepareOne() bool {
@@ -100,8 +100,8 @@ func (l *Log) prepareOne() bool {
 	if len(l.spares) >= want {
 		// Checkpoints free several segments at once, and the log needs them one by one. So some files are kept. Otherwise
 		// the preparer would keep removing files and filling new ones with zeros.
-		keep := min(len(l.free), max(keepFree, l.opts.Spare))
-		if l.scarceLocked() || l.opts.Spare <= leastSpare && !l.busy.Load() {
+		keep := min(len(l.free), max(keptFreeFiles, l.opts.Spare))
+		if l.scarceLocked() || l.opts.Spare <= minSpares && !l.busy.Load() {
 			keep = 0
 		}
 		surplus := append(slices.Clone(l.free[keep:]), l.surplusLocked()...)
@@ -200,15 +200,15 @@ func (l *Log) shareSpare() {
 	l.replaceReserve(won)
 }
 
-// leastHalved is the size from which on a segment is halved. Both halves must be of use.
-const leastHalved = 2 << 10
+// minHalvedBytes is the size from which on a segment is halved. Both halves must be of use.
+const minHalvedBytes = 2 << 10
 
 // halve takes up to half of s, in which nothing was written yet, for a reserve, and returns how many bytes that is. It is for a disk that
 // has no space for both. Acks could take a whole segment, and then no checkpoint could give back what they have freed: the log would stay
 // full although it is empty.
 func (l *Log) halve(s *segment) int64 {
 	part := min(l.reserveSize(), s.size/2) &^ (chunkAlign - 1)
-	if s.size < leastHalved || s.file.Truncate(s.size-part) != nil {
+	if s.size < minHalvedBytes || s.file.Truncate(s.size-part) != nil {
 		return 0
 	}
 	s.size -= part
@@ -309,22 +309,22 @@ func (l *Log) bulk() bool {
 	return n > 0 && bytes/n >= bulkBytes
 }
 
-// restShare: up to an eighth of a segment may stay unused at its end.
-const restShare = 8
+// unusedEndShare: up to an eighth of a segment may stay unused at its end.
+const unusedEndShare = 8
 
 // shorten gives back the unused end of s, behind its end record, which is durable. It does so if that end is large,
 // which it is when the next record was too large for it. Compaction could not win this space: copied elsewhere, the
 // large record would leave as much unused there. An error only costs space.
 func (l *Log) shorten(s *segment, end int64) {
 	rest := s.size - end
-	if rest <= int64(l.opts.SegmentBytes)/restShare {
+	if rest <= int64(l.opts.SegmentBytes)/unusedEndShare {
 		return
 	}
 	if err := s.file.Truncate(end); err != nil {
 		l.opts.Logger.Warn("cannot truncate a segment", "file", l.segmentName(s.number), "err", err)
 		return
 	}
-	s.cut.Store(rest)
+	s.truncated.Store(rest)
 }
 
 // hurry reports whether the next spare is needed now, or the log is closing.
@@ -402,7 +402,7 @@ func (l *Log) useReserve() bool {
 
 // writeFile creates a file, fills it by fn and syncs it. After an error the file may still exist.
 func (l *Log) writeFile(name string, fn func(File) error) error {
-	f, err := l.files.openOther(l.fs.Create, name, readersShare)
+	f, err := l.files.openOther(l.fs.Create, name, filesKeptForReaders)
 	if err != nil {
 		return err
 	}
@@ -475,8 +475,8 @@ func (l *Log) Reclaimable() int {
 	return u.free
 }
 
-// weighEvery: weigh looks again after a quarter of a segment was written or has lost its references.
-const weighEvery = 4
+// checksPerSegment: weigh looks again after a quarter of a segment was written or has lost its references.
+const checksPerSegment = 4
 
 // weigh checks whether a checkpoint would free enough to be worth one, and whether there is something to compact. The
 // committer calls it after each batch. bytes is the size of the batch. again means that whole segments have changed,
@@ -488,7 +488,7 @@ func (l *Log) weigh(bytes int, again, idle bool) {
 	l.rollMu.Lock()
 	l.churn += int64(bytes)
 	churn := l.churn
-	enough := churn >= int64(l.opts.SegmentBytes)/weighEvery
+	enough := churn >= int64(l.opts.SegmentBytes)/checksPerSegment
 	again = again || l.emptied
 	if again || enough {
 		l.churn = 0
@@ -563,7 +563,7 @@ func (l *Log) freeSegments(m Mark) {
 		l.recent[i].Store(nil)
 	}
 	for n, s := range l.segments {
-		if n < m.base.segment && !slices.Contains(m.live, n) && s.pins == 0 {
+		if n < m.start.segment && !slices.Contains(m.live, n) && s.pins == 0 {
 			delete(l.segments, n)
 			l.free = append(l.free, s)
 		}

@@ -24,46 +24,46 @@ import (
 // whenever a record is served, and then the record is read from the file. Runs of a freed segment are never found,
 // since Read does not find the segment; they are replaced once they have been idle for long.
 const (
-	runLeast   = 8 << 10   // minimum bytes of a run
-	runMost    = 256 << 10 // maximum bytes of a run; runLeast times a power of two
-	runUsual   = 64 << 10  // bytes of the first run in a series, if earlier runs were used
-	runGap     = 16 << 10  // maximum bytes between two records that count as close
-	runRecord  = 32 << 10  // a larger record is read alone, since a run would gain nothing
-	runMisses  = 4         // so many reads of the file in close succession load a run
-	runLimit   = 64        // maximum number of runs
-	runIdle    = 4096      // a run that was not used for so many reads may be replaced
-	trailLimit = 64        // number of earlier reads that are remembered
+	minAheadWindow     = 8 << 10   // minimum bytes of a run
+	maxAheadWindow     = 256 << 10 // maximum bytes of a run; minAheadWindow times a power of two
+	initialAheadWindow = 64 << 10  // bytes of the first run in a series, if earlier runs were used
+	aheadGap           = 16 << 10  // maximum bytes between two records that count as close
+	maxAheadRecord     = 32 << 10  // a larger record is read alone, since a run would gain nothing
+	aheadMisses        = 4         // so many reads of the file in close succession load a run
+	maxAheadBuffers    = 64        // maximum number of runs
+	aheadIdleReads     = 4096      // a run that was not used for so many reads may be replaced
+	trackedReads       = 64        // number of earlier reads that are remembered
 
-	systemStep = 2 << 20 // bytes behind a run that the operating system is told of at a time
+	osHintBytes = 2 << 20 // bytes behind a run that the operating system is told of at a time
 )
 
 const defaultAheadBytes = 4 << 20
 
-// runs are the runs of one log.
+// readAheadCache are the runs of one log.
 //
 // Invariants:
 //  1. bytes is the memory of all runs, and at most budget.
 //  2. A run that is pinned or being loaded is changed only by the goroutine that loads it.
 //  3. from, to and window of a run lie within its memory.
-type runs struct {
+type readAheadCache struct {
 	budget int // fixed after Open; 0: no reading ahead
 
-	mu     invariant.Mutex // guards below; leaf lock, not held while reading
-	all    [runLimit]run
-	n      int                  // how many elements of all are used
-	trails [trailLimit]Position // where earlier reads of files ended
-	misses [trailLimit]uint8    // for each trail, the number of reads in close succession
-	next   int                  // index of the trail that is replaced next
-	reads  uint64               // counts reads
-	bytes  int                  // see invariant 1
-	usual  int                  // size of the first run in a series; less while runs go unused
-	hits   int64                // reads served from runs
-	loads  int64                // runs loaded
-	loaded int64                // bytes loaded
+	mu            invariant.Mutex // guards below; leaf lock, not held while reading
+	all           [maxAheadBuffers]aheadBuffer
+	n             int                    // how many elements of all are used
+	lastEnds      [trackedReads]Position // where earlier reads of files ended
+	misses        [trackedReads]uint8    // for each trail, the number of reads in close succession
+	next          int                    // index of the trail that is replaced next
+	reads         uint64                 // counts reads
+	bytes         int                    // see invariant 1
+	initialWindow int                    // size of the first run in a series; less while runs go unused
+	hits          int64                  // reads served from runs
+	loads         int64                  // runs loaded
+	loaded        int64                  // bytes loaded
 }
 
-// run holds the bytes of one segment between from and to. It is empty if these are equal.
-type run struct {
+// aheadBuffer holds the bytes of one segment between from and to. It is empty if these are equal.
+type aheadBuffer struct {
 	from, to Position
 	loading  bool
 	pins     int    // number of records that are being served
@@ -77,21 +77,21 @@ type run struct {
 // read appends the payload of a record to dst, if the record is in a run or if it is time to load one. The record has
 // the given home and is now at pos in s. If read returns false, dst is unchanged. With may it works as Log.Take, and
 // dst is nil.
-func (rs *runs) read(s *segment, pos, home Position, size int, dst []byte, may func([]byte) bool) ([]byte, bool) {
-	if rs.budget == 0 || size > runRecord {
+func (rs *readAheadCache) read(s *segment, pos, home Position, size int, dst []byte, may func([]byte) bool) ([]byte, bool) {
+	if rs.budget == 0 || size > maxAheadRecord {
 		return dst, false
 	}
 	rs.mu.Lock()
 	rs.reads++
 	r, what := rs.find(pos)
-	if what == runEnds || what == runNone {
-		r = rs.toLoad(r, pos, size)
+	if what == bufferEndsBefore || what == bufferUnrelated {
+		r = rs.bufferToLoad(r, pos, size)
 	}
-	if r == nil || what == runBeside {
+	if r == nil || what == bufferBypassed {
 		rs.mu.Unlock()
 		return dst, false
 	}
-	if what != runHas {
+	if what != bufferContains {
 		rs.load(r, s, pos)
 	}
 	offset := int(pos - r.from)
@@ -116,7 +116,7 @@ func (rs *runs) read(s *segment, pos, home Position, size int, dst []byte, may f
 	defer rs.mu.Unlock()
 	r.pins--
 	if given {
-		r.claims.given.Store(true)
+		r.claims.taken.Store(true)
 	} else {
 		r.claims.unclaim(offset)
 	}
@@ -133,11 +133,11 @@ func (rs *runs) read(s *segment, pos, home Position, size int, dst []byte, may f
 }
 
 // load fills r, which toLoad has returned, from pos on. It releases mu meanwhile.
-func (rs *runs) load(r *run, s *segment, pos Position) {
+func (rs *readAheadCache) load(r *aheadBuffer, s *segment, pos Position) {
 	mem := r.mem[:max(0, min(int64(r.window), s.length()-int64(pos.offset())))]
 	rs.mu.Unlock()
-	if at := int64(pos.offset()); len(mem) >= runUsual {
-		s.readsOn(at, at+int64(len(mem)))
+	if at := int64(pos.offset()); len(mem) >= initialAheadWindow {
+		s.hintReadAhead(at, at+int64(len(mem)))
 	}
 	n, _ := s.file.ReadAt(mem, int64(pos.offset())) // after an error the record is read from the file, which reports it
 	rs.mu.Lock()
@@ -147,32 +147,32 @@ func (rs *runs) load(r *run, s *segment, pos Position) {
 	r.to = pos + Position(n)
 }
 
-// readsOn tells the operating system that s will be read from end on. It does so once for each systemStep.
-func (s *segment) readsOn(from, end int64) {
-	if from >= runMost && from/systemStep == end/systemStep {
+// hintReadAhead tells the operating system that s will be read from end on. It does so once for each osHintBytes.
+func (s *segment) hintReadAhead(from, end int64) {
+	if from >= maxAheadWindow && from/osHintBytes == end/osHintBytes {
 		return
 	}
-	s.file.ReadAhead(end, 2*systemStep)
+	s.file.ReadAhead(end, 2*osHintBytes)
 }
 
-// runIs says how a run relates to a position.
-type runIs int
+// bufferRelation says how a run relates to a position.
+type bufferRelation int
 
 const (
-	runNone   runIs = iota
-	runHas          // it contains the whole record at the position
-	runEnds         // it ends at the position or close before
-	runBeside       // it begins behind the position, or is being loaded, or the record is large: read the record alone
+	bufferUnrelated  bufferRelation = iota
+	bufferContains                  // it contains the whole record at the position
+	bufferEndsBefore                // it ends at the position or close before
+	bufferBypassed                  // it begins behind the position, or is being loaded, or the record is large: read the record alone
 )
 
 // find returns the run that contains the record at pos, if there is one, else one that is close to it. what says which.
-func (rs *runs) find(pos Position) (best *run, what runIs) {
+func (rs *readAheadCache) find(pos Position) (best *aheadBuffer, what bufferRelation) {
 	for i := range rs.all[:rs.n] {
 		r := &rs.all[i]
-		if pos-r.from+runGap > r.to-r.from+2*runGap && !r.loading { // far from both ends
+		if pos-r.from+aheadGap > r.to-r.from+2*aheadGap && !r.loading { // far from both ends
 			continue
 		}
-		if is := r.is(pos); is == runHas {
+		if is := r.relationTo(pos); is == bufferContains {
 			return r, is
 		} else if is > what {
 			best = r
@@ -182,50 +182,50 @@ func (rs *runs) find(pos Position) (best *run, what runIs) {
 	return best, what
 }
 
-func (r *run) is(pos Position) runIs {
+func (r *aheadBuffer) relationTo(pos Position) bufferRelation {
 	switch {
-	case r.loading && pos+runGap >= r.from && pos <= r.from+Position(r.window)+runGap:
-		return runBeside
-	case r.loading || r.from == r.to || pos+runGap < r.from || pos > r.to+runGap:
-		return runNone
+	case r.loading && pos+aheadGap >= r.from && pos <= r.from+Position(r.window)+aheadGap:
+		return bufferBypassed
+	case r.loading || r.from == r.to || pos+aheadGap < r.from || pos > r.to+aheadGap:
+		return bufferUnrelated
 	case pos < r.from:
-		return runBeside
+		return bufferBypassed
 	case pos+recordBytes > r.to:
-		return runEnds
+		return bufferEndsBefore
 	}
 	length := binary.LittleEndian.Uint32(r.mem[pos-r.from+4:])
 	switch {
-	case length > runRecord:
-		return runBeside
+	case length > maxAheadRecord:
+		return bufferBypassed
 	case pos+Position(recordSize(int(length))) > r.to:
-		return runEnds
+		return bufferEndsBefore
 	}
-	return runHas
+	return bufferContains
 }
 
-// toLoad returns a run to be loaded from pos on, with memory for it. That is r, if r ends at pos, or a free run if
+// bufferToLoad returns a run to be loaded from pos on, with memory for it. That is r, if r ends at pos, or a free run if
 // enough reads have come in close succession. Nil: the record is read from the file alone.
-func (rs *runs) toLoad(r *run, pos Position, size int) *run {
+func (rs *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *aheadBuffer {
 	switch {
 	case r != nil && r.pins > 0:
 		return nil
 	case r != nil:
 		if r.wasUsed() {
-			r.window = min(2*r.window, runMost)
-			rs.usual = min(2*rs.usual, runUsual)
+			r.window = min(2*r.window, maxAheadWindow)
+			rs.initialWindow = min(2*rs.initialWindow, initialAheadWindow)
 		} else {
-			r.window = max(r.window/2, runLeast)
+			r.window = max(r.window/2, minAheadWindow)
 		}
-	case rs.follow(pos, pos+Position(recordSize(size))) < runMisses:
+	case rs.noteMiss(pos, pos+Position(recordSize(size))) < aheadMisses:
 		return nil
 	default:
-		r = rs.fresh()
+		r = rs.claimBuffer()
 		if r == nil {
 			return nil
 		}
-		r.window = rs.usual
+		r.window = rs.initialWindow
 	}
-	rs.fit(r)
+	rs.resize(r)
 	r.claims.clear()
 	r.loading = true
 	r.served = 0
@@ -235,79 +235,79 @@ func (rs *runs) toLoad(r *run, pos Position, size int) *run {
 	return r
 }
 
-// follow notes a read of the file, and returns how many such reads have come in close succession. Reads that go back a
+// noteMiss notes a read of the file, and returns how many such reads have come in close succession. Reads that go back a
 // little do not count. The count starts again when it is time to load a run.
-func (rs *runs) follow(pos, end Position) uint8 {
-	for i, trail := range rs.trails {
-		if pos-trail+runGap > 2*runGap {
+func (rs *readAheadCache) noteMiss(pos, end Position) uint8 {
+	for i, trail := range rs.lastEnds {
+		if pos-trail+aheadGap > 2*aheadGap {
 			continue
 		}
 		if pos < trail {
 			return 0
 		}
-		rs.trails[i] = end
+		rs.lastEnds[i] = end
 		rs.misses[i]++
 		n := rs.misses[i]
-		if n >= runMisses {
-			rs.trails[i] = 0
+		if n >= aheadMisses {
+			rs.lastEnds[i] = 0
 			rs.misses[i] = 0
 		}
 		return n
 	}
-	rs.trails[rs.next] = end
+	rs.lastEnds[rs.next] = end
 	rs.misses[rs.next] = 1
-	rs.next = (rs.next + 1) % trailLimit
+	rs.next = (rs.next + 1) % trackedReads
 	return 1
 }
 
-// wasUsed reports whether loading r paid off: whether it served at least one record for each runGap bytes.
-func (r *run) wasUsed() bool { return Position(r.served)*runGap >= r.to-r.from }
+// wasUsed reports whether loading r paid off: whether it served at least one record for each aheadGap bytes.
+func (r *aheadBuffer) wasUsed() bool { return Position(r.served)*aheadGap >= r.to-r.from }
 
-// share returns how much memory each run in use may have: a power of two, at least runLeast.
-func (rs *runs) share() int {
+// share returns how much memory each run in use may have: a power of two, at least minAheadWindow.
+func (rs *readAheadCache) share() int {
 	busy := 1
 	for i := range rs.all[:rs.n] {
-		if rs.reads-rs.all[i].used < runIdle {
+		if rs.reads-rs.all[i].used < aheadIdleReads {
 			busy++
 		}
 	}
-	return 1 << (bits.Len(uint(max(rs.budget/busy, runLeast))) - 1)
+	return 1 << (bits.Len(uint(max(rs.budget/busy, minAheadWindow))) - 1)
 }
 
-// fresh returns a run for a new series: the one that has been idle longest, if it was idle long enough, else an unused
-// one, or nil. So whatever the order of reads, useless runs are loaded at most runLimit times in runIdle reads.
-func (rs *runs) fresh() *run {
-	var idle *run
+// claimBuffer returns a run for a new series: the one that has been idle longest, if it was idle long enough, else an unused
+// one, or nil. So whatever the order of reads, useless runs are loaded at most maxAheadBuffers times in aheadIdleReads reads.
+func (rs *readAheadCache) claimBuffer() *aheadBuffer {
+	var idle *aheadBuffer
 	for i := range rs.all[:rs.n] {
 		r := &rs.all[i]
-		if r.pins == 0 && !r.loading && rs.reads-r.used >= runIdle && (idle == nil || r.used < idle.used) {
+		if r.pins == 0 && !r.loading && rs.reads-r.used >= aheadIdleReads && (idle == nil || r.used < idle.used) {
 			idle = r
 		}
 	}
 	switch {
 	case idle != nil:
 		if !idle.wasUsed() {
-			rs.usual = max(rs.usual/2, runLeast)
+			rs.initialWindow = max(rs.initialWindow/2, minAheadWindow)
 		}
-	case rs.n < runLimit && rs.bytes+runLeast <= rs.budget:
+	case rs.n < maxAheadBuffers && rs.bytes+minAheadWindow <= rs.budget:
 		idle = &rs.all[rs.n]
-		idle.mem = make([]byte, runLeast)
-		rs.bytes += runLeast
+		idle.mem = make([]byte, minAheadWindow)
+		rs.bytes += minAheadWindow
 		rs.n++
 	}
 	return idle
 }
 
-// fit gives r memory for its window, within its share and the budget. A run keeps memory that is larger than its
+// resize gives r memory for its window, within its share and the budget. A run keeps memory that is larger than its
 // window, unless a part of that was given away.
-func (rs *runs) fit(r *run) {
+func (rs *readAheadCache) resize(r *aheadBuffer) {
 	most := rs.share()
 	r.window = min(r.window, most)
 	have := len(r.mem)
 	for have <= most && r.window > have && rs.bytes-have+r.window > rs.budget {
 		r.window /= 2
 	}
-	if r.window > have || have > most || r.claims.given.Load() {
+	if r.window > have || have > most || r.claims.taken.Load() {
 		r.mem = wire.Unzeroed(r.window)
 		rs.bytes += r.window - have
 	}

@@ -21,7 +21,7 @@ func TestRunsPinned(t *testing.T) {
 	rs.mu.Lock()
 	r.pins++
 	rs.mu.Unlock()
-	for ; f.at[i]+2*recordBytes+2000 < end+runGap; i++ {
+	for ; f.at[i]+2*recordBytes+2000 < end+aheadGap; i++ {
 		f.check(t, i)
 	}
 	require.Equal(t, end, r.to)
@@ -36,14 +36,14 @@ func TestRunsPinned(t *testing.T) {
 
 // Memory of runs that are idle counts too when another grows.
 func TestRunsGrowBesideIdle(t *testing.T) {
-	f := fill(t, Options{AheadBytes: 10 * runLeast}, &MemFS{Volatile: true}, 16_000, kilobyte)
-	f.runs.usual = runLeast // so that each is as small
+	f := fill(t, Options{AheadBytes: 10 * minAheadWindow}, &MemFS{Volatile: true}, 16_000, kilobyte)
+	f.runs.initialWindow = minAheadWindow // so that each is as small
 	for reader := range 8 {
 		for i := range 10 {
 			f.check(t, reader*1000+i)
 		}
 	}
-	require.Greater(t, f.Stats().Ahead, int64(4*runLeast))
+	require.Greater(t, f.Stats().Ahead, int64(4*minAheadWindow))
 	for i := range 7000 { // all others are idle then
 		f.check(t, 8000+i)
 		f.runs.check(t)

@@ -95,14 +95,14 @@ func (f *filled) check(t testing.TB, i int) {
 	}
 }
 
-func (rs *runs) check(t testing.TB) {
+func (rs *readAheadCache) check(t testing.TB) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	bytes := 0
 	for i := range rs.all[:rs.n] {
 		r := &rs.all[i]
 		bytes += len(r.mem)
-		if r.from > r.to || r.to-r.from > Position(len(r.mem)) || r.window > len(r.mem) || r.window < runLeast || r.pins < 0 {
+		if r.from > r.to || r.to-r.from > Position(len(r.mem)) || r.window > len(r.mem) || r.window < minAheadWindow || r.pins < 0 {
 			t.Fatalf("a run from %d to %d, window %d of %d, %d pins", r.from, r.to, r.window, len(r.mem), r.pins)
 		}
 	}
@@ -123,7 +123,7 @@ func TestRunsForward(t *testing.T) {
 	require.EqualValues(t, n, st.AheadHits+st.DiskReads+st.CacheHits, "%+v", st)
 	require.Less(t, f.reads.Load(), int64(250), "%+v", st)
 	require.Less(t, st.AheadRead, int64(n)*1100, "%+v", st)
-	require.LessOrEqual(t, st.Ahead, int64(2*runMost), "%+v", st)
+	require.LessOrEqual(t, st.Ahead, int64(2*maxAheadWindow), "%+v", st)
 	require.NoError(t, f.Close())
 }
 
@@ -171,14 +171,14 @@ func TestRunsTellTheSystem(t *testing.T) {
 	}
 	for number, file := range files {
 		if first := f.at[0].segment(); number > first && number < f.at[n-1].segment() {
-			require.Less(t, len(file.told), 8+DefaultSegmentBytes/systemStep)
+			require.Less(t, len(file.told), 8+DefaultSegmentBytes/osHintBytes)
 			covered := file.told[0][0]
-			require.Less(t, covered, int64(runMost+runRecord))
+			require.Less(t, covered, int64(maxAheadWindow+maxAheadRecord))
 			for _, told := range file.told {
 				require.LessOrEqual(t, told[0], covered, "a gap")
 				covered = max(covered, told[1])
 			}
-			require.GreaterOrEqual(t, covered, int64(DefaultSegmentBytes-systemStep))
+			require.GreaterOrEqual(t, covered, int64(DefaultSegmentBytes-osHintBytes))
 		}
 	}
 	require.NoError(t, f.Close())
@@ -284,7 +284,7 @@ func TestRunsAny(t *testing.T) {
 			}
 			return rng.Intn(2000)
 		}
-		budget := []int{-1, 1, runLeast, 3 * runLeast, 100_000, 1 << 20}[rng.Intn(6)]
+		budget := []int{-1, 1, minAheadWindow, 3 * minAheadWindow, 100_000, 1 << 20}[rng.Intn(6)]
 		f := fill(t, Options{AheadBytes: budget, SegmentBytes: 64 << 10 << rng.Intn(5)}, &MemFS{Volatile: true}, 1500, sizes)
 		places := make([]int, 1+rng.Intn(10))
 		for range 6000 {
@@ -301,7 +301,7 @@ func TestRunsAny(t *testing.T) {
 			}
 			f.runs.check(t)
 		}
-		if budget < runLeast {
+		if budget < minAheadWindow {
 			require.Zero(t, f.Stats().AheadRuns)
 		}
 		require.NoError(t, f.Close())

@@ -18,21 +18,21 @@ type segment struct {
 	size   int64 // as allocated, or as found by Open
 	grown  bool  // its length may not be durable; cleared by the writer
 
-	cut    atomic.Int64          // bytes given back from its end when the next segment was begun
-	live   atomic.Int64          // number of records in it that have references
-	bytes  atomic.Int64          // their approximate size
-	copies []Position            // homes of records that were copied into it; guarded by Log.rollMu
-	stuck  atomic.Pointer[error] // why a record in it cannot be read; such a segment is not compacted
-	pins   int                   // number of backups that read it; guarded by Log.segMu
+	truncated  atomic.Int64          // bytes given back from its end when the next segment was begun
+	live       atomic.Int64          // number of records in it that have references
+	bytes      atomic.Int64          // their approximate size
+	copies     []Position            // homes of records that were copied into it; guarded by Log.rollMu
+	unreadable atomic.Pointer[error] // why a record in it cannot be read; such a segment is not compacted
+	pins       int                   // number of backups that read it; guarded by Log.segMu
 
 	// Found by Open; fixed.
-	header bool   // it has a header with its own number
-	first  uint64 // the sequence of its first record, if it has a header
-	begun  int64  // size of the file when the header was written; 0: the header does not say
+	hasHeader    bool   // it has a header with its own number
+	first        uint64 // the sequence of its first record, if it has a header
+	sizeInHeader int64  // size of the file when the header was written; 0: the header does not say
 }
 
 // length returns the size of the file.
-func (s *segment) length() int64 { return s.size - s.cut.Load() }
+func (s *segment) length() int64 { return s.size - s.truncated.Load() }
 
 func sequenceOf(b []byte) uint64 { return binary.LittleEndian.Uint64(b[8:]) }
 func streamOf(b []byte) uint64   { return binary.LittleEndian.Uint64(b[24:]) }

@@ -82,7 +82,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func recordSize(payload int) int { return (recordBytes + payload + chunkAlign - 1) &^ (chunkAlign - 1) }
 
-// putRecord writes the header for a payload of n bytes at b[recordBytes:] and clears the padding. sealRecord adds
+// putRecord writes the header for a payload of n bytes at b[recordBytes:] and clears the padding. checksumRecord adds
 // synced and crc.
 func putRecord(b []byte, n int, seq uint64, segment uint32, k kind, flags byte, stream uint64) {
 	le := binary.LittleEndian
@@ -105,9 +105,9 @@ func putEnd(b []byte, seq uint64, segment, next uint32, first uint64) {
 	putRecord(b, endBytes-recordBytes, seq, segment, kindEnd, 0, 0)
 }
 
-// sealRecord completes the record at the start of b, which will be written at offset. It returns the size of the
+// checksumRecord completes the record at the start of b, which will be written at offset. It returns the size of the
 // record.
-func sealRecord(b []byte, offset uint32, synced uint64) int {
+func checksumRecord(b []byte, offset uint32, synced uint64) int {
 	le := binary.LittleEndian
 	n := int(le.Uint32(b[4:]))
 	le.PutUint64(b[32:], synced)
@@ -117,11 +117,11 @@ func sealRecord(b []byte, offset uint32, synced uint64) int {
 
 // record is a decoded record. payload is a slice of the memory that it was decoded from.
 type record struct {
-	sequence, stream, synced uint64
-	kind                     kind
-	flags                    byte
-	payload                  []byte
-	size                     int // with header and padding
+	sequence, stream, fsynced uint64
+	kind                      kind
+	flags                     byte
+	payload                   []byte
+	size                      int // with header and padding
 
 	next  uint32 // kindEnd only
 	first uint64
@@ -146,7 +146,7 @@ func decodeRecord(b []byte, segment, offset uint32) (r record, bad string) {
 	}
 	r = record{
 		sequence: le.Uint64(b[8:]), kind: kind(b[20]), flags: b[21], stream: le.Uint64(b[24:]),
-		synced: le.Uint64(b[32:]), payload: b[recordBytes : recordBytes+n : recordBytes+n],
+		fsynced: le.Uint64(b[32:]), payload: b[recordBytes : recordBytes+n : recordBytes+n],
 		size: recordSize(int(n)),
 	}
 	switch {
@@ -162,8 +162,8 @@ func decodeRecord(b []byte, segment, offset uint32) (r record, bad string) {
 	return r, ""
 }
 
-// isVouch reports whether a kindMove moves nothing.
-func isVouch(payload []byte) bool {
+// isDurabilityMarker reports whether a kindMove moves nothing.
+func isDurabilityMarker(payload []byte) bool {
 	return len(payload) == moveBytes && binary.LittleEndian.Uint64(payload) == 0
 }
 

@@ -16,7 +16,7 @@ func frame(payload string, segment, offset uint32, seq uint64) []byte {
 	b := make([]byte, recordSize(len(payload)))
 	copy(b[recordBytes:], payload)
 	putRecord(b, len(payload), seq, segment, kindData, flagSync, 7)
-	sealRecord(b, offset, seq-1)
+	checksumRecord(b, offset, seq-1)
 	return b
 }
 
@@ -24,7 +24,7 @@ func TestDecodeRecord(t *testing.T) {
 	good := frame("hello", 3, 64, 12)
 	r, bad := decodeRecord(good, 3, 64)
 	require.Empty(t, bad)
-	require.Equal(t, record{sequence: 12, stream: 7, synced: 11, kind: kindData, flags: flagSync,
+	require.Equal(t, record{sequence: 12, stream: 7, fsynced: 11, kind: kindData, flags: flagSync,
 		payload: []byte("hello"), size: 48}, r)
 
 	change := func(i int, v byte) []byte {
@@ -54,7 +54,7 @@ func TestDecodeRecord(t *testing.T) {
 		"end of a wrong length": {func() []byte {
 			b := bytes.Clone(good)
 			b[20] = byte(kindEnd)
-			sealRecord(b, 64, 11)
+			checksumRecord(b, 64, 11)
 			return b
 		}(), 3, 64, "a record of kind 2 and length 5"},
 	} {
@@ -208,7 +208,7 @@ func seedFile(f *testing.F, name string) {
 	}
 	l.Append(1, true, raw("hello"))
 	<-done
-	l.WriteCheckpoint(Mark{base: base{1, headerBytes, 2}}, bytes.NewReader([]byte("state")))
+	l.WriteCheckpoint(Mark{start: replayStart{1, headerBytes, 2}}, bytes.NewReader([]byte("state")))
 	crashed := fs.Crash(CrashKept, nil)
 	l.Close()
 	file, err := crashed.Open("d/" + name)

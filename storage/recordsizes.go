@@ -39,7 +39,7 @@ func (r *recordSizes) offset(i int) uint32 {
 }
 
 // fill overwrites the records of v, and reuses its memory.
-func (r *recordSizes) fill(v *rollView) {
+func (r *recordSizes) fill(v *refTableView) {
 	v.offsets = v.offsets[:0]
 	v.sizes = v.sizes[:0]
 	for i, m := 0, r.marks[0]; i < r.n; i++ {

@@ -9,10 +9,10 @@ import (
 
 func TestRecordSizesAgreeWithARoll(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
-	var got rollView
+	var got refTableView
 	for _, n := range []int{1000, 1, markEvery, markEvery + 1} {
 		var packed recordSizes
-		var want rollView
+		var want refTableView
 		for offset := uint32(headerBytes); packed.n < n; {
 			size := recordSize(rng.Intn(1 << rng.Intn(21)))
 			packed.add(offset, size)

@@ -16,32 +16,32 @@ import (
 // moved record is. Each segment has a roll of the records in it that ever had references. It takes 6 bytes a record,
 // and 8 more once any of them has moved. The roll outlives the file of the segment.
 
-// roll lists the records that have their home in one segment. It is guarded by Log.rollMu. The views of a Mark share
+// refTable lists the records that have their home in one segment. It is guarded by Log.rollMu. The views of a Mark share
 // the elements of offsets, sizes and where that existed at the time of the mark. So these elements never change: new
 // ones are appended, or the slice is replaced.
-type roll struct {
-	offsets []uint32   // where the records begin, ascending
-	sizes   []uint8    // their size classes
-	refs    []uint8    // their reference counts; refsMany: the count is in Log.many
-	where   []Position // where they are now; nil: all at home
-	shared  bool       // a view shares where
-	live    int        // number of records with references
-	hint    int        // index behind the last one found, since records are mostly freed in order
+type refTable struct {
+	offsets   []uint32   // where the records begin, ascending
+	sizes     []uint8    // their size classes
+	refs      []uint8    // their reference counts; refsMany: the count is in Log.many
+	locations []Position // where they are now; nil: all at home
+	shared    bool       // a view shares where
+	live      int        // number of records with references
+	hint      int        // index behind the last one found, since records are mostly freed in order
 }
 
-const refsMany = 255
+const refsOverflow = 255
 
-// place returns where record i is.
-func (r *roll) place(home Position, i int) Position {
-	if r.where == nil {
+// location returns where record i is.
+func (r *refTable) location(home Position, i int) Position {
+	if r.locations == nil {
 		return home
 	}
-	return r.where[i]
+	return r.locations[i]
 }
 
 // find returns the index of offset in the roll, or where it would be inserted. Records of one segment have similar
 // sizes, so it first interpolates between both ends. If that does not help, it goes on with a binary search.
-func (r *roll) find(offset uint32) (int, bool) {
+func (r *refTable) find(offset uint32) (int, bool) {
 	if r.hint < len(r.offsets) && r.offsets[r.hint] == offset {
 		r.hint++
 		return r.hint - 1, true
@@ -73,35 +73,35 @@ func (r *roll) find(offset uint32) (int, bool) {
 }
 
 // insert adds a record without references at index i.
-func (r *roll) insert(home Position, i, size int) {
+func (r *refTable) insert(home Position, i, size int) {
 	c := sizeClass(size)
 	if i == len(r.offsets) {
 		r.offsets = append(r.offsets, home.offset())
 		r.sizes = append(r.sizes, c)
 		r.refs = append(r.refs, 0)
-		if r.where != nil {
-			r.where = append(r.where, home)
+		if r.locations != nil {
+			r.locations = append(r.locations, home)
 		}
 		return
 	}
 	r.offsets = slices.Insert(slices.Clone(r.offsets), i, home.offset())
 	r.sizes = slices.Insert(slices.Clone(r.sizes), i, c)
 	r.refs = slices.Insert(r.refs, i, 0)
-	if r.where != nil {
-		r.where = slices.Insert(slices.Clone(r.where), i, home)
+	if r.locations != nil {
+		r.locations = slices.Insert(slices.Clone(r.locations), i, home)
 		r.shared = false
 	}
 }
 
 // prune removes the records without references, if they are more than half of the roll.
-func (r *roll) prune() {
+func (r *refTable) prune() {
 	if len(r.refs) < 32 || r.live > len(r.refs)/2 {
 		return
 	}
 	was := *r
-	*r = roll{offsets: make([]uint32, 0, r.live), sizes: make([]uint8, 0, r.live), refs: make([]uint8, 0, r.live), live: r.live}
-	if was.where != nil {
-		r.where = make([]Position, 0, r.live)
+	*r = refTable{offsets: make([]uint32, 0, r.live), sizes: make([]uint8, 0, r.live), refs: make([]uint8, 0, r.live), live: r.live}
+	if was.locations != nil {
+		r.locations = make([]Position, 0, r.live)
 	}
 	for i, n := range was.refs {
 		if n == 0 {
@@ -110,8 +110,8 @@ func (r *roll) prune() {
 		r.offsets = append(r.offsets, was.offsets[i])
 		r.sizes = append(r.sizes, was.sizes[i])
 		r.refs = append(r.refs, n)
-		if was.where != nil {
-			r.where = append(r.where, was.where[i])
+		if was.locations != nil {
+			r.locations = append(r.locations, was.locations[i])
 		}
 	}
 }
@@ -137,20 +137,20 @@ func classBytes(c uint8) int64 {
 }
 
 // rollOfLocked returns the roll of a segment, or nil.
-func (l *Log) rollOfLocked(number uint32) *roll {
-	if r := l.lastRoll[number%recentSegments]; r.roll != nil && r.number == number {
-		return r.roll
+func (l *Log) rollOfLocked(number uint32) *refTable {
+	if r := l.lastRoll[number%recentSegments]; r.table != nil && r.number == number {
+		return r.table
 	}
 	r := l.rolls[number]
 	if r != nil {
-		l.lastRoll[number%recentSegments] = numberedRoll{number, r}
+		l.lastRoll[number%recentSegments] = numberedRefTable{number, r}
 	}
 	return r
 }
 
-type numberedRoll struct {
+type numberedRefTable struct {
 	number uint32
-	roll   *roll
+	table  *refTable
 }
 
 // Keep adds n references to the record at pos. A referenced record stays readable at pos, even after compaction has moved it. Call Keep
@@ -184,7 +184,7 @@ func (l *Log) Refer(changes []Change) {
 func (l *Log) takeRefsLocked(pos Position, n int) {
 	r := l.rollOfLocked(pos.segment())
 	if r == nil {
-		r = &roll{}
+		r = &refTable{}
 		l.rolls[pos.segment()] = r
 	}
 	i := len(r.offsets)
@@ -206,10 +206,10 @@ func (l *Log) takeRefsLocked(pos Position, n int) {
 }
 
 // referLocked adds n references to record i of r.
-func (l *Log) referLocked(home Position, r *roll, i, n int) {
+func (l *Log) referLocked(home Position, r *refTable, i, n int) {
 	have := l.countLocked(home, r.refs[i])
 	if have == 0 {
-		at := r.place(home, i)
+		at := r.location(home, i)
 		s := l.segment(at.segment())
 		if s == nil {
 			l.missLocked(at)
@@ -227,15 +227,15 @@ func (l *Log) referLocked(home Position, r *roll, i, n int) {
 }
 
 func (l *Log) countLocked(home Position, refs uint8) int {
-	if refs == refsMany {
+	if refs == refsOverflow {
 		return l.many[home]
 	}
 	return int(refs)
 }
 
-func (l *Log) setCountLocked(home Position, r *roll, i, n int) {
-	if n < refsMany {
-		if r.refs[i] == refsMany {
+func (l *Log) setCountLocked(home Position, r *refTable, i, n int) {
+	if n < refsOverflow {
+		if r.refs[i] == refsOverflow {
 			delete(l.many, home)
 		}
 		r.refs[i] = uint8(n)
@@ -244,7 +244,7 @@ func (l *Log) setCountLocked(home Position, r *roll, i, n int) {
 	if l.many == nil {
 		l.many = make(map[Position]int)
 	}
-	r.refs[i] = refsMany
+	r.refs[i] = refsOverflow
 	l.many[home] = n
 }
 
@@ -321,7 +321,7 @@ func (l *Log) dropRefLocked(pos Position) {
 	size := classBytes(r.sizes[i])
 	r.live--
 	l.churn += size
-	if s := l.segment(r.place(pos, i).segment()); s != nil {
+	if s := l.segment(r.location(pos, i).segment()); s != nil {
 		s.bytes.Add(-size)
 		if s.live.Add(-1) == 0 && s.number < l.settled.Load() {
 			l.emptied = true // the next checkpoint can free it
@@ -334,13 +334,13 @@ func (l *Log) locate(home Position) (Position, bool) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
 	if r, i := l.findKeptLocked(home); r != nil {
-		return r.place(home, i), true
+		return r.location(home, i), true
 	}
 	return 0, false
 }
 
 // findKeptLocked returns the roll of the record with that home and its index there, or nil if the record has no references.
-func (l *Log) findKeptLocked(home Position) (*roll, int) {
+func (l *Log) findKeptLocked(home Position) (*refTable, int) {
 	if r := l.rollOfLocked(home.segment()); r != nil {
 		if i, found := r.find(home.offset()); found && r.refs[i] > 0 {
 			return r, i
@@ -357,33 +357,33 @@ func (l *Log) tell(batch []Committed) {
 	l.toldAt = 0
 }
 
-// rollView is a roll as it was at a Mark.
-type rollView struct {
-	segment uint32
-	offsets []uint32
-	sizes   []uint8
-	where   []Position // nil: all at home
+// refTableView is a roll as it was at a Mark.
+type refTableView struct {
+	segment   uint32
+	offsets   []uint32
+	sizes     []uint8
+	locations []Position // nil: all at home
 
 	packed *recordSizes // in the place of offsets and sizes, for a BackupWriter
 }
 
 // viewRollsLocked returns the present rolls in the order of their segments. They contain all records with references,
 // and few others.
-func (l *Log) viewRollsLocked() []rollView {
-	views := make([]rollView, 0, len(l.rolls))
+func (l *Log) viewRollsLocked() []refTableView {
+	views := make([]refTableView, 0, len(l.rolls))
 	for number, r := range l.rolls {
 		if r.live == 0 {
 			if number < l.reported.end.segment() {
 				delete(l.rolls, number)
-				l.lastRoll[number%recentSegments] = numberedRoll{}
+				l.lastRoll[number%recentSegments] = numberedRefTable{}
 			}
 			continue
 		}
 		r.prune()
 		r.shared = true
 		n := len(r.offsets)
-		views = append(views, rollView{segment: number, offsets: r.offsets[:n:n], sizes: r.sizes[:n:n], where: r.where})
+		views = append(views, refTableView{segment: number, offsets: r.offsets[:n:n], sizes: r.sizes[:n:n], locations: r.locations})
 	}
-	slices.SortFunc(views, func(a, b rollView) int { return cmp.Compare(a.segment, b.segment) })
+	slices.SortFunc(views, func(a, b refTableView) int { return cmp.Compare(a.segment, b.segment) })
 	return views
 }

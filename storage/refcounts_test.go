@@ -27,7 +27,7 @@ func TestRollFinds(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	for range 300 {
-		r, at := &roll{}, uint32(headerBytes)
+		r, at := &refTable{}, uint32(headerBytes)
 		there := map[uint32]bool{}
 		for range rng.Intn(300) {
 			step := 8 * (1 + rng.Intn(200))

@@ -31,13 +31,13 @@ import (
 // not valid any more. Step 9 first makes the next segment, and then overwrites invalid bytes with the end record that names it.
 
 const (
-	formatName    = "FORMAT"
-	lockName      = "LOCK"
-	reserveName   = "reserve"
-	tempSuffix    = ".tmp"
-	segmentSuffix = ".log"
-	checkSuffix   = ".ckpt"
-	formatPrefix  = "bourse log, format "
+	formatName       = "FORMAT"
+	lockName         = "LOCK"
+	reserveName      = "reserve"
+	tempSuffix       = ".tmp"
+	segmentSuffix    = ".log"
+	checkpointSuffix = ".ckpt"
+	formatPrefix     = "bourse log, format "
 )
 
 // formatText is the content of FORMAT.
@@ -48,11 +48,11 @@ func (l *Log) path(name string) string { return filepath.Join(l.dir, name) }
 func (l *Log) segmentName(n uint32) string { return l.path(fmt.Sprintf("%016d%s", n, segmentSuffix)) }
 
 func (l *Log) checkpointName(seq uint64) string {
-	return l.path(fmt.Sprintf("%016d%s", seq, checkSuffix))
+	return l.path(fmt.Sprintf("%016d%s", seq, checkpointSuffix))
 }
 
-// numbered returns the number in a name with the given suffix. ok is false if the log would not give that name.
-func numbered(name, suffix string) (uint64, bool) {
+// parseNumberedName returns the number in a name with the given suffix. ok is false if the log would not give that name.
+func parseNumberedName(name, suffix string) (uint64, bool) {
 	digits, ok := strings.CutSuffix(name, suffix)
 	if !ok || len(digits) < 16 || strings.Trim(digits, "0123456789") != "" {
 		return 0, false
@@ -64,7 +64,7 @@ func numbered(name, suffix string) (uint64, bool) {
 // segmentNumbers returns the numbers of the segments among names, in their order there.
 func segmentNumbers(names []string) (numbers []uint32) {
 	for _, name := range names {
-		if n, ok := numbered(name, segmentSuffix); ok && n > 0 && n < math.MaxUint32 {
+		if n, ok := parseNumberedName(name, segmentSuffix); ok && n > 0 && n < math.MaxUint32 {
 			numbers = append(numbers, uint32(n))
 		}
 	}
@@ -74,7 +74,7 @@ func segmentNumbers(names []string) (numbers []uint32) {
 // checkpointsIn returns the sequences of the checkpoints among names, in ascending order.
 func checkpointsIn(names []string) (all []uint64) {
 	for _, name := range names {
-		if seq, ok := numbered(name, checkSuffix); ok {
+		if seq, ok := parseNumberedName(name, checkpointSuffix); ok {
 			all = append(all, seq)
 		}
 	}
@@ -101,14 +101,14 @@ func Open(dir string, opts Options) (*Log, error) {
 	opts.Logger = logging.Detach(opts.Logger)
 	l := &Log{
 		dir: dir, opts: opts, fs: unrooted{opts.FS}, lock: unrooted{}, chain: chain{}, segments: map[uint32]*segment{},
-		rolls: map[uint32]*roll{}, kick: make(chan struct{}, 1), thin: make(chan struct{}, 1), squeezes: make(chan *squeeze),
+		rolls: map[uint32]*refTable{}, kick: make(chan struct{}, 1), thin: make(chan struct{}, 1), squeezes: make(chan *squeeze),
 		quit: make(chan struct{}), closed: make(chan struct{}),
-		wrote: make(chan *batch, commitAhead), done: make(chan *batch, commitAhead), open: &batch{},
+		wrote: make(chan *batch, pipelineDepth), done: make(chan *batch, pipelineDepth), open: &batch{},
 		memory: min(chunkBytes, opts.SegmentBytes+headerBytes+endBytes),
 	}
 	l.runs.budget = max(opts.AheadBytes, 0)
-	l.runs.usual = runUsual
-	l.files.limit = max(opts.OpenSegments, leastOpenSegments)
+	l.runs.initialWindow = initialAheadWindow
+	l.files.limit = max(opts.OpenSegments, minOpenSegments)
 	l.work.L = &l.mu
 	l.room.L = &l.mu
 	l.files.changed.L = &l.files.mu
@@ -143,8 +143,8 @@ func (l *Log) openDir() error {
 	if err != nil {
 		return err
 	}
-	if l.opts.salvage != nil && l.isGarbled(names) {
-		l.opts.salvage.format = true
+	if l.opts.salvage != nil && l.hasCorruptFormat(names) {
+		l.opts.salvage.rewriteFormat = true
 	} else if !slices.Contains(names, formatName) {
 		if err := l.createDir(names); err != nil {
 			return err
@@ -179,12 +179,12 @@ func (l *Log) openDir() error {
 // look lists the directory. It refuses one that is not empty and not a log.
 func (l *Log) look() ([]string, error) {
 	names, err := l.fs.ReadDir(l.dir)
-	if err != nil || slices.Contains(names, formatName) || l.opts.salvage != nil && l.isGarbled(names) {
+	if err != nil || slices.Contains(names, formatName) || l.opts.salvage != nil && l.hasCorruptFormat(names) {
 		return names, err
 	}
 	for _, n := range names {
 		// These files remain if the creation of a log was interrupted.
-		if n != lockName && n != formatName+tempSuffix && n != filepath.Base(l.segmentName(1)) && !isLitter(n) {
+		if n != lockName && n != formatName+tempSuffix && n != filepath.Base(l.segmentName(1)) && !isIgnoredName(n) {
 			return nil, l.foreign(names, fmt.Errorf("%w: it has no file %s, but %q", ErrForeign, formatName, n))
 		}
 	}
@@ -200,7 +200,7 @@ func (l *Log) createDir(names []string) error {
 			return err
 		}
 		s.file.Close()
-		if s.header {
+		if s.hasHeader {
 			return l.foreign(names, fmt.Errorf("%w: it has no file %s, but a segment with records", ErrForeign, formatName))
 		}
 	}
@@ -275,8 +275,8 @@ func (l *Log) removeTemp(names []string) error {
 			continue
 		}
 		stem, ok := strings.CutSuffix(n, tempSuffix)
-		_, check := numbered(stem, checkSuffix)
-		_, segment := numbered(stem, segmentSuffix)
+		_, check := parseNumberedName(stem, checkpointSuffix)
+		_, segment := parseNumberedName(stem, segmentSuffix)
 		if ok && (check || segment || stem == formatName || stem == reserveName) {
 			if err := l.fs.Remove(l.path(n)); err != nil {
 				return err
@@ -289,7 +289,7 @@ func (l *Log) removeTemp(names []string) error {
 
 // findCheckpoint sets base and returns the earlier segments that the checkpoint needs.
 func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
-	l.base = base{segment: 1, offset: headerBytes, next: 1}
+	l.base = replayStart{segment: 1, offset: headerBytes, next: 1}
 	if all := checkpointsIn(names); len(all) > 0 {
 		l.checkpoint = l.checkpointName(all[len(all)-1])
 		f, err := l.fs.Open(l.checkpoint)
@@ -301,18 +301,18 @@ func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if m.base.next-1 != all[len(all)-1] {
-			return nil, &CorruptError{File: l.checkpoint, Offset: 16, Found: strconv.FormatUint(m.base.next, 10),
+		if m.start.next-1 != all[len(all)-1] {
+			return nil, &CorruptError{File: l.checkpoint, Offset: 16, Found: strconv.FormatUint(m.start.next, 10),
 				Wanted: fmt.Sprintf("sequence %d, as in the file name", all[len(all)-1]+1)}
 		}
 		for _, seq := range all[:len(all)-1] {
 			l.remove(l.checkpointName(seq))
 		}
 		live = m.live
-		l.saved = m.base.next
-		l.base = m.base
+		l.saved = m.start.next
+		l.base = m.start
 	}
-	l.reported = reported{l.base.next, at(l.base.segment, l.base.offset)}
+	l.reported = commitPoint{l.base.next, at(l.base.segment, l.base.offset)}
 	return live, nil
 }
 
@@ -333,10 +333,10 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 	if bad != "" {
 		return s, nil
 	}
-	s.header = h.segment == number
-	if s.header {
+	s.hasHeader = h.segment == number
+	if s.hasHeader {
 		s.first = h.first
-		s.begun = h.size
+		s.sizeInHeader = h.size
 	} else {
 		s.first = uint64(h.segment)
 	}
@@ -356,15 +356,15 @@ func (l *Log) findSegments(names []string, live []uint32) error {
 		case number < l.base.segment && !needed:
 			l.free = append(l.free, s)
 			continue
-		case s.header:
+		case s.hasHeader:
 			l.segments[number] = s // for Keep
 		}
 		if number >= l.base.segment {
 			l.chain[number] = s
-		} else if !s.header {
+		} else if !s.hasHeader {
 			return l.corrupt(number, 0, "the header of a segment with live records", "none")
 		}
-		if other := uint32(s.first); !s.header && other != 0 && l.opts.salvage == nil {
+		if other := uint32(s.first); !s.hasHeader && other != 0 && l.opts.salvage == nil {
 			// The file belonged to another segment before, which must have been free when it was reused.
 			if other > number || other >= l.base.segment || slices.Contains(live, other) {
 				return l.corrupt(number, 0, fmt.Sprintf("segment %d", number),
@@ -453,7 +453,7 @@ type tail struct {
 func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 	newest := l.base.segment
 	for n, s := range l.chain {
-		if s.header {
+		if s.hasHeader {
 			newest = max(newest, n)
 		}
 	}
@@ -474,7 +474,7 @@ func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 		if s == nil {
 			return tail{}, l.corrupt(number, 0, fmt.Sprintf("the segment of sequence %d", seq), "no such file")
 		}
-		if !s.header {
+		if !s.hasHeader {
 			if offset > headerBytes || number < newest {
 				return tail{}, l.corrupt(number, 0, "a segment header", "none")
 			}
@@ -487,11 +487,11 @@ func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 		}
 		buf = slices.Grow(buf[:0], int(s.size-int64(offset)))[:s.size-int64(offset)]
 		if n, err := s.file.ReadAt(buf, int64(offset)); n < len(buf) {
-			return tail{}, fmt.Errorf("read %s: %w", l.segmentName(number), cmpErr(err, io.ErrUnexpectedEOF))
+			return tail{}, fmt.Errorf("read %s: %w", l.segmentName(number), errUnlessEOF(err, io.ErrUnexpectedEOF))
 		}
 		var end record
 		i, bad, began := 0, "", seq
-		for s.header {
+		for s.hasHeader {
 			var r record
 			r, bad = decodeRecord(buf[i:], number, offset+uint32(i))
 			if bad == "" && r.sequence != seq {
@@ -510,7 +510,7 @@ func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 			seq++
 			i += r.size
 			l.logged.Add(int64(r.size))
-			moves := r.kind == kindMove && !isVouch(r.payload)
+			moves := r.kind == kindMove && !isDurabilityMarker(r.payload)
 			if len(batch) == 1024 || moves {
 				if err := l.replayBatch(fn, batch, seq, at(number, offset+uint32(i))); err != nil {
 					return tail{}, err
@@ -544,7 +544,7 @@ func (l *Log) replay(fn func([]Committed) error) (tail, error) {
 			continue
 		}
 		t := tail{segment: s, offset: offset + uint32(i), seq: seq, touched: i > 0 || offset > headerBytes}
-		if number == newest && s.header {
+		if number == newest && s.hasHeader {
 			if err := l.rewrite(s, offset, buf[:i]); err != nil {
 				return tail{}, err
 			}
@@ -567,7 +567,7 @@ func (l *Log) rewrite(s *segment, offset uint32, b []byte) error {
 	}
 	for i := 0; i < len(b); {
 		r, _ := decodeRecord(b[i:], s.number, offset+uint32(i))
-		durable = max(durable, r.synced)
+		durable = max(durable, r.fsynced)
 		i += r.size
 	}
 	from := 0
@@ -578,7 +578,7 @@ func (l *Log) rewrite(s *segment, offset uint32, b []byte) error {
 	b, start := b[from:], int64(offset)+int64(from)
 	if start == headerBytes { // no record was durable, so the header may not be either
 		b = append(make([]byte, headerBytes), b...)
-		putSegmentHeader(b, segmentHeader{s.number, s.first, s.begun})
+		putSegmentHeader(b, segmentHeader{s.number, s.first, s.sizeInHeader})
 		start = 0
 	}
 	if len(b) == 0 {
@@ -590,7 +590,7 @@ func (l *Log) rewrite(s *segment, offset uint32, b []byte) error {
 	return s.file.Sync()
 }
 
-func cmpErr(err, otherwise error) error {
+func errUnlessEOF(err, otherwise error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return otherwise
 	}
@@ -599,7 +599,7 @@ func cmpErr(err, otherwise error) error {
 
 // replayBatch calls fn with batch, whose records end before end. next is the sequence that is expected there.
 func (l *Log) replayBatch(fn func([]Committed) error, batch []Committed, next uint64, end Position) error {
-	l.reported = reported{next, end}
+	l.reported = commitPoint{next, end}
 	if len(batch) == 0 {
 		return nil
 	}
@@ -618,7 +618,7 @@ func (l *Log) replayBatch(fn func([]Committed) error, batch []Committed, next ui
 func (l *Log) judge(t tail, rest []byte, older, ended bool, bad string) (tail, error) {
 	n := t.segment.number
 	wanted := fmt.Sprintf("the record of sequence %d", t.seq)
-	if !t.segment.header {
+	if !t.segment.hasHeader {
 		wanted = "a segment header"
 		bad = "none"
 	}
@@ -629,8 +629,8 @@ func (l *Log) judge(t tail, rest []byte, older, ended bool, bad string) (tail, e
 		t.touched = true
 		return t, nil // it was closed in good order, but there was no next segment
 	}
-	if s := t.segment; s.size < max(s.begun, headerBytes) && !wasEnded(t, rest) {
-		return t, l.corrupt(n, s.size, fmt.Sprintf("a file of %d bytes", max(s.begun, headerBytes)), "its end")
+	if s := t.segment; s.size < max(s.sizeInHeader, headerBytes) && !wasEnded(t, rest) {
+		return t, l.corrupt(n, s.size, fmt.Sprintf("a file of %d bytes", max(s.sizeInHeader, headerBytes)), "its end")
 	}
 	budget := 16*len(rest) + 1<<20
 	lost := 0
@@ -642,17 +642,17 @@ func (l *Log) judge(t tail, rest []byte, older, ended bool, bad string) (tail, e
 		if k < 0 {
 			break
 		}
-		if r.synced >= t.seq {
+		if r.fsynced >= t.seq {
 			return t, l.corrupt(n, int64(t.offset), wanted,
 				fmt.Sprintf("%s; sequence %d at offset %d says it was durable", bad, r.sequence, int(t.offset)+k))
 		}
-		if !t.segment.header && k == headerBytes {
+		if !t.segment.hasHeader && k == headerBytes {
 			return t, l.corrupt(n, 0, wanted, "none, before a good record")
 		}
 		i = k + r.size
 		lost = i
 	}
-	if !t.segment.header {
+	if !t.segment.hasHeader {
 		rest = rest[min(len(rest), headerBytes):]
 	}
 	if lost == 0 && len(rest) >= recordBytes && binary.LittleEndian.Uint32(rest[16:]) == n {
@@ -676,7 +676,7 @@ func (l *Log) goOn(t tail) error {
 	for n, other := range l.chain {
 		if n > s.number {
 			spares = append(spares, other)
-		} else if !other.header && n != s.number {
+		} else if !other.hasHeader && n != s.number {
 			l.free = append(l.free, other)
 		}
 	}
@@ -689,7 +689,7 @@ func (l *Log) goOn(t tail) error {
 		}
 	}
 	first := t.seq
-	hasHeader := s.header
+	hasHeader := s.hasHeader
 	if t.touched || s.size < headerBytes+endBytes {
 		next, err := l.cut(t)
 		if err != nil {
@@ -731,7 +731,7 @@ func (l *Log) goOn(t tail) error {
 		s.size = min(s.size, int64(l.opts.SegmentBytes))
 	}
 	l.startLocked(s, first, hasHeader)
-	l.reported = reported{first, at(s.number, headerBytes)}
+	l.reported = commitPoint{first, at(s.number, headerBytes)}
 	l.settled.Store(s.number)
 	return nil
 }
@@ -762,7 +762,7 @@ func (l *Log) cut(t tail) (*segment, error) {
 			l.useReserve()
 			size := l.reserveSize() &^ (chunkAlign - 1)
 			next, err = l.createSegment(l.number, size, false)
-			for size /= 2; isFull(err) && size >= leastLastResort; size /= 2 {
+			for size /= 2; isFull(err) && size >= minLastResortBytes; size /= 2 {
 				next, err = l.createSegment(l.number, size&^(chunkAlign-1), false)
 			}
 		}
@@ -784,12 +784,12 @@ func (l *Log) cut(t tail) (*segment, error) {
 // endAt writes an end record at the tail, makes it durable, and gives back the space behind it.
 func (l *Log) endAt(t tail, next uint32, first uint64) error {
 	s, b, i := t.segment, make([]byte, headerBytes+endBytes), 0
-	if !s.header {
+	if !s.hasHeader {
 		putSegmentHeader(b, segmentHeader{s.number, t.seq, cutAt(t)})
 		i = headerBytes
 	}
 	putEnd(b[i:], t.seq, s.number, next, first)
-	sealRecord(b[i:], t.offset+uint32(i), t.seq-1)
+	checksumRecord(b[i:], t.offset+uint32(i), t.seq-1)
 	if err := l.overwrite(s.file, b, int64(t.offset)); err != nil {
 		return err
 	}

@@ -5,21 +5,21 @@ import "log/slog"
 // progressBytes is how much log is replayed between two reports. Tests change it.
 var progressBytes int64 = 64 << 20
 
-// progress logs how far a replay has come. A short replay logs nothing.
-type progress struct {
-	log   *slog.Logger
-	dir   string
-	total int64  // bytes to be read, including those behind the end of the log
-	done  int64  // bytes read
-	told  int64  // done at the last report
-	count uint64 // records read
+// replayProgress logs how far a replay has come. A short replay logs nothing.
+type replayProgress struct {
+	log        *slog.Logger
+	dir        string
+	total      int64  // bytes to be read, including those behind the end of the log
+	done       int64  // bytes read
+	lastLogged int64  // done at the last report
+	count      uint64 // records read
 }
 
 // progressFrom returns the progress of a replay that starts at b.
-func (l *Log) progressFrom(b base) *progress {
-	p := &progress{log: l.opts.Logger, dir: l.dir}
+func (l *Log) progressFrom(b replayStart) *replayProgress {
+	p := &replayProgress{log: l.opts.Logger, dir: l.dir}
 	for n, s := range l.chain {
-		if n >= b.segment && s.header {
+		if n >= b.segment && s.hasHeader {
 			p.total += s.size
 		}
 	}
@@ -28,13 +28,13 @@ func (l *Log) progressFrom(b base) *progress {
 }
 
 // read adds bytes that were read, with the records in them.
-func (p *progress) read(bytes int, records uint64) {
+func (p *replayProgress) read(bytes int, records uint64) {
 	p.done += int64(bytes)
 	p.count += records
-	if p.done-p.told < progressBytes {
+	if p.done-p.lastLogged < progressBytes {
 		return
 	}
-	p.told = p.done
+	p.lastLogged = p.done
 	p.log.Info("replaying the log", "dir", p.dir, "records", p.count, "bytes", p.done, "of", p.total,
 		"percent", 100*p.done/max(p.total, 1))
 }

@@ -47,7 +47,7 @@ type Salvaging struct {
 	Remains []byte
 	Since   uint64
 
-	format bool // FORMAT must be written again
+	rewriteFormat bool // FORMAT must be written again
 }
 
 // Damage describes a corrupt range of the log.
@@ -97,10 +97,10 @@ func (l *Log) DamageAt(home Position) Damage {
 		return d
 	}
 	head := make([]byte, recordBytes)
-	readWhatIs(s.file, head, d.Offset)
+	readOrZero(s.file, head, d.Offset)
 	if n := int64(binary.LittleEndian.Uint32(head[4:])); n < s.length()-d.Offset {
 		d.Data = make([]byte, recordBytes+n)
-		readWhatIs(s.file, d.Data, d.Offset)
+		readOrZero(s.file, d.Data, d.Offset)
 	}
 	return d
 }
@@ -117,7 +117,7 @@ const keptPrefix = "damaged-"
 func (l *Log) prepareSalvage(names []string) ([]string, error) {
 	s := l.opts.salvage
 	missing := !slices.Contains(names, formatName)
-	if s.format && missing { // before the copy: a copy without FORMAT counts as unfinished
+	if s.rewriteFormat && missing { // before the copy: a copy without FORMAT counts as unfinished
 		if err := l.writeFormat(); err != nil {
 			return nil, err
 		}
@@ -127,10 +127,10 @@ func (l *Log) prepareSalvage(names []string) ([]string, error) {
 			return nil, fmt.Errorf("copy the old files: %w", err)
 		}
 	}
-	if s.format {
+	if s.rewriteFormat {
 		s.Found(Damage{File: l.path(formatName)})
 	}
-	if s.format && !missing {
+	if s.rewriteFormat && !missing {
 		if err := l.writeFormat(); err != nil {
 			return nil, err
 		}
@@ -148,7 +148,7 @@ func (l *Log) prepareSalvage(names []string) ([]string, error) {
 			}
 		}
 		if needed {
-			if err := l.mendSegment(n); err != nil {
+			if err := l.repairSegment(n); err != nil {
 				return nil, err
 			}
 		}
@@ -186,8 +186,8 @@ func (l *Log) keepOld(names []string) error {
 		}
 	}
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		_, segment := numbered(name, segmentSuffix)
-		_, check := numbered(name, checkSuffix)
+		_, segment := parseNumberedName(name, segmentSuffix)
+		_, check := parseNumberedName(name, checkpointSuffix)
 		return !segment && !check
 	})
 	names = append(names, formatName)
@@ -204,9 +204,9 @@ func (l *Log) keepOld(names []string) error {
 	return errors.Join(l.fs.SyncDir(l.path(in)), l.fs.SyncDir(l.dir))
 }
 
-// isGarbled reports whether FORMAT is missing or names no version, although the directory contains segments of this
+// hasCorruptFormat reports whether FORMAT is missing or names no version, although the directory contains segments of this
 // version. It returns false for a directory in which a restore from a backup was interrupted.
-func (l *Log) isGarbled(names []string) bool {
+func (l *Log) hasCorruptFormat(names []string) bool {
 	if slices.Contains(names, restoringName) {
 		return false
 	}
@@ -221,14 +221,14 @@ func (l *Log) isGarbled(names []string) bool {
 			return false
 		}
 		_ = s.file.Close() // it was only read
-		return s.header
+		return s.hasHeader
 	})
 }
 
 // foreign adds a *CorruptError to err, which refuses the directory because of its FORMAT, if everything else in it is a
 // log.
 func (l *Log) foreign(names []string, err error) error {
-	if !l.isGarbled(names) {
+	if !l.hasCorruptFormat(names) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, &CorruptError{
@@ -250,7 +250,7 @@ func (l *Log) copyFile(from, to string) error {
 		buf := make([]byte, min(size, 1<<20))
 		for at := int64(0); at < size; at += int64(len(buf)) {
 			b := buf[:min(int64(len(buf)), size-at)]
-			readWhatIs(f, b, at)
+			readOrZero(f, b, at)
 			if allZeros(b) && at+int64(len(b)) < size {
 				continue // prepared space: leave a hole
 			}
@@ -273,8 +273,8 @@ func allZeros(b []byte) bool {
 	return true
 }
 
-// readWhatIs fills b from off on. It writes zeros where the disk returns an error or the file ends.
-func readWhatIs(f File, b []byte, off int64) {
+// readOrZero fills b from off on. It writes zeros where the disk returns an error or the file ends.
+func readOrZero(f File, b []byte, off int64) {
 	if n, err := f.ReadAt(b, off); n == len(b) || errors.Is(err, io.EOF) {
 		clear(b[n:])
 		return
@@ -298,11 +298,11 @@ func (l *Log) salvageCheckpoint(names []string) (live []uint32, first uint32, er
 		m, err := l.verifyCheckpoint(name, seq)
 		var bad *CorruptError
 		switch {
-		case err == nil && (i == 0 || slices.Contains(names, filepath.Base(l.segmentName(m.base.segment)))):
-			if m.base.offset > headerBytes {
-				m.live = append(m.live, m.base.segment)
+		case err == nil && (i == 0 || slices.Contains(names, filepath.Base(l.segmentName(m.start.segment)))):
+			if m.start.offset > headerBytes {
+				m.live = append(m.live, m.start.segment)
 			}
-			return m.live, m.base.segment, nil
+			return m.live, m.start.segment, nil
 		case errors.Is(err, ErrForeign):
 			return nil, 0, err
 		case errors.As(err, &bad):
@@ -334,7 +334,7 @@ func (l *Log) keptRemains(names []string) (state []byte, since uint64) {
 		}
 		files, _ := l.fs.ReadDir(l.path(name)) // without it there are no remains
 		for _, file := range files {
-			if _, ok := numbered(file, checkSuffix); !ok {
+			if _, ok := parseNumberedName(file, checkpointSuffix); !ok {
 				continue
 			}
 			if b, next := l.remains(l.path(filepath.Join(name, file))); next > since {
@@ -363,7 +363,7 @@ func (l *Log) remains(name string) ([]byte, uint64) {
 		return nil, 0
 	}
 	b := make([]byte, size-offset)
-	readWhatIs(f, b, offset)
+	readOrZero(f, b, offset)
 	var all []byte
 	for len(b) > blockHeader {
 		n := min(int64(binary.LittleEndian.Uint32(b)), int64(len(b)-blockHeader))
@@ -371,11 +371,11 @@ func (l *Log) remains(name string) ([]byte, uint64) {
 		b = b[blockHeader+n:]
 	}
 	in := bufio.NewReader(bytes.NewReader(all))
-	if readTable(in, make(map[uint32]*roll)) != nil {
+	if readTable(in, make(map[uint32]*refTable)) != nil {
 		return nil, 0
 	}
 	rest, _ := io.ReadAll(in) // it reads from memory
-	return rest, m.base.next
+	return rest, m.start.next
 }
 
 // verifyCheckpoint reads all of a checkpoint, and repairs single flipped bits.
@@ -386,14 +386,14 @@ func (l *Log) verifyCheckpoint(name string, seq uint64) (m Mark, err error) {
 	}
 	defer f.Close()
 	m, offset, crc, err := readCheckpointHeader(name, f)
-	if err != nil && !errors.Is(err, ErrForeign) && l.mendCheckpointHeader(name, f) {
+	if err != nil && !errors.Is(err, ErrForeign) && l.repairCheckpointHeader(name, f) {
 		m, offset, crc, err = readCheckpointHeader(name, f)
 	}
 	if err != nil {
 		return m, err
 	}
-	if m.base.next-1 != seq {
-		return m, &CorruptError{File: name, Offset: 16, Wanted: "the sequence of its name", Found: strconv.FormatUint(m.base.next, 10)}
+	if m.start.next-1 != seq {
+		return m, &CorruptError{File: name, Offset: 16, Wanted: "the sequence of its name", Found: strconv.FormatUint(m.start.next, 10)}
 	}
 	r := &blockReader{file: f, name: name, offset: offset, crc: crc}
 	for {
@@ -401,7 +401,7 @@ func (l *Log) verifyCheckpoint(name string, seq uint64) (m Mark, err error) {
 		if errors.Is(err, io.EOF) {
 			return m, nil
 		}
-		if err != nil && !l.mendBlock(r) {
+		if err != nil && !l.repairBlock(r) {
 			return m, err
 		}
 	}
@@ -420,7 +420,7 @@ func (l *Log) salvageHeader(number uint32, live bool) error {
 		return err
 	}
 	b := make([]byte, headerBytes)
-	readWhatIs(f, b, 0)
+	readOrZero(f, b, 0)
 	if err := l.checkVersion(number, b); err != nil {
 		return err
 	}
@@ -428,7 +428,7 @@ func (l *Log) salvageHeader(number uint32, live bool) error {
 	if bad != "" && size >= headerBytes {
 		diff := binary.LittleEndian.Uint32(b[60:]) ^ crc32.Checksum(b[:60], castagnoli)
 		if l.mend(f, l.segmentName(number), []span{{0, b[:60]}}, 60, diff) {
-			readWhatIs(f, b, 0)
+			readOrZero(f, b, 0)
 			h, bad = decodeSegmentHeader(b)
 		}
 	}
@@ -436,7 +436,7 @@ func (l *Log) salvageHeader(number uint32, live bool) error {
 		return nil
 	}
 	b = make([]byte, max(size, headerBytes))
-	readWhatIs(f, b, 0)
+	readOrZero(f, b, 0)
 	k, r := nextRecord(b, number, 0, headerBytes, 0)
 	if k < 0 && !live {
 		return nil // it is only prepared, or no record in it is valid
@@ -448,8 +448,8 @@ func (l *Log) salvageHeader(number uint32, live bool) error {
 	return writeHeader(f, segmentHeader{segment: number, first: max(r.sequence, 1), size: size})
 }
 
-// mendSegment repairs single flipped bits in the records of a segment.
-func (l *Log) mendSegment(number uint32) error {
+// repairSegment repairs single flipped bits in the records of a segment.
+func (l *Log) repairSegment(number uint32) error {
 	f := l.segmentFile(number)
 	if err := f.pin(); err != nil {
 		return err
@@ -460,7 +460,7 @@ func (l *Log) mendSegment(number uint32) error {
 		return err
 	}
 	b := make([]byte, max(size, headerBytes))
-	readWhatIs(f, b, 0)
+	readOrZero(f, b, 0)
 	for i := headerBytes; i >= 0; {
 		r, bad := decodeRecord(b[i:], number, uint32(i))
 		switch {
@@ -468,7 +468,7 @@ func (l *Log) mendSegment(number uint32) error {
 			return nil
 		case bad == "":
 			i += r.size
-		case l.mendRecord(&segment{number: number, file: f}, b[i:], uint32(i)):
+		case l.repairRecord(&segment{number: number, file: f}, b[i:], uint32(i)):
 		default:
 			i, _ = nextRecord(b, number, 0, i+chunkAlign, 0)
 		}
@@ -490,7 +490,7 @@ func writeHeader(f File, h segmentHeader) error {
 func (l *Log) salvage(fn func([]Committed) error) (tail, error) {
 	var numbers []uint32
 	for n, s := range l.chain {
-		if s.header {
+		if s.hasHeader {
 			numbers = append(numbers, n)
 		}
 	}
@@ -542,12 +542,12 @@ func (l *Log) salvage(fn func([]Committed) error) (tail, error) {
 // salvageSegment hands out the valid records in s from an offset on, and moves t behind the last of them. It returns
 // what is behind them, unless that is an end record.
 func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committed) error) (rest *Damage, err error) {
-	if err := s.file.pin(); err != nil { // readWhatIs would take a file that cannot be opened for an empty one
+	if err := s.file.pin(); err != nil { // readOrZero would take a file that cannot be opened for an empty one
 		return nil, err
 	}
 	defer s.file.unpin()
 	b := make([]byte, max(s.size-int64(from), 0))
-	readWhatIs(s.file, b, int64(from))
+	readOrZero(s.file, b, int64(from))
 	var batch []Committed
 	i, changed := 0, false
 	defer func() {
@@ -564,7 +564,7 @@ func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committ
 	}
 	for {
 		r, bad := decodeRecord(b[i:], s.number, from+uint32(i))
-		if bad != "" && l.mendRecord(s, b[i:], from+uint32(i)) {
+		if bad != "" && l.repairRecord(s, b[i:], from+uint32(i)) {
 			r, bad = decodeRecord(b[i:], s.number, from+uint32(i))
 		}
 		if bad != "" || r.sequence != t.seq {
@@ -627,7 +627,7 @@ func isRecord(b []byte, segment uint32, seq uint64) bool {
 // isOrphan reports whether r is a copy of a record whose home segment is gone, and no checkpoint knows of the copy.
 func (l *Log) isOrphan(r *record) bool {
 	home := l.chain[Position(binary.LittleEndian.Uint64(r.payload)).segment()]
-	return l.checkpoint == "" && (home == nil || !home.header)
+	return l.checkpoint == "" && (home == nil || !home.hasHeader)
 }
 
 // becomeOriginal turns the copy r at the start of b, which will be written at offset, into a record that has its home
@@ -636,7 +636,7 @@ func becomeOriginal(b []byte, segment, offset uint32, r *record) {
 	n := copy(r.payload, r.payload[homeBytes:])
 	clear(r.payload[n:])
 	putRecord(b, n, r.sequence, segment, kindData, r.flags, r.stream)
-	sealRecord(b, offset, r.synced)
+	checksumRecord(b, offset, r.fsynced)
 	r.kind = kindData
 	r.payload = r.payload[:n]
 }
@@ -645,7 +645,7 @@ func becomeOriginal(b []byte, segment, offset uint32, r *record) {
 // cut during a write in place could destroy records that exist nowhere else.
 func (l *Log) replaceSegment(s *segment, from uint32, b []byte) error {
 	name, head := l.segmentName(s.number), make([]byte, from)
-	readWhatIs(s.file, head, 0)
+	readOrZero(s.file, head, 0)
 	err := l.writeFile(name+tempSuffix, func(f File) error {
 		_, err := f.WriteAt(append(head, b...), 0)
 		return err

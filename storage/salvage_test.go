@@ -18,7 +18,7 @@ func TestSums(t *testing.T) {
 	for i := range b {
 		b[i] = byte(rng.Uint32())
 	}
-	s := newSums(b)
+	s := newPrefixSums(b)
 	for range 2000 {
 		from := rng.IntN(len(b) + 1)
 		to := from + rng.IntN(len(b)+1-from)
@@ -40,7 +40,7 @@ func TestNextRecordAmongHeaders(t *testing.T) {
 	place := len(b) - 200
 	copy(b[place+recordBytes:], "whole")
 	putRecord(b[place:], len("whole"), 77, segment, kindData, 0, 1)
-	sealRecord(b[place:], uint32(place), 70)
+	checksumRecord(b[place:], uint32(place), 70)
 	budget := 16*len(b) + 1<<20
 	_, _ = findRecord(b, segment, 0, 8, 1, &budget)
 	require.Negative(t, budget, "it can be summed one by one, which shows nothing")

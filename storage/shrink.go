@@ -82,7 +82,7 @@ func (l *Log) squeeze(q *squeeze) {
 			return
 		}
 		s := q.list[0]
-		if s.live.Load() == 0 || s.stuck.Load() != nil || l.segment(s.number) != s {
+		if s.live.Load() == 0 || s.unreadable.Load() != nil || l.segment(s.number) != s {
 			continue
 		}
 		q.err = l.evacuate(s, true)
@@ -99,7 +99,7 @@ func (l *Log) damage() error {
 	var found error
 	least := uint32(0)
 	for number, s := range l.segments {
-		if err := s.stuck.Load(); err != nil && (found == nil || number < least) {
+		if err := s.unreadable.Load(); err != nil && (found == nil || number < least) {
 			found = *err
 			least = number
 		}

@@ -71,7 +71,7 @@ func shrinkScattered(t *testing.T, every int) {
 	}))
 	require.LessOrEqual(t, most, before+10*testSegment, "one of %d stays: what can be freed is, before more is copied", every)
 	require.NoError(t, errors.Join(a.wait(), a.check()))
-	// The compactor appends up to restPauses records to find out whether the log is idle, which fills one of these tiny segments.
+	// The compactor appends up to quietProbes records to find out whether the log is idle, which fills one of these tiny segments.
 	synctest.Wait()
 	require.NoError(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), "a second time")
 	require.NoError(t, a.log.Close())

@@ -94,13 +94,13 @@ type Options struct {
 const DefaultSegmentBytes = 16 << 20
 
 const (
-	chunkBytes     = 256 << 10
-	maxPending     = 64 << 20 // bytes appended and not reported; above that Append waits
-	maxScratch     = 1 << 20
-	mostKept       = 1 << 16 // records of a batch; the memory of a longer one is not used again
-	commitAhead    = 2       // batches that may wait for a sync; as many may wait for the callback
-	directMargin   = 8 << 10
-	recentSegments = 8 // segments found without a lock: those that are being written, delivered and acked
+	chunkBytes       = 256 << 10
+	maxPendingBytes  = 64 << 20 // bytes appended and not reported; above that Append waits
+	maxScratchBytes  = 1 << 20
+	maxReusedRecords = 1 << 16 // records of a batch; the memory of a longer one is not used again
+	pipelineDepth    = 2       // batches that may wait for a sync; as many may wait for the callback
+	minInPlaceBytes  = 8 << 10
+	recentSegments   = 8 // segments found without a lock: those that are being written, delivered and acked
 )
 
 // Log is an open write-ahead log. Methods may be called concurrently unless they say otherwise.
@@ -128,7 +128,7 @@ type Log struct {
 	opts     Options
 	fs       Root // dir, held open since Open found it
 	lock     io.Closer
-	base     base           // where replay starts
+	base     replayStart    // where replay starts
 	chain    chain          // the segments that Open found; nil after Replay
 	kick     chan struct{}  // sent by wakePreparer, received by the preparer; capacity 1
 	thin     chan struct{}  // sent by wakeCompactor, received by the compactor; capacity 1
@@ -175,17 +175,17 @@ type Log struct {
 	recent   [recentSegments]atomic.Pointer[segment] // some of them, to be found without the lock
 
 	rollMu         invariant.Mutex
-	rolls          map[uint32]*roll             // by number of the home segment
-	lastRoll       [recentSegments]numberedRoll // some of them
-	many           map[Position]int             // reference counts of records with refsMany or more
-	refs           int64                        // sum of all reference counts
-	marks          uint64                       // number of marks made
-	told           []Committed                  // the batch that is being reported
-	toldAt         int                          // index in told of the last record that was kept
-	missing        error                        // the first record that Keep did not find
-	checkpointRefs int64                        // refs at the mark of the newest checkpoint
-	churn          int64                        // bytes written or left without references since the last weigh
-	emptied        bool                         // a segment lost its last reference or pin since then
+	rolls          map[uint32]*refTable             // by number of the home segment
+	lastRoll       [recentSegments]numberedRefTable // some of them
+	many           map[Position]int                 // reference counts of records with refsMany or more
+	refs           int64                            // sum of all reference counts
+	marks          uint64                           // number of marks made
+	told           []Committed                      // the batch that is being reported
+	toldAt         int                              // index in told of the last record that was kept
+	missing        error                            // the first record that Keep did not find
+	checkpointRefs int64                            // refs at the mark of the newest checkpoint
+	churn          int64                            // bytes written or left without references since the last weigh
+	emptied        bool                             // a segment lost its last reference or pin since then
 
 	_         [64]byte // keeps the cache line of the readers apart from those of the committer
 	cacheMu   invariant.RWMutex
@@ -193,11 +193,11 @@ type Log struct {
 	cache     ring
 	_         [64]byte
 
-	runs  runs
+	runs  readAheadCache
 	files openFiles
 	gauge gauge
 
-	reported reported // changed by the committer, and by Replay before it starts; guarded by rollMu
+	reported commitPoint // changed by the committer, and by Replay before it starts; guarded by rollMu
 
 	weighed usage // owned by the committer: its last survey
 
@@ -221,8 +221,8 @@ type Log struct {
 	pauses          atomic.Int64  // with which the compactor has looked for idleness since busy was last set
 	stirred         atomic.Bool   // a record was appended since the compactor was last asked whether the log is idle
 
-	nothing step // owned by the compactor: the record of passBy, reused
-	pace    File // owned by the compactor: FORMAT, for syncNothing; nil until it is needed
+	nothing moveRecord // owned by the compactor: the record of passBy, reused
+	pace    File       // owned by the compactor: FORMAT, for syncNothing; nil until it is needed
 
 	looked struct{ syncs, written int64 } // owned by the preparer: counts at the last call of bulk
 	ample  bool                           // owned by the preparer: there once were as many spares as wanted
@@ -292,7 +292,7 @@ func (l *Log) appendLocked(k kind, stream uint64, sync, adds bool, p Payload) (P
 			l.wakePreparer()
 			return 0, l.low
 		}
-		if l.pending < maxPending {
+		if l.pending < maxPendingBytes {
 			break
 		}
 		if err := l.waitLocked(p, adds); err != nil {
@@ -303,7 +303,7 @@ func (l *Log) appendLocked(k kind, stream uint64, sync, adds bool, p Payload) (P
 	// The payload is encoded in place if the chunk has some room left, else into scratch.
 	c := l.chunk
 	var body []byte
-	if free := c.limit - c.used - recordBytes; free >= directMargin {
+	if free := c.limit - c.used - recordBytes; free >= minInPlaceBytes {
 		from := c.used + recordBytes
 		body = p.AppendTo(c.mem[from:from:c.limit])
 		if len(body) <= free && (len(body) == 0 || &body[0] == &c.mem[from]) {
@@ -322,7 +322,7 @@ func (l *Log) appendLocked(k kind, stream uint64, sync, adds bool, p Payload) (P
 	}
 	copy(c.mem[c.used+recordBytes:], body)
 	pos := l.addLocked(c, k, stream, sync, len(body), p)
-	if cap(body) <= maxScratch {
+	if cap(body) <= maxScratchBytes {
 		l.scratch = body[:0]
 	}
 	return pos, nil
@@ -395,10 +395,10 @@ func (l *Log) addLocked(c *chunk, k kind, stream uint64, sync bool, n int, p Pay
 			l.open.unsealed = append(l.open.unsealed, unsealed{s, c.mem[body : body+n : body+n]})
 		}
 	case kindCopy:
-		l.open.inner = true
+		l.open.internal = true
 		l.current.live.Add(1) // until its kindMove is applied, so that no checkpoint frees the segment before
 	case kindMove, kindEnd:
-		l.open.inner = true
+		l.open.internal = true
 		if p != nil { // nil: it moves nothing
 			l.open.moves = append(l.open.moves, c.committed(from, p))
 		}
@@ -481,7 +481,7 @@ func (l *Log) startLocked(s *segment, first uint64, hasHeader bool) {
 func (l *Log) newBatchLocked() *batch {
 	if n := len(l.idle); n > 0 {
 		b := l.idle[n-1]
-		l.idle = slices.Delete(l.idle, n-1, n) // else the slot would keep a batch that has grown beyond mostKept
+		l.idle = slices.Delete(l.idle, n-1, n) // else the slot would keep a batch that has grown beyond maxReusedRecords
 		return b
 	}
 	return &batch{}
@@ -525,10 +525,10 @@ func (l *Log) report() {
 			bytes = b.bytes
 			l.stirred.Store(true)
 		}
-		if b.err == nil && (len(b.owners) > 0 || b.inner) {
+		if b.err == nil && (len(b.owners) > 0 || b.internal) {
 			l.logged.Add(int64(b.bytes))
 			l.rollMu.Lock()
-			l.reported = reported{b.last + 1, b.end}
+			l.reported = commitPoint{b.last + 1, b.end}
 			l.rollMu.Unlock()
 			again = l.settled.Swap(b.end.segment()) != b.end.segment() || again
 		}
@@ -539,7 +539,7 @@ func (l *Log) report() {
 			l.opts.Commit(told, b.err)
 			l.tell(nil)
 			clear(told)
-			if cap(told) > mostKept { // cleared, so that it does not keep owners alive
+			if cap(told) > maxReusedRecords { // cleared, so that it does not keep owners alive
 				told = nil
 			}
 			told = told[:0]
@@ -556,8 +556,8 @@ func (l *Log) report() {
 			owed = false
 			idle = l.pending == 0
 		}
-		b.empty()
-		if cap(b.owners) <= mostKept {
+		b.reset()
+		if cap(b.owners) <= maxReusedRecords {
 			l.idle = append(l.idle, b)
 		}
 		l.room.Broadcast()
@@ -592,7 +592,7 @@ func (l *Log) reportMoves(b *batch) {
 				err = l.fail(err)
 			}
 		}
-		if m, ok := c.Owner.(*step); ok {
+		if m, ok := c.Owner.(*moveRecord); ok {
 			m.done <- err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 //     this disk need the space.
 //   - Records that move data (Mover) are accepted, since they free later what they take now. Otherwise the messages that
 //     wait to be moved would keep all segments in use.
-//   - Segments are still prepared for such records, but only leastSpare are kept. So drained space goes back to the disk.
+//   - Segments are still prepared for such records, but only minSpares are kept. So drained space goes back to the disk.
 //   - A checkpoint is due as soon as it frees anything.
 
 // LowDiskError says that the file system of a log has less free space than Options.MinFree plus the size of a
@@ -47,8 +47,8 @@ func moves(p Payload) bool {
 	return ok && m.Moves()
 }
 
-// leastSpare is how many segments are kept prepared, as long as they can be made, even below the watermark.
-const leastSpare = 2
+// minSpares is how many segments are kept prepared, as long as they can be made, even below the watermark.
+const minSpares = 2
 
 // scarceLocked reports whether the log is to give back the space that it can do without.
 func (l *Log) scarceLocked() bool { return l.low != nil || l.dry.cause != nil }
@@ -96,7 +96,7 @@ func (l *Log) watch() {
 // spareLocked returns how many prepared segments to keep. want is the number without regard to the watermark.
 func (l *Log) spareLocked(want int) int {
 	if l.scarceLocked() || l.tight && len(l.free) == 0 {
-		return leastSpare
+		return minSpares
 	}
 	return want
 }
@@ -104,9 +104,9 @@ func (l *Log) spareLocked(want int) int {
 // surplusLocked removes and returns the prepared segments that are too many below the watermark. They have the highest
 // numbers, and no record names them.
 func (l *Log) surplusLocked() (list []*segment) {
-	if l.scarceLocked() && len(l.spares) > leastSpare {
-		list = append(list, l.spares[leastSpare:]...)
-		l.spares = l.spares[:leastSpare:leastSpare]
+	if l.scarceLocked() && len(l.spares) > minSpares {
+		list = append(list, l.spares[minSpares:]...)
+		l.spares = l.spares[:minSpares:minSpares]
 	}
 	return list
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // prepared reports whether the reserve is there, and two spares, which is all that most logs keep.
-func prepared(a *app) bool { return a.log.reserve.Load() && a.log.Stats().Spares >= leastSpare }
+func prepared(a *app) bool { return a.log.reserve.Load() && a.log.Stats().Spares >= minSpares }
 
 // fillToMark appends until the disk is below the watermark, and returns the refusal.
 func fillToMark(t *testing.T, a *app) (low *LowDiskError) {
@@ -67,7 +67,7 @@ func TestWatermark(t *testing.T) {
 		require.Less(t, low.Free, minFree+low.Checkpoint)
 		require.Equal(t, round > 0, low.Checkpoint > 0)
 		// The segment that crosses it, and what is kept ready for the rest if records took the spares meanwhile.
-		require.GreaterOrEqual(t, low.Free, int64(minFree-(1+leastSpare)*testSegment))
+		require.GreaterOrEqual(t, low.Free, int64(minFree-(1+minSpares)*testSegment))
 		require.ErrorIs(t, a.append(op{size: 300, sync: true}), ErrDiskFull, "the next one, too")
 		st := a.log.Stats()
 		require.True(t, st.Low)
@@ -108,7 +108,7 @@ func TestWatermarkOthers(t *testing.T) {
 	for range 3 {
 		fs.SetCapacity(fs.Used() + 80*testSegment) // more is missing than can be given back
 		fillToMark(t, a)
-		patience.Until(t, spares(leastSpare), "giving back")
+		patience.Until(t, spares(minSpares), "giving back")
 		low := fillToMark(t, a)
 		require.Less(t, low.Free, 100*testSegment+low.Checkpoint)
 		fs.SetCapacity(1000 * testSegment)
@@ -126,11 +126,11 @@ func TestWatermarkSpares(t *testing.T) {
 	fs.SetCapacity(30 * testSegment)
 	a := newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: 100, MinFree: minFree}, nil))
-	patience.Until(t, func() bool { return prepared(a) && a.log.Stats().Spares > leastSpare }, "preparing")
+	patience.Until(t, func() bool { return prepared(a) && a.log.Stats().Spares > minSpares }, "preparing")
 	require.NoError(t, a.append(op{size: 300, sync: true}))
 	require.NoError(t, a.wait())
 	require.GreaterOrEqual(t, a.log.Stats().Free, int64(minFree-testSegment), "but for the reserve")
-	require.Greater(t, a.log.Stats().Spares, leastSpare)
+	require.Greater(t, a.log.Stats().Spares, minSpares)
 	require.NoError(t, a.log.Close())
 }
 
@@ -246,7 +246,7 @@ func TestWatermarkLeavesRoomForWhatIsForeseen(t *testing.T) {
 	require.False(t, a.log.Scarce())
 	low := fillToMark(t, a)
 	require.Equal(t, int64(20*testSegment), low.Checkpoint)
-	require.GreaterOrEqual(t, low.Free, int64((30-1-leastSpare)*testSegment))
+	require.GreaterOrEqual(t, low.Free, int64((30-1-minSpares)*testSegment))
 	require.True(t, a.log.Scarce())
 	require.NoError(t, a.log.Close())
 }

@@ -92,8 +92,8 @@ func (l *Log) write() {
 	}
 }
 
-// writeBackLeast is the size from which a piece of a batch goes to the disk at once, and not only with its sync.
-const writeBackLeast = 32 << 10
+// minWriteBackBytes is the size from which a piece of a batch goes to the disk at once, and not only with its sync.
+const minWriteBackBytes = 32 << 10
 
 // flush writes a batch. Where a new segment starts, it first syncs the one before (invariant 2).
 //
@@ -121,13 +121,13 @@ func (l *Log) flush(b *batch) error {
 		last, synced := uint64(0), l.synced.Load()
 		for i < p.to {
 			last = sequenceOf(c.mem[i:])
-			i += sealRecord(c.mem[i:], c.base+uint32(i), synced)
+			i += checksumRecord(c.mem[i:], c.base+uint32(i), synced)
 		}
 		offset := int64(c.base) + int64(p.from)
 		if err := l.extend(c.mem[p.from:p.to], offset); err != nil {
 			return err
 		}
-		if b.sync && p.to-p.from >= writeBackLeast {
+		if b.sync && p.to-p.from >= minWriteBackBytes {
 			from, to := offset&^(diskBlock-1), l.fileEnd&^(diskBlock-1) // not the last block, which the next write changes
 			if err := l.file.file.WriteBack(from, to-from); err != nil {
 				return err
@@ -138,7 +138,7 @@ func (l *Log) flush(b *batch) error {
 		}
 		l.counts.written.Add(int64(p.to - p.from))
 	}
-	b.file = l.file
+	b.lastSegment = l.file
 	l.counts.batches.Add(1)
 	return nil
 }
@@ -151,11 +151,11 @@ func (l *Log) enter(number uint32) error {
 	l.file = l.segments[number]
 	l.segMu.RUnlock()
 	err := l.file.file.pin()
-	if !noDescriptor(err) {
+	if !isOutOfDescriptors(err) {
 		return err
 	}
 	defer l.endWait()
-	for noDescriptor(err) {
+	for isOutOfDescriptors(err) {
 		l.ranDry(err)
 		if !l.awaitBlocks() {
 			break
@@ -190,8 +190,8 @@ func (l *Log) sync() {
 	defer close(l.done)
 	var lost error // the first failed sync; nothing after it is reported as durable
 	for b := range l.wrote {
-		if b.err == nil && b.sync && lost == nil && b.file != nil {
-			if err := l.syncTo(b.file, b.last); err != nil {
+		if b.err == nil && b.sync && lost == nil && b.lastSegment != nil {
+			if err := l.syncTo(b.lastSegment, b.last); err != nil {
 				lost = l.fail(err)
 			}
 		}

@@ -236,7 +236,7 @@ func TestWriteBackOfTheSystem(t *testing.T) {
 	defer file.Close()
 	_, err = file.Write(make([]byte, 2*diskBlock))
 	require.NoError(t, err)
-	var f backFile = osFile{File: file}
+	var f writeBackFile = osFile{File: file}
 	require.NoError(t, f.WriteBack(0, diskBlock))
 	require.NoError(t, f.WriteBack(-1, diskBlock), "a refusal of the call is no failure of the disk")
 	if runtime.GOOS == "linux" && runtime.GOARCH != "arm" {

@@ -13,40 +13,40 @@ import "sync/atomic"
 
 // claims marks the records in a piece of memory that were given away or are about to be.
 type claims struct {
-	given atomic.Bool // at least one was given away, so the log must not reuse the memory
+	taken atomic.Bool // at least one was given away, so the log must not reuse the memory
 	bits  [chunkBytes / claimGrain / 32]atomic.Uint32
 }
 
 const (
-	claimGrain = 32      // bytes for each bit: no two records begin in the same 32
-	mostTaken  = 8 << 10 // bytes of the largest payload that is given away
+	claimGrain   = 32      // bytes for each bit: no two records begin in the same 32
+	maxTakeBytes = 8 << 10 // bytes of the largest payload that is given away
 )
 
-// place returns the bit for the record that begins at offset.
-func (c *claims) place(offset int) (word *atomic.Uint32, bit uint32) {
+// bitFor returns the bit for the record that begins at offset.
+func (c *claims) bitFor(offset int) (word *atomic.Uint32, bit uint32) {
 	i := offset / claimGrain
 	return &c.bits[i/32], 1 << (i % 32)
 }
 
 // claim claims the record at offset. It returns false if that was claimed before.
 func (c *claims) claim(offset int) bool {
-	word, bit := c.place(offset)
+	word, bit := c.bitFor(offset)
 	return word.Or(bit)&bit == 0
 }
 
 func (c *claims) unclaim(offset int) {
-	word, bit := c.place(offset)
+	word, bit := c.bitFor(offset)
 	word.And(^bit)
 }
 
 func (c *claims) claimed(offset int) bool {
-	word, bit := c.place(offset)
+	word, bit := c.bitFor(offset)
 	return word.Load()&bit != 0
 }
 
 // clear removes all claims. It is called for memory with new content.
 func (c *claims) clear() {
-	c.given.Store(false)
+	c.taken.Store(false)
 	for i := range c.bits {
 		if c.bits[i].Load() != 0 {
 			c.bits[i].Store(0)
@@ -65,7 +65,7 @@ func (l *Log) Take(pos Position, size int, may func(payload []byte) bool) ([]byt
 	case given:
 		l.cacheHits.Add(1)
 		return payload, true
-	case cached || size > mostTaken:
+	case cached || size > maxTakeBytes:
 		return nil, false
 	}
 	s := l.segment(pos.segment())
@@ -92,12 +92,12 @@ func (l *Log) takeCached(pos Position, may func(payload []byte) bool) (payload [
 		return nil, false, false
 	}
 	payload, ok := payloadIn(c.mem[offset:], c.segment, pos, pos)
-	if !ok || len(payload) > mostTaken || c.readers.Load() != 0 || !may(payload) {
+	if !ok || len(payload) > maxTakeBytes || c.readers.Load() != 0 || !may(payload) {
 		c.claims.unclaim(offset)
 		return nil, false, ok
 	}
-	if !c.claims.given.Load() {
-		c.claims.given.Store(true)
+	if !c.claims.taken.Load() {
+		c.claims.taken.Store(true)
 	}
 	return payload[:len(payload):len(payload)], true, true
 }
