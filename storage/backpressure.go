@@ -1,9 +1,6 @@
 package storage
 
-import (
-	"context"
-	"sync"
-)
+import "context"
 
 // Impatient is a Payload with a context that limits how long Append blocks. Append can block until the next segment is allocated, which
 // takes arbitrarily long on an unresponsive disk.
@@ -14,39 +11,27 @@ type Impatient interface {
 	Patience() context.Context
 }
 
-// room is the condition variable on which appenders wait. It counts the broadcasts, so that a goroutine that released
-// the lock can tell whether it has missed one.
-type room struct {
-	sync.Cond
-	told uint64
-}
-
-// Broadcast wakes all appenders that wait. The caller holds the lock.
-func (r *room) Broadcast() {
-	r.told++
-	r.Cond.Broadcast()
-}
-
-// waitLocked waits until there may be room for p, and returns an error if the record may not be appended any more. It
-// releases the lock while it waits.
-func (l *Log) waitLocked(p Payload, adds bool) error {
+// waitLocked waits until there may be room for p. It returns an error if the record can no longer be appended, and releases the lock while
+// it waits.
+func (a *appender) waitLocked(p Payload, adds bool) error {
 	var err error
 	if i, ok := p.(Impatient); ok {
-		err = l.waitWithLocked(i)
+		err = a.state.awaitRoomOrContextLocked(i)
 	} else {
-		l.room.Wait()
+		a.state.awaitRoomLocked()
 	}
-	if refused := l.admitLocked(adds); refused != nil {
-		return refused
+	if rejected := a.admitLocked(adds); rejected != nil {
+		return rejected
 	}
 	return err
 }
 
-// waitWithLocked waits until there may be room or the context of p has ended.
-func (l *Log) waitWithLocked(p Impatient) error {
-	told := l.room.told
-	l.mu.Unlock()
-	defer l.mu.Lock()
+// awaitRoomOrContextLocked is like awaitRoomLocked, but also returns when the context of p ends. The context is user code, so it is used
+// only without the lock.
+func (s *logState) awaitRoomOrContextLocked(p Impatient) error {
+	seen := s.broadcasts
+	s.Unlock()
+	defer s.Lock()
 	ctx := p.Patience()
 	if ctx == nil {
 		ctx = context.Background()
@@ -55,15 +40,15 @@ func (l *Log) waitWithLocked(p Impatient) error {
 		return err
 	}
 	stop := context.AfterFunc(ctx, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.room.Broadcast()
+		s.Lock()
+		defer s.Unlock()
+		s.wakeAppendersLocked()
 	})
 	defer stop()
-	l.mu.Lock()
-	if l.room.told == told {
-		l.room.Wait()
+	s.Lock()
+	if s.broadcasts == seen {
+		s.room.Wait()
 	}
-	l.mu.Unlock()
+	s.Unlock()
 	return ctx.Err()
 }

@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"sort"
 )
@@ -13,7 +12,6 @@ import (
 // segment, and about 2 bytes for each record.
 type BackupWriter struct {
 	archive      archive
-	log          Log // never opened: it names the files and encodes the checkpoint
 	stream       uint64
 	segmentBytes int            // bytes of a segment, unless one record is larger
 	segment      []byte         // the open one, beginning with room for its header
@@ -50,12 +48,12 @@ func (w *BackupWriter) Add(data []byte) error {
 			return err
 		}
 	}
-	roll := w.open()
+	table := w.open()
 	offset, b := w.grow(size)
 	copy(b[recordBytes:], data)
-	putRecord(b, len(data), w.next, roll.segment, kindData, flagSync, w.stream)
+	putRecord(b, len(data), w.next, table.segment, kindData, flagSync, w.stream)
 	checksumRecord(b, offset, w.next-1)
-	roll.packed.add(offset, size)
+	table.packed.add(offset, size)
 	w.next++
 	w.records++
 	return nil
@@ -82,16 +80,16 @@ func (w *BackupWriter) Position(i int) Position {
 
 // endSegment writes the open segment with an end record, and begins the next.
 func (w *BackupWriter) endSegment() error {
-	roll := w.open()
+	table := w.open()
 	offset, b := w.grow(endBytes)
-	putEnd(b, w.next, roll.segment, roll.segment+1, w.next+1)
+	putEnd(b, w.next, table.segment, table.segment+1, w.next+1)
 	checksumRecord(b, offset, w.next-1)
 	err := w.writeSegment()
 	w.next++
 	w.first = w.next
 	w.segment = w.segment[:headerBytes]
-	full := roll.packed
-	next := refTableView{segment: roll.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
+	full := table.packed
+	next := refTableView{segment: table.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
 	full.sizes = slices.Clone(full.sizes)
 	full.marks = slices.Clone(full.marks)
 	w.tables = append(w.tables, next)
@@ -102,7 +100,7 @@ func (w *BackupWriter) endSegment() error {
 func (w *BackupWriter) writeSegment() error {
 	number, size := w.open().segment, int64(len(w.segment))
 	putSegmentHeader(w.segment, segmentHeader{number, w.first, size})
-	return w.archive.add(filepath.Base(w.log.segmentName(number)), size, writing(w.segment))
+	return w.archive.add(segmentName(number), size, writing(w.segment))
 }
 
 // Finish completes the backup with a checkpoint behind all records, so that none of them is replayed. The WriteTo of state is called twice
@@ -117,8 +115,8 @@ func (w *BackupWriter) Finish(state io.WriterTo) error {
 		return fmt.Errorf("the last segment: %w", err)
 	}
 	m := Mark{start: replayStart{w.open().segment, headerBytes, w.next}, tables: w.tables[:len(w.tables)-1]}
-	for _, roll := range m.tables {
-		m.live = append(m.live, roll.segment)
+	for _, table := range m.tables {
+		m.live = append(m.live, table.segment)
 	}
-	return w.archive.finish(&w.log, m, state)
+	return w.archive.finish(m, state, new(checkpointSize))
 }

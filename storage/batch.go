@@ -51,16 +51,16 @@ func (p *piece) first() int {
 	return p.from
 }
 
-// appendTo appends the records that have owners to told. Reading a header is mostly a cache miss. Each owner has the position of its
+// appendTo appends the records that have owners to records. Reading a header is mostly a cache miss. Each owner has the position of its
 // record, so these misses can overlap.
-func (b *batch) appendTo(told []Committed) []Committed {
-	n := len(told)
-	told = slices.Grow(told, len(b.owners))[:n+len(b.owners)]
+func (b *batch) appendTo(records []Committed) []Committed {
+	n := len(records)
+	records = slices.Grow(records, len(b.owners))[:n+len(b.owners)]
 	for i := range b.owners {
 		o := &b.owners[i]
-		o.chunk.describe(o.from, o.payload, &told[n+i])
+		o.chunk.describe(o.from, o.payload, &records[n+i])
 	}
-	return told
+	return records
 }
 
 // reset prepares b for reuse and keeps its memory.

@@ -22,9 +22,9 @@ const maxRepairBytes = 256 << 10
 // mend looks for a single flipped bit in the spans or in their checksum, and repairs it. sum is the offset of the
 // checksum, and diff is the stored checksum XOR the computed one. A CRC is linear: how a bit changes it depends only on
 // the distance of the bit from the end.
-func (l *Log) mend(f File, name string, spans []span, sum int64, diff uint32) bool {
+func (sv *salvager) repairBit(f File, name string, spans []span, sum int64, diff uint32) bool {
 	if diff&(diff-1) == 0 { // the bit is in the checksum itself
-		return diff != 0 && l.flip(f, name, sum+int64(bits.TrailingZeros32(diff)/8), 1<<(bits.TrailingZeros32(diff)%8))
+		return diff != 0 && sv.flip(f, name, sum+int64(bits.TrailingZeros32(diff)/8), 1<<(bits.TrailingZeros32(diff)%8))
 	}
 	var change [8]uint32 // how each bit of the current byte changes the checksum
 	for bit := range change {
@@ -39,7 +39,7 @@ func (l *Log) mend(f File, name string, spans []span, sum int64, diff uint32) bo
 			}
 			for bit := range change {
 				if change[bit] == diff {
-					return l.flip(f, name, s.at+int64(i), 1<<bit)
+					return sv.flip(f, name, s.at+int64(i), 1<<bit)
 				}
 				change[bit] = castagnoli[byte(change[bit])] ^ change[bit]>>8
 			}
@@ -48,7 +48,7 @@ func (l *Log) mend(f File, name string, spans []span, sum int64, diff uint32) bo
 	return false
 }
 
-func (l *Log) flip(f File, name string, at int64, bit byte) bool {
+func (sv *salvager) flip(f File, name string, at int64, bit byte) bool {
 	b := make([]byte, 1)
 	if n, _ := f.ReadAt(b, at); n < 1 {
 		return false
@@ -57,37 +57,37 @@ func (l *Log) flip(f File, name string, at int64, bit byte) bool {
 	if _, err := f.WriteAt(b, at); err != nil || f.Sync() != nil {
 		return false
 	}
-	l.opts.salvage.Found(Damage{File: name, Offset: at, Bytes: 1, Mended: true})
+	sv.report(Damage{File: name, Offset: at, Bytes: 1, Mended: true})
 	return true
 }
 
 // repairRecord repairs a single flipped bit in the damaged record at the start of b, which was read from offset of s. It
 // returns false if that does not explain the damage.
-func (l *Log) repairRecord(s *segment, b []byte, offset uint32) bool {
+func (sv *salvager) repairRecord(s *segment, b []byte, offset uint32) bool {
 	if len(b) < recordBytes || allZeros(b[:recordBytes]) {
 		return false
 	}
 	le := binary.LittleEndian
 	sum, n := le.Uint32(b), le.Uint32(b[4:])
-	mended := false
+	repaired := false
 	if isFollowed(b, n, s.number) {
 		diff := sum ^ crc32.Update(offset, castagnoli, b[4:recordBytes+n])
-		mended = l.mend(s.file, l.segmentName(s.number), []span{{int64(offset) + 4, b[4 : recordBytes+n]}}, int64(offset), diff)
+		repaired = sv.repairBit(s.file, sv.dir.segmentPath(s.number), []span{{int64(offset) + 4, b[4 : recordBytes+n]}}, int64(offset), diff)
 	}
-	for bit := 0; bit < 32 && !mended; bit++ { // try each bit of the length, which determines what the checksum covers
+	for bit := 0; bit < 32 && !repaired; bit++ { // try each bit of the length, which determines what the checksum covers
 		m := n ^ 1<<bit
 		if !isFollowed(b, m, s.number) {
 			continue
 		}
 		le.PutUint32(b[4:], m)
-		mended = crc32.Update(offset, castagnoli, b[4:recordBytes+m]) == sum &&
-			l.flip(s.file, l.segmentName(s.number), int64(offset)+4+int64(bit/8), 1<<(bit%8))
+		repaired = crc32.Update(offset, castagnoli, b[4:recordBytes+m]) == sum &&
+			sv.flip(s.file, sv.dir.segmentPath(s.number), int64(offset)+4+int64(bit/8), 1<<(bit%8))
 		le.PutUint32(b[4:], n)
 	}
-	if mended {
+	if repaired {
 		readOrZero(s.file, b[:min(len(b), recordBytes+maxRepairBytes+chunkAlign)], int64(offset))
 	}
-	return mended
+	return repaired
 }
 
 // isFollowed reports whether it is worth checking for a record with a payload of n bytes at the start of b. For a long
@@ -101,10 +101,10 @@ func isFollowed(b []byte, n, segment uint32) bool {
 	return n <= 4<<10 || len(rest) < recordBytes || binary.LittleEndian.Uint32(rest[16:]) == segment || allZeros(rest[:recordBytes])
 }
 
-func (l *Log) repairCheckpointHeader(name string, f File) bool {
+func (sv *salvager) repairCheckpointHeader(name string, f File) bool {
 	b := make([]byte, 64<<10)
 	readOrZero(f, b, 0)
-	return l.repairLengthPrefixed(f, name, b, 12, 0, func(count uint32) (spans []span, sum int64, diff uint32) {
+	return sv.repairLengthPrefixed(f, name, b, 12, 0, func(count uint32) (spans []span, sum int64, diff uint32) {
 		n := checkpointHeader + 4*int64(count)
 		if n+4 > int64(len(b)) {
 			return nil, 0, 0
@@ -113,10 +113,10 @@ func (l *Log) repairCheckpointHeader(name string, f File) bool {
 	})
 }
 
-func (l *Log) repairBlock(r *blockReader) bool {
+func (sv *salvager) repairBlock(r *blockReader) bool {
 	b := make([]byte, maxBlock)
 	readOrZero(r.file, b, r.offset)
-	return l.repairLengthPrefixed(r.file, r.name, b, 0, r.offset, func(n uint32) (spans []span, sum int64, diff uint32) {
+	return sv.repairLengthPrefixed(r.file, r.name, b, 0, r.offset, func(n uint32) (spans []span, sum int64, diff uint32) {
 		if n > maxBlock-blockHeader {
 			return nil, 0, 0
 		}
@@ -129,16 +129,16 @@ func (l *Log) repairBlock(r *blockReader) bool {
 // repairLengthPrefixed is mend for data that contains its own length, at index place of b, which was read from offset. For a
 // given length, what returns the spans that the checksum covers, the offset of the checksum, and the difference as for
 // mend. It returns no spans for an impossible length.
-func (l *Log) repairLengthPrefixed(f File, name string, b []byte, place int, offset int64, what func(uint32) ([]span, int64, uint32)) bool {
+func (sv *salvager) repairLengthPrefixed(f File, name string, b []byte, place int, offset int64, what func(uint32) ([]span, int64, uint32)) bool {
 	le := binary.LittleEndian
 	n := le.Uint32(b[place:])
-	if spans, sum, diff := what(n); spans != nil && l.mend(f, name, spans, sum, diff) {
+	if spans, sum, diff := what(n); spans != nil && sv.repairBit(f, name, spans, sum, diff) {
 		return true
 	}
 	for bit := range 32 {
 		le.PutUint32(b[place:], n^1<<bit)
 		if spans, _, diff := what(n ^ 1<<bit); spans != nil && diff == 0 {
-			return l.flip(f, name, offset+int64(place+bit/8), 1<<(bit%8))
+			return sv.flip(f, name, offset+int64(place+bit/8), 1<<(bit%8))
 		}
 	}
 	return false

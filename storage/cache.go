@@ -4,121 +4,188 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// chunk is a piece of memory that mirrors a part of one segment. Records are encoded into it, written from it and
-// reported from it. They are read from it as long as the cache has room. It is never moved or enlarged.
+const (
+	chunkBytes       = 256 << 10      // the usual size of a chunk
+	unreadCacheBytes = 2 * chunkBytes // the size of the cache while no recent record is being read
+	maxReusedChunks  = 8              // the number of evicted chunks that are kept for reuse
+)
+
+// chunk is a block of memory that mirrors part of one segment. Records are encoded into it, written from it and committed from it. They
+// are also read from it while it is cached. Its memory is never moved or enlarged.
 type chunk struct {
-	mem     []byte // limit bytes for records, and room for an end record
+	mem     []byte // limit bytes for records, followed by room for an end record
 	segment uint32
-	base    uint32 // offset of mem[0] in the segment
+	base    uint32 // the offset of mem[0] in the segment
 
-	// Guarded by Log.mu.
-	limit  int // bytes that records may take
-	used   int // bytes that records take
-	queued int // bytes that are in a batch
-	pins   int // batches with a part of it that are not reported yet
+	// Changed by the appender, under the state lock.
+	limit  int // bytes available for records
+	used   int // bytes taken by records
+	queued int // bytes that have been added to a batch
+	pins   int // uncommitted batches that contain part of the chunk
 
-	_       [64]byte // readers change the fields below, so these have a cache line of their own
+	_       [64]byte // Readers change the fields below, so those get their own cache line.
 	readers atomic.Int32
 	claims  claims
 }
 
-// ring holds the newest chunks in the order of their positions. It is guarded by Log.cacheMu.
-type ring struct {
+// chunkCache holds the newest chunks in order of position, so that recent records are read from memory.
+type chunkCache struct {
+	_    [64]byte          // The padding at both ends keeps the readers' cache lines apart from the committer's.
+	mu   invariant.RWMutex // guards the fields below that are not atomic; leaf lock
+	hits atomic.Int64      // reads served since Open
+
 	starts []Position // where each chunk begins, so that a search does not touch the chunk that is being filled
 	chunks []*chunk
-	bytes  int
-	reach  Position    // where a cache of full size would begin; a look-up before that has no use for the cache
-	unread int         // bytes of the chunks that were begun since the last look-up within reach; at most Options.CacheBytes
-	asked  atomic.Bool // there was such a look-up since the last chunk was begun; set under the read lock
+	bytes  int         // the memory of chunks
+	reach  Position    // where a full-size cache would begin; a read before this position could not be served from any cache
+	unread int         // bytes of chunks added since the last read within reach; at most maxBytes
+	wanted atomic.Bool // there was a read within reach since the last chunk was added; set under the read lock
+	unused []*chunk    // evicted chunks, kept for reuse
+
+	// Fixed after Open.
+	maxBytes     int // Options.CacheBytes
+	segmentBytes int64
+	chunkSize    int // chunkBytes, or less if segments are small
+	_            [64]byte
 }
 
-// unreadCacheBytes is the size of the cache while no recent record is read.
-const unreadCacheBytes = 2 * chunkBytes
+// addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first evicts the oldest chunks while
+// the cache is too large, but keeps uncommitted chunks and previous, the chunk that was filled last. The caller holds the state lock.
+func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *chunk {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	cc.reach = cc.reachFrom(s, offset)
+	evicted, capacity := 0, cc.adaptCapacityLocked()
+	for evicted < len(cc.chunks) && cc.bytes > capacity && cc.chunks[evicted].pins == 0 && cc.chunks[evicted] != previous {
+		c := cc.chunks[evicted]
+		cc.bytes -= len(c.mem)
+		if len(c.mem) == cc.chunkSize && len(cc.unused) < maxReusedChunks && !c.claims.taken.Load() {
+			cc.unused = append(cc.unused, c)
+		}
+		evicted++
+	}
+	cc.chunks = slices.Delete(cc.chunks, 0, evicted)
+	cc.starts = slices.Delete(cc.starts, 0, evicted)
 
-// cacheBytesLocked is called for each new chunk, and returns how large the cache may be. It is small once it has been filled without a
-// read of a recent record, as when a program only publishes or its consumers are far behind. That saves memory, and records go into
-// memory that the processor still has in its own cache.
-func (l *Log) cacheBytesLocked() int {
-	r := &l.cache
-	r.reach = l.behindLocked(l.opts.CacheBytes)
-	if r.asked.Swap(false) {
-		r.unread = 0
+	c := &chunk{}
+	if need := size + headerBytes + endBytes; need > cc.chunkSize {
+		c.mem = make([]byte, need)
+	} else if n := len(cc.unused); n > 0 {
+		c = cc.unused[n-1]
+		cc.unused = slices.Delete(cc.unused, n-1, n) // Delete clears the slot, which would otherwise keep the chunk alive after its eviction.
+		c.claims.clear()
+	} else {
+		c.mem = wire.Unzeroed(cc.chunkSize)
 	}
-	if r.unread >= l.opts.CacheBytes {
-		return min(l.opts.CacheBytes, unreadCacheBytes)
-	}
-	r.unread += min(l.memory, l.opts.CacheBytes-r.unread)
-	return l.opts.CacheBytes
+	limit := min(len(c.mem), int(s.size)-offset) - endBytes
+	c.segment = s.number
+	c.base = uint32(offset)
+	c.limit = max(limit, 0) &^ 7
+	c.used = 0
+	c.queued = 0
+	c.pins = 0
+	cc.chunks = append(cc.chunks, c)
+	cc.starts = append(cc.starts, at(c.segment, c.base))
+	cc.bytes += len(c.mem)
+	return c
 }
 
-// behindLocked estimates the position that lies so many bytes before the end of the log.
-func (l *Log) behindLocked(bytes int) Position {
-	size := int64(l.opts.SegmentBytes)
-	from := max(int64(l.current.number)*size+min(int64(l.offset), size)-int64(max(bytes, 0)), 0)
+// adaptCapacityLocked is called for each new chunk, and returns how large the cache may be. The cache shrinks once it has been filled
+// without any read of a recent record, as when a program only publishes or its consumers are far behind. That saves memory, and new records
+// go into memory that is still in the CPU's cache.
+func (cc *chunkCache) adaptCapacityLocked() int {
+	if cc.wanted.Swap(false) {
+		cc.unread = 0
+	}
+	if cc.unread >= cc.maxBytes {
+		return min(cc.maxBytes, unreadCacheBytes)
+	}
+	cc.unread += min(cc.chunkSize, cc.maxBytes-cc.unread)
+	return cc.maxBytes
+}
+
+// reachFrom estimates the position that is maxBytes before offset in s.
+func (cc *chunkCache) reachFrom(s *segment, offset int) Position {
+	size := cc.segmentBytes
+	from := max(int64(s.number)*size+min(int64(offset), size)-int64(max(cc.maxBytes, 0)), 0)
 	return at(uint32(from/size), uint32(from%size))
 }
 
-// find returns the chunk that contains pos, or nil.
-func (r *ring) find(pos Position) *chunk {
-	i, found := slices.BinarySearch(r.starts, pos)
+// findLocked returns the chunk that contains pos, or nil. The read lock is enough.
+func (cc *chunkCache) findLocked(pos Position) *chunk {
+	i, found := slices.BinarySearch(cc.starts, pos)
 	if !found {
 		i--
 	}
-	if (i >= 0 || pos >= r.reach) && !r.asked.Load() {
-		r.asked.Store(true)
+	if (i >= 0 || pos >= cc.reach) && !cc.wanted.Load() {
+		cc.wanted.Store(true)
 	}
 	if i < 0 {
 		return nil
 	}
-	c := r.chunks[i]
+	c := cc.chunks[i]
 	if c.segment != pos.segment() || int(pos.offset()-c.base) > len(c.mem)-recordBytes {
 		return nil
 	}
 	return c
 }
 
-// newChunkLocked continues the log in a new chunk with room for a record of size. It removes the oldest chunks while
-// the cache is too large. A chunk that is not reported yet stays.
-func (l *Log) newChunkLocked(size int) *chunk {
-	l.cacheMu.Lock()
-	defer l.cacheMu.Unlock()
-	r := &l.cache
-	gone, most := 0, l.cacheBytesLocked()
-	for gone < len(r.chunks) && r.bytes > most && r.chunks[gone].pins == 0 &&
-		r.chunks[gone] != l.chunk {
-		c := r.chunks[gone]
-		r.bytes -= len(c.mem)
-		if len(c.mem) == l.memory && len(l.chunks) < 8 && !c.claims.taken.Load() {
-			l.chunks = append(l.chunks, c)
-		}
-		gone++
+// read appends the payload of a record to dst, if the record is cached. The record has the given home position and is now at pos.
+func (cc *chunkCache) read(pos, home Position, dst []byte) ([]byte, bool) {
+	cc.mu.RLock()
+	defer cc.mu.RUnlock()
+	c := cc.findLocked(pos)
+	if c == nil {
+		return dst, false
 	}
-	r.chunks = slices.Delete(r.chunks, 0, gone)
-	r.starts = slices.Delete(r.starts, 0, gone)
+	c.readers.Add(1)
+	defer c.readers.Add(-1)
+	offset := int(pos.offset() - c.base)
+	if len(c.mem) <= chunkBytes && c.claims.claimed(offset) {
+		return dst, false // Take has handed the record's memory to its caller.
+	}
+	payload, ok := payloadIn(c.mem[offset:], c.segment, pos, home)
+	if !ok {
+		return dst, false // The read from the file will report the error.
+	}
+	cc.hits.Add(1)
+	return append(dst, payload...), true
+}
 
-	c := &chunk{}
-	if need := size + headerBytes + endBytes; need > l.memory {
-		c.mem = make([]byte, need)
-	} else if n := len(l.chunks); n > 0 {
-		c = l.chunks[n-1]
-		l.chunks = slices.Delete(l.chunks, n-1, n) // else the slot would keep the chunk after it has left the cache
-		c.claims.clear()
-	} else {
-		c.mem = wire.Unzeroed(l.memory)
+// take hands over the memory of a cached payload; see zerocopy.go. If taken is false, cached reports whether read can copy the record.
+func (cc *chunkCache) take(pos Position, accept func(payload []byte) bool) (payload []byte, taken, cached bool) {
+	cc.mu.RLock()
+	defer cc.mu.RUnlock()
+	c := cc.findLocked(pos)
+	if c == nil {
+		return nil, false, false
 	}
-	limit := min(len(c.mem), int(l.current.size)-l.offset) - endBytes
-	c.segment = l.current.number
-	c.base = uint32(l.offset)
-	c.limit = max(limit, 0) &^ 7
-	c.used = 0
-	c.queued = 0
-	c.pins = 0
-	r.chunks = append(r.chunks, c)
-	r.starts = append(r.starts, at(c.segment, c.base))
-	r.bytes += len(c.mem)
-	l.chunk = c
-	return c
+	if len(c.mem) > chunkBytes {
+		return nil, false, true
+	}
+	offset := int(pos.offset() - c.base)
+	if !c.claims.claim(offset) {
+		return nil, false, false
+	}
+	payload, ok := payloadIn(c.mem[offset:], c.segment, pos, pos)
+	if !ok || len(payload) > maxTakeBytes || c.readers.Load() != 0 || !accept(payload) {
+		c.claims.unclaim(offset)
+		return nil, false, ok
+	}
+	if !c.claims.taken.Load() {
+		c.claims.taken.Store(true)
+	}
+	cc.hits.Add(1)
+	return payload[:len(payload):len(payload)], true, true
+}
+
+func (cc *chunkCache) addStats(st *Stats) {
+	cc.mu.RLock()
+	defer cc.mu.RUnlock()
+	st.Cached = int64(cc.bytes)
+	st.CacheHits = cc.hits.Load()
 }

@@ -34,9 +34,9 @@ func TestCacheFollowsReads(t *testing.T) {
 	require.GreaterOrEqual(t, fill(cacheBytes, cacheBytes*3/4), int64(cacheBytes))
 
 	// The chunks that it had put aside are in use again, and only the cache keeps them alive.
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	taken := l.chunks[len(l.chunks):cap(l.chunks)]
+	l.cache.mu.Lock()
+	defer l.cache.mu.Unlock()
+	taken := l.cache.unused[len(l.cache.unused):cap(l.cache.unused)]
 	require.NotEmpty(t, taken)
 	for i, stale := range taken {
 		require.True(t, stale == nil, "slot %d", i)

@@ -1,17 +1,12 @@
 package storage
 
 import (
-	"bufio"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
-	"slices"
 )
 
-// Checkpoints. A checkpoint holds the state of the log's owner at one point of the log, so that replay can start there.
-//
 // A checkpoint file is a header, blocks, and an empty block:
 //
 //	 0       8         12      16      24        32       36          40             (crc)
@@ -38,118 +33,8 @@ const (
 	maxBlock         = 64 << 10
 )
 
-// replayStart is where replay starts.
-type replayStart struct {
-	segment, offset uint32
-	next            uint64 // sequence of the record there
-}
-
-// commitPoint is how far the log has been reported to its owner.
-type commitPoint struct {
-	next uint64 // sequence of the first record that is not reported yet
-	end  Position
-}
-
-// Mark is a point in the log, together with the segments that were in use at that point. See Log.Mark.
-type Mark struct {
-	start      replayStart
-	live       []uint32 // segments before base.segment that have references, ascending
-	tables     []refTableView
-	refs       int64
-	logged     int64
-	generation uint64 // number of the mark: of two marks at one sequence, the later one may need fewer segments
-}
-
-// Mark returns the point after the last committed record, together with the segments that have references now.
-//
-// Call it inside Options.Commit or inside the function passed to Replay. The current batch counts as committed there, so call Mark after
-// the batch's calls of Keep and Free. Between Replay and the first Append, the goroutine that called Replay may call it too.
-func (l *Log) Mark() Mark {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	m := Mark{
-		start:  replayStart{l.reported.end.segment(), l.reported.end.offset(), l.reported.next},
-		logged: l.logged.Load(),
-	}
-	m.tables = l.viewRollsLocked()
-	m.refs = l.refs
-	l.marks++
-	m.generation = l.marks
-	l.segMu.RLock()
-	defer l.segMu.RUnlock()
-	for n, s := range l.segments {
-		if n < m.start.segment && s.live.Load() > 0 {
-			m.live = append(m.live, n)
-		}
-	}
-	slices.Sort(m.live)
-	return m
-}
-
-// SinceCheckpoint returns the number of log bytes committed since the mark of the latest checkpoint, which a replay would have to read.
-func (l *Log) SinceCheckpoint() int64 { return l.logged.Load() - l.sinceBase.Load() }
-
-// WriteCheckpoint durably stores the output of w as the owner's state at m. From then on replay starts at m, and segments that m does not
-// need are reused. It may run concurrently with all other methods; a second call waits for the first.
-//
-// After an error the previous checkpoint remains valid. The error is ErrDiskFull, ErrClosed, ErrSuperseded if the previous checkpoint has
-// a later mark, ErrFailed if the log has failed, the error of w, or an I/O error. WriteCheckpoint itself fails the log only if an fsync
-// of the log or of the directory fails.
-func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
-	l.ckptMu.Lock()
-	defer l.ckptMu.Unlock()
-	defer l.restoreReserve()
-	l.mu.Lock()
-	failed, closing, replayed := l.failed, l.closing, l.running
-	l.mu.Unlock()
-	switch {
-	case failed != nil:
-		return failed
-	case closing:
-		return ErrClosed
-	case !replayed:
-		return errOrder
-	}
-
-	// 1. Sync the records that w refers to, since they may only be written yet. Earlier segments are synced already
-	// (invariant 2). syncTo remembers a failure, so that the syncer does not trust a sync that succeeds after a failed one.
-	if s := l.segment(m.start.segment); s == nil || m.start.next < l.saved || m.generation < l.savedGeneration {
-		return fmt.Errorf("write checkpoint: %w", ErrSuperseded)
-	} else if err := l.syncTo(s, m.start.next-1); err != nil {
-		return err
-	}
-
-	// 2. Write and sync the file before it gets its name. In the other order a power cut after the rename could leave a
-	// name without content.
-	name := l.checkpointName(m.start.next - 1)
-	if err := l.replaceFile(name, func(f File) error { return l.writeCheckpoint(f, m, w) }); err != nil {
-		return fmt.Errorf("write checkpoint: %w", asFull(err))
-	}
-	if err := l.fs.SyncDir(l.dir); isOutOfDescriptors(err) {
-		if name != l.checkpoint {
-			_ = l.fs.Remove(name) // if it remains or comes back it is valid, since nothing was freed for it
-		}
-		return fmt.Errorf("write checkpoint: %w", asFull(err))
-	} else if err != nil {
-		return l.fail(err)
-	}
-
-	// 3. Only now free what the previous checkpoint needs.
-	if l.checkpoint != "" && l.checkpoint != name {
-		l.remove(l.checkpoint) // an error does no harm: only the newest is valid
-	}
-	l.checkpoint = name
-	l.saved = m.start.next
-	l.savedGeneration = m.generation
-	l.sinceBase.Store(m.logged)
-	l.rollMu.Lock()
-	l.checkpointRefs = m.refs
-	l.rollMu.Unlock()
-	l.freeSegments(m)
-	return nil
-}
-
-func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
+// encodeCheckpoint writes a checkpoint at m to f, with the output of w as the owner's state. It stores the length in size.
+func encodeCheckpoint(f File, m Mark, w io.WriterTo, size *checkpointSize) error {
 	le := binary.LittleEndian
 	b := append([]byte(checkpointMagic), make([]byte, checkpointHeader-8)...)
 	le.PutUint32(b[8:], formatVersion)
@@ -162,7 +47,6 @@ func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
 	}
 	crc := crc32.Checksum(b, castagnoli)
 	b = le.AppendUint32(b, crc)
-	f = reserveBackedFile{f, l}
 	if _, err := f.WriteAt(b, 0); err != nil {
 		return err
 	}
@@ -177,23 +61,8 @@ func (l *Log) writeCheckpoint(f File, m Mark, w io.WriterTo) error {
 	if bw.err == nil && len(bw.block) == blockHeader {
 		bw.put() // the empty block
 	}
-	l.checkpointBytes.Store(bw.offset)
+	size.set(bw.offset)
 	return bw.err
-}
-
-// reserveBackedFile is a temporary checkpoint file. When a write finds no space, it gives up the reserve and writes again.
-// That is safe because nothing relies on the file yet.
-type reserveBackedFile struct {
-	File
-	log *Log
-}
-
-func (f reserveBackedFile) WriteAt(b []byte, offset int64) (int, error) {
-	n, err := f.File.WriteAt(b, offset)
-	if err != nil && isFull(err) && f.log.lendReserve() {
-		n, err = f.File.WriteAt(b, offset)
-	}
-	return n, err
 }
 
 // blockWriter splits what is written to it into blocks. After an error it returns that error for good.
@@ -283,50 +152,6 @@ func readCheckpointHeader(name string, f File) (m Mark, length int64, crc uint32
 		return m, 0, 0, bad(16, "the start of replay", fmt.Sprintf("segment %d, offset %d", m.start.segment, m.start.offset))
 	}
 	return m, length, crc, nil
-}
-
-// Checkpoint returns the content of the latest checkpoint, from which the owner restores its state before Replay. found is false if there
-// is none. Reads verify checksums: on corruption they return a *CorruptError, never the corrupt bytes or io.EOF. The caller closes r.
-func (l *Log) Checkpoint() (r io.ReadCloser, found bool, err error) {
-	l.ckptMu.Lock()
-	defer l.ckptMu.Unlock()
-	if l.checkpoint == "" {
-		return nil, false, nil
-	}
-	f, err := l.files.openOther(l.fs.Open, l.checkpoint, 0)
-	if err != nil {
-		return nil, false, fmt.Errorf("read checkpoint: %w", err)
-	}
-	_, offset, crc, err := readCheckpointHeader(l.checkpoint, f)
-	size := int64(0)
-	if err == nil {
-		size, err = f.Size()
-	}
-	if err != nil {
-		f.Close()
-		return nil, false, fmt.Errorf("read checkpoint: %w", err)
-	}
-	br := &blockReader{file: f, name: l.checkpoint, offset: offset, crc: crc}
-	in := bufio.NewReaderSize(br, maxBlock)
-	rolls := make(map[uint32]*refTable)
-	if err := readTable(in, rolls); err != nil {
-		f.Close()
-		if br.err == nil || errors.Is(br.err, io.EOF) {
-			err = &CorruptError{File: l.checkpoint, Offset: offset, Wanted: "a table of records", Found: err.Error()}
-		} else { // it names the damage or fault, which err does not if the table was wrong before that
-			err = br.err
-		}
-		return nil, false, fmt.Errorf("read checkpoint: %w", err)
-	}
-	if !l.tabled {
-		l.tabled = true
-		l.rolls = rolls
-		l.checkpointBytes.Store(size)
-	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{in, br}, true, nil
 }
 
 // blockReader reads what a blockWriter wrote.

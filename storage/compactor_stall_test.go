@@ -58,7 +58,7 @@ type syncProbe struct {
 }
 
 func (p *syncProbe) AppendTo(dst []byte) []byte {
-	p.syncs = p.l.counts.syncs.Load()
+	p.syncs = p.l.syncer.syncCount()
 	return p.ownerRecord.AppendTo(dst)
 }
 
@@ -73,7 +73,7 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 	l, err := Open("d", Options{FS: fs, SegmentBytes: segment, CacheBytes: -1, Commit: func(batch []Committed, err error) {
 		for _, c := range batch {
 			if p, ok := c.Owner.(*syncProbe); ok {
-				p.syncs = p.l.counts.syncs.Load() - p.syncs
+				p.syncs = p.l.syncer.syncCount() - p.syncs
 			}
 		}
 		k.commit(batch, err)
@@ -93,10 +93,10 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 
 	var syncs, probes int64
 	patience.Within("the compactor", func() {
-		for l.counts.moved.Load() < count/20 { // alone, so that steps are as large as they get
+		for l.compactor.movedRecords() < count/20 { // alone, so that steps are as large as they get
 			runtime.Gosched()
 		}
-		for ; l.counts.moved.Load() < count/10; probes++ {
+		for ; l.compactor.movedRecords() < count/10; probes++ {
 			p := &syncProbe{ownerRecord: ownerRecord{size: 100, sync: true}, l: l}
 			k.mu.Lock()
 			want := k.committed + 1
@@ -112,7 +112,7 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 		}
 	})
 	fmt.Printf("compaction: %d records moved, %d publishes beside it waited for %d syncs at most, of %d KiB at most\n",
-		l.counts.moved.Load(), probes, syncs, fs.most.Load()>>10)
+		l.compactor.movedRecords(), probes, syncs, fs.most.Load()>>10)
 	require.Positive(t, probes)
 	require.LessOrEqual(t, syncs, int64(mostSyncs))
 	require.LessOrEqual(t, fs.most.Load(), int64(mostBytes))

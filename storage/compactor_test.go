@@ -159,19 +159,19 @@ func (k *testOwner) rest(t *testing.T, fs *MemFS) (used, live int64) {
 	deadline := time.Now().Add(patience.Limit)
 	for quiet := 0; quiet < 100; runtime.Gosched() {
 		require.True(t, time.Now().Before(deadline), "the log does not come to rest: %+v", k.l.Stats())
-		u, _ := k.l.survey()
+		u, _ := k.l.reclaimer.measure()
 		segment := int64(k.l.opts.SegmentBytes)
 		k.mu.Lock()
-		busy := k.saving || k.l.Reclaimable() > 0 || k.l.restless(u) ||
-			u.garbage > u.live/2+segment/2+2*segment/checksPerSegment && u.best.bytes.Load() <= u.best.length()/4*3
+		busy := k.saving || k.l.Reclaimable() > 0 || k.l.reclaimer.hasIdleWork(u) ||
+			u.garbage > u.live/2+segment/2+2*segment/checksPerSegment && u.emptiest.bytes.Load() <= u.emptiest.length()/4*3
 		err := k.err
 		k.mu.Unlock()
 		require.NoError(t, err)
 		// Files that are being removed are in no list any more. Beside those of the log there are a checkpoint and its reserve.
-		busy = busy || fs.Used() > k.l.Stats().Bytes+k.l.checkpointBytes.Load()+2*segment
-		k.l.mu.Lock()
-		busy = busy || len(k.l.free) > keptFreeFiles || len(k.l.spares) < k.l.opts.Spare || !k.l.reserve.Load()
-		k.l.mu.Unlock()
+		busy = busy || fs.Used() > k.l.Stats().Bytes+k.l.checkpointSize.last()+2*segment
+		k.l.state.Lock()
+		busy = busy || k.l.spares.freeCountLocked() > keptFreeFiles || k.l.spares.countLocked() < k.l.opts.Spare || !k.l.reserve.exists()
+		k.l.state.Unlock()
 		quiet++
 		if busy {
 			quiet = 0
@@ -342,11 +342,11 @@ func TestDeepLogIsSeldomSurveyed(t *testing.T) {
 	for id := uint64(1); id <= deep; id++ {
 		k.do(t, ownerRecord{id, segment / 8, true})
 	}
-	before := k.l.counts.surveys.Load()
+	before := k.l.reclaimer.measurements.Load()
 	for id := uint64(deep + 1); id <= deep+singles; id++ {
 		k.do(t, ownerRecord{id, 10, true})
 	}
-	require.Less(t, k.l.counts.surveys.Load()-before, int64(singles/10))
+	require.Less(t, k.l.reclaimer.measurements.Load()-before, int64(singles/10))
 	require.NoError(t, k.l.Close())
 }
 
@@ -377,7 +377,7 @@ func TestLightLoadEndsProbing(t *testing.T) {
 		synctest.Wait()
 		require.Greater(t, probes.Load(), int64(quietProbes))
 		require.Less(t, probes.Load(), int64(maxProbes+quietProbes))
-		require.Positive(t, l.due.Load(), "it asks for the checkpoint that an idle log would get")
+		require.Positive(t, l.reclaimer.due.Load(), "it asks for the checkpoint that an idle log would get")
 		require.NoError(t, l.Close())
 	})
 }

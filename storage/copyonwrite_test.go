@@ -58,7 +58,7 @@ func fillCopying(t *testing.T, fs *MemFS, o Options) *app {
 func useHalf(t *testing.T, fs *MemFS, a *app) {
 	require.NoError(t, a.append(op{drop: 1}))
 	require.NoError(t, a.wait())
-	fs.SetCapacity(fs.capacity.Load() - a.log.reserveSize()/2)
+	fs.SetCapacity(fs.capacity.Load() - a.log.reserve.fullSize()/2)
 }
 
 func TestRecordsUseTheReserve(t *testing.T) {
@@ -69,7 +69,7 @@ func TestRecordsUseTheReserve(t *testing.T) {
 	}
 	require.True(t, a.log.Stats().Full)
 	require.ErrorIs(t, a.log.Append(1, true, raw("more")), ErrDiskFull)
-	fs.SetCapacity(fs.capacity.Load() - a.log.reserveSize()/2 + freeBlock)
+	fs.SetCapacity(fs.capacity.Load() - a.log.reserve.fullSize()/2 + freeBlock)
 	require.NoError(t, a.append(op{drop: 7}))
 	m := a.log.Mark()
 	require.NoError(t, a.wait())
@@ -79,11 +79,11 @@ func TestRecordsUseTheReserve(t *testing.T) {
 	addsAgain(t, a)
 	require.False(t, a.log.Stats().Full)
 	patience.Until(t, func() bool { return prepared(a) }, "preparing")
-	f, err := fs.Open(a.log.path(reserveName))
+	f, err := fs.Open(a.log.dir.join(reserveName))
 	require.NoError(t, err)
 	size, err := f.Size()
 	require.NoError(t, err)
-	require.Equal(t, a.log.reserveSize(), size, "it is whole again")
+	require.Equal(t, a.log.reserve.fullSize(), size, "it is whole again")
 	require.NoError(t, a.check())
 	require.NoError(t, a.log.Close())
 }
@@ -91,11 +91,11 @@ func TestRecordsUseTheReserve(t *testing.T) {
 // The preparer looks at the reserve after a write has failed, and before the writer has taken half of it.
 func TestReserveSeenWholeAfterAWrite(t *testing.T) {
 	_, a, _ := fullCopying(t)
-	a.log.blocks.Lock()
+	a.log.reserve.Lock()
 	require.NoError(t, a.append(op{drop: 1}))
 	patience.Until(t, func() bool { return a.log.Stats().Full }, "the write fails")
-	require.True(t, a.log.prepareReserve())
-	a.log.blocks.Unlock()
+	require.True(t, a.log.reserve.restoreLocked())
+	a.log.reserve.Unlock()
 	require.NoError(t, a.wait())
 	err := a.append(op{size: 100, sync: true})
 	require.NoError(t, a.log.Close())
@@ -107,9 +107,9 @@ func exhaust(t *testing.T, fs *MemFS, a *app) {
 	useHalf(t, fs, a)
 	require.NoError(t, a.append(op{drop: 2}))
 	patience.Until(t, func() bool {
-		a.log.mu.Lock()
-		defer a.log.mu.Unlock()
-		return a.log.dry.waits
+		a.log.state.Lock()
+		defer a.log.state.Unlock()
+		return a.log.disk.writerWaitsLocked()
 	}, "waiting")
 }
 

@@ -58,7 +58,7 @@ func newGround(t *testing.T, rng *rand.Rand) *ground {
 	a.mu.Lock()
 	last := a.live[a.last]
 	a.mu.Unlock()
-	g.newest = filepath.Base(a.log.segmentName(last.segment()))
+	g.newest = filepath.Base(a.log.dir.segmentPath(last.segment()))
 	g.last = int64(last.offset())
 	killed := g.fs.Crash(CrashKept, nil)
 	require.NoError(t, a.log.Close())

@@ -184,16 +184,16 @@ func TestDamageBeforeAnAck(t *testing.T) {
 	armed.Store(true)
 	require.NoError(t, a.append(op{size: 100, sync: true}))
 	<-begun
-	written := a.log.counts.written.Load()
+	written := a.log.writer.bytesWritten()
 	require.NoError(t, a.append(op{drop: 1}))
-	patience.Until(t, func() bool { return a.log.counts.written.Load() > written }, "writing the ack")
+	patience.Until(t, func() bool { return a.log.writer.bytesWritten() > written }, "writing the ack")
 	before := a.log.Stats().Sequence
 	close(hang)
 	require.NoError(t, a.wait())
 	patience.Until(t, func() bool { st := a.log.Stats(); return st.Sequence > before && st.Pending == 0 }, "vouching")
 	left, place := fs.Crash(CrashKept, nil), a.live[2]
 	require.NoError(t, a.log.Close())
-	f, err := left.Open(a.log.segmentName(place.segment()))
+	f, err := left.Open(a.log.dir.segmentPath(place.segment()))
 	require.NoError(t, err)
 	_, err = f.WriteAt([]byte{'x'}, int64(place.offset())+recordBytes+50)
 	require.NoError(t, err)

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"io"
 )
 
 // Errors after which the call has changed nothing. Match them with errors.Is.
@@ -64,4 +65,12 @@ type CorruptError struct {
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("%s is corrupt at offset %d: wanted %s, found %s",
 		e.File, e.Offset, e.Wanted, e.Found)
+}
+
+// errUnlessEOF returns the error for a short read: err if that is an I/O error, and otherwise the given one.
+func errUnlessEOF(err, otherwise error) error {
+	if err == nil || errors.Is(err, io.EOF) {
+		return otherwise
+	}
+	return err
 }

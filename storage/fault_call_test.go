@@ -233,7 +233,7 @@ func TestSyncThatForgetsInACheckpoint(t *testing.T) {
 	go func() { end <- a.log.WriteCheckpoint(m, bytes.NewReader(state)) }()
 	<-entered
 	require.NoError(t, a.append(op{size: 100, sync: true}))
-	for a.log.written.Load() < 2 {
+	for a.log.syncer.written.Load() < 2 {
 		runtime.Gosched()
 	}
 	for range 1000 { // time for the syncer to go wrong

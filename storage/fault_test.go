@@ -71,10 +71,10 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 	const synced = 2 + pipelineDepth // one in the callback, one that the syncer cannot hand over
 	for i := range uint64(synced) {
 		require.NoError(t, l.Append(1, true, raw("synced")))
-		until(&l.synced, first+i+1)
+		until(&l.syncer.fsynced, first+i+1)
 	}
 	require.NoError(t, l.Append(1, true, raw("written")))
-	until(&l.written, first+synced+1)
+	until(&l.syncer.written, first+synced+1)
 	fail.Store(true)
 	require.NoError(t, l.Append(1, true, raw(strings.Repeat("x", 3800)))) // into the next segment
 	for !l.Stats().Failed {
@@ -275,10 +275,10 @@ func TestReserveIsForTheCheckpoint(t *testing.T) {
 	fs, asked := &MemFS{}, 0
 	a := newApp()
 	rule := func(op, name string, _ int) error {
-		if op == "write" && strings.HasSuffix(name, checkpointSuffix+tempSuffix) && !a.log.reserve.Load() {
+		if op == "write" && strings.HasSuffix(name, checkpointSuffix+tempSuffix) && !a.log.reserve.exists() {
 			asked++
 			for range 1000 { // what it does beside a write gives no sign
-				a.log.wakePreparer()
+				a.log.preallocator.wake()
 				runtime.Gosched()
 			}
 		}
@@ -315,7 +315,7 @@ func TestDrainedLogIsNeverStuck(t *testing.T) {
 					require.NoError(t, a.wait())
 				}
 				patience.Until(t, func() bool {
-					a.log.wakePreparer() // as each refusal does
+					a.log.preallocator.wake() // as each refusal does
 					err := a.log.WriteCheckpoint(a.log.Mark(), bytes.NewReader(make([]byte, state)))
 					if err != nil {
 						require.ErrorIs(t, err, ErrDiskFull)
@@ -342,14 +342,14 @@ func TestLostReserveComesBack(t *testing.T) {
 		require.NoError(t, a.wait())
 	}
 	fill()
-	a.log.blocks.Lock()
-	require.True(t, a.log.useReserve())
+	a.log.reserve.Lock()
+	require.True(t, a.log.reserve.release())
 	fs.SetCapacity(fs.Used())
-	a.log.blocks.Unlock()
+	a.log.reserve.Unlock()
 	fill()
 	patience.Until(t, func() bool {
-		a.log.wakePreparer() // as each refusal does
-		return a.log.reserve.Load()
+		a.log.preallocator.wake() // as each refusal does
+		return a.log.reserve.exists()
 	}, "another reserve")
 	for _, id := range sortedIDs(a.live) {
 		if a.append(op{drop: id}) != nil {
@@ -358,7 +358,7 @@ func TestLostReserveComesBack(t *testing.T) {
 		require.NoError(t, a.wait())
 	}
 	patience.Until(t, func() bool {
-		a.log.wakePreparer() // as each refusal does
+		a.log.preallocator.wake() // as each refusal does
 		err := a.log.WriteCheckpoint(a.log.Mark(), bytes.NewReader(make([]byte, 500)))
 		if err != nil {
 			require.ErrorIs(t, err, ErrDiskFull)

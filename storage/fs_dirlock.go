@@ -133,13 +133,3 @@ func (all closers) Close() (err error) {
 	}
 	return err
 }
-
-// verifyLock fails the log if it may no longer be the only owner of its directory.
-func (l *Log) verifyLock() error {
-	if d, ok := l.lock.(*dirLock); ok {
-		if err := d.verify(); err != nil {
-			return l.fail(err)
-		}
-	}
-	return nil
-}

@@ -60,8 +60,8 @@ func TestLockOutlastsItsFile(t *testing.T) {
 			o := newLockHolder(t)
 			require.NoError(t, mishap(o.lock))
 			link := filepath.Join(t.TempDir(), "link")
-			require.NoError(t, os.Symlink(o.dir, link))
-			for _, dir := range []string{o.dir, link} {
+			require.NoError(t, os.Symlink(o.dir.name(), link))
+			for _, dir := range []string{o.dir.name(), link} {
 				for _, files := range []FS{OS, Shadow(), struct{ FS }{OS}, struct{ FS }{Shadow()}} { // a wrapped one is no Rooter
 					_, err := Open(dir, Options{FS: files})
 					require.ErrorIs(t, err, ErrLocked)
@@ -71,7 +71,7 @@ func TestLockOutlastsItsFile(t *testing.T) {
 			_, err := osFS{}.lockAlone(o.lock)
 			require.ErrorIs(t, err, ErrLocked, "the owner has locked the file again")
 			require.NoError(t, o.Close())
-			l, records := open(t, o.dir, Options{})
+			l, records := open(t, o.dir.name(), Options{})
 			require.Len(t, records, 2)
 			require.NoError(t, l.Close())
 		})
@@ -82,8 +82,8 @@ func TestReaderLocksWithoutTheFile(t *testing.T) {
 	o := newLockHolder(t)
 	require.NoError(t, o.Close())
 	require.NoError(t, os.Remove(o.lock))
-	reader, _ := open(t, o.dir, Options{FS: Shadow()})
-	_, err := Open(o.dir, Options{})
+	reader, _ := open(t, o.dir.name(), Options{FS: Shadow()})
+	_, err := Open(o.dir.name(), Options{})
 	require.ErrorIs(t, err, ErrLocked)
 	require.NoError(t, reader.Close())
 }
@@ -99,13 +99,13 @@ func TestOwnerYieldsToAnEarlierRelease(t *testing.T) {
 				require.NoError(t, earlier.Close())
 				earlier = io.NopCloser(nil)
 			}
-			before, err := os.ReadFile(o.segmentName(1))
+			before, err := os.ReadFile(o.dir.segmentPath(1))
 			require.NoError(t, err)
 			if when != "the owner only closes" {
 				require.ErrorIs(t, o.write(), errLockTaken)
 			}
 			require.ErrorIs(t, o.Close(), errLockTaken)
-			after, err := os.ReadFile(o.segmentName(1))
+			after, err := os.ReadFile(o.dir.segmentPath(1))
 			require.NoError(t, err)
 			require.Equal(t, before, after)
 			require.NoError(t, earlier.Close())
@@ -118,13 +118,13 @@ func TestSocketShowsAnOwner(t *testing.T) {
 	o := newLockHolder(t)
 	require.NoError(t, o.Close())
 	require.NoError(t, os.Remove(o.lock))
-	t.Chdir(o.dir)
+	t.Chdir(o.dir.name())
 	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: socketName, Net: "unix"})
 	require.NoError(t, err)
 	dirs := []string{"."}
 	if _, err := os.Stat("/proc/self/fd"); err == nil {
 		dirs = append(dirs, filepath.Join(t.TempDir(), strings.Repeat("long", 30)))
-		require.NoError(t, os.Symlink(o.dir, dirs[1]))
+		require.NoError(t, os.Symlink(o.dir.name(), dirs[1]))
 	}
 	for _, dir := range dirs {
 		_, err = Open(dir, Options{})
@@ -132,13 +132,13 @@ func TestSocketShowsAnOwner(t *testing.T) {
 	}
 	socket.SetUnlinkOnClose(false) // as after a crash
 	require.NoError(t, socket.Close())
-	l, _ := open(t, o.dir, Options{})
+	l, _ := open(t, o.dir.name(), Options{})
 	require.NoError(t, l.Close())
 }
 
 func TestDeletedDirectoryConfirmsNothing(t *testing.T) {
 	o := newLockHolder(t)
-	require.NoError(t, os.Remove(filepath.Join(o.dir, formatName)))
+	require.NoError(t, os.Remove(filepath.Join(o.dir.name(), formatName)))
 	require.NoError(t, os.Remove(o.lock))
 	require.ErrorIs(t, o.write(), errDirDeleted)
 }

@@ -52,10 +52,9 @@ func FuzzCheckpointSealed(f *testing.F) {
 	const name = "0000000000000001.ckpt"
 	seedFile(f, name)
 	full := &bytes.Buffer{} // with a table
-	l := &Log{}
 	views := []refTableView{{segment: 1, offsets: []uint32{64, 128}, sizes: []uint8{6, 8}, locations: []Position{at(1, 64), at(1, 64)}}}
 	m := Mark{start: replayStart{segment: 1, offset: headerBytes, next: 2}, live: []uint32{1}, tables: views}
-	if err := l.writeCheckpoint(&sequentialFile{w: full}, m, bytes.NewReader([]byte("state"))); err != nil {
+	if err := encodeCheckpoint(&sequentialFile{w: full}, m, bytes.NewReader([]byte("state")), new(checkpointSize)); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(full.Bytes())
@@ -75,16 +74,16 @@ func FuzzTable(f *testing.F) {
 		f.Add(b.Bytes())
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		rolls := map[uint32]*refTable{}
-		if err := readTable(bufio.NewReader(bytes.NewReader(in)), rolls); err != nil {
+		tables := map[uint32]*refTable{}
+		if err := readTable(bufio.NewReader(bytes.NewReader(in)), tables); err != nil {
 			return
 		}
 		// Written again it reads back the same: nothing was misread without an error.
-		l := &Log{rolls: rolls, reported: commitPoint{end: at(1, 0)}}
-		for _, r := range rolls {
+		refs := &refCounts{tables: tables, committed: commitPoint{end: at(1, 0)}}
+		for _, r := range tables {
 			r.live = len(r.refs) // else they would be left out
 		}
-		views := l.viewRollsLocked()
+		views := refs.viewsLocked()
 		var out bytes.Buffer
 		require.NoError(t, writeTable(&out, views))
 		again := map[uint32]*refTable{}
@@ -219,8 +218,8 @@ func openAnyway(fs *MemFS) error {
 		if err != nil {
 			return typed(err)
 		}
-		for number, roll := range l.rolls { // the owner refers to all that the table has
-			for _, offset := range roll.offsets {
+		for number, table := range l.refs.tables { // the owner refers to all that the table has
+			for _, offset := range table.offsets {
 				kept = append(kept, at(number, offset))
 			}
 		}

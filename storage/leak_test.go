@@ -86,14 +86,14 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	l, _ := open(t, "d", Options{FS: fs, SegmentBytes: testSegment, Commit: c.commit})
 	require.NoError(t, l.Append(1, true, raw("a")))
 	c.wait(1)
-	first := l.segmentName(1)
+	first := l.dir.segmentPath(1)
 	rng := rand.New(rand.NewSource(patience.Seed()))
 	left := fs.Crash(CrashKilled, rng.Intn)
 	require.NoError(t, l.Close())
 	names, err := left.ReadDir("d")
 	require.NoError(t, err)
 	for _, name := range names { // no spare: the open makes two segments, one to go on in and then another
-		name = l.path(name)
+		name = l.dir.join(name)
 		if name != first && filepath.Ext(name) == filepath.Ext(first) {
 			require.NoError(t, left.Remove(name))
 		}

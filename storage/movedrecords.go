@@ -47,11 +47,11 @@ func writeTable(w io.Writer, views []refTableView) error {
 			before = offset
 			buf = append(buf, v.sizes[j])
 			if v.locations != nil {
-				place := v.locations[j]
-				if place == at(v.segment, offset) {
-					place = 0
+				location := v.locations[j]
+				if location == at(v.segment, offset) {
+					location = 0
 				}
-				buf = binary.AppendUvarint(buf, uint64(place))
+				buf = binary.AppendUvarint(buf, uint64(location))
 			}
 			if len(buf) >= maxBlock {
 				if _, err := w.Write(buf); err != nil {
@@ -65,17 +65,17 @@ func writeTable(w io.Writer, views []refTableView) error {
 	return err
 }
 
-// readTable reads what writeTable wrote, as rolls without references. It allocates memory for what it has read, not for
+// readTable reads what writeTable wrote, as tables without references. It allocates memory for what it has read, not for
 // what a count claims.
-func readTable(r *bufio.Reader, rolls map[uint32]*refTable) error {
+func readTable(r *bufio.Reader, tables map[uint32]*refTable) error {
 	var failed error
 	fail := func(err error) { failed = cmp.Or(failed, err) }
-	number := func(most uint64) uint64 {
+	number := func(limit uint64) uint64 {
 		if failed != nil {
 			return 0
 		}
 		n, err := binary.ReadUvarint(r)
-		if err != nil || n > most {
+		if err != nil || n > limit {
 			fail(errUnlessEOF(err, errTable))
 			return 0
 		}
@@ -89,7 +89,7 @@ func readTable(r *bufio.Reader, rolls map[uint32]*refTable) error {
 		if step == 0 || segment > math.MaxUint32 {
 			fail(errTable)
 		}
-		roll, offset := &refTable{}, uint64(0)
+		table, offset := &refTable{}, uint64(0)
 		for range count {
 			step := number(math.MaxUint32/chunkAlign) * chunkAlign
 			offset += step
@@ -98,34 +98,22 @@ func readTable(r *bufio.Reader, rolls map[uint32]*refTable) error {
 				fail(errUnlessEOF(err, errTable))
 				return failed
 			}
-			roll.offsets = append(roll.offsets, uint32(offset))
-			roll.sizes = append(roll.sizes, size)
+			table.offsets = append(table.offsets, uint32(offset))
+			table.sizes = append(table.sizes, size)
 			if moved {
-				roll.locations = append(roll.locations, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
+				table.locations = append(table.locations, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
 			}
 		}
 		if failed != nil {
 			return failed
 		}
-		roll.refs = make([]uint8, count)
-		roll.offsets = slices.Clip(roll.offsets)
-		roll.sizes = slices.Clip(roll.sizes)
-		roll.locations = slices.Clip(roll.locations)
-		rolls[uint32(segment)] = roll
+		table.refs = make([]uint8, count)
+		table.offsets = slices.Clip(table.offsets)
+		table.sizes = slices.Clip(table.sizes)
+		table.locations = slices.Clip(table.locations)
+		tables[uint32(segment)] = table
 	}
 	return failed
 }
 
 var errTable = errors.New("a number out of range")
-
-// findTable reads the table of the newest checkpoint, unless Checkpoint did that already.
-func (l *Log) findTable() error {
-	if l.tabled {
-		return nil
-	}
-	r, found, err := l.Checkpoint()
-	if found {
-		err = r.Close()
-	}
-	return err
-}

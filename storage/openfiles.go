@@ -85,10 +85,17 @@ func isOpenError(err error) bool {
 	return is
 }
 
-// segmentFile returns the file of a segment without opening it.
-func (l *Log) segmentFile(number uint32) *segmentFile {
-	return &segmentFile{all: &l.files, fs: l.fs, name: l.segmentName(number)}
+func (t *openFiles) init(limit int) {
+	t.limit = limit
+	t.changed.L = &t.mu
 }
+
+// newFile returns the segment file at path without opening it.
+func (t *openFiles) newFile(files FS, path string) *segmentFile {
+	return &segmentFile{all: t, fs: files, name: path}
+}
+
+func (f *segmentFile) path() string { return f.name }
 
 // use opens f if necessary, and keeps it open until done. The caller must not wait for anything but the disk in between.
 func (f *segmentFile) use() error {

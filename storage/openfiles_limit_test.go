@@ -229,7 +229,7 @@ func TestWrittenSegmentStaysOpenUntilSync(t *testing.T) {
 	files := &limitedFS{FS: &MemFS{}}
 	a := backlog(t, fewFiles(files))
 	defer a.log.Close()
-	f, b := a.log.segment(1).file, make([]byte, 1)
+	f, b := a.log.segments.get(1).file, make([]byte, 1)
 	_, err := f.ReadAt(b, 0)
 	require.NoError(t, err)
 	_, err = f.WriteAt(b, 0)
@@ -267,12 +267,12 @@ func TestNoDescriptorIsNoCorruption(t *testing.T) {
 	_, err := a.log.Read(a.live[3], 0, nil)
 	require.ErrorIs(t, err, ErrNoDescriptor)
 	require.NotErrorAs(t, err, new(*CorruptError))
-	require.ErrorIs(t, a.log.evacuate(a.log.segment(1), true), syscall.EMFILE) // the compactor is idle: there is no garbage
+	require.ErrorIs(t, a.log.compactor.evacuate(a.log.segments.get(1), true), syscall.EMFILE) // the compactor is idle: there is no garbage
 
 	files.refuse.Store(false)
 	thin(t, a)
 	require.NoError(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }))
-	require.Nil(t, a.log.segment(1), "it was not compacted")
+	require.Nil(t, a.log.segments.get(1), "it was not compacted")
 	require.NoError(t, a.check())
 	require.NoError(t, a.log.Close())
 }

@@ -77,45 +77,45 @@ type aheadBuffer struct {
 // read appends the payload of a record to dst, if the record is in a run or if it is time to load one. The record has
 // the given home and is now at pos in s. If read returns false, dst is unchanged. With may it works as Log.Take, and
 // dst is nil.
-func (rs *readAheadCache) read(s *segment, pos, home Position, size int, dst []byte, may func([]byte) bool) ([]byte, bool) {
-	if rs.budget == 0 || size > maxAheadRecord {
+func (ra *readAheadCache) read(s *segment, pos, home Position, size int, dst []byte, accept func([]byte) bool) ([]byte, bool) {
+	if ra.budget == 0 || size > maxAheadRecord {
 		return dst, false
 	}
-	rs.mu.Lock()
-	rs.reads++
-	r, what := rs.find(pos)
+	ra.mu.Lock()
+	ra.reads++
+	r, what := ra.find(pos)
 	if what == bufferEndsBefore || what == bufferUnrelated {
-		r = rs.bufferToLoad(r, pos, size)
+		r = ra.bufferToLoad(r, pos, size)
 	}
 	if r == nil || what == bufferBypassed {
-		rs.mu.Unlock()
+		ra.mu.Unlock()
 		return dst, false
 	}
 	if what != bufferContains {
-		rs.load(r, s, pos)
+		ra.load(r, s, pos)
 	}
 	offset := int(pos - r.from)
 	if !r.claims.claim(offset) {
-		rs.mu.Unlock()
+		ra.mu.Unlock()
 		return dst, false // it was given away
 	}
 	r.pins++
-	r.used = rs.reads
+	r.used = ra.reads
 	b := r.mem[offset : r.to-r.from]
-	rs.mu.Unlock()
+	ra.mu.Unlock()
 	record, bad := decodeRecord(b, s.number, pos.offset())
 	body, ok := record.body(pos, home)
 	ok = ok && bad == ""
-	given := ok && may != nil && may(body)
-	if given {
+	taken := ok && accept != nil && accept(body)
+	if taken {
 		dst = body[:len(body):len(body)]
-	} else if ok && may == nil {
+	} else if ok && accept == nil {
 		dst = append(dst, body...)
 	}
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
+	ra.mu.Lock()
+	defer ra.mu.Unlock()
 	r.pins--
-	if given {
+	if taken {
 		r.claims.taken.Store(true)
 	} else {
 		r.claims.unclaim(offset)
@@ -124,25 +124,25 @@ func (rs *readAheadCache) read(s *segment, pos, home Position, size int, dst []b
 		r.to = r.from // reading the file shows whether it is damaged
 		return dst, false
 	}
-	if may != nil && !given {
+	if accept != nil && !taken {
 		return dst, false
 	}
 	r.served++
-	rs.hits++
+	ra.hits++
 	return dst, true
 }
 
 // load fills r, which toLoad has returned, from pos on. It releases mu meanwhile.
-func (rs *readAheadCache) load(r *aheadBuffer, s *segment, pos Position) {
+func (ra *readAheadCache) load(r *aheadBuffer, s *segment, pos Position) {
 	mem := r.mem[:max(0, min(int64(r.window), s.length()-int64(pos.offset())))]
-	rs.mu.Unlock()
+	ra.mu.Unlock()
 	if at := int64(pos.offset()); len(mem) >= initialAheadWindow {
 		s.hintReadAhead(at, at+int64(len(mem)))
 	}
 	n, _ := s.file.ReadAt(mem, int64(pos.offset())) // after an error the record is read from the file, which reports it
-	rs.mu.Lock()
-	rs.loads++
-	rs.loaded += int64(n)
+	ra.mu.Lock()
+	ra.loads++
+	ra.loaded += int64(n)
 	r.loading = false
 	r.to = pos + Position(n)
 }
@@ -166,9 +166,9 @@ const (
 )
 
 // find returns the run that contains the record at pos, if there is one, else one that is close to it. what says which.
-func (rs *readAheadCache) find(pos Position) (best *aheadBuffer, what bufferRelation) {
-	for i := range rs.all[:rs.n] {
-		r := &rs.all[i]
+func (ra *readAheadCache) find(pos Position) (best *aheadBuffer, what bufferRelation) {
+	for i := range ra.all[:ra.n] {
+		r := &ra.all[i]
 		if pos-r.from+aheadGap > r.to-r.from+2*aheadGap && !r.loading { // far from both ends
 			continue
 		}
@@ -205,31 +205,31 @@ func (r *aheadBuffer) relationTo(pos Position) bufferRelation {
 
 // bufferToLoad returns a run to be loaded from pos on, with memory for it. That is r, if r ends at pos, or a free run if
 // enough reads have come in close succession. Nil: the record is read from the file alone.
-func (rs *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *aheadBuffer {
+func (ra *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *aheadBuffer {
 	switch {
 	case r != nil && r.pins > 0:
 		return nil
 	case r != nil:
 		if r.wasUsed() {
 			r.window = min(2*r.window, maxAheadWindow)
-			rs.initialWindow = min(2*rs.initialWindow, initialAheadWindow)
+			ra.initialWindow = min(2*ra.initialWindow, initialAheadWindow)
 		} else {
 			r.window = max(r.window/2, minAheadWindow)
 		}
-	case rs.noteMiss(pos, pos+Position(recordSize(size))) < aheadMisses:
+	case ra.noteMiss(pos, pos+Position(recordSize(size))) < aheadMisses:
 		return nil
 	default:
-		r = rs.claimBuffer()
+		r = ra.claimBuffer()
 		if r == nil {
 			return nil
 		}
-		r.window = rs.initialWindow
+		r.window = ra.initialWindow
 	}
-	rs.resize(r)
+	ra.resize(r)
 	r.claims.clear()
 	r.loading = true
 	r.served = 0
-	r.used = rs.reads
+	r.used = ra.reads
 	r.from = pos
 	r.to = pos
 	return r
@@ -237,26 +237,26 @@ func (rs *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *
 
 // noteMiss notes a read of the file, and returns how many such reads have come in close succession. Reads that go back a
 // little do not count. The count starts again when it is time to load a run.
-func (rs *readAheadCache) noteMiss(pos, end Position) uint8 {
-	for i, trail := range rs.lastEnds {
+func (ra *readAheadCache) noteMiss(pos, end Position) uint8 {
+	for i, trail := range ra.lastEnds {
 		if pos-trail+aheadGap > 2*aheadGap {
 			continue
 		}
 		if pos < trail {
 			return 0
 		}
-		rs.lastEnds[i] = end
-		rs.misses[i]++
-		n := rs.misses[i]
+		ra.lastEnds[i] = end
+		ra.misses[i]++
+		n := ra.misses[i]
 		if n >= aheadMisses {
-			rs.lastEnds[i] = 0
-			rs.misses[i] = 0
+			ra.lastEnds[i] = 0
+			ra.misses[i] = 0
 		}
 		return n
 	}
-	rs.lastEnds[rs.next] = end
-	rs.misses[rs.next] = 1
-	rs.next = (rs.next + 1) % trackedReads
+	ra.lastEnds[ra.next] = end
+	ra.misses[ra.next] = 1
+	ra.next = (ra.next + 1) % trackedReads
 	return 1
 }
 
@@ -264,64 +264,60 @@ func (rs *readAheadCache) noteMiss(pos, end Position) uint8 {
 func (r *aheadBuffer) wasUsed() bool { return Position(r.served)*aheadGap >= r.to-r.from }
 
 // share returns how much memory each run in use may have: a power of two, at least minAheadWindow.
-func (rs *readAheadCache) share() int {
+func (ra *readAheadCache) share() int {
 	busy := 1
-	for i := range rs.all[:rs.n] {
-		if rs.reads-rs.all[i].used < aheadIdleReads {
+	for i := range ra.all[:ra.n] {
+		if ra.reads-ra.all[i].used < aheadIdleReads {
 			busy++
 		}
 	}
-	return 1 << (bits.Len(uint(max(rs.budget/busy, minAheadWindow))) - 1)
+	return 1 << (bits.Len(uint(max(ra.budget/busy, minAheadWindow))) - 1)
 }
 
 // claimBuffer returns a run for a new series: the one that has been idle longest, if it was idle long enough, else an unused
 // one, or nil. So whatever the order of reads, useless runs are loaded at most maxAheadBuffers times in aheadIdleReads reads.
-func (rs *readAheadCache) claimBuffer() *aheadBuffer {
+func (ra *readAheadCache) claimBuffer() *aheadBuffer {
 	var idle *aheadBuffer
-	for i := range rs.all[:rs.n] {
-		r := &rs.all[i]
-		if r.pins == 0 && !r.loading && rs.reads-r.used >= aheadIdleReads && (idle == nil || r.used < idle.used) {
+	for i := range ra.all[:ra.n] {
+		r := &ra.all[i]
+		if r.pins == 0 && !r.loading && ra.reads-r.used >= aheadIdleReads && (idle == nil || r.used < idle.used) {
 			idle = r
 		}
 	}
 	switch {
 	case idle != nil:
 		if !idle.wasUsed() {
-			rs.initialWindow = max(rs.initialWindow/2, minAheadWindow)
+			ra.initialWindow = max(ra.initialWindow/2, minAheadWindow)
 		}
-	case rs.n < maxAheadBuffers && rs.bytes+minAheadWindow <= rs.budget:
-		idle = &rs.all[rs.n]
+	case ra.n < maxAheadBuffers && ra.bytes+minAheadWindow <= ra.budget:
+		idle = &ra.all[ra.n]
 		idle.mem = make([]byte, minAheadWindow)
-		rs.bytes += minAheadWindow
-		rs.n++
+		ra.bytes += minAheadWindow
+		ra.n++
 	}
 	return idle
 }
 
 // resize gives r memory for its window, within its share and the budget. A run keeps memory that is larger than its
 // window, unless a part of that was given away.
-func (rs *readAheadCache) resize(r *aheadBuffer) {
-	most := rs.share()
-	r.window = min(r.window, most)
+func (ra *readAheadCache) resize(r *aheadBuffer) {
+	limit := ra.share()
+	r.window = min(r.window, limit)
 	have := len(r.mem)
-	for have <= most && r.window > have && rs.bytes-have+r.window > rs.budget {
+	for have <= limit && r.window > have && ra.bytes-have+r.window > ra.budget {
 		r.window /= 2
 	}
-	if r.window > have || have > most || r.claims.taken.Load() {
+	if r.window > have || have > limit || r.claims.taken.Load() {
 		r.mem = wire.Unzeroed(r.window)
-		rs.bytes += r.window - have
+		ra.bytes += r.window - have
 	}
 }
 
-// memoryStats fills in the fields about memory.
-func (l *Log) memoryStats(st *Stats) {
-	l.runs.mu.Lock()
-	st.AheadHits = l.runs.hits
-	st.AheadRuns = l.runs.loads
-	st.AheadRead = l.runs.loaded
-	st.Ahead = int64(l.runs.bytes)
-	l.runs.mu.Unlock()
-	l.cacheMu.RLock()
-	st.Cached = int64(l.cache.bytes)
-	l.cacheMu.RUnlock()
+func (ra *readAheadCache) addStats(st *Stats) {
+	ra.mu.Lock()
+	defer ra.mu.Unlock()
+	st.AheadHits = ra.hits
+	st.AheadRuns = ra.loads
+	st.AheadRead = ra.loaded
+	st.Ahead = int64(ra.bytes)
 }

@@ -15,7 +15,7 @@ func TestRunsPinned(t *testing.T) {
 	for ; f.Stats().AheadRuns == 0; i++ {
 		f.check(t, i)
 	}
-	rs := &f.runs
+	rs := &f.reader.ahead
 	r := &rs.all[0]
 	end := r.to
 	rs.mu.Lock()
@@ -37,7 +37,7 @@ func TestRunsPinned(t *testing.T) {
 // Memory of runs that are idle counts too when another grows.
 func TestRunsGrowBesideIdle(t *testing.T) {
 	f := fill(t, Options{AheadBytes: 10 * minAheadWindow}, &MemFS{Volatile: true}, 16_000, kilobyte)
-	f.runs.initialWindow = minAheadWindow // so that each is as small
+	f.reader.ahead.initialWindow = minAheadWindow // so that each is as small
 	for reader := range 8 {
 		for i := range 10 {
 			f.check(t, reader*1000+i)
@@ -46,7 +46,7 @@ func TestRunsGrowBesideIdle(t *testing.T) {
 	require.Greater(t, f.Stats().Ahead, int64(4*minAheadWindow))
 	for i := range 7000 { // all others are idle then
 		f.check(t, 8000+i)
-		f.runs.check(t)
+		f.reader.ahead.check(t)
 	}
 	require.NoError(t, f.Close())
 }

@@ -91,7 +91,7 @@ func (f *filled) check(t testing.TB, i int) {
 		t.Fatalf("record %d: %v", i, err)
 	}
 	if i%8 == 0 {
-		f.runs.check(t)
+		f.reader.ahead.check(t)
 	}
 }
 
@@ -145,16 +145,16 @@ func TestRunsTellTheSystem(t *testing.T) {
 	const n = 40_000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
 	files := map[uint32]*toldFile{}
-	f.mu.Lock()
-	f.segMu.Lock()
-	for number, s := range f.segments {
+	f.state.Lock()
+	f.segments.mu.Lock()
+	for number, s := range f.segments.all {
 		files[number] = (&toldFile{File: s.file.file})
-		if s != f.current { // the log may still write a record of its own to that
+		if s != f.appender.current { // the log may still write a record of its own to that
 			s.file.file = files[number]
 		}
 	}
-	f.segMu.Unlock()
-	f.mu.Unlock()
+	f.segments.mu.Unlock()
+	f.state.Unlock()
 	rng := rand.New(rand.NewSource(patience.Seed()))
 	for range 1000 {
 		f.check(t, rng.Intn(n))
@@ -299,7 +299,7 @@ func TestRunsAny(t *testing.T) {
 			if !bytes.Equal(body(*p, f.sizes[*p]), b) {
 				t.Fatalf("seed %d, record %d", seed, *p)
 			}
-			f.runs.check(t)
+			f.reader.ahead.check(t)
 		}
 		if budget < minAheadWindow {
 			require.Zero(t, f.Stats().AheadRuns)
@@ -335,7 +335,7 @@ func TestRunsConcurrent(t *testing.T) {
 		})
 	}
 	all.Wait()
-	f.runs.check(t)
+	f.reader.ahead.check(t)
 	require.Positive(t, f.Stats().AheadHits)
 	require.NoError(t, f.Close())
 }
@@ -346,7 +346,7 @@ func TestRunsDamage(t *testing.T) {
 	fs := &MemFS{Volatile: true}
 	f := fill(t, Options{}, fs, n, kilobyte)
 	spoil := func(i, by int) {
-		file, err := fs.Open(f.segmentName(f.at[i].segment()))
+		file, err := fs.Open(f.dir.segmentPath(f.at[i].segment()))
 		require.NoError(t, err)
 		defer file.Close()
 		var b [1]byte
@@ -386,16 +386,16 @@ func TestRunsBehindTheEnd(t *testing.T) {
 	// As if they were not in the cache: the file is asked for the records before the end, one after the other.
 	ahead := func(of []Position, from int) {
 		for i, pos := range of {
-			s := f.segment(pos.segment())
-			b, ok := f.runs.read(s, pos, pos, 1000, nil, nil)
+			s := f.segments.get(pos.segment())
+			b, ok := f.reader.ahead.read(s, pos, pos, 1000, nil, nil)
 			if !ok {
 				var err error
-				b, err = f.readFile(s, pos, pos, 1000, nil)
+				b, err = s.readRecord(pos, pos, 1000, nil)
 				require.NoError(t, err)
 			}
 			require.True(t, bytes.Equal(body(from+i, 1000), b))
 		}
-		f.runs.check(t)
+		f.reader.ahead.check(t)
 	}
 	var positions []Position
 	for round := range 50 {
@@ -472,7 +472,7 @@ func TestRunsFailedReads(t *testing.T) {
 			continue
 		}
 		require.True(t, bytes.Equal(body(i, 1000), b))
-		f.runs.check(t)
+		f.reader.ahead.check(t)
 	}
 	require.Less(t, failed, 100)
 	require.Greater(t, f.Stats().AheadHits, int64(n/2))
@@ -589,7 +589,7 @@ func TestRunsLateReader(t *testing.T) {
 	})
 	close(stop)
 	readers.Wait()
-	f.runs.check(t)
+	f.reader.ahead.check(t)
 	require.NoError(t, f.Close())
 	t.Logf("%d right, %d gone", right.Load(), gone.Load())
 }

@@ -22,7 +22,7 @@ func (p Position) offset() uint32  { return uint32(p) }
 //
 //	 0      4        8          16        20    21     22     24      32      40
 //	┌──────┬────────┬──────────┬─────────┬─────┬──────┬──────┬───────┬───────┬─────────
-//	│ crc  │ length │ sequence │ segment │kind │flags │ zero │stream │synced │ payload…
+//	│ crc  │ length │ sequence │ segment │kind │flags │ zero │stream │fsynced│ payload…
 //	└──────┴────────┴──────────┴─────────┴─────┴──────┴──────┴───────┴───────┴─────────
 //	        └────────────────────────── covered by crc ──────────────────────────────┘
 //
@@ -30,7 +30,7 @@ func (p Position) offset() uint32  { return uint32(p) }
 // offset that it was written for. Old records in a reused file are never taken for valid ones. Nor is a record inside a
 // payload, unless it was made for exactly that place.
 //
-// synced is the last sequence that was known to be durable when the record was written. A bad record that a later one
+// fsynced is the last sequence that was known to be durable when the record was written. A bad record that a later one
 // calls durable is damage, not a torn write.
 const (
 	recordBytes = 40
@@ -82,8 +82,11 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func recordSize(payload int) int { return (recordBytes + payload + chunkAlign - 1) &^ (chunkAlign - 1) }
 
+func sequenceOf(b []byte) uint64 { return binary.LittleEndian.Uint64(b[8:]) }
+func streamOf(b []byte) uint64   { return binary.LittleEndian.Uint64(b[24:]) }
+
 // putRecord writes the header for a payload of n bytes at b[recordBytes:] and clears the padding. checksumRecord adds
-// synced and crc.
+// fsynced and crc.
 func putRecord(b []byte, n int, seq uint64, segment uint32, k kind, flags byte, stream uint64) {
 	le := binary.LittleEndian
 	le.PutUint32(b[4:], uint32(n))
@@ -97,7 +100,7 @@ func putRecord(b []byte, n int, seq uint64, segment uint32, k kind, flags byte, 
 	clear(b[recordBytes+n : recordSize(n)])
 }
 
-// putEnd writes an end record without synced and crc.
+// putEnd writes an end record without fsynced and crc.
 func putEnd(b []byte, seq uint64, segment, next uint32, first uint64) {
 	binary.LittleEndian.PutUint32(b[recordBytes:], next)
 	binary.LittleEndian.PutUint32(b[recordBytes+4:], 0)
@@ -107,10 +110,10 @@ func putEnd(b []byte, seq uint64, segment, next uint32, first uint64) {
 
 // checksumRecord completes the record at the start of b, which will be written at offset. It returns the size of the
 // record.
-func checksumRecord(b []byte, offset uint32, synced uint64) int {
+func checksumRecord(b []byte, offset uint32, fsynced uint64) int {
 	le := binary.LittleEndian
 	n := int(le.Uint32(b[4:]))
-	le.PutUint64(b[32:], synced)
+	le.PutUint64(b[32:], fsynced)
 	le.PutUint32(b, crc32.Update(offset, castagnoli, b[4:recordBytes+n]))
 	return recordSize(n)
 }

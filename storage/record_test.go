@@ -93,7 +93,7 @@ func TestHoleIsSealed(t *testing.T) {
 	seen := c.wait(4)
 	crashed := fs.Crash(CrashKept, nil)
 	require.NoError(t, l.Close())
-	f, err := crashed.Open(l.segmentName(1))
+	f, err := crashed.Open(l.dir.segmentPath(1))
 	require.NoError(t, err)
 	_, err = f.WriteAt(make([]byte, 48), int64(seen[1].Pos.offset())) // "two" was not written
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestHoleBelowSyncIsDamage(t *testing.T) {
 	seen := c.wait(3)
 	crashed := fs.Crash(CrashKept, nil)
 	require.NoError(t, l.Close())
-	f, err := crashed.Open(l.segmentName(1))
+	f, err := crashed.Open(l.dir.segmentPath(1))
 	require.NoError(t, err)
 	_, err = f.WriteAt(make([]byte, 48), int64(seen[1].Pos.offset()))
 	require.NoError(t, err)
@@ -135,7 +135,7 @@ func TestHoleBelowSyncIsDamage(t *testing.T) {
 	err = l.Replay(func([]Committed) error { return nil })
 	var bad *CorruptError
 	require.ErrorAs(t, err, &bad)
-	require.Equal(t, l.segmentName(1), bad.File)
+	require.Equal(t, l.dir.segmentPath(1), bad.File)
 	require.Equal(t, int64(seen[1].Pos.offset()), bad.Offset)
 	require.ErrorContains(t, err, "was durable")
 	require.NoError(t, l.Close())
@@ -151,7 +151,7 @@ func TestHeaderBeforeGoodRecord(t *testing.T) {
 	c.wait(1)
 	crashed := fs.Crash(CrashKept, nil)
 	require.NoError(t, l.Close())
-	f, err := crashed.Open(l.segmentName(1))
+	f, err := crashed.Open(l.dir.segmentPath(1))
 	require.NoError(t, err)
 	_, err = f.WriteAt([]byte{0xff}, 20)
 	require.NoError(t, err)
@@ -197,12 +197,13 @@ func fuzzDir(t *testing.T, name string, content []byte) {
 
 func seedFile(f *testing.F, name string) {
 	fs := &MemFS{}
-	l, err := Open("d", crashOptions(fs))
+	done := make(chan bool, 3)
+	opts := crashOptions(fs)
+	opts.Commit = func([]Committed, error) { done <- true }
+	l, err := Open("d", opts)
 	if err != nil {
 		f.Fatal(err)
 	}
-	done := make(chan bool, 3)
-	l.opts.Commit = func([]Committed, error) { done <- true }
 	if err := l.Replay(nil); err != nil {
 		f.Fatal(err)
 	}

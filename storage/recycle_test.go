@@ -3,7 +3,6 @@ package storage
 import (
 	"errors"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -35,9 +34,9 @@ func TestUsedAgainIsThere(t *testing.T) {
 		require.NoError(t, a.append(op{size: 600, sync: true}))
 		require.NoError(t, a.append(op{drop: uint64(len(a.ops)), sync: true}))
 		require.NoError(t, a.wait())
-		a.log.mu.Lock()
-		name := a.log.segmentName(a.log.current.number)
-		a.log.mu.Unlock()
+		a.log.state.Lock()
+		name := a.log.dir.segmentPath(a.log.appender.current.number)
+		a.log.state.Unlock()
 		mu.Lock()
 		cut := renamed[name]
 		delete(renamed, name)
@@ -112,8 +111,8 @@ func TestUsedAgainLater(t *testing.T) {
 	require.NoError(t, err)
 	known := map[string]bool{}
 	l := a.log
-	for _, s := range slices.Concat(l.spares, l.free, slices.Collect(maps.Values(l.segments)), slices.Collect(maps.Values(l.chain))) {
-		known[filepath.Base(l.segmentName(s.number))] = true
+	for _, s := range slices.AppendSeq(l.spares.takeAll(), maps.Values(l.segments.all)) {
+		known[segmentName(s.number)] = true
 	}
 	for _, name := range names {
 		if strings.HasSuffix(name, segmentSuffix) {

@@ -3,164 +3,11 @@ package storage
 import (
 	"cmp"
 	"encoding/binary"
-	"math/bits"
 	"slices"
+	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/invariant"
 )
-
-// References to records, and where each record is.
-//
-// The name of a record is its home, the position at which it was first written. Compaction (compact.go) copies the record
-// elsewhere but does not change its name. So owners keep the positions that they know, and the log looks up where a
-// moved record is. Each segment has a roll of the records in it that ever had references. It takes 6 bytes a record,
-// and 8 more once any of them has moved. The roll outlives the file of the segment.
-
-// refTable lists the records that have their home in one segment. It is guarded by Log.rollMu. The views of a Mark share
-// the elements of offsets, sizes and where that existed at the time of the mark. So these elements never change: new
-// ones are appended, or the slice is replaced.
-type refTable struct {
-	offsets   []uint32   // where the records begin, ascending
-	sizes     []uint8    // their size classes
-	refs      []uint8    // their reference counts; refsMany: the count is in Log.many
-	locations []Position // where they are now; nil: all at home
-	shared    bool       // a view shares where
-	live      int        // number of records with references
-	hint      int        // index behind the last one found, since records are mostly freed in order
-}
-
-const refsOverflow = 255
-
-// location returns where record i is.
-func (r *refTable) location(home Position, i int) Position {
-	if r.locations == nil {
-		return home
-	}
-	return r.locations[i]
-}
-
-// find returns the index of offset in the roll, or where it would be inserted. Records of one segment have similar
-// sizes, so it first interpolates between both ends. If that does not help, it goes on with a binary search.
-func (r *refTable) find(offset uint32) (int, bool) {
-	if r.hint < len(r.offsets) && r.offsets[r.hint] == offset {
-		r.hint++
-		return r.hint - 1, true
-	}
-	lo, hi := 0, len(r.offsets)-1
-	for try := 0; lo <= hi; try++ {
-		a, b := r.offsets[lo], r.offsets[hi]
-		switch {
-		case offset < a:
-			return lo, false
-		case offset > b:
-			return hi + 1, false
-		}
-		i := (lo + hi) / 2
-		if try < 4 && b > a {
-			i = lo + int(uint64(offset-a)*uint64(hi-lo)/uint64(b-a))
-		}
-		switch v := r.offsets[i]; {
-		case v == offset:
-			r.hint = i + 1
-			return i, true
-		case v < offset:
-			lo = i + 1
-		default:
-			hi = i - 1
-		}
-	}
-	return lo, false
-}
-
-// insert adds a record without references at index i.
-func (r *refTable) insert(home Position, i, size int) {
-	c := sizeClass(size)
-	if i == len(r.offsets) {
-		r.offsets = append(r.offsets, home.offset())
-		r.sizes = append(r.sizes, c)
-		r.refs = append(r.refs, 0)
-		if r.locations != nil {
-			r.locations = append(r.locations, home)
-		}
-		return
-	}
-	r.offsets = slices.Insert(slices.Clone(r.offsets), i, home.offset())
-	r.sizes = slices.Insert(slices.Clone(r.sizes), i, c)
-	r.refs = slices.Insert(r.refs, i, 0)
-	if r.locations != nil {
-		r.locations = slices.Insert(slices.Clone(r.locations), i, home)
-		r.shared = false
-	}
-}
-
-// prune removes the records without references, if they are more than half of the roll.
-func (r *refTable) prune() {
-	if len(r.refs) < 32 || r.live > len(r.refs)/2 {
-		return
-	}
-	was := *r
-	*r = refTable{offsets: make([]uint32, 0, r.live), sizes: make([]uint8, 0, r.live), refs: make([]uint8, 0, r.live), live: r.live}
-	if was.locations != nil {
-		r.locations = make([]Position, 0, r.live)
-	}
-	for i, n := range was.refs {
-		if n == 0 {
-			continue
-		}
-		r.offsets = append(r.offsets, was.offsets[i])
-		r.sizes = append(r.sizes, was.sizes[i])
-		r.refs = append(r.refs, n)
-		if was.locations != nil {
-			r.locations = append(r.locations, was.locations[i])
-		}
-	}
-}
-
-// sizeClass encodes a size in one byte. It takes the size in units of 8 bytes and keeps the four highest bits of that
-// number, and how many bits are below them.
-func sizeClass(size int) uint8 {
-	u := uint(size+chunkAlign-1) / chunkAlign
-	if u < 8 {
-		return uint8(u)
-	}
-	e := bits.Len(u) - 4
-	return uint8((e+1)*8) + uint8(u>>e&7)
-}
-
-// classBytes returns the size that stands for a class. It differs from each size in the class by at most a sixteenth.
-func classBytes(c uint8) int64 {
-	if c < 8 {
-		return int64(c) * chunkAlign
-	}
-	e := int(c)/8 - 1
-	return (int64(8|c&7)<<e + int64(1)<<e/2) * chunkAlign
-}
-
-// rollOfLocked returns the roll of a segment, or nil.
-func (l *Log) rollOfLocked(number uint32) *refTable {
-	if r := l.lastRoll[number%recentSegments]; r.table != nil && r.number == number {
-		return r.table
-	}
-	r := l.rolls[number]
-	if r != nil {
-		l.lastRoll[number%recentSegments] = numberedRefTable{number, r}
-	}
-	return r
-}
-
-type numberedRefTable struct {
-	number uint32
-	table  *refTable
-}
-
-// Keep adds n references to the record at pos. A referenced record stays readable at pos, even after compaction has moved it. Call Keep
-// while Commit or Replay passes the record, while restoring a checkpoint, or at any time if the record already has references.
-// During Replay, Keep also accepts a record that had references at every Mark since it was written, even if it has none now.
-func (l *Log) Keep(pos Position, n int) {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	l.takeRefsLocked(pos, n)
-}
 
 // Change stands for a Keep of N references to the record at Pos, or for one Free if N is negative.
 type Change struct {
@@ -168,117 +15,216 @@ type Change struct {
 	N   int
 }
 
-// Refer applies the changes in order.
-func (l *Log) Refer(changes []Change) {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
+// commitPoint is how far the log has been committed or replayed.
+type commitPoint struct {
+	next uint64   // the sequence number of the first uncommitted record
+	end  Position // the end of the last committed record
+}
+
+// refCounts holds the reference count and the current location of every live record.
+//
+// A record is identified by its home position, at which it was first written. Compaction copies the record elsewhere, but does not change
+// that identity. Owners therefore keep the positions that they know, and the log looks up where a moved record is now.
+//
+// refCounts also holds the commit point, because a Mark must combine it with the references that existed at exactly that point.
+type refCounts struct {
+	dir      *directory // fixed after Open, like segments
+	segments *segmentTable
+
+	mu             invariant.Mutex
+	tables         map[uint32]*refTable             // by the number of the home segment
+	recent         [recentSegments]numberedRefTable // a cache of tables
+	overflow       map[Position]int                 // the reference counts of refsOverflow or more
+	total          int64                            // the sum of all reference counts
+	marks          uint64                           // the number of marks made
+	batch          []Committed                      // the batch that the owner is processing, from which keep learns record sizes
+	batchIndex     int                              // the index in batch of the last record that was kept
+	missing        error                            // a *CorruptError for the first kept record that does not exist
+	checkpointRefs int64                            // total at the mark of the latest checkpoint
+	churn          int64                            // bytes written or freed since the reclaimer last measured the log
+	emptied        bool                             // a segment has lost its last reference or pin since then
+	committed      commitPoint
+
+	logged atomic.Int64 // bytes of log replayed or committed since Open
+}
+
+type numberedRefTable struct {
+	number uint32
+	table  *refTable
+}
+
+// tableLocked returns the table of a segment, or nil.
+func (rc *refCounts) tableLocked(number uint32) *refTable {
+	if r := rc.recent[number%recentSegments]; r.table != nil && r.number == number {
+		return r.table
+	}
+	t := rc.tables[number]
+	if t != nil {
+		rc.recent[number%recentSegments] = numberedRefTable{number, t}
+	}
+	return t
+}
+
+// keep implements Log.Keep.
+func (rc *refCounts) keep(pos Position, n int) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.keepLocked(pos, n)
+}
+
+// free implements Log.Free.
+func (rc *refCounts) free(pos Position) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.freeLocked(pos)
+}
+
+// apply implements Log.Refer.
+func (rc *refCounts) apply(changes []Change) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
 	for i := range changes {
 		if c := &changes[i]; c.N < 0 {
-			l.dropRefLocked(c.Pos)
+			rc.freeLocked(c.Pos)
 		} else {
-			l.takeRefsLocked(c.Pos, c.N)
+			rc.keepLocked(c.Pos, c.N)
 		}
 	}
 }
 
-func (l *Log) takeRefsLocked(pos Position, n int) {
-	r := l.rollOfLocked(pos.segment())
-	if r == nil {
-		r = &refTable{}
-		l.rolls[pos.segment()] = r
+func (rc *refCounts) keepLocked(pos Position, n int) {
+	t := rc.tableLocked(pos.segment())
+	if t == nil {
+		t = &refTable{}
+		rc.tables[pos.segment()] = t
 	}
-	i := len(r.offsets)
-	if i > 0 && r.offsets[i-1] >= pos.offset() {
+	i := len(t.offsets)
+	if i > 0 && t.offsets[i-1] >= pos.offset() {
 		found := false
-		i, found = r.find(pos.offset())
+		i, found = t.find(pos.offset())
 		if found {
-			l.referLocked(pos, r, i, n)
+			rc.addLocked(pos, t, i, n)
 			return
 		}
 	}
-	size := l.sizeOfLocked(pos)
+	size := rc.sizeOfLocked(pos)
 	if size == 0 {
-		l.missLocked(pos)
+		rc.noteMissingLocked(pos)
 		return
 	}
-	r.insert(pos, i, size)
-	l.referLocked(pos, r, i, n)
+	t.insert(pos, i, size)
+	rc.addLocked(pos, t, i, n)
 }
 
-// referLocked adds n references to record i of r.
-func (l *Log) referLocked(home Position, r *refTable, i, n int) {
-	have := l.countLocked(home, r.refs[i])
+// addLocked adds n references to record i of t.
+func (rc *refCounts) addLocked(home Position, t *refTable, i, n int) {
+	have := rc.countLocked(home, t.refs[i])
 	if have == 0 {
-		at := r.location(home, i)
-		s := l.segment(at.segment())
+		pos := t.location(home, i)
+		s := rc.segments.get(pos.segment())
 		if s == nil {
-			l.missLocked(at)
+			rc.noteMissingLocked(pos)
 			return
 		}
-		r.live++
+		t.live++
 		s.live.Add(1)
-		s.bytes.Add(classBytes(r.sizes[i]))
-		if at != home {
+		s.bytes.Add(classBytes(t.sizes[i]))
+		if pos != home {
 			s.copies = append(s.copies, home)
 		}
 	}
-	l.refs += int64(n)
-	l.setCountLocked(home, r, i, have+n)
+	rc.total += int64(n)
+	rc.setCountLocked(home, t, i, have+n)
 }
 
-func (l *Log) countLocked(home Position, refs uint8) int {
+func (rc *refCounts) freeLocked(pos Position) {
+	t, i, found := rc.tableLocked(pos.segment()), 0, false
+	if t != nil {
+		i, found = t.find(pos.offset())
+	}
+	if !found || t.refs[i] == 0 {
+		invariant.Check(false, "free of record %x, which nobody keeps", uint64(pos))
+		return
+	}
+	rc.total--
+	n := rc.countLocked(pos, t.refs[i]) - 1
+	rc.setCountLocked(pos, t, i, n)
+	if n > 0 {
+		return
+	}
+	size := classBytes(t.sizes[i])
+	t.live--
+	rc.churn += size
+	if s := rc.segments.get(t.location(pos, i).segment()); s != nil {
+		s.bytes.Add(-size)
+		if s.live.Add(-1) == 0 && rc.segments.isFinished(s.number) {
+			rc.emptied = true // The next checkpoint can free the segment.
+		}
+	}
+}
+
+// countLocked returns the reference count of a record whose element of refTable.refs is refs.
+func (rc *refCounts) countLocked(home Position, refs uint8) int {
 	if refs == refsOverflow {
-		return l.many[home]
+		return rc.overflow[home]
 	}
 	return int(refs)
 }
 
-func (l *Log) setCountLocked(home Position, r *refTable, i, n int) {
+func (rc *refCounts) setCountLocked(home Position, t *refTable, i, n int) {
 	if n < refsOverflow {
-		if r.refs[i] == refsOverflow {
-			delete(l.many, home)
+		if t.refs[i] == refsOverflow {
+			delete(rc.overflow, home)
 		}
-		r.refs[i] = uint8(n)
+		t.refs[i] = uint8(n)
 		return
 	}
-	if l.many == nil {
-		l.many = make(map[Position]int)
+	if rc.overflow == nil {
+		rc.overflow = make(map[Position]int)
 	}
-	r.refs[i] = refsOverflow
-	l.many[home] = n
+	t.refs[i] = refsOverflow
+	rc.overflow[home] = n
 }
 
-// missLocked notes that a record with references does not exist.
-func (l *Log) missLocked(pos Position) {
-	if l.missing == nil {
-		l.missing = l.corrupt(pos.segment(), int64(pos.offset()), "a record that the checkpoint refers to", "no such record")
+// noteMissingLocked records that the owner refers to a record that does not exist.
+func (rc *refCounts) noteMissingLocked(pos Position) {
+	if rc.missing == nil {
+		rc.missing = rc.dir.corrupt(pos.segment(), int64(pos.offset()), "a record that the checkpoint refers to", "no such record")
 	}
 }
 
-func (l *Log) missed() error {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	return l.missing
+// missingRecord returns a *CorruptError if the owner has referred to a record that does not exist.
+func (rc *refCounts) missingRecord() error {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return rc.missing
 }
 
-// unknownSize stands for the size of a record whose file cannot be opened now. Sizes only guide compaction, whereas a reference that is
-// not counted would lose the record.
+// setBatch sets the batch that is being passed to the owner, or nil afterwards.
+func (rc *refCounts) setBatch(batch []Committed) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.batch = batch
+	rc.batchIndex = 0
+}
+
+// unknownSize is the assumed size of a record whose file cannot be opened now. A wrong size only misleads compaction, whereas an uncounted
+// reference would lose the record.
 const unknownSize = 1 << 10
 
-// sizeOfLocked returns the size of the record at pos, from the batch that is being reported or from its file. It
-// returns 0 if there is no such record.
-func (l *Log) sizeOfLocked(pos Position) int {
-	for l.toldAt < len(l.told) && l.told[l.toldAt].Pos < pos {
-		l.toldAt++
+// sizeOfLocked returns the size of the record at pos, from the current batch or from the file. It returns 0 if there is no such record.
+func (rc *refCounts) sizeOfLocked(pos Position) int {
+	for rc.batchIndex < len(rc.batch) && rc.batch[rc.batchIndex].Pos < pos {
+		rc.batchIndex++
 	}
-	if l.toldAt < len(l.told) && l.told[l.toldAt].Pos == pos {
-		return recordSize(len(l.told[l.toldAt].Data))
+	if rc.batchIndex < len(rc.batch) && rc.batch[rc.batchIndex].Pos == pos {
+		return recordSize(len(rc.batch[rc.batchIndex].Data))
 	}
-	i, found := slices.BinarySearchFunc(l.told, pos, func(c Committed, pos Position) int { return cmp.Compare(c.Pos, pos) })
+	i, found := slices.BinarySearchFunc(rc.batch, pos, func(c Committed, pos Position) int { return cmp.Compare(c.Pos, pos) })
 	if found {
-		return recordSize(len(l.told[i].Data))
+		return recordSize(len(rc.batch[i].Data))
 	}
-	s := l.segment(pos.segment())
+	s := rc.segments.get(pos.segment())
 	if s == nil {
 		return 0
 	}
@@ -295,95 +241,177 @@ func (l *Log) sizeOfLocked(pos Position) int {
 	return recordSize(int(n))
 }
 
-// Free removes one reference from the record at pos. It panics if the record has none: that is a bug, and could free a
-// record that others still need.
-func (l *Log) Free(pos Position) {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	l.dropRefLocked(pos)
-}
-
-func (l *Log) dropRefLocked(pos Position) {
-	r, i, found := l.rollOfLocked(pos.segment()), 0, false
-	if r != nil {
-		i, found = r.find(pos.offset())
-	}
-	if !found || r.refs[i] == 0 {
-		invariant.Check(false, "free of record %x, which nobody keeps", uint64(pos))
-		return
-	}
-	l.refs--
-	n := l.countLocked(pos, r.refs[i]) - 1
-	l.setCountLocked(pos, r, i, n)
-	if n > 0 {
-		return
-	}
-	size := classBytes(r.sizes[i])
-	r.live--
-	l.churn += size
-	if s := l.segment(r.location(pos, i).segment()); s != nil {
-		s.bytes.Add(-size)
-		if s.live.Add(-1) == 0 && s.number < l.settled.Load() {
-			l.emptied = true // the next checkpoint can free it
-		}
-	}
-}
-
-// locate returns where the record with that home is, or false if it has no references.
-func (l *Log) locate(home Position) (Position, bool) {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	if r, i := l.findKeptLocked(home); r != nil {
-		return r.location(home, i), true
+// locate returns where the record with the given home position is now, or false if it has no references.
+func (rc *refCounts) locate(home Position) (Position, bool) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if t, i := rc.findLiveLocked(home); t != nil {
+		return t.location(home, i), true
 	}
 	return 0, false
 }
 
-// findKeptLocked returns the roll of the record with that home and its index there, or nil if the record has no references.
-func (l *Log) findKeptLocked(home Position) (*refTable, int) {
-	if r := l.rollOfLocked(home.segment()); r != nil {
-		if i, found := r.find(home.offset()); found && r.refs[i] > 0 {
-			return r, i
+// findLiveLocked returns the table and index of the record with the given home position, or nil if the record has no references.
+func (rc *refCounts) findLiveLocked(home Position) (*refTable, int) {
+	if t := rc.tableLocked(home.segment()); t != nil {
+		if i, found := t.find(home.offset()); found && t.refs[i] > 0 {
+			return t, i
 		}
 	}
 	return nil, 0
 }
 
-// tell sets the batch that is being reported, from which Keep learns the size of a record. Nil: there is none.
-func (l *Log) tell(batch []Committed) {
-	l.rollMu.Lock()
-	defer l.rollMu.Unlock()
-	l.told = batch
-	l.toldAt = 0
-}
-
-// refTableView is a roll as it was at a Mark.
-type refTableView struct {
-	segment   uint32
-	offsets   []uint32
-	sizes     []uint8
-	locations []Position // nil: all at home
-
-	packed *recordSizes // in the place of offsets and sizes, for a BackupWriter
-}
-
-// viewRollsLocked returns the present rolls in the order of their segments. They contain all records with references,
-// and few others.
-func (l *Log) viewRollsLocked() []refTableView {
-	views := make([]refTableView, 0, len(l.rolls))
-	for number, r := range l.rolls {
-		if r.live == 0 {
-			if number < l.reported.end.segment() {
-				delete(l.rolls, number)
-				l.lastRoll[number%recentSegments] = numberedRefTable{}
+// liveRecordsIn returns the live records that are now in s, in order of position. Only the compactor calls it, for a finished segment, so
+// no record can be added to s meanwhile.
+func (rc *refCounts) liveRecordsIn(s *segment) (list []move) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if t := rc.tableLocked(s.number); t != nil {
+		for i, offset := range t.offsets {
+			if home := at(s.number, offset); t.refs[i] > 0 && t.location(home, i) == home {
+				list = append(list, move{home: home, at: home})
 			}
+		}
+	}
+	for _, home := range s.copies {
+		if t, i := rc.findLiveLocked(home); t != nil && t.location(home, i).segment() == s.number {
+			list = append(list, move{home: home, at: t.location(home, i)})
+		}
+	}
+	slices.SortFunc(list, func(a, b move) int { return cmp.Compare(a.at, b.at) })
+	list = slices.CompactFunc(list, func(a, b move) bool { return a.home == b.home })
+	invariant.Check(int64(len(list)) == s.live.Load(), "segment %d has %d records with references, and %d are known", s.number,
+		s.live.Load(), len(list))
+	return list
+}
+
+// applyMoves moves references to the copies that the payload of a kindMove lists. A record without references stays where it is.
+func (rc *refCounts) applyMoves(payload []byte) error {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	for ; len(payload) >= moveBytes; payload = payload[moveBytes:] {
+		home := Position(binary.LittleEndian.Uint64(payload))
+		to := Position(binary.LittleEndian.Uint64(payload[8:]))
+		t, i := rc.findLiveLocked(home)
+		if t == nil || t.location(home, i) == to {
 			continue
 		}
-		r.prune()
-		r.shared = true
-		n := len(r.offsets)
-		views = append(views, refTableView{segment: number, offsets: r.offsets[:n:n], sizes: r.sizes[:n:n], locations: r.locations})
+		source, target := rc.segments.get(t.location(home, i).segment()), rc.segments.get(to.segment())
+		if source == nil || target == nil {
+			return rc.dir.corrupt(to.segment(), int64(to.offset()), "a copy of a record", "no such segment")
+		}
+		t.move(home.segment(), i, to)
+		size := classBytes(t.sizes[i])
+		source.live.Add(-1)
+		source.bytes.Add(-size)
+		target.live.Add(1)
+		target.bytes.Add(size)
+		target.copies = append(target.copies, home)
+	}
+	return nil
+}
+
+// load installs the tables that were read from a checkpoint. It must be called before the first keep.
+func (rc *refCounts) load(tables map[uint32]*refTable) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.tables = tables
+}
+
+// setCommitted advances the commit point.
+func (rc *refCounts) setCommitted(p commitPoint) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.committed = p
+}
+
+// addLogged counts bytes of log that were replayed or committed.
+func (rc *refCounts) addLogged(bytes int) { rc.logged.Add(int64(bytes)) }
+
+func (rc *refCounts) loggedBytes() int64 { return rc.logged.Load() }
+
+// mark implements Log.Mark.
+func (rc *refCounts) mark() Mark {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.marks++
+	end := rc.committed.end
+	return Mark{
+		start:      replayStart{end.segment(), end.offset(), rc.committed.next},
+		logged:     rc.logged.Load(),
+		tables:     rc.viewsLocked(),
+		refs:       rc.total,
+		generation: rc.marks,
+		live:       rc.segments.liveBefore(end.segment()),
+	}
+}
+
+// viewsLocked returns views of the tables in order of segment. They contain all live records and few others. It also drops the tables of
+// finished segments that have no live records.
+func (rc *refCounts) viewsLocked() []refTableView {
+	views := make([]refTableView, 0, len(rc.tables))
+	for number, t := range rc.tables {
+		if t.live > 0 {
+			views = append(views, t.view(number))
+		} else if number < rc.committed.end.segment() {
+			delete(rc.tables, number)
+			rc.recent[number%recentSegments] = numberedRefTable{}
+		}
 	}
 	slices.SortFunc(views, func(a, b refTableView) int { return cmp.Compare(a.segment, b.segment) })
 	return views
+}
+
+// countsAt returns a copy of refTable.refs for each table of m. It must be called right after mark, on the same goroutine. The counts are
+// then still those of the mark, because only that goroutine changes them.
+func (rc *refCounts) countsAt(m Mark) (counts [][]uint8) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	for i := range m.tables {
+		counts = append(counts, slices.Clone(rc.tables[m.tables[i].segment].refs))
+	}
+	return counts
+}
+
+// count returns the sum of all reference counts.
+func (rc *refCounts) count() int64 {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return rc.total
+}
+
+// setCheckpointRefs records how many references the latest checkpoint holds.
+func (rc *refCounts) setCheckpointRefs(n int64) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.checkpointRefs = n
+}
+
+// growthSinceCheckpoint returns the ratio of the references now to those of the latest checkpoint.
+func (rc *refCounts) growthSinceCheckpoint() float64 {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return float64(rc.total+1) / float64(rc.checkpointRefs+1)
+}
+
+// addChurn counts written bytes, and returns the bytes written or freed since the last reset. due means that the log should be measured
+// again, because the churn has reached threshold, a segment was emptied, or force is set. The count is then reset.
+func (rc *refCounts) addChurn(bytes, threshold int64, force bool) (churn int64, due bool) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.churn += bytes
+	churn = rc.churn
+	due = force || rc.emptied || churn >= threshold
+	if due {
+		rc.churn = 0
+		rc.emptied = false
+	}
+	return churn, due
+}
+
+// noteSegmentEmptied makes the next addChurn report that a measurement is due.
+func (rc *refCounts) noteSegmentEmptied() {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.emptied = true
 }

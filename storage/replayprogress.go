@@ -16,9 +16,9 @@ type replayProgress struct {
 }
 
 // progressFrom returns the progress of a replay that starts at b.
-func (l *Log) progressFrom(b replayStart) *replayProgress {
-	p := &replayProgress{log: l.opts.Logger, dir: l.dir}
-	for n, s := range l.chain {
+func newReplayProgress(logger *slog.Logger, dir string, segments chain, b replayStart) *replayProgress {
+	p := &replayProgress{log: logger, dir: dir}
+	for n, s := range segments {
 		if n >= b.segment && s.hasHeader {
 			p.total += s.size
 		}
@@ -28,7 +28,7 @@ func (l *Log) progressFrom(b replayStart) *replayProgress {
 }
 
 // read adds bytes that were read, with the records in them.
-func (p *replayProgress) read(bytes int, records uint64) {
+func (p *replayProgress) add(bytes int, records uint64) {
 	p.done += int64(bytes)
 	p.count += records
 	if p.done-p.lastLogged < progressBytes {

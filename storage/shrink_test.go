@@ -109,14 +109,14 @@ func shrinkDamaged(t *testing.T) {
 	require.NoError(t, a.open("d", crashOptions(ffs), nil))
 	live := scattered(t, a, 1000, 10)
 	synctest.Wait() // for the compactor, so that Shrink finds these segments
-	wasteful := a.log.wasteful()
+	wasteful := a.log.segments.withGarbage(shrinkShare)
 	broken.Store(true)
 	require.ErrorIs(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), syscall.EIO)
 	broken.Store(false)
 	require.NoError(t, errors.Join(a.wait(), a.check()))
 	synctest.Wait()
 	for _, s := range wasteful {
-		name := a.log.segmentName(s.number)
+		name := a.log.dir.segmentPath(s.number)
 		require.Equal(t, name == *target.Load(), s.live.Load() > 0, "whether %s still has records", name)
 	}
 	// The compactor's own copies and probes have left garbage at the end of the log. How much depends on the scheduler.

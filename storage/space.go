@@ -13,38 +13,47 @@ type Space struct {
 	Scarce     bool  // see Log.Scarce
 }
 
-// gauge measures Space. While the preparer works, the blocks of a file count as neither free nor prepared, or as both. So the last
-// measurement stands in for that time.
-type gauge struct {
-	still sync.Mutex // held by the preparer while it works, and during a measurement; taken before all locks of the log but mu below
+// spaceGauge measures Space. While the preallocator creates or removes a file, the blocks of that file count as neither free nor
+// preallocated, or as both. During that time the gauge extrapolates from its last exact measurement.
+type spaceGauge struct {
+	// Fixed after Open.
+	dir            *directory
+	state          *logState
+	disk           *diskState
+	spares         *sparePool
+	appender       *appender
+	writer         *writer
+	checkpointSize *checkpointSize
 
-	mu   sync.Mutex // guards last; held during Space
-	last *Space
+	mu   sync.Mutex // guards last; held during measure, and taken before all other locks
+	last *Space     // the last exact measurement
+
+	stable sync.Mutex // held by the preallocator while it works, and during an exact measurement; taken before all locks but mu
 }
 
-// Space returns the current figures. Unlike Stats, it takes constant time.
-func (l *Log) Space() Space {
-	g := &l.gauge
+// beginChange marks measurements as inexact until endChange. It waits for an exact measurement that is in progress.
+func (g *spaceGauge) beginChange() { g.stable.Lock() }
+
+func (g *spaceGauge) endChange() { g.stable.Unlock() }
+
+// measure implements Log.Space.
+func (g *spaceGauge) measure() Space {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	exact := g.still.TryLock()
+	exact := g.stable.TryLock()
 	if exact {
-		defer g.still.Unlock()
+		defer g.stable.Unlock()
 	}
-	free, err := l.fs.Free(l.dir)
-	s := Space{Free: free, Checkpoint: l.checkpointBytes.Load(), Written: l.counts.written.Load()}
-	l.mu.Lock()
-	s.Scarce = l.scarceLocked() || l.full != nil
-	s.Idle = l.pending == 0
-	if l.current != nil && l.dry.cause == nil { // else prepared blocks have proved to be of no use
-		s.Prepared = l.current.size - int64(l.offset)
-		for _, list := range [...][]*segment{l.spares, l.free} {
-			for _, file := range list {
-				s.Prepared += file.length()
-			}
-		}
+	free, err := g.dir.freeBytes()
+	s := Space{Free: free, Checkpoint: g.checkpointSize.last(), Written: g.writer.bytesWritten()}
+	g.state.Lock()
+	s.Scarce = g.disk.scarceLocked()
+	s.Idle = g.appender.idleLocked()
+	// Preallocated space does not count once a write to it has failed.
+	if remaining, ok := g.appender.remainingLocked(); ok && !g.disk.noBlocksLocked() {
+		s.Prepared = remaining + g.spares.bytesLocked()
 	}
-	l.mu.Unlock()
+	g.state.Unlock()
 	switch {
 	case err != nil:
 		s.Free = -1
@@ -56,24 +65,6 @@ func (l *Log) Space() Space {
 		s.Prepared = max(left, 0)
 	}
 	return s
-}
-
-// Reclaim asks the log to free as much disk space as it can, even under load: it compacts as if it were idle, requests a checkpoint if
-// that would free a segment, and rechecks the free space. Reclaim does not block.
-func (l *Log) Reclaim() {
-	l.busy.Store(false)
-	u, full := l.survey()
-	if u.free > 0 {
-		l.due.Store(int64(u.free))
-		l.Poke()
-	}
-	if u.garbage > l.slack(u, false) || full {
-		l.wakeCompactor()
-	}
-	// An attempt to make a segment that cannot fit would take the last free blocks from others for a moment.
-	if free, err := l.fs.Free(l.dir); !full || err != nil || free >= int64(l.opts.SegmentBytes) {
-		l.wakePreparer()
-	}
 }
 
 // DiskSpace returns the bytes available to unprivileged users in the file system of dir, and its total size. The error matches

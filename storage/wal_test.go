@@ -7,6 +7,7 @@ import (
 	"math/rand"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"sync"
 	"testing"
@@ -23,10 +24,11 @@ import (
 // TestMain fails the package if a goroutine of a log outlives its Close.
 func TestMain(m *testing.M) {
 	code := m.Run()
+	ofLog := regexp.MustCompile(`storage\.\(\*(Log|writer|syncer|committer|preallocator|compactor)\)`)
 	stacks := make([]byte, 1<<20)
 	for range 1000 { // they are past their last statement, perhaps not gone yet
 		stacks = stacks[:runtime.Stack(stacks[:cap(stacks)], true)]
-		if !bytes.Contains(stacks, []byte("storage.(*Log)")) {
+		if !ofLog.Match(stacks) {
 			os.Exit(code)
 		}
 		runtime.Gosched()

@@ -19,7 +19,7 @@ import (
 )
 
 // prepared reports whether the reserve is there, and two spares, which is all that most logs keep.
-func prepared(a *app) bool { return a.log.reserve.Load() && a.log.Stats().Spares >= minSpares }
+func prepared(a *app) bool { return a.log.reserve.exists() && a.log.Stats().Spares >= minSpares }
 
 // fillToMark appends until the disk is below the watermark, and returns the refusal.
 func fillToMark(t *testing.T, a *app) (low *LowDiskError) {

@@ -1,228 +1,187 @@
 package storage
 
-// crowd is from how many records in a batch the writer calls Options.Yield.
-const crowd = 16
+import (
+	"log/slog"
+	"sync/atomic"
+)
 
-// BeforeWrite asks the writer to call f just before it takes the next batch, and does not block. Records that f appends go into that
-// batch, and none of them is committed before f returns. An owner can use this to collect records for as long as that adds no latency.
-//
-// f must not block. It may append only an Impatient whose context is already done, because the writer must not wait for room.
-//
-// If BeforeWrite returns true, f is called once, even if the log has failed. It returns false, without calling f, whenever Append would
-// reject a record that adds data, so a stalled writer does not delay the rejection.
-func (l *Log) BeforeWrite(f func()) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.admitLocked(true) != nil || l.low != nil {
-		return false
-	}
-	l.calls = append(l.calls, f)
-	l.work.Signal()
-	return true
+const (
+	pipelineDepth     = 2        // batches that may wait for the syncer; as many may wait for the committer
+	minYieldRecords   = 16       // the writer calls Options.Yield only after a batch with at least this many records
+	minWriteBackBytes = 32 << 10 // writeback starts early for pieces of a batch that are at least this large
+	diskBlock         = 4 << 10  // the block size of common file systems
+)
+
+// writer is the first stage of the commit pipeline. It takes batches from the appender, completes their checksums, writes them to the
+// segment files and passes them to the syncer.
+type writer struct {
+	// Fixed after Open.
+	segmentBytes  int64
+	yield, gather func() // see Options
+	logger        *slog.Logger
+	dir           *directory
+	state         *logState
+	disk          *diskState
+	spares        *sparePool
+	segments      *segmentTable
+	appender      *appender
+	overwriter    *overwriter
+	syncer        *syncer
+	background    *background
+	out           chan<- *batch // received by the syncer; closed when run ends
+
+	// Owned by the writer's goroutine.
+	segment *segment // the segment being written
+	end     int64    // the offset in segment at which the last write ended
+
+	batches atomic.Int64 // batches written since Open
+	bytes   atomic.Int64 // bytes of records written since Open
 }
 
-// callLocked makes the calls of BeforeWrite. It releases the lock meanwhile.
-func (l *Log) callLocked() {
-	calls := l.calls
-	l.calls = nil
-	l.mu.Unlock()
-	defer l.mu.Lock()
-	for _, f := range calls {
-		f()
-	}
+// resume starts writing to s, whose file must be pinned. All records up to the sequence number last are durable. Recovery calls it once.
+func (w *writer) resume(s *segment, last uint64) {
+	w.syncer.resume(last)
+	w.segment = s
 }
 
-// write is the writer. When the log is closing and the open batch is empty, it seals the log, closes wrote and ends. Close waits for it.
-func (l *Log) write() {
-	defer l.wg.Done()
-	defer close(l.wrote)
-	gather := l.opts.Gather
-	if gather == nil {
-		gather = l.opts.Yield
-	}
-	for crowded := false; ; {
-		l.mu.Lock()
-		for len(l.open.pieces) == 0 && len(l.calls) == 0 && !l.closing && !l.poked {
-			l.work.Wait()
-		}
-		if crowded { // those who are about to append get into this batch
-			l.mu.Unlock()
-			gather()
-			l.mu.Lock()
-		}
-		if len(l.calls) > 0 {
-			l.callLocked()
-			if len(l.open.pieces) == 0 && !l.poked { // they have appended nothing, which is not the end of the log
-				l.mu.Unlock()
-				continue
+// run is the writer's goroutine. It ends when the log is closing and all records are written, after marking the clean shutdown.
+func (w *writer) run() {
+	defer close(w.out)
+	var gather func() // not nil after a large batch
+	for {
+		b, err := w.appender.nextBatch(gather)
+		if b == nil {
+			if err == nil && w.state.fail(w.dir.verifyLock()) == nil {
+				w.writeEndMarker()
 			}
-		}
-		b, err := l.open, l.failed
-		b.poked = l.poked
-		l.poked = false
-		b.sync = b.sync || l.closing
-		if len(b.pieces) == 0 && !b.poked {
-			l.mu.Unlock()
-			if err == nil {
-				err = l.verifyLock()
-			}
-			l.seal(err)
 			return
 		}
-		l.open = l.newBatchLocked()
-		l.mu.Unlock()
 		for _, u := range b.unsealed {
 			u.sealer.Seal(u.data)
 		}
 		if err == nil {
-			err = l.verifyLock()
+			err = w.state.fail(w.dir.verifyLock())
 		}
 		if err == nil && len(b.pieces) > 0 {
-			err = l.flush(b)
-			if err != nil {
-				err = l.fail(err)
-			}
+			err = w.state.fail(w.write(b))
 		}
 		b.err = err
-		crowded = l.opts.Yield != nil && b.sync && len(b.owners) >= crowd
-		l.wrote <- b
-		if crowded { // or the syncer would wait on this processor until the next write is done
-			l.opts.Yield()
+		large := w.yield != nil && b.sync && len(b.owners) >= minYieldRecords
+		w.out <- b
+		gather = nil
+		if large {
+			w.yield() // Otherwise the syncer would wait for this CPU until the next write has finished.
+			gather = w.gather
 		}
 	}
 }
 
-// minWriteBackBytes is the size from which a piece of a batch goes to the disk at once, and not only with its sync.
-const minWriteBackBytes = 32 << 10
-
-// flush writes a batch. Where a new segment starts, it first syncs the one before (invariant 2).
+// write writes a batch.
 //
-// The disk takes one piece of a large batch while the next is written. That shortens the sync, during which a processor of the program
-// stands still.
-func (l *Log) flush(b *batch) error {
+// For a large batch, the disk writes back one piece while the next is copied to the page cache. That shortens the fsync, which blocks one
+// of the program's CPUs.
+func (w *writer) write(b *batch) error {
 	for _, p := range b.pieces {
 		c := p.chunk
-		if c.segment != l.file.number {
-			if err := l.syncTo(l.file, l.written.Load()); err != nil {
+		if c.segment != w.segment.number {
+			if err := w.rotate(c.segment); err != nil {
 				return err
-			}
-			l.shorten(l.file, l.fileEnd)
-			if err := l.enter(c.segment); err != nil {
-				return err
-			}
-			if l.file.grown { // the header will state the length, so that must be durable first
-				if err := l.file.file.Sync(); err != nil {
-					return err
-				}
-				l.file.grown = false
 			}
 		}
 		i := p.first()
-		last, synced := uint64(0), l.synced.Load()
+		last, fsynced := uint64(0), w.syncer.lastFsynced()
 		for i < p.to {
 			last = sequenceOf(c.mem[i:])
-			i += checksumRecord(c.mem[i:], c.base+uint32(i), synced)
+			i += checksumRecord(c.mem[i:], c.base+uint32(i), fsynced)
 		}
 		offset := int64(c.base) + int64(p.from)
-		if err := l.extend(c.mem[p.from:p.to], offset); err != nil {
+		if err := w.extend(c.mem[p.from:p.to], offset); err != nil {
 			return err
 		}
 		if b.sync && p.to-p.from >= minWriteBackBytes {
-			from, to := offset&^(diskBlock-1), l.fileEnd&^(diskBlock-1) // not the last block, which the next write changes
-			if err := l.file.file.WriteBack(from, to-from); err != nil {
+			from, to := offset&^(diskBlock-1), w.end&^(diskBlock-1) // The last block is left out, because the next write changes it.
+			if err := w.segment.file.WriteBack(from, to-from); err != nil {
 				return err
 			}
 		}
-		if last > 0 { // 0: it was only the segment header
-			l.written.Store(last)
+		if last > 0 { // It is 0 if the piece was only the segment header.
+			w.syncer.noteWritten(last)
 		}
-		l.counts.written.Add(int64(p.to - p.from))
+		w.bytes.Add(int64(p.to - p.from))
 	}
-	b.lastSegment = l.file
-	l.counts.batches.Add(1)
+	b.lastSegment = w.segment
+	w.batches.Add(1)
 	return nil
 }
 
-// enter moves the writer to the next segment. The previous one is fsynced, so its descriptor can be used for the next. Usually that is
-// open already. If it is not, and no descriptor can be had, the accepted records wait as they do for disk space (copyonwrite.go).
-func (l *Log) enter(number uint32) error {
-	l.file.file.unpin()
-	l.segMu.RLock()
-	l.file = l.segments[number]
-	l.segMu.RUnlock()
-	err := l.file.file.pin()
-	if !isOutOfDescriptors(err) {
+// rotate fsyncs the finished segment (invariant 2 of Log), and continues in the segment with the given number.
+func (w *writer) rotate(number uint32) error {
+	if err := w.syncer.syncWritten(w.segment); err != nil {
 		return err
 	}
-	defer l.endWait()
-	for isOutOfDescriptors(err) {
-		l.ranDry(err)
-		if !l.awaitBlocks() {
-			break
-		}
-		err = l.file.file.pin()
+	w.truncateUnusedEnd()
+	if err := w.openSegment(number); err != nil {
+		return err
 	}
-	return err
+	if w.segment.grown { // The header will state the file's size, so that size must be durable first.
+		if err := w.segment.file.Sync(); err != nil {
+			return err
+		}
+		w.segment.grown = false
+	}
+	return nil
 }
 
-// diskBlock is the size of a block in the usual file systems.
-const diskBlock = 4 << 10
+// unusedEndShare limits the unused end of a finished segment to an eighth of a segment.
+const unusedEndShare = 8
 
-// extend writes b at the end of the log. The system reads a block from the disk before it writes a part of it, unless that block is in its
-// cache. In a segment that was prepared long ago it is not. So a new block in which b ends is first written whole, with zeros.
-func (l *Log) extend(b []byte, offset int64) error {
-	end := offset + int64(len(b))
-	if block := end &^ (diskBlock - 1); offset <= block && block < end && end < l.file.size {
-		if err := l.overwrite(l.file.file, zeros[:min(diskBlock, l.file.size-block)], block); err != nil {
+// truncateUnusedEnd releases the space after the segment's end record, which must be durable. It does so only if that space is large,
+// which happens when the next record did not fit. Compaction could not reclaim the space, because a copy of the large record would leave as
+// much unused elsewhere. An error only costs space.
+func (w *writer) truncateUnusedEnd() {
+	s := w.segment
+	unused := s.size - w.end
+	if unused <= w.segmentBytes/unusedEndShare {
+		return
+	}
+	if err := s.file.Truncate(w.end); err != nil {
+		w.logger.Warn("cannot truncate a segment", "file", w.dir.segmentPath(s.number), "err", err)
+		return
+	}
+	s.truncated.Store(unused)
+}
+
+// openSegment switches to the next segment and pins its file. The previous segment is fsynced, so its descriptor may be closed to make
+// room. Usually the next file is already open. If it is not and no descriptor is available, the accepted records wait as they do for disk
+// space (copyonwrite.go).
+func (w *writer) openSegment(number uint32) error {
+	w.segment.file.unpin()
+	w.segment = w.segments.lookup(number)
+	return w.overwriter.pin(w.segment.file)
+}
+
+// extend writes b at the end of the log. Before the kernel changes part of a block that is not in the page cache, it reads the block from
+// disk, and the blocks of a segment that was preallocated long ago are not cached. To avoid that read, extend first zero-fills the whole
+// block in which b ends, if that block is new.
+func (w *writer) extend(b []byte, offset int64) error {
+	s, end := w.segment, offset+int64(len(b))
+	if block := end &^ (diskBlock - 1); offset <= block && block < end && end < s.size {
+		if err := w.overwriter.write(s.file, zeros[:min(diskBlock, s.size-block)], block); err != nil {
 			return err
 		}
 	}
-	if err := l.overwrite(l.file.file, b, offset); err != nil {
+	if err := w.overwriter.write(s.file, b, offset); err != nil {
 		return err
 	}
-	l.fileEnd = end
+	w.end = end
 	return nil
 }
 
-// sync is the syncer. It ends when the writer has closed wrote. Close waits for it.
-func (l *Log) sync() {
-	defer l.wg.Done()
-	defer close(l.done)
-	var lost error // the first failed sync; nothing after it is reported as durable
-	for b := range l.wrote {
-		if b.err == nil && b.sync && lost == nil && b.lastSegment != nil {
-			if err := l.syncTo(b.lastSegment, b.last); err != nil {
-				lost = l.fail(err)
-			}
-		}
-		if b.err == nil {
-			b.err = lost
-		}
-		l.done <- b
-	}
-}
+// bytesWritten returns the bytes of records written since Open. Any goroutine may call it.
+func (w *writer) bytesWritten() int64 { return w.bytes.Load() }
 
-// syncTo makes everything up to sequence durable; the last of these records are in s. A failure is final, and the log fails. The operating
-// system reports a failed sync only once for each open file. So callers after a failed sync get the same error and do not sync again.
-func (l *Log) syncTo(s *segment, sequence uint64) error {
-	l.syncMu.Lock()
-	defer l.syncMu.Unlock()
-	if sequence <= l.synced.Load() {
-		return nil
-	}
-	if l.syncErr != nil {
-		return l.syncErr
-	}
-	covers := l.written.Load() // it may or may not cover what is written while it runs
-	if err := s.file.Sync(); err != nil {
-		l.syncErr = l.fail(err)
-		return l.syncErr
-	}
-	if err := l.verifyLock(); err != nil {
-		l.syncErr = err
-		return err
-	}
-	l.counts.syncs.Add(1)
-	l.synced.Store(covers)
-	return nil
+// addStats fills in the figures about writes. Any goroutine may call it.
+func (w *writer) addStats(st *Stats) {
+	st.Batches = w.batches.Load()
+	st.Written = w.bytes.Load()
 }
