@@ -11,14 +11,13 @@ import (
 	"sync"
 )
 
-// What the tests put on top of a log: an application so small that its state after
-// any prefix of its records can be computed by itself, and compared. It is the owner
-// that the crash and fault tests recover.
+// The owner that the crash and fault tests run on a log and recover. It is so small that its state after any prefix of its records can be
+// computed independently, and compared.
 
-// op is one record: put a body, or take an earlier one away. Records are numbered from
-// 1 without gaps; salt tells two records of one number, before and after a crash, apart.
+// op is one record, which adds a body or drops an earlier one. Records are numbered from 1 without gaps. salt distinguishes two records
+// with the same number, from before and after a crash.
 type op struct {
-	id, salt, drop uint64 // drop: the id to take away; 0: put
+	id, salt, drop uint64 // drop is the id of the body to drop, or 0 to add one
 	size           int
 	sync           bool
 }
@@ -44,14 +43,14 @@ type app struct {
 	last        uint64
 	live        map[uint64]Position
 	reported    uint64 // id of the last record reported without an error
-	fsynced     uint64 // id of the last one of these that asked for a sync
+	fsynced     uint64 // the id of the last such record that was appended with sync
 	failed      error
 	wantMark    bool
 	mark        *Mark
 	state       []byte
 	bad         error
-	ignoresFull bool // work goes on when the disk is full
-	refused     int  // how often it was
+	ignoresFull bool // work continues when the disk is full
+	refused     int  // how often the disk was full
 }
 
 func newApp() *app {
@@ -241,7 +240,7 @@ func (a *app) wait() error {
 	return errors.Join(a.failed, a.bad)
 }
 
-// writeCheckpoint marks at the report of a record of its own, and writes.
+// writeCheckpoint appends a record, takes a mark when that record is committed, and writes a checkpoint.
 func (a *app) writeCheckpoint(salt uint64) error {
 	a.mu.Lock()
 	a.wantMark = true
@@ -263,7 +262,7 @@ func (a *app) writeCheckpoint(salt uint64) error {
 	return a.log.WriteCheckpoint(*m, bytes.NewReader(state))
 }
 
-// room is err, or nil if that only says that the disk is full and work is to go on then.
+// room returns err, unless it is ErrDiskFull and the application ignores a full disk.
 func (a *app) room(err error) error {
 	if a.ignoresFull && errors.Is(err, ErrDiskFull) {
 		a.refused++

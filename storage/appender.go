@@ -342,7 +342,8 @@ func (a *appender) nextBatch(gather func()) (*batch, error) {
 func (a *appender) newBatchLocked() *batch {
 	if n := len(a.idle); n > 0 {
 		b := a.idle[n-1]
-		a.idle = slices.Delete(a.idle, n-1, n) // Delete clears the slot, which would otherwise keep a batch alive that later grows too large.
+		// Delete clears the slot, which would otherwise keep the batch alive after it has grown too large for reuse.
+		a.idle = slices.Delete(a.idle, n-1, n)
 		return b
 	}
 	return &batch{}

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: whoever appends may bring a context of any type, and the log goes on whatever that does. Method: one that asks the log in each
-// method, while a file that does not come to be keeps an Append waiting.
+// Goal: the log holds no lock while it uses the context of an Impatient, which may be of any type. Method: each method of the context calls
+// the log, while a segment that cannot be created blocks an Append.
 
 // askingContext asks the log before it answers.
 type askingContext struct {
@@ -35,7 +35,7 @@ type impatient struct{ ctx context.Context }
 func (impatient) AppendTo(dst []byte) []byte  { return append(dst, make([]byte, 1<<10)...) }
 func (p impatient) Patience() context.Context { return p.ctx }
 
-func TestPatienceUnderNoLock(t *testing.T) {
+func TestContextIsUsedWithoutLock(t *testing.T) {
 	var armed atomic.Bool
 	begun, hang := make(chan struct{}), make(chan struct{})
 	rule := func(op, _ string, _ int) error {

@@ -24,7 +24,7 @@ const (
 	backupName    = "BACKUP"
 	backupText    = "bourse backup, format 1\n"
 	sumsName      = "SUMS"
-	restoringName = "RESTORING" // exists in the directory while a restore is not complete
+	restoringName = "RESTORING" // exists in the directory until a restore is complete
 	maxSums       = 64 << 20
 )
 
@@ -33,7 +33,7 @@ type Pinned struct {
 	Mark
 	log      *Log
 	segments []*segment // those of Mark.live, then the segment of the mark
-	refs     [][]uint8  // for each of Mark.rolls, the reference counts of its records
+	refs     [][]uint8  // for each of Mark.tables, the reference counts of its records
 }
 
 // Pin is like Mark, but also keeps the mark's segments from being reused. It may be called wherever Mark may.
@@ -87,7 +87,7 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 		}
 		if i == len(p.live) {
 			h, bad := decodeSegmentHeader(content)
-			if bad != "" || h.segment != s.number { // the segment has no records yet
+			if bad != "" || h.segment != s.number { // The segment has no records yet.
 				h = segmentHeader{segment: s.number, first: p.start.next}
 			}
 			h.size = size
@@ -100,7 +100,7 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 	return a.finish(p.Mark, state, &p.log.checkpointSize)
 }
 
-// finish writes all that follows the segments.
+// finish writes everything that follows the segments. It stores the length of the checkpoint in size.
 func (a *archive) finish(m Mark, state io.WriterTo, size *checkpointSize) error {
 	count := &sequentialFile{w: io.Discard}
 	if err := encodeCheckpoint(count, m, state, size); err != nil {
@@ -129,13 +129,13 @@ func writing(b []byte) func(io.Writer) error {
 	}
 }
 
-// verify checks b, the content of a segment, and returns the first damage that matters to a log restored from it.
+// verify checks b, the content of a segment, and returns the first corruption that would affect a log restored from it.
 //
-// Most segments are valid up to their end record. If not, or if there is no end record, as in the last segment, verify
-// checks only the records that the state refers to. Other damage may be in garbage, and where the next record begins is
-// not known then.
+// Most segments are valid up to their end record. Otherwise, and for the last segment, which has no end record, verify checks only the
+// records that the state refers to. Other corruption may be in garbage, where it does not matter but hides the start of the next record.
 func (p *Pinned) verify(number uint32, b []byte) error {
-	if h, bad := decodeSegmentHeader(b); len(b) != headerBytes && (bad != "" || h.segment != number) { // if empty it may have none
+	// An empty segment may have no header yet.
+	if h, bad := decodeSegmentHeader(b); len(b) != headerBytes && (bad != "" || h.segment != number) {
 		return p.log.dir.corrupt(number, 0, "a segment header", cmp.Or(bad, fmt.Sprintf("that of segment %d", h.segment)))
 	}
 	for i := headerBytes; ; {
@@ -188,7 +188,7 @@ func (a *archive) add(name string, size int64, write func(io.Writer) error) erro
 	if err := write(io.MultiWriter(a.tar, sum)); err != nil {
 		return err
 	}
-	if err := a.tar.Flush(); err != nil { // it fails if less than size was written
+	if err := a.tar.Flush(); err != nil { // Flush fails if fewer than size bytes were written.
 		return err
 	}
 	_, err := fmt.Fprintf(&a.sums, "%x  %s\n", sum.Sum(nil), name)
@@ -197,7 +197,7 @@ func (a *archive) add(name string, size int64, write func(io.Writer) error) erro
 
 // sequentialFile is a File that can only be written from start to end.
 type sequentialFile struct {
-	File // nil: no other method is called
+	File // nil, because no other method is called
 	w    io.Writer
 	n    int64
 }
@@ -209,7 +209,8 @@ func (f *sequentialFile) WriteAt(b []byte, offset int64) (int, error) {
 	n, err := f.w.Write(b)
 	f.n += int64(n)
 	if err != nil {
-		return n, errors.New("write the backup: " + err.Error()) // not wrapped: a full disk here must not use up the log's reserve
+		// The error is not wrapped, so that a full disk at the destination is not mistaken for the log's own.
+		return n, errors.New("write the backup: " + err.Error())
 	}
 	return n, nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: an archive of a few bytes does not fill the disk. Method: one with a file that is said to be long and holds next to nothing. The
-// library that writes archives does not make such files, so their marks get their names afterwards.
+// Goal: a tiny archive cannot fill the disk. Method: an archive with a sparse file. archive/tar does not write such entries, so the test
+// renames the PAX records afterwards.
 func TestRestoreSparse(t *testing.T) {
 	const long = "67108864"
 	var b bytes.Buffer
@@ -25,7 +25,7 @@ func TestRestoreSparse(t *testing.T) {
 	require.NoError(t, w.Close())
 	archive := bytes.ReplaceAll(b.Bytes(), []byte("OUR.sparse."), []byte("GNU.sparse."))
 
-	r := tar.NewReader(bytes.NewReader(archive)) // it is one
+	r := tar.NewReader(bytes.NewReader(archive)) // The result is a valid archive.
 	_, err = r.Next()
 	require.NoError(t, err)
 	h, err := r.Next()

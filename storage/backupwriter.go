@@ -13,11 +13,11 @@ import (
 type BackupWriter struct {
 	archive      archive
 	stream       uint64
-	segmentBytes int            // bytes of a segment, unless one record is larger
-	segment      []byte         // the open one, beginning with room for its header
-	first        uint64         // its first sequence
-	next         uint64         // the next sequence
-	tables       []refTableView // by segment; the last is of the open one
+	segmentBytes int            // the size of a segment, unless a single record is larger
+	segment      []byte         // the content of the open segment, beginning with room for its header
+	first        uint64         // the first sequence number in the open segment
+	next         uint64         // the next sequence number
+	tables       []refTableView // one per segment; the last belongs to the open segment
 	ends         []int          // for each finished segment, the number of records up to its end
 	records      int
 }
@@ -62,14 +62,14 @@ func (w *BackupWriter) Add(data []byte) error {
 // grow adds n bytes to the open segment, and returns them with their offset.
 func (w *BackupWriter) grow(n int) (offset uint32, b []byte) {
 	had := len(w.segment)
-	if had > 1<<16 && had < w.segmentBytes { // growing in steps would leave several times its size as garbage
+	if had > 1<<16 && had < w.segmentBytes { // Growing in steps would leave several times the segment's size as garbage.
 		w.segment = slices.Grow(w.segment, w.segmentBytes-had)
 	}
 	w.segment = slices.Grow(w.segment, n)[:had+n]
 	return uint32(had), w.segment[had:]
 }
 
-// Position returns where the record is that was added as number i, counted from 0.
+// Position returns the position of the record that was added i-th, counting from 0.
 func (w *BackupWriter) Position(i int) Position {
 	n := sort.SearchInts(w.ends, i+1)
 	if n > 0 {
@@ -103,7 +103,7 @@ func (w *BackupWriter) writeSegment() error {
 	return w.archive.add(segmentName(number), size, writing(w.segment))
 }
 
-// Finish completes the backup with a checkpoint behind all records, so that none of them is replayed. The WriteTo of state is called twice
+// Finish completes the backup with a checkpoint after all records, so that none of them is replayed. The WriteTo of state is called twice
 // and must produce the same bytes both times.
 func (w *BackupWriter) Finish(state io.WriterTo) error {
 	if len(w.segment) > headerBytes {

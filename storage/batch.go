@@ -5,26 +5,25 @@ import (
 	"slices"
 )
 
-// batch is a series of records that are written, synced and reported together.
+// batch is a series of records that are written, fsynced and committed together.
 type batch struct {
-	// owners has an element for each record of kindData, in log order. The other fields of Committed are read from the
-	// headers of the records. So these need no second copy that would also travel from the processor of Append to that
-	// of the committer.
+	// owners has an element for each record of kindData, in log order. The other fields of Committed are read from the record headers, so
+	// no second copy of them has to travel from the appending CPU to the committer's.
 	owners      []owner
 	pieces      []piece
-	last        uint64   // sequence of its last record
-	end         Position // behind its last record
-	lastSegment *segment // the segment of its last record; set when it is written
+	last        uint64   // the sequence number of the last record
+	end         Position // the end of the last record
+	lastSegment *segment // the segment of the last record; set by the writer
 	bytes       int
 	sync        bool
-	poked       bool // to be reported even if it is empty
-	internal    bool // it contains records of the log itself
+	poked       bool // Options.Commit is called even if the batch is empty
+	internal    bool // it contains the log's own records, such as copies and moves
 	moves       []Committed
 	unsealed    []unsealed
 	err         error
 }
 
-// owner is the payload of a record, and where that record begins.
+// owner is the Payload that was passed to Append, together with the place of its record.
 type owner struct {
 	payload Payload
 	chunk   *chunk
@@ -37,7 +36,7 @@ type unsealed struct {
 	data   []byte
 }
 
-// piece is a part of a chunk. It consists of whole records, after the segment header if it has one.
+// piece is the part of a chunk that belongs to one batch. It consists of whole records, and may begin with a segment header.
 type piece struct {
 	chunk    *chunk
 	from, to int
@@ -51,8 +50,8 @@ func (p *piece) first() int {
 	return p.from
 }
 
-// appendTo appends the records that have owners to records. Reading a header is mostly a cache miss. Each owner has the position of its
-// record, so these misses can overlap.
+// appendTo appends the owner's records to records. Reading a header is usually a cache miss. Because each element of owners says where its
+// record is, the CPU can overlap those misses.
 func (b *batch) appendTo(records []Committed) []Committed {
 	n := len(records)
 	records = slices.Grow(records, len(b.owners))[:n+len(b.owners)]
@@ -72,12 +71,13 @@ func (b *batch) reset() {
 	*b = batch{owners: b.owners[:0], pieces: b.pieces[:0], moves: b.moves[:0], unsealed: b.unsealed[:0]}
 }
 
-// committed returns the record at from in c as it is reported.
+// committed returns the record at offset from in c, in the form that Options.Commit gets.
 func (c *chunk) committed(from int, owner Payload) (t Committed) {
 	c.describe(from, owner, &t)
 	return t
 }
 
+// describe is like committed, but fills in t.
 func (c *chunk) describe(from int, owner Payload, t *Committed) {
 	r := c.mem[from:]
 	body := r[recordBytes : recordBytes+binary.LittleEndian.Uint32(r[4:])]

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Repair by checksums: finding the bit that has flipped, and the next valid record behind damage.
+// Repair with the help of checksums: finding a flipped bit, and finding the next valid record after a corrupt range.
 
 // span is a part of a file that is covered by a checksum.
 type span struct {
@@ -15,15 +15,14 @@ type span struct {
 	b  []byte
 }
 
-// maxRepairBytes is the maximum length in which a flipped bit is looked for. At this length, other damage looks like a single
-// flipped bit with a probability of 1 in 2,000.
+// maxRepairBytes limits the length that is searched for a flipped bit. At this length, other corruption looks like a single flipped bit
+// with a probability of 1 in 2,000.
 const maxRepairBytes = 256 << 10
 
-// mend looks for a single flipped bit in the spans or in their checksum, and repairs it. sum is the offset of the
-// checksum, and diff is the stored checksum XOR the computed one. A CRC is linear: how a bit changes it depends only on
-// the distance of the bit from the end.
+// repairBit looks for a single flipped bit in the spans or in their checksum, and repairs it. sum is the offset of the checksum, and diff
+// is the stored checksum XOR the computed one. A CRC is linear: the effect of a bit depends only on its distance from the end.
 func (sv *salvager) repairBit(f File, name string, spans []span, sum int64, diff uint32) bool {
-	if diff&(diff-1) == 0 { // the bit is in the checksum itself
+	if diff&(diff-1) == 0 { // The flipped bit is in the checksum itself.
 		return diff != 0 && sv.flip(f, name, sum+int64(bits.TrailingZeros32(diff)/8), 1<<(bits.TrailingZeros32(diff)%8))
 	}
 	var change [8]uint32 // how each bit of the current byte changes the checksum
@@ -48,6 +47,7 @@ func (sv *salvager) repairBit(f File, name string, spans []span, sum int64, diff
 	return false
 }
 
+// flip durably inverts a bit of f, and reports the repair. It returns false after an I/O error.
 func (sv *salvager) flip(f File, name string, at int64, bit byte) bool {
 	b := make([]byte, 1)
 	if n, _ := f.ReadAt(b, at); n < 1 {
@@ -61,8 +61,8 @@ func (sv *salvager) flip(f File, name string, at int64, bit byte) bool {
 	return true
 }
 
-// repairRecord repairs a single flipped bit in the damaged record at the start of b, which was read from offset of s. It
-// returns false if that does not explain the damage.
+// repairRecord repairs a single flipped bit in the corrupt record at the start of b, which was read from offset in s. It returns false if
+// no single bit explains the corruption.
 func (sv *salvager) repairRecord(s *segment, b []byte, offset uint32) bool {
 	if len(b) < recordBytes || allZeros(b[:recordBytes]) {
 		return false
@@ -70,13 +70,14 @@ func (sv *salvager) repairRecord(s *segment, b []byte, offset uint32) bool {
 	le := binary.LittleEndian
 	sum, n := le.Uint32(b), le.Uint32(b[4:])
 	repaired := false
-	if isFollowed(b, n, s.number) {
+	if isPlausibleLength(b, n, s.number) {
 		diff := sum ^ crc32.Update(offset, castagnoli, b[4:recordBytes+n])
-		repaired = sv.repairBit(s.file, sv.dir.segmentPath(s.number), []span{{int64(offset) + 4, b[4 : recordBytes+n]}}, int64(offset), diff)
+		covered := []span{{int64(offset) + 4, b[4 : recordBytes+n]}}
+		repaired = sv.repairBit(s.file, sv.dir.segmentPath(s.number), covered, int64(offset), diff)
 	}
-	for bit := 0; bit < 32 && !repaired; bit++ { // try each bit of the length, which determines what the checksum covers
+	for bit := 0; bit < 32 && !repaired; bit++ { // Try each bit of the length, which determines what the checksum covers.
 		m := n ^ 1<<bit
-		if !isFollowed(b, m, s.number) {
+		if !isPlausibleLength(b, m, s.number) {
 			continue
 		}
 		le.PutUint32(b[4:], m)
@@ -90,10 +91,9 @@ func (sv *salvager) repairRecord(s *segment, b []byte, offset uint32) bool {
 	return repaired
 }
 
-// isFollowed reports whether it is worth checking for a record with a payload of n bytes at the start of b. For a long
-// payload, another record or unused space must seem to follow. Otherwise the attempts at many damaged places would take
-// too long.
-func isFollowed(b []byte, n, segment uint32) bool {
+// isPlausibleLength reports whether the record at the start of b may have a payload of n bytes. A long payload must seem to be followed by
+// another record or by unused space. Otherwise the attempts at many corrupt places would take too long.
+func isPlausibleLength(b []byte, n, segment uint32) bool {
 	if n > maxRepairBytes || recordSize(int(n)) > len(b) {
 		return false
 	}
@@ -126,27 +126,29 @@ func (sv *salvager) repairBlock(r *blockReader) bool {
 	})
 }
 
-// repairLengthPrefixed is mend for data that contains its own length, at index place of b, which was read from offset. For a
-// given length, what returns the spans that the checksum covers, the offset of the checksum, and the difference as for
-// mend. It returns no spans for an impossible length.
-func (sv *salvager) repairLengthPrefixed(f File, name string, b []byte, place int, offset int64, what func(uint32) ([]span, int64, uint32)) bool {
+// repairLengthPrefixed is like repairBit, for data that contains its own length. b was read from offset, and has the length at index
+// lengthAt. For a given length, layout returns the spans that the checksum covers, the offset of the checksum, and the difference as for
+// repairBit. It returns no spans for an impossible length.
+func (sv *salvager) repairLengthPrefixed(f File, name string, b []byte, lengthAt int, offset int64,
+	layout func(uint32) ([]span, int64, uint32),
+) bool {
 	le := binary.LittleEndian
-	n := le.Uint32(b[place:])
-	if spans, sum, diff := what(n); spans != nil && sv.repairBit(f, name, spans, sum, diff) {
+	n := le.Uint32(b[lengthAt:])
+	if spans, sum, diff := layout(n); spans != nil && sv.repairBit(f, name, spans, sum, diff) {
 		return true
 	}
 	for bit := range 32 {
-		le.PutUint32(b[place:], n^1<<bit)
-		if spans, _, diff := what(n ^ 1<<bit); spans != nil && diff == 0 {
-			return sv.flip(f, name, offset+int64(place+bit/8), 1<<(bit%8))
+		le.PutUint32(b[lengthAt:], n^1<<bit)
+		if spans, _, diff := layout(n ^ 1<<bit); spans != nil && diff == 0 {
+			return sv.flip(f, name, offset+int64(lengthAt+bit/8), 1<<(bit%8))
 		}
 	}
 	return false
 }
 
-// nextRecord is findRecord without a limit. A message that contains a log, for example, is so full of things that look
-// like headers that summing them all would take too long. Then nextRecord searches b once more and computes each
-// checksum from the checksums of prefixes of b.
+// nextRecord is like findRecord, but never gives up. Some payloads, such as a message that contains a log, are so full of apparent headers
+// that checksumming them all would take too long. nextRecord then searches b again, and derives each checksum from the checksums of
+// prefixes of b.
 func nextRecord(b []byte, segment, base uint32, start int, after uint64) (int, record) {
 	budget := 16*len(b) + 1<<20
 	i, r := findRecord(b, segment, base, start, after, &budget)

@@ -76,7 +76,8 @@ func (cc *chunkCache) addChunk(s *segment, offset, size int, previous *chunk) *c
 		c.mem = make([]byte, need)
 	} else if n := len(cc.unused); n > 0 {
 		c = cc.unused[n-1]
-		cc.unused = slices.Delete(cc.unused, n-1, n) // Delete clears the slot, which would otherwise keep the chunk alive after its eviction.
+		// Delete clears the slot, which would otherwise keep the chunk alive after its eviction.
+		cc.unused = slices.Delete(cc.unused, n-1, n)
 		c.claims.clear()
 	} else {
 		c.mem = wire.Unzeroed(cc.chunkSize)

@@ -33,7 +33,7 @@ func TestCacheFollowsReads(t *testing.T) {
 	require.Less(t, fill(2*cacheBytes, cacheBytes*3/2), int64(1<<20))
 	require.GreaterOrEqual(t, fill(cacheBytes, cacheBytes*3/4), int64(cacheBytes))
 
-	// The chunks that it had put aside are in use again, and only the cache keeps them alive.
+	// The evicted chunks are in use again, and the reuse list no longer keeps them alive.
 	l.cache.mu.Lock()
 	defer l.cache.mu.Unlock()
 	taken := l.cache.unused[len(l.cache.unused):cap(l.cache.unused)]

@@ -20,12 +20,12 @@ import (
 //	│ length │ crc │ bytes │ │ length │ crc │ bytes │ ... │ 0 │ crc │
 //	└────────┴─────┴───────┘ └────────┴─────┴───────┘     └───┴─────┘
 //
-// Replay starts with the sequence next (8 bytes), at offset (4) of segment (4). live are the numbers of the earlier
-// segments that contain records with references. The crc of the header is CRC32C of all before it. The crc of a block
-// continues the one before it, over length and bytes. So a lost, repeated or swapped block is noticed.
+// Replay starts with the sequence number next (8 bytes), at offset (4) in segment (4). live lists the earlier segments that contain records
+// with references. The header's crc is the CRC32C of all bytes before it. A block's crc covers its length and bytes, and continues the
+// previous crc, so a lost, repeated or swapped block is detected.
 //
-// There is one checkpoint, and for a moment there are two. Only the newest is valid. If it is damaged that is an error,
-// since the segments that an older one needs may have been reused.
+// A log has one checkpoint, or briefly two. Only the latest is used. If it is corrupt, that is an error, because the segments that an older
+// checkpoint needs may have been reused.
 const (
 	checkpointMagic  = "boursec1"
 	checkpointHeader = 36
@@ -65,7 +65,7 @@ func encodeCheckpoint(f File, m Mark, w io.WriterTo, size *checkpointSize) error
 	return bw.err
 }
 
-// blockWriter splits what is written to it into blocks. After an error it returns that error for good.
+// blockWriter splits what is written to it into blocks. After an error, every write returns that error.
 type blockWriter struct {
 	file   File
 	offset int64

@@ -203,7 +203,7 @@ func (c *compactor) evacuate(s *segment, adds bool) error {
 	return nil
 }
 
-// copyRecord is the payload of a kindCopy. It is accepted below the watermark of the disk, since it will free space.
+// copyRecord is the payload of a kindCopy. It is accepted below the watermark, since it will free space.
 type copyRecord struct {
 	home Position
 	body []byte
@@ -219,7 +219,7 @@ func (c *copyRecord) Moves() bool { return true }
 // moveRecord is the payload of a kindMove.
 type moveRecord struct {
 	list []move
-	done chan error // capacity 1; sent when the moves are applied, or lost
+	done chan error // capacity 1; the committer sends nil when the moves are applied, or the error if they are lost
 }
 
 // Moves implements Mover.

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// syncMeter is a file system that notes how many bytes a sync had to cover at most.
+// syncMeter is a file system that records the most bytes that one fsync had to cover.
 type syncMeter struct {
 	*MemFS
 	most atomic.Int64
@@ -30,7 +30,7 @@ func (m *syncMeter) Open(name string) (File, error) {
 type meteredFile struct {
 	File
 	meter *syncMeter
-	made  bool         // and not synced yet: nobody waits for what makes a file ready
+	made  bool         // newly created and not yet fsynced; no append waits for that first fsync
 	dirty atomic.Int64 // written since the last sync
 }
 
@@ -44,7 +44,7 @@ func (f *meteredFile) Sync() error {
 		runtime.Gosched()
 	}
 	if n := f.dirty.Swap(0); !f.made && n > f.meter.most.Load() {
-		f.meter.most.Store(n) // of two at once one may be lost: there are thousands
+		f.meter.most.Store(n) // One of two concurrent updates may be lost, which does not matter among thousands.
 	}
 	f.made = false
 	return f.File.Sync()
@@ -62,13 +62,12 @@ func (p *syncProbe) AppendTo(dst []byte) []byte {
 	return p.ownerRecord.AppendTo(dst)
 }
 
-// A publish waits for a few syncs at most while the compactor copies what is left in segments that are mostly garbage, and none of
-// them has to cover more than a step. That is counted, not timed. The compactor waits for each of its steps, so one of them can be
-// before a publish, and one behind it.
-func TestCompactionHoldsUpLittle(t *testing.T) {
+// While the compactor copies live records, a publish waits for at most a few fsyncs, and none of them covers more than one step. The test
+// counts fsyncs and does not measure time. The compactor waits for each step, so at most one step precedes a publish and one follows it.
+func TestCompactionDelaysPublishesLittle(t *testing.T) {
 	const segment, size, count = 4 << 20, 4 << 10, 20_000
-	const mostSyncs = 6         // of both steps, of a segment that is full, of a checkpoint, of the probe, and one that was under way
-	const mostBytes = 600 << 10 // a step, and a record more; without steps it would be all that is left in a segment, 800 KiB
+	const maxSyncs = 6         // of both steps, of a segment that is full, of a checkpoint, of the probe, and one that was under way
+	const maxBytes = 600 << 10 // a step, and a record more; without steps it would be all that is left in a segment, 800 KiB
 	k, fs := newTestOwner(), &syncMeter{MemFS: &MemFS{}}
 	l, err := Open("d", Options{FS: fs, SegmentBytes: segment, CacheBytes: -1, Commit: func(batch []Committed, err error) {
 		for _, c := range batch {
@@ -114,7 +113,7 @@ func TestCompactionHoldsUpLittle(t *testing.T) {
 	fmt.Printf("compaction: %d records moved, %d publishes beside it waited for %d syncs at most, of %d KiB at most\n",
 		l.compactor.movedRecords(), probes, syncs, fs.most.Load()>>10)
 	require.Positive(t, probes)
-	require.LessOrEqual(t, syncs, int64(mostSyncs))
-	require.LessOrEqual(t, fs.most.Load(), int64(mostBytes))
+	require.LessOrEqual(t, syncs, int64(maxSyncs))
+	require.LessOrEqual(t, fs.most.Load(), int64(maxBytes))
 	require.NoError(t, l.Close())
 }

@@ -20,12 +20,11 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: the directory stays within twice what is referred to and eight segments (128 MiB, as they are by default),
-// whatever the pattern in which records lose their references; moved records read back the same, also after restarts; a
-// log at rest writes nothing. Method: an owner that takes checkpoints as the broker's engine does, and patterns that have
-// blown up other logs.
+// Goal: the directory stays within 2 × live bytes + 8 segments (128 MiB by default), in whatever order records lose their references. Moved
+// records read back unchanged, also after restarts. An idle log writes nothing. Method: an owner that takes checkpoints as the broker's
+// engine does, and workloads that have bloated other logs.
 
-// testOwner is an owner of a log. Its records put a body, or take one away, or say nothing.
+// testOwner is an owner of a log. Its records add a body, drop one, or do nothing.
 type testOwner struct {
 	l *Log
 
@@ -45,7 +44,7 @@ func newTestOwner() *testOwner {
 	return k
 }
 
-// ownerRecord is what a keeper appends: id, bytes of the body or -1 to take it away.
+// ownerRecord is what a testOwner appends. size is the length of the body, or -1 to drop the body with that id.
 type ownerRecord struct {
 	id   uint64
 	size int
@@ -305,7 +304,7 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 			require.InEpsilon(t, live, st.LiveBytes, 0.1)
 			k.check(t)
 
-			// At rest nothing is written. What rest sees may come before the last look of the compactor.
+			// An idle log writes nothing. rest may return before the compactor's last check, hence the retries.
 			rested := false
 			for try := 0; try < 10 && !rested; try++ {
 				written := k.l.Stats().Written
@@ -335,7 +334,7 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 }
 
 // A log with one caller is idle after each record. That must not make it go over all its segments each time.
-func TestDeepLogIsSeldomSurveyed(t *testing.T) {
+func TestDeepLogIsSeldomMeasured(t *testing.T) {
 	const segment, deep, singles = 64 << 10, 200, 500
 	k := newTestOwner()
 	k.open(t, &MemFS{}, segment)
@@ -350,7 +349,7 @@ func TestDeepLogIsSeldomSurveyed(t *testing.T) {
 	require.NoError(t, k.l.Close())
 }
 
-// Under a light load no run of pauses is quiet. The compactor must still end its probing, which costs a write and an fsync each time.
+// Under a light load no series of probes is quiet. The compactor must still stop probing, because each probe costs a write and an fsync.
 // Method: the file system appends a record during every tenth probe.
 func TestLightLoadEndsProbing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a file system that takes new blocks for each write, and is filled by others, costs no record and does not end the log. Method: a
-// file system in memory in which each write to a segment needs a free block, so the space that was prepared is none.
+// Goal: a copy-on-write file system that other programs fill up loses no record and does not fail the log. Method: an in-memory file system
+// in which each write to a segment needs a free block, so preallocation does not help.
 
 const freeBlock = 256
 
@@ -88,7 +88,7 @@ func TestRecordsUseTheReserve(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
-// The preparer looks at the reserve after a write has failed, and before the writer has taken half of it.
+// The preallocator checks the reserve after a write has failed, but before the writer has halved the reserve.
 func TestReserveSeenWholeAfterAWrite(t *testing.T) {
 	_, a, _ := fullCopying(t)
 	a.log.reserve.Lock()
@@ -171,7 +171,7 @@ func TestCloseWithoutBlocks(t *testing.T) {
 	require.NoError(t, b.log.Close())
 }
 
-// A log at rest has nothing to lose if the marks of its end find no block.
+// An idle log loses nothing if there is no space for its end marker.
 func TestCloseAtRestWithoutBlocks(t *testing.T) {
 	fs, a, _ := fullCopying(t)
 	useHalf(t, fs, a)
@@ -185,19 +185,19 @@ func TestCloseAtRestWithoutBlocks(t *testing.T) {
 	require.NoError(t, b.log.Close())
 }
 
-// hollow is a file that takes no space until it is written.
-type hollow struct{ File }
+// sparseFile is a file that takes no space until it is written.
+type sparseFile struct{ File }
 
-func (hollow) Taken() int64 { return 0 }
+func (sparseFile) Taken() int64 { return 0 }
 
-// The reserve is worth its size also where zeros take no space.
+// The reserve occupies its size even on a file system where zeros take no space.
 func TestReserveTakesSpace(t *testing.T) {
 	fs := &MemFS{}
 	require.NoError(t, fs.Mkdir("d"))
 	f, err := fs.Create("d/reserve")
 	require.NoError(t, err)
 	const size = 700_001
-	require.NoError(t, occupy(hollow{f}, size))
+	require.NoError(t, occupy(sparseFile{f}, size))
 	have, err := f.Size()
 	require.NoError(t, err)
 	require.EqualValues(t, size, have)

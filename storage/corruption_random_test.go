@@ -15,35 +15,35 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: as in TestDamage, for whatever a disk, a copy or a hand may do to one file of a directory. Method: directories of random
-// workloads, closed in good order or left by a killed process; each is damaged in ways that a seed draws, opened, and read whole.
-// Nothing here knows a format: kinds of damage are bytes, places and names. make damage runs it long.
+// Goal: as in TestCorruption, for anything that a disk, a copy or an operator may do to one file. Method: random workloads leave
+// directories, closed cleanly or by a killed process. Each is corrupted in ways that a seed selects, opened, and read completely. The test
+// knows no format, only bytes, offsets and names. make damage runs it for longer.
 //
-// What is left out is what no log can see: an older state of all files together, and in a directory that was not closed an
-// older state of what was written last.
+// It leaves out what no log can detect: an older state of all files together and, if the log was not closed, an older state of the last
+// write.
 
 var (
-	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
-	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of patience.Seed")
+	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestCorruptionRandom, at least so many")
+	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestCorruptionRandom; 0: that of patience.Seed")
 )
 
-// damageEach is how often a directory is damaged.
-const damageEach = 1000
+// corruptionsPerDir is how many corrupted copies are made of each directory.
+const corruptionsPerDir = 1000
 
-// ground is a directory to be damaged.
-type ground struct {
+// testDir is a directory to be corrupted.
+type testDir struct {
 	fs, early *MemFS // as it is, and as it was at some time before
 	ops       []op
 	closed    bool
 	names     []string
 	gone      []string // names that were there earlier
 	newest    string   // the segment with the last record
-	last      int64    // where that begins: an older state of it is none of the log, if the directory was not closed
+	last      int64    // where that record begins; losing it is undetectable if the log was not closed
 }
 
-// newGround works for a while and leaves a directory.
-func newGround(t *testing.T, rng *rand.Rand) *ground {
-	g := &ground{closed: rng.Intn(3) > 0, fs: &MemFS{}}
+// newTestDir works for a while and leaves a directory.
+func newTestDir(t *testing.T, rng *rand.Rand) *testDir {
+	g := &testDir{closed: rng.Intn(3) > 0, fs: &MemFS{}}
 	a := newApp()
 	require.NoError(t, a.open("d", crashOptions(g.fs), nil))
 	require.NoError(t, a.work(rng, 20+rng.Intn(30)))
@@ -53,7 +53,7 @@ func newGround(t *testing.T, rng *rand.Rand) *ground {
 		require.NoError(t, a.append(op{size: rng.Intn(200), sync: true}))
 		require.NoError(t, a.wait())
 	}
-	vouched(t, a)
+	appendAndAwaitMarker(t, a)
 	g.ops, _, _ = a.view()
 	a.mu.Lock()
 	last := a.live[a.last]
@@ -92,8 +92,8 @@ func putBytes(t *testing.T, fs *MemFS, name string, b []byte) {
 	require.NoError(t, err)
 }
 
-// span draws a place in a file, of at most length bytes, whose damage must be seen or do no harm.
-func (g *ground) span(rng *rand.Rand, name string, size int64, length int) (from, to int64) {
+// span picks a range of at most length bytes in a file, whose corruption must be detected or harmless.
+func (g *testDir) span(rng *rand.Rand, name string, size int64, length int) (from, to int64) {
 	if !g.closed && name == g.newest && length > 1 {
 		size = min(size, g.last)
 	}
@@ -105,7 +105,7 @@ func (g *ground) span(rng *rand.Rand, name string, size int64, length int) (from
 }
 
 // whole draws a file that may be replaced.
-func (g *ground) whole(rng *rand.Rand) string {
+func (g *testDir) whole(rng *rand.Rand) string {
 	for {
 		if name := g.names[rng.Intn(len(g.names))]; g.closed || name != g.newest {
 			return name
@@ -114,7 +114,7 @@ func (g *ground) whole(rng *rand.Rand) string {
 }
 
 // alike draws another file of the same kind, or none.
-func (g *ground) alike(rng *rand.Rand, name string) string {
+func (g *testDir) alike(rng *rand.Rand, name string) string {
 	for range 8 {
 		if other := g.whole(rng); other != name && filepath.Ext(other) == filepath.Ext(name) {
 			return other
@@ -123,9 +123,9 @@ func (g *ground) alike(rng *rand.Rand, name string) string {
 	return ""
 }
 
-// spanDamages are the kinds of damage to a part of a file: what each makes of these bytes, given those of the file, of its earlier
-// state, and of another file.
-var spanDamages = []struct {
+// rangeCorruptions are the ways to corrupt part of a file. Each computes the new bytes from those of the file, of its earlier state, and of
+// another file.
+var rangeCorruptions = []struct {
 	name   string
 	length int
 	make   func(rng *rand.Rand, span, own, early, other []byte, from int)
@@ -138,18 +138,18 @@ var spanDamages = []struct {
 	{"stale bytes", 2 * sectorBytes, func(_ *rand.Rand, span, _, early, _ []byte, from int) { copy(span, early[min(from, len(early)):]) }},
 }
 
-// fileDamages are the kinds of damage to whole files. Each says what it did, or nothing if there is nothing to do it to.
-var fileDamages = []struct {
+// fileCorruptions are the ways to corrupt whole files. Each returns what it did, or nothing if it does not apply.
+var fileCorruptions = []struct {
 	name string
-	do   func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, name string) string
+	do   func(t *testing.T, g *testDir, rng *rand.Rand, fs *MemFS, name string) string
 }{
-	{"cut", func(t *testing.T, _ *ground, rng *rand.Rand, fs *MemFS, name string) string {
+	{"cut", func(t *testing.T, _ *testDir, rng *rand.Rand, fs *MemFS, name string) string {
 		f, size := openMem(t, fs, name)
 		to := rng.Int63n(size + 1)
 		require.NoError(t, f.Truncate(to))
 		return fmt.Sprintf("at %d", to)
 	}},
-	{"grown", func(t *testing.T, _ *ground, rng *rand.Rand, fs *MemFS, name string) string {
+	{"grown", func(t *testing.T, _ *testDir, rng *rand.Rand, fs *MemFS, name string) string {
 		b := make([]byte, 1+rng.Intn(600))
 		if rng.Intn(2) == 0 {
 			rng.Read(b)
@@ -159,11 +159,11 @@ var fileDamages = []struct {
 		require.NoError(t, err)
 		return fmt.Sprintf("by %d", len(b))
 	}},
-	{"missing", func(t *testing.T, _ *ground, _ *rand.Rand, fs *MemFS, name string) string {
+	{"missing", func(t *testing.T, _ *testDir, _ *rand.Rand, fs *MemFS, name string) string {
 		require.NoError(t, fs.Remove(filepath.Join("d", name)))
 		return "removed"
 	}},
-	{"swapped", func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, name string) string {
+	{"swapped", func(t *testing.T, g *testDir, rng *rand.Rand, fs *MemFS, name string) string {
 		other := g.alike(rng, name)
 		if other == "" {
 			return ""
@@ -173,7 +173,7 @@ var fileDamages = []struct {
 		}
 		return "with " + other
 	}},
-	{"copied", func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, name string) string {
+	{"copied", func(t *testing.T, g *testDir, rng *rand.Rand, fs *MemFS, name string) string {
 		other := g.alike(rng, name)
 		if other == "" {
 			return ""
@@ -181,7 +181,7 @@ var fileDamages = []struct {
 		putBytes(t, fs, name, bytesOf(t, g.fs, other))
 		return "from " + other
 	}},
-	{"doubled", func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, name string) string {
+	{"doubled", func(t *testing.T, g *testDir, rng *rand.Rand, fs *MemFS, name string) string {
 		number, ok := parseNumberedName(name, filepath.Ext(name))
 		if !ok {
 			return ""
@@ -193,14 +193,14 @@ var fileDamages = []struct {
 		putBytes(t, fs, other, bytesOf(t, g.fs, name))
 		return "as " + other
 	}},
-	{"stale file", func(t *testing.T, g *ground, _ *rand.Rand, fs *MemFS, name string) string {
+	{"stale file", func(t *testing.T, g *testDir, _ *rand.Rand, fs *MemFS, name string) string {
 		if _, err := g.early.Open(filepath.Join("d", name)); err != nil {
 			return ""
 		}
 		putBytes(t, fs, name, bytesOf(t, g.early, name))
 		return "as it was"
 	}},
-	{"come back", func(t *testing.T, g *ground, rng *rand.Rand, fs *MemFS, _ string) string {
+	{"come back", func(t *testing.T, g *testDir, rng *rand.Rand, fs *MemFS, _ string) string {
 		if len(g.gone) == 0 {
 			return ""
 		}
@@ -208,7 +208,7 @@ var fileDamages = []struct {
 		putBytes(t, fs, old, bytesOf(t, g.early, old))
 		return old
 	}},
-	{"older checkpoint", func(t *testing.T, g *ground, _ *rand.Rand, fs *MemFS, _ string) string {
+	{"older checkpoint", func(t *testing.T, g *testDir, _ *rand.Rand, fs *MemFS, _ string) string {
 		what := ""
 		for _, old := range g.gone {
 			if strings.HasSuffix(old, checkpointSuffix) {
@@ -225,12 +225,12 @@ var fileDamages = []struct {
 	}},
 }
 
-// damage damages a copy of g. kind is empty if what was drawn does not apply or changes nothing. file is set if an error has to
-// name it.
-func (g *ground) damage(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, what string) {
+// corrupt corrupts a copy of g. kind is empty if the chosen corruption does not apply or changes nothing. file is set if an error must name
+// it.
+func (g *testDir) corrupt(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, what string) {
 	fs = g.fs.Crash(CrashKept, nil)
-	if n := rng.Intn(len(spanDamages) + len(fileDamages)); n >= len(spanDamages) {
-		m, name := fileDamages[n-len(spanDamages)], g.whole(rng)
+	if n := rng.Intn(len(rangeCorruptions) + len(fileCorruptions)); n >= len(rangeCorruptions) {
+		m, name := fileCorruptions[n-len(rangeCorruptions)], g.whole(rng)
 		if m.name == "cut" { // also what was written last
 			name = g.names[rng.Intn(len(g.names))]
 		}
@@ -240,7 +240,7 @@ func (g *ground) damage(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, wh
 		}
 		return fs, m.name, "", fmt.Sprintf("%s %s: %s", name, m.name, what)
 	} else {
-		c, name := spanDamages[n], g.names[rng.Intn(len(g.names))]
+		c, name := rangeCorruptions[n], g.names[rng.Intn(len(g.names))]
 		own := bytesOf(t, fs, name)
 		from, to := g.span(rng, name, int64(len(own)), c.length)
 		if from == to {
@@ -262,7 +262,7 @@ func (g *ground) damage(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, wh
 	}
 }
 
-func TestDamageDrawn(t *testing.T) {
+func TestCorruptionRandom(t *testing.T) {
 	seed := *damageSeed
 	if seed == 0 {
 		seed = patience.Seed()
@@ -272,12 +272,12 @@ func TestDamageDrawn(t *testing.T) {
 	opens, noticed, grounds := 0, 0, 0
 	for ; opens < *damageOpens; seed++ {
 		rng := rand.New(rand.NewSource(seed))
-		g := newGround(t, rng)
+		g := newTestDir(t, rng)
 		grounds++
-		replay := fmt.Sprintf("go test ./storage -run '^TestDamageDrawn$' -damage.seed %d -damage.opens 1, closed %t", seed, g.closed)
-		require.False(t, tryDamaged(t, g.fs.Crash(CrashKept, nil), "", replay, g.ops, len(g.ops)))
-		for range damageEach {
-			fs, kind, file, what := g.damage(t, rng)
+		replay := fmt.Sprintf("go test ./storage -run '^TestCorruptionRandom$' -damage.seed %d -damage.opens 1, closed %t", seed, g.closed)
+		require.False(t, tryCorrupted(t, g.fs.Crash(CrashKept, nil), "", replay, g.ops, len(g.ops)))
+		for range corruptionsPerDir {
+			fs, kind, file, what := g.corrupt(t, rng)
 			if kind == "" {
 				continue
 			}
@@ -286,7 +286,7 @@ func TestDamageDrawn(t *testing.T) {
 			}
 			opens++
 			counts[kind].opens++
-			if tryDamaged(t, fs, file, replay+": "+what, g.ops, len(g.ops)) {
+			if tryCorrupted(t, fs, file, replay+": "+what, g.ops, len(g.ops)) {
 				noticed++
 				counts[kind].noticed++
 			}
@@ -296,8 +296,8 @@ func TestDamageDrawn(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
 		each += fmt.Sprintf(", %s %d/%d", kind, counts[kind].noticed, counts[kind].opens)
 	}
-	if *damageOpens >= 10*damageEach {
-		require.Len(t, counts, len(spanDamages)+len(fileDamages), "a kind of damage was not tried")
+	if *damageOpens >= 10*corruptionsPerDir {
+		require.Len(t, counts, len(rangeCorruptions)+len(fileCorruptions), "a kind of damage was not tried")
 	}
 	fmt.Printf("damage: %d directories, %d opens, %d noticed, %d harmless, 0 silent%s\n", grounds, opens, noticed, opens-noticed, each)
 }

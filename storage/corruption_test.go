@@ -14,11 +14,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: changed bytes are never taken for what was written. Method: a small directory
-// is damaged in every byte, cut at every length, robbed of every file, and has its
-// files exchanged; each time it is opened and everything in it is read. Allowed: the
-// same content, or an error that names the file, also if the directory was not closed, but
-// left by a process that was killed when nothing was on its way.
+// Goal: corrupt bytes are never mistaken for what was written. Method: in a small directory every byte is changed, every file is truncated
+// at every length or deleted, and files are swapped. Each time the log is opened and read completely. It must return the same content or an
+// error that names the file. This also holds if the process was killed while no write was in flight.
 
 // golden is a directory, closed in good order or as left by a killed process.
 func golden(t *testing.T, closed bool) (*MemFS, []op) {
@@ -30,7 +28,7 @@ func golden(t *testing.T, closed bool) (*MemFS, []op) {
 		require.NoError(t, a.append(op{size: 100, sync: true}))
 		require.NoError(t, a.wait())
 	}
-	vouched(t, a)
+	appendAndAwaitMarker(t, a)
 	killed := fs.Crash(CrashKept, nil)
 	ops, _, _ := a.view()
 	require.NoError(t, a.log.Close())
@@ -40,8 +38,8 @@ func golden(t *testing.T, closed bool) (*MemFS, []op) {
 	return killed, ops
 }
 
-// vouched appends a record and waits until the log has vouched for it.
-func vouched(t *testing.T, a *app) {
+// appendAndAwaitMarker appends a record and waits until the log has written a durability marker after it.
+func appendAndAwaitMarker(t *testing.T, a *app) {
 	l := a.log
 	before := l.Stats().Sequence
 	require.NoError(t, a.append(op{size: 100, sync: true}))
@@ -49,9 +47,9 @@ func vouched(t *testing.T, a *app) {
 	patience.Until(t, func() bool { st := l.Stats(); return st.Sequence >= before+2 && st.Pending == 0 }, "vouching")
 }
 
-// tryDamaged opens a damaged directory. It returns false if that was not noticed and
-// did no harm, and fails the test if it did harm.
-func tryDamaged(t *testing.T, fs *MemFS, file, what string, ops []op, least int) bool {
+// tryCorrupted opens a corrupt directory. It returns false if the corruption went unnoticed and was harmless, and fails the test if it did
+// harm.
+func tryCorrupted(t *testing.T, fs *MemFS, file, what string, ops []op, least int) bool {
 	t.Helper()
 	a := newApp()
 	var err error
@@ -98,20 +96,20 @@ func openMem(t *testing.T, fs *MemFS, name string) (File, int64) {
 	return f, size
 }
 
-func TestDamage(t *testing.T) {
-	step := int64(patience.Size(59, 19)) // a byte of so many is damaged; each by make damage
+func TestCorruption(t *testing.T) {
+	step := int64(patience.Size(59, 19)) // One in this many bytes is corrupted; make damage corrupts each.
 	if *damageOpens >= 10_000 {
 		step = 1
 	}
 	first := patience.Seed() % step
 	for _, closed := range []bool{true, false} {
 		good, ops := golden(t, closed)
-		require.False(t, tryDamaged(t, good.Crash(CrashKept, nil), "", "no damage", ops, len(ops)))
+		require.False(t, tryCorrupted(t, good.Crash(CrashKept, nil), "", "no damage", ops, len(ops)))
 		opens, noticed := 0, 0
 		try := func(fs *MemFS, file, what string) {
 			what = fmt.Sprintf("closed %t: %s", closed, what)
 			opens++
-			if tryDamaged(t, fs, file, what, ops, len(ops)) {
+			if tryCorrupted(t, fs, file, what, ops, len(ops)) {
 				noticed++
 			}
 		}
@@ -124,7 +122,7 @@ func TestDamage(t *testing.T) {
 					f, _ := openMem(t, fs, name)
 					require.NoError(t, f.Truncate(i))
 					what := fmt.Sprintf("killed: cut %s at %d", name, i)
-					tryDamaged(t, fs, "", what, ops, len(ops))
+					tryCorrupted(t, fs, "", what, ops, len(ops))
 				}
 				if !closed && i%5 != 0 {
 					continue
@@ -166,8 +164,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// An ack may be written while the publish before it is synced. It cannot vouch for that, and comes last.
-func TestDamageBeforeAnAck(t *testing.T) {
+// An ack may be written while the publish before it is being fsynced. The ack then cannot declare the publish durable, although it is the
+// last record.
+func TestCorruptionBeforeAnAck(t *testing.T) {
 	fs, a, begun, hang := &MemFS{}, newApp(), make(chan struct{}), make(chan struct{})
 	var armed atomic.Bool
 	rule := func(op, name string, _ int) error {

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: what one crash leaves, the next one may find half repaired. Method: chains of owners, each with a segment size of its own, some on
-// a disk that is nearly full, each crashed at a call that a seed draws, also while it recovers; the next one goes on with what is left.
+// Goal: recovery works even if the previous recovery was interrupted. Method: a chain of owners, each with its own segment size and some on
+// a nearly full disk. Each crashes at a random call, possibly during recovery, and the next one continues with what is left.
 
 const generations = 8
 

@@ -15,12 +15,10 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: no power cut loses what was reported with sync, reorders, or brings back what
-// a recovery has cut off. Method: the application runs on a MemFS; before every call
-// of the file system, every kind of crash is taken as a copy, and the copy is
-// recovered and compared with the model. While it recovers, the same is done again at
-// its calls. Then the recovered log is used further, crashed, and recovered once more.
-// Run with -crash.seeds=200 for a long run.
+// Goal: no power cut loses a record that was committed with sync, reorders records, or brings back what a recovery has truncated. Method:
+// the application runs on a MemFS. Before every file system call, every kind of crash is simulated on a copy, which is recovered and
+// compared with the model. The same is done at each call of that recovery. The recovered log is then used further, crashed, and recovered
+// once more. Use -crash.seeds=200 for a long run.
 
 var crashSeeds = flag.Int("crash.seeds", 1, "workloads to crash at every call")
 
@@ -60,7 +58,7 @@ func crashOptions(fs FS) Options {
 	return Options{FS: fs, SegmentBytes: testSegment, CacheBytes: -1}
 }
 
-// crashDir is made by the log, all of it.
+// The log creates crashDir and its parents.
 const crashDir = "made/for/it"
 
 // atEveryCall returns a rule that hands fn the crashes of fs before every call that
@@ -127,7 +125,7 @@ func recoverImage(im image, rng *source, nested func() bool, n *crashCounts) err
 		a.log.Close()
 		return fmt.Errorf("%s: %d records recovered, not %d", im.what, a.last, im.found)
 	}
-	// What follows must replace what was cut off, for good.
+	// New records must replace the truncated ones permanently.
 	for range 3 {
 		if err := a.append(op{salt: uint64(rng.Intn(1 << 30)), size: rng.Intn(200), sync: true}); err != nil {
 			a.log.Close()

@@ -14,9 +14,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a directory that a log has made does not go with a power cut, whoever made how much of it. Method: the process is killed at each
-// call of the first open, and the next one at each of its own; another one goes on with what is there and confirms a record; then the
-// power is cut.
+// Goal: a directory that the log has created survives a power cut, even if an earlier process created part of it. Method: the process is
+// killed at each call of the first Open, and the next process at each of its own calls. A third confirms a record, and then the power is
+// cut.
 func TestNewDirectoryIsThere(t *testing.T) {
 	for _, dir := range []string{"a/b/d", "d", "/a/b/c/d"}[:patience.Size(1, 3)] {
 		images := 0
@@ -59,7 +59,7 @@ func requireMode(t *testing.T, want fs.FileMode, info fs.FileInfo) {
 	}
 }
 
-// What was there before is as it was, and who may not look at what is above it can have a log below.
+// Existing directories are left unchanged, and a log works below a directory that its user may not list.
 func TestMakeDir(t *testing.T) {
 	base := t.TempDir()
 	there := filepath.Join(base, "there")

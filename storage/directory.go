@@ -28,7 +28,7 @@ func segmentName(number uint32) string { return fmt.Sprintf("%016d%s", number, s
 // checkpointName returns the name of the checkpoint that covers all records up to the sequence number seq.
 func checkpointName(seq uint64) string { return fmt.Sprintf("%016d%s", seq, checkpointSuffix) }
 
-// parseNumberedName returns the number in a name with the given suffix. ok is false if the log would not give that name.
+// parseNumberedName returns the number in a file name with the given suffix. It returns false if the log would never use that name.
 func parseNumberedName(name, suffix string) (uint64, bool) {
 	digits, ok := strings.CutSuffix(name, suffix)
 	if !ok || len(digits) < 16 || strings.Trim(digits, "0123456789") != "" {
@@ -38,7 +38,7 @@ func parseNumberedName(name, suffix string) (uint64, bool) {
 	return n, err == nil && name == fmt.Sprintf("%016d%s", n, suffix)
 }
 
-// segmentNumbers returns the numbers of the segments among names, in their order there.
+// segmentNumbers returns the numbers of the segments among names, in the same order.
 func segmentNumbers(names []string) (numbers []uint32) {
 	for _, name := range names {
 		if n, ok := parseNumberedName(name, segmentSuffix); ok && n > 0 && n < math.MaxUint32 {
@@ -48,7 +48,7 @@ func segmentNumbers(names []string) (numbers []uint32) {
 	return numbers
 }
 
-// checkpointsIn returns the sequences of the checkpoints among names, in ascending order.
+// checkpointsIn returns the sequence numbers of the checkpoints among names, in ascending order.
 func checkpointsIn(names []string) (all []uint64) {
 	for _, name := range names {
 		if seq, ok := parseNumberedName(name, checkpointSuffix); ok {

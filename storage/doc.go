@@ -23,7 +23,7 @@
 //     record proves that they were fsynced, so corruption there looks like a torn write.
 //  5. A failed write or fsync is permanent (ErrFailed); a full disk is not. On a full disk, records that add data are rejected with
 //     ErrDiskFull, while others, such as acks, are accepted as long as the reserve lasts. Below Options.MinFree, records that add data
-//     are rejected too, and the others continue. An accepted record that cannot be written waits for space (copyonwrite.go).
+//     are rejected too, and the others continue. An accepted record that cannot be written waits for space.
 //  6. A live record can be read at the position with which it was committed.
 //  7. Disk usage at rest is bounded by 2 × live bytes plus the checkpoint, the spare segments and a fixed overhead, if the owner writes a
 //     checkpoint whenever Reclaimable is positive. "Disk usage" in docs/limits.md has the formula.
@@ -33,12 +33,12 @@
 //	FORMAT                  text: "bourse log, format 1"
 //	LOCK                    locked with the directory while the log is open; names the last process that opened it
 //	reserve                 disk space set aside for recovering from a full disk
-//	0000000000000012.log    segments (record.go); some are preallocated and empty
-//	0000000000004711.ckpt   the checkpoint up to that sequence number (checkpoint.go)
+//	0000000000000012.log    segments; some are preallocated and empty
+//	0000000000004711.ckpt   the checkpoint up to that sequence number
 //
 // The log chooses all names and ignores other files. New files are private, or inherit the directory's owner and group access; see OS. At
-// most Options.OpenSegments segment files are open at a time. The log accesses all files through an open handle of the directory
-// (fs_root.go), so it is unaffected by a changed working directory, a changed symbolic link or a renamed parent.
+// most Options.OpenSegments segment files are open at a time. The log accesses all files through an open handle of the directory (see
+// Rooter), so it is unaffected by a changed working directory, a changed symbolic link or a renamed parent.
 //
 // # Life of a record
 //
@@ -100,37 +100,4 @@
 // next ones smaller, and a recently used buffer is never evicted. When many queues are read alternately, each record therefore costs one
 // read, as it would without read-ahead. A buffer may be older than the file; the checksum covers segment and position and so detects
 // this, and the record is then read from the file.
-//
-// # Files
-//
-//   - wal.go: Log, Options and Append; group commit
-//   - close.go: Close, and the marks that show a clean shutdown
-//   - writesync.go: the writer and syncer goroutines; BeforeWrite
-//   - batch.go, cache.go: batches waiting to be written; the cache of recent records
-//   - waitforroom.go: backpressure on Append
-//   - record.go, version.go: the format of segments and records; the format version check
-//   - recover.go, replayprogress.go: Open and Replay; progress logging during a long replay
-//   - read.go, readahead.go, readtake.go: Read and Stats; read-ahead; the zero-copy Take
-//   - openfiles.go: the bounded cache of open segment files
-//   - references.go: reference counts, and the location of each record
-//   - preallocate.go: preallocation and reuse of segments; the reserve file
-//   - copyonwrite.go: writes to preallocated space that fail on a full copy-on-write file system
-//   - minfreedisk.go, space.go: the free space watermark; Space and Reclaim
-//   - compact.go, shrink.go: compaction, in the background and on request
-//   - checkpoint.go, movedrecords.go: checkpoints, and their table of moved records
-//   - backup.go: backup and restore
-//   - backupwriter.go, recordsizes.go: writing a backup from records that are in no log; its compact list of those records
-//   - salvage.go, bitflip.go: opening a corrupt log; correcting a single flipped bit
-//   - emptydir.go: files that an "empty" directory may contain, such as lost+found
-//   - errors.go: errors
-//   - fs.go, fs_root.go: the FS interface and its OS implementation; access through a directory handle
-//   - fs_lock.go, fs_dirlock.go: locking a file; the lock of a directory, which outlasts its file
-//   - fs_owner.go: ownership and permissions of files
-//   - fs_readonly.go: Shadow, a view that never writes to disk
-//   - fs_unix.go, fs_windows.go: opening and locking files on each platform
-//   - fs_linux.go, fs_other.go: fdatasync, fallocate and read-ahead hints, and their portable fallbacks
-//   - fs_free.go, fs_free_bsd.go, fs_free_other.go: free disk space on each platform
-//   - fs_writeback.go, fs_writeback_other.go: starting writeback early on Linux
-//   - memfs.go, faultfs.go: an in-memory file system with simulated power cuts; fault injection
-//   - doc.go: this overview
 package storage

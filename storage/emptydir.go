@@ -5,10 +5,9 @@ import (
 	"strings"
 )
 
-// ignoredNames lists what systems and tools put into directories by themselves, and the files that keep an empty directory in
-// a repository. A directory with nothing else in it counts as empty: Open makes a log in it, Restore restores to it,
-// and both leave these files alone. Everything else is taken for data. A * stands for any ending; upper and lower case
-// are the same.
+// ignoredNames lists the files that operating systems and tools put into directories on their own, and those that keep an empty directory
+// in a repository. A directory with nothing else in it counts as empty: Open creates a log in it, Restore restores into it, and both leave
+// these files alone. Any other file counts as data. A * matches any ending, and case is ignored.
 var ignoredNames = []string{
 	// file systems and volumes
 	"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group", "System Volume Information",

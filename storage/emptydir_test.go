@@ -1,7 +1,7 @@
 package storage
 
-// Goal: a directory that holds nobody's data is taken as an empty one, and no other is. Method: logs are made, and backups restored, beside
-// what systems and tools leave, and beside what looks like it.
+// Goal: a directory counts as empty if and only if it holds nobody's data. Method: logs are created and backups restored beside the files
+// that systems and tools leave, and beside files with similar names.
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLitterIsNobodysData(t *testing.T) {
+func TestIgnoredFilesAreNotData(t *testing.T) {
 	copied := smallBackup(t)
 	into := map[string]func(dir string) error{
 		"open": func(dir string) error {

@@ -13,7 +13,7 @@ var (
 	// ErrLocked: the directory is open in another process, or already in this one.
 	ErrLocked = errors.New("directory is locked")
 	// ErrForeign: the directory holds a log in a newer format, or is not empty but holds no log. Files that file systems, file managers
-	// and version control create, such as lost+found, are ignored (emptydir.go has the list).
+	// and version control create, such as lost+found, are ignored.
 	ErrForeign = errors.New("not a log directory")
 	// ErrDiskFull: there is no disk space. Records appended with sync false are still accepted while the reserve lasts. Appends resume
 	// automatically once there is space.
@@ -31,11 +31,11 @@ var (
 
 // ErrFailed means that a write or an fsync failed, and wraps the cause. The failure is permanent: the content of the disk is unknown from
 // that point, so the log neither retries nor writes anything more. To continue, close the log and reopen it. A write that fails only
-// because the disk is full does not fail the log (copyonwrite.go).
+// because the disk is full does not fail the log.
 var ErrFailed = errors.New("log failed")
 
-// fullError is a cause for which isFull is true, as an ErrDiskFull. Its text is that of the cause alone, because callers
-// begin theirs with "disk full".
+// fullError wraps a cause for which isFull is true, so that it matches ErrDiskFull. Its text is that of the cause alone, because callers
+// begin their own text with "disk full".
 type fullError struct{ cause error }
 
 func (e fullError) Error() string        { return e.cause.Error() }
@@ -56,8 +56,8 @@ var errOrder = errors.New("wrong call order: Replay must be called first, and on
 // CorruptError reports that durable data has changed on disk. The failed call modified nothing. Restore the file from a backup: the log
 // never guesses what it contained.
 type CorruptError struct {
-	File   string // its path
-	Offset int64  // of the corruption in the file
+	File   string // the path of the corrupt file
+	Offset int64  // where in the file the corruption is
 	Wanted string // what should be there
 	Found  string // what is there instead
 }

@@ -20,13 +20,13 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: every call of the file system may fail, and nothing that was reported is lost. Method: the application runs again and
-// again, each time with another call failing, in a new directory or in one that a closed or a killed log has left; it closes, and
-// is opened without faults; the model says what must be there, then, and still after a power cut. make faults runs it long.
+// Goal: any file system call may fail without losing a committed record. Method: the application runs repeatedly, each time with another
+// call failing, in a new directory or in one that a closed or killed log has left. The log is then closed and reopened without faults. The
+// model says what must be there, both then and after a power cut. make faults runs it for longer.
 
 var faultPoints = flag.Int("faults.points", 300, "calls that TestEveryCallFails makes fail, at least so many")
 
-// callFault is a way in which a call fails. All are over with that call: the next one of the same kind succeeds.
+// callFault is a way in which a call fails. The fault is transient: the next call of the same kind succeeds.
 type callFault struct {
 	name    string
 	err     error
@@ -162,9 +162,8 @@ func TestEveryCallFails(t *testing.T) {
 	fmt.Printf("faults: %d points, %d of them without effect on the caller, 0 bad%s\n", counts.points, counts.tolerated, each)
 }
 
-// The sync that fails and forgets is the one of a segment that is full, so the records that are lost with it are not in the newest
-// segment, and neither is the record that leads there.
-func TestSyncThatForgetsAtTheEnd(t *testing.T) {
+// The fsync of a full segment fails and drops its pages. The lost records, including the end record, are then not in the newest segment.
+func TestFsyncDropsPagesAtSegmentEnd(t *testing.T) {
 	fs := &MemFS{}
 	var fail atomic.Bool
 	ffs := &FaultFS{FS: fs, Rule: func(op, name string, _ int) error {
@@ -200,9 +199,9 @@ func TestSyncThatForgetsAtTheEnd(t *testing.T) {
 	require.NoError(t, c.log.Close())
 }
 
-// The sync that fails and forgets is the one of a checkpoint, and the syncer of the log comes to the same file at the same time: it
-// must not report as durable what a later sync, with nothing left to do, succeeds for.
-func TestSyncThatForgetsInACheckpoint(t *testing.T) {
+// The checkpoint's fsync of the log fails and drops its pages, while the syncer is about to fsync the same file. That second fsync has
+// nothing left to write and would succeed, but the records must not be reported as durable.
+func TestFsyncDropsPagesInACheckpoint(t *testing.T) {
 	fs := &MemFS{}
 	var armed, failed atomic.Bool
 	entered, leave := make(chan struct{}), make(chan struct{})

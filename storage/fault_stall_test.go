@@ -13,9 +13,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a call of the file system that hangs loses nothing and has nobody told a wrong outcome; when it returns, all goes on, and Close
-// ends in good order. Method: the application runs again and again, each time with another call hanging. Once nothing moves any more the
-// power is cut in copies, and the model says what must be in them. Then the call is let go, in half of the runs under a Close.
+// Goal: a hanging file system call loses nothing and causes no wrong outcome. When it returns, the log continues and closes cleanly.
+// Method: the application runs repeatedly, each time with another call hanging. Once nothing moves, power cuts are simulated on copies and
+// compared with the model. The call is then released, in half of the runs during Close.
 
 // settled returns when nothing has moved for a while. It only lets more happen: a test must hold whenever it returns.
 func settled(moved func() int) {
@@ -29,7 +29,7 @@ func settled(moved func() int) {
 	}
 }
 
-// stallAt has the n-th call hang and returns its operation, or nothing if there were less.
+// stallAt makes the n-th call hang and returns its operation, or nothing if there were fewer calls.
 func stallAt(t *testing.T, seed int64, n int) string {
 	what := fmt.Sprintf("seed %d, call %d hangs", seed, n)
 	rng := rand.New(rand.NewSource(seed<<20 + int64(n)))

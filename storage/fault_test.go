@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a failed write or sync is final; a full disk is not. Method: rules that make single calls fail, and a MemFS of limited
-// capacity. That every call may fail is tested in fault_call_test.go.
+// Goal: a failed write or fsync is permanent, but a full disk is not. Method: rules that make single calls fail, and a MemFS of limited
+// capacity. fault_call_test.go makes every call fail in turn.
 
-// A sync that fails once is not tried again, though it would succeed.
+// An fsync that has failed is not retried, although the retry would succeed.
 func TestFailedSyncIsFinal(t *testing.T) {
 	var fail atomic.Bool
 	ffs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
@@ -44,8 +44,8 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	require.Equal(t, syncs, l.Stats().Syncs)
 }
 
-// The writer syncs a file before it goes on in the next one, and the kernel tells a failure once. A batch that the
-// syncer has not come to yet must not take the next sync of that file for its own success.
+// The writer fsyncs a segment before it continues in the next, and the kernel reports a failure only once. A batch that is still waiting
+// for the syncer must not count a later fsync of that file as its own success.
 func TestFailedSyncCoversWhatWaits(t *testing.T) {
 	var fail atomic.Bool
 	ffs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
@@ -92,9 +92,9 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 	}
 }
 
-// A kernel may take pages that it failed to write for clean: they can be read, and no
-// later sync writes them. What recovery counts it must write again.
-func TestSyncThatForgets(t *testing.T) {
+// A kernel may mark pages that it failed to write as clean. They can be read, but no later fsync writes them. So recovery must rewrite the
+// records that it accepts.
+func TestFsyncDropsPages(t *testing.T) {
 	fs := &MemFS{}
 	var fail atomic.Bool
 	ffs := &FaultFS{FS: fs, Rule: func(op, name string, _ int) error {
@@ -135,8 +135,8 @@ func TestSyncThatForgets(t *testing.T) {
 	}
 }
 
-// On a full disk data is refused and settling goes on; freeing makes room; after a
-// checkpoint data is accepted again, without a new Open.
+// On a full disk, new data is rejected but acks continue. After records are freed and a checkpoint is written, data is accepted again
+// without a new Open.
 func TestDiskFullAndBack(t *testing.T) {
 	for _, reopen := range []bool{false, true} {
 		t.Run(fmt.Sprintf("reopen=%t", reopen), func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestDiskFullAndBack(t *testing.T) {
 	}
 }
 
-// drain takes everything away, by the reserve, with a checkpoint when that is used up.
+// drain drops all records, and writes a checkpoint whenever the space for acks is used up.
 func drain(t *testing.T, a *app, what string) {
 	t.Helper()
 	save := func() {
@@ -245,7 +245,7 @@ func TestCheckpointDiskFull(t *testing.T) {
 	require.NoError(t, a.wait())
 	patience.Within("preparing", func() {
 		for !prepared(a) {
-			runtime.Gosched() // the preparer gives no other sign
+			runtime.Gosched() // The preallocator gives no other sign.
 		}
 	})
 	m := a.log.Mark()
@@ -270,7 +270,7 @@ func TestCheckpointDiskFull(t *testing.T) {
 	require.NoError(t, b.log.Close())
 }
 
-// The blocks of the reserve are for the checkpoint that needs them, though the preparer is asked for a segment at that moment.
+// The space of the reserve goes to the checkpoint that needs it, even if the preallocator is asked for a segment at that moment.
 func TestReserveIsForTheCheckpoint(t *testing.T) {
 	fs, asked := &MemFS{}, 0
 	a := newApp()
@@ -296,7 +296,7 @@ func TestReserveIsForTheCheckpoint(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
-// However full the disk was, and whatever the checkpoints took of it, a drained log can write one, and has space again.
+// However full the disk was, and however much of it checkpoints took, a drained log can write a checkpoint and has space again.
 func TestDrainedLogIsNeverStuck(t *testing.T) {
 	for _, state := range []int{500, 1500, 2500, 3300} {
 		for more := range 3 {
@@ -328,8 +328,8 @@ func TestDrainedLogIsNeverStuck(t *testing.T) {
 	}
 }
 
-// Others can take the space of the reserve while a checkpoint uses it. Then the log makes another one out of a spare: else it would stay
-// full, since acks can take all its space and a checkpoint needs some.
+// Other programs can take the reserve's space while a checkpoint uses it. The log then makes a new reserve out of a spare. Otherwise the
+// disk would stay full, since acks can take all remaining space and a checkpoint needs some.
 func TestLostReserveComesBack(t *testing.T) {
 	fs, a := &MemFS{}, newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: 2}, nil))

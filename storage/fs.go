@@ -54,28 +54,26 @@ type File interface {
 	Sync() error
 }
 
-// readAheadFile is an optional extension of File: it can be told what will be read soon.
+// readAheadFile is an optional extension of File for read-ahead hints.
 type readAheadFile interface {
-	// ReadAhead starts to load n bytes from off on into the system's cache, or as many as there are. It does not wait
-	// for them.
+	// ReadAhead starts to load up to n bytes at off into the page cache, and does not wait for them.
 	ReadAhead(off, n int64)
 }
 
-// writeBackFile is an optional extension of File: it can be told what will be synced soon.
+// writeBackFile is an optional extension of File that starts writeback ahead of an fsync.
 type writeBackFile interface {
 	// WriteBack starts to write n bytes from off on to the disk. It waits at most for room in the disk's queue, and makes
 	// nothing durable.
 	WriteBack(off, n int64) error
 }
 
-// allocatedFile is an optional extension of File: it can tell how much of the disk it has.
+// allocatedFile is an optional extension of File that reports how much disk space the file takes.
 type allocatedFile interface {
-	// Taken returns the size of its blocks in bytes, as far as they are allocated.
+	// Taken returns the size of the file's allocated blocks, in bytes.
 	Taken() int64
 }
 
-// isFull reports whether err means that a resource has run out that may be available again later, unlike a fault of the
-// disk.
+// isFull reports whether err means a lack of disk space or file descriptors. Unlike a disk failure, such a shortage may end.
 func isFull(err error) bool { return isFullOn(runtime.GOOS, err) }
 
 func isFullOn(system string, err error) bool {
@@ -83,8 +81,8 @@ func isFullOn(system string, err error) bool {
 		system == "windows" && isOneOf(err, windowsFull) || isOutOfDescriptorsOn(system, err)
 }
 
-// isOutOfDescriptors reports whether err means that no file descriptor was left. A sync never returns such an error. So if
-// SyncDir does, nothing was synced or lost, and unlike a failed sync it can be retried.
+// isOutOfDescriptors reports whether err means that no file descriptor was left. An fsync never returns such an error. So if SyncDir does,
+// it has not reached the fsync and nothing was lost. Unlike a failed fsync, the call can be retried.
 func isOutOfDescriptors(err error) bool { return isOutOfDescriptorsOn(runtime.GOOS, err) }
 
 func isOutOfDescriptorsOn(system string, err error) bool {
@@ -92,7 +90,7 @@ func isOutOfDescriptorsOn(system string, err error) bool {
 		system == "windows" && isOneOf(err, windowsNoDescriptor)
 }
 
-// Windows has numbers of its own for errors. On other systems the same numbers mean something else.
+// Windows has its own error numbers. On other systems the same numbers mean something else.
 var (
 	windowsFull         = []syscall.Errno{39, 112, 1295} // ERROR_HANDLE_DISK_FULL, ERROR_DISK_FULL, ERROR_DISK_QUOTA_EXCEEDED
 	windowsNoDescriptor = []syscall.Errno{4}             // ERROR_TOO_MANY_OPEN_FILES
@@ -103,8 +101,8 @@ func isOneOf(err error, list []syscall.Errno) bool {
 	return ok && slices.Contains(list, number)
 }
 
-// isRefused reports whether err means that this user or this file system cannot do something at all. It is for calls that
-// the log can do without.
+// isRefused reports whether err means that an operation is not permitted to this user or not supported by this file system. It is for
+// operations that the log can do without.
 func isRefused(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL)
 }
@@ -112,13 +110,13 @@ func isRefused(err error) bool {
 // makeDir creates dir and its missing parents, from the top down. It makes the name of each durable, so that a power
 // cut cannot remove a directory with what it contains.
 //
-// An existing directory may have been created by a process that was killed before the name was durable. Such a
-// directory is empty, since nothing is put into a directory before that. For parents makeDir makes the name durable
-// again; for dir, createDir does.
+// An existing directory may have been created by a process that was killed before the name was durable. Such a directory is empty, because
+// nothing is put into a directory until its name is durable. makeDir therefore fsyncs the name of an empty parent again. For dir itself,
+// directory.writeFormat does so.
 func makeDir(files FS, dir string) error {
 	dir = filepath.Clean(dir)
 	if _, err := files.ReadDir(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err // nil: it exists
+		return err // The error is nil if dir exists.
 	}
 	above := filepath.Dir(dir)
 	names, err := files.ReadDir(above)
@@ -128,7 +126,7 @@ func makeDir(files FS, dir string) error {
 	case err == nil && len(names) == 0:
 		err = files.SyncDir(filepath.Dir(above))
 	}
-	if err != nil && !errors.Is(err, fs.ErrPermission) { // a directory that we may not read was not made by us
+	if err != nil && !errors.Is(err, fs.ErrPermission) { // An unreadable directory was not created by the log.
 		return err
 	}
 	err = files.Mkdir(dir)
@@ -138,8 +136,8 @@ func makeDir(files FS, dir string) error {
 	return files.SyncDir(above)
 }
 
-// syncName makes the name of dir, which exists, durable. Some directories are given to a user who may not open what is
-// above them. Then dir itself is synced, with which file systems write its name too.
+// syncName makes the name of the existing directory dir durable. Some users are given a directory but may not open its parent. In that case
+// dir itself is fsynced, which makes file systems write its name too.
 func syncName(files FS, dir string) error {
 	err := files.SyncDir(filepath.Dir(filepath.Clean(dir)))
 	if errors.Is(err, fs.ErrPermission) {
@@ -183,7 +181,7 @@ func (osFS) ReadDir(dir string) ([]string, error) {
 	return f.Readdirnames(-1)
 }
 
-// makePrivate makes a file that was created, or found, accessible to this user only, whatever the umask.
+// makePrivate makes a newly opened file accessible only to this user, regardless of the umask.
 func makePrivate(f *os.File, err error) (*os.File, error) {
 	if err != nil {
 		return nil, err
@@ -195,8 +193,8 @@ func makePrivate(f *os.File, err error) (*os.File, error) {
 	return f, nil
 }
 
-// restrict sets the permissions of a file or directory. They stay as they are where this user cannot set them: on a
-// volume that a group shares the file may be another user's, and some file systems have no permissions.
+// restrict sets the permissions of a file or directory, and leaves them unchanged if this user cannot set them. On a volume that a group
+// shares, the file may belong to another user, and some file systems have no permissions.
 func restrict(chmod func(fs.FileMode) error, mode fs.FileMode) error {
 	if err := chmod(mode); !isRefused(err) {
 		return err
@@ -272,7 +270,7 @@ func (f osFile) Size() (int64, error) {
 
 func (f osFile) Sync() error { return datasync(f.File) }
 
-// ReadAhead implements readAheadFile. An error does no harm: the file is read later.
+// ReadAhead implements readAheadFile. An error does no harm, because the data is then read on demand.
 func (f osFile) ReadAhead(off, n int64) { _ = readAhead(f.File, off, n) }
 
 // WriteBack implements writeBackFile.
@@ -287,8 +285,8 @@ func (f osFile) Taken() int64 {
 	return taken(s)
 }
 
-// Allocate uses the call of the operating system. Where there is none it writes zeros, which allocates blocks too. The
-// blocks of a file that is empty before are written in place, if the file system can do that.
+// Allocate uses fallocate, or writes zeros where that does not exist. If the file is empty, it also asks the file system to overwrite the
+// file's blocks in place.
 func (f osFile) Allocate(size int64) (err error) {
 	have, err := f.Size()
 	if err != nil {
@@ -299,7 +297,7 @@ func (f osFile) Allocate(size int64) (err error) {
 	}
 	defer func(had int64) {
 		if err != nil {
-			_ = f.Truncate(had) // on a full disk ext4 first allocates all that is left, and does not free it after the error
+			_ = f.Truncate(had) // On a full disk ext4 allocates all remaining space, and keeps it after the error.
 		}
 	}(have)
 	if err := allocate(f.File, size); !errors.Is(err, errors.ErrUnsupported) {

@@ -10,14 +10,14 @@ import (
 	"sync"
 )
 
-// A lock on a file ends for newcomers when somebody deletes the file, as people do with lock files that they take for stale. So whoever
-// locks LOCK first locks its directory, see guardDir. Earlier releases know only the file, and two more rules cover them:
+// A file lock no longer excludes new processes once somebody deletes the file, as people do with lock files that look stale. So a process
+// that locks LOCK first locks the directory; see guardDir. Earlier releases lock only the file, and two more rules cover them:
 //
-//   - A directory without LOCK whose socket accepts connections has an owner.
-//   - An owner looks at LOCK before each write and after each fsync. It creates the file again if that is missing, and stops if another
-//     process has done so.
+//   - A directory that has no LOCK, but whose socket accepts connections, is in use.
+//   - The lock holder checks LOCK before each write and after each fsync. If the file is missing, the holder creates it again. If another
+//     process has already done so, the holder stops.
 
-// The errors with which an owner stops.
+// These errors fail a log that has lost its lock.
 var (
 	errLockTaken = errors.New("the file " + lockName + " was deleted, and another process has opened the directory since; " +
 		"stop all processes that use the directory, and start them again")
@@ -39,9 +39,9 @@ type dirLock struct {
 	name  string
 	guard io.Closer
 
-	mu    sync.Mutex // guards below; leaf lock
+	mu    sync.Mutex // guards the fields below; leaf lock
 	file  lock
-	known fileState // of file, when it last had its name
+	known fileState // the state of file when name was last verified to refer to it
 }
 
 // lockWithDir implements FS.Lock.
@@ -69,14 +69,14 @@ func (d *dirLock) lockFileLocked() error {
 	if d.file.File != nil {
 		_ = d.file.Close()
 	}
-	file, _ := closer.(lock) // lockAlone returns nothing else
+	file, _ := closer.(lock) // lockAlone returns no other type.
 	d.file = file
 	d.known = fileState{}
 	return nil
 }
 
-// verify returns an error if the directory may have another owner, or is gone. Usually it costs one system call. An error of the file
-// system proves nothing, and the next call tries again.
+// verify returns an error if another process may have opened the directory, or if the directory was deleted. It usually costs one system
+// call. An I/O error proves neither, so verify ignores it, and the next call checks again.
 func (d *dirLock) verify() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -93,7 +93,7 @@ func (d *dirLock) verify() error {
 	case err == nil && os.SameFile(held, named):
 		d.known = state
 		return nil
-	case err == nil && named.Size() > 0: // it is signed, though its owner may have closed it by now
+	case err == nil && named.Size() > 0: // Another process has signed a new file, though it may have closed it by now.
 		return fmt.Errorf("%w%s", errLockTaken, lastOwner(d.disk, d.name))
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -107,7 +107,7 @@ func (d *dirLock) verify() error {
 	return nil
 }
 
-// Close unlocks the file first, so that whoever gets the directory gets the file too.
+// Close unlocks the file first, so that a process that gets the directory's lock also gets the file's.
 func (d *dirLock) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: whatever happens to the file LOCK, a directory has one owner that confirms. Method: real directories; a second open in this
-// process locks as another process would, and lockAlone is what earlier releases do.
+// Goal: whatever happens to the file LOCK, only one process confirms writes to a directory. Method: real directories. A second Open in this
+// process locks as another process would, and lockAlone does what earlier releases do.
 
 // lockHolder is an open log.
 type lockHolder struct {

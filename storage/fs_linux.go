@@ -8,7 +8,7 @@ import (
 	"unsafe"
 )
 
-// datasync is fdatasync. It syncs the content, and the length if that has changed, but not the times.
+// datasync calls fdatasync, which writes the content and a changed length, but not the timestamps.
 func datasync(f *os.File) error {
 	return control(f, "fdatasync", syscall.Fdatasync)
 }
@@ -22,17 +22,16 @@ func allocate(f *os.File, size int64) error {
 	return err
 }
 
-// The flags of a file. The numbers of the calls have the form that most processors use; on the others no file system
-// knows them.
+// The ioctls for inode flags. Their numbers use the encoding of most CPU architectures; on the others, no file system recognizes them.
 const (
 	getFlags   = 2<<30 | unsafe.Sizeof(uintptr(0))<<16 | 'f'<<8 | 1 // FS_IOC_GETFLAGS
 	setFlags   = 1<<30 | unsafe.Sizeof(uintptr(0))<<16 | 'f'<<8 | 2 // FS_IOC_SETFLAGS
-	compressed = 0x00000004                                         // FS_COMPR_FL, which excludes the next one
+	compressed = 0x00000004                                         // FS_COMPR_FL, which cannot be combined with FS_NOCOW_FL
 	noCopy     = 0x00800000                                         // FS_NOCOW_FL
 )
 
-// writeInPlace makes Btrfs write over the blocks of f instead of taking new ones, for which a full disk has no space. f
-// must be empty. The other file systems do so anyway, or cannot, and return an error that does not matter.
+// writeInPlace makes Btrfs overwrite the blocks of f instead of allocating new ones, which would fail on a full disk. f must be empty.
+// Other file systems either write in place anyway or cannot, and return an error that does not matter.
 func writeInPlace(f *os.File) {
 	_ = control(f, "ioctl", func(fd int) error {
 		var flags uint32
@@ -58,7 +57,7 @@ func blockBytes(s *syscall.Statfs_t) int64 {
 
 func readAhead(f *os.File, off, n int64) error {
 	if bits.UintSize < 64 {
-		return nil // there the offset takes two arguments, and which ones depends on the processor
+		return nil // On 32-bit systems the offset takes two arguments, whose places depend on the architecture.
 	}
 	return control(f, "readahead", func(fd int) error {
 		_, _, err := syscall.Syscall(syscall.SYS_READAHEAD, uintptr(fd), uintptr(off), uintptr(n))

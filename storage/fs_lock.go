@@ -16,11 +16,11 @@ func (l lock) Close() error {
 	return l.File.Close()
 }
 
-// locked locks a file that was just opened, or returns the error of opening it. The lock excludes all others, also
-// those through another descriptor of this process.
+// locked locks a file that was just opened, or returns the error from opening it. The lock is exclusive, even against other descriptors of
+// this process.
 func locked(f *os.File, err error) (io.Closer, error) { return lockFile(f, err, false) }
 
-// lockedShared is locked for readers: their locks exclude that of a writer, but not each other.
+// lockedShared is like locked, for readers. Their locks exclude a writer's lock, but not each other.
 func lockedShared(f *os.File, err error) (io.Closer, error) { return lockFile(f, err, true) }
 
 func lockFile(f *os.File, err error, shared bool) (io.Closer, error) {

@@ -12,12 +12,12 @@ import (
 	"syscall"
 )
 
-// Ownership and modes of new files and directories. They follow the directory that they are created in, whatever the umask. So a command
+// Ownership and modes of new files and directories. They are inherited from the parent directory, regardless of the umask. So a command
 // that root runs does not lock the service out, and the members of a group can take turns.
 //
-// Where ownership or group access must be set, a file is created under a temporary name and renamed when it has them. So a crash leaves
-// no file with a name of the log that the service cannot open. It also means that only the descriptor of a file that was just created is
-// ever given to chown and chmod, and that a link under the final name is replaced and not followed.
+// Where ownership or group access must be set, a file is created under a temporary name and renamed afterwards. A crash therefore never
+// leaves one of the log's file names on a file that the service cannot open. It also means that chown and chmod are applied only to the
+// descriptor of a newly created file, and that a link under the final name is replaced, not followed.
 
 // unfinishedPrefix begins the temporary names. Open removes such files, and they do not count as data.
 const unfinishedPrefix = ".bourse-new-"
@@ -27,31 +27,31 @@ var unfinishedCount atomic.Uint64
 // owners are the user and the group of a file.
 type owners struct{ user, group int }
 
-// access is what new files get.
+// access is the ownership and group access of new files.
 type access struct {
 	owners
 	shared fs.FileMode // the group's permissions on a new directory, and its setgid bit; a file gets the read and write bits
 }
 
-// accessIn returns the access for new files in dir. If ok is false there is nothing to follow or to beware of: only this user can write to
-// dir and its group gets no access, or the system has no owners.
+// accessIn returns the access for new files in dir. ok is false if there is nothing to inherit and no other user to guard against: only
+// this user can write to dir and its group gets no access, or the system has no file owners.
 func accessIn(dir fs.FileInfo) (a access, ok bool) {
 	a.owners, ok = ownersOf(dir)
 	if !ok {
 		return a, false
 	}
 	switch mode := dir.Mode(); {
-	case mode&fs.ModeSticky != 0 && mode&0o002 != 0: // like /tmp: shared by users who do not trust each other
+	case mode&fs.ModeSticky != 0 && mode&0o002 != 0: // Like /tmp, it is shared by users who do not trust each other.
 	case mode&0o030 == 0o030:
 		a.shared = 0o070 | mode&fs.ModeSetgid
-	case mode&0o050 == 0o050 && mode&0o004 == 0: // not 0755, which is the default of mkdir and says nothing about the group
+	case mode&0o050 == 0o050 && mode&0o004 == 0: // 0755 is the default of mkdir, and says nothing about the group.
 		a.shared = 0o050 | mode&fs.ModeSetgid
 	}
 	return a, a.user != os.Geteuid() || a.shared != 0 || dir.Mode()&0o022 != 0
 }
 
-// apply sets the owners and the mode of f, which was just created, as far as this user may, and makes that durable. private is the mode
-// without the group's bits. The group gets access only if it is the directory's group.
+// apply sets the owners and the mode of the new file f, as far as this user may, and makes them durable. private is the mode without the
+// group's bits. The file's group gets access only if it is the directory's group.
 func (a access) apply(f *os.File, private fs.FileMode) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -72,7 +72,7 @@ func (a access) apply(f *os.File, private fs.FileMode) error {
 	if err := restrict(f.Chmod, mode); err != nil {
 		return err
 	}
-	if had.user != a.user { // last, since a process may be allowed to give a file away but not to change it afterwards
+	if had.user != a.user { // This comes last, since a process may be allowed to give a file away but not to change it afterwards.
 		if err := f.Chown(a.user, -1); err != nil && !isRefused(err) {
 			return err
 		}
@@ -80,10 +80,10 @@ func (a access) apply(f *os.File, private fs.FileMode) error {
 	if info.IsDir() {
 		return syncOpenDir(f)
 	}
-	return f.Sync() // not fdatasync, which may leave out the owner
+	return f.Sync() // fdatasync might not write the owner.
 }
 
-// access is accessIn for the directory as it is now.
+// access calls accessIn for the current state of the directory.
 func (r *osRoot) access() (a access, ok bool, _ error) {
 	dir, err := r.self.Stat()
 	if err != nil {
@@ -91,7 +91,7 @@ func (r *osRoot) access() (a access, ok bool, _ error) {
 	}
 	a, ok = accessIn(dir)
 	if ok && r.ofLog && (a.user == 0 || dir.Mode()&0o002 != 0) {
-		// The owner does not say who uses a volume that is world-writable, or that root shares through an ACL. The owner of FORMAT does.
+		// If a volume is world-writable, or root shares it through an ACL, its owner is not the user of the log. The owner of FORMAT is.
 		if format, err := r.root.Lstat(formatName); err == nil && format.Mode().IsRegular() {
 			creator, _ := ownersOf(format)
 			a.user = creator.user
@@ -124,7 +124,7 @@ func (r *osRoot) createAs(a access, path string, place func(temp, name string) e
 	if err == nil {
 		err = place(temp, r.name(path))
 	}
-	_ = r.root.Remove(temp) // it is gone after a rename
+	_ = r.root.Remove(temp) // After a rename it no longer exists.
 	return pathError(err, path)
 }
 
@@ -134,11 +134,11 @@ func (r *osRoot) createLock(a access, path string) error {
 		return nil
 	}
 	return r.createAs(a, path, func(temp, name string) error {
-		// ErrNotExist: another process has the lock, and has removed the temporary file.
+		// ErrNotExist means that another process holds the lock and has removed the temporary file.
 		if err := r.root.Link(temp, name); err == nil || errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		f, err := r.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600) // the file system has no hard links
+		f, err := r.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600) // The file system has no hard links.
 		if errors.Is(err, fs.ErrExist) {
 			return nil
 		} else if err != nil {
@@ -160,22 +160,22 @@ func (r *osRoot) mkdirAs(a access, path string) error {
 	}
 	err = r.applyToDir(a, temp)
 	if err == nil {
-		err = r.root.Rename(temp, name) // fs.ErrExist if another process was faster
+		err = r.root.Rename(temp, name) // This fails with fs.ErrExist if another process was faster.
 	}
 	if err != nil {
 		_ = r.root.Remove(temp)
-		if _, failed := r.root.Lstat(name); failed == nil { // that process may have removed temp, too
+		if _, failed := r.root.Lstat(name); failed == nil { // The faster process may also have removed temp.
 			return &fs.PathError{Op: "mkdir", Path: path, Err: syscall.EEXIST}
 		}
 	}
 	return pathError(err, path)
 }
 
-// applyToDir is give for a directory that was just created. Mkdir returns no descriptor, so it checks that the name still leads to an empty
-// directory, and not through a link.
+// applyToDir calls a.apply for a newly created directory. Mkdir returns no descriptor, so applyToDir checks that the name still refers to
+// an empty directory, and not to a link.
 func (r *osRoot) applyToDir(a access, name string) error {
 	f, err := r.root.Open(name)
-	if errors.Is(err, fs.ErrPermission) && r.root.Chmod(name, 0o700) == nil { // the umask took the owner's own bits
+	if errors.Is(err, fs.ErrPermission) && r.root.Chmod(name, 0o700) == nil { // The umask has removed the owner's own permissions.
 		f, err = r.root.Open(name)
 	}
 	if err != nil {
@@ -198,7 +198,7 @@ var (
 		"to it; run as the owner of the directory, or replace the file with a copy", fs.ErrPermission)
 )
 
-// statIfStillNamed describes f, if name leads to it directly.
+// statIfStillNamed returns the FileInfo of f. It fails unless name refers directly to f.
 func (r *osRoot) statIfStillNamed(f *os.File, name string) (fs.FileInfo, error) {
 	opened, err := f.Stat()
 	if err != nil {
@@ -235,7 +235,8 @@ func (r *osRoot) openToWrite(path string) (*os.File, error) {
 	return f, nil
 }
 
-// openParentToInherit opens the directory that contains name, if accessIn says that it matters. Otherwise it returns nil, and name is used as a path.
+// openParentToInherit opens the parent directory of name, if accessIn finds that a new file needs special handling there. Otherwise it
+// returns nil, and name can be used as a plain path.
 func openParentToInherit(name string) (*osRoot, error) {
 	dir := filepath.Dir(filepath.Clean(name))
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
@@ -260,13 +261,13 @@ func (r *osRoot) mkdirTop(path string) error {
 	return r.mkdirAs(a, path)
 }
 
-// isMember reports whether this process has a group.
+// isMember reports whether this process is a member of the group.
 func isMember(group int) bool {
-	groups, _ := os.Getgroups() // after an error the primary group is all that is known
+	groups, _ := os.Getgroups() // After an error, only the primary group is known.
 	return os.Getegid() == group || slices.Contains(groups, group)
 }
 
-// explainPermission adds the cause and the remedy to the error for a file or directory that this user may not open or create.
+// explainPermission adds the cause and a remedy to an error that says that this user may not open or create a file or directory.
 func explainPermission(err error) error {
 	p, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !errors.Is(p.Err, syscall.EACCES) {
@@ -277,7 +278,7 @@ func explainPermission(err error) error {
 		return err
 	}
 	info, failed := os.Stat(path)
-	for failed != nil && filepath.Dir(path) != path { // it does not exist, or a directory above is in the way
+	for failed != nil && filepath.Dir(path) != path { // The file does not exist, or a parent directory denies access.
 		path = filepath.Dir(path)
 		info, failed = os.Stat(path)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: new files follow their directory, at no moment has one a name of the log without its owner, and links lead root to no other file.
-// Method: root works in directories of other users. internal/cli has the tests with processes of these users.
+// Goal: new files inherit their directory's owner, no file has its final name before it has that owner, and links cannot make root write to
+// another file. Method: root works in directories of other users. internal/cli has the tests that run processes as those users.
 
 // volumeOf makes an empty directory with that owner, and the group aGroup.
 func volumeOf(t *testing.T, user int, mode fs.FileMode) string {

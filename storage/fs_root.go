@@ -26,9 +26,9 @@ type Root interface {
 	io.Closer
 }
 
-// rooted returns an FS for the files in dir, which holds dir open if files can do that.
+// rooted returns an FS for the files in dir. It holds dir open if files supports that.
 func rooted(files FS, dir string) (Root, error) {
-	if f, ok := files.(*FaultFS); ok { // not an FS that embeds one, since that would bypass its own methods
+	if f, ok := files.(*FaultFS); ok { // An FS that embeds a FaultFS does not match, since openRoot would bypass its own methods.
 		return f.openRoot(dir)
 	}
 	if r, ok := files.(Rooter); ok {
@@ -40,7 +40,7 @@ func rooted(files FS, dir string) (Root, error) {
 	return unrooted{files}, nil
 }
 
-// unrooted is an FS that finds dir by its path.
+// unrooted is a Root that holds nothing open, and accesses the directory by its path.
 type unrooted struct{ FS }
 
 func (unrooted) Close() error { return nil }
@@ -48,17 +48,17 @@ func (unrooted) Close() error { return nil }
 // osRoot is a directory of the operating system.
 type osRoot struct {
 	dir  string   // the path that OpenRoot was given
-	root *os.Root // for the files in it
-	self *os.File // the directory itself, to sync it and get its free space without another descriptor
+	root *os.Root // for the files in the directory
+	self *os.File // the directory itself, so that fsync and statfs need no further descriptor
 
-	ofLog bool // opened by OpenRoot, and not for a single call: a file FORMAT in it is that of the log
+	ofLog bool // opened by OpenRoot rather than for a single call, so a file named FORMAT in it belongs to the log
 }
 
 // OpenRoot implements Rooter.
 func (osFS) OpenRoot(dir string) (Root, error) {
 	r, err := openRoot(dir)
 	if err != nil {
-		return nil, err // not r: a nil *osRoot in a Root is not nil
+		return nil, err // Returning r would give a non-nil Root that holds a nil pointer.
 	}
 	r.ofLog = true
 	return r, nil
@@ -84,7 +84,7 @@ func (r *osRoot) name(path string) string {
 	if name, err := filepath.Rel(r.dir, path); err == nil {
 		return name
 	}
-	return path // which os.Root refuses
+	return path // os.Root rejects this path.
 }
 
 // pathError puts the full path into an error of os.Root, as package os does.
@@ -142,9 +142,9 @@ func (r *osRoot) Create(name string) (File, error) {
 	if err := r.createAs(a, name, r.root.Rename); err != nil {
 		return nil, err
 	}
-	f, err := r.Open(name) // again, so that errors name the file as it is called now
+	f, err := r.Open(name) // The file is reopened so that errors show its final name.
 	if err != nil {
-		_ = r.Remove(name) // the caller takes it for not created
+		_ = r.Remove(name) // The caller assumes that no file was created.
 	}
 	return f, err
 }
@@ -170,7 +170,7 @@ func (r *osRoot) SyncDir(dir string) error {
 	if err != nil {
 		return pathError(err, dir)
 	}
-	defer func() { _ = f.Close() }() // it was only synced
+	defer func() { _ = f.Close() }() // It was only fsynced.
 	return syncOpenDir(f)
 }
 
@@ -190,7 +190,7 @@ func (r *osRoot) lockAlone(name string) (io.Closer, error) {
 		return nil, err
 	}
 	f, err := r.openToWrite(name)
-	if errors.Is(err, errLinked) { // as after a crash in createLock; the file can be locked without being signed
+	if errors.Is(err, errLinked) { // A crash in createLock leaves a second link. The file can be locked without being signed.
 		f, err = r.openFile(name, os.O_RDONLY)
 	}
 	return locked(f, err)

@@ -1,8 +1,8 @@
 package storage
 
-// Goal: a log stays in the directory that it has locked, whatever becomes of its path. Method: the path of an open log is made to mean
-// another directory, in each way that there is, where somebody else has a log; both go on, make new files, checkpoints and backups, and
-// are opened again.
+// Goal: a log stays in the directory that it has locked, whatever happens to its path. Method: in every possible way, the path of an open
+// log is made to refer to another directory that holds another log. Both logs continue, create files, checkpoints and backups, and are
+// reopened.
 
 import (
 	"bytes"
@@ -23,9 +23,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// strayings are the ways in which a path comes to mean another directory. Each begins in an empty directory, and says where the log
-// is to be opened, how the path is turned, and where what the log has written is then.
-var strayings = []struct {
+// pathChanges are the ways in which a path comes to refer to another directory. Each begins in an empty directory, and says where to open
+// the log, how to redirect the path, and where the log's files are afterwards.
+var pathChanges = []struct {
 	name       string
 	path       string
 	begin      func(t *testing.T)
@@ -56,7 +56,7 @@ var strayings = []struct {
 }
 
 func TestLogStaysInItsDirectory(t *testing.T) {
-	for _, s := range strayings {
+	for _, s := range pathChanges {
 		t.Run(s.name, func(t *testing.T) {
 			if runtime.GOOS == "windows" && s.turn != nil && s.path != "data" {
 				t.Skip("Windows neither renames a directory with open files nor makes links for everybody")
@@ -93,7 +93,7 @@ func TestLogStaysInItsDirectory(t *testing.T) {
 	}
 }
 
-// held is the operating system, of which a log may ask nothing by path once it holds its directory open.
+// held is the real file system. It must not be accessed by path once the log holds its directory open.
 type held struct {
 	*FaultFS
 	open bool
@@ -131,7 +131,7 @@ func TestNothingGoesByPath(t *testing.T) {
 	}
 }
 
-// Errors of a directory that is held open say what those of a path do.
+// Errors from a directory handle have the same text as errors from a path.
 func TestRootNamesPaths(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }

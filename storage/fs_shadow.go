@@ -22,7 +22,7 @@ type shadowFS struct {
 	files *shadowFiles // shared with its shadowRoots
 }
 
-// readable is what a shadow needs of the file system on disk.
+// readable is the read-only access to the real file system that a shadow needs.
 type readable interface {
 	ReadDir(dir string) ([]string, error)
 	Free(dir string) (int64, error)
@@ -40,7 +40,7 @@ func (r *osRoot) lstat(n string) (fs.FileInfo, error) {
 
 type shadowFiles struct {
 	mu    sync.Mutex             // guards below
-	known map[string]*shadowFile // the files used so far, by cleaned path; nil: removed
+	known map[string]*shadowFile // the files used so far, by cleaned path; nil for a removed file
 }
 
 // shadowRoot is a shadow of a directory that is held open.
@@ -58,7 +58,7 @@ func (s *shadowFS) OpenRoot(dir string) (Root, error) {
 	return &shadowRoot{shadowFS{root, s.files}, root}, nil
 }
 
-// shadowPage is how many bytes of a file the first write to them copies into memory.
+// shadowPage is the unit in which a write copies a file's content into memory.
 const shadowPage = 64 << 10
 
 // shadowFile is a file on disk with the pages that were written since.
@@ -184,7 +184,7 @@ func (s *shadowFS) Lock(name string) (io.Closer, error) {
 	}
 	f, err := s.disk.openRead(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return guard, nil // the log was never open, or the file was deleted
+		return guard, nil // The log was never opened, or the file was deleted.
 	}
 	file, err := lockedShared(f, err)
 	if err != nil {
@@ -236,7 +236,7 @@ func (f *shadowFile) readPage(b []byte, off int64) (int, error) {
 	return len(b), f.readDisk(b, off)
 }
 
-// readDisk fills b from the file on disk, and with zeros behind its valid part.
+// readDisk fills b from the file on disk, and with zeros after its valid part.
 func (f *shadowFile) readDisk(b []byte, off int64) error {
 	there := max(0, min(int64(len(b)), f.diskBytes-off))
 	clear(b[there:])

@@ -34,7 +34,7 @@ func TestShadowAsDisk(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, n), b, 0o600))
 		}
 	}
-	before := picture(t, original)
+	before := dirSnapshot(t, original)
 	shadow := Shadow()
 	type pair struct{ shadow, disk File }
 	open := map[string]pair{}
@@ -114,11 +114,11 @@ func TestShadowAsDisk(t *testing.T) {
 	for _, p := range open {
 		require.NoError(t, errors.Join(p.shadow.Close(), p.disk.Close()))
 	}
-	require.Equal(t, before, picture(t, original))
+	require.Equal(t, before, dirSnapshot(t, original))
 }
 
-// picture is what is in a directory, with times.
-func picture(t *testing.T, dir string) (all []string) {
+// dirSnapshot is what is in a directory, with times.
+func dirSnapshot(t *testing.T, dir string) (all []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
@@ -132,7 +132,7 @@ func picture(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// A log opened on a shadow is the log, and goes on; the directory stays as it was, byte for byte.
+// A log that is opened on a shadow has the same records and accepts new ones, but the directory stays unchanged, byte for byte.
 func TestShadowOfALog(t *testing.T) {
 	dir, seed := t.TempDir(), patience.Seed()
 	t.Logf("seed %d", seed)
@@ -147,12 +147,12 @@ func TestShadowOfALog(t *testing.T) {
 		ops = a.ops
 	}
 	session(OS, seed)
-	before := picture(t, dir)
+	before := dirSnapshot(t, dir)
 	shadow := Shadow()
 	for i := range int64(3) { // what one has written the next one finds
 		session(shadow, seed+1+i)
 	}
-	require.Equal(t, before, picture(t, dir))
+	require.Equal(t, before, dirSnapshot(t, dir))
 }
 
 func TestShadowLock(t *testing.T) {

@@ -18,7 +18,7 @@ func openFile(name string, flag int) (*os.File, error) {
 	return f, explainPermission(err)
 }
 
-// stablePath returns a path that leads to dir as long as dir is held open. Here none is needed.
+// stablePath returns a path that refers to dir as long as dir is held open. On Unix the handle is enough, so any path will do.
 func stablePath(dir string) string { return dir }
 
 // descriptorLimit returns how many files the process may have open.
@@ -46,7 +46,7 @@ func linksOf(info fs.FileInfo) uint64 {
 	return 1
 }
 
-// taken returns the size of the blocks that a file has.
+// taken returns the size of a file's allocated blocks.
 func taken(info fs.FileInfo) int64 {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		return s.Blocks * 512
@@ -54,8 +54,8 @@ func taken(info fs.FileInfo) int64 {
 	return 0
 }
 
-// syncOpenDir makes the names in dir durable. Some file systems, such as folders that are shared with a virtual machine,
-// have no sync for a directory, and return EINVAL. There names are as durable as the other side makes them.
+// syncOpenDir makes the names in dir durable. Some file systems, such as folders that are shared with a virtual machine, cannot fsync a
+// directory and return EINVAL. There, names are only as durable as the host makes them.
 func syncOpenDir(dir *os.File) error {
 	if err := dir.Sync(); !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
 		return err
@@ -77,8 +77,8 @@ func tryLock(f *os.File, shared bool) error {
 	}
 }
 
-// lockError returns the error that flock has on a local disk. Over SMB it is EACCES if another process has the lock.
-// Only an error of flock may be taken for that: to open a file, EACCES is a lack of permission.
+// lockError maps an error of flock to the one that a local disk would return. Over SMB, flock returns EACCES if another process holds the
+// lock. The mapping is valid only for flock: from open, EACCES means a lack of permission.
 func lockError(err error) error {
 	if errors.Is(err, syscall.EACCES) {
 		return syscall.EWOULDBLOCK
@@ -86,9 +86,9 @@ func lockError(err error) error {
 	return err
 }
 
-// guardDir locks the directory of the lock file at name. If the file system cannot lock a directory, the lock of the file has to do.
+// guardDir locks the directory that contains the lock file name. If the file system cannot lock a directory, the file's lock must suffice.
 func guardDir(disk readable, name string, shared bool) (io.Closer, error) {
-	dir, err := disk.openRead(filepath.Dir(name) + "/.") // the path of the directory may end in a symbolic link
+	dir, err := disk.openRead(filepath.Dir(name) + "/.") // The "/." follows a symbolic link at the end of the directory's path.
 	if err != nil {
 		return nil, err
 	}
@@ -107,8 +107,8 @@ func guardDir(disk readable, name string, shared bool) (io.Closer, error) {
 	return nil, err
 }
 
-// listens reports whether a process listens on the socket of a directory, which is open as dir. Linux has a path to that which fits into a
-// socket address however long the real one is.
+// listens reports whether a process listens on the socket in the directory at path, which is open as dir. On Linux the socket is also tried
+// through /proc, because the real path may be too long for a socket address.
 func listens(dir *os.File, path string) bool {
 	syscall.ForkLock.RLock()
 	socket, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
@@ -125,22 +125,22 @@ func listens(dir *os.File, path string) bool {
 	}
 	for _, at := range []string{path, fmt.Sprintf("/proc/self/fd/%d", dir.Fd())} {
 		err := syscall.Connect(socket, &syscall.SockaddrUnix{Name: filepath.Join(at, socketName)})
-		if err == nil || errors.Is(err, syscall.EAGAIN) { // its backlog is full
+		if err == nil || errors.Is(err, syscall.EAGAIN) { // EAGAIN means that the listener's backlog is full.
 			return true
 		}
 	}
 	return false
 }
 
-// fileState changes when a file is deleted or renamed. The zero value is that of no file.
+// fileState changes when a file is deleted or renamed. The zero value matches no file.
 type fileState struct {
 	stat syscall.Stat_t
 	ok   bool
 }
 
-// stateOf allocates nothing, unlike Stat.
+// stateOf returns the state of f. Unlike Stat, it allocates nothing.
 func stateOf(f *os.File) (s fileState) {
-	_ = syscall.Fstat(int(f.Fd()), &s.stat) // after an error the state differs from that of any file
+	_ = syscall.Fstat(int(f.Fd()), &s.stat) // After an error the state differs from that of any file.
 	s.ok = true
 	return s
 }

@@ -97,7 +97,7 @@ func TestPermissionsThatCannotBeSet(t *testing.T) {
 	require.ErrorIs(t, restrict(func(fs.FileMode) error { return syscall.EIO }, 0o600), syscall.EIO)
 }
 
-// The directories of /proc are such: a sync is EINVAL.
+// The directories in /proc return EINVAL for fsync.
 func TestDirectoryWithoutSync(t *testing.T) {
 	const dir = "/proc/self"
 	f, err := os.Open(dir)
@@ -111,7 +111,8 @@ func TestDirectoryWithoutSync(t *testing.T) {
 	require.NoError(t, root.Close())
 }
 
-// Over SMB a lock of another process is EACCES. To open a file that is a lack of permission, which no waiting cures.
+// Over SMB, flock returns EACCES if another process holds the lock. From open, the same error means a lack of permission, and waiting does
+// not help.
 func TestRefusedLock(t *testing.T) {
 	require.True(t, isLocked(lockError(syscall.EACCES)))
 	require.True(t, isLocked(lockError(syscall.EWOULDBLOCK)))

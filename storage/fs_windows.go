@@ -43,8 +43,8 @@ func openFile(name string, flag int) (*os.File, error) {
 	return f, nil
 }
 
-// stablePath returns a path that leads to dir as long as dir is held open. Until then nobody can rename dir or what is
-// above it, so the full path does.
+// stablePath returns a path that refers to dir as long as dir is held open. During that time nobody can rename dir or its parents, so the
+// absolute path will do.
 func stablePath(dir string) string {
 	if full, err := filepath.Abs(dir); err == nil {
 		return full
@@ -73,9 +73,9 @@ var (
 	getDiskFreeSpace = kernel32.NewProc("GetDiskFreeSpaceExW")
 )
 
-// diskSpace returns as free what this user may still write, which a quota can limit.
+// diskSpace counts as free only what this user may still write, which a quota can limit.
 func diskSpace(dir string) (free, total int64, _ error) {
-	path, err := syscall.UTF16PtrFromString(filepath.Clean(dir) + `\`) // a share of a server needs the end
+	path, err := syscall.UTF16PtrFromString(filepath.Clean(dir) + `\`) // A UNC path needs the trailing backslash.
 	if err != nil {
 		return 0, 0, &os.PathError{Op: "free", Path: dir, Err: err}
 	}
@@ -107,15 +107,15 @@ func tryLock(f *os.File, shared bool) error {
 	return nil
 }
 
-// guardDir has nothing to lock, since Windows cannot lock a directory. A writer keeps the lock file from being deleted or renamed instead,
-// as any file that os.OpenFile has opened.
+// guardDir has nothing to lock, since Windows cannot lock a directory. Instead, a writer opens the lock file with os.OpenFile, which keeps
+// it from being deleted or renamed.
 func guardDir(_ readable, name string, shared bool) (io.Closer, error) {
 	if s, err := os.Lstat(name); !shared && (err != nil || s.Mode().IsRegular()) {
 		if f, err := os.OpenFile(name, os.O_RDONLY|os.O_CREATE, 0o600); err == nil {
 			return f, nil
 		}
 	}
-	return closers{}, nil // locking the file reports what is wrong with it
+	return closers{}, nil // Locking the file will report what is wrong with it.
 }
 
 // fileState is the same for all files, since a lock file keeps its name.
@@ -128,7 +128,7 @@ func unlock(f *os.File) {
 	_, _, _ = unlockFileEx.Call(f.Fd(), 0, 1, 0, uintptr(unsafe.Pointer(at)))
 }
 
-// isLocked knows two errors, because old releases open the file without sharing it.
+// isLocked accepts a sharing violation too, because old releases open the file without sharing it.
 func isLocked(err error) bool {
 	const sharingViolation, lockViolation = syscall.Errno(32), syscall.Errno(33)
 	return errors.Is(err, sharingViolation) || errors.Is(err, lockViolation)

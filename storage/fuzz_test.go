@@ -16,11 +16,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: what passes its checksum is not trusted for that. Method: fuzzing of what lies behind checksums, which the targets put right
-// before they hand it over: hardly any input would come that far by itself.
+// Goal: input is not trusted merely because its checksums are right. Method: the fuzz targets correct the checksums of their input, since
+// hardly any random input would get past them.
 
-// sealCheckpoint puts the checksums of a checkpoint right, as far as it is one.
-func sealCheckpoint(b []byte) []byte {
+// fixCheckpointSums corrects the checksums of b, as far as it looks like a checkpoint.
+func fixCheckpointSums(b []byte) []byte {
 	le := binary.LittleEndian
 	b = bytes.Clone(b)
 	if len(b) < checkpointHeader+4 {
@@ -58,7 +58,7 @@ func FuzzCheckpointSealed(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(full.Bytes())
-	f.Fuzz(func(t *testing.T, b []byte) { fuzzDir(t, name, sealCheckpoint(b)) })
+	f.Fuzz(func(t *testing.T, b []byte) { fuzzDir(t, name, fixCheckpointSums(b)) })
 }
 
 func FuzzTable(f *testing.F) {
@@ -100,8 +100,8 @@ func FuzzTable(f *testing.F) {
 	})
 }
 
-// sealBackup puts the checksums of an archive right, those of its headers and those in its last file, as far as it is one.
-func sealBackup(b []byte) []byte {
+// fixBackupSums corrects the checksums in the tar headers and in SUMS, as far as b looks like a backup.
+func fixBackupSums(b []byte) []byte {
 	const block = 512
 	b = bytes.Clone(b)
 	var sums bytes.Buffer
@@ -149,7 +149,7 @@ func smallBackup(f testing.TB) []byte {
 	return out.Bytes()
 }
 
-// again is a state that can be asked for more than once.
+// again is a state that can be written more than once.
 type again []byte
 
 func (s again) WriteTo(w io.Writer) (int64, error) {
@@ -168,7 +168,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add([]byte{}, false)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal {
-			b = sealBackup(b)
+			b = fixBackupSums(b)
 		}
 		fs := &MemFS{}
 		fs.SetCapacity(1 << 20) // whatever sizes it speaks of
@@ -193,7 +193,7 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// openAnyway opens what may be damaged, and uses it as far as that goes. An error is one that is not typed.
+// openAnyway opens a log that may be corrupt, and uses it as far as possible. It returns only errors of an unexpected type.
 func openAnyway(fs *MemFS) error {
 	typed := func(err error) error {
 		var c *CorruptError

@@ -15,10 +15,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: an owner of another kind than the broker can live on the log: one that keeps the logs of many groups, as a Raft
-// library does. An entry at an index takes away what was at that index and behind it; a group is cut at its front when it has been
-// compacted; and a state of each group, which pins nothing, is as durable as the entries beside it. Method: random
-// work, a crash of some kind at any moment, recovery, comparison with a model of the same prefix, and on from there.
+// Goal: the log also serves an owner that keeps the logs of many Raft groups. An entry replaces the entries at and after its index.
+// Compaction truncates a group's log at the front. Each group's state, which pins no record, is as durable as its entries. Method: random
+// work, a crash of any kind at any moment, recovery, comparison with a model of the same prefix, and more work.
 
 const groups = 5
 

@@ -79,7 +79,8 @@ func TestFailedOpenClosesAll(t *testing.T) {
 	}
 }
 
-// An open that has cut the tail goes on in a segment that it has just made. If what comes next fails, that one is closed as well.
+// A recovery that has truncated the tail continues in a segment that it has just created. If a later step fails, that segment is closed
+// too.
 func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	fs := &MemFS{}
 	c := newCollector()
@@ -135,7 +136,7 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	require.GreaterOrEqual(t, most, int64(2), "the open did not cut")
 }
 
-// A Close writes the end of the log, and takes a segment for what comes behind it. If that fails, all is closed as well.
+// Close takes a spare segment for the end marker. If that fails, all files are still closed.
 func TestFailedCloseClosesAll(t *testing.T) {
 	for n := int64(1); ; n++ {
 		var armed atomic.Bool

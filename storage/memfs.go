@@ -89,7 +89,7 @@ const (
 	sectorBytes = 512
 )
 
-// content is bytes in pages; a nil page is zeros.
+// content is the bytes of a file, in pages. A nil page stands for zeros.
 type content struct {
 	pages [][]byte
 	size  int64
@@ -503,7 +503,7 @@ func (f *memFile) Sync() error {
 	return nil
 }
 
-// CrashMode says what happens to unsynced changes in a crash.
+// CrashMode says what a crash does to changes that were not fsynced.
 type CrashMode int
 
 const (
@@ -608,8 +608,8 @@ func (n *memNode) crash(mode CrashMode, choose func(n int) int) *memNode {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	c := n.durable.clone()
-	// A sector on disk is as it was in memory at some time. So it has the first k writes to it, with a random k. The first
-	// loop counts the writes to each sector.
+	// A sector on disk has the content that it had in memory at some time. So it reflects the first k writes to it, for a random k. The
+	// first loop counts the writes to each sector.
 	writes, keep := map[int64]int{}, map[int64]int{}
 	if mode == CrashRandom {
 		for _, op := range n.pending {

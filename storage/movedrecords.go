@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// The table in a checkpoint: where the records are that the state refers to. It comes first in the blocks, before what
-// the owner wrote:
+// The table of records in a checkpoint, which says where the records are that the owner's state refers to. It comes first in the blocks,
+// before the state:
 //
 //	number of segments
 //	each segment:  its number minus that of the one before
@@ -21,7 +21,7 @@ import (
 //	               1 if any of them has moved, else 0
 //	               each record:  its offset minus that of the one before, in units of 8
 //	                             size class (1 byte)
-//	                             only if that was 1: its position, or 0 if it is at home
+//	                             only if any has moved: its location, or 0 if it has not moved
 //
 // Numbers are uvarints. The table contains all records that had references, and may contain some that had none.
 
@@ -65,8 +65,8 @@ func writeTable(w io.Writer, views []refTableView) error {
 	return err
 }
 
-// readTable reads what writeTable wrote, as tables without references. It allocates memory for what it has read, not for
-// what a count claims.
+// readTable reads what writeTable wrote, as tables without references. It allocates memory for what it has read, not for what a count
+// claims.
 func readTable(r *bufio.Reader, tables map[uint32]*refTable) error {
 	var failed error
 	fail := func(err error) { failed = cmp.Or(failed, err) }

@@ -17,18 +17,20 @@ import (
 //   - written but not yet fsynced: a write-back error is only certain to be reported through a descriptor that was open at the time, or
 //   - pinned: the writer's segment and the next spares, so that appends continue in a process that has run out of descriptors.
 //
-// A file is closed for good before it is renamed or removed. So a late reader gets an error and looks the record up again, and no
-// segmentFile ever opens a name that has come to mean another file.
+// A file is closed permanently before it is renamed or removed. A late reader therefore gets an error and looks the record up again, and no
+// segmentFile ever opens a name that now belongs to another file.
 const (
 	minOpenSegments = 8
 	maxOpenSegments = 128
 	descriptorShare = 8 // by default a log uses at most an eighth of the process's descriptors for segments
 
-	// maxPinnedSpares limits the optional pins. The writer and the preparer may add one each, which leaves two files for readers.
+	// maxPinnedSpares limits the optional pins. The writer and the preallocator may add one each, which leaves two files for readers.
 	maxPinnedSpares = 4
-	// filesKeptForReaders is how many idle files are not closed to create a file. Draining the backlog comes before adding to it.
+	// filesKeptForReaders is the number of idle files that are never closed in order to create a file. Draining the backlog takes priority
+	// over adding to it.
 	filesKeptForReaders = 2
-	// openTries limits the attempts to open a file without a free descriptor. The program may take the one that was just freed.
+	// openTries limits the attempts to open a file while the process is out of descriptors. Other code may take the descriptor that was
+	// just freed.
 	openTries = 3
 )
 
@@ -44,11 +46,11 @@ type openFiles struct {
 	opens   atomic.Int64 // number of files opened so far; the clock of segmentFile.read
 	waiting atomic.Int32 // goroutines that are about to wait for changed
 
-	// opening is read-locked to open a file, and locked to retry that, so that the log does not compete with itself for a freed descriptor.
-	// It is taken before mu.
+	// opening is read-locked to open a file, and write-locked to retry after a lack of descriptors, so that the log does not compete with
+	// itself for a freed descriptor. It is taken before mu.
 	opening sync.RWMutex
 
-	mu      invariant.Mutex // guards below; leaf lock, not held while a file is opened, read or written
+	mu      invariant.Mutex // guards the fields below; leaf lock, not held while a file is opened, read or written
 	changed sync.Cond       // a file was opened or closed, or is no longer in use
 	list    []*segmentFile  // open or being opened; at most limit
 	pinned  int             // how many of them are pinned
@@ -61,8 +63,8 @@ type segmentFile struct {
 	fs   FS
 	name string
 
-	state atomic.Int64 // 0: not open; else 1 + the number of calls that use file
-	read  atomic.Int64 // openFiles.opens at the last read; 0: never read
+	state atomic.Int64 // 0 if the file is not open; otherwise 1 + the number of calls that are using it
+	read  atomic.Int64 // openFiles.opens at the last read, or 0 if the file was never read
 	dirty atomic.Bool  // written since the last fsync began
 	file  File         // changes only while state is 0
 
@@ -115,7 +117,7 @@ func (f *segmentFile) done() {
 	}
 }
 
-// open is the slow path of use. how opens or creates the file. leave is as for retry.
+// open is the slow path of use. how opens or creates the file, and leave is passed to retry.
 func (f *segmentFile) open(how func(string) (File, error), leave int) error {
 	t := f.all
 	if mine, err := f.reserve(); !mine {
@@ -145,8 +147,8 @@ func (f *segmentFile) open(how func(string) (File, error), leave int) error {
 	return &openError{err}
 }
 
-// reserve makes room for f in the list, and reports whether the caller must open it. If not, and without an error, another goroutine has
-// opened it, and the caller uses it.
+// reserve makes room for f in the list, and reports whether the caller must open it. If it returns false and no error, another goroutine
+// has opened f, and the caller now counts as a user.
 func (f *segmentFile) reserve() (mine bool, _ error) {
 	t := f.all
 	t.mu.Lock()
@@ -155,7 +157,7 @@ func (f *segmentFile) reserve() (mine bool, _ error) {
 		switch {
 		case f.closed || t.closed:
 			return false, &openError{&fs.PathError{Op: "open", Path: f.name, Err: fs.ErrClosed}}
-		case f.state.Load() > 0: // only a holder of mu sets it to 0
+		case f.state.Load() > 0: // It stays above 0, because only a holder of mu sets it to 0.
 			f.state.Add(1)
 			return false, nil
 		case f.opening:
@@ -163,7 +165,7 @@ func (f *segmentFile) reserve() (mine bool, _ error) {
 		case len(t.list) >= t.limit && t.evictOrWaitLocked(0):
 		case len(t.list) >= t.limit && slices.ContainsFunc(t.list, func(other *segmentFile) bool { return other.opening }):
 			t.changed.Wait()
-		default: // there is room, or failed writes of a salvage have left no file that could ever be closed
+		default: // There is room, or the failed writes of a salvage have left no file that could ever be closed.
 			t.list = append(t.list, f)
 			f.opening = true
 			return true, nil
@@ -171,7 +173,8 @@ func (f *segmentFile) reserve() (mine bool, _ error) {
 	}
 }
 
-// retry calls open. If the process has no descriptor left, it closes an idle segment file and tries again, unless only leave are open.
+// retry calls open. If the process is out of descriptors, it closes an idle segment file and tries again, but leaves at least leave such
+// files open.
 func (t *openFiles) retry(leave int, open func() error) error {
 	t.opening.RLock()
 	err := open()
@@ -208,7 +211,7 @@ func (t *openFiles) openOther(how func(string) (File, error), name string, leave
 // evictOrWaitLocked closes the idle file that was read least recently. If all candidates are in use, it waits for a change instead. It
 // returns false, and does neither, unless there are more than leave candidates.
 func (t *openFiles) evictOrWaitLocked(leave int) bool {
-	t.waiting.Add(1) // before the states are read, so that no call of done is missed
+	t.waiting.Add(1) // This precedes reading the states, so that no call of done is missed.
 	defer t.waiting.Add(-1)
 	var oldest *segmentFile
 	candidates := 0
@@ -226,8 +229,8 @@ func (t *openFiles) evictOrWaitLocked(leave int) bool {
 		return false
 	case oldest == nil:
 		t.changed.Wait()
-	case !oldest.state.CompareAndSwap(1, 0): // a call has just begun
-	case oldest.dirty.Load(): // a write has just come and gone
+	case !oldest.state.CompareAndSwap(1, 0): // A call has just begun to use the file.
+	case oldest.dirty.Load(): // A write has finished since the loop above.
 		oldest.state.Store(1)
 	default:
 		oldest.file.Close()
@@ -279,7 +282,7 @@ func (f *segmentFile) unpin() {
 	f.setPinnedLocked(false)
 }
 
-// pinSpare pins the file of a spare segment, or unpins it if maxPinnedSpares others are pinned.
+// pinSpare pins the file of a spare segment, or unpins it if maxPinnedSpares other files are pinned.
 func (f *segmentFile) pinSpare() error {
 	f.all.mu.Lock()
 	if f.all.pinned > maxPinnedSpares {
@@ -293,7 +296,7 @@ func (f *segmentFile) pinSpare() error {
 	return f.pin()
 }
 
-// Close closes f for good. Calls that are running may fail.
+// Close closes f permanently. Calls that are in progress may fail.
 func (f *segmentFile) Close() error {
 	f.all.mu.Lock()
 	defer f.all.mu.Unlock()
@@ -313,11 +316,12 @@ func (f *segmentFile) closeLocked() error {
 	return f.file.Close()
 }
 
-// closeAll closes all files for good. They contain nothing that must last and is not fsynced, so errors do not matter.
+// closeAll closes all files permanently. Everything that must last has been fsynced, so errors do not matter.
 func (t *openFiles) closeAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.closed = true; len(t.list) > 0; {
+	t.closed = true
+	for len(t.list) > 0 {
 		_ = t.list[0].closeLocked()
 	}
 }
@@ -340,7 +344,7 @@ func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
 		return 0, err
 	}
 	defer f.done()
-	defer f.dirty.Store(true) // after the write, which a Sync that is already running may not cover
+	defer f.dirty.Store(true) // It is set after the write, which a Sync that is already running may not cover.
 	return f.file.WriteAt(b, offset)
 }
 
@@ -373,7 +377,7 @@ func (f *segmentFile) Allocate(size int64) error {
 
 // ReadAhead implements readAheadFile.
 func (f *segmentFile) ReadAhead(off, n int64) {
-	_ = f.call(func(file File) error { // the read that follows reports the error
+	_ = f.call(func(file File) error { // The read that follows reports any error.
 		if ahead, ok := file.(readAheadFile); ok {
 			ahead.ReadAhead(off, n)
 		}

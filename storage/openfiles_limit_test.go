@@ -325,7 +325,7 @@ func TestWriterWaitsForDescriptor(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
-// A salvage takes what it cannot read for lost. That must not happen to a file that it could not open.
+// A salvage treats what it cannot read as lost. That must not happen to a file that it merely could not open.
 func TestSalvageWithoutDescriptor(t *testing.T) {
 	disk := &MemFS{}
 	require.NoError(t, backlog(t, fewFiles(disk)).log.Close())

@@ -15,8 +15,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: a log works where the system protects open files. Method: a file system that renames, replaces and removes no open file, as
-// Windows does with files of programs that do not allow it; and the real one, of which the log asks to allow it.
+// Goal: a log works on systems that protect open files. Method: a file system that refuses to rename, replace or remove an open file, as
+// Windows does unless the program allows it; and the real file system, on which the log allows it.
 
 type holding struct {
 	*MemFS
@@ -107,7 +107,7 @@ func TestOpenFilesKeepTheirNames(t *testing.T) {
 	require.Positive(t, fs.reused, "no file was reused")
 	require.Empty(t, fs.refused)
 
-	// Without the checkpoint the records that were copied have lost their homes. So Salvage replaces the segments with the copies.
+	// Without the checkpoint, the copied records have lost their home segments. So Salvage replaces the segments that hold the copies.
 	names, err := fs.ReadDir("d")
 	require.NoError(t, err)
 	for _, name := range names {

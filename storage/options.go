@@ -32,7 +32,7 @@ type Options struct {
 	// flush pending log records before they return. They give up on a handler that hangs.
 	Logger *slog.Logger
 	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while accepted records cannot
-	// be written for lack of space (copyonwrite.go). By default the log retries only when it rejects another record.
+	// be written for lack of space. By default the log retries only when it rejects another record.
 	Soon func(again func())
 	// Yield lets other goroutines run, like runtime.Gosched. The writer calls it between large batches, so that batches grow and their
 	// fsyncs start earlier. Default: the writer does not yield.
@@ -46,8 +46,10 @@ type Options struct {
 	// error.
 	//
 	// Commit must not call Close, or Append, which may wait for Commit.
-	Commit  func(batch []Committed, err error)
-	salvage *Salvaging // nil: damage is an error
+	Commit func(batch []Committed, err error)
+
+	// salvage is set by Salvage. Without it, corruption is an error.
+	salvage *Salvaging
 }
 
 // DefaultSegmentBytes is the default of Options.SegmentBytes.

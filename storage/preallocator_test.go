@@ -14,10 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: freed segments come back into use while everything else goes on, and a reader
-// that is late gets ErrGone or the right bytes, never others. Method: one goroutine
-// appends, Commit keeps and frees all but the newest, checkpoints are written beside
-// it, and readers read what is kept and what is not any more.
+// Goal: freed segments are reused under load, and a late reader gets either ErrGone or the right bytes. Method: one goroutine appends,
+// Commit frees all but the newest records, checkpoints are written concurrently, and readers read both kept and freed records.
 
 func TestReclaimBesideReaders(t *testing.T) {
 	const window, total = 50, 20_000
@@ -125,7 +123,8 @@ func TestReclaimBesideReaders(t *testing.T) {
 	t.Logf("%d reads right, %d gone, %d checkpoints, %+v", right.Load(), gone.Load(), written.Load(), st)
 }
 
-// Of two marks at one sequence the later one may need fewer segments, and these are used again when its checkpoint is there.
+// Of two marks at one sequence number, the later may need fewer segments. Those are reused once its checkpoint is durable, so the earlier
+// mark must be rejected.
 func TestOlderMarkIsRefused(t *testing.T) {
 	l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: testSegment})
 	older, later := l.Mark(), l.Mark()

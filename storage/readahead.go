@@ -8,57 +8,57 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Reading ahead. Records are often read in the order in which they lie in a segment, for example when a deep queue is
-// drained. Then many of them are read into memory at once.
+// Read-ahead. Records are often read in the order in which they are stored, for example when a large backlog is drained. The log then reads
+// many of them into memory at once.
 //
-// A run is a piece of one segment in memory. A record that is in no run is read from the file alone, as if there were no
-// runs. The fourth such read in close succession reads a run instead, which begins at its record. A read close behind
-// the end of a run loads the next run in its place.
+// A read-ahead buffer holds a range of one segment. A record that is in no buffer is read from the file on its own. The fourth such read in
+// a row at nearby positions loads a buffer instead, which begins at that record. A read shortly after the end of a buffer reloads that
+// buffer from there.
 //
-// A run is loaded when its first record is wanted. To keep the disk busy until then, the operating system is told what
-// will be read next. This doubles the speed for a deep queue that is not in the system's cache any more.
+// A buffer is loaded only when its first record is requested. To keep the disk busy until then, the kernel is told what will be read next.
+// This doubles the throughput for a backlog that is no longer in the page cache.
 //
-// A run may be older than the file, and that does no harm. A record that may be read has references, so its segment
-// exists. Segment numbers are never used twice, and each record is written once. If the run was read before the record
-// was written, or while the file got another number, the checksum of the record is wrong. The checksum is verified
-// whenever a record is served, and then the record is read from the file. Runs of a freed segment are never found,
-// since Read does not find the segment; they are replaced once they have been idle for long.
+// A buffer may be older than the file, which does no harm. A readable record has references, so its segment exists. Segment numbers are
+// never used twice, and each record is written once. If the buffer was loaded before the record was written, or while the file was being
+// reused under another number, the record's checksum is wrong. The checksum is verified whenever a record is served, and on a mismatch the
+// record is read from the file. Buffers of a freed segment are never found, because Read does not find the segment. They are replaced once
+// they have been idle for long enough.
 const (
-	minAheadWindow     = 8 << 10   // minimum bytes of a run
-	maxAheadWindow     = 256 << 10 // maximum bytes of a run; minAheadWindow times a power of two
-	initialAheadWindow = 64 << 10  // bytes of the first run in a series, if earlier runs were used
-	aheadGap           = 16 << 10  // maximum bytes between two records that count as close
-	maxAheadRecord     = 32 << 10  // a larger record is read alone, since a run would gain nothing
-	aheadMisses        = 4         // so many reads of the file in close succession load a run
-	maxAheadBuffers    = 64        // maximum number of runs
-	aheadIdleReads     = 4096      // a run that was not used for so many reads may be replaced
-	trackedReads       = 64        // number of earlier reads that are remembered
+	minAheadWindow     = 8 << 10   // the minimum size of a buffer
+	maxAheadWindow     = 256 << 10 // the maximum size of a buffer; minAheadWindow times a power of two
+	initialAheadWindow = 64 << 10  // the size of a new buffer, as long as earlier buffers paid off
+	aheadGap           = 16 << 10  // two records at most this far apart count as nearby
+	maxAheadRecord     = 32 << 10  // a larger record is read on its own, since a buffer would gain nothing
+	aheadMisses        = 4         // this many nearby reads from the file load a buffer
+	maxAheadBuffers    = 64        // the maximum number of buffers
+	aheadIdleReads     = 4096      // a buffer that was not used during this many reads may be replaced
+	trackedReads       = 64        // the number of read sequences that are tracked
 
-	osHintBytes = 2 << 20 // bytes behind a run that the operating system is told of at a time
+	osHintBytes = 2 << 20 // the kernel gets one read-ahead hint for this many bytes
 )
 
 const defaultAheadBytes = 4 << 20
 
-// readAheadCache are the runs of one log.
+// readAheadCache holds the read-ahead buffers of a log.
 //
 // Invariants:
-//  1. bytes is the memory of all runs, and at most budget.
-//  2. A run that is pinned or being loaded is changed only by the goroutine that loads it.
-//  3. from, to and window of a run lie within its memory.
+//  1. bytes is the memory of all buffers, and at most budget.
+//  2. A buffer that is pinned or being loaded is changed only by the goroutine that loads it.
+//  3. from, to and window of a buffer lie within its memory.
 type readAheadCache struct {
-	budget int // fixed after Open; 0: no reading ahead
+	budget int // fixed after Open; 0 disables read-ahead
 
-	mu            invariant.Mutex // guards below; leaf lock, not held while reading
+	mu            invariant.Mutex // guards the fields below; leaf lock, not held during I/O
 	all           [maxAheadBuffers]aheadBuffer
 	n             int                    // how many elements of all are used
-	lastEnds      [trackedReads]Position // where earlier reads of files ended
-	misses        [trackedReads]uint8    // for each trail, the number of reads in close succession
-	next          int                    // index of the trail that is replaced next
-	reads         uint64                 // counts reads
+	lastEnds      [trackedReads]Position // for each tracked sequence of reads from files, where it ended
+	misses        [trackedReads]uint8    // for each tracked sequence, the number of its reads
+	next          int                    // the index of the tracked sequence that is replaced next
+	reads         uint64                 // counts all reads, and serves as a clock
 	bytes         int                    // see invariant 1
-	initialWindow int                    // size of the first run in a series; less while runs go unused
-	hits          int64                  // reads served from runs
-	loads         int64                  // runs loaded
+	initialWindow int                    // the size of a new buffer; it shrinks while buffers go unused
+	hits          int64                  // reads served from buffers
+	loads         int64                  // buffers loaded
 	loaded        int64                  // bytes loaded
 }
 
@@ -70,34 +70,34 @@ type aheadBuffer struct {
 	mem      []byte // mem[:to-from] was read; its length is a power of two
 	window   int    // how much of mem a load fills; a power of two
 	served   int    // number of records served since the load
-	used     uint64 // number of the last read that used it
-	claims   claims // the records that were given away
+	used     uint64 // readAheadCache.reads at the last use
+	claims   claims // the records whose memory Take has handed out
 }
 
-// read appends the payload of a record to dst, if the record is in a run or if it is time to load one. The record has
-// the given home and is now at pos in s. If read returns false, dst is unchanged. With may it works as Log.Take, and
-// dst is nil.
+// read appends the payload of a record to dst, if the record is in a buffer or if it is time to load one. The record has the given home
+// position and is now at pos in s. If read returns false, dst is unchanged. If accept is not nil, read works like Log.Take, and dst must be
+// nil.
 func (ra *readAheadCache) read(s *segment, pos, home Position, size int, dst []byte, accept func([]byte) bool) ([]byte, bool) {
 	if ra.budget == 0 || size > maxAheadRecord {
 		return dst, false
 	}
 	ra.mu.Lock()
 	ra.reads++
-	r, what := ra.find(pos)
-	if what == bufferEndsBefore || what == bufferUnrelated {
+	r, relation := ra.find(pos)
+	if relation == bufferEndsBefore || relation == bufferUnrelated {
 		r = ra.bufferToLoad(r, pos, size)
 	}
-	if r == nil || what == bufferBypassed {
+	if r == nil || relation == bufferBypassed {
 		ra.mu.Unlock()
 		return dst, false
 	}
-	if what != bufferContains {
+	if relation != bufferContains {
 		ra.load(r, s, pos)
 	}
 	offset := int(pos - r.from)
 	if !r.claims.claim(offset) {
 		ra.mu.Unlock()
-		return dst, false // it was given away
+		return dst, false // Take has handed the record's memory to its caller.
 	}
 	r.pins++
 	r.used = ra.reads
@@ -121,7 +121,7 @@ func (ra *readAheadCache) read(s *segment, pos, home Position, size int, dst []b
 		r.claims.unclaim(offset)
 	}
 	if !ok {
-		r.to = r.from // reading the file shows whether it is damaged
+		r.to = r.from // This empties the buffer. The read from the file shows whether the record is corrupt.
 		return dst, false
 	}
 	if accept != nil && !taken {
@@ -132,14 +132,14 @@ func (ra *readAheadCache) read(s *segment, pos, home Position, size int, dst []b
 	return dst, true
 }
 
-// load fills r, which toLoad has returned, from pos on. It releases mu meanwhile.
+// load fills r, which bufferToLoad has returned, from pos on. It releases mu during the read.
 func (ra *readAheadCache) load(r *aheadBuffer, s *segment, pos Position) {
 	mem := r.mem[:max(0, min(int64(r.window), s.length()-int64(pos.offset())))]
 	ra.mu.Unlock()
 	if at := int64(pos.offset()); len(mem) >= initialAheadWindow {
 		s.hintReadAhead(at, at+int64(len(mem)))
 	}
-	n, _ := s.file.ReadAt(mem, int64(pos.offset())) // after an error the record is read from the file, which reports it
+	n, _ := s.file.ReadAt(mem, int64(pos.offset())) // After an error the record is read on its own, which reports the error.
 	ra.mu.Lock()
 	ra.loads++
 	ra.loaded += int64(n)
@@ -155,31 +155,32 @@ func (s *segment) hintReadAhead(from, end int64) {
 	s.file.ReadAhead(end, 2*osHintBytes)
 }
 
-// bufferRelation says how a run relates to a position.
+// bufferRelation says how a buffer relates to a position.
 type bufferRelation int
 
 const (
 	bufferUnrelated  bufferRelation = iota
-	bufferContains                  // it contains the whole record at the position
-	bufferEndsBefore                // it ends at the position or close before
-	bufferBypassed                  // it begins behind the position, or is being loaded, or the record is large: read the record alone
+	bufferContains                  // the buffer contains the whole record at the position
+	bufferEndsBefore                // the buffer ends at the position or shortly before
+	// bufferBypassed means that the record is read on its own: it is large, or a nearby buffer begins after it or is being loaded.
+	bufferBypassed
 )
 
-// find returns the run that contains the record at pos, if there is one, else one that is close to it. what says which.
-func (ra *readAheadCache) find(pos Position) (best *aheadBuffer, what bufferRelation) {
+// find returns the buffer that contains the record at pos, or else a nearby buffer, together with its relation to pos.
+func (ra *readAheadCache) find(pos Position) (best *aheadBuffer, relation bufferRelation) {
 	for i := range ra.all[:ra.n] {
 		r := &ra.all[i]
-		if pos-r.from+aheadGap > r.to-r.from+2*aheadGap && !r.loading { // far from both ends
+		if pos-r.from+aheadGap > r.to-r.from+2*aheadGap && !r.loading { // The buffer is not near pos.
 			continue
 		}
 		if is := r.relationTo(pos); is == bufferContains {
 			return r, is
-		} else if is > what {
+		} else if is > relation {
 			best = r
-			what = is
+			relation = is
 		}
 	}
-	return best, what
+	return best, relation
 }
 
 func (r *aheadBuffer) relationTo(pos Position) bufferRelation {
@@ -203,8 +204,8 @@ func (r *aheadBuffer) relationTo(pos Position) bufferRelation {
 	return bufferContains
 }
 
-// bufferToLoad returns a run to be loaded from pos on, with memory for it. That is r, if r ends at pos, or a free run if
-// enough reads have come in close succession. Nil: the record is read from the file alone.
+// bufferToLoad returns a buffer that is ready to be loaded from pos on. That is r if r is not nil, or a new buffer after enough nearby
+// reads. It returns nil if the record should be read on its own.
 func (ra *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *aheadBuffer {
 	switch {
 	case r != nil && r.pins > 0:
@@ -235,8 +236,8 @@ func (ra *readAheadCache) bufferToLoad(r *aheadBuffer, pos Position, size int) *
 	return r
 }
 
-// noteMiss notes a read of the file, and returns how many such reads have come in close succession. Reads that go back a
-// little do not count. The count starts again when it is time to load a run.
+// noteMiss records a read from the file, and returns how many nearby reads in a row there have been. Reads that go back a little do not
+// count. The count restarts when it is time to load a buffer.
 func (ra *readAheadCache) noteMiss(pos, end Position) uint8 {
 	for i, trail := range ra.lastEnds {
 		if pos-trail+aheadGap > 2*aheadGap {
@@ -263,7 +264,7 @@ func (ra *readAheadCache) noteMiss(pos, end Position) uint8 {
 // wasUsed reports whether loading r paid off: whether it served at least one record for each aheadGap bytes.
 func (r *aheadBuffer) wasUsed() bool { return Position(r.served)*aheadGap >= r.to-r.from }
 
-// share returns how much memory each run in use may have: a power of two, at least minAheadWindow.
+// share returns how much memory each active buffer may have: a power of two, at least minAheadWindow.
 func (ra *readAheadCache) share() int {
 	busy := 1
 	for i := range ra.all[:ra.n] {
@@ -274,8 +275,9 @@ func (ra *readAheadCache) share() int {
 	return 1 << (bits.Len(uint(max(ra.budget/busy, minAheadWindow))) - 1)
 }
 
-// claimBuffer returns a run for a new series: the one that has been idle longest, if it was idle long enough, else an unused
-// one, or nil. So whatever the order of reads, useless runs are loaded at most maxAheadBuffers times in aheadIdleReads reads.
+// claimBuffer returns a buffer for a new sequence of reads. It prefers the buffer that has been idle longest, if that has been idle long
+// enough, and otherwise allocates one or returns nil. Whatever the order of reads, at most maxAheadBuffers useless buffers are therefore
+// loaded per aheadIdleReads reads.
 func (ra *readAheadCache) claimBuffer() *aheadBuffer {
 	var idle *aheadBuffer
 	for i := range ra.all[:ra.n] {
@@ -298,8 +300,8 @@ func (ra *readAheadCache) claimBuffer() *aheadBuffer {
 	return idle
 }
 
-// resize gives r memory for its window, within its share and the budget. A run keeps memory that is larger than its
-// window, unless a part of that was given away.
+// resize gives r memory for its window, within its share and the budget. A buffer keeps memory that is larger than its window, unless Take
+// has handed out part of that memory.
 func (ra *readAheadCache) resize(r *aheadBuffer) {
 	limit := ra.share()
 	r.window = min(r.window, limit)

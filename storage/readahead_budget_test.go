@@ -6,10 +6,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: the rules of the runs that chance seldom breaks. Method: logs as in readahead_test.go, brought to the edge by hand.
+// Goal: the rules of read-ahead that random tests seldom reach. Method: logs as in readahead_test.go, whose buffers the test manipulates.
 
-// A run that somebody copies from is not read anew by who comes to its end: that one reads alone.
-func TestRunsPinned(t *testing.T) {
+// A buffer from which one reader is copying is not reloaded by another that reaches its end. The second reader reads from the file.
+func TestReadAheadPinned(t *testing.T) {
 	f := fill(t, Options{}, &MemFS{Volatile: true}, 2000, kilobyte)
 	i := 0
 	for ; f.Stats().AheadRuns == 0; i++ {
@@ -34,8 +34,8 @@ func TestRunsPinned(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// Memory of runs that are idle counts too when another grows.
-func TestRunsGrowBesideIdle(t *testing.T) {
+// The memory of idle buffers counts against the budget when another buffer grows.
+func TestReadAheadGrowsBesideIdleBuffers(t *testing.T) {
 	f := fill(t, Options{AheadBytes: 10 * minAheadWindow}, &MemFS{Volatile: true}, 16_000, kilobyte)
 	f.reader.ahead.initialWindow = minAheadWindow // so that each is as small
 	for reader := range 8 {

@@ -15,9 +15,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: records that are read in their order come from a few large reads, others cost what they did, and what is served is what was
-// written, whatever is read at once and whatever happens to the files. Method: logs without a cache, whose reads of files are counted;
-// the bookkeeping of the runs is checked after each step.
+// Goal: sequential reads are served by a few large reads, other reads cost no more than without read-ahead, and every read returns what was
+// written, whatever happens concurrently. Method: logs without a cache whose file reads are counted. The buffers' invariants are checked
+// after each step.
 
 // filled is a log with records that are kept, none of which is in the cache.
 type filled struct {
@@ -84,7 +84,7 @@ func fill(t testing.TB, o Options, fs FS, n int, size func(i int) int) *filled {
 	return f
 }
 
-// check reads record i and compares it, and then the runs with what is said of them.
+// check reads and compares record i, and then checks the buffers' invariants.
 func (f *filled) check(t testing.TB, i int) {
 	b, err := f.Read(f.at[i], f.sizes[i], []byte("x"))
 	if err != nil || !bytes.Equal(append([]byte("x"), body(i, f.sizes[i])...), b) {
@@ -113,7 +113,7 @@ func (rs *readAheadCache) check(t testing.TB) {
 
 func kilobyte(int) int { return 1000 }
 
-func TestRunsForward(t *testing.T) {
+func TestReadAheadForward(t *testing.T) {
 	const n = 40_000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
 	for i := range n {
@@ -127,28 +127,28 @@ func TestRunsForward(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// toldFile remembers what it was told of.
-type toldFile struct {
+// hintedFile records the read-ahead hints that it gets.
+type hintedFile struct {
 	File
 	mu   sync.Mutex
 	told [][2]int64 // from, to
 }
 
-func (f *toldFile) ReadAhead(off, n int64) {
+func (f *hintedFile) ReadAhead(off, n int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.told = append(f.told, [2]int64{off, off + n})
 }
 
-// Who reads on has the system read what comes behind a run, nearly all of it, and is not told often. Who reads here and there does not.
-func TestRunsTellTheSystem(t *testing.T) {
+// Sequential reads make the kernel read ahead nearly everything after a buffer, with few hints. Scattered reads cause no hints.
+func TestReadAheadHintsTheKernel(t *testing.T) {
 	const n = 40_000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
-	files := map[uint32]*toldFile{}
+	files := map[uint32]*hintedFile{}
 	f.state.Lock()
 	f.segments.mu.Lock()
 	for number, s := range f.segments.all {
-		files[number] = (&toldFile{File: s.file.file})
+		files[number] = (&hintedFile{File: s.file.file})
 		if s != f.appender.current { // the log may still write a record of its own to that
 			s.file.file = files[number]
 		}
@@ -184,9 +184,8 @@ func TestRunsTellTheSystem(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// Records of one of several queues: others lie between them. Or what is read comes from several who read at once, not quite in
-// order.
-func TestRunsNearlyForward(t *testing.T) {
+// Reads are only nearly sequential if other queues' records lie in between, or if several consumers read concurrently.
+func TestReadAheadNearlyForward(t *testing.T) {
 	for name, order := range map[string]func(i int) int{
 		"each eighth":   func(i int) int { return i * 8 % 16_000 },
 		"in small rows": func(i int) int { return i ^ 7 },
@@ -205,7 +204,7 @@ func TestRunsNearlyForward(t *testing.T) {
 	}
 }
 
-func TestRunsRandom(t *testing.T) {
+func TestReadAheadRandom(t *testing.T) {
 	const n = 20_000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
 	rng := rand.New(rand.NewSource(1))
@@ -218,8 +217,8 @@ func TestRunsRandom(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// Backwards is as it was: a read of the file for each record.
-func TestRunsBackwards(t *testing.T) {
+// Reading backwards costs one file read per record, as without read-ahead.
+func TestReadAheadBackwards(t *testing.T) {
 	const n = 5000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
 	for i := range n {
@@ -230,8 +229,8 @@ func TestRunsBackwards(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// Many readers, each forward from its own place. So few that each has its run, or so many that none can have one for long.
-func TestRunsInterleaved(t *testing.T) {
+// Many readers go forward, each from its own position. They are either few enough for a buffer each, or too many to keep one.
+func TestReadAheadInterleaved(t *testing.T) {
 	for i, test := range []struct {
 		readers, row, budget int
 		most                 float64 // reads of files, of all
@@ -247,7 +246,7 @@ func TestRunsInterleaved(t *testing.T) {
 		{readers: 1000, row: 1, budget: 0, most: 1.001, wasted: 0.5},
 	} {
 		t.Run(fmt.Sprintf("%d readers, %d at once, %d bytes", test.readers, test.row, test.budget), func(t *testing.T) {
-			if i%2 == 0 { // a plain run takes every other row
+			if i%2 == 0 { // A plain test run takes every other row.
 				patience.OnlyLong(t)
 			}
 			const n = 40_000
@@ -272,7 +271,7 @@ func TestRunsInterleaved(t *testing.T) {
 }
 
 // Whatever is read in whatever order and size, and with whatever budget, is what was written.
-func TestRunsAny(t *testing.T) {
+func TestReadAheadAnyOrder(t *testing.T) {
 	for seed := range int64(12) {
 		rng := rand.New(rand.NewSource(seed))
 		sizes := func(int) int {
@@ -308,8 +307,8 @@ func TestRunsAny(t *testing.T) {
 	}
 }
 
-// Several at once, each its own way.
-func TestRunsConcurrent(t *testing.T) {
+// Several readers run concurrently, each with its own pattern.
+func TestReadAheadConcurrent(t *testing.T) {
 	const n = 8000
 	f := fill(t, Options{AheadBytes: 1 << 20}, &MemFS{Volatile: true}, n, kilobyte)
 	var all sync.WaitGroup
@@ -341,7 +340,7 @@ func TestRunsConcurrent(t *testing.T) {
 }
 
 // A byte that changes is noticed in the record that it is in, and in no other.
-func TestRunsDamage(t *testing.T) {
+func TestReadAheadCorruption(t *testing.T) {
 	const n = 2000
 	fs := &MemFS{Volatile: true}
 	f := fill(t, Options{}, fs, n, kilobyte)
@@ -378,8 +377,8 @@ func TestRunsDamage(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// What was read ahead before anything was written there is asked of the file again.
-func TestRunsBehindTheEnd(t *testing.T) {
+// A range that was read ahead before it was written is read from the file again.
+func TestReadAheadPastTheEnd(t *testing.T) {
 	f := fill(t, Options{}, &MemFS{Volatile: true}, 2000, kilobyte)
 	all := f.c.wait(2000 + fillers)
 	last := all[len(all)-1].Pos
@@ -414,8 +413,8 @@ func TestRunsBehindTheEnd(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-// A run does not keep a segment, and is not found once that is free, whatever its file is used for.
-func TestRunsOfFreedSegments(t *testing.T) {
+// A buffer does not pin its segment. Once the segment is free, the buffer is never used, whatever happens to the file.
+func TestReadAheadOfFreedSegments(t *testing.T) {
 	const n = 200
 	fs := &MemFS{Volatile: true}
 	f := fill(t, Options{SegmentBytes: 128 << 10}, fs, n, kilobyte)
@@ -449,8 +448,8 @@ func (f *filled) mark(t testing.TB) Mark {
 	return <-marks
 }
 
-// A read that fails gives up the run, not the record.
-func TestRunsFailedReads(t *testing.T) {
+// A failed read discards the buffer, but the record is still read.
+func TestReadAheadFailedReads(t *testing.T) {
 	const n = 3000
 	var fails atomic.Int64
 	broken := errors.New("broken")
@@ -480,7 +479,7 @@ func TestRunsFailedReads(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-func TestRunsDoNotAllocate(t *testing.T) {
+func TestReadAheadDoesNotAllocate(t *testing.T) {
 	const n = 16_000
 	f := fill(t, Options{}, &MemFS{Volatile: true}, n, kilobyte)
 	dst := make([]byte, 0, 2000)
@@ -543,9 +542,8 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// The runs of a log that is read beside its own writing and freeing are those of TestReclaimBesideReaders; here it is the reader's
-// turn to be late.
-func TestRunsLateReader(t *testing.T) {
+// TestReclaimBesideReaders covers read-ahead during writes and frees. Here the reader is late: its segment has been reused.
+func TestReadAheadLateReader(t *testing.T) {
 	const n = 400
 	f := fill(t, Options{SegmentBytes: 64 << 10}, &MemFS{Volatile: true}, n, kilobyte)
 	var gone, right atomic.Int64

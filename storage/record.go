@@ -26,12 +26,12 @@ func (p Position) offset() uint32  { return uint32(p) }
 //	└──────┴────────┴──────────┴─────────┴─────┴──────┴──────┴───────┴───────┴─────────
 //	        └────────────────────────── covered by crc ──────────────────────────────┘
 //
-// crc is CRC32C, started with the offset of the record in the file. So a record is valid only in the segment and at the
-// offset that it was written for. Old records in a reused file are never taken for valid ones. Nor is a record inside a
-// payload, unless it was made for exactly that place.
+// crc is a CRC32C that is seeded with the record's offset in the file. A record is therefore valid only in the segment and at the offset
+// for which it was written. Old records in a reused file are never mistaken for valid ones. Nor is a record inside a payload, unless it was
+// crafted for exactly that position.
 //
-// fsynced is the last sequence that was known to be durable when the record was written. A bad record that a later one
-// calls durable is damage, not a torn write.
+// fsynced is the last sequence number that was known to be durable when the record was written. An invalid record that a later record
+// declares durable is corrupt, and not a torn write.
 const (
 	recordBytes = 40
 	maxPayload  = 1 << 30
@@ -45,11 +45,11 @@ const (
 	// kindEnd closes a segment. Its payload is the number of the next segment (4 bytes; zero if none was ready), 4
 	// bytes of zero, and the first sequence there (8 bytes). Every segment but the newest has one.
 	kindEnd kind = 2
-	// kindCopy is a copy of an earlier record. Its payload is the home of that record (8 bytes) and the payload of that
-	// record. It is valid once a kindMove behind it names it.
+	// kindCopy is a copy of an earlier record. Its payload is the home position of that record (8 bytes), at which the record was first
+	// written, and then the record's payload. It is valid once a later kindMove names it.
 	kindCopy kind = 3
-	// kindMove says where records are from here on. Its payload is a list of pairs: the home of a record and the
-	// position of its copy (8 bytes each). A pair of zeros moves nothing.
+	// kindMove states the new locations of records. Its payload is a list of pairs: the home position of a record and the position of its
+	// copy (8 bytes each). A pair of zeros moves nothing.
 	kindMove kind = 4
 )
 
@@ -58,7 +58,7 @@ const (
 	moveBytes = 16
 )
 
-const flagSync = 1 // the record asked for a sync
+const flagSync = 1 // the record was appended with sync
 
 const endBytes = recordBytes + 16
 
@@ -69,9 +69,9 @@ const endBytes = recordBytes + 16
 //	│ magic  │ version │ segment │ first │ size │ zero │ crc │ records…
 //	└────────┴─────────┴─────────┴───────┴──────┴──────┴─────┴──────────
 //
-// first is the sequence of the first record. size is the size of the file, which was durable before the header was
-// written. It shows when the newest segment has become shorter. Old releases wrote 0 there. crc is CRC32C of all before
-// it. If the header does not have the number in the name of the file, the file is prepared for use and holds no records.
+// first is the sequence number of the first record. size is the size of the file, which was durable before the header was written. It
+// reveals that the newest segment has been truncated. Old releases wrote 0 there. crc is the CRC32C of all bytes before it. If the header's
+// segment number differs from that in the file name, the file is a spare and holds no records.
 const (
 	headerBytes   = 64
 	segmentMagic  = "bourseg1"
@@ -108,7 +108,7 @@ func putEnd(b []byte, seq uint64, segment, next uint32, first uint64) {
 	putRecord(b, endBytes-recordBytes, seq, segment, kindEnd, 0, 0)
 }
 
-// checksumRecord completes the record at the start of b, which will be written at offset. It returns the size of the
+// checksumRecord fills in fsynced and crc for the record at the start of b, which will be written at offset. It returns the size of the
 // record.
 func checksumRecord(b []byte, offset uint32, fsynced uint64) int {
 	le := binary.LittleEndian
@@ -170,8 +170,8 @@ func isDurabilityMarker(payload []byte) bool {
 	return len(payload) == moveBytes && binary.LittleEndian.Uint64(payload) == 0
 }
 
-// body returns the payload that the owner appended. ok is false if r, which was read from pos, is not the record with
-// that home.
+// body returns the payload that the owner appended. It returns false if r, which was read from pos, is not the record with the given home
+// position.
 func (r *record) body(pos, home Position) ([]byte, bool) {
 	switch {
 	case r.kind == kindData && pos == home:
@@ -182,9 +182,8 @@ func (r *record) body(pos, home Position) ([]byte, bool) {
 	return nil, false
 }
 
-// payloadIn returns the payload of the record at the start of b, if that record has the given home. b is a part of the
-// memory that the log encoded records into, and belongs to pos of segment. No checksum is verified, since this memory
-// never left the process.
+// payloadIn returns the payload of the record at the start of b, if that record has the given home position. b is the part of a chunk that
+// mirrors pos in segment. No checksum is verified, since this memory never left the process.
 func payloadIn(b []byte, segment uint32, pos, home Position) (payload []byte, ok bool) {
 	n := binary.LittleEndian.Uint32(b[4:])
 	if binary.LittleEndian.Uint32(b[16:]) != segment || int64(n) > int64(len(b)-recordBytes) {
@@ -197,9 +196,9 @@ func payloadIn(b []byte, segment uint32, pos, home Position) (payload []byte, ok
 	return r.body(pos, home)
 }
 
-// findRecord looks for a valid record of segment in b, which was read from offset base. It tries each multiple of 8
-// from start on, and skips sequences up to after. It returns the index in b, or -1. budget limits how many bytes are
-// summed, since a payload can be full of things that look like headers. It is -1 once it is used up.
+// findRecord looks for a valid record of segment in b, which was read from offset base. It tries each multiple of 8 from start on, and
+// skips sequence numbers up to after. It returns the index in b, or -1. budget limits how many bytes are checksummed, since a payload can
+// be full of apparent headers. It is set to -1 once it is used up.
 func findRecord(b []byte, segment, base uint32, start int, after uint64, budget *int) (int, record) {
 	le := binary.LittleEndian
 	for i := start; i+recordBytes <= len(b); i += chunkAlign {

@@ -8,9 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: what is not a whole record of this place is never taken for one, and no input
-// makes a decoder panic, allocate or run without bound. Method: tables, and fuzzing of
-// everything that is read from disk.
+// Goal: only a complete record at its own position is accepted, and no input makes a decoder panic, or allocate or run without bound.
+// Method: tables, and fuzzing of everything that is read from disk.
 
 func frame(payload string, segment, offset uint32, seq uint64) []byte {
 	b := make([]byte, recordSize(len(payload)))
@@ -113,8 +112,8 @@ func TestHoleIsSealed(t *testing.T) {
 	}
 }
 
-// The same hole, with a later record that says it was durable: that is damage.
-func TestHoleBelowSyncIsDamage(t *testing.T) {
+// The same hole is corruption if a later record declares it durable.
+func TestHoleBeforeDurableRecordIsCorruption(t *testing.T) {
 	fs := &MemFS{}
 	c := newCollector()
 	l, _ := open(t, "d", Options{FS: fs, SegmentBytes: testSegment, Commit: c.commit})
@@ -141,8 +140,8 @@ func TestHoleBelowSyncIsDamage(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A segment header cannot be torn off a first record in the same sector: damage, even if
-// nothing says that the record was durable.
+// A torn write cannot separate a segment header from the first record, which is in the same sector. So this is corruption, even if nothing
+// declares the record durable.
 func TestHeaderBeforeGoodRecord(t *testing.T) {
 	fs := &MemFS{}
 	c := newCollector()

@@ -2,8 +2,8 @@ package storage
 
 import "encoding/binary"
 
-// recordSizes lists the records of a segment that has no gaps. A record below 1 KiB takes about one byte, and a larger one two, where a
-// rollView takes five.
+// recordSizes lists the records of a segment that has no gaps. It takes about one byte for a record below 1 KiB and two for a larger one,
+// whereas a refTableView takes five.
 type recordSizes struct {
 	sizes []byte     // uvarints, in units of chunkAlign
 	marks []sizeMark // for every markEvery-th record

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRecordSizesAgreeWithARoll(t *testing.T) {
+func TestRecordSizesAgreeWithARefTable(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	var got refTableView
 	for _, n := range []int{1000, 1, markEvery, markEvery + 1} {

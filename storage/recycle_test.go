@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: a segment that is in the file of a freed one is there after a power cut. Method: bodies come and go, checkpoints free segments,
-// and each time the log has come to a file that was renamed, the power is cut.
-func TestUsedAgainIsThere(t *testing.T) {
+// Goal: a segment in a reused file survives a power cut. Method: records are added and dropped, checkpoints free segments, and the power is
+// cut each time the log reaches a renamed file.
+func TestReusedSegmentSurvivesPowerCut(t *testing.T) {
 	fs := &MemFS{}
 	var mu sync.Mutex
 	renamed := map[string]bool{} // and the power was not cut yet
@@ -57,9 +57,9 @@ func TestUsedAgainIsThere(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
-// Goal: a file that could not be taken, since the directory could not be opened to sync it, is taken later. Method: that fails twice for
-// each file; at the end the directory has no file that the log does not know.
-func TestUsedAgainLater(t *testing.T) {
+// Goal: if the directory cannot be opened for the fsync after a rename, the file is reused later. Method: that fails twice for each file.
+// At the end, the directory must have no segment that the log does not know.
+func TestReuseIsRetried(t *testing.T) {
 	fs := &MemFS{}
 	var mu sync.Mutex
 	failed := 0

@@ -22,7 +22,7 @@ func TestSizeClass(t *testing.T) {
 	require.InEpsilon(t, recordSize(maxPayload), classBytes(sizeClass(recordSize(maxPayload))), 1.0/15)
 }
 
-func TestRollFinds(t *testing.T) {
+func TestRefTableFind(t *testing.T) {
 	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
@@ -60,7 +60,7 @@ func TestRollFinds(t *testing.T) {
 	}
 }
 
-// A record that very many refer to, as one in very many queues, goes with the last of them.
+// A record with very many references, such as a message in very many queues, is freed with the last of them.
 func TestManyReferences(t *testing.T) {
 	for _, n := range []int{1, 254, 255, 256, 1000} {
 		c := newCollector()
@@ -87,7 +87,7 @@ func TestManyReferences(t *testing.T) {
 	}
 }
 
-// Bytes that are whole are those of the record that was asked for, or an error.
+// A record with a valid checksum is returned only if it is the one that was asked for.
 func TestCopyOfAnother(t *testing.T) {
 	for _, home := range []Position{at(3, 64), at(3, 128)} {
 		payload := append(binary.LittleEndian.AppendUint64(nil, uint64(home)), "body"...)

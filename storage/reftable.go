@@ -31,8 +31,8 @@ func (r *refTable) location(home Position, i int) Position {
 	return r.locations[i]
 }
 
-// find returns the index of offset in the roll, or where it would be inserted. Records of one segment have similar
-// sizes, so it first interpolates between both ends. If that does not help, it goes on with a binary search.
+// find returns the index of offset in the table, or the index at which it would be inserted. Records of one segment have similar sizes, so
+// find begins with an interpolation search, and falls back to a binary search.
 func (r *refTable) find(offset uint32) (int, bool) {
 	if r.hint < len(r.offsets) && r.offsets[r.hint] == offset {
 		r.hint++
@@ -85,7 +85,7 @@ func (r *refTable) insert(home Position, i, size int) {
 	}
 }
 
-// prune removes the records without references, if they are more than half of the roll.
+// prune removes the records without references, if they make up at least half of the table.
 func (r *refTable) prune() {
 	if len(r.refs) < 32 || r.live > len(r.refs)/2 {
 		return
@@ -108,7 +108,7 @@ func (r *refTable) prune() {
 	}
 }
 
-// move sets where record i is.
+// move records that record i is now at to. segment is the table's own segment.
 func (r *refTable) move(segment uint32, i int, to Position) {
 	switch {
 	case r.locations == nil:
@@ -141,8 +141,8 @@ func (r *refTable) view(segment uint32) refTableView {
 	return refTableView{segment: segment, offsets: r.offsets[:n:n], sizes: r.sizes[:n:n], locations: r.locations}
 }
 
-// sizeClass encodes a size in one byte. It takes the size in units of 8 bytes and keeps the four highest bits of that
-// number, and how many bits are below them.
+// sizeClass encodes a size in one byte, like a small floating-point number. It takes the size in units of 8 bytes, and keeps the four
+// highest bits of that number and the count of bits below them.
 func sizeClass(size int) uint8 {
 	u := uint(size+chunkAlign-1) / chunkAlign
 	if u < 8 {

@@ -26,7 +26,7 @@ func (r *recovery) replay(fn func([]Committed) error) (tail, error) {
 			newest = max(newest, n)
 		}
 	}
-	// Only the newest segment can contain unsynced data, or the one behind it if the header there is torn.
+	// Only the newest segment can contain data that was never fsynced, or its successor if the successor's header is torn.
 	for n, s := range r.chain {
 		if n >= newest {
 			if err := s.file.Sync(); err != nil {
@@ -102,7 +102,7 @@ func (r *recovery) replay(fn func([]Committed) error) (tail, error) {
 				return tail{}, r.dir.corrupt(number, int64(offset)+int64(i), "the next segment",
 					fmt.Sprintf("segment %d, sequence %d", end.next, end.first))
 			}
-			if number == newest { // the next segment was to be begun, but the sync of this one may have failed
+			if number == newest { // The next segment was about to begin, but the fsync of this one may have failed.
 				if err := r.rewrite(s, offset, buf[:i+end.size]); err != nil {
 					return tail{}, err
 				}
@@ -133,7 +133,7 @@ func (r *recovery) replay(fn func([]Committed) error) (tail, error) {
 func (r *recovery) rewrite(s *segment, offset uint32, b []byte) error {
 	durable := s.first - 1
 	if offset > headerBytes {
-		durable = r.start.next - 1 // all records before a checkpoint were synced for it
+		durable = r.start.next - 1 // All records before a checkpoint were fsynced for it.
 	}
 	for i := 0; i < len(b); {
 		rec, _ := decodeRecord(b[i:], s.number, offset+uint32(i))
@@ -146,7 +146,7 @@ func (r *recovery) rewrite(s *segment, offset uint32, b []byte) error {
 		from += rec.size
 	}
 	b, start := b[from:], int64(offset)+int64(from)
-	if start == headerBytes { // no record was durable, so the header may not be either
+	if start == headerBytes { // No record is known to be durable, so the header may not be durable either.
 		b = append(make([]byte, headerBytes), b...)
 		putSegmentHeader(b, segmentHeader{s.number, s.first, s.sizeInHeader})
 		start = 0

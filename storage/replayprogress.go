@@ -2,20 +2,20 @@ package storage
 
 import "log/slog"
 
-// progressBytes is how much log is replayed between two reports. Tests change it.
+// progressBytes is how much log is replayed between two progress messages. Tests change it.
 var progressBytes int64 = 64 << 20
 
 // replayProgress logs how far a replay has come. A short replay logs nothing.
 type replayProgress struct {
 	log        *slog.Logger
 	dir        string
-	total      int64  // bytes to be read, including those behind the end of the log
+	total      int64  // bytes to be read, including the unused space after the end of the log
 	done       int64  // bytes read
-	lastLogged int64  // done at the last report
+	lastLogged int64  // done at the last message
 	count      uint64 // records read
 }
 
-// progressFrom returns the progress of a replay that starts at b.
+// newReplayProgress returns the progress of a replay of segments that starts at b.
 func newReplayProgress(logger *slog.Logger, dir string, segments chain, b replayStart) *replayProgress {
 	p := &replayProgress{log: logger, dir: dir}
 	for n, s := range segments {
@@ -27,7 +27,7 @@ func newReplayProgress(logger *slog.Logger, dir string, segments chain, b replay
 	return p
 }
 
-// read adds bytes that were read, with the records in them.
+// add counts bytes that were read and the records in them, and logs the progress if a message is due.
 func (p *replayProgress) add(bytes int, records uint64) {
 	p.done += int64(bytes)
 	p.count += records

@@ -8,22 +8,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: who waits for a long replay sees how far it is, and a short one says nothing. Method: a log of known length is replayed with
-// reports close together, and far apart.
+// Goal: a long replay logs its progress, and a short one logs nothing. Method: a log of known length is replayed with a small and with a
+// large progressBytes.
 
-// heard keeps what is logged at Info.
-type heard struct{ all []slog.Record }
+// logRecorder keeps what is logged at Info.
+type logRecorder struct{ all []slog.Record }
 
-func (*heard) Enabled(_ context.Context, level slog.Level) bool { return level == slog.LevelInfo }
-func (h *heard) WithAttrs([]slog.Attr) slog.Handler             { return h }
-func (h *heard) WithGroup(string) slog.Handler                  { return h }
+func (*logRecorder) Enabled(_ context.Context, level slog.Level) bool { return level == slog.LevelInfo }
+func (h *logRecorder) WithAttrs([]slog.Attr) slog.Handler             { return h }
+func (h *logRecorder) WithGroup(string) slog.Handler                  { return h }
 
-func (h *heard) Handle(_ context.Context, r slog.Record) error {
+func (h *logRecorder) Handle(_ context.Context, r slog.Record) error {
 	h.all = append(h.all, r)
 	return nil
 }
 
-func TestReplayTellsProgress(t *testing.T) {
+func TestReplayLogsProgress(t *testing.T) {
 	defer func(usual int64) { progressBytes = usual }(progressBytes)
 	fs, c := &MemFS{}, newCollector()
 	l, _ := open(t, "d", Options{FS: fs, SegmentBytes: testSegment, Commit: c.commit})
@@ -39,7 +39,7 @@ func TestReplayTellsProgress(t *testing.T) {
 		if far {
 			progressBytes = 1 << 20
 		}
-		var h heard
+		var h logRecorder
 		l, got := open(t, "d", Options{FS: fs, SegmentBytes: testSegment, Commit: c.commit, Logger: slog.New(&h)})
 		require.Len(t, got, records)
 		require.NoError(t, l.Close())

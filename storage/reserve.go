@@ -101,8 +101,8 @@ func (r *diskReserve) isCompleteLocked() bool {
 	return r.complete
 }
 
-// occupy gives f, which is new, blocks for size bytes. Some file systems compress zeros to nothing, or do not allocate
-// blocks before they are written. So if f has too few, it is filled with bytes that do not compress.
+// occupy allocates size bytes of disk space to the new file f. Some file systems compress zeros to nothing, or allocate blocks only when
+// they are written. So if f takes too little space, it is filled with incompressible bytes.
 func occupy(f File, size int64) error {
 	if err := f.Allocate(size); err != nil {
 		return err

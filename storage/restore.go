@@ -39,13 +39,14 @@ func Restore(files FS, dir string, from io.Reader) error {
 	if err != nil && r.began {
 		r.clear()
 	}
-	_ = r.fs.Close() // all files in it are closed
+	_ = r.fs.Close() // All files in the directory are already closed.
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", dir, asFull(err))
 	}
 	return nil
 }
 
+// restorer is the state of one call of Restore.
 type restorer struct {
 	outer FS // for everything outside dir
 	fs    Root
@@ -55,8 +56,8 @@ type restorer struct {
 	sums  bytes.Buffer
 }
 
-// isSparse reports whether an archive gives only the length of a file and not its content. With such an entry a few
-// bytes could fill a disk.
+// isSparse reports whether an archive entry states a file's length without holding its content. With such an entry, a few bytes could fill
+// a disk.
 func isSparse(h *tar.Header) bool {
 	for name := range h.PAXRecords {
 		if strings.HasPrefix(name, "GNU.sparse.") {
@@ -68,9 +69,9 @@ func isSparse(h *tar.Header) bool {
 
 func (r *restorer) path(name string) string { return filepath.Join(r.dir, name) }
 
-// run writes the files under their names. FORMAT, without which the directory is not a log, follows only when all of
-// them are durable and verified. RESTORING exists from before the first file until after FORMAT, so that the files left
-// by a crash are not taken for a new log.
+// run writes the files under their names. FORMAT, without which the directory is not a log, follows only when all other files are durable
+// and verified. RESTORING exists from before the first file until after FORMAT, so that the files left by a crash are not mistaken for a
+// new log.
 func (r *restorer) run(from io.Reader) error {
 	if err := makeDir(r.outer, r.dir); err != nil {
 		return err
@@ -96,7 +97,7 @@ func (r *restorer) run(from io.Reader) error {
 	if text != backupText {
 		return fmt.Errorf("%w: the backup has format %q, this release reads %q", ErrForeign, text, backupText)
 	}
-	if err := syncName(r.outer, r.dir); err != nil { // as in createDir
+	if err := syncName(r.outer, r.dir); err != nil { // The directory's own name must be durable before FORMAT exists.
 		return err
 	}
 	r.began = true
@@ -167,7 +168,7 @@ func (r *restorer) run(from io.Reader) error {
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
-	r.began = false // from here on dir is a log, and an error must not remove it
+	r.began = false // From here on dir is a log, and an error must not remove it.
 	if err := r.fs.Remove(r.path(restoringName)); err != nil {
 		return err
 	}
@@ -191,9 +192,10 @@ func (r *restorer) text(t *tar.Reader, name string, most int64) (string, error) 
 	return string(b), err
 }
 
-func (r *restorer) sum(sum []byte, name string) { _, _ = fmt.Fprintf(&r.sums, "%x  %s\n", sum, name) } // it cannot fail
+// sum adds a line to the expected content of SUMS. Writing to a buffer cannot fail.
+func (r *restorer) sum(sum []byte, name string) { _, _ = fmt.Fprintf(&r.sums, "%x  %s\n", sum, name) }
 
-// write creates a file and syncs it. Its name is durable only after SyncDir.
+// write creates a file and fsyncs it. Its name is durable only after SyncDir.
 func (r *restorer) write(name string, fn func(io.Writer) error) error {
 	f, err := r.fs.Create(r.path(name))
 	if err != nil {
@@ -225,8 +227,7 @@ func (r archiveReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// asBackupError returns a BackupError for an error that means a damaged archive. It returns errors of the underlying
-// reader unchanged.
+// asBackupError returns a *BackupError if err means that the archive is corrupt. It returns errors of the underlying reader unchanged.
 func asBackupError(file string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return &BackupError{file, "it is truncated"}

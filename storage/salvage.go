@@ -15,23 +15,22 @@ import (
 	"strings"
 )
 
-// Salvage opens a damaged log with everything in it that is still valid.
+// Salvage opens a corrupt log with everything in it that is still valid.
 //
-// Open refuses a log in which something is missing, since it cannot tell what that was. Salvage reports each damage to
-// the owner and continues with the valid records behind it. The log stays in its directory. The steps are:
+// Open rejects a log in which something is missing, since it cannot tell what was lost. Salvage reports each corrupt range to the owner and
+// continues with the valid records after it. The log stays in its directory. The steps are:
 //
-//  1. Copy all files into a subdirectory, damaged-1 or the next free number. Nothing else changes before the copy is
-//     durable.
-//  2. Repair each record or checkpoint block in which a single bit has flipped: the checksum tells which bit it is.
-//     Write FORMAT again if it is damaged, since its text is known.
-//  3. Remove a checkpoint that is still damaged. Then replay starts with the oldest segment that exists.
-//  4. Write damaged headers of segments with records again. Replace each missing segment by an empty one. So a record
-//     there that a checkpoint refers to reads as damaged, as does a changed record below the checkpoint.
-//  5. Replay the valid records, and report what was between them.
-//  6. The owner writes a checkpoint. From then on the log is not damaged, except for single records below the checkpoint.
+//  1. Copy all files into a subdirectory, damaged-1 or the next free number. Nothing else changes before the copy is durable.
+//  2. Repair each record or checkpoint block in which a single bit has flipped: the checksum tells which bit it is. Rewrite FORMAT if it is
+//     corrupt, since its text is known.
+//  3. Remove a checkpoint that is still corrupt. Replay then starts with the oldest segment that exists.
+//  4. Rewrite the corrupt headers of segments with records. Replace each missing segment by an empty one. A record there that a checkpoint
+//     refers to then reads as corrupt, as does a changed record before the checkpoint.
+//  5. Replay the valid records, and report the ranges between them (salvagereplay.go).
+//  6. The owner writes a checkpoint. From then on the log is intact, except for single records before the checkpoint.
 //
-// After a crash before step 6 the directory is still damaged, or already repaired as far as possible. It is safe to
-// salvage it again at any time; that makes another copy.
+// After a crash before step 6 the directory is still corrupt, or already repaired as far as possible. It is safe to salvage it again at any
+// time, which makes another copy.
 
 // Salvaging configures Salvage and receives its results.
 type Salvaging struct {
@@ -60,7 +59,7 @@ type Damage struct {
 	// Keep accepts this record, but Read fails.
 	Pos Position
 
-	segment uint32 // the number of the segment; 0: File is not a segment
+	segment uint32 // the number of the segment, or 0 if File is not a segment
 }
 
 // Payloads returns the payloads of the records in Data, as far as their headers can be parsed. The payloads may be corrupt.
@@ -120,10 +119,10 @@ type salvager struct {
 
 func (sv *salvager) report(d Damage) { sv.result.Found(d) }
 
-// prepareSalvage does steps 1 to 4, and returns the file names that exist then.
+// repairFiles does steps 1 to 4, and returns the names in the directory afterwards. badFormat means that FORMAT must be rewritten.
 func (sv *salvager) repairFiles(names []string, badFormat bool) ([]string, error) {
 	missing := !slices.Contains(names, formatName)
-	if badFormat && missing { // before the copy: a copy without FORMAT counts as unfinished
+	if badFormat && missing { // This precedes the copy, because a copy without FORMAT counts as unfinished.
 		if err := sv.dir.writeFormat(); err != nil {
 			return nil, err
 		}
@@ -162,7 +161,7 @@ func (sv *salvager) repairFiles(names []string, badFormat bool) ([]string, error
 	for _, n := range live {
 		d := Damage{File: sv.dir.segmentPath(n)}
 		if n == first {
-			d.Records = 1 // at least one record behind the checkpoint
+			d.Records = 1 // At least one record after the checkpoint is lost.
 		}
 		sv.report(d)
 		err := sv.dir.writeFile(sv.dir.segmentPath(n), func(f File) error { return writeHeader(f, segmentHeader{segment: n, first: 1}) })
@@ -188,7 +187,7 @@ func (sv *salvager) copyOldFiles(names []string) error {
 			return err
 		}
 		if have, err := sv.dir.ReadDir(sv.dir.join(in)); err == nil && !slices.Contains(have, formatName) {
-			break // an unfinished copy
+			break // An unfinished copy is overwritten.
 		}
 	}
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
@@ -199,7 +198,7 @@ func (sv *salvager) copyOldFiles(names []string) error {
 	names = append(names, formatName)
 	for i, name := range names {
 		if err := sv.copyFile(name, filepath.Join(in, name)); err != nil {
-			for _, made := range names[:i+1] { // the copy may have used up the disk
+			for _, made := range names[:i+1] { // The copy may have filled the disk.
 				_ = sv.dir.Remove(sv.dir.join(filepath.Join(in, made)))
 			}
 			_ = sv.dir.Remove(sv.dir.join(in))
@@ -226,7 +225,7 @@ func (sv *salvager) copyFile(from, to string) error {
 			b := buf[:min(int64(len(buf)), size-at)]
 			readOrZero(f, b, at)
 			if allZeros(b) && at+int64(len(b)) < size {
-				continue // prepared space: leave a hole
+				continue // Preallocated space becomes a hole.
 			}
 			if _, err := out.WriteAt(b, at); err != nil {
 				return err
@@ -247,7 +246,7 @@ func allZeros(b []byte) bool {
 	return true
 }
 
-// readOrZero fills b from off on. It writes zeros where the disk returns an error or the file ends.
+// readOrZero fills b from offset off of f. It stores zeros where the disk returns an error or the file ends.
 func readOrZero(f File, b []byte, off int64) {
 	if n, err := f.ReadAt(b, off); n == len(b) || errors.Is(err, io.EOF) {
 		clear(b[n:])
@@ -262,8 +261,8 @@ func readOrZero(f File, b []byte, off int64) {
 	}
 }
 
-// salvageCheckpoint removes damaged checkpoints. It returns what the remaining one needs: the earlier segments, and the
-// first segment of the replay, which is 1 if no checkpoint remains.
+// salvageCheckpoint removes corrupt checkpoints. It returns what the remaining checkpoint needs: the earlier segments, and the first
+// segment of the replay, which is 1 if no checkpoint remains.
 func (sv *salvager) salvageCheckpoint(names []string) (live []uint32, first uint32, err error) {
 	all := checkpointsIn(names)
 	slices.Reverse(all)
@@ -281,7 +280,7 @@ func (sv *salvager) salvageCheckpoint(names []string) (live []uint32, first uint
 			return nil, 0, err
 		case errors.As(err, &bad):
 			sv.report(Damage{File: name, Offset: bad.Offset})
-		case isFull(err) || errors.Is(err, fs.ErrPermission): // it cannot be opened now, but it may be valid
+		case isFull(err) || errors.Is(err, fs.ErrPermission): // The file cannot be opened now, but it may be valid.
 			return nil, 0, err
 		default:
 			sv.report(Damage{File: name})
@@ -299,14 +298,14 @@ func (sv *salvager) salvageCheckpoint(names []string) (live []uint32, first uint
 	return nil, 1, nil
 }
 
-// keptRemains returns what remains would return for a checkpoint that an earlier salvage removed. That salvage was
-// interrupted before its owner wrote a new checkpoint, so the copy of the old files still has it.
+// keptRemains is like remains, for a checkpoint that an earlier salvage removed. That salvage was interrupted before its owner wrote a new
+// checkpoint, so the checkpoint is still among the copies of the old files.
 func (sv *salvager) keptRemains(names []string) (state []byte, since uint64) {
 	for _, name := range names {
 		if _, err := strconv.Atoi(strings.TrimPrefix(name, keptPrefix)); err != nil || !strings.HasPrefix(name, keptPrefix) {
 			continue
 		}
-		files, _ := sv.dir.ReadDir(sv.dir.join(name)) // without it there are no remains
+		files, _ := sv.dir.ReadDir(sv.dir.join(name)) // After an error there are no remains.
 		for _, file := range files {
 			if _, ok := parseNumberedName(file, checkpointSuffix); !ok {
 				continue
@@ -320,8 +319,8 @@ func (sv *salvager) keptRemains(names []string) (state []byte, since uint64) {
 	return state, since
 }
 
-// remains returns what can be read of the owner's state in a damaged checkpoint, and where replay from it would start.
-// It returns nothing if the header is damaged.
+// remains returns what can be read of the owner's state in a corrupt checkpoint, and the sequence number at which replay from that
+// checkpoint would start. It returns nothing if the header is corrupt.
 func (sv *salvager) remains(name string) ([]byte, uint64) {
 	f, err := sv.dir.Open(name)
 	if err != nil {
@@ -348,7 +347,7 @@ func (sv *salvager) remains(name string) ([]byte, uint64) {
 	if readTable(in, make(map[uint32]*refTable)) != nil {
 		return nil, 0
 	}
-	rest, _ := io.ReadAll(in) // it reads from memory
+	rest, _ := io.ReadAll(in) // Reading from memory cannot fail.
 	return rest, m.start.next
 }
 
@@ -381,8 +380,8 @@ func (sv *salvager) verifyCheckpoint(name string, seq uint64) (m Mark, err error
 	}
 }
 
-// salvageHeader writes a new header for a segment that contains records but has no valid header. live: a checkpoint
-// refers to records in it.
+// salvageHeader writes a new header for a segment that contains records but has no valid header. live means that a checkpoint refers to
+// records in the segment.
 func (sv *salvager) salvageHeader(number uint32, live bool) error {
 	f, err := sv.dir.Open(sv.dir.segmentPath(number))
 	if err != nil {
@@ -413,11 +412,11 @@ func (sv *salvager) salvageHeader(number uint32, live bool) error {
 	readOrZero(f, b, 0)
 	k, r := nextRecord(b, number, 0, headerBytes, 0)
 	if k < 0 && !live {
-		return nil // it is only prepared, or no record in it is valid
+		return nil // The segment is a spare, or has no valid record.
 	}
 	sv.report(Damage{File: sv.dir.segmentPath(number), Bytes: headerBytes})
 	if k > headerBytes {
-		r.sequence-- // there was at least one record before it
+		r.sequence-- // At least one record preceded the first valid one.
 	}
 	return writeHeader(f, segmentHeader{segment: number, first: max(r.sequence, 1), size: size})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: what a repair looks for in a damaged segment is found, and in a time that goes by its length. Method: parts of random bytes are
-// summed in both ways; and a segment full of headers, each of which has to be summed to its end if that is done one by one.
+// Goal: a salvage finds the next valid record in time proportional to the segment's length. Method: ranges of random bytes are checksummed
+// in both ways, and a segment is filled with headers that would each need a checksum up to its end.
 
 func TestSums(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -16,7 +16,7 @@ func (r *recovery) salvage(fn func([]Committed) error) (tail, error) {
 	}
 	slices.Sort(numbers)
 	t := tail{seq: r.start.next, used: true}
-	var rest *Damage // behind the last valid record of t.segment
+	var rest *Damage // what follows the last valid record of t.segment
 	if r.chain[r.start.segment] == nil {
 		rest = &Damage{File: r.dir.segmentPath(r.start.segment), Records: 1}
 	}
@@ -29,13 +29,13 @@ func (r *recovery) salvage(fn func([]Committed) error) (tail, error) {
 			if rest == nil {
 				rest = &Damage{File: r.dir.segmentPath(n)}
 			} else {
-				lost-- // one of them is the end record
+				lost-- // One of the missing records is the end record.
 			}
 			rest.Records = lost
 			r.salvager.report(*rest)
 			t.seq = s.first
 		}
-		if err := s.file.Sync(); err != nil { // writes of a killed process may be in memory only
+		if err := s.file.Sync(); err != nil { // The writes of a killed process may be only in the page cache.
 			return t, err
 		}
 		var err error
@@ -58,10 +58,10 @@ func (r *recovery) salvage(fn func([]Committed) error) (tail, error) {
 	return tail{segment: s, seq: t.seq}, nil
 }
 
-// salvageSegment hands out the valid records in s from an offset on, and moves t behind the last of them. It returns
-// what is behind them, unless that is an end record.
+// salvageSegment passes the valid records of s to fn, beginning at offset from, and advances t past them. It returns what follows them, or
+// nil if that is an end record.
 func (r *recovery) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committed) error) (rest *Damage, err error) {
-	if err := s.file.pin(); err != nil { // readOrZero would take a file that cannot be opened for an empty one
+	if err := s.file.pin(); err != nil { // readOrZero would mistake a file that cannot be opened for an empty one.
 		return nil, err
 	}
 	defer s.file.unpin()
@@ -97,7 +97,7 @@ func (r *recovery) salvageSegment(s *segment, from uint32, t *tail, fn func([]Co
 			}
 			if k < 0 {
 				if len(b)-i >= recordBytes && binary.LittleEndian.Uint32(b[i+16:]) == s.number {
-					d.Records = 1 // it looks like a record
+					d.Records = 1 // The bytes look like the start of a record.
 				}
 				return &d, nil
 			}
@@ -149,8 +149,8 @@ func (r *recovery) isOrphan(rec *record) bool {
 	return !r.hasCheckpoint && (home == nil || !home.hasHeader)
 }
 
-// becomeOriginal turns the copy r at the start of b, which will be written at offset, into a record that has its home
-// there. The stream of the original record is not known, so it becomes 0.
+// becomeOriginal turns the copy r at the start of b into a record whose home position is offset in segment. The stream of the original
+// record is unknown, so it becomes 0.
 func becomeOriginal(b []byte, segment, offset uint32, r *record) {
 	n := copy(r.payload, r.payload[homeBytes:])
 	clear(r.payload[n:])

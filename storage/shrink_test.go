@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: Shrink makes the directory small, whatever is in it, and loses nothing. Method: bodies of which a known few stay, in every
-// segment; the size of the directory behind Close. The crash and fault suites have it in their random work (app_test.go).
+// Goal: Shrink makes any directory small, and loses nothing. Method: a few known records stay live in every segment, and the directory is
+// measured after Close. The random work of the crash and fault tests also calls Shrink (app_test.go).
 
 // scattered fills a log of which one body in every so many stays, and returns what stays in bytes.
 func scattered(t *testing.T, a *app, n, every int) (live int64) {
@@ -89,10 +89,10 @@ func shrinkScattered(t *testing.T, every int) {
 	require.NoError(t, b.log.Close())
 }
 
-// What cannot be read stays where it is, and is said; the rest is copied.
-func TestShrinkDamage(t *testing.T) { synctest.Test(t, shrinkDamaged) }
+// A corrupt record stays where it is and is reported. The other segments are compacted.
+func TestShrinkCorruption(t *testing.T) { synctest.Test(t, shrinkCorrupted) }
 
-func shrinkDamaged(t *testing.T) {
+func shrinkCorrupted(t *testing.T) {
 	fs := &MemFS{}
 	a := newApp()
 	var broken atomic.Bool
@@ -126,7 +126,7 @@ func shrinkDamaged(t *testing.T) {
 	require.LessOrEqual(t, after, live*5/4+live/10+3*testSegment)
 }
 
-// A full disk is an error, and what was there is there.
+// A full disk is an error, and no record is lost.
 func TestShrinkFull(t *testing.T) {
 	fs := &MemFS{}
 	a := newApp()

@@ -29,7 +29,7 @@ func (r *recovery) classifyTail(t tail, rest []byte, older, ended bool, bad stri
 	}
 	if ended {
 		t.used = true
-		return t, nil // it was closed in good order, but there was no next segment
+		return t, nil // The log was closed cleanly, but had no next segment.
 	}
 	if s := t.segment; s.size < max(s.sizeInHeader, headerBytes) && !wasEnded(t, rest) {
 		return t, r.dir.corrupt(n, s.size, fmt.Sprintf("a file of %d bytes", max(s.sizeInHeader, headerBytes)), "its end")
@@ -58,7 +58,7 @@ func (r *recovery) classifyTail(t tail, rest []byte, older, ended bool, bad stri
 		rest = rest[min(len(rest), headerBytes):]
 	}
 	if lost == 0 && len(rest) >= recordBytes && binary.LittleEndian.Uint32(rest[16:]) == n {
-		lost = recordBytes // the start of a record, whose header may say how long it was
+		lost = recordBytes // A record begins here, and its header may state its length.
 		if n := binary.LittleEndian.Uint32(rest[4:]); n <= maxPayload {
 			lost = min(recordSize(int(n)), len(rest))
 		}

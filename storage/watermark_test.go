@@ -1,8 +1,8 @@
 package storage
 
-// Goal: with less than MinFree left, what adds is refused with the figures, and nothing else is; what is given back, by a drain or by
-// others, is enough to go on, without a call; and a log that stands still below the watermark keeps no space that it does not need.
-// Method: file systems in memory with a capacity, where every byte counts.
+// Goal: below MinFree, records that add data are rejected with the figures, and no others are. Appends resume by themselves once a drain or
+// another program frees space. An idle log below the watermark keeps no space that it does not need. Method: in-memory file systems with a
+// capacity, where every byte counts.
 
 import (
 	"bytes"
@@ -37,8 +37,8 @@ func fillToMark(t *testing.T, a *app) (low *LowDiskError) {
 	return low
 }
 
-// addsAgain waits until something can be added. As a broker does, it writes a checkpoint when that frees something: what is left of
-// compaction behind the last one may be what is missing.
+// addsAgain waits until data can be added. Like a broker, it writes a checkpoint whenever that frees something, because the missing space
+// may be what compaction has freed since the last one.
 func addsAgain(t *testing.T, a *app) {
 	t.Helper()
 	patience.Until(t, func() bool {
@@ -175,8 +175,8 @@ func TestWatermarkCheckpoint(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
-// Where nobody can tell what is free there is no watermark, and one that cannot be told for a while stays as it was.
-func TestWatermarkBlind(t *testing.T) {
+// If the file system cannot report free space, there is no watermark. If it fails to report it for a while, the last result stays in force.
+func TestWatermarkWithUnknownFreeSpace(t *testing.T) {
 	fs := &MemFS{}
 	var fault atomic.Pointer[error]
 	ffs := &FaultFS{FS: fs, Rule: func(op, _ string, _ int) error {
@@ -219,7 +219,7 @@ func removeAll(fs FS, dir string) error {
 	return err
 }
 
-// Of the real one: what a file takes is not free any more.
+// On the real file system, the space that a file takes is no longer free.
 func TestFreeOfTheSystem(t *testing.T) {
 	dir := t.TempDir()
 	free, err := OS.Free(dir)

@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// hasty is a payload that does not wait for room.
-type hasty struct{ Payload }
+// nonBlocking is a payload that does not wait for room.
+type nonBlocking struct{ Payload }
 
-func (hasty) Patience() context.Context {
+func (nonBlocking) Patience() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -39,7 +39,7 @@ func TestBeforeWrite(t *testing.T) {
 		free := make(chan struct{})
 		require.True(t, l.BeforeWrite(func() {
 			<-free
-			if err := l.Append(1, true, hasty{raw("late")}); err != nil {
+			if err := l.Append(1, true, nonBlocking{raw("late")}); err != nil {
 				t.Error(err)
 			}
 		}))
@@ -97,8 +97,8 @@ func (f *coldFile) WriteAt(b []byte, offset int64) (int, error) {
 	return f.File.WriteAt(b, offset)
 }
 
-// Goal: a write does not make the system read, and the zeros that see to that cost no record. Method: segments that are prepared before
-// the cache is empty, and whose size is no multiple of a block.
+// Goal: a write never makes the kernel read a block, and the zero-filling that prevents it overwrites no record. Method: segments that are
+// preallocated before the page cache is dropped, and whose size is not a multiple of the block size.
 func TestWritesReadNoBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segmentBytes = 10*diskBlock + 512
@@ -126,7 +126,7 @@ func TestWritesReadNoBlock(t *testing.T) {
 
 // numbering is a payload that encodes the next number each time.
 type numbering struct {
-	hasty
+	nonBlocking
 	next, width int
 }
 
@@ -173,8 +173,8 @@ func TestAppendMany(t *testing.T) {
 	})
 }
 
-// backFS notes the calls of WriteBack on its files.
-type backFS struct {
+// writeBackFS notes the calls of WriteBack on its files.
+type writeBackFS struct {
 	FS
 	err    error
 	ranges [][2]int64
@@ -182,13 +182,13 @@ type backFS struct {
 
 type noticingFile struct {
 	File
-	fs *backFS
+	fs *writeBackFS
 }
 
-func (b *backFS) Create(name string) (File, error) { return b.noticing(b.FS.Create(name)) }
-func (b *backFS) Open(name string) (File, error)   { return b.noticing(b.FS.Open(name)) }
+func (b *writeBackFS) Create(name string) (File, error) { return b.noticing(b.FS.Create(name)) }
+func (b *writeBackFS) Open(name string) (File, error)   { return b.noticing(b.FS.Open(name)) }
 
-func (b *backFS) noticing(f File, err error) (File, error) {
+func (b *writeBackFS) noticing(f File, err error) (File, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +206,7 @@ func TestWriteBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const large = 10*diskBlock + 100
 		disk := &MemFS{}
-		fs := &backFS{FS: disk}
+		fs := &writeBackFS{FS: disk}
 		var failed error
 		l, _ := open(t, "d", Options{FS: fs, SegmentBytes: 1 << 20, Commit: func(_ []Committed, err error) { failed = err }})
 		add := func(sync bool, size int) {

@@ -10,15 +10,15 @@ import "sync/atomic"
 // whether the record is claimed. Take first claims the record and then checks chunk.readers. So at least one of the two sees the other. If
 // Take sees a reader, it backs off and the record is copied instead.
 
-// claims marks the records in a piece of memory that were given away or are about to be.
+// claims marks the records in a block of memory that Take has handed out or is about to hand out.
 type claims struct {
-	taken atomic.Bool // at least one was given away, so the log must not reuse the memory
+	taken atomic.Bool // at least one record was handed out, so the log must not reuse the memory
 	bits  [chunkBytes / claimGrain / 32]atomic.Uint32
 }
 
 const (
-	claimGrain   = 32      // bytes for each bit: no two records begin in the same 32
-	maxTakeBytes = 8 << 10 // bytes of the largest payload that is given away
+	claimGrain   = 32      // bytes per bit of claims; no two records begin within the same 32 bytes
+	maxTakeBytes = 8 << 10 // the largest payload that Take hands out
 )
 
 // bitFor returns the bit for the record that begins at offset.
@@ -27,7 +27,7 @@ func (c *claims) bitFor(offset int) (word *atomic.Uint32, bit uint32) {
 	return &c.bits[i/32], 1 << (i % 32)
 }
 
-// claim claims the record at offset. It returns false if that was claimed before.
+// claim claims the record at offset. It returns false if the record was already claimed.
 func (c *claims) claim(offset int) bool {
 	word, bit := c.bitFor(offset)
 	return word.Or(bit)&bit == 0
@@ -43,7 +43,7 @@ func (c *claims) claimed(offset int) bool {
 	return word.Load()&bit != 0
 }
 
-// clear removes all claims. It is called for memory with new content.
+// clear removes all claims, before the memory gets new content.
 func (c *claims) clear() {
 	c.taken.Store(false)
 	for i := range c.bits {

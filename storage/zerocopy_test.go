@@ -21,9 +21,9 @@ func scribble(b []byte) {
 	_ = append(b, scribbled)
 }
 
-// Goal: what is given away is nobody else's, and whoever reads a record gets what was written, whatever others do to what
-// they were given. Method: many take and read the same records at once, from the cache and from what is read ahead, and write over
-// all that they get; the race detector sees who shares memory.
+// Goal: a payload from Take belongs to its caller alone, and every reader gets what was written, whatever others do to their payloads.
+// Method: many goroutines take and read the same records, from the cache and from read-ahead buffers, and overwrite all they get. The race
+// detector finds shared memory.
 func TestTake(t *testing.T) {
 	for name, o := range map[string]Options{
 		"cached":     {CacheBytes: 64 << 20, AheadBytes: -1},
@@ -97,7 +97,7 @@ func TestTake(t *testing.T) {
 					require.LessOrEqual(t, once[i].Load(), int32(1), "record %d", i)
 				}
 			}
-			// What was given away is not used again: new records go elsewhere.
+			// Memory that Take has handed out is not reused for new records.
 			for i := range n {
 				require.NoError(t, l.Append(1, i == n-1, body(i, 700)))
 			}
@@ -115,7 +115,8 @@ func TestTake(t *testing.T) {
 	}
 }
 
-// Goal: who copies a record while another takes it gets what was written. Method: both at the same moment, record by record.
+// Goal: a Read returns what was written while a concurrent Take takes the same record. Method: both calls start at the same moment, record
+// by record.
 func TestTakeBesideRead(t *testing.T) {
 	const n, size = 4000, 8000
 	c := newCollector()
