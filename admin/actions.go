@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // This file has what changes the messages of a queue: all of them, all that match, or one.
@@ -53,16 +55,22 @@ type failureJSON struct {
 	Message   string `json:"message"`
 }
 
+// actionError is the error that ended an action early, together with what the action had done until then.
+type actionError struct {
+	error
+	result *resultJSON
+}
+
+func (e *actionError) Unwrap() error { return e.error }
+
 // answer returns j by itself, or beside the error that ended the action.
 func (j *resultJSON) answer(err error) (any, error) {
 	if j.Failures == nil {
 		j.Failures = []failureJSON{}
 	}
 	if err != nil {
-		e := apiErrorOf(err)
-		e.result = j
 		j.Complete = false
-		return nil, e
+		return nil, &actionError{err, j}
 	}
 	return j, nil
 }
@@ -91,7 +99,7 @@ func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, li
 	f.narrows = f.narrows || selected != nil
 	for _, state := range f.states {
 		if len(states) > 0 && !slices.Contains(states, state) {
-			return nil, 0, invalid("state", "is %v, but this action is for messages in the states %v", state, states)
+			return nil, 0, apierror.Invalid("state", "is %v, but this action is for messages in the states %v", state, states)
 		}
 	}
 	if len(f.states) == 0 {
@@ -115,7 +123,7 @@ func (s *server) removeMatching(r *request, verb string, remove messageChange) (
 		return nil, err
 	}
 	if !f.narrows && !all {
-		return nil, invalid("all", "must be true to %s without a filter, or with a filter that matches every message", verb)
+		return nil, apierror.Invalid("all", "must be true to %s without a filter, or with a filter that matches every message", verb)
 	}
 	return s.changeMatching(r, f, limit, remove)
 }
@@ -239,7 +247,7 @@ func (j *resultJSON) add(pass *resultJSON) {
 func replayedToJSON(done bourse.Replayed) *resultJSON {
 	j := &resultJSON{Matched: done.Moved + done.Skipped + done.Failed, Done: done.Moved, Skipped: done.Skipped, Failed: done.Failed}
 	for _, f := range done.Failures {
-		e := apiErrorOf(f.Err)
+		e := apierror.From(f.Err)
 		j.Failures = append(j.Failures, failureJSON{f.Seq, f.ID, e.Type, e.Message})
 	}
 	return j
@@ -267,9 +275,9 @@ func (s *server) replayMessage(r *request) (any, error) {
 	case err != nil:
 		return nil, err
 	case m.State != bourse.StateReady && m.State != bourse.StateDelayed:
-		return nil, refusal("not_waiting", "message %d is %v, but only ready or delayed messages can be replayed", m.Seq, m.State)
+		return nil, apierror.New("not_waiting", "message %d is %v, but only ready or delayed messages can be replayed", m.Seq, m.State)
 	case len(m.Deaths) == 0:
-		return nil, refusal("not_dead", "message %d is not a dead letter, so there is no source queue to replay it to", m.Seq)
+		return nil, apierror.New("not_dead", "message %d is not a dead letter, so there is no source queue to replay it to", m.Seq)
 	}
 	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator})
 	j := replayedToJSON(done)
@@ -277,7 +285,7 @@ func (s *server) replayMessage(r *request) (any, error) {
 	if err == nil && len(done.Failures) > 0 {
 		err = done.Failures[0].Err
 	} else if err == nil && done.Moved == 0 {
-		err = refusal("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)
+		err = apierror.New("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)
 	}
 	return j.answer(err)
 }
@@ -288,34 +296,34 @@ type editJSON struct {
 	BodyBase64  *string           `json:"body_base64" size:"request"`
 	Headers     map[string]any    `json:"headers"`
 	HeaderTypes map[string]string `json:"header_types"`
-	Timestamp   *timeJSON         `json:"timestamp"`
+	Timestamp   *apijson.Time     `json:"timestamp"`
 	Priority    *uint8            `json:"priority"`
 }
 
 func (s *server) editMessage(r *request) (any, error) {
 	var j editJSON
 	l := r.locator("ref", r.ref)
-	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
+	nulls, err := r.decodeRequired(apijson.MaxMessageRequestBytes, &j, `{"body": "hello"}`)
 	r.refuse(err)
 	hasBody := j.Body != nil || j.BodyBase64 != nil
 	for _, field := range nulls { // null could mean "keep" or "remove", and a wrong guess would destroy content
 		if field == "headers" || field == "timestamp" || !hasBody && strings.HasPrefix(field, "body") {
-			r.refuse(invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
+			r.refuse(apierror.Invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
 		}
 	}
-	body, err := bodyOfJSON(j.Body, j.BodyBase64)
+	body, err := apijson.DecodeBody(j.Body, j.BodyBase64)
 	r.refuse(err)
-	headers, err := headersOfJSON(j.Headers, j.HeaderTypes)
+	headers, err := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
 	r.refuse(err)
 	switch content := hasBody || j.Headers != nil || j.Timestamp != nil; {
 	case r.wrong != nil:
 		return nil, r.wrong
 	case j.Priority != nil && content: // these are two steps, and one might fail
-		return nil, invalid("priority", "cannot be changed together with the content; send two requests")
+		return nil, apierror.Invalid("priority", "cannot be changed together with the content; send two requests")
 	case j.Priority != nil:
 		return nil, s.b.SetPriority(r.ctx, l, *j.Priority)
 	case !content:
-		return nil, invalid("request", "changes nothing: want body, body_base64, headers, timestamp or priority")
+		return nil, apierror.Invalid("request", "changes nothing: want body, body_base64, headers, timestamp or priority")
 	}
 	return nil, s.b.Edit(r.ctx, l, func(m *bourse.Message) error {
 		if hasBody {

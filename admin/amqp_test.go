@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/test/admintest"
 )
 
 type amqpServer []amqp.Connection
@@ -58,7 +59,7 @@ func TestWithoutAMQPServer(t *testing.T) {
 	f.ok("GET /amqp-connections").has(t, `{"total":0,"connections":[]}`)
 	f.fails("not_found", "", "DELETE /amqp-connections/x")
 	require.NotContains(t, f.ok("GET /overview"), "amqp_connections")
-	require.NotContains(t, scrape(t, admin.Metrics(f.b)).text, "amqp")
+	require.NotContains(t, admintest.Scrape(t, admin.Metrics(f.b)).Text, "amqp")
 }
 
 func TestListAMQPConnections(t *testing.T) {
@@ -97,26 +98,26 @@ func TestDropAMQPConnection(t *testing.T) {
 func TestAMQPMetrics(t *testing.T) {
 	f, s := newAMQPFixture(t)
 	h := amqpMetrics(t, f.b, s)
-	got := scrape(t, h)
-	got.has(t, map[string]float64{
+	got := admintest.Scrape(t, h)
+	got.Has(t, map[string]float64{
 		"amqp_connections": 3, `amqp_vhost_connections{vhost="/"}`: 2, `amqp_vhost_connections_blocked{vhost="/"}`: 1,
 		`amqp_vhost_channels{vhost="/"}`: 12, `amqp_vhost_consumers{vhost="/"}`: 13, `amqp_vhost_messages_unacked{vhost="/"}`: 14,
 		`amqp_vhost_publishes_pending{vhost="/"}`: 15, `amqp_vhost_connections{vhost="shop"}`: 1,
 	})
-	require.NotRegexp(t, `\b(ann|mailer|pika)\b`, got.text)
+	require.NotRegexp(t, `\b(ann|mailer|pika)\b`, got.Text)
 
 	*s = nil
-	idle := scrape(t, h)
-	idle.has(t, map[string]float64{"amqp_connections": 0, `amqp_vhost_connections{vhost="/"}`: 0})
+	idle := admintest.Scrape(t, h)
+	idle.Has(t, map[string]float64{"amqp_connections": 0, `amqp_vhost_connections{vhost="/"}`: 0})
 
 	*s = amqpServer{{VHost: "a\"} 1\n\\\xff"}}
 	for i := range 1000 {
 		*s = append(*s, amqp.Connection{VHost: fmt.Sprint("v", i%500)})
 	}
-	got = scrape(t, h)
-	got.has(t, map[string]float64{
+	got = admintest.Scrape(t, h)
+	got.Has(t, map[string]float64{
 		"amqp_connections": 1001, `amqp_vhost_connections{vhost="a\"} 1\n\\�"}`: 1, `amqp_vhost_connections{vhost="v97"}`: 2,
 		`amqp_vhost_connections{vhost="bourse.other"}`: 804,
 	})
-	require.Len(t, got.series, len(idle.series)+6*100)
+	require.Len(t, got.Series, len(idle.Series)+6*100)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
 // ClusterAnswers returns the answer of /cluster and the problems of /overview, if b had these Stats. This module has no cluster.
@@ -41,15 +42,15 @@ func RouteTable() map[string][]string {
 // ErrorStatus returns the status of each type of error.
 func ErrorStatus() map[string]int {
 	all := map[string]int{}
-	for _, t := range apiErrorTypes {
-		all[t.name] = t.status
+	for _, name := range apierror.Types() {
+		all[name] = (&apierror.Error{Type: name}).Status()
 	}
 	return all
 }
 
 // SchemaTypes are the Go types behind the schemas of openapi.json. Those of their members are reached through them.
 var SchemaTypes = map[string]reflect.Type{
-	"ErrorValue": reflect.TypeFor[apiError](), "Overview": reflect.TypeFor[overviewJSON](), "Exchange": reflect.TypeFor[exchangeJSON](),
+	"ErrorValue": reflect.TypeFor[apierror.Error](), "Overview": reflect.TypeFor[overviewJSON](), "Exchange": reflect.TypeFor[exchangeJSON](),
 	"Binding": reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
 	"Job": reflect.TypeFor[jobJSON](), "Flow": reflect.TypeFor[flowJSON](), "Step": reflect.TypeFor[stepJSON](),

@@ -13,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/outbound"
 )
@@ -28,47 +30,47 @@ const (
 )
 
 type messageJSON struct {
-	Ref          string   `json:"ref"`
-	Seq          uint64   `json:"seq,string"`
-	State        string   `json:"state"`
-	Waiting      string   `json:"waiting,omitempty"`
-	MessageID    string   `json:"message_id"`
-	Kind         string   `json:"kind,omitempty"`
-	Shard        string   `json:"shard,omitempty"`
-	Flow         string   `json:"flow,omitempty"`
-	Step         string   `json:"step,omitempty"`
-	Exchange     string   `json:"exchange"`
-	RoutingKey   string   `json:"routing_key"`
-	MoreKeys     []string `json:"more_keys,omitempty"`
-	Priority     uint8    `json:"priority"`
-	Level        int      `json:"level"`
-	DeliveryMode string   `json:"delivery_mode"`
-	GroupID      string   `json:"group_id,omitempty"`
-	Timestamp    timeJSON `json:"timestamp,omitzero"`
-	Expiration   *millis  `json:"expiration_ms,omitempty"`
-	Timeout      millis   `json:"timeout_ms,omitempty"`
-	EnqueuedAt   timeJSON `json:"enqueued_at"`
-	Age          millis   `json:"age_ms"`
-	ReadyAt      timeJSON `json:"ready_at,omitzero"`
-	ExpiresAt    timeJSON `json:"expires_at,omitzero"`
-	Deliveries   int      `json:"deliveries"`
-	Failures     int      `json:"failures"`
+	Ref          string          `json:"ref"`
+	Seq          uint64          `json:"seq,string"`
+	State        string          `json:"state"`
+	Waiting      string          `json:"waiting,omitempty"`
+	MessageID    string          `json:"message_id"`
+	Kind         string          `json:"kind,omitempty"`
+	Shard        string          `json:"shard,omitempty"`
+	Flow         string          `json:"flow,omitempty"`
+	Step         string          `json:"step,omitempty"`
+	Exchange     string          `json:"exchange"`
+	RoutingKey   string          `json:"routing_key"`
+	MoreKeys     []string        `json:"more_keys,omitempty"`
+	Priority     uint8           `json:"priority"`
+	Level        int             `json:"level"`
+	DeliveryMode string          `json:"delivery_mode"`
+	GroupID      string          `json:"group_id,omitempty"`
+	Timestamp    apijson.Time    `json:"timestamp,omitzero"`
+	Expiration   *apijson.Millis `json:"expiration_ms,omitempty"`
+	Timeout      apijson.Millis  `json:"timeout_ms,omitempty"`
+	EnqueuedAt   apijson.Time    `json:"enqueued_at"`
+	Age          apijson.Millis  `json:"age_ms"`
+	ReadyAt      apijson.Time    `json:"ready_at,omitzero"`
+	ExpiresAt    apijson.Time    `json:"expires_at,omitzero"`
+	Deliveries   int             `json:"deliveries"`
+	Failures     int             `json:"failures"`
 
-	MaxRetries *int          `json:"max_retries,omitempty"`
-	Retry      *retryJSON    `json:"retry,omitempty"`
-	Progress   *progressJSON `json:"progress,omitempty"`
+	MaxRetries *int           `json:"max_retries,omitempty"`
+	Retry      *apijson.Retry `json:"retry,omitempty"`
+	Progress   *progressJSON  `json:"progress,omitempty"`
 
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
 
-	Consumer string   `json:"consumer,omitempty"`
-	Tag      uint64   `json:"tag,string,omitempty"`
-	Deadline timeJSON `json:"deadline,omitzero"`
+	Consumer string       `json:"consumer,omitempty"`
+	Tag      uint64       `json:"tag,string,omitempty"`
+	Deadline apijson.Time `json:"deadline,omitzero"`
 
-	DiedAt     timeJSON `json:"died_at,omitzero"`
-	Reason     string   `json:"reason,omitempty"`
-	Note       string   `json:"note,omitempty"`
-	NoteBase64 string   `json:"note_base64,omitempty"`
+	DiedAt     apijson.Time `json:"died_at,omitzero"`
+	Reason     string       `json:"reason,omitempty"`
+	Note       string       `json:"note,omitempty"`
+	NoteBase64 string       `json:"note_base64,omitempty"`
 
 	Headers     map[string]any    `json:"headers,omitempty"`
 	HeaderTypes map[string]string `json:"header_types,omitempty"`
@@ -83,16 +85,16 @@ type messageJSON struct {
 }
 
 type deathJSON struct {
-	Queue      string   `json:"queue"`
-	Reason     string   `json:"reason"`
-	Count      int      `json:"count"`
-	Failures   int      `json:"failures"`
-	First      timeJSON `json:"first"`
-	Last       timeJSON `json:"last"`
-	Exchange   string   `json:"exchange"`
-	RoutingKey string   `json:"routing_key"`
-	Note       string   `json:"note,omitempty"`
-	NoteBase64 string   `json:"note_base64,omitempty"`
+	Queue      string       `json:"queue"`
+	Reason     string       `json:"reason"`
+	Count      int          `json:"count"`
+	Failures   int          `json:"failures"`
+	First      apijson.Time `json:"first"`
+	Last       apijson.Time `json:"last"`
+	Exchange   string       `json:"exchange"`
+	RoutingKey string       `json:"routing_key"`
+	Note       string       `json:"note,omitempty"`
+	NoteBase64 string       `json:"note_base64,omitempty"`
 }
 
 // messageToJSON writes m with up to preview bytes of its body. unreadable is the error that came with it.
@@ -100,31 +102,31 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 	j := &messageJSON{
 		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
-		Timestamp: timeJSON(m.Timestamp), Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout), EnqueuedAt: timeJSON(m.EnqueuedAt),
-		Age: ageMillis(now.Sub(m.EnqueuedAt)), ReadyAt: timeJSON(m.ReadyAt), ExpiresAt: timeJSON(m.ExpiresAt),
-		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
-		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
+		Timestamp: apijson.Time(m.Timestamp), Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), EnqueuedAt: apijson.Time(m.EnqueuedAt),
+		Age: apijson.Age(now.Sub(m.EnqueuedAt)), ReadyAt: apijson.Time(m.ReadyAt), ExpiresAt: apijson.Time(m.ExpiresAt),
+		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: apijson.Time(m.Deadline),
+		DiedAt: apijson.Time(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress), MoreKeys: m.MoreKeys,
 		Properties: base64.StdEncoding.EncodeToString(m.Properties),
 	}
-	j.MaxRetries = retriesToJSON(m.MaxRetries)
-	j.Retry = backoffToJSON(m.Retry)
+	j.MaxRetries = apijson.EncodeRetries(m.MaxRetries)
+	j.Retry = apijson.EncodeBackoff(m.Retry)
 	if id, step, ok := flow.Of(m.Message); ok {
 		j.Flow = id
 		j.Step = step
 	}
-	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
-	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(m.LastError))
-	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
-	j.Body, j.BodyBase64 = textOrBase64(previewOfBody(m.Body, preview))
+	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(m.Note))
+	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(m.LastError))
+	j.Headers, j.HeaderTypes = apijson.EncodeHeaders(m.Headers)
+	j.Body, j.BodyBase64 = apijson.TextOrBase64(previewOfBody(m.Body, preview))
 	for _, d := range m.Deaths {
-		note, encoded := textOrBase64([]byte(d.Note))
+		note, encoded := apijson.TextOrBase64([]byte(d.Note))
 		j.Deaths = append(j.Deaths, deathJSON{
-			d.Queue, d.Reason, d.Count, d.Failures, timeJSON(d.First), timeJSON(d.Last), d.Exchange, d.RoutingKey, note, encoded,
+			d.Queue, d.Reason, d.Count, d.Failures, apijson.Time(d.First), apijson.Time(d.Last), d.Exchange, d.RoutingKey, note, encoded,
 		})
 	}
 	if unreadable != nil {
-		j.Error = apiErrorOf(unreadable).Message
+		j.Error = apierror.From(unreadable).Message
 	}
 	return j
 }
@@ -144,10 +146,10 @@ func previewOfBody(body []byte, most int) []byte {
 
 // scanJSON says how far a scan has come.
 type scanJSON struct {
-	Now     timeJSON `json:"now"`
-	Scanned int      `json:"scanned"`
-	Next    string   `json:"next,omitempty"`
-	Mark    string   `json:"mark"`
+	Now     apijson.Time `json:"now"`
+	Scanned int          `json:"scanned"`
+	Next    string       `json:"next,omitempty"`
+	Mark    string       `json:"mark"`
 }
 
 // scan calls found for the messages that match the filter of r, until that has no more room or a limit of scans is reached.
@@ -164,7 +166,7 @@ func (s *server) scan(
 	}
 	opts.States = f.states
 	opts.Since = f.since
-	j, room, read := scanJSON{Now: timeJSON(f.now), Mark: markToJSON(f.until)}, true, 0
+	j, room, read := scanJSON{Now: apijson.Time(f.now), Mark: markToJSON(f.until)}, true, 0
 	var last bourse.Locator
 	for m, err := range s.b.Browse(ctx, r.name, opts) {
 		if m == nil {
@@ -206,7 +208,7 @@ func bytesOfMessage(m *bourse.Browsed) int {
 func (r *request) locator(field, token string) bourse.Locator {
 	l, err := bourse.ParseLocator(r.name, token)
 	if err != nil {
-		r.refuse(invalid(field, "is %.80q, which is neither the ref nor the seq of a message", token))
+		r.refuse(apierror.Invalid(field, "is %.80q, which is neither the ref nor the seq of a message", token))
 	}
 	return l
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
@@ -60,7 +61,7 @@ func TestListClients(t *testing.T) {
 	require.Equal(t, "worker <nil>", queue.column("consumers", "client.name"))
 	require.Equal(t, list.at("clients.0.id"), queue.at("consumers.0.client.id"))
 
-	scrape(t, admin.Metrics(f.b)).has(t, map[string]float64{
+	admintest.Scrape(t, admin.Metrics(f.b)).Has(t, map[string]float64{
 		"clients": 2, `client_sessions{client="worker"}`: 1, `client_consumers{client="worker"}`: 1, `client_consumers{client="test"}`: 0,
 		`client_messages_unacked{client="worker"}`: 2, `client_sessions_reconnecting{client="worker"}`: 0,
 	})
@@ -81,17 +82,4 @@ func TestDisconnectClient(t *testing.T) {
 	patience.Until(t, func() bool { return f.stats("mail").Ready == 3 })
 	require.Zero(t, f.stats("mail").Failed)
 	f.fails("not_found", "", line)
-}
-
-func TestClientMetricsAreBounded(t *testing.T) {
-	all := []bourse.ClientStats{{Name: "a\"} 1\n\\\xff"}, {Name: ""}}
-	for i := range 1000 {
-		all = append(all, bourse.ClientStats{ID: fmt.Sprint(i), Name: fmt.Sprint("w", i%500), Connected: i < 500})
-	}
-	s := parseScrape(t, admin.ClientMetrics(all))
-	s.has(t, map[string]float64{
-		"clients": 1002, `client_sessions{client="a\"} 1\n\\�"}`: 1, `client_sessions{client=""}`: 1, `client_sessions{client="w97"}`: 2,
-		`client_sessions_reconnecting{client="w97"}`: 1, `client_sessions{client="bourse.other"}`: 804,
-	})
-	require.Len(t, s.series, 1+4*101)
 }

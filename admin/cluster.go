@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/engine"
 )
 
@@ -29,11 +31,11 @@ type clusterJSON struct {
 }
 
 type nodeJSON struct {
-	Node    uint64  `json:"node,string"`
-	Leads   int     `json:"leads"`
-	Load    float64 `json:"load"`
-	Session uint32  `json:"session"`
-	Lease   millis  `json:"lease_ms"`
+	Node    uint64         `json:"node,string"`
+	Leads   int            `json:"leads"`
+	Load    float64        `json:"load"`
+	Session uint32         `json:"session"`
+	Lease   apijson.Millis `json:"lease_ms"`
 }
 
 type loadJSON struct {
@@ -50,7 +52,7 @@ type memberJSON struct {
 	State       engine.MemberState `json:"state"`
 	Role        engine.MemberRole  `json:"role,omitempty"`
 	Change      string             `json:"change,omitempty"`
-	LastContact *millis            `json:"last_contact_ms,omitempty"`
+	LastContact *apijson.Millis    `json:"last_contact_ms,omitempty"`
 	Lag         *int64             `json:"lag,omitempty"`
 	DiskFree    *int64             `json:"disk_free,omitempty"`
 	DiskTotal   *int64             `json:"disk_total,omitempty"`
@@ -66,7 +68,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		Replicas: c.Replicas, Moves: movesToJSON(c.Moves), MovesPaused: c.MovesPaused, Stopped: append([]string{}, c.Stopped...),
 	}
 	for _, n := range c.Nodes {
-		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Leads, n.Load, n.Session, ageMillis(n.Lease)})
+		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Leads, n.Load, n.Session, apijson.Age(n.Lease)})
 	}
 	for _, q := range c.Busiest {
 		j.Busiest = append(j.Busiest, loadJSON{q.Name, q.Leader, q.Load, q.Lag})
@@ -80,7 +82,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 			member.Replicas = new(m.Replicas)
 		}
 		if m.LastContact >= 0 {
-			member.LastContact = new(ageMillis(m.LastContact))
+			member.LastContact = new(apijson.Age(m.LastContact))
 		}
 		j.Members = append(j.Members, member)
 	}
@@ -134,7 +136,7 @@ func (s *server) removeMember(r *request) (any, error) {
 	}
 	node, err := strconv.ParseUint(r.ref, 10, 64)
 	if err != nil {
-		return nil, invalid("id", "is %.40q, want the id of a member, as in GET /cluster", r.ref)
+		return nil, apierror.Invalid("id", "is %.40q, want the id of a member, as in GET /cluster", r.ref)
 	}
 	return nil, s.b.RemoveNode(r.ctx, node)
 }
@@ -147,7 +149,7 @@ func (s *server) putVoters(r *request) (any, error) {
 		return nil, err
 	}
 	if body.Voters == nil {
-		return nil, invalid("voters", "is missing, want 1, 3, 5 or 7")
+		return nil, apierror.Invalid("voters", "is missing, want 1, 3, 5 or 7")
 	}
 	return nil, s.b.SetVoters(r.ctx, *body.Voters)
 }

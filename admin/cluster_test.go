@@ -7,35 +7,17 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/admintest"
 )
-
-// troubledCluster has every kind of problem, and one of a later release.
-func troubledCluster() bourse.ClusterStats {
-	c := bourse.ClusterStats{
-		Node: 1, Leader: 2, Lag: 5, Leaderless: 3, Voters: 3, Nodes: []bourse.NodeStats{{Node: 2, Leads: 4}},
-		Members: []engine.MemberStats{
-			{Node: 1, Address: "a:1", State: engine.MemberUp, DiskFree: 5, DiskTotal: 9, Features: []string{"f"}},
-			{Node: 2, Address: "b:1", State: engine.MemberCatchingUp, LastContact: 1500 * time.Millisecond, Lag: 70, DiskTotal: 9},
-			{Node: 3, Address: "c:1", State: engine.MemberDown, LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1},
-		},
-		Problems: []engine.Problem{{Kind: "newer", Reporter: 2, Text: "why"}},
-		Replicas: 3, MovesPaused: true, Stopped: []string{"a", "b"}, Moves: []engine.Move{{Group: 2, Reason: "share"}},
-	}
-	for _, kind := range engine.ProblemKinds() {
-		c.Problems = append(c.Problems, engine.Problem{Kind: kind, Node: 3, Reporter: 1, Text: "why"})
-	}
-	c.Problems = append(c.Problems, engine.Problem{Kind: "other_cluster", Node: 1, Reporter: 3, Text: "why"}) // the other side's report
-	return c
-}
 
 func TestClusterAnswers(t *testing.T) {
 	f := newFixture(t)
@@ -45,7 +27,7 @@ func TestClusterAnswers(t *testing.T) {
 		require.NoError(t, json.Unmarshal(text, &o))
 		return o
 	}
-	c, o := admin.ClusterAnswers(f.b, bourse.Stats{Cluster: troubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
+	c, o := admin.ClusterAnswers(f.b, bourse.Stats{Cluster: admintest.TroubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
 	cluster, overview := decoded(c), decoded(o)
 	require.NoError(t, conforms(resolved(openAPI().at("components.schemas.Cluster")), map[string]any(cluster)))
 	cluster.has(t, `{"members.1.last_contact_ms":1500,"members.1.lag":70,"members.1.disk_free":0,"members.0.features":["f"],
@@ -54,9 +36,13 @@ func TestClusterAnswers(t *testing.T) {
 	require.Equal(t, "no_majority at_risk certificate other_cluster other_members duplicate_node stale_data disk_full removed joining "+
 		"other memory_full unreachable rejoining old_release unroutable", overview.column("problems", "kind"))
 	overview.has(t, `{"problem_counts.at_risk":1,"problem_counts.disk_full":1,"problem_counts.memory_full":1}`)
+	view, err := os.ReadFile("page/views/problems.js")
+	require.NoError(t, err)
+	manual, err := os.ReadFile("../docs/cluster-troubleshooting.md")
+	require.NoError(t, err)
 	for _, kind := range engine.ProblemKinds() {
-		require.Contains(t, metricFile(t, "page/views/problems.js"), "\n  "+kind+": {")
-		require.Contains(t, metricFile(t, "../docs/cluster-troubleshooting.md"), "`"+kind+"`")
+		require.Contains(t, string(view), "\n  "+kind+": {")
+		require.Contains(t, string(manual), "`"+kind+"`")
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/topology"
@@ -57,7 +58,7 @@ func TestThroughConnection(t *testing.T) {
 		assert.Equal(t, far.ok(line), near.ok(line), line)
 	}
 	near.ok("GET /overview").has(t, `{"queues":4,"clients":1,"dead_letters":2,"messages.delayed":3,"problems.0.kind":"dead_letters"}`)
-	scrape(t, admin.Metrics(near.b)).has(t, map[string]float64{`queue_messages_ready{queue="dead"}`: 2, "clients": 1})
+	admintest.Scrape(t, admin.Metrics(near.b)).Has(t, map[string]float64{`queue_messages_ready{queue="dead"}`: 2, "clients": 1})
 
 	cursor := near.ok("GET /queues/jobs/arrivals").text("next")
 	for _, line := range tour {
@@ -145,7 +146,7 @@ func TestRoundTripsAreBounded(t *testing.T) {
 		assert.Less(t, s.calls.Load(), int64(queues/2), path)
 	}
 	s.calls.Store(0)
-	scrape(t, admin.Metrics(near.b))
+	admintest.Scrape(t, admin.Metrics(near.b))
 	assert.Less(t, s.calls.Load(), int64(queues/2))
 
 	far.ok("GET /overview").has(t, `{"problem_counts.at_prefetch":50}`)

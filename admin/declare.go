@@ -8,12 +8,14 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // This file has the routes that declare and delete queues, exchanges and bindings, and those that list the last two.
 
 func (s *server) putQueue(r *request) (any, error) {
-	var j settingsJSON
+	var j apijson.QueueSettings
 	if err := r.decode(maxRequestBytes, &j); err != nil {
 		return nil, err
 	}
@@ -27,14 +29,14 @@ func (s *server) patchQueue(r *request) (any, error) {
 		return nil, err
 	}
 	have, _ := s.b.Queue(r.name)
-	j := settingsToJSON(have)
+	j := apijson.EncodeQueue(have)
 	j.DeadLetterDefaultExchange = nil
 	j.DeadLetterEmptyKey = nil
 	nulls, err := r.decodeRequired(maxRequestBytes, &j, `{"max_length": 1000}`)
 	if err != nil {
 		return nil, err
 	}
-	j.keepDeadLetterFlags(have.DeadLetter, nulls)
+	j.KeepDeadLetterFlags(have.DeadLetter, nulls)
 	return s.setQueue(r, &j, func(q bourse.Queue) error {
 		if q.Note != have.Note { // Update would ignore it
 			differs := bourse.FieldDiff{Field: "Note", Have: have.Note, Want: q.Note}
@@ -45,8 +47,8 @@ func (s *server) patchQueue(r *request) (any, error) {
 }
 
 // setQueue declares or updates the queue of r, and answers with the settings that it has afterwards.
-func (s *server) setQueue(r *request, j *settingsJSON, set func(bourse.Queue) error) (any, error) {
-	q, err := j.queue(r.name)
+func (s *server) setQueue(r *request, j *apijson.QueueSettings, set func(bourse.Queue) error) (any, error) {
+	q, err := j.Queue(r.name)
 	if err != nil {
 		return nil, err
 	}
@@ -56,9 +58,9 @@ func (s *server) setQueue(r *request, j *settingsJSON, set func(bourse.Queue) er
 		have = q
 	}
 	if err != nil {
-		return nil, withDifferences(err, settingsToJSON(have), settingsToJSON(q))
+		return nil, withDifferences(err, apijson.EncodeQueue(have), apijson.EncodeQueue(q))
 	}
-	return settingsToJSON(have), nil
+	return apijson.EncodeQueue(have), nil
 }
 
 func (s *server) deleteQueue(r *request) (any, error) {
@@ -75,11 +77,11 @@ func withDifferences(err error, have, want any) error {
 	if !ok || len(differs.Fields) == 0 {
 		return err
 	}
-	e, texts := apiErrorOf(err), []string{}
+	e, texts := apierror.From(err), []string{}
 	for _, f := range differs.Fields {
-		field := memberInJSON(f.Field)
+		field := apierror.MemberName(f.Field)
 		had, wanted := valueInJSON(have, field), valueInJSON(want, field)
-		e.Differences = append(e.Differences, differenceJSON{field, had, wanted})
+		e.Differences = append(e.Differences, apierror.Difference{field, had, wanted})
 		texts = append(texts, fmt.Sprintf("%s is %.100s, not %.100s", field, string(had), string(wanted)))
 	}
 	e.Field = e.Differences[0].Field
@@ -149,7 +151,7 @@ func (s *server) getExchange(r *request) (any, error) {
 	if ex, ok := s.b.Exchange(r.name); ok {
 		return exchangeToJSON(ex), nil
 	}
-	return nil, refusal("no_exchange", "there is no exchange %.255q", r.name)
+	return nil, apierror.New("no_exchange", "there is no exchange %.255q", r.name)
 }
 
 func (s *server) putExchange(r *request) (any, error) {
@@ -157,12 +159,12 @@ func (s *server) putExchange(r *request) (any, error) {
 	if err := r.decode(maxRequestBytes, &j); err != nil {
 		return nil, err
 	}
-	kind, err := indexOfName("type", cmp.Or(j.Type, exchangeKindsInJSON[0]), exchangeKindsInJSON)
+	kind, err := apijson.IndexOfName("type", cmp.Or(j.Type, exchangeKindsInJSON[0]), exchangeKindsInJSON)
 	switch {
 	case err != nil:
 		return nil, err
 	case j.Name != r.name:
-		return nil, invalid("name", "is %.255q in the body and %.255q in the URL", j.Name, r.name)
+		return nil, apierror.Invalid("name", "is %.255q in the body and %.255q in the URL", j.Name, r.name)
 	}
 	ex := bourse.Exchange{
 		Name: r.name, Kind: bourse.ExchangeKind(kind), Alternate: j.Alternate, Transient: j.Durable != nil && !*j.Durable,
@@ -208,7 +210,7 @@ func (s *server) listBindings(r *request) (any, error) {
 		list[i] = bindingJSON{
 			Exchange: d.Exchange, Queue: d.Queue, Destination: d.Destination, RoutingKey: d.Key, Weight: d.Weight, Note: d.Note,
 		}
-		list[i].Headers, list[i].HeaderTypes = headersToJSON(d.Headers)
+		list[i].Headers, list[i].HeaderTypes = apijson.EncodeHeaders(d.Headers)
 	}
 	return struct {
 		windowJSON
@@ -221,7 +223,7 @@ func (r *request) binding() (bourse.Binding, error) {
 	if err := r.decode(maxRequestBytes, &j); err != nil {
 		return bourse.Binding{}, err
 	}
-	headers, err := headersOfJSON(j.Headers, j.HeaderTypes)
+	headers, err := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
 	return bourse.Binding{
 		Exchange: j.Exchange, Queue: j.Queue, Destination: j.Destination, Key: j.RoutingKey, Headers: headers, Weight: j.Weight,
 		Note: j.Note,

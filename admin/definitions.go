@@ -2,11 +2,10 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/definitions"
 )
 
 // Limits of a definitions file. A larger one is refused as a whole, before it is decoded. So is one with more than 5,000,000 JSON
@@ -33,16 +32,7 @@ type Omission struct {
 }
 
 // String returns one line without control characters.
-func (o Omission) String() string {
-	text := o.Kind
-	if o.Name != "" {
-		text += fmt.Sprintf(" %q", o.Name)
-	}
-	if o.Setting != "" {
-		text += ", " + o.Setting
-	}
-	return strings.Map(rabbitPrintable, text+": "+o.Reason)
-}
+func (o Omission) String() string { return definitions.Omission(o).String() }
 
 // ReadDefinitions converts one virtual host of a file that RabbitMQ has exported, and declares nothing. If vhost is
 // empty, it uses the only virtual host that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16, and may have
@@ -87,30 +77,44 @@ type DefinitionsOptions struct {
 
 // Read is ReadDefinitions with the options o.
 func (o DefinitionsOptions) Read(r io.Reader) (Definitions, error) {
-	f, err := rabbitRead(r)
-	if err != nil {
-		return Definitions{}, err
-	}
-	return f.convert(o, rabbitTarget{})
+	result, err := definitions.Read(r, definitions.Options(o))
+	return publicDefinitions(result), err
 }
 
 // Import is ImportDefinitions with the options o.
 func (o DefinitionsOptions) Import(ctx context.Context, b *bourse.Broker, r io.Reader) (Definitions, error) {
-	f, err := rabbitRead(r)
-	if err != nil {
-		return Definitions{}, err
-	}
-	d, err := f.convert(o, newRabbitTarget(b))
-	if err == nil && len(d.Declarations) > 0 {
-		err = b.Declare(ctx, d.Declarations...)
-	}
-	if err != nil {
-		return Definitions{}, err
-	}
-	return d, nil
+	result, err := definitions.Import(ctx, b, r, definitions.Options(o))
+	return publicDefinitions(result), err
 }
 
 // ExportDefinitions is WriteDefinitions for all declarations of b.
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
 	return WriteDefinitions(w, vhost, b.Declarations()...)
+}
+
+// WriteDefinitions writes declarations as a file that RabbitMQ imports, for the virtual host vhost, default "/". It
+// returns the objects and settings that have no equivalent in RabbitMQ.
+//
+// A queue becomes a quorum queue. It becomes a classic queue if it is transient, or has priorities, unlimited retries, DeleteOnCancel or
+// AllowGet. One that an AMQP client has declared keeps its type, unless it is a quorum queue with priorities.
+// All queues are durable, since RabbitMQ 4.3 refuses transient ones that are not exclusive.
+//
+// Notes, and queue settings that RabbitMQ lacks, are kept in a field that it ignores, and ImportDefinitions restores them. Schedules and
+// other omitted objects are not in the file, so it is not a complete backup of the declarations.
+//
+// Errors: those of w, and a *bourse.InvalidError for an invalid vhost name or a declaration that is nil or a pointer.
+func WriteDefinitions(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omission, error) {
+	omissions, err := definitions.Write(w, vhost, declarations...)
+	return publicOmissions(omissions), err
+}
+
+func publicDefinitions(r definitions.Result) Definitions {
+	return Definitions{VHost: r.VHost, Declarations: r.Declarations, Omissions: publicOmissions(r.Omissions)}
+}
+
+func publicOmissions(all []definitions.Omission) (public []Omission) {
+	for _, o := range all {
+		public = append(public, Omission(o))
+	}
+	return public
 }

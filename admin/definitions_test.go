@@ -1,40 +1,229 @@
 package admin_test
 
-// Goal: a file of RabbitMQ becomes declarations that do what RabbitMQ did, all that is left out is listed, and a wrong file is
-// refused with its place. Method: the exports of real nodes and what those nodes did with some messages (testdata/rabbitmq,
-// see definitionsrabbit_test.go), and small files for what they lack.
+// Goal: the public functions and the API import alike. An import keeps what AMQP clients compare only on request, and either kind of import
+// succeeds over the result of the other. An export changes nothing when it is imported again. Method: one file with all such settings, and
+// GET and POST /definitions on one broker and on two. Package cli declares the same over AMQP, and package definitions tests the conversion
+// in detail.
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"math"
-	"os"
-	"path/filepath"
-	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-	"testing/iotest"
-	"time"
-	"unicode"
-	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/admin/internal/definitions"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
-func readFile(t testing.TB, name string) []byte {
-	text, err := os.ReadFile(name)
+var forAMQP = admin.DefinitionsOptions{AMQP: true}
+
+const flagsFile = `{"exchanges":[
+	{"name":"flags","type":"fanout","durable":false,"auto_delete":true,"internal":true},
+	{"name":"later","type":"x-delayed-message","arguments":{"x-delayed-type":"topic"}},
+	{"name":"ruled","type":"direct"}],
+"policies":[{"name":"p","pattern":"^ruled$","definition":{"alternate-exchange":"flags"},"apply-to":"exchanges"},
+	{"name":"q","pattern":"^ruled$","definition":{"max-length":1},"apply-to":"queues"}],
+"queues":[
+	{"name":"auto","auto_delete":true},
+	{"name":"both","arguments":{"x-dead-letter-exchange":"","x-dead-letter-routing-key":""}},
+	{"name":"classic","arguments":{"x-single-active-consumer":true}},
+	{"name":"key","arguments":{"x-dead-letter-exchange":"flags","x-dead-letter-routing-key":""}},
+	{"name":"quorum","arguments":{"x-single-active-consumer":true,"x-queue-type":"quorum"}},
+	{"name":"ruled"}]}`
+
+// flagsEarlier is what earlier releases made of flagsFile, and flagsLeftOut lists what it lacks.
+var (
+	flagsEarlier = []bourse.Declaration{
+		bourse.Exchange{Name: "flags", Kind: bourse.Fanout}, bourse.Exchange{Name: "later", Kind: bourse.Topic},
+		bourse.Exchange{Name: "ruled", Alternate: "flags"},
+		bourse.Queue{Name: "auto"}, bourse.Queue{Name: "both"}, bourse.Queue{Name: "classic", SingleActiveConsumer: true},
+		bourse.Queue{Name: "key", DeadLetter: bourse.DeadLetter{Exchange: "flags"}},
+		bourse.Queue{Name: "quorum", SingleActiveConsumer: true}, bourse.Queue{Name: "ruled", MaxMessages: 1, Overflow: bourse.DropHead},
+	}
+	flagsLeftOut = []string{
+		"exchange flags durable", "exchange flags auto_delete", "exchange flags internal", "exchange later type", "queue auto auto_delete",
+		"queue both dead-letter-exchange", "queue classic x-single-active-consumer", "queue key dead-letter-routing-key",
+		"queues priorities", "policy p pattern", "policy q pattern",
+	}
+)
+
+func importForAMQP(t *testing.T, b *bourse.Broker, file string) admin.Definitions {
+	t.Helper()
+	d, err := forAMQP.Import(t.Context(), b, strings.NewReader(file))
 	require.NoError(t, err)
-	return text
+	return d
+}
+
+// Programs declare this result at every start, over what an earlier release has stored.
+func TestDefinitionsDefaultIsThatOfEarlierReleases(t *testing.T) {
+	read, err := admin.ReadDefinitions(strings.NewReader(flagsFile), "")
+	require.NoError(t, err)
+	require.Equal(t, flagsEarlier, read.Declarations)
+	require.Equal(t, flagsLeftOut, notesOf(t, read))
+	for _, o := range read.Omissions {
+		require.Equal(t, o.Kind == "queue" || o.Kind == "exchange", strings.Contains(o.Reason, "the option amqp"), o)
+	}
+	b, f := declaredBroker(t), newFixture(t)
+	require.Equal(t, flagsEarlier, importInto(t, declaredBroker(t, flagsEarlier...), flagsFile).Declarations)
+	require.Equal(t, read.Omissions, importInto(t, b, flagsFile).Omissions)
+	for range 2 {
+		require.Equal(t, admintest.AsImported(flagsEarlier...), importInto(t, b, flagsFile).Declarations)
+	}
+	f.ok("POST /definitions " + flagsFile)
+	require.Equal(t, b.Declarations(), f.b.Declarations())
+}
+
+func TestDefinitionsFlags(t *testing.T) {
+	read, err := forAMQP.Read(strings.NewReader(flagsFile))
+	require.NoError(t, err)
+	b, f := declaredBroker(t), newFixture(t)
+	first, again := importForAMQP(t, b, flagsFile), importForAMQP(t, b, flagsFile)
+	for _, d := range []admin.Definitions{read, first, again, importInto(t, b, flagsFile)} {
+		require.Equal(t, admintest.AsImported(
+			bourse.Exchange{Name: "flags", Kind: bourse.Fanout, Transient: true, AutoDelete: true, Internal: true},
+			bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: admintest.DelayedNote},
+			bourse.Exchange{Name: "ruled", Alternate: "flags", Note: `{"policy":["alternate-exchange"]}`},
+			bourse.Queue{Name: "auto", DeleteOnCancel: true},
+			bourse.Queue{Name: "both", DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
+			bourse.Queue{Name: "classic", SingleActiveConsumer: true, AllowGet: true},
+			bourse.Queue{Name: "key", DeadLetter: bourse.DeadLetter{Exchange: "flags", EmptyKey: true}},
+			bourse.Queue{Name: "quorum", SingleActiveConsumer: true},
+			bourse.Queue{Name: "ruled", MaxMessages: 1, Overflow: bourse.DropHead, Note: `{"policy":["x-max-length","x-overflow"]}`},
+		), d.Declarations)
+		require.Equal(t, []string{"exchange flags durable", "exchange later type", "queues priorities", "policy p pattern",
+			"policy q pattern"}, notesOf(t, d))
+	}
+	f.ok("POST /definitions?amqp=true " + flagsFile)
+	require.Equal(t, b.Declarations(), f.b.Declarations())
+	for _, flag := range []string{`,"internal":true`, `,"auto_delete":true}`} {
+		edited := strings.Replace(flagsFile, flag, strings.Replace(flag, "true", "false", 1), 1)
+		_, err := forAMQP.Import(t.Context(), b, strings.NewReader(edited))
+		require.ErrorIs(t, err, bourse.ErrPrecondition, flag)
+	}
+}
+
+func TestDefinitionsFlagsKeepEarlierImports(t *testing.T) {
+	f := newFixture(t, flagsEarlier...)
+	before := f.b.Declarations()
+	aboutTimeout := func(note string) bool { return strings.HasSuffix(note, " consumer-timeout") }
+	require.Equal(t, flagsLeftOut, slices.DeleteFunc(notesOf(t, importForAMQP(t, f.b, flagsFile)), aboutTimeout))
+	f.ok("POST /definitions?dry_run=true&amqp=true " + flagsFile)
+	importForAMQP(t, f.b, `{"metadata":{"default_queue_type":"stream"},`+flagsFile[1:])
+	require.Equal(t, before, f.b.Declarations())
+
+	f.ok(`PATCH /queues/key {"dead_letter_empty_key":true}`) // the remedy that the note names
+	require.NotContains(t, notesOf(t, importForAMQP(t, f.b, flagsFile)), "queue key dead-letter-routing-key")
+
+	for _, other := range []bourse.Declaration{
+		bourse.Exchange{Name: "flags", Kind: bourse.Fanout, Internal: true}, bourse.Queue{Name: "auto", Note: `{"type":"classic"}`},
+	} {
+		_, err := forAMQP.Import(t.Context(), declaredBroker(t, other), strings.NewReader(flagsFile))
+		require.ErrorIs(t, err, bourse.ErrPrecondition, "no import has declared %+v", other)
+		importInto(t, declaredBroker(t, other), flagsFile)
+	}
+}
+
+// upgrading is a cluster whose node 2 lacks the feature amqp.
+type upgrading struct{ *placer }
+
+func (upgrading) Agree() []engine.Feature {
+	return engine.Features()[:slices.Index(engine.Features(), engine.FeatureAMQP)]
+}
+
+func (u upgrading) Lacking(f engine.Feature) []uint64 {
+	if slices.Contains(u.Agree(), f) {
+		return nil
+	}
+	return []uint64{2}
+}
+
+func TestDefinitionsFlagsDuringAnUpgrade(t *testing.T) {
+	f := newFixtureWith(t, bourse.Options{Engine: upgrading{&placer{Resizer: resizetest.New(t)}}})
+	_, err := forAMQP.Import(f.ctx, f.b, strings.NewReader(flagsFile))
+	require.ErrorIs(t, err, bourse.ErrOldMember)
+	require.Equal(t, admintest.AsImported(flagsEarlier...), importInto(t, f.b, flagsFile).Declarations)
+	require.Equal(t, admintest.AsImported(bourse.Queue{Name: "q"}),
+		importInto(t, f.b, `{"queues":[{"name":"q","durable":false}]}`).Declarations)
+}
+
+func TestDefinitionsTransientInACluster(t *testing.T) {
+	f, _ := newPlacedFixture(t)
+	d := importForAMQP(t, f.b, `{"exchanges":[{"name":"e","type":"direct","durable":false}],"queues":[{"name":"q","durable":false}]}`)
+	require.Equal(t, admintest.AsImported(bourse.Exchange{Name: "e", Transient: true}, bourse.Queue{Name: "q", Note: `{"durable":false}`}),
+		d.Declarations)
+	require.Equal(t, []string{"queue q durable"}, notesOf(t, d))
+}
+
+func TestDefinitionsRoundTripOnOneBroker(t *testing.T) {
+	f := newFixture(t, append(admintest.AwkwardDeclarations(),
+		bourse.Exchange{Name: "amq.topic", Kind: bourse.Topic, Alternate: "fan"}, bourse.Binding{Exchange: "amq.topic", Queue: "plain"},
+		bourse.Queue{Name: "dangling", DeadLetter: bourse.DeadLetter{Exchange: "amq.fanout"}},
+		bourse.Exchange{Name: "loose", Alternate: "amq.headers"})...)
+	before := f.b.Declarations()
+	for _, query := range []string{"", "?vhost=shop"} {
+		response := f.serve("GET /definitions" + query).Body.String()
+		var parts struct{ Definitions json.RawMessage }
+		require.NoError(t, json.Unmarshal([]byte(response), &parts))
+		for _, body := range []string{response, string(parts.Definitions)} {
+			f.ok("POST /definitions?dry_run=true " + body)
+			f.ok("POST /definitions " + body)
+			require.Equal(t, before, f.b.Declarations())
+		}
+	}
+	empty := newFixture(t)
+	empty.ok("POST /definitions "+empty.serve("GET /definitions").Body.String()).has(t, `{"queues":0,"omissions":[]}`)
+}
+
+func TestDefinitionsRoundTripToAnotherBroker(t *testing.T) {
+	from, to := newFixture(t, admintest.AwkwardDeclarations()...), newFixture(t)
+	response := from.serve("GET /definitions").Body.String()
+	var report struct{ Omissions []admin.Omission }
+	require.NoError(t, json.Unmarshal(to.serve("POST /definitions "+response).Body.Bytes(), &report))
+	require.Equal(t, from.ok("GET /definitions").at("definitions"), to.ok("GET /definitions").at("definitions"))
+	require.Equal(t, slices.DeleteFunc(from.b.Declarations(), func(d bourse.Declaration) bool {
+		switch d := d.(type) {
+		case bourse.Exchange:
+			return d.Name == "amq.x"
+		case bourse.Queue:
+			return d.Name == "mine" || d.Name == "amq.q"
+		case bourse.Binding:
+			return d.Queue == "mine" || d.Queue == "other" || d.Queue == "passing"
+		}
+		return true
+	}), to.b.Declarations())
+	require.Subset(t, omitted(t, report.Omissions), []string{
+		"export amq.x exchange", "export mine queue", "export amq.q queue", "export fan -> mine binding", "export match -> other binding",
+		"export match -> passing binding", "export hash -> other binding", "export nightly schedule",
+	}, "all that did not arrive")
+	require.NotContains(t, omitted(t, report.Omissions), "queues priorities")
+}
+
+func TestDefinitionsEditedExport(t *testing.T) {
+	var export bytes.Buffer
+	_, err := admin.WriteDefinitions(&export, "", bourse.Queue{Name: "q", MaxMessages: 5, Rate: bourse.Rate{Deliveries: 1}},
+		bourse.Exchange{Name: "h", Kind: bourse.ConsistentHash}, bourse.Binding{Exchange: "h", Queue: "q", Key: "k", Weight: 2})
+	require.NoError(t, err)
+	edited := strings.NewReplacer(`"x-max-length": 5`, `"x-max-length": 9`, `"routing_key": "2"`, `"routing_key": "3"`).
+		Replace(export.String())
+	d := importInto(t, declaredBroker(t), edited)
+	require.Equal(t, []bourse.Declaration{
+		bourse.Queue{Name: "q", MaxMessages: 9, MaxRetries: bourse.DefaultRetries}, bourse.Binding{Exchange: "h", Queue: "q", Weight: 3},
+	}, d.Declarations[1:])
+	require.Equal(t, []string{"queue q bourse", "binding h -> q bourse"}, notesOf(t, d))
+
+	b := declaredBroker(t)
+	importInto(t, b, strings.Replace(edited, `"max_length": 5`, `"max_length": 9`, 1))
+	require.NoError(t, b.Check(bourse.Queue{Name: "q", MaxMessages: 9, Rate: bourse.Rate{Deliveries: 1}}))
+
+	invalid := strings.Replace(export.String(), `"deliveries": 1`, `"deliveries": -1`, 1)
+	newFixture(t).fails("invalid", "rate.deliveries", "POST /definitions?dry_run=true "+invalid)
 }
 
 func declaredBroker(t *testing.T, ds ...bourse.Declaration) *bourse.Broker {
@@ -43,43 +232,6 @@ func declaredBroker(t *testing.T, ds ...bourse.Declaration) *bourse.Broker {
 	t.Cleanup(func() { b.Close() })
 	require.NoError(t, b.Declare(t.Context(), ds...))
 	return b
-}
-
-func imported(t *testing.T, file []byte, vhost string) (*bourse.Broker, admin.Definitions) {
-	t.Helper()
-	b := declaredBroker(t)
-	d, err := admin.ImportDefinitions(t.Context(), b, bytes.NewReader(file), vhost)
-	require.NoError(t, err)
-	return b, d
-}
-
-// probed publishes rabbitProbes, and returns the numbers that each queue then has.
-func probed(t *testing.T, b *bourse.Broker) map[string][]int {
-	for _, m := range rabbitProbes() {
-		if err := b.Publish(t.Context(), m); !errors.Is(err, bourse.ErrQueueFull) {
-			require.NoError(t, err)
-		}
-	}
-	patience.Until(t, func() bool {
-		return !slices.ContainsFunc(b.Stats().Queues, func(q bourse.QueueStats) bool {
-			return q.Dying > 0 || q.Name == "now-or-never" && q.Ready > 0
-		})
-	})
-	all := map[string][]int{}
-	for _, q := range b.Stats().Queues {
-		if q.Name == bourse.ParkingQueue {
-			require.Zero(t, q.Ready)
-			continue
-		}
-		all[q.Name] = []int{}
-		for m, err := range b.Browse(t.Context(), q.Name, bourse.BrowseOptions{}) {
-			require.NoError(t, err)
-			n, _ := strconv.Atoi(string(m.Body))
-			all[q.Name] = append(all[q.Name], n)
-		}
-		slices.Sort(all[q.Name])
-	}
-	return all
 }
 
 // omitted returns "kind name setting" for each omission.
@@ -91,300 +243,19 @@ func omitted(t *testing.T, all []admin.Omission) (lines []string) {
 	return lines
 }
 
-func TestDefinitionsOfRealNodes(t *testing.T) {
-	dirs, err := filepath.Glob("testdata/rabbitmq/[0-9]*")
+func importInto(t *testing.T, b *bourse.Broker, file string) admin.Definitions {
+	t.Helper()
+	d, err := admin.ImportDefinitions(t.Context(), b, strings.NewReader(file), "")
 	require.NoError(t, err)
-	require.Len(t, dirs, 2)
-	for _, dir := range dirs {
-		t.Run(filepath.Base(dir), func(t *testing.T) { checkRabbitFiles(t, dir, filepath.Base(dir)) })
-	}
+	return d
 }
 
-func checkRabbitFiles(t *testing.T, dir, version string) {
-	file := readFile(t, filepath.Join(dir, "rabbitmqctl.json"))
-	b, d := imported(t, file, "shop")
-	require.NoError(t, b.Check(asImported(
-		bourse.Queue{Name: "billing", MaxRetries: 5, Replicas: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "billing"}},
-		bourse.Queue{Name: "mail", Priorities: 10, TTL: time.Hour, Expires: 24 * time.Hour, MaxBytes: 1e6, Overflow: bourse.DropHead},
-		bourse.Queue{Name: "session", Transient: true, AutoDelete: true, SingleActiveConsumer: true},
-		bourse.Queue{Name: "late"},
-		bourse.Queue{Name: "typed.quorum", MaxRetries: 7, MaxMessages: 3, Overflow: bourse.DropHead},
-		bourse.Binding{Exchange: "shards", Queue: "shard.2", Weight: 3},
-		bourse.Binding{Exchange: "by-customer", Queue: "shard.1", Weight: 25},
-		bourse.Binding{Exchange: "by-customer", Queue: "shard.2", Weight: 100},
-	)...))
-	listed := []string{
-		"binding inner -> trail", "exchange by-customer hash-header", "exchange by-customer weights", "exchange lottery",
-		"exchange passing durable", "exchange passing auto_delete", "queue mail expires",
-		"queue mail max-length-bytes", "queue mail x-owner", "queue mail x-queue-mode", "queue events", "queue session durable",
-		"queue session x-single-active-consumer",
-		"queue bourse.mine", "queues delivery-limit", "binding orders -> mail (order.#) note", "binding orders -> events (order.#)",
-		"binding documents -> trail", "binding lottery -> lost", "policy short pattern", "policy urgent pattern", "policy retries pattern",
-		"policy lazy pattern", "policy lazy queue-mode", "policy fallback pattern", "policy unused", "operator policy cap pattern",
-		"parameter other federation-upstream", "parameter limits vhost-limits", "user guest", "user billing", "permission guest",
-		"permission billing", "topic permission billing", "vhost /", "vhost empty", "vhost shop limits",
-	}
-	if version[0] == '3' {
-		listed = append(listed, "policy mirror ha-mode")
-		require.NoError(t, b.Check(asImported(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry})...))
-	} else {
-		listed = append(listed, "policy quorum-only pattern", "queues priorities")
-		require.NoError(t, b.Check(asImported(
-			bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
-			bourse.Queue{Name: "slow", MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour})...))
-	}
-	require.ElementsMatch(t, listed, slices.DeleteFunc(omitted(t, d.Omissions), func(s string) bool {
-		return strings.HasPrefix(s, "global parameter ")
-	}))
-	require.NotContains(t, fmt.Sprint(d), "not-in-the-result")
-
-	var delivered map[string][]int
-	require.NoError(t, json.Unmarshal(readFile(t, filepath.Join(dir, "delivered.json")), &delivered))
-	require.Equal(t, delivered, probed(t, b), "the same messages in the same queues as in RabbitMQ")
-
-	_, err := admin.ImportDefinitions(t.Context(), b, bytes.NewReader(file), "shop")
-	require.NoError(t, err, "a second time")
-	// Only the management plugin exports internal exchanges.
-	require.NoError(t, b.Declare(t.Context(), bourse.Exchange{Name: "inner", Kind: bourse.Fanout},
-		bourse.Binding{Exchange: "inner", Queue: "trail"}))
-	other, d := imported(t, readFile(t, filepath.Join(dir, "management.json")), "shop")
-	require.Contains(t, omitted(t, d.Omissions), "exchange inner internal")
-	require.ElementsMatch(t, b.Declarations(), other.Declarations())
-	other, _ = imported(t, readFile(t, filepath.Join(dir, "shop.json")), "")
-	require.ElementsMatch(t, b.Declarations(), other.Declarations())
-	root, _ := imported(t, file, "/")
-	require.Len(t, root.Declarations(), 1)
-	require.NoError(t, root.Check(asImported(bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead})...))
-	_, err = admin.ReadDefinitions(bytes.NewReader(file), "")
-	require.ErrorContains(t, err, `choose one of ["/" "shop"]`)
-	_, err = admin.ReadDefinitions(bytes.NewReader(file), "shpo")
-	require.ErrorContains(t, err, `is "shpo", but the file has ["/" "empty" "shop"]`)
+// notesOf is omitted without the note that every classic queue gets.
+func notesOf(t *testing.T, d admin.Definitions) []string {
+	return slices.DeleteFunc(omitted(t, d.Omissions), func(s string) bool { return s == "queues delivery-limit" })
 }
 
-func TestDefinitionsFromWindows(t *testing.T) {
-	const text = "{\r\n  \"queues\": [{\"name\": \"Größe 🐇\", \"durable\": true, \"arguments\": []}]\r\n}\r\n"
-	wide := func(order binary.AppendByteOrder, text string) (file []byte) {
-		for _, unit := range utf16.Encode([]rune(text)) {
-			file = order.AppendUint16(file, unit)
-		}
-		return file
-	}
-	for _, file := range [][]byte{
-		[]byte(text), []byte("\ufeff" + text), wide(binary.LittleEndian, "\ufeff"+text), wide(binary.BigEndian, "\ufeff"+text),
-		wide(binary.LittleEndian, text), wide(binary.BigEndian, text),
-	} {
-		_, d := imported(t, file, "")
-		require.Equal(t, asImported(bourse.Queue{Name: "Größe 🐇"}), d.Declarations)
-	}
-}
-
-func TestDefinitionsRefused(t *testing.T) {
-	queue := func(arguments string) string {
-		return `{"queues":[{"name":"ok"},{"name":"q","arguments":{` + arguments + `}}]}`
-	}
-	many := func(list, entry string, n int) string {
-		return `{"` + list + `":[` + strings.Repeat(entry+",", n-1) + entry + `]}`
-	}
-	for _, c := range []struct{ file, field, reason string }{
-		{" \r\n", "definitions", "are empty"},
-		{"{\n\"queues\": [{\"name\": \"Gr\xf6\xdfe\"}]}", "definitions", "Windows-1252: line 2, column 24"},
-		{"\xff\xfe\x00\x00{\x00\x00\x00", "definitions", "UTF-32"},
-		{"\xff\xfe{\x00}", "definitions", "UTF-16 and end in the middle"},
-		{"\xff\xfe{\x00\x3d\xd8", "definitions", "half a character"},
-		{"\x1f\x8b\x08", "definitions", "compressed"},
-		{"\x83t\x00", "definitions", "--format=json"},
-		{"{\n \"queues\": [{},,]}", "definitions", "not JSON: line 2, column 16"},
-		{`{"queues":[]} {}`, "definitions", "not JSON"},
-		{`[{"name":"q"}]`, "definitions", "not those of RabbitMQ"},
-		{`{"name":"a-package"}`, "definitions", "not those of RabbitMQ"},
-		{`{"queues":{"name":"q"}}`, "queues", "not a list"},
-		{`{"queues":["q"]}`, "queues[0]", "not an object"},
-		{`{"queues":[{"durable":true}]}`, "queues[0].name", "is missing"},
-		{`{"queues":[{"name":"q","durable":"yes"}]}`, "queues[0].durable", `is "yes", want true or false`},
-		{`{"queues":[{"name":"q","durable":{}}]}`, "queues[0].durable", `is an object`},
-		{queue(`"x-message-ttl":"1000"`), "queues[1].arguments.x-message-ttl", "want a whole number"},
-		{queue(`"x-message-ttl":1.5`), "queues[1].arguments.x-message-ttl", "want a whole number"},
-		{queue(`"x-max-length":-1`), "queues[1].arguments.x-max-length", "at least 0"},
-		{queue(`"x-overflow":"drop-tail"`), "queues[1].arguments.x-overflow", "want drop-head"},
-		{`{"bindings":[{"source":"a","destination":"b","destination_type":"q"}]}`, "bindings[0].destination_type", "queue or exchange"},
-		{`{"policies":[{"name":"p","pattern":"(a)\\1"}]}`, "policies[0].pattern", `policy "p" cannot be matched`},
-		{`{"policies":[{"name":"p","pattern":"^(?!a)*b"}]}`, "policies[0].pattern", "cannot be matched"},
-		{`{"policies":[{"name":"p","pattern":"a(?!b)"}]}`, "policies[0].pattern", "cannot be matched"},
-		{many("queues", `{"name":"q"}`, bourse.MaxQueues+1), "queues", "the limit is 10000"},
-		{many("policies", `{}`, admin.MaxPolicies+1), "policies", "the limit is 10000"},
-		{many("users", `{}`, admin.MaxDefinitionsEntries+1), "definitions", "500000 entries"},
-		{strings.Repeat(" ", admin.MaxDefinitionsBytes+1), "definitions", "67108864 bytes"},
-	} {
-		b := declaredBroker(t)
-		_, err := admin.ImportDefinitions(t.Context(), b, strings.NewReader(c.file), "")
-		invalid, ok := errors.AsType[*bourse.InvalidError](err)
-		require.True(t, ok, "%.80q: %v", c.file, err)
-		require.Equal(t, c.field, invalid.Field)
-		require.Contains(t, invalid.Reason, c.reason)
-		require.Empty(t, b.Declarations())
-	}
-	_, err := admin.ReadDefinitions(iotest.ErrReader(io.ErrClosedPipe), "")
-	require.ErrorIs(t, err, io.ErrClosedPipe)
-
-	b := declaredBroker(t, bourse.Queue{Name: "q"})
-	_, err = admin.ImportDefinitions(t.Context(), b, strings.NewReader(queue(`"x-message-ttl":6e4`)), "")
-	require.ErrorAs(t, err, new(*bourse.PreconditionError))
-	require.Len(t, b.Declarations(), 1, "all or nothing")
-}
-
-func TestDefinitionsPatterns(t *testing.T) {
-	names := []string{"amq.x", "jobs", "jobs.dead", "mail.dead", "é"}
-	for pattern, want := range map[string]string{
-		``: "amq.x jobs jobs.dead mail.dead é", `dead`: "jobs.dead mail.dead", `^(?!amq\.).*`: "jobs jobs.dead mail.dead é",
-		`^(?!.*\.dead$)(?=j|a).+`: "amq.x jobs", `^(?!jobs|[(|]|amq).*dead|x$`: "amq.x mail.dead", `^((?!dead).)*$`: "amq.x jobs é",
-		`^..$`: "é", `(?i)^JOBS$`: "jobs",
-	} {
-		file := fmt.Sprintf(`{"policies":[{"name":"p","pattern":%q,"definition":{"message-ttl":5}}],"queues":[{"name":"%s"}]}`,
-			pattern, strings.Join(names, `"},{"name":"`))
-		_, d := imported(t, []byte(file), "")
-		var have []string
-		for _, q := range d.Declarations {
-			if q := q.(bourse.Queue); q.TTL != 0 {
-				have = append(have, q.Name)
-			}
-		}
-		require.Equal(t, want, strings.Join(have, " "), pattern)
-	}
-}
-
-// What real nodes cannot be made to export here: other plugins, other versions, and files that people wrote.
-func TestDefinitionsNearest(t *testing.T) {
-	_, d := imported(t, []byte(`{"later":[1],"exchanges":[
-		{"name":"later","type":"x-delayed-message","arguments":{"x-delayed-type":"topic"}},
-		{"name":"h","type":"x-consistent-hash","internal":true}],
-	"policies":[{"name":"b","pattern":"tie","definition":{"max-length":2}},{"name":"a","pattern":"tie","definition":{"max-length":3}}],
-	"queues":[{"name":"tie"},{"name":"\u001b[2J","arguments":{}},{"name":"amq.gen-x"},{"name":"kept","auto_delete":true},
-		{"name":"zero","arguments":{"x-max-length":0,"x-overflow":"reject-publish-dlx","x-message-ttl":9000000000000000000,"\u009b":1}},
-		{"name":"key","arguments":{"x-dead-letter-routing-key":"k"}},{"name":"self","arguments":{"x-dead-letter-exchange":""}},
-		{"name":"own","arguments":{"x-dead-letter-exchange":"amq.fanout"}}],
-	"bindings":[{"source":"h","destination":"tie","destination_type":"queue","routing_key":"2"},
-		{"source":"h","destination":"tie","destination_type":"queue","routing_key":"5"},
-		{"source":"amq.match","destination":"tie","destination_type":"queue","arguments":{"there":null,"big":9007199254740993}},
-		{"source":"amq.rabbitmq.trace","destination":"tie","destination_type":"queue"}]}`), "")
-	require.Equal(t, asImported(
-		bourse.Exchange{Name: "later", Kind: bourse.Topic}, bourse.Exchange{Name: "h", Kind: bourse.ConsistentHash},
-		bourse.Exchange{Name: "amq.match", Kind: bourse.HeadersMatch}, bourse.Exchange{Name: "amq.fanout", Kind: bourse.Fanout},
-		bourse.Queue{Name: "tie", MaxMessages: 3, Overflow: bourse.DropHead}, bourse.Queue{Name: "kept"},
-		bourse.Queue{Name: "zero", MaxMessages: 1, TTL: bourse.MaxDelay}, bourse.Queue{Name: "key"}, bourse.Queue{Name: "self"},
-		bourse.Queue{Name: "own", DeadLetter: bourse.DeadLetter{Exchange: "amq.fanout"}},
-		bourse.Binding{Exchange: "h", Queue: "tie", Weight: 2},
-		bourse.Binding{Exchange: "amq.match", Queue: "tie", Headers: map[string]any{"there": nil, "big": int64(9007199254740993)}},
-	), d.Declarations)
-	require.ElementsMatch(t, []string{
-		"exchange later type", "exchange h internal",
-		"queue tie policy", "queue \x1b[2J", "queue amq.gen-x", "queue kept auto_delete", "queue zero max-length",
-		"queue zero overflow", "queue zero message-ttl", "queue zero \u009b", "queue key dead-letter-routing-key",
-		"queue self dead-letter-exchange", "binding h -> tie", "binding amq.rabbitmq.trace -> tie", "queues delivery-limit",
-		"policy a pattern", "policy b", "section later",
-	}, omitted(t, d.Omissions))
-	require.False(t, strings.ContainsFunc(fmt.Sprint(d.Omissions), unicode.IsControl))
-}
-
-// everyFeature has each field of a queue, and each kind of exchange and of header.
-func everyFeature() []bourse.Declaration {
-	return []bourse.Declaration{
-		bourse.Queue{Name: "same", MaxRetries: 3, TTL: time.Minute, Expires: time.Hour, AckDeadline: time.Hour, MaxMessages: 9,
-			MaxBytes: 900, SingleActiveConsumer: true, Replicas: 3, DeadLetter: bourse.DeadLetter{Exchange: "fan", RoutingKey: "k"}},
-		bourse.Queue{Name: "same too", MaxRetries: bourse.NoRetry, TTL: bourse.NoWait, MaxMessages: 1, Overflow: bourse.DropHead,
-			DeadLetter: bourse.DeadLetter{RoutingKey: "same"}},
-		bourse.Queue{Name: "other", Priorities: 4, Fairness: bourse.Fairness{LowerOneIn: 5}, BumpOnRedelivery: true, MaxMessages: 5,
-			Overflow: bourse.Block, Retry: bourse.DefaultBackoff, TTL: time.Microsecond, GroupConcurrency: 2, AtomicSet: "set",
-			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, Replicas: 5,
-			Rate: bourse.Rate{Deliveries: 1}, Dedup: bourse.Dedup{UntilDone: true}, Inbox: bourse.InboxMemory{Window: time.Hour}},
-		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true, MaxRetries: bourse.NoLimit, AckDeadline: time.Minute,
-			DeadLetter: bourse.DeadLetter{Discard: true}},
-		bourse.Queue{Name: "mine", Transient: true, Exclusive: true}, bourse.Queue{Name: "amq.q"},
-		bourse.Exchange{Name: "fan", Kind: bourse.Fanout, Alternate: "match"}, bourse.Exchange{Name: "match", Kind: bourse.HeadersMatch},
-		bourse.Exchange{Name: "hash", Kind: bourse.ConsistentHash}, bourse.Exchange{Name: "amq.direct"}, bourse.Exchange{Name: "amq.x"},
-		bourse.Binding{Exchange: "amq.direct", Destination: "fan", Key: "k"}, bourse.Binding{Exchange: "fan", Queue: "mine"},
-		bourse.Binding{Exchange: "match", Queue: "same", Headers: map[string]any{"x-match": "any", "n": int64(math.MaxInt64), "f": 2.0,
-			"s": "<é>", "b": true}},
-		bourse.Binding{Exchange: "match", Queue: "other", Headers: map[string]any{"raw": []byte{1}}},
-		bourse.Binding{Exchange: "match", Queue: "passing", Headers: map[string]any{"there": nil}},
-		bourse.Binding{Exchange: "hash", Queue: "same", Weight: 2}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 3},
-		bourse.Binding{Exchange: "hash", Queue: "other"}, bourse.Binding{Exchange: "hash", Queue: "other", Weight: -1},
-		bourse.Schedule{Name: "nightly", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "same"}},
-		bourse.Queue{Name: "wide", MaxRetries: 3, DeadLetter: bourse.DeadLetter{Discard: true}, Shards: 2,
-			Status: bourse.StatusMemory{Window: time.Hour}},
-		bourse.Queue{Name: "cancelled", MaxRetries: bourse.NoLimit, DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true,
-			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}, Note: "of a queue"},
-		bourse.Exchange{Name: "flagged", AutoDelete: true, Internal: true, Transient: true, Note: "of an exchange"},
-		bourse.Binding{Exchange: "flagged", Queue: "same", Note: "of a binding"},
-	}
-}
-
-// asRabbitReads returns an export without the fields that RabbitMQ ignores.
-func asRabbitReads(t *testing.T, export []byte) []byte {
-	var file map[string]any
-	d := json.NewDecoder(bytes.NewReader(export))
-	d.UseNumber()
-	require.NoError(t, d.Decode(&file))
-	delete(file, "product_name")
-	for _, entry := range slices.Concat(file["exchanges"].([]any), file["queues"].([]any), file["bindings"].([]any)) {
-		delete(entry.(map[string]any), "bourse")
-	}
-	text, err := json.Marshal(file)
-	require.NoError(t, err)
-	return text
-}
-
-func TestDefinitionsExported(t *testing.T) {
-	all := everyFeature()
-	for field := range reflect.TypeFor[bourse.Queue]().Fields() { // a new field must be exported or listed
-		require.True(t, slices.ContainsFunc(all, func(d bourse.Declaration) bool {
-			q, _ := d.(bourse.Queue)
-			return !reflect.ValueOf(q).FieldByIndex(field.Index).IsZero()
-		}), field.Name)
-	}
-	var file bytes.Buffer
-	omissions, err := admin.ExportDefinitions(declaredBroker(t, all...), &file, "shop")
-	require.NoError(t, err)
-	require.ElementsMatch(t, []string{
-		"queue other MaxRetries", "queue other Fairness", "queue other BumpOnRedelivery", "queue other Overflow", "queue other Retry",
-		"queue other TTL", "queue other GroupConcurrency", "queue other AtomicSet", "queue other Rate", "queue other Dedup",
-		"queue other Inbox", "queue mine", "queue amq.q", "exchange amq.x", "exchange hash Kind", "binding fan -> mine",
-		"binding match -> other", "binding hash -> other", "schedule nightly", "queues DeadLetter",
-		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
-		"queue other Concurrency", "queue other GroupRate", "queue other BackoffFreesGroup", "queue other Replicas",
-		"queue passing Transient", "queue passing AckDeadline", "queue cancelled Note", "exchange flagged Note",
-		"binding flagged -> same Note",
-	}, omitted(t, omissions))
-	b := declaredBroker(t)
-	d := importForAMQP(t, b, string(asRabbitReads(t, file.Bytes())))
-	require.Equal(t, "shop", d.VHost)
-	require.NoError(t, b.Check(asImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
-		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true,
-			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
-		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond},
-		bourse.Queue{Name: "passing", DeleteOnCancel: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5})...))
-	require.Len(t, d.Declarations, 15)
-}
-
-// Whatever is read can be declared, exported and read again. The exceptions are a file that says two things of one name, and the
-// settings in the field "bourse", which only Declare validates.
-func FuzzDefinitions(f *testing.F) {
-	f.Add(readFile(f, "testdata/rabbitmq/3.10.8/shop.json"))
-	f.Add([]byte(`{"policies":[{"name":"p","pattern":"^(?!a|[)])b|c","definition":{"expires":1}}],"queues":[{"name":"c"}]}`))
-	f.Fuzz(func(t *testing.T, file []byte) {
-		d, err := admin.ReadDefinitions(bytes.NewReader(file), "")
-		if err != nil {
-			require.ErrorAs(t, err, new(*bourse.InvalidError))
-			return
-		}
-		err = declaredBroker(t).Declare(t.Context(), d.Declarations...)
-		if errors.Is(err, bourse.ErrPrecondition) || errors.Is(err, bourse.ErrInvalid) && bytes.Contains(file, []byte(`"bourse"`)) {
-			return
-		}
-		require.NoError(t, err)
-		var again bytes.Buffer
-		_, err = admin.WriteDefinitions(&again, "", d.Declarations...)
-		require.NoError(t, err)
-		_, err = admin.ReadDefinitions(&again, "")
-		require.NoError(t, err)
-	})
+func TestDocumentedLimitsAreEnforcedOnes(t *testing.T) {
+	require.Equal(t, []int{definitions.MaxBytes, definitions.MaxEntries, definitions.MaxPolicies},
+		[]int{admin.MaxDefinitionsBytes, admin.MaxDefinitionsEntries, admin.MaxPolicies})
 }

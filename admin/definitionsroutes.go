@@ -7,6 +7,8 @@ import (
 	"net/http"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/definitions"
 )
 
 func (s *server) getDefinitions(r *request) (any, error) {
@@ -20,29 +22,29 @@ func (s *server) getDefinitions(r *request) (any, error) {
 
 // postDefinitions takes a file in any of its encodings, or the response of getDefinitions.
 func (s *server) postDefinitions(r *request) (any, error) {
-	dry, opts := r.flag("dry_run"), DefinitionsOptions{VHost: r.query.Get("vhost"), AMQP: r.flag("amqp")}
+	dry, opts := r.flag("dry_run"), definitions.Options{VHost: r.query.Get("vhost"), AMQP: r.flag("amqp")}
 	if r.wrong != nil {
 		return nil, r.wrong
 	}
 	if r.Body == nil {
-		return nil, invalid("definitions", "are empty")
+		return nil, apierror.Invalid("definitions", "are empty")
 	}
 	if r.ContentLength > MaxDefinitionsBytes {
-		return nil, tooLarge(MaxDefinitionsBytes)
+		return nil, apierror.TooLarge(MaxDefinitionsBytes)
 	}
-	f, err := rabbitRead(http.MaxBytesReader(nil, r.Body, MaxDefinitionsBytes))
+	f, err := definitions.Parse(http.MaxBytesReader(nil, r.Body, MaxDefinitionsBytes))
 	if limited, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return nil, tooLarge(limited.Limit)
+		return nil, apierror.TooLarge(limited.Limit)
 	}
 	if err != nil && !errors.Is(err, bourse.ErrInvalid) {
-		return nil, invalid("request", "cannot be read: %v", err)
+		return nil, apierror.Invalid("request", "cannot be read: %v", err)
 	}
-	var d Definitions
+	var d definitions.Result
 	if err == nil {
-		d, err = f.convert(opts, newRabbitTarget(s.b))
+		d, err = f.Convert(opts, s.b)
 	}
 	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok { // the field is one of the file, and keeps its name
-		return nil, invalid(wrong.Field, "%s", wrong.Reason)
+		return nil, apierror.Invalid(wrong.Field, "%s", wrong.Reason)
 	} else if err != nil {
 		return nil, err
 	}
@@ -53,7 +55,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 		Bindings  int        `json:"bindings"`
 		Omissions []Omission `json:"omissions"`
 		DryRun    bool       `json:"dry_run"`
-	}{VHost: d.VHost, Omissions: append([]Omission{}, d.Omissions...), DryRun: dry}
+	}{VHost: d.VHost, Omissions: append([]Omission{}, publicOmissions(d.Omissions)...), DryRun: dry}
 	for _, declaration := range d.Declarations {
 		switch declaration.(type) {
 		case bourse.Exchange:

@@ -1,62 +1,12 @@
 package admin
 
 import (
-	"errors"
-	"math/big"
-	"regexp"
-	"strings"
 	"time"
-)
 
-var (
-	durationTerm  = regexp.MustCompile(`^(\d+\.?\d*|\.\d+) *([^\d. ]+) *`)
-	durationUnits = map[string]time.Duration{
-		"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "ms": time.Millisecond,
-		"s": time.Second, "m": time.Minute, "min": time.Minute, "h": time.Hour, "d": 24 * time.Hour, "w": 7 * 24 * time.Hour,
-	}
-	errNoDuration   = errors.New("want a duration such as 90s, 1h30m or 7d; the units are ns, us, ms, s, m, h, d and w")
-	errLongDuration = errors.New("want a duration of at most 292 years")
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // ParseDuration parses a duration as the API, the web UI and the CLI accept it. The syntax is that of time.ParseDuration, plus the units
 // d (24 hours), w (7 days) and min, and optional spaces: "7d", "1d12h", "3 h 20 min". A fraction of a nanosecond is rounded away from
 // zero, so that only zero means zero. The error says what is expected, and does not repeat text.
-func ParseDuration(text string) (time.Duration, error) {
-	rest, negative := strings.CutPrefix(strings.TrimSpace(text), "-")
-	if !negative {
-		rest = strings.TrimPrefix(rest, "+")
-	}
-	if rest == "0" {
-		return 0, nil
-	}
-	if rest == "" || len(rest) > 100 {
-		return 0, errNoDuration
-	}
-	sum := new(big.Rat)
-	for rest != "" {
-		term := durationTerm.FindStringSubmatch(rest)
-		if term == nil || durationUnits[term[2]] == 0 {
-			return 0, errNoDuration
-		}
-		n, _ := new(big.Rat).SetString(term[1]) // the pattern admits only decimal numbers
-		sum.Add(sum, n.Mul(n, big.NewRat(int64(durationUnits[term[2]]), 1)))
-		rest = rest[len(term[0]):]
-	}
-	d, ok := roundedUp(sum)
-	if !ok {
-		return 0, errLongDuration
-	}
-	if negative {
-		d = -d
-	}
-	return d, nil
-}
-
-// roundedUp converts a non-negative number of nanoseconds. It returns false on overflow.
-func roundedUp(ns *big.Rat) (time.Duration, bool) {
-	whole := new(big.Int).Quo(ns.Num(), ns.Denom())
-	if !ns.IsInt() {
-		whole.Add(whole, big.NewInt(1))
-	}
-	return time.Duration(whole.Int64()), whole.IsInt64()
-}
+func ParseDuration(text string) (time.Duration, error) { return apijson.ParseDuration(text) }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // filterParams choose messages, for looking at them and for actions alike.
@@ -44,7 +46,7 @@ func (s *server) newFilter(r *request) (*filter, error) {
 		values := r.query[param]
 		// An empty value is most often a variable that was not set. Only keys and notes can be empty.
 		if slices.Contains(values, "") && param != "routing_key" && param != "note" {
-			r.refuse(invalid(param, "is empty"))
+			r.refuse(apierror.Invalid(param, "is empty"))
 		} else if len(values) > 0 {
 			f.narrows = f.narrows || !passesAll(param, values)
 			r.refuse(f.add(param, values))
@@ -59,7 +61,7 @@ func (s *server) newFilter(r *request) (*filter, error) {
 	}
 	for param, m := range map[string]bourse.Mark{"since": f.since, "until": f.until} {
 		if m != (bourse.Mark{}) && (m.Shards == "") != (end.Shards == "") {
-			return nil, invalid(param, "is the mark of another queue")
+			return nil, apierror.Invalid(param, "is the mark of another queue")
 		}
 	}
 	if !r.query.Has("until") {
@@ -92,7 +94,7 @@ func passesAll(param string, values []string) bool {
 
 // parseAge reads a number of milliseconds, or a duration with its unit.
 func parseAge(text string) (time.Duration, bool) {
-	if age, ok := parseMillis(text); ok {
+	if age, ok := apijson.ParseMillis(text); ok {
 		return age, true
 	}
 	age, err := ParseDuration(text)
@@ -105,7 +107,7 @@ func (f *filter) add(param string, values []string) (err error) {
 	switch param {
 	case "state":
 		for _, name := range values {
-			i, err := indexOfName(param, name, statesInJSON)
+			i, err := apijson.IndexOfName(param, name, statesInJSON)
 			if err != nil {
 				return err
 			}
@@ -113,7 +115,7 @@ func (f *filter) add(param string, values []string) (err error) {
 		}
 	case "waiting":
 		for _, name := range values {
-			if _, err := indexOfName(param, name, waitsInJSON); err != nil {
+			if _, err := apijson.IndexOfName(param, name, waitsInJSON); err != nil {
 				return err
 			}
 		}
@@ -136,7 +138,7 @@ func (f *filter) add(param string, values []string) (err error) {
 	case "min_age_ms", "max_age_ms":
 		age, ok := parseAge(value)
 		if !ok {
-			return invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
+			return apierror.Invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
 		}
 		least, most := age, time.Duration(math.MaxInt64)
 		if param == "max_age_ms" {
@@ -152,10 +154,10 @@ func (f *filter) add(param string, values []string) (err error) {
 	case "group_id":
 		test(func(m *bourse.Browsed) bool { return m.GroupID == value })
 	case "died":
-		_, err = indexOfName(param, value, []string{"false", "true"})
+		_, err = apijson.IndexOfName(param, value, []string{"false", "true"})
 		test(func(m *bourse.Browsed) bool { return (causeOfDeath(m).Reason != "") == (value == "true") })
 	case "reason":
-		_, err = indexOfName(param, value, reasonsInJSON)
+		_, err = apijson.IndexOfName(param, value, reasonsInJSON)
 		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
 	case "died_in":
 		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
@@ -243,7 +245,7 @@ func hasHeaderText(headers map[string]any, want string) bool {
 
 // headerAsText is a header value as the API shows it, without quotes.
 func headerAsText(value any) string {
-	shown, _ := headerToJSON(value)
+	shown, _ := apijson.EncodeHeader(value)
 	switch v := shown.(type) {
 	case string:
 		return v
@@ -270,7 +272,7 @@ func markOfJSON(param, text string) (bourse.Mark, error) {
 	seq, err := strconv.ParseUint(first, 10, 63)
 	transient, err2 := strconv.ParseUint(second, 10, 63)
 	if err != nil || err2 != nil {
-		return bourse.Mark{}, invalid(param, "is %.60q, want the mark from an earlier response", text)
+		return bourse.Mark{}, apierror.Invalid(param, "is %.60q, want the mark from an earlier response", text)
 	}
 	return bourse.Mark{Seq: seq, TransientSeq: transient}, nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/outbound"
@@ -85,15 +86,15 @@ func effectOfLosing(f *flow.Status, step *flow.StepStatus) flowEffect {
 func (s *server) getFlowImpacts(r *request) (any, error) {
 	scope, steps := r.choice("scope", "matching", "messages", "queue"), r.query["step"]
 	if len(steps) > maxStepsToCheck {
-		r.refuse(invalid("step", "is given %d times, the limit is %d", len(steps), maxStepsToCheck))
+		r.refuse(apierror.Invalid("step", "is given %d times, the limit is %d", len(steps), maxStepsToCheck))
 	}
 	for _, param := range strings.Fields(filterParams + " after") {
 		if r.query.Has(param) && (len(steps) > 0 || scope != "matching") {
-			r.refuse(invalid(param, "cannot be combined with step or scope"))
+			r.refuse(apierror.Invalid(param, "cannot be combined with step or scope"))
 		}
 	}
 	if len(steps) > 0 && r.query.Has("scope") {
-		r.refuse(invalid("scope", "cannot be combined with step"))
+		r.refuse(apierror.Invalid("scope", "cannot be combined with step"))
 	}
 	if err := r.checked(); err != nil {
 		return nil, err

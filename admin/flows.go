@@ -5,22 +5,24 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/flow"
 )
 
 // flowJSON is a flow.Status.
 type flowJSON struct {
-	ID       string      `json:"id"`
-	Name     string      `json:"name,omitempty"`
-	State    string      `json:"state"`
-	OnDead   string      `json:"on_dead"`
-	Open     bool        `json:"open,omitempty"`
-	Stopping bool        `json:"stopping,omitempty"`
-	Counts   flow.Counts `json:"counts"`
-	Queues   []string    `json:"queues"`
-	Started  timeJSON    `json:"started"`
-	Ended    timeJSON    `json:"ended,omitzero"`
-	Expires  timeJSON    `json:"expires,omitzero"`
+	ID       string       `json:"id"`
+	Name     string       `json:"name,omitempty"`
+	State    string       `json:"state"`
+	OnDead   string       `json:"on_dead"`
+	Open     bool         `json:"open,omitempty"`
+	Stopping bool         `json:"stopping,omitempty"`
+	Counts   flow.Counts  `json:"counts"`
+	Queues   []string     `json:"queues"`
+	Started  apijson.Time `json:"started"`
+	Ended    apijson.Time `json:"ended,omitzero"`
+	Expires  apijson.Time `json:"expires,omitzero"`
 
 	Forgotten        int      `json:"forgotten,omitempty"`
 	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // only of one flow, and if it has dead steps
@@ -29,7 +31,7 @@ type flowJSON struct {
 func flowToJSON(s *flow.Status) *flowJSON {
 	return &flowJSON{
 		ID: s.ID, Name: s.Name, State: string(s.State), OnDead: s.OnDead.String(), Open: s.Open, Stopping: s.Stopping, Counts: s.Counts,
-		Queues: append([]string{}, s.Queues...), Started: timeJSON(s.Started), Ended: timeJSON(s.Ended), Expires: timeJSON(s.Expires),
+		Queues: append([]string{}, s.Queues...), Started: apijson.Time(s.Started), Ended: apijson.Time(s.Ended), Expires: apijson.Time(s.Expires),
 		Forgotten: s.Forgotten,
 	}
 }
@@ -58,8 +60,8 @@ func stepToJSON(s *flow.StepStatus) *stepJSON {
 		Name: s.Name, State: string(s.State), Kind: s.Kind, Queue: s.Queue, MessageID: s.JobID, After: s.After, AddedBy: s.AddedBy,
 		Order: s.Order, Callback: s.Name == flow.OnSuccess || s.Name == flow.OnEnd, ResultDropped: s.ResultDropped,
 	}
-	j.Note, j.NoteBase64 = textOrBase64([]byte(s.Note))
-	j.Result, j.ResultBase64 = textOrBase64(s.Result)
+	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(s.Note))
+	j.Result, j.ResultBase64 = apijson.TextOrBase64(s.Result)
 	return j
 }
 
@@ -125,7 +127,7 @@ func (s *server) listSteps(r *request) (any, error) {
 		State: flow.StepState(r.single("state")), Names: r.query["step"], AddedBy: r.single("added_by"), After: r.single("after"),
 	}
 	if slices.Contains(opts.Names, "") {
-		r.refuse(invalid("step", "is empty"))
+		r.refuse(apierror.Invalid("step", "is empty"))
 	}
 	if r.wrong != nil {
 		return nil, r.wrong

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 // Options configures a Handler. With the zero value, anyone who can reach the handler has full access.
@@ -84,17 +86,17 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	found, allowed := findRoute(r.Method, path)
 	switch {
 	case len(allowed) == 0:
-		return nil, refusal("no_route", "there is no route %.255q; openapi.json lists the routes", r.URL.EscapedPath())
+		return nil, apierror.New("no_route", "there is no route %.255q; openapi.json lists the routes", r.URL.EscapedPath())
 	case found == nil:
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
-		return nil, refusal("method_not_allowed", "this route takes %s, not %.20q", strings.Join(allowed, ", "), r.Method)
+		return nil, apierror.New("method_not_allowed", "this route takes %s, not %.20q", strings.Join(allowed, ", "), r.Method)
 	}
 	if found.method != http.MethodGet {
 		if err := s.opts.CrossOrigin.Check(r); err != nil {
-			return nil, refusal("cross_origin", "cross-origin requests may not modify the broker: %v", err)
+			return nil, apierror.New("cross_origin", "cross-origin requests may not modify the broker: %v", err)
 		}
 		if s.opts.ReadOnly {
-			return nil, refusal("read_only", "this handler is read-only")
+			return nil, apierror.New("read_only", "this handler is read-only")
 		}
 		defer s.history.outdate() // also after an error, which may have changed something
 	}
@@ -108,7 +110,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if isProbe(path) {
 		return found.serve(s, req)
 	}
-	if err := unavailable(s.b); err != nil {
+	if err := availability.Check(s.b); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -117,7 +119,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	req.ctx = ctx
 	answer, err := found.serve(s, req)
 	if found.method == http.MethodGet {
-		err = cmp.Or(disconnected(s.b), err) // if the connection was lost meanwhile, the answer may be made of empty results
+		err = cmp.Or(availability.CheckConnection(s.b), err) // if the connection was lost meanwhile, the answer may be made of empty results
 	}
 	return answer, err
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 // Health returns a handler for the health probes of an orchestrator or load balancer. The last path segment selects the probe: live,
@@ -22,14 +24,14 @@ func Health(b *bourse.Broker) http.Handler {
 		w.Header().Set("Cache-Control", "no-store")
 		switch probe := probes[path.Base(r.URL.Path)]; {
 		case probe == nil:
-			writeError(w, refusal("no_route", "the probes are live, ready and safe-to-stop"))
+			writeError(w, apierror.New("no_route", "the probes are live, ready and safe-to-stop"))
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			w.Header().Set("Allow", "GET, HEAD")
-			writeError(w, refusal("method_not_allowed", "a probe takes GET or HEAD"))
+			writeError(w, apierror.New("method_not_allowed", "a probe takes GET or HEAD"))
 		default:
 			if answer, err := probe.answer(b); err != nil {
-				if before, _, found := strings.Cut(err.Error(), notConnected); found { // the rest has addresses
-					err = refusal("unhealthy", "%s", before+notConnected)
+				if before, _, found := strings.Cut(err.Error(), availability.NotConnected); found { // the rest has addresses
+					err = apierror.New("unhealthy", "%s", before+availability.NotConnected)
 				}
 				writeError(w, err)
 			} else {
@@ -50,7 +52,7 @@ var probes = map[string]probe{
 
 func (p probe) answer(b *bourse.Broker) (any, error) {
 	if ok, why := p(b.Health()); !ok {
-		return nil, refusal("unhealthy", "%s", why)
+		return nil, apierror.New("unhealthy", "%s", why)
 	}
 	return map[string]bool{"ok": true}, nil
 }

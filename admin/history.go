@@ -9,6 +9,8 @@ import (
 	"weak"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 const (
@@ -54,7 +56,7 @@ func startHistory(b *bourse.Broker) *history {
 // sampleLater goes on until the broker is closed or nothing else refers to the history.
 func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 	clock.AfterFunc(historyStep, func() {
-		if h := of.Value(); h != nil && !isClosed(h.b) {
+		if h := of.Value(); h != nil && !availability.IsClosed(h.b) {
 			h.sample()
 			sampleLater(clock, of)
 		}
@@ -73,7 +75,7 @@ func (h *history) read(age time.Duration) (*snapshot, error) {
 	defer h.reading.Unlock()
 	now, changes := h.clock.Now(), h.changes.Load()
 	if s := h.latest; s == nil || len(s.stats.Queues) <= historyFewQueues || s.changes != changes || now.Sub(s.at).Abs() >= age {
-		stats, err := readStats(h.b)
+		stats, err := availability.Stats(h.b)
 		if err != nil {
 			return nil, err
 		}
@@ -194,16 +196,16 @@ func (h *history) rates(queue string) ratesJSON {
 
 // historyJSON has arrays of one length, oldest first.
 type historyJSON struct {
-	Range     string     `json:"range"`
-	Step      millis     `json:"step_ms"`
-	Times     []timeJSON `json:"times"`
-	Published []float64  `json:"published"`
-	Delivered []float64  `json:"delivered"`
-	Acked     []float64  `json:"acked"`
-	Failed    []float64  `json:"failed"`
-	Dead      []float64  `json:"dead"`
-	Ready     []float64  `json:"ready"`
-	Unacked   []float64  `json:"unacked"`
+	Range     string         `json:"range"`
+	Step      apijson.Millis `json:"step_ms"`
+	Times     []apijson.Time `json:"times"`
+	Published []float64      `json:"published"`
+	Delivered []float64      `json:"delivered"`
+	Acked     []float64      `json:"acked"`
+	Failed    []float64      `json:"failed"`
+	Dead      []float64      `json:"dead"`
+	Ready     []float64      `json:"ready"`
+	Unacked   []float64      `json:"unacked"`
 }
 
 // chartRange reads the parameter range, as an index of chartRanges. An error goes to r.wrong.
@@ -219,10 +221,10 @@ func (h *history) toJSON(queue string, k int) historyJSON {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	none := []float64{}
-	j := historyJSON{chartRanges[k].name, millis(chartRanges[k].step), []timeJSON{}, none, none, none, none, none, none, none}
+	j := historyJSON{chartRanges[k].name, apijson.Millis(chartRanges[k].step), []apijson.Time{}, none, none, none, none, none, none, none}
 	for at, p := range h.lineLocked(queue, k).all(&h.axes[k], h.at) {
 		r := p.ratesJSON()
-		j.Times = append(j.Times, timeJSON(at))
+		j.Times = append(j.Times, apijson.Time(at))
 		j.Ready = append(j.Ready, float64(p.ready))
 		j.Unacked = append(j.Unacked, float64(p.unacked))
 		j.Published = append(j.Published, r.Published)

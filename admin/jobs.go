@@ -5,18 +5,20 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // jobJSON is a bourse.Status. A result is a string like a body, since a client that parses JSON would round its numbers.
 type jobJSON struct {
-	MessageID string   `json:"message_id"`
-	Kind      string   `json:"kind,omitempty"` // only in a list
-	Shard     string   `json:"shard,omitempty"`
-	State     string   `json:"state"`
-	Attempt   int      `json:"attempt"`
-	Since     timeJSON `json:"since"`
-	Place     int      `json:"place,omitempty"`
-	Due       timeJSON `json:"due,omitzero"`
+	MessageID string       `json:"message_id"`
+	Kind      string       `json:"kind,omitempty"` // only in a list
+	Shard     string       `json:"shard,omitempty"`
+	State     string       `json:"state"`
+	Attempt   int          `json:"attempt"`
+	Since     apijson.Time `json:"since"`
+	Place     int          `json:"place,omitempty"`
+	Due       apijson.Time `json:"due,omitzero"`
 
 	Progress *progressJSON `json:"progress,omitempty"`
 
@@ -34,12 +36,12 @@ type jobJSON struct {
 
 func jobToJSON(id string, s *bourse.Status) *jobJSON {
 	j := &jobJSON{
-		MessageID: id, State: string(s.State), Attempt: s.Attempt, Since: timeJSON(s.Since), Place: s.Place, Due: timeJSON(s.Due),
+		MessageID: id, State: string(s.State), Attempt: s.Attempt, Since: apijson.Time(s.Since), Place: s.Place, Due: apijson.Time(s.Due),
 		Reason: s.Reason, Where: s.Where, Shard: s.Shard, Progress: progressToJSON(s.Progress),
 	}
-	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(s.LastError))
-	j.Note, j.NoteBase64 = textOrBase64([]byte(s.Note))
-	j.Result, j.ResultBase64 = textOrBase64(s.Result)
+	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(s.LastError))
+	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(s.Note))
+	j.Result, j.ResultBase64 = apijson.TextOrBase64(s.Result)
 	return j
 }
 
@@ -55,7 +57,7 @@ func progressToJSON(p bourse.Progress) *progressJSON {
 		return nil
 	}
 	j := &progressJSON{Done: p.Done, Total: p.Total}
-	j.Checkpoint, j.CheckpointBase64 = textOrBase64(p.Checkpoint)
+	j.Checkpoint, j.CheckpointBase64 = apijson.TextOrBase64(p.Checkpoint)
 	return j
 }
 
@@ -64,9 +66,9 @@ func withStatusAdvice(queue string, err error) error {
 	switch wrong, _ := errors.AsType[*bourse.InvalidError](err); {
 	case wrong == nil:
 	case wrong.Field == "Queue.Status":
-		return invalid("status", "is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
+		return apierror.Invalid("status", "is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
 	case wrong.Field == "Queue.Status.List":
-		return invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
+		return apierror.Invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
 	}
 	return err
 }
@@ -104,10 +106,10 @@ func (s *server) listFinished(r *request) (any, error) {
 		list[i].Kind = job.Kind
 	}
 	return struct {
-		Now  timeJSON   `json:"now"`
-		Jobs []*jobJSON `json:"jobs"`
-		Next string     `json:"next,omitempty"`
-	}{timeJSON(s.clock.Now()), list, page.Next}, withStatusAdvice(r.name, err)
+		Now  apijson.Time `json:"now"`
+		Jobs []*jobJSON   `json:"jobs"`
+		Next string       `json:"next,omitempty"`
+	}{apijson.Time(s.clock.Now()), list, page.Next}, withStatusAdvice(r.name, err)
 }
 
 func (s *server) abortJob(r *request) (any, error) {

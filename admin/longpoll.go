@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"time"
+
+	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
 // maxWait leaves a request that has waited in vain the time to ask for the status, within requestPatience.
@@ -15,7 +17,7 @@ func (r *request) wait() time.Duration {
 	}
 	d, ok := parseAge(r.query.Get("wait_ms"))
 	if !ok || d > maxWait {
-		r.refuse(invalid("wait_ms", "is %.40q, want at most %v; to wait longer, repeat the request", r.query.Get("wait_ms"), maxWait))
+		r.refuse(apierror.Invalid("wait_ms", "is %.40q, want at most %v; to wait longer, repeat the request", r.query.Get("wait_ms"), maxWait))
 	}
 	return d
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/remote"
@@ -43,7 +44,7 @@ func TestChangingMembers(t *testing.T) {
 			f.ok("DELETE /cluster/members/3")
 			f.ok("GET /cluster").has(t, `{"voters":5,"members.2.change":"being removed: 0 of 2 Raft groups done"}`)
 			metrics := admin.Metrics(f.b)
-			parseScrape(t, scrape(t, metrics).text).has(t, map[string]float64{
+			admintest.ParseMetrics(t, admintest.Scrape(t, metrics).Text).Has(t, map[string]float64{
 				"cluster_voters": 3, "cluster_spares": 1, "cluster_voters_wanted": 5,
 				`cluster_member_voter{node="3"}`: 1, `cluster_member_voter{node="4"}`: 0,
 				`cluster_member_changing{node="3"}`: 1, `cluster_member_changing{node="4"}`: 0,
@@ -51,7 +52,7 @@ func TestChangingMembers(t *testing.T) {
 
 			cluster.Drop(3)
 			require.Equal(t, "1 2 4", f.ok("GET /cluster").column("members", "node"))
-			require.False(t, strings.Contains(scrape(t, metrics).text, `node="3"`), "a series of a removed member")
+			require.False(t, strings.Contains(admintest.Scrape(t, metrics).Text, `node="3"`), "a series of a removed member")
 		})
 	}
 }

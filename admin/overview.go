@@ -1,14 +1,17 @@
 package admin
 
-import "github.com/boursemq/bourse"
+import (
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apijson"
+)
 
 type overviewJSON struct {
-	Now       timeJSON `json:"now"`
-	ReadOnly  bool     `json:"read_only"`
-	Queues    int      `json:"queues"`
-	Schedules int      `json:"schedules"`
-	Consumers int      `json:"consumers"`
-	Clients   int      `json:"clients"`
+	Now       apijson.Time `json:"now"`
+	ReadOnly  bool         `json:"read_only"`
+	Queues    int          `json:"queues"`
+	Schedules int          `json:"schedules"`
+	Consumers int          `json:"consumers"`
+	Clients   int          `json:"clients"`
 	Messages  struct {
 		Ready   int   `json:"ready"`
 		Unacked int   `json:"unacked"`
@@ -34,8 +37,8 @@ type overviewJSON struct {
 
 // oldestJSON is the message that has waited longest for a consumer. Dead letters do not count.
 type oldestJSON struct {
-	Queue string `json:"queue"`
-	Age   millis `json:"age_ms"`
+	Queue string         `json:"queue"`
+	Age   apijson.Millis `json:"age_ms"`
 }
 
 type memoryJSON struct {
@@ -64,7 +67,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	}
 	st := &snap.stats
 	j := overviewJSON{
-		Now: timeJSON(s.clock.Now()), ReadOnly: s.opts.ReadOnly, Queues: len(st.Queues), Schedules: len(st.Schedules),
+		Now: apijson.Time(s.clock.Now()), ReadOnly: s.opts.ReadOnly, Queues: len(st.Queues), Schedules: len(st.Schedules),
 		Published: st.Published, Unroutable: st.Unroutable, Pending: st.Pending, Clients: len(st.Clients),
 		Memory: memoryJSON{st.Memory.Limit, st.Memory.Used, st.Memory.Full, st.Memory.Waiters},
 		Disk:   diskJSON{st.Storage.Bytes, st.Storage.DiskFree, st.Storage.DiskFull, st.Storage.DiskLow, st.Storage.Segments},
@@ -89,7 +92,7 @@ func (s *server) getOverview(r *request) (any, error) {
 		m.Bytes = m.Bytes + q.Bytes
 		j.Consumers = j.Consumers + q.Consumers
 		j.DeadLetters = j.DeadLetters + q.deadLetters
-		if age := ageMillis(q.Oldest); q.Ready > 0 && q.deadLetters == 0 && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
+		if age := apijson.Age(q.Oldest); q.Ready > 0 && q.deadLetters == 0 && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
 			j.Oldest = oldestJSON{q.Name, age}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -36,7 +37,7 @@ func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error)
 			return j.answer(nil)
 		}
 	}
-	return j.answer(refusal("interrupted",
+	return j.answer(apierror.New("interrupted",
 		"messages kept changing state during %d passes over the queue, so some that match may be left; repeat the action", maxPasses))
 }
 

@@ -4,22 +4,24 @@ import (
 	"cmp"
 	"strconv"
 
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/engine"
 )
 
 type moveJSON struct {
-	Group  uint64   `json:"group,string"`
-	From   uint64   `json:"from,string,omitempty"`
-	To     uint64   `json:"to,string,omitempty"`
-	Reason string   `json:"reason"`
-	Text   string   `json:"text"`
-	Since  timeJSON `json:"since,omitzero"`
+	Group  uint64       `json:"group,string"`
+	From   uint64       `json:"from,string,omitempty"`
+	To     uint64       `json:"to,string,omitempty"`
+	Reason string       `json:"reason"`
+	Text   string       `json:"text"`
+	Since  apijson.Time `json:"since,omitzero"`
 }
 
 func movesToJSON(all []engine.Move) []moveJSON {
 	list := []moveJSON{}
 	for _, m := range all {
-		list = append(list, moveJSON{m.Group, m.From, m.To, m.Reason, m.Text, timeJSON(m.Since)})
+		list = append(list, moveJSON{m.Group, m.From, m.To, m.Reason, m.Text, apijson.Time(m.Since)})
 	}
 	return list
 }
@@ -40,7 +42,7 @@ func (s *server) rebalance(r *request) (any, error) {
 		return nil, err
 	}
 	if body.Replicas == nil {
-		return nil, invalid("replicas", "is missing, want 1, 3 or 5")
+		return nil, apierror.Invalid("replicas", "is missing, want 1, 3 or 5")
 	}
 	return nil, s.b.Rebalance(r.ctx, *body.Replicas)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/remote"
@@ -142,18 +143,17 @@ func TestPlacingReplicas(t *testing.T) {
 func TestPlacementMetrics(t *testing.T) {
 	f, cluster := newPlacedFixture(t, bourse.Queue{Name: "q"})
 	metrics := admin.Metrics(f.b)
-	require.NotContains(t, scrape(t, metrics).text, "cluster_moves", "every member stores every queue")
+	require.NotContains(t, admintest.Scrape(t, metrics).Text, "cluster_moves", "every member stores every queue")
 	require.NoError(t, f.b.Rebalance(f.ctx, 3))
-	parseScrape(t, scrape(t, metrics).text).has(t, map[string]float64{
+	admintest.ParseMetrics(t, admintest.Scrape(t, metrics).Text).Has(t, map[string]float64{
 		"cluster_default_replicas": 3, "cluster_stopped_queues": 0, "cluster_moves_paused": 0, `cluster_moves{reason="rebuild"}`: 2,
 		`cluster_member_replicas{node="1",zone="eu-1a"}`: 2, `cluster_member_replicas{node="2",zone=""}`: 0,
 	})
 	require.NoError(t, f.b.PauseMoves(f.ctx, true))
 	cluster.stalled.Store(true)
-	parseScrape(t, scrape(t, metrics).text).has(t, map[string]float64{
+	admintest.ParseMetrics(t, admintest.Scrape(t, metrics).Text).Has(t, map[string]float64{
 		"cluster_stopped_queues": 2, "cluster_moves_paused": 1, // q and the parking queue
 	})
-	metricsOfAll(t).has(t, map[string]float64{`cluster_moves{reason="rebuild"}`: 0, `cluster_moves{reason="share"}`: 1})
 }
 
 func TestReplicasSetting(t *testing.T) {
@@ -187,7 +187,7 @@ func TestReplicasInDefinitions(t *testing.T) {
 		require.Contains(t, notes, "exists with the default number of replicas")
 		require.Contains(t, notes, "imported as 3")
 		require.NoError(t, f.b.Check(bourse.Queue{Name: "old"}))
-		require.NoError(t, f.b.Check(asImported(bourse.Queue{Name: "one", Replicas: 1},
+		require.NoError(t, f.b.Check(admintest.AsImported(bourse.Queue{Name: "one", Replicas: 1},
 			bourse.Queue{Name: "even", Replicas: 3}, bourse.Queue{Name: "many"})...))
 	}
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 // snapshot is the state of a broker at one moment. Requests share it, and do not change it.
@@ -99,18 +101,18 @@ func judgeQueue(q *bourse.QueueStats, sources map[string][]string, saturated map
 }
 
 type problemJSON struct {
-	kind     problemKind // unless it is a problem of the cluster
-	Kind     string      `json:"kind"`
-	Severity string      `json:"severity"`
-	Text     string      `json:"text"`
-	Queue    string      `json:"queue,omitempty"`
-	Schedule string      `json:"schedule,omitempty"`
-	Flow     string      `json:"flow,omitempty"`
-	Use      string      `json:"use,omitempty"`
-	Count    int64       `json:"count,omitempty"`
-	Age      millis      `json:"age_ms,omitempty"`
-	Node     uint64      `json:"node,string,omitempty"`
-	Reporter uint64      `json:"reporter,string,omitempty"` // only problems of the cluster have one
+	kind     problemKind    // unless it is a problem of the cluster
+	Kind     string         `json:"kind"`
+	Severity string         `json:"severity"`
+	Text     string         `json:"text"`
+	Queue    string         `json:"queue,omitempty"`
+	Schedule string         `json:"schedule,omitempty"`
+	Flow     string         `json:"flow,omitempty"`
+	Use      string         `json:"use,omitempty"`
+	Count    int64          `json:"count,omitempty"`
+	Age      apijson.Millis `json:"age_ms,omitempty"`
+	Node     uint64         `json:"node,string,omitempty"`
+	Reporter uint64         `json:"reporter,string,omitempty"` // only problems of the cluster have one
 }
 
 // bySeverity puts errors before warnings.
@@ -135,7 +137,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	s.brokerProblems(add)
 	for _, q := range s.queues() {
 		for _, kind := range q.problems {
-			add(problemJSON{kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: ageMillis(q.Oldest)})
+			add(problemJSON{kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: apijson.Age(q.Oldest)})
 		}
 	}
 	list = []problemJSON{}
@@ -263,4 +265,44 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 			texts.what, p.Bytes*100/max(st.Memory.Limit, 1), largest, texts.remedy)
 		add(problemJSON{kind: problemMemoryPinned, Use: p.Use, Queue: p.Queue, Flow: p.Flow, Count: p.Bytes, Text: text})
 	}
+}
+
+// maxRemoteLookups bounds the calls of Broker.Consumers that one request makes through a connection.
+const maxRemoteLookups = 16
+
+// findAtPrefetch returns the names of the queues and shards that have a backlog, and only consumers at their prefetch limit. Through a
+// connection it examines only the largest backlogs, concurrently, so that it takes one round trip however many queues there are.
+func findAtPrefetch(b *bourse.Broker, queues []bourse.QueueStats) map[string]bool {
+	var suspects []*bourse.QueueStats
+	var collect func([]bourse.QueueStats)
+	collect = func(all []bourse.QueueStats) {
+		for i := range all {
+			q := &all[i]
+			if q.Ready > 0 && !q.Paused && q.Consumers > 0 && q.Unacked > 0 {
+				suspects = append(suspects, q)
+			}
+			collect(q.Shards)
+		}
+	}
+	collect(queues)
+
+	var lookups sync.WaitGroup
+	run := func(lookup func()) { lookup() }
+	if availability.IsRemote(b) {
+		slices.SortStableFunc(suspects, func(x, y *bourse.QueueStats) int { return cmp.Compare(y.Ready, x.Ready) })
+		suspects = suspects[:min(len(suspects), maxRemoteLookups)]
+		run = lookups.Go
+	}
+	hasRoom := make([]bool, len(suspects))
+	for i, q := range suspects {
+		run(func() {
+			hasRoom[i] = slices.ContainsFunc(b.Consumers(q.Name), func(c bourse.ConsumerStats) bool { return !c.Standby && !atPrefetch(c) })
+		})
+	}
+	lookups.Wait()
+	found := map[string]bool{}
+	for i, q := range suspects {
+		found[q.Name] = !hasRoom[i]
+	}
+	return found
 }

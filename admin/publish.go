@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/internal/amqpuser"
 )
 
@@ -21,13 +23,13 @@ type publishJSON struct {
 	Priority     uint8             `json:"priority,omitempty"`
 	DeliveryMode string            `json:"delivery_mode"`
 	GroupID      string            `json:"group_id,omitempty"`
-	Expiration   *millis           `json:"expiration_ms,omitempty"`
-	Timeout      millis            `json:"timeout_ms,omitempty"`
+	Expiration   *apijson.Millis   `json:"expiration_ms,omitempty"`
+	Timeout      apijson.Millis    `json:"timeout_ms,omitempty"`
 	MaxRetries   *int              `json:"max_retries,omitempty"`
-	Retry        *retryJSON        `json:"retry,omitempty"`
-	Delay        millis            `json:"delay_ms,omitempty"`
-	DeliverAt    timeJSON          `json:"deliver_at,omitzero"`
-	Timestamp    timeJSON          `json:"timestamp,omitzero"`
+	Retry        *apijson.Retry    `json:"retry,omitempty"`
+	Delay        apijson.Millis    `json:"delay_ms,omitempty"`
+	DeliverAt    apijson.Time      `json:"deliver_at,omitzero"`
+	Timestamp    apijson.Time      `json:"timestamp,omitzero"`
 	Headers      map[string]any    `json:"headers,omitempty"`
 	HeaderTypes  map[string]string `json:"header_types,omitempty"`
 	Properties   string            `json:"properties_base64,omitempty" size:"request"`
@@ -48,11 +50,11 @@ func deliveryModeToJSON(m *bourse.Message) string {
 func publishToJSON(m *bourse.Message) publishJSON {
 	j := publishJSON{
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m), GroupID: m.GroupID,
-		Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout), MaxRetries: retriesToJSON(m.MaxRetries), Retry: backoffToJSON(m.Retry),
+		Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), MaxRetries: apijson.EncodeRetries(m.MaxRetries), Retry: apijson.EncodeBackoff(m.Retry),
 		Properties: base64.StdEncoding.EncodeToString(m.Properties),
 	}
-	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
-	if text, encoded := textOrBase64(m.Body); encoded != "" {
+	j.Headers, j.HeaderTypes = apijson.EncodeHeaders(m.Headers)
+	if text, encoded := apijson.TextOrBase64(m.Body); encoded != "" {
 		j.BodyBase64 = &encoded
 	} else {
 		j.Body = &text
@@ -61,16 +63,16 @@ func publishToJSON(m *bourse.Message) publishJSON {
 }
 
 func (j *publishJSON) message() (bourse.Message, error) {
-	mode, wrongMode := indexOfName("delivery_mode", cmp.Or(j.DeliveryMode, deliveryModesInJSON[0]), deliveryModesInJSON)
-	headers, wrongHeaders := headersOfJSON(j.Headers, j.HeaderTypes)
-	body, wrongBody := bodyOfJSON(j.Body, j.BodyBase64)
-	properties, wrongProperties := bytesOfJSON("properties_base64", j.Properties)
-	retries, wrongRetries := retriesOfJSON(j.MaxRetries)
+	mode, wrongMode := apijson.IndexOfName("delivery_mode", cmp.Or(j.DeliveryMode, deliveryModesInJSON[0]), deliveryModesInJSON)
+	headers, wrongHeaders := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
+	body, wrongBody := apijson.DecodeBody(j.Body, j.BodyBase64)
+	properties, wrongProperties := apijson.DecodeBase64("properties_base64", j.Properties)
+	retries, wrongRetries := apijson.DecodeRetries(j.MaxRetries)
 	return bourse.Message{
 		Exchange: j.Exchange, RoutingKey: j.RoutingKey, Mandatory: j.Mandatory, ID: j.MessageID, Priority: j.Priority,
-		Transient: mode == 1, GroupID: j.GroupID, TTL: ttlOfJSON(j.Expiration), Delay: time.Duration(j.Delay),
+		Transient: mode == 1, GroupID: j.GroupID, TTL: apijson.DecodeTTL(j.Expiration), Delay: time.Duration(j.Delay),
 		DeliverAt: time.Time(j.DeliverAt), Timestamp: time.Time(j.Timestamp), Timeout: time.Duration(j.Timeout), Headers: headers,
-		Body: body, MaxRetries: retries, Retry: j.Retry.backoff(), Properties: properties, MoreKeys: j.MoreKeys,
+		Body: body, MaxRetries: retries, Retry: j.Retry.Backoff(), Properties: properties, MoreKeys: j.MoreKeys,
 	}, cmp.Or(wrongMode, wrongHeaders, wrongBody, wrongProperties, wrongRetries)
 }
 
@@ -78,7 +80,7 @@ func (j *publishJSON) message() (bourse.Message, error) {
 func (j *publishJSON) refuseNullBody(nulls []string, prefix string) error {
 	for _, field := range []string{prefix + "body", prefix + "body_base64"} {
 		if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, field) {
-			return invalid(field, `is null, want a string; "" is an empty body`)
+			return apierror.Invalid(field, `is null, want a string; "" is an empty body`)
 		}
 	}
 	return nil
@@ -86,12 +88,12 @@ func (j *publishJSON) refuseNullBody(nulls []string, prefix string) error {
 
 func (r *request) message() (bourse.Message, error) {
 	var j publishJSON
-	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
+	nulls, err := r.decodeRequired(apijson.MaxMessageRequestBytes, &j, `{"body": "hello"}`)
 	if err := cmp.Or(err, j.refuseNullBody(nulls, "")); err != nil {
 		return bourse.Message{}, err
 	}
 	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt
-		return bourse.Message{}, invalid("deliver_at", "cannot be combined with delay_ms")
+		return bourse.Message{}, apierror.Invalid("deliver_at", "cannot be combined with delay_ms")
 	}
 	return j.message()
 }
@@ -99,7 +101,7 @@ func (r *request) message() (bourse.Message, error) {
 // checkUserID refuses the AMQP property user-id. AMQP consumers take it for the verified name of the publisher, which is not known here.
 func (s *server) checkUserID(m *bourse.Message) error {
 	if user, claims := amqpuser.Of(m.Properties); claims && !s.opts.Impersonate {
-		return refusal("denied", "properties_base64 has the AMQP user-id %q, which this handler cannot verify; "+
+		return apierror.New("denied", "properties_base64 has the AMQP user-id %q, which this handler cannot verify; "+
 			"leave it out, publish over AMQP, or set admin.Options.Impersonate", user)
 	}
 	return nil
@@ -111,7 +113,7 @@ func (s *server) publishMessage(r *request) (any, error) {
 		return nil, err
 	}
 	if m.Exchange == "" && m.RoutingKey == "" && len(m.MoreKeys) == 0 {
-		return nil, invalid("routing_key", "is empty, and so is exchange: the message cannot be routed")
+		return nil, apierror.Invalid("routing_key", "is empty, and so is exchange: the message cannot be routed")
 	}
 	all, err := s.b.SubmitBatch(r.ctx, []bourse.Message{m})
 	if batch, ok := errors.AsType[*bourse.BatchError](err); ok {
@@ -127,18 +129,18 @@ func (s *server) enqueueMessage(r *request) (any, error) {
 	case err != nil:
 		return nil, err
 	case m.Exchange != "":
-		return nil, invalid("exchange", "is set, but this route sends straight to the queue; POST /publish goes through an exchange")
+		return nil, apierror.Invalid("exchange", "is set, but this route sends straight to the queue; POST /publish goes through an exchange")
 	case m.RoutingKey != "" && m.RoutingKey != r.name:
-		return nil, invalid("routing_key", "is not the name of the queue; POST /publish goes through an exchange")
+		return nil, apierror.Invalid("routing_key", "is not the name of the queue; POST /publish goes through an exchange")
 	case len(m.MoreKeys) > 0:
-		return nil, invalid("more_keys", "is set, but this route sends to one queue; POST /publish routes by several keys")
+		return nil, apierror.Invalid("more_keys", "is set, but this route sends to one queue; POST /publish routes by several keys")
 	}
 	return confirmToJSON(s.b.Submit(r.ctx, r.name, m))
 }
 
 func confirmToJSON(sent bourse.Submitted, err error) (any, error) {
 	if err != nil {
-		e := apiErrorOf(err)
+		e := apierror.From(err)
 		if e.Type == "unknown_outcome" || e.Stored > 0 {
 			e.MessageID = sent.ID
 		}

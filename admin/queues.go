@@ -6,34 +6,36 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 type queueJSON struct {
-	Name           string        `json:"name"`
-	Ready          int           `json:"ready"`
-	Unacked        int           `json:"unacked"`
-	Delayed        int           `json:"delayed"`
-	Dying          int           `json:"dying"`
-	Messages       int           `json:"messages"`
-	Bytes          int64         `json:"bytes"`
-	Consumers      int           `json:"consumers"`
-	Oldest         millis        `json:"oldest_ms"`
-	Paused         bool          `json:"paused"`
-	DeadLetters    int           `json:"dead_letters"`
-	Waiting        int           `json:"waiting"`
-	Length         int64         `json:"length"`
-	LengthBytes    int64         `json:"length_bytes"`
-	MaxLength      int64         `json:"max_length"`
-	MaxLengthBytes int64         `json:"max_length_bytes"`
-	Problems       []problemKind `json:"problems"`
-	Rates          ratesJSON     `json:"rates"`
-	Totals         totalsJSON    `json:"totals"`
-	Leader         uint64        `json:"leader,string,omitempty"`
-	Shard          uint64        `json:"shard,string,omitempty"`
-	Shards         []string      `json:"shards,omitempty"`
-	Nodes          []string      `json:"nodes,omitempty"`
-	Stale          bool          `json:"stale,omitempty"`
-	HeldUntil      timeJSON      `json:"held_until,omitzero"`
+	Name           string         `json:"name"`
+	Ready          int            `json:"ready"`
+	Unacked        int            `json:"unacked"`
+	Delayed        int            `json:"delayed"`
+	Dying          int            `json:"dying"`
+	Messages       int            `json:"messages"`
+	Bytes          int64          `json:"bytes"`
+	Consumers      int            `json:"consumers"`
+	Oldest         apijson.Millis `json:"oldest_ms"`
+	Paused         bool           `json:"paused"`
+	DeadLetters    int            `json:"dead_letters"`
+	Waiting        int            `json:"waiting"`
+	Length         int64          `json:"length"`
+	LengthBytes    int64          `json:"length_bytes"`
+	MaxLength      int64          `json:"max_length"`
+	MaxLengthBytes int64          `json:"max_length_bytes"`
+	Problems       []problemKind  `json:"problems"`
+	Rates          ratesJSON      `json:"rates"`
+	Totals         totalsJSON     `json:"totals"`
+	Leader         uint64         `json:"leader,string,omitempty"`
+	Shard          uint64         `json:"shard,string,omitempty"`
+	Shards         []string       `json:"shards,omitempty"`
+	Nodes          []string       `json:"nodes,omitempty"`
+	Stale          bool           `json:"stale,omitempty"`
+	HeldUntil      apijson.Time   `json:"held_until,omitzero"`
 }
 
 type totalsJSON struct {
@@ -61,10 +63,10 @@ func (s *server) queueToJSON(q *judgedQueue) queueJSON {
 	}
 	return queueJSON{
 		Name: q.Name, Ready: q.Ready, Unacked: q.Unacked, Delayed: q.Delayed, Dying: q.Dying, Messages: q.messages(), Bytes: q.Bytes,
-		Consumers: q.Consumers, Oldest: ageMillis(q.Oldest), Paused: q.Paused, DeadLetters: q.deadLetters, Waiting: q.Waiting,
+		Consumers: q.Consumers, Oldest: apijson.Age(q.Oldest), Paused: q.Paused, DeadLetters: q.deadLetters, Waiting: q.Waiting,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
-		HeldUntil: timeJSON(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale,
+		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale,
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,
@@ -141,13 +143,13 @@ func (s *server) listQueues(r *request) (any, error) {
 }
 
 type queueDetailJSON struct {
-	Now             timeJSON       `json:"now"`
-	Queue           queueJSON      `json:"queue"`
-	Settings        settingsJSON   `json:"settings"`
-	Consumers       []consumerJSON `json:"consumers"`
-	Levels          []levelJSON    `json:"levels"`
-	DeadLettersFrom []string       `json:"dead_letters_from"`
-	History         historyJSON    `json:"history"`
+	Now             apijson.Time          `json:"now"`
+	Queue           queueJSON             `json:"queue"`
+	Settings        apijson.QueueSettings `json:"settings"`
+	Consumers       []consumerJSON        `json:"consumers"`
+	Levels          []levelJSON           `json:"levels"`
+	DeadLettersFrom []string              `json:"dead_letters_from"`
+	History         historyJSON           `json:"history"`
 }
 
 type consumerJSON struct {
@@ -162,8 +164,8 @@ type consumerJSON struct {
 }
 
 type levelJSON struct {
-	Ready  int    `json:"ready"`
-	Oldest millis `json:"oldest_ms"`
+	Ready  int            `json:"ready"`
+	Oldest apijson.Millis `json:"oldest_ms"`
 }
 
 func (s *server) getQueue(r *request) (any, error) {
@@ -182,12 +184,12 @@ func (s *server) getQueue(r *request) (any, error) {
 		holders = snap.clientsByConsumer()
 	}
 	if !ok || !declared {
-		return nil, refusal("not_found", "there is no queue %.255q", r.name)
+		return nil, apierror.New("not_found", "there is no queue %.255q", r.name)
 	}
 	sources := s.b.DeadLetterQueues()
 	judged := judgeQueue(&stats, sources, findAtPrefetch(s.b, []bourse.QueueStats{stats}))
 	j := queueDetailJSON{
-		Now: timeJSON(s.clock.Now()), Queue: s.queueToJSON(&judged), Settings: settingsToJSON(settings),
+		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&judged), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name, span),
 	}
@@ -195,7 +197,7 @@ func (s *server) getQueue(r *request) (any, error) {
 		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})
 	}
 	for _, l := range stats.Levels {
-		j.Levels = append(j.Levels, levelJSON{l.Ready, ageMillis(l.Oldest)})
+		j.Levels = append(j.Levels, levelJSON{l.Ready, apijson.Age(l.Oldest)})
 	}
 	return j, nil
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"math"
 	"net/http"
@@ -13,15 +14,17 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // Limits of a request.
 const (
-	maxRequestBytes        = 1 << 20
-	maxMessageRequestBytes = 32 << 20 // of one that carries a message: bourse.DefaultBodyBytes fit in Base64
-	maxSelectionsBytes     = 16 << 20 // of an action with selections: some 70 million consecutive messages
-	maxListLimit           = 10_000
-	defaultLimit           = 100
+	maxRequestBytes    = 1 << 20
+	maxSelectionsBytes = 16 << 20 // of an action with selections: some 70 million consecutive messages
+	maxListLimit       = 10_000
+	defaultLimit       = 100
 )
 
 // request is a request that has found its route.
@@ -41,7 +44,7 @@ var repeatableParams = []string{"state", "id", "kind", "header", "waiting", "ste
 func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, invalid("query", "cannot be read: %v", err)
+		return nil, apierror.Invalid("query", "cannot be read: %v", err)
 	}
 	req, known := &request{Request: r, query: query}, strings.Fields(to.params)
 	for i, segment := range strings.Split(to.path, "/") {
@@ -62,11 +65,11 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	for _, param := range slices.Sorted(maps.Keys(query)) {
 		switch {
 		case !slices.Contains(known, param):
-			return nil, invalid(param, "is not a parameter of this route, which has [%s]", strings.Join(known, " "))
+			return nil, apierror.Invalid(param, "is not a parameter of this route, which has [%s]", strings.Join(known, " "))
 		case len(query[param]) > 1 && !slices.Contains(repeatableParams, param):
-			return nil, invalid(param, "is given %d times", len(query[param]))
+			return nil, apierror.Invalid(param, "is given %d times", len(query[param]))
 		case slices.ContainsFunc(query[param], func(value string) bool { return !utf8.ValidString(value) }):
-			return nil, invalid(param, "is not UTF-8")
+			return nil, apierror.Invalid(param, "is not UTF-8")
 		}
 	}
 	for param, value := range map[string]*string{"name": &req.name, "job": &req.job, "flow": &req.flow} {
@@ -74,11 +77,11 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			continue
 		}
 		if *value != "-" {
-			return nil, invalid(param, `is given in the query, so the path must have "-" in its place`)
+			return nil, apierror.Invalid(param, `is given in the query, so the path must have "-" in its place`)
 		}
 		*value = query.Get(param)
 		if *value == "" && param != "name" { // the default exchange has no name
-			return nil, invalid(param, "is empty, want an id")
+			return nil, apierror.Invalid(param, "is empty, want an id")
 		}
 	}
 	return req, nil
@@ -93,7 +96,7 @@ func (r *request) number(param string, def, least, most int) int {
 	}
 	n, err := strconv.Atoi(r.query.Get(param))
 	if err != nil || n < least || n > most {
-		r.refuse(invalid(param, "is %.40q, want a whole number from %d to %d", r.query.Get(param), least, most))
+		r.refuse(apierror.Invalid(param, "is %.40q, want a whole number from %d to %d", r.query.Get(param), least, most))
 		return def
 	}
 	return n
@@ -106,7 +109,7 @@ func (r *request) choice(param string, values ...string) string {
 	if !r.query.Has(param) {
 		return values[0]
 	}
-	i, err := indexOfName(param, r.query.Get(param), values)
+	i, err := apijson.IndexOfName(param, r.query.Get(param), values)
 	r.refuse(err)
 	return values[i]
 }
@@ -114,19 +117,11 @@ func (r *request) choice(param string, values ...string) string {
 // single refuses several values, or an empty one, for a parameter that other routes let repeat.
 func (r *request) single(param string) string {
 	if values := r.query[param]; len(values) > 1 {
-		r.refuse(invalid(param, "is given %d times, and this route takes one", len(values)))
+		r.refuse(apierror.Invalid(param, "is given %d times, and this route takes one", len(values)))
 	} else if len(values) == 1 && values[0] == "" {
-		r.refuse(invalid(param, "is empty"))
+		r.refuse(apierror.Invalid(param, "is empty"))
 	}
 	return r.query.Get(param)
-}
-
-// indexOfName returns where value is among names.
-func indexOfName(field, value string, names []string) (int, error) {
-	if i := slices.Index(names, value); i >= 0 {
-		return i, nil
-	}
-	return 0, invalid(field, "is %.40q, want one of: %s", value, strings.TrimPrefix(strings.Join(names, ", "), ", "))
 }
 
 // windowJSON says which part of a list an answer holds.
@@ -158,8 +153,38 @@ func (r *request) checked() error {
 
 // misplacedParameters rewords the error for an unknown field in a body. That field is probably a filter that was meant for the query.
 func misplacedParameters(err error) error {
-	if _, ok := errors.AsType[unknownField](err); ok {
-		return invalid("request", "has %q in its body, but this route takes its parameters in the query", apiErrorOf(err).Field)
+	if _, ok := errors.AsType[apijson.UnknownFieldError](err); ok {
+		return apierror.Invalid("request", "has %q in its body, but this route takes its parameters in the query", apierror.From(err).Field)
 	}
 	return err
+}
+
+// decode reads the body of r, which is a JSON object or empty, into the struct that v points to.
+func (r *request) decode(most int64, v any) error {
+	_, err := r.decodeBody(most, v)
+	return err
+}
+
+// decodeRequired is decode for a route that needs a body. example is a minimal one.
+func (r *request) decodeRequired(most int64, v any, example string) (nulls []string, err error) {
+	got, err := r.decodeBody(most, v)
+	if err == nil && !got.Present {
+		err = apierror.Invalid("request", "has no body, want a JSON object such as %s", example)
+	}
+	return got.Nulls, err
+}
+
+func (r *request) decodeBody(most int64, v any) (apijson.Decoded, error) {
+	if r.ContentLength > most {
+		return apijson.Decoded{}, apierror.TooLarge(most)
+	}
+	if r.Body == nil || r.Body == http.NoBody {
+		return apijson.Decoded{}, nil
+	}
+	body := http.MaxBytesReader(nil, r.Body, most) // it repeats its first error, which the scanner relies on
+	got, err := apijson.Decode(body, v)
+	if err != nil {
+		_, _ = io.Copy(io.Discard, body) // a client that is still sending would get a connection reset instead of the error
+	}
+	return got, err
 }

@@ -5,13 +5,15 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 type scheduleJSON struct {
 	Name       string               `json:"name"`
 	Settings   scheduleSettingsJSON `json:"settings"`
-	Next       timeJSON             `json:"next,omitzero"`
-	Last       timeJSON             `json:"last,omitzero"`
+	Next       apijson.Time         `json:"next,omitzero"`
+	Last       apijson.Time         `json:"last,omitzero"`
 	Fired      uint64               `json:"fired"`
 	Skipped    uint64               `json:"skipped"`
 	Unroutable uint64               `json:"unroutable"`
@@ -21,17 +23,17 @@ type scheduleJSON struct {
 }
 
 type scheduleSettingsJSON struct {
-	Cron     string      `json:"cron,omitempty"`
-	Every    millis      `json:"every_ms,omitempty"`
-	TimeZone string      `json:"time_zone,omitempty"`
-	CatchUp  string      `json:"catch_up"`
-	Message  publishJSON `json:"message"`
+	Cron     string         `json:"cron,omitempty"`
+	Every    apijson.Millis `json:"every_ms,omitempty"`
+	TimeZone string         `json:"time_zone,omitempty"`
+	CatchUp  string         `json:"catch_up"`
+	Message  publishJSON    `json:"message"`
 }
 
 var catchUpsInJSON = []string{"skip", "one", "all"}
 
 func scheduleSettingsToJSON(d bourse.Schedule) scheduleSettingsJSON {
-	return scheduleSettingsJSON{d.Cron, millis(d.Every), d.TimeZone, catchUpsInJSON[d.CatchUp], publishToJSON(&d.Message)}
+	return scheduleSettingsJSON{d.Cron, apijson.Millis(d.Every), d.TimeZone, catchUpsInJSON[d.CatchUp], publishToJSON(&d.Message)}
 }
 
 // schedulesToJSON returns the schedules that keep accepts, with their figures.
@@ -48,7 +50,7 @@ func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) ([]scheduleJSO
 	for _, d := range declaredOf(s.b, keep) {
 		f := figures[d.Name]
 		list = append(list, scheduleJSON{
-			d.Name, scheduleSettingsToJSON(d), timeJSON(f.Next), timeJSON(f.Last), f.Fired, f.Skipped, f.Unroutable, f.Waiting,
+			d.Name, scheduleSettingsToJSON(d), apijson.Time(f.Next), apijson.Time(f.Last), f.Fired, f.Skipped, f.Unroutable, f.Waiting,
 			f.NoRoute, f.Held,
 		})
 	}
@@ -65,9 +67,9 @@ func (s *server) listSchedules(*request) (any, error) {
 		m.Properties = ""
 	}
 	return struct {
-		Now       timeJSON       `json:"now"`
+		Now       apijson.Time   `json:"now"`
 		Schedules []scheduleJSON `json:"schedules"`
-	}{timeJSON(s.clock.Now()), list}, err
+	}{apijson.Time(s.clock.Now()), list}, err
 }
 
 func (s *server) schedule(name string) (scheduleJSON, error) {
@@ -76,7 +78,7 @@ func (s *server) schedule(name string) (scheduleJSON, error) {
 	} else if len(found) > 0 {
 		return found[0], nil
 	}
-	return scheduleJSON{}, refusal("not_found", "there is no schedule %.255q", name)
+	return scheduleJSON{}, apierror.New("not_found", "there is no schedule %.255q", name)
 }
 
 func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r.name) }
@@ -84,17 +86,17 @@ func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r.name
 func (s *server) putSchedule(r *request) (any, error) {
 	var j scheduleSettingsJSON
 	got, err := r.decodeBody(maxRequestBytes, &j)
-	err = cmp.Or(err, j.Message.refuseNullBody(got.nulls, "message."))
+	err = cmp.Or(err, j.Message.refuseNullBody(got.Nulls, "message."))
 	if err != nil {
 		return nil, err
 	}
-	catchUp, err := indexOfName("catch_up", cmp.Or(j.CatchUp, catchUpsInJSON[0]), catchUpsInJSON)
+	catchUp, err := apijson.IndexOfName("catch_up", cmp.Or(j.CatchUp, catchUpsInJSON[0]), catchUpsInJSON)
 	if err != nil {
 		return nil, err
 	}
 	m, err := j.Message.message()
 	if err != nil {
-		e := apiErrorOf(err)
+		e := apierror.From(err)
 		e.Field = "message." + e.Field
 		e.Message = "message." + e.Message
 		return nil, e

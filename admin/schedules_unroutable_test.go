@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/admintest"
 )
 
 func TestUnroutableScheduleIsShown(t *testing.T) {
@@ -18,7 +19,7 @@ func TestUnroutableScheduleIsShown(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "mail"}, s)
 	metrics := func(unroutable, dropped float64) {
 		t.Helper()
-		scrape(t, admin.Metrics(f.b)).has(t, map[string]float64{
+		admintest.Scrape(t, admin.Metrics(f.b)).Has(t, map[string]float64{
 			`schedule_unroutable{schedule="s"}`: unroutable, `schedule_dropped_runs{schedule="s"}`: dropped,
 		})
 	}

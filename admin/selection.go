@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
 // selection is the set of messages that a summary has counted. The client hands it to an action, which then touches no other message.
@@ -141,9 +142,9 @@ func (s *selection) merge(queue, encoded string) error {
 	}
 	switch {
 	case !ok:
-		return invalid("selections", "has %.40q, want the selection of a summary with select=true", encoded)
+		return apierror.Invalid("selections", "has %.40q, want the selection of a summary with select=true", encoded)
 	case name != queue:
-		return invalid("selections", "has a selection of the queue %.255q", name)
+		return apierror.Invalid("selections", "has a selection of the queue %.255q", name)
 	}
 	return nil
 }
@@ -155,8 +156,8 @@ func (r *request) selection() (*selection, error) {
 	switch {
 	case err != nil:
 		return nil, misplacedParameters(err)
-	case len(got.nulls) > 0: // it must not pass for "all"
-		return nil, invalid("selections", "is null, want an array")
+	case len(got.Nulls) > 0: // it must not pass for "all"
+		return nil, apierror.Invalid("selections", "is null, want an array")
 	case j.Selections == nil:
 		return nil, nil
 	}

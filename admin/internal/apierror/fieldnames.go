@@ -1,0 +1,56 @@
+package apierror
+
+import "strings"
+
+// fieldsInJSON has the names that the API gives to fields of package bourse, where that is not the same name in small letters.
+var fieldsInJSON = map[string]string{
+	"Kind": "type", "Alternate": "alternate_exchange", "Key": "routing_key",
+	"Transient": "durable", "Priorities": "max_priority", "MaxMessages": "max_length", "MaxBytes": "max_length_bytes",
+	"TTL": "message_ttl_ms", "Expires": "expires_ms", "AckDeadline": "ack_deadline_ms",
+	"DeadLetter.Exchange": "dead_letter_exchange", "DeadLetter.RoutingKey": "dead_letter_routing_key",
+	"DeadLetter.Discard": "dead_letter_discard", "DeadLetter.EmptyKey": "dead_letter_empty_key",
+	"DeadLetter.DefaultExchange": "dead_letter_default_exchange", "Message.Properties": "message.properties_base64",
+	"Retry.Min": "retry.min_ms", "Retry.Max": "retry.max_ms", "Retry.Pauses": "retry.pauses_ms", "Rate.Per": "rate.per_ms",
+	"Dedup.Window": "dedup.window_ms", "Dedup.MaxIDs": "dedup.max_ids", "Inbox.Window": "inbox.window_ms", "Inbox.MaxIDs": "inbox.max_ids",
+	"Status.Window": "status.window_ms", "Status.MaxBytes": "status.max_bytes",
+	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms", "GroupRate.Per": "group_rate.per_ms",
+	"Message.Retry.Min": "message.retry.min_ms", "Message.Retry.Max": "message.retry.max_ms",
+	"Message.Retry.Pauses": "message.retry.pauses_ms", "FinishedOptions.After": "after", "FinishedOptions.Kind": "kind",
+	"ListOptions.State": "state", "ListOptions.After": "after", "StepOptions.State": "state", "StepOptions.After": "after",
+	"StepOptions.Names": "step",
+	"Message.ID":        "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
+	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
+	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
+	"Broker.Rebalance": "request", "Broker.PauseMoves": "request",
+}
+
+// fieldInJSON translates the name of a field of package bourse, such as Queue.MaxMessages.
+func fieldInJSON(field string) string {
+	if strings.HasPrefix(field, "Message.") { // a message by itself, and not that of a schedule
+		return strings.TrimPrefix(MemberName(field), "message.")
+	}
+	for _, of := range []string{"Queue.", "Exchange.", "Binding.", "Schedule."} {
+		if member, ok := strings.CutPrefix(field, of); ok {
+			return MemberName(member)
+		}
+	}
+	return MemberName(field)
+}
+
+// MemberName translates the name of a field of a declaration, such as MaxMessages.
+func MemberName(member string) string {
+	if name, ok := fieldsInJSON[member]; ok {
+		return name
+	}
+	var name []byte
+	for i, c := range []byte(member) {
+		if 'A' <= c && c <= 'Z' {
+			c += 'a' - 'A'
+			if i > 0 && member[i-1] != '.' {
+				name = append(name, '_')
+			}
+		}
+		name = append(name, c)
+	}
+	return string(name)
+}

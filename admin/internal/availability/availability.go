@@ -1,0 +1,69 @@
+package availability
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/internal/backend"
+)
+
+// On a broker from package remote every call is a round trip. Without a server, Check blocks, and the calls that have no error, such as
+// Stats, return empty results. This file keeps the handlers from presenting those as the state of the broker.
+
+// connectionOf returns the connection of b to its server, or nil if the queues of b are in this process.
+func connectionOf(b *bourse.Broker) backend.Connection {
+	c, _ := backend.PartsOf(b).Backend.(backend.Connection)
+	return c
+}
+
+// IsClosed never waits for a server: a client is live until it is closed.
+func IsClosed(b *bourse.Broker) bool { return !b.Health().Live && b.Check() != nil }
+
+// Check returns why b can answer no request now, or nil. It does not block.
+func Check(b *bourse.Broker) error {
+	if IsClosed(b) {
+		return apierror.New("closed", "the broker is closed")
+	}
+	return CheckConnection(b)
+}
+
+// NotConnected begins Health.WhyNotReady of a client without a connection. The rest names the addresses of its servers.
+const NotConnected = "not connected to a server"
+
+// CheckConnection returns an error if b is a client that has no connection now. It does not block.
+func CheckConnection(b *bourse.Broker) error {
+	c := connectionOf(b)
+	if c == nil {
+		return nil
+	}
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	err := c.Await(ended, false)
+	if errors.Is(err, backend.ErrDisconnected) {
+		return apierror.New("disconnected", "the broker is unreachable: %s", cmp.Or(b.Health().WhyNotReady, NotConnected))
+	}
+	return err
+}
+
+// NoResponse is the error for an empty result of Stats or Activity. The connection may seem intact, as when the server is paused.
+func NoResponse(b *bourse.Broker) error {
+	return cmp.Or(Check(b), apierror.New("disconnected", "the broker is unreachable: its server does not respond"))
+}
+
+// Stats is Broker.Stats with an error.
+func Stats(b *bourse.Broker) (bourse.Stats, error) {
+	if err := CheckConnection(b); err != nil {
+		return bourse.Stats{}, err
+	}
+	stats := b.Stats()
+	if len(stats.Queues) == 0 && stats.Memory.Limit == 0 && connectionOf(b) != nil {
+		return stats, NoResponse(b)
+	}
+	return stats, nil
+}
+
+// IsRemote reports whether the queues of b are in another process.
+func IsRemote(b *bourse.Broker) bool { return connectionOf(b) != nil }

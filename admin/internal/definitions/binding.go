@@ -1,0 +1,157 @@
+package definitions
+
+import (
+	"encoding/json"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/jsonc"
+	routing "github.com/boursemq/bourse/internal/route"
+)
+
+// rabbitBindingName is the name of a binding in an Omission.
+func rabbitBindingName(b bourse.Binding) string {
+	name := b.Exchange + " -> " + b.Queue + b.Destination
+	if b.Key != "" {
+		name += " (" + b.Key + ")"
+	}
+	return name
+}
+
+func rabbitBindingEnds(b bourse.Binding) [3]string {
+	return [3]string{b.Exchange, b.Queue, b.Destination}
+}
+
+// binding imports a binding whose ends are in the file or in the broker.
+func (c *rabbitImport) binding(t rabbitTable) {
+	b, target := bourse.Binding{Exchange: t.required("source"), Key: t.text("routing_key")}, t.required("destination")
+	typ, exists, inFile := t.required("destination_type"), false, false
+	switch typ {
+	case "queue":
+		exists = c.hasQueue(target)
+		b.Queue = target
+		inFile = c.isQueue[target]
+	case "exchange":
+		c.builtIn(target)
+		exists = c.hasExchange(target)
+		b.Destination = target
+		_, inFile = c.kinds[target]
+	default:
+		t.fail("destination_type", "queue or exchange")
+	}
+	name := rabbitBindingName(b)
+	if b.Exchange == "" {
+		if b.Key != b.Queue || b.Queue == "" {
+			c.omit("binding", name, "", "left out: the default exchange routes by queue name, and takes no other bindings")
+		}
+		return
+	}
+	if !exists {
+		c.omit("binding", name, "", "left out: %s", c.missing(typ, target))
+		return
+	}
+	if inFile || !c.hasExchange(b.Exchange) {
+		c.builtIn(b.Exchange)
+	}
+	kind, ok := c.kind(b.Exchange)
+	if !ok {
+		c.omit("binding", name, "", "left out: %s", c.missing("exchange", b.Exchange))
+		return
+	}
+	c.unknownFields("binding", name, t, "source", "vhost", "destination", "destination_type", "routing_key", "arguments", exactField)
+	if _, sourceInFile := c.kinds[b.Exchange]; sourceInFile && inFile {
+		c.addBinding(t, b, kind)
+		return
+	}
+	// What the broker happens to have must not make a file invalid: the same file imports into an empty broker.
+	before := len(c.bindings)
+	if err := c.try(func() { c.addBinding(t, b, kind) }); err != nil {
+		c.bindings = c.bindings[:before]
+		c.omit("binding", name, "", "left out: %s", strings.TrimPrefix(err.Error(), "bourse: "))
+	}
+}
+
+// addBinding completes b for an exchange of the given kind.
+func (c *rabbitImport) addBinding(t rabbitTable, b bourse.Binding, kind bourse.ExchangeKind) {
+	name, arguments := rabbitBindingName(b), t.table("arguments")
+	for _, key := range arguments.keys() {
+		if kind != bourse.HeadersMatch {
+			c.omit("binding", name, rabbitSetting(key), "left out: only a headers exchange looks at arguments")
+			continue
+		}
+		value, ok := rabbitHeader(arguments.values[key])
+		if !ok {
+			c.omit("binding", name, "", "left out: %.255q is a list, a table or too large a number, which no header can be", key)
+			return
+		}
+		if b.Headers == nil {
+			b.Headers = map[string]any{}
+		}
+		b.Headers[key] = value
+	}
+	weight := 0
+	if kind == bourse.ConsistentHash {
+		n, err := strconv.ParseInt(b.Key, 10, 32)
+		if err != nil || n < 1 {
+			t.fail("routing_key", "the weight, a number from 1")
+			return
+		}
+		b.Key = ""
+		weight = int(n)
+	}
+	if err := routing.Binding(b).Validate(); err != nil {
+		c.omit("binding", name, "", "left out: %s %s", err.Field, err.Reason)
+		return
+	}
+	b.Weight = weight
+	if weight > 0 {
+		if c.weighed[rabbitBindingEnds(b)] {
+			c.omit("binding", rabbitBindingName(b), "", "left out with its weight %d: RabbitMQ counts one binding of a target", weight)
+			return
+		}
+		c.weighed[rabbitBindingEnds(b)] = true
+	}
+	c.bindings = append(c.bindings, c.exactBindings(t, b)...)
+}
+
+// rabbitHeader returns a JSON value as the value of a header.
+func rabbitHeader(v jsonc.Value) (any, bool) {
+	switch v.Kind() {
+	case jsonc.Null:
+		return nil, true
+	case jsonc.String:
+		return v.Text(), true
+	case jsonc.Bool:
+		return string(v) == "true", true
+	case jsonc.Number:
+		number := json.Number(v)
+		if n, err := number.Int64(); err == nil {
+			return n, true
+		}
+		x, err := number.Float64()
+		return x, err == nil && strings.ContainsAny(string(number), ".eE")
+	case jsonc.List, jsonc.Object:
+	}
+	return nil, false
+}
+
+// scaleWeights brings the weights of each ConsistentHash exchange under MaxWeight, and keeps their proportions.
+func (c *rabbitImport) scaleWeights() {
+	highest, noted := map[string]int{}, map[string]bool{}
+	for _, b := range c.bindings {
+		highest[b.Exchange] = max(highest[b.Exchange], b.Weight)
+	}
+	for i, b := range c.bindings {
+		top := highest[b.Exchange]
+		if top <= bourse.MaxWeight {
+			continue
+		}
+		c.bindings[i].Weight = max(1, int(math.Round(float64(b.Weight)*bourse.MaxWeight/float64(top))))
+		if !noted[b.Exchange] {
+			noted[b.Exchange] = true
+			c.omit("exchange", b.Exchange, "weights", "scaled so that the highest is %d, which is the limit", bourse.MaxWeight)
+		}
+	}
+}

@@ -1,0 +1,20 @@
+// Package definitions converts between RabbitMQ's definitions files and bourse's declarations. Package admin has the public API and its
+// documentation.
+//
+// The package promises three things. Nothing is dropped or changed silently: each loss is listed as an Omission. An import is idempotent,
+// also over what an earlier release imported from the same file. And memory stays proportional to the size of the file.
+//
+// # Files
+//
+//   - definitions.go: Read, Import and the limits
+//   - file.go, encoding.go: parsing a file into its top-level lists; UTF-8 and UTF-16
+//   - table.go: typed access to the fields of one entry
+//   - vhost.go: selecting the virtual host, and its default queue type
+//   - import.go: the order of an import, the broker that it is for, and dangling references
+//   - exchange.go, queue.go, binding.go: importing each kind of declaration
+//   - policy.go, pattern.go: applying policies; matching their PCRE patterns
+//   - omissions.go: the list of omissions, and its size limit
+//   - export.go: Write
+//   - exact.go: the field "bourse", which makes an export import again unchanged
+//   - doc.go: this overview
+package definitions

@@ -1,0 +1,166 @@
+package definitions
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"reflect"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/amqpnote"
+	routing "github.com/boursemq/bourse/internal/route"
+)
+
+// exactField is a field of an exported object that RabbitMQ ignores. It holds the declaration as bourse has it, or just its Note, where
+// RabbitMQ's fields can only approximate that. So an export that is imported again changes nothing.
+//
+// An import uses the field only while RabbitMQ's fields still agree with it. Otherwise somebody has edited the file, and the edit wins.
+const exactField = "bourse"
+
+// exportProduct is the product_name of an export.
+const exportProduct = "bourse"
+
+func isDelayed(e bourse.Exchange) bool { return amqpnote.Parse(e.Note).Type == amqpnote.Delayed }
+
+// exactNote returns the note in the exactField of an exchange or a binding, or "".
+func (c *rabbitImport) exactNote(t rabbitTable, kind, name string) string {
+	if !t.has(exactField) {
+		return ""
+	}
+	exact := c.table(t.path, t.values[exactField])
+	note := exact.values["note"].Text()
+	if len(exact.values) != 1 || note == "" || routing.ValidateNote("note", note) != nil {
+		c.omit(kind, name, exactField, "left out: it is not an object with just a note of 1 to %d bytes", bourse.MaxNoteBytes)
+		return ""
+	}
+	return note
+}
+
+// exchangeNote returns the note in the exactField of t if it agrees with the type, and else the note that the rest of t gives.
+func (c *rabbitImport) exchangeNote(t rabbitTable, s *rabbitSettings, delayed bool) string {
+	var said amqpnote.Note
+	if c.amqp {
+		said.Policy = s.byPolicy
+	}
+	if delayed && c.keepsFlags() {
+		said.Type = amqpnote.Delayed
+	}
+	name := t.text("name")
+	note := c.exactNote(t, "exchange", name)
+	if note != "" && (amqpnote.Parse(note).Type == amqpnote.Delayed) != delayed {
+		note = ""
+		c.omit("exchange", name, exactField, "left out: the exchange's type contradicts its note; make the same change in both places")
+	}
+	return cmp.Or(note, said.String())
+}
+
+// rabbitReadBack returns the queue that RabbitMQ's fields of an exported entry describe.
+func rabbitReadBack(entry rabbitObject) bourse.Queue {
+	text, _ := json.Marshal(entry) // it has only strings, integers and booleans
+	c := &rabbitImport{File: &File{}, rabbitNotes: &rabbitNotes{}}
+	t := c.table("", text)
+	arguments := t.table("arguments")
+	typ := arguments.text("x-queue-type")
+	return c.queueSettings(t, c.settings(typ, t.text("name"), arguments), typ)
+}
+
+// addExactQueue adds the exactField to the entry of q, if the entry alone would import as another queue.
+func addExactQueue(entry rabbitObject, q bourse.Queue) {
+	if !apijson.CanEncode(q) {
+		return // no broker accepts q
+	}
+	exact := apijson.EncodeQueue(q)
+	if text, err := json.Marshal(exact); err == nil && !reflect.DeepEqual(exact, apijson.EncodeQueue(rabbitReadBack(entry))) {
+		entry[exactField] = json.RawMessage(text)
+	}
+}
+
+// exactQueue returns the queue in the exactField of t, if there is one and the rest of t agrees with it.
+func (c *rabbitImport) exactQueue(t rabbitTable, s *rabbitSettings, typ string) (bourse.Queue, bool) {
+	if !t.has(exactField) {
+		return bourse.Queue{}, false
+	}
+	name := t.text("name")
+	q, err := decodeExactQueue(name, t.values[exactField])
+	if err != nil {
+		c.omit("queue", name, exactField, "left out with all its settings: %.300s", err.Error())
+		return q, false
+	}
+	trial := c.scratch()
+	written, exported := trial.queueSettings(t, s, typ), rabbitReadBack(new(rabbitExport).queueEntry(q))
+	if c.into.hasQueue(name) || !c.keepsFlags() { // an edit of a flag that is left out is no contradiction
+		trial.fitQueue(&written)
+		trial.fitQueue(&exported)
+	}
+	if !reflect.DeepEqual(written, exported) {
+		c.omit("queue", name, exactField, "left out with all its settings: the queue's other fields or a policy contradict it; "+
+			"make the same change in both places")
+		return q, false
+	}
+	c.lifetime(&q)
+	return q, true
+}
+
+func decodeExactQueue(name string, v jsonc.Value) (bourse.Queue, error) {
+	if v.Kind() != jsonc.Object {
+		return bourse.Queue{}, errors.New("it is not an object with the settings of a queue")
+	}
+	var settings apijson.QueueSettings
+	if _, err := apijson.Decode(bytes.NewReader(v), &settings); err != nil {
+		return bourse.Queue{}, err
+	}
+	if settings.Exclusive {
+		return bourse.Queue{}, errors.New("exclusive cannot be set in a file")
+	}
+	return settings.Queue(name)
+}
+
+// addExactBindings adds the exactField to the one entry that stands for all bindings of a target to a ConsistentHash exchange.
+func addExactBindings(entry rabbitObject, all []bourse.Binding) {
+	if len(all) == 1 && all[0].Key == "" && all[0].Note == "" {
+		return
+	}
+	var parts []rabbitObject
+	for _, b := range all {
+		part := rabbitObject{"routing_key": b.Key, "weight": cmp.Or(b.Weight, 1)}
+		if b.Note != "" {
+			part["note"] = b.Note
+		}
+		parts = append(parts, part)
+	}
+	entry[exactField] = parts
+}
+
+// exactBindings returns the bindings in the exactField of t if their weights add up to that of sum, and otherwise sum itself.
+// At other exchanges than ConsistentHash the field has only a note.
+func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts []bourse.Binding) {
+	if !t.has(exactField) || sum.Weight == 0 {
+		sum.Note = c.exactNote(t, "binding", rabbitBindingName(sum))
+		return []bourse.Binding{sum}
+	}
+	total := 0
+	err := c.try(func() {
+		for v := range t.values[exactField].Entries() {
+			part, b := c.table(t.path, v), sum
+			b.Key = part.text("routing_key")
+			b.Weight = int(min(part.number("weight", 1), bourse.MaxWeight+1))
+			b.Note = part.text("note")
+			delete(part.values, "note")
+			if len(part.values) != 2 || b.Weight == 0 || routing.Binding(b).Validate() != nil ||
+				len(c.bindings)+len(parts) >= bourse.MaxBindings {
+				parts = nil
+				return
+			}
+			parts = append(parts, b)
+			total = total + b.Weight
+		}
+	})
+	if err != nil || parts == nil || total != sum.Weight {
+		c.omit("binding", rabbitBindingName(sum), exactField, "left out: it is not a list of keys and weights that add up to routing_key")
+		return []bourse.Binding{sum}
+	}
+	return parts
+}

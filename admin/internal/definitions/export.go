@@ -1,0 +1,347 @@
+package definitions
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpnote"
+	routing "github.com/boursemq/bourse/internal/route"
+)
+
+// Write implements admin.WriteDefinitions, which documents the conversion.
+func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omission, error) {
+	x := &rabbitExport{vhost: cmp.Or(vhost, "/"), kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{}}
+	if err := routing.ValidateName("vhost", x.vhost); err != nil {
+		return nil, err
+	}
+	x.file = map[string][]rabbitObject{"exchanges": {}, "queues": {}, "bindings": {}}
+	if x.vhost != "/" {
+		x.file["vhosts"] = []rabbitObject{{"name": x.vhost}}
+	}
+	var bindings []bourse.Binding
+	for _, d := range declarations {
+		switch d := d.(type) {
+		case bourse.Exchange:
+			x.exchange(d)
+		case bourse.Queue:
+			x.queue(d)
+		case bourse.Binding:
+			bindings = append(bindings, d)
+		case bourse.Schedule:
+			x.omit("schedule", d.Name, "", "left out: RabbitMQ has no schedules")
+		default:
+			return nil, rabbitInvalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
+		}
+	}
+	x.bindings(bindings)
+	if x.parking > 0 {
+		x.omit("queues", "", "DeadLetter", "where there is none (%d), RabbitMQ drops the dead letters that %s would keep",
+			x.parking, bourse.ParkingQueue)
+	}
+	file := rabbitObject{"product_name": exportProduct}
+	for name, list := range x.file {
+		file[name] = list
+	}
+	e := json.NewEncoder(w)
+	e.SetIndent("", "  ")
+	e.SetEscapeHTML(false)
+	if err := e.Encode(file); err != nil {
+		return nil, fmt.Errorf("writing definitions: %w", err)
+	}
+	return x.all(), nil
+}
+
+type rabbitObject = map[string]any
+
+// rabbitExport makes a definitions file.
+type rabbitExport struct {
+	rabbitNotes
+	vhost   string
+	file    map[string][]rabbitObject
+	kinds   map[string]bourse.ExchangeKind // of the exchanges that RabbitMQ will have
+	isQueue map[string]bool
+	parking int // queues whose dead messages are parked
+}
+
+func (x *rabbitExport) add(list string, o rabbitObject) {
+	o["vhost"] = x.vhost
+	x.file[list] = append(x.file[list], o)
+}
+
+const (
+	rabbitReserved = `left out: names that start with "amq." belong to RabbitMQ`
+	rabbitNoNotes  = "left out: RabbitMQ has no notes"
+)
+
+func (x *rabbitExport) exchange(e bourse.Exchange) {
+	switch kind, builtIn := rabbitBuiltIn[e.Name]; {
+	case builtIn && kind == e.Kind:
+		x.kinds[e.Name] = kind
+		if e.Alternate != "" {
+			x.omit("exchange", e.Name, "Alternate", "left out: RabbitMQ's own exchanges get one by a policy")
+		}
+		if e.Transient || e.AutoDelete || e.Internal {
+			x.omit("exchange", e.Name, "Transient, AutoDelete, Internal", "left out: the flags of RabbitMQ's own exchanges are fixed")
+		}
+		x.note("exchange", e.Name, e.Note)
+		return
+	case strings.HasPrefix(e.Name, "amq."):
+		x.omit("exchange", e.Name, "", rabbitReserved)
+		return
+	case int(e.Kind) >= len(rabbitTypes):
+		x.omit("exchange", e.Name, "", "left out: RabbitMQ has no exchange of kind %v", e.Kind)
+		return
+	case e.Kind == bourse.ConsistentHash:
+		x.omit("exchange", e.Name, "Kind", "exported, but needs the plugin rabbitmq_consistent_hash_exchange, which hashes differently")
+	}
+	arguments := rabbitObject{}
+	if e.Alternate != "" {
+		arguments["alternate-exchange"] = e.Alternate
+	}
+	x.kinds[e.Name] = e.Kind
+	entry := rabbitObject{
+		"name": e.Name, "type": rabbitTypes[e.Kind], "durable": !e.Transient, "auto_delete": e.AutoDelete, "internal": e.Internal,
+		"arguments": arguments,
+	}
+	var said amqpnote.Note
+	if isDelayed(e) {
+		said.Type = amqpnote.Delayed
+		entry["type"] = amqpnote.Delayed
+		arguments["x-delayed-type"] = rabbitTypes[e.Kind]
+		x.omit("exchange", e.Name, "type", "exported, but needs the plugin rabbitmq_delayed_message_exchange")
+	}
+	x.note("exchange", e.Name, e.Note)
+	if e.Note != said.String() {
+		entry[exactField] = rabbitObject{"note": e.Note}
+	}
+	x.add("exchanges", entry)
+}
+
+// note lists the Note of a declaration, unless the other fields of the entry express all of it.
+func (x *rabbitExport) note(kind, name, note string) {
+	said := amqpnote.Parse(note)
+	said.Arguments = nil
+	if note != said.String() {
+		x.omit(kind, name, "Note", rabbitNoNotes)
+	}
+}
+
+func (x *rabbitExport) queue(q bourse.Queue) {
+	switch {
+	case q.Name == bourse.ParkingQueue:
+		return
+	case strings.HasPrefix(q.Name, "amq."):
+		x.omit("queue", q.Name, "", rabbitReserved)
+		return
+	case q.Exclusive:
+		x.omit("queue", q.Name, "", "left out: an exclusive queue belongs to a connection, which declares it")
+		return
+	}
+	entry := x.queueEntry(q)
+	addExactQueue(entry, q)
+	x.isQueue[q.Name] = true
+	x.add("queues", entry)
+}
+
+// queueEntry returns q in RabbitMQ's fields, and lists what they cannot hold.
+func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
+	said := amqpnote.Parse(q.Note)
+	// RabbitMQ refuses a client whose arguments differ from the file's, so a queue from AMQP gets none that only repeats a default.
+	fromAMQP := said.Type == "classic" || said.Type == "quorum"
+	a := rabbitObject{"x-queue-type": "quorum"}
+	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
+	case q.Transient, q.Priorities > 1, q.DeleteOnCancel, q.AllowGet, said.Type == "classic", unlimited && !fromAMQP:
+		a["x-queue-type"] = "classic"
+		if !unlimited {
+			x.omit("queue", q.Name, "MaxRetries", "left out: its other settings make this a classic queue, which has no limit")
+		}
+	case unlimited:
+		a["x-delivery-limit"] = -1
+	case !fromAMQP || retries != bourse.DefaultRetries:
+		a["x-delivery-limit"] = max(0, retries)
+	}
+	if q.Transient || said.Durable != nil && !*said.Durable {
+		x.omit("queue", q.Name, "Transient", "exported as durable: RabbitMQ 4.3 refuses a transient queue that is not exclusive")
+	}
+	if q.Priorities > 1 {
+		a["x-max-priority"] = q.Priorities - 1
+	}
+	if q.Replicas > 0 && a["x-queue-type"] == "quorum" {
+		a[rabbitGroupSize] = q.Replicas
+	} else if q.Replicas > 0 {
+		x.omit("queue", q.Name, "Replicas", "left out: this is a classic queue, which RabbitMQ does not replicate")
+	}
+	if q.SingleActiveConsumer {
+		a["x-single-active-consumer"] = true
+	}
+	if q.AckDeadline == bourse.DefaultDeadline || fromAMQP && q.AckDeadline == bourse.MaxAckDeadline {
+		q.AckDeadline = 0
+	}
+	if q.AckDeadline != 0 && a["x-queue-type"] == "classic" {
+		q.AckDeadline = 0
+		x.omit("queue", q.Name, "AckDeadline", "left out: this is a classic queue, on which RabbitMQ 4.3 refuses x-consumer-timeout")
+	}
+	duration := func(field, key string, d time.Duration) {
+		if d == 0 {
+			return
+		}
+		d = max(d, 0) // NoWait
+		a[key] = (d + time.Millisecond - 1).Milliseconds()
+		if d%time.Millisecond != 0 {
+			x.omit("queue", q.Name, field, "rounded up to whole milliseconds")
+		}
+	}
+	duration("TTL", "x-message-ttl", q.TTL)
+	duration("Expires", "x-expires", q.Expires)
+	duration("AckDeadline", "x-consumer-timeout", q.AckDeadline)
+	x.lengths(q, a)
+	if a["x-overflow"] == "reject-publish" && a["x-queue-type"] == "quorum" {
+		x.omit("queue", q.Name, "MaxMessages, MaxBytes", "exported, but a quorum queue rejects publishes only above its limit")
+	}
+	if fromAMQP && q.Overflow == bourse.DropHead {
+		delete(a, "x-overflow")
+	}
+	switch to := q.DeadLetter; {
+	case to.RoutingKey != "", to.EmptyKey:
+		a["x-dead-letter-exchange"] = to.Exchange
+		a["x-dead-letter-routing-key"] = to.RoutingKey
+	case to.Exchange != "", to.DefaultExchange:
+		a["x-dead-letter-exchange"] = to.Exchange
+	case !to.Discard:
+		x.parking++
+	}
+	lacks := func(field string, set bool, reason string) {
+		if set {
+			x.omit("queue", q.Name, field, "left out: %s", reason)
+		}
+	}
+	lacks("Fairness", q.Fairness != bourse.Fairness{}, "RabbitMQ serves a lower priority only when the higher ones are empty")
+	lacks("BumpOnRedelivery", q.BumpOnRedelivery, "in RabbitMQ a message keeps its priority")
+	lacks("Retry", q.Retry.Min > 0 || q.Retry.Max > 0 || len(q.Retry.Pauses) > 0 || q.Retry.AtTail, "RabbitMQ has no such backoff")
+	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no message groups")
+	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ has no rate limit per queue")
+	lacks("Concurrency", q.Concurrency > 0, "RabbitMQ limits unacked messages per consumer, not per queue")
+	lacks("GroupRate", q.GroupRate.Deliveries > 0, "RabbitMQ has no message groups")
+	lacks("BackoffFreesGroup", q.BackoffFreesGroup, "RabbitMQ has no message groups")
+	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone || q.Dedup.UntilStarted, "RabbitMQ does not deduplicate by message id")
+	lacks("Status", q.Status.Window > 0, "RabbitMQ cannot look up messages by id")
+	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
+	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no atomic commit across queues")
+	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
+	x.note("queue", q.Name, q.Note)
+	return rabbitObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete || q.DeleteOnCancel, "arguments": a}
+}
+
+func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
+	if q.MaxMessages == 0 && q.MaxBytes == 0 {
+		return
+	}
+	if q.MaxMessages > 0 {
+		a["x-max-length"] = q.MaxMessages
+	}
+	if q.MaxBytes > 0 {
+		a["x-max-length-bytes"] = q.MaxBytes
+	}
+	switch q.Overflow {
+	case bourse.RejectPublish:
+		a["x-overflow"] = "reject-publish"
+	case bourse.Block:
+		a["x-overflow"] = "reject-publish"
+		x.omit("queue", q.Name, "Overflow", "exported as reject-publish: RabbitMQ does not block publishers when a queue is full")
+	case bourse.DropHead:
+		a["x-overflow"] = "drop-head"
+	case bourse.DeadLetterHead:
+		a["x-overflow"] = "drop-head"
+		x.omit("queue", q.Name, "Overflow", "exported as drop-head: RabbitMQ may lose an evicted message while dead-lettering it")
+	}
+}
+
+func (x *rabbitExport) bindings(all []bourse.Binding) {
+	hashed := map[[3]string][]bourse.Binding{} // RabbitMQ counts one binding of a target, so they are exported as their sum
+	for _, b := range all {
+		if x.kinds[b.Exchange] == bourse.ConsistentHash {
+			hashed[rabbitBindingEnds(b)] = append(hashed[rabbitBindingEnds(b)], b)
+		}
+	}
+	for _, b := range all {
+		name, typ := rabbitBindingName(b), "queue"
+		kind, from := x.kinds[b.Exchange]
+		to := x.isQueue[b.Queue]
+		if b.Queue == "" {
+			typ = "exchange"
+			_, to = x.kinds[b.Destination]
+		}
+		if !from || !to {
+			x.omit("binding", name, "", "left out: one of its ends is not exported")
+			continue
+		}
+		parts := hashed[rabbitBindingEnds(b)]
+		if kind == bourse.ConsistentHash {
+			delete(hashed, rabbitBindingEnds(b))
+			weight, drained := 0, false
+			for _, part := range parts {
+				weight = weight + cmp.Or(part.Weight, 1)
+				drained = drained || part.Weight < 0
+			}
+			if drained {
+				x.omit("binding", name, "", "left out: its target is drained")
+			}
+			b.Key = strconv.Itoa(weight)
+			if drained || parts == nil {
+				continue
+			}
+		}
+		arguments, lacking := rabbitArguments(b.Headers)
+		if lacking != "" {
+			x.omit("binding", name, "", "left out: the file cannot hold the value of header %q", lacking)
+			continue
+		}
+		entry := rabbitObject{
+			"source": b.Exchange, "destination": b.Queue + b.Destination, "destination_type": typ, "routing_key": b.Key,
+			"arguments": arguments,
+		}
+		if parts != nil {
+			addExactBindings(entry, parts)
+		} else if b.Note != "" {
+			entry[exactField] = rabbitObject{"note": b.Note}
+		}
+		if b.Note != "" || slices.ContainsFunc(parts, func(part bourse.Binding) bool { return part.Note != "" }) {
+			x.omit("binding", name, "Note", rabbitNoNotes)
+		}
+		x.add("bindings", entry)
+	}
+}
+
+// rabbitArguments returns the criteria of a binding for JSON, or the name of one that would change there.
+func rabbitArguments(headers map[string]any) (arguments rabbitObject, lacking string) {
+	arguments = rabbitObject{}
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		v := reflect.ValueOf(headers[name])
+		switch {
+		case !v.IsValid(): // RabbitMQ refuses a file with null there
+			return nil, name
+		case v.Kind() == reflect.Bool, v.CanInt(), v.CanUint() && v.Uint() <= math.MaxInt64,
+			v.Kind() == reflect.String && strings.ToValidUTF8(v.String(), "") == v.String():
+			arguments[name] = headers[name]
+		case v.CanFloat() && !math.IsNaN(v.Float()) && !math.IsInf(v.Float(), 0):
+			text := strconv.FormatFloat(v.Float(), 'f', -1, 64)
+			if !strings.Contains(text, ".") {
+				text += ".0"
+			}
+			arguments[name] = json.Number(text)
+		default:
+			return nil, name
+		}
+	}
+	return arguments, ""
+}

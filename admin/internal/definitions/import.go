@@ -1,0 +1,210 @@
+package definitions
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/boursemq/bourse"
+)
+
+// rabbitImport converts one virtual host.
+type rabbitImport struct {
+	*File
+	*rabbitNotes
+	into                rabbitTarget
+	amqp                bool // Options.AMQP
+	vhost               string
+	defaultType         string // of queues that name none; may be empty
+	policies, operators []*rabbitPolicy
+	policySize          int  // see maxPolicySize
+	trial               bool // see the method scratch
+
+	exchanges      []bourse.Exchange
+	kinds          map[string]bourse.ExchangeKind // of exchanges
+	namedExchanges map[string]bool                // in the file, imported or not
+	queues         []bourse.Queue
+	isQueue        map[string]bool
+	namedQueues    map[string]bool // in the file, imported or not
+	bindings       []bourse.Binding
+	weighed        map[[3]string]bool // the ends of the bindings of ConsistentHash exchanges
+	unlimited      int                // queues that have no delivery limit in RabbitMQ
+	prioritized    int                // quorum queues that have priorities in RabbitMQ, and none here
+}
+
+// rabbitTarget is the broker that a file is read for, and what it has. The zero value stands for no broker.
+type rabbitTarget struct {
+	b         *bourse.Broker
+	cluster   bool
+	exchanges map[string]bourse.Exchange
+	queues    map[string]bourse.Queue
+	members   int // of the cluster; 0 for a single process
+}
+
+func newRabbitTarget(b *bourse.Broker) rabbitTarget {
+	c := b.Stats().Cluster
+	into := rabbitTarget{
+		b: b, cluster: c.Node != 0, exchanges: map[string]bourse.Exchange{}, queues: map[string]bourse.Queue{},
+		members: len(c.Members),
+	}
+	for _, d := range b.Declarations() {
+		switch d := d.(type) {
+		case bourse.Exchange:
+			into.exchanges[d.Name] = d
+		case bourse.Queue:
+			into.queues[d.Name] = d
+		}
+	}
+	return into
+}
+
+func (t *rabbitTarget) hasQueue(name string) bool {
+	_, ok := t.queues[name]
+	return ok
+}
+
+// Convert converts one virtual host, and declares nothing. If b is not nil, the result is fitted to what b already has. Call it only once.
+func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
+	var into rabbitTarget
+	if b != nil {
+		into = newRabbitTarget(b)
+	}
+	vhost, sizes, err := f.chooseHost(o.VHost)
+	err = cmp.Or(f.err, err)
+	if err != nil {
+		return Result{}, err
+	}
+	c := &rabbitImport{
+		File: f, rabbitNotes: f.notes, into: into, vhost: vhost, kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{},
+		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, weighed: map[[3]string]bool{}, amqp: o.AMQP,
+	}
+	if err := cmp.Or(c.tooMany("exchanges", bourse.MaxExchanges), c.tooMany("queues", bourse.MaxQueues),
+		c.tooMany("bindings", bourse.MaxBindings), c.tooMany("policies", MaxPolicies)); err != nil {
+		return Result{}, err
+	}
+	c.readHost()
+	c.readPolicies()
+	for t := range c.own("exchanges") {
+		c.exchange(t)
+	}
+	for t := range c.own("queues") {
+		c.queue(t)
+	}
+	for t := range c.own("bindings") {
+		c.binding(t)
+	}
+	c.scaleWeights()
+	c.followReferences()
+	c.reportQueues()
+	c.reportPolicies()
+	c.reportRest(sizes)
+	if c.err != nil {
+		return Result{}, c.err
+	}
+	d := Result{VHost: vhost, Omissions: c.all()}
+	d.Declarations = rabbitAppend(rabbitAppend(rabbitAppend(nil, c.exchanges), c.queues), c.bindings)
+	return d, nil
+}
+
+// tooMany refuses a list that has more than most entries in the virtual host.
+func (c *rabbitImport) tooMany(list string, most int) error {
+	if len(c.lists[list]) <= most {
+		return nil
+	}
+	n := 0
+	for range c.own(list) {
+		n++
+	}
+	if n <= most {
+		return nil
+	}
+	return rabbitInvalid(list, "are %d, the limit is %d", n, most)
+}
+
+// scratch returns a copy of c for a trial conversion of a queue, which adds no notes to c and counts no policy as applied.
+func (c *rabbitImport) scratch() *rabbitImport {
+	trial := *c
+	trial.rabbitNotes = &rabbitNotes{}
+	trial.trial = true
+	return &trial
+}
+
+func rabbitAppend[T bourse.Declaration](all []bourse.Declaration, more []T) []bourse.Declaration {
+	for _, d := range more {
+		all = append(all, d)
+	}
+	return all
+}
+
+// kind returns the kind of an exchange that the file declares or the broker has.
+func (c *rabbitImport) kind(exchange string) (bourse.ExchangeKind, bool) {
+	if kind, ok := c.kinds[exchange]; ok {
+		return kind, true
+	}
+	e, ok := c.into.exchanges[exchange]
+	return e.Kind, ok
+}
+
+func (c *rabbitImport) hasExchange(name string) bool {
+	_, ok := c.kind(name)
+	return ok
+}
+
+func (c *rabbitImport) hasQueue(name string) bool { return c.isQueue[name] || c.into.hasQueue(name) }
+
+// missing says why an exchange or a queue does not exist after the import.
+func (c *rabbitImport) missing(kind, name string) string {
+	where := "not in the file"
+	if c.into.b != nil {
+		where = "neither in the file nor in the broker"
+	}
+	switch {
+	case kind == "queue" && !c.namedQueues[name]:
+		return fmt.Sprintf("queue %.255q is %s", name, where)
+	case kind == "exchange" && !c.namedExchanges[name] && !strings.HasPrefix(name, rabbitOwn):
+		return fmt.Sprintf("exchange %.255q is %s (rabbitmqctl omits internal exchanges, the management UI does not)", name, where)
+	}
+	return fmt.Sprintf("%s %.255q is not imported", kind, name)
+}
+
+// followReferences declares the built-in exchanges that serve as dead-letter or alternate exchanges, and lists the references that
+// lead nowhere. An export that returns to its own broker declares none, since that would change the broker.
+func (c *rabbitImport) followReferences() {
+	const parked = "imported, but %s; until it is declared, dead letters go to " + bourse.ParkingQueue
+	for _, q := range c.queues {
+		to := q.DeadLetter
+		if !c.exported || !c.into.hasQueue(q.Name) {
+			c.builtIn(to.Exchange)
+		}
+		switch {
+		case to.Exchange != "" && !c.hasExchange(to.Exchange):
+			c.omit("queue", q.Name, "dead-letter-exchange", parked, c.missing("exchange", to.Exchange))
+		case to.Exchange == "" && to.RoutingKey != "" && to.RoutingKey != bourse.ParkingQueue && !c.hasQueue(to.RoutingKey):
+			c.omit("queue", q.Name, "dead-letter-routing-key", parked, c.missing("queue", to.RoutingKey))
+		}
+	}
+	for i := 0; i < len(c.exchanges); i++ { // builtIn appends
+		e := c.exchanges[i]
+		if _, existed := c.into.exchanges[e.Name]; !c.exported || !existed {
+			c.builtIn(e.Alternate)
+		}
+		if e.Alternate != "" && !c.hasExchange(e.Alternate) {
+			c.omit("exchange", e.Name, "alternate-exchange", "imported, but %s; until it is declared, unroutable messages stay unroutable",
+				c.missing("exchange", e.Alternate))
+		}
+	}
+}
+
+// keepsFlags reports whether new objects get the settings of Options.AMQP. An export has them only if its broker had.
+func (c *rabbitImport) keepsFlags() bool { return c.amqp || c.exported }
+
+// whyNoFlag says why an exchange or a queue does not get one of those settings, and how it can.
+func (c *rabbitImport) whyNoFlag(kind string, exists bool) string {
+	switch {
+	case !exists:
+		return "import with the option amqp to change that"
+	case c.keepsFlags():
+		return fmt.Sprintf("the %s exists without it, and keeps its settings; delete the %[1]s to change that", kind)
+	}
+	return fmt.Sprintf("the %s exists without it; delete the %[1]s and import with the option amqp to change that", kind)
+}

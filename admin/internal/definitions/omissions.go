@@ -1,0 +1,184 @@
+package definitions
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse/admin/internal/jsonc"
+)
+
+// maxNoteBytes bounds the notes of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
+// sentence, and repeats the name of its queue.
+const maxNoteBytes = 16 << 20
+
+// Omission is admin.Omission, which documents the fields.
+type Omission struct {
+	Kind, Name, Setting, Reason string
+}
+
+// String returns one line without control characters.
+func (o Omission) String() string {
+	text := o.Kind
+	if o.Name != "" {
+		text += fmt.Sprintf(" %q", o.Name)
+	}
+	if o.Setting != "" {
+		text += ", " + o.Setting
+	}
+	return strings.Map(rabbitPrintable, text+": "+o.Reason)
+}
+
+// rabbitNotes collects omissions.
+type rabbitNotes struct {
+	limit int // of bytes; beyond it notes are only counted; 0: none
+
+	listed   []Omission
+	bytes    int
+	unlisted map[Omission]int // by Kind, and by whether a whole thing or a setting is lost
+}
+
+func (n *rabbitNotes) omit(kind, name, setting, format string, args ...any) {
+	if n.limit == 0 || n.bytes < n.limit {
+		const overhead = 64 // of an Omission, in memory as in JSON
+		o := Omission{Kind: kind, Name: name, Setting: setting, Reason: fmt.Sprintf(format, args...)}
+		n.listed = append(n.listed, o)
+		n.bytes = n.bytes + overhead + len(name) + len(setting) + len(o.Reason)
+		return
+	}
+	if setting != "" {
+		setting = "settings"
+	}
+	if n.unlisted == nil {
+		n.unlisted = map[Omission]int{}
+	}
+	n.unlisted[Omission{Kind: kind, Setting: setting}]++
+}
+
+// all returns the notes, and then the counts of those that did not fit.
+func (n *rabbitNotes) all() []Omission {
+	all := n.listed
+	for _, o := range slices.SortedFunc(maps.Keys(n.unlisted), func(a, b Omission) int { return strings.Compare(a.String(), b.String()) }) {
+		o.Reason = fmt.Sprintf("%d more notes are not listed, since the report has reached %d MiB", n.unlisted[o], n.limit>>20)
+		all = append(all, o)
+	}
+	return all
+}
+
+func rabbitPrintable(r rune) rune {
+	if !unicode.IsPrint(r) {
+		return utf8.RuneError
+	}
+	return r
+}
+
+// rabbitWhyNot says why an argument or a key of a policy has no counterpart.
+func rabbitWhyNot(key string) string {
+	key = strings.TrimPrefix(key, "x-")
+	has := func(parts ...string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(key, part) })
+	}
+	switch {
+	case strings.HasPrefix(key, "ha-"), has("-locator", "group-size", "cluster-size"):
+		return "a cluster places replicas and leaders by itself; Queue.Replicas sets the number of replicas"
+	case has("queue-mode", "queue-version", "max-in-memory"):
+		return "all queues are stored in one way, and Options.MemoryLimit limits their memory"
+	case has("federation"):
+		return "there is no federation"
+	case has("max-age", "stream-"):
+		return "there are no streams"
+	case has("hash-header", "hash-property"):
+		return "a ConsistentHash exchange hashes the routing key, so publish with that value as the key"
+	case has("deduplication", "cache-"):
+		return "Queue.Dedup finds duplicates by Message.ID, not by a header"
+	case has("delayed-retry"):
+		return "use Queue.Retry for retry backoff; its delays grow differently"
+	case has("alternate-exchange"):
+		return "only exchanges have one, under the name alternate-exchange"
+	case slices.Contains([]string{"message-ttl", "expires", "max-length", "max-length-bytes", "overflow", "delivery-limit"}, key),
+		has("dead-letter-"):
+		return "it has no effect here, and has none in RabbitMQ either"
+	}
+	return "bourse has no such setting"
+}
+
+// reportRest lists what is neither a queue, an exchange, a binding nor a policy.
+func (c *rabbitImport) reportRest(sizes map[string]int) {
+	for t := range c.own("parameters") {
+		switch component := t.text("component"); component {
+		case "operator_policy":
+		case "shovel":
+			c.omit("parameter", t.text("name"), component, "left out: there are no shovels; Broker.Replay moves dead letters back")
+		case "vhost-limits":
+			c.omit("parameter", t.text("name"), component, "left out: limits are in Options, such as MaxQueues")
+		default:
+			c.omit("parameter", t.text("name"), component, "left out: %s", rabbitWhyNot(component))
+		}
+	}
+	for t := range c.entries("global_parameters") {
+		c.omit("global parameter", t.text("name"), "", "left out: it is a setting of the server")
+	}
+	const login = "left out: a broker belongs to its program, and has no users"
+	for t := range c.entries("users") {
+		c.omit("user", t.text("name"), "", login)
+	}
+	for t := range c.own("permissions") {
+		c.omit("permission", t.text("user"), "", login)
+	}
+	for t := range c.own("topic_permissions") {
+		c.omit("topic permission", t.text("user"), "", login)
+	}
+	c.reportOtherHosts(sizes)
+	for _, name := range c.top.keys() {
+		if !c.top.values[name].Empty() && !slices.Contains(slices.Concat(rabbitLists, rabbitLabels, rabbitHostLabels), name) {
+			c.omit("section", name, "", "left out: bourse has no such thing")
+			c.notes.lostEntries(name, c.top.values[name])
+		}
+	}
+}
+
+// lostEntries notes a section that is left out and holds objects. It may be a misspelt list of declarations, which -strict looks for.
+func (n *rabbitNotes) lostEntries(name string, section jsonc.Value) {
+	count := 0
+	for entry := range section.Entries() {
+		if entry.Kind() == jsonc.Object {
+			count++
+		}
+	}
+	if count > 0 {
+		n.omit("entries", name, "", "left out (%d): if they are exchanges, queues or bindings, rename or move the list", count)
+	}
+}
+
+const rabbitNull = "left out: it is null"
+
+// unused lists the arguments that nothing has asked for.
+func (c *rabbitImport) unused(kind, name string, s *rabbitSettings) {
+	for _, key := range s.arguments.keys() {
+		switch {
+		case !s.used[key]:
+			c.omit(kind, name, rabbitSetting(key), "left out: %s", rabbitWhyNot(key))
+		case !s.arguments.has(key):
+			c.omit(kind, name, key, rabbitNull)
+		}
+	}
+}
+
+// unknownFields lists the fields of an entry that are not among known, such as a misspelt "routingKey", and those that are null.
+func (c *rabbitImport) unknownFields(kind, name string, t rabbitTable, known ...string) {
+	for _, key := range t.keys() {
+		switch {
+		case !slices.Contains(known, key):
+			c.omit(kind, name, rabbitSetting(key), "left out: it is not a field of a definitions file")
+		case t.values[key].Kind() == jsonc.Null && key != "arguments":
+			c.omit(kind, name, key, rabbitNull)
+		}
+	}
+}
+
+// rabbitSetting returns a key as the Setting of an Omission, where an empty one would mean that the whole thing is left out.
+func rabbitSetting(key string) string { return cmp.Or(key, `""`) }

@@ -1,0 +1,126 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+)
+
+// rabbitExcept is the usual way to say "does not contain" in a pattern.
+var rabbitExcept = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
+
+// rabbitPattern compiles the pattern of a policy. RabbitMQ has PCRE and matches bytes. Of what package regexp lacks, policies
+// use lookahead at the beginning, as in ^(?!amq\.), so that is done here.
+//
+// It adds the size of the pattern to size, and compiles nothing once that is above maxPolicySize.
+func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
+	if len(pattern) > 4096 {
+		return nil, errors.New("it has more than 4096 bytes")
+	}
+	type test struct {
+		*regexp.Regexp
+		want bool
+	}
+	var choices [][]test // a name matches if it passes all tests of one choice
+	var failed error
+	compile := func(expr string, want bool) test {
+		expr = rabbitBytewise(expr)
+		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
+			const overhead = 16 // of a compiled pattern, however short
+			own := patternSize(tree)
+			*size += overhead + own
+			if own > 100 {
+				// For a program that starts with ^, package regexp also builds a one-pass matcher, whose size can be quadratic.
+				expr = "()" + expr
+			}
+		}
+		if *size > maxPolicySize {
+			failed = errors.New("it is too large")
+			return test{}
+		}
+		re, err := regexp.Compile(expr)
+		failed = cmp.Or(failed, err)
+		return test{re, want}
+	}
+	if whole := compile(pattern, true); failed == nil {
+		return func(name string) bool { return whole.MatchString(rabbitBytewise(name)) }, nil
+	}
+	if strings.HasPrefix(pattern, "(?") && !strings.HasPrefix(pattern, "(?:") { // flags would hold for all choices
+		return nil, failed
+	}
+	failed = nil
+	for more := true; more; {
+		end := rabbitEnd(pattern, '|')
+		rest := pattern[:end]
+		more = end < len(pattern)
+		if more {
+			pattern = pattern[end+1:]
+		}
+		if m := rabbitExcept.FindStringSubmatch(rest); m != nil {
+			choices = append(choices, []test{compile(m[1], false)})
+			continue
+		}
+		var tests []test
+		for strings.HasPrefix(rest, "^(?!") || strings.HasPrefix(rest, "^(?=") {
+			end := 4 + rabbitEnd(rest[4:], ')')
+			if end == len(rest) || strings.IndexAny(rest[end+1:], "*+?{") == 0 {
+				break // the rest does not compile
+			}
+			tests = append(tests, compile("^(?:"+rest[4:end]+")", rest[3] == '='))
+			rest = "^" + rest[end+1:]
+		}
+		choices = append(choices, append(tests, compile(rest, true)))
+	}
+	return func(name string) bool {
+		name = rabbitBytewise(name)
+		return slices.ContainsFunc(choices, func(tests []test) bool {
+			return !slices.ContainsFunc(tests, func(t test) bool { return t.MatchString(name) != t.want })
+		})
+	}, failed
+}
+
+// patternSize estimates the instructions of a compiled pattern. The result is at most maxPolicySize.
+func patternSize(re *syntax.Regexp) int {
+	size := 1 + len(re.Rune)
+	for _, sub := range re.Sub {
+		size = min(size+patternSize(sub), maxPolicySize)
+	}
+	return min(size*max(1, re.Min, re.Max), maxPolicySize) // a repeat count is at most 1,000
+}
+
+// rabbitEnd returns the index of the first stop in a pattern that is outside of groups and classes, or its length.
+func rabbitEnd(pattern string, stop byte) int {
+	depth, class := 0, false
+	for i := 0; i < len(pattern); i++ {
+		switch c := pattern[i]; {
+		case c == '\\':
+			i++
+		case class:
+			class = c != ']'
+		case c == stop && depth == 0:
+			return i
+		case c == '[':
+			class = true
+		case c == '(':
+			depth++
+		case c == ')':
+			depth--
+		}
+	}
+	return len(pattern)
+}
+
+// rabbitBytewise returns s with one character for each of its bytes.
+func rabbitBytewise(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool { return r > 127 }) {
+		return s
+	}
+	runes := make([]rune, len(s))
+	for i := range len(s) {
+		runes[i] = rune(s[i])
+	}
+	return string(runes)
+}

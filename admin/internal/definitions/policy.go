@@ -1,0 +1,209 @@
+package definitions
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// rabbitPolicy is a policy or an operator policy.
+type rabbitPolicy struct {
+	kind, name string
+	priority   int64
+	applyTo    string
+	matches    func(name string) bool
+	definition rabbitTable
+	applied    int             // to so many queues and exchanges
+	used       map[string]bool // keys of the definition that have a counterpart in one of them
+}
+
+// rabbitForeignKeys has, for a type of queue, the keys that make RabbitMQ pass over the whole policy.
+var rabbitForeignKeys = map[string][]string{
+	"classic": {"max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
+		"target-group-size"},
+	"quorum": {"max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "max-priority", "queue-mode", "queue-master-locator",
+		"ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure"},
+}
+
+// maxPolicySize bounds the memory of all policies together, to about 50 MB. The unit is one instruction of a compiled pattern. A usual
+// policy has a size of 30 to 70, but the 7 bytes of x{1000} have 3,000.
+const maxPolicySize = 1_000_000
+
+// readPolicies reads the policies and the operator policies, each in the order in which they win.
+func (c *rabbitImport) readPolicies() {
+	for t := range c.own("policies") {
+		c.policies = c.appendPolicy(c.policies, "policy", t)
+	}
+	for t := range c.own("parameters") {
+		if t.text("component") == "operator_policy" {
+			c.operators = c.appendPolicy(c.operators, "operator policy", t)
+		}
+	}
+	for _, all := range [][]*rabbitPolicy{c.policies, c.operators} {
+		slices.SortStableFunc(all, func(a, b *rabbitPolicy) int {
+			return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
+		})
+	}
+}
+
+func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTable) []*rabbitPolicy {
+	if len(all) == MaxPolicies {
+		c.err = cmp.Or(c.err, rabbitInvalid("policies", "are too many, the limit is %d", MaxPolicies))
+	}
+	if c.err != nil {
+		return nil
+	}
+	p := &rabbitPolicy{kind: kind, name: t.required("name"), used: map[string]bool{}}
+	if t.has("component") {
+		c.unknownFields(kind, p.name, t, "name", "vhost", "component", "value")
+		t = t.table("value")
+	}
+	c.unknownFields(kind, p.name, t, "name", "vhost", "pattern", "priority", "apply-to", "definition")
+	p.priority = t.number("priority", math.MinInt64)
+	p.applyTo = cmp.Or(t.text("apply-to"), "all")
+	p.definition = t.table("definition")
+	c.policySize += 2 * len(p.definition.values)
+	var err error
+	p.matches, err = rabbitPattern(t.required("pattern"), &c.policySize)
+	switch {
+	case c.policySize > maxPolicySize:
+		c.err = cmp.Or(c.err, rabbitInvalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
+			"repeat counts such as x{1000}"))
+	case err != nil: // without this policy another one might win, and give a queue a TTL or a limit that it did not have
+		c.err = cmp.Or(c.err, rabbitInvalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
+			"Go: %.300q", p.name, err.Error()))
+	default:
+		return append(all, p)
+	}
+	return nil
+}
+
+// fits reports whether p applies to an exchange, if typ is "exchange", or else to a queue of that type.
+func (p *rabbitPolicy) fits(c *rabbitImport, typ, name string) bool {
+	switch {
+	case typ == "exchange":
+		return (p.applyTo == "all" || p.applyTo == "exchanges") && p.matches(name)
+	case p.applyTo != "all" && p.applyTo != "queues" && p.applyTo != typ+"_queues", !p.matches(name):
+		return false
+	case typ == "classic" && p.definition.has("queue-leader-locator") && c.before(4, 0):
+		return false
+	case typ == "classic" && (p.definition.has("max-in-memory-length") || p.definition.has("max-in-memory-bytes")) && !c.before(3, 12):
+		return false
+	}
+	return !slices.ContainsFunc(rabbitForeignKeys[typ], p.definition.has)
+}
+
+// rabbitSettings are the three places where a queue or an exchange has its settings from.
+type rabbitSettings struct {
+	arguments        rabbitTable
+	prefix           string          // that a key has among the arguments
+	used             map[string]bool // arguments that have a counterpart
+	policy, operator *rabbitPolicy   // each may be nil
+	trial            bool            // the policies do not count as used
+	byPolicy         []string        // see amqpnote.Note.Policy
+}
+
+func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbitSettings {
+	kind, prefix := "queue", "x-"
+	if typ == "exchange" {
+		kind = typ
+		prefix = ""
+	}
+	winner := func(all []*rabbitPolicy) (won *rabbitPolicy) {
+		for _, p := range all {
+			switch {
+			case won != nil && p.priority < won.priority:
+				return won
+			case !p.fits(c, typ, name):
+			case won == nil:
+				won = p
+				if !c.trial {
+					p.applied++
+				}
+			default:
+				c.omit(kind, name, "policy", "%.255q and %.255q have the same priority, so RabbitMQ takes either; the first is applied",
+					won.name, p.name)
+				return won
+			}
+		}
+		return won
+	}
+	return &rabbitSettings{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil}
+}
+
+// rabbitSource is a setting in one of its places.
+type rabbitSource struct {
+	rabbitTable
+	key string
+}
+
+// sources returns the places that have key: the arguments, the operator policy, the policy.
+func (s *rabbitSettings) sources(key string) (all []rabbitSource) {
+	s.used[s.prefix+key] = true
+	if s.arguments.has(s.prefix + key) {
+		all = append(all, rabbitSource{s.arguments, s.prefix + key})
+	}
+	for _, p := range []*rabbitPolicy{s.operator, s.policy} {
+		if p != nil && p.definition.has(key) {
+			if !s.trial {
+				p.used[key] = true
+			}
+			all = append(all, rabbitSource{p.definition, key})
+			s.setByPolicy(key)
+		}
+	}
+	return all
+}
+
+func (s *rabbitSettings) setByPolicy(key string) {
+	if !slices.Contains(s.byPolicy, s.prefix+key) {
+		s.byPolicy = append(s.byPolicy, s.prefix+key)
+	}
+}
+
+// first returns a text from the first place that has it.
+func (s *rabbitSettings) first(key string) (value string, ok bool) {
+	all := s.sources(key)
+	if len(all) == 0 {
+		return "", false
+	}
+	return all[0].text(all[0].key), true
+}
+
+// policyFirst is sources for the settings in which a policy wins over an argument.
+func (s *rabbitSettings) policyFirst(key string) []rabbitSource {
+	all := s.sources(key)
+	if len(all) > 1 && s.arguments.has(s.prefix+key) {
+		return all[1:]
+	}
+	return all
+}
+
+// rabbitLowest returns the lowest of some limits. A negative one is no limit.
+func rabbitLowest(sources []rabbitSource, least int64) (lowest int64, ok bool) {
+	for _, s := range sources {
+		if n := s.number(s.key, least); !ok || lowest < 0 || n >= 0 && n < lowest {
+			lowest = n
+			ok = true
+		}
+	}
+	return lowest, ok
+}
+
+// reportPolicies lists what has become of each policy.
+func (c *rabbitImport) reportPolicies() {
+	for _, p := range slices.Concat(c.policies, c.operators) {
+		if p.applied == 0 {
+			c.omit(p.kind, p.name, "", "left out: it applies to nothing that is imported")
+			continue
+		}
+		for _, key := range p.definition.keys() {
+			if !p.used[key] {
+				c.omit(p.kind, p.name, rabbitSetting(key), "left out: %s", rabbitWhyNot(key))
+			}
+		}
+		if len(p.used) > 0 {
+			c.omit(p.kind, p.name, "pattern", "applied to what is imported (%d), and not to what is declared later", p.applied)
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package prometheus
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/amqp"
+)
+
+const (
+	// maxVHostNames bounds the values of the label "vhost", since a program may have a virtual host for each tenant.
+	maxVHostNames = 100
+	otherVHosts   = "bourse.other"
+)
+
+var metricVHostGauges = [...]struct{ name, help string }{
+	{"connections", "AMQP connections to this virtual host."},
+	{"connections_blocked", "AMQP connections whose publishes are blocked by the memory limit, a full disk or full queues."},
+	{"channels", "Open AMQP channels."},
+	{"consumers", "Consumers of AMQP clients."},
+	{"messages_unacked", "Messages delivered to AMQP clients and not yet acknowledged."},
+	{"publishes_pending", "Publishes of AMQP clients that the broker has not confirmed yet."},
+}
+
+// amqp has no label for the user: metrics need no login, and a user name is half of one. all is oldest first, as in clients.
+func (t *metricText) amqp(all []amqp.Connection) {
+	t.gauge("amqp_connections", "AMQP connections that have logged in.", float64(len(all)))
+	type row = [len(metricVHostGauges)]float64
+	byName := map[string]*row{"/": {}} // every server has it, so its series do not end with its last connection
+	for _, c := range all {
+		name := strings.ToValidUTF8(c.VHost, "\uFFFD")
+		if byName[name] == nil && len(byName) >= maxVHostNames {
+			name = otherVHosts
+		}
+		sum := cmp.Or(byName[name], new(row))
+		byName[name] = sum
+		own := row{1, metricFlag(c.Blocked), float64(c.Channels), float64(c.Consumers), float64(c.Unacked), float64(c.Pending)}
+		for i, v := range own {
+			sum[i] += v
+		}
+	}
+	names := slices.Sorted(maps.Keys(byName))
+	for i, g := range metricVHostGauges {
+		t.family("amqp_vhost_"+g.name, "gauge", g.help)
+		for _, name := range names {
+			t.sample("", byName[name][i], metricLabel("vhost", name))
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package prometheus
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+)
+
+func (t *metricText) cluster(c *bourse.ClusterStats) {
+	if c.Node == 0 {
+		return
+	}
+	t.gauge("cluster_has_leader", "1 if this node knows the leader of the metadata group.", metricFlag(c.Leader != 0))
+	t.gauge("cluster_leaderless_queues", "Queues for which this node knows no leader.", float64(c.Leaderless))
+	t.gauge("cluster_lag_entries", "Log entries that this node has received and not applied.", float64(c.Lag))
+	t.family("cluster_queues_led", "gauge", "Queues that a node leads, as this node sees it.")
+	for _, n := range c.Nodes {
+		t.sample("", float64(n.Leads), metricNode(n.Node))
+	}
+	t.members(c.Members)
+	t.roles(c)
+	t.placement(c)
+	t.gauge("cluster_problems", "Problems of the cluster that this node knows of.", float64(len(c.Problems)))
+	if len(c.Problems) > 0 {
+		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member.")
+	}
+	for _, p := range c.Problems {
+		t.sample("", 1, metricLabel("kind", p.Kind), metricNode(p.Node))
+	}
+}
+
+func metricNode(node uint64) string { return metricLabel("node", strconv.FormatUint(node, 10)) }
+
+// metricMemberGauges are negative where the figure is not known.
+var metricMemberGauges = []struct {
+	name, help string
+	of         func(*engine.MemberStats) float64
+}{
+	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
+	{"voter", "1 for a voter, 0 for a spare.", func(m *engine.MemberStats) float64 { return metricFlag(m.Role != engine.RoleSpare) }},
+	{"changing", "1 while it is being added or removed.", func(m *engine.MemberStats) float64 { return metricFlag(m.Change != "") }},
+	{"last_contact_seconds", "Time since the last response.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
+	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
+	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
+}
+
+func (t *metricText) members(all []engine.MemberStats) {
+	for _, g := range metricMemberGauges {
+		t.family("cluster_member_"+g.name, "gauge", g.help)
+		for i := range all {
+			if v := g.of(&all[i]); v >= 0 {
+				t.sample("", v, metricNode(all[i].Node))
+			}
+		}
+	}
+}
+
+func (t *metricText) roles(c *bourse.ClusterStats) {
+	spares := 0.0
+	for _, m := range c.Members {
+		spares += metricFlag(m.Role == engine.RoleSpare)
+	}
+	t.gauge("cluster_voters", "Members that vote, including those that are down.", float64(len(c.Members))-spares)
+	t.gauge("cluster_spares", "Members that do not vote, including those that are down.", spares)
+	if c.Voters > 0 {
+		t.gauge("cluster_voters_wanted", "Number of voters that the cluster aims at.", float64(c.Voters))
+	}
+}
+
+func (t *metricText) placement(c *bourse.ClusterStats) {
+	if c.Replicas == 0 {
+		return
+	}
+	t.gauge("cluster_default_replicas", "Replicas of a queue that does not set Queue.Replicas.", float64(c.Replicas))
+	t.gauge("cluster_stopped_queues", "Queues whose Raft group has lost its majority.", float64(len(c.Stopped)))
+	t.family("cluster_member_replicas", "gauge", "Raft groups with queues that the member stores.")
+	for _, m := range c.Members {
+		t.sample("", float64(m.Replicas), metricNode(m.Node), metricLabel("zone", m.Zone))
+	}
+	t.gauge("cluster_moves_paused", "1 while an operator has paused the moves of replicas.", metricFlag(c.MovesPaused))
+	moves := map[string]float64{"rebuild": 0} // so that the sum is 0, and not absent, while nothing moves
+	for _, m := range c.Moves {
+		moves[m.Reason]++
+	}
+	t.family("cluster_moves", "gauge", "Running moves of replicas, by reason.")
+	for _, reason := range slices.Sorted(maps.Keys(moves)) {
+		t.sample("", moves[reason], metricLabel("reason", reason))
+	}
+}

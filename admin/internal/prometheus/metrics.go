@@ -1,0 +1,205 @@
+package prometheus
+
+import "github.com/boursemq/bourse"
+
+// This file has the name and the meaning of each metric. Where RabbitMQ has the same, the name is its name with another prefix.
+
+// metricValues are the counters and histograms of a queue as a row of numbers, so that they are added and subtracted all alike.
+type metricValues [metricHandled + metricHistogramSize]float64
+
+// Places in metricValues.
+const (
+	metricEnqueued = iota
+	metricDelivered
+	metricAcked
+	metricFailed
+	metricReleased
+	metricTimedOut
+	metricRefused
+	metricDuplicates
+	metricDiscarded
+	metricDeaths                                      // one for each of metricReasons
+	metricWaited  = metricDeaths + len(metricReasons) // a histogram
+	metricHandled = metricWaited + metricHistogramSize
+)
+
+var metricReasons = [...]string{bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength}
+
+func metricValuesOf(a *bourse.QueueActivity) (v metricValues) {
+	for i, n := range [metricWaited]uint64{
+		a.Enqueued, a.Delivered, a.Acked, a.Failed, a.Released, a.TimedOut, a.Rejected, a.Duplicates, a.Discarded,
+		a.Deaths.Rejected, a.Deaths.DeliveryLimit, a.Deaths.Expired, a.Deaths.MaxLength,
+	} {
+		v[i] = float64(n)
+	}
+	metricHistogram(v[metricWaited:], &a.Waited)
+	metricHistogram(v[metricHandled:], &a.Handled)
+	return v
+}
+
+// metricCounters exist for each queue, as bourse_queue_messages_…_total, and for all, as bourse_global_messages_…_total.
+var metricCounters = [metricDeaths]struct{ queue, global, help string }{
+	metricEnqueued:   {"published", "routed", "Enqueued messages, including dead letters and replays."},
+	metricDelivered:  {"delivered", "delivered", "Deliveries to consumers, including redeliveries."},
+	metricAcked:      {"acked", "acknowledged", "Acknowledged messages."},
+	metricFailed:     {"failed", "failed", "Failed deliveries: nacked, rejected, timed out, or lost with their consumer."},
+	metricReleased:   {"released", "released", "Deliveries requeued without counting as a failure."},
+	metricTimedOut:   {"timed_out", "timed_out", "Deliveries that exceeded their ack deadline."},
+	metricRefused:    {"refused", "refused", "Publishes rejected because the queue was full."},
+	metricDuplicates: {"duplicate", "duplicate", "Publishes detected as duplicates."},
+	metricDiscarded:  {"discarded", "discarded", "Dead letters that were discarded."},
+}
+
+const metricDeathsHelp = "Dead-lettered messages by reason, including discarded ones."
+
+var metricGauges = []struct {
+	name, help string
+	of         func(*metricState) float64
+}{
+	{"messages", "Messages in all states.", func(s *metricState) float64 { return s.ready + s.unacked + s.delayed + s.dying }},
+	{"messages_ready", "Messages ready for delivery.", func(s *metricState) float64 { return s.ready }},
+	{"messages_unacked", "Messages delivered and not yet acknowledged.", func(s *metricState) float64 { return s.unacked }},
+	{"messages_delayed", "Messages scheduled for later or in retry backoff.", func(s *metricState) float64 { return s.delayed }},
+	{"messages_dying", "Dead letters not yet moved to a dead-letter queue.", func(s *metricState) float64 { return s.dying }},
+	{"messages_bytes", "Size of all messages, including headers and names.", func(s *metricState) float64 { return s.bytes }},
+	{"oldest_message_age_seconds", "Age of the oldest ready message.", func(s *metricState) float64 { return s.oldest }},
+	{"dead_letters", "Backlog of a dead-letter queue; 0 for other queues.", func(s *metricState) float64 { return s.deadLetters }},
+	{"consumers", "Consumers of the queue.", func(s *metricState) float64 { return s.consumers }},
+	{"publishes_waiting", "Publishes blocked because the queue is full.", func(s *metricState) float64 { return s.waiting }},
+	{"limit_used_ratio", "Highest used fraction of MaxMessages and MaxBytes.", func(s *metricState) float64 { return s.full }},
+	{"paused", "1 if the queue is paused.", func(s *metricState) float64 { return s.paused }},
+}
+
+func (t *metricText) queues(queues []*metricQueue) {
+	for _, g := range metricGauges {
+		t.family("queue_"+g.name, "gauge", g.help)
+		for _, q := range queues {
+			t.sample("", g.of(&q.state), q.label)
+		}
+	}
+	for i, c := range metricCounters {
+		t.family("queue_messages_"+c.queue+"_total", "counter", c.help)
+		for _, q := range queues {
+			t.sample("", q.counts[i], q.label)
+		}
+	}
+	t.family("queue_messages_dead_lettered_total", "counter", metricDeathsHelp)
+	for i, reason := range metricReasons {
+		label := metricLabel("reason", reason)
+		for _, q := range queues {
+			t.sample("", q.counts[metricDeaths+i], q.label, label)
+		}
+	}
+	t.family("queue_wait_duration_seconds", "histogram", "Time from when a message became ready to its first delivery.")
+	for _, q := range queues {
+		t.histogram(q.counts[metricWaited:], q.label)
+	}
+	t.family("queue_handler_duration_seconds", "histogram", "Run time of Work handlers in this process.")
+	for _, q := range queues {
+		t.histogram(q.counts[metricHandled:], q.label)
+	}
+}
+
+func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricValues, received uint64, others int) {
+	t.counter("global_messages_received_total", "Publishes, successful or not.", received)
+	t.counter("global_messages_confirmed_total", "Confirmed publishes, including unroutable ones.", a.Confirmed)
+	t.counter("global_messages_nacked_total", "Failed publishes.", a.Failed)
+	t.counter("global_messages_unroutable_dropped_total", "Unroutable messages that were confirmed and dropped.", s.Unroutable)
+	t.counter("global_messages_parked_total", "Dead letters parked because their DeadLetter target could not be used.", s.Parked)
+	t.gauge("global_messages_unconfirmed", "Publishes that are not confirmed yet.", float64(s.Pending))
+	t.gauge("global_publishes_waiting", "Publishes blocked by the memory limit or by MaxPending.", float64(s.Memory.Waiters))
+	for i, c := range metricCounters {
+		t.family("global_messages_"+c.global+"_total", "counter", c.help)
+		t.sample("", total[i])
+	}
+	t.family("global_messages_dead_lettered_total", "counter", metricDeathsHelp)
+	for i, reason := range metricReasons {
+		t.sample("", total[metricDeaths+i], metricLabel("reason", reason))
+	}
+	var confirm [metricHistogramSize]float64
+	metricHistogram(confirm[:], &a.Confirm)
+	t.family("publish_confirm_duration_seconds", "histogram", "Time from a publish to its confirm.")
+	t.histogram(confirm[:], "")
+	t.gauge("queues", "Number of queues, including the parking queue.", float64(len(s.Queues)))
+	t.gauge("queues_without_series", "Queues that are aggregated as "+OtherQueues+".", float64(others))
+	t.counter("logger_records_dropped_total", "Log messages dropped because Options.Logger was too slow.", s.LogDropped)
+	t.memory(&s.Memory)
+	if s.Storage != (bourse.StorageStats{}) {
+		t.storage(&s.Storage)
+	}
+}
+
+func (t *metricText) memory(m *bourse.MemoryStats) {
+	t.gauge("memory_limit_bytes", "Options.MemoryLimit.", float64(m.Limit))
+	t.gauge("memory_alarm", "1 while the memory limit blocks publishers.", metricFlag(m.Full))
+	t.family("memory_used_bytes", "gauge", "Memory that counts against the limit, by use.")
+	t.sample("", float64(m.Waiting), `use="messages"`)
+	t.sample("", float64(m.Transient), `use="transient"`)
+	t.sample("", float64(m.IDs-m.DoneSteps), `use="ids"`)
+	t.sample("", float64(m.Pending), `use="unconfirmed"`)
+	t.sample("", float64(m.Cached), `use="cache"`)
+	t.sample("", float64(m.ReadAhead), `use="read_ahead"`)
+}
+
+func (t *metricText) storage(s *bourse.StorageStats) {
+	if s.DiskFree >= 0 {
+		t.gauge("disk_space_available_bytes", "Free space on the file system of the data directory.", float64(s.DiskFree))
+	}
+	t.gauge("disk_alarm", "1 while publishes are rejected for lack of disk space.", metricFlag(s.DiskFull || s.DiskLow))
+	t.gauge("log_bytes", "Size of the log on disk.", float64(s.Bytes))
+	t.gauge("log_segments", "Log segment files in use.", float64(s.Segments))
+	t.gauge("log_spare_segments", "Preallocated log segment files.", float64(s.Spares))
+	t.gauge("log_replay_bytes", "Log written since the last checkpoint, which a restart would replay.", float64(s.Tail))
+	t.counter("log_records_total", "Records written to the log.", s.Records)
+	t.counter("log_written_bytes_total", "Bytes of the records written to the log.", s.Written)
+	t.counter("log_syncs_total", "Number of fsyncs of the log.", s.Syncs)
+	t.counter("log_checkpoints_total", "Checkpoints written.", s.Checkpoints)
+}
+
+// kinds writes what bourse.Metrics has counted.
+func (t *metricText) kinds(all []bourse.KindActivity) {
+	if len(all) == 0 {
+		return
+	}
+	labels := make([]string, len(all))
+	t.family("jobs_total", "counter", "Handler calls in this process, by result.")
+	for i := range all {
+		k := &all[i]
+		labels[i] = metricLabel("queue", k.Queue) + "," + metricLabel("kind", k.Kind)
+		t.sample("", float64(k.Done), labels[i], `result="done"`)
+		t.sample("", float64(k.Failed), labels[i], `result="failed"`)
+		t.sample("", float64(k.Rejected), labels[i], `result="rejected"`)
+		t.sample("", float64(k.Released), labels[i], `result="released"`)
+		t.sample("", float64(k.Aborted), labels[i], `result="aborted"`)
+		t.sample("", float64(k.Unknown), labels[i], `result="unknown"`)
+	}
+	t.family("job_duration_seconds", "histogram", "Run time of handlers in this process, by job kind.")
+	var row [metricHistogramSize]float64
+	for i := range all {
+		metricHistogram(row[:], &all[i].Handled)
+		t.histogram(row[:], labels[i])
+	}
+}
+
+// schedules writes gauges only: the totals of a schedule survive restarts, and may fall by a crash.
+func (t *metricText) schedules(all []bourse.ScheduleStats) {
+	if len(all) == 0 {
+		return
+	}
+	t.family("schedule_blocked", "gauge", "1 if a run of the schedule is due but blocked.")
+	for _, s := range all {
+		t.sample("", metricFlag(s.Waiting != ""), metricLabel("schedule", s.Name))
+	}
+	t.family("schedule_unroutable", "gauge", "1 if the message of the schedule routes to no queue, so that its runs are dropped.")
+	for _, s := range all {
+		t.sample("", metricFlag(s.NoRoute != ""), metricLabel("schedule", s.Name))
+	}
+	t.family("schedule_dropped_runs", "gauge", "Runs that reached no queue, since the schedule was first declared.")
+	for _, s := range all {
+		t.sample("", float64(s.Unroutable), metricLabel("schedule", s.Name))
+	}
+	t.family("schedule_last_fire_timestamp_seconds", "gauge", "Scheduled time of the last run; 0 before the first.")
+	for _, s := range all {
+		t.sample("", float64(max(0, s.Last.Unix())), metricLabel("schedule", s.Name))
+	}
+}

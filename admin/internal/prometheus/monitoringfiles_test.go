@@ -1,0 +1,98 @@
+package prometheus_test
+
+// Goal: the dashboard, the alert rules and the manual name only metrics that exist. Method: their names and labels are looked up in a
+// scrape. promtool_test.go gives the files to Prometheus's own tool.
+
+import (
+	"encoding/json"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/admin/internal/prometheus"
+	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/remote"
+)
+
+func metricFile(t *testing.T, name string) string {
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// metricQueries returns the queries of the dashboard's panels.
+func metricQueries(t *testing.T) (all []string) {
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	require.NoError(t, json.Unmarshal([]byte(metricFile(t, "../../monitoring/dashboard.json")), &dashboard))
+	for _, p := range dashboard.Panels {
+		for _, target := range p.Targets {
+			all = append(all, target.Expr)
+		}
+	}
+	require.NotEmpty(t, all)
+	return all
+}
+
+// metricsOfAll is a scrape with every metric, those of a cluster too.
+func metricsOfAll(t *testing.T) admintest.Metrics {
+	cluster := prometheus.ClusterMetrics(admintest.TroubledCluster())
+	b := busyBroker(t)
+	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
+	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
+	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster)
+}
+
+type idleAMQPServer struct{}
+
+func (idleAMQPServer) Connections() []amqp.Connection { return nil }
+
+func TestMetricsInFiles(t *testing.T) {
+	s := metricsOfAll(t)
+	s.Has(t, map[string]float64{
+		"cluster_has_leader": 1, "cluster_lag_entries": 5, "cluster_leaderless_queues": 3, `cluster_queues_led{node="2"}`: 4,
+		`cluster_member_up{node="1"}`: 1, `cluster_member_up{node="2"}`: 0, `cluster_member_up{node="3"}`: 0,
+		`cluster_member_lag_entries{node="2"}`: 70, `cluster_member_last_contact_seconds{node="2"}`: 1.5,
+		`cluster_member_disk_available_bytes{node="2"}`: 0, "cluster_problems": 15,
+	})
+	s.Has(t, map[string]float64{`cluster_moves{reason="rebuild"}`: 0, `cluster_moves{reason="share"}`: 1})
+	require.NotContains(t, s.Series, `cluster_member_lag_entries{node="3"}`, "it is not known")
+	for _, kind := range engine.ProblemKinds() {
+		s.Has(t, map[string]float64{`cluster_problem{kind="` + kind + `",node="3"}`: 1})
+		require.Contains(t, metricFile(t, "../../monitoring/alerts.yml"), `bourse_cluster_problem{kind="`+kind+`"} == 1`)
+	}
+	series := map[string]string{} // one of each name
+	for one := range s.Series {
+		name, _, _ := strings.Cut(one, "{")
+		series[name] = one
+	}
+	named, label := regexp.MustCompile(`\bbourse_([a-z_]+)(\{[^}]*\})?`), regexp.MustCompile(`([a-z]+)=`)
+	for _, file := range []string{"../../monitoring/dashboard.json", "../../monitoring/alerts.yml", "../../monitoring/alerts_test.yml"} {
+		for _, m := range named.FindAllStringSubmatch(metricFile(t, file), -1) {
+			require.Contains(t, series, m[1], file)
+			for _, l := range label.FindAllStringSubmatch(m[2], -1) {
+				require.True(t, l[1] == "instance" || strings.Contains(series[m[1]], l[0]), "%s: %s", file, m[0])
+			}
+		}
+	}
+	metricQueries(t)
+
+	manual, tests := metricFile(t, "../../../docs/monitoring.md"), metricFile(t, "../../monitoring/alerts_test.yml")
+	for name := range s.Kinds {
+		require.True(t, strings.Contains(manual, "`bourse_"+name+"`"), "the manual lacks %s", name)
+	}
+	for _, m := range named.FindAllStringSubmatch(manual, -1) {
+		require.Contains(t, s.Kinds, admintest.HistogramSuffix.ReplaceAllString(m[1], ""), "the manual")
+	}
+	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(metricFile(t, "../../monitoring/alerts.yml"), -1) {
+		require.True(t, strings.Contains(tests, "alertname: "+m[1]+"\n"), "%s has no test", m[1])
+		require.True(t, strings.Contains(manual, "`"+m[1]+"`"), "the manual lacks %s", m[1])
+	}
+}

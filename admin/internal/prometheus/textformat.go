@@ -1,0 +1,106 @@
+package prometheus
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse"
+)
+
+// metricText writes the text format of Prometheus, version 0.0.4.
+type metricText struct {
+	buf  []byte
+	name string // of the present family
+}
+
+// A histogram as a row of numbers: its buckets, each with all before it, and then these.
+const (
+	metricCount         = 26 // as many as bourse.Histogram has buckets
+	metricSum           = metricCount + 1
+	metricHistogramSize = metricSum + 1
+)
+
+// metricBounds are the labels of the buckets, with the one that has all.
+var metricBounds = func() (labels [metricCount + 1]string) {
+	i := 0
+	for bound := range (bourse.Histogram{}).Buckets() {
+		labels[i] = metricLabel("le", strconv.FormatFloat(bound.Seconds(), 'g', -1, 64))
+		i++
+	}
+	labels[i] = metricLabel("le", "+Inf")
+	return labels
+}()
+
+func metricHistogram(row []float64, h *bourse.Histogram) {
+	i := 0
+	for _, n := range h.Buckets() {
+		row[i] = float64(n)
+		i++
+	}
+	row[metricCount] = float64(h.Count())
+	row[metricSum] = h.Seconds()
+}
+
+var metricEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+
+// metricLabel returns a label as it is written. Names of queues and schedules are UTF-8, as the format needs.
+func metricLabel(name, value string) string { return name + `="` + metricEscapes.Replace(value) + `"` }
+
+func metricFlag(on bool) float64 {
+	if on {
+		return 1
+	}
+	return 0
+}
+
+func (t *metricText) write(parts ...string) {
+	for _, s := range parts {
+		t.buf = append(t.buf, s...)
+	}
+}
+
+// family begins a metric. Its samples must follow.
+func (t *metricText) family(name, kind, help string) {
+	t.name = "bourse_" + name
+	t.write("# HELP ", t.name, " ", help, "\n# TYPE ", t.name, " ", kind, "\n")
+}
+
+// sample writes one line. Empty labels are left out.
+func (t *metricText) sample(suffix string, v float64, labels ...string) {
+	t.write(t.name, suffix)
+	before := byte('{')
+	for _, label := range labels {
+		if label != "" {
+			t.buf = append(append(t.buf, before), label...)
+			before = ','
+		}
+	}
+	if before == ',' {
+		t.buf = append(t.buf, '}')
+	}
+	t.buf = append(t.buf, ' ')
+	if v < 1<<53 && v == float64(int64(v)) {
+		t.buf = strconv.AppendInt(t.buf, int64(v), 10)
+	} else {
+		t.buf = strconv.AppendFloat(t.buf, v, 'g', -1, 64)
+	}
+	t.buf = append(t.buf, '\n')
+}
+
+func (t *metricText) gauge(name, help string, v float64) {
+	t.family(name, "gauge", help)
+	t.sample("", v)
+}
+
+func (t *metricText) counter(name, help string, n uint64) {
+	t.family(name, "counter", help)
+	t.sample("", float64(n))
+}
+
+func (t *metricText) histogram(row []float64, label string) {
+	for i, bound := range &metricBounds {
+		t.sample("_bucket", row[i], label, bound)
+	}
+	t.sample("_sum", row[metricSum], label)
+	t.sample("_count", row[metricCount], label)
+}
