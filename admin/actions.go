@@ -17,21 +17,21 @@ import (
 // This file has what changes the messages of a queue: all of them, all that match, or one.
 
 func (s *server) pauseQueue(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Pause(r.ctx, r.name)
 }
 
 func (s *server) resumeQueue(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Resume(r.ctx, r.name)
 }
 
 func (s *server) purgeQueue(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	n, err := s.b.Purge(r.ctx, r.name)
@@ -63,8 +63,8 @@ type actionError struct {
 
 func (e *actionError) Unwrap() error { return e.error }
 
-// answer returns j by itself, or beside the error that ended the action.
-func (j *resultJSON) answer(err error) (any, error) {
+// respond returns j by itself, or beside the error that ended the action.
+func (j *resultJSON) respond(err error) (any, error) {
 	if j.Failures == nil {
 		j.Failures = []failureJSON{}
 	}
@@ -79,8 +79,8 @@ func (j *resultJSON) answer(err error) (any, error) {
 func (j *resultJSON) skipUnseen(f *filter) {
 	if f.selected != nil {
 		unseen := f.selected.size()
-		j.Matched = j.Matched + unseen
-		j.Skipped = j.Skipped + unseen
+		j.Matched += unseen
+		j.Skipped += unseen
 	}
 }
 
@@ -89,12 +89,12 @@ func (j *resultJSON) skipUnseen(f *filter) {
 func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, limit int, err error) {
 	limit = r.number("limit", math.MaxInt, 1, math.MaxInt32)
 	selected, err := r.selection()
-	r.refuse(err)
+	r.reject(err)
 	f, err = s.newFilter(r)
 	if err != nil {
 		return nil, 0, err
 	}
-	f.taken = newSelection()
+	f.visited = newSelection()
 	f.selected = selected
 	f.narrows = f.narrows || selected != nil
 	for _, state := range f.states {
@@ -176,7 +176,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 		if f.exhausted() {
 			break
 		}
-		if !f.takes(m, err == nil) {
+		if !f.visit(m, err == nil) {
 			continue
 		}
 		for running == actionWindow || running > 0 && j.Done+running >= limit {
@@ -186,8 +186,8 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 			j.Complete = false
 			break
 		}
-		j.Matched = j.Matched + 1
-		running = running + 1
+		j.Matched++
+		running++
 		go func(l bourse.Locator) { outcomes <- change(ctx, l) }(m.Locator) // ends with its change; settle waits for it
 	}
 	for running > 0 {
@@ -207,7 +207,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 	return s.inPasses(r, f, func(j *resultJSON) error {
 		chosen, room := 0, limit-j.Done
 		done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: room, Filter: func(m *bourse.Browsed) bool {
-			if !f.takes(m, true) {
+			if !f.visit(m, true) {
 				return false
 			}
 			chosen++
@@ -216,8 +216,8 @@ func (s *server) replayMatching(r *request) (any, error) {
 		pass := replayedToJSON(done)
 		repeated := min(unreadable, max(0, pass.Matched-chosen))
 		unreadable = max(unreadable, pass.Matched-chosen)
-		pass.Matched = pass.Matched - repeated
-		pass.Failed = pass.Failed - repeated
+		pass.Matched -= repeated
+		pass.Failed -= repeated
 		if err != nil {
 			pass.Matched = max(pass.Matched, chosen)
 		}
@@ -232,10 +232,10 @@ const maxFailures = 100
 
 // add adds the result of one pass.
 func (j *resultJSON) add(pass *resultJSON) {
-	j.Matched = j.Matched + pass.Matched
-	j.Done = j.Done + pass.Done
-	j.Skipped = j.Skipped + pass.Skipped
-	j.Failed = j.Failed + pass.Failed
+	j.Matched += pass.Matched
+	j.Done += pass.Done
+	j.Skipped += pass.Skipped
+	j.Failed += pass.Failed
 	earlier := j.Failures
 	for _, f := range pass.Failures {
 		if len(j.Failures) < maxFailures && !slices.Contains(earlier, f) {
@@ -256,7 +256,7 @@ func replayedToJSON(done bourse.Replayed) *resultJSON {
 // changeMessage calls change for the message in the path.
 func (r *request) changeMessage(change messageChange) (any, error) {
 	l := r.locator("ref", r.ref)
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, change(r.ctx, l)
@@ -269,7 +269,7 @@ func (s *server) abortMessage(r *request) (any, error) { return r.changeMessage(
 func (s *server) promoteMessage(r *request) (any, error) { return r.changeMessage(s.b.Promote) }
 
 func (s *server) replayMessage(r *request) (any, error) {
-	r.refuse(r.checked())
+	r.reject(r.checkNoBody())
 	m, err := s.peek(r.ctx, r)
 	switch {
 	case err != nil:
@@ -287,7 +287,7 @@ func (s *server) replayMessage(r *request) (any, error) {
 	} else if err == nil && done.Moved == 0 {
 		err = apierror.New("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)
 	}
-	return j.answer(err)
+	return j.respond(err)
 }
 
 // editJSON has the fields of a message that can be changed.
@@ -304,20 +304,20 @@ func (s *server) editMessage(r *request) (any, error) {
 	var j editJSON
 	l := r.locator("ref", r.ref)
 	nulls, err := r.decodeRequired(apijson.MaxMessageRequestBytes, &j, `{"body": "hello"}`)
-	r.refuse(err)
+	r.reject(err)
 	hasBody := j.Body != nil || j.BodyBase64 != nil
 	for _, field := range nulls { // null could mean "keep" or "remove", and a wrong guess would destroy content
 		if field == "headers" || field == "timestamp" || !hasBody && strings.HasPrefix(field, "body") {
-			r.refuse(apierror.Invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
+			r.reject(apierror.Invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
 		}
 	}
 	body, err := apijson.DecodeBody(j.Body, j.BodyBase64)
-	r.refuse(err)
+	r.reject(err)
 	headers, err := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
-	r.refuse(err)
+	r.reject(err)
 	switch content := hasBody || j.Headers != nil || j.Timestamp != nil; {
-	case r.wrong != nil:
-		return nil, r.wrong
+	case r.paramErr != nil:
+		return nil, r.paramErr
 	case j.Priority != nil && content: // these are two steps, and one might fail
 		return nil, apierror.Invalid("priority", "cannot be changed together with the content; send two requests")
 	case j.Priority != nil:

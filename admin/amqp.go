@@ -45,7 +45,7 @@ func amqpConnectionToJSON(c *amqp.Connection) amqpConnectionJSON {
 func (s *server) listAMQPConnections(r *request) (any, error) {
 	var found []amqpConnectionJSON
 	if s.opts.AMQP != nil {
-		searched := r.searched()
+		searched := r.searchFilter()
 		for _, c := range s.opts.AMQP.Connections() {
 			if j := amqpConnectionToJSON(&c); slices.ContainsFunc([]string{j.Name, j.User, j.VHost, j.ClientName, j.Product}, searched) {
 				found = append(found, j)
@@ -57,11 +57,11 @@ func (s *server) listAMQPConnections(r *request) (any, error) {
 		windowJSON
 		Now         apijson.Time         `json:"now"`
 		Connections []amqpConnectionJSON `json:"connections"`
-	}{window, apijson.Time(s.clock.Now()), part}, r.wrong
+	}{window, apijson.Time(s.clock.Now()), part}, r.paramErr
 }
 
 func (s *server) dropAMQPConnection(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	if s.opts.AMQP == nil {

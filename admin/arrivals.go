@@ -6,16 +6,16 @@ import "github.com/boursemq/bourse"
 func (s *server) listArrivals(r *request) (any, error) {
 	limit := r.number("limit", bourse.MaxArrivals, 0, bourse.MaxArrivals)
 	preview := r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
-	var answer messageAnswer
-	a, err := s.b.Arrivals(answer.context(r), r.name, r.query.Get("after"), limit)
+	var response messageResponse
+	a, err := s.b.Arrivals(response.context(r), r.name, r.query.Get("after"), limit)
 	list := []*messageJSON{}
 	for _, m := range a.Messages {
-		list = append(list, answer.add(m, nil, s.clock.Now(), preview))
+		list = append(list, response.add(m, nil, s.clock.Now(), preview))
 	}
-	return answer.finish(struct {
+	return response.finish(struct {
 		Messages []*messageJSON `json:"messages"`
 		Missed   uint64         `json:"missed"`
 		Next     string         `json:"next"`

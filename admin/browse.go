@@ -21,12 +21,12 @@ import (
 
 // Limits of looking at messages.
 const (
-	maxMessagesLimit  = 1000     // messages in an answer
-	maxScanMessages   = 100_000  // that one request reads
-	maxScanBytes      = 64 << 20 // likewise; the message that passes it is the last
-	maxSummaryCauses  = 100
-	listPreviewBytes  = 256
-	wholePreviewBytes = 1 << 20
+	maxMessagesLimit   = 1000     // messages in an answer
+	maxScanMessages    = 100_000  // that one request reads
+	maxScanBytes       = 64 << 20 // likewise; the message that passes it is the last
+	maxSummaryCauses   = 100
+	listPreviewBytes   = 256
+	singlePreviewBytes = 1 << 20
 )
 
 type messageJSON struct {
@@ -132,16 +132,16 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 }
 
 // previewOfBody returns up to most bytes. It cuts a text between two characters.
-func previewOfBody(body []byte, most int) []byte {
-	if len(body) <= most {
+func previewOfBody(body []byte, maximum int) []byte {
+	if len(body) <= maximum {
 		return body
 	}
-	for end := most; end >= max(0, most-utf8.UTFMax+1); end-- {
+	for end := maximum; end >= max(0, maximum-utf8.UTFMax+1); end-- {
 		if utf8.RuneStart(body[end]) && utf8.Valid(body[:end]) {
 			return body[:end]
 		}
 	}
-	return body[:most]
+	return body[:maximum]
 }
 
 // scanJSON says how far a scan has come.
@@ -176,8 +176,8 @@ func (s *server) scan(
 			j.Next = last.Token()
 			break
 		}
-		read = read + bytesOfMessage(m)
-		j.Scanned = j.Scanned + 1
+		read += bytesOfMessage(m)
+		j.Scanned++
 		last = m.Locator
 		if f.matches(m, err == nil) {
 			room = found(m, err, f.now)
@@ -208,7 +208,7 @@ func bytesOfMessage(m *bourse.Browsed) int {
 func (r *request) locator(field, token string) bourse.Locator {
 	l, err := bourse.ParseLocator(r.name, token)
 	if err != nil {
-		r.refuse(apierror.Invalid(field, "is %.80q, which is neither the ref nor the seq of a message", token))
+		r.reject(apierror.Invalid(field, "is %.80q, which is neither the ref nor the seq of a message", token))
 	}
 	return l
 }
@@ -216,12 +216,12 @@ func (r *request) locator(field, token string) bourse.Locator {
 func (s *server) listMessages(r *request) (any, error) {
 	limit, preview := r.number("limit", defaultLimit, 1, maxMessagesLimit), r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)
 	list := []*messageJSON{}
-	var answer messageAnswer
-	scanned, err := s.scan(answer.context(r), r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
-		list = append(list, answer.add(m, unreadable, now, preview))
+	var response messageResponse
+	scanned, err := s.scan(response.context(r), r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
+		list = append(list, response.add(m, unreadable, now, preview))
 		return len(list) < limit
 	})
-	return answer.finish(struct {
+	return response.finish(struct {
 		scanJSON
 		Messages []*messageJSON `json:"messages"`
 	}{scanned, list}, err)
@@ -273,20 +273,20 @@ func (s *server) getSummary(r *request) (any, error) {
 // peek is Broker.Peek for the message in the path.
 func (s *server) peek(ctx context.Context, r *request) (*bourse.Browsed, error) {
 	l := r.locator("ref", r.ref)
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	return s.b.Peek(ctx, l)
 }
 
 func (s *server) getMessage(r *request) (any, error) {
-	preview := r.number("preview", wholePreviewBytes, 0, bourse.MaxBodyBytes)
-	var answer messageAnswer
-	m, err := s.peek(answer.context(r), r)
+	preview := r.number("preview", singlePreviewBytes, 0, bourse.MaxBodyBytes)
+	var response messageResponse
+	m, err := s.peek(response.context(r), r)
 	if m == nil {
-		return answer.finish(nil, err)
+		return response.finish(nil, err)
 	}
-	return answer.finish(answer.add(m, err, s.clock.Now(), preview), nil)
+	return response.finish(response.add(m, err, s.clock.Now(), preview), nil)
 }
 
 // getBody sends a body so that a browser saves it, whatever it holds. Nothing of the publisher's gets into a header.

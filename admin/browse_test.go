@@ -167,7 +167,7 @@ func TestDownload(t *testing.T) {
 	assert.Equal(t, "doctype", w.Body.String())
 }
 
-func TestDamagedMessage(t *testing.T) {
+func TestCorruptMessage(t *testing.T) {
 	fs := new(storage.MemFS)
 	brokertest.Stored(t, fs, bourse.Queue{Name: "q"}, "good", "is damaged")
 	brokertest.Flip(t, fs, "is damaged")

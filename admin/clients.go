@@ -43,7 +43,7 @@ func (s *server) listClients(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	searched := r.searched()
+	searched := r.searchFilter()
 	window, part := windowOf(r, slices.DeleteFunc(slices.Clone(snap.stats.Clients), func(c bourse.ClientStats) bool {
 		return !slices.ContainsFunc([]string{c.ID, c.Name, c.Program, c.Host, c.Address}, searched)
 	}))
@@ -60,11 +60,11 @@ func (s *server) listClients(r *request) (any, error) {
 		windowJSON
 		Now     apijson.Time `json:"now"`
 		Clients []clientJSON `json:"clients"`
-	}{window, apijson.Time(s.clock.Now()), list}, r.wrong
+	}{window, apijson.Time(s.clock.Now()), list}, r.paramErr
 }
 
 func (s *server) disconnectClient(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Disconnect(r.ctx, r.ref)

@@ -131,7 +131,7 @@ func (s *server) getCluster(*request) (any, error) {
 }
 
 func (s *server) removeMember(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	node, err := strconv.ParseUint(r.ref, 10, 64)

@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/admintest"
 )
 
-func TestClusterAnswers(t *testing.T) {
+func TestClusterResponses(t *testing.T) {
 	f := newFixture(t)
 	decoded := func(v any) (o object) {
 		text, err := json.Marshal(v)
@@ -27,7 +27,7 @@ func TestClusterAnswers(t *testing.T) {
 		require.NoError(t, json.Unmarshal(text, &o))
 		return o
 	}
-	c, o := admin.ClusterAnswers(f.b, bourse.Stats{Cluster: admintest.TroubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
+	c, o := admin.ClusterResponses(f.b, bourse.Stats{Cluster: admintest.TroubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
 	cluster, overview := decoded(c), decoded(o)
 	require.NoError(t, conforms(resolved(openAPI().at("components.schemas.Cluster")), map[string]any(cluster)))
 	cluster.has(t, `{"members.1.last_contact_ms":1500,"members.1.lag":70,"members.1.disk_free":0,"members.0.features":["f"],
@@ -36,7 +36,7 @@ func TestClusterAnswers(t *testing.T) {
 	require.Equal(t, "no_majority at_risk certificate other_cluster other_members duplicate_node stale_data disk_full removed joining "+
 		"other memory_full unreachable rejoining old_release unroutable", overview.column("problems", "kind"))
 	overview.has(t, `{"problem_counts.at_risk":1,"problem_counts.disk_full":1,"problem_counts.memory_full":1}`)
-	view, err := os.ReadFile("page/views/problems.js")
+	view, err := os.ReadFile("webui/views/problems.js")
 	require.NoError(t, err)
 	manual, err := os.ReadFile("../docs/cluster-troubleshooting.md")
 	require.NoError(t, err)

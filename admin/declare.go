@@ -65,7 +65,7 @@ func (s *server) setQueue(r *request, j *apijson.QueueSettings, set func(bourse.
 
 func (s *server) deleteQueue(r *request) (any, error) {
 	only := bourse.DeleteOnly{IfUnused: r.flag("if_unused"), IfEmpty: r.flag("if_empty")}
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.DeleteIf(r.ctx, only, bourse.Queue{Name: r.name})
@@ -132,7 +132,7 @@ func exchangeToJSON(ex bourse.Exchange) exchangeJSON {
 }
 
 func (s *server) listExchanges(r *request) (any, error) {
-	searched := r.searched()
+	searched := r.searchFilter()
 	window, part := windowOf(r, declaredOf(s.b, func(ex bourse.Exchange) bool { return searched(ex.Name) }))
 	list := make([]exchangeJSON, len(part))
 	for i, ex := range part {
@@ -141,7 +141,7 @@ func (s *server) listExchanges(r *request) (any, error) {
 	return struct {
 		windowJSON
 		Exchanges []exchangeJSON `json:"exchanges"`
-	}{window, list}, r.wrong
+	}{window, list}, r.paramErr
 }
 
 func (s *server) getExchange(r *request) (any, error) {
@@ -183,7 +183,7 @@ func (s *server) putExchange(r *request) (any, error) {
 
 func (s *server) deleteExchange(r *request) (any, error) {
 	only := bourse.DeleteOnly{IfUnused: r.flag("if_unused")}
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.DeleteIf(r.ctx, only, bourse.Exchange{Name: r.name})
@@ -215,7 +215,7 @@ func (s *server) listBindings(r *request) (any, error) {
 	return struct {
 		windowJSON
 		Bindings []bindingJSON `json:"bindings"`
-	}{window, list}, r.wrong
+	}{window, list}, r.paramErr
 }
 
 func (r *request) binding() (bourse.Binding, error) {

@@ -23,8 +23,8 @@ func (s *server) getDefinitions(r *request) (any, error) {
 // postDefinitions takes a file in any of its encodings, or the response of getDefinitions.
 func (s *server) postDefinitions(r *request) (any, error) {
 	dry, opts := r.flag("dry_run"), definitions.Options{VHost: r.query.Get("vhost"), AMQP: r.flag("amqp")}
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	if r.Body == nil {
 		return nil, apierror.Invalid("definitions", "are empty")
@@ -43,12 +43,12 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	if err == nil {
 		d, err = f.Convert(opts, s.b)
 	}
-	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok { // the field is one of the file, and keeps its name
-		return nil, apierror.Invalid(wrong.Field, "%s", wrong.Reason)
+	if bad, ok := errors.AsType[*bourse.InvalidError](err); ok { // the field is one of the file, and keeps its name
+		return nil, apierror.Invalid(bad.Field, "%s", bad.Reason)
 	} else if err != nil {
 		return nil, err
 	}
-	answer := struct {
+	response := struct {
 		VHost     string     `json:"vhost"`
 		Exchanges int        `json:"exchanges"`
 		Queues    int        `json:"queues"`
@@ -59,11 +59,11 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	for _, declaration := range d.Declarations {
 		switch declaration.(type) {
 		case bourse.Exchange:
-			answer.Exchanges++
+			response.Exchanges++
 		case bourse.Queue:
-			answer.Queues++
+			response.Queues++
 		default:
-			answer.Bindings++
+			response.Bindings++
 			continue
 		}
 		if !dry {
@@ -76,5 +76,5 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	if !dry && len(d.Declarations) > 0 {
 		err = s.b.Declare(r.ctx, d.Declarations...)
 	}
-	return answer, err
+	return response, err
 }

@@ -19,15 +19,15 @@ const filterParams = "state waiting id kind header text min_age_ms max_age_ms ro
 
 // filter is the choice that filterParams make. A message must pass all of its parts.
 type filter struct {
-	states       []bourse.State
-	since, until bourse.Mark
-	now          time.Time
-	selected     *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
-	taken        *selection                   // of an action: the messages that it has met
-	readableOnly bool                         // the action cannot take a message that cannot be read
-	narrows      bool                         // some parameter can leave a message out
-	blind        []func(*bourse.Browsed) bool // tests that a message can pass even if it cannot be read
-	tests        []func(*bourse.Browsed) bool
+	states        []bourse.State
+	since, until  bourse.Mark
+	now           time.Time
+	selected      *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
+	visited       *selection                   // of an action: the messages that it has met
+	readableOnly  bool                         // the action cannot take a message that cannot be read
+	narrows       bool                         // some parameter can leave a message out
+	metadataTests []func(*bourse.Browsed) bool // contentTests that a message can pass even if it cannot be read
+	contentTests  []func(*bourse.Browsed) bool
 }
 
 var (
@@ -46,14 +46,14 @@ func (s *server) newFilter(r *request) (*filter, error) {
 		values := r.query[param]
 		// An empty value is most often a variable that was not set. Only keys and notes can be empty.
 		if slices.Contains(values, "") && param != "routing_key" && param != "note" {
-			r.refuse(apierror.Invalid(param, "is empty"))
+			r.reject(apierror.Invalid(param, "is empty"))
 		} else if len(values) > 0 {
 			f.narrows = f.narrows || !passesAll(param, values)
-			r.refuse(f.add(param, values))
+			r.reject(f.add(param, values))
 		}
 	}
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	end, err := s.b.Mark(r.ctx, r.name)
 	if err != nil {
@@ -103,7 +103,7 @@ func parseAge(text string) (time.Duration, bool) {
 
 func (f *filter) add(param string, values []string) (err error) {
 	value := values[0]
-	test := func(t func(*bourse.Browsed) bool) { f.tests = append(f.tests, t) }
+	test := func(t func(*bourse.Browsed) bool) { f.contentTests = append(f.contentTests, t) }
 	switch param {
 	case "state":
 		for _, name := range values {
@@ -119,7 +119,7 @@ func (f *filter) add(param string, values []string) (err error) {
 				return err
 			}
 		}
-		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
+		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
 	case "id":
 		ids := make(map[string]bool, len(values))
 		for _, id := range values {
@@ -133,21 +133,21 @@ func (f *filter) add(param string, values []string) (err error) {
 			test(func(m *bourse.Browsed) bool { return hasHeaderText(m.Headers, want) })
 		}
 	case "text":
-		lower := folded([]byte(value))
+		lower := foldCase([]byte(value))
 		test(func(m *bourse.Browsed) bool { return hasTextAnywhere(m, lower) })
 	case "min_age_ms", "max_age_ms":
 		age, ok := parseAge(value)
 		if !ok {
 			return apierror.Invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
 		}
-		least, most := age, time.Duration(math.MaxInt64)
+		minimum, maximum := age, time.Duration(math.MaxInt64)
 		if param == "max_age_ms" {
-			least = 0
-			most = age
+			minimum = 0
+			maximum = age
 		}
-		f.blind = append(f.blind, func(m *bourse.Browsed) bool {
+		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool {
 			age := max(0, f.now.Sub(m.EnqueuedAt))
-			return least <= age && age <= most
+			return minimum <= age && age <= maximum
 		})
 	case "routing_key":
 		test(func(m *bourse.Browsed) bool { return m.RoutingKey == value })
@@ -158,17 +158,17 @@ func (f *filter) add(param string, values []string) (err error) {
 		test(func(m *bourse.Browsed) bool { return (causeOfDeath(m).Reason != "") == (value == "true") })
 	case "reason":
 		_, err = apijson.IndexOfName(param, value, reasonsInJSON)
-		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
+		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
 	case "died_in":
-		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
+		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
 	case "note":
-		f.blind = append(f.blind, func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.Note == value })
+		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.Note == value })
 	case "since":
 		if value != "now" {
-			f.since, err = markOfJSON(param, value)
+			f.since, err = parseMark(param, value)
 		}
 	case "until":
-		f.until, err = markOfJSON(param, value)
+		f.until, err = parseMark(param, value)
 	}
 	return err
 }
@@ -177,12 +177,12 @@ func (f *filter) add(param string, values []string) (err error) {
 func (f *filter) matches(m *bourse.Browsed, readable bool) bool {
 	fails := func(test func(*bourse.Browsed) bool) bool { return !test(m) }
 	return (len(f.states) == 0 || slices.Contains(f.states, m.State)) && f.until.Covers(m.Locator) && !f.since.Covers(m.Locator) &&
-		!slices.ContainsFunc(f.blind, fails) && (readable || len(f.tests) == 0) && !slices.ContainsFunc(f.tests, fails)
+		!slices.ContainsFunc(f.metadataTests, fails) && (readable || len(f.contentTests) == 0) && !slices.ContainsFunc(f.contentTests, fails)
 }
 
-// takes is matches for an action. It passes a message only once.
-func (f *filter) takes(m *bourse.Browsed, readable bool) bool {
-	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m)) && f.taken.insert(m)
+// visit is matches for an action. It passes a message only once.
+func (f *filter) visit(m *bourse.Browsed, readable bool) bool {
+	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m)) && f.visited.insert(m)
 }
 
 // exhausted reports whether an action has met all selected messages.
@@ -264,7 +264,7 @@ func markToJSON(m bourse.Mark) string {
 
 var markOfShards = regexp.MustCompile(`^\d{1,18}(\.\d{1,18})+$`)
 
-func markOfJSON(param, text string) (bourse.Mark, error) {
+func parseMark(param, text string) (bourse.Mark, error) {
 	if markOfShards.MatchString(text) {
 		return bourse.Mark{Shards: text}, nil
 	}

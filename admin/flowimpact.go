@@ -86,17 +86,17 @@ func effectOfLosing(f *flow.Status, step *flow.StepStatus) flowEffect {
 func (s *server) getFlowImpacts(r *request) (any, error) {
 	scope, steps := r.choice("scope", "matching", "messages", "queue"), r.query["step"]
 	if len(steps) > maxStepsToCheck {
-		r.refuse(apierror.Invalid("step", "is given %d times, the limit is %d", len(steps), maxStepsToCheck))
+		r.reject(apierror.Invalid("step", "is given %d times, the limit is %d", len(steps), maxStepsToCheck))
 	}
 	for _, param := range strings.Fields(filterParams + " after") {
 		if r.query.Has(param) && (len(steps) > 0 || scope != "matching") {
-			r.refuse(apierror.Invalid(param, "cannot be combined with step or scope"))
+			r.reject(apierror.Invalid(param, "cannot be combined with step or scope"))
 		}
 	}
 	if len(steps) > 0 && r.query.Has("scope") {
-		r.refuse(apierror.Invalid("scope", "cannot be combined with step"))
+		r.reject(apierror.Invalid("scope", "cannot be combined with step"))
 	}
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	j := &impactsJSON{Flows: []impactJSON{}}

@@ -67,8 +67,8 @@ func stepToJSON(s *flow.StepStatus) *stepJSON {
 
 func (s *server) listFlows(r *request) (any, error) {
 	opts := flow.ListOptions{State: flow.State(r.single("state")), After: r.single("after")}
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	page, err := flow.List(r.ctx, s.b, opts)
 	list := make([]*flowJSON, len(page.Flows))
@@ -82,9 +82,9 @@ func (s *server) listFlows(r *request) (any, error) {
 }
 
 func (s *server) getFlow(r *request) (any, error) {
-	patience := r.wait()
-	if r.wrong != nil {
-		return nil, r.wrong
+	patience := r.waitParam()
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	var status flow.Status
 	ended, err := s.waitAtMost(r, patience, func(ctx context.Context) (err error) {
@@ -127,10 +127,10 @@ func (s *server) listSteps(r *request) (any, error) {
 		State: flow.StepState(r.single("state")), Names: r.query["step"], AddedBy: r.single("added_by"), After: r.single("after"),
 	}
 	if slices.Contains(opts.Names, "") {
-		r.refuse(apierror.Invalid("step", "is empty"))
+		r.reject(apierror.Invalid("step", "is empty"))
 	}
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	page, err := flow.Steps(r.ctx, s.b, r.flow, opts)
 	list := make([]*stepJSON, len(page.Steps))
@@ -144,7 +144,7 @@ func (s *server) listSteps(r *request) (any, error) {
 }
 
 func (s *server) cancelFlow(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, flow.Cancel(r.ctx, s.b, r.flow)

@@ -55,28 +55,28 @@ type server struct {
 	history *history
 }
 
-// requestPatience is how long a request waits for the broker: for room in a full queue, or for the other nodes of a cluster.
-const requestPatience = time.Minute
+// requestTimeout is how long a request waits for the broker: for room in a full queue, or for the other nodes of a cluster.
+const requestTimeout = time.Minute
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	path, exact := s.belowMount(r)
-	if s.servedAsPage(w, r, path, exact) {
+	if s.tryServeWebUI(w, r, path, exact) {
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'; sandbox")
 	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
-	switch answer, err := s.call(w, r, path); {
+	switch response, err := s.call(w, r, path); {
 	case err != nil:
 		writeError(w, err)
-	case answer == nil:
+	case response == nil:
 		w.WriteHeader(http.StatusNoContent)
 	default:
-		if own, ok := answer.(http.HandlerFunc); ok {
+		if own, ok := response.(http.HandlerFunc); ok {
 			own(w, r)
 		} else {
-			writeJSON(w, http.StatusOK, answer)
+			writeJSON(w, http.StatusOK, response)
 		}
 	}
 }
@@ -98,11 +98,11 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 		if s.opts.ReadOnly {
 			return nil, apierror.New("read_only", "this handler is read-only")
 		}
-		defer s.history.outdate() // also after an error, which may have changed something
+		defer s.history.invalidate() // also after an error, which may have changed something
 	}
 	req, err := newRequest(r, found, path)
 	if err == nil && found.method == http.MethodGet {
-		err = req.checked()
+		err = req.checkNoBody()
 	}
 	if err != nil {
 		return nil, err
@@ -115,30 +115,30 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	defer s.clock.AfterFunc(requestPatience, cancel)()
+	defer s.clock.AfterFunc(requestTimeout, cancel)()
 	req.ctx = ctx
-	answer, err := found.serve(s, req)
+	response, err := found.serve(s, req)
 	if found.method == http.MethodGet {
 		err = cmp.Or(availability.CheckConnection(s.b), err) // if the connection was lost meanwhile, the answer may be made of empty results
 	}
-	return answer, err
+	return response, err
 }
 
-// servedAsPage answers a request for the page or one of its files, and reports whether r was one.
-func (s *server) servedAsPage(w http.ResponseWriter, r *http.Request, path []string, exact bool) bool {
+// tryServeWebUI answers a request for the page or one of its files, and reports whether r was one.
+func (s *server) tryServeWebUI(w http.ResponseWriter, r *http.Request, path []string, exact bool) bool {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
-	switch asked := askedPath(r); {
+	switch original := originalPath(r); {
 	case len(path) > 1 && path[0] == "assets":
-		servePage(w, r, strings.Join(path[1:], "/"))
+		serveWebUIFile(w, r, strings.Join(path[1:], "/"))
 	case len(path) > 0, !exact && !slices.ContainsFunc(r.Header.Values("Accept"), wantsHTML):
 		return false
-	case asked == "" || strings.HasSuffix(asked, "/"):
-		servePage(w, r, "")
+	case original == "" || strings.HasSuffix(original, "/"):
+		serveWebUIFile(w, r, "")
 	default:
 		// The page finds everything by relative URLs. So does this redirect, since a proxy may have cut off a prefix.
-		w.Header().Set("Location", "./"+asked[strings.LastIndexByte(asked, '/')+1:]+"/")
+		w.Header().Set("Location", "./"+original[strings.LastIndexByte(original, '/')+1:]+"/")
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}
 	return true

@@ -29,13 +29,13 @@ func Health(b *bourse.Broker) http.Handler {
 			w.Header().Set("Allow", "GET, HEAD")
 			writeError(w, apierror.New("method_not_allowed", "a probe takes GET or HEAD"))
 		default:
-			if answer, err := probe.answer(b); err != nil {
+			if response, err := probe.respond(b); err != nil {
 				if before, _, found := strings.Cut(err.Error(), availability.NotConnected); found { // the rest has addresses
 					err = apierror.New("unhealthy", "%s", before+availability.NotConnected)
 				}
 				writeError(w, err)
 			} else {
-				writeJSON(w, http.StatusOK, answer)
+				writeJSON(w, http.StatusOK, response)
 			}
 		}
 	})
@@ -50,7 +50,7 @@ var probes = map[string]probe{
 	"safe-to-stop": func(h bourse.Health) (bool, string) { return h.SafeToStop, "not safe to stop: " + h.WhyNotSafe },
 }
 
-func (p probe) answer(b *bourse.Broker) (any, error) {
+func (p probe) respond(b *bourse.Broker) (any, error) {
 	if ok, why := p(b.Health()); !ok {
 		return nil, apierror.New("unhealthy", "%s", why)
 	}
@@ -58,7 +58,7 @@ func (p probe) answer(b *bourse.Broker) (any, error) {
 }
 
 // serve is the probe as a route of Handler.
-func (p probe) serve(s *server, _ *request) (any, error) { return p.answer(s.b) }
+func (p probe) serve(s *server, _ *request) (any, error) { return p.respond(s.b) }
 
 // isProbe reports whether path is all of the route of a probe.
 func isProbe(path []string) bool {

@@ -15,10 +15,10 @@ import (
 
 const (
 	historyStep = 5 * time.Second
-	// Requests share a snapshot of more than historyFewQueues for historyShared. So the cost of watching a large broker does not grow
+	// Requests share a snapshot of more than snapshotFewQueues for snapshotMaxAge. So the cost of watching a large broker does not grow
 	// with the number of those who watch.
-	historyFewQueues = 100
-	historyShared    = time.Second
+	snapshotFewQueues = 100
+	snapshotMaxAge    = time.Second
 )
 
 // history reads the figures of a broker, and keeps those of the last day.
@@ -30,12 +30,12 @@ type history struct {
 	reading sync.Mutex // held while a snapshot is made, so that the others wait for that one; guards latest
 	latest  *snapshot
 
-	mu     sync.Mutex // guards below; a leaf
-	taken  int        // samples, after the one at the start
-	at     time.Time  // of the last
-	axes   [len(chartRanges)]chartAxis
-	broker historySeries
-	queues map[string]*historySeries
+	mu      sync.Mutex // guards below; a leaf
+	samples int        // samples, after the one at the start
+	at      time.Time  // of the last
+	axes    [len(chartRanges)]chartAxis
+	broker  historySeries
+	queues  map[string]*historySeries
 }
 
 // historySeries is the history of one queue, or of all.
@@ -47,7 +47,7 @@ type historySeries struct {
 }
 
 func startHistory(b *bourse.Broker) *history {
-	h := &history{b: b, clock: b.Clock(), queues: map[string]*historySeries{}, taken: -1}
+	h := &history{b: b, clock: b.Clock(), queues: map[string]*historySeries{}, samples: -1}
 	h.sample()
 	sampleLater(h.clock, weak.Make(h))
 	return h
@@ -63,18 +63,18 @@ func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 	})
 }
 
-// outdate makes the next request see what was changed.
-func (h *history) outdate() { h.changes.Add(1) }
+// invalidate makes the next request see what was changed.
+func (h *history) invalidate() { h.changes.Add(1) }
 
 // current returns a snapshot that is recent enough for a request.
-func (h *history) current() (*snapshot, error) { return h.read(historyShared) }
+func (h *history) current() (*snapshot, error) { return h.read(snapshotMaxAge) }
 
 // read returns a snapshot that is younger than age. It fails if the broker is in another process and does not answer.
 func (h *history) read(age time.Duration) (*snapshot, error) {
 	h.reading.Lock()
 	defer h.reading.Unlock()
 	now, changes := h.clock.Now(), h.changes.Load()
-	if s := h.latest; s == nil || len(s.stats.Queues) <= historyFewQueues || s.changes != changes || now.Sub(s.at).Abs() >= age {
+	if s := h.latest; s == nil || len(s.stats.Queues) <= snapshotFewQueues || s.changes != changes || now.Sub(s.at).Abs() >= age {
 		stats, err := availability.Stats(h.b)
 		if err != nil {
 			return nil, err
@@ -97,9 +97,9 @@ func (h *history) record(s *snapshot) {
 	if elapsed < historyStep/2 { // the clock was set back
 		elapsed = historyStep
 	}
-	h.taken = h.taken + 1
+	h.samples++
 	h.at = s.at
-	if h.taken > 0 {
+	if h.samples > 0 {
 		for k := range h.axes {
 			h.axes[k].advance(chartRanges[k], s.at, elapsed)
 		}
@@ -122,13 +122,13 @@ func (h *history) record(s *snapshot) {
 		for k := range all {
 			all[k] += moved[k]
 		}
-		ready = ready + q.Ready
-		unacked = unacked + q.Unacked
+		ready += q.Ready
+		unacked += q.Unacked
 	}
 	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // a publish counts once, however many queues get it
 	h.recordLocked(&h.broker, all, ready, unacked)
 	for name, series := range h.queues {
-		if series.seen != h.taken {
+		if series.seen != h.samples {
 			delete(h.queues, name)
 		}
 	}
@@ -149,8 +149,8 @@ func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
 }
 
 func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unacked int) {
-	s.seen = h.taken
-	if h.taken == 0 { // the first sample only tells where the totals stand
+	s.seen = h.samples
+	if h.samples == 0 { // the first sample only tells where the totals stand
 		return
 	}
 	for k := range s.lines {

@@ -63,19 +63,19 @@ func progressToJSON(p bourse.Progress) *progressJSON {
 
 // withStatusAdvice says what to do about a queue that lacks the setting for a call.
 func withStatusAdvice(queue string, err error) error {
-	switch wrong, _ := errors.AsType[*bourse.InvalidError](err); {
-	case wrong == nil:
-	case wrong.Field == "Queue.Status":
+	switch bad, _ := errors.AsType[*bourse.InvalidError](err); {
+	case bad == nil:
+	case bad.Field == "Queue.Status":
 		return apierror.Invalid("status", "is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
-	case wrong.Field == "Queue.Status.List":
+	case bad.Field == "Queue.Status.List":
 		return apierror.Invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
 	}
 	return err
 }
 
 func (s *server) getJob(r *request) (any, error) {
-	patience := r.wait()
-	if err := r.checked(); err != nil {
+	patience := r.waitParam()
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	var status bourse.Status
@@ -95,8 +95,8 @@ func (s *server) listFinished(r *request) (any, error) {
 		State: bourse.JobState(r.choice("state", "", "done", "dead", "cancelled")), Kind: r.single("kind"), After: r.single("after"),
 		Limit: r.number("limit", defaultLimit, 1, bourse.MaxFinished),
 	}
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	page, err := s.b.Finished(r.ctx, r.name, opts)
 	list := make([]*jobJSON, len(page.Jobs))
@@ -113,7 +113,7 @@ func (s *server) listFinished(r *request) (any, error) {
 }
 
 func (s *server) abortJob(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Abort(r.ctx, r.name, r.job)

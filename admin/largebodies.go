@@ -16,9 +16,9 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// messageAnswer builds an answer with messages. It reads them within the broker's budget for large bodies. A large preview is not part of
+// messageResponse builds an answer with messages. It reads them within the broker's budget for large bodies. A large preview is not part of
 // the JSON value: a placeholder stands for it, and it is encoded piece by piece while the client reads.
-type messageAnswer struct {
+type messageResponse struct {
 	account     outbound.Account
 	placeholder string // random, so that no message contains it
 	previews    []largePreview
@@ -35,12 +35,12 @@ type largePreview struct {
 const previewPieceBytes = 48 << 10
 
 // context returns the context for the calls that read the messages.
-func (a *messageAnswer) context(r *request) context.Context {
+func (a *messageResponse) context(r *request) context.Context {
 	return outbound.WithAccount(r.ctx, &a.account)
 }
 
 // add is messageToJSON. The results must be in the answer in the order of the calls.
-func (a *messageAnswer) add(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
+func (a *messageResponse) add(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	shown := previewOfBody(m.Body, preview)
 	var body *outbound.Body
 	if len(shown) >= outbound.Large {
@@ -65,7 +65,7 @@ func (a *messageAnswer) add(m *bourse.Browsed, unreadable error, now time.Time, 
 }
 
 // finish returns the result of a route whose JSON value is v.
-func (a *messageAnswer) finish(v any, err error) (any, error) {
+func (a *messageResponse) finish(v any, err error) (any, error) {
 	a.account.Release()
 	if len(a.previews) == 0 {
 		return v, err
@@ -88,14 +88,14 @@ func (a *messageAnswer) finish(v any, err error) (any, error) {
 	}), nil
 }
 
-func (a *messageAnswer) releasePreviews() {
+func (a *messageResponse) releasePreviews() {
 	for _, p := range a.previews {
 		p.body.Release()
 	}
 }
 
 // write sends encoded with the previews in place of their placeholders.
-func (a *messageAnswer) write(w io.Writer, encoded []byte) error {
+func (a *messageResponse) write(w io.Writer, encoded []byte) error {
 	for _, p := range a.previews {
 		before, after, _ := bytes.Cut(encoded, []byte(a.placeholder))
 		if _, err := w.Write(before); err != nil {

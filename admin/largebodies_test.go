@@ -34,7 +34,7 @@ func (w *stalledWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestLargeAnswersShareABudget(t *testing.T) {
+func TestLargeResponsesShareABudget(t *testing.T) {
 	const clients, size = 12, 1 << 20
 	for _, path := range []string{"messages/1/body", "messages/1", "messages?preview=2000000", "arrivals?preview=2000000"} {
 		t.Run(path, func(t *testing.T) {

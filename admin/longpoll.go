@@ -7,17 +7,17 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// maxWait leaves a request that has waited in vain the time to ask for the status, within requestPatience.
+// maxWait leaves a request that has waited in vain the time to ask for the status, within requestTimeout.
 const maxWait = 50 * time.Second
 
-// wait reads the parameter wait_ms. An error goes to r.wrong.
-func (r *request) wait() time.Duration {
+// waitParam reads the parameter wait_ms. An error goes to r.wrong.
+func (r *request) waitParam() time.Duration {
 	if !r.query.Has("wait_ms") {
 		return 0
 	}
 	d, ok := parseAge(r.query.Get("wait_ms"))
 	if !ok || d > maxWait {
-		r.refuse(apierror.Invalid("wait_ms", "is %.40q, want at most %v; to wait longer, repeat the request", r.query.Get("wait_ms"), maxWait))
+		r.reject(apierror.Invalid("wait_ms", "is %.40q, want at most %v; to wait longer, repeat the request", r.query.Get("wait_ms"), maxWait))
 	}
 	return d
 }

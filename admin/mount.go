@@ -34,11 +34,11 @@ func (s *server) mountLength(r *http.Request, path []string) (n int, known bool)
 			return len(own), true
 		}
 	}
-	asked := mountSegments(askedPath(r))
-	stripped := max(0, len(asked)-len(path))
+	original := mountSegments(originalPath(r))
+	stripped := max(0, len(original)-len(path))
 	pattern := mountPattern(r.Pattern)
 	switch {
-	case mountMatches(pattern, asked): // the mux came first
+	case mountMatches(pattern, original): // the mux came first
 		return max(0, len(pattern)-stripped), len(pattern)+stripped > 0
 	case mountMatches(pattern, path):
 		return len(pattern), true
@@ -72,8 +72,8 @@ func mountSegments(escaped string) []string {
 	return segments
 }
 
-// askedPath is the escaped path as the client sent it, before any StripPrefix.
-func askedPath(r *http.Request) string {
+// originalPath is the escaped path as the client sent it, before any StripPrefix.
+func originalPath(r *http.Request) string {
 	if u, err := url.ParseRequestURI(r.RequestURI); err == nil {
 		return u.EscapedPath()
 	}

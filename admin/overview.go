@@ -58,8 +58,8 @@ type diskJSON struct {
 
 func (s *server) getOverview(r *request) (any, error) {
 	span := r.chartRange()
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	snap, err := s.history.current()
 	if err != nil {
@@ -85,13 +85,13 @@ func (s *server) getOverview(r *request) (any, error) {
 	j.Problems, j.ProblemCounts = snap.problems()
 	for _, q := range snap.queues() {
 		m := &j.Messages
-		m.Ready = m.Ready + q.Ready
-		m.Unacked = m.Unacked + q.Unacked
-		m.Delayed = m.Delayed + q.Delayed
-		m.Dying = m.Dying + q.Dying
-		m.Bytes = m.Bytes + q.Bytes
-		j.Consumers = j.Consumers + q.Consumers
-		j.DeadLetters = j.DeadLetters + q.deadLetters
+		m.Ready += q.Ready
+		m.Unacked += q.Unacked
+		m.Delayed += q.Delayed
+		m.Dying += q.Dying
+		m.Bytes += q.Bytes
+		j.Consumers += q.Consumers
+		j.DeadLetters += q.deadLetters
 		if age := apijson.Age(q.Oldest); q.Ready > 0 && q.deadLetters == 0 && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
 			j.Oldest = oldestJSON{q.Name, age}
 		}

@@ -51,7 +51,7 @@ func (s *server) pauseMoves(r *request) (any, error)  { return nil, s.setMovesPa
 func (s *server) resumeMoves(r *request) (any, error) { return nil, s.setMovesPaused(r, false) }
 
 func (s *server) setMovesPaused(r *request, paused bool) error {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return err
 	}
 	return s.b.PauseMoves(r.ctx, paused)

@@ -201,7 +201,7 @@ func TestReplicasInDefinitions(t *testing.T) {
 // The totals of a stale queue may be zero. Their return must not look like traffic.
 func TestStaleQueue(t *testing.T) {
 	samples := []bourse.QueueStats{{Name: "q", Stale: true}, {Name: "q", Enqueued: 5000}, {Name: "q", Enqueued: 5050}}
-	text, err := json.Marshal(object{"after": admin.QueueAnswers(newFixture(t).b, samples...)})
+	text, err := json.Marshal(object{"after": admin.QueueResponses(newFixture(t).b, samples...)})
 	require.NoError(t, err)
 	var o object
 	require.NoError(t, json.Unmarshal(text, &o))

@@ -19,27 +19,27 @@ type snapshot struct {
 	changes uint64 // history.changes before it was read
 	stats   bourse.Stats
 
-	once   sync.Once
-	judged []judgedQueue
+	once      sync.Once
+	diagnosed []diagnosedQueue
 }
 
-// judgedQueue is a queue with what is wrong with it.
-type judgedQueue struct {
+// diagnosedQueue is a queue with what is wrong with it.
+type diagnosedQueue struct {
 	*bourse.QueueStats
 	deadLetters int
 	problems    []problemKind // ascending
 }
 
 // queues returns all queues by name. They are judged only if a request asks.
-func (s *snapshot) queues() []judgedQueue {
+func (s *snapshot) queues() []diagnosedQueue {
 	s.once.Do(func() {
 		sources, saturated := s.b.DeadLetterQueues(), findAtPrefetch(s.b, s.stats.Queues)
-		s.judged = make([]judgedQueue, len(s.stats.Queues))
-		for i := range s.judged {
-			s.judged[i] = judgeQueue(&s.stats.Queues[i], sources, saturated)
+		s.diagnosed = make([]diagnosedQueue, len(s.stats.Queues))
+		for i := range s.diagnosed {
+			s.diagnosed[i] = diagnoseQueue(&s.stats.Queues[i], sources, saturated)
 		}
 	})
-	return s.judged
+	return s.diagnosed
 }
 
 // problemKind is something that an operator should look at. The lower, the worse.
@@ -68,9 +68,9 @@ var problemKindsInJSON = []string{
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
 
-// judgeQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues, and saturated that of findAtPrefetch.
-func judgeQueue(q *bourse.QueueStats, sources map[string][]string, saturated map[string]bool) judgedQueue {
-	j := judgedQueue{QueueStats: q}
+// diagnoseQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues, and saturated that of findAtPrefetch.
+func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated map[string]bool) diagnosedQueue {
+	j := diagnosedQueue{QueueStats: q}
 	has := func(kind problemKind, yes bool) {
 		if yes {
 			j.problems = append(j.problems, kind)
@@ -92,7 +92,7 @@ func judgeQueue(q *bourse.QueueStats, sources map[string][]string, saturated map
 	has(problemAtPrefetch, saturated[q.Name])
 	has(problemPaused, q.Paused)
 	for i := range q.Shards { // one may be full, or left alone, while the sums look well
-		for _, kind := range judgeQueue(&q.Shards[i], nil, saturated).problems {
+		for _, kind := range diagnoseQueue(&q.Shards[i], nil, saturated).problems {
 			has(kind, !slices.Contains(j.problems, kind) && (kind != problemNoConsumers || j.deadLetters == 0))
 		}
 		slices.Sort(j.problems)
@@ -187,7 +187,7 @@ func messagesInWords(n int64) string {
 }
 
 // countOf returns how many messages a problem of q is about.
-func (q judgedQueue) countOf(kind problemKind) int64 {
+func (q diagnosedQueue) countOf(kind problemKind) int64 {
 	switch {
 	case kind == problemDeadLetters:
 		return int64(q.deadLetters)

@@ -56,7 +56,7 @@ type totalsJSON struct {
 	Duplicates uint64 `json:"duplicates"`
 }
 
-func (s *server) queueToJSON(q *judgedQueue) queueJSON {
+func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 	var shards []string
 	for i := range q.Shards {
 		shards = append(shards, q.Shards[i].Name)
@@ -75,25 +75,25 @@ func (s *server) queueToJSON(q *judgedQueue) queueJSON {
 	}
 }
 
-func (q *judgedQueue) messages() int { return q.Ready + q.Unacked + q.Delayed + q.Dying }
+func (q *diagnosedQueue) messages() int { return q.Ready + q.Unacked + q.Delayed + q.Dying }
 
 // queueOrders has what a list of queues can be sorted by, beside the name.
-var queueOrders = map[string]func(*judgedQueue, *history) float64{
-	"ready":        func(q *judgedQueue, _ *history) float64 { return float64(q.Ready) },
-	"unacked":      func(q *judgedQueue, _ *history) float64 { return float64(q.Unacked) },
-	"delayed":      func(q *judgedQueue, _ *history) float64 { return float64(q.Delayed) },
-	"dying":        func(q *judgedQueue, _ *history) float64 { return float64(q.Dying) },
-	"messages":     func(q *judgedQueue, _ *history) float64 { return float64(q.messages()) },
-	"bytes":        func(q *judgedQueue, _ *history) float64 { return float64(q.Bytes) },
-	"consumers":    func(q *judgedQueue, _ *history) float64 { return float64(q.Consumers) },
-	"oldest":       func(q *judgedQueue, _ *history) float64 { return float64(q.Oldest) },
-	"dead_letters": func(q *judgedQueue, _ *history) float64 { return float64(q.deadLetters) },
-	"published":    func(q *judgedQueue, h *history) float64 { return h.rates(q.Name).Published },
-	"delivered":    func(q *judgedQueue, h *history) float64 { return h.rates(q.Name).Delivered },
-	"acked":        func(q *judgedQueue, h *history) float64 { return h.rates(q.Name).Acked },
-	"failed":       func(q *judgedQueue, h *history) float64 { return h.rates(q.Name).Failed },
-	"dead":         func(q *judgedQueue, h *history) float64 { return h.rates(q.Name).Dead },
-	"problems": func(q *judgedQueue, _ *history) (weight float64) {
+var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
+	"ready":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Ready) },
+	"unacked":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Unacked) },
+	"delayed":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Delayed) },
+	"dying":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Dying) },
+	"messages":     func(q *diagnosedQueue, _ *history) float64 { return float64(q.messages()) },
+	"bytes":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Bytes) },
+	"consumers":    func(q *diagnosedQueue, _ *history) float64 { return float64(q.Consumers) },
+	"oldest":       func(q *diagnosedQueue, _ *history) float64 { return float64(q.Oldest) },
+	"dead_letters": func(q *diagnosedQueue, _ *history) float64 { return float64(q.deadLetters) },
+	"published":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Published },
+	"delivered":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Delivered },
+	"acked":        func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Acked },
+	"failed":       func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Failed },
+	"dead":         func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Dead },
+	"problems": func(q *diagnosedQueue, _ *history) (weight float64) {
 		for _, kind := range q.problems {
 			weight += float64(int(1) << (problemUnroutable - kind))
 		}
@@ -105,8 +105,8 @@ func (s *server) listQueues(r *request) (any, error) {
 	by := queueOrders[r.choice("sort", append([]string{"name"}, slices.Sorted(maps.Keys(queueOrders))...)...)]
 	descending := r.choice("order", "asc", "desc") == "desc" || by != nil && !r.query.Has("order")
 	problem := slices.Index(problemKindsInJSON, r.choice("problem", append([]string{""}, problemKindsInJSON...)...))
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	type ranked struct {
 		key   float64
@@ -116,7 +116,7 @@ func (s *server) listQueues(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, searched := snap.queues(), r.searched()
+	all, searched := snap.queues(), r.searchFilter()
 	chosen := make([]ranked, 0, len(all))
 	for i := range all {
 		if q := &all[i]; searched(q.Name) && (problem < 0 || slices.Contains(q.problems, problemKind(problem))) {
@@ -139,7 +139,7 @@ func (s *server) listQueues(r *request) (any, error) {
 	return struct {
 		windowJSON
 		Queues []queueJSON `json:"queues"`
-	}{window, list}, r.wrong
+	}{window, list}, r.paramErr
 }
 
 type queueDetailJSON struct {
@@ -170,8 +170,8 @@ type levelJSON struct {
 
 func (s *server) getQueue(r *request) (any, error) {
 	span := r.chartRange()
-	if r.wrong != nil {
-		return nil, r.wrong
+	if r.paramErr != nil {
+		return nil, r.paramErr
 	}
 	stats, ok := s.b.QueueStats(r.name)
 	settings, declared := s.b.Queue(r.name)
@@ -187,9 +187,9 @@ func (s *server) getQueue(r *request) (any, error) {
 		return nil, apierror.New("not_found", "there is no queue %.255q", r.name)
 	}
 	sources := s.b.DeadLetterQueues()
-	judged := judgeQueue(&stats, sources, findAtPrefetch(s.b, []bourse.QueueStats{stats}))
+	diagnosed := diagnoseQueue(&stats, sources, findAtPrefetch(s.b, []bourse.QueueStats{stats}))
 	j := queueDetailJSON{
-		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&judged), Settings: apijson.EncodeQueue(settings),
+		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&diagnosed), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name, span),
 	}

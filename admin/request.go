@@ -30,11 +30,11 @@ const (
 // request is a request that has found its route.
 type request struct {
 	*http.Request
-	ctx       context.Context // ends with the request, or after requestPatience
+	ctx       context.Context // ends with the request, or after requestTimeout
 	name, ref string          // from the path; ref is {ref} or {id}
 	job, flow string          // likewise: a Message.ID, the id of a flow
 	query     url.Values
-	wrong     error // the first error in a parameter that was read
+	paramErr  error // the first error in a parameter that was read
 }
 
 // repeatableParams may be given more than once.
@@ -87,16 +87,16 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	return req, nil
 }
 
-func (r *request) refuse(err error) { r.wrong = cmp.Or(r.wrong, err) }
+func (r *request) reject(err error) { r.paramErr = cmp.Or(r.paramErr, err) }
 
 // number returns a parameter, or def if it is not there. An error goes to r.wrong, as with flag and choice.
-func (r *request) number(param string, def, least, most int) int {
+func (r *request) number(param string, def, minimum, maximum int) int {
 	if !r.query.Has(param) {
 		return def
 	}
 	n, err := strconv.Atoi(r.query.Get(param))
-	if err != nil || n < least || n > most {
-		r.refuse(apierror.Invalid(param, "is %.40q, want a whole number from %d to %d", r.query.Get(param), least, most))
+	if err != nil || n < minimum || n > maximum {
+		r.reject(apierror.Invalid(param, "is %.40q, want a whole number from %d to %d", r.query.Get(param), minimum, maximum))
 		return def
 	}
 	return n
@@ -110,16 +110,16 @@ func (r *request) choice(param string, values ...string) string {
 		return values[0]
 	}
 	i, err := apijson.IndexOfName(param, r.query.Get(param), values)
-	r.refuse(err)
+	r.reject(err)
 	return values[i]
 }
 
 // single refuses several values, or an empty one, for a parameter that other routes let repeat.
 func (r *request) single(param string) string {
 	if values := r.query[param]; len(values) > 1 {
-		r.refuse(apierror.Invalid(param, "is given %d times, and this route takes one", len(values)))
+		r.reject(apierror.Invalid(param, "is given %d times, and this route takes one", len(values)))
 	} else if len(values) == 1 && values[0] == "" {
-		r.refuse(apierror.Invalid(param, "is empty"))
+		r.reject(apierror.Invalid(param, "is empty"))
 	}
 	return r.query.Get(param)
 }
@@ -137,16 +137,16 @@ func windowOf[T any](r *request, all []T) (windowJSON, []T) {
 	return windowJSON{len(all), offset}, append([]T{}, rest[:min(limit, len(rest))]...)
 }
 
-// searched returns a test of names for the parameter search.
-func (r *request) searched() func(name string) bool {
-	part := folded([]byte(r.query.Get("search")))
-	return func(name string) bool { return len(part) == 0 || bytes.Contains(folded([]byte(name)), part) }
+// searchFilter returns a test of names for the parameter search.
+func (r *request) searchFilter() func(name string) bool {
+	part := foldCase([]byte(r.query.Get("search")))
+	return func(name string) bool { return len(part) == 0 || bytes.Contains(foldCase([]byte(name)), part) }
 }
 
-// checked returns the first error in the parameters of a request that takes no body. It refuses any body but {}.
-func (r *request) checked() error {
-	if r.wrong != nil {
-		return r.wrong
+// checkNoBody returns the first error in the parameters of a request that takes no body. It refuses any body but {}.
+func (r *request) checkNoBody() error {
+	if r.paramErr != nil {
+		return r.paramErr
 	}
 	return misplacedParameters(r.decode(maxRequestBytes, &struct{}{}))
 }
@@ -160,28 +160,28 @@ func misplacedParameters(err error) error {
 }
 
 // decode reads the body of r, which is a JSON object or empty, into the struct that v points to.
-func (r *request) decode(most int64, v any) error {
-	_, err := r.decodeBody(most, v)
+func (r *request) decode(maximum int64, v any) error {
+	_, err := r.decodeBody(maximum, v)
 	return err
 }
 
 // decodeRequired is decode for a route that needs a body. example is a minimal one.
-func (r *request) decodeRequired(most int64, v any, example string) (nulls []string, err error) {
-	got, err := r.decodeBody(most, v)
+func (r *request) decodeRequired(maximum int64, v any, example string) (nulls []string, err error) {
+	got, err := r.decodeBody(maximum, v)
 	if err == nil && !got.Present {
 		err = apierror.Invalid("request", "has no body, want a JSON object such as %s", example)
 	}
 	return got.Nulls, err
 }
 
-func (r *request) decodeBody(most int64, v any) (apijson.Decoded, error) {
-	if r.ContentLength > most {
-		return apijson.Decoded{}, apierror.TooLarge(most)
+func (r *request) decodeBody(maximum int64, v any) (apijson.Decoded, error) {
+	if r.ContentLength > maximum {
+		return apijson.Decoded{}, apierror.TooLarge(maximum)
 	}
 	if r.Body == nil || r.Body == http.NoBody {
 		return apijson.Decoded{}, nil
 	}
-	body := http.MaxBytesReader(nil, r.Body, most) // it repeats its first error, which the scanner relies on
+	body := http.MaxBytesReader(nil, r.Body, maximum) // it repeats its first error, which the scanner relies on
 	got, err := apijson.Decode(body, v)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, body) // a client that is still sending would get a connection reset instead of the error

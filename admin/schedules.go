@@ -108,7 +108,7 @@ func (s *server) putSchedule(r *request) (any, error) {
 		Name: r.name, Cron: j.Cron, Every: time.Duration(j.Every), TimeZone: j.TimeZone, CatchUp: bourse.CatchUp(catchUp), Message: m,
 	}
 	err = s.b.Declare(r.ctx, d)
-	s.history.outdate()
+	s.history.invalidate()
 	have, missing := s.schedule(r.name)
 	if err != nil {
 		return nil, withDifferences(err, have.Settings, scheduleSettingsToJSON(d))
@@ -117,7 +117,7 @@ func (s *server) putSchedule(r *request) (any, error) {
 }
 
 func (s *server) deleteSchedule(r *request) (any, error) {
-	if err := r.checked(); err != nil {
+	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Delete(r.ctx, bourse.Schedule{Name: r.name})

@@ -13,8 +13,8 @@ import (
 // maxEscapeLevels is how deep a search follows JSON that is stored in a string of other JSON.
 const maxEscapeLevels = 4
 
-// folded returns b in lower case, with one form for letters that have several, such as σ and ς.
-func folded(b []byte) []byte {
+// foldCase returns b in lower case, with one form for letters that have several, such as σ and ς.
+func foldCase(b []byte) []byte {
 	if !slices.ContainsFunc(b, func(c byte) bool { return c >= utf8.RuneSelf }) {
 		return bytes.ToLower(b)
 	}
@@ -39,7 +39,7 @@ func hasTextAnywhere(m *bourse.Browsed, lower []byte) bool {
 // hasText looks for lower in content as it is stored, and with its JSON escapes decoded: encoders write AT&T as AT\u0026T, and Müller
 // as M\u00fcller. content need not be valid JSON, since errors and log lines often quote some.
 func hasText(content, lower []byte) bool {
-	for level := 0; !bytes.Contains(folded(content), lower); level++ {
+	for level := 0; !bytes.Contains(foldCase(content), lower); level++ {
 		if level == maxEscapeLevels || bytes.IndexByte(content, '\\') < 0 {
 			return false
 		}

@@ -102,10 +102,10 @@ func From(err error) *Error {
 			e.Queues = append(e.Queues, r.Queue)
 		}
 	}
-	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok {
-		e.Field = fieldInJSON(wrong.Field)
+	if bad, ok := errors.AsType[*bourse.InvalidError](err); ok {
+		e.Field = fieldInJSON(bad.Field)
 		if len(e.Queues) == 0 {
-			e.Message = e.Field + ": " + wrong.Reason
+			e.Message = e.Field + ": " + bad.Reason
 		}
 	}
 	return e

@@ -77,7 +77,7 @@ func (d *decoder) document(v reflect.Value) (present bool, err error) {
 }
 
 // value reads the next value into v. Recursion follows the type of v, so the input cannot deepen it.
-func (d *decoder) value(v reflect.Value, field string, mostText int) error {
+func (d *decoder) value(v reflect.Value, field string, maxText int) error {
 	c, err := d.peek()
 	if err != nil {
 		return readError(err)
@@ -106,13 +106,13 @@ func (d *decoder) value(v reflect.Value, field string, mostText int) error {
 	case literal != "":
 		return setLiteral(v, field, literal)
 	case c == '"':
-		text, err := d.text(field, mostText)
+		text, err := d.text(field, maxText)
 		if err != nil {
 			return err
 		}
 		return setText(v, field, text)
 	case c == '[' && v.Kind() == reflect.Slice:
-		return d.list(v, field, mostText)
+		return d.list(v, field, maxText)
 	case c == '[':
 		return mistyped(v, field, "array")
 	case v.Kind() == reflect.Map:
@@ -209,7 +209,7 @@ func (d *decoder) entries(v reflect.Value, field string) error {
 	})
 }
 
-func (d *decoder) list(v reflect.Value, field string, mostText int) error {
+func (d *decoder) list(v reflect.Value, field string, maxText int) error {
 	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 	return d.sequence(']', func() error {
 		entry := reflect.New(v.Type().Elem()).Elem()
@@ -219,7 +219,7 @@ func (d *decoder) list(v reflect.Value, field string, mostText int) error {
 		case c == 'n':
 			return apierror.Invalid(field, "has null as an entry, want %s", wantedJSON(entry.Type()))
 		}
-		err := d.value(entry, field, mostText)
+		err := d.value(entry, field, maxText)
 		v.Set(reflect.Append(v, entry))
 		return err
 	})

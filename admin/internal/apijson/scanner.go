@@ -96,7 +96,7 @@ func (s *scanner) literal(field string) (string, error) {
 }
 
 // text reads a string of at most most bytes, whose opening quote has been consumed.
-func (s *scanner) text(field string, most int) (string, error) {
+func (s *scanner) text(field string, maximum int) (string, error) {
 	var out strings.Builder
 	for {
 		if _, err := s.in.Peek(1); err != nil {
@@ -107,8 +107,8 @@ func (s *scanner) text(field string, most int) (string, error) {
 		for plain < len(ahead) && ahead[plain] >= ' ' && ahead[plain] != '"' && ahead[plain] != '\\' {
 			plain++
 		}
-		if out.Len()+plain > most {
-			return "", apierror.Invalid(field, "has a string of more than %d bytes", most)
+		if out.Len()+plain > maximum {
+			return "", apierror.Invalid(field, "has a string of more than %d bytes", maximum)
 		}
 		out.Grow(plain) // doubles the capacity, which Write does not
 		out.Write(ahead[:plain])

@@ -11,8 +11,8 @@ import (
 	routing "github.com/boursemq/bourse/internal/route"
 )
 
-// rabbitBindingName is the name of a binding in an Omission.
-func rabbitBindingName(b bourse.Binding) string {
+// bindingName is the name of a binding in an Omission.
+func bindingName(b bourse.Binding) string {
 	name := b.Exchange + " -> " + b.Queue + b.Destination
 	if b.Key != "" {
 		name += " (" + b.Key + ")"
@@ -20,12 +20,12 @@ func rabbitBindingName(b bourse.Binding) string {
 	return name
 }
 
-func rabbitBindingEnds(b bourse.Binding) [3]string {
+func bindingEnds(b bourse.Binding) [3]string {
 	return [3]string{b.Exchange, b.Queue, b.Destination}
 }
 
 // binding imports a binding whose ends are in the file or in the broker.
-func (c *rabbitImport) binding(t rabbitTable) {
+func (c *importer) binding(t table) {
 	b, target := bourse.Binding{Exchange: t.required("source"), Key: t.text("routing_key")}, t.required("destination")
 	typ, exists, inFile := t.required("destination_type"), false, false
 	switch typ {
@@ -41,7 +41,7 @@ func (c *rabbitImport) binding(t rabbitTable) {
 	default:
 		t.fail("destination_type", "queue or exchange")
 	}
-	name := rabbitBindingName(b)
+	name := bindingName(b)
 	if b.Exchange == "" {
 		if b.Key != b.Queue || b.Queue == "" {
 			c.omit("binding", name, "", "left out: the default exchange routes by queue name, and takes no other bindings")
@@ -74,14 +74,14 @@ func (c *rabbitImport) binding(t rabbitTable) {
 }
 
 // addBinding completes b for an exchange of the given kind.
-func (c *rabbitImport) addBinding(t rabbitTable, b bourse.Binding, kind bourse.ExchangeKind) {
-	name, arguments := rabbitBindingName(b), t.table("arguments")
+func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKind) {
+	name, arguments := bindingName(b), t.table("arguments")
 	for _, key := range arguments.keys() {
 		if kind != bourse.HeadersMatch {
-			c.omit("binding", name, rabbitSetting(key), "left out: only a headers exchange looks at arguments")
+			c.omit("binding", name, settingName(key), "left out: only a headers exchange looks at arguments")
 			continue
 		}
-		value, ok := rabbitHeader(arguments.values[key])
+		value, ok := decodeHeader(arguments.values[key])
 		if !ok {
 			c.omit("binding", name, "", "left out: %.255q is a list, a table or too large a number, which no header can be", key)
 			return
@@ -107,17 +107,17 @@ func (c *rabbitImport) addBinding(t rabbitTable, b bourse.Binding, kind bourse.E
 	}
 	b.Weight = weight
 	if weight > 0 {
-		if c.weighed[rabbitBindingEnds(b)] {
-			c.omit("binding", rabbitBindingName(b), "", "left out with its weight %d: RabbitMQ counts one binding of a target", weight)
+		if c.hashBound[bindingEnds(b)] {
+			c.omit("binding", bindingName(b), "", "left out with its weight %d: RabbitMQ counts one binding of a target", weight)
 			return
 		}
-		c.weighed[rabbitBindingEnds(b)] = true
+		c.hashBound[bindingEnds(b)] = true
 	}
 	c.bindings = append(c.bindings, c.exactBindings(t, b)...)
 }
 
-// rabbitHeader returns a JSON value as the value of a header.
-func rabbitHeader(v jsonc.Value) (any, bool) {
+// decodeHeader returns a JSON value as the value of a header.
+func decodeHeader(v jsonc.Value) (any, bool) {
 	switch v.Kind() {
 	case jsonc.Null:
 		return nil, true
@@ -138,7 +138,7 @@ func rabbitHeader(v jsonc.Value) (any, bool) {
 }
 
 // scaleWeights brings the weights of each ConsistentHash exchange under MaxWeight, and keeps their proportions.
-func (c *rabbitImport) scaleWeights() {
+func (c *importer) scaleWeights() {
 	highest, noted := map[string]int{}, map[string]bool{}
 	for _, b := range c.bindings {
 		highest[b.Exchange] = max(highest[b.Exchange], b.Weight)

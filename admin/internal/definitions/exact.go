@@ -26,7 +26,7 @@ const exportProduct = "bourse"
 func isDelayed(e bourse.Exchange) bool { return amqpnote.Parse(e.Note).Type == amqpnote.Delayed }
 
 // exactNote returns the note in the exactField of an exchange or a binding, or "".
-func (c *rabbitImport) exactNote(t rabbitTable, kind, name string) string {
+func (c *importer) exactNote(t table, kind, name string) string {
 	if !t.has(exactField) {
 		return ""
 	}
@@ -40,13 +40,13 @@ func (c *rabbitImport) exactNote(t rabbitTable, kind, name string) string {
 }
 
 // exchangeNote returns the note in the exactField of t if it agrees with the type, and else the note that the rest of t gives.
-func (c *rabbitImport) exchangeNote(t rabbitTable, s *rabbitSettings, delayed bool) string {
-	var said amqpnote.Note
+func (c *importer) exchangeNote(t table, s *settingSources, delayed bool) string {
+	var amqpNote amqpnote.Note
 	if c.amqp {
-		said.Policy = s.byPolicy
+		amqpNote.Policy = s.byPolicy
 	}
 	if delayed && c.keepsFlags() {
-		said.Type = amqpnote.Delayed
+		amqpNote.Type = amqpnote.Delayed
 	}
 	name := t.text("name")
 	note := c.exactNote(t, "exchange", name)
@@ -54,13 +54,13 @@ func (c *rabbitImport) exchangeNote(t rabbitTable, s *rabbitSettings, delayed bo
 		note = ""
 		c.omit("exchange", name, exactField, "left out: the exchange's type contradicts its note; make the same change in both places")
 	}
-	return cmp.Or(note, said.String())
+	return cmp.Or(note, amqpNote.String())
 }
 
-// rabbitReadBack returns the queue that RabbitMQ's fields of an exported entry describe.
-func rabbitReadBack(entry rabbitObject) bourse.Queue {
+// readBack returns the queue that RabbitMQ's fields of an exported entry describe.
+func readBack(entry jsonObject) bourse.Queue {
 	text, _ := json.Marshal(entry) // it has only strings, integers and booleans
-	c := &rabbitImport{File: &File{}, rabbitNotes: &rabbitNotes{}}
+	c := &importer{File: &File{}, omissionList: &omissionList{}}
 	t := c.table("", text)
 	arguments := t.table("arguments")
 	typ := arguments.text("x-queue-type")
@@ -68,18 +68,18 @@ func rabbitReadBack(entry rabbitObject) bourse.Queue {
 }
 
 // addExactQueue adds the exactField to the entry of q, if the entry alone would import as another queue.
-func addExactQueue(entry rabbitObject, q bourse.Queue) {
+func addExactQueue(entry jsonObject, q bourse.Queue) {
 	if !apijson.CanEncode(q) {
 		return // no broker accepts q
 	}
 	exact := apijson.EncodeQueue(q)
-	if text, err := json.Marshal(exact); err == nil && !reflect.DeepEqual(exact, apijson.EncodeQueue(rabbitReadBack(entry))) {
+	if text, err := json.Marshal(exact); err == nil && !reflect.DeepEqual(exact, apijson.EncodeQueue(readBack(entry))) {
 		entry[exactField] = json.RawMessage(text)
 	}
 }
 
 // exactQueue returns the queue in the exactField of t, if there is one and the rest of t agrees with it.
-func (c *rabbitImport) exactQueue(t rabbitTable, s *rabbitSettings, typ string) (bourse.Queue, bool) {
+func (c *importer) exactQueue(t table, s *settingSources, typ string) (bourse.Queue, bool) {
 	if !t.has(exactField) {
 		return bourse.Queue{}, false
 	}
@@ -89,11 +89,11 @@ func (c *rabbitImport) exactQueue(t rabbitTable, s *rabbitSettings, typ string) 
 		c.omit("queue", name, exactField, "left out with all its settings: %.300s", err.Error())
 		return q, false
 	}
-	trial := c.scratch()
-	written, exported := trial.queueSettings(t, s, typ), rabbitReadBack(new(rabbitExport).queueEntry(q))
-	if c.into.hasQueue(name) || !c.keepsFlags() { // an edit of a flag that is left out is no contradiction
-		trial.fitQueue(&written)
-		trial.fitQueue(&exported)
+	trial := c.trialCopy()
+	written, exported := trial.queueSettings(t, s, typ), readBack(new(exporter).queueEntry(q))
+	if c.target.hasQueue(name) || !c.keepsFlags() { // an edit of a flag that is left out is no contradiction
+		trial.adaptQueue(&written)
+		trial.adaptQueue(&exported)
 	}
 	if !reflect.DeepEqual(written, exported) {
 		c.omit("queue", name, exactField, "left out with all its settings: the queue's other fields or a policy contradict it; "+
@@ -119,13 +119,13 @@ func decodeExactQueue(name string, v jsonc.Value) (bourse.Queue, error) {
 }
 
 // addExactBindings adds the exactField to the one entry that stands for all bindings of a target to a ConsistentHash exchange.
-func addExactBindings(entry rabbitObject, all []bourse.Binding) {
+func addExactBindings(entry jsonObject, all []bourse.Binding) {
 	if len(all) == 1 && all[0].Key == "" && all[0].Note == "" {
 		return
 	}
-	var parts []rabbitObject
+	var parts []jsonObject
 	for _, b := range all {
-		part := rabbitObject{"routing_key": b.Key, "weight": cmp.Or(b.Weight, 1)}
+		part := jsonObject{"routing_key": b.Key, "weight": cmp.Or(b.Weight, 1)}
 		if b.Note != "" {
 			part["note"] = b.Note
 		}
@@ -136,9 +136,9 @@ func addExactBindings(entry rabbitObject, all []bourse.Binding) {
 
 // exactBindings returns the bindings in the exactField of t if their weights add up to that of sum, and otherwise sum itself.
 // At other exchanges than ConsistentHash the field has only a note.
-func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts []bourse.Binding) {
+func (c *importer) exactBindings(t table, sum bourse.Binding) (parts []bourse.Binding) {
 	if !t.has(exactField) || sum.Weight == 0 {
-		sum.Note = c.exactNote(t, "binding", rabbitBindingName(sum))
+		sum.Note = c.exactNote(t, "binding", bindingName(sum))
 		return []bourse.Binding{sum}
 	}
 	total := 0
@@ -155,11 +155,11 @@ func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts [
 				return
 			}
 			parts = append(parts, b)
-			total = total + b.Weight
+			total += b.Weight
 		}
 	})
 	if err != nil || parts == nil || total != sum.Weight {
-		c.omit("binding", rabbitBindingName(sum), exactField, "left out: it is not a list of keys and weights that add up to routing_key")
+		c.omit("binding", bindingName(sum), exactField, "left out: it is not a list of keys and weights that add up to routing_key")
 		return []bourse.Binding{sum}
 	}
 	return parts

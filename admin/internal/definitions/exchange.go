@@ -23,16 +23,16 @@ var rabbitBuiltIn = map[string]bourse.ExchangeKind{
 	"amq.match": bourse.HeadersMatch,
 }
 
-// rabbitOwn begins the names of the exchanges to which the server itself publishes.
-const rabbitOwn = "amq.rabbitmq."
+// serverExchangePrefix begins the names of the exchanges to which the server itself publishes.
+const serverExchangePrefix = "amq.rabbitmq."
 
 // builtIn declares one of RabbitMQ's own exchanges, if name is one. They are declared only where something refers to them.
-func (c *rabbitImport) builtIn(name string) {
+func (c *importer) builtIn(name string) {
 	kind, ok := rabbitBuiltIn[name]
 	if _, declared := c.kinds[name]; !ok || declared {
 		return
 	}
-	if e, ok := c.into.exchanges[name]; ok && c.exported && e.Kind == kind { // an export cannot hold its Alternate
+	if e, ok := c.target.exchanges[name]; ok && c.exported && e.Kind == kind { // an export cannot hold its Alternate
 		c.exchanges = append(c.exchanges, e)
 		c.kinds[name] = kind
 		return
@@ -40,7 +40,7 @@ func (c *rabbitImport) builtIn(name string) {
 	c.exchange(c.table(name, jsonc.Value(fmt.Sprintf(`{"name":%q,"type":%q}`, name, rabbitTypes[kind]))))
 }
 
-func (c *rabbitImport) exchange(t rabbitTable) {
+func (c *importer) exchange(t table) {
 	name, typ, arguments := t.required("name"), t.required("type"), t.table("arguments")
 	c.namedExchanges[name] = true
 	if name == "" {
@@ -49,7 +49,7 @@ func (c *rabbitImport) exchange(t rabbitTable) {
 		}
 		return
 	}
-	if strings.HasPrefix(name, rabbitOwn) {
+	if strings.HasPrefix(name, serverExchangePrefix) {
 		c.omit("server exchange", name, "", "left out: only RabbitMQ itself publishes there")
 		return
 	}
@@ -77,8 +77,8 @@ func (c *rabbitImport) exchange(t rabbitTable) {
 	e.AutoDelete = t.flag("auto_delete", false)
 	e.Internal = t.flag("internal", false)
 	e.Note = c.exchangeNote(t, s, delayed)
-	c.fitExchange(&e, delayed)
-	if e.Transient && !c.into.cluster {
+	c.adaptExchange(&e, delayed)
+	if e.Transient && !c.target.cluster {
 		c.omit("exchange", name, "durable", "imported as Transient: it is gone with its bindings when the broker closes, "+
 			"so declare them at each start")
 	}
@@ -91,10 +91,10 @@ func (c *rabbitImport) exchange(t rabbitTable) {
 	c.kinds[name] = e.Kind
 }
 
-// fitExchange leaves out the flags that the import does not keep, unless the exchange has them already. An import that keeps flags must
+// adaptExchange leaves out the flags that the import does not keep, unless the exchange has them already. An import that keeps flags must
 // still succeed over the result of one that did not. An exchange with a flag or a note is no such result, so Declare refuses differences.
-func (c *rabbitImport) fitExchange(e *bourse.Exchange, delayed bool) {
-	have, exists := c.into.exchanges[e.Name]
+func (c *importer) adaptExchange(e *bourse.Exchange, delayed bool) {
+	have, exists := c.target.exchanges[e.Name]
 	if exists {
 		e.Note = have.Note
 	}

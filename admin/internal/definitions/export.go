@@ -20,13 +20,13 @@ import (
 
 // Write implements admin.WriteDefinitions, which documents the conversion.
 func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omission, error) {
-	x := &rabbitExport{vhost: cmp.Or(vhost, "/"), kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{}}
+	x := &exporter{vhost: cmp.Or(vhost, "/"), kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{}}
 	if err := routing.ValidateName("vhost", x.vhost); err != nil {
 		return nil, err
 	}
-	x.file = map[string][]rabbitObject{"exchanges": {}, "queues": {}, "bindings": {}}
+	x.file = map[string][]jsonObject{"exchanges": {}, "queues": {}, "bindings": {}}
 	if x.vhost != "/" {
-		x.file["vhosts"] = []rabbitObject{{"name": x.vhost}}
+		x.file["vhosts"] = []jsonObject{{"name": x.vhost}}
 	}
 	var bindings []bourse.Binding
 	for _, d := range declarations {
@@ -40,7 +40,7 @@ func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omi
 		case bourse.Schedule:
 			x.omit("schedule", d.Name, "", "left out: RabbitMQ has no schedules")
 		default:
-			return nil, rabbitInvalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
+			return nil, invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
 		}
 	}
 	x.bindings(bindings)
@@ -48,7 +48,7 @@ func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omi
 		x.omit("queues", "", "DeadLetter", "where there is none (%d), RabbitMQ drops the dead letters that %s would keep",
 			x.parking, bourse.ParkingQueue)
 	}
-	file := rabbitObject{"product_name": exportProduct}
+	file := jsonObject{"product_name": exportProduct}
 	for name, list := range x.file {
 		file[name] = list
 	}
@@ -61,29 +61,29 @@ func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omi
 	return x.all(), nil
 }
 
-type rabbitObject = map[string]any
+type jsonObject = map[string]any
 
-// rabbitExport makes a definitions file.
-type rabbitExport struct {
-	rabbitNotes
+// exporter makes a definitions file.
+type exporter struct {
+	omissionList
 	vhost   string
-	file    map[string][]rabbitObject
+	file    map[string][]jsonObject
 	kinds   map[string]bourse.ExchangeKind // of the exchanges that RabbitMQ will have
 	isQueue map[string]bool
 	parking int // queues whose dead messages are parked
 }
 
-func (x *rabbitExport) add(list string, o rabbitObject) {
+func (x *exporter) add(list string, o jsonObject) {
 	o["vhost"] = x.vhost
 	x.file[list] = append(x.file[list], o)
 }
 
 const (
-	rabbitReserved = `left out: names that start with "amq." belong to RabbitMQ`
-	rabbitNoNotes  = "left out: RabbitMQ has no notes"
+	reasonReserved = `left out: names that start with "amq." belong to RabbitMQ`
+	reasonNoNotes  = "left out: RabbitMQ has no notes"
 )
 
-func (x *rabbitExport) exchange(e bourse.Exchange) {
+func (x *exporter) exchange(e bourse.Exchange) {
 	switch kind, builtIn := rabbitBuiltIn[e.Name]; {
 	case builtIn && kind == e.Kind:
 		x.kinds[e.Name] = kind
@@ -96,7 +96,7 @@ func (x *rabbitExport) exchange(e bourse.Exchange) {
 		x.note("exchange", e.Name, e.Note)
 		return
 	case strings.HasPrefix(e.Name, "amq."):
-		x.omit("exchange", e.Name, "", rabbitReserved)
+		x.omit("exchange", e.Name, "", reasonReserved)
 		return
 	case int(e.Kind) >= len(rabbitTypes):
 		x.omit("exchange", e.Name, "", "left out: RabbitMQ has no exchange of kind %v", e.Kind)
@@ -104,44 +104,44 @@ func (x *rabbitExport) exchange(e bourse.Exchange) {
 	case e.Kind == bourse.ConsistentHash:
 		x.omit("exchange", e.Name, "Kind", "exported, but needs the plugin rabbitmq_consistent_hash_exchange, which hashes differently")
 	}
-	arguments := rabbitObject{}
+	arguments := jsonObject{}
 	if e.Alternate != "" {
 		arguments["alternate-exchange"] = e.Alternate
 	}
 	x.kinds[e.Name] = e.Kind
-	entry := rabbitObject{
+	entry := jsonObject{
 		"name": e.Name, "type": rabbitTypes[e.Kind], "durable": !e.Transient, "auto_delete": e.AutoDelete, "internal": e.Internal,
 		"arguments": arguments,
 	}
-	var said amqpnote.Note
+	var amqpNote amqpnote.Note
 	if isDelayed(e) {
-		said.Type = amqpnote.Delayed
+		amqpNote.Type = amqpnote.Delayed
 		entry["type"] = amqpnote.Delayed
 		arguments["x-delayed-type"] = rabbitTypes[e.Kind]
 		x.omit("exchange", e.Name, "type", "exported, but needs the plugin rabbitmq_delayed_message_exchange")
 	}
 	x.note("exchange", e.Name, e.Note)
-	if e.Note != said.String() {
-		entry[exactField] = rabbitObject{"note": e.Note}
+	if e.Note != amqpNote.String() {
+		entry[exactField] = jsonObject{"note": e.Note}
 	}
 	x.add("exchanges", entry)
 }
 
 // note lists the Note of a declaration, unless the other fields of the entry express all of it.
-func (x *rabbitExport) note(kind, name, note string) {
-	said := amqpnote.Parse(note)
-	said.Arguments = nil
-	if note != said.String() {
-		x.omit(kind, name, "Note", rabbitNoNotes)
+func (x *exporter) note(kind, name, note string) {
+	amqpNote := amqpnote.Parse(note)
+	amqpNote.Arguments = nil
+	if note != amqpNote.String() {
+		x.omit(kind, name, "Note", reasonNoNotes)
 	}
 }
 
-func (x *rabbitExport) queue(q bourse.Queue) {
+func (x *exporter) queue(q bourse.Queue) {
 	switch {
 	case q.Name == bourse.ParkingQueue:
 		return
 	case strings.HasPrefix(q.Name, "amq."):
-		x.omit("queue", q.Name, "", rabbitReserved)
+		x.omit("queue", q.Name, "", reasonReserved)
 		return
 	case q.Exclusive:
 		x.omit("queue", q.Name, "", "left out: an exclusive queue belongs to a connection, which declares it")
@@ -154,13 +154,13 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 }
 
 // queueEntry returns q in RabbitMQ's fields, and lists what they cannot hold.
-func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
-	said := amqpnote.Parse(q.Note)
+func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
+	amqpNote := amqpnote.Parse(q.Note)
 	// RabbitMQ refuses a client whose arguments differ from the file's, so a queue from AMQP gets none that only repeats a default.
-	fromAMQP := said.Type == "classic" || said.Type == "quorum"
-	a := rabbitObject{"x-queue-type": "quorum"}
+	fromAMQP := amqpNote.Type == "classic" || amqpNote.Type == "quorum"
+	a := jsonObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
-	case q.Transient, q.Priorities > 1, q.DeleteOnCancel, q.AllowGet, said.Type == "classic", unlimited && !fromAMQP:
+	case q.Transient, q.Priorities > 1, q.DeleteOnCancel, q.AllowGet, amqpNote.Type == "classic", unlimited && !fromAMQP:
 		a["x-queue-type"] = "classic"
 		if !unlimited {
 			x.omit("queue", q.Name, "MaxRetries", "left out: its other settings make this a classic queue, which has no limit")
@@ -170,7 +170,7 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	case !fromAMQP || retries != bourse.DefaultRetries:
 		a["x-delivery-limit"] = max(0, retries)
 	}
-	if q.Transient || said.Durable != nil && !*said.Durable {
+	if q.Transient || amqpNote.Durable != nil && !*amqpNote.Durable {
 		x.omit("queue", q.Name, "Transient", "exported as durable: RabbitMQ 4.3 refuses a transient queue that is not exclusive")
 	}
 	if q.Priorities > 1 {
@@ -239,10 +239,10 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no atomic commit across queues")
 	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
 	x.note("queue", q.Name, q.Note)
-	return rabbitObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete || q.DeleteOnCancel, "arguments": a}
+	return jsonObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete || q.DeleteOnCancel, "arguments": a}
 }
 
-func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
+func (x *exporter) lengths(q bourse.Queue, a jsonObject) {
 	if q.MaxMessages == 0 && q.MaxBytes == 0 {
 		return
 	}
@@ -266,15 +266,15 @@ func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
 	}
 }
 
-func (x *rabbitExport) bindings(all []bourse.Binding) {
+func (x *exporter) bindings(all []bourse.Binding) {
 	hashed := map[[3]string][]bourse.Binding{} // RabbitMQ counts one binding of a target, so they are exported as their sum
 	for _, b := range all {
 		if x.kinds[b.Exchange] == bourse.ConsistentHash {
-			hashed[rabbitBindingEnds(b)] = append(hashed[rabbitBindingEnds(b)], b)
+			hashed[bindingEnds(b)] = append(hashed[bindingEnds(b)], b)
 		}
 	}
 	for _, b := range all {
-		name, typ := rabbitBindingName(b), "queue"
+		name, typ := bindingName(b), "queue"
 		kind, from := x.kinds[b.Exchange]
 		to := x.isQueue[b.Queue]
 		if b.Queue == "" {
@@ -285,12 +285,12 @@ func (x *rabbitExport) bindings(all []bourse.Binding) {
 			x.omit("binding", name, "", "left out: one of its ends is not exported")
 			continue
 		}
-		parts := hashed[rabbitBindingEnds(b)]
+		parts := hashed[bindingEnds(b)]
 		if kind == bourse.ConsistentHash {
-			delete(hashed, rabbitBindingEnds(b))
+			delete(hashed, bindingEnds(b))
 			weight, drained := 0, false
 			for _, part := range parts {
-				weight = weight + cmp.Or(part.Weight, 1)
+				weight += cmp.Or(part.Weight, 1)
 				drained = drained || part.Weight < 0
 			}
 			if drained {
@@ -301,30 +301,30 @@ func (x *rabbitExport) bindings(all []bourse.Binding) {
 				continue
 			}
 		}
-		arguments, lacking := rabbitArguments(b.Headers)
+		arguments, lacking := encodeHeaders(b.Headers)
 		if lacking != "" {
 			x.omit("binding", name, "", "left out: the file cannot hold the value of header %q", lacking)
 			continue
 		}
-		entry := rabbitObject{
+		entry := jsonObject{
 			"source": b.Exchange, "destination": b.Queue + b.Destination, "destination_type": typ, "routing_key": b.Key,
 			"arguments": arguments,
 		}
 		if parts != nil {
 			addExactBindings(entry, parts)
 		} else if b.Note != "" {
-			entry[exactField] = rabbitObject{"note": b.Note}
+			entry[exactField] = jsonObject{"note": b.Note}
 		}
 		if b.Note != "" || slices.ContainsFunc(parts, func(part bourse.Binding) bool { return part.Note != "" }) {
-			x.omit("binding", name, "Note", rabbitNoNotes)
+			x.omit("binding", name, "Note", reasonNoNotes)
 		}
 		x.add("bindings", entry)
 	}
 }
 
-// rabbitArguments returns the criteria of a binding for JSON, or the name of one that would change there.
-func rabbitArguments(headers map[string]any) (arguments rabbitObject, lacking string) {
-	arguments = rabbitObject{}
+// encodeHeaders returns the criteria of a binding for JSON, or the name of one that would change there.
+func encodeHeaders(headers map[string]any) (arguments jsonObject, lacking string) {
+	arguments = jsonObject{}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
 		v := reflect.ValueOf(headers[name])
 		switch {

@@ -15,32 +15,32 @@ import (
 
 // File is a definitions file whose syntax and limits are checked. Its entries are decoded one at a time, when they are used.
 type File struct {
-	lists    map[string][]jsonc.Value
-	top      rabbitTable
-	version  string // of the RabbitMQ that wrote it; may be empty
-	host     string // the virtual host, if the file is that of one and names it
-	exported bool   // bourse wrote it
-	notes    *rabbitNotes
-	err      error // the first field that is wrong
+	lists     map[string][]jsonc.Value
+	top       table
+	version   string // of the RabbitMQ that wrote it; may be empty
+	host      string // the virtual host, if the file is that of one and names it
+	exported  bool   // bourse wrote it
+	omissions *omissionList
+	err       error // the first field that is wrong
 }
 
 var (
-	rabbitLists = []string{
+	listNames = []string{
 		"vhosts", "exchanges", "queues", "bindings", "policies", "parameters", "global_parameters", "users", "permissions",
 		"topic_permissions",
 	}
-	// rabbitLabels describe the file itself.
-	rabbitLabels = []string{
+	// fileLabels describe the file itself.
+	fileLabels = []string{
 		"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format", "original_cluster_name",
 		"original_vhost_name", "explanation",
 	}
-	// rabbitLimits are far above what RabbitMQ writes: its entries have about seven values, and its files five levels.
-	rabbitLimits = jsonc.Limits{
+	// jsonLimits are far above what RabbitMQ writes: its entries have about seven values, and its files five levels.
+	jsonLimits = jsonc.Limits{
 		Depth: 64, ListEntries: MaxEntries, ObjectKeys: 1000, ScalarBytes: 1 << 20, Values: 10 * MaxEntries,
 	}
 )
 
-func rabbitInvalid(field, format string, args ...any) error {
+func invalid(field, format string, args ...any) error {
 	return &bourse.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
@@ -51,21 +51,21 @@ func Parse(r io.Reader) (*File, error) {
 		return nil, fmt.Errorf("reading definitions: %w", err)
 	}
 	if len(text) > MaxBytes {
-		return nil, rabbitInvalid("definitions", "have more than %d bytes", MaxBytes)
+		return nil, invalid("definitions", "have more than %d bytes", MaxBytes)
 	}
-	text, err = rabbitUTF8(text)
+	text, err = toUTF8(text)
 	if err != nil {
 		return nil, err
 	}
-	root, warnings, err := jsonc.Parse(text, rabbitLimits)
-	if wrong, ok := errors.AsType[*jsonc.Error](err); ok && wrong.OverLimit {
-		return nil, rabbitInvalid("definitions", "exceed a limit: %v", err)
+	root, warnings, err := jsonc.Parse(text, jsonLimits)
+	if bad, ok := errors.AsType[*jsonc.Error](err); ok && bad.OverLimit {
+		return nil, invalid("definitions", "exceed a limit: %v", err)
 	} else if err != nil {
-		return nil, rabbitInvalid("definitions", "are not JSON: %v", err)
+		return nil, invalid("definitions", "are not JSON: %v", err)
 	}
-	f := &File{lists: map[string][]jsonc.Value{}, notes: &rabbitNotes{limit: maxNoteBytes}}
+	f := &File{lists: map[string][]jsonc.Value{}, omissions: &omissionList{limit: maxOmissionBytes}}
 	for _, warning := range warnings {
-		f.notes.omit("file", "", "", "%s", warning)
+		f.omissions.omit("file", "", "", "%s", warning)
 	}
 	f.top = f.table("", root)
 	if !f.hasLists() && f.top.values["definitions"].Kind() == jsonc.Object {
@@ -73,7 +73,7 @@ func Parse(r io.Reader) (*File, error) {
 		f.top = f.table("", root)
 	}
 	if !f.hasLists() {
-		return nil, rabbitInvalid("definitions", "are not those of RabbitMQ: want an object with queues, exchanges or bindings")
+		return nil, invalid("definitions", "are not those of RabbitMQ: want an object with queues, exchanges or bindings")
 	}
 	f.version = f.label("rabbit_version")
 	f.host = f.label("original_vhost_name")
@@ -83,14 +83,14 @@ func Parse(r io.Reader) (*File, error) {
 }
 
 func (f *File) hasLists() bool {
-	return slices.ContainsFunc(rabbitLists, func(name string) bool { return f.top.values[name] != nil })
+	return slices.ContainsFunc(listNames, func(name string) bool { return f.top.values[name] != nil })
 }
 
 // label returns a string at the top of the file.
 func (f *File) label(key string) string {
 	v := f.top.values[key]
 	if f.top.has(key) && v.Kind() != jsonc.String {
-		f.notes.omit("section", key, "", "left out: it is not a string")
+		f.omissions.omit("section", key, "", "left out: it is not a string")
 	}
 	return v.Text()
 }
@@ -99,13 +99,13 @@ func (f *File) label(key string) string {
 func (f *File) unwrap() jsonc.Value {
 	for _, key := range f.top.keys() {
 		if v := f.top.values[key]; key != "definitions" && (key != "omissions" || v.Kind() != jsonc.List) && !v.Empty() {
-			f.notes.omit("section", key, "", `left out: only "definitions" is imported`)
-			f.notes.lostEntries(key, v)
+			f.omissions.omit("section", key, "", `left out: only "definitions" is imported`)
+			f.omissions.lostEntries(key, v)
 		}
 	}
 	for o := range f.top.values["omissions"].Entries() {
 		if o.Get("setting").Empty() {
-			f.notes.omit("export", o.Get("name").Text(), o.Get("kind").Text(), "%s", o.Get("reason").Text())
+			f.omissions.omit("export", o.Get("name").Text(), o.Get("kind").Text(), "%s", o.Get("reason").Text())
 		}
 	}
 	return f.top.values["definitions"]
@@ -116,7 +116,7 @@ func (f *File) reportRepeatedLists(root jsonc.Value) {
 	kinds, filled := map[string]string{"exchanges": "exchange", "queues": "queue", "bindings": "binding"}, map[string]bool{}
 	for name, list := range root.Members() {
 		if filled[name] {
-			f.notes.omit(kinds[name], "", "", "left out with its whole list: the file has another list %q, and the last one counts", name)
+			f.omissions.omit(kinds[name], "", "", "left out with its whole list: the file has another list %q, and the last one counts", name)
 		}
 		filled[name] = kinds[name] != "" && !list.Empty()
 	}
@@ -126,19 +126,19 @@ func (f *File) readLists() error {
 	left := MaxEntries
 	for _, name := range slices.Sorted(maps.Keys(f.top.values)) {
 		list := f.top.values[name]
-		if list.Empty() || !slices.Contains(rabbitLists, name) {
+		if list.Empty() || !slices.Contains(listNames, name) {
 			continue
 		}
 		if list.Kind() != jsonc.List {
-			return rabbitInvalid(name, "is not a list")
+			return invalid(name, "is not a list")
 		}
 		for entry := range list.Entries() {
 			left--
 			if left < 0 {
-				return rabbitInvalid("definitions", "have more than %d entries", MaxEntries)
+				return invalid("definitions", "have more than %d entries", MaxEntries)
 			}
 			if entry.Kind() != jsonc.Object {
-				return rabbitInvalid(entryPath(name, len(f.lists[name])), "is not an object")
+				return invalid(entryPath(name, len(f.lists[name])), "is not an object")
 			}
 			f.lists[name] = append(f.lists[name], entry)
 		}
@@ -149,8 +149,8 @@ func (f *File) readLists() error {
 func entryPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
 // entries yields the entries of some lists, of all virtual hosts.
-func (f *File) entries(lists ...string) iter.Seq[rabbitTable] {
-	return func(yield func(rabbitTable) bool) {
+func (f *File) entries(lists ...string) iter.Seq[table] {
+	return func(yield func(table) bool) {
 		for _, list := range lists {
 			for i, entry := range f.lists[list] {
 				if !yield(f.table(entryPath(list, i), entry)) {

@@ -8,15 +8,15 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// rabbitImport converts one virtual host.
-type rabbitImport struct {
+// importer converts one virtual host.
+type importer struct {
 	*File
-	*rabbitNotes
-	into                rabbitTarget
+	*omissionList
+	target              targetBroker
 	amqp                bool // Options.AMQP
 	vhost               string
 	defaultType         string // of queues that name none; may be empty
-	policies, operators []*rabbitPolicy
+	policies, operators []*policy
 	policySize          int  // see maxPolicySize
 	trial               bool // see the method scratch
 
@@ -27,13 +27,13 @@ type rabbitImport struct {
 	isQueue        map[string]bool
 	namedQueues    map[string]bool // in the file, imported or not
 	bindings       []bourse.Binding
-	weighed        map[[3]string]bool // the ends of the bindings of ConsistentHash exchanges
+	hashBound      map[[3]string]bool // the ends of the bindings of ConsistentHash exchanges
 	unlimited      int                // queues that have no delivery limit in RabbitMQ
 	prioritized    int                // quorum queues that have priorities in RabbitMQ, and none here
 }
 
-// rabbitTarget is the broker that a file is read for, and what it has. The zero value stands for no broker.
-type rabbitTarget struct {
+// targetBroker is the broker that a file is read for, and what it has. The zero value stands for no broker.
+type targetBroker struct {
 	b         *bourse.Broker
 	cluster   bool
 	exchanges map[string]bourse.Exchange
@@ -41,42 +41,42 @@ type rabbitTarget struct {
 	members   int // of the cluster; 0 for a single process
 }
 
-func newRabbitTarget(b *bourse.Broker) rabbitTarget {
+func newTargetBroker(b *bourse.Broker) targetBroker {
 	c := b.Stats().Cluster
-	into := rabbitTarget{
+	target := targetBroker{
 		b: b, cluster: c.Node != 0, exchanges: map[string]bourse.Exchange{}, queues: map[string]bourse.Queue{},
 		members: len(c.Members),
 	}
 	for _, d := range b.Declarations() {
 		switch d := d.(type) {
 		case bourse.Exchange:
-			into.exchanges[d.Name] = d
+			target.exchanges[d.Name] = d
 		case bourse.Queue:
-			into.queues[d.Name] = d
+			target.queues[d.Name] = d
 		}
 	}
-	return into
+	return target
 }
 
-func (t *rabbitTarget) hasQueue(name string) bool {
+func (t *targetBroker) hasQueue(name string) bool {
 	_, ok := t.queues[name]
 	return ok
 }
 
 // Convert converts one virtual host, and declares nothing. If b is not nil, the result is fitted to what b already has. Call it only once.
 func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
-	var into rabbitTarget
+	var target targetBroker
 	if b != nil {
-		into = newRabbitTarget(b)
+		target = newTargetBroker(b)
 	}
 	vhost, sizes, err := f.chooseHost(o.VHost)
 	err = cmp.Or(f.err, err)
 	if err != nil {
 		return Result{}, err
 	}
-	c := &rabbitImport{
-		File: f, rabbitNotes: f.notes, into: into, vhost: vhost, kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{},
-		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, weighed: map[[3]string]bool{}, amqp: o.AMQP,
+	c := &importer{
+		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{},
+		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, hashBound: map[[3]string]bool{}, amqp: o.AMQP,
 	}
 	if err := cmp.Or(c.tooMany("exchanges", bourse.MaxExchanges), c.tooMany("queues", bourse.MaxQueues),
 		c.tooMany("bindings", bourse.MaxBindings), c.tooMany("policies", MaxPolicies)); err != nil {
@@ -84,13 +84,13 @@ func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
 	}
 	c.readHost()
 	c.readPolicies()
-	for t := range c.own("exchanges") {
+	for t := range c.inHost("exchanges") {
 		c.exchange(t)
 	}
-	for t := range c.own("queues") {
+	for t := range c.inHost("queues") {
 		c.queue(t)
 	}
-	for t := range c.own("bindings") {
+	for t := range c.inHost("bindings") {
 		c.binding(t)
 	}
 	c.scaleWeights()
@@ -102,34 +102,34 @@ func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
 		return Result{}, c.err
 	}
 	d := Result{VHost: vhost, Omissions: c.all()}
-	d.Declarations = rabbitAppend(rabbitAppend(rabbitAppend(nil, c.exchanges), c.queues), c.bindings)
+	d.Declarations = appendDeclarations(appendDeclarations(appendDeclarations(nil, c.exchanges), c.queues), c.bindings)
 	return d, nil
 }
 
 // tooMany refuses a list that has more than most entries in the virtual host.
-func (c *rabbitImport) tooMany(list string, most int) error {
-	if len(c.lists[list]) <= most {
+func (c *importer) tooMany(list string, maximum int) error {
+	if len(c.lists[list]) <= maximum {
 		return nil
 	}
 	n := 0
-	for range c.own(list) {
+	for range c.inHost(list) {
 		n++
 	}
-	if n <= most {
+	if n <= maximum {
 		return nil
 	}
-	return rabbitInvalid(list, "are %d, the limit is %d", n, most)
+	return invalid(list, "are %d, the limit is %d", n, maximum)
 }
 
-// scratch returns a copy of c for a trial conversion of a queue, which adds no notes to c and counts no policy as applied.
-func (c *rabbitImport) scratch() *rabbitImport {
+// trialCopy returns a copy of c for a trial conversion of a queue, which adds no notes to c and counts no policy as applied.
+func (c *importer) trialCopy() *importer {
 	trial := *c
-	trial.rabbitNotes = &rabbitNotes{}
+	trial.omissionList = &omissionList{}
 	trial.trial = true
 	return &trial
 }
 
-func rabbitAppend[T bourse.Declaration](all []bourse.Declaration, more []T) []bourse.Declaration {
+func appendDeclarations[T bourse.Declaration](all []bourse.Declaration, more []T) []bourse.Declaration {
 	for _, d := range more {
 		all = append(all, d)
 	}
@@ -137,31 +137,31 @@ func rabbitAppend[T bourse.Declaration](all []bourse.Declaration, more []T) []bo
 }
 
 // kind returns the kind of an exchange that the file declares or the broker has.
-func (c *rabbitImport) kind(exchange string) (bourse.ExchangeKind, bool) {
+func (c *importer) kind(exchange string) (bourse.ExchangeKind, bool) {
 	if kind, ok := c.kinds[exchange]; ok {
 		return kind, true
 	}
-	e, ok := c.into.exchanges[exchange]
+	e, ok := c.target.exchanges[exchange]
 	return e.Kind, ok
 }
 
-func (c *rabbitImport) hasExchange(name string) bool {
+func (c *importer) hasExchange(name string) bool {
 	_, ok := c.kind(name)
 	return ok
 }
 
-func (c *rabbitImport) hasQueue(name string) bool { return c.isQueue[name] || c.into.hasQueue(name) }
+func (c *importer) hasQueue(name string) bool { return c.isQueue[name] || c.target.hasQueue(name) }
 
 // missing says why an exchange or a queue does not exist after the import.
-func (c *rabbitImport) missing(kind, name string) string {
+func (c *importer) missing(kind, name string) string {
 	where := "not in the file"
-	if c.into.b != nil {
+	if c.target.b != nil {
 		where = "neither in the file nor in the broker"
 	}
 	switch {
 	case kind == "queue" && !c.namedQueues[name]:
 		return fmt.Sprintf("queue %.255q is %s", name, where)
-	case kind == "exchange" && !c.namedExchanges[name] && !strings.HasPrefix(name, rabbitOwn):
+	case kind == "exchange" && !c.namedExchanges[name] && !strings.HasPrefix(name, serverExchangePrefix):
 		return fmt.Sprintf("exchange %.255q is %s (rabbitmqctl omits internal exchanges, the management UI does not)", name, where)
 	}
 	return fmt.Sprintf("%s %.255q is not imported", kind, name)
@@ -169,11 +169,11 @@ func (c *rabbitImport) missing(kind, name string) string {
 
 // followReferences declares the built-in exchanges that serve as dead-letter or alternate exchanges, and lists the references that
 // lead nowhere. An export that returns to its own broker declares none, since that would change the broker.
-func (c *rabbitImport) followReferences() {
+func (c *importer) followReferences() {
 	const parked = "imported, but %s; until it is declared, dead letters go to " + bourse.ParkingQueue
 	for _, q := range c.queues {
 		to := q.DeadLetter
-		if !c.exported || !c.into.hasQueue(q.Name) {
+		if !c.exported || !c.target.hasQueue(q.Name) {
 			c.builtIn(to.Exchange)
 		}
 		switch {
@@ -185,7 +185,7 @@ func (c *rabbitImport) followReferences() {
 	}
 	for i := 0; i < len(c.exchanges); i++ { // builtIn appends
 		e := c.exchanges[i]
-		if _, existed := c.into.exchanges[e.Name]; !c.exported || !existed {
+		if _, existed := c.target.exchanges[e.Name]; !c.exported || !existed {
 			c.builtIn(e.Alternate)
 		}
 		if e.Alternate != "" && !c.hasExchange(e.Alternate) {
@@ -196,10 +196,10 @@ func (c *rabbitImport) followReferences() {
 }
 
 // keepsFlags reports whether new objects get the settings of Options.AMQP. An export has them only if its broker had.
-func (c *rabbitImport) keepsFlags() bool { return c.amqp || c.exported }
+func (c *importer) keepsFlags() bool { return c.amqp || c.exported }
 
 // whyNoFlag says why an exchange or a queue does not get one of those settings, and how it can.
-func (c *rabbitImport) whyNoFlag(kind string, exists bool) string {
+func (c *importer) whyNoFlag(kind string, exists bool) string {
 	switch {
 	case !exists:
 		return "import with the option amqp to change that"

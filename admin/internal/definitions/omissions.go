@@ -12,9 +12,9 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// maxNoteBytes bounds the notes of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
+// maxOmissionBytes bounds the notes of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
 // sentence, and repeats the name of its queue.
-const maxNoteBytes = 16 << 20
+const maxOmissionBytes = 16 << 20
 
 // Omission is admin.Omission, which documents the fields.
 type Omission struct {
@@ -30,11 +30,11 @@ func (o Omission) String() string {
 	if o.Setting != "" {
 		text += ", " + o.Setting
 	}
-	return strings.Map(rabbitPrintable, text+": "+o.Reason)
+	return strings.Map(printable, text+": "+o.Reason)
 }
 
-// rabbitNotes collects omissions.
-type rabbitNotes struct {
+// omissionList collects omissions.
+type omissionList struct {
 	limit int // of bytes; beyond it notes are only counted; 0: none
 
 	listed   []Omission
@@ -42,12 +42,12 @@ type rabbitNotes struct {
 	unlisted map[Omission]int // by Kind, and by whether a whole thing or a setting is lost
 }
 
-func (n *rabbitNotes) omit(kind, name, setting, format string, args ...any) {
+func (n *omissionList) omit(kind, name, setting, format string, args ...any) {
 	if n.limit == 0 || n.bytes < n.limit {
 		const overhead = 64 // of an Omission, in memory as in JSON
 		o := Omission{Kind: kind, Name: name, Setting: setting, Reason: fmt.Sprintf(format, args...)}
 		n.listed = append(n.listed, o)
-		n.bytes = n.bytes + overhead + len(name) + len(setting) + len(o.Reason)
+		n.bytes += overhead + len(name) + len(setting) + len(o.Reason)
 		return
 	}
 	if setting != "" {
@@ -60,7 +60,7 @@ func (n *rabbitNotes) omit(kind, name, setting, format string, args ...any) {
 }
 
 // all returns the notes, and then the counts of those that did not fit.
-func (n *rabbitNotes) all() []Omission {
+func (n *omissionList) all() []Omission {
 	all := n.listed
 	for _, o := range slices.SortedFunc(maps.Keys(n.unlisted), func(a, b Omission) int { return strings.Compare(a.String(), b.String()) }) {
 		o.Reason = fmt.Sprintf("%d more notes are not listed, since the report has reached %d MiB", n.unlisted[o], n.limit>>20)
@@ -69,15 +69,15 @@ func (n *rabbitNotes) all() []Omission {
 	return all
 }
 
-func rabbitPrintable(r rune) rune {
+func printable(r rune) rune {
 	if !unicode.IsPrint(r) {
 		return utf8.RuneError
 	}
 	return r
 }
 
-// rabbitWhyNot says why an argument or a key of a policy has no counterpart.
-func rabbitWhyNot(key string) string {
+// whyUnsupported says why an argument or a key of a policy has no counterpart.
+func whyUnsupported(key string) string {
 	key = strings.TrimPrefix(key, "x-")
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(key, part) })
@@ -107,8 +107,8 @@ func rabbitWhyNot(key string) string {
 }
 
 // reportRest lists what is neither a queue, an exchange, a binding nor a policy.
-func (c *rabbitImport) reportRest(sizes map[string]int) {
-	for t := range c.own("parameters") {
+func (c *importer) reportRest(sizes map[string]int) {
+	for t := range c.inHost("parameters") {
 		switch component := t.text("component"); component {
 		case "operator_policy":
 		case "shovel":
@@ -116,7 +116,7 @@ func (c *rabbitImport) reportRest(sizes map[string]int) {
 		case "vhost-limits":
 			c.omit("parameter", t.text("name"), component, "left out: limits are in Options, such as MaxQueues")
 		default:
-			c.omit("parameter", t.text("name"), component, "left out: %s", rabbitWhyNot(component))
+			c.omit("parameter", t.text("name"), component, "left out: %s", whyUnsupported(component))
 		}
 	}
 	for t := range c.entries("global_parameters") {
@@ -126,23 +126,23 @@ func (c *rabbitImport) reportRest(sizes map[string]int) {
 	for t := range c.entries("users") {
 		c.omit("user", t.text("name"), "", login)
 	}
-	for t := range c.own("permissions") {
+	for t := range c.inHost("permissions") {
 		c.omit("permission", t.text("user"), "", login)
 	}
-	for t := range c.own("topic_permissions") {
+	for t := range c.inHost("topic_permissions") {
 		c.omit("topic permission", t.text("user"), "", login)
 	}
 	c.reportOtherHosts(sizes)
 	for _, name := range c.top.keys() {
-		if !c.top.values[name].Empty() && !slices.Contains(slices.Concat(rabbitLists, rabbitLabels, rabbitHostLabels), name) {
+		if !c.top.values[name].Empty() && !slices.Contains(slices.Concat(listNames, fileLabels, hostLabels), name) {
 			c.omit("section", name, "", "left out: bourse has no such thing")
-			c.notes.lostEntries(name, c.top.values[name])
+			c.omissions.lostEntries(name, c.top.values[name])
 		}
 	}
 }
 
 // lostEntries notes a section that is left out and holds objects. It may be a misspelt list of declarations, which -strict looks for.
-func (n *rabbitNotes) lostEntries(name string, section jsonc.Value) {
+func (n *omissionList) lostEntries(name string, section jsonc.Value) {
 	count := 0
 	for entry := range section.Entries() {
 		if entry.Kind() == jsonc.Object {
@@ -154,31 +154,31 @@ func (n *rabbitNotes) lostEntries(name string, section jsonc.Value) {
 	}
 }
 
-const rabbitNull = "left out: it is null"
+const reasonNull = "left out: it is null"
 
 // unused lists the arguments that nothing has asked for.
-func (c *rabbitImport) unused(kind, name string, s *rabbitSettings) {
+func (c *importer) unused(kind, name string, s *settingSources) {
 	for _, key := range s.arguments.keys() {
 		switch {
 		case !s.used[key]:
-			c.omit(kind, name, rabbitSetting(key), "left out: %s", rabbitWhyNot(key))
+			c.omit(kind, name, settingName(key), "left out: %s", whyUnsupported(key))
 		case !s.arguments.has(key):
-			c.omit(kind, name, key, rabbitNull)
+			c.omit(kind, name, key, reasonNull)
 		}
 	}
 }
 
 // unknownFields lists the fields of an entry that are not among known, such as a misspelt "routingKey", and those that are null.
-func (c *rabbitImport) unknownFields(kind, name string, t rabbitTable, known ...string) {
+func (c *importer) unknownFields(kind, name string, t table, known ...string) {
 	for _, key := range t.keys() {
 		switch {
 		case !slices.Contains(known, key):
-			c.omit(kind, name, rabbitSetting(key), "left out: it is not a field of a definitions file")
+			c.omit(kind, name, settingName(key), "left out: it is not a field of a definitions file")
 		case t.values[key].Kind() == jsonc.Null && key != "arguments":
-			c.omit(kind, name, key, rabbitNull)
+			c.omit(kind, name, key, reasonNull)
 		}
 	}
 }
 
-// rabbitSetting returns a key as the Setting of an Omission, where an empty one would mean that the whole thing is left out.
-func rabbitSetting(key string) string { return cmp.Or(key, `""`) }
+// settingName returns a key as the Setting of an Omission, where an empty one would mean that the whole thing is left out.
+func settingName(key string) string { return cmp.Or(key, `""`) }

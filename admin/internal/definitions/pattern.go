@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// rabbitExcept is the usual way to say "does not contain" in a pattern.
-var rabbitExcept = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
+// excludePattern is the usual way to say "does not contain" in a pattern.
+var excludePattern = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
 
-// rabbitPattern compiles the pattern of a policy. RabbitMQ has PCRE and matches bytes. Of what package regexp lacks, policies
+// compilePattern compiles the pattern of a policy. RabbitMQ has PCRE and matches bytes. Of what package regexp lacks, policies
 // use lookahead at the beginning, as in ^(?!amq\.), so that is done here.
 //
 // It adds the size of the pattern to size, and compiles nothing once that is above maxPolicySize.
-func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
+func compilePattern(pattern string, size *int) (func(string) bool, error) {
 	if len(pattern) > 4096 {
 		return nil, errors.New("it has more than 4096 bytes")
 	}
@@ -27,7 +27,7 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 	var choices [][]test // a name matches if it passes all tests of one choice
 	var failed error
 	compile := func(expr string, want bool) test {
-		expr = rabbitBytewise(expr)
+		expr = bytewise(expr)
 		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
 			const overhead = 16 // of a compiled pattern, however short
 			own := patternSize(tree)
@@ -46,26 +46,26 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 		return test{re, want}
 	}
 	if whole := compile(pattern, true); failed == nil {
-		return func(name string) bool { return whole.MatchString(rabbitBytewise(name)) }, nil
+		return func(name string) bool { return whole.MatchString(bytewise(name)) }, nil
 	}
 	if strings.HasPrefix(pattern, "(?") && !strings.HasPrefix(pattern, "(?:") { // flags would hold for all choices
 		return nil, failed
 	}
 	failed = nil
 	for more := true; more; {
-		end := rabbitEnd(pattern, '|')
+		end := indexOutsideGroups(pattern, '|')
 		rest := pattern[:end]
 		more = end < len(pattern)
 		if more {
 			pattern = pattern[end+1:]
 		}
-		if m := rabbitExcept.FindStringSubmatch(rest); m != nil {
+		if m := excludePattern.FindStringSubmatch(rest); m != nil {
 			choices = append(choices, []test{compile(m[1], false)})
 			continue
 		}
 		var tests []test
 		for strings.HasPrefix(rest, "^(?!") || strings.HasPrefix(rest, "^(?=") {
-			end := 4 + rabbitEnd(rest[4:], ')')
+			end := 4 + indexOutsideGroups(rest[4:], ')')
 			if end == len(rest) || strings.IndexAny(rest[end+1:], "*+?{") == 0 {
 				break // the rest does not compile
 			}
@@ -75,7 +75,7 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 		choices = append(choices, append(tests, compile(rest, true)))
 	}
 	return func(name string) bool {
-		name = rabbitBytewise(name)
+		name = bytewise(name)
 		return slices.ContainsFunc(choices, func(tests []test) bool {
 			return !slices.ContainsFunc(tests, func(t test) bool { return t.MatchString(name) != t.want })
 		})
@@ -91,8 +91,8 @@ func patternSize(re *syntax.Regexp) int {
 	return min(size*max(1, re.Min, re.Max), maxPolicySize) // a repeat count is at most 1,000
 }
 
-// rabbitEnd returns the index of the first stop in a pattern that is outside of groups and classes, or its length.
-func rabbitEnd(pattern string, stop byte) int {
+// indexOutsideGroups returns the index of the first stop in a pattern that is outside of groups and classes, or its length.
+func indexOutsideGroups(pattern string, stop byte) int {
 	depth, class := 0, false
 	for i := 0; i < len(pattern); i++ {
 		switch c := pattern[i]; {
@@ -113,8 +113,8 @@ func rabbitEnd(pattern string, stop byte) int {
 	return len(pattern)
 }
 
-// rabbitBytewise returns s with one character for each of its bytes.
-func rabbitBytewise(s string) string {
+// bytewise returns s with one character for each of its bytes.
+func bytewise(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return r > 127 }) {
 		return s
 	}

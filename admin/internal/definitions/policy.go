@@ -6,19 +6,19 @@ import (
 	"slices"
 )
 
-// rabbitPolicy is a policy or an operator policy.
-type rabbitPolicy struct {
+// policy is a policy or an operator policy.
+type policy struct {
 	kind, name string
 	priority   int64
 	applyTo    string
 	matches    func(name string) bool
-	definition rabbitTable
+	definition table
 	applied    int             // to so many queues and exchanges
 	used       map[string]bool // keys of the definition that have a counterpart in one of them
 }
 
-// rabbitForeignKeys has, for a type of queue, the keys that make RabbitMQ pass over the whole policy.
-var rabbitForeignKeys = map[string][]string{
+// disqualifyingKeys has, for a type of queue, the keys that make RabbitMQ pass over the whole policy.
+var disqualifyingKeys = map[string][]string{
 	"classic": {"max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
 		"target-group-size"},
 	"quorum": {"max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "max-priority", "queue-mode", "queue-master-locator",
@@ -30,30 +30,30 @@ var rabbitForeignKeys = map[string][]string{
 const maxPolicySize = 1_000_000
 
 // readPolicies reads the policies and the operator policies, each in the order in which they win.
-func (c *rabbitImport) readPolicies() {
-	for t := range c.own("policies") {
+func (c *importer) readPolicies() {
+	for t := range c.inHost("policies") {
 		c.policies = c.appendPolicy(c.policies, "policy", t)
 	}
-	for t := range c.own("parameters") {
+	for t := range c.inHost("parameters") {
 		if t.text("component") == "operator_policy" {
 			c.operators = c.appendPolicy(c.operators, "operator policy", t)
 		}
 	}
-	for _, all := range [][]*rabbitPolicy{c.policies, c.operators} {
-		slices.SortStableFunc(all, func(a, b *rabbitPolicy) int {
+	for _, all := range [][]*policy{c.policies, c.operators} {
+		slices.SortStableFunc(all, func(a, b *policy) int {
 			return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
 		})
 	}
 }
 
-func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTable) []*rabbitPolicy {
+func (c *importer) appendPolicy(all []*policy, kind string, t table) []*policy {
 	if len(all) == MaxPolicies {
-		c.err = cmp.Or(c.err, rabbitInvalid("policies", "are too many, the limit is %d", MaxPolicies))
+		c.err = cmp.Or(c.err, invalid("policies", "are too many, the limit is %d", MaxPolicies))
 	}
 	if c.err != nil {
 		return nil
 	}
-	p := &rabbitPolicy{kind: kind, name: t.required("name"), used: map[string]bool{}}
+	p := &policy{kind: kind, name: t.required("name"), used: map[string]bool{}}
 	if t.has("component") {
 		c.unknownFields(kind, p.name, t, "name", "vhost", "component", "value")
 		t = t.table("value")
@@ -64,13 +64,13 @@ func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTa
 	p.definition = t.table("definition")
 	c.policySize += 2 * len(p.definition.values)
 	var err error
-	p.matches, err = rabbitPattern(t.required("pattern"), &c.policySize)
+	p.matches, err = compilePattern(t.required("pattern"), &c.policySize)
 	switch {
 	case c.policySize > maxPolicySize:
-		c.err = cmp.Or(c.err, rabbitInvalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
+		c.err = cmp.Or(c.err, invalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
 			"repeat counts such as x{1000}"))
 	case err != nil: // without this policy another one might win, and give a queue a TTL or a limit that it did not have
-		c.err = cmp.Or(c.err, rabbitInvalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
+		c.err = cmp.Or(c.err, invalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
 			"Go: %.300q", p.name, err.Error()))
 	default:
 		return append(all, p)
@@ -78,8 +78,8 @@ func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTa
 	return nil
 }
 
-// fits reports whether p applies to an exchange, if typ is "exchange", or else to a queue of that type.
-func (p *rabbitPolicy) fits(c *rabbitImport, typ, name string) bool {
+// appliesTo reports whether p applies to an exchange, if typ is "exchange", or else to a queue of that type.
+func (p *policy) appliesTo(c *importer, typ, name string) bool {
 	switch {
 	case typ == "exchange":
 		return (p.applyTo == "all" || p.applyTo == "exchanges") && p.matches(name)
@@ -90,31 +90,31 @@ func (p *rabbitPolicy) fits(c *rabbitImport, typ, name string) bool {
 	case typ == "classic" && (p.definition.has("max-in-memory-length") || p.definition.has("max-in-memory-bytes")) && !c.before(3, 12):
 		return false
 	}
-	return !slices.ContainsFunc(rabbitForeignKeys[typ], p.definition.has)
+	return !slices.ContainsFunc(disqualifyingKeys[typ], p.definition.has)
 }
 
-// rabbitSettings are the three places where a queue or an exchange has its settings from.
-type rabbitSettings struct {
-	arguments        rabbitTable
+// settingSources are the three places where a queue or an exchange has its settings from.
+type settingSources struct {
+	arguments        table
 	prefix           string          // that a key has among the arguments
 	used             map[string]bool // arguments that have a counterpart
-	policy, operator *rabbitPolicy   // each may be nil
+	policy, operator *policy         // each may be nil
 	trial            bool            // the policies do not count as used
 	byPolicy         []string        // see amqpnote.Note.Policy
 }
 
-func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbitSettings {
+func (c *importer) settings(typ, name string, arguments table) *settingSources {
 	kind, prefix := "queue", "x-"
 	if typ == "exchange" {
 		kind = typ
 		prefix = ""
 	}
-	winner := func(all []*rabbitPolicy) (won *rabbitPolicy) {
+	winner := func(all []*policy) (won *policy) {
 		for _, p := range all {
 			switch {
 			case won != nil && p.priority < won.priority:
 				return won
-			case !p.fits(c, typ, name):
+			case !p.appliesTo(c, typ, name):
 			case won == nil:
 				won = p
 				if !c.trial {
@@ -128,41 +128,41 @@ func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbit
 		}
 		return won
 	}
-	return &rabbitSettings{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil}
+	return &settingSources{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil}
 }
 
-// rabbitSource is a setting in one of its places.
-type rabbitSource struct {
-	rabbitTable
+// settingSource is a setting in one of its places.
+type settingSource struct {
+	table
 	key string
 }
 
 // sources returns the places that have key: the arguments, the operator policy, the policy.
-func (s *rabbitSettings) sources(key string) (all []rabbitSource) {
+func (s *settingSources) sources(key string) (all []settingSource) {
 	s.used[s.prefix+key] = true
 	if s.arguments.has(s.prefix + key) {
-		all = append(all, rabbitSource{s.arguments, s.prefix + key})
+		all = append(all, settingSource{s.arguments, s.prefix + key})
 	}
-	for _, p := range []*rabbitPolicy{s.operator, s.policy} {
+	for _, p := range []*policy{s.operator, s.policy} {
 		if p != nil && p.definition.has(key) {
 			if !s.trial {
 				p.used[key] = true
 			}
-			all = append(all, rabbitSource{p.definition, key})
+			all = append(all, settingSource{p.definition, key})
 			s.setByPolicy(key)
 		}
 	}
 	return all
 }
 
-func (s *rabbitSettings) setByPolicy(key string) {
+func (s *settingSources) setByPolicy(key string) {
 	if !slices.Contains(s.byPolicy, s.prefix+key) {
 		s.byPolicy = append(s.byPolicy, s.prefix+key)
 	}
 }
 
 // first returns a text from the first place that has it.
-func (s *rabbitSettings) first(key string) (value string, ok bool) {
+func (s *settingSources) first(key string) (value string, ok bool) {
 	all := s.sources(key)
 	if len(all) == 0 {
 		return "", false
@@ -171,7 +171,7 @@ func (s *rabbitSettings) first(key string) (value string, ok bool) {
 }
 
 // policyFirst is sources for the settings in which a policy wins over an argument.
-func (s *rabbitSettings) policyFirst(key string) []rabbitSource {
+func (s *settingSources) policyFirst(key string) []settingSource {
 	all := s.sources(key)
 	if len(all) > 1 && s.arguments.has(s.prefix+key) {
 		return all[1:]
@@ -179,10 +179,10 @@ func (s *rabbitSettings) policyFirst(key string) []rabbitSource {
 	return all
 }
 
-// rabbitLowest returns the lowest of some limits. A negative one is no limit.
-func rabbitLowest(sources []rabbitSource, least int64) (lowest int64, ok bool) {
+// lowestLimit returns the lowest of some limits. A negative one is no limit.
+func lowestLimit(sources []settingSource, minimum int64) (lowest int64, ok bool) {
 	for _, s := range sources {
-		if n := s.number(s.key, least); !ok || lowest < 0 || n >= 0 && n < lowest {
+		if n := s.number(s.key, minimum); !ok || lowest < 0 || n >= 0 && n < lowest {
 			lowest = n
 			ok = true
 		}
@@ -191,7 +191,7 @@ func rabbitLowest(sources []rabbitSource, least int64) (lowest int64, ok bool) {
 }
 
 // reportPolicies lists what has become of each policy.
-func (c *rabbitImport) reportPolicies() {
+func (c *importer) reportPolicies() {
 	for _, p := range slices.Concat(c.policies, c.operators) {
 		if p.applied == 0 {
 			c.omit(p.kind, p.name, "", "left out: it applies to nothing that is imported")
@@ -199,7 +199,7 @@ func (c *rabbitImport) reportPolicies() {
 		}
 		for _, key := range p.definition.keys() {
 			if !p.used[key] {
-				c.omit(p.kind, p.name, rabbitSetting(key), "left out: %s", rabbitWhyNot(key))
+				c.omit(p.kind, p.name, settingName(key), "left out: %s", whyUnsupported(key))
 			}
 		}
 		if len(p.used) > 0 {

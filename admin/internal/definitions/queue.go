@@ -14,8 +14,8 @@ import (
 	routing "github.com/boursemq/bourse/internal/route"
 )
 
-// rabbitQueueType returns the short name of a queue type, which some versions write as a module name such as rabbit_quorum_queue.
-func rabbitQueueType(typ string) string {
+// shortQueueType returns the short name of a queue type, which some versions write as a module name such as rabbit_quorum_queue.
+func shortQueueType(typ string) string {
 	typ = strings.TrimSuffix(strings.TrimPrefix(typ, "rabbit_"), "_queue")
 	if typ == "undefined" {
 		return "classic"
@@ -23,7 +23,7 @@ func rabbitQueueType(typ string) string {
 	return typ
 }
 
-func (c *rabbitImport) queue(t rabbitTable) {
+func (c *importer) queue(t table) {
 	name, arguments := t.required("name"), t.table("arguments")
 	c.namedQueues[name] = true
 	typ := c.queueType(t, arguments)
@@ -46,8 +46,8 @@ func (c *rabbitImport) queue(t rabbitTable) {
 	if !ok {
 		q = c.plainQueue(t, s, typ)
 	}
-	c.fitQueue(&q)
-	c.fitReplicas(&q)
+	c.adaptQueue(&q)
+	c.adaptReplicas(&q)
 	c.unused("queue", name, s)
 	c.unknownFields("queue", name, t, "name", "vhost", "type", "durable", "auto_delete", "exclusive", "arguments", exactField)
 	c.queues = append(c.queues, q)
@@ -56,14 +56,14 @@ func (c *rabbitImport) queue(t rabbitTable) {
 
 // queueType returns the type that RabbitMQ gives a queue: the one that it names, or else the default of the virtual host. Only a
 // classic queue can be transient, exclusive or auto-delete, so such a queue ignores the default.
-func (c *rabbitImport) queueType(t, arguments rabbitTable) string {
+func (c *importer) queueType(t, arguments table) string {
 	name, argument, field := t.text("name"), arguments.text("x-queue-type"), t.text("type")
-	if argument != "" && field != "" && argument != "undefined" && rabbitQueueType(argument) != rabbitQueueType(field) {
+	if argument != "" && field != "" && argument != "undefined" && shortQueueType(argument) != shortQueueType(field) {
 		c.omit("queue", name, "type", "left out: x-queue-type names another type")
 	}
 	switch named := cmp.Or(argument, field); {
 	case named != "":
-		return rabbitQueueType(named)
+		return shortQueueType(named)
 	case c.defaultType == "", c.defaultType == "classic":
 	case !t.flag("durable", true), t.flag("auto_delete", false), t.flag("exclusive", false):
 	case c.existsAsClassic(t, arguments):
@@ -77,22 +77,22 @@ func (c *rabbitImport) queueType(t, arguments rabbitTable) string {
 
 // existsAsClassic reports whether the broker has the queue as a classic one, where the default type would make it differ. In RabbitMQ
 // too the default applies to new queues only. Earlier releases ignored the default, and the same file must still import over their queues.
-func (c *rabbitImport) existsAsClassic(t, arguments rabbitTable) bool {
+func (c *importer) existsAsClassic(t, arguments table) bool {
 	name := t.text("name")
-	if !c.into.hasQueue(name) {
+	if !c.target.hasQueue(name) {
 		return false
 	}
 	as := func(typ string) (q bourse.Queue, valid bool) {
-		trial := c.scratch()
+		trial := c.trialCopy()
 		err := c.try(func() { q = trial.plainQueue(t, trial.settings(typ, name, arguments), typ) })
-		trial.fitQueue(&q)
+		trial.adaptQueue(&q)
 		return q, err == nil
 	}
 	classic, valid := as("classic")
 	if quorum, ok := as("quorum"); !valid || c.err != nil || c.defaultType == "quorum" && ok && reflect.DeepEqual(classic, quorum) {
 		return false
 	}
-	err := c.into.b.Check(classic)
+	err := c.target.b.Check(classic)
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) && !errors.Is(err, bourse.ErrNotFound) {
 		c.err = err // such as ErrNoQuorum, which takes seconds for each queue
 	}
@@ -101,7 +101,7 @@ func (c *rabbitImport) existsAsClassic(t, arguments rabbitTable) bool {
 
 // plainQueue converts a queue without an exactField. The note for AMQP clients has no type: the listener would then refuse a client that
 // relies on the default type of the virtual host.
-func (c *rabbitImport) plainQueue(t rabbitTable, s *rabbitSettings, typ string) bourse.Queue {
+func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Queue {
 	q := c.queueSettings(t, s, typ)
 	// An export has AllowGet in its exactField. Those of earlier releases have none, and their queues did not allow Get.
 	q.AllowGet = q.SingleActiveConsumer && typ == "classic" && !c.exported
@@ -111,19 +111,19 @@ func (c *rabbitImport) plainQueue(t rabbitTable, s *rabbitSettings, typ string) 
 	if !c.amqp {
 		return q
 	}
-	said := amqpnote.Note{Policy: s.byPolicy}
+	amqpNote := amqpnote.Note{Policy: s.byPolicy}
 	if !t.flag("durable", true) && !q.Transient {
-		said.Durable = new(false)
+		amqpNote.Durable = new(false)
 	}
-	q.Note = said.String()
+	q.Note = amqpNote.String()
 	return q
 }
 
 // defaultTimeout gives a queue without a consumer timeout that of a queue which an AMQP client declares. RabbitMQ's is in its configuration
 // and not in the file, and users of Celery raise it there. Earlier releases left it at bourse.DefaultDeadline, and the same file must still
 // import over their queues.
-func (c *rabbitImport) defaultTimeout(q *bourse.Queue, t rabbitTable) {
-	if c.into.b == nil && !c.amqp {
+func (c *importer) defaultTimeout(q *bourse.Queue, t table) {
+	if c.target.b == nil && !c.amqp {
 		return // Go programs declare the result of ReadDefinitions over queues that it cannot see
 	}
 	if c.exported { // an export leaves out the default of a queue from Go, and has any other value in its exactField
@@ -132,7 +132,7 @@ func (c *rabbitImport) defaultTimeout(q *bourse.Queue, t rabbitTable) {
 			return
 		}
 	}
-	switch have, exists := c.into.queues[q.Name]; {
+	switch have, exists := c.target.queues[q.Name]; {
 	case !exists, have.AckDeadline == bourse.MaxAckDeadline:
 		q.AckDeadline = bourse.MaxAckDeadline
 	case c.amqp && cmp.Or(have.AckDeadline, bourse.DefaultDeadline) == bourse.DefaultDeadline && amqpnote.Parse(have.Note).Type == "":
@@ -141,9 +141,9 @@ func (c *rabbitImport) defaultTimeout(q *bourse.Queue, t rabbitTable) {
 	}
 }
 
-// fitQueue is fitExchange for a queue. DeadLetter can be updated, so each of its flags may exist by itself.
-func (c *rabbitImport) fitQueue(q *bourse.Queue) {
-	have, exists := c.into.queues[q.Name]
+// adaptQueue is fitExchange for a queue. DeadLetter can be updated, so each of its flags may exist by itself.
+func (c *importer) adaptQueue(q *bourse.Queue) {
+	have, exists := c.target.queues[q.Name]
 	if exists {
 		q.Note = have.Note
 	}
@@ -177,7 +177,7 @@ func (c *rabbitImport) fitQueue(q *bourse.Queue) {
 }
 
 // queueSettings converts the fields, arguments and policies of a queue.
-func (c *rabbitImport) queueSettings(t rabbitTable, s *rabbitSettings, typ string) bourse.Queue {
+func (c *importer) queueSettings(t table, s *settingSources, typ string) bourse.Queue {
 	q := bourse.Queue{Name: t.text("name"), Transient: !t.flag("durable", true), AutoDelete: t.flag("auto_delete", false)}
 	c.lifetime(&q)
 	c.times(&q, s, typ)
@@ -194,7 +194,7 @@ func (c *rabbitImport) queueSettings(t rabbitTable, s *rabbitSettings, typ strin
 
 // priorities leaves a quorum queue one level, unless the file asks for more. Since 4.0 such a queue has priorities without an argument,
 // but it treats a message without a priority as 4, and bourse as 0. With levels, messages marked as low would overtake ordinary ones.
-func (c *rabbitImport) priorities(q *bourse.Queue, s *rabbitSettings, typ string) {
+func (c *importer) priorities(q *bourse.Queue, s *settingSources, typ string) {
 	switch highest := s.arguments.number("x-max-priority", 0); {
 	case highest >= bourse.MaxPriorities:
 		q.Priorities = bourse.MaxPriorities
@@ -209,7 +209,7 @@ func (c *rabbitImport) priorities(q *bourse.Queue, s *rabbitSettings, typ string
 // rabbitGroupSize is the argument that sets the number of replicas of a quorum queue.
 const rabbitGroupSize = "x-quorum-initial-group-size"
 
-func (c *rabbitImport) replicas(q *bourse.Queue, s *rabbitSettings, typ string) {
+func (c *importer) replicas(q *bourse.Queue, s *settingSources, typ string) {
 	if typ != "quorum" {
 		return
 	}
@@ -222,22 +222,22 @@ func (c *rabbitImport) replicas(q *bourse.Queue, s *rabbitSettings, typ string) 
 	}
 }
 
-// fitReplicas leaves Queue.Replicas out where it would make the import fail. In RabbitMQ too the size applies to new queues only, and is
+// adaptReplicas leaves Queue.Replicas out where it would make the import fail. In RabbitMQ too the size applies to new queues only, and is
 // limited by the number of nodes. Earlier releases ignored it, and the same file must still import over their queues.
-func (c *rabbitImport) fitReplicas(q *bourse.Queue) {
-	switch have, exists := c.into.queues[q.Name]; {
+func (c *importer) adaptReplicas(q *bourse.Queue) {
+	switch have, exists := c.target.queues[q.Name]; {
 	case q.Replicas == 0, q.Replicas == have.Replicas:
 	case exists && have.Replicas == 0:
 		q.Replicas = 0
 		c.omit("queue", q.Name, rabbitGroupSize, "left out: the queue exists with the default number of replicas; update it to change that")
-	case !exists && c.into.members > 0 && q.Replicas > c.into.members:
+	case !exists && c.target.members > 0 && q.Replicas > c.target.members:
 		q.Replicas = 0
-		c.omit("queue", q.Name, rabbitGroupSize, "left out: the cluster has too few nodes (%d), so its default applies", c.into.members)
+		c.omit("queue", q.Name, rabbitGroupSize, "left out: the cluster has too few nodes (%d), so its default applies", c.target.members)
 	}
 }
 
 // reportQueues lists what holds for many queues, once.
-func (c *rabbitImport) reportQueues() {
+func (c *importer) reportQueues() {
 	if c.unlimited > 0 {
 		c.omit("queues", "", "delivery-limit", "where there is none (%d), the limit is %d retries; see Queue.MaxRetries",
 			c.unlimited, bourse.DefaultRetries)
@@ -250,12 +250,12 @@ func (c *rabbitImport) reportQueues() {
 }
 
 // lifetime fits Transient and AutoDelete to what a broker accepts.
-func (c *rabbitImport) lifetime(q *bourse.Queue) {
+func (c *importer) lifetime(q *bourse.Queue) {
 	switch {
 	case !q.Transient && q.AutoDelete:
 		q.AutoDelete = false
 		q.DeleteOnCancel = true
-	case q.Transient && !q.AutoDelete && c.into.cluster:
+	case q.Transient && !q.AutoDelete && c.target.cluster:
 		q.Transient = false
 		c.omit("queue", q.Name, "durable", "imported as durable: in a cluster a transient queue needs AutoDelete")
 	case q.Transient:
@@ -263,12 +263,12 @@ func (c *rabbitImport) lifetime(q *bourse.Queue) {
 	}
 }
 
-func (c *rabbitImport) times(q *bourse.Queue, s *rabbitSettings, typ string) {
-	duration := func(key string, sources []rabbitSource, least int64, most time.Duration) (time.Duration, bool) {
-		ms, ok := rabbitLowest(sources, least)
-		if ms > most.Milliseconds() {
-			c.omit("queue", q.Name, key, "imported as %v, which is the limit", most)
-			return most, true
+func (c *importer) times(q *bourse.Queue, s *settingSources, typ string) {
+	duration := func(key string, sources []settingSource, minimum int64, maximum time.Duration) (time.Duration, bool) {
+		ms, ok := lowestLimit(sources, minimum)
+		if ms > maximum.Milliseconds() {
+			c.omit("queue", q.Name, key, "imported as %v, which is the limit", maximum)
+			return maximum, true
 		}
 		return time.Duration(ms) * time.Millisecond, ok
 	}
@@ -289,7 +289,7 @@ func (c *rabbitImport) times(q *bourse.Queue, s *rabbitSettings, typ string) {
 	q.AckDeadline, _ = duration("consumer-timeout", s.sources("consumer-timeout"), 1, bourse.MaxAckDeadline)
 }
 
-func (c *rabbitImport) deadLetters(q *bourse.Queue, s *rabbitSettings, typ string) {
+func (c *importer) deadLetters(q *bourse.Queue, s *settingSources, typ string) {
 	exchange, hasExchange := s.first("dead-letter-exchange")
 	key, hasKey := s.first("dead-letter-routing-key")
 	if all := s.sources("dead-letter-strategy"); len(all) > 0 && all[0].values[all[0].key].Text() != "at-least-once" {
@@ -307,7 +307,7 @@ func (c *rabbitImport) deadLetters(q *bourse.Queue, s *rabbitSettings, typ strin
 			EmptyKey: hasKey && key == "", DefaultExchange: hasExchange && exchange == "" && key == "",
 		}
 	}
-	switch limit, ok := rabbitLowest(s.sources("delivery-limit"), math.MinInt64); {
+	switch limit, ok := lowestLimit(s.sources("delivery-limit"), math.MinInt64); {
 	case !ok && (typ == "classic" || c.before(4, 0)):
 		c.unlimited++
 	case !ok:
@@ -323,9 +323,9 @@ func (c *rabbitImport) deadLetters(q *bourse.Queue, s *rabbitSettings, typ strin
 	}
 }
 
-func (c *rabbitImport) lengths(q *bourse.Queue, s *rabbitSettings, typ string) {
+func (c *importer) lengths(q *bourse.Queue, s *settingSources, typ string) {
 	limit := func(key string) int64 {
-		n, ok := rabbitLowest(s.sources(key), 0)
+		n, ok := lowestLimit(s.sources(key), 0)
 		if ok && n == 0 {
 			c.omit("queue", q.Name, key, "imported as 1: a limit of 0 would mean unlimited")
 			return 1

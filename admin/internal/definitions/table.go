@@ -10,16 +10,16 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// rabbitTable is an object in the file. A field of the wrong type reads as zero, and becomes the error of the file.
-type rabbitTable struct {
+// table is an object in the file. A field of the wrong type reads as zero, and becomes the error of the file.
+type table struct {
 	file   *File
 	path   string
 	values map[string]jsonc.Value
 }
 
 // table decodes the first level of an object. It is empty if v is of another kind.
-func (f *File) table(path string, v jsonc.Value) rabbitTable {
-	return rabbitTable{file: f, path: path, values: maps.Collect(v.Members())}
+func (f *File) table(path string, v jsonc.Value) table {
+	return table{file: f, path: path, values: maps.Collect(v.Members())}
 }
 
 // try returns the first wrong field that read meets, which then is not the error of the file.
@@ -32,7 +32,7 @@ func (f *File) try(read func()) (err error) {
 	return err
 }
 
-func (t rabbitTable) fail(key, want string) {
+func (t table) fail(key, want string) {
 	if t.file.err != nil {
 		return
 	}
@@ -49,14 +49,14 @@ func (t rabbitTable) fail(key, want string) {
 	case jsonc.Object:
 		have = "an object"
 	}
-	t.file.err = rabbitInvalid(t.path+"."+key, "is %s, want %s", have, want)
+	t.file.err = invalid(t.path+"."+key, "is %s, want %s", have, want)
 }
 
-func (t rabbitTable) has(key string) bool { return t.values[key].Kind() != jsonc.Null }
+func (t table) has(key string) bool { return t.values[key].Kind() != jsonc.Null }
 
-func (t rabbitTable) keys() []string { return slices.Sorted(maps.Keys(t.values)) }
+func (t table) keys() []string { return slices.Sorted(maps.Keys(t.values)) }
 
-func (t rabbitTable) text(key string) string {
+func (t table) text(key string) string {
 	if t.has(key) && t.values[key].Kind() != jsonc.String {
 		t.fail(key, "a string")
 	}
@@ -64,14 +64,14 @@ func (t rabbitTable) text(key string) string {
 }
 
 // required is text for a field that must be there.
-func (t rabbitTable) required(key string) string {
+func (t table) required(key string) string {
 	if !t.has(key) {
 		t.fail(key, "a string")
 	}
 	return t.text(key)
 }
 
-func (t rabbitTable) flag(key string, missing bool) bool {
+func (t table) flag(key string, missing bool) bool {
 	switch v := t.values[key]; {
 	case !t.has(key):
 		return missing
@@ -83,7 +83,7 @@ func (t rabbitTable) flag(key string, missing bool) bool {
 	return false
 }
 
-func (t rabbitTable) number(key string, least int64) int64 {
+func (t table) number(key string, minimum int64) int64 {
 	if !t.has(key) {
 		return 0
 	}
@@ -99,8 +99,8 @@ func (t rabbitTable) number(key string, least int64) int64 {
 	switch {
 	case err != nil:
 		t.fail(key, "a whole number")
-	case n < least:
-		t.fail(key, fmt.Sprintf("at least %d", least))
+	case n < minimum:
+		t.fail(key, fmt.Sprintf("at least %d", minimum))
 	default:
 		return n
 	}
@@ -108,32 +108,32 @@ func (t rabbitTable) number(key string, least int64) int64 {
 }
 
 // table returns an object in t. Some versions of RabbitMQ write one as a list of pairs.
-func (t rabbitTable) table(key string) rabbitTable {
+func (t table) table(key string) table {
 	v := t.values[key]
 	inner := t.file.table(t.path+"."+key, v)
 	if t.has(key) && v.Kind() != jsonc.Object && v.Kind() != jsonc.List {
 		t.fail(key, "an object")
 	}
 	for entry := range v.Entries() {
-		name, value, ok := rabbitPair(entry)
+		name, value, ok := decodePair(entry)
 		if !ok {
 			t.fail(key, "an object")
 			break
 		}
 		if inner.values[name] != nil {
-			t.file.notes.omit("file", "", "", "%s: the key %.80q is repeated, and only its last value counts", inner.path, name)
+			t.file.omissions.omit("file", "", "", "%s: the key %.80q is repeated, and only its last value counts", inner.path, name)
 		}
 		inner.values[name] = value
-		if len(inner.values) > rabbitLimits.ObjectKeys {
-			t.fail(key, fmt.Sprintf("at most %d keys", rabbitLimits.ObjectKeys))
+		if len(inner.values) > jsonLimits.ObjectKeys {
+			t.fail(key, fmt.Sprintf("at most %d keys", jsonLimits.ObjectKeys))
 			break
 		}
 	}
 	return inner
 }
 
-// rabbitPair reads a list of a key and a value.
-func rabbitPair(list jsonc.Value) (key string, value jsonc.Value, ok bool) {
+// decodePair reads a list of a key and a value.
+func decodePair(list jsonc.Value) (key string, value jsonc.Value, ok bool) {
 	var pair [2]jsonc.Value
 	n := 0
 	for entry := range list.Entries() {

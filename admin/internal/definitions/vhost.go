@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// rabbitHostLabels are the keys at the top of a file of one virtual host that describe that host.
-var rabbitHostLabels = []string{"description", "metadata"}
+// hostLabels are the keys at the top of a file of one virtual host that describe that host.
+var hostLabels = []string{"description", "metadata"}
 
 // chooseHost returns the virtual host to read, and how many queues, exchanges and bindings each one has.
 func (f *File) chooseHost(want string) (string, map[string]int, error) {
@@ -21,7 +21,7 @@ func (f *File) chooseHost(want string) (string, map[string]int, error) {
 		sizes[t.required("name")] = 0
 	}
 	for t := range f.entries("exchanges", "queues", "bindings") {
-		if host := cmp.Or(t.text("vhost"), f.host); host != "" && !strings.HasPrefix(t.text("name"), rabbitOwn) {
+		if host := cmp.Or(t.text("vhost"), f.host); host != "" && !strings.HasPrefix(t.text("name"), serverExchangePrefix) {
 			sizes[host]++
 			if sizes[host] == 1 {
 				filled = append(filled, host)
@@ -46,18 +46,18 @@ func (f *File) chooseHost(want string) (string, map[string]int, error) {
 	_, known := sizes[want]
 	switch {
 	case want != "" && !known && len(sizes) > 0:
-		return "", nil, rabbitInvalid("vhost", "is %.255q, but the file has %s", want, list(slices.Collect(maps.Keys(sizes))))
+		return "", nil, invalid("vhost", "is %.255q, but the file has %s", want, list(slices.Collect(maps.Keys(sizes))))
 	case want == "" && len(filled) > 1:
-		return "", nil, rabbitInvalid("vhost", "is not given, and the file has several: choose one of %s", list(filled))
+		return "", nil, invalid("vhost", "is not given, and the file has several: choose one of %s", list(filled))
 	case want == "" && len(filled) == 1:
 		want = filled[0]
 	}
 	return cmp.Or(want, f.host, "/"), sizes, nil
 }
 
-// own yields the entries of a list that belong to the virtual host.
-func (c *rabbitImport) own(list string) iter.Seq[rabbitTable] {
-	return func(yield func(rabbitTable) bool) {
+// inHost yields the entries of a list that belong to the virtual host.
+func (c *importer) inHost(list string) iter.Seq[table] {
+	return func(yield func(table) bool) {
 		for t := range c.entries(list) {
 			if cmp.Or(t.text("vhost"), c.vhost) == c.vhost && !yield(t) {
 				return
@@ -68,13 +68,13 @@ func (c *rabbitImport) own(list string) iter.Seq[rabbitTable] {
 
 // readHost reads the default queue type of the virtual host, and lists its other settings. RabbitMQ writes the type into the metadata
 // of the host, and in some versions also beside the metadata.
-func (c *rabbitImport) readHost() {
+func (c *importer) readHost() {
 	settings := map[string]jsonc.Value{}
 	read := func(fields map[string]jsonc.Value) {
 		const key = "default_queue_type"
 		beside, within := fields[key].Text(), fields["metadata"].Get(key).Text()
 		isSet := func(name string) bool { return name != "" && name != "undefined" }
-		if isSet(beside) && isSet(within) && rabbitQueueType(beside) != rabbitQueueType(within) {
+		if isSet(beside) && isSet(within) && shortQueueType(beside) != shortQueueType(within) {
 			c.omit("vhost", c.vhost, key, "left out: it is %.40q, but the metadata have %.40q, which counts", beside, within)
 		}
 		maps.Copy(settings, fields)
@@ -89,27 +89,27 @@ func (c *rabbitImport) readHost() {
 	}
 	read(map[string]jsonc.Value{"description": c.top.values["description"], "metadata": c.top.values["metadata"]})
 	for t := range c.entries("vhosts") {
-		if t.text("name") == c.vhost && len(settings) <= rabbitLimits.ObjectKeys { // a file may repeat the host any number of times
+		if t.text("name") == c.vhost && len(settings) <= jsonLimits.ObjectKeys { // a file may repeat the host any number of times
 			read(t.values)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		switch v := settings[key]; {
 		case key == "name", v.Empty(), string(v) == "false", v.Text() == "undefined", v.Text() == "Default virtual host":
-		case key == "default_queue_type" && slices.Contains([]string{"classic", "quorum", "stream"}, rabbitQueueType(v.Text())):
-			c.defaultType = rabbitQueueType(v.Text())
+		case key == "default_queue_type" && slices.Contains([]string{"classic", "quorum", "stream"}, shortQueueType(v.Text())):
+			c.defaultType = shortQueueType(v.Text())
 		case key == "default_queue_type":
 			c.omit("vhost", c.vhost, key, "left out: it is not classic, quorum or stream; queues without a type are read as classic")
 		case key == "limits":
 			c.omit("vhost", c.vhost, key, "left out: limits are in Options, such as MaxQueues")
 		default:
-			c.omit("vhost", c.vhost, rabbitSetting(key), "left out: bourse has no such setting")
+			c.omit("vhost", c.vhost, settingName(key), "left out: bourse has no such setting")
 		}
 	}
 }
 
 // reportOtherHosts lists the virtual hosts that are not imported, also those that only a policy or a permission names.
-func (c *rabbitImport) reportOtherHosts(sizes map[string]int) {
+func (c *importer) reportOtherHosts(sizes map[string]int) {
 	for t := range c.entries("exchanges", "policies", "parameters", "permissions", "topic_permissions") {
 		if host := t.text("vhost"); host != "" && sizes[host] == 0 {
 			sizes[host] = 0

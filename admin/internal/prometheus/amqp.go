@@ -15,7 +15,7 @@ const (
 	otherVHosts   = "bourse.other"
 )
 
-var metricVHostGauges = [...]struct{ name, help string }{
+var vhostGauges = [...]struct{ name, help string }{
 	{"connections", "AMQP connections to this virtual host."},
 	{"connections_blocked", "AMQP connections whose publishes are blocked by the memory limit, a full disk or full queues."},
 	{"channels", "Open AMQP channels."},
@@ -25,9 +25,9 @@ var metricVHostGauges = [...]struct{ name, help string }{
 }
 
 // amqp has no label for the user: metrics need no login, and a user name is half of one. all is oldest first, as in clients.
-func (t *metricText) amqp(all []amqp.Connection) {
+func (t *textWriter) amqp(all []amqp.Connection) {
 	t.gauge("amqp_connections", "AMQP connections that have logged in.", float64(len(all)))
-	type row = [len(metricVHostGauges)]float64
+	type row = [len(vhostGauges)]float64
 	byName := map[string]*row{"/": {}} // every server has it, so its series do not end with its last connection
 	for _, c := range all {
 		name := strings.ToValidUTF8(c.VHost, "\uFFFD")
@@ -36,16 +36,16 @@ func (t *metricText) amqp(all []amqp.Connection) {
 		}
 		sum := cmp.Or(byName[name], new(row))
 		byName[name] = sum
-		own := row{1, metricFlag(c.Blocked), float64(c.Channels), float64(c.Consumers), float64(c.Unacked), float64(c.Pending)}
+		own := row{1, boolValue(c.Blocked), float64(c.Channels), float64(c.Consumers), float64(c.Unacked), float64(c.Pending)}
 		for i, v := range own {
 			sum[i] += v
 		}
 	}
 	names := slices.Sorted(maps.Keys(byName))
-	for i, g := range metricVHostGauges {
+	for i, g := range vhostGauges {
 		t.family("amqp_vhost_"+g.name, "gauge", g.help)
 		for _, name := range names {
-			t.sample("", byName[name][i], metricLabel("vhost", name))
+			t.sample("", byName[name][i], formatLabel("vhost", name))
 		}
 	}
 }

@@ -15,7 +15,7 @@ const (
 	otherClients   = "bourse.other"
 )
 
-var metricClientGauges = [...]struct{ name, help string }{
+var clientGauges = [...]struct{ name, help string }{
 	{"sessions", "Sessions of the clients with this name, including those that are reconnecting."},
 	{"sessions_reconnecting", "Sessions that have no connection, and whose lease has not ended yet."},
 	{"consumers", "Consumers of the clients with this name."},
@@ -24,31 +24,31 @@ var metricClientGauges = [...]struct{ name, help string }{
 
 // clients writes gauges only: the counters of a client end with its session. all is oldest first, so a name keeps its series for as long
 // as its oldest session lasts.
-func (t *metricText) clients(all []bourse.ClientStats) {
+func (t *textWriter) clients(all []bourse.ClientStats) {
 	t.gauge("clients", "Sessions of processes that use this broker through package remote.", float64(len(all)))
 	if len(all) == 0 {
 		return
 	}
-	byName := map[string]*[len(metricClientGauges)]float64{}
+	byName := map[string]*[len(clientGauges)]float64{}
 	for _, c := range all {
 		name := strings.ToValidUTF8(c.Name, "\uFFFD") // Prometheus refuses a whole scrape for one invalid label
 		if byName[name] == nil && len(byName) >= maxClientNames {
 			name = otherClients
 		}
-		row := cmp.Or(byName[name], new([len(metricClientGauges)]float64))
+		row := cmp.Or(byName[name], new([len(clientGauges)]float64))
 		byName[name] = row
-		row[0] = row[0] + 1
-		row[1] = row[1] + metricFlag(!c.Connected)
-		row[2] = row[2] + float64(len(c.Consumers))
+		row[0]++
+		row[1] += boolValue(!c.Connected)
+		row[2] += float64(len(c.Consumers))
 		for _, consumer := range c.Consumers {
 			row[3] += float64(consumer.Unacked)
 		}
 	}
 	names := slices.Sorted(maps.Keys(byName))
-	for i, g := range metricClientGauges {
+	for i, g := range clientGauges {
 		t.family("client_"+g.name, "gauge", g.help)
 		for _, name := range names {
-			t.sample("", byName[name][i], metricLabel("client", name))
+			t.sample("", byName[name][i], formatLabel("client", name))
 		}
 	}
 }

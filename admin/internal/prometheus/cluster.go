@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-func (t *metricText) cluster(c *bourse.ClusterStats) {
+func (t *textWriter) cluster(c *bourse.ClusterStats) {
 	if c.Node == 0 {
 		return
 	}
-	t.gauge("cluster_has_leader", "1 if this node knows the leader of the metadata group.", metricFlag(c.Leader != 0))
+	t.gauge("cluster_has_leader", "1 if this node knows the leader of the metadata group.", boolValue(c.Leader != 0))
 	t.gauge("cluster_leaderless_queues", "Queues for which this node knows no leader.", float64(c.Leaderless))
 	t.gauge("cluster_lag_entries", "Log entries that this node has received and not applied.", float64(c.Lag))
 	t.family("cluster_queues_led", "gauge", "Queues that a node leads, as this node sees it.")
 	for _, n := range c.Nodes {
-		t.sample("", float64(n.Leads), metricNode(n.Node))
+		t.sample("", float64(n.Leads), nodeLabel(n.Node))
 	}
 	t.members(c.Members)
 	t.roles(c)
@@ -28,40 +28,40 @@ func (t *metricText) cluster(c *bourse.ClusterStats) {
 		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member.")
 	}
 	for _, p := range c.Problems {
-		t.sample("", 1, metricLabel("kind", p.Kind), metricNode(p.Node))
+		t.sample("", 1, formatLabel("kind", p.Kind), nodeLabel(p.Node))
 	}
 }
 
-func metricNode(node uint64) string { return metricLabel("node", strconv.FormatUint(node, 10)) }
+func nodeLabel(node uint64) string { return formatLabel("node", strconv.FormatUint(node, 10)) }
 
-// metricMemberGauges are negative where the figure is not known.
-var metricMemberGauges = []struct {
+// memberGauges are negative where the figure is not known.
+var memberGauges = []struct {
 	name, help string
 	of         func(*engine.MemberStats) float64
 }{
-	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
-	{"voter", "1 for a voter, 0 for a spare.", func(m *engine.MemberStats) float64 { return metricFlag(m.Role != engine.RoleSpare) }},
-	{"changing", "1 while it is being added or removed.", func(m *engine.MemberStats) float64 { return metricFlag(m.Change != "") }},
+	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return boolValue(m.State == engine.MemberUp) }},
+	{"voter", "1 for a voter, 0 for a spare.", func(m *engine.MemberStats) float64 { return boolValue(m.Role != engine.RoleSpare) }},
+	{"changing", "1 while it is being added or removed.", func(m *engine.MemberStats) float64 { return boolValue(m.Change != "") }},
 	{"last_contact_seconds", "Time since the last response.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
 	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
 	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
 }
 
-func (t *metricText) members(all []engine.MemberStats) {
-	for _, g := range metricMemberGauges {
+func (t *textWriter) members(all []engine.MemberStats) {
+	for _, g := range memberGauges {
 		t.family("cluster_member_"+g.name, "gauge", g.help)
 		for i := range all {
 			if v := g.of(&all[i]); v >= 0 {
-				t.sample("", v, metricNode(all[i].Node))
+				t.sample("", v, nodeLabel(all[i].Node))
 			}
 		}
 	}
 }
 
-func (t *metricText) roles(c *bourse.ClusterStats) {
+func (t *textWriter) roles(c *bourse.ClusterStats) {
 	spares := 0.0
 	for _, m := range c.Members {
-		spares += metricFlag(m.Role == engine.RoleSpare)
+		spares += boolValue(m.Role == engine.RoleSpare)
 	}
 	t.gauge("cluster_voters", "Members that vote, including those that are down.", float64(len(c.Members))-spares)
 	t.gauge("cluster_spares", "Members that do not vote, including those that are down.", spares)
@@ -70,7 +70,7 @@ func (t *metricText) roles(c *bourse.ClusterStats) {
 	}
 }
 
-func (t *metricText) placement(c *bourse.ClusterStats) {
+func (t *textWriter) placement(c *bourse.ClusterStats) {
 	if c.Replicas == 0 {
 		return
 	}
@@ -78,15 +78,15 @@ func (t *metricText) placement(c *bourse.ClusterStats) {
 	t.gauge("cluster_stopped_queues", "Queues whose Raft group has lost its majority.", float64(len(c.Stopped)))
 	t.family("cluster_member_replicas", "gauge", "Raft groups with queues that the member stores.")
 	for _, m := range c.Members {
-		t.sample("", float64(m.Replicas), metricNode(m.Node), metricLabel("zone", m.Zone))
+		t.sample("", float64(m.Replicas), nodeLabel(m.Node), formatLabel("zone", m.Zone))
 	}
-	t.gauge("cluster_moves_paused", "1 while an operator has paused the moves of replicas.", metricFlag(c.MovesPaused))
+	t.gauge("cluster_moves_paused", "1 while an operator has paused the moves of replicas.", boolValue(c.MovesPaused))
 	moves := map[string]float64{"rebuild": 0} // so that the sum is 0, and not absent, while nothing moves
 	for _, m := range c.Moves {
 		moves[m.Reason]++
 	}
 	t.family("cluster_moves", "gauge", "Running moves of replicas, by reason.")
 	for _, reason := range slices.Sorted(maps.Keys(moves)) {
-		t.sample("", moves[reason], metricLabel("reason", reason))
+		t.sample("", moves[reason], formatLabel("reason", reason))
 	}
 }

@@ -4,14 +4,14 @@ import "github.com/boursemq/bourse"
 
 // ClientMetrics is what these clients add to a scrape.
 func ClientMetrics(all []bourse.ClientStats) string {
-	var t metricText
+	var t textWriter
 	t.clients(all)
 	return string(t.buf)
 }
 
 // ClusterMetrics is what a node of a cluster adds to a scrape. This module has no engine for one.
 func ClusterMetrics(c bourse.ClusterStats) string {
-	var t metricText
+	var t textWriter
 	t.cluster(&c)
 	return string(t.buf)
 }

@@ -4,103 +4,103 @@ import "github.com/boursemq/bourse"
 
 // This file has the name and the meaning of each metric. Where RabbitMQ has the same, the name is its name with another prefix.
 
-// metricValues are the counters and histograms of a queue as a row of numbers, so that they are added and subtracted all alike.
-type metricValues [metricHandled + metricHistogramSize]float64
+// counterRow are the counters and histograms of a queue as a row of numbers, so that they are added and subtracted all alike.
+type counterRow [colHandled + histogramSize]float64
 
-// Places in metricValues.
+// Places in counterRow.
 const (
-	metricEnqueued = iota
-	metricDelivered
-	metricAcked
-	metricFailed
-	metricReleased
-	metricTimedOut
-	metricRefused
-	metricDuplicates
-	metricDiscarded
-	metricDeaths                                      // one for each of metricReasons
-	metricWaited  = metricDeaths + len(metricReasons) // a histogram
-	metricHandled = metricWaited + metricHistogramSize
+	colEnqueued = iota
+	colDelivered
+	colAcked
+	colFailed
+	colReleased
+	colTimedOut
+	colRefused
+	colDuplicates
+	colDiscarded
+	colDeaths                                  // one for each of deathReasons
+	colWaited  = colDeaths + len(deathReasons) // a histogram
+	colHandled = colWaited + histogramSize
 )
 
-var metricReasons = [...]string{bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength}
+var deathReasons = [...]string{bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength}
 
-func metricValuesOf(a *bourse.QueueActivity) (v metricValues) {
-	for i, n := range [metricWaited]uint64{
+func counterRowOf(a *bourse.QueueActivity) (v counterRow) {
+	for i, n := range [colWaited]uint64{
 		a.Enqueued, a.Delivered, a.Acked, a.Failed, a.Released, a.TimedOut, a.Rejected, a.Duplicates, a.Discarded,
 		a.Deaths.Rejected, a.Deaths.DeliveryLimit, a.Deaths.Expired, a.Deaths.MaxLength,
 	} {
 		v[i] = float64(n)
 	}
-	metricHistogram(v[metricWaited:], &a.Waited)
-	metricHistogram(v[metricHandled:], &a.Handled)
+	fillHistogram(v[colWaited:], &a.Waited)
+	fillHistogram(v[colHandled:], &a.Handled)
 	return v
 }
 
-// metricCounters exist for each queue, as bourse_queue_messages_…_total, and for all, as bourse_global_messages_…_total.
-var metricCounters = [metricDeaths]struct{ queue, global, help string }{
-	metricEnqueued:   {"published", "routed", "Enqueued messages, including dead letters and replays."},
-	metricDelivered:  {"delivered", "delivered", "Deliveries to consumers, including redeliveries."},
-	metricAcked:      {"acked", "acknowledged", "Acknowledged messages."},
-	metricFailed:     {"failed", "failed", "Failed deliveries: nacked, rejected, timed out, or lost with their consumer."},
-	metricReleased:   {"released", "released", "Deliveries requeued without counting as a failure."},
-	metricTimedOut:   {"timed_out", "timed_out", "Deliveries that exceeded their ack deadline."},
-	metricRefused:    {"refused", "refused", "Publishes rejected because the queue was full."},
-	metricDuplicates: {"duplicate", "duplicate", "Publishes detected as duplicates."},
-	metricDiscarded:  {"discarded", "discarded", "Dead letters that were discarded."},
+// queueCounters exist for each queue, as bourse_queue_messages_…_total, and for all, as bourse_global_messages_…_total.
+var queueCounters = [colDeaths]struct{ queue, global, help string }{
+	colEnqueued:   {"published", "routed", "Enqueued messages, including dead letters and replays."},
+	colDelivered:  {"delivered", "delivered", "Deliveries to consumers, including redeliveries."},
+	colAcked:      {"acked", "acknowledged", "Acknowledged messages."},
+	colFailed:     {"failed", "failed", "Failed deliveries: nacked, rejected, timed out, or lost with their consumer."},
+	colReleased:   {"released", "released", "Deliveries requeued without counting as a failure."},
+	colTimedOut:   {"timed_out", "timed_out", "Deliveries that exceeded their ack deadline."},
+	colRefused:    {"refused", "refused", "Publishes rejected because the queue was full."},
+	colDuplicates: {"duplicate", "duplicate", "Publishes detected as duplicates."},
+	colDiscarded:  {"discarded", "discarded", "Dead letters that were discarded."},
 }
 
-const metricDeathsHelp = "Dead-lettered messages by reason, including discarded ones."
+const deathsHelp = "Dead-lettered messages by reason, including discarded ones."
 
-var metricGauges = []struct {
+var queueGauges = []struct {
 	name, help string
-	of         func(*metricState) float64
+	of         func(*queueState) float64
 }{
-	{"messages", "Messages in all states.", func(s *metricState) float64 { return s.ready + s.unacked + s.delayed + s.dying }},
-	{"messages_ready", "Messages ready for delivery.", func(s *metricState) float64 { return s.ready }},
-	{"messages_unacked", "Messages delivered and not yet acknowledged.", func(s *metricState) float64 { return s.unacked }},
-	{"messages_delayed", "Messages scheduled for later or in retry backoff.", func(s *metricState) float64 { return s.delayed }},
-	{"messages_dying", "Dead letters not yet moved to a dead-letter queue.", func(s *metricState) float64 { return s.dying }},
-	{"messages_bytes", "Size of all messages, including headers and names.", func(s *metricState) float64 { return s.bytes }},
-	{"oldest_message_age_seconds", "Age of the oldest ready message.", func(s *metricState) float64 { return s.oldest }},
-	{"dead_letters", "Backlog of a dead-letter queue; 0 for other queues.", func(s *metricState) float64 { return s.deadLetters }},
-	{"consumers", "Consumers of the queue.", func(s *metricState) float64 { return s.consumers }},
-	{"publishes_waiting", "Publishes blocked because the queue is full.", func(s *metricState) float64 { return s.waiting }},
-	{"limit_used_ratio", "Highest used fraction of MaxMessages and MaxBytes.", func(s *metricState) float64 { return s.full }},
-	{"paused", "1 if the queue is paused.", func(s *metricState) float64 { return s.paused }},
+	{"messages", "Messages in all states.", func(s *queueState) float64 { return s.ready + s.unacked + s.delayed + s.dying }},
+	{"messages_ready", "Messages ready for delivery.", func(s *queueState) float64 { return s.ready }},
+	{"messages_unacked", "Messages delivered and not yet acknowledged.", func(s *queueState) float64 { return s.unacked }},
+	{"messages_delayed", "Messages scheduled for later or in retry backoff.", func(s *queueState) float64 { return s.delayed }},
+	{"messages_dying", "Dead letters not yet moved to a dead-letter queue.", func(s *queueState) float64 { return s.dying }},
+	{"messages_bytes", "Size of all messages, including headers and names.", func(s *queueState) float64 { return s.bytes }},
+	{"oldest_message_age_seconds", "Age of the oldest ready message.", func(s *queueState) float64 { return s.oldest }},
+	{"dead_letters", "Backlog of a dead-letter queue; 0 for other queues.", func(s *queueState) float64 { return s.deadLetters }},
+	{"consumers", "Consumers of the queue.", func(s *queueState) float64 { return s.consumers }},
+	{"publishes_waiting", "Publishes blocked because the queue is full.", func(s *queueState) float64 { return s.waiting }},
+	{"limit_used_ratio", "Highest used fraction of MaxMessages and MaxBytes.", func(s *queueState) float64 { return s.full }},
+	{"paused", "1 if the queue is paused.", func(s *queueState) float64 { return s.paused }},
 }
 
-func (t *metricText) queues(queues []*metricQueue) {
-	for _, g := range metricGauges {
+func (t *textWriter) queues(queues []*queueSeries) {
+	for _, g := range queueGauges {
 		t.family("queue_"+g.name, "gauge", g.help)
 		for _, q := range queues {
 			t.sample("", g.of(&q.state), q.label)
 		}
 	}
-	for i, c := range metricCounters {
+	for i, c := range queueCounters {
 		t.family("queue_messages_"+c.queue+"_total", "counter", c.help)
 		for _, q := range queues {
 			t.sample("", q.counts[i], q.label)
 		}
 	}
-	t.family("queue_messages_dead_lettered_total", "counter", metricDeathsHelp)
-	for i, reason := range metricReasons {
-		label := metricLabel("reason", reason)
+	t.family("queue_messages_dead_lettered_total", "counter", deathsHelp)
+	for i, reason := range deathReasons {
+		label := formatLabel("reason", reason)
 		for _, q := range queues {
-			t.sample("", q.counts[metricDeaths+i], q.label, label)
+			t.sample("", q.counts[colDeaths+i], q.label, label)
 		}
 	}
 	t.family("queue_wait_duration_seconds", "histogram", "Time from when a message became ready to its first delivery.")
 	for _, q := range queues {
-		t.histogram(q.counts[metricWaited:], q.label)
+		t.histogram(q.counts[colWaited:], q.label)
 	}
 	t.family("queue_handler_duration_seconds", "histogram", "Run time of Work handlers in this process.")
 	for _, q := range queues {
-		t.histogram(q.counts[metricHandled:], q.label)
+		t.histogram(q.counts[colHandled:], q.label)
 	}
 }
 
-func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricValues, received uint64, others int) {
+func (t *textWriter) broker(s *bourse.Stats, a *bourse.Activity, total counterRow, received uint64, others int) {
 	t.counter("global_messages_received_total", "Publishes, successful or not.", received)
 	t.counter("global_messages_confirmed_total", "Confirmed publishes, including unroutable ones.", a.Confirmed)
 	t.counter("global_messages_nacked_total", "Failed publishes.", a.Failed)
@@ -108,16 +108,16 @@ func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricVal
 	t.counter("global_messages_parked_total", "Dead letters parked because their DeadLetter target could not be used.", s.Parked)
 	t.gauge("global_messages_unconfirmed", "Publishes that are not confirmed yet.", float64(s.Pending))
 	t.gauge("global_publishes_waiting", "Publishes blocked by the memory limit or by MaxPending.", float64(s.Memory.Waiters))
-	for i, c := range metricCounters {
+	for i, c := range queueCounters {
 		t.family("global_messages_"+c.global+"_total", "counter", c.help)
 		t.sample("", total[i])
 	}
-	t.family("global_messages_dead_lettered_total", "counter", metricDeathsHelp)
-	for i, reason := range metricReasons {
-		t.sample("", total[metricDeaths+i], metricLabel("reason", reason))
+	t.family("global_messages_dead_lettered_total", "counter", deathsHelp)
+	for i, reason := range deathReasons {
+		t.sample("", total[colDeaths+i], formatLabel("reason", reason))
 	}
-	var confirm [metricHistogramSize]float64
-	metricHistogram(confirm[:], &a.Confirm)
+	var confirm [histogramSize]float64
+	fillHistogram(confirm[:], &a.Confirm)
 	t.family("publish_confirm_duration_seconds", "histogram", "Time from a publish to its confirm.")
 	t.histogram(confirm[:], "")
 	t.gauge("queues", "Number of queues, including the parking queue.", float64(len(s.Queues)))
@@ -129,9 +129,9 @@ func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricVal
 	}
 }
 
-func (t *metricText) memory(m *bourse.MemoryStats) {
+func (t *textWriter) memory(m *bourse.MemoryStats) {
 	t.gauge("memory_limit_bytes", "Options.MemoryLimit.", float64(m.Limit))
-	t.gauge("memory_alarm", "1 while the memory limit blocks publishers.", metricFlag(m.Full))
+	t.gauge("memory_alarm", "1 while the memory limit blocks publishers.", boolValue(m.Full))
 	t.family("memory_used_bytes", "gauge", "Memory that counts against the limit, by use.")
 	t.sample("", float64(m.Waiting), `use="messages"`)
 	t.sample("", float64(m.Transient), `use="transient"`)
@@ -141,11 +141,11 @@ func (t *metricText) memory(m *bourse.MemoryStats) {
 	t.sample("", float64(m.ReadAhead), `use="read_ahead"`)
 }
 
-func (t *metricText) storage(s *bourse.StorageStats) {
+func (t *textWriter) storage(s *bourse.StorageStats) {
 	if s.DiskFree >= 0 {
 		t.gauge("disk_space_available_bytes", "Free space on the file system of the data directory.", float64(s.DiskFree))
 	}
-	t.gauge("disk_alarm", "1 while publishes are rejected for lack of disk space.", metricFlag(s.DiskFull || s.DiskLow))
+	t.gauge("disk_alarm", "1 while publishes are rejected for lack of disk space.", boolValue(s.DiskFull || s.DiskLow))
 	t.gauge("log_bytes", "Size of the log on disk.", float64(s.Bytes))
 	t.gauge("log_segments", "Log segment files in use.", float64(s.Segments))
 	t.gauge("log_spare_segments", "Preallocated log segment files.", float64(s.Spares))
@@ -157,7 +157,7 @@ func (t *metricText) storage(s *bourse.StorageStats) {
 }
 
 // kinds writes what bourse.Metrics has counted.
-func (t *metricText) kinds(all []bourse.KindActivity) {
+func (t *textWriter) kinds(all []bourse.KindActivity) {
 	if len(all) == 0 {
 		return
 	}
@@ -165,7 +165,7 @@ func (t *metricText) kinds(all []bourse.KindActivity) {
 	t.family("jobs_total", "counter", "Handler calls in this process, by result.")
 	for i := range all {
 		k := &all[i]
-		labels[i] = metricLabel("queue", k.Queue) + "," + metricLabel("kind", k.Kind)
+		labels[i] = formatLabel("queue", k.Queue) + "," + formatLabel("kind", k.Kind)
 		t.sample("", float64(k.Done), labels[i], `result="done"`)
 		t.sample("", float64(k.Failed), labels[i], `result="failed"`)
 		t.sample("", float64(k.Rejected), labels[i], `result="rejected"`)
@@ -174,32 +174,32 @@ func (t *metricText) kinds(all []bourse.KindActivity) {
 		t.sample("", float64(k.Unknown), labels[i], `result="unknown"`)
 	}
 	t.family("job_duration_seconds", "histogram", "Run time of handlers in this process, by job kind.")
-	var row [metricHistogramSize]float64
+	var row [histogramSize]float64
 	for i := range all {
-		metricHistogram(row[:], &all[i].Handled)
+		fillHistogram(row[:], &all[i].Handled)
 		t.histogram(row[:], labels[i])
 	}
 }
 
 // schedules writes gauges only: the totals of a schedule survive restarts, and may fall by a crash.
-func (t *metricText) schedules(all []bourse.ScheduleStats) {
+func (t *textWriter) schedules(all []bourse.ScheduleStats) {
 	if len(all) == 0 {
 		return
 	}
 	t.family("schedule_blocked", "gauge", "1 if a run of the schedule is due but blocked.")
 	for _, s := range all {
-		t.sample("", metricFlag(s.Waiting != ""), metricLabel("schedule", s.Name))
+		t.sample("", boolValue(s.Waiting != ""), formatLabel("schedule", s.Name))
 	}
 	t.family("schedule_unroutable", "gauge", "1 if the message of the schedule routes to no queue, so that its runs are dropped.")
 	for _, s := range all {
-		t.sample("", metricFlag(s.NoRoute != ""), metricLabel("schedule", s.Name))
+		t.sample("", boolValue(s.NoRoute != ""), formatLabel("schedule", s.Name))
 	}
 	t.family("schedule_dropped_runs", "gauge", "Runs that reached no queue, since the schedule was first declared.")
 	for _, s := range all {
-		t.sample("", float64(s.Unroutable), metricLabel("schedule", s.Name))
+		t.sample("", float64(s.Unroutable), formatLabel("schedule", s.Name))
 	}
 	t.family("schedule_last_fire_timestamp_seconds", "gauge", "Scheduled time of the last run; 0 before the first.")
 	for _, s := range all {
-		t.sample("", float64(max(0, s.Last.Unix())), metricLabel("schedule", s.Name))
+		t.sample("", float64(max(0, s.Last.Unix())), formatLabel("schedule", s.Name))
 	}
 }

@@ -7,66 +7,66 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// metricText writes the text format of Prometheus, version 0.0.4.
-type metricText struct {
+// textWriter writes the text format of Prometheus, version 0.0.4.
+type textWriter struct {
 	buf  []byte
 	name string // of the present family
 }
 
 // A histogram as a row of numbers: its buckets, each with all before it, and then these.
 const (
-	metricCount         = 26 // as many as bourse.Histogram has buckets
-	metricSum           = metricCount + 1
-	metricHistogramSize = metricSum + 1
+	histogramCount = 26 // as many as bourse.Histogram has buckets
+	histogramSum   = histogramCount + 1
+	histogramSize  = histogramSum + 1
 )
 
-// metricBounds are the labels of the buckets, with the one that has all.
-var metricBounds = func() (labels [metricCount + 1]string) {
+// bucketLabels are the labels of the buckets, with the one that has all.
+var bucketLabels = func() (labels [histogramCount + 1]string) {
 	i := 0
 	for bound := range (bourse.Histogram{}).Buckets() {
-		labels[i] = metricLabel("le", strconv.FormatFloat(bound.Seconds(), 'g', -1, 64))
+		labels[i] = formatLabel("le", strconv.FormatFloat(bound.Seconds(), 'g', -1, 64))
 		i++
 	}
-	labels[i] = metricLabel("le", "+Inf")
+	labels[i] = formatLabel("le", "+Inf")
 	return labels
 }()
 
-func metricHistogram(row []float64, h *bourse.Histogram) {
+func fillHistogram(row []float64, h *bourse.Histogram) {
 	i := 0
 	for _, n := range h.Buckets() {
 		row[i] = float64(n)
 		i++
 	}
-	row[metricCount] = float64(h.Count())
-	row[metricSum] = h.Seconds()
+	row[histogramCount] = float64(h.Count())
+	row[histogramSum] = h.Seconds()
 }
 
-var metricEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
-// metricLabel returns a label as it is written. Names of queues and schedules are UTF-8, as the format needs.
-func metricLabel(name, value string) string { return name + `="` + metricEscapes.Replace(value) + `"` }
+// formatLabel returns a label as it is written. Names of queues and schedules are UTF-8, as the format needs.
+func formatLabel(name, value string) string { return name + `="` + labelEscaper.Replace(value) + `"` }
 
-func metricFlag(on bool) float64 {
+func boolValue(on bool) float64 {
 	if on {
 		return 1
 	}
 	return 0
 }
 
-func (t *metricText) write(parts ...string) {
+func (t *textWriter) write(parts ...string) {
 	for _, s := range parts {
 		t.buf = append(t.buf, s...)
 	}
 }
 
 // family begins a metric. Its samples must follow.
-func (t *metricText) family(name, kind, help string) {
+func (t *textWriter) family(name, kind, help string) {
 	t.name = "bourse_" + name
 	t.write("# HELP ", t.name, " ", help, "\n# TYPE ", t.name, " ", kind, "\n")
 }
 
 // sample writes one line. Empty labels are left out.
-func (t *metricText) sample(suffix string, v float64, labels ...string) {
+func (t *textWriter) sample(suffix string, v float64, labels ...string) {
 	t.write(t.name, suffix)
 	before := byte('{')
 	for _, label := range labels {
@@ -87,20 +87,20 @@ func (t *metricText) sample(suffix string, v float64, labels ...string) {
 	t.buf = append(t.buf, '\n')
 }
 
-func (t *metricText) gauge(name, help string, v float64) {
+func (t *textWriter) gauge(name, help string, v float64) {
 	t.family(name, "gauge", help)
 	t.sample("", v)
 }
 
-func (t *metricText) counter(name, help string, n uint64) {
+func (t *textWriter) counter(name, help string, n uint64) {
 	t.family(name, "counter", help)
 	t.sample("", float64(n))
 }
 
-func (t *metricText) histogram(row []float64, label string) {
-	for i, bound := range &metricBounds {
+func (t *textWriter) histogram(row []float64, label string) {
+	for i, bound := range &bucketLabels {
 		t.sample("_bucket", row[i], label, bound)
 	}
-	t.sample("_sum", row[metricSum], label)
-	t.sample("_count", row[metricCount], label)
+	t.sample("_sum", row[histogramSum], label)
+	t.sample("_count", row[histogramCount], label)
 }

@@ -20,24 +20,24 @@ const maxPasses = 10
 func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error) (any, error) {
 	j := &resultJSON{Complete: true}
 	for n := range maxPasses {
-		before := f.taken.size()
+		before := f.visited.size()
 		err := pass(j)
 		if err != nil || !j.Complete {
-			return j.answer(err)
+			return j.respond(err)
 		}
-		more := n == 0 || f.taken.size() > before
+		more := n == 0 || f.visited.size() > before
 		if f.selected != nil {
 			more, err = s.selectedRemain(r.Context(), r.name, f)
 			if err != nil {
-				return j.answer(err)
+				return j.respond(err)
 			}
 		}
 		if !more {
 			j.skipUnseen(f)
-			return j.answer(nil)
+			return j.respond(nil)
 		}
 	}
-	return j.answer(apierror.New("interrupted",
+	return j.respond(apierror.New("interrupted",
 		"messages kept changing state during %d passes over the queue, so some that match may be left; repeat the action", maxPasses))
 }
 

@@ -33,7 +33,7 @@ func (a *chartAxis) advance(r chartRange, at time.Time, elapsed time.Duration) {
 	a.elapsed += elapsed
 	a.open = a.elapsed < r.step-historyStep/2
 	if !a.open {
-		a.ended = a.ended + 1
+		a.ended++
 		a.times = append(a.times[max(0, len(a.times)+1-r.points):], at)
 	}
 }

@@ -12,38 +12,38 @@ import (
 	"time"
 )
 
-//go:embed page
-var pageFolder embed.FS
+//go:embed webui
+var webUIFolder embed.FS
 
-// pagePolicy lets the page load its own files and call its own origin, and nothing else. No other page may frame it. With
+// webUIPolicy lets the page load its own files and call its own origin, and nothing else. No other page may frame it. With
 // Trusted Types and no policy for them, the browser refuses to parse any string as HTML.
-const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+const webUIPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// pageTypes stands in for package mime, which asks the system. Some Windows registries call .js text/plain, and a browser
+// webUITypes stands in for package mime, which asks the system. Some Windows registries call .js text/plain, and a browser
 // runs no module of that type.
-var pageTypes = map[string]string{
+var webUITypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
 	".svg":  "image/svg+xml",
 }
 
-type pageFile struct {
+type webUIFile struct {
 	content []byte
 	etag    string
 }
 
-// pageFiles has the files of the page by their names below the folder.
-var pageFiles = sync.OnceValue(func() map[string]pageFile {
-	files := map[string]pageFile{}
-	err := fs.WalkDir(pageFolder, "page", func(name string, entry fs.DirEntry, err error) error {
+// webUIFiles has the files of the page by their names below the folder.
+var webUIFiles = sync.OnceValue(func() map[string]webUIFile {
+	files := map[string]webUIFile{}
+	err := fs.WalkDir(webUIFolder, "webui", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		content, err := pageFolder.ReadFile(name)
+		content, err := webUIFolder.ReadFile(name)
 		sum := sha256.Sum256(content)
-		files[name[len("page/"):]] = pageFile{content, fmt.Sprintf(`"%x"`, sum[:12])}
+		files[name[len("webui/"):]] = webUIFile{content, fmt.Sprintf(`"%x"`, sum[:12])}
 		return err
 	})
 	if err != nil {
@@ -52,22 +52,22 @@ var pageFiles = sync.OnceValue(func() map[string]pageFile {
 	return files
 })
 
-// servePage answers a GET or HEAD with a file of the page. The empty name is the page itself.
-func servePage(w http.ResponseWriter, r *http.Request, name string) {
+// serveWebUIFile answers a GET or HEAD with a file of the page. The empty name is the page itself.
+func serveWebUIFile(w http.ResponseWriter, r *http.Request, name string) {
 	switch name {
 	case "":
 		name = "index.html"
 	case "index.html": // among the assets its relative addresses would lead nowhere
 		name = ""
 	}
-	file, ok := pageFiles()[name]
+	file, ok := webUIFiles()[name]
 	if !ok {
 		http.NotFound(w, r)
 		return
 	}
 	header := w.Header()
-	header.Set("Content-Type", pageTypes[path.Ext(name)])
-	header.Set("Content-Security-Policy", pagePolicy)
+	header.Set("Content-Type", webUITypes[path.Ext(name)])
+	header.Set("Content-Security-Policy", webUIPolicy)
 	header.Set("Referrer-Policy", "same-origin")
 	// The browser asks each time whether its copy is current, so an upgrade never mixes old and new modules.
 	header.Set("Cache-Control", "private, no-cache")

@@ -16,11 +16,11 @@ import (
 func pageGet(name, etag string) *httptest.ResponseRecorder {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
 	r.Header.Set("If-None-Match", etag)
-	servePage(w, r, name)
+	serveWebUIFile(w, r, name)
 	return w
 }
 
-func TestPageIsServed(t *testing.T) {
+func TestWebUIIsServed(t *testing.T) {
 	for name, want := range map[string]string{
 		"": "text/html", "app.js": "text/javascript", "views/queue.js": "text/javascript",
 		"style.css": "text/css", "icon.svg": "image/svg+xml",
@@ -43,7 +43,7 @@ func TestPageIsServed(t *testing.T) {
 			t.Errorf("%q with another ETag: %d", name, code)
 		}
 	}
-	for _, name := range []string{"index.html", "views", "views/", "../page.go", "views/../app.js", "/app.js", `views\queue.js`, "no.js"} {
+	for _, name := range []string{"index.html", "views", "views/", "../webui.go", "views/../app.js", "/app.js", `views\queue.js`, "no.js"} {
 		if code := pageGet(name, "").Code; code != 404 {
 			t.Errorf("%q: %d", name, code)
 		}
@@ -51,19 +51,19 @@ func TestPageIsServed(t *testing.T) {
 }
 
 // The sources need no build step and nothing from elsewhere, and parse no string as HTML.
-func TestPageSources(t *testing.T) {
+func TestWebUISources(t *testing.T) {
 	references := regexp.MustCompile(`(?:from |src=|href=)"([^"#]+\.\w+)"`)
 	banned := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\(|@import|url\(|https?://|(src|href)="/`)
-	for name, file := range pageFiles() {
+	for name, file := range webUIFiles() {
 		source := strings.ReplaceAll(string(file.content), `"http://www.w3.org/2000/svg"`, "")
-		if pageTypes[path.Ext(name)] == "" {
+		if webUITypes[path.Ext(name)] == "" {
 			t.Errorf("%s has no type", name)
 		}
 		if found := banned.FindString(source); found != "" {
 			t.Errorf("%s has %s", name, found)
 		}
 		for _, m := range references.FindAllStringSubmatch(source, -1) {
-			if _, ok := pageFiles()[path.Join(path.Dir(name), strings.TrimPrefix(m[1], "assets/"))]; !ok {
+			if _, ok := webUIFiles()[path.Join(path.Dir(name), strings.TrimPrefix(m[1], "assets/"))]; !ok {
 				t.Errorf("%s needs %s, which is not embedded", name, m[1])
 			}
 		}

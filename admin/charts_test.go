@@ -22,12 +22,12 @@ func TestHistoryIsBounded(t *testing.T) {
 		return n
 	}
 	most := 0
-	for h.taken = 1; h.taken <= 3*samplesPerDay+360; h.taken++ {
+	for h.samples = 1; h.samples <= 3*samplesPerDay+360; h.samples++ {
 		for k := range h.axes {
 			h.axes[k].advance(chartRanges[k], time.Time{}, historyStep)
 		}
 		var moved chartCounts
-		if h.taken <= 2*samplesPerDay {
+		if h.samples <= 2*samplesPerDay {
 			moved[0] = 1
 		}
 		h.recordLocked(&h.broker, moved, 7, 0)

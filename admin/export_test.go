@@ -8,18 +8,18 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// ClusterAnswers returns the answer of /cluster and the problems of /overview, if b had these Stats. This module has no cluster.
-func ClusterAnswers(b *bourse.Broker, stats bourse.Stats) (cluster, overview any) {
+// ClusterResponses returns the answer of /cluster and the problems of /overview, if b had these Stats. This module has no cluster.
+func ClusterResponses(b *bourse.Broker, stats bourse.Stats) (cluster, overview any) {
 	problems, counts := (&snapshot{b: b, stats: stats}).problems()
 	return clusterToJSON(stats.Cluster, b.Health()), map[string]any{"problems": problems, "problem_counts": counts}
 }
 
-// QueueAnswers returns an entry of /queues after each of these samples of a queue.
-func QueueAnswers(b *bourse.Broker, samples ...bourse.QueueStats) (answers []any) {
-	s := &server{history: &history{b: b, clock: b.Clock(), queues: map[string]*historySeries{}, taken: -1}}
+// QueueResponses returns an entry of /queues after each of these samples of a queue.
+func QueueResponses(b *bourse.Broker, samples ...bourse.QueueStats) (answers []any) {
+	s := &server{history: &history{b: b, clock: b.Clock(), queues: map[string]*historySeries{}, samples: -1}}
 	for _, q := range samples {
 		s.history.record(&snapshot{at: b.Clock().Now(), stats: bourse.Stats{Queues: []bourse.QueueStats{q}}})
-		answers = append(answers, s.queueToJSON(&judgedQueue{QueueStats: &q}))
+		answers = append(answers, s.queueToJSON(&diagnosedQueue{QueueStats: &q}))
 	}
 	return answers
 }
