@@ -15,8 +15,8 @@ import (
 // maxPasses bounds an action on a queue whose messages never stop changing state.
 const maxPasses = 10
 
-// inPasses repeats pass, which browses the queue once and adds to j, until no matching message is left. One pass is not enough: Browse
-// misses a message that moves to a place where it has already been, such as a delayed one that becomes ready.
+// inPasses repeats pass, which browses the queue once and adds to j, until no matching message is left. One pass is not enough, because
+// Browse misses a message that moves to a part of the queue that it has already passed, such as a delayed message that becomes ready.
 func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error) (any, error) {
 	j := &resultJSON{Complete: true}
 	for n := range maxPasses {
@@ -41,12 +41,12 @@ func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error)
 		"messages kept changing state during %d passes over the queue, so some that match may be left; repeat the action", maxPasses))
 }
 
-// selectedRemain reports whether a selected message that the action has not met is in the queue and passes the filter. It looks each
-// one up by its number, which finds it in any state.
+// selectedRemain reports whether a selected message that the action has not visited is still in the queue and passes the filter. It looks
+// up each message by its sequence number, which finds it in any state.
 func (s *server) selectedRemain(ctx context.Context, queue string, f *filter) (bool, error) {
 	for word := range f.selected.words {
 		var (
-			lookups sync.WaitGroup // concurrent, since each is a round trip in a cluster
+			lookups sync.WaitGroup // The lookups are concurrent, since each is a round trip in a cluster.
 			remains [64]bool
 			errs    [64]error
 		)

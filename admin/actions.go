@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
-// This file has what changes the messages of a queue: all of them, all that match, or one.
+// The routes that change the messages of a queue: all of them, those that match a filter, or a single one.
 
 func (s *server) pauseQueue(r *request) (any, error) {
 	if err := r.checkNoBody(); err != nil {
@@ -38,7 +38,8 @@ func (s *server) purgeQueue(r *request) (any, error) {
 	return map[string]int{"purged": n}, err
 }
 
-// resultJSON is what an action has done. Matched is the sum of the next three, and of those whose outcome an interruption hides.
+// resultJSON is what an action has done. Matched is the sum of Done, Skipped and Failed, plus the messages whose outcome is unknown because
+// of an interruption.
 type resultJSON struct {
 	Matched  int           `json:"matched"`
 	Done     int           `json:"done"`
@@ -63,7 +64,7 @@ type actionError struct {
 
 func (e *actionError) Unwrap() error { return e.error }
 
-// respond returns j by itself, or beside the error that ended the action.
+// respond returns j as the response, or attaches it to the error that ended the action.
 func (j *resultJSON) respond(err error) (any, error) {
 	if j.Failures == nil {
 		j.Failures = []failureJSON{}
@@ -84,8 +85,8 @@ func (j *resultJSON) skipUnseen(f *filter) {
 	}
 }
 
-// actionFilter reads the parameters that all actions have. If the action is possible in some states only, it narrows the filter to
-// those, and refuses others.
+// actionFilter reads the parameters that all actions share. If the action applies only to some states, it narrows the filter to those, and
+// rejects a request for others.
 func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, limit int, err error) {
 	limit = r.number("limit", math.MaxInt, 1, math.MaxInt32)
 	selected, err := r.selection()
@@ -139,10 +140,11 @@ func (s *server) promoteMatching(r *request) (any, error) {
 // messageChange is Broker.Cancel, Broker.AbortMessage or Broker.Promote.
 type messageChange func(context.Context, bourse.Locator) error
 
-// actionWindow is how many changes are under way at a time, so that they share syncs of the log.
+// actionWindow is the number of concurrent changes, which lets them share fsyncs of the log.
 const actionWindow = 256
 
-// changeMatching calls change for the messages that match, until limit of them are changed. It takes as long as the client waits.
+// changeMatching calls change for the matching messages, until limit of them are changed. requestTimeout does not apply: it runs for as
+// long as the client waits.
 func (s *server) changeMatching(r *request, f *filter, limit int, change messageChange) (any, error) {
 	return s.inPasses(r, f, func(j *resultJSON) error { return s.changeInOnePass(r, f, limit, change, j) })
 }
@@ -150,7 +152,7 @@ func (s *server) changeMatching(r *request, f *filter, limit int, change message
 func (s *server) changeInOnePass(r *request, f *filter, limit int, change messageChange, j *resultJSON) error {
 	var (
 		ctx      = r.Context()
-		outcomes = make(chan error, actionWindow) // one from each change
+		outcomes = make(chan error, actionWindow) // each change sends one result
 		running  int
 		failed   error
 	)
@@ -161,7 +163,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 			j.Done++
 		case errors.Is(err, bourse.ErrUnknownOutcome):
 			failed = err
-		case errors.Is(err, bourse.ErrNotFound), errors.Is(err, bourse.ErrNotWaiting): // a consumer was faster
+		case errors.Is(err, bourse.ErrNotFound), errors.Is(err, bourse.ErrNotWaiting): // A consumer took the message first.
 			j.Skipped++
 		default:
 			j.Failed++
@@ -188,7 +190,8 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 		}
 		j.Matched++
 		running++
-		go func(l bourse.Locator) { outcomes <- change(ctx, l) }(m.Locator) // ends with its change; settle waits for it
+		// The goroutine ends with its change, and settle waits for it.
+		go func(l bourse.Locator) { outcomes <- change(ctx, l) }(m.Locator)
 	}
 	for running > 0 {
 		settle()
@@ -203,7 +206,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 		return nil, err
 	}
 	f.readableOnly = true
-	unreadable := 0 // Replay counts these as failed in every pass, without asking the filter
+	unreadable := 0 // Replay counts unreadable messages as failed in every pass, without calling the filter.
 	return s.inPasses(r, f, func(j *resultJSON) error {
 		chosen, room := 0, limit-j.Done
 		done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: room, Filter: func(m *bourse.Browsed) bool {
@@ -211,7 +214,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 				return false
 			}
 			chosen++
-			return room > 0 // a Limit of 0 is none
+			return room > 0 // Replay takes a Limit of 0 for no limit.
 		}})
 		pass := replayedToJSON(done)
 		repeated := min(unreadable, max(0, pass.Matched-chosen))
@@ -222,7 +225,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 			pass.Matched = max(pass.Matched, chosen)
 		}
 		j.add(pass)
-		j.Complete = done.Moved < room || chosen <= pass.Matched // Replay asks for one more before it stops at the limit
+		j.Complete = done.Moved < room || chosen <= pass.Matched // Replay filters one more message before it stops at the limit.
 		return err
 	})
 }
@@ -318,7 +321,7 @@ func (s *server) editMessage(r *request) (any, error) {
 	switch content := hasBody || j.Headers != nil || j.Timestamp != nil; {
 	case r.paramErr != nil:
 		return nil, r.paramErr
-	case j.Priority != nil && content: // these are two steps, and one might fail
+	case j.Priority != nil && content: // These would be two commands, and one of them might fail.
 		return nil, apierror.Invalid("priority", "cannot be changed together with the content; send two requests")
 	case j.Priority != nil:
 		return nil, s.b.SetPriority(r.ctx, l, *j.Priority)

@@ -2,7 +2,7 @@ package admin
 
 import "github.com/boursemq/bourse"
 
-// listArrivals is Broker.Arrivals.
+// listArrivals serves Broker.Arrivals, with which a client tails a queue.
 func (s *server) listArrivals(r *request) (any, error) {
 	limit := r.number("limit", bourse.MaxArrivals, 0, bourse.MaxArrivals)
 	preview := r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)

@@ -19,11 +19,11 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// Limits of looking at messages.
+// Limits of browsing.
 const (
-	maxMessagesLimit   = 1000     // messages in an answer
-	maxScanMessages    = 100_000  // that one request reads
-	maxScanBytes       = 64 << 20 // likewise; the message that passes it is the last
+	maxMessagesLimit   = 1000     // messages in a response
+	maxScanMessages    = 100_000  // messages that one request reads
+	maxScanBytes       = 64 << 20 // bytes that one request reads; the message that exceeds the limit is the last
 	maxSummaryCauses   = 100
 	listPreviewBytes   = 256
 	singlePreviewBytes = 1 << 20
@@ -97,13 +97,14 @@ type deathJSON struct {
 	NoteBase64 string       `json:"note_base64,omitempty"`
 }
 
-// messageToJSON writes m with up to preview bytes of its body. unreadable is the error that came with it.
+// messageToJSON converts m, with up to preview bytes of its body. unreadable is the error that Browse returned with m, if any.
 func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	j := &messageJSON{
 		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
-		Timestamp: apijson.Time(m.Timestamp), Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), EnqueuedAt: apijson.Time(m.EnqueuedAt),
-		Age: apijson.Age(now.Sub(m.EnqueuedAt)), ReadyAt: apijson.Time(m.ReadyAt), ExpiresAt: apijson.Time(m.ExpiresAt),
+		Timestamp: apijson.Time(m.Timestamp), Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout),
+		EnqueuedAt: apijson.Time(m.EnqueuedAt),
+		Age:        apijson.Age(now.Sub(m.EnqueuedAt)), ReadyAt: apijson.Time(m.ReadyAt), ExpiresAt: apijson.Time(m.ExpiresAt),
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: apijson.Time(m.Deadline),
 		DiedAt: apijson.Time(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress), MoreKeys: m.MoreKeys,
@@ -131,7 +132,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 	return j
 }
 
-// previewOfBody returns up to most bytes. It cuts a text between two characters.
+// previewOfBody returns up to maximum bytes of body. It does not split a character of UTF-8 text.
 func previewOfBody(body []byte, maximum int) []byte {
 	if len(body) <= maximum {
 		return body
@@ -152,7 +153,7 @@ type scanJSON struct {
 	Mark    string       `json:"mark"`
 }
 
-// scan calls found for the messages that match the filter of r, until that has no more room or a limit of scans is reached.
+// scan calls found for the messages that match the filter of r, until found returns false or a scan limit is reached.
 func (s *server) scan(
 	ctx context.Context, r *request, found func(m *bourse.Browsed, unreadable error, now time.Time) (room bool),
 ) (scanJSON, error) {
@@ -172,7 +173,8 @@ func (s *server) scan(
 		if m == nil {
 			return j, err
 		}
-		if !room || j.Scanned == maxScanMessages || read >= maxScanBytes { // and m shows that there is more
+		// m proves that there are more messages, so the response gets a cursor.
+		if !room || j.Scanned == maxScanMessages || read >= maxScanBytes {
 			j.Next = last.Token()
 			break
 		}
@@ -186,7 +188,7 @@ func (s *server) scan(
 	return j, nil
 }
 
-// bytesOfMessage is about the size of m.
+// bytesOfMessage returns the approximate size of m.
 func bytesOfMessage(m *bourse.Browsed) int {
 	n := len(m.Body) + len(m.Properties)
 	for _, key := range m.MoreKeys {
@@ -204,7 +206,7 @@ func bytesOfMessage(m *bourse.Browsed) int {
 	return n
 }
 
-// locator reads the ref or the seq of a message. An error goes to r.wrong.
+// locator parses the ref or the seq of a message. An error goes to r.paramErr.
 func (r *request) locator(field, token string) bourse.Locator {
 	l, err := bourse.ParseLocator(r.name, token)
 	if err != nil {
@@ -270,7 +272,7 @@ func (s *server) getSummary(r *request) (any, error) {
 	}{scanned, matched, deaths[:shown], others, encoded}, err
 }
 
-// peek is Broker.Peek for the message in the path.
+// peek calls Broker.Peek for the message that the path names.
 func (s *server) peek(ctx context.Context, r *request) (*bourse.Browsed, error) {
 	l := r.locator("ref", r.ref)
 	if r.paramErr != nil {
@@ -289,7 +291,7 @@ func (s *server) getMessage(r *request) (any, error) {
 	return response.finish(response.add(m, err, s.clock.Now(), preview), nil)
 }
 
-// getBody sends a body so that a browser saves it, whatever it holds. Nothing of the publisher's gets into a header.
+// getBody sends a body as a download, whatever it contains. No data from the publisher gets into a response header.
 func (s *server) getBody(r *request) (any, error) {
 	var account outbound.Account
 	defer account.Release()

@@ -19,10 +19,10 @@ var chartRanges = [...]chartRange{{"5m", historyStep, 60}, {"1h", time.Minute, 6
 
 // chartAxis is the time axis of one range, which all lines share. A step consists of whole samples.
 type chartAxis struct {
-	ended   int           // number of steps
-	times   []time.Time   // when the last chartRange.points of them ended
-	elapsed time.Duration // in the step of the last sample
-	open    bool          // that step goes on
+	ended   int           // the number of finished steps
+	times   []time.Time   // the end times of the last chartRange.points steps
+	elapsed time.Duration // the duration so far of the step that has the last sample
+	open    bool          // that step is not finished
 }
 
 // advance adds a sample that covers the time elapsed.
@@ -41,17 +41,17 @@ func (a *chartAxis) advance(r chartRange, at time.Time, elapsed time.Duration) {
 // chartCounts are numbers of messages: published, delivered, acked, failed, dead.
 type chartCounts [5]uint64
 
-// chartLine is what one queue, or all, did in one range. It has no point for a step in which nothing changed, so an idle queue takes
-// next to no memory.
+// chartLine is the history of one queue, or of the broker, in one range. It has no point for a step in which nothing changed, so an idle
+// queue takes almost no memory.
 type chartLine struct {
-	moved          chartCounts // in the open step
+	moved          chartCounts // the messages in the open step
 	ready, unacked uint32      // the peaks of the open step: a mean would hide a short backlog
 	points         []chartPoint
 }
 
 type chartPoint struct {
 	step           int32      // from 1
-	rates          [5]float32 // as chartCounts, a second
+	rates          [5]float32 // per second, in the order of chartCounts
 	ready, unacked uint32
 }
 
@@ -70,17 +70,17 @@ func (l *chartLine) add(r chartRange, a *chartAxis, moved chartCounts, ready, un
 		last = l.points[len(l.points)-1]
 	}
 	*l = chartLine{points: l.points}
-	// The point before the first step in sight stays, since it says how long the backlog was until the next point.
+	// The point before the first visible step is kept, because it gives the backlog until the next point.
 	if first := a.ended - r.points + 1; len(l.points) > 1 && int(l.points[1].step) <= first {
 		l.points = slices.Delete(l.points, 0, 1)
 		if len(l.points) == 1 {
-			l.points = slices.Clone(l.points) // frees the rest
+			l.points = slices.Clone(l.points) // This frees the unused capacity.
 		}
 	}
 	if p.rates == [5]float32{} && p.ready == last.ready && p.unacked == last.unacked {
 		return
 	}
-	if len(l.points) == cap(l.points) { // append would grow beyond what the range needs
+	if len(l.points) == cap(l.points) { // append would allocate more than the range needs.
 		l.points = append(make([]chartPoint, 0, min(2*len(l.points)+1, r.points)), l.points...)
 	}
 	l.points = append(l.points, p)

@@ -50,7 +50,8 @@ func (s *server) listClients(r *request) (any, error) {
 	list := make([]clientJSON, len(part))
 	for i, c := range part {
 		list[i] = clientJSON{
-			clientNameToJSON(&c), c.Address, apijson.Time(c.Since), c.Connected, c.Published, c.Delivered, c.Pending, []clientConsumerJSON{},
+			clientNameToJSON(&c), c.Address, apijson.Time(c.Since), c.Connected, c.Published, c.Delivered, c.Pending,
+			[]clientConsumerJSON{},
 		}
 		for _, consumer := range c.Consumers {
 			list[i].Consumers = append(list[i].Consumers, clientConsumerJSON(consumer))

@@ -45,7 +45,7 @@ type loadJSON struct {
 	Lag    uint64  `json:"lag"`
 }
 
-// memberJSON leaves out what is not known.
+// memberJSON describes a member of the cluster. It omits the figures that are unknown.
 type memberJSON struct {
 	Node        uint64             `json:"node,string"`
 	Address     string             `json:"address"`
@@ -96,7 +96,7 @@ func unlessNegative(n int64) *int64 {
 	return &n
 }
 
-// clusterWarnings are the kinds that need nobody at once. When they endanger the cluster, at_risk says so.
+// clusterWarnings are the kinds of problem that need no immediate action. If they endanger the cluster, at_risk is reported too.
 var clusterWarnings = []string{"unreachable", "rejoining", "old_release"}
 
 // clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.

@@ -27,7 +27,8 @@ func TestClusterResponses(t *testing.T) {
 		require.NoError(t, json.Unmarshal(text, &o))
 		return o
 	}
-	c, o := admin.ClusterResponses(f.b, bourse.Stats{Cluster: admintest.TroubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
+	c, o := admin.ClusterResponses(f.b,
+		bourse.Stats{Cluster: admintest.TroubledCluster(), Memory: bourse.MemoryStats{Full: true}, Unroutable: 1})
 	cluster, overview := decoded(c), decoded(o)
 	require.NoError(t, conforms(resolved(openAPI().at("components.schemas.Cluster")), map[string]any(cluster)))
 	cluster.has(t, `{"members.1.last_contact_ms":1500,"members.1.lag":70,"members.1.disk_free":0,"members.0.features":["f"],

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
-// This file has the routes that declare and delete queues, exchanges and bindings, and those that list the last two.
+// The routes that declare and delete queues, exchanges and bindings, and that list exchanges and bindings.
 
 func (s *server) putQueue(r *request) (any, error) {
 	var j apijson.QueueSettings
@@ -23,9 +23,9 @@ func (s *server) putQueue(r *request) (any, error) {
 	return s.setQueue(r, &j, func(q bourse.Queue) error { return s.b.Declare(r.ctx, q) })
 }
 
-// patchQueue lays the request over the current settings, as a JSON Merge Patch does: null restores the default of a setting.
+// patchQueue applies the request to the current settings as a JSON Merge Patch: null restores the default of a setting.
 func (s *server) patchQueue(r *request) (any, error) {
-	if _, err := s.b.Mark(r.ctx, r.name); err != nil { // a node of a cluster catches up by it
+	if _, err := s.b.Mark(r.ctx, r.name); err != nil { // This makes a cluster node catch up, so that the settings are current.
 		return nil, err
 	}
 	have, _ := s.b.Queue(r.name)
@@ -38,7 +38,7 @@ func (s *server) patchQueue(r *request) (any, error) {
 	}
 	j.KeepDeadLetterFlags(have.DeadLetter, nulls)
 	return s.setQueue(r, &j, func(q bourse.Queue) error {
-		if q.Note != have.Note { // Update would ignore it
+		if q.Note != have.Note { // Update would ignore the new note.
 			differs := bourse.FieldDiff{Field: "Note", Have: have.Note, Want: q.Note}
 			return &bourse.PreconditionError{Object: fmt.Sprintf("queue %q", q.Name), Fields: []bourse.FieldDiff{differs}}
 		}
@@ -46,7 +46,7 @@ func (s *server) patchQueue(r *request) (any, error) {
 	})
 }
 
-// setQueue declares or updates the queue of r, and answers with the settings that it has afterwards.
+// setQueue declares or updates the queue of r, and responds with its resulting settings.
 func (s *server) setQueue(r *request, j *apijson.QueueSettings, set func(bourse.Queue) error) (any, error) {
 	q, err := j.Queue(r.name)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *server) deleteQueue(r *request) (any, error) {
 	return nil, s.b.DeleteIf(r.ctx, only, bourse.Queue{Name: r.name})
 }
 
-// withDifferences words a *PreconditionError by the fields and values of the API. Other errors stay as they are.
+// withDifferences rewords a *PreconditionError with the API's field names and values. It returns other errors unchanged.
 func withDifferences(err error, have, want any) error {
 	differs, ok := errors.AsType[*bourse.PreconditionError](err)
 	if !ok || len(differs.Fields) == 0 {
@@ -91,7 +91,7 @@ func withDifferences(err error, have, want any) error {
 
 // valueInJSON returns a field of v, such as retry.min_ms, or null.
 func valueInJSON(v any, field string) json.RawMessage {
-	value, _ := json.Marshal(v) // a declaration has nothing that JSON cannot hold
+	value, _ := json.Marshal(v) // Marshal cannot fail for a declaration.
 	for name := range strings.SplitSeq(field, ".") {
 		var members map[string]json.RawMessage
 		if json.Unmarshal(value, &members) != nil || members[name] == nil {
@@ -171,7 +171,7 @@ func (s *server) putExchange(r *request) (any, error) {
 		AutoDelete: j.AutoDelete, Internal: j.Internal, Note: j.Note,
 	}
 	err = s.b.Declare(r.ctx, ex)
-	have, ok := s.b.Exchange(r.name) // one that existed has kept its note
+	have, ok := s.b.Exchange(r.name) // An exchange that already existed has kept its note.
 	if !ok {
 		have = ex
 	}

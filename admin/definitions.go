@@ -75,19 +75,19 @@ type DefinitionsOptions struct {
 	AMQP bool
 }
 
-// Read is ReadDefinitions with the options o.
+// Read is like ReadDefinitions, with the options o.
 func (o DefinitionsOptions) Read(r io.Reader) (Definitions, error) {
 	result, err := definitions.Read(r, definitions.Options(o))
 	return publicDefinitions(result), err
 }
 
-// Import is ImportDefinitions with the options o.
+// Import is like ImportDefinitions, with the options o.
 func (o DefinitionsOptions) Import(ctx context.Context, b *bourse.Broker, r io.Reader) (Definitions, error) {
 	result, err := definitions.Import(ctx, b, r, definitions.Options(o))
 	return publicDefinitions(result), err
 }
 
-// ExportDefinitions is WriteDefinitions for all declarations of b.
+// ExportDefinitions calls WriteDefinitions with all declarations of b.
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
 	return WriteDefinitions(w, vhost, b.Declarations()...)
 }

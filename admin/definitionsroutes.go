@@ -43,7 +43,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	if err == nil {
 		d, err = f.Convert(opts, s.b)
 	}
-	if bad, ok := errors.AsType[*bourse.InvalidError](err); ok { // the field is one of the file, and keeps its name
+	if bad, ok := errors.AsType[*bourse.InvalidError](err); ok { // The field belongs to the file, so its name is not translated.
 		return nil, apierror.Invalid(bad.Field, "%s", bad.Reason)
 	} else if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// ClusterResponses returns the answer of /cluster and the problems of /overview, if b had these Stats. This module has no cluster.
+// ClusterResponses returns the response of /cluster and the problems of /overview as if b had these Stats. This module has no cluster.
 func ClusterResponses(b *bourse.Broker, stats bourse.Stats) (cluster, overview any) {
 	problems, counts := (&snapshot{b: b, stats: stats}).problems()
 	return clusterToJSON(stats.Cluster, b.Health()), map[string]any{"problems": problems, "problem_counts": counts}
@@ -50,8 +50,9 @@ func ErrorStatus() map[string]int {
 
 // SchemaTypes are the Go types behind the schemas of openapi.json. Those of their members are reached through them.
 var SchemaTypes = map[string]reflect.Type{
-	"ErrorValue": reflect.TypeFor[apierror.Error](), "Overview": reflect.TypeFor[overviewJSON](), "Exchange": reflect.TypeFor[exchangeJSON](),
-	"Binding": reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
+	"ErrorValue": reflect.TypeFor[apierror.Error](), "Overview": reflect.TypeFor[overviewJSON](),
+	"Exchange": reflect.TypeFor[exchangeJSON](),
+	"Binding":  reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
 	"Job": reflect.TypeFor[jobJSON](), "Flow": reflect.TypeFor[flowJSON](), "Step": reflect.TypeFor[stepJSON](),
 	"AMQPConnection": reflect.TypeFor[amqpConnectionJSON](),

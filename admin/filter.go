@@ -14,19 +14,20 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
-// filterParams choose messages, for looking at them and for actions alike.
+// filterParams are the query parameters that select messages, both for browsing and for actions.
 const filterParams = "state waiting id kind header text min_age_ms max_age_ms routing_key group_id died reason died_in note since until"
 
-// filter is the choice that filterParams make. A message must pass all of its parts.
+// filter holds the conditions that filterParams express. A message must pass all of them.
 type filter struct {
-	states        []bourse.State
-	since, until  bourse.Mark
-	now           time.Time
-	selected      *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
-	visited       *selection                   // of an action: the messages that it has met
-	readableOnly  bool                         // the action cannot take a message that cannot be read
-	narrows       bool                         // some parameter can leave a message out
-	metadataTests []func(*bourse.Browsed) bool // contentTests that a message can pass even if it cannot be read
+	states       []bourse.State
+	since, until bourse.Mark
+	now          time.Time
+	// selected holds the selected messages that an action has not visited yet. It is nil if the action has no selections.
+	selected      *selection
+	visited       *selection                   // the messages that an action has visited
+	readableOnly  bool                         // the action does not apply to unreadable messages
+	narrows       bool                         // some parameter can exclude a message
+	metadataTests []func(*bourse.Browsed) bool // these also work on an unreadable message
 	contentTests  []func(*bourse.Browsed) bool
 }
 
@@ -39,12 +40,13 @@ var (
 	}
 )
 
-// newFilter reads the filter of r. It returns the first error in any parameter that was read so far, or that of the queue.
+// newFilter reads the filter of r. It returns the first error in any parameter that was read so far, or the error from looking up the
+// queue.
 func (s *server) newFilter(r *request) (*filter, error) {
 	f := &filter{now: s.clock.Now()}
 	for param := range strings.FieldsSeq(filterParams) {
 		values := r.query[param]
-		// An empty value is most often a variable that was not set. Only keys and notes can be empty.
+		// An empty value usually comes from a variable that was not set. Only routing keys and notes can be empty.
 		if slices.Contains(values, "") && param != "routing_key" && param != "note" {
 			r.reject(apierror.Invalid(param, "is empty"))
 		} else if len(values) > 0 {
@@ -70,7 +72,7 @@ func (s *server) newFilter(r *request) (*filter, error) {
 	if r.query.Get("since") == "now" {
 		f.since = end
 	}
-	// A mark beyond the end is from before the numbers began anew, as those of transient messages do at a restart.
+	// A mark beyond the end predates a reset of the sequence numbers, as happens to transient messages at a restart.
 	if f.since.Seq > end.Seq {
 		f.since.Seq = 0
 	}
@@ -80,7 +82,7 @@ func (s *server) newFilter(r *request) (*filter, error) {
 	return f, nil
 }
 
-// passesAll reports whether the values of a parameter leave no message out, whatever the queue holds.
+// passesAll reports whether the values of a parameter match every possible message.
 func passesAll(param string, values []string) bool {
 	switch param {
 	case "state":
@@ -104,6 +106,7 @@ func parseAge(text string) (time.Duration, bool) {
 func (f *filter) add(param string, values []string) (err error) {
 	value := values[0]
 	test := func(t func(*bourse.Browsed) bool) { f.contentTests = append(f.contentTests, t) }
+	testMetadata := func(t func(*bourse.Browsed) bool) { f.metadataTests = append(f.metadataTests, t) }
 	switch param {
 	case "state":
 		for _, name := range values {
@@ -119,7 +122,7 @@ func (f *filter) add(param string, values []string) (err error) {
 				return err
 			}
 		}
-		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
+		testMetadata(func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
 	case "id":
 		ids := make(map[string]bool, len(values))
 		for _, id := range values {
@@ -145,7 +148,7 @@ func (f *filter) add(param string, values []string) (err error) {
 			minimum = 0
 			maximum = age
 		}
-		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool {
+		testMetadata(func(m *bourse.Browsed) bool {
 			age := max(0, f.now.Sub(m.EnqueuedAt))
 			return minimum <= age && age <= maximum
 		})
@@ -158,11 +161,11 @@ func (f *filter) add(param string, values []string) (err error) {
 		test(func(m *bourse.Browsed) bool { return (causeOfDeath(m).Reason != "") == (value == "true") })
 	case "reason":
 		_, err = apijson.IndexOfName(param, value, reasonsInJSON)
-		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
+		testMetadata(func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
 	case "died_in":
-		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
+		testMetadata(func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
 	case "note":
-		f.metadataTests = append(f.metadataTests, func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.Note == value })
+		testMetadata(func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.Note == value })
 	case "since":
 		if value != "now" {
 			f.since, err = parseMark(param, value)
@@ -177,18 +180,19 @@ func (f *filter) add(param string, values []string) (err error) {
 func (f *filter) matches(m *bourse.Browsed, readable bool) bool {
 	fails := func(test func(*bourse.Browsed) bool) bool { return !test(m) }
 	return (len(f.states) == 0 || slices.Contains(f.states, m.State)) && f.until.Covers(m.Locator) && !f.since.Covers(m.Locator) &&
-		!slices.ContainsFunc(f.metadataTests, fails) && (readable || len(f.contentTests) == 0) && !slices.ContainsFunc(f.contentTests, fails)
+		!slices.ContainsFunc(f.metadataTests, fails) &&
+		(readable || len(f.contentTests) == 0) && !slices.ContainsFunc(f.contentTests, fails)
 }
 
-// visit is matches for an action. It passes a message only once.
+// visit is like matches, for an action. It accepts each message only once.
 func (f *filter) visit(m *bourse.Browsed, readable bool) bool {
 	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m)) && f.visited.insert(m)
 }
 
-// exhausted reports whether an action has met all selected messages.
+// exhausted reports whether an action has visited all selected messages.
 func (f *filter) exhausted() bool { return f.selected != nil && len(f.selected.words) == 0 }
 
-// waitOf says why m waits, as one of waitsInJSON. It is empty for a message that only waits for a consumer, or does not wait.
+// waitOf says why m is waiting, as one of waitsInJSON. It is empty if m only waits for a consumer, or is not waiting.
 func waitOf(m *bourse.Browsed) string {
 	switch delayed := m.State == bourse.StateDelayed; {
 	case m.Failures > 0 && (delayed || m.State == bourse.StateReady):
@@ -201,31 +205,31 @@ func waitOf(m *bourse.Browsed) string {
 	return ""
 }
 
-// kindOf returns the kind of m as JSON can hold it, so that the kind in a list finds its messages again.
+// kindOf returns the kind of m as valid UTF-8, so that a kind that is copied from a JSON response works as a filter.
 func kindOf(m *bourse.Message) string { return strings.ToValidUTF8(m.Kind(), "\uFFFD") }
 
-// causeJSON is where and why a message died last.
+// causeJSON says in which queue and why a message was last dead-lettered.
 type causeJSON struct {
 	Queue  string `json:"queue"`
 	Reason string `json:"reason"`
 	Note   string `json:"note"`
 }
 
-// causeOfDeath returns the zero value for a message that has never died.
+// causeOfDeath returns the cause of the last dead-lettering, or the zero value if there was none.
 func causeOfDeath(m *bourse.Browsed) (c causeJSON) {
 	if m.State == bourse.StateDying {
 		c = causeJSON{m.Locator.Queue, m.Reason, m.Note}
 	} else if deaths := m.Deaths; len(deaths) > 0 {
-		if len(deaths) > 1 && reasonForParking(m) != "" { // that entry says why it is here, and the next one why it died
+		if len(deaths) > 1 && reasonForParking(m) != "" { // The first entry says why it was parked, and the next why it died.
 			deaths = deaths[1:]
 		}
 		c = causeJSON{deaths[0].Queue, deaths[0].Reason, deaths[0].Note}
 	}
-	c.Note = strings.ToValidUTF8(c.Note, "\uFFFD") // so that the note of a summary finds its messages again
+	c.Note = strings.ToValidUTF8(c.Note, "\uFFFD") // A note that is copied from a summary must work as a filter.
 	return c
 }
 
-// reasonForParking says why the last death of m did not lead where its queue's DeadLetter points; "": it did.
+// reasonForParking says why m was parked instead of going to its queue's DeadLetter target. It is empty if m was not parked.
 func reasonForParking(m *bourse.Browsed) string {
 	if len(m.Deaths) > 0 && (m.Deaths[0].Reason == bourse.ReasonCycle || m.Deaths[0].Reason == bourse.ReasonUnroutable) {
 		return m.Deaths[0].Reason
@@ -233,7 +237,7 @@ func reasonForParking(m *bourse.Browsed) string {
 	return ""
 }
 
-// hasHeaderText reports whether want is the name of a header, or name=value. Names may have an equals sign too.
+// hasHeaderText reports whether want is the name of a header, or name=value. A name may itself contain an equals sign.
 func hasHeaderText(headers map[string]any, want string) bool {
 	for name, value := range headers {
 		if rest, ok := strings.CutPrefix(want, name); ok && (rest == "" || rest[0] == '=' && rest[1:] == headerAsText(value)) {
@@ -243,7 +247,7 @@ func hasHeaderText(headers map[string]any, want string) bool {
 	return false
 }
 
-// headerAsText is a header value as the API shows it, without quotes.
+// headerAsText returns a header value as the API shows it, without quotes.
 func headerAsText(value any) string {
 	shown, _ := apijson.EncodeHeader(value)
 	switch v := shown.(type) {

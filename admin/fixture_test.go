@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// fixture is a broker whose clock stands still, and its handler. Every answer is held against openapi.json.
+// fixture is a broker with a stopped clock, and its handler. Every response is checked against openapi.json.
 type fixture struct {
 	t     *testing.T
 	ctx   context.Context
@@ -84,7 +84,7 @@ func (o object) has(t *testing.T, fields string) {
 	}
 }
 
-// serve answers "METHOD /path?query", which a body may follow after a space.
+// serve sends the request "METHOD /path?query", which a body may follow after a space.
 func (f *fixture) serve(line string, headers ...string) *httptest.ResponseRecorder {
 	f.t.Helper()
 	parts := append(strings.SplitN(line, " ", 3), "")
@@ -166,7 +166,7 @@ func (f *fixture) ids(queue, query string) string {
 	return f.ok("GET /queues/"+queue+"/messages?"+query).column("messages", "message_id")
 }
 
-// later starts a request, and returns when it has come so far. The result waits for the answer.
+// later starts a request, and returns once far is true. The returned function waits for the response.
 func (f *fixture) later(line string, far func() bool) func() object {
 	method, target, _ := strings.Cut(line, " ")
 	target, body, _ := strings.Cut(target, " ")

@@ -16,17 +16,18 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// Removing one job can cancel a flow of a million. So the web UI and the CLI ask here what a removal would do to flows, and say it first.
+// Removing one job can cancel a flow of a million steps. So the web UI and the CLI first ask this route what a removal would do to flows,
+// and warn the user.
 
 // Limits of one request.
 const (
-	maxImpacts      = 100 // flows that it examines
-	maxFlowPages    = 32  // of running flows
-	maxStepPages    = 16  // of the steps of one flow
+	maxImpacts      = 100 // flows that are examined
+	maxFlowPages    = 32  // pages of running flows
+	maxStepPages    = 16  // pages of the steps of one flow
 	maxStepsToCheck = 1000
 )
 
-// flowEffect is what becomes of a flow. The lower, the worse.
+// flowEffect is what a removal does to a flow. Lower values are more severe.
 type flowEffect uint8
 
 const (
@@ -53,7 +54,7 @@ type impactsJSON struct {
 	Mark      string       `json:"mark,omitempty"`
 }
 
-// add notes that a step is lost. Of two effects on one flow the worse counts.
+// add records the effect of losing a step of f. Of two effects on one flow, the more severe one is kept.
 func (j *impactsJSON) add(f *flow.Status, effect flowEffect) {
 	unfinished := f.Counts.Waiting + f.Counts.Active
 	var text string
@@ -115,7 +116,7 @@ func (s *server) getFlowImpacts(r *request) (any, error) {
 	return j, err
 }
 
-// addImpactsOfSteps takes the IDs of jobs. Those that are no steps have no impact.
+// addImpactsOfSteps adds the impacts of removing the jobs with these IDs. Jobs that are not steps of a flow have none.
 func (s *server) addImpactsOfSteps(r *request, j *impactsJSON, jobs []string) error {
 	for _, job := range jobs {
 		id, name, _ := strings.Cut(job, "/")
@@ -141,7 +142,8 @@ func (s *server) addImpactsOfSteps(r *request, j *impactsJSON, jobs []string) er
 	return nil
 }
 
-// addImpactsOfMatching scans the queue, unless no running flow has to do with it.
+// addImpactsOfMatching adds the impacts of removing the messages that match the filter. It skips the scan if no running flow uses the
+// queue.
 func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 	related, complete, err := s.flowsOfQueue(r.ctx, r.name)
 	if err != nil {
@@ -186,7 +188,8 @@ func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 	return s.addImpactsOfSteps(r, j, jobs)
 }
 
-// addImpactsOfAll is for all messages of the queue. If the queue goes too, so do the steps that are not in it yet.
+// addImpactsOfAll adds the impacts of removing all messages of the queue. If the queue is deleted too, the steps that are not enqueued yet
+// are also lost.
 func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error {
 	related, complete, err := s.flowsOfQueue(r.ctx, r.name)
 	if err != nil {
@@ -223,7 +226,8 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 	return nil
 }
 
-// addImpactOfState looks for a step of f that has a state and belongs to a queue. If there are too many steps, it assumes one.
+// addImpactOfState looks for a step of f that has the given state and queue. If there are too many steps to check, it assumes that one
+// exists.
 func (s *server) addImpactOfState(ctx context.Context, j *impactsJSON, f *flow.Status, queue string, state flow.StepState) error {
 	opts := flow.StepOptions{State: state}
 	for range maxStepPages {
@@ -273,7 +277,7 @@ func (s *server) flowsOfQueue(ctx context.Context, queue string) (related []flow
 
 // mayWaitFor reports whether f may wait for the replay of a dead letter in queue. sources is the result of Broker.DeadLetterQueues.
 func mayWaitFor(f *flow.Status, queue string, sources map[string][]string) bool {
-	onlyCallbacks := f.Counts.Waiting+f.Counts.Active == 0 // which the counts leave out
+	onlyCallbacks := f.Counts.Waiting+f.Counts.Active == 0 // The counts leave out callbacks.
 	return f.OnDead == flow.WaitForReplay && (f.Counts.Dead > 0 || onlyCallbacks) &&
 		slices.Contains(deadLetterQueuesOf(f.Queues, sources), backend.WholeName(queue))
 }

@@ -25,13 +25,14 @@ type flowJSON struct {
 	Expires  apijson.Time `json:"expires,omitzero"`
 
 	Forgotten        int      `json:"forgotten,omitempty"`
-	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // only of one flow, and if it has dead steps
+	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // set only for a single flow that has dead steps
 }
 
 func flowToJSON(s *flow.Status) *flowJSON {
 	return &flowJSON{
 		ID: s.ID, Name: s.Name, State: string(s.State), OnDead: s.OnDead.String(), Open: s.Open, Stopping: s.Stopping, Counts: s.Counts,
-		Queues: append([]string{}, s.Queues...), Started: apijson.Time(s.Started), Ended: apijson.Time(s.Ended), Expires: apijson.Time(s.Expires),
+		Queues: append([]string{}, s.Queues...), Started: apijson.Time(s.Started), Ended: apijson.Time(s.Ended),
+		Expires:   apijson.Time(s.Expires),
 		Forgotten: s.Forgotten,
 	}
 }

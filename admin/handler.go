@@ -47,7 +47,7 @@ func Handler(b *bourse.Broker, opts Options) http.Handler {
 	return &server{b: b, clock: b.Clock(), opts: opts, history: startHistory(b)}
 }
 
-// server is a Handler. Its fields are fixed.
+// server implements Handler. Its fields never change.
 type server struct {
 	b       *bourse.Broker
 	clock   bourse.Clock
@@ -55,7 +55,7 @@ type server struct {
 	history *history
 }
 
-// requestTimeout is how long a request waits for the broker: for room in a full queue, or for the other nodes of a cluster.
+// requestTimeout is how long a request waits for the broker, for example for room in a full queue or for the other nodes of a cluster.
 const requestTimeout = time.Minute
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -98,7 +98,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 		if s.opts.ReadOnly {
 			return nil, apierror.New("read_only", "this handler is read-only")
 		}
-		defer s.history.invalidate() // also after an error, which may have changed something
+		defer s.history.invalidate() // Even a failed request may have changed something.
 	}
 	req, err := newRequest(r, found, path)
 	if err == nil && found.method == http.MethodGet {
@@ -119,12 +119,13 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	req.ctx = ctx
 	response, err := found.serve(s, req)
 	if found.method == http.MethodGet {
-		err = cmp.Or(availability.CheckConnection(s.b), err) // if the connection was lost meanwhile, the answer may be made of empty results
+		// If the connection was lost meanwhile, the response may consist of empty results.
+		err = cmp.Or(availability.CheckConnection(s.b), err)
 	}
 	return response, err
 }
 
-// tryServeWebUI answers a request for the page or one of its files, and reports whether r was one.
+// tryServeWebUI serves r if it asks for the web UI or one of its files, and reports whether it did.
 func (s *server) tryServeWebUI(w http.ResponseWriter, r *http.Request, path []string, exact bool) bool {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
@@ -137,7 +138,8 @@ func (s *server) tryServeWebUI(w http.ResponseWriter, r *http.Request, path []st
 	case original == "" || strings.HasSuffix(original, "/"):
 		serveWebUIFile(w, r, "")
 	default:
-		// The page finds everything by relative URLs. So does this redirect, since a proxy may have cut off a prefix.
+		// The web UI uses relative URLs, so its own URL must end in a slash. The redirect is relative too, since a proxy may have removed a
+		// prefix.
 		w.Header().Set("Location", "./"+original[strings.LastIndexByte(original, '/')+1:]+"/")
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}

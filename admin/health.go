@@ -30,7 +30,8 @@ func Health(b *bourse.Broker) http.Handler {
 			writeError(w, apierror.New("method_not_allowed", "a probe takes GET or HEAD"))
 		default:
 			if response, err := probe.respond(b); err != nil {
-				if before, _, found := strings.Cut(err.Error(), availability.NotConnected); found { // the rest has addresses
+				// The rest of the text contains addresses.
+				if before, _, found := strings.Cut(err.Error(), availability.NotConnected); found {
 					err = apierror.New("unhealthy", "%s", before+availability.NotConnected)
 				}
 				writeError(w, err)
@@ -41,7 +42,7 @@ func Health(b *bourse.Broker) http.Handler {
 	})
 }
 
-// probe reads one answer from a Health, and the reason if it is no.
+// probe extracts one result from a Health, together with the text for a failure.
 type probe func(bourse.Health) (ok bool, why string)
 
 var probes = map[string]probe{
@@ -57,10 +58,10 @@ func (p probe) respond(b *bourse.Broker) (any, error) {
 	return map[string]bool{"ok": true}, nil
 }
 
-// serve is the probe as a route of Handler.
+// serve runs the probe as a route of Handler.
 func (p probe) serve(s *server, _ *request) (any, error) { return p.respond(s.b) }
 
-// isProbe reports whether path is all of the route of a probe.
+// isProbe reports whether path is exactly the route of a probe.
 func isProbe(path []string) bool {
 	return len(path) == 2 && path[0] == "health" && probes[path[1]] != nil
 }

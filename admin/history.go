@@ -15,30 +15,30 @@ import (
 
 const (
 	historyStep = 5 * time.Second
-	// Requests share a snapshot of more than snapshotFewQueues for snapshotMaxAge. So the cost of watching a large broker does not grow
-	// with the number of those who watch.
+	// If the broker has more than snapshotFewQueues queues, requests share a snapshot for up to snapshotMaxAge. The cost of monitoring a
+	// large broker then does not grow with the number of viewers.
 	snapshotFewQueues = 100
 	snapshotMaxAge    = time.Second
 )
 
-// history reads the figures of a broker, and keeps those of the last day.
+// history caches the statistics of a broker, and keeps a day of samples for the charts.
 type history struct {
 	b       *bourse.Broker // fixed, as is clock
 	clock   bourse.Clock
-	changes atomic.Uint64 // requests that may have changed something
+	changes atomic.Uint64 // counts the requests that may have modified the broker
 
-	reading sync.Mutex // held while a snapshot is made, so that the others wait for that one; guards latest
+	reading sync.Mutex // guards latest; held while a snapshot is made, so that other requests wait and share it
 	latest  *snapshot
 
-	mu      sync.Mutex // guards below; a leaf
-	samples int        // samples, after the one at the start
-	at      time.Time  // of the last
+	mu      sync.Mutex // guards the fields below; leaf lock
+	samples int        // the number of samples after the initial one
+	at      time.Time  // the time of the last sample
 	axes    [len(chartRanges)]chartAxis
 	broker  historySeries
 	queues  map[string]*historySeries
 }
 
-// historySeries is the history of one queue, or of all.
+// historySeries is the history of one queue, or of the whole broker.
 type historySeries struct {
 	totals chartCounts // at the last sample
 	stale  bool        // the last sample had no current figures
@@ -53,7 +53,7 @@ func startHistory(b *bourse.Broker) *history {
 	return h
 }
 
-// sampleLater goes on until the broker is closed or nothing else refers to the history.
+// sampleLater takes a sample every historyStep, until the broker is closed or the history is garbage collected.
 func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 	clock.AfterFunc(historyStep, func() {
 		if h := of.Value(); h != nil && !availability.IsClosed(h.b) {
@@ -63,13 +63,13 @@ func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 	})
 }
 
-// invalidate makes the next request see what was changed.
+// invalidate makes the next request read a new snapshot.
 func (h *history) invalidate() { h.changes.Add(1) }
 
 // current returns a snapshot that is recent enough for a request.
 func (h *history) current() (*snapshot, error) { return h.read(snapshotMaxAge) }
 
-// read returns a snapshot that is younger than age. It fails if the broker is in another process and does not answer.
+// read returns a snapshot that is younger than age. It fails if the broker is in another process and does not respond.
 func (h *history) read(age time.Duration) (*snapshot, error) {
 	h.reading.Lock()
 	defer h.reading.Unlock()
@@ -85,7 +85,7 @@ func (h *history) read(age time.Duration) (*snapshot, error) {
 }
 
 func (h *history) sample() {
-	if s, err := h.read(0); err == nil { // otherwise the next sample covers the gap
+	if s, err := h.read(0); err == nil { // After an error, the next sample covers the gap.
 		h.record(s)
 	}
 }
@@ -94,7 +94,7 @@ func (h *history) record(s *snapshot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	elapsed := s.at.Sub(h.at)
-	if elapsed < historyStep/2 { // the clock was set back
+	if elapsed < historyStep/2 { // The clock was set back.
 		elapsed = historyStep
 	}
 	h.samples++
@@ -114,7 +114,7 @@ func (h *history) record(s *snapshot) {
 			h.queues[q.Name] = series
 		}
 		moved := series.advance(chartCounts{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Dead})
-		if q.Stale || series.stale { // stale totals may be zero, and the step to or from them is no traffic
+		if q.Stale || series.stale { // Stale totals may be zero, so a jump to or from them is not traffic.
 			moved = chartCounts{}
 		}
 		series.stale = q.Stale
@@ -125,7 +125,7 @@ func (h *history) record(s *snapshot) {
 		ready += q.Ready
 		unacked += q.Unacked
 	}
-	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // a publish counts once, however many queues get it
+	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // A publish counts once, however many queues get it.
 	h.recordLocked(&h.broker, all, ready, unacked)
 	for name, series := range h.queues {
 		if series.seen != h.samples {
@@ -134,7 +134,7 @@ func (h *history) record(s *snapshot) {
 	}
 }
 
-// advance returns by how much the totals have grown. Lower totals are those of a new queue of the same name.
+// advance returns by how much the totals have grown. If they have decreased, they belong to a new queue of the same name.
 func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
 	for k := range totals {
 		if totals[k] < s.totals[k] {
@@ -150,7 +150,7 @@ func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
 
 func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unacked int) {
 	s.seen = h.samples
-	if h.samples == 0 { // the first sample only tells where the totals stand
+	if h.samples == 0 { // The first sample only sets the baseline of the totals.
 		return
 	}
 	for k := range s.lines {
@@ -158,7 +158,7 @@ func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unack
 	}
 }
 
-// ratesJSON are messages a second.
+// ratesJSON holds rates in messages per second.
 type ratesJSON struct {
 	Published float64 `json:"published"`
 	Delivered float64 `json:"delivered"`
@@ -184,7 +184,7 @@ func (h *history) lineLocked(queue string, k int) *chartLine {
 	return &chartLine{}
 }
 
-// rates returns those of the last sample.
+// rates returns the rates of the last sample.
 func (h *history) rates(queue string) ratesJSON {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -194,7 +194,7 @@ func (h *history) rates(queue string) ratesJSON {
 	return ratesJSON{}
 }
 
-// historyJSON has arrays of one length, oldest first.
+// historyJSON has arrays of equal length, with the oldest point first.
 type historyJSON struct {
 	Range     string         `json:"range"`
 	Step      apijson.Millis `json:"step_ms"`
@@ -208,7 +208,7 @@ type historyJSON struct {
 	Unacked   []float64      `json:"unacked"`
 }
 
-// chartRange reads the parameter range, as an index of chartRanges. An error goes to r.wrong.
+// chartRange reads the parameter range, as an index of chartRanges. An error goes to r.paramErr.
 func (r *request) chartRange() int {
 	var names []string
 	for _, c := range chartRanges {

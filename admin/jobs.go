@@ -9,7 +9,8 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
-// jobJSON is a bourse.Status. A result is a string like a body, since a client that parses JSON would round its numbers.
+// jobJSON is the JSON form of a bourse.Status. The result is a string, like a body, because a client that parsed it as JSON would round its
+// numbers.
 type jobJSON struct {
 	MessageID string       `json:"message_id"`
 	Kind      string       `json:"kind,omitempty"` // only in a list
@@ -66,7 +67,8 @@ func withStatusAdvice(queue string, err error) error {
 	switch bad, _ := errors.AsType[*bourse.InvalidError](err); {
 	case bad == nil:
 	case bad.Field == "Queue.Status":
-		return apierror.Invalid("status", "is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
+		return apierror.Invalid("status",
+			"is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
 	case bad.Field == "Queue.Status.List":
 		return apierror.Invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
 	}

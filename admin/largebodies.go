@@ -16,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// messageResponse builds an answer with messages. It reads them within the broker's budget for large bodies. A large preview is not part of
-// the JSON value: a placeholder stands for it, and it is encoded piece by piece while the client reads.
+// messageResponse builds a response that contains messages. It reads them within the broker's budget for large bodies. A large preview is
+// not part of the JSON value: a placeholder stands for it, and it is encoded piece by piece while the client reads.
 type messageResponse struct {
 	account     outbound.Account
 	placeholder string // random, so that no message contains it
@@ -39,7 +39,8 @@ func (a *messageResponse) context(r *request) context.Context {
 	return outbound.WithAccount(r.ctx, &a.account)
 }
 
-// add is messageToJSON. The results must be in the answer in the order of the calls.
+// add is like messageToJSON, but replaces a large preview by the placeholder. The results must appear in the response in the order of the
+// calls.
 func (a *messageResponse) add(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	shown := previewOfBody(m.Body, preview)
 	var body *outbound.Body
@@ -82,8 +83,8 @@ func (a *messageResponse) finish(v any, err error) (any, error) {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		defer a.releasePreviews()
 		w.Header().Set("Content-Type", "application/json")
-		if errors.Is(a.write(w, encoded), outbound.ErrGone) { // any other error means that the client is gone
-			panic(http.ErrAbortHandler) // or the client could take a part for the whole answer
+		if errors.Is(a.write(w, encoded), outbound.ErrGone) { // Any other error means that the client is gone.
+			panic(http.ErrAbortHandler) // Otherwise the client could mistake the partial response for a complete one.
 		}
 	}), nil
 }
@@ -115,14 +116,14 @@ func (a *messageResponse) write(w io.Writer, encoded []byte) error {
 func (p largePreview) write(w io.Writer) error {
 	buffer := make([]byte, previewPieceBytes+1)
 	for offset := 0; offset < p.bytes; {
-		piece := buffer[:min(len(buffer), p.bytes-offset)] // with one byte more, which shows whether a character continues
+		piece := buffer[:min(len(buffer), p.bytes-offset)] // One extra byte shows whether a character continues.
 		if _, err := p.body.ReadAt(piece, int64(offset)); err != nil {
 			return err
 		}
 		var encoded []byte
 		if p.text {
 			piece = previewOfBody(piece, previewPieceBytes)
-			quoted, _ := json.Marshal(string(piece)) // it cannot fail for a string
+			quoted, _ := json.Marshal(string(piece)) // Marshal cannot fail for a string.
 			encoded = controlsEscaped(quoted[1 : len(quoted)-1])
 		} else {
 			piece = piece[:min(len(piece), previewPieceBytes)]

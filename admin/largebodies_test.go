@@ -1,6 +1,6 @@
 package admin_test
 
-// Goal: answers with large bodies take a bounded amount of memory however many clients do not read them, and have the same bytes as if
+// Goal: responses with large bodies take a bounded amount of memory however many clients do not read them, and have the same bytes as if
 // they were encoded at once. Method: response writers that block, in a synctest bubble.
 
 import (

@@ -44,7 +44,7 @@ func Metrics(b *bourse.Broker) http.Handler {
 	return prometheus.NewHandler(b, prometheus.Options{MaxQueues: DefaultMetricsQueues})
 }
 
-// MetricsWith is Metrics with options. The error is a *bourse.InvalidError.
+// MetricsWith is like Metrics, with options. The error is a *bourse.InvalidError.
 func MetricsWith(b *bourse.Broker, opts MetricsOptions) (http.Handler, error) {
 	if opts.MaxQueues == bourse.NoLimit {
 		opts.MaxQueues = bourse.MaxQueues

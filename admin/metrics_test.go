@@ -61,7 +61,8 @@ func TestMetricsWhichQueuesHaveSeries(t *testing.T) {
 	require.NoError(t, b.Delete(t.Context(), bourse.Queue{Name: "job.a"}))
 	require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "job.a"}))
 	brokertest.Send(t, b, "job.a", "1")
-	admintest.Scrape(t, h).Has(t, map[string]float64{`queue_messages_published_total{queue="job.a"}`: 1}) // another queue of that name goes on there
+	// A new queue of the same name continues the series.
+	admintest.Scrape(t, h).Has(t, map[string]float64{`queue_messages_published_total{queue="job.a"}`: 1})
 }
 
 func TestDocumentedLabelIsTheWrittenOne(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 
 // belowMount returns the segments of the path of r that follow the prefix of the handler, decoded.
 //
-// Nobody tells a handler where it is mounted. Options.Prefix, the pattern of a ServeMux and StripPrefix show how long the
-// prefix is at least. The rest of it ends before the first segment that begins a route. No later one is tried, so a name with
-// an unescaped slash never leads to another queue.
+// A handler is not told where it is mounted. Options.Prefix, the pattern of a ServeMux and StripPrefix give a minimum length of the prefix.
+// Beyond that, the prefix ends before the first segment that begins a route. No later segment is tried, so a name with an unescaped slash
+// never selects another queue.
 //
-// If no segment begins a route the result is empty. exact is false if the path is then longer than a prefix that is known: it
-// is either mistyped, or that of the page behind a further router.
+// If no segment begins a route, the result is empty. exact is then false if the path is longer than a known prefix. Such a path is either
+// mistyped, or that of the web UI behind another router.
 func (s *server) belowMount(r *http.Request) (path []string, exact bool) {
 	path = mountSegments(r.URL.EscapedPath())
 	skip, known := s.mountLength(r, path)
@@ -27,7 +27,7 @@ func (s *server) belowMount(r *http.Request) (path []string, exact bool) {
 	return nil, len(path) == 0 || !known
 }
 
-// mountLength returns how many segments of path belong to the prefix for certain, and whether anything has said so.
+// mountLength returns how many segments of path certainly belong to the prefix, and whether anything is known about the prefix.
 func (s *server) mountLength(r *http.Request, path []string) (n int, known bool) {
 	if prefix := strings.Trim(s.opts.Prefix, "/"); prefix != "" {
 		if own := strings.Split(prefix, "/"); len(own) <= len(path) && slices.Equal(own, path[:len(own)]) {
@@ -38,7 +38,7 @@ func (s *server) mountLength(r *http.Request, path []string) (n int, known bool)
 	stripped := max(0, len(original)-len(path))
 	pattern := mountPattern(r.Pattern)
 	switch {
-	case mountMatches(pattern, original): // the mux came first
+	case mountMatches(pattern, original): // The mux saw the path before StripPrefix did.
 		return max(0, len(pattern)-stripped), len(pattern)+stripped > 0
 	case mountMatches(pattern, path):
 		return len(pattern), true
@@ -46,9 +46,9 @@ func (s *server) mountLength(r *http.Request, path []string) (n int, known bool)
 	return 0, stripped > 0
 }
 
-// mountPattern returns the segments of a pattern of ServeMux, without a wildcard for the rest.
+// mountPattern returns the path segments of a ServeMux pattern, without a trailing wildcard.
 func mountPattern(pattern string) []string {
-	_, path, _ := strings.Cut(pattern, "/") // behind method and host
+	_, path, _ := strings.Cut(pattern, "/") // The path follows the method and the host.
 	return slices.DeleteFunc(mountSegments(path), func(s string) bool { return s == "{$}" || strings.HasSuffix(s, "...}") })
 }
 
@@ -57,7 +57,7 @@ func mountMatches(pattern, path []string) bool {
 		slices.EqualFunc(pattern, path[:len(pattern)], func(p, s string) bool { return p == s || strings.HasPrefix(p, "{") })
 }
 
-// mountSegments splits an escaped path. Empty segments between others stay, so that DELETE /queues/q/messages//… has no route.
+// mountSegments splits and decodes an escaped path. It keeps empty inner segments, so that DELETE /queues/q/messages//… matches no route.
 func mountSegments(escaped string) []string {
 	escaped = strings.Trim(escaped, "/")
 	if escaped == "" {
@@ -72,7 +72,7 @@ func mountSegments(escaped string) []string {
 	return segments
 }
 
-// originalPath is the escaped path as the client sent it, before any StripPrefix.
+// originalPath returns the escaped path as the client sent it, before any StripPrefix.
 func originalPath(r *http.Request) string {
 	if u, err := url.ParseRequestURI(r.RequestURI); err == nil {
 		return u.EscapedPath()

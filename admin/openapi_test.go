@@ -1,7 +1,7 @@
 package admin_test
 
 // Goal: openapi.json says what the handler does. Method: its operations, parameters and schemas are compared with the routes and the Go
-// types; a tour calls every operation; and every request and answer of every test of the API is checked against it.
+// types; a tour calls every operation; and every request and response of every test of the API is checked against it.
 
 import (
 	"encoding/json"
@@ -172,7 +172,7 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 	assert.ElementsMatch(t, slices.Collect(maps.Keys(admin.ErrorStatus())), types)
 }
 
-// Fields that are mostly left out would escape the check of answers.
+// Fields that are mostly left out would escape the check of responses.
 func TestOpenAPIHasTheFields(t *testing.T) {
 	var compare func(where string, schema object, of reflect.Type)
 	compare = func(where string, schema object, of reflect.Type) {

@@ -73,7 +73,7 @@ func (s *server) getOverview(r *request) (any, error) {
 		Disk:   diskJSON{st.Storage.Bytes, st.Storage.DiskFree, st.Storage.DiskFull, st.Storage.DiskLow, st.Storage.Segments},
 		Rates:  s.history.rates(""), History: s.history.toJSON("", span),
 	}
-	if st.Storage == (bourse.StorageStats{}) { // the engine keeps the messages
+	if st.Storage == (bourse.StorageStats{}) { // Another engine stores the messages.
 		j.Disk.Free = -1
 	}
 	if st.Cluster.Node != 0 {

@@ -33,7 +33,7 @@ func nodesToJSON(nodes []uint64) (ids []string) {
 	return ids
 }
 
-// rebalance has no default for the number, since the first call cannot be undone.
+// rebalance requires the number of replicas. There is no default, since the first call cannot be undone.
 func (s *server) rebalance(r *request) (any, error) {
 	var body struct {
 		Replicas *int `json:"replicas"`

@@ -12,25 +12,25 @@ import (
 	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
-// snapshot is the state of a broker at one moment. Requests share it, and do not change it.
+// snapshot holds the statistics of a broker at one moment. Requests share it, and do not change it.
 type snapshot struct {
 	b       *bourse.Broker
 	at      time.Time
-	changes uint64 // history.changes before it was read
+	changes uint64 // history.changes just before the statistics were read
 	stats   bourse.Stats
 
 	once      sync.Once
 	diagnosed []diagnosedQueue
 }
 
-// diagnosedQueue is a queue with what is wrong with it.
+// diagnosedQueue is a queue together with its problems.
 type diagnosedQueue struct {
 	*bourse.QueueStats
 	deadLetters int
 	problems    []problemKind // ascending
 }
 
-// queues returns all queues by name. They are judged only if a request asks.
+// queues returns all queues in order of name. It diagnoses them on the first call.
 func (s *snapshot) queues() []diagnosedQueue {
 	s.once.Do(func() {
 		sources, saturated := s.b.DeadLetterQueues(), findAtPrefetch(s.b, s.stats.Queues)
@@ -42,7 +42,7 @@ func (s *snapshot) queues() []diagnosedQueue {
 	return s.diagnosed
 }
 
-// problemKind is something that an operator should look at. The lower, the worse.
+// problemKind is a condition that an operator should look at. Lower values are more severe.
 type problemKind uint8
 
 const (
@@ -54,7 +54,7 @@ const (
 	problemQueueFull
 	problemScheduleWaiting
 	problemScheduleUnroutable
-	problemNoConsumers // the first that is only a warning
+	problemNoConsumers // this kind and the following ones are only warnings
 	problemMemoryPinned
 	problemAtPrefetch
 	problemPaused
@@ -76,7 +76,7 @@ func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated 
 			j.problems = append(j.problems, kind)
 		}
 	}
-	// A queue with consumers is one of work, to which dead letters lead as a way to delay or retry them.
+	// A queue with consumers counts as a work queue, to which messages are dead-lettered in order to delay or retry them.
 	if waiting := q.Ready + q.Delayed; waiting > 0 {
 		if _, gets := sources[q.Name]; gets && (q.Consumers == 0 || q.Name == bourse.ParkingQueue) {
 			j.deadLetters = waiting
@@ -87,11 +87,11 @@ func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated 
 	has(problemDeadLetters, j.deadLetters > 0)
 	has(problemDying, q.Dying > 0)
 	has(problemQueueFull, q.Waiting > 0 || q.MaxMessages > 0 && q.Length >= q.MaxMessages ||
-		q.MaxBytes > 0 && q.Length > 0 && q.LengthBytes+q.LengthBytes/q.Length > q.MaxBytes) // one more of the mean size does not fit
+		q.MaxBytes > 0 && q.Length > 0 && q.LengthBytes+q.LengthBytes/q.Length > q.MaxBytes) // A message of average size would not fit.
 	has(problemNoConsumers, backlog && q.Consumers == 0 && j.deadLetters == 0)
 	has(problemAtPrefetch, saturated[q.Name])
 	has(problemPaused, q.Paused)
-	for i := range q.Shards { // one may be full, or left alone, while the sums look well
+	for i := range q.Shards { // A single shard may be full or have no consumer although the totals look fine.
 		for _, kind := range diagnoseQueue(&q.Shards[i], nil, saturated).problems {
 			has(kind, !slices.Contains(j.problems, kind) && (kind != problemNoConsumers || j.deadLetters == 0))
 		}
@@ -101,7 +101,7 @@ func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated 
 }
 
 type problemJSON struct {
-	kind     problemKind    // unless it is a problem of the cluster
+	kind     problemKind    // not set for a problem of the cluster
 	Kind     string         `json:"kind"`
 	Severity string         `json:"severity"`
 	Text     string         `json:"text"`
@@ -121,7 +121,7 @@ func bySeverity(a, b problemJSON) int { return cmp.Compare(a.Severity, b.Severit
 // maxProblemsOfKind keeps the overview small, however many queues there are.
 const maxProblemsOfKind = 10
 
-// problems returns the largest problems of each kind, worst first, and how many there are of each.
+// problems returns the largest problems of each kind, the most severe first, and the number of problems of each kind.
 func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	var largest [problemUnroutable + 1][]problemJSON
 	counts = map[string]int{}
@@ -141,7 +141,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 		}
 	}
 	list = []problemJSON{}
-	for _, p := range clusterProblems(s.stats.Cluster.Problems) { // first, since they cause others
+	for _, p := range clusterProblems(s.stats.Cluster.Problems) { // These come first, since they cause other problems.
 		counts[p.Kind]++
 		if counts[p.Kind] <= maxProblemsOfKind {
 			list = append(list, p)
@@ -168,7 +168,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	return list, counts
 }
 
-// problemTexts have the name of the queue, and a number of messages.
+// problemTexts are format strings for the name of the queue and a number of messages.
 var problemTexts = map[problemKind]string{
 	problemNoLeader:    "Queue %q has no leader, and holds %s.",
 	problemDeadLetters: "Queue %q holds dead letters: %s.",
@@ -199,7 +199,7 @@ func (q diagnosedQueue) countOf(kind problemKind) int64 {
 	return int64(q.Ready)
 }
 
-// brokerProblems finds those that belong to no queue.
+// brokerProblems finds the problems that belong to no queue.
 func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	st := &s.stats
 	if st.Storage.DiskFull {
@@ -240,7 +240,7 @@ var pinnedTexts = map[string]struct{ what, remedy string }{
 	"group_rates": {"The rate limits of message groups", "Use fewer groups or a shorter period"},
 }
 
-// pinnedProblems names what consumers cannot free, once that takes half of the memory limit or publishers are blocked.
+// pinnedProblems reports the memory that consumers cannot free, once it takes half of the memory limit or publishers are blocked.
 func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 	var total int64
 	for _, p := range st.Pinned {
@@ -251,7 +251,7 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 	}
 	for _, p := range st.Pinned {
 		texts, known := pinnedTexts[p.Use]
-		if !known { // the server is newer
+		if !known { // The server is of a later release.
 			texts.what = fmt.Sprintf("The entries of %q", p.Use)
 			texts.remedy = "Reduce them"
 		}

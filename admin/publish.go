@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/amqpuser"
 )
 
-// publishJSON is a bourse.Message on its way to the broker.
+// publishJSON is the JSON form of a bourse.Message that is to be published.
 type publishJSON struct {
 	Exchange     string            `json:"exchange"`
 	RoutingKey   string            `json:"routing_key"`
@@ -46,11 +46,12 @@ func deliveryModeToJSON(m *bourse.Message) string {
 	return deliveryModesInJSON[0]
 }
 
-// publishToJSON writes the fields that the message of a schedule can have.
+// publishToJSON converts the message of a schedule, and only the fields that such a message can have.
 func publishToJSON(m *bourse.Message) publishJSON {
 	j := publishJSON{
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m), GroupID: m.GroupID,
-		Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), MaxRetries: apijson.EncodeRetries(m.MaxRetries), Retry: apijson.EncodeBackoff(m.Retry),
+		Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), MaxRetries: apijson.EncodeRetries(m.MaxRetries),
+		Retry:      apijson.EncodeBackoff(m.Retry),
 		Properties: base64.StdEncoding.EncodeToString(m.Properties),
 	}
 	j.Headers, j.HeaderTypes = apijson.EncodeHeaders(m.Headers)
@@ -76,7 +77,8 @@ func (j *publishJSON) message() (bourse.Message, error) {
 	}, cmp.Or(wrongMode, wrongHeaders, wrongBody, wrongProperties, wrongRetries)
 }
 
-// refuseNullBody keeps a value that the client failed to set from becoming an empty body. prefix is the path of j in the request.
+// refuseNullBody rejects a null body, so that a value that the client failed to set does not become an empty body. prefix is the path of j
+// in the request.
 func (j *publishJSON) refuseNullBody(nulls []string, prefix string) error {
 	for _, field := range []string{prefix + "body", prefix + "body_base64"} {
 		if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, field) {
@@ -92,13 +94,14 @@ func (r *request) message() (bourse.Message, error) {
 	if err := cmp.Or(err, j.refuseNullBody(nulls, "")); err != nil {
 		return bourse.Message{}, err
 	}
-	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt
+	if j.Delay > 0 && !j.DeliverAt.IsZero() { // The broker would ignore DeliverAt.
 		return bourse.Message{}, apierror.Invalid("deliver_at", "cannot be combined with delay_ms")
 	}
 	return j.message()
 }
 
-// checkUserID refuses the AMQP property user-id. AMQP consumers take it for the verified name of the publisher, which is not known here.
+// checkUserID rejects the AMQP property user-id. AMQP consumers trust it as the verified name of the publisher, which this handler does not
+// know.
 func (s *server) checkUserID(m *bourse.Message) error {
 	if user, claims := amqpuser.Of(m.Properties); claims && !s.opts.Impersonate {
 		return apierror.New("denied", "properties_base64 has the AMQP user-id %q, which this handler cannot verify; "+
@@ -129,7 +132,8 @@ func (s *server) enqueueMessage(r *request) (any, error) {
 	case err != nil:
 		return nil, err
 	case m.Exchange != "":
-		return nil, apierror.Invalid("exchange", "is set, but this route sends straight to the queue; POST /publish goes through an exchange")
+		return nil, apierror.Invalid("exchange",
+			"is set, but this route sends straight to the queue; POST /publish goes through an exchange")
 	case m.RoutingKey != "" && m.RoutingKey != r.name:
 		return nil, apierror.Invalid("routing_key", "is not the name of the queue; POST /publish goes through an exchange")
 	case len(m.MoreKeys) > 0:

@@ -77,7 +77,7 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 
 func (q *diagnosedQueue) messages() int { return q.Ready + q.Unacked + q.Delayed + q.Dying }
 
-// queueOrders has what a list of queues can be sorted by, beside the name.
+// queueOrders has the sort keys of the queue list, other than the name.
 var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
 	"ready":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Ready) },
 	"unacked":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Unacked) },
@@ -176,7 +176,7 @@ func (s *server) getQueue(r *request) (any, error) {
 	stats, ok := s.b.QueueStats(r.name)
 	settings, declared := s.b.Queue(r.name)
 	var holders map[string]*clientNameJSON
-	if !ok || stats.Consumers > 0 { // a server that does not answer also seems to lack the queue
+	if !ok || stats.Consumers > 0 { // An unresponsive server also seems to lack the queue, and current reports that.
 		snap, err := s.history.current()
 		if err != nil {
 			return nil, err

@@ -22,17 +22,18 @@ import (
 // Limits of a request.
 const (
 	maxRequestBytes    = 1 << 20
-	maxSelectionsBytes = 16 << 20 // of an action with selections: some 70 million consecutive messages
+	maxSelectionsBytes = 16 << 20 // for an action with selections; enough for about 70 million consecutive messages
 	maxListLimit       = 10_000
 	defaultLimit       = 100
 )
 
-// request is a request that has found its route.
+// request is an HTTP request that has been matched to a route. Its methods that read parameters collect the first error in paramErr, so
+// that a route checks once after reading them all.
 type request struct {
 	*http.Request
 	ctx       context.Context // ends with the request, or after requestTimeout
 	name, ref string          // from the path; ref is {ref} or {id}
-	job, flow string          // likewise: a Message.ID, the id of a flow
+	job, flow string          // from the path: a Message.ID, and the ID of a flow
 	query     url.Values
 	paramErr  error // the first error in a parameter that was read
 }
@@ -40,7 +41,8 @@ type request struct {
 // repeatableParams may be given more than once.
 var repeatableParams = []string{"state", "id", "kind", "header", "waiting", "step"}
 
-// newRequest refuses a query that the route would not fully understand. A filter that is dropped makes an action hit every message.
+// newRequest rejects a query that the route would not fully understand, because an ignored filter would make an action affect every
+// message.
 func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -80,7 +82,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, apierror.Invalid(param, `is given in the query, so the path must have "-" in its place`)
 		}
 		*value = query.Get(param)
-		if *value == "" && param != "name" { // the default exchange has no name
+		if *value == "" && param != "name" { // The name of the default exchange is empty.
 			return nil, apierror.Invalid(param, "is empty, want an id")
 		}
 	}
@@ -89,7 +91,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 
 func (r *request) reject(err error) { r.paramErr = cmp.Or(r.paramErr, err) }
 
-// number returns a parameter, or def if it is not there. An error goes to r.wrong, as with flag and choice.
+// number returns an integer parameter, or def if it is absent.
 func (r *request) number(param string, def, minimum, maximum int) int {
 	if !r.query.Has(param) {
 		return def
@@ -104,7 +106,7 @@ func (r *request) number(param string, def, minimum, maximum int) int {
 
 func (r *request) flag(param string) bool { return r.choice(param, "false", "true") == "true" }
 
-// choice returns a parameter that is one of values. The first is the default.
+// choice returns a parameter that must be one of values. The first value is the default.
 func (r *request) choice(param string, values ...string) string {
 	if !r.query.Has(param) {
 		return values[0]
@@ -114,7 +116,7 @@ func (r *request) choice(param string, values ...string) string {
 	return values[i]
 }
 
-// single refuses several values, or an empty one, for a parameter that other routes let repeat.
+// single returns a parameter that other routes allow to repeat. It rejects several values, or an empty one.
 func (r *request) single(param string) string {
 	if values := r.query[param]; len(values) > 1 {
 		r.reject(apierror.Invalid(param, "is given %d times, and this route takes one", len(values)))
@@ -124,7 +126,7 @@ func (r *request) single(param string) string {
 	return r.query.Get(param)
 }
 
-// windowJSON says which part of a list an answer holds.
+// windowJSON says which part of a list a response holds.
 type windowJSON struct {
 	Total  int `json:"total"`
 	Offset int `json:"offset"`
@@ -137,13 +139,13 @@ func windowOf[T any](r *request, all []T) (windowJSON, []T) {
 	return windowJSON{len(all), offset}, append([]T{}, rest[:min(limit, len(rest))]...)
 }
 
-// searchFilter returns a test of names for the parameter search.
+// searchFilter returns a predicate that matches names against the parameter search, ignoring case.
 func (r *request) searchFilter() func(name string) bool {
 	part := foldCase([]byte(r.query.Get("search")))
 	return func(name string) bool { return len(part) == 0 || bytes.Contains(foldCase([]byte(name)), part) }
 }
 
-// checkNoBody returns the first error in the parameters of a request that takes no body. It refuses any body but {}.
+// checkNoBody is for routes that take no body. It returns the first error in the parameters, and rejects any body but {}.
 func (r *request) checkNoBody() error {
 	if r.paramErr != nil {
 		return r.paramErr
@@ -165,7 +167,7 @@ func (r *request) decode(maximum int64, v any) error {
 	return err
 }
 
-// decodeRequired is decode for a route that needs a body. example is a minimal one.
+// decodeRequired is like decode, for a route that needs a body. example is a minimal body, for the error message.
 func (r *request) decodeRequired(maximum int64, v any, example string) (nulls []string, err error) {
 	got, err := r.decodeBody(maximum, v)
 	if err == nil && !got.Present {
@@ -181,10 +183,10 @@ func (r *request) decodeBody(maximum int64, v any) (apijson.Decoded, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		return apijson.Decoded{}, nil
 	}
-	body := http.MaxBytesReader(nil, r.Body, maximum) // it repeats its first error, which the scanner relies on
+	body := http.MaxBytesReader(nil, r.Body, maximum) // It repeats its first error, which the decoder relies on.
 	got, err := apijson.Decode(body, v)
 	if err != nil {
-		_, _ = io.Copy(io.Discard, body) // a client that is still sending would get a connection reset instead of the error
+		_, _ = io.Copy(io.Discard, body) // Otherwise a client that is still sending would get a connection reset instead of the error.
 	}
 	return got, err
 }

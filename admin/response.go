@@ -22,10 +22,10 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	w.WriteHeader(status)
-	_, _ = w.Write(b) // an error means that the client is gone
+	_, _ = w.Write(b) // An error means that the client is gone.
 }
 
-// controlsEscaped escapes the control characters that package json leaves: U+007F to U+009F.
+// controlsEscaped escapes the control characters that encoding/json leaves unescaped: U+007F to U+009F.
 func controlsEscaped(b []byte) []byte {
 	if bytes.IndexByte(b, 0x7f) < 0 && bytes.IndexByte(b, 0xc2) < 0 {
 		return b

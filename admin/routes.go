@@ -7,12 +7,13 @@ import (
 	"strings"
 )
 
-// route is one operation of the API. A test holds openapi.json against the table of routes.
+// route is one operation of the API. A new route also needs an entry in openapi.json and in the tour in openapi_test.go, which compares the
+// two.
 type route struct {
-	method string // all but GET change something
-	path   string // segments; one in braces stands for any
-	params string // of the query, with spaces between them; {name}, {job} and {flow} add their own
-	// serve returns what is sent as JSON, an http.HandlerFunc that sends something else, or nil for no content.
+	method string // every method but GET modifies the broker
+	path   string // a segment in braces matches any value
+	params string // the query parameters, separated by spaces; {name}, {job} and {flow} each add one of their own name
+	// serve returns a value to be sent as JSON, an http.HandlerFunc that writes the response itself, or nil for status 204.
 	serve func(*server, *request) (any, error)
 }
 
@@ -89,7 +90,7 @@ var routes = []route{
 	{"POST", "flows/{flow}/cancel", "", (*server).cancelFlow},
 }
 
-// findRoute returns the route for a request, or nil, and the methods that its path has.
+// findRoute returns the route for a request, or nil, and all methods that the path supports.
 func findRoute(method string, path []string) (found *route, allowed []string) {
 	if method == http.MethodHead {
 		method = http.MethodGet
@@ -109,8 +110,8 @@ func (r *route) has(path []string) bool {
 	return slices.EqualFunc(strings.Split(r.path, "/"), path, func(own, s string) bool { return own == s || own[0] == '{' && s != "" })
 }
 
-// beginsRoute reports whether path begins with the first segment of a route, or of the path of a file of the web UI. A probe must be
-// all of path, since "health" is also a common part of a prefix.
+// beginsRoute reports whether path begins with the first segment of an API route or of a web UI file. A probe must match the whole path,
+// since "health" is also common in a prefix.
 func beginsRoute(path []string) bool {
 	if path[0] == "health" {
 		return isProbe(path)
@@ -127,6 +128,6 @@ var openAPIFile []byte
 func (*server) getOpenAPI(*request) (any, error) {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(openAPIFile) // an error means that the client is gone
+		_, _ = w.Write(openAPIFile) // An error means that the client is gone.
 	}), nil
 }

@@ -61,7 +61,7 @@ func (s *server) listSchedules(*request) (any, error) {
 	list, err := s.schedulesToJSON(func(bourse.Schedule) bool { return true })
 	for i := range list {
 		m := &list[i].Settings.Message
-		// a thousand of them may have 64 MiB
+		// The bodies are left out, because a thousand schedules may have 64 MiB of them.
 		m.Body = nil
 		m.BodyBase64 = nil
 		m.Properties = ""

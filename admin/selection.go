@@ -14,14 +14,14 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// selection is the set of messages that a summary has counted. The client hands it to an action, which then touches no other message.
+// selection is the set of messages that a summary has counted. The client passes it to an action, which then touches no other message.
 //
-// A filter with a mark cannot do that: while a dialog is open, older messages change their state or grow old enough to match. The set
-// travels with the client, so the handler keeps no state, and any node of a cluster can take the action.
+// A filter with a mark cannot guarantee that: while a dialog is open, older messages change their state or grow old enough to match. The
+// client holds the set, so the handler keeps no state, and any node of a cluster can perform the action.
 type selection struct {
 	words map[selectionWord]uint64 // bit i stands for the message with seq 64 × index + i
-	// newest is the latest arrival among the messages, in Unix nanoseconds. Messages that live in memory are numbered from the start
-	// again after a restart, and this tells them from those that were counted.
+	// newest is the latest enqueue time among the messages, in Unix nanoseconds. The sequence numbers of in-memory messages start over
+	// after a restart, and newest distinguishes such new messages from those that were counted.
 	newest int64
 }
 
@@ -39,7 +39,7 @@ func newSelection() *selection {
 	return &selection{words: map[selectionWord]uint64{}, newest: math.MinInt64}
 }
 
-// placeInSelection returns the word and the bit of m. A Locator shows the id of its queue only as the first number in its token.
+// placeInSelection returns the word and the bit of m. A Locator exposes the ID of its queue only as the first number in its token.
 func placeInSelection(m *bourse.Browsed) (selectionWord, uint64) {
 	token, _ := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(m.Token(), "m")) // Browse returns no other form
 	queue, _ := binary.Uvarint(token)
@@ -56,7 +56,7 @@ func (s *selection) has(m *bourse.Browsed) bool {
 	return s.words[word]&bit != 0 && m.EnqueuedAt.UnixNano() <= s.newest
 }
 
-// insert adds m whatever its time of arrival, which shifts when the clock is corrected. It reports whether m is new in the set.
+// insert adds m without regard to its enqueue time, which shifts when the clock is corrected. It reports whether m was new in the set.
 func (s *selection) insert(m *bourse.Browsed) bool {
 	word, bit := placeInSelection(m)
 	had := s.words[word]
@@ -64,13 +64,14 @@ func (s *selection) insert(m *bourse.Browsed) bool {
 	return had&bit == 0
 }
 
-// locators returns the messages of one word. It is the inverse of placeInSelection: each token has the id of the queue, the seq, and
-// a position among the ready messages, which is only where the broker looks first.
+// locators returns the messages of one word. It is the inverse of placeInSelection. Each token has the ID of the queue, the sequence
+// number, and a position among the ready messages, which is only a hint for the broker.
 func (s *selection) locators(queue string, word selectionWord) (all []bourse.Locator) {
 	for rest := s.words[word]; rest != 0; rest &= rest - 1 {
 		token := binary.AppendUvarint(binary.AppendUvarint(nil, word.queue), word.index*64+uint64(bits.TrailingZeros64(rest)))
 		token = append(token, 0, 0, 0, byte(bourse.StateReady), 0)
-		if l, err := bourse.ParseLocator(queue, "m"+base64.RawURLEncoding.EncodeToString(token)); err == nil { // else no message has it
+		// Otherwise no message has this token.
+		if l, err := bourse.ParseLocator(queue, "m"+base64.RawURLEncoding.EncodeToString(token)); err == nil {
 			all = append(all, l)
 		}
 	}
@@ -97,7 +98,7 @@ func (s *selection) size() (n int) {
 	return n
 }
 
-// encode returns s in Base64. The format lives only as long as a dialog, so it has no version:
+// encode returns s in Base64. A selection lives only as long as a dialog, so the format has no version:
 //
 //	length and name of the queue | newest | for each word: queue, index minus that of the previous word, 64 bits
 func (s *selection) encode(queue string) string {
@@ -149,14 +150,14 @@ func (s *selection) merge(queue, encoded string) error {
 	return nil
 }
 
-// selection reads the body of an action. It returns nil if that has no selections.
+// selection reads the selections in the body of an action. It returns nil if the body has none.
 func (r *request) selection() (*selection, error) {
 	var j selectionsJSON
 	got, err := r.decodeBody(maxSelectionsBytes, &j)
 	switch {
 	case err != nil:
 		return nil, misplacedParameters(err)
-	case len(got.Nulls) > 0: // it must not pass for "all"
+	case len(got.Nulls) > 0: // null must not be mistaken for "all messages".
 		return nil, apierror.Invalid("selections", "is null, want an array")
 	case j.Selections == nil:
 		return nil, nil

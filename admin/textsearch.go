@@ -21,7 +21,7 @@ func foldCase(b []byte) []byte {
 	return bytes.Map(func(r rune) rune { return unicode.ToLower(unicode.ToUpper(r)) }, b)
 }
 
-// hasTextAnywhere reports whether m contains a text, ignoring case. lower is that text, folded.
+// hasTextAnywhere reports whether any part of m contains a text, ignoring case. lower is that text after foldCase.
 func hasTextAnywhere(m *bourse.Browsed, lower []byte) bool {
 	has := func(s string) bool { return s != "" && hasText([]byte(s), lower) }
 	if has(m.ID) || has(m.RoutingKey) || has(m.LastError) || has(m.Note) ||

@@ -74,8 +74,8 @@ func BenchmarkBrowse(b *testing.B) {
 	}
 }
 
-// BenchmarkWatch compares the rate of a broker that has no handler with that of one whose page is open. One iteration is one pair. Each
-// watched round has a sample for the charts, and all requests that any view of the page polls.
+// BenchmarkWatch compares the throughput of a broker without a handler to that of a broker whose web UI is open. One iteration is one pair
+// of rounds. Each watched round has a sample for the charts, and all requests that any view of the web UI polls.
 func BenchmarkWatch(b *testing.B) {
 	for _, queues := range []int{10, bourse.MaxQueues} {
 		b.Run(fmt.Sprint("queues=", queues), func(b *testing.B) {

@@ -15,13 +15,13 @@ import (
 //go:embed webui
 var webUIFolder embed.FS
 
-// webUIPolicy lets the page load its own files and call its own origin, and nothing else. No other page may frame it. With
-// Trusted Types and no policy for them, the browser refuses to parse any string as HTML.
+// webUIPolicy is the Content-Security-Policy. It lets the web UI load its own files and call its own origin, and nothing else, and forbids
+// framing it. Because it requires Trusted Types and allows no policy for them, the browser refuses to parse any string as HTML.
 const webUIPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// webUITypes stands in for package mime, which asks the system. Some Windows registries call .js text/plain, and a browser
-// runs no module of that type.
+// webUITypes replaces package mime, which asks the operating system. Some Windows registries map .js to text/plain, and a browser does not
+// run a module of that type.
 var webUITypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
@@ -34,7 +34,7 @@ type webUIFile struct {
 	etag    string
 }
 
-// webUIFiles has the files of the page by their names below the folder.
+// webUIFiles returns the files of the web UI by their paths within the folder.
 var webUIFiles = sync.OnceValue(func() map[string]webUIFile {
 	files := map[string]webUIFile{}
 	err := fs.WalkDir(webUIFolder, "webui", func(name string, entry fs.DirEntry, err error) error {
@@ -47,17 +47,17 @@ var webUIFiles = sync.OnceValue(func() map[string]webUIFile {
 		return err
 	})
 	if err != nil {
-		panic(err) // the folder is part of the program
+		panic(err) // The folder is embedded, so reading it cannot fail.
 	}
 	return files
 })
 
-// serveWebUIFile answers a GET or HEAD with a file of the page. The empty name is the page itself.
+// serveWebUIFile serves a file of the web UI. The empty name stands for index.html.
 func serveWebUIFile(w http.ResponseWriter, r *http.Request, name string) {
 	switch name {
 	case "":
 		name = "index.html"
-	case "index.html": // among the assets its relative addresses would lead nowhere
+	case "index.html": // Under assets/ its relative URLs would not resolve.
 		name = ""
 	}
 	file, ok := webUIFiles()[name]

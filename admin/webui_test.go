@@ -1,7 +1,7 @@
 package admin
 
-// Goal: the files of the page are served so that a browser runs them, and nothing else. Method: requests without a browser. What the page
-// does is tested in browsertest.
+// Goal: the files of the web UI are served so that a browser runs them, and nothing else is served. Method: requests without a browser.
+// Package browsertest tests what the web UI does.
 
 import (
 	"net/http"

@@ -168,7 +168,7 @@ func TestKeyboardAlone(t *testing.T) {
 	tabTo("Queues")
 	p.keys(kb.Enter)
 	p.until(`document.activeElement.matches("h1") && test.words(document.activeElement) === "Queues"`)
-	// KeyEvent would type the slash even if the page has taken the key.
+	// KeyEvent would type the slash even if the web UI has taken the key.
 	call(p, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: "/", Text: "/"})
 	p.keys("park")
 	p.rows("main", 1)

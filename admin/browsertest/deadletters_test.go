@@ -1,6 +1,6 @@
 package browsertest
 
-// Goal: the page tells what is wrong, and dead letters can be understood and replayed.
+// Goal: the web UI tells what is wrong, and dead letters can be understood and replayed.
 
 import (
 	"bufio"

@@ -20,7 +20,7 @@ var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.H
 
 const markup = "<img src=x>\u202e"
 
-// shownMarkup is markup as the page must show it.
+// shownMarkup is markup as the web UI must show it.
 const shownMarkup = "<img src=x>‹U+202E›"
 
 func ofKind(kind string, ms []bourse.Message) []bourse.Message {

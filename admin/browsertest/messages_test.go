@@ -160,7 +160,7 @@ func TestHostileNamesAndBodies(t *testing.T) {
 	file, _ := p.download("Download")
 	equal(t, "file name", file, "_img_src_x_onerror_window_hacked_1_script_window_hacked_1_script_2F_a_b_c_name_d_evil.txt")
 
-	// The links and actions of the page reach this very queue.
+	// The links and actions of the web UI reach this very queue.
 	p.click(".history", shown)
 	p.click("", "Purge")
 	p.see("dialog", shown)

@@ -1,6 +1,6 @@
 package browsertest
 
-// Goal: the page stays up to date without getting in the way, asks little of the broker, and says when it cannot.
+// Goal: the web UI stays up to date without getting in the way, asks little of the broker, and says when it cannot.
 
 import (
 	"context"

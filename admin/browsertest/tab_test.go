@@ -1,6 +1,6 @@
 package browsertest
 
-// The browser, and a tab that is used with mouse and keys. Each wait is for a condition. Each test also fails if the page throws, breaks
+// The browser, and a tab that is used with mouse and keys. Each wait is for a condition. Each test also fails if the web UI throws, breaks
 // its Content-Security-Policy, or asks for anything outside its own prefix.
 
 import (
@@ -270,7 +270,7 @@ func (p *tab) visit(fragment string) {
 	p.until("test.settled()")
 }
 
-// refresh makes the page refresh now, as it does when its tab is shown again.
+// refresh makes the web UI refresh now, as it does when its tab is shown again.
 func (p *tab) refresh() {
 	p.t.Helper()
 	p.until("test.settled()")
@@ -278,7 +278,7 @@ func (p *tab) refresh() {
 	p.until("test.settled()")
 }
 
-// pass lets the timers of the page run ahead by d. Afterwards they stand still, until pass is called again.
+// pass lets the timers of the web UI run ahead by d. Afterwards they stand still, until pass is called again.
 func (p *tab) pass(d time.Duration) {
 	p.t.Helper()
 	expired := func() int {

@@ -64,7 +64,7 @@ func TestTickedRowsByKeyboard(t *testing.T) {
 	p.rows(".messages", 4)
 	eval[bool](p, `test.$(".matches .tick input").focus(), true`)
 	p.keys(kb.ArrowDown + kb.ArrowDown + " " + kb.ArrowDown + kb.ArrowDown + " ")
-	// keys sends the character of a key even if the page has prevented the keydown, which a keyboard does not.
+	// keys sends the character of a key even if the web UI has prevented the keydown, which a keyboard does not.
 	call(p, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: "Enter", Text: "\r"})
 	p.want(`document.activeElement === test.find("Replay 2")`)
 	p.keys(kb.Enter)

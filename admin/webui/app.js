@@ -1,4 +1,4 @@
-// The frame of the page: it opens the view that the address names, and keeps it up to date while the tab is visible.
+// The shell of the web UI: it opens the view that the address names, and keeps it up to date while the tab is visible.
 //
 // A view is a function of the address's parameters and of a signal that ends when the view is left. It returns
 //   title    the name of the tab

@@ -1,4 +1,4 @@
-// The one dialog of the page: it asks before an action, and has the forms.
+// The web UI's only dialog. It asks for confirmation before an action, and shows the forms.
 
 import { Failure } from "./api.js";
 import { h, render } from "./dom.js";

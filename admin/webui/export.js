@@ -1,4 +1,4 @@
-// What leaves the page: the clipboard, downloads, and lists of messages as CSV.
+// Data that leaves the web UI: the clipboard, downloads, and lists of messages as CSV.
 
 import { lastError, plural } from "./format.js";
 import { findMessages } from "./search.js";

@@ -1,4 +1,4 @@
-// Numbers, times and users' text as the page shows them.
+// Numbers, times and users' text as the web UI shows them.
 
 import { h } from "./dom.js";
 

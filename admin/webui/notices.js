@@ -1,4 +1,5 @@
-// Notices tell how an action is going and how it has ended. One of success goes away by itself or with the next, one of failure stays.
+// Notifications show the progress and the result of an action. A success disappears after a while or with the next one, and a failure
+// stays.
 
 import { h, render } from "./dom.js";
 import { text } from "./format.js";

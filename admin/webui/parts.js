@@ -19,7 +19,7 @@ export function panel(title, content, { actions, key = title } = {}) {
     content);
 }
 
-// change is a button that changes the broker. A read-only page has none.
+// change is a button that changes the broker. A read-only web UI has none.
 export function change(label, onclick, style) {
   return session.writable && h("button", { key: label, class: style, type: "button", onclick }, label);
 }

@@ -1,4 +1,5 @@
-// Searches read messages, which costs the broker more than its figures do. So they run beside the refresh, and are repeated sparingly.
+// Searches read messages, which costs the broker more than its statistics do. So they run apart from the refresh, and are repeated
+// sparingly.
 
 import { isGiven } from "./address.js";
 import { get } from "./api.js";

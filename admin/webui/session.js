@@ -2,7 +2,7 @@
 
 export const session = {
   overview: null, // the latest answer of GET overview
-  changes: 0, // how many changes this page has made; it outdates every search
+  changes: 0, // how many changes this tab has made; each invalidates every search
   redraw() {}, // draws the view from what it has loaded
   reload() {}, // loads the view now, and draws it
 

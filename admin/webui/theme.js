@@ -1,4 +1,4 @@
-// The page is light or dark as the system is. The button chooses the other one, and the browser remembers that.
+// The web UI follows the system's light or dark theme. The button selects the other theme, and the browser remembers the choice.
 
 import { h } from "./dom.js";
 import { remember, remembered } from "./storage.js";

@@ -115,7 +115,7 @@ export class Ticks {
   }
 }
 
-// onkeydown spares the keyboard the way through all links: the arrows lead from box to box, and Enter to the actions.
+// onkeydown saves tabbing through all links: the arrow keys move between the checkboxes, and Enter moves to the actions.
 function onkeydown(event) {
   const list = event.target.closest(".panel");
   const boxes = [...list.querySelectorAll(".tick input")];

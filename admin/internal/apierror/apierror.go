@@ -18,9 +18,9 @@ type Error struct {
 	Message     string       `json:"message"`
 	Field       string       `json:"field,omitempty"`
 	Differences []Difference `json:"differences,omitempty"`
-	Queues      []string     `json:"queues,omitempty"`     // that refused a message
-	Stored      int          `json:"stored,omitempty"`     // in so many others all the same
-	MessageID   string       `json:"message_id,omitempty"` // of a publish that may have happened
+	Queues      []string     `json:"queues,omitempty"`     // the queues that rejected a message
+	Stored      int          `json:"stored,omitempty"`     // the number of other queues that stored it nevertheless
+	MessageID   string       `json:"message_id,omitempty"` // set for a publish that may have been stored
 }
 
 // Difference is a setting in which an existing declaration differs from a requested one.
@@ -32,19 +32,20 @@ type Difference struct {
 
 func (e *Error) Error() string { return e.Message }
 
-// errorTypes has every type of error. An error of the broker has the first type that it matches.
+// errorTypes lists every type of error. An error of the broker gets the first type that it matches.
 var errorTypes = []struct {
 	name   string
 	status int
 	is     error
 }{
-	{"unknown_outcome", http.StatusGatewayTimeout, bourse.ErrUnknownOutcome}, // first: all others say that nothing has changed
+	// This is first, because all others mean that nothing has changed.
+	{"unknown_outcome", http.StatusGatewayTimeout, bourse.ErrUnknownOutcome},
 	{"invalid", http.StatusBadRequest, bourse.ErrInvalid},
 	{"read_only", http.StatusForbidden, nil},
 	{"cross_origin", http.StatusForbidden, nil},
 	{"denied", http.StatusForbidden, backend.ErrDenied},
 	{"unsupported", http.StatusNotImplemented, backend.ErrUnsupported},
-	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable}, // first: a mandatory job matches ErrNotFound too
+	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable}, // A mandatory job also matches ErrNotFound, so this precedes it.
 	{"not_found", http.StatusNotFound, bourse.ErrNotFound},
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
 	{"no_route", http.StatusNotFound, nil},
@@ -73,12 +74,12 @@ var errorTypes = []struct {
 	{"internal", http.StatusInternalServerError, nil},
 }
 
-// New returns an error of one of errorTypes.
+// New returns an error of the given kind, which must be one of Types.
 func New(kind, format string, args ...any) error {
 	return &Error{Type: kind, Message: fmt.Sprintf(format, args...)}
 }
 
-// Invalid returns the error for a field or parameter. The text goes on behind its name.
+// Invalid returns the error for a field or parameter. The message is the field's name followed by the formatted text.
 func Invalid(field, format string, args ...any) error {
 	field = fmt.Sprintf("%.255s", field)
 	return &Error{Type: "invalid", Field: field, Message: field + " " + fmt.Sprintf(format, args...)}

@@ -2,7 +2,7 @@ package apierror
 
 import "strings"
 
-// fieldsInJSON has the names that the API gives to fields of package bourse, where that is not the same name in small letters.
+// fieldsInJSON has the API's names for fields of package bourse, where the name is not simply the Go name in snake case.
 var fieldsInJSON = map[string]string{
 	"Kind": "type", "Alternate": "alternate_exchange", "Key": "routing_key",
 	"Transient": "durable", "Priorities": "max_priority", "MaxMessages": "max_length", "MaxBytes": "max_length_bytes",
@@ -26,7 +26,7 @@ var fieldsInJSON = map[string]string{
 
 // fieldInJSON translates the name of a field of package bourse, such as Queue.MaxMessages.
 func fieldInJSON(field string) string {
-	if strings.HasPrefix(field, "Message.") { // a message by itself, and not that of a schedule
+	if strings.HasPrefix(field, "Message.") { // This is a published message, and not the message of a schedule.
 		return strings.TrimPrefix(MemberName(field), "message.")
 	}
 	for _, of := range []string{"Queue.", "Exchange.", "Binding.", "Schedule."} {

@@ -28,7 +28,7 @@ const (
 	maxListEntries = 10_000
 )
 
-// decoder fills a struct from a request body. Unlike package json it drops nothing: an unknown or repeated key is an error, and null
+// decoder fills a struct from a request body. Unlike encoding/json it drops nothing: an unknown or repeated key is an error, and null
 // resets a field. Fields that the body does not name keep their values.
 type decoder struct {
 	scanner
@@ -50,7 +50,7 @@ func Decode(r io.Reader, v any) (Decoded, error) {
 }
 
 func (d *decoder) document(v reflect.Value) (present bool, err error) {
-	switch start, _ := d.in.Peek(3); { // a read error comes again below
+	switch start, _ := d.in.Peek(3); { // A read error is returned again below.
 	case string(start) == "\uFEFF":
 		d.skip(len(start))
 	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")), bytes.IndexByte(start, 0) >= 0:
@@ -163,7 +163,7 @@ type UnknownFieldError struct{ error }
 
 func (e UnknownFieldError) Unwrap() error { return e.error }
 
-// fields matches keys in any case, as package json does, so that a Go client may send a struct without tags.
+// fields reads an object into a struct. Like encoding/json it ignores the case of keys, so that a Go client may send a struct without tags.
 func (d *decoder) fields(v reflect.Value, of string) error {
 	var given []string
 	return d.members(func(key string, _ bool) error {
@@ -191,7 +191,7 @@ func (d *decoder) entries(v reflect.Value, field string) error {
 	v.Set(reflect.MakeMap(v.Type()))
 	return d.members(func(key string, repeated bool) error {
 		entry := reflect.New(v.Type().Elem()).Elem()
-		switch c, _ := d.peek(); { // a read error comes again in value
+		switch c, _ := d.peek(); { // A read error is returned again by value.
 		case repeated:
 			return apierror.Invalid(field, "has %.255q twice", key)
 		case v.Len() == maxMapEntries:
@@ -201,7 +201,7 @@ func (d *decoder) entries(v reflect.Value, field string) error {
 		case c == 'n' && entry.Kind() != reflect.Interface:
 			return apierror.Invalid(field, "has null for %.255q, want %s", key, wantedJSON(entry.Type()))
 		}
-		nulls := d.nulls // an entry that is null does not make its field null
+		nulls := d.nulls // A null entry does not make the field itself null.
 		err := d.value(entry, field, maxStringBytes)
 		d.nulls = nulls
 		v.SetMapIndex(reflect.ValueOf(key), entry)
@@ -213,7 +213,7 @@ func (d *decoder) list(v reflect.Value, field string, maxText int) error {
 	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 	return d.sequence(']', func() error {
 		entry := reflect.New(v.Type().Elem()).Elem()
-		switch c, _ := d.peek(); { // a read error comes again in value
+		switch c, _ := d.peek(); { // A read error is returned again by value.
 		case v.Len() == maxListEntries:
 			return apierror.Invalid(field, "has more than %d entries", maxListEntries)
 		case c == 'n':

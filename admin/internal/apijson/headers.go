@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// maxExactJSON is the highest integer that every reader of JSON can hold.
+// maxExactJSON is the highest integer that every JSON parser represents exactly.
 const maxExactJSON = 1<<53 - 1
 
-// EncodeHeaders returns headers as JSON can hold them, and the types that do not show there.
+// EncodeHeaders returns headers as JSON values, together with the types that those values do not reveal.
 func EncodeHeaders(all map[string]any) (values map[string]any, types map[string]string) {
 	if len(all) == 0 {
 		return nil, nil
@@ -36,6 +36,7 @@ func EncodeHeaders(all map[string]any) (values map[string]any, types map[string]
 	return values, types
 }
 
+// EncodeHeader returns the JSON value of one header, and its type if the value does not reveal it.
 func EncodeHeader(value any) (shown any, kind string) {
 	switch v := value.(type) {
 	case []byte:
@@ -99,7 +100,7 @@ func decodeHeader(name string, value any, kind string) (v any, err error) {
 			return nil, apierror.Invalid("headers", "header %.255q is a number, but its type %s wants a string in Base64", name, kind)
 		}
 	default: // true, false or null
-		text = "?" // fits no type
+		text = "?" // This is invalid for every type.
 	}
 	switch kind {
 	case "":
@@ -122,7 +123,8 @@ func decodeHeader(name string, value any, kind string) (v any, err error) {
 			v, err = strconv.ParseUint(text, 10, 64)
 		}
 	default:
-		return nil, apierror.Invalid("header_types", "header %.255q has the type %.40q, want bytes, string, time, float or integer", name, kind)
+		return nil, apierror.Invalid("header_types", "header %.255q has the type %.40q, want bytes, string, time, float or integer",
+			name, kind)
 	}
 	if err != nil {
 		return nil, apierror.Invalid("headers", "header %.255q does not fit the type %s: %.200v", name, kind, err)

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// QueueSettings is a bourse.Queue, with RabbitMQ's names and meanings where that has the setting.
+// QueueSettings is the JSON form of a bourse.Queue. Settings that RabbitMQ has too use its names and meanings.
 type QueueSettings struct {
 	Durable              *bool   `json:"durable"`
 	MaxPriority          uint8   `json:"max_priority"`
@@ -27,7 +27,7 @@ type QueueSettings struct {
 	GroupConcurrency     int     `json:"group_concurrency"`
 	BackoffFreesGroup    bool    `json:"backoff_frees_group,omitempty"`
 
-	// These two are pointers, so that patchQueue can tell whether a request names them.
+	// These two are pointers, so that KeepDeadLetterFlags can tell whether a patch names them.
 	DeadLetterDefaultExchange *bool `json:"dead_letter_default_exchange,omitempty"`
 	DeadLetterEmptyKey        *bool `json:"dead_letter_empty_key,omitempty"`
 
@@ -51,6 +51,7 @@ type QueueSettings struct {
 	Note                 string `json:"note,omitempty"`
 }
 
+// Retry is the JSON form of a bourse.Backoff.
 type Retry struct {
 	Min    Millis   `json:"min_ms,omitempty"`
 	Max    Millis   `json:"max_ms,omitempty"`
@@ -90,12 +91,13 @@ type fairnessJSON struct {
 	Aging      Millis `json:"aging_ms,omitempty"`
 }
 
-// The names of values, by their numbers. The first is the default.
+// The names of the values of two enumerations, indexed by value. The first is the default.
 var (
 	overflowsInJSON  = []string{"reject-publish", "drop-head", "dead-letter", "block"}
 	duplicatesInJSON = []string{"ignore", "replace", "bump", "debounce"}
 )
 
+// EncodeQueue returns the settings of q, with its defaults filled in.
 func EncodeQueue(q bourse.Queue) QueueSettings {
 	j := QueueSettings{
 		Durable: new(!q.Transient), MaxPriority: uint8(max(q.Priorities, 1) - 1), MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
@@ -172,8 +174,8 @@ func (j *QueueSettings) Queue(name string) (bourse.Queue, error) {
 	return q, err
 }
 
-// KeepDeadLetterFlags completes a patch that does not name the flags of have. They stand for an exchange and a key that are empty, so a
-// patch that replaces or resets the exchange or the key ends them too.
+// KeepDeadLetterFlags completes a patch that does not name the flags DefaultExchange and EmptyKey, from their values in have. The flags
+// stand for an empty exchange and an empty key, so a patch that replaces or resets the exchange or the key clears them too.
 func (j *QueueSettings) KeepDeadLetterFlags(have bourse.DeadLetter, nulls []string) {
 	reset := func(field string) bool { return slices.Contains(nulls, field) }
 	if j.DeadLetterDefaultExchange == nil && !reset("dead_letter_default_exchange") && !reset("dead_letter_exchange") {
@@ -195,7 +197,7 @@ func trueOrNil(set bool) *bool {
 
 func isTrue(flag *bool) bool { return flag != nil && *flag }
 
-// EncodeRetries writes the MaxRetries of a queue or a message: none is the default, and 0 is no retry.
+// EncodeRetries converts the MaxRetries of a queue or a message. In JSON, an absent value means the default, and 0 means no retry.
 func EncodeRetries(n int) *int {
 	switch n {
 	case 0:
@@ -206,6 +208,7 @@ func EncodeRetries(n int) *int {
 	return &n
 }
 
+// DecodeRetries is the inverse of EncodeRetries.
 func DecodeRetries(n *int) (int, error) {
 	switch {
 	case n == nil:
@@ -216,6 +219,7 @@ func DecodeRetries(n *int) (int, error) {
 	return cmp.Or(*n, bourse.NoRetry), nil
 }
 
+// EncodeBackoff returns the JSON form of b, or nil if b is nil.
 func EncodeBackoff(b *bourse.Backoff) *Retry {
 	if b == nil {
 		return nil
@@ -227,6 +231,7 @@ func EncodeBackoff(b *bourse.Backoff) *Retry {
 	return j
 }
 
+// Backoff is the inverse of EncodeBackoff.
 func (j *Retry) Backoff() *bourse.Backoff {
 	if j == nil {
 		return nil
@@ -252,7 +257,7 @@ func (j *rateJSON) rate() bourse.Rate {
 	return bourse.Rate{Deliveries: j.Deliveries, Per: time.Duration(j.Per), Burst: j.Burst}
 }
 
-// EncodeTTL writes a TTL as RabbitMQ has it: none is no limit, and 0 is no waiting.
+// EncodeTTL converts a TTL to RabbitMQ's convention: an absent value means no limit, and 0 means that a message may not wait at all.
 func EncodeTTL(ttl time.Duration) *Millis {
 	if ttl == 0 {
 		return nil
@@ -260,6 +265,7 @@ func EncodeTTL(ttl time.Duration) *Millis {
 	return new(Millis(max(0, ttl)))
 }
 
+// DecodeTTL is the inverse of EncodeTTL.
 func DecodeTTL(ttl *Millis) time.Duration {
 	if ttl == nil {
 		return 0

@@ -27,7 +27,7 @@ type scanner struct {
 }
 
 func (s *scanner) skip(n int) {
-	n, _ = s.in.Discard(n) // callers skip only bytes that they have peeked at
+	n, _ = s.in.Discard(n) // Callers skip only bytes that they have peeked at, so this cannot fail.
 	s.offset += n
 }
 
@@ -95,7 +95,7 @@ func (s *scanner) literal(field string) (string, error) {
 	return text, nil
 }
 
-// text reads a string of at most most bytes, whose opening quote has been consumed.
+// text reads a string of at most maximum bytes, whose opening quote has been consumed.
 func (s *scanner) text(field string, maximum int) (string, error) {
 	var out strings.Builder
 	for {
@@ -110,7 +110,7 @@ func (s *scanner) text(field string, maximum int) (string, error) {
 		if out.Len()+plain > maximum {
 			return "", apierror.Invalid(field, "has a string of more than %d bytes", maximum)
 		}
-		out.Grow(plain) // doubles the capacity, which Write does not
+		out.Grow(plain) // Grow doubles the capacity, which Write does not.
 		out.Write(ahead[:plain])
 		s.skip(plain)
 		if plain == len(ahead) {

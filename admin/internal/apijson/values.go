@@ -15,9 +15,10 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 )
 
-// Millis is a duration that JSON has in milliseconds, with as many decimals as it needs.
+// Millis is a duration that is encoded in milliseconds, with as many decimals as it needs.
 type Millis time.Duration
 
+// MarshalJSON implements json.Marshaler.
 func (m Millis) MarshalJSON() ([]byte, error) {
 	const unit = Millis(time.Millisecond)
 	if m%unit == 0 {
@@ -56,7 +57,7 @@ func parseExactFloat(text string) (float64, error) {
 			return f, nil
 		}
 	}
-	if f != 0 { // so the exponent is small enough for exact arithmetic
+	if f != 0 { // The exponent is then small enough for exact arithmetic.
 		if exact, ok := new(big.Rat).SetString(text); ok && !exact.IsInt() {
 			return f, nil
 		}
@@ -70,16 +71,18 @@ func significantDigits(number string) string {
 	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "+-0")
 }
 
-// Age is d in whole milliseconds, and 0 if a clock was set back.
+// Age truncates d to whole milliseconds. It returns 0 for a negative d, which occurs when a clock was set back.
 func Age(d time.Duration) Millis {
 	return Millis(max(0, d).Truncate(time.Millisecond))
 }
 
-// Time is a time that is written in UTC.
+// Time is a time that is encoded in UTC.
 type Time time.Time
 
+// IsZero lets the tag omitzero leave out the zero time.
 func (t Time) IsZero() bool { return time.Time(t).IsZero() }
 
+// MarshalJSON implements json.Marshaler.
 func (t Time) MarshalJSON() ([]byte, error) { return time.Time(t).UTC().MarshalJSON() }
 
 // parseTime reads RFC 3339, also with a space for the T and with an offset without a colon, as databases and date(1) write them. A time
@@ -92,7 +95,7 @@ func parseTime(text string) (time.Time, error) {
 	return time.Parse(time.RFC3339, text)
 }
 
-// TextOrBase64 returns b as one of two strings: itself if it is UTF-8, and else in Base64.
+// TextOrBase64 returns b as text if it is valid UTF-8, and otherwise as encoded, in Base64. The other result is empty.
 func TextOrBase64(b []byte) (text, encoded string) {
 	if utf8.Valid(b) {
 		return string(b), ""
@@ -113,6 +116,7 @@ func DecodeBody(text, encoded *string) ([]byte, error) {
 	return DecodeBase64("body_base64", *encoded)
 }
 
+// DecodeBase64 decodes the value of a field.
 func DecodeBase64(field, encoded string) ([]byte, error) {
 	b, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
@@ -121,7 +125,7 @@ func DecodeBase64(field, encoded string) ([]byte, error) {
 	return b, nil
 }
 
-// IndexOfName returns where value is among names.
+// IndexOfName returns the index of value in names, or an error for field that lists the valid names.
 func IndexOfName(field, value string, names []string) (int, error) {
 	if i := slices.Index(names, value); i >= 0 {
 		return i, nil

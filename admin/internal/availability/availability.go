@@ -10,19 +10,16 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 )
 
-// On a broker from package remote every call is a round trip. Without a server, Check blocks, and the calls that have no error, such as
-// Stats, return empty results. This file keeps the handlers from presenting those as the state of the broker.
-
 // connectionOf returns the connection of b to its server, or nil if the queues of b are in this process.
 func connectionOf(b *bourse.Broker) backend.Connection {
 	c, _ := backend.PartsOf(b).Backend.(backend.Connection)
 	return c
 }
 
-// IsClosed never waits for a server: a client is live until it is closed.
+// IsClosed reports whether b is closed. It never waits for a server, because a client is live until it is closed.
 func IsClosed(b *bourse.Broker) bool { return !b.Health().Live && b.Check() != nil }
 
-// Check returns why b can answer no request now, or nil. It does not block.
+// Check returns an error if b is closed or has no connection. It does not block.
 func Check(b *bourse.Broker) error {
 	if IsClosed(b) {
 		return apierror.New("closed", "the broker is closed")
@@ -53,7 +50,7 @@ func NoResponse(b *bourse.Broker) error {
 	return cmp.Or(Check(b), apierror.New("disconnected", "the broker is unreachable: its server does not respond"))
 }
 
-// Stats is Broker.Stats with an error.
+// Stats is like Broker.Stats, but returns an error instead of the empty result of an unreachable server.
 func Stats(b *bourse.Broker) (bourse.Stats, error) {
 	if err := CheckConnection(b); err != nil {
 		return bourse.Stats{}, err

@@ -65,7 +65,8 @@ func (c *importer) binding(t table) {
 		c.addBinding(t, b, kind)
 		return
 	}
-	// What the broker happens to have must not make a file invalid: the same file imports into an empty broker.
+	// An invalid binding to an object that only the broker has is merely omitted, because the same file imports into an empty broker
+	// without an error.
 	before := len(c.bindings)
 	if err := c.try(func() { c.addBinding(t, b, kind) }); err != nil {
 		c.bindings = c.bindings[:before]

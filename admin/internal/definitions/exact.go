@@ -14,8 +14,8 @@ import (
 	routing "github.com/boursemq/bourse/internal/route"
 )
 
-// exactField is a field of an exported object that RabbitMQ ignores. It holds the declaration as bourse has it, or just its Note, where
-// RabbitMQ's fields can only approximate that. So an export that is imported again changes nothing.
+// exactField is a field of an exported object that RabbitMQ ignores. Where RabbitMQ's fields can only approximate a declaration, it holds
+// the exact declaration, or just its Note. Importing an export therefore changes nothing.
 //
 // An import uses the field only while RabbitMQ's fields still agree with it. Otherwise somebody has edited the file, and the edit wins.
 const exactField = "bourse"
@@ -39,7 +39,8 @@ func (c *importer) exactNote(t table, kind, name string) string {
 	return note
 }
 
-// exchangeNote returns the note in the exactField of t if it agrees with the type, and else the note that the rest of t gives.
+// exchangeNote returns the note in the exactField of t, if it agrees with the exchange's type. Otherwise it returns the note that follows
+// from the other fields of t.
 func (c *importer) exchangeNote(t table, s *settingSources, delayed bool) string {
 	var amqpNote amqpnote.Note
 	if c.amqp {
@@ -59,7 +60,7 @@ func (c *importer) exchangeNote(t table, s *settingSources, delayed bool) string
 
 // readBack returns the queue that RabbitMQ's fields of an exported entry describe.
 func readBack(entry jsonObject) bourse.Queue {
-	text, _ := json.Marshal(entry) // it has only strings, integers and booleans
+	text, _ := json.Marshal(entry) // Marshal cannot fail for strings, integers and booleans.
 	c := &importer{File: &File{}, omissionList: &omissionList{}}
 	t := c.table("", text)
 	arguments := t.table("arguments")
@@ -70,7 +71,7 @@ func readBack(entry jsonObject) bourse.Queue {
 // addExactQueue adds the exactField to the entry of q, if the entry alone would import as another queue.
 func addExactQueue(entry jsonObject, q bourse.Queue) {
 	if !apijson.CanEncode(q) {
-		return // no broker accepts q
+		return // No broker accepts q.
 	}
 	exact := apijson.EncodeQueue(q)
 	if text, err := json.Marshal(exact); err == nil && !reflect.DeepEqual(exact, apijson.EncodeQueue(readBack(entry))) {
@@ -91,7 +92,7 @@ func (c *importer) exactQueue(t table, s *settingSources, typ string) (bourse.Qu
 	}
 	trial := c.trialCopy()
 	written, exported := trial.queueSettings(t, s, typ), readBack(new(exporter).queueEntry(q))
-	if c.target.hasQueue(name) || !c.keepsFlags() { // an edit of a flag that is left out is no contradiction
+	if c.target.hasQueue(name) || !c.keepsFlags() { // An edit of a flag that the import omits is no contradiction.
 		trial.adaptQueue(&written)
 		trial.adaptQueue(&exported)
 	}
@@ -134,8 +135,8 @@ func addExactBindings(entry jsonObject, all []bourse.Binding) {
 	entry[exactField] = parts
 }
 
-// exactBindings returns the bindings in the exactField of t if their weights add up to that of sum, and otherwise sum itself.
-// At other exchanges than ConsistentHash the field has only a note.
+// exactBindings returns the bindings in the exactField of t if their weights add up to that of sum, and otherwise sum itself. For an
+// exchange of another kind than ConsistentHash, the field holds only a note.
 func (c *importer) exactBindings(t table, sum bourse.Binding) (parts []bourse.Binding) {
 	if !t.has(exactField) || sum.Weight == 0 {
 		sum.Note = c.exactNote(t, "binding", bindingName(sum))

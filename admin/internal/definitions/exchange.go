@@ -17,7 +17,7 @@ var rabbitTypes = [...]string{
 	bourse.ConsistentHash: "x-consistent-hash",
 }
 
-// rabbitBuiltIn are the exchanges that every virtual host has, and no file.
+// rabbitBuiltIn lists the exchanges that every virtual host has. They never appear in a file.
 var rabbitBuiltIn = map[string]bourse.ExchangeKind{
 	"amq.direct": bourse.Direct, "amq.fanout": bourse.Fanout, "amq.topic": bourse.Topic, "amq.headers": bourse.HeadersMatch,
 	"amq.match": bourse.HeadersMatch,
@@ -32,7 +32,7 @@ func (c *importer) builtIn(name string) {
 	if _, declared := c.kinds[name]; !ok || declared {
 		return
 	}
-	if e, ok := c.target.exchanges[name]; ok && c.exported && e.Kind == kind { // an export cannot hold its Alternate
+	if e, ok := c.target.exchanges[name]; ok && c.exported && e.Kind == kind { // An export cannot express its Alternate, so it is kept.
 		c.exchanges = append(c.exchanges, e)
 		c.kinds[name] = kind
 		return
@@ -91,8 +91,9 @@ func (c *importer) exchange(t table) {
 	c.kinds[name] = e.Kind
 }
 
-// adaptExchange leaves out the flags that the import does not keep, unless the exchange has them already. An import that keeps flags must
-// still succeed over the result of one that did not. An exchange with a flag or a note is no such result, so Declare refuses differences.
+// adaptExchange clears the flags that the import does not keep, unless the existing exchange already has them. An import that keeps flags
+// must still succeed over the result of one that did not. An existing exchange with a flag or a note cannot be such a result, so Declare
+// rejects any difference from it.
 func (c *importer) adaptExchange(e *bourse.Exchange, delayed bool) {
 	have, exists := c.target.exchanges[e.Name]
 	if exists {

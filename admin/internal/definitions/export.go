@@ -63,14 +63,14 @@ func Write(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omi
 
 type jsonObject = map[string]any
 
-// exporter makes a definitions file.
+// exporter builds a definitions file.
 type exporter struct {
 	omissionList
 	vhost   string
 	file    map[string][]jsonObject
 	kinds   map[string]bourse.ExchangeKind // of the exchanges that RabbitMQ will have
 	isQueue map[string]bool
-	parking int // queues whose dead messages are parked
+	parking int // the number of queues whose dead letters are parked
 }
 
 func (x *exporter) add(list string, o jsonObject) {
@@ -127,7 +127,7 @@ func (x *exporter) exchange(e bourse.Exchange) {
 	x.add("exchanges", entry)
 }
 
-// note lists the Note of a declaration, unless the other fields of the entry express all of it.
+// note reports the Note of a declaration as omitted, unless the other fields of the entry express all of it.
 func (x *exporter) note(kind, name, note string) {
 	amqpNote := amqpnote.Parse(note)
 	amqpNote.Arguments = nil
@@ -153,10 +153,11 @@ func (x *exporter) queue(q bourse.Queue) {
 	x.add("queues", entry)
 }
 
-// queueEntry returns q in RabbitMQ's fields, and lists what they cannot hold.
+// queueEntry returns q in RabbitMQ's fields, and reports the settings that those cannot express.
 func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	amqpNote := amqpnote.Parse(q.Note)
-	// RabbitMQ refuses a client whose arguments differ from the file's, so a queue from AMQP gets none that only repeats a default.
+	// RabbitMQ rejects a client whose arguments differ from the file's. So a queue that an AMQP client declared gets no argument that
+	// merely repeats a default.
 	fromAMQP := amqpNote.Type == "classic" || amqpNote.Type == "quorum"
 	a := jsonObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
@@ -267,7 +268,8 @@ func (x *exporter) lengths(q bourse.Queue, a jsonObject) {
 }
 
 func (x *exporter) bindings(all []bourse.Binding) {
-	hashed := map[[3]string][]bourse.Binding{} // RabbitMQ counts one binding of a target, so they are exported as their sum
+	// RabbitMQ counts only one binding per target of a ConsistentHash exchange, so the weights are exported as their sum.
+	hashed := map[[3]string][]bourse.Binding{}
 	for _, b := range all {
 		if x.kinds[b.Exchange] == bourse.ConsistentHash {
 			hashed[bindingEnds(b)] = append(hashed[bindingEnds(b)], b)
@@ -322,13 +324,13 @@ func (x *exporter) bindings(all []bourse.Binding) {
 	}
 }
 
-// encodeHeaders returns the criteria of a binding for JSON, or the name of one that would change there.
+// encodeHeaders returns the headers of a binding as JSON values, or the name of a header whose value JSON would change.
 func encodeHeaders(headers map[string]any) (arguments jsonObject, lacking string) {
 	arguments = jsonObject{}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
 		v := reflect.ValueOf(headers[name])
 		switch {
-		case !v.IsValid(): // RabbitMQ refuses a file with null there
+		case !v.IsValid(): // RabbitMQ rejects a file with a null argument.
 			return nil, name
 		case v.Kind() == reflect.Bool, v.CanInt(), v.CanUint() && v.Uint() <= math.MaxInt64,
 			v.Kind() == reflect.String && strings.ToValidUTF8(v.String(), "") == v.String():

@@ -17,11 +17,11 @@ import (
 type File struct {
 	lists     map[string][]jsonc.Value
 	top       table
-	version   string // of the RabbitMQ that wrote it; may be empty
-	host      string // the virtual host, if the file is that of one and names it
+	version   string // the version of the RabbitMQ that wrote it; may be empty
+	host      string // the virtual host, if the file covers only one and names it
 	exported  bool   // bourse wrote it
 	omissions *omissionList
-	err       error // the first field that is wrong
+	err       error // the error for the first invalid field
 }
 
 var (
@@ -86,7 +86,7 @@ func (f *File) hasLists() bool {
 	return slices.ContainsFunc(listNames, func(name string) bool { return f.top.values[name] != nil })
 }
 
-// label returns a string at the top of the file.
+// label returns a top-level string of the file.
 func (f *File) label(key string) string {
 	v := f.top.values[key]
 	if f.top.has(key) && v.Kind() != jsonc.String {
@@ -95,7 +95,7 @@ func (f *File) label(key string) string {
 	return v.Text()
 }
 
-// unwrap returns the file inside the response of GET /definitions. It repeats what the export had to leave out altogether.
+// unwrap returns the file inside a response of GET /definitions. It reports again the whole objects that the export had to omit.
 func (f *File) unwrap() jsonc.Value {
 	for _, key := range f.top.keys() {
 		if v := f.top.values[key]; key != "definitions" && (key != "omissions" || v.Kind() != jsonc.List) && !v.Empty() {
@@ -111,12 +111,14 @@ func (f *File) unwrap() jsonc.Value {
 	return f.top.values["definitions"]
 }
 
-// reportRepeatedLists makes a list that a later one replaces count as lost declarations, which is what -strict looks for.
+// reportRepeatedLists reports a list that a later list of the same name replaces. It counts as lost declarations, which the CLI's flag
+// -strict looks for.
 func (f *File) reportRepeatedLists(root jsonc.Value) {
 	kinds, filled := map[string]string{"exchanges": "exchange", "queues": "queue", "bindings": "binding"}, map[string]bool{}
 	for name, list := range root.Members() {
 		if filled[name] {
-			f.omissions.omit(kinds[name], "", "", "left out with its whole list: the file has another list %q, and the last one counts", name)
+			f.omissions.omit(kinds[name], "", "", "left out with its whole list: the file has another list %q, and the last one counts",
+				name)
 		}
 		filled[name] = kinds[name] != "" && !list.Empty()
 	}
@@ -148,7 +150,7 @@ func (f *File) readLists() error {
 
 func entryPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
-// entries yields the entries of some lists, of all virtual hosts.
+// entries yields the entries of the named lists, from all virtual hosts.
 func (f *File) entries(lists ...string) iter.Seq[table] {
 	return func(yield func(table) bool) {
 		for _, list := range lists {

@@ -15,10 +15,10 @@ type importer struct {
 	target              targetBroker
 	amqp                bool // Options.AMQP
 	vhost               string
-	defaultType         string // of queues that name none; may be empty
+	defaultType         string // the type of queues that name none; may be empty
 	policies, operators []*policy
 	policySize          int  // see maxPolicySize
-	trial               bool // see the method scratch
+	trial               bool // see trialCopy
 
 	exchanges      []bourse.Exchange
 	kinds          map[string]bourse.ExchangeKind // of exchanges
@@ -27,12 +27,12 @@ type importer struct {
 	isQueue        map[string]bool
 	namedQueues    map[string]bool // in the file, imported or not
 	bindings       []bourse.Binding
-	hashBound      map[[3]string]bool // the ends of the bindings of ConsistentHash exchanges
+	hashBound      map[[3]string]bool // the source and target of each binding of a ConsistentHash exchange
 	unlimited      int                // queues that have no delivery limit in RabbitMQ
 	prioritized    int                // quorum queues that have priorities in RabbitMQ, and none here
 }
 
-// targetBroker is the broker that a file is read for, and what it has. The zero value stands for no broker.
+// targetBroker is the broker for which a file is converted, with its existing declarations. The zero value stands for no broker.
 type targetBroker struct {
 	b         *bourse.Broker
 	cluster   bool
@@ -75,7 +75,8 @@ func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
 		return Result{}, err
 	}
 	c := &importer{
-		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{},
+		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{},
+		isQueue:        map[string]bool{},
 		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, hashBound: map[[3]string]bool{}, amqp: o.AMQP,
 	}
 	if err := cmp.Or(c.tooMany("exchanges", bourse.MaxExchanges), c.tooMany("queues", bourse.MaxQueues),
@@ -106,7 +107,7 @@ func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
 	return d, nil
 }
 
-// tooMany refuses a list that has more than most entries in the virtual host.
+// tooMany returns an error if a list has more than maximum entries in the virtual host.
 func (c *importer) tooMany(list string, maximum int) error {
 	if len(c.lists[list]) <= maximum {
 		return nil
@@ -121,7 +122,7 @@ func (c *importer) tooMany(list string, maximum int) error {
 	return invalid(list, "are %d, the limit is %d", n, maximum)
 }
 
-// trialCopy returns a copy of c for a trial conversion of a queue, which adds no notes to c and counts no policy as applied.
+// trialCopy returns a copy of c for a trial conversion of a queue. The copy adds no omissions to c, and counts no policy as applied.
 func (c *importer) trialCopy() *importer {
 	trial := *c
 	trial.omissionList = &omissionList{}
@@ -167,8 +168,8 @@ func (c *importer) missing(kind, name string) string {
 	return fmt.Sprintf("%s %.255q is not imported", kind, name)
 }
 
-// followReferences declares the built-in exchanges that serve as dead-letter or alternate exchanges, and lists the references that
-// lead nowhere. An export that returns to its own broker declares none, since that would change the broker.
+// followReferences declares the built-in exchanges that serve as dead-letter or alternate exchanges, and reports dangling references. It
+// declares none when an export is imported into its own broker, since that would change the broker.
 func (c *importer) followReferences() {
 	const parked = "imported, but %s; until it is declared, dead letters go to " + bourse.ParkingQueue
 	for _, q := range c.queues {
@@ -183,7 +184,7 @@ func (c *importer) followReferences() {
 			c.omit("queue", q.Name, "dead-letter-routing-key", parked, c.missing("queue", to.RoutingKey))
 		}
 	}
-	for i := 0; i < len(c.exchanges); i++ { // builtIn appends
+	for i := 0; i < len(c.exchanges); i++ { // builtIn may append to the list.
 		e := c.exchanges[i]
 		if _, existed := c.target.exchanges[e.Name]; !c.exported || !existed {
 			c.builtIn(e.Alternate)
@@ -195,10 +196,10 @@ func (c *importer) followReferences() {
 	}
 }
 
-// keepsFlags reports whether new objects get the settings of Options.AMQP. An export has them only if its broker had.
+// keepsFlags reports whether new objects get the settings that Options.AMQP enables. An export contains them only if its broker had them.
 func (c *importer) keepsFlags() bool { return c.amqp || c.exported }
 
-// whyNoFlag says why an exchange or a queue does not get one of those settings, and how it can.
+// whyNoFlag explains why an exchange or a queue does not get one of the settings of Options.AMQP, and how to get it.
 func (c *importer) whyNoFlag(kind string, exists bool) string {
 	switch {
 	case !exists:

@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// maxOmissionBytes bounds the notes of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
+// maxOmissionBytes bounds the omissions of an import, which can be many times larger than the file: each unknown key of a few bytes gets a
 // sentence, and repeats the name of its queue.
 const maxOmissionBytes = 16 << 20
 
@@ -35,11 +35,11 @@ func (o Omission) String() string {
 
 // omissionList collects omissions.
 type omissionList struct {
-	limit int // of bytes; beyond it notes are only counted; 0: none
+	limit int // in bytes; further omissions are only counted; 0 means no limit
 
 	listed   []Omission
 	bytes    int
-	unlisted map[Omission]int // by Kind, and by whether a whole thing or a setting is lost
+	unlisted map[Omission]int // counts by Kind, and by whether a whole object or a setting is lost
 }
 
 func (n *omissionList) omit(kind, name, setting, format string, args ...any) {
@@ -59,7 +59,7 @@ func (n *omissionList) omit(kind, name, setting, format string, args ...any) {
 	n.unlisted[Omission{Kind: kind, Setting: setting}]++
 }
 
-// all returns the notes, and then the counts of those that did not fit.
+// all returns the omissions, followed by the counts of those that did not fit.
 func (n *omissionList) all() []Omission {
 	all := n.listed
 	for _, o := range slices.SortedFunc(maps.Keys(n.unlisted), func(a, b Omission) int { return strings.Compare(a.String(), b.String()) }) {
@@ -106,7 +106,7 @@ func whyUnsupported(key string) string {
 	return "bourse has no such setting"
 }
 
-// reportRest lists what is neither a queue, an exchange, a binding nor a policy.
+// reportRest reports everything that is not a queue, an exchange, a binding or a policy.
 func (c *importer) reportRest(sizes map[string]int) {
 	for t := range c.inHost("parameters") {
 		switch component := t.text("component"); component {
@@ -141,7 +141,8 @@ func (c *importer) reportRest(sizes map[string]int) {
 	}
 }
 
-// lostEntries notes a section that is left out and holds objects. It may be a misspelt list of declarations, which -strict looks for.
+// lostEntries reports an omitted section that holds objects. It may be a misspelled list of declarations, which the CLI's flag -strict
+// looks for.
 func (n *omissionList) lostEntries(name string, section jsonc.Value) {
 	count := 0
 	for entry := range section.Entries() {
@@ -156,7 +157,7 @@ func (n *omissionList) lostEntries(name string, section jsonc.Value) {
 
 const reasonNull = "left out: it is null"
 
-// unused lists the arguments that nothing has asked for.
+// unused reports the arguments that the conversion did not read, and those that are null.
 func (c *importer) unused(kind, name string, s *settingSources) {
 	for _, key := range s.arguments.keys() {
 		switch {
@@ -180,5 +181,5 @@ func (c *importer) unknownFields(kind, name string, t table, known ...string) {
 	}
 }
 
-// settingName returns a key as the Setting of an Omission, where an empty one would mean that the whole thing is left out.
+// settingName returns a key as Omission.Setting. An empty key is quoted, because an empty Setting means that the whole object is omitted.
 func settingName(key string) string { return cmp.Or(key, `""`) }

@@ -12,8 +12,8 @@ import (
 // excludePattern is the usual way to say "does not contain" in a pattern.
 var excludePattern = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
 
-// compilePattern compiles the pattern of a policy. RabbitMQ has PCRE and matches bytes. Of what package regexp lacks, policies
-// use lookahead at the beginning, as in ^(?!amq\.), so that is done here.
+// compilePattern compiles the pattern of a policy. RabbitMQ uses PCRE and matches bytes. The only feature that policies use and package
+// regexp lacks is a leading lookahead, as in ^(?!amq\.), so compilePattern implements that itself.
 //
 // It adds the size of the pattern to size, and compiles nothing once that is above maxPolicySize.
 func compilePattern(pattern string, size *int) (func(string) bool, error) {
@@ -48,7 +48,7 @@ func compilePattern(pattern string, size *int) (func(string) bool, error) {
 	if whole := compile(pattern, true); failed == nil {
 		return func(name string) bool { return whole.MatchString(bytewise(name)) }, nil
 	}
-	if strings.HasPrefix(pattern, "(?") && !strings.HasPrefix(pattern, "(?:") { // flags would hold for all choices
+	if strings.HasPrefix(pattern, "(?") && !strings.HasPrefix(pattern, "(?:") { // Flags would apply to all alternatives.
 		return nil, failed
 	}
 	failed = nil
@@ -67,7 +67,7 @@ func compilePattern(pattern string, size *int) (func(string) bool, error) {
 		for strings.HasPrefix(rest, "^(?!") || strings.HasPrefix(rest, "^(?=") {
 			end := 4 + indexOutsideGroups(rest[4:], ')')
 			if end == len(rest) || strings.IndexAny(rest[end+1:], "*+?{") == 0 {
-				break // the rest does not compile
+				break // Compiling the rest will fail.
 			}
 			tests = append(tests, compile("^(?:"+rest[4:end]+")", rest[3] == '='))
 			rest = "^" + rest[end+1:]
@@ -91,7 +91,7 @@ func patternSize(re *syntax.Regexp) int {
 	return min(size*max(1, re.Min, re.Max), maxPolicySize) // a repeat count is at most 1,000
 }
 
-// indexOutsideGroups returns the index of the first stop in a pattern that is outside of groups and classes, or its length.
+// indexOutsideGroups returns the index of the first stop in pattern that is outside any group or character class, or the length of pattern.
 func indexOutsideGroups(pattern string, stop byte) int {
 	depth, class := 0, false
 	for i := 0; i < len(pattern); i++ {

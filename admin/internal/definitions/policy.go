@@ -13,11 +13,11 @@ type policy struct {
 	applyTo    string
 	matches    func(name string) bool
 	definition table
-	applied    int             // to so many queues and exchanges
-	used       map[string]bool // keys of the definition that have a counterpart in one of them
+	applied    int             // the number of queues and exchanges that it applies to
+	used       map[string]bool // the keys of definition that were converted for at least one of them
 }
 
-// disqualifyingKeys has, for a type of queue, the keys that make RabbitMQ pass over the whole policy.
+// disqualifyingKeys lists, for each queue type, the keys that make RabbitMQ ignore the whole policy.
 var disqualifyingKeys = map[string][]string{
 	"classic": {"max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
 		"target-group-size"},
@@ -29,7 +29,7 @@ var disqualifyingKeys = map[string][]string{
 // policy has a size of 30 to 70, but the 7 bytes of x{1000} have 3,000.
 const maxPolicySize = 1_000_000
 
-// readPolicies reads the policies and the operator policies, each in the order in which they win.
+// readPolicies reads the policies and the operator policies, and sorts each list by precedence.
 func (c *importer) readPolicies() {
 	for t := range c.inHost("policies") {
 		c.policies = c.appendPolicy(c.policies, "policy", t)
@@ -69,7 +69,7 @@ func (c *importer) appendPolicy(all []*policy, kind string, t table) []*policy {
 	case c.policySize > maxPolicySize:
 		c.err = cmp.Or(c.err, invalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
 			"repeat counts such as x{1000}"))
-	case err != nil: // without this policy another one might win, and give a queue a TTL or a limit that it did not have
+	case err != nil: // Skipping it might let another policy give a queue a TTL or a limit that it never had.
 		c.err = cmp.Or(c.err, invalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
 			"Go: %.300q", p.name, err.Error()))
 	default:
@@ -93,10 +93,10 @@ func (p *policy) appliesTo(c *importer, typ, name string) bool {
 	return !slices.ContainsFunc(disqualifyingKeys[typ], p.definition.has)
 }
 
-// settingSources are the three places where a queue or an exchange has its settings from.
+// settingSources holds the three sources of the settings of a queue or an exchange: arguments, policy and operator policy.
 type settingSources struct {
 	arguments        table
-	prefix           string          // that a key has among the arguments
+	prefix           string          // the prefix of a key among the arguments
 	used             map[string]bool // arguments that have a counterpart
 	policy, operator *policy         // each may be nil
 	trial            bool            // the policies do not count as used
@@ -131,13 +131,13 @@ func (c *importer) settings(typ, name string, arguments table) *settingSources {
 	return &settingSources{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil}
 }
 
-// settingSource is a setting in one of its places.
+// settingSource is one setting in one of its sources.
 type settingSource struct {
 	table
 	key string
 }
 
-// sources returns the places that have key: the arguments, the operator policy, the policy.
+// sources returns the sources that have key, in this order: the arguments, the operator policy, the policy.
 func (s *settingSources) sources(key string) (all []settingSource) {
 	s.used[s.prefix+key] = true
 	if s.arguments.has(s.prefix + key) {
@@ -161,7 +161,7 @@ func (s *settingSources) setByPolicy(key string) {
 	}
 }
 
-// first returns a text from the first place that has it.
+// first returns a string setting from the first source that has it.
 func (s *settingSources) first(key string) (value string, ok bool) {
 	all := s.sources(key)
 	if len(all) == 0 {
@@ -170,7 +170,7 @@ func (s *settingSources) first(key string) (value string, ok bool) {
 	return all[0].text(all[0].key), true
 }
 
-// policyFirst is sources for the settings in which a policy wins over an argument.
+// policyFirst is like sources, for the settings in which a policy takes precedence over an argument.
 func (s *settingSources) policyFirst(key string) []settingSource {
 	all := s.sources(key)
 	if len(all) > 1 && s.arguments.has(s.prefix+key) {
@@ -179,7 +179,7 @@ func (s *settingSources) policyFirst(key string) []settingSource {
 	return all
 }
 
-// lowestLimit returns the lowest of some limits. A negative one is no limit.
+// lowestLimit returns the lowest limit among sources. A negative value means no limit.
 func lowestLimit(sources []settingSource, minimum int64) (lowest int64, ok bool) {
 	for _, s := range sources {
 		if n := s.number(s.key, minimum); !ok || lowest < 0 || n >= 0 && n < lowest {
@@ -190,7 +190,7 @@ func lowestLimit(sources []settingSource, minimum int64) (lowest int64, ok bool)
 	return lowest, ok
 }
 
-// reportPolicies lists what has become of each policy.
+// reportPolicies reports what became of each policy.
 func (c *importer) reportPolicies() {
 	for _, p := range slices.Concat(c.policies, c.operators) {
 		if p.applied == 0 {

@@ -75,8 +75,9 @@ func (c *importer) queueType(t, arguments table) string {
 	return "classic"
 }
 
-// existsAsClassic reports whether the broker has the queue as a classic one, where the default type would make it differ. In RabbitMQ
-// too the default applies to new queues only. Earlier releases ignored the default, and the same file must still import over their queues.
+// existsAsClassic reports whether the broker already has the queue with the settings of a classic queue, while the default type would give
+// it others. In RabbitMQ too, the default applies only to new queues. Earlier releases ignored the default, and the same file must still
+// import over their queues.
 func (c *importer) existsAsClassic(t, arguments table) bool {
 	name := t.text("name")
 	if !c.target.hasQueue(name) {
@@ -94,16 +95,16 @@ func (c *importer) existsAsClassic(t, arguments table) bool {
 	}
 	err := c.target.b.Check(classic)
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) && !errors.Is(err, bourse.ErrNotFound) {
-		c.err = err // such as ErrNoQuorum, which takes seconds for each queue
+		c.err = err // This ends the import: ErrNoQuorum, for example, would take seconds for each queue.
 	}
 	return err == nil
 }
 
-// plainQueue converts a queue without an exactField. The note for AMQP clients has no type: the listener would then refuse a client that
-// relies on the default type of the virtual host.
+// plainQueue converts a queue without an exactField. The note for AMQP clients names no type, because the listener would then reject a
+// client that relies on the virtual host's default type.
 func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Queue {
 	q := c.queueSettings(t, s, typ)
-	// An export has AllowGet in its exactField. Those of earlier releases have none, and their queues did not allow Get.
+	// An export states AllowGet in its exactField. Exports of earlier releases have no such field, and their queues did not allow Get.
 	q.AllowGet = q.SingleActiveConsumer && typ == "classic" && !c.exported
 	if q.AckDeadline == 0 {
 		c.defaultTimeout(&q, t)
@@ -119,14 +120,15 @@ func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Que
 	return q
 }
 
-// defaultTimeout gives a queue without a consumer timeout that of a queue which an AMQP client declares. RabbitMQ's is in its configuration
-// and not in the file, and users of Celery raise it there. Earlier releases left it at bourse.DefaultDeadline, and the same file must still
-// import over their queues.
+// defaultTimeout gives a queue without a consumer timeout the same timeout as a queue that an AMQP client declares. RabbitMQ's default is
+// in its configuration and not in the file, and users of Celery raise it there. Earlier releases used bourse.DefaultDeadline, and the same
+// file must still import over their queues.
 func (c *importer) defaultTimeout(q *bourse.Queue, t table) {
 	if c.target.b == nil && !c.amqp {
-		return // Go programs declare the result of ReadDefinitions over queues that it cannot see
+		return // Go programs declare the result of Read over existing queues, which Read cannot see.
 	}
-	if c.exported { // an export leaves out the default of a queue from Go, and has any other value in its exactField
+	// An export omits the default of a queue that was declared in Go, and states any other value in its exactField.
+	if c.exported {
 		exact, err := decodeExactQueue(q.Name, t.values[exactField])
 		if err != nil || exact.AckDeadline != bourse.MaxAckDeadline {
 			return
@@ -141,14 +143,15 @@ func (c *importer) defaultTimeout(q *bourse.Queue, t table) {
 	}
 }
 
-// adaptQueue is fitExchange for a queue. DeadLetter can be updated, so each of its flags may exist by itself.
+// adaptQueue is like adaptExchange, for a queue. DeadLetter can be updated, so an existing queue may have any one of its flags without the
+// others.
 func (c *importer) adaptQueue(q *bourse.Queue) {
 	have, exists := c.target.queues[q.Name]
 	if exists {
 		q.Note = have.Note
 	}
 	to := &q.DeadLetter
-	if amqpnote.Parse(have.Note).Type != "" { // a client has declared it, and the listener has other defaults than an import
+	if amqpnote.Parse(have.Note).Type != "" { // An AMQP client declared the queue, with the listener's defaults.
 		q.MaxRetries = cmp.Or(q.MaxRetries, have.MaxRetries)
 		q.AckDeadline = cmp.Or(q.AckDeadline, have.AckDeadline)
 		*to = cmp.Or(*to, bourse.DeadLetter{Discard: have.DeadLetter.Discard})
@@ -192,8 +195,9 @@ func (c *importer) queueSettings(t table, s *settingSources, typ string) bourse.
 	return q
 }
 
-// priorities leaves a quorum queue one level, unless the file asks for more. Since 4.0 such a queue has priorities without an argument,
-// but it treats a message without a priority as 4, and bourse as 0. With levels, messages marked as low would overtake ordinary ones.
+// priorities sets Queue.Priorities. A quorum queue gets a single level, unless the file asks for more. Since RabbitMQ 4.0 such a queue has
+// priorities without an argument, but RabbitMQ treats a missing priority as 4, and bourse as 0. With several levels, messages marked as low
+// priority would overtake ordinary ones.
 func (c *importer) priorities(q *bourse.Queue, s *settingSources, typ string) {
 	switch highest := s.arguments.number("x-max-priority", 0); {
 	case highest >= bourse.MaxPriorities:
@@ -222,8 +226,8 @@ func (c *importer) replicas(q *bourse.Queue, s *settingSources, typ string) {
 	}
 }
 
-// adaptReplicas leaves Queue.Replicas out where it would make the import fail. In RabbitMQ too the size applies to new queues only, and is
-// limited by the number of nodes. Earlier releases ignored it, and the same file must still import over their queues.
+// adaptReplicas clears Queue.Replicas where it would make the import fail. In RabbitMQ too, the group size applies only to new queues, and
+// is limited by the number of nodes. Earlier releases ignored it, and the same file must still import over their queues.
 func (c *importer) adaptReplicas(q *bourse.Queue) {
 	switch have, exists := c.target.queues[q.Name]; {
 	case q.Replicas == 0, q.Replicas == have.Replicas:
@@ -236,7 +240,7 @@ func (c *importer) adaptReplicas(q *bourse.Queue) {
 	}
 }
 
-// reportQueues lists what holds for many queues, once.
+// reportQueues reports, once each, the omissions that apply to many queues.
 func (c *importer) reportQueues() {
 	if c.unlimited > 0 {
 		c.omit("queues", "", "delivery-limit", "where there is none (%d), the limit is %d retries; see Queue.MaxRetries",
@@ -249,7 +253,7 @@ func (c *importer) reportQueues() {
 	}
 }
 
-// lifetime fits Transient and AutoDelete to what a broker accepts.
+// lifetime adapts Transient and AutoDelete to the combinations that a broker accepts.
 func (c *importer) lifetime(q *bourse.Queue) {
 	switch {
 	case !q.Transient && q.AutoDelete:
@@ -338,7 +342,7 @@ func (c *importer) lengths(q *bourse.Queue, s *settingSources, typ string) {
 		c.omit("queue", q.Name, "max-length-bytes", "imported, but MaxBytes counts headers and names too, so fewer messages fit")
 	}
 	if slices.Contains(s.byPolicy, "x-max-length") || slices.Contains(s.byPolicy, "x-max-length-bytes") {
-		s.setByPolicy("overflow") // its default comes with a limit
+		s.setByPolicy("overflow") // A length limit implies the default overflow.
 	}
 	sources := s.sources("overflow")
 	if typ == "quorum" {
@@ -351,7 +355,7 @@ func (c *importer) lengths(q *bourse.Queue, s *settingSources, typ string) {
 	switch {
 	case overflow != "drop-head" && overflow != "reject-publish" && overflow != "reject-publish-dlx":
 		sources[0].fail(sources[0].key, "drop-head, reject-publish or reject-publish-dlx")
-	case q.MaxMessages == 0 && q.MaxBytes == 0: // nothing overflows
+	case q.MaxMessages == 0 && q.MaxBytes == 0: // Without a limit, overflow has no effect.
 	case overflow == "drop-head":
 		q.Overflow = bourse.DropHead
 	case overflow == "reject-publish-dlx" && typ == "quorum":

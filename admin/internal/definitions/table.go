@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// table is an object in the file. A field of the wrong type reads as zero, and becomes the error of the file.
+// table is a JSON object in the file. A field of the wrong type reads as zero, and sets File.err.
 type table struct {
 	file   *File
 	path   string
@@ -22,7 +22,7 @@ func (f *File) table(path string, v jsonc.Value) table {
 	return table{file: f, path: path, values: maps.Collect(v.Members())}
 }
 
-// try returns the first wrong field that read meets, which then is not the error of the file.
+// try calls read and returns the error for the first invalid field that it meets. That error does not become File.err.
 func (f *File) try(read func()) (err error) {
 	earlier := f.err
 	f.err = nil
@@ -63,7 +63,7 @@ func (t table) text(key string) string {
 	return t.values[key].Text()
 }
 
-// required is text for a field that must be there.
+// required is like text, for a field that must be present.
 func (t table) required(key string) string {
 	if !t.has(key) {
 		t.fail(key, "a string")
@@ -107,7 +107,7 @@ func (t table) number(key string, minimum int64) int64 {
 	return 0
 }
 
-// table returns an object in t. Some versions of RabbitMQ write one as a list of pairs.
+// table returns a nested object. Some versions of RabbitMQ write objects as lists of pairs.
 func (t table) table(key string) table {
 	v := t.values[key]
 	inner := t.file.table(t.path+"."+key, v)

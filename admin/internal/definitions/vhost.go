@@ -28,7 +28,7 @@ func (f *File) chooseHost(want string) (string, map[string]int, error) {
 			}
 		}
 	}
-	if len(filled) == 0 { // the file of one virtual host names it only here, or not at all
+	if len(filled) == 0 { // A single-host file names its host only in these lists, if at all.
 		for t := range f.entries("policies", "parameters") {
 			if host := t.text("vhost"); host != "" {
 				sizes[host] = 0
@@ -89,7 +89,7 @@ func (c *importer) readHost() {
 	}
 	read(map[string]jsonc.Value{"description": c.top.values["description"], "metadata": c.top.values["metadata"]})
 	for t := range c.entries("vhosts") {
-		if t.text("name") == c.vhost && len(settings) <= jsonLimits.ObjectKeys { // a file may repeat the host any number of times
+		if t.text("name") == c.vhost && len(settings) <= jsonLimits.ObjectKeys { // A file may repeat the host without limit.
 			read(t.values)
 		}
 	}
@@ -108,7 +108,7 @@ func (c *importer) readHost() {
 	}
 }
 
-// reportOtherHosts lists the virtual hosts that are not imported, also those that only a policy or a permission names.
+// reportOtherHosts reports the virtual hosts that are not imported, including those that only a policy or a permission names.
 func (c *importer) reportOtherHosts(sizes map[string]int) {
 	for t := range c.entries("exchanges", "policies", "parameters", "permissions", "topic_permissions") {
 		if host := t.text("vhost"); host != "" && sizes[host] == 0 {

@@ -66,7 +66,7 @@ func Parse(text []byte, limits Limits) (root Value, warnings []string, err error
 	}
 	if p.extended { // in a second pass, since blanking a comment of multi-byte characters would shift the columns in errors
 		second := parser{text: text, limits: limits, nesting: p.nesting, blanking: true}
-		_, _ = second.document() // the first pass has accepted the same text
+		_, _ = second.document() // The first pass has accepted the same text.
 	}
 	return root, p.warnings, nil
 }

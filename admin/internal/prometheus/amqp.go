@@ -24,11 +24,12 @@ var vhostGauges = [...]struct{ name, help string }{
 	{"publishes_pending", "Publishes of AMQP clients that the broker has not confirmed yet."},
 }
 
-// amqp has no label for the user: metrics need no login, and a user name is half of one. all is oldest first, as in clients.
+// amqp writes the metrics of AMQP connections. There is no label for the user, because metrics are served without authentication and a user
+// name is half of a login. all is sorted oldest first, as for clients.
 func (t *textWriter) amqp(all []amqp.Connection) {
 	t.gauge("amqp_connections", "AMQP connections that have logged in.", float64(len(all)))
 	type row = [len(vhostGauges)]float64
-	byName := map[string]*row{"/": {}} // every server has it, so its series do not end with its last connection
+	byName := map[string]*row{"/": {}} // Every server has "/", so its series outlast its last connection.
 	for _, c := range all {
 		name := strings.ToValidUTF8(c.VHost, "\uFFFD")
 		if byName[name] == nil && len(byName) >= maxVHostNames {

@@ -22,8 +22,8 @@ var clientGauges = [...]struct{ name, help string }{
 	{"messages_unacked", "Messages delivered to the clients with this name and not yet acknowledged."},
 }
 
-// clients writes gauges only: the counters of a client end with its session. all is oldest first, so a name keeps its series for as long
-// as its oldest session lasts.
+// clients writes only gauges, because the counters of a client end with its session. all is sorted oldest first, so a name keeps its series
+// for as long as its oldest session lasts.
 func (t *textWriter) clients(all []bourse.ClientStats) {
 	t.gauge("clients", "Sessions of processes that use this broker through package remote.", float64(len(all)))
 	if len(all) == 0 {
@@ -31,7 +31,7 @@ func (t *textWriter) clients(all []bourse.ClientStats) {
 	}
 	byName := map[string]*[len(clientGauges)]float64{}
 	for _, c := range all {
-		name := strings.ToValidUTF8(c.Name, "\uFFFD") // Prometheus refuses a whole scrape for one invalid label
+		name := strings.ToValidUTF8(c.Name, "\uFFFD") // One invalid label would make Prometheus reject the whole scrape.
 		if byName[name] == nil && len(byName) >= maxClientNames {
 			name = otherClients
 		}

@@ -34,7 +34,7 @@ func (t *textWriter) cluster(c *bourse.ClusterStats) {
 
 func nodeLabel(node uint64) string { return formatLabel("node", strconv.FormatUint(node, 10)) }
 
-// memberGauges are negative where the figure is not known.
+// memberGauges lists the gauges of a member. A negative value means that the figure is unknown, and is not written.
 var memberGauges = []struct {
 	name, help string
 	of         func(*engine.MemberStats) float64
@@ -81,7 +81,7 @@ func (t *textWriter) placement(c *bourse.ClusterStats) {
 		t.sample("", float64(m.Replicas), nodeLabel(m.Node), formatLabel("zone", m.Zone))
 	}
 	t.gauge("cluster_moves_paused", "1 while an operator has paused the moves of replicas.", boolValue(c.MovesPaused))
-	moves := map[string]float64{"rebuild": 0} // so that the sum is 0, and not absent, while nothing moves
+	moves := map[string]float64{"rebuild": 0} // The sum must be 0, and not absent, while nothing moves.
 	for _, m := range c.Moves {
 		moves[m.Reason]++
 	}

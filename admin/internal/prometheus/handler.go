@@ -34,33 +34,33 @@ func NewHandler(b *bourse.Broker, opts Options) http.Handler {
 }
 
 type handler struct {
-	b         *bourse.Broker // fixed, as is the rest of this group
+	b         *bourse.Broker // fixed, like the other fields of this group
 	maxQueues int
 	prefixes  []string
 	amqp      AMQPServer
 
-	mu         sync.Mutex // guards below; not held while an answer is sent
+	mu         sync.Mutex // guards the fields below; not held while a response is sent
 	own        map[string]*queueSeries
-	aggregated []string   // the queues of the last scrape that had no series of their own, by name
-	attributed counterRow // the sum of all series of their own that there have been
+	aggregated []string   // the queues that had no series of their own in the last scrape, sorted by name
+	attributed counterRow // the sum of the counters of all per-queue series, past and present
 	other      queueSeries
-	showOther  bool // other has been needed, so it stays
+	showOther  bool // once the series OtherQueues has appeared, it stays
 	received   uint64
-	size       int // of the last answer
+	size       int // the length of the last response
 }
 
-// queueSeries is what has one value of the label queue.
+// queueSeries holds the series that share one value of the label "queue".
 type queueSeries struct {
 	label  string
 	state  queueState // in this scrape
-	counts counterRow // as they are written
+	counts counterRow // the exported counters
 
-	id            uint64     // of the queue; 0: it has not been read yet
-	last          counterRow // its figures at the last scrape
-	wasAggregated bool       // it was among the other queues, and what it did until now stays there
+	id            uint64     // the ID of the queue, or 0 if it has not been read yet
+	last          counterRow // the queue's own counters at the last scrape
+	wasAggregated bool       // the queue was part of OtherQueues, and its counts until now stay there
 }
 
-// queueState is what a queue holds, or several together.
+// queueState holds the gauges of one queue, or of several together.
 type queueState struct {
 	ready, unacked, delayed, dying, bytes, consumers, oldest, waiting, paused, deadLetters, full float64
 }
@@ -78,7 +78,7 @@ func (s *queueState) add(q *bourse.QueueStats, dead bool) {
 		s.deadLetters += float64(q.Ready + q.Delayed)
 	}
 	s.oldest = max(s.oldest, q.Oldest.Seconds())
-	for _, level := range q.Levels { // the next message need not be the oldest
+	for _, level := range q.Levels { // The next message need not be the oldest.
 		s.oldest = max(s.oldest, level.Oldest.Seconds())
 	}
 	if q.MaxMessages > 0 {
@@ -100,7 +100,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	text, err := h.scrape()
-	if err != nil { // whose text has addresses
+	if err != nil { // The text of err contains addresses, so it is not sent.
 		http.Error(w, "bourse: the broker is unreachable", http.StatusServiceUnavailable)
 		return
 	}
@@ -109,7 +109,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method == http.MethodGet {
-		_, _ = w.Write(text) // an error means that the client has gone
+		_, _ = w.Write(text) // An error means that the client is gone.
 	}
 }
 
@@ -123,7 +123,7 @@ func (h *handler) scrape() ([]byte, error) {
 	h.assignSeries(stats.Queues)
 	names, queues := h.collectGauges(stats.Queues, h.b.DeadLetterQueues())
 	activity := h.b.Activity(names...)
-	if len(activity.Queues) == 0 && len(names) > 0 && availability.IsRemote(h.b) { // zeros would look like a reset of all counters
+	if len(activity.Queues) == 0 && len(names) > 0 && availability.IsRemote(h.b) { // Zeros would look like a counter reset.
 		return nil, availability.NoResponse(h.b)
 	}
 	total := counterRowOf(&activity.Total)
@@ -131,7 +131,7 @@ func (h *handler) scrape() ([]byte, error) {
 	if h.showOther {
 		queues = append(queues, &h.other)
 	}
-	// Each sum is at most what has been received: the first lacks unconfirmed publishes, the second those that failed.
+	// Both sums are lower bounds of the publishes received: the first lacks unconfirmed publishes, and the second lacks failed ones.
 	h.received = max(h.received, activity.Confirmed+activity.Failed, stats.Published+uint64(stats.Pending))
 
 	t := textWriter{buf: make([]byte, 0, h.size+h.size/16)}
@@ -148,7 +148,7 @@ func (h *handler) scrape() ([]byte, error) {
 	return t.buf, nil
 }
 
-// assignSeries takes the series from queues that are gone, and fills the free places. all is sorted by name.
+// assignSeries drops the series of deleted queues, and gives the free slots to other queues. all is sorted by name.
 func (h *handler) assignSeries(all []bourse.QueueStats) {
 	own := make(map[string]*queueSeries, len(h.own))
 	var candidates []*bourse.QueueStats
@@ -175,7 +175,7 @@ func (h *handler) assignSeries(all []bourse.QueueStats) {
 	h.own = own
 }
 
-// collectGauges adds what each queue holds to its series, and returns the queues that have their own.
+// collectGauges adds the gauges of each queue to its series, and returns the queues that have their own series.
 func (h *handler) collectGauges(all []bourse.QueueStats, dead map[string][]string) (names []string, queues []*queueSeries) {
 	h.other.label = formatLabel("queue", OtherQueues)
 	h.aggregated = h.aggregated[:0]
@@ -192,17 +192,18 @@ func (h *handler) collectGauges(all []bourse.QueueStats, dead map[string][]strin
 			queues = append(queues, to)
 			to.state = queueState{}
 		}
-		to.state.add(q, q.Name == bourse.ParkingQueue || len(dead[q.Name]) > 0 && q.Consumers == 0) // as the page counts them
+		// Dead letters are counted as in the web UI.
+		to.state.add(q, q.Name == bourse.ParkingQueue || len(dead[q.Name]) > 0 && q.Consumers == 0)
 	}
 	return names, queues
 }
 
-// collectCounters adds what is new to the counters of each queue. The other queues get all of the total that no series has had. That
-// includes what a queue did between its last scrape and its deletion.
+// collectCounters adds the increase since the last scrape to the counters of each queue. OtherQueues gets the part of the total that no
+// series has counted. That includes what a queue did between its last scrape and its deletion.
 func (h *handler) collectCounters(own []bourse.QueueActivity, total counterRow) {
 	for i := range own {
 		q, now := h.own[own[i].Name], counterRowOf(&own[i])
-		if q.id != own[i].ID { // it is new, or was declared again
+		if q.id != own[i].ID { // The queue is new, or was deleted and declared again.
 			q.id = own[i].ID
 			q.last = counterRow{}
 			if q.wasAggregated {
@@ -221,7 +222,7 @@ func (h *handler) collectCounters(own []bourse.QueueActivity, total counterRow) 
 	for k := range total {
 		h.other.counts[k] = max(was[k], total[k]-h.attributed[k])
 	}
-	for _, first := range []int{colWaited, colHandled} { // or errors of rounding would add up in an empty histogram
+	for _, first := range []int{colWaited, colHandled} { // Otherwise rounding errors would add up in an empty histogram.
 		if h.other.counts[first+histogramCount] == was[first+histogramCount] {
 			h.other.counts[first+histogramSum] = was[first+histogramSum]
 		}

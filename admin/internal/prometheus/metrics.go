@@ -2,12 +2,10 @@ package prometheus
 
 import "github.com/boursemq/bourse"
 
-// This file has the name and the meaning of each metric. Where RabbitMQ has the same, the name is its name with another prefix.
-
-// counterRow are the counters and histograms of a queue as a row of numbers, so that they are added and subtracted all alike.
+// counterRow holds the counters and histograms of a queue as one array, so that a single loop adds or subtracts them all.
 type counterRow [colHandled + histogramSize]float64
 
-// Places in counterRow.
+// Indexes into a counterRow.
 const (
 	colEnqueued = iota
 	colDelivered
@@ -156,7 +154,7 @@ func (t *textWriter) storage(s *bourse.StorageStats) {
 	t.counter("log_checkpoints_total", "Checkpoints written.", s.Checkpoints)
 }
 
-// kinds writes what bourse.Metrics has counted.
+// kinds writes the metrics that the middleware bourse.Metrics has collected.
 func (t *textWriter) kinds(all []bourse.KindActivity) {
 	if len(all) == 0 {
 		return
@@ -181,7 +179,7 @@ func (t *textWriter) kinds(all []bourse.KindActivity) {
 	}
 }
 
-// schedules writes gauges only: the totals of a schedule survive restarts, and may fall by a crash.
+// schedules writes only gauges, because the totals of a schedule survive restarts and may decrease after a crash.
 func (t *textWriter) schedules(all []bourse.ScheduleStats) {
 	if len(all) == 0 {
 		return

@@ -10,17 +10,17 @@ import (
 // textWriter writes the text format of Prometheus, version 0.0.4.
 type textWriter struct {
 	buf  []byte
-	name string // of the present family
+	name string // the name of the current metric family
 }
 
-// A histogram as a row of numbers: its buckets, each with all before it, and then these.
+// A histogram is stored as a row of numbers: its cumulative buckets, and then its count and sum at these indexes.
 const (
-	histogramCount = 26 // as many as bourse.Histogram has buckets
+	histogramCount = 26 // the number of buckets of a bourse.Histogram
 	histogramSum   = histogramCount + 1
 	histogramSize  = histogramSum + 1
 )
 
-// bucketLabels are the labels of the buckets, with the one that has all.
+// bucketLabels are the "le" labels of the buckets, including +Inf.
 var bucketLabels = func() (labels [histogramCount + 1]string) {
 	i := 0
 	for bound := range (bourse.Histogram{}).Buckets() {
@@ -43,7 +43,7 @@ func fillHistogram(row []float64, h *bourse.Histogram) {
 
 var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
-// formatLabel returns a label as it is written. Names of queues and schedules are UTF-8, as the format needs.
+// formatLabel returns name="value", escaped. value must be valid UTF-8, as the names of queues and schedules are.
 func formatLabel(name, value string) string { return name + `="` + labelEscaper.Replace(value) + `"` }
 
 func boolValue(on bool) float64 {

@@ -1,4 +1,4 @@
-// The first screen: what is wrong, then how much waits and moves.
+// The first screen: the problems, and then the backlog and the throughput.
 
 import { href } from "../address.js";
 import { get } from "../api.js";

@@ -1,4 +1,4 @@
-// The list of queues. The server searches, sorts and cuts it, so ten thousand queues cost the page no more than fifty.
+// The list of queues. The server searches, sorts and paginates it, so ten thousand queues cost the browser no more than fifty.
 
 import { href } from "../address.js";
 import { get } from "../api.js";
