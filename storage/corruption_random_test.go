@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: as in TestCorruption, for anything that a disk, a copy or an operator may do to one file. Method: random workloads leave
+// Goal: as in TestDamage, for anything that a disk, a copy or an operator may do to one file. Method: random workloads leave
 // directories, closed cleanly or by a killed process. Each is corrupted in ways that a seed selects, opened, and read completely. The test
 // knows no format, only bytes, offsets and names. make damage runs it for longer.
 //
@@ -23,8 +23,8 @@ import (
 // write.
 
 var (
-	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestCorruptionRandom, at least so many")
-	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestCorruptionRandom; 0: that of patience.Seed")
+	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
+	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of patience.Seed")
 )
 
 // corruptionsPerDir is how many corrupted copies are made of each directory.
@@ -262,7 +262,7 @@ func (g *testDir) corrupt(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, 
 	}
 }
 
-func TestCorruptionRandom(t *testing.T) {
+func TestDamageDrawn(t *testing.T) {
 	seed := *damageSeed
 	if seed == 0 {
 		seed = patience.Seed()
@@ -274,7 +274,7 @@ func TestCorruptionRandom(t *testing.T) {
 		rng := rand.New(rand.NewSource(seed))
 		g := newTestDir(t, rng)
 		grounds++
-		replay := fmt.Sprintf("go test ./storage -run '^TestCorruptionRandom$' -damage.seed %d -damage.opens 1, closed %t", seed, g.closed)
+		replay := fmt.Sprintf("go test ./storage -run '^TestDamageDrawn$' -damage.seed %d -damage.opens 1, closed %t", seed, g.closed)
 		require.False(t, tryCorrupted(t, g.fs.Crash(CrashKept, nil), "", replay, g.ops, len(g.ops)))
 		for range corruptionsPerDir {
 			fs, kind, file, what := g.corrupt(t, rng)

@@ -96,7 +96,7 @@ func openMem(t *testing.T, fs *MemFS, name string) (File, int64) {
 	return f, size
 }
 
-func TestCorruption(t *testing.T) {
+func TestDamage(t *testing.T) {
 	step := int64(patience.Size(59, 19)) // One in this many bytes is corrupted; make damage corrupts each.
 	if *damageOpens >= 10_000 {
 		step = 1
@@ -166,7 +166,7 @@ func TestCorruption(t *testing.T) {
 
 // An ack may be written while the publish before it is being fsynced. The ack then cannot declare the publish durable, although it is the
 // last record.
-func TestCorruptionBeforeAnAck(t *testing.T) {
+func TestDamageBeforeAnAck(t *testing.T) {
 	fs, a, begun, hang := &MemFS{}, newApp(), make(chan struct{}), make(chan struct{})
 	var armed atomic.Bool
 	rule := func(op, name string, _ int) error {
