@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 )
 
-// SlowHandshake is the age at which a handshake must give way to a new one, so that idle sockets cannot lock clients out.
+// SlowHandshake is the age at which a handshake may be aborted to make room for a new one, so that idle sockets cannot lock clients out.
 const SlowHandshake = time.Second
 
 // Handshakes limits the connections that have not logged in yet. It is safe for concurrent use.
@@ -19,13 +19,13 @@ type Handshakes struct {
 	slots chan struct{} // a semaphore
 
 	mu  sync.Mutex   // guards all, and the fields of its elements; leaf lock
-	all []*Handshake // oldest first; without those that have had to give way
+	all []*Handshake // oldest first; aborted handshakes are removed
 }
 
 // Handshake is the slot of one connection.
 type Handshake struct {
-	of    *Handshakes // fixed, like abort
-	abort func()
+	limiter *Handshakes // fixed, like abort
+	abort   func()
 
 	began  time.Duration // by the monotonic clock
 	paused bool
@@ -36,13 +36,14 @@ func NewHandshakes(limit int) *Handshakes {
 	return &Handshakes{clock: clock.New(nil, nil), slots: make(chan struct{}, limit)}
 }
 
-// Begin waits for a slot, so that a burst of reconnects queues up in the listener's backlog and is not refused. It returns nil if stop is
-// closed first. abort is called if the connection has to give way. It must not block, and must lead to a call of End.
+// Begin waits for a slot, so that a burst of reconnects queues up in the listener's backlog instead of being refused. It returns nil if
+// stop is closed first. abort is called if the handshake is slow and its slot is needed. abort must not block, and must lead to a call of
+// End.
 func (hs *Handshakes) Begin(stop <-chan struct{}, abort func()) *Handshake {
 	if !hs.acquire(stop) {
 		return nil
 	}
-	h := &Handshake{of: hs, abort: abort, began: hs.now()}
+	h := &Handshake{limiter: hs, abort: abort, began: hs.now()}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	hs.all = append(hs.all, h)
@@ -88,9 +89,10 @@ func (hs *Handshakes) abortSlow() {
 	slow.abort()
 }
 
-// Pause stops the age of h while the client waits for the server. Otherwise a server with slow logins would abort each one for the next.
+// Pause stops h from aging while the client waits for the server. Otherwise a server with slow logins would abort each handshake to make
+// room for the next.
 func (h *Handshake) Pause() (resume func()) {
-	hs := h.of
+	hs := h.limiter
 	since := hs.now()
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -106,7 +108,7 @@ func (h *Handshake) Pause() (resume func()) {
 
 // End frees the slot. It must be called once.
 func (h *Handshake) End() {
-	hs := h.of
+	hs := h.limiter
 	hs.mu.Lock()
 	hs.all = slices.DeleteFunc(hs.all, func(other *Handshake) bool { return other == h })
 	hs.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	refusalBurst    = 10          // records that may follow each other at once
-	refusalInterval = time.Second // between the records after that
+	refusalBurst    = 10          // records that may be logged in a burst
+	refusalInterval = time.Second // the interval between records after a burst
 	maxValueBytes   = 256
 )
 
@@ -22,7 +22,7 @@ type Refusals struct {
 	log   *slog.Logger // fixed, like clock
 	clock *clock.Keeper
 
-	mu      sync.Mutex    // guards below; leaf lock
+	mu      sync.Mutex    // guards the fields below; leaf lock
 	due     time.Duration // when the whole burst is available again, by the monotonic clock
 	omitted int           // records since the last one that was logged
 }
@@ -32,8 +32,8 @@ func NewRefusals(log *slog.Logger) *Refusals {
 	return &Refusals{log: log, clock: clock.New(nil, nil)}
 }
 
-// Warn is slog.Logger.Warn within the limits. It clips the arguments that are strings or errors. The first record after a gap has the
-// attribute "omitted", with the number of records that are missing.
+// Warn is like slog.Logger.Warn, but rate-limited. It clips the arguments that are strings or errors. The first record after a gap has the
+// attribute "omitted", with the number of records that were dropped.
 func (r *Refusals) Warn(message string, args ...any) {
 	omitted, ok := r.admit()
 	if !ok {
@@ -43,7 +43,7 @@ func (r *Refusals) Warn(message string, args ...any) {
 	for _, arg := range args {
 		switch arg.(type) {
 		case string, error:
-			arg = Clip(fmt.Sprint(arg)) // which survives a panic in the user's Error method
+			arg = Clip(fmt.Sprint(arg)) // Sprint survives a panic in the user's Error method.
 		}
 		clipped = append(clipped, arg)
 	}

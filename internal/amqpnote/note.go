@@ -1,5 +1,5 @@
-// Package amqpnote is the format in which the Note of a queue, an exchange or a binding keeps what RabbitMQ has and the broker has no
-// setting for. The AMQP listener and the import of definitions both read and write it.
+// Package amqpnote defines the JSON in the Note of a queue, an exchange or a binding. It keeps RabbitMQ's properties for which the broker
+// has no setting. The AMQP listener and the import of definitions both read and write it.
 package amqpnote
 
 import "encoding/json"
@@ -15,19 +15,19 @@ type Note struct {
 	Digest string `json:"digest,omitempty"`
 	// Policy names the arguments that an import of definitions took from a policy. Clients do not declare them, so they are not compared.
 	Policy []string `json:"policy,omitempty"`
-	// Arguments are those without an effect, for people to read. They are never compared.
+	// Arguments holds the arguments that have no effect, for people to read. They are never compared.
 	Arguments map[string]any `json:"arguments,omitempty"`
 }
 
 // String returns the stored form, which is "" for an empty note.
 func (n Note) String() string {
-	if text, _ := json.Marshal(n); len(text) > len("{}") { // all its values have a form in JSON
+	if text, _ := json.Marshal(n); len(text) > len("{}") { // Marshal cannot fail for these values.
 		return string(text)
 	}
 	return ""
 }
 
-// Parse reads a stored note. One that Go code has written for another purpose is empty.
+// Parse reads a stored note. It returns an empty Note for a note that Go code has written for another purpose.
 func Parse(stored string) (n Note) {
 	if stored == "" || json.Unmarshal([]byte(stored), &n) != nil {
 		return Note{}

@@ -4,13 +4,13 @@ package amqpuser
 
 import "encoding/binary"
 
-// The sizes of the properties that have no fixed one.
+// The markers in sizes for properties of variable length.
 const (
-	shortString = -1 // the length takes one byte
-	table       = -4 // it takes four
+	shortString = -1 // preceded by a length of one byte
+	table       = -4 // preceded by a length of four bytes
 )
 
-// sizes has the properties in their order on the wire.
+// sizes has the size of each property, in wire order.
 var sizes = [...]int{
 	shortString, shortString, table, 1, 1, shortString, shortString, shortString, shortString, 8, shortString, shortString, shortString,
 	shortString,
@@ -40,7 +40,7 @@ func Of(properties []byte) (user string, found bool) {
 		}
 		rest = after
 	}
-	if len(rest) > 0 { // these are the properties of another protocol
+	if len(rest) > 0 { // Trailing bytes mean that these are not AMQP properties.
 		return "", false
 	}
 	return user, found

@@ -1,9 +1,9 @@
-// Package btree has the trees of a broker. They are those of google/btree in about half the memory, and say how much that is.
+// Package btree provides the broker's ordered sets. They wrap google/btree, take about half its memory, and report their size.
 //
-// What comes into a queue mostly comes in ascending order. When a node of google/btree is full, its lower half keeps the memory of the
-// whole node, and its upper half gets new memory of its own size. In ascending order nothing more comes into the lower half, so half of its
-// memory stays empty. The trees here hold their elements in descending order, so that the half that stays as it is has the smaller memory.
-// The functions of this package do not show that.
+// Elements mostly enter a queue in ascending order. When google/btree splits a full node, the lower half keeps the memory of the whole
+// node, and the upper half gets a new allocation of its own size. In ascending order nothing is ever added to the lower half, so half of
+// its memory stays empty. The trees here store their elements in descending order, so that the half that stops growing has the smaller
+// allocation. The functions of this package hide that.
 //
 // The operations are functions and not methods, for the sake of build time. The compiler compiles all methods of a generic type again in
 // every package that can reach the type, even through an unexported field of an imported type. A state machine has about 40 kinds of
@@ -48,8 +48,8 @@ func bodyOf[T any](t *Tree[T]) *body[T] { return (*body[T])(unsafe.Pointer(t)) }
 // sort.Search in google/btree. Without it, a queue with message groups needs 8% more instructions.
 var _ btree.BTreeG[int]
 
-// New returns an empty tree. after reports whether a comes after b. (If it said what comes before, there would have to be another function
-// around it, and each comparison would cost twice as much.)
+// New returns an empty tree. after reports whether a comes after b. A "less" function would need a wrapper to reverse it, which would
+// double the cost of each comparison.
 func New[T any](after func(a, b T) bool) *Tree[T] { return NewSized(after, nil) }
 
 // Maker returns a function that calls NewSized with these arguments.
@@ -61,17 +61,17 @@ func Maker[T any](after func(a, b T) bool, outside func(T) int) func() *Tree[T] 
 func NewSized[T any](after func(a, b T) bool, outside func(T) int) *Tree[T] {
 	b := &body[T]{
 		tree: Tree[T]{outside: outside, after: after},
-		// Removed nodes are not kept to be used again, since most of them have the memory of a full one.
+		// Removed nodes are not kept for reuse, since most of them have the capacity of a full node.
 		descending: *btree.NewWithFreeListG(degree, after, btree.NewFreeListG[T](0)),
 	}
 	return &b.tree
 }
 
-// degree is half of how many elements a node has room for. ElementBytes is right for that.
+// degree is half the capacity of a node. ElementBytes assumes this value.
 const degree = 16
 
-// Bytes returns how much memory t takes, within a sixth; 0 for nil. Nodes have a tenth more room than they need if the elements came in
-// ascending order, and two fifths more if they came in any order. Bytes lies between.
+// Bytes estimates the memory of t to within a sixth, and returns 0 for nil. Nodes have a tenth more capacity than they need if the elements
+// were added in ascending order, and two fifths more in random order. The estimate lies between the two.
 func Bytes[T any](t *Tree[T]) int64 {
 	if t == nil {
 		return 0
@@ -79,7 +79,7 @@ func Bytes[T any](t *Tree[T]) int64 {
 	return int64(bodyOf(t).descending.Len())*ElementBytes[T]() + t.bytes
 }
 
-// ElementBytes returns how much of Bytes is for each element.
+// ElementBytes returns how much each element adds to Bytes.
 func ElementBytes[T any]() int64 {
 	var x T
 	return int64(unsafe.Sizeof(x))*5/4 + 3

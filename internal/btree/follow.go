@@ -2,9 +2,10 @@ package btree
 
 import "slices"
 
-// Walk goes over a tree bit by bit, while the tree is in use. Until Stop it also follows the changes of the tree.
+// Walk traverses a tree in steps, while the tree is in use. Until Stop it also follows the changes of the tree.
 type Walk interface {
-	// Step passes up to n more elements, and returns how many. Fewer than n: it has passed all, those that come later too.
+	// Step visits up to n more elements, and returns how many it visited. Fewer than n means that the walk is complete, and covers elements
+	// that are added later too.
 	Step(n int) int
 	// Stop ends the walk.
 	Stop()
@@ -18,8 +19,8 @@ type walk[T any] struct {
 	begun, ended bool
 }
 
-// Follow returns a walk that calls add for each element that it passes. For changes in the part that it has passed, it calls add and
-// remove at once. So at its end these have been told what t holds. They must not change t.
+// Follow returns a walk that calls add for each element that it visits. For changes in the part that it has already visited, it calls add
+// and remove immediately. So when the walk is complete, the calls add up to the content of t. add and remove must not change t.
 func Follow[T any](t *Tree[T], add, remove func(T)) Walk {
 	return startWalk(t, add, func(x T, added, passed bool) {
 		switch {
@@ -31,7 +32,7 @@ func Follow[T any](t *Tree[T], add, remove func(T)) Walk {
 	})
 }
 
-// Watch is Follow for the changes alone: its walk has nothing to pass.
+// Watch is like Follow, but reports only changes. Its walk has no elements to visit.
 func Watch[T any](t *Tree[T], add, remove func(T)) Walk {
 	w := Follow(t, add, remove)
 	walks := bodyOf(t).walks

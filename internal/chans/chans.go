@@ -2,8 +2,8 @@ package chans
 
 import "context"
 
-// Await returns the value that outcome brings, or false if ctx ends first. A value that is already there wins even if ctx has ended too; a
-// plain select would choose at random.
+// Await receives a value from outcome, or returns false if ctx ends first. A value that is already available wins even if ctx has ended
+// too, whereas a plain select would choose at random.
 func Await[T any](ctx context.Context, outcome <-chan T) (got T, known bool) {
 	select {
 	case got = <-outcome:
@@ -23,7 +23,7 @@ func Await[T any](ctx context.Context, outcome <-chan T) (got T, known bool) {
 	}
 }
 
-// Notify leaves a signal in c, which has capacity 1, unless there is one already.
+// Notify sends a signal on c, which must have capacity 1, unless a signal is already pending. It never blocks.
 func Notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

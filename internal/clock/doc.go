@@ -3,5 +3,5 @@
 //   - keeper.go: the broker's time, timers, and corrections of the wall clock
 //   - skew.go: the offset to the cluster time
 //   - yield.go: yielding the CPU for a bounded share of the time
-//   - manual.go, stepping.go: the clock that tests move by hand, and what only the tests of this module do with it
+//   - manual.go, stepping.go: the clock that tests move by hand, and its methods for this module's own tests
 package clock

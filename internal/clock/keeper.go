@@ -20,11 +20,11 @@ type monotonic interface{ Elapsed() time.Duration }
 // wall clock moves no deadline.
 type Keeper struct {
 	log    *slog.Logger // for corrections of the wall clock
-	clock  Source       // nil: the system's; fixed, as are all fields above set
+	clock  Source       // nil for the system clock; fixed, like all fields before set
 	source elapsedSource
-	start  time.Time     // the wall-clock time at the beginning
-	begin  model.Instant // the same
-	first  time.Duration // MonotonicClock.Elapsed at the beginning
+	start  time.Time     // the wall-clock time when New was called
+	begin  model.Instant // start as an Instant
+	first  time.Duration // MonotonicClock.Elapsed at that time
 
 	set atomic.Int64 // wall clock minus Now, as Correction last noticed it
 
@@ -73,10 +73,10 @@ func instantOf(t time.Time) model.Instant {
 	return model.Instant(t.UnixNano())
 }
 
-// Now is the broker's time: the cluster time on a node. Every command reads it.
+// Now returns the broker's time, which on a node is the cluster time. Every command reads it.
 func (k *Keeper) Now() model.Instant { return k.Own() + k.Skew() }
 
-// Own is the broker's time without the skew. For the system clock it avoids building a time.Time.
+// Own returns the broker's time without the skew to the cluster time. For the system clock it avoids building a time.Time.
 func (k *Keeper) Own() model.Instant {
 	if k.source == fromSystem {
 		return k.begin + model.Instant(time.Since(k.start))
@@ -108,7 +108,7 @@ func (k *Keeper) readOwn() (now, wall model.Instant) {
 	return wall, wall
 }
 
-// Time is Own as a time.Time, with a monotonic reading if the clock has one.
+// Time returns Own as a time.Time, with a monotonic reading if the clock has one.
 func (k *Keeper) Time() time.Time {
 	switch k.source {
 	case fromSystem:
@@ -122,7 +122,7 @@ func (k *Keeper) Time() time.Time {
 	return k.clock.Now()
 }
 
-// Shown is the wall-clock time.
+// Shown returns the wall-clock time.
 func (k *Keeper) Shown() time.Time {
 	if k.source == fromSystem {
 		return time.Now()
@@ -139,12 +139,12 @@ func (k *Keeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	case d > 0:
 		return time.AfterFunc(d, f).Stop
 	}
-	go f() // ends as the function of a timer does
+	go f() // The goroutine ends when f returns, like that of a timer.
 	return func() bool { return false }
 }
 
-// At is AfterFunc for a time on the scale of Time. A Manual clock could jump between reading the time and setting the timer, which would
-// make the timer late, so both happen under its lock.
+// At is like AfterFunc, for an absolute time on the scale of Time. A Manual clock could jump between reading the time and setting the
+// timer, which would make the timer late, so both happen under its lock.
 func (k *Keeper) At(t time.Time, f func()) (stop func() bool) {
 	if c, ok := k.clock.(*Manual); ok {
 		c.mu.Lock()
@@ -157,13 +157,14 @@ func (k *Keeper) At(t time.Time, f func()) (stop func() bool) {
 // Corrects reports whether the wall clock can be set without changing elapsed time.
 func (k *Keeper) Corrects() bool { return k.source != fromWall }
 
-// Silent reports whether the wall clock can be set without notice, so that it must be polled. A Manual clock gives notice.
+// Silent reports whether the wall clock can be set without a notification, so that it must be polled. A Manual clock notifies its
+// followers.
 func (k *Keeper) Silent() bool {
 	_, tells := k.clock.(*Manual)
 	return k.Corrects() && !tells
 }
 
-// TimeOf converts the broker's time to wall-clock time, as far as corrections were noticed.
+// TimeOf converts the broker's time to wall-clock time, using the corrections that have been noticed so far.
 func (k *Keeper) TimeOf(at model.Instant) time.Time { return time.Unix(0, int64(at)+k.set.Load()) }
 
 // Early returns the time until the wall clock shows due, if that is within the clock tolerance, and otherwise 0. A job that is due at
@@ -185,7 +186,8 @@ func (k *Keeper) Correction() model.Instant {
 		return model.Instant(was)
 	}
 	by := was
-	for range 3 { // a larger difference may mean that the goroutine was suspended between the two readings
+	// It retries, because a large difference may only mean that the goroutine was suspended between the two readings.
+	for range 3 {
 		now, wall := k.read()
 		by = int64(wall - now)
 		if time.Duration(by-was).Abs() <= model.ClockSlack {

@@ -14,18 +14,18 @@ type Manual struct {
 	start  time.Time  // fixed
 	moving sync.Mutex // held by Advance and Set; taken before all other locks
 
-	mu        sync.Mutex // guards below; a leaf
-	idle      sync.Cond  // running is 0
+	mu        sync.Mutex // guards the fields below; leaf lock
+	idle      sync.Cond  // signalled when running becomes 0
 	elapsed   time.Duration
 	set       time.Duration // by how much Set has corrected Now
 	timers    []*timer      // in the order of their creation
-	running   int           // functions of timers that are running
-	ran       int           // functions of timers that were started
+	running   int           // timer functions that are running
+	ran       int           // timer functions started so far
 	followers []*Follower
 }
 
 type timer struct {
-	at time.Duration // of elapsed
+	at time.Duration // the value of Manual.elapsed at which it fires
 	f  func()
 }
 
@@ -84,7 +84,7 @@ func (c *Manual) afterLocked(d time.Duration, f func()) (stop func() bool) {
 func (c *Manual) runLocked(t *timer) {
 	c.running++
 	c.ran++
-	go func() { // ends with f; awaitTimers waits for it
+	go func() { // The goroutine ends with f, and awaitTimers waits for it.
 		defer func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -123,7 +123,7 @@ func (c *Manual) step(limit time.Duration) bool {
 	}
 	t := c.timers[next]
 	c.timers = slices.Delete(c.timers, next, next+1)
-	c.elapsed = max(c.elapsed, t.at) // after Skip a timer can be overdue
+	c.elapsed = max(c.elapsed, t.at) // After Skip, a timer can be overdue.
 	c.runLocked(t)
 	return true
 }
@@ -172,7 +172,7 @@ func (c *Manual) settle() {
 	}
 }
 
-// after is at + d, or the maximum if that overflows.
+// after returns at + d, or the maximum duration if that overflows.
 func after(at, d time.Duration) time.Duration {
 	if d > math.MaxInt64-at {
 		return math.MaxInt64
@@ -180,7 +180,7 @@ func after(at, d time.Duration) time.Duration {
 	return at + max(d, 0)
 }
 
-// Follower is something that a Manual clock waits for before it moves on. Each function may be nil.
+// Follower is a component, such as a broker, that a Manual clock waits for before it advances further. Each function may be nil.
 type Follower struct {
 	CatchUp   func() bool // waits for earlier commands, and reports whether that left nothing more to do
 	Idle      func() bool // reports whether it has reacted to all that has happened; asked before and after each CatchUp

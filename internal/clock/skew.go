@@ -6,8 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// skewSamples are the recent differences between the cluster time and Own. The caller guards them: the lock of the first
-// replica, or of a client.
+// skewSamples holds the recent differences between the cluster time and Own. The caller guards it, with the lock of the first replica or of
+// a client.
 type skewSamples struct {
 	since  model.Instant // when recent begins
 	recent model.Instant // the highest difference since then
@@ -17,8 +17,8 @@ type skewSamples struct {
 // skewWindow is the length of a sampling window.
 const skewWindow = model.Instant(10 * time.Second)
 
-// Follow records the cluster time that a command has just brought. The command's latency only ever lowers a sample, so the highest recent
-// one is the best estimate. With adopt, that estimate becomes the skew.
+// Follow records the cluster time from a command that has just arrived. The command's latency can only lower a sample, so the highest
+// recent sample is the best estimate. If adopt is set, that estimate becomes the skew.
 func (k *Keeper) Follow(at model.Instant, adopt bool) {
 	now, h := k.Own(), &k.samples
 	by := at - now
@@ -35,7 +35,7 @@ func (k *Keeper) Follow(at model.Instant, adopt bool) {
 	}
 }
 
-// Adopt forgets the samples and takes the time of another server.
+// Adopt discards the samples and adopts the time of another server.
 func (k *Keeper) Adopt(at model.Instant) {
 	k.samples = skewSamples{}
 	k.Follow(at, true)
@@ -44,10 +44,10 @@ func (k *Keeper) Adopt(at model.Instant) {
 // skewSlack is how far a node's time may differ from the cluster time, in addition to the latency of a command.
 const skewSlack = 5 * time.Millisecond
 
-// SetSkew moves Now, and leaves the wall-clock time of TimeOf(Now) as it is.
+// SetSkew sets the skew. That shifts Now, but leaves the wall-clock time TimeOf(Now) unchanged.
 func (k *Keeper) SetSkew(to model.Instant) {
 	k.set.Add(k.skew.Swap(int64(to)) - int64(to))
 }
 
-// Skew is how far the time of the cluster is ahead of Own. It is 0 in a single process.
+// Skew returns how far the cluster time is ahead of Own. It is 0 in a single process.
 func (k *Keeper) Skew() model.Instant { return model.Instant(k.skew.Load()) }

@@ -29,8 +29,8 @@ func (c *Manual) Step(limit time.Time) (fired bool) {
 	return fired
 }
 
-// Skip lets d elapse as it does for a process that is stopped: the timers that become due start late, at the next Step or Advance.
-// A negative d sets Elapsed back too, so it is only for brokers that cannot see that method.
+// Skip lets d elapse as it does for a suspended process: the timers that become due start late, at the next Step or Advance. A negative d
+// also sets Elapsed back, so it is only for brokers that cannot see that method.
 func (c *Manual) Skip(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,7 +43,7 @@ func (c *Manual) Rest() int {
 	return ran
 }
 
-// Timers returns how long each timer that is set has to wait.
+// Timers returns the remaining time of each pending timer.
 func (c *Manual) Timers() (waits []time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,19 +7,20 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A Yielder lets the goroutine of a log step aside for publishers and handlers that have just been woken, whose next commands would
-// otherwise miss the next fsync. In a program that keeps all CPUs busy a yield takes long, so long yields get at most 5 % of the time,
-// counted over the last second. A Yielder belongs to one goroutine.
+// A Yielder lets a log's goroutine yield to publishers and handlers that have just been woken, whose next commands would otherwise miss the
+// next fsync. In a program that keeps all CPUs busy a yield takes long, so long yields are limited to 5 % of the time, measured over the
+// last second. A Yielder belongs to one goroutine.
 type Yielder struct {
 	clock *Keeper
 	yield func()
-	next  model.Instant // no yield before
+	next  model.Instant // it does not yield before this time
 }
 
 const (
 	longYield = model.Instant(2 * time.Millisecond)
 
-	// An idle CPU resumes a goroutine at once, while those that it has yielded to are still waiting for another CPU. So Gather repeats.
+	// An idle CPU resumes the yielding goroutine at once, while the other goroutines may still be waiting for another CPU. So Gather yields
+	// repeatedly.
 	gatherYields = 8
 	gatherTime   = model.Instant(200 * time.Microsecond)
 )
@@ -30,7 +31,7 @@ func NewYielder() *Yielder { return &Yielder{clock: New(nil, nil), yield: runtim
 // Once yields once.
 func (y *Yielder) Once() { y.repeat(1) }
 
-// Gather yields several times, so that a crowd of goroutines gets to run. It begins no further yield after 200 µs.
+// Gather yields several times, so that many goroutines get to run. It begins no further yield after 200 µs.
 func (y *Yielder) Gather() { y.repeat(gatherYields) }
 
 func (y *Yielder) repeat(times int) {

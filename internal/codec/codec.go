@@ -155,7 +155,7 @@ const (
 // decoder holds the limits of one call of Read or DecodeArguments.
 type decoder struct {
 	strict  bool // unknown fields are reported
-	room    int  // with strict, the bytes that may still be allocated
+	room    int  // if strict, the bytes that may still be allocated
 	depth   int
 	unknown string // the first unknown field
 }
@@ -311,7 +311,7 @@ func EncodeHeaders(h map[string]any) []byte {
 	return route.AppendHeaders(nil, h)
 }
 
-// DecodeHeaders reads the result of EncodeHeaders behind its length.
+// DecodeHeaders reads the result of EncodeHeaders, preceded by its length.
 func DecodeHeaders(r *wire.Reader) map[string]any {
 	b := r.Bytes()
 	if len(b) == 0 {

@@ -17,7 +17,7 @@ type Sentinel struct {
 	Err  error
 }
 
-// Sentinels are the errors that keep their identity. Their names never change.
+// Sentinels lists the errors that keep their identity across processes. Their names never change.
 var Sentinels = []Sentinel{
 	{"closed", engine.ErrClosed}, {"storage", engine.ErrStorage}, {"diskFull", engine.ErrDiskFull},
 	{"unknownOutcome", engine.ErrUnknownOutcome}, {"notLeader", engine.ErrNotLeader}, {"noQuorum", engine.ErrNoQuorum},
@@ -38,7 +38,7 @@ var Sentinels = []Sentinel{
 	{"logDiskFull", storage.ErrDiskFull}, {"logFailed", storage.ErrFailed}, {"noDescriptor", storage.ErrNoDescriptor},
 }
 
-// ErrorValue is an error on its way: its text, and all that errors.Is and errors.As can find in it.
+// ErrorValue is the encoded form of an error: its text, and everything that errors.Is and errors.As can find in it.
 type ErrorValue struct {
 	Text string
 	Is   []string
@@ -73,13 +73,14 @@ func (e *ErrorValue) restore() error {
 	var causes []error
 	causes = appendSet(appendSet(causes, e.Atomic), e.Rejected)
 	causes = appendSet(appendSet(appendSet(appendSet(causes, e.Invalid), e.Precondition), e.Corrupt), e.LowDisk)
-	causes = appendSet(causes, e.Feature) // behind Invalid, which has the same text and does not match ErrOldMember
+	// Feature must follow Invalid, which has the same text but does not match ErrOldMember.
+	causes = appendSet(causes, e.Feature)
 	for _, s := range Sentinels {
 		if slices.Contains(e.Is, s.Name) {
 			causes = append(causes, s.Err)
 		}
 	}
-	for _, cause := range slices.Backward(causes) { // sentinels first: ErrNoInbox is an InvalidError too
+	for _, cause := range slices.Backward(causes) { // Sentinels are tried first, because ErrNoInbox is an InvalidError too.
 		if cause.Error() == e.Text {
 			return cause
 		}

@@ -96,8 +96,8 @@ func isInvisible(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicod
 
 func beginsWithQuote(s string) bool { return strings.TrimLeft(s, quotes) != s }
 
-// isTitle reports whether one of count logins only names the columns, or is the second line of "user: ann" and "password: …". Alone and in
-// lower case, user:password is taken at its word, since that is how people try a server out.
+// isTitle reports whether l, one of count logins, only names the columns, or is the second line of "user: ann" and "password: …". A single
+// lower-case user:password is accepted as a login, since that is how people try out a server.
 func isTitle(l Login, count int) bool {
 	if count > 1 && strings.EqualFold(l.User, "password") {
 		return true

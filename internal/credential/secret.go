@@ -17,7 +17,7 @@ import (
 // Keys are derived from the results of SecretInFile, ServerMaterial and ClusterMaterial, so these must never change: tokens would become
 // invalid, and nodes of two releases would refuse each other. That is why a secret with a mistake is reported, and not repaired.
 
-// minSecretBytes is needed because a recorded handshake allows offline guessing.
+// minSecretBytes is the minimum length of a secret, which must resist offline guessing from a recorded handshake.
 const minSecretBytes = 32
 
 const makeSecret = "make one with `bourse secret` or `openssl rand -base64 32`"
@@ -46,7 +46,7 @@ func ClusterMaterial(secret string) []byte {
 // ServerMaterial returns what a server's key and its tokens are derived from. Unlike ClusterMaterial, it has no enclosing quotes.
 func ServerMaterial(secret string) []byte { return []byte(unquoted(string(ClusterMaterial(secret)))) }
 
-// CheckServerSecret returns why no server can use secret.
+// CheckServerSecret returns an error if no server can use secret.
 func CheckServerSecret(secret string) error {
 	material := string(ServerMaterial(secret))
 	if strings.HasPrefix(material, TokenPrefix) {
@@ -55,7 +55,7 @@ func CheckServerSecret(secret string) error {
 	return checkSize(secret, material)
 }
 
-// CheckClusterSecret returns why no node can use secret.
+// CheckClusterSecret returns an error if no node can use secret.
 func CheckClusterSecret(secret string) error {
 	if filepath.IsAbs(secret) && isFile(secret) {
 		return errPath
@@ -92,8 +92,8 @@ var (
 	path = regexp.MustCompile(`^(?:(?:~|\.\.?)/[\w./-]+|/[a-z0-9/]+|/[\w./-]*[._-][\w./-]*|[A-Za-z]:\\[\w.\\ -]+)$`)
 )
 
-// Mistake returns why secret is probably not what its owner means, or nil. Keys can be derived from it all the same, and earlier releases
-// have done so. So the caller refuses it for a new directory, and only warns for one that exists.
+// Mistake returns an error if secret is probably not what its owner intended. Keys can be derived from it anyway, and earlier releases have
+// done so. The caller therefore rejects it for a new directory, and only warns for an existing one.
 func Mistake(secret string) error {
 	text := strings.Trim(unquoted(trimmed(secret)), whiteSpace)
 	name := assignment.FindStringSubmatch(text)
@@ -118,7 +118,7 @@ func Mistake(secret string) error {
 	return nil
 }
 
-// ClusterMistake is Mistake for the secret of a cluster, whose keys also depend on quotes.
+// ClusterMistake is like Mistake, for the secret of a cluster, whose keys also depend on quotes.
 func ClusterMistake(secret string) error {
 	if err := Mistake(secret); err != nil {
 		return err
@@ -146,14 +146,14 @@ func isOneValue(text string) bool {
 
 func isPath(text string) bool { return path.MatchString(text) || isFile(text) }
 
-// isFile does not open the file, which would block if it is a pipe.
+// isFile reports whether name exists. It does not open the file, which would block if it is a pipe.
 func isFile(name string) bool {
 	names, _ := storage.OS.ReadDir(filepath.Dir(name)) // usually there is no such directory
 	return slices.Contains(names, filepath.Base(name))
 }
 
-// Refusal is the reason why a secret with a mistake is refused for a new directory. It may be meant for a node that joins a cluster, or
-// for clients that have their tokens, so it says how those go on.
+// Refusal returns the text that rejects a secret with a mistake for a new directory. The secret may be meant for a node that joins a
+// cluster, or for clients that already have tokens, so the text says how to proceed in those cases.
 func Refusal(mistake error) string {
 	return mistake.Error() + ". If tokens or other nodes already depend on this very text, pass it as the previous secret beside a new one"
 }

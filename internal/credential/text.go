@@ -26,7 +26,7 @@ func fromUTF16(content string, order binary.ByteOrder) string {
 	return string(utf16.Decode(units))
 }
 
-// decoded returns content without UTF-16 and byte order marks. Files that were concatenated have such marks in the middle too.
+// decoded returns content as UTF-8 without byte order marks. Concatenated files have such marks in the middle too.
 func decoded(content string) string {
 	if isUTF16(content) && len(content)%2 == 0 {
 		var order binary.ByteOrder = binary.LittleEndian
@@ -60,7 +60,7 @@ func unquoted(text string) string {
 	return text
 }
 
-// withoutSpace works on bytes, since a secret need not be text.
+// withoutSpace removes all white space. It works on bytes, since a secret need not be text.
 func withoutSpace(text string) string {
 	var b strings.Builder
 	for i := range len(text) {

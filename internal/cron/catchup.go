@@ -12,7 +12,7 @@ const MissedAfter = time.Minute
 // maxCounted limits the counting of missed runs.
 const maxCounted = 10_000
 
-// Decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the time of the first run.
+// Decide returns what a schedule does now that a.Due has been reached. If a.Due is not set yet, it returns the time of the first run.
 func Decide(a *model.ScheduleState, tt *Times, now model.Instant) model.ScheduleRun {
 	c := model.ScheduleRun{Schedule: a.ID, Due: a.Due}
 	if a.Due == 0 {

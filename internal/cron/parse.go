@@ -21,7 +21,7 @@ const starBit = 1 << 63
 // lastYear is the last year that an instant can represent completely.
 const lastYear = 2261
 
-// Next is the first of the times after t, or the zero time if there is none. One search of the parser ends after five years, but the next
+// Next returns the first match after t, or the zero time if there is none. The parser's own search gives up after five years, but the next
 // February 29th that is a Monday can be forty years away.
 func (c *expression) Next(t time.Time) time.Time {
 	for t.Year() <= lastYear {
@@ -113,7 +113,8 @@ func parseFields(texts []string) (*expression, error) {
 		f := &crontabFields[i]
 		plain, err := f.parse(text)
 		if hint != "" && text == "?" && (f.kind == cron.Hour || f.kind == cron.Month) {
-			err = errors.New("? stands for a day only") // with a year as the last of six fields, the days would be here
+			// The user probably wrote a year as the sixth field, which shifts the days to this place.
+			err = errors.New("? stands for a day only")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s %q: %w%s", f.name, text, err, hint)
@@ -142,7 +143,7 @@ func parseAs(p cron.Parser, text string) (*expression, error) {
 	return &expression{*times}, nil
 }
 
-// star is the starBit of a day field. The parser does not set it for */2.
+// star returns the starBit for a day field. The parser itself does not set it for */2.
 func star(text string) uint64 {
 	if text[0] == '*' || text[0] == '?' {
 		return starBit
@@ -153,14 +154,14 @@ func star(text string) uint64 {
 // parse checks one field, and converts it for the parser. Sunday is only 0 there, so a range that ends with 7 is listed: 5-7 becomes 5,6,0.
 func (f *field) parse(text string) (string, error) {
 	if strings.Trim(text, ",") == "" || strings.Contains(text, "=") {
-		return "", f.wrong(text)
+		return "", f.invalid(text)
 	}
 	parts := strings.Split(text, ",")
 	for i, part := range parts {
 		span, by, stepped := strings.Cut(part, "/")
 		low, high, ranged := strings.Cut(span, "-")
 		if ranged && (low == "*" || low == "?") {
-			return "", f.wrong(text)
+			return "", f.invalid(text)
 		}
 		from := f.value(low)
 		to := from
@@ -178,7 +179,7 @@ func (f *field) parse(text string) (string, error) {
 		case from < 0 || to < 0 || step < 1 || err != nil: // a star, or an error that the parser will find
 		case from > to:
 			named := slices.Contains(f.names, strings.ToUpper(low))
-			return "", fmt.Errorf("a range does not go backwards, want %s", f.around(from, to, named))
+			return "", fmt.Errorf("a range does not go backwards, want %s", f.splitRange(from, to, named))
 		case f.kind == cron.Dow && to == 7:
 			var days []string
 			for day := from; day <= to; day++ {
@@ -191,12 +192,12 @@ func (f *field) parse(text string) (string, error) {
 	}
 	plain := strings.Join(parts, ",")
 	if _, err := cron.NewParser(f.kind).Parse(plain); err != nil {
-		return "", f.wrong(text)
+		return "", f.invalid(text)
 	}
 	return plain, nil
 }
 
-// value is the number that text stands for, or -1.
+// value returns the number that text stands for, or -1.
 func (f *field) value(text string) int {
 	if n := slices.Index(f.names, strings.ToUpper(text)); n >= 0 {
 		return f.low + n
@@ -207,8 +208,8 @@ func (f *field) value(text string) int {
 	return -1
 }
 
-// around splits a range that goes backwards into two: 22-6 into 22-23,0-6.
-func (f *field) around(from, to int, named bool) string {
+// splitRange splits a range that goes backwards into two: 22-6 into 22-23,0-6.
+func (f *field) splitRange(from, to int, named bool) string {
 	word := func(n int) string {
 		if named {
 			return f.names[n-f.low]
@@ -228,8 +229,8 @@ func (f *field) around(from, to int, named bool) string {
 	return span(from, f.high) + "," + span(low, to)
 }
 
-// wrong is the error for an invalid field, and says what to write instead.
-func (f *field) wrong(text string) error {
+// invalid returns the error for an invalid field, which says what to write instead.
+func (f *field) invalid(text string) error {
 	const looks = ", and let the consumer look at Message.Timestamp"
 	switch letters := strings.Trim(strings.ToUpper(text), "0123456789,-"); {
 	case f.kind == cron.Dom && (letters == "L" || letters == "W" || letters == "LW"):

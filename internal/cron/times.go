@@ -32,22 +32,22 @@ func New(d model.Schedule, since model.Instant) (Times, *engine.InvalidError) {
 		return Times{}, engine.Invalid("Schedule.Cron", "%q: %v", d.Cron, err)
 	}
 	zone := d.WithDefaults().TimeZone
-	loc, own, err := zones.Load(zone)
+	loc, builtin, err := zones.Load(zone)
 	if err == nil && zone == "Local" {
 		err = errors.New("it means another zone on another computer")
 	}
 	if err != nil {
 		return Times{}, engine.Invalid("Schedule.TimeZone", "%q: %v", zone, err)
 	}
-	return Times{spec: spec, loc: loc, BuiltinZone: own, hourly: spec.Hour&starBit != 0}, nil
+	return Times{spec: spec, loc: loc, BuiltinZone: builtin, hourly: spec.Hour&starBit != 0}, nil
 }
 
-// After is the first run time after t, or never.
+// After returns the first run time after t, or model.Never.
 //
-// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, and that is what the
-// parser computes with, so it gets one span at a time. An hourly schedule runs at every match in every span. Any other schedule runs once
-// for each time that the wall clock shows. So a match that the previous span has already shown is left out. A match that no span shows,
-// because the clocks were put forward over it, runs at that moment.
+// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, which is all that the
+// parser understands, so it gets one span at a time. An hourly schedule runs at every match in every span. Any other schedule runs once for
+// each wall-clock time. So when the clocks go back, a repeated match is skipped. When the clocks go forward over a match, it runs at the
+// moment of the change.
 func (tt *Times) After(t model.Instant) model.Instant {
 	if tt.every != 0 {
 		n := int64(0)
@@ -104,7 +104,7 @@ func (tt *Times) spanAt(t model.Instant) span {
 	return s
 }
 
-// lastUntil is the last run time that is not after limit. low must be before it.
+// lastUntil returns the last run time that is not after limit. low must be before that run time.
 func (tt *Times) lastUntil(low, limit model.Instant) model.Instant {
 	for high := limit; low+1 < high; { // after(low) <= limit < after(high)
 		middle := low + (high-low)/2
@@ -117,20 +117,21 @@ func (tt *Times) lastUntil(low, limit model.Instant) model.Instant {
 	return tt.After(low)
 }
 
-// count is the number of run times from first up to limit, capped at most.
-func (tt *Times) count(first, limit model.Instant, most int) int {
+// count returns the number of run times from first up to limit, but at most maximum.
+func (tt *Times) count(first, limit model.Instant, maximum int) int {
 	if tt.every != 0 {
-		return int(min(int64(limit-first)/int64(tt.every)+1, int64(most)))
+		return int(min(int64(limit-first)/int64(tt.every)+1, int64(maximum)))
 	}
 	n := 0
-	for t := first; t <= limit && n < most; t = tt.After(t) {
+	for t := first; t <= limit && n < maximum; t = tt.After(t) {
 		n++
 	}
 	return n
 }
 
-// repeats is how far the wall clock must be set back for past runs to be repeated. The rule is that for the end of daylight saving time:
-// every hour that passes counts, and other times run once. A clock that is set back further was wrong before.
+// repeats returns how far the wall clock must be set back for past runs to be repeated. A smaller step is treated like the end of daylight
+// saving time: an hourly schedule runs in every hour that passes, and other schedules run once. A clock that is set back further must have
+// been wrong before.
 func (tt *Times) repeats() time.Duration {
 	if tt.hourly {
 		return time.Minute

@@ -1,4 +1,4 @@
-// Package errtext makes the texts of bourse's errors: each begins with the name of the library, and says it once.
+// Package errtext formats the texts of bourse's errors, so that each begins with "bourse: " and has that prefix only once.
 package errtext
 
 import (
@@ -9,10 +9,10 @@ import (
 
 const prefix = "bourse: "
 
-// Named is text with the name of the library in front. What it repeats of other errors does not say that again.
+// Named returns text with the prefix in front, and without the prefixes of the errors that it quotes.
 func Named(text string) string { return prefix + Unnamed(text) }
 
-// Unnamed is text without the name of the library.
+// Unnamed returns text without its prefix, and without the prefixes of the errors that it quotes.
 func Unnamed(text string) string {
 	text = strings.TrimPrefix(text, prefix)
 	if !strings.Contains(text, prefix) {
@@ -21,7 +21,7 @@ func Unnamed(text string) string {
 	return strings.NewReplacer(": "+prefix, ": ", "\n"+prefix, "\n").Replace(text)
 }
 
-// Errorf is fmt.Errorf with a text as Named makes it.
+// Errorf is like fmt.Errorf, but passes the text through Named.
 func Errorf(format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	text := Named(err.Error())
@@ -34,7 +34,7 @@ func Errorf(format string, args ...any) error {
 // Wrap returns an error with that text, which unwraps to err.
 func Wrap(text string, err error) error { return &wrapped{text, err} }
 
-// wrapped is what Errorf makes.
+// wrapped is the error that Errorf and Wrap return.
 type wrapped struct {
 	text string
 	err  error

@@ -14,8 +14,8 @@ import (
 // Guard calls user code, and logs its panics.
 type Guard struct{ Log *slog.Logger }
 
-// Call runs f, which runs user code named by what. A panic is logged with its stack, and returned as an error of plain text. If f calls
-// runtime.Goexit, Call does not return.
+// Call runs f, which runs the user code that what names. A panic is logged with its stack, and returned as an error that holds only text.
+// If f calls runtime.Goexit, Call does not return.
 func (g Guard) Call(what, queue, id string, f func()) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -28,7 +28,7 @@ func (g Guard) Call(what, queue, id string, f func()) (err error) {
 	return nil
 }
 
-// Shield wraps ctx without calling any of its methods. ctx may be nil.
+// Shield wraps ctx so that a panic in one of its methods is caught and logged. It calls none of those methods itself. ctx may be nil.
 func (g Guard) Shield(ctx context.Context) context.Context {
 	if ctx == nil {
 		return nil

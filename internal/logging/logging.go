@@ -1,5 +1,5 @@
-// Package logging keeps the log handlers of users away from the goroutines and the locks of a broker: a handler may block, panic, or use
-// the broker that it logs for.
+// Package logging calls the user's log handler on its own goroutine, away from the broker's goroutines and locks. The handler may therefore
+// block, panic, or use the broker that it logs for.
 package logging
 
 import (
@@ -15,14 +15,16 @@ import (
 )
 
 const (
-	mostWaiting = 1024        // records that wait for a handler
-	patience    = time.Second // of Flush, with one record
-	mostRounds  = 10          // of patience, with all of them
+	maxQueued      = 1024        // records that may be queued for a handler
+	flushTimeout   = time.Second // how long Flush waits for one record
+	maxFlushRounds = 10          // Flush waits at most this many times flushTimeout in total
 )
 
-// Detach returns a logger for the same handler that never waits for it and never calls it: one goroutine does, which runs only while
-// there is something to log. What comes while 1,024 records wait is dropped, until half of them are handled; then a record says how many
-// there were. Nil, and a logger that discards, become one that discards; a detached one stays as it is.
+// Detach returns a logger that queues its records for the handler of l, and never calls or waits for that handler itself. A goroutine,
+// which runs only while records are queued, calls it.
+//
+// Once 1,024 records are queued, new ones are dropped until half of the queue has been handled. A warning then says how many were dropped.
+// If l is nil or discards its records, the result discards them too. If l is already detached, Detach returns it.
 func Detach(l *slog.Logger) *slog.Logger {
 	if l == nil || l.Handler() == slog.DiscardHandler {
 		return slog.New(slog.DiscardHandler)
@@ -31,23 +33,23 @@ func Detach(l *slog.Logger) *slog.Logger {
 		return l
 	}
 	q := &queue{user: l.Handler()}
-	q.add(record{}) // so it is known whether Debug is wanted before many of that level come
+	q.add(record{}) // This empty record finds out whether Debug is enabled, before many Debug records arrive.
 	return slog.New(&handler{queue: q})
 }
 
-// Flush returns when the handler of a detached logger has had what was logged before. It gives up on one that does not come back from
-// a record within a second, and after ten seconds in all.
+// Flush waits until the handler of a detached logger has handled the records that were logged before. It gives up if the handler takes more
+// than a second for one record, or after ten seconds in total.
 func Flush(l *slog.Logger) {
 	h, detached := l.Handler().(*handler)
 	if !detached {
 		return
 	}
-	for range mostRounds {
-		idle, handled := h.queue.rest()
+	for range maxFlushRounds {
+		idle, handled := h.queue.idleSignal()
 		if idle == nil {
 			return
 		}
-		timer := time.NewTimer(patience)
+		timer := time.NewTimer(flushTimeout)
 		select {
 		case <-idle:
 			timer.Stop()
@@ -60,7 +62,7 @@ func Flush(l *slog.Logger) {
 	}
 }
 
-// Dropped is how many records of a detached logger its handler did not get, or did not return from.
+// Dropped returns how many records of a detached logger were dropped, or made its handler panic or exit.
 func Dropped(l *slog.Logger) uint64 {
 	h, detached := l.Handler().(*handler)
 	if !detached {
@@ -74,16 +76,16 @@ func Dropped(l *slog.Logger) uint64 {
 // handler implements slog.Handler by putting records into a queue.
 type handler struct {
 	queue *queue
-	with  []func(slog.Handler) slog.Handler // calls of WithAttrs and WithGroup, which the handler of the user has yet to see
+	with  []func(slog.Handler) slog.Handler // calls of WithAttrs and WithGroup, to be applied to the user's handler
 }
 
-// Enabled implements slog.Handler. A handler that does not want Debug does not get it while it is busy, else it says so itself each time:
-// its level may change.
+// Enabled implements slog.Handler. If the user's handler last had Debug disabled, Debug records are skipped while the queue is busy. When
+// the queue is idle they are passed on, so that a change of the handler's level is noticed.
 func (h *handler) Enabled(_ context.Context, level slog.Level) bool {
-	return level > slog.LevelDebug || !h.queue.terse.Load() || !h.queue.busy.Load()
+	return level > slog.LevelDebug || !h.queue.debugOff.Load() || !h.queue.busy.Load()
 }
 
-// Handle implements slog.Handler. Strings are copied: the id of a message may be a part of the memory that holds its body.
+// Handle implements slog.Handler. It copies strings, because the ID of a message may share memory with its body and would keep that alive.
 func (h *handler) Handle(_ context.Context, r slog.Record) error {
 	own := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	r.Attrs(func(a slog.Attr) bool {
@@ -99,38 +101,38 @@ func (h *handler) Handle(_ context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return h.then(func(user slog.Handler) slog.Handler { return user.WithAttrs(attrs) })
+	return h.derive(func(user slog.Handler) slog.Handler { return user.WithAttrs(attrs) })
 }
 
 // WithGroup implements slog.Handler.
 func (h *handler) WithGroup(name string) slog.Handler {
-	return h.then(func(user slog.Handler) slog.Handler { return user.WithGroup(name) })
+	return h.derive(func(user slog.Handler) slog.Handler { return user.WithGroup(name) })
 }
 
-func (h *handler) then(with func(slog.Handler) slog.Handler) slog.Handler {
+func (h *handler) derive(with func(slog.Handler) slog.Handler) slog.Handler {
 	return &handler{queue: h.queue, with: append(slices.Clip(h.with), with)}
 }
 
-// record is one for the handler that it came through; without that there is nothing to log.
+// record is a queued record, together with the handler through which it was logged. If via is nil, there is nothing to log.
 type record struct {
 	slog.Record
-	by *handler
+	via *handler
 }
 
-// queue is what waits for the handler of a user.
+// queue holds the records that the user's handler has not seen yet.
 type queue struct {
-	user  slog.Handler // fixed
-	terse atomic.Bool  // user did not want Debug when it was asked last; stored by run
-	busy  atomic.Bool  // run runs; stored under mu
+	user     slog.Handler // fixed
+	debugOff atomic.Bool  // user had Debug disabled when it was last asked; stored by run
+	busy     atomic.Bool  // the goroutine of run is running; stored under mu
 
-	mu      sync.Mutex // guards below; a leaf
-	waiting []record
-	full    bool // nothing is let in
-	dropped uint64
-	told    uint64        // those of dropped that a record has told of
-	handled uint64        // records that user has had
-	stuck   bool          // it did not come back from one while Flush waited
-	idle    chan struct{} // closed when run ends; nil: nobody waits for that
+	mu       sync.Mutex // guards the fields below; leaf lock
+	records  []record
+	full     bool // new records are dropped
+	dropped  uint64
+	reported uint64        // how many of dropped have been reported
+	handled  uint64        // records that were passed to user
+	stuck    bool          // user did not return from a record while Flush waited
+	idle     chan struct{} // closed when run ends; nil if nobody waits for that
 }
 
 func (q *queue) add(r record) {
@@ -140,28 +142,29 @@ func (q *queue) add(r record) {
 		q.dropped++
 		return
 	}
-	q.waiting = append(q.waiting, r)
-	q.full = len(q.waiting) >= mostWaiting
+	q.records = append(q.records, r)
+	q.full = len(q.records) >= maxQueued
 	if !q.busy.Load() {
 		q.busy.Store(true)
-		go q.run() // ends when nothing waits; Flush waits for that
+		// The goroutine ends when the queue is empty, and Flush waits for that.
+		go q.run()
 	}
 }
 
-// take takes out the first record; false: there is none, and run ends.
+// take removes and returns the first record. It returns false if there is none, and run must then end.
 func (q *queue) take() (r record, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.full && len(q.waiting) <= mostWaiting/2 {
+	if q.full && len(q.records) <= maxQueued/2 {
 		q.full = false
-		if missing := q.dropped - q.told; missing > 0 {
-			q.told = q.dropped
-			q.waiting = append(q.waiting, q.own(slog.LevelWarn, "log records are missing, since their handler is slower than they come",
-				slog.Uint64("count", missing)))
+		if missing := q.dropped - q.reported; missing > 0 {
+			q.reported = q.dropped
+			q.records = append(q.records, q.ownRecord(slog.LevelWarn,
+				"log records are missing, since their handler is slower than they come", slog.Uint64("count", missing)))
 		}
 	}
-	if len(q.waiting) == 0 {
-		q.waiting = nil // and its memory
+	if len(q.records) == 0 {
+		q.records = nil // This frees its memory.
 		q.busy.Store(false)
 		if q.idle != nil {
 			close(q.idle)
@@ -169,37 +172,39 @@ func (q *queue) take() (r record, ok bool) {
 		}
 		return record{}, false
 	}
-	r = q.waiting[0]
-	q.waiting[0] = record{}
-	q.waiting = q.waiting[1:]
+	r = q.records[0]
+	q.records[0] = record{}
+	q.records = q.records[1:]
 	return r, true
 }
 
-// own is a record about the logging itself.
-func (q *queue) own(level slog.Level, text string, attrs ...slog.Attr) record {
+// ownRecord returns a record about the logging itself.
+func (q *queue) ownRecord(level slog.Level, text string, attrs ...slog.Attr) record {
 	r := slog.NewRecord(time.Now(), level, text, 0)
 	r.AddAttrs(attrs...)
 	return record{r, &handler{queue: q}}
 }
 
-// run gives the handler what waits. If the handler ends the goroutine, another takes its place.
+// run passes the queued records to the user's handler. If the handler calls runtime.Goexit, a new goroutine takes over.
 func (q *queue) run() {
 	returned := false
 	defer func() {
 		if !returned {
-			go q.run() // as this one
+			// The new goroutine ends, and is waited for, like this one.
+			go q.run()
 		}
 	}()
 	for r, ok := q.take(); ok; r, ok = q.take() {
-		if problem := q.give(r); problem != nil {
-			_ = q.give(q.own(slog.LevelError, "the log handler panicked", problem...)) // if it does so again, there is nobody to tell
+		if problem := q.callHandler(r); problem != nil {
+			// If the handler panics again, there is nobody to tell.
+			_ = q.callHandler(q.ownRecord(slog.LevelError, "the log handler panicked", problem...))
 		}
 	}
 	returned = true
 }
 
-// give calls the handler of the user. If that panics it returns what to say of it.
-func (q *queue) give(r record) (problem []slog.Attr) {
+// callHandler passes r to the user's handler. If that panics, it returns attributes that describe the panic.
+func (q *queue) callHandler(r record) (problem []slog.Attr) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
@@ -209,29 +214,29 @@ func (q *queue) give(r record) (problem []slog.Attr) {
 		defer q.mu.Unlock()
 		q.handled++
 		q.stuck = false
-		if !returned && r.by != nil {
+		if !returned && r.via != nil {
 			q.dropped++
-			q.told++
+			q.reported++
 		}
 	}()
 	ctx := context.Background()
-	q.terse.Store(!q.user.Enabled(ctx, slog.LevelDebug))
-	if r.by != nil {
+	q.debugOff.Store(!q.user.Enabled(ctx, slog.LevelDebug))
+	if r.via != nil {
 		user := q.user
-		for _, with := range r.by.with {
+		for _, with := range r.via.with {
 			user = with(user)
 		}
 		if user.Enabled(ctx, r.Level) {
-			_ = user.Handle(ctx, r.Record) // as a slog.Logger does
+			_ = user.Handle(ctx, r.Record) // A slog.Logger ignores this error too.
 		}
 	}
 	returned = true
 	return nil
 }
 
-// rest returns a channel that is closed when nothing waits, and how many records were handled so far; nil: there is nothing to wait for,
-// or no use in it.
-func (q *queue) rest() (idle <-chan struct{}, handled uint64) {
+// idleSignal returns a channel that is closed when the queue is empty, and how many records have been handled so far. The channel is nil if
+// the queue is already empty or the handler is stuck.
+func (q *queue) idleSignal() (idle <-chan struct{}, handled uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.busy.Load() || q.stuck {
@@ -243,7 +248,7 @@ func (q *queue) rest() (idle <-chan struct{}, handled uint64) {
 	return q.idle, q.handled
 }
 
-// isStuck reports whether no record was handled since there were so many.
+// isStuck reports whether the handler has made no progress since idleSignal returned handled, and remembers that for later calls of Flush.
 func (q *queue) isStuck(handled uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

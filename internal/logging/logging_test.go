@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: whatever a log handler does, who logs goes on at once, and the handler has every record that fits. Method: handlers that do what
-// no handler should, in bubbles, where a wait that does not end fails at once and a second takes none.
+// Goal: logging never blocks, whatever the handler does, and the handler gets every record that fits in the queue. Method: misbehaving
+// handlers in synctest bubbles, where an endless wait fails at once and a second takes no real time.
 
 // lines is a handler that keeps what it gets as text. Its calls of do come first.
 type lines struct {
@@ -64,7 +64,7 @@ func TestRecordsArriveInOrder(t *testing.T) {
 		var times []time.Time
 		user := newLines(slog.LevelDebug, func(r slog.Record) {
 			times = append(times, r.Time)
-			<-time.After(patience / 2)
+			<-time.After(flushTimeout / 2)
 		})
 		l := Detach(slog.New(user))
 		require.Same(t, l, Detach(l))
@@ -90,7 +90,7 @@ func TestDiscarded(t *testing.T) {
 	}
 }
 
-// What does not fit is missing in one piece, and the place where it was is told.
+// The dropped records are consecutive, and a warning marks their place.
 func TestOverflow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := make(chan struct{})
@@ -99,7 +99,7 @@ func TestOverflow(t *testing.T) {
 		synctest.Wait() // it has said what it wants
 		l.Info("0")
 		synctest.Wait() // it is held with this one
-		for i := 1; i <= mostWaiting+77; i++ {
+		for i := 1; i <= maxQueued+77; i++ {
 			l.Info(fmt.Sprint(i))
 		}
 		require.EqualValues(t, 77, Dropped(l))
@@ -108,18 +108,18 @@ func TestOverflow(t *testing.T) {
 		l.Info("later")
 		Flush(l)
 		all := user.all()
-		require.Len(t, all, 1+mostWaiting+2)
-		for i, line := range all[:1+mostWaiting] {
+		require.Len(t, all, 1+maxQueued+2)
+		for i, line := range all[:1+maxQueued] {
 			require.Equal(t, fmt.Sprintf("level=INFO msg=%d", i), line)
 		}
 		require.Equal(t, []string{
 			`level=WARN msg="log records are missing, since their handler is slower than they come" count=77`, "level=INFO msg=later",
-		}, all[1+mostWaiting:])
+		}, all[1+maxQueued:])
 		require.EqualValues(t, 77, Dropped(l))
 	})
 }
 
-// Records that a handler does not want fill no queue, and one that changes its mind has the next.
+// Disabled records do not fill the queue, and a handler that lowers its level gets the next record.
 func TestDebugIsAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := make(chan struct{})
@@ -128,7 +128,7 @@ func TestDebugIsAskedFor(t *testing.T) {
 		l := Detach(slog.New(user))
 		synctest.Wait()
 		l.Info("held")
-		for range 2 * mostWaiting {
+		for range 2 * maxQueued {
 			l.Debug("unwanted")
 		}
 		close(held)
@@ -180,10 +180,10 @@ func TestHandlersThatFail(t *testing.T) {
 	})
 }
 
-// Flush waits for a slow handler, for a short time for one that is stuck, and not again for that.
+// Flush waits for a slow handler. For a stuck handler it waits briefly, and only once.
 func TestFlushEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pause := patience / 2
+		pause := flushTimeout / 2
 		l := Detach(slog.New(newLines(nil, func(slog.Record) { <-time.After(pause) })))
 		for range 6 {
 			l.Info("slow")
@@ -196,7 +196,7 @@ func TestFlushEnds(t *testing.T) {
 		}
 		start = time.Now()
 		Flush(l)
-		require.Equal(t, mostRounds*patience, time.Since(start))
+		require.Equal(t, maxFlushRounds*flushTimeout, time.Since(start))
 		<-time.After(100 * pause) // a bubble ends with all that runs in it
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -207,13 +207,13 @@ func TestFlushEnds(t *testing.T) {
 		start := time.Now()
 		Flush(l)
 		Flush(l)
-		require.Equal(t, patience, time.Since(start))
+		require.Equal(t, flushTimeout, time.Since(start))
 		held <- struct{}{}
 		l.Info("b")
 		synctest.Wait()
 		start = time.Now()
 		Flush(l)
-		require.Equal(t, patience, time.Since(start), "it had come back meanwhile")
+		require.Equal(t, flushTimeout, time.Since(start), "it had come back meanwhile")
 		close(held)
 	})
 }

@@ -2,17 +2,17 @@ package logging
 
 import "sync"
 
-// Once is what has been logged, where the first of its kind says all and a million would follow. It forgets when it is full: most of
-// what it knew is gone by then.
+// Once remembers which keys have been logged, for a warning whose first occurrence says everything and which could repeat a million times.
+// When it is full, it forgets all keys, since most of them are obsolete by then.
 type Once[K comparable] struct {
 	mu  sync.Mutex // guards all; leaf lock
 	all map[K]struct{}
 }
 
-// MostRemembered is what it remembers at most.
+// MostRemembered is the maximum number of keys that a Once remembers.
 const MostRemembered = 10_000
 
-// First reports whether k is new, and takes note of it.
+// First reports whether k is new, and remembers it.
 func (a *Once[K]) First(k K) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

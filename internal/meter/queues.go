@@ -12,7 +12,7 @@ import (
 // perQueue has a value for each queue, and forgets those of deleted queues.
 type perQueue[T any] struct {
 	all  map[model.QueueID]*T
-	kept int // values after the last pruning
+	kept int // the number of values after the last pruning
 }
 
 func (p *perQueue[T]) get(id model.QueueID) *T {
@@ -25,7 +25,7 @@ func (p *perQueue[T]) get(id model.QueueID) *T {
 	return p.all[id]
 }
 
-// grown reports whether pruning is due. Queues may come and go while nobody reads their statistics.
+// grown reports whether pruning is due. Without this check the map would grow if queues come and go while nobody reads statistics.
 func (p *perQueue[T]) grown() bool { return len(p.all) > 2*p.kept+16 }
 
 func (p *perQueue[T]) prune(t *topology.Topology) {
@@ -35,13 +35,13 @@ func (p *perQueue[T]) prune(t *topology.Topology) {
 
 // Queues adds up the machines' counters, for each queue and in total. The total includes deleted queues.
 type Queues struct {
-	mu     sync.Mutex // guards below; leaf lock
+	mu     sync.Mutex // guards the fields below; leaf lock
 	queues perQueue[model.Activity]
 	total  model.Activity
 }
 
-// Collect adds what has happened in some queues of a machine, and moves here the counters of the queues that the machine has deleted.
-// The caller has locked the machine.
+// Collect adds the new activity of some queues of a machine. It also moves deleted, the counters of the machine's deleted queues, into the
+// total. The caller holds the machine's lock.
 func (q *Queues) Collect(t *topology.Topology, deleted *model.Activity, queues iter.Seq2[model.QueueID, *model.Activity]) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -85,7 +85,7 @@ func (q *Queues) Len() int {
 
 // Handlers holds the durations of handlers, for each queue and in total. The total includes deleted queues.
 type Handlers struct {
-	mu     sync.Mutex // guards below; taken before Stopwatch.mu
+	mu     sync.Mutex // guards the fields below; taken before Stopwatch.mu
 	queues perQueue[handled]
 	total  model.Histogram
 }
@@ -107,9 +107,9 @@ func (h *Handlers) Stopwatch(t *topology.Topology, id model.QueueID) *Stopwatch 
 
 func (h *Handlers) collectLocked(t *topology.Topology) {
 	for _, q := range h.queues.all {
-		news := q.watch.Take()
-		q.times.Merge(&news)
-		h.total.Merge(&news)
+		recent := q.watch.Take()
+		q.times.Merge(&recent)
+		h.total.Merge(&recent)
 	}
 	h.queues.prune(t)
 }
@@ -134,7 +134,7 @@ func (h *Handlers) Of(queues []model.QueueDef) (sum model.Histogram) {
 	return sum
 }
 
-// Grown reports whether Stopwatch would look for deleted queues.
+// Grown reports whether the next call of Stopwatch would prune deleted queues.
 func (h *Handlers) Grown() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -8,19 +8,19 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Stopwatch is a sampling histogram of durations, for events on which reading the clock is a noticeable cost. It times the first
-// exactEvents in each exactPeriod, and then one in sampleOneIn, with that weight. The choice depends on an event's number and never on its
-// duration, so counts and sums are unbiased whenever the stopwatch changes between the two.
+// Stopwatch is a sampling histogram of durations, for events so cheap that reading the clock is a noticeable cost. In each exactPeriod it
+// times the first exactEvents events, and after that one in sampleOneIn, with a weight of sampleOneIn. The choice depends on an event's
+// number and never on its duration, so counts and sums stay unbiased when the stopwatch switches between the two modes.
 //
-// An event's stamp is a nearby time that the caller knows anyway. It reveals that the load has dropped without a reading of the clock.
+// An event's stamp is a recent time that the caller already has. It shows when the load has dropped, without reading the clock.
 type Stopwatch struct {
-	full atomic.Int64 // the stamp at which this period had exactEvents; 0: it has had fewer
+	full atomic.Int64 // the stamp at which this period reached exactEvents, or 0 if it has not
 	Off  atomic.Bool  // for the benchmark of what the stopwatch costs
-	_    [64]byte     // every event reads the above, and only some write below
+	_    [64]byte     // Every event reads the fields above, and only some write those below.
 
-	mu    sync.Mutex    // guards below; leaf lock
+	mu    sync.Mutex    // guards the fields below; leaf lock
 	since model.Instant // the beginning of this period
-	timed int           // events in it
+	timed int           // the events timed in this period
 	h     model.Histogram
 }
 
@@ -33,7 +33,7 @@ const (
 
 // Weight returns the weight of the event with that number, or 0 if it is not to be timed.
 func (s *Stopwatch) Weight(number uint64, stamp model.Instant) uint32 {
-	const golden = 0x9e3779b97f4a7c15 // its multiples are spread evenly, also over every second or every 64th number
+	const golden = 0x9e3779b97f4a7c15 // Its multiples are spread evenly, even over every 2nd or 64th number.
 	switch full := model.Instant(s.full.Load()); {
 	case s.Off.Load():
 	case full == 0 || stamp-full > exactPeriod:

@@ -43,8 +43,8 @@ func AccountOf(ctx context.Context) *Account {
 // ErrFull means that a call has to make do with the messages that it has already read.
 var ErrFull = errors.New("no room for another large message")
 
-// Reserve returns when a message of that size may be read. Only the first reservation of an account waits, since calls that waited while
-// they held room could block each other. The error is ErrFull or that of ctx.
+// Reserve waits until a message of that size may be read. Only the first reservation of an account waits, since calls that waited while
+// holding reservations could block each other. The error is ErrFull or that of ctx.
 func (a *Account) Reserve(ctx context.Context, b *Budget, size uint32) error {
 	if a == nil || size < Large {
 		return nil
@@ -79,8 +79,8 @@ func (a *Account) find(body []byte) int {
 	return slices.IndexFunc(a.noted, func(n noted) bool { return &n.data[0] == &body[0] })
 }
 
-// Claim returns a Body in place of the body of a message that the call has returned. It returns nil if the caller has to keep the bytes
-// itself: they are few, or they come from a broker in another process.
+// Claim returns a Body that replaces the body of a message that the call has returned. It returns nil if the caller must keep the bytes
+// itself, because the body is small or comes from a broker in another process.
 func (a *Account) Claim(body []byte) *Body {
 	i := a.find(body)
 	if i < 0 {
@@ -115,7 +115,7 @@ type Part struct {
 // are. A match in another place than the body's own is as good, since it has the same bytes.
 func (a *Account) Split(encoded []byte) (head []byte, parts []Part) {
 	rest, gap := encoded, &head
-	parts = make([]Part, 0, len(a.noted)) // it never grows, so gap stays valid
+	parts = make([]Part, 0, len(a.noted)) // It never grows, so gap stays valid.
 	for _, n := range a.noted {
 		before, after, found := bytes.Cut(rest, n.data)
 		if !found {

@@ -34,11 +34,11 @@ func (b *Budget) Keep(data []byte, reload Reload) *Body {
 
 func (b *Budget) keep(data []byte) *Reservation {
 	bytes := int64(len(data))
-	r := &Reservation{budget: b, bytes: bytes, term: timeSlice(bytes), data: data}
+	r := &Reservation{budget: b, bytes: bytes, lifetime: timeSlice(bytes), data: data}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.grantLocked(r)
-	b.admitLocked() // it may be the next to expire
+	b.admitLocked() // The new reservation may be the next to expire.
 	return r
 }
 
@@ -69,7 +69,8 @@ func (y *Body) ReadAt(p []byte, offset int64) (int, error) {
 
 func (y *Body) readAgain() ([]byte, error) {
 	b := y.budget
-	room, _ := b.reserve(context.Background(), int64(y.size), reread) // only a context makes it fail, and the line always moves
+	// Only a context can make reserve fail, and the wait always ends because reservations expire.
+	room, _ := b.reserve(context.Background(), int64(y.size), reread)
 	defer room.Release()
 	data, err := y.reload()
 	switch {

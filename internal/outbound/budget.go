@@ -20,13 +20,13 @@ func timeSlice(bytes int64) time.Duration {
 	return 10*time.Millisecond + time.Duration(bytes)*5*time.Millisecond>>20
 }
 
-// readTime is how long a read may hold up the others. One that takes longer is waiting for a node that does not answer, or for the disk.
+// readTime is how long a read may hold up the others. One that takes longer is waiting for a node that does not respond, or for the disk.
 func readTime(bytes int64) time.Duration { return time.Second + 20*timeSlice(bytes) }
 
 // claimTime is how long the result of Request waits for its Claim.
 const claimTime = 100 * time.Millisecond
 
-// The lines of a Budget take turns, so neither new messages nor those that are partly sent can starve the others.
+// A Budget has two wait queues, which it serves alternately, so that neither new messages nor partly sent ones can starve the others.
 const (
 	firstRead = iota
 	reread
@@ -38,11 +38,11 @@ type Budget struct {
 	limit int64 // fixed, like clock
 	clock *clock.Keeper
 
-	mu        sync.Mutex // guards below, and the reservations; leaf lock
+	mu        sync.Mutex // guards the fields below, and the reservations; leaf lock
 	used      int64
 	granted   byExpiry
-	lines     [2]list.List // of *Reservation, oldest first
-	nextLine  int
+	waiters   [2]list.List // of *Reservation, oldest first
+	nextQueue int
 	stopTimer func() bool // nil unless a reservation waits for an expiry
 }
 
@@ -52,19 +52,19 @@ func (b *Budget) Init(limitBytes int64) {
 	b.clock = clock.New(nil, nil)
 }
 
-// Reservation is room in a Budget, or a place in its line.
+// Reservation is granted room in a Budget, or a request that is waiting for it.
 type Reservation struct {
 	budget *Budget // fixed, like the next three
 	bytes  int64
-	line   int
+	queue  int
 	wake   func() // called under Budget.mu when it is granted after a wait
 
-	term    time.Duration // from the grant to the expiry
-	place   *list.Element // nil unless it waits
-	granted bool
-	index   int // in Budget.granted
-	expiry  time.Duration
-	data    []byte // of a Body, while it is granted
+	lifetime time.Duration // from the grant to the expiry
+	element  *list.Element // its element in Budget.waiters; nil unless it is waiting
+	granted  bool
+	index    int // in Budget.granted
+	expiry   time.Duration
+	data     []byte // of a Body, while it is granted
 }
 
 // TryReserve returns room for reading a message, or nil if there is none or others wait.
@@ -74,7 +74,7 @@ func (b *Budget) TryReserve(bytes int64) *Reservation {
 	if b.waitingLocked() || !b.makeRoomLocked() {
 		return nil
 	}
-	r := &Reservation{budget: b, bytes: bytes, term: readTime(bytes)}
+	r := &Reservation{budget: b, bytes: bytes, lifetime: readTime(bytes)}
 	b.grantLocked(r)
 	return r
 }
@@ -84,12 +84,12 @@ func (b *Budget) Reserve(ctx context.Context, bytes int64) (*Reservation, error)
 	return b.reserve(ctx, bytes, firstRead)
 }
 
-func (b *Budget) reserve(ctx context.Context, bytes int64, line int) (*Reservation, error) {
+func (b *Budget) reserve(ctx context.Context, bytes int64, queue int) (*Reservation, error) {
 	if r := b.TryReserve(bytes); r != nil {
 		return r, nil
 	}
 	granted := make(chan struct{}, 1)
-	r := &Reservation{budget: b, bytes: bytes, line: line, term: readTime(bytes), wake: func() { chans.Notify(granted) }}
+	r := &Reservation{budget: b, bytes: bytes, queue: queue, lifetime: readTime(bytes), wake: func() { chans.Notify(granted) }}
 	b.enqueue(r)
 	select {
 	case <-granted:
@@ -100,21 +100,21 @@ func (b *Budget) reserve(ctx context.Context, bytes int64, line int) (*Reservati
 	}
 }
 
-// Request is Reserve for a caller that must not wait. It calls wake, which must not block, when Claim would succeed.
+// Request is like Reserve, for a caller that must not wait. It calls wake, which must not block, when Claim would succeed.
 func (b *Budget) Request(bytes int64, wake func()) *Reservation {
-	r := &Reservation{budget: b, bytes: bytes, term: claimTime, wake: wake}
+	r := &Reservation{budget: b, bytes: bytes, lifetime: claimTime, wake: wake}
 	b.enqueue(r)
 	return r
 }
 
-// Claim reports whether the result of Request is granted, and then gives it the time for a read. If the caller comes too late, the request
-// goes to the end of the line again.
+// Claim reports whether a reservation from Request has been granted, and if so extends it for the time of a read. If the grant has already
+// expired, the request goes to the end of the wait queue again.
 func (r *Reservation) Claim() bool {
 	b := r.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !r.granted && r.place == nil {
-		r.place = b.lines[r.line].PushBack(r)
+	if !r.granted && r.element == nil {
+		r.element = b.waiters[r.queue].PushBack(r)
 		b.admitLocked()
 	}
 	if r.granted {
@@ -124,7 +124,7 @@ func (r *Reservation) Claim() bool {
 	return r.granted
 }
 
-// Release gives up the room, or the place in line. It is idempotent, and r may be nil.
+// Release gives up the room, or cancels the wait for it. It is idempotent, and r may be nil.
 func (r *Reservation) Release() {
 	if r == nil {
 		return
@@ -132,9 +132,9 @@ func (r *Reservation) Release() {
 	b := r.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.place != nil {
-		b.lines[r.line].Remove(r.place)
-		r.place = nil
+	if r.element != nil {
+		b.waiters[r.queue].Remove(r.element)
+		r.element = nil
 	}
 	if r.granted {
 		b.revokeLocked(r)
@@ -147,11 +147,11 @@ func (b *Budget) now() time.Duration { return time.Duration(b.clock.Own()) }
 func (b *Budget) enqueue(r *Reservation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r.place = b.lines[r.line].PushBack(r)
+	r.element = b.waiters[r.queue].PushBack(r)
 	b.admitLocked()
 }
 
-func (b *Budget) waitingLocked() bool { return b.lines[firstRead].Len()+b.lines[reread].Len() > 0 }
+func (b *Budget) waitingLocked() bool { return b.waiters[firstRead].Len()+b.waiters[reread].Len() > 0 }
 
 // admitLocked grants what fits, and sets the timer for the rest.
 func (b *Budget) admitLocked() {
@@ -164,13 +164,13 @@ func (b *Budget) admitLocked() {
 			b.stopTimer = b.clock.AfterFunc(b.granted[0].expiry-b.now(), b.admit)
 			return
 		}
-		line := &b.lines[b.nextLine]
-		b.nextLine = (b.nextLine + 1) % len(b.lines)
-		if line.Len() == 0 {
+		queue := &b.waiters[b.nextQueue]
+		b.nextQueue = (b.nextQueue + 1) % len(b.waiters)
+		if queue.Len() == 0 {
 			continue
 		}
-		r, _ := line.Remove(line.Front()).(*Reservation) // the line holds nothing else
-		r.place = nil
+		r, _ := queue.Remove(queue.Front()).(*Reservation) // The queue holds no other type.
+		r.element = nil
 		b.grantLocked(r)
 		r.wake()
 	}
@@ -195,7 +195,7 @@ func (b *Budget) makeRoomLocked() bool {
 
 func (b *Budget) grantLocked(r *Reservation) {
 	r.granted = true
-	r.expiry = b.now() + r.term
+	r.expiry = b.now() + r.lifetime
 	b.used += r.bytes
 	heap.Push(&b.granted, r)
 }
@@ -220,7 +220,7 @@ func (h byExpiry) Swap(i, j int) {
 }
 
 func (h *byExpiry) Push(x any) {
-	r, _ := x.(*Reservation) // nothing else is pushed
+	r, _ := x.(*Reservation) // No other type is pushed.
 	r.index = len(*h)
 	*h = append(*h, r)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/sample"
 )
 
-// Goal: compression takes no memory for each message. Method: means over many. Under the race detector pools lose what they are given.
+// Goal: compression does not allocate per message. Method: the mean over many messages. Under the race detector, pools drop their content.
 
 // TestCompressDoesNotAllocate: neither on the way in nor on the way out.
 func TestCompressDoesNotAllocate(t *testing.T) {

@@ -23,10 +23,10 @@ func Compress(body []byte) *model.Compressed {
 	if len(body) < LeastCompressed {
 		return nil
 	}
-	most := s2.MaxEncodedLen(len(body))
-	c, _ := compressors.Get().(*model.Compressed) // the pool holds nothing else
-	if cap(c.Memory) < most {
-		c.Memory = make([]byte, most)
+	maxLen := s2.MaxEncodedLen(len(body))
+	c, _ := compressors.Get().(*model.Compressed) // The pool holds no other type.
+	if cap(c.Memory) < maxLen {
+		c.Memory = make([]byte, maxLen)
 	}
 	c.Block = s2.Encode(c.Memory[:cap(c.Memory)], body)
 	c.Saved = len(body) - len(c.Block)
@@ -62,7 +62,7 @@ func Expand(m *model.Envelope, cmd []byte) ([]byte, error) {
 	if has, err := s2.DecodedLen(m.Body); err != nil || has != n {
 		return nil, ErrCompressed
 	}
-	c, _ := compressors.Get().(*model.Compressed) // the pool holds nothing else
+	c, _ := compressors.Get().(*model.Compressed) // The pool holds no other type.
 	defer Release(c)
 	c.Memory = append(c.Memory[:0], m.Body...)
 	head := len(cmd) - len(m.Body)

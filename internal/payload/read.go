@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Small bodies of deliveries are cut from slabs, unless the log gives away the memory that they are in. One allocation for each would cost
-// more than everything else that is done for it. Whoever keeps one body keeps its slab in memory.
+// The small bodies of deliveries are cut from slabs, unless the log hands out its own memory (storage.Log.Take). One allocation per body
+// would cost more than all other work on the delivery. A body that is kept keeps its whole slab in memory.
 const (
 	slabBytes  = 128 << 10
 	MostInSlab = 4 << 10 // maximum size of a body in a slab
@@ -20,28 +20,28 @@ const (
 
 // Slab is memory for small bodies. With a nil Slab each body has memory of its own.
 type Slab struct {
-	slab  []byte // the free end of whole
+	free  []byte // the free end of whole
 	whole []byte
 
-	// Sequential says that the next message follows the previous one in the log. Memory that the log gives away then holds messages of this
-	// consumer only.
+	// Sequential says that the next message follows the previous one in the log. Memory that the log hands out then holds only this
+	// consumer's messages.
 	Sequential bool
 }
 
 // Rewind reuses the memory. Nothing may refer to the messages that were read into it.
-func (s *Slab) Rewind() { s.slab = s.whole }
+func (s *Slab) Rewind() { s.free = s.whole }
 
-// room returns an empty slice with a capacity of n bytes that nothing else uses.
-func (s *Slab) room(n int) []byte {
+// alloc returns an empty slice with a capacity of n bytes that nothing else uses.
+func (s *Slab) alloc(n int) []byte {
 	if s == nil || n > MostInSlab {
 		return make([]byte, 0, n)
 	}
-	if len(s.slab) < n {
+	if len(s.free) < n {
 		s.whole = wire.Unzeroed(slabBytes)
-		s.slab = s.whole
+		s.free = s.whole
 	}
-	b := s.slab[:0:n]
-	s.slab = s.slab[n:]
+	b := s.free[:0:n]
+	s.free = s.free[n:]
 	return b
 }
 
@@ -50,12 +50,12 @@ type Reader struct {
 	Log interface {
 		Read(ref engine.Ref, size int, dst []byte) ([]byte, error)
 	}
-	Store *storage.Log // behind Log, if that is the local one; else nil
+	Store *storage.Log // the log that implements Log, if that is a local one; otherwise nil
 }
 
-// maxBlindRead is the size up to which a command is read without looking up its length first. A longer one may be compressed, and reading
-// as much as its size says would then cost more than the lookup.
-const maxBlindRead = 32 << 10
+// maxUncheckedReadBytes is the size up to which a command is read without looking up its length first. A larger message may be compressed,
+// and reading its full uncompressed size would then cost more than the lookup.
+const maxUncheckedReadBytes = 32 << 10
 
 // Read fills m with the message in the command at ref, or in a part of it, and returns its deaths. The body is stored in memory from in.
 func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
@@ -80,11 +80,11 @@ func (r *Reader) AppendStored(dst []byte, ref engine.Ref, part uint8) ([]byte, e
 	return append(all[:len(dst)], found...), err
 }
 
-// ReadStored is Reader.Read for the result of AppendStored.
+// ReadStored is like Reader.Read, for the result of AppendStored.
 func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *model.Message) ([]model.Death, error) {
 	var env model.Envelope
 	var err error
-	cmd := append(in.room(max(len(stored), int(size))+model.MessageRoom), stored...)
+	cmd := append(in.alloc(max(len(stored), int(size))+model.MessageRoom), stored...)
 	if part == 0 {
 		err = env.Find(cmd)
 	} else {
@@ -99,7 +99,7 @@ func ReadStored(in *Slab, stored []byte, part uint8, size uint32, m *model.Messa
 	return fill(m, cmd, &env)
 }
 
-// ReadCompressed is Read, but returns a compressed body as it is.
+// ReadCompressed is like Read, but does not decompress the body.
 func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *model.Message) (*model.Compressed, []model.Death, error) {
 	var env model.Envelope
 	cmd, err := r.readEnvelope(&env, nil, ref, part, size)
@@ -114,7 +114,7 @@ func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *mode
 }
 
 // readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and has room for the body
-// as it was published. A small message for a consumer is not copied if the log can give its memory away. The returned slice has room for an
+// as it was published. A small message for a consumer is not copied if the log can hand out its memory. The returned slice has room for an
 // id at its end.
 func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
 	if part != 0 {
@@ -122,14 +122,14 @@ func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, par
 	}
 	if in != nil && in.Sequential && size <= MostInSlab && r.Store != nil {
 		if _, ok := r.Store.Take(storage.Position(ref), int(size), env.FindPlain); ok {
-			return in.room(2 * model.GeneratedIDBytes), nil
+			return in.alloc(2 * model.GeneratedIDBytes), nil
 		}
 	}
 	known := int(size)
-	if known > maxBlindRead {
+	if known > maxUncheckedReadBytes {
 		known = 0
 	}
-	cmd, err = r.Log.Read(ref, known, in.room(int(size)+model.MessageRoom))
+	cmd, err = r.Log.Read(ref, known, in.alloc(int(size)+model.MessageRoom))
 	if err == nil {
 		err = env.Find(cmd)
 	}
@@ -138,7 +138,7 @@ func (r *Reader) readEnvelope(env *model.Envelope, in *Slab, ref engine.Ref, par
 
 // readPart reads a part of a transaction into memory of its own.
 func (r *Reader) readPart(env *model.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
-	whole, _ := transactionBuffers.Get().(*[]byte) // the pool holds nothing else
+	whole, _ := transactionBuffers.Get().(*[]byte) // The pool holds no other type.
 	defer transactionBuffers.Put(whole)
 	*whole, err = r.Log.Read(ref, 0, (*whole)[:0])
 	if err != nil {
@@ -148,7 +148,7 @@ func (r *Reader) readPart(env *model.Envelope, in *Slab, ref engine.Ref, part ui
 	if err != nil {
 		return nil, err
 	}
-	b = append(in.room(max(len(found), int(size))+model.MessageRoom), found...)
+	b = append(in.alloc(max(len(found), int(size))+model.MessageRoom), found...)
 	return b, env.FindIn(b)
 }
 
@@ -160,16 +160,16 @@ func fill(m *model.Message, cmd []byte, env *model.Envelope) (deaths []model.Dea
 		}
 	}
 	err = env.Message(cmd, m)
-	if len(m.Body) >= leastDetached {
+	if len(m.Body) >= minDetachedBytes {
 		detach(m)
 	}
 	return deaths, err
 }
 
-// leastDetached is the size of a body from which copying the rest of its message costs nothing in comparison.
-const leastDetached = 16 << 10
+// minDetachedBytes is the body size from which copying the other fields of the message is negligible in comparison.
+const minDetachedBytes = 16 << 10
 
-// detach copies the fields that point into the memory of the body. Otherwise an unacked delivery would keep its body by its ID.
+// detach copies the fields that share memory with the body. Otherwise an unacked delivery would keep its body alive through its ID.
 func detach(m *model.Message) {
 	m.ID = strings.Clone(m.ID)
 	m.Exchange = strings.Clone(m.Exchange)

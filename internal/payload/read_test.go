@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Rooms are cut from one slab; none may reach into another, also when it grows.
+// Slices that are cut from one slab must not overlap, even after an append.
 func TestRoom(t *testing.T) {
 	var in Slab
 	var rooms [][]byte
 	for i := range 1000 {
 		n := i * 37 % (MostInSlab + 100)
-		b := in.room(n)
+		b := in.alloc(n)
 		require.Empty(t, b)
 		require.GreaterOrEqual(t, cap(b), n)
 		rooms = append(rooms, append(b, bytes.Repeat([]byte{byte(i)}, n)...))

@@ -5,8 +5,8 @@ import (
 	"unsafe"
 )
 
-// Unzeroed returns n bytes, at least 1, that hold anything: who gets them writes before he reads. To clear memory costs as much as to
-// copy into it what it is for, and only what builds a string is spared that.
+// Unzeroed returns n bytes with arbitrary content, which the caller must write before reading them. n must be at least 1. Zeroing memory
+// costs as much as copying data into it, and strings.Builder is the only way to allocate without it.
 func Unzeroed(n int) []byte {
 	var b strings.Builder
 	b.Grow(n)

@@ -2,35 +2,34 @@ package wire
 
 import "io"
 
-// streamWindow is how much a Reader over a stream reads at a time, at least.
+// streamWindow is the minimum that a Reader reads from a stream at a time.
 const streamWindow = 64 << 10
 
-// stream is what a Reader has not taken from its source yet.
+// stream is the part of the input that a Reader has not read from its source yet.
 type stream struct {
 	from io.Reader
 	left int // bytes
 	err  error
 }
 
-// NewStreamReader returns a Reader over the next size bytes of from, of which it holds a piece at a time. It trusts size as it trusts
-// the length of a slice: a length that it reads is checked against it, and memory is allocated by it. What the methods
-// return as a part of the input stays as it is. An error of from, or that it ends too early, is the error of
-// [Reader.Err] and [Reader.Done] in place of ErrMalformed.
+// NewStreamReader returns a Reader over the next size bytes of from, which holds only a window of them in memory. It trusts size like the
+// length of a slice: decoded lengths are checked against size, and memory is allocated accordingly. Slices of the input that its methods
+// return stay valid. If from fails or ends early, [Reader.Err] and [Reader.Done] return that error instead of ErrMalformed.
 func NewStreamReader(from io.Reader, size int) Reader {
 	return Reader{stream: &stream{from: from, left: max(size, 0)}}
 }
 
-// fill makes sure that the next n bytes are in rest. It reports whether it could, and fails if not.
+// fill makes sure that the next n bytes are in rest. If it cannot, it fails the Reader and returns false.
 func (r *Reader) fill(n int) bool {
-	if !r.reach(n) {
+	if !r.tryFill(n) {
 		r.Fail()
 		return false
 	}
 	return true
 }
 
-// reach is fill, but leaves it to the caller to fail.
-func (r *Reader) reach(n int) bool {
+// tryFill is like fill, but does not fail the Reader.
+func (r *Reader) tryFill(n int) bool {
 	s := r.stream
 	have := len(r.rest)
 	if n <= have {
@@ -39,7 +38,7 @@ func (r *Reader) reach(n int) bool {
 	if s == nil || s.left < n-have {
 		return false
 	}
-	// A new window each time, since parts of the one before may be in use.
+	// The window is never reused, since the caller may still hold slices of it.
 	window := make([]byte, min(max(n, streamWindow), have+s.left))
 	copy(window, r.rest)
 	if _, err := io.ReadFull(s.from, window[have:]); err != nil {
@@ -54,12 +53,12 @@ func (r *Reader) reach(n int) bool {
 	return true
 }
 
-// more brings more of a varint that rest ends in, and reports whether there was more.
-func (r *Reader) more() bool {
-	return r.stream != nil && r.stream.left > 0 && r.reach(len(r.rest)+min(r.stream.left, 10))
+// fillVarint reads on when rest ends inside a varint, and reports whether there was more input.
+func (r *Reader) fillVarint() bool {
+	return r.stream != nil && r.stream.left > 0 && r.tryFill(len(r.rest)+min(r.stream.left, 10))
 }
 
-// unread is the number of bytes that are not in rest.
+// unread returns the number of input bytes that are not in rest yet.
 func (r *Reader) unread() int {
 	if r.stream == nil {
 		return 0

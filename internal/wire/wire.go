@@ -66,7 +66,7 @@ func UvarintLen(v uint64) int {
 type Reader struct {
 	rest   []byte
 	failed bool
-	stream *stream // what comes behind rest; nil: nothing
+	stream *stream // the input after rest; nil if there is none
 }
 
 // NewReader returns a Reader over b, which it reads and never changes.
@@ -94,7 +94,7 @@ func (r *Reader) Done() error {
 // Len is the number of bytes not read yet; 0 after a failure.
 func (r *Reader) Len() int { return len(r.rest) + r.unread() }
 
-// Rest returns what has not been read yet, as a part of the input, and reads it.
+// Rest consumes the remaining input, and returns it without a copy.
 func (r *Reader) Rest() []byte {
 	r.fill(r.Len())
 	b := r.rest
@@ -102,7 +102,7 @@ func (r *Reader) Rest() []byte {
 	return b
 }
 
-// Fail makes the Reader fail, for a value that decodes but is out of its range.
+// Fail makes the Reader fail. It is for a value that decodes but is out of range.
 func (r *Reader) Fail() {
 	r.failed = true
 	r.rest = nil
@@ -155,13 +155,13 @@ func (r *Reader) Float64() float64 { return math.Float64frombits(r.Uint64()) }
 
 // Uvarint reads what AppendUvarint wrote.
 func (r *Reader) Uvarint() uint64 {
-	if len(r.rest) > 0 && r.rest[0] < 0x80 { // most are
+	if len(r.rest) > 0 && r.rest[0] < 0x80 { // Most values fit in one byte.
 		v := r.rest[0]
 		r.rest = r.rest[1:]
 		return uint64(v)
 	}
 	v, n := binary.Uvarint(r.rest)
-	if n == 0 && r.more() {
+	if n == 0 && r.fillVarint() {
 		v, n = binary.Uvarint(r.rest)
 	}
 	if n <= 0 {
@@ -175,7 +175,7 @@ func (r *Reader) Uvarint() uint64 {
 // Varint reads what AppendVarint wrote.
 func (r *Reader) Varint() int64 {
 	v, n := binary.Varint(r.rest)
-	if n == 0 && r.more() {
+	if n == 0 && r.fillVarint() {
 		v, n = binary.Varint(r.rest)
 	}
 	if n <= 0 {
@@ -196,8 +196,8 @@ func (r *Reader) Int() int {
 	return int(v)
 }
 
-// Count reads the number of elements that follow, each of at least size bytes,
-// and fails if so many cannot be left: a count is then safe to allocate by.
+// Count reads the number of elements that follow, each of at least size bytes. It fails if the remaining input is too short for that many,
+// so it is safe to allocate memory for the count.
 func (r *Reader) Count(size int) int {
 	v := r.Uvarint()
 	if v > uint64(r.Len()/max(size, 1)) {
@@ -207,7 +207,7 @@ func (r *Reader) Count(size int) int {
 	return int(v)
 }
 
-// Bytes reads what AppendBytes wrote, as a part of the input: no copy.
+// Bytes reads what AppendBytes wrote. The result is a slice of the input, not a copy.
 func (r *Reader) Bytes() []byte {
 	n := r.Count(1)
 	if r.failed || n > len(r.rest) && !r.fill(n) {
@@ -218,7 +218,7 @@ func (r *Reader) Bytes() []byte {
 	return b
 }
 
-// Fixed reads n bytes as a part of the input: no copy.
+// Fixed reads n bytes. The result is a slice of the input, not a copy.
 func (r *Reader) Fixed(n int) []byte {
 	if n < 0 {
 		r.Fail()
@@ -232,5 +232,5 @@ func (r *Reader) Fixed(n int) []byte {
 	return b
 }
 
-// String reads what AppendString wrote, copied.
+// String reads what AppendString wrote, and copies it.
 func (r *Reader) String() string { return string(r.Bytes()) }

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// table has a line for each rule, which starts with =, and behind it a line for each zone that follows the rule. The first
+// table has a line for each rule, which starts with =, followed by a line for each zone that follows the rule. The first
 // line is the version of the IANA data that it was made from.
 //
 // A rule is written like the TZ variable of POSIX. If a zone has transitions since 2026 that its rule does not describe, they
@@ -31,9 +31,9 @@ var table string
 // system is time.LoadLocation. Tests replace it.
 var system = time.LoadLocation
 
-// Load returns the time zone of that name. own reports that the system does not know it, and that it comes from the
-// table. The error says what to do if the system knows no zones at all.
-func Load(name string) (loc *time.Location, own bool, err error) {
+// Load returns the time zone of that name. builtin reports that the system does not know the zone, so that it comes from the table. If the
+// system knows no zones at all, the error says what to do.
+func Load(name string) (loc *time.Location, builtin bool, err error) {
 	loc, err = system(name)
 	if err == nil {
 		return loc, false, nil
