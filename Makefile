@@ -228,7 +228,7 @@ browser-cluster:  ## the web UI, the CLI and the probes against three real nodes
 	cd admin/browsertest && go test -count=1 -run '^TestRealCluster$$' . -cluster -screenshots "$(abspath $(SCREENSHOTS))"
 
 promtool:         ## Prometheus's own tool checks a scrape, the alert rules and the dashboard; needs Debian's package prometheus
-	go test -count=1 -tags promtool -run '^TestPromtool$$' -v ./admin
+	go test -count=1 -tags promtool -run '^TestPromtool$$' -v ./admin/internal/prometheus
 
 otelbourse:       ## the tests of the OpenTelemetry module, with the race detector
 	cd otelbourse && go test -count=1 -race ./...
@@ -252,7 +252,7 @@ amqp-suites:      ## the suites of the Java, PHP and watermill clients; needs De
 
 RABBITMQ ?= /usr/lib/rabbitmq/bin
 rabbitmq:         ## definitions go to and from a real RabbitMQ; needs Debian's package rabbitmq-server
-	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin -rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
+	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin/internal/definitions -rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
 
 outbox-postgres:  ## the same on a PostgreSQL that it starts; needs Debian's package postgresql
 	.ci/postgres

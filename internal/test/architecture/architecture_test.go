@@ -173,8 +173,17 @@ var layout = map[string]struct {
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/model", "internal/topology"), imports: []string{
-		".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "internal/outbound", "admin/internal",
-		"internal/amqpuser",
+		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "admin/internal",
+	}},
+	"admin/internal/jsonc":        {tests: testModules},
+	"admin/internal/apierror":     {imports: []string{".", "internal/backend"}, tests: testModules},
+	"admin/internal/apijson":      {imports: []string{".", "admin/internal/apierror", "admin/internal/jsonc"}, tests: testModules},
+	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
+	"admin/internal/definitions": {tests: testModules, imports: []string{
+		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc",
+	}},
+	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
+		".", "amqp", "engine", "admin/internal/availability",
 	}},
 	"remote": {below: true, tests: append([]string{"admin", "amqp", "flow", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
@@ -203,7 +212,6 @@ var layout = map[string]struct {
 	"internal/cli": {tests: testModules, imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
 	}},
-	"admin/internal":    {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":        {imports: []string{".", "flow"}, tests: testModules},
 	"admin/browsertest": {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
