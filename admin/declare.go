@@ -81,7 +81,7 @@ func withDifferences(err error, have, want any) error {
 	for _, f := range differs.Fields {
 		field := apierror.MemberName(f.Field)
 		had, wanted := valueInJSON(have, field), valueInJSON(want, field)
-		e.Differences = append(e.Differences, apierror.Difference{field, had, wanted})
+		e.Differences = append(e.Differences, apierror.Difference{Field: field, Have: had, Want: wanted})
 		texts = append(texts, fmt.Sprintf("%s is %.100s, not %.100s", field, string(had), string(wanted)))
 	}
 	e.Field = e.Differences[0].Field
