@@ -46,7 +46,7 @@ func sendWelcome(ctx context.Context, u User, d *bourse.Delivery) error {
 	if err != nil {
 		return err
 	}
-	return d.AckAndPublish(ctx, next) // one commit ends this job and enqueues the next
+	return d.AckAndPublish(ctx, next) // ends this job and enqueues the next: both happen, or neither
 }
 
 func sendTips(ctx context.Context, u User, _ *bourse.Delivery) error {
