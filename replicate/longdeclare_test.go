@@ -77,7 +77,10 @@ func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
 // undrafted returns the most work that commands have done themselves on one replica.
 func (b *drafted) undrafted(c *callers) (most int64) {
 	for i := range b.nodes {
-		b.catalogue(c, i, func(s reflect.Value) { most = max(most, s.FieldByName("m").Elem().FieldByName("undrafted").Int()) })
+		b.catalogue(c, i, func(s reflect.Value) {
+			m := s.FieldByName("State").Elem().FieldByName("machine").Elem()
+			most = max(most, m.FieldByName("undrafted").Int())
+		})
 	}
 	return most
 }

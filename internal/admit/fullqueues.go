@@ -6,7 +6,7 @@ import "container/list"
 type Deferred struct {
 	Bytes    int64
 	place    *list.Element // in Gate.deferred; nil: admitted or removed
-	Admitted chan bool     // capacity 1; true: it counts as approaching until Arrived is called
+	Admitted chan bool     // capacity 1; true: it counts as approaching until EndReservation is called
 }
 
 // ToFullQueue moves a publish of n bytes from the in-flight limit to those that wait at full queues.
@@ -59,8 +59,8 @@ func (g *Gate) AdmitDeferred() {
 	}
 }
 
-// Arrived says that an admitted Deferred of n bytes has reached its full queue, or will not have to wait at one.
-func (g *Gate) Arrived(n int64) {
+// EndReservation says that an admitted Deferred of n bytes has reached its full queue, or will not have to wait at one.
+func (g *Gate) EndReservation(n int64) {
 	g.approaching.Add(-int64(LoadOf(n)))
 	g.AdmitDeferred()
 }

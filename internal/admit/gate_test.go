@@ -39,10 +39,10 @@ func TestBudgetShares(t *testing.T) {
 func TestBudgetOfIDs(t *testing.T) {
 	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
 	g.memory.open(LeastMemory)
-	g.AddWeight(model.MemoryUsage{IDs: LeastMemory})
+	g.AddUsage(model.MemoryUsage{IDs: LeastMemory})
 	require.NoError(t, g.Acquire(context.Background(), 1, false))
 	require.False(t, g.Enter(1, false))
-	g.AddWeight(model.MemoryUsage{Messages: 50})
+	g.AddUsage(model.MemoryUsage{Messages: 50})
 	g.Release(1)
 	require.False(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, true), "it frees")
@@ -50,10 +50,10 @@ func TestBudgetOfIDs(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	require.ErrorIs(t, g.Acquire(ended, 1, false), backend.ErrMemoryFull)
-	g.AddWeight(model.MemoryUsage{Messages: -50})
+	g.AddUsage(model.MemoryUsage{Messages: -50})
 	require.True(t, g.Enter(1, false))
 	g.Release(1)
-	g.AddWeight(model.MemoryUsage{IDs: -LeastMemory})
+	g.AddUsage(model.MemoryUsage{IDs: -LeastMemory})
 	require.True(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, false))
 }
@@ -120,7 +120,7 @@ func TestGateWithinBudget(t *testing.T) {
 				if total := g.memory.messages.Load() + n; total > g.memory.high {
 					t.Errorf("%d in memory with one of %d on its way, more than %d", total, n, g.memory.high)
 				}
-				g.AddWeight(model.MemoryUsage{Messages: n})
+				g.AddUsage(model.MemoryUsage{Messages: n})
 				inside.Add(-1)
 				g.Release(n)
 				stored <- n
@@ -130,7 +130,7 @@ func TestGateWithinBudget(t *testing.T) {
 	for range 2 {
 		consumers.Go(func() {
 			for n := range stored {
-				g.AddWeight(model.MemoryUsage{Messages: -n})
+				g.AddUsage(model.MemoryUsage{Messages: -n})
 			}
 		})
 	}

@@ -84,8 +84,8 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 	return true
 }
 
-// AddWeight records a change in the memory of the machines.
-func (g *Gate) AddWeight(change model.MemoryUsage) {
+// AddUsage records a change in the memory of the machines.
+func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Messages != 0 {
 		g.memory.messages.Add(change.Messages)
 	}

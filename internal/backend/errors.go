@@ -39,8 +39,8 @@ var (
 	ErrUnreadable = errtext.Errorf("%w: unreadable", engine.ErrStorage)
 	// ErrNoInbox is the error for a queue without an inbox.
 	ErrNoInbox = engine.Invalid("Queue.Inbox", "is not set")
-	// ErrCutOff ends the consumers of a node whose session has ended.
-	ErrCutOff = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
+	// ErrSessionLost ends the consumers of a node whose session has ended.
+	ErrSessionLost = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
 )
 
 // NoQueue returns ErrNotFound with the name of the queue.

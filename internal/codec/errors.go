@@ -30,7 +30,7 @@ var Sentinels = []Sentinel{
 	{"heldBack", backend.ErrHeldBack}, {"queueFull", backend.ErrQueueFull}, {"memoryFull", backend.ErrMemoryFull},
 	{"unknownDelivery", backend.ErrUnknownDelivery}, {"staleDelivery", backend.ErrStaleDelivery}, {"aborted", backend.ErrAborted},
 	{"unknownKind", backend.ErrUnknownKind}, {"autoAck", backend.ErrAutoAck}, {"notAtomic", backend.ErrNotAtomic},
-	{"unreadable", backend.ErrUnreadable}, {"noInbox", backend.ErrNoInbox}, {"cutOff", backend.ErrCutOff},
+	{"unreadable", backend.ErrUnreadable}, {"noInbox", backend.ErrNoInbox}, {"cutOff", backend.ErrSessionLost},
 	{"wouldBlock", backend.ErrWouldBlock},
 
 	{"disconnected", backend.ErrDisconnected}, {"denied", backend.ErrDenied}, {"unsupported", backend.ErrUnsupported},

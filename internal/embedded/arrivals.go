@@ -22,7 +22,7 @@ const arrivalsToken = "a%x-%x-%x-%x-%x"
 
 func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
 	var id uint64
-	var was, now [2]replica.Arrived
+	var was, now [2]replica.ArrivalPosition
 	if _, err := fmt.Sscanf(after, arrivalsToken, &id, &was[0].Seq, &was[0].Count, &was[1].Seq, &was[1].Count); err != nil && after != "" {
 		return a, engine.Invalid("after", "is %.80q, which is not the Next of an earlier call", after)
 	}
@@ -38,9 +38,9 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 			continue
 		}
 		if id != uint64(def.ID) { // the queue was recreated
-			was[i] = replica.Arrived{}
+			was[i] = replica.ArrivalPosition{}
 		}
-		got, err := r.Arrivals(ctx, replica.ArrivalsRequest{Queue: def.ID, After: was[i], Limit: limit, Bytes: maxArrivalBytes})
+		got, err := r.Arrivals.Newest(ctx, replica.ArrivalsRequest{Queue: def.ID, After: was[i], Limit: limit, Bytes: maxArrivalBytes})
 		if err != nil {
 			return a, err
 		}

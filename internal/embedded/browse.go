@@ -18,7 +18,7 @@ func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []bac
 	if err := cmp.Or(ctx.Err(), n.CheckOpen()); err != nil {
 		return page, req.Cursor, err
 	}
-	page, next, err := r.Browse(ctx, &req, page)
+	page, next, err := r.Browser.Page(ctx, &req, page)
 	// A further call only to learn of the end would fail if the queue is deleted, or the broker closed, while the caller reads this page.
 	if overlay := n.Placement.Overlay(next.QueueID); next.After.State > model.StateDying && (overlay == nil || overlay == r) {
 		next.Done = !n.hasNextShard(req.Queue, next.QueueID)
@@ -71,7 +71,7 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 	if err != nil {
 		return nil, err
 	}
-	return r, r.Current(ctx)
+	return r, r.Log.AwaitCurrent(ctx)
 }
 
 func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
@@ -79,7 +79,7 @@ func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, er
 	if err != nil {
 		return backend.Browsed{}, err
 	}
-	return r.Peek(ctx, id, l.Position)
+	return r.Browser.Peek(ctx, id, l.Position)
 }
 
 func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
@@ -90,13 +90,16 @@ func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
 	id := all[0].def.ID
 	seqs := make([]uint64, len(all))
 	for i, q := range all {
-		seqs[i], err = q.replica.LastSeq(ctx, q.def.ID)
+		seqs[i], err = q.replica.Browser.LastSeq(ctx, q.def.ID)
 		if err != nil {
 			return backend.Mark{}, err
 		}
 	}
 	if !all[0].def.IsSharded() {
-		transient, err := n.Placement.Overlay(id).LastSeq(ctx, id)
+		var transient uint64
+		if overlay := n.Placement.Overlay(id); overlay != nil {
+			transient, err = overlay.Browser.LastSeq(ctx, id)
+		}
 		return backend.Mark{Seq: seqs[0], TransientSeq: transient}, err
 	}
 	text := strconv.AppendUint(nil, uint64(id), 10)

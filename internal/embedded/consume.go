@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -16,15 +17,15 @@ func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOpti
 	if err == nil && opts.Exclusive {
 		err = n.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
 	}
-	var c *replica.Consumer
+	var c *consumer.Consumer
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
-		c, err = r.Attach(ctx, def, opts, listener)
+		c, err = r.Consumers.Attach(ctx, def, opts, listener)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if overlay := n.Placement.Overlay(def.ID); overlay != nil {
-		c.MergeWith(overlay)
+		c.MergeWith(overlay.Consumers)
 	}
 	return c, nil
 }
@@ -75,12 +76,12 @@ func (n *Node) FindInbox(queue string) (first model.QueueID, count int, err erro
 }
 
 func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []model.Message) error {
-	own, ok := c.(*replica.Consumer)
+	own, ok := c.(*consumer.Consumer)
 	if !ok {
 		return backend.ErrUnknownDelivery
 	}
-	return own.AckAtomically(&ack, func(in *replica.Replica, settle model.Settle) error {
-		acked := atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
+	return own.AckAtomically(&ack, func(from *consumer.Consumer, settle model.Settle) error {
+		acked := atomicAck{replica: replica.Of(from), settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
 		return (&transaction{node: n, messages: ms, ack: acked}).run(ctx)
 	})
 }

@@ -101,7 +101,7 @@ type convoy struct {
 // start enables convoys for the local engine with the system clock. A custom clock is user code and must not run on the log's writer.
 func (cs *convoys) start(n *Node) {
 	if n.Mode.Alone() && n.Clock.IsSystem() {
-		cs.log = n.Placement.First.Local
+		cs.log = n.Placement.First.Log.Local()
 		cs.from = convoyFrom
 		cs.each = stopEach
 	}

@@ -67,7 +67,7 @@ func (o *deadOrder) late(task *forwardTask) bool {
 
 func (o *deadOrder) due(task *forwardTask) model.Instant {
 	if source := o.forwarder.node.Placement.Holding(task.Queue, task.Seq); source != nil {
-		return source.BrokerTime(task.Arrived)
+		return source.State.BrokerTime(task.Arrived)
 	}
 	return task.Arrived
 }
@@ -87,7 +87,7 @@ func (o *deadOrder) round(upTo model.Instant) {
 	}
 	next, behind := o.earliestElsewhere()
 	task := forwardTask{release: next}
-	if next >= o.held[0].due || behind.Forwards() && behind.CatchUp(f.Ctx) == nil { // the tick fires more of its timers
+	if next >= o.held[0].due || behind.Leader.HasSession() && behind.Log.CatchUp(f.Ctx) == nil { // the tick fires more of its timers
 		f.Add(task)
 		return
 	}
@@ -112,8 +112,8 @@ func (o *deadOrder) earliestElsewhere() (due model.Instant, in *replica.Replica)
 		o.catchUp(sources)
 	}
 	for _, r := range sources {
-		here := r.Forwards()
-		for _, x := range r.Overdue(n.Placement.Latecomers.LateBefore()) {
+		here := r.Leader.HasSession()
+		for _, x := range r.Queues.Overdue(n.Placement.Latecomers.LateBefore()) {
 			pending := x.Kind == model.OverdueTimer || x.Kind == model.OverdueDying && !here
 			if pending && x.Due < due {
 				due = x.Due
@@ -130,7 +130,7 @@ func (o *deadOrder) catchUp(sources []*replica.Replica) {
 	defer cancel()
 	defer o.forwarder.node.Clock.AfterFunc(mostOrderPolls*orderPoll, cancel)()
 	for _, r := range sources {
-		_ = r.CatchUp(ctx) // its dead letters then come out of order
+		_ = r.Log.CatchUp(ctx) // its dead letters then come out of order
 	}
 	o.caughtUp = true
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -28,7 +28,7 @@ func (n *Node) Declare(ctx context.Context, ds []model.Declaration) error {
 	}
 	limits, before := n.opts.Limits, n.Routes.Load()
 	admitted, err := before.Admit(limits, ds)
-	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.IsLeader() { // this node may not have seen recent deletions
+	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.Leader.Elected() { // this node may not have seen recent deletions
 		if !n.Mode.AnyNode() {
 			return n.LostLog
 		}
@@ -42,20 +42,20 @@ func (n *Node) Declare(ctx context.Context, ds []model.Declaration) error {
 		return err
 	}
 	ds = admitted
-	how := replica.Durably
+	how := commandlog.Durably
 	if before.AllTransient(ds) {
-		how = replica.Lazily
+		how = commandlog.Lazily
 	}
-	send := func(how replica.Durability, ds []model.Declaration) error {
+	send := func(how commandlog.Durability, ds []model.Declaration) error {
 		encode := func(dst []byte, at model.Instant) []byte {
 			return machine.AppendDeclare(dst, at, n.Mode.Session(), limits, ds)
 		}
 		return n.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(engine.Answer) {})
 	}
 	err = send(how, ds)
-	if replica.RefusedForSpace(err) {
+	if commandlog.RefusedForSpace(err) {
 		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []model.Declaration) error {
-			return send(replica.Freeing, rest)
+			return send(commandlog.DurablyEvenIfFull, rest)
 		})
 	}
 	if err != nil {
@@ -92,9 +92,9 @@ func (n *Node) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Dec
 	if only != 0 && (n.Placement.Separate || len(n.Routes.Load().Seals(ds, false)) > 0) {
 		return n.deleteSealed(ctx, only, ds)
 	}
-	t, how := n.Routes.Load(), replica.Freeing
+	t, how := n.Routes.Load(), commandlog.DurablyEvenIfFull
 	if t.AllTransient(ds) {
-		how = replica.Passing
+		how = commandlog.LazilyEvenIfFull
 	}
 	_, err := n.changeMany(ctx, how, t.IsLong(ds, true), func(dst []byte, at model.Instant) []byte {
 		return machine.AppendRemove(dst, at, n.Mode.Session(), only, ds)
@@ -105,7 +105,7 @@ func (n *Node) Delete(ctx context.Context, only model.RemoveOnly, ds []model.Dec
 // declareWith proposes the command from encode, which declares ds, and passes the answer to done. It repeats the command if one of the
 // queues was about to be deleted.
 func (n *Node) declareWith(
-	ctx context.Context, how replica.Durability, long bool, ds []model.Declaration, encode replica.Encoder, done func(engine.Answer),
+	ctx context.Context, how commandlog.Durability, long bool, ds []model.Declaration, encode commandlog.Encoder, done func(engine.Answer),
 ) error {
 	for again, changed := true, false; again; {
 		had, grouping := n.Routes.Load(), n.Mode.Grouping()
@@ -151,17 +151,19 @@ func (n *Node) Update(ctx context.Context, d model.Declaration) error {
 	}
 	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
 	defer end()
-	send := func(how replica.Durability) error {
+	send := func(how commandlog.Durability) error {
 		_, err := n.change(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, n.Mode.Session(), ds[0]), inSteps)
 		})
 		return err
 	}
 	if err == nil {
-		err = send(replica.Durably)
+		err = send(commandlog.Durably)
 	}
-	if replica.RefusedForSpace(err) {
-		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func([]model.Declaration) error { return send(replica.Freeing) })
+	if commandlog.RefusedForSpace(err) {
+		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func([]model.Declaration) error {
+			return send(commandlog.DurablyEvenIfFull)
+		})
 	}
 	if err == nil {
 		n.scheduler.wait.declared(ds)
@@ -221,7 +223,11 @@ func (n *Node) noTransientMessages(ds []model.Declaration) error {
 		if !isQueue || !ok {
 			continue
 		}
-		if count := n.Placement.Overlay(def.ID).Messages(def.ID); count > 0 {
+		overlay := n.Placement.Overlay(def.ID)
+		if overlay == nil {
+			continue
+		}
+		if count := overlay.Stats.Messages(def.ID); count > 0 {
 			return errtext.Errorf("queue %q holds %d messages: %w", d.Name, count, engine.ErrNotEmpty)
 		}
 	}
@@ -230,13 +236,13 @@ func (n *Node) noTransientMessages(ds []model.Declaration) error {
 
 // changeMany is change for a declaration or a deletion. A long command is prepared in steps first, so that messages keep flowing. Other
 // calls of changeMany wait meanwhile, because they would make the preparation start over.
-func (n *Node) changeMany(ctx context.Context, how replica.Durability, long bool, encode replica.Encoder) (engine.Answer, error) {
+func (n *Node) changeMany(ctx context.Context, how commandlog.Durability, long bool, encode commandlog.Encoder) (engine.Answer, error) {
 	r, safe := n.Placement.First, n.Guard.Shield(ctx)
 	if err := n.Mode.Enter(safe); err != nil {
 		return engine.Answer{}, err
 	}
 	// A cluster with full disks would log the preparation of a draft and then refuse the command itself.
-	encode, end, err := r.Draft(safe, long && (r.Alone() || how != replica.Durably || !r.Scarce()), encode)
+	encode, end, err := r.Drafts.Prepare(safe, long && (r.Alone() || how != commandlog.Durably || !r.Log.LowOnSpace()), encode)
 	defer end()
 	switch {
 	case err == nil:
@@ -248,12 +254,12 @@ func (n *Node) changeMany(ctx context.Context, how replica.Durability, long bool
 }
 
 // change proposes a topology change, and waits until publishes are routed by it.
-func (n *Node) change(ctx context.Context, how replica.Durability, encode replica.Encoder) (engine.Answer, error) {
+func (n *Node) change(ctx context.Context, how commandlog.Durability, encode commandlog.Encoder) (engine.Answer, error) {
 	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
 		return engine.Answer{}, err
 	}
-	a, err := n.Placement.First.Call(ctx, how, encode)
-	if err == nil && how == replica.Durably {
+	a, err := n.Placement.First.Log.Call(ctx, how, encode)
+	if err == nil && how == commandlog.Durably {
 		n.redeclared.Store(0)
 	}
 	if err == nil && a.Code == machine.AnswerError {

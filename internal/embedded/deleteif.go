@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -30,7 +30,7 @@ func (n *Node) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []mod
 		sealed, again, err := n.Placement.Seal(ctx, only, t.Seals(ds, n.Placement.Separate))
 		if err == nil && !again {
 			var a engine.Answer
-			a, err = n.change(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
+			a, err = n.change(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, n.Mode.Session(), only, ds)
 			})
 			if err == nil && a.Code != machine.AnswerStale {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -17,11 +18,12 @@ func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) 
 	if err != nil {
 		return err
 	}
-	how := replica.Durably
+	how := commandlog.Durably
 	if c.What == model.ChangeCancel {
-		how = replica.Freeing
+		how = commandlog.DurablyEvenIfFull
 	}
-	a, err := r.Call(ctx, how, model.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
+	change := model.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}
+	a, err := r.Log.Call(ctx, how, change.AppendTo)
 	return cmp.Or(err, changeError(a))
 }
 
@@ -34,9 +36,9 @@ func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) 
 		return false, err
 	}
 	c := model.Change{Queue: rev.QueueID, Position: rev.Position, What: model.ChangeEdit, Ref: rev.Ref}
-	body := r.Compress(rev.Message.Body)
+	body := r.Log.Compress(rev.Message.Body)
 	defer payload.Release(body)
-	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+	a, err := r.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 		dst = model.AppendTargets(c.AppendTo(dst, at), nil)
 		return model.AppendCompressed(dst, &rev.Message, body, model.MessageID{}, rev.Deaths)
 	})

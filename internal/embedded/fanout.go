@@ -79,7 +79,7 @@ func (t *tally) refusedBy(a engine.Answer) {
 		case no.Why != machine.RefusedWaits:
 			t.refused = append(t.refused, p.node.refusal(no))
 		case r != nil: // otherwise the queue is gone
-			waiters = append(waiters, r.NewWaiter(patience, t, &p.message, p.id(), no))
+			waiters = append(waiters, r.Backpressure.NewWaiter(patience, t, &p.message, p.id(), no))
 		}
 	}
 	t.waiters = append(t.waiters, waiters...)
@@ -171,10 +171,10 @@ func (p *publication) submitLegs() {
 		l := &all[i]
 		r, err := p.node.Placement.TargetIn(l.replica, &p.message, l.targets[0])
 		if err == nil {
-			if !r.InMemory {
+			if !r.Log.InMemory() {
 				l.body = c
 			}
-			err = r.Propose(l)
+			err = r.Log.Propose(l)
 		}
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):

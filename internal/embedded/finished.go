@@ -24,7 +24,7 @@ func (n *Node) Finished(ctx context.Context, req backend.FinishedRequest) (page 
 		}
 	}
 	for _, q := range all {
-		part, err := q.replica.Finished(ctx, q.def.ID, &req)
+		part, err := q.replica.Jobs.Finished(ctx, q.def.ID, &req)
 		if err != nil {
 			return backend.FinishedPage{}, err
 		}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -32,7 +34,7 @@ type addition struct {
 }
 
 func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addition {
-	x := &addition{node: n, home: home, given: a, checked: n.Placement.First.Rules() >= machine.RulesFlowChecks}
+	x := &addition{node: n, home: home, given: a, checked: n.Placement.First.State.Rules() >= machine.RulesFlowChecks}
 	if x.checked {
 		x.fingerprints = make([]uint64, len(a.Steps))
 		for i := range a.Steps {
@@ -59,14 +61,14 @@ func (x *addition) compare(ctx context.Context) (err error) {
 	case x.found.Exists:
 		x.fresh.Run = x.found.Run
 	default:
-		x.fresh.Run = int64(replica.RandomID() >> 1)
+		x.fresh.Run = int64(brokerenv.RandomID() >> 1)
 	}
 	return err
 }
 
 // findRun is all that compare can do while a member of the cluster lacks the feature.
 func (x *addition) findRun(ctx context.Context) error {
-	run, err := x.home.FlowRun(ctx, x.given.Flow)
+	run, err := x.home.Flows.RunNumber(ctx, x.given.Flow)
 	x.found = model.Comparison{Exists: run != nil}
 	if run != nil {
 		x.found.Run = *run
@@ -76,14 +78,14 @@ func (x *addition) findRun(ctx context.Context) error {
 
 func (x *addition) leaveOutStored(ctx context.Context) (err error) {
 	for {
-		x.found, err = x.home.CompareSteps(ctx, &x.given.FlowAddition, x.fingerprints)
+		x.found, err = x.home.Flows.CompareSteps(ctx, &x.given.FlowAddition, x.fingerprints)
 		if err != nil {
 			return err
 		}
 		if !x.found.Over {
 			break
 		}
-		if _, err := x.home.Call(ctx, replica.Passing, machine.AppendTick); err != nil {
+		if _, err := x.home.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick); err != nil {
 			return err
 		}
 	}
@@ -111,7 +113,7 @@ func elementsAt[T any](all []T, indexes []int) []T {
 
 // compareAgain is compare with all that was confirmed before, which this node's replica may have lacked.
 func (x *addition) compareAgain(ctx context.Context) error {
-	if err := x.home.Current(ctx); err != nil {
+	if err := x.home.Log.AwaitCurrent(ctx); err != nil {
 		return err
 	}
 	return x.compare(ctx)
@@ -136,7 +138,7 @@ func (x *addition) admit(ctx context.Context, bytes int64) error {
 		defer x.keepOpenMeanwhile(x.fresh.Run)()
 	}
 	if len(x.fresh.Steps) > 0 {
-		if err := x.home.AwaitOutboxes(ctx); err != nil {
+		if err := x.home.Flows.AwaitOutboxes(ctx); err != nil {
 			return err
 		}
 	}
@@ -159,7 +161,8 @@ func (x *addition) frees() bool {
 func (x *addition) keepOpen(run int64) {
 	empty := model.FlowAddition{Flow: x.given.Flow, FlowSettings: x.given.FlowSettings, Run: run, Resumes: true}
 	encode := func(dst []byte, at model.Instant) []byte { return empty.AppendTo(dst, at, nil, nil) }
-	_, _ = x.home.Begin(x.node.Over, replica.Passing, encode) // a log that fails has an outage, which restarts the timeout as well
+	// An error means an outage of the log, which restarts the timeout as well.
+	_, _ = x.home.Log.Begin(x.node.Running, commandlog.LazilyEvenIfFull, encode)
 }
 
 // keepOpenMeanwhile calls keepOpen regularly until stop is called.

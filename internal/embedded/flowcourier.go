@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -121,7 +122,7 @@ func (c *courier) try(route parcelRoute) error {
 		return nil
 	}
 	source, err := c.replicaOf(route.from)
-	if err != nil || source == nil || source.Elsewhere() {
+	if err != nil || source == nil || source.Leader.Elsewhere() {
 		return err
 	}
 	target, err := c.replicaOf(route.to)
@@ -129,16 +130,16 @@ func (c *courier) try(route parcelRoute) error {
 		return err
 	}
 	if target == nil {
-		_, err := source.Call(c.ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
+		_, err := source.Log.Call(c.ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendFlowLose(dst, at, route.to)
 		})
 		return err
 	}
-	parcel, ok := source.Parcel(route.from, route.to)
+	parcel, ok := source.Transfers.EventBatch(route.from, route.to)
 	if !ok {
 		return nil
 	}
-	err = source.Ship(c.ctx, &parcel, target)
+	err = source.Transfers.SendEventBatch(c.ctx, &parcel, target)
 	if errors.Is(err, engine.ErrQueueGone) {
 		return errors.Join(err, p.Current(c.ctx)) // the next try finds it deleted
 	}
@@ -166,10 +167,10 @@ func (c *courier) replicaOf(id model.QueueID) (*replica.Replica, error) {
 // findDeleted orders the routes to deleted queues, whose steps will never be heard of.
 func (c *courier) findDeleted() {
 	home, t := c.node.Placement.Of(model.ParkingID), c.node.Routes.Load()
-	if home == nil || home.Elsewhere() {
+	if home == nil || home.Leader.Elsewhere() {
 		return
 	}
-	for _, id := range home.Destinations() {
+	for _, id := range home.Flows.Destinations() {
 		if t.Deleted(id) {
 			c.order(model.ParkingID, id)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -88,9 +89,9 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 			checked[targets[0]] = true
 		}
 		if m.Timed() {
-			n.Placement.Of(targets[0]).KeepTime()
+			n.Placement.Of(targets[0]).WallClock.Sync()
 		}
-		from, c := len(all), home.Compress(m.Body)
+		from, c := len(all), home.Log.Compress(m.Body)
 		all = model.AppendStep(model.AppendTargets(all, targets), &m, c, headers)
 		payload.Release(c)
 		parts[i] = all[from:len(all):len(all)]
@@ -116,7 +117,7 @@ func (n *Node) takesSteps(ctx context.Context, t *topology.Topology, id model.Qu
 	case !def.Limited():
 		return nil
 	}
-	if room, err := r.HasRoom(ctx, id); err != nil || room {
+	if room, err := r.Backpressure.HasRoom(ctx, id); err != nil || room {
 		return err
 	}
 	return errtext.Errorf("step %q: queue %q: %w", step, def.DeclaredName(), backend.ErrQueueFull)
@@ -126,7 +127,7 @@ func (n *Node) takesSteps(ctx context.Context, t *topology.Topology, id model.Qu
 func (n *Node) proposeSteps(
 	ctx context.Context, a *backend.FlowAddition, checks *model.StepChecks, parts [][]byte, home *replica.Replica,
 ) (err error) {
-	var calls []*replica.PendingCall
+	var calls []*commandlog.PendingCall
 	var earlier uint64 // the sum of the fingerprints in the commands so far
 	for from, to := 0, 0; err == nil && (to < len(parts) || len(calls) == 0); from = to {
 		to = commandEnd(a, parts, from)
@@ -143,9 +144,9 @@ func (n *Node) proposeSteps(
 				earlier += fingerprint
 			}
 		}
-		var call *replica.PendingCall
+		var call *commandlog.PendingCall
 		encode := func(dst []byte, at model.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
-		call, err = home.Begin(ctx, replica.Durably, encode)
+		call, err = home.Log.Begin(ctx, commandlog.Durably, encode)
 		if err == nil {
 			calls = append(calls, call)
 		}
@@ -195,7 +196,9 @@ func (n *Node) CancelFlow(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	a, err := home.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte { return machine.AppendFlowCancel(dst, at, id) })
+	a, err := home.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
+		return machine.AppendFlowCancel(dst, at, id)
+	})
 	if err == nil && a.Code == machine.AnswerAbsent {
 		return engine.ErrNotFound
 	}
@@ -214,12 +217,12 @@ func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.Fl
 	if err != nil {
 		return report, err
 	}
-	report, err = home.Flow(ctx, q)
+	report, err = home.Flows.Get(ctx, q)
 	if err != nil {
 		return report, err
 	}
 	if report.Flow.State != model.FlowRunning {
-		err = home.AwaitDurable(ctx, report.Flow.Ended)
+		err = home.Fsync.Await(ctx, report.Flow.Ended)
 	}
 	n.nameQueues(&report)
 	return report, err
@@ -238,7 +241,7 @@ func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backen
 	if err != nil {
 		return page, err
 	}
-	page, err = home.Flows(ctx, q)
+	page, err = home.Flows.List(ctx, q)
 	for i := range page.Flows {
 		n.nameQueues(&page.Flows[i])
 	}
@@ -247,5 +250,5 @@ func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backen
 
 // ReadHeldSteps is Replica.ReadHeldSteps, for Repair: Browse does not reach those messages.
 func (n *Node) ReadHeldSteps(yield func(error) bool) {
-	n.Placement.Of(model.ParkingID).ReadHeldSteps(yield)
+	n.Placement.Of(model.ParkingID).Flows.ReadHeldSteps(yield)
 }

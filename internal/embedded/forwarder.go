@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/logging"
@@ -136,7 +137,7 @@ func (m *move) transfer() error {
 			near = append(near, id)
 			continue
 		}
-		a, err := m.source.Transfer(m.forwarder.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id,
+		a, err := m.source.Transfers.Send(m.forwarder.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id,
 			func(dst []byte) []byte {
 				return model.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
 			})
@@ -153,9 +154,9 @@ func (m *move) transfer() error {
 	}
 	m.targets = near
 	if len(near) > 0 {
-		return m.source.Log.Propose(m)
+		return m.source.Log.Engine().Propose(m)
 	}
-	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+	a, err := m.source.Log.Call(m.forwarder.Ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
 		if tracked {
 			dst = model.AppendTargets(dst, m.task.copied)
@@ -169,7 +170,7 @@ func (m *move) transfer() error {
 }
 
 func (m *move) read() (err error) {
-	m.body, m.deaths, err = m.source.Reader.ReadCompressed(m.task.Ref, m.task.Part, m.task.Size, &m.message)
+	m.body, m.deaths, err = m.source.Log.Reader().ReadCompressed(m.task.Ref, m.task.Part, m.task.Size, &m.message)
 	return err
 }
 
@@ -181,7 +182,7 @@ func (m *move) isUnroutable(t *topology.Topology) bool {
 
 // route finds the queues for the dead letter and adds this death to its history.
 func (m *move) route(t *topology.Topology, def model.QueueDef, expired ...model.QueueID) {
-	offset := model.Instant(m.source.Offset.Load())
+	offset := m.source.State.Offset()
 	m.targets, m.deaths, m.parkReason = machine.RouteDead(t, def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
 }
 
@@ -193,7 +194,7 @@ func (m *move) routeToLiving(t *topology.Topology, def model.QueueDef) error {
 	for {
 		m.route(t, def, expired...)
 		if !m.task.expected {
-			if err := n.Placement.Latecomers.Expect(m.forwarder.Ctx, t, m.targets, m.source.BrokerTime(m.task.Arrived)); err != nil {
+			if err := n.Placement.Latecomers.Expect(m.forwarder.Ctx, t, m.targets, m.source.State.BrokerTime(m.task.Arrived)); err != nil {
 				return err
 			}
 		}
@@ -282,17 +283,17 @@ func (f *forwarder) forward(task *forwardTask) {
 		return // the queue was deleted with its messages
 	}
 	if f.node.Mode.AnyNode() {
-		def = m.source.SettingsOr(def)
+		def = m.source.State.SettingsOr(def)
 	}
 	if task.Kind == machine.EffectWithdraw {
 		m.logMissedDeadline(def)
 		return
 	}
-	if !m.source.IsDying(task.Queue, task.Seq) || m.source.Elsewhere() {
+	if !m.source.Transfers.IsDying(task.Queue, task.Seq) || m.source.Leader.Elsewhere() {
 		return // a duplicate task after a leader change; the body may be gone by now
 	}
 	if err := m.read(); err != nil {
-		if !m.source.IsDying(task.Queue, task.Seq) {
+		if !m.source.Transfers.IsDying(task.Queue, task.Seq) {
 			return // it was cancelled meanwhile
 		}
 		if errors.Is(err, storage.ErrNoDescriptor) {
@@ -303,7 +304,7 @@ func (f *forwarder) forward(task *forwardTask) {
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}
-	m.progress = m.source.DyingProgress(task.Queue, task.Seq)
+	m.progress = m.source.Transfers.DyingProgress(task.Queue, task.Seq)
 	m.from = def
 	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
 	t = f.node.Routes.Load()
@@ -321,13 +322,13 @@ func (f *forwarder) forward(task *forwardTask) {
 	m.warnIfParked(def)
 	for _, id := range m.targets {
 		if f.node.Placement.Of(id) != m.source {
-			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrPaid) {
+			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrNotPending) {
 				f.retryLater(&m.task, err)
 			}
 			return
 		}
 	}
-	if err := m.source.Log.Propose(m); err != nil {
+	if err := m.source.Log.Engine().Propose(m); err != nil {
 		f.refused(task, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -38,7 +39,7 @@ func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend
 // pulled is the result of a Get.
 type pulled struct {
 	backend.Delivery
-	from *replica.Consumer
+	from *consumer.Consumer
 }
 
 func (n *Node) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
@@ -48,7 +49,7 @@ func (n *Node) get(ctx context.Context, def model.QueueDef, r *replica.Replica) 
 	}
 	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
-		if transient, durable := overlay.Foremost(def.ID), r.Foremost(def.ID); transient.Before(&durable) {
+		if transient, durable := overlay.Queues.Head(def.ID), r.Queues.Head(def.ID); transient.Before(&durable) {
 			first = overlay
 			second = r
 		}
@@ -95,10 +96,10 @@ func sortByNextMessage(all []located) {
 	found := make([]backend.Delivery, len(all))
 	var asking sync.WaitGroup
 	for i, q := range all {
-		if q.replica.IsGuest() {
-			asking.Go(func() { found[i] = q.replica.Foremost(q.def.ID) }) // which waits only briefly
+		if q.replica.State.IsProxy() {
+			asking.Go(func() { found[i] = q.replica.Queues.Head(q.def.ID) }) // which waits only briefly
 		} else {
-			found[i] = q.replica.Foremost(q.def.ID)
+			found[i] = q.replica.Queues.Head(q.def.ID)
 		}
 	}
 	asking.Wait()
@@ -129,7 +130,7 @@ type puller struct {
 	backend.Signal // nil, since Get takes its message from the answer
 	in             *pullers
 	key            pullerKey
-	consumer       *replica.Consumer
+	consumer       *consumer.Consumer
 }
 
 // Ended removes the consumer, so that the next Get attaches a new one.
@@ -142,7 +143,7 @@ func (p *puller) Ended(error) {
 }
 
 // consumer returns the consumer for a queue in a replica, and attaches it if necessary.
-func (ps *pullers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *replica.Consumer, err error) {
+func (ps *pullers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *consumer.Consumer, err error) {
 	if def.RefusesGet() {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
@@ -154,7 +155,7 @@ func (ps *pullers) consumer(ctx context.Context, def model.QueueDef, r *replica.
 		return p.consumer, nil
 	}
 	p = &puller{in: ps, key: key}
-	p.consumer, err = r.Attach(ctx, def, backend.AttachOptions{}, p)
+	p.consumer, err = r.Consumers.Attach(ctx, def, backend.AttachOptions{}, p)
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func (n *Node) queue(name string) (model.QueueDef, error) {
 // queue id selects the shard; with 0 the error is a shardedError.
 func (n *Node) find(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
-	if err == nil && n.Mode.Waits() {
+	if err == nil && n.Mode.Joining() {
 		err = n.Mode.Enter(n.Guard.Shield(ctx))
 	}
 	if err != nil {
@@ -59,7 +59,7 @@ func (n *Node) find(ctx context.Context, queue string, id model.QueueID) (model.
 // trip.
 func (n *Node) findCurrent(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
-	if err == nil && (n.Mode.Waits() || n.Mode.AnyNode()) {
+	if err == nil && (n.Mode.Joining() || n.Mode.AnyNode()) {
 		err = n.Placement.Current(ctx)
 	}
 	if err != nil {
@@ -72,7 +72,7 @@ func (n *Node) findCurrent(ctx context.Context, queue string, id model.QueueID) 
 func (n *Node) findMessages(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	def, r, err := n.findCurrent(ctx, queue, id)
 	if err == nil {
-		err = r.Current(ctx)
+		err = r.Log.AwaitCurrent(ctx)
 	}
 	return def, r, err
 }
@@ -199,7 +199,8 @@ func (n *Node) findAllMessages(ctx context.Context, queue string) ([]located, er
 	if err != nil || !n.Mode.AnyNode() {
 		return all, err
 	}
-	return all, cmp.Or(n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Current(ctx) })...)
+	errs := n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Log.AwaitCurrent(ctx) })
+	return all, cmp.Or(errs...)
 }
 
 // inParallel calls f for 0 to count-1 concurrently, so that the calls share fsyncs and round trips. It returns their errors.

@@ -12,6 +12,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/guard"
@@ -70,7 +72,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	if kind != engine.OneShard && kind != engine.ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
-	n := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
+	n := &Node{opts: opts, engine: e, instance: brokerenv.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
 	n.Clock = opts.Clock
 	n.Guard = guard.Guard{Log: opts.Log}
 	n.Log = opts.Log
@@ -84,14 +86,14 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.scheduler = &scheduler{node: n, copied: make(map[string]copies)}
 	n.scheduler.Init()
 	n.deaths.node = n
-	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
-	n.On.Dropped = func(def model.QueueDef, e *machine.Effect) {
+	n.On.DeadLetter = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
+	n.On.DeadLetterDropped = func(def model.QueueDef, e *machine.Effect) {
 		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
-	n.On.Forward = n.forwarder.flush
-	n.On.Due = n.scheduler.Add
+	n.On.FlushDeadLetters = n.forwarder.flush
+	n.On.ScheduleDue = n.scheduler.Add
 	n.courier = newCourier(n)
-	n.On.Parcel = n.courier.order
+	n.On.FlowEvents = n.courier.order
 	n.Placement = replicaset.NewPlacement(&n.Env, e, func() {
 		n.routeCache.forget()
 		n.courier.rerouted()
@@ -137,8 +139,8 @@ func (n *Node) catchUp() bool {
 		return idle // a cluster may have no leader, so a proposal could block
 	}
 	for _, r := range n.Placement.All() { // errors are ignored: a replica that fails has no more work
-		if r.Serves(context.Background()) == nil {
-			_, _ = r.Call(context.Background(), replica.Lazily, machine.AppendTick)
+		if r.Leader.AwaitServing(context.Background()) == nil {
+			_, _ = r.Log.Call(context.Background(), commandlog.Lazily, machine.AppendTick)
 		}
 	}
 	done, still := n.backgroundDone()
@@ -156,6 +158,6 @@ func (n *Node) backgroundDone() (done uint64, all bool) {
 // keepTime tells all replicas that the wall clock was corrected.
 func (n *Node) keepTime() {
 	for _, r := range n.Placement.All() {
-		r.KeepTime()
+		r.WallClock.Sync()
 	}
 }

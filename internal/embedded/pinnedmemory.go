@@ -22,9 +22,9 @@ func (n *Node) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
 	var uses [machine.PinnedUses]backend.PinnedMemory
 	var largest [machine.PinnedUses]int64
 	for _, r := range n.Placement.All() {
-		r.Look(func(state *machine.Machine) {
+		r.State.Look(func(state *machine.Machine) {
 			for _, q := range state.Order {
-				for use, bytes := range q.Pinned(r.InMemory) {
+				for use, bytes := range q.Pinned(r.Log.InMemory()) {
 					uses[use].Bytes += bytes
 					if bytes <= largest[use] {
 						continue

@@ -167,7 +167,7 @@ func (p *publication) finish(err error) {
 func (p *publication) came() {
 	if p.near {
 		p.near = false
-		p.node.Gate.Arrived(p.cost())
+		p.node.Gate.EndReservation(p.cost())
 	}
 }
 
@@ -189,9 +189,9 @@ func (p *publication) submit() {
 
 // proposeTo proposes p to the replica that has all its targets.
 func (p *publication) proposeTo(r *replica.Replica) {
-	c := r.Compress(p.message.Body)
+	c := r.Log.Compress(p.message.Body)
 	p.body = c
-	err := r.Propose(p)
+	err := r.Log.Propose(p)
 	payload.Release(c) // not p.body: p may already have been reused
 	if err != nil {
 		p.proposed(err)
@@ -319,7 +319,7 @@ func (p *publication) approach(ctx context.Context) error {
 	targets, _ := p.node.route(&p.message, p.id(), nil)
 	for _, id := range targets {
 		if r := p.node.Placement.Of(id); r != nil {
-			near, err := r.Approach(ctx, id, p.cost())
+			near, err := r.Backpressure.Reserve(ctx, id, p.cost())
 			p.near = near
 			if near || err != nil {
 				return err

@@ -108,7 +108,7 @@ func (n *Node) AwaitRoom(ctx context.Context) error {
 		return err
 	}
 	n.Gate.Release(0)
-	return n.Placement.First.AwaitSpace(ctx)
+	return n.Placement.First.Log.AwaitSpace(ctx)
 }
 
 func (n *Node) publishAsync(ctx context.Context, m *model.Message, impatient bool) *backend.Confirm {

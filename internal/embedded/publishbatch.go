@@ -122,7 +122,7 @@ func (r *memoryRun) add(p *publication) {
 	if target == nil {
 		return
 	}
-	log, _ := target.Log.(*localengine.MemoryLog)
+	log, _ := target.Log.Engine().(*localengine.MemoryLog)
 	if log != r.log {
 		r.submit()
 	}
@@ -143,7 +143,7 @@ func (r *memoryRun) submit() {
 	if r == nil || len(r.ps) == 0 {
 		return
 	}
-	if err := r.replica.OrGone(r.log.ProposeAll(r.ps)); err != nil {
+	if err := r.replica.Log.OrGone(r.log.ProposeAll(r.ps)); err != nil {
 		for _, p := range r.ps {
 			if p, ok := p.(*publication); ok {
 				p.proposed(err)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -17,7 +17,7 @@ import (
 func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 	var purged atomic.Int64
 	err := n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
-		a, err := q.replica.Purge(ctx, q.def.ID)
+		a, err := q.replica.LongCommands.Purge(ctx, q.def.ID)
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}
@@ -32,18 +32,20 @@ func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 }
 
 func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
-	how := replica.Freeing // otherwise a paused queue could not be resumed and drained on a full disk
+	how := commandlog.DurablyEvenIfFull // otherwise a paused queue could not be resumed and drained on a full disk
 	if paused {
-		how = replica.Durably
+		how = commandlog.Durably
 	}
 	return n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
 		id := q.def.ID
-		a, err := q.replica.Call(ctx, how, func(dst []byte, at model.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		a, err := q.replica.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+			return machine.AppendPause(dst, at, id, paused)
+		})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}
 		n.Placement.SyncOverlay(id)
-		q.replica.Finish(ctx, id)
+		q.replica.LongCommands.Finish(ctx, id)
 		return err
 	})
 }

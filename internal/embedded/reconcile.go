@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -27,7 +27,7 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
 	}
 	// The dry run finds the long queues to prepare. The command decides again, and does whatever was not prepared itself.
-	planned, updated, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	planned, updated, err := n.Placement.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
 		return planned, err
 	}
@@ -45,11 +45,11 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		done.Differences = append(done.Differences, result.Differences...)
 		done.Newer = result.Newer
 	}
-	err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered)
-	if replica.RefusedForSpace(err) {
+	err = n.declareWith(ctx, commandlog.Durably, long, ds, encode, answered)
+	if commandlog.RefusedForSpace(err) {
 		var newer uint64
 		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []model.Declaration) error {
-			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at model.Instant) []byte {
+			return n.declareWith(ctx, commandlog.DurablyEvenIfFull, false, rest, func(dst []byte, at model.Instant) []byte {
 				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, rest)
 			}, answered)
 		})

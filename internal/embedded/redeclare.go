@@ -19,8 +19,9 @@ const (
 // redeclare completes a call that was refused on a full disk, if the durable declarations already match ds. Programs make such calls at
 // every start, and could not drain the backlog if they failed. If anything durable would change, it returns refusal.
 //
-// Usually nothing is written. Otherwise send must propose, as replica.Freeing, a command that prunes nothing and has want.Version and the
-// declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in model.Reconciled.
+// Usually nothing is written. Otherwise send must propose, as commandlog.DurablyEvenIfFull, a command that prunes nothing and has
+// want.Version and the declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in
+// model.Reconciled.
 func (n *Node) redeclare(
 	ctx context.Context, refusal error, want machine.Reconcile, ds []model.Declaration, send func(rest []model.Declaration) error,
 ) (newer uint64, err error) {
@@ -65,7 +66,7 @@ func (n *Node) missingTransient(
 	refusal error, want machine.Reconcile, ds []model.Declaration,
 ) (missing []model.Declaration, newer uint64, err error) {
 	cmd := want.AppendTo(nil, 0, n.Mode.Session(), n.opts.Limits, ds)
-	planned, _, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, cmd))
+	planned, _, err := n.Placement.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
 		return nil, 0, err
 	}

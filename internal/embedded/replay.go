@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -19,8 +20,8 @@ type replayMove struct {
 	backend.Revision
 	node     *Node
 	source   *replica.Replica
-	call     *replica.PendingCall // not nil while the answer is outstanding
-	progress string               // encoded
+	call     *commandlog.PendingCall // not nil while the answer is outstanding
+	progress string                  // encoded
 	outcome  *backend.ReplayOutcome
 }
 
@@ -62,18 +63,18 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	now, err := m.source.Locate(ctx, m.QueueID, m.Position)
+	now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position)
 	if err != nil && !errors.Is(err, engine.ErrNotFound) && !errors.Is(err, engine.ErrQueueGone) { // the move itself finds those out
 		return err
 	}
 	m.progress = now.Progress
-	body := there.Compress(m.Message.Body)
+	body := there.Log.Compress(m.Message.Body)
 	defer payload.Release(body)
 	if m.source != there {
 		return m.copyTo(ctx, there, target, body)
 	}
 	c := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplay, Ref: m.Ref}
-	m.call, err = m.source.Begin(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+	m.call, err = m.source.Log.Begin(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 		return m.appendMessage(model.AppendTargets(c.AppendTo(dst, at), []model.QueueID{target}), body)
 	})
 	return err
@@ -143,13 +144,14 @@ func (m *replayMove) again(ctx context.Context) error {
 // copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
 // message in both queues.
 func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target model.QueueID, body *model.Compressed) error {
-	if now, err := m.source.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target cannot check this
+	// The target cannot check that the message is unchanged.
+	if now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref {
 		return m.again(ctx)
 	}
 	debt := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
-	a, err := m.source.Transfer(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
+	a, err := m.source.Transfers.Send(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
 	switch {
-	case errors.Is(err, replica.ErrPaid):
+	case errors.Is(err, replica.ErrNotPending):
 		return m.again(ctx)
 	case err != nil:
 		return err
@@ -157,7 +159,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 		return m.answered(ctx, a)
 	}
 	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed}
-	a, err = m.source.Call(ctx, replica.Freeing, remove.AppendTo)
+	a, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
 	if err != nil {
 		return backend.HalfDone(err)
 	}

@@ -46,8 +46,8 @@ func (s *scheduler) times(d model.Schedule, since model.Instant) (cron.Times, *e
 // runDue handles one due schedule, on the scheduler's goroutine.
 func (s *scheduler) runDue(id *model.ScheduleID) {
 	first := s.node.Placement.First
-	a, ahead, shown, ok := first.ScheduleState(*id)
-	if !ok || !a.Asked || first.Elsewhere() {
+	a, ahead, shown, ok := first.Metadata.Schedule(*id)
+	if !ok || !a.Asked || first.Leader.Elsewhere() {
 		return // deleted, or a duplicate task after a leader change
 	}
 	if early := s.node.Clock.Early(a.Due); a.Cron != "" && early > 0 {
@@ -75,7 +75,7 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	if r.command.Outcome == model.OutcomeHere {
 		r.body = s.node.Compress(a.Message.Body)
 		defer payload.Release(r.body) // the proposal is encoded before runDue returns
-		if err := r.route(&a); errors.Is(err, replica.ErrPaid) {
+		if err := r.route(&a); errors.Is(err, replica.ErrNotPending) {
 			s.Add(*id) // this run is done, but another may be due
 			return
 		} else if err != nil {
@@ -83,7 +83,7 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 			return
 		}
 	}
-	if err := first.Log.Propose(r); err != nil {
+	if err := first.Log.Engine().Propose(r); err != nil {
 		s.refused(r, err)
 	}
 }
@@ -194,11 +194,11 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 			return engine.ErrQueueGone
 		}
 		body := r.body
-		if target.InMemory {
+		if target.Log.InMemory() {
 			body = nil
 		}
 		debt := model.RunTransfer(a.Name, r.command.RunAt)
-		answer, err := n.Placement.First.Transfer(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
+		answer, err := n.Placement.First.Transfers.Send(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
 			return model.AppendCompressed(dst, &r.message, body, model.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -32,7 +33,7 @@ func TestRunID(t *testing.T) {
 
 // A clock that is set back between the decision and the command does not make the run come before its time.
 func TestRunAfterClockIsSetBack(t *testing.T) {
-	v := &scheduler{node: &Node{Env: replica.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}
+	v := &scheduler{node: &Node{Env: replica.Env{Env: brokerenv.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}}
 	for _, c := range []model.ScheduleRun{
 		{
 			Schedule: 3, Due: model.Instant(2 * time.Hour), Outcome: model.OutcomeUnroutable, RunAt: model.Instant(3 * time.Hour),

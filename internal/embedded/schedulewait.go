@@ -41,7 +41,7 @@ func (w *scheduleWait) start(s *scheduler) {
 	w.limit = s.node.opts.ScheduleWait
 	w.begun = make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
-	if s.node.Mode.Waits() {
+	if s.node.Mode.Joining() {
 		go w.begin() // ends with the join or when the scheduler stops; stop waits for it
 	} else {
 		w.begin()
@@ -50,7 +50,7 @@ func (w *scheduleWait) start(s *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == model.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Ctx) != nil {
+	if w.limit == model.NoWait || w.scheduler.node.Mode.AwaitReady(w.scheduler.Ctx) != nil {
 		return
 	}
 	ends := w.scheduler.node.Clock.Own() + model.Instant(w.limit)

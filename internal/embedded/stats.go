@@ -79,13 +79,13 @@ func (n *Node) CurrentStats(ctx context.Context, queue string) (stats backend.Qu
 func (n *Node) refreshStats(queues iter.Seq[model.QueueDef]) {
 	byReplica := map[*replica.Replica][]model.QueueID{}
 	for def := range queues {
-		if r := n.Placement.Of(def.ID); r.IsGuest() {
+		if r := n.Placement.Of(def.ID); r != nil && r.State.IsProxy() {
 			byReplica[r] = append(byReplica[r], def.ID)
 		}
 	}
 	var asking sync.WaitGroup
 	for r, ids := range byReplica {
-		asking.Go(func() { r.RefreshStats(ids) }) // which waits only briefly
+		asking.Go(func() { r.Stats.Refresh(ids) }) // which waits only briefly
 	}
 	asking.Wait()
 }
@@ -108,21 +108,28 @@ func (n *Node) namedStats(def *model.QueueDef, now model.Instant) (backend.Queue
 
 func (n *Node) queueStats(id model.QueueID, now model.Instant) (stats backend.QueueStats, ok bool) {
 	r := n.Placement.Of(id)
-	if !r.QueueStats(id, now, &stats) {
+	if r == nil || !r.Stats.Queue(id, now, &stats) {
 		return stats, false
 	}
 	n.Mode.Locate(r, &stats)
 	if overlay := n.Placement.Overlay(id); overlay != nil {
 		stats.Overlay = new(backend.QueueStats)
-		overlay.QueueStats(id, now, stats.Overlay)
+		overlay.Stats.Queue(id, now, stats.Overlay)
 	}
 	return stats, true
 }
 
 func (n *Node) Consumers(queue string) (all []model.ConsumerStats) {
 	for _, def := range n.Routes.Load().QueuesOf(queue) {
-		transient := n.Placement.Overlay(def.ID).UnackedByOwner(def.ID)
-		for _, c := range n.Placement.Of(def.ID).ConsumerStats(def.ID) {
+		var transient map[model.ConsumerID]int
+		if overlay := n.Placement.Overlay(def.ID); overlay != nil {
+			transient = overlay.Consumers.UnackedByOwner(def.ID)
+		}
+		r := n.Placement.Of(def.ID)
+		if r == nil {
+			continue
+		}
+		for _, c := range r.Stats.Consumers(def.ID) {
 			c.Unacked += transient[c.ID]
 			all = append(all, c)
 		}
@@ -131,7 +138,7 @@ func (n *Node) Consumers(queue string) (all []model.ConsumerStats) {
 }
 
 func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
-	states, offset := n.Placement.First.ScheduleStates()
+	states, offset := n.Placement.First.Metadata.Schedules()
 	for i := range states {
 		a := &states[i]
 		s := backend.ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
@@ -156,7 +163,7 @@ func (n *Node) Health() backend.Health { return n.Mode.Health() }
 
 func (n *Node) Activity(queues []string) backend.Activity {
 	for _, r := range n.Placement.All() {
-		r.Collect()
+		r.Stats.Collect()
 	}
 	m, t := &n.Meters, n.Routes.Load()
 	out := backend.Activity{Confirmed: n.published.Load(), Failed: m.Failed.Load(), Confirm: m.Confirms.Read()}

@@ -12,7 +12,7 @@ import (
 func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
 	t, holder, err := n.track(ctx, queue, id)
 	if err == nil && durable && t.Tracks && t.Found && t.Final() {
-		err = holder.AwaitDurable(ctx, t.At)
+		err = holder.Fsync.Await(ctx, t.At)
 	}
 	return t, err
 }
@@ -23,7 +23,7 @@ func (n *Node) Watch(ctx context.Context, queue, id string, done func(backend.Tr
 		done(t, err)
 		return backend.Over{}
 	}
-	return holder.Watch(t.QueueID, id, done)
+	return holder.Jobs.Watch(t.QueueID, id, done)
 }
 
 // track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
@@ -37,7 +37,7 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 	}
 	knowsAll := true
 	for _, q := range all {
-		t, err := q.replica.Track(ctx, q.def.ID, id)
+		t, err := q.replica.Jobs.Track(ctx, q.def.ID, id)
 		if err != nil {
 			return t, nil, err
 		}
@@ -59,10 +59,10 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended model.Instant) bool {
 	flow, step, ok := strings.Cut(id, "/")
 	home := n.Placement.Of(model.ParkingID)
-	if !ok || home == nil || !home.MayHaveFlows() || home.Current(ctx) != nil {
+	if !ok || home == nil || !home.Flows.MayExist() || home.Log.AwaitCurrent(ctx) != nil {
 		return false
 	}
-	r, err := home.Flow(ctx, backend.FlowQuery{ID: flow, Steps: &model.StepQuery{Names: []string{step}}})
+	r, err := home.Flows.Get(ctx, backend.FlowQuery{ID: flow, Steps: &model.StepQuery{Names: []string{step}}})
 	return err == nil && len(r.Page.Steps) > 0 && ended < r.Flow.Began+r.Offset && !r.Page.Steps[0].State.Ran()
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -131,7 +132,7 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
 		return false, err
 	}
-	answer, err := tx.replica.Call(ctx, replica.Durably, tx.appendTo)
+	answer, err := tx.replica.Log.Call(ctx, commandlog.Durably, tx.appendTo)
 	switch {
 	case err != nil:
 		return false, err
@@ -139,7 +140,7 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 		return true, nil
 	case answer.Code == machine.AnswerFull:
 		if _, no, _ := machine.DecodeRefused(answer.Data); len(no) == 1 && no[0].Why == machine.RefusedWaits { // a DeleteIf is under way
-			return true, tx.replica.AwaitUnsealed(ctx, no[0].Queue)
+			return true, tx.replica.Queues.AwaitUnsealed(ctx, no[0].Queue)
 		}
 		return false, tx.refused(answer)
 	case answer.Code == machine.AnswerStale:
@@ -229,10 +230,10 @@ func (tx *transaction) encode(ctx context.Context, m *model.Message, made model.
 		}
 	}
 	if m.Timed() {
-		tx.replica.KeepTime()
+		tx.replica.WallClock.Sync()
 	}
 	tx.comeBack(m, targets)
-	c := tx.replica.Compress(m.Body)
+	c := tx.replica.Log.Compress(m.Body)
 	defer payload.Release(c)
 	return model.AppendCompressed(model.AppendTargets(nil, targets), m, c, made, nil), nil
 }

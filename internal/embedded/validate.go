@@ -101,7 +101,7 @@ func (n *Node) checkSchedules(ds []model.Declaration) error {
 			continue
 		}
 		if s.Cron != "" {
-			n.Placement.First.KeepTime()
+			n.Placement.First.WallClock.Sync()
 		}
 		now := n.Now()
 		tt, wrong := n.scheduler.times(s, now)

@@ -89,7 +89,7 @@ func quoted(queues []Weighted) string {
 func (ws *Workers) KeepRunning(ctx context.Context, w *Work) error {
 	for w != nil {
 		err := w.run()
-		if !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
+		if !errors.Is(err, backend.ErrSessionLost) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
 			return w.finish(err)
 		}
 		next, err := ws.resubscribe(ctx, w)
@@ -109,7 +109,7 @@ func (ws *Workers) resubscribe(ctx context.Context, before *Work) (*Work, error)
 			return nil, ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
 		}
 		degraded := errors.Is(err, engine.ErrDiskFull) // the node recovers once it has disk space
-		if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
+		if !errors.Is(err, backend.ErrSessionLost) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
 			return w, err
 		}
 		if degraded {

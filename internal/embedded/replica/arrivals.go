@@ -12,150 +12,164 @@ import (
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
-// arrivals has the queues that callers of Arrivals follow. It is guarded by Replica.mu.
-type arrivals struct {
-	queues map[model.QueueID]*followed // nil: none
-	until  model.Instant               // the latest followed.until
+// Arrivals returns the newest messages of a queue, for callers that poll it. Such messages may have been consumed before the next poll. So
+// for a while after each call, it records the deliveries of that queue.
+type Arrivals struct {
+	core
+	bodies  *bodyReader
+	browser *Browser
+
+	// The replica lock guards the fields below.
+	recent map[model.QueueID]*recentDeliveries // nil if no queue is being recorded
+	until  model.Instant                       // the latest recentDeliveries.until
 }
 
-// followed is a ring of the newest delivered messages of a queue, indexed by seq. It holds no reference to their records, so it pins no
-// disk space. The local log can still read a record that was freed a moment ago, or reports that it cannot.
-type followed struct {
-	until   model.Instant // of the machine
-	entries [followedEntries]model.Entry
+// recentDeliveries is a ring of the newest delivered messages of a queue, indexed by their sequence numbers. It holds no reference to their
+// records, so it pins no disk space. The local log can still read a record that was freed a moment ago, or reports that it cannot.
+type recentDeliveries struct {
+	until   model.Instant // when the recording ends, on the machine's clock
+	entries [recentEntries]model.Entry
 }
 
 const (
-	followFor       = model.Instant(10 * time.Second) // after the last call of Arrivals
-	followedEntries = 256                             // of each queue: bourse.MaxArrivals
-	maxFollowed     = 100                             // queues
+	recordFor         = model.Instant(10 * time.Second) // after the last call for the queue
+	recentEntries     = 256                             // for each queue; equal to bourse.MaxArrivals
+	maxRecordedQueues = 100
 )
+
+// ArrivalPosition is how far the arrivals of a queue, or of its overlay, have come. Count can lag behind Seq, because a retry with
+// Backoff.AtTail takes a sequence number but is no arrival.
+type ArrivalPosition struct{ Seq, Count uint64 }
 
 // ArrivalsRequest asks for the newest messages of a queue after a position.
 type ArrivalsRequest struct {
 	Queue model.QueueID
-	After Arrived
+	After ArrivalPosition
 	Limit int
-	Bytes int // of their bodies; the message that exceeds it is the last
+	Bytes int // limits their bodies together; the message that exceeds it is the last one
 }
 
-// Arrivals answers an ArrivalsRequest.
-type Arrivals struct {
-	Now      Arrived
-	Count    uint64            // of all messages after the position
+// ArrivalsPage answers an ArrivalsRequest.
+type ArrivalsPage struct {
+	Now      ArrivalPosition
+	Count    uint64            // of all messages that arrived after the requested position
 	Messages []backend.Browsed // newest first
 }
 
-var askArrivals = newQuestion("arrivals", func(r *Replica, ctx context.Context, req ArrivalsRequest) (a Arrivals, _ error) {
-	was, bytes := req.After, 0
-	a.Now = r.follow(req.Queue)
-	if was.Seq > a.Now.Seq || was.Count > a.Now.Count { // the queue was recreated
-		was = Arrived{}
+func arrivalsOf(r *Replica) *Arrivals { return &r.Arrivals }
+
+var callArrivals = newHostCall("arrivals", arrivalsOf, (*Arrivals).newest)
+
+// Newest returns the newest messages of a queue, including some that have already left it.
+func (a *Arrivals) Newest(ctx context.Context, req ArrivalsRequest) (ArrivalsPage, error) {
+	// ErrFull means that other shards have used up the room. This shard still has to report its position.
+	if err := a.bodies.reserveAtProxy(ctx); err != nil && !errors.Is(err, outbound.ErrFull) {
+		return ArrivalsPage{}, err
 	}
-	a.Count = a.Now.Count - was.Count
-	for seq := a.Now.Seq; seq > was.Seq && a.Now.Seq-seq < uint64(req.Limit) && bytes < req.Bytes; seq-- {
+	if a.state.IsProxy() && outbound.AccountOf(ctx) != nil {
+		req.Bytes = min(req.Bytes, proxyReserveBytes)
+	}
+	page, err := callArrivals.do(ctx, a, req)
+	a.bodies.addToAccount(ctx, page.Messages...)
+	return page, err
+}
+
+func (a *Arrivals) newest(ctx context.Context, req ArrivalsRequest) (page ArrivalsPage, _ error) {
+	after, bytes := req.After, 0
+	page.Now = a.startRecording(req.Queue)
+	if after.Seq > page.Now.Seq || after.Count > page.Now.Count { // the queue was recreated
+		after = ArrivalPosition{}
+	}
+	page.Count = page.Now.Count - after.Count
+	for seq := page.Now.Seq; seq > after.Seq && page.Now.Seq-seq < uint64(req.Limit) && bytes < req.Bytes; seq-- {
 		if err := ctx.Err(); err != nil {
-			return a, err
+			return page, err
 		}
-		m, ok, err := r.arrival(ctx, req.Queue, seq)
-		if errors.Is(err, outbound.ErrFull) { // the older ones are missed
+		m, ok, err := a.read(ctx, req.Queue, seq)
+		if errors.Is(err, outbound.ErrFull) { // the older messages count as missed
 			break
 		} else if err != nil {
-			return a, err
+			return page, err
 		}
 		if ok {
-			a.Messages = append(a.Messages, m)
+			page.Messages = append(page.Messages, m)
 			bytes += len(m.Message.Body)
 		}
 	}
-	return a, nil
-})
-
-// Arrivals returns the newest messages of a queue, also some that have left it.
-func (r *Replica) Arrivals(ctx context.Context, req ArrivalsRequest) (Arrivals, error) {
-	// After ErrFull other shards have used the room, and this one still has to report its position.
-	if err := r.reserveAtGuest(ctx); err != nil && !errors.Is(err, outbound.ErrFull) {
-		return Arrivals{}, err
-	}
-	if r.IsGuest() && outbound.AccountOf(ctx) != nil {
-		req.Bytes = min(req.Bytes, guessedBytes)
-	}
-	a, err := askArrivals.ask(ctx, r, req)
-	r.noteBodies(ctx, a.Messages...)
-	return a, err
+	return page, nil
 }
 
-// follow returns the position of a queue, and records its deliveries for the next followFor.
-func (r *Replica) follow(id model.QueueID) Arrived {
-	now := r.env.Now()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	q := r.m.Queues[id]
+// startRecording returns the position of a queue, and records its deliveries for the next recordFor.
+func (a *Arrivals) startRecording(id model.QueueID) ArrivalPosition {
+	now := a.env.Now()
+	a.state.Lock()
+	defer a.state.Unlock()
+	q := a.state.QueueLocked(id)
 	if q == nil {
-		return Arrived{}
+		return ArrivalPosition{}
 	}
-	if r.Local != nil {
-		now += r.m.Ahead
-		maps.DeleteFunc(r.arrivals.queues, func(_ model.QueueID, f *followed) bool { return f.until < now })
-		if r.arrivals.queues == nil {
-			r.arrivals.queues = map[model.QueueID]*followed{}
+	if a.log.Local() != nil {
+		now += a.state.MachineLocked().Ahead
+		maps.DeleteFunc(a.recent, func(_ model.QueueID, r *recentDeliveries) bool { return r.until < now })
+		if a.recent == nil {
+			a.recent = map[model.QueueID]*recentDeliveries{}
 		}
-		if r.arrivals.queues[id] == nil && len(r.arrivals.queues) < maxFollowed {
-			r.arrivals.queues[id] = &followed{}
+		if a.recent[id] == nil && len(a.recent) < maxRecordedQueues {
+			a.recent[id] = &recentDeliveries{}
 		}
-		if f := r.arrivals.queues[id]; f != nil {
-			f.until = now + followFor
-			r.arrivals.until = now + followFor
+		if r := a.recent[id]; r != nil {
+			r.until = now + recordFor
+			a.until = now + recordFor
 		}
 	}
-	return Arrived{q.NextSeq - 1, q.Count.Enqueued}
+	return ArrivalPosition{q.NextSeq - 1, q.Count.Enqueued}
 }
 
-func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
-	if r.m.Now > r.arrivals.until {
-		r.arrivals.queues = nil
+func (a *Arrivals) recordingLocked() bool { return a.recent != nil }
+
+// recordLocked records the deliveries among the effects of a command.
+func (a *Arrivals) recordLocked(effects []machine.Effect) {
+	if a.state.MachineLocked().Now > a.until {
+		a.recent = nil
 		return
 	}
 	for i := range effects {
 		e := &effects[i]
-		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a redelivery may have another seq
+		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a redelivery may have another sequence number
 			continue
 		}
-		if f := r.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
-			f.entries[e.Seq%followedEntries] = model.Entry{
+		if r := a.recent[e.Queue]; r != nil && r.entries[e.Seq%recentEntries].Seq < e.Seq {
+			r.entries[e.Seq%recentEntries] = model.Entry{
 				Seq: e.Seq, Ref: e.Ref, Size: e.Size, Part: e.Part, Level: e.Level, Arrived: e.Arrived, Deliveries: 1,
 			}
 		}
 	}
 }
 
-// Arrived is the position of a queue or its overlay. Count can lag behind Seq, because Backoff.AtTail uses a seq without an arrival.
-type Arrived struct{ Seq, Count uint64 }
-
-// arrival returns the message with a seq. One that has left the queue is returned as it was at its first delivery, if follow recorded it.
-// The error is that of reserve.
-func (r *Replica) arrival(ctx context.Context, id model.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
-	read := func() bool {
-		err = r.reserve(ctx, m.Entry.Size)
-		ok = err == nil && r.fill(&m) && m.Err == nil
+// read returns the message with a sequence number. If it has left the queue and was recorded, it is returned as it was at its first
+// delivery. The error is that of bodyReader.reserve.
+func (a *Arrivals) read(ctx context.Context, id model.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
+	readContent := func() (final bool) {
+		err = a.bodies.reserve(ctx, m.Entry.Size)
+		ok = err == nil && a.browser.readContent(&m) && m.Err == nil
 		return ok || err != nil
 	}
-	m, missing := r.locate(id, model.Position{Seq: seq})
-	if missing == nil && read() {
+	m, missing := a.browser.locate(id, model.Position{Seq: seq})
+	if missing == nil && readContent() {
 		return m, ok, err
 	}
 	m = backend.Browsed{Item: model.Item{Position: model.Position{Seq: seq}}, QueueID: id}
-	r.mu.Lock()
-	if f := r.arrivals.queues[id]; f != nil {
-		m.Entry = f.entries[seq%followedEntries]
-		m.Offset = r.m.Offset
+	a.state.Lock()
+	if r := a.recent[id]; r != nil {
+		m.Entry = r.entries[seq%recentEntries]
+		m.Offset = a.state.MachineLocked().Offset
 	}
-	if q := r.m.Queues[id]; q != nil {
+	if q := a.state.QueueLocked(id); q != nil {
 		m.Shard = q.Def.ShardName()
 	}
-	r.mu.Unlock()
+	a.state.Unlock()
 	if m.Entry.Seq == seq {
-		read()
+		readContent()
 	}
 	return m, ok, err
 }

@@ -19,247 +19,272 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// fullQueue is the FIFO of publishes that wait for room in one queue. It is guarded by Replica.mu, and removed when it is empty.
+// Backpressure holds the publishes that wait for room in full queues, and proposes them again in order when there is room.
 //
-// No wakeup is lost: after each Apply and each change of the waiters, the replica checks whether the first waiter fits into the queue. All
-// that fit are proposed together, and the next check follows when the last of them has its answer.
+// No wakeup is lost: after each batch of commands, and after each change of the waiters, it checks whether the first waiter fits into its
+// queue. All waiters that fit are proposed together. The next check follows when the last of them has its answer.
+type Backpressure struct {
+	core
+	leader *Leadership
+
+	full map[model.QueueID]*fullQueue // guarded by the replica lock, as are its values
+}
+
+// fullQueue has the publishes that wait for room in one queue. It is removed when there are none.
 type fullQueue struct {
-	queue   model.QueueID
-	waiters list.List // of *Waiter
-	flying  int       // waiters that are proposed and have no answer yet
-	asking  bool      // a guest waits for its host to report room
-	outside list.List // of *admit.Deferred, see Approach
+	queue    model.QueueID
+	waiters  list.List // of *Waiter, oldest first
+	inFlight int       // waiters that are proposed and have no answer yet
+	asking   bool      // a proxy waits for its host to report room
+	deferred list.List // of *admit.Deferred, see Reserve
 }
 
 // maxAdmitBatch is the maximum number of waiters that are proposed together.
 const maxAdmitBatch = 256
 
-// blockedPublish is the publish behind a waiter.
-type blockedPublish interface {
-	// Pin keeps the caller from reclaiming its message until Unpin.
+// BlockedPublish is the publish for which a Waiter waits.
+type BlockedPublish interface {
+	// Pin keeps the caller of the publish from reusing the memory of its message until Unpin.
 	Pin()
 	Unpin()
-	// Abandoned reports whether the caller has reclaimed its message, which must then not be read.
+	// Abandoned reports whether the caller has given up. The body and the headers of its message must then not be read.
 	Abandoned() bool
-	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
-	// duplicate qualifies stored.
-	WaitEnded(queue model.QueueID, stored, duplicate bool, no machine.Refusal, err error)
+	// WaitEnded is called once for each waiter, without a lock. duplicate says that the queue already knew a message that counts as stored.
+	// If stored is false, and refusal and err are zero, the queue is gone.
+	WaitEnded(queue model.QueueID, stored, duplicate bool, refusal machine.Refusal, err error)
 }
 
 // Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and keeps its place if there is none.
+// It implements engine.Proposal.
 type Waiter struct {
-	replica  *Replica // fixed, as is this whole block
-	publish  blockedPublish
-	message  *model.Message // its body and headers may be read only while publish is pinned
-	made     model.MessageID
-	queue    model.QueueID
-	turn     uint64          // its place in the order of the waiters, from the refusal
-	patience context.Context // ends the wait of a synchronous publish; nil: the caller has a Confirm
+	// These are fixed.
+	owner       *Backpressure
+	publish     BlockedPublish
+	message     *model.Message // its body and headers may be read only while publish is pinned
+	generatedID model.MessageID
+	queue       model.QueueID
+	turn        uint64          // its position among the waiters of the queue, from the refusal
+	ctx         context.Context // that of a synchronous publish; nil if the caller has a Confirm
 
-	first bool              // first of its batch; written and read within one Propose
-	body  *model.Compressed // likewise; nil: the body is not compressed
+	// These are written and read within one call of Propose.
+	first bool              // it is the first of its batch
+	body  *model.Compressed // nil if the body is not compressed
 
-	size     uint32        // of its command, as far as it is known; guarded by Replica.mu, as are the fields below
-	place    *list.Element // in fullQueue.waiters; nil: not there
+	// The replica lock guards these.
+	size     uint32        // of its command, as far as that is known
+	element  *list.Element // in fullQueue.waiters; nil if it is not there
 	proposed bool
 }
 
-// NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. It does not wait yet.
-func (r *Replica) NewWaiter(
-	patience context.Context, p blockedPublish, m *model.Message, made model.MessageID, no machine.Refusal,
+// NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. The caller must then call Wait.
+func (b *Backpressure) NewWaiter(
+	ctx context.Context, p BlockedPublish, m *model.Message, generatedID model.MessageID, refusal machine.Refusal,
 ) *Waiter {
-	size := uint32(len(m.Body)) // an underestimate; the first attempt returns the exact size
-	return &Waiter{replica: r, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
+	size := uint32(len(m.Body)) // an underestimate; the answer to the first attempt has the exact size
+	return &Waiter{
+		owner: b, publish: p, message: m, generatedID: generatedID, queue: refusal.Queue, turn: refusal.Turn, ctx: ctx, size: size,
+	}
 }
 
 // Patience implements storage.Impatient.
-func (w *Waiter) Patience() context.Context { return w.replica.env.Guard.Shield(w.patience) }
+func (w *Waiter) Patience() context.Context { return w.owner.env.Guard.Shield(w.ctx) }
 
-// AppendTo is called while the publish is pinned.
+// AppendTo implements engine.Proposal. It is called while the publish is pinned.
 func (w *Waiter) AppendTo(dst []byte) []byte {
-	dst = machine.AppendBlockedEnqueue(dst, w.replica.env.Now(), w.turn, w.first)
+	dst = machine.AppendBlockedEnqueue(dst, w.owner.env.Now(), w.turn, w.first)
 	dst = model.AppendTargets(dst, []model.QueueID{w.queue})
-	return model.AppendCompressed(dst, w.message, w.body, w.made, nil)
+	return model.AppendCompressed(dst, w.message, w.body, w.generatedID, nil)
 }
 
+// Durable implements engine.Proposal.
 func (w *Waiter) Durable() bool { return true }
 
 var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
 
+// Done implements engine.Proposal. If the queue is still full, w goes on waiting.
 func (w *Waiter) Done(a engine.Answer, err error) {
-	r := w.replica
-	var no machine.Refusal
+	b := w.owner
+	var refusal machine.Refusal
 	if err == nil && a.Code == machine.AnswerFull {
 		_, refused, bad := machine.DecodeRefused(a.Data)
 		invariant.Check(bad == nil && len(refused) == 1, "a publish that waited was refused by %d queues", len(refused))
-		no = refused[0]
+		refusal = refused[0]
 	}
-	r.mu.Lock()
-	full := r.fullQueues[w.queue]
-	full.flying--
+	b.state.Lock()
+	full := b.full[w.queue]
+	full.inFlight--
 	w.proposed = false
 	stays := false
-	if no.Why == machine.RefusedWaits {
-		w.size = no.Size
-		err = r.closedToWaitersLocked(w)
+	if refusal.Why == machine.RefusedWaits {
+		w.size = refusal.Size
+		err = b.checkWaitLocked(w)
 		stays = err == nil
 	}
 	if !stays {
-		r.leaveLocked(full, w)
+		b.removeWaiterLocked(full, w)
 	}
-	r.admitLocked(full)
-	r.mu.Unlock()
+	b.admitLocked(full)
+	b.state.Unlock()
 	if !stays {
-		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, machine.IsDuplicate(a), no, err)
+		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, machine.IsDuplicate(a), refusal, err)
 	}
 }
 
 // end ends the wait without an answer from the queue.
 func (w *Waiter) end(why error) { w.publish.WaitEnded(w.queue, false, false, machine.Refusal{}, why) }
 
-// Wait appends w to the waiters of its queue.
+// Wait appends w to the waiters of its queue. It does not block.
 func (w *Waiter) Wait() {
-	r := w.replica
-	r.mu.Lock()
-	err := r.closedToWaitersLocked(w)
+	b := w.owner
+	b.state.Lock()
+	err := b.checkWaitLocked(w)
 	if err == nil {
-		full := r.fullQueues[w.queue]
+		full := b.full[w.queue]
 		if full == nil {
 			full = &fullQueue{queue: w.queue}
-			r.fullQueues[w.queue] = full
+			b.full[w.queue] = full
 		}
-		w.place = full.waiters.PushBack(w)
-		r.admitLocked(full)
+		w.element = full.waiters.PushBack(w)
+		b.admitLocked(full)
 	}
-	r.mu.Unlock()
+	b.state.Unlock()
 	if err != nil {
 		w.end(err)
 	}
 }
 
-func (r *Replica) takesPublishesLocked() bool { return r.leading || r.env.Mode.AnyNode() }
+// Leave removes w, whose caller no longer waits. It does nothing if w is proposed at this moment, since the answer then ends the wait.
+func (w *Waiter) Leave(why error) {
+	b := w.owner
+	b.state.Lock()
+	leaves := w.element != nil && !w.proposed
+	if leaves {
+		full := b.full[w.queue]
+		b.removeWaiterLocked(full, w)
+		b.admitLocked(full) // the next waiter may be smaller
+	}
+	b.state.Unlock()
+	if leaves {
+		w.end(why)
+	}
+}
 
-// closedToWaitersLocked returns why w must not wait here, or nil.
-func (r *Replica) closedToWaitersLocked(w *Waiter) error {
+func (b *Backpressure) takesPublishesLocked() bool {
+	return b.leader.LeadingLocked() || b.env.Mode.AnyNode()
+}
+
+// checkWaitLocked returns why w must not wait on this node, or nil.
+func (b *Backpressure) checkWaitLocked(w *Waiter) error {
 	switch {
-	case r.closing:
-		return r.session.err
-	case !r.takesPublishesLocked():
-		return r.env.LostLog
+	case b.state.ClosingLocked():
+		return b.state.CloseErrLocked()
+	case !b.takesPublishesLocked():
+		return b.env.LostLog
 	case w.publish.Abandoned():
 		return errGaveUp
 	}
 	return nil
 }
 
-// Leave removes w, whose caller no longer waits, unless w is proposed at this moment.
-func (w *Waiter) Leave(why error) {
-	r := w.replica
-	r.mu.Lock()
-	leaves := w.place != nil && !w.proposed
-	if leaves {
-		full := r.fullQueues[w.queue]
-		r.leaveLocked(full, w)
-		r.admitLocked(full) // the next one may be smaller
-	}
-	r.mu.Unlock()
-	if leaves {
-		w.end(why)
-	}
-}
-
-func (r *Replica) leaveLocked(full *fullQueue, w *Waiter) {
-	full.waiters.Remove(w.place)
-	w.place = nil
+func (b *Backpressure) removeWaiterLocked(full *fullQueue, w *Waiter) {
+	full.waiters.Remove(w.element)
+	w.element = nil
 	if full.waiters.Len() == 0 {
-		r.removeLocked(full)
+		b.removeQueueLocked(full)
 	}
 }
 
-// removeLocked removes a fullQueue that has no waiters, and lets its outsiders continue.
-func (r *Replica) removeLocked(full *fullQueue) {
-	delete(r.fullQueues, full.queue)
-	for e := full.outside.Front(); e != nil; e = e.Next() {
-		if o, _ := e.Value.(*admit.Deferred); r.env.Gate.RemoveDeferred(o) { // it holds nothing else
-			o.Admitted <- false
+// removeQueueLocked removes a fullQueue that has no waiters, and lets its deferred publishes continue.
+func (b *Backpressure) removeQueueLocked(full *fullQueue) {
+	delete(b.full, full.queue)
+	for e := full.deferred.Front(); e != nil; e = e.Next() {
+		d, _ := e.Value.(*admit.Deferred) // the list holds nothing else
+		if b.env.Gate.RemoveDeferred(d) {
+			d.Admitted <- false
 		}
 	}
 }
 
-// Approach keeps the number of publishes that wait at full queues within the limit for pending publishes. At the limit, a publish of n
-// bytes to a full queue, or to one with waiters, blocks here before anything is proposed. It continues when a publish at any full queue is
-// done, or when its own queue has room and no waiters. Publishes to other queues do not block.
+// Reserve is called before a publish of n bytes is proposed, if the publishes that wait at full queues have reached their limit. If the
+// queue is full or has waiters, the publish is deferred: Reserve blocks until a publish at any full queue is done, or until this queue has
+// room and no waiters. For any other queue it returns at once.
 //
-// If near is true the publish holds a reservation in the admit.Gate, which the caller must end with Came.
-func (r *Replica) Approach(ctx context.Context, queue model.QueueID, n int64) (near bool, err error) {
-	r.mu.Lock()
-	full := r.fullQueues[queue]
+// If reserved is true, the publish holds a reservation in the admit.Gate, which the caller must end with Gate.EndReservation.
+func (b *Backpressure) Reserve(ctx context.Context, queue model.QueueID, n int64) (reserved bool, err error) {
+	b.state.Lock()
+	full := b.full[queue]
 	if full == nil {
-		if q := r.m.Queues[queue]; r.closing || r.IsGuest() || !r.takesPublishesLocked() || q == nil || !q.WouldBlock(n) {
-			r.mu.Unlock()
+		q := b.state.QueueLocked(queue)
+		if b.state.ClosingLocked() || b.state.IsProxy() || !b.takesPublishesLocked() || q == nil || !q.WouldBlock(n) {
+			b.state.Unlock()
 			return false, nil
 		}
 		full = &fullQueue{queue: queue}
-		r.fullQueues[queue] = full
+		b.full[queue] = full
 	}
-	o := &admit.Deferred{Bytes: n, Admitted: make(chan bool, 1)}
-	place := full.outside.PushBack(o)
-	r.env.Gate.AddDeferred(o)
-	r.mu.Unlock()
-	r.env.Gate.AdmitDeferred()
-	near, known := chans.Await(ctx, o.Admitted)
-	r.mu.Lock()
-	full.outside.Remove(place)
-	if r.fullQueues[queue] == full {
-		r.admitLocked(full) // the next may be smaller, or this was the last
+	d := &admit.Deferred{Bytes: n, Admitted: make(chan bool, 1)}
+	element := full.deferred.PushBack(d)
+	b.env.Gate.AddDeferred(d)
+	b.state.Unlock()
+	b.env.Gate.AdmitDeferred()
+	reserved, known := chans.Await(ctx, d.Admitted)
+	b.state.Lock()
+	full.deferred.Remove(element)
+	if b.full[queue] == full {
+		b.admitLocked(full) // the next publish may be smaller, or this was the last one
 	}
-	r.mu.Unlock()
+	b.state.Unlock()
 	if known {
-		return near, nil
+		return reserved, nil
 	}
-	if !r.env.Gate.RemoveDeferred(o) && <-o.Admitted { // admitted at the same moment
-		r.env.Gate.Arrived(n)
+	if !b.env.Gate.RemoveDeferred(d) && <-d.Admitted { // it was admitted just as ctx ended
+		b.env.Gate.EndReservation(n)
 	}
 	return false, errtext.Errorf("%w: %w", backend.ErrQueueFull, ctx.Err())
 }
 
-func (r *Replica) admitAllLocked() {
-	for _, full := range r.fullQueues {
-		r.admitLocked(full)
+func (b *Backpressure) admitAllLocked() {
+	if len(b.full) == 0 {
+		return
+	}
+	for _, full := range b.full {
+		b.admitLocked(full)
 	}
 }
 
 // admitLocked proposes as many waiters as there is room for, in order. If the queue is gone it proposes all of them.
-func (r *Replica) admitLocked(full *fullQueue) {
-	if full.flying > 0 || full.asking || r.closing || !r.takesPublishesLocked() {
+func (b *Backpressure) admitLocked(full *fullQueue) {
+	if full.inFlight > 0 || full.asking || b.state.ClosingLocked() || !b.takesPublishesLocked() {
 		return
 	}
-	q := r.m.Queues[full.queue]
-	if full.waiters.Len() == 0 { // it exists for the outsiders, if there are any
-		if e := full.outside.Front(); e != nil && q != nil && !r.IsGuest() {
-			if o, _ := e.Value.(*admit.Deferred); q.WouldBlock(o.Bytes) { // it holds nothing else
+	q := b.state.QueueLocked(full.queue)
+	if full.waiters.Len() == 0 { // full stays only while its first deferred publish does not fit
+		if e := full.deferred.Front(); e != nil && q != nil && !b.state.IsProxy() {
+			d, _ := e.Value.(*admit.Deferred) // the list holds nothing else
+			if q.WouldBlock(d.Bytes) {
 				return
 			}
 		}
-		r.removeLocked(full)
+		b.removeQueueLocked(full)
 		return
 	}
 	sizes := func(yield func(uint32) bool) {
 		for e, n := full.waiters.Front(), 0; e != nil && n < maxAdmitBatch; e, n = e.Next(), n+1 {
-			if w, _ := e.Value.(*Waiter); !yield(w.size) { // it holds nothing else
+			w, _ := e.Value.(*Waiter) // the list holds nothing else
+			if !yield(w.size) {
 				return
 			}
 		}
 	}
-	if r.IsGuest() {
-		r.askForRoomLocked(full, slices.Collect(sizes))
+	if b.state.IsProxy() {
+		b.askHostForRoomLocked(full, slices.Collect(sizes))
 	} else {
-		r.proposeFirstLocked(full, fitting(q, sizes))
+		b.proposeFirstLocked(full, countFitting(q, sizes))
 	}
 }
 
-// fitting returns how many messages of these sizes a queue has room for, in order. If q is nil, that is all.
-func fitting(q *machine.Queue, sizes iter.Seq[uint32]) (n int) {
+// countFitting returns how many messages of these sizes a queue has room for, in order. If q is nil, it counts all of them.
+func countFitting(q *machine.Queue, sizes iter.Seq[uint32]) (n int) {
 	bytes := int64(0)
 	for size := range sizes {
 		bytes += int64(size)
@@ -271,81 +296,85 @@ func fitting(q *machine.Queue, sizes iter.Seq[uint32]) (n int) {
 	return n
 }
 
-// roomFor asks how many messages fit into a queue.
-type roomFor struct {
+// roomRequest asks how many messages fit into a queue.
+type roomRequest struct {
 	Queue model.QueueID
 	Sizes []uint32
-	Wait  bool // until one does
+	Wait  bool // wait until at least one fits
 }
 
-var askRoom = newQuestion("room", func(r *Replica, ctx context.Context, a roomFor) (n int, _ error) {
-	err := r.await(ctx, func(m *machine.Machine) bool {
-		n = fitting(m.Queues[a.Queue], slices.Values(a.Sizes))
-		return n > 0 || !a.Wait
+func backpressureOf(r *Replica) *Backpressure { return &r.Backpressure }
+
+var callRoom = newHostCall("room", backpressureOf, (*Backpressure).room)
+
+func (b *Backpressure) room(ctx context.Context, req roomRequest) (n int, _ error) {
+	err := b.state.Await(ctx, func(m *machine.Machine) bool {
+		n = countFitting(m.Queues[req.Queue], slices.Values(req.Sizes))
+		return n > 0 || !req.Wait
 	})
 	if err != nil {
 		return 0, err
 	}
 	return n, nil
-})
+}
 
 // HasRoom reports whether a queue can take another message. It is true if the queue is gone.
-func (r *Replica) HasRoom(ctx context.Context, id model.QueueID) (bool, error) {
-	n, err := askRoom.ask(ctx, r, roomFor{Queue: id, Sizes: []uint32{0}})
+func (b *Backpressure) HasRoom(ctx context.Context, id model.QueueID) (bool, error) {
+	n, err := callRoom.do(ctx, b, roomRequest{Queue: id, Sizes: []uint32{0}})
 	return n > 0, err
 }
 
-// roomPatience is how long a guest waits for room before it asks again. Its first waiter may have left, and the next may be smaller.
-const roomPatience = time.Second
+// roomTimeout is how long a proxy waits for room before it asks again. Its first waiter may have left, and the next may be smaller.
+const roomTimeout = time.Second
 
-// askForRoomLocked is admitLocked for a guest.
-func (r *Replica) askForRoomLocked(full *fullQueue, sizes []uint32) {
+// askHostForRoomLocked is admitLocked for a proxy.
+func (b *Backpressure) askHostForRoomLocked(full *fullQueue, sizes []uint32) {
 	full.asking = true
-	r.goroutines.Go(func() { // ends after roomPatience, or with the log
+	b.state.Go(func() { // ends after roomTimeout, or with the log
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		defer r.env.Clock.AfterFunc(roomPatience, cancel)()
-		n, _ := askRoom.ask(ctx, r, roomFor{full.queue, sizes, true})
-		r.mu.Lock()
-		defer r.mu.Unlock()
+		defer b.env.Clock.AfterFunc(roomTimeout, cancel)()
+		n, _ := callRoom.do(ctx, b, roomRequest{full.queue, sizes, true})
+		b.state.Lock()
+		defer b.state.Unlock()
 		full.asking = false
-		if r.fullQueues[full.queue] == full && !r.closing {
-			r.proposeFirstLocked(full, n)
-			r.admitLocked(full)
+		if b.full[full.queue] == full && !b.state.ClosingLocked() {
+			b.proposeFirstLocked(full, n)
+			b.admitLocked(full)
 		}
 	})
 }
 
-// proposeFirstLocked proposes up to n waiters.
-func (r *Replica) proposeFirstLocked(full *fullQueue, n int) {
+// proposeFirstLocked proposes up to n waiters, on a new goroutine.
+func (b *Backpressure) proposeFirstLocked(full *fullQueue, n int) {
 	var batch []*Waiter
 	for e := full.waiters.Front(); e != nil && len(batch) < n; e = e.Next() {
-		w, _ := e.Value.(*Waiter) // it holds nothing else
+		w, _ := e.Value.(*Waiter) // the list holds nothing else
 		w.proposed = true
 		batch = append(batch, w)
 	}
 	if len(batch) == 0 {
 		return
 	}
-	full.flying = len(batch)
+	full.inFlight = len(batch)
 	// The goroutine ends when it has proposed the batch, which a closed log refuses at once.
-	r.goroutines.Go(func() { r.proposeTogether(batch) })
+	b.state.Go(func() { b.proposeBatch(batch) })
 }
 
-// proposeTogether proposes waiters in order. It pins each meanwhile, because the caller may reclaim its message at any time. This cannot
-// deadlock: nothing that a log waits for pins a publish.
-func (r *Replica) proposeTogether(batch []*Waiter) {
+// proposeBatch proposes waiters in order. It pins each meanwhile, because its caller may give up and reuse the message at any time. This
+// cannot deadlock: nothing that a log waits for pins a publish.
+func (b *Backpressure) proposeBatch(batch []*Waiter) {
 	first := true
 	for _, w := range batch {
 		w.publish.Pin()
 		err := errGaveUp
 		if !w.publish.Abandoned() {
-			w.body = r.Compress(w.message.Body)
+			w.body = b.log.Compress(w.message.Body)
 			w.first = first
 			body := w.body
-			err = r.Log.Propose(w)
-			payload.Release(body) // not w.body: w may have been proposed again by now
-			if w.patience != nil && err != nil && errors.Is(err, w.Patience().Err()) {
+			err = b.log.Engine().Propose(w)
+			payload.Release(body) // not w.body, since w may have been proposed again by now
+			if w.ctx != nil && err != nil && errors.Is(err, w.Patience().Err()) {
 				err = errtext.Errorf("%w: %w", backend.ErrQueueFull, err)
 			}
 		}
@@ -358,33 +387,33 @@ func (r *Replica) proposeTogether(batch []*Waiter) {
 	}
 }
 
-// endWaits ends all waits except those of proposed waiters, which end with their answers.
-func (r *Replica) endWaits(why error) {
-	r.mu.Lock()
+// endWaits ends all waits, except those of proposed waiters, which end with their answers.
+func (b *Backpressure) endWaits(why error) {
+	b.state.Lock()
 	var ended []*Waiter
-	for _, full := range r.fullQueues {
+	for _, full := range b.full {
 		for e := full.waiters.Front(); e != nil; {
-			w, _ := e.Value.(*Waiter)
+			w, _ := e.Value.(*Waiter) // the list holds nothing else
 			e = e.Next()
 			if !w.proposed {
-				r.leaveLocked(full, w)
+				b.removeWaiterLocked(full, w)
 				ended = append(ended, w)
 			}
 		}
 		if full.waiters.Len() == 0 {
-			r.removeLocked(full)
+			b.removeQueueLocked(full)
 		}
 	}
-	r.mu.Unlock()
+	b.state.Unlock()
 	for _, w := range ended {
 		w.end(why)
 	}
 }
 
-// waitersLocked is the number of publishes that wait for room in a queue.
-func (r *Replica) waitersLocked(queue model.QueueID) int {
-	if full := r.fullQueues[queue]; full != nil {
-		return full.waiters.Len() + full.outside.Len()
+// blockedLocked returns the number of publishes that wait for room in a queue.
+func (b *Backpressure) blockedLocked(queue model.QueueID) int {
+	if full := b.full[queue]; full != nil {
+		return full.waiters.Len() + full.deferred.Len()
 	}
 	return 0
 }

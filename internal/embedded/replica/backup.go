@@ -3,35 +3,48 @@ package replica
 import (
 	"bytes"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Cut is the state of a replica at one moment, for a backup, with a recording of the commands that it has applied since.
+// Backups captures the state of a replica for backups of a cluster. Each capture is a Cut.
+type Backups struct {
+	core
+
+	recording []*Cut   // the cuts that record commands; guarded by the replica lock
+	served    sync.Map // from the ID that a proxy has chosen to its *servedCut
+}
+
+// Cut is the state of a replica at one moment, with a recording of the commands that the replica has applied since. Package export uses
+// those commands to bring the cuts of several Raft groups to the same moment.
 type Cut struct {
 	engine.Pinned
 	View *machine.View
 
-	replica *Replica
-	budget  *atomic.Int64
-	later   []engine.Entry // guarded by Replica.mu, as is broken
-	broken  bool           // the recording has a gap
+	owner  *Backups
+	budget *atomic.Int64 // how many more bytes may be recorded; several cuts may share it
+
+	// The replica lock guards the fields below.
+	recorded []engine.Entry
+	broken   bool // the recording has a gap
 }
 
-// entryBytes is what a recorded command takes beside its own bytes.
-const entryBytes = 128
+// recordedEntryBytes is the memory that a recorded command takes in addition to its own bytes.
+const recordedEntryBytes = 128
 
-// Cut captures the state and starts the recording, which breaks off when budget is used up. log is that of r. The caller must call
-// Stop and Release.
-func (r *Replica) Cut(log engine.Pinner, budget *atomic.Int64) (_ *Cut, err error) {
-	c := &Cut{replica: r, budget: budget}
+// Cut captures the state and starts the recording, which breaks off when budget is used up. The log must be an engine.Pinner. The caller
+// must call Stop and Release.
+func (b *Backups) Cut(budget *atomic.Int64) (_ *Cut, err error) {
+	log, _ := b.log.Engine().(engine.Pinner)
+	c := &Cut{owner: b, budget: budget}
 	c.Pinned, err = log.Pin(func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		c.View = r.m.View()
-		r.cuts = append(r.cuts, c)
+		b.state.Lock()
+		defer b.state.Unlock()
+		c.View = b.state.MachineLocked().View()
+		b.recording = append(b.recording, c)
 	})
 	if err != nil {
 		c.Stop()
@@ -40,31 +53,45 @@ func (r *Replica) Cut(log engine.Pinner, budget *atomic.Int64) (_ *Cut, err erro
 	return c, nil
 }
 
+// recordLocked adds applied commands to all recordings.
+func (b *Backups) recordLocked(entries []engine.Entry) {
+	for _, c := range b.recording {
+		c.recordLocked(entries)
+	}
+}
+
+// interruptLocked marks all recordings as broken, because the machine is replaced.
+func (b *Backups) interruptLocked() {
+	for _, c := range b.recording {
+		c.broken = true
+	}
+}
+
 func (c *Cut) recordLocked(entries []engine.Entry) {
 	for _, e := range entries {
-		c.broken = c.broken || c.budget.Add(-int64(len(e.Cmd)+entryBytes)) < 0
+		c.broken = c.broken || c.budget.Add(-int64(len(e.Cmd)+recordedEntryBytes)) < 0
 		if c.broken {
-			c.later = nil
+			c.recorded = nil
 			return
 		}
 		e.Cmd = bytes.Clone(e.Cmd)
 		e.Answer.Data = nil
-		c.later = append(c.later, e)
+		c.recorded = append(c.recorded, e)
 	}
 }
 
 // Recorded returns how many commands are recorded so far.
 func (c *Cut) Recorded() int {
-	c.replica.mu.Lock()
-	defer c.replica.mu.Unlock()
-	return len(c.later)
+	c.owner.state.Lock()
+	defer c.owner.state.Unlock()
+	return len(c.recorded)
 }
 
-// Stop ends the recording, and returns it if it is complete. It may be called again.
-func (c *Cut) Stop() (later []engine.Entry, complete bool) {
-	r := c.replica
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.cuts = slices.DeleteFunc(r.cuts, func(other *Cut) bool { return other == c })
-	return c.later, !c.broken
+// Stop ends the recording and returns it. complete is false if it has a gap. Stop may be called more than once.
+func (c *Cut) Stop() (recorded []engine.Entry, complete bool) {
+	b := c.owner
+	b.state.Lock()
+	defer b.state.Unlock()
+	b.recording = slices.DeleteFunc(b.recording, func(other *Cut) bool { return other == c })
+	return c.recorded, !c.broken
 }

@@ -10,166 +10,173 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A guest that writes a backup has one host make the Cut, and reads that in pieces.
+// A node that writes a backup may be only a proxy for a Raft group. It then asks one host to make the Cut, and reads it in chunks. The
+// host's side is a servedCut, and the proxy's side is a RemoteCut.
 
 const (
-	cutPieceBytes     = 1 << 20
-	farRecordingBytes = 32 << 20 // of one group; the recording is one answer
-	// cutIdle is how long a host keeps a cut about which it hears nothing, since the guest may have died. A guest reports in between.
-	cutIdle = time.Minute
+	cutChunkBytes        = 1 << 20
+	remoteRecordingBytes = 32 << 20 // for one group; the whole recording is sent as one reply
+	// cutIdleTimeout is how long a host keeps a cut that is not used, since the proxy may have died. A live proxy calls more often.
+	cutIdleTimeout = time.Minute
 )
 
-// keptCut is a Cut at a host.
-type keptCut struct {
-	used atomic.Bool // since the last check
+// servedCut is a Cut that a host keeps for a proxy.
+type servedCut struct {
+	used atomic.Bool // the proxy has called since the last check for cutIdleTimeout
 
-	mu    sync.Mutex // guards below; taken before Replica.mu
-	cut   *Cut       // nil: it was released
-	state []byte     // the encoded View, once that is asked for
+	mu    sync.Mutex // guards the fields below; taken before the replica lock
+	cut   *Cut       // nil once it is released
+	state []byte     // the encoded View, while the proxy reads it
 }
 
-// cutRequest is the argument of all questions about a cut.
+// cutRequest is the argument of all host calls about a cut.
 type cutRequest struct {
 	ID     uint64
 	Offset int
 	Refs   []engine.Ref
 }
 
-// ErrCutLost says that the host of a FarCut has stopped, or no longer stores the group.
-var ErrCutLost = errtext.Errorf("%w: a node that the backup reads from has stopped, or its replica has moved; retry, and pause moves for "+
-	"a long backup", engine.ErrNoQuorum)
-
-var askCut = newQuestion("cut", func(r *Replica, _ context.Context, q cutRequest) (index uint64, _ error) {
-	log, _ := r.Log.(engine.Pinner) // the guest has checked its own log
-	budget := new(atomic.Int64)
-	budget.Store(farRecordingBytes)
-	cut, err := r.Cut(log, budget)
-	if err != nil {
-		return 0, err
-	}
-	k := &keptCut{cut: cut}
-	r.keptCuts.Store(q.ID, k)
-	var check func()
-	check = func() {
-		if k.used.Swap(false) {
-			r.env.Clock.AfterFunc(cutIdle, check)
-		} else {
-			r.releaseCut(q.ID)
-		}
-	}
-	r.env.Clock.AfterFunc(cutIdle, check)
-	return cut.Index(), nil
-})
-
-func (r *Replica) releaseCut(id any) {
-	found, _ := r.keptCuts.LoadAndDelete(id)
-	if k, ok := found.(*keptCut); ok {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.cut.Stop()
-		k.cut.Release()
-		k.cut = nil
-		k.state = nil
-	}
-}
-
-// releaseCuts is for a replica that closes.
-func (r *Replica) releaseCuts() {
-	for id := range r.keptCuts.Range {
-		r.releaseCut(id)
-	}
-}
-
-func aboutCut[R any](name string, run func(*keptCut, cutRequest) (R, error)) question[cutRequest, R] {
-	return newQuestion(name, func(r *Replica, _ context.Context, q cutRequest) (result R, _ error) {
-		found, _ := r.keptCuts.Load(q.ID)
-		k, ok := found.(*keptCut)
-		if !ok {
-			return result, ErrCutLost
-		}
-		k.used.Store(true)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if k.cut == nil {
-			return result, ErrCutLost
-		}
-		return run(k, q)
-	})
-}
-
+// recording has the results of Cut.Stop.
 type recording struct {
 	Later    []engine.Entry
 	Complete bool
 }
 
-var (
-	askRecorded = aboutCut("cut.recorded", func(k *keptCut, _ cutRequest) (int, error) { return k.cut.Recorded(), nil })
+// ErrCutLost says that the host of a RemoteCut has stopped, or no longer stores the group.
+var ErrCutLost = errtext.Errorf("%w: a node that the backup reads from has stopped, or its replica has moved; retry, and pause moves for "+
+	"a long backup", engine.ErrNoQuorum)
 
-	askRecording = aboutCut("cut.stop", func(k *keptCut, _ cutRequest) (r recording, _ error) {
-		r.Later, r.Complete = k.cut.Stop()
+func backupsOf(r *Replica) *Backups { return &r.Backups }
+
+var (
+	callCut         = newHostCall("cut", backupsOf, (*Backups).serveCut)
+	callCutState    = newCutCall("cut.state", (*servedCut).readState)
+	callCutCommands = newCutCall("cut.read", (*servedCut).readCommands)
+	callCutRecorded = newCutCall("cut.recorded", func(s *servedCut, _ cutRequest) (int, error) { return s.cut.Recorded(), nil })
+	callCutStop     = newCutCall("cut.stop", func(s *servedCut, _ cutRequest) (r recording, _ error) {
+		r.Later, r.Complete = s.cut.Stop()
 		return r, nil
 	})
-
-	// askCutState returns the state from an offset on, and nothing at its end.
-	askCutState = aboutCut("cut.state", func(k *keptCut, q cutRequest) ([]byte, error) {
-		if k.cut.View != nil {
-			var state bytes.Buffer
-			_, _ = k.cut.View.WriteTo(&state) // it cannot fail
-			k.state = state.Bytes()
-			k.cut.View = nil
-		}
-		rest := k.state[min(max(q.Offset, 0), len(k.state)):]
-		if len(rest) == 0 {
-			k.state = nil
-		}
-		return rest[:min(len(rest), cutPieceBytes)], nil
-	})
-
-	// askCutCommands returns the first of some commands, and as many others as fit a piece and can be read.
-	askCutCommands = aboutCut("cut.read", func(k *keptCut, q cutRequest) (all [][]byte, _ error) {
-		size := 0
-		for _, ref := range q.Refs {
-			cmd, err := k.cut.Read(ref, nil)
-			if err != nil && all == nil {
-				return nil, err
-			}
-			if err != nil || size >= cutPieceBytes {
-				break
-			}
-			all = append(all, cmd)
-			size = size + len(cmd)
-		}
-		return all, nil
-	})
-
-	askReleaseCut = newQuestion("cut.release", func(r *Replica, _ context.Context, q cutRequest) (none, error) {
-		r.releaseCut(q.ID)
+	callCutRelease = newHostCall("cut.release", backupsOf, func(b *Backups, _ context.Context, q cutRequest) (none, error) {
+		b.release(q.ID)
 		return none{}, nil
 	})
 )
 
-// FarCut is a Cut of a guest's group at one host. Its methods are for one goroutine, and fail with ErrCutLost if that host is gone.
-type FarCut struct {
-	replica *Replica
-	host    engine.Host
-	id      uint64
-	over    atomic.Bool
-
-	refs  []engine.Ref // of the machine, ascending
-	ahead [][]byte     // the commands from refs[first] on
-	first int
+// newCutCall registers a host call that runs f, under servedCut.mu, on the cut that the request names.
+func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) hostCall[*Backups, cutRequest, R] {
+	return newHostCall(name, backupsOf, func(b *Backups, _ context.Context, q cutRequest) (result R, _ error) {
+		found, _ := b.served.Load(q.ID)
+		s, ok := found.(*servedCut)
+		if !ok {
+			return result, ErrCutLost
+		}
+		s.used.Store(true)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.cut == nil {
+			return result, ErrCutLost
+		}
+		return f(s, q)
+	})
 }
 
-// FarCut chooses the host. The error is ErrCutLost if the replica is no guest any more. The caller must call Release.
-func (r *Replica) FarCut(ctx context.Context) (*FarCut, error) {
-	log, _ := r.Log.(engine.Asker) // only such a log calls Visit
-	host, err := log.Host(ctx)
-	return &FarCut{replica: r, host: host, id: RandomID()}, orCutLost(err)
+// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the engine's logs are engine.Pinners.
+func (b *Backups) serveCut(_ context.Context, q cutRequest) (index uint64, _ error) {
+	budget := new(atomic.Int64)
+	budget.Store(remoteRecordingBytes)
+	cut, err := b.Cut(budget)
+	if err != nil {
+		return 0, err
+	}
+	s := &servedCut{cut: cut}
+	b.served.Store(q.ID, s)
+	var checkIdle func()
+	checkIdle = func() {
+		if s.used.Swap(false) {
+			b.env.Clock.AfterFunc(cutIdleTimeout, checkIdle)
+		} else {
+			b.release(q.ID)
+		}
+	}
+	b.env.Clock.AfterFunc(cutIdleTimeout, checkIdle)
+	return cut.Index(), nil
+}
+
+// release discards the served cut with an ID, if it still exists.
+func (b *Backups) release(id any) {
+	found, _ := b.served.LoadAndDelete(id)
+	if s, ok := found.(*servedCut); ok {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.cut.Stop()
+		s.cut.Release()
+		s.cut = nil
+		s.state = nil
+	}
+}
+
+// releaseAll discards all served cuts, because the replica closes.
+func (b *Backups) releaseAll() {
+	for id := range b.served.Range {
+		b.release(id)
+	}
+}
+
+// readState returns a chunk of the encoded state, from q.Offset on. At the end it returns nothing.
+func (s *servedCut) readState(q cutRequest) ([]byte, error) {
+	if s.cut.View != nil {
+		var state bytes.Buffer
+		_, _ = s.cut.View.WriteTo(&state) // it cannot fail
+		s.state = state.Bytes()
+		s.cut.View = nil
+	}
+	rest := s.state[min(max(q.Offset, 0), len(s.state)):]
+	if len(rest) == 0 {
+		s.state = nil
+	}
+	return rest[:min(len(rest), cutChunkBytes)], nil
+}
+
+// readCommands returns the command at the first of q.Refs, and the following ones as long as they can be read and fit into a chunk.
+func (s *servedCut) readCommands(q cutRequest) (all [][]byte, _ error) {
+	size := 0
+	for _, ref := range q.Refs {
+		cmd, err := s.cut.Read(ref, nil)
+		if err != nil && all == nil {
+			return nil, err
+		}
+		if err != nil || size >= cutChunkBytes {
+			break
+		}
+		all = append(all, cmd)
+		size += len(cmd)
+	}
+	return all, nil
+}
+
+// RemoteCut is a Cut that a proxy reads from one host. Its methods are for one goroutine, and fail with ErrCutLost if that host is gone.
+type RemoteCut struct {
+	env      *Env
+	host     engine.Host
+	id       uint64
+	released atomic.Bool
+
+	refs      []engine.Ref // all that the machine refers to, ascending
+	readAhead [][]byte     // the commands from refs[first] on
+	first     int
+}
+
+// RemoteCut chooses the host. The error is ErrCutLost if the replica is no proxy any more. The caller must call Release.
+func (b *Backups) RemoteCut(ctx context.Context) (*RemoteCut, error) {
+	host, err := b.hosts().Host(ctx)
+	return &RemoteCut{env: b.env, host: host, id: brokerenv.RandomID()}, orCutLost(err)
 }
 
 func orCutLost(err error) error {
@@ -179,48 +186,50 @@ func orCutLost(err error) error {
 	return err
 }
 
-func askFar[R any](ctx context.Context, c *FarCut, q question[cutRequest, R], request cutRequest) (R, error) {
+// sendCutCall runs a call at the host of c.
+func sendCutCall[R any](ctx context.Context, c *RemoteCut, call hostCall[*Backups, cutRequest, R], request cutRequest) (R, error) {
 	request.ID = c.id
-	result, err := q.askHost(ctx, c.replica, c.host, request)
+	result, err := call.send(ctx, c.env, c.host, request)
 	return result, orCutLost(err)
 }
 
-// CatchUp returns when the host has applied all that was committed before the call.
-func (c *FarCut) CatchUp(ctx context.Context) error { return orCutLost(c.host.CatchUp(ctx)) }
+// CatchUp returns when the host has applied all commands that were committed before the call.
+func (c *RemoteCut) CatchUp(ctx context.Context) error { return orCutLost(c.host.CatchUp(ctx)) }
 
-// Cut is Replica.Cut, and returns the index of the cut. The host keeps it until Release, or until ctx ends.
-func (c *FarCut) Cut(ctx context.Context) (uint64, error) {
-	var report func()
-	report = func() {
-		if _, err := c.Recorded(ctx); err == nil && !c.over.Load() {
-			c.replica.env.Clock.AfterFunc(cutIdle/4, report)
+// Cut calls Backups.Cut at the host, and returns the log index of the cut. The host keeps the cut until Release, or until some time after
+// ctx has ended.
+func (c *RemoteCut) Cut(ctx context.Context) (uint64, error) {
+	var keepAlive func()
+	keepAlive = func() {
+		if _, err := c.Recorded(ctx); err == nil && !c.released.Load() {
+			c.env.Clock.AfterFunc(cutIdleTimeout/4, keepAlive)
 		}
 	}
-	c.replica.env.Clock.AfterFunc(cutIdle/4, report)
-	return askFar(ctx, c, askCut, cutRequest{})
+	c.env.Clock.AfterFunc(cutIdleTimeout/4, keepAlive)
+	return sendCutCall(ctx, c, callCut, cutRequest{})
 }
 
-// Recorded is Cut.Recorded. It may be called at any time.
-func (c *FarCut) Recorded(ctx context.Context) (int, error) {
-	return askFar(ctx, c, askRecorded, cutRequest{})
+// Recorded calls Cut.Recorded at the host. Unlike the other methods, it may be called at any time.
+func (c *RemoteCut) Recorded(ctx context.Context) (int, error) {
+	return sendCutCall(ctx, c, callCutRecorded, cutRequest{})
 }
 
-// Stop is Cut.Stop.
-func (c *FarCut) Stop(ctx context.Context) (later []engine.Entry, complete bool, _ error) {
-	r, err := askFar(ctx, c, askRecording, cutRequest{})
+// Stop calls Cut.Stop at the host.
+func (c *RemoteCut) Stop(ctx context.Context) (recorded []engine.Entry, complete bool, _ error) {
+	r, err := sendCutCall(ctx, c, callCutStop, cutRequest{})
 	return r.Later, r.Complete, err
 }
 
 // Machine returns the state at the cut.
-func (c *FarCut) Machine(ctx context.Context) (*machine.Machine, error) {
+func (c *RemoteCut) Machine(ctx context.Context) (*machine.Machine, error) {
 	var state []byte
 	for more := true; more; {
-		piece, err := askFar(ctx, c, askCutState, cutRequest{Offset: len(state)})
+		chunk, err := sendCutCall(ctx, c, callCutState, cutRequest{Offset: len(state)})
 		if err != nil {
 			return nil, err
 		}
-		state = append(state, piece...)
-		more = len(piece) > 0
+		state = append(state, chunk...)
+		more = len(chunk) > 0
 	}
 	m, err := machine.ReadMachine(wire.NewReader(state), func(ref engine.Ref) { c.refs = append(c.refs, ref) })
 	slices.Sort(c.refs)
@@ -228,18 +237,18 @@ func (c *FarCut) Machine(ctx context.Context) (*machine.Machine, error) {
 	return m, err
 }
 
-// Read appends a command of the machine to dst. It reads ahead, since a backup goes by ascending refs.
-func (c *FarCut) Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, error) {
-	const mostAhead = 4096
+// Read appends a command that the machine refers to. It reads ahead, since a backup reads the commands in ascending order.
+func (c *RemoteCut) Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, error) {
+	const maxReadAhead = 4096
 	at, known := slices.BinarySearch(c.refs, ref)
-	if known && at >= c.first && at < c.first+len(c.ahead) {
-		return append(dst, c.ahead[at-c.first]...), nil
+	if known && at >= c.first && at < c.first+len(c.readAhead) {
+		return append(dst, c.readAhead[at-c.first]...), nil
 	}
 	refs := []engine.Ref{ref}
 	if known {
-		refs = c.refs[at:min(at+mostAhead, len(c.refs))]
+		refs = c.refs[at:min(at+maxReadAhead, len(c.refs))]
 	}
-	all, err := askFar(ctx, c, askCutCommands, cutRequest{Refs: refs})
+	all, err := sendCutCall(ctx, c, callCutCommands, cutRequest{Refs: refs})
 	if err == nil && len(all) == 0 {
 		err = ErrCutLost
 	}
@@ -247,17 +256,17 @@ func (c *FarCut) Read(ctx context.Context, ref engine.Ref, dst []byte) ([]byte, 
 		return dst, err
 	}
 	if known {
-		c.ahead = all
+		c.readAhead = all
 		c.first = at
 	}
 	return append(dst, all[0]...), nil
 }
 
-// Release lets the host discard the cut. It waits briefly, since the host does that by itself later.
-func (c *FarCut) Release() {
-	c.over.Store(true)
-	ctx, cancel := context.WithCancel(c.replica.env.Over)
+// Release lets the host discard the cut. It waits only briefly, since the host discards an unused cut by itself.
+func (c *RemoteCut) Release() {
+	c.released.Store(true)
+	ctx, cancel := context.WithCancel(c.env.Running)
 	defer cancel()
-	defer c.replica.env.Clock.AfterFunc(glanceLimit, cancel)()
-	_, _ = askFar(ctx, c, askReleaseCut, cutRequest{})
+	defer c.env.Clock.AfterFunc(hostCallTimeout, cancel)()
+	_, _ = sendCutCall(ctx, c, callCutRelease, cutRequest{})
 }

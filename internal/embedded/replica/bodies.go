@@ -2,57 +2,63 @@ package replica
 
 import (
 	"context"
-	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// Bodies bounds the memory of messages that are on their way to consumers. The replicas of a broker share it.
-type Bodies struct {
-	sending  outbound.Budget // what servers send to their clients
-	fetching outbound.Budget // what guests have asked their hosts for, which bounds the memory of the hosts as well
+// bodyReader keeps large message bodies within the budgets of brokerenv.Bodies, and fetches the bodies that a proxy needs from a host.
+type bodyReader struct{ core }
 
-	aheadLimit int64
-	ahead      atomic.Int64 // bytes that guests have got before their consumers read them
+func bodiesOf(r *Replica) *bodyReader { return &r.bodies }
+
+var callMessages = newHostCall("messages", bodiesOf, (*bodyReader).readStored)
+
+// readStored returns messages as the log stores them. It fails only if the first cannot be read. Any later one that cannot is left empty.
+func (b *bodyReader) readStored(_ context.Context, places []consumer.Place) (all [][]byte, _ error) {
+	for _, p := range places {
+		stored, err := b.log.Reader().AppendStored(nil, p.Ref, p.Part)
+		if err != nil && all == nil {
+			return nil, err
+		}
+		all = append(all, stored)
+	}
+	return all, nil
 }
 
-// Shares of Options.MemoryLimit. They come on top of it, so deliveries never block publishers, nor a backlog deliveries.
-const (
-	sendingShare  = 4
-	fetchingShare = 8
-	aheadShare    = 8
-)
+// fetchTimeout limits fetch. The context of the user's call that reads the message does not reach it.
+const fetchTimeout = 5 * hostCallTimeout
 
-// Init derives the limits from Options.MemoryLimit.
-func (b *Bodies) Init(memoryLimit int64) {
-	b.sending.Init(memoryLimit / sendingShare)
-	b.fetching.Init(memoryLimit / fetchingShare)
-	b.aheadLimit = memoryLimit / aheadShare
+// fetch calls readStored at a host. bytes is about the size of the messages together.
+func (b *bodyReader) fetch(ctx context.Context, places []consumer.Place, bytes int64) ([][]byte, error) {
+	if bytes >= outbound.Large {
+		room, err := b.env.Bodies.Fetching.Reserve(ctx, bytes)
+		if err != nil {
+			return nil, err
+		}
+		defer room.Release()
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer b.env.Clock.AfterFunc(fetchTimeout, cancel)()
+	return callMessages.do(ctx, b, places)
 }
 
-var _ backend.BodySource = (*Consumer)(nil)
-
-func (c *Consumer) Budget() *outbound.Budget { return &c.env.Bodies.sending }
-
-func (c *Consumer) Reloader(d *backend.Delivery) outbound.Reload {
-	return c.of(d.Overlay).Replica.reloader(d.Ref, d.Part, d.Size)
-}
-
-// reloader returns a function that reads a body from the log, or gets it from a host.
-func (r *Replica) reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
+// reloader returns a function that reads a body again, from the log or from a host.
+func (b *bodyReader) reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
 	return func() ([]byte, error) {
 		var m model.Message
-		if moves := r.moves.Load(); !isGuest(moves) {
-			_, err := r.read(nil, ref, part, size, &m)
-			if err == nil || r.moves.Load() == moves {
+		if role := b.state.Role(); !role.IsProxy() {
+			_, err := b.log.ReadMessage(nil, ref, part, size, &m)
+			if err == nil || b.state.Role() == role {
 				return m.Body, err
 			}
 		}
-		all, err := r.fetch(r.env.Over, []place{{ref, part}}, int64(size))
+		all, err := b.fetch(b.env.Running, []consumer.Place{{Ref: ref, Part: part}}, int64(size))
 		if err != nil {
 			return nil, err
 		}
@@ -62,29 +68,29 @@ func (r *Replica) reloader(ref engine.Ref, part uint8, size uint32) outbound.Rel
 }
 
 // reserve returns when a query may read a message of that size, see outbound.Account.Reserve.
-func (r *Replica) reserve(ctx context.Context, size uint32) error {
+func (b *bodyReader) reserve(ctx context.Context, size uint32) error {
 	if size < outbound.Large {
 		return nil
 	}
-	return outbound.AccountOf(ctx).Reserve(ctx, &r.env.Bodies.sending, size)
+	return outbound.AccountOf(ctx).Reserve(ctx, &b.env.Bodies.Sending, size)
 }
 
-// guessedBytes is what a guest reserves for the messages of a query, whose sizes only the host knows.
-const guessedBytes = 8 << 20
+// proxyReserveBytes is what a proxy reserves for the messages of a query. It has to guess, since only the host knows their sizes.
+const proxyReserveBytes = 8 << 20
 
-// reserveAtGuest is the reservation for a query that a host answers.
-func (r *Replica) reserveAtGuest(ctx context.Context) error {
-	if !r.IsGuest() {
+// reserveAtProxy is reserve for a query that a host will answer. On a host it does nothing.
+func (b *bodyReader) reserveAtProxy(ctx context.Context) error {
+	if !b.state.IsProxy() {
 		return nil
 	}
-	return r.reserve(ctx, guessedBytes)
+	return b.reserve(ctx, proxyReserveBytes)
 }
 
-// noteBodies passes the large bodies in the result of a query to the account of ctx.
-func (r *Replica) noteBodies(ctx context.Context, found ...backend.Browsed) {
+// addToAccount passes the large bodies in the result of a query to the outbound.Account of ctx.
+func (b *bodyReader) addToAccount(ctx context.Context, found ...backend.Browsed) {
 	for i := range found {
 		if m := &found[i]; len(m.Message.Body) >= outbound.Large {
-			outbound.AccountOf(ctx).Note(&r.env.Bodies.sending, m.Message.Body, r.reloader(m.Entry.Ref, m.Entry.Part, m.Entry.Size))
+			outbound.AccountOf(ctx).Note(&b.env.Bodies.Sending, m.Message.Body, b.reloader(m.Entry.Ref, m.Entry.Part, m.Entry.Size))
 		}
 	}
 }

@@ -1,44 +1,60 @@
-// Package replica runs one state machine on its log. A Replica applies the commands, carries out their effects, and holds what is not
-// replicated: the timer, the buffers of consumers and the publishes that wait under backpressure. A Consumer implements backend.Consumer.
-// A settlement (an ack, nack or reject) that a consumer has accepted is in the log before that consumer's detach.
+// Package replica runs one state machine on its log. A Replica applies the commands and carries out their effects.
 //
-// The lock order is the Replica.mu of a queue, that of its overlay, the Consumer.mu of a consumer, that of its consumer in the overlay.
-// None of these is held around a proposal, since a full log waits for the goroutine that applies commands. Four locks exist to order
-// proposals, and come before all others: Replica.syncing, prefetches.sending, and Consumer.merging before merge.order.
+// A Replica is made of parts. Three are packages of their own: the log (commandlog), the machine with the replica lock (replicastate), and
+// the consumers (consumer). The others are types in this package, each in the file that is named for it. A part owns its fields, and
+// reaches other parts only through the pointers that it was given. Parts that callers need are exported fields of Replica.
 //
-// A replica has no permanent goroutine. Apply runs on the log's goroutine, and timers on the clock's. Short-lived goroutines open a
-// session, propose waiting publishes or take steps, and Close waits for them.
+// # Proxies
 //
-// Files:
+// In a cluster with more nodes than replicas, a node that does not store a Raft group is a proxy for it, and the nodes that do are its
+// hosts. A proxy has a Replica with an empty machine. It proposes the same commands as a host, gets the effects on its consumers from a
+// host's feed, and reads everything else by host calls. So a replica can move to or from a node, and a proxy can lose its host, while calls
+// and consumers go on. Package engine calls a proxy a guest.
 //
-//   - doc.go, replica.go: the Replica, and opening and closing it
-//   - env.go, mode.go: what the replicas of a broker share, and what differs between a single process and a cluster
-//   - propose.go: proposing commands, and their durability
+// # Locks and goroutines
+//
+// The lock order is: the replica lock of a queue, the replica lock of its overlay, and then the locks of consumers. None of these is held
+// while a command is proposed, because a full log waits for the goroutine that applies commands. OverlaySync.mu exists to order proposals,
+// and comes before all others.
+//
+// A replica has no permanent goroutine. Apply runs on the log's goroutine, and timers run on the clock's. Short-lived goroutines open a
+// session, propose blocked publishes or take the steps of long commands, and Close waits for them.
+//
+// # Files
+//
+// The replica as a whole:
+//
+//   - replica.go: the Replica and its parts; opening and closing it
+//   - env.go, mode.go: what the replicas of a broker share; what differs between a single process and a cluster
 //   - apply.go, snapshot.go: applying commands and their effects; taking and restoring snapshots
-//   - cut.go, farcut.go: the state at one moment and the commands after it, for a backup here or at a guest
-//   - lead.go: leadership and the leader's session
-//   - timer.go, wallclock.go: ticks; following changes of the wall clock
-//   - steps.go, drafts.go: long commands in bounded steps, on queues and on the topology
+//   - proxy.go, hostcall.go: changing between host and proxy; the calls of a proxy to a host
+//   - consumers.go: what package consumer needs from a replica
+//   - metadata.go: what the engine and the broker read from the metadata group
+//
+// Leadership and time:
+//
+//   - leadership.go: becoming the leader, and the leader's session
+//   - leaserenewal.go: renewing the leases of all nodes with one command
+//   - timer.go, wallclock.go: ticks and recalls; following changes of the wall clock
+//
+// Writing:
+//
 //   - backpressure.go: publishes that wait for room in a full queue
-//   - memory.go: reporting to the memory limit
-//   - transfer.go: moving messages to another replica
-//   - overdue.go, deletionlog.go: what is left to do after downtime; logging queues that are deleted with messages
-//   - flows.go: waiting for the end of a flow; sending its parcels to another replica
-//   - consumer.go, detach.go: attaching a consumer; stopping, draining and closing it
-//   - lastletters.go: letting dead letters leave a queue that goes with its consumer
-//   - buffer.go, get.go, read.go: prefetched deliveries; single ones for Get; reading their messages
-//   - largebodies.go, readahead.go: the memory limits of messages that servers send, and of those that guests get from their hosts
-//   - settle.go, acks.go: ack, nack, reject and extend; batching of acks
-//   - prefetch.go, backlog.go: how a pool sets the prefetch, and what it asks about the queue
-//   - recall.go, withdraw.go: requeuing deliveries that sit in the buffer; deliveries that the queue has ended
-//   - overlay.go: consuming the transient messages of a durable queue
-//   - query.go, stats.go: reading the state of the machine; statistics
-//   - browse.go, arrivals.go: reading messages without consuming them; following new ones
-//   - progress.go, watch.go: the progress of a delivery; waiting for the end of a job
-//   - arrival.go: consumers whose attach overlaps with a snapshot or a change of hosts
-//   - stopped.go: calls that must not wait for a Raft group without a majority
-//   - renewals.go: one command that renews the leases of all nodes
-//   - guest.go, ask.go: a replica whose state is on other nodes; the questions that it asks them
-//   - feed.go, news.go: what those nodes tell it about its consumers, and the encoding of that
-//   - upgrade.go: only for clusters that are upgraded from leader-only releases
+//   - fsync.go: waiting until earlier commands are durable
+//   - longcommands.go: updates, purges and other long commands, in bounded steps
+//   - drafts.go: large changes of the topology, in bounded steps
+//   - placequeues.go: creating and deleting the queues of a Raft group
+//   - transfers.go: moving messages and the events of flows to another replica
+//   - overlay.go: keeping the settings of an overlay equal to those of its queue
+//
+// Reading:
+//
+//   - queues.go: the lifetime, revision, next message and overdue work of a queue
+//   - browse.go, arrivals.go: reading messages without consuming them; the newest messages of a queue
+//   - bodies.go: reading large bodies within the memory budgets; fetching bodies from a host
+//   - jobstatus.go: the status of a job, finished jobs, and waiting for the end of a job
+//   - flows.go: the status of flows, and waiting for their end
+//   - backup.go, backupremote.go: the state at one moment for a backup, on this node or at a host
+//   - stats.go, memoryusage.go: statistics; reporting to the memory limit
+//   - deletionlog.go: logging queues that are deleted with messages in them
 package replica

@@ -7,176 +7,195 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A large Declare, Reconcile or Delete computes the next topology in steps, before its command. That work is a draft. In a cluster every
-// replica of the metadata group needs one, so the proposer directs them with notices in the log: the first notices carry a copy of the
-// command, and each later one orders a step. A draft is not state: a replica without one applies the command at once, with the same result.
+// Drafts prepares a large Declare, Reconcile or Delete: it computes the next topology in steps, ahead of the command. That work is called a
+// draft. A draft is not part of the state. A replica without one applies the command in one piece, with the same result.
+//
+// In a cluster every replica of the metadata group needs its own draft. So the proposer directs them with draft events in the log. The
+// first events carry a copy of the command in chunks, and each later event makes the replicas take one step.
+type Drafts struct {
+	core
+
+	// drafting is a lock whose wait a context can end. It is held from the start of a draft until the answer to its command. It is nil if
+	// the machine has no topology.
+	drafting chan struct{}
+	current  *draft // the draft that events in the log direct, or nil; guarded by the replica lock
+}
+
+// draft is the work in progress at one replica of the metadata group.
+type draft struct {
+	id        uint64
+	cmd       []byte
+	lastEvent model.Instant // the machine's time at the last event of this draft
+	done      bool
+	step      chan struct{} // a send makes the goroutine take a step, and closing ends it; nil until it is started
+	paused    chan bool     // the goroutine sends after each step, with true after the last one
+	stopTimer func() bool   // of draftTimeout
+}
 
 const (
-	noticeBytes = 256 << 10 // of the command in one notice
-	// maxNoticedBytes is the length of the longest command that is sent ahead. Package replicate refuses a longer one.
-	maxNoticedBytes = 32 << 20
-	// maxDraftAttempts is how often a call tries to begin a draft. Of several nodes that begin at once, only the first continues.
+	draftChunkBytes = 256 << 10
+	// maxDraftedBytes is the length of the longest command that is sent ahead. Package replicate refuses a longer one.
+	maxDraftedBytes = 32 << 20
+	// maxDraftAttempts is how often a call tries to begin a draft. If several nodes begin at once, only the first continues.
 	maxDraftAttempts = 8
-	// keepDraft is how long a replica keeps a draft after its last notice, in case the proposer has died. It is measured in log time, so
-	// that a replay does not revive the draft, and by a timer for a log that is idle.
-	keepDraft = 5 * time.Second
+	// maxRedrafts is how often a draft restarts because the topology has changed meanwhile.
+	maxRedrafts = 3
+	// draftTimeout is how long a replica keeps a draft after its last event, in case the proposer has died. It is measured on the machine's
+	// clock, so that a replay does not revive the draft, and also by a timer, because the log may be idle.
+	draftTimeout = 5 * time.Second
 )
 
-// maxRedrafts is how often a draft restarts because the topology has changed meanwhile.
-const maxRedrafts = 3
-
-// retimed returns a function that encodes cmd with another time.
-func retimed(cmd []byte) Encoder {
+// withNewTime returns an encoder that appends cmd with another timestamp.
+func withNewTime(cmd []byte) commandlog.Encoder {
 	return func(dst []byte, at model.Instant) []byte {
 		return append(model.AppendHeader(dst, model.CommandKind(cmd[0]), at), cmd[model.CommandHeader:]...)
 	}
 }
 
-// draft is the work in progress at a replica of the metadata group. It is guarded by Replica.mu.
-type draft struct {
-	id     uint64
-	cmd    []byte
-	heard  model.Instant // the time of the machine at its last notice
-	done   bool
-	step   chan struct{} // makes the goroutine take a step; closed to end it; nil: it was not started
-	paused chan bool     // the goroutine answers each step, with true after the last one
-	stop   func() bool   // stops the timer for keepDraft
-}
-
-// Draft prepares a change of the topology, if it is long, and returns the encoder to propose it with. Other changes wait meanwhile, since
-// they would restart the draft. The caller must call end after the answer, or after an error.
-func (r *Replica) Draft(ctx context.Context, long bool, encode Encoder) (_ Encoder, end func(), err error) {
-	if !long || !r.Alone() && !r.env.Mode.AnyNode() {
-		return encode, func() {}, r.awaitNoDraft(ctx)
+// Prepare drafts a change of the topology if it is long, and returns the encoder with which to propose it. Other changes wait meanwhile,
+// since they would restart the draft. The caller must call end after the answer, or after an error.
+func (ds *Drafts) Prepare(ctx context.Context, long bool, encode commandlog.Encoder) (_ commandlog.Encoder, end func(), err error) {
+	if !long || !ds.alone() && !ds.env.Mode.AnyNode() {
+		return encode, func() {}, ds.awaitNone(ctx)
 	}
-	if err := acquire(ctx, r.drafting); err != nil {
+	if err := acquire(ctx, ds.drafting); err != nil {
 		return nil, func() {}, err
 	}
 	cmd := encode(nil, 0)
-	if r.Alone() {
+	if ds.alone() {
 		d, tries := machine.NewDraft(machine.RoleAll, cmd), 0
-		err = r.drive(ctx, Lazily, func() (Encoder, bool) {
+		err = ds.runSteps(ctx, commandlog.Lazily, func() (commandlog.Encoder, bool) {
 			tries++
-			return nil, r.m.Prepare(d, r.yieldLocked) || tries == maxRedrafts
+			return nil, ds.state.MachineLocked().Prepare(d, ds.state.YieldLocked) || tries == maxRedrafts
 		})
-		return retimed(cmd), func() { r.Look(func(m *machine.Machine) { m.Prepare(nil, nil) }); <-r.drafting }, err
+		return withNewTime(cmd), func() {
+			ds.state.Look(func(m *machine.Machine) { m.Prepare(nil, nil) })
+			<-ds.drafting
+		}, err
 	}
-	id := RandomID()
-	r.draftEverywhere(ctx, id, cmd)
-	return retimed(cmd), func() {
-		_ = r.Post(machine.DraftEvent{Verb: machine.DraftEnd, ID: id}.AppendTo) // an error means that the log is closed
-		<-r.drafting
+	id := brokerenv.RandomID()
+	ds.prepareEverywhere(ctx, id, cmd)
+	return withNewTime(cmd), func() {
+		_ = ds.log.Post(machine.DraftEvent{Verb: machine.DraftEnd, ID: id}.AppendTo) // an error means that the log is closed
+		<-ds.drafting
 	}, ctx.Err()
 }
 
-// draftEverywhere returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error.
-func (r *Replica) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
-	if len(cmd) > maxNoticedBytes {
+// prepareEverywhere returns when all replicas have drafted cmd, or when that has failed. It reports no error, since cmd would get it too.
+func (ds *Drafts) prepareEverywhere(ctx context.Context, id uint64, cmd []byte) {
+	if len(cmd) > maxDraftedBytes {
 		return
 	}
-	for attempt, lost := 0, true; lost && attempt < maxDraftAttempts && r.awaitNoDraft(ctx) == nil; attempt++ {
+	for attempt, lost := 0, true; lost && attempt < maxDraftAttempts && ds.awaitNone(ctx) == nil; attempt++ {
 		begun, rest := false, cmd
-		if r.drive(ctx, Lazily, func() (Encoder, bool) {
-			notice := machine.DraftEvent{Verb: machine.DraftStep, ID: id}
-			lost = r.drafted == nil || r.drafted.id != id
+		err := ds.runSteps(ctx, commandlog.Lazily, func() (commandlog.Encoder, bool) {
+			event := machine.DraftEvent{Verb: machine.DraftStep, ID: id}
+			lost = ds.current == nil || ds.current.id != id
 			switch {
 			case !begun:
-				notice.Verb = machine.DraftBegin
+				event.Verb = machine.DraftBegin
 				begun = true
-			case lost || r.drafted.done:
+			case lost || ds.current.done:
 				return nil, true
 			case len(rest) > 0:
-				n := min(len(rest), noticeBytes)
-				notice.Verb = machine.DraftChunk
-				notice.Chunk = rest[:n]
+				n := min(len(rest), draftChunkBytes)
+				event.Verb = machine.DraftChunk
+				event.Chunk = rest[:n]
 				rest = rest[n:]
 			}
-			return notice.AppendTo, false
-		}) != nil {
+			return event.AppendTo, false
+		})
+		if err != nil {
 			return
 		}
 	}
 }
 
-// awaitNoDraft waits until this replica has no draft, which a change of the topology would invalidate.
-func (r *Replica) awaitNoDraft(ctx context.Context) error {
-	if r.Alone() && len(r.drafting) > 0 {
-		if err := acquire(ctx, r.drafting); err != nil {
+// awaitNone waits until this replica has no draft, since a change of the topology would make the draft start again.
+func (ds *Drafts) awaitNone(ctx context.Context) error {
+	if ds.alone() && len(ds.drafting) > 0 {
+		if err := acquire(ctx, ds.drafting); err != nil {
 			return err
 		}
-		<-r.drafting
+		<-ds.drafting
 	}
 	for {
-		drafted := false
-		if changed := r.Look(func(*machine.Machine) { drafted = r.drafted != nil }); !drafted {
+		busy := false
+		changed := ds.state.Look(func(*machine.Machine) { busy = ds.current != nil })
+		if !busy {
 			return nil
-		} else if _, ok := chans.Await(ctx, changed); !ok {
+		}
+		if _, ok := chans.Await(ctx, changed); !ok {
 			return ctx.Err()
 		}
 	}
 }
 
-// Rehearse is machine.Machine.DryRun, which releases the lock between its steps.
-func (r *Replica) Rehearse(d *machine.Draft) (model.Reconciled, []model.QueueDef, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.DryRun(d, r.yieldLocked)
+// DryRun calls machine.Machine.DryRun, and releases the lock between its steps.
+func (ds *Drafts) DryRun(d *machine.Draft) (model.Reconciled, []model.QueueDef, error) {
+	ds.state.Lock()
+	defer ds.state.Unlock()
+	return ds.state.MachineLocked().DryRun(d, ds.state.YieldLocked)
 }
 
-// followDraftLocked is called with each command that the metadata group of a cluster has applied.
-func (r *Replica) followDraftLocked(cmd []byte) {
-	n, isNotice := machine.DraftEventOf(cmd)
-	begins := isNotice && n.Verb == machine.DraftBegin
-	if d := r.drafted; d != nil && (r.m.Now-d.heard >= model.Instant(keepDraft) || begins && n.ID == d.id) {
-		r.dropDraftLocked()
+// followLocked is called with each command that the metadata group of a cluster has applied. It acts on draft events, and drops a draft
+// once its command has come.
+func (ds *Drafts) followLocked(cmd []byte) {
+	now := ds.state.MachineLocked().Now
+	event, isEvent := machine.DraftEventOf(cmd)
+	begins := isEvent && event.Verb == machine.DraftBegin
+	if d := ds.current; d != nil && (now-d.lastEvent >= model.Instant(draftTimeout) || begins && event.ID == d.id) {
+		ds.dropLocked()
 	}
-	d := r.drafted
+	d := ds.current
 	switch {
-	case !isNotice:
+	case !isEvent:
 		if d != nil && machine.SameButForTime(d.cmd, cmd) {
-			r.dropDraftLocked()
+			ds.dropLocked()
 		}
 		return
-	case begins && d == nil && !r.closing:
-		d = &draft{id: n.ID}
-		r.drafted = d
-	case d == nil || d.id != n.ID:
+	case begins && d == nil && !ds.state.ClosingLocked():
+		d = &draft{id: event.ID}
+		ds.current = d
+	case d == nil || d.id != event.ID:
 		return
-	case n.Verb == machine.DraftEnd:
-		r.dropDraftLocked()
+	case event.Verb == machine.DraftEnd:
+		ds.dropLocked()
 		return
-	case n.Verb == machine.DraftChunk && d.step == nil:
-		d.cmd = append(d.cmd, n.Chunk...)
-	case n.Verb == machine.DraftStep && !d.done:
-		r.stepDraftLocked(d)
+	case event.Verb == machine.DraftChunk && d.step == nil:
+		d.cmd = append(d.cmd, event.Chunk...)
+	case event.Verb == machine.DraftStep && !d.done:
+		ds.stepLocked(d)
 	}
-	if d.stop != nil {
-		d.stop()
+	if d.stopTimer != nil {
+		d.stopTimer()
 	}
-	d.heard = r.m.Now
-	d.stop = r.env.Clock.AfterFunc(keepDraft, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.drafted == d {
-			r.dropDraftLocked()
+	d.lastEvent = now
+	d.stopTimer = ds.env.Clock.AfterFunc(draftTimeout, func() {
+		ds.state.Lock()
+		defer ds.state.Unlock()
+		if ds.current == d {
+			ds.dropLocked()
 		}
 	})
 }
 
-// stepDraftLocked takes one step. The work runs on a goroutine of its own, but only while the caller holds mu and waits for it. iter.Pull
-// would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
-func (r *Replica) stepDraftLocked(d *draft) {
+// stepLocked takes one step. The work is a coroutine: it has a goroutine of its own, which runs only while the caller holds the lock and
+// waits for it. iter.Pull would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
+func (ds *Drafts) stepLocked(d *draft) {
 	if d.step != nil {
 		d.step <- struct{}{}
 	} else {
 		d.step = make(chan struct{})
 		d.paused = make(chan bool)
-		m, cmd := r.m, slices.Clip(d.cmd)
-		r.goroutines.Go(func() { // ends with the work, or by dropDraftLocked
+		m, cmd := ds.state.MachineLocked(), slices.Clip(d.cmd)
+		ds.state.Go(func() { // ends with the work, or by dropLocked
 			m.PrepareAnnounced(cmd, maxRedrafts, func() {
 				d.paused <- false
 				if _, more := <-d.step; !more {
@@ -189,16 +208,17 @@ func (r *Replica) stepDraftLocked(d *draft) {
 	d.done = <-d.paused
 }
 
-func (r *Replica) dropDraftLocked() {
-	d := r.drafted
+// dropLocked drops the current draft, if there is one.
+func (ds *Drafts) dropLocked() {
+	d := ds.current
 	if d == nil {
 		return
 	}
-	d.stop()
+	d.stopTimer()
 	if d.step != nil {
 		close(d.step)
 	}
-	r.m.Prepare(nil, nil)
-	r.drafted = nil
-	r.announceLocked()
+	ds.state.MachineLocked().Prepare(nil, nil)
+	ds.current = nil
+	ds.state.AnnounceLocked()
 }

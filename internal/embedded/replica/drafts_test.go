@@ -1,6 +1,6 @@
 package replica
 
-// Goal: a replica follows the notices of a draft correctly. Method: notices are applied by hand; if the draft is right, the command
+// Goal: a replica follows the events of a draft correctly. Method: events are applied by hand; if the draft is right, the command
 // does no work itself.
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// A proposer can restart its draft, and the begin of another proposer leaves that draft alone. The replica gets a piece of a command, a
+// A proposer can restart its draft, and the begin of another proposer leaves that draft alone. The replica gets a chunk of a command, a
 // second begin and the rest.
 func TestSecondBeginOfADraft(t *testing.T) {
 	ds := []model.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, model.Settings{Name: "q"}}
@@ -35,17 +35,19 @@ func TestSecondBeginOfADraft(t *testing.T) {
 		"another proposer":  {other, cmd[part:]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
-			r := New(env, 1, machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{})))
+			env := &Env{Mode: followerMode{}}
+			env.Clock = clock.New(clock.NewManual(time.Unix(0, 0)), nil)
+			m := machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))
+			r := New(env, MetadataNumber, func() *machine.Machine { return m })
 			apply := func(cmd []byte) engine.Answer {
-				r.mu.Lock()
-				defer r.mu.Unlock()
-				res, _ := r.m.Apply(1, cmd, nil)
-				r.followDraftLocked(cmd)
+				r.State.Lock()
+				defer r.State.Unlock()
+				res, _ := m.Apply(1, cmd, nil)
+				r.Drafts.followLocked(cmd)
 				return res.Answer
 			}
-			send := func(verb machine.DraftVerb, id uint64, piece []byte) {
-				apply(machine.DraftEvent{Verb: verb, ID: id, Chunk: piece}.AppendTo(nil, 0))
+			send := func(verb machine.DraftVerb, id uint64, chunk []byte) {
+				apply(machine.DraftEvent{Verb: verb, ID: id, Chunk: chunk}.AppendTo(nil, 0))
 			}
 			send(machine.DraftBegin, ours, nil)
 			send(machine.DraftChunk, ours, cmd[:part])
@@ -53,13 +55,13 @@ func TestSecondBeginOfADraft(t *testing.T) {
 			send(machine.DraftChunk, ours, c.rest)
 			for done := false; !done; {
 				send(machine.DraftStep, ours, nil)
-				require.EqualValues(t, ours, r.drafted.id)
-				done = r.drafted.done
+				require.EqualValues(t, ours, r.Drafts.current.id)
+				done = r.Drafts.current.done
 			}
 			require.NotEqual(t, machine.AnswerError, apply(cmd).Code)
-			require.Zero(t, r.m.Undrafted())
-			require.Nil(t, r.drafted)
-			r.goroutines.Wait()
+			require.Zero(t, m.Undrafted())
+			require.Nil(t, r.Drafts.current)
+			r.State.WaitForGoroutines()
 		})
 	}
 }

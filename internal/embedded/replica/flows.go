@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -10,92 +9,122 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// flowWaits has a channel for each flow whose end a caller waits for, by its number. It is guarded by Replica.mu.
-type flowWaits map[uint64]*flowWait
+// Flows reads the state of flows, and lets callers wait for it to change. All flows are kept in the parking queue, so only the replica of
+// that queue has any.
+type Flows struct {
+	core
+	leader *Leadership
 
+	waits map[uint64]*flowWait // by the number of the flow, or by outboxWait; guarded by the replica lock
+}
+
+// flowWait has the callers that wait for the same thing.
 type flowWait struct {
 	woken   chan struct{}
 	callers int
 }
 
-// submitters is the key of those who wait for the outboxes to shrink. No flow has that number.
-const submitters = 0
+// outboxWait is the key in Flows.waits for the callers that wait for the outboxes to shrink. No flow has that number.
+const outboxWait = 0
 
-// mostUnsent is how many notices may wait for other Raft groups before submitters wait. Without that backpressure a large batch would pile
-// up in memory, since storing it is faster than sending it on.
-const mostUnsent = 8192
+// maxUnsentEvents is how many events may wait for other Raft groups before new steps have to wait. Without this backpressure a large batch
+// of jobs would pile up in memory, since storing its steps is faster than sending them on.
+const maxUnsentEvents = 8192
 
-func (w flowWaits) wake(number uint64) {
-	if wait := w[number]; wait != nil {
+// compareRequest has the arguments of machine.Queue.Compare.
+type compareRequest struct {
+	Addition     *model.FlowAddition
+	Fingerprints []uint64
+}
+
+func flowsOf(r *Replica) *Flows { return &r.Flows }
+
+var (
+	callFlow         = newHostCall("flow", flowsOf, (*Flows).get)
+	callFlows        = newHostCall("flows", flowsOf, (*Flows).list)
+	callFlowRun      = newHostCall("flowRun", flowsOf, (*Flows).runNumber)
+	callCompareSteps = newHostCall("compareSteps", flowsOf, (*Flows).compareSteps)
+	callOutboxes     = newHostCall("outboxes", flowsOf, (*Flows).awaitOutboxes)
+)
+
+// wakeLocked wakes the callers that wait under a key of Flows.waits.
+func (f *Flows) wakeLocked(key uint64) {
+	if wait := f.waits[key]; wait != nil {
 		close(wait.woken)
-		delete(w, number)
+		delete(f.waits, key)
 	}
 }
 
-func (r *Replica) wakeSubmittersLocked() {
-	if q := r.m.Queues[model.ParkingID]; r.flowWaits[submitters] != nil && q != nil && q.Unsent() <= mostUnsent {
-		r.flowWaits.wake(submitters)
+// appliedLocked wakes the callers of AwaitOutboxes if the last commands have emptied the outboxes far enough.
+func (f *Flows) appliedLocked() {
+	if len(f.waits) == 0 {
+		return
+	}
+	if q := f.state.QueueLocked(model.ParkingID); f.waits[outboxWait] != nil && q != nil && q.Unsent() <= maxUnsentEvents {
+		f.wakeLocked(outboxWait)
 	}
 }
 
-// inFlows calls look under the lock with the queue that holds the flows, the time and the offset of the wall clock.
-func (r *Replica) inFlows(look func(home *machine.Queue, now, offset model.Instant)) {
-	r.inQueue(model.ParkingID, func(q *machine.Queue) { look(q, r.nowLocked(), r.m.Offset) })
-}
-
-// awaitFlows returns when pending, which runs under the lock, returns false. Otherwise pending says what to wait for.
-func (r *Replica) awaitFlows(ctx context.Context, pending func(home *machine.Queue) (key uint64, waits bool)) error {
+// await calls check under the lock, with the parking queue, until it returns false for waits. In between it waits for a wakeLocked with the
+// key that check has returned.
+func (f *Flows) await(ctx context.Context, check func(parking *machine.Queue) (key uint64, waits bool)) error {
 	for {
-		r.mu.Lock()
-		key, waits := pending(r.m.Queues[model.ParkingID])
-		closing, failed, changed := r.closing, r.Alone() && !r.elected.Load(), r.changed
+		f.state.Lock()
+		key, waits := check(f.state.QueueLocked(model.ParkingID))
+		closing, failed, changed := f.state.ClosingLocked(), f.alone() && !f.leader.Elected(), f.state.ChangedLocked()
 		if !waits || closing || failed {
-			r.mu.Unlock()
+			f.state.Unlock()
 			switch {
 			case !waits:
 				return nil
 			case closing:
 				return engine.ErrClosed
 			}
-			return r.env.LostLog
+			return f.env.LostLog
 		}
-		wait := r.flowWaits[key]
+		wait := f.waits[key]
 		if wait == nil {
-			wait = (&flowWait{woken: make(chan struct{})})
-			if r.flowWaits == nil {
-				r.flowWaits = flowWaits{}
+			wait = &flowWait{woken: make(chan struct{})}
+			if f.waits == nil {
+				f.waits = map[uint64]*flowWait{}
 			}
-			r.flowWaits[key] = wait
+			f.waits[key] = wait
 		}
 		wait.callers++
-		r.mu.Unlock()
-		done := r.env.Guard.Shield(ctx).Done()
+		f.state.Unlock()
+		done := f.env.Guard.Shield(ctx).Done()
 		select {
 		case <-wait.woken:
-		case <-changed: // a snapshot may have skipped the end
+		case <-changed: // a snapshot may have skipped the command that ended the flow
 		case <-done:
 		}
-		r.mu.Lock()
+		f.state.Lock()
 		wait.callers--
-		if wait.callers == 0 && r.flowWaits[key] == wait {
-			delete(r.flowWaits, key)
+		if wait.callers == 0 && f.waits[key] == wait {
+			delete(f.waits, key)
 		}
-		r.mu.Unlock()
+		f.state.Unlock()
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}
 }
 
-var askFlow = newQuestion("flow", func(r *Replica, ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, _ error) {
+// Get answers a query for one flow. It does not fill in the names of the queues.
+func (f *Flows) Get(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+	return callFlow.do(ctx, f, q)
+}
+
+func (f *Flows) get(ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, _ error) {
 	found := false
-	err := r.awaitFlows(ctx, func(home *machine.Queue) (uint64, bool) {
-		report.Offset = r.m.Offset
+	err := f.await(ctx, func(parking *machine.Queue) (uint64, bool) {
+		report.Offset = f.state.MachineLocked().Offset
 		awaited := report.Flow.Number
-		report.Flow, found = home.Flow(q.ID, r.nowLocked())
-		found = found && (awaited == 0 || awaited == report.Flow.Number) // otherwise it was forgotten, and a later flow has its ID
+		report.Flow, found = parking.Flow(q.ID, f.state.NowLocked())
+		// With another number, the awaited flow was forgotten meanwhile, and a later flow has its ID.
+		found = found && (awaited == 0 || awaited == report.Flow.Number)
 		if found && !q.Wait && q.Steps != nil {
-			report.Page = home.Steps(report.Flow.Number, q.Steps)
+			report.Page = parking.Steps(report.Flow.Number, q.Steps)
 		}
 		return report.Flow.Number, q.Wait && found && report.Flow.State == model.FlowRunning
 	})
@@ -103,176 +132,91 @@ var askFlow = newQuestion("flow", func(r *Replica, ctx context.Context, q backen
 		err = engine.ErrNotFound
 	}
 	return report, err
-})
-
-// Flow answers a query, without the names of the queues.
-func (r *Replica) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-	return askFlow.ask(ctx, r, q)
 }
 
-var askFlows = newQuestion("flows", func(r *Replica, _ context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
-	r.inFlows(func(flows *machine.Queue, now, offset model.Instant) {
+// List returns a page of flows. It does not fill in the names of the queues.
+func (f *Flows) List(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
+	return callFlows.do(ctx, f, q)
+}
+
+func (f *Flows) list(_ context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
 		var all []model.FlowStatus
-		all, page.Next = flows.Flows(q.Before, q.States, now)
-		for _, f := range all {
-			page.Flows = append(page.Flows, backend.FlowReport{Flow: f, Offset: offset})
+		all, page.Next = parking.Flows(q.Before, q.States, f.state.NowLocked())
+		for _, flow := range all {
+			page.Flows = append(page.Flows, backend.FlowReport{Flow: flow, Offset: f.state.MachineLocked().Offset})
 		}
 	})
 	return page, nil
-})
-
-// Flows is Flow for a page of flows.
-func (r *Replica) Flows(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
-	return askFlows.ask(ctx, r, q)
 }
 
-var askFlowRun = newQuestion("flowRun", func(r *Replica, _ context.Context, id string) (run *int64, _ error) {
-	r.inFlows(func(flows *machine.Queue, _, _ model.Instant) {
-		if number, ok := flows.FlowRun(id); ok {
+// RunNumber returns the run number of the flow with an ID, or nil if there is no such flow.
+func (f *Flows) RunNumber(ctx context.Context, id string) (*int64, error) {
+	return callFlowRun.do(ctx, f, id)
+}
+
+func (f *Flows) runNumber(_ context.Context, id string) (run *int64, _ error) {
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
+		if number, ok := parking.FlowRun(id); ok {
 			run = &number
 		}
 	})
 	return run, nil
-})
-
-// FlowRun returns the run number of the flow with an id, or nil if there is none.
-func (r *Replica) FlowRun(ctx context.Context, id string) (*int64, error) {
-	return askFlowRun.ask(ctx, r, id)
 }
 
-// stepsToCompare has the arguments of machine.Queue.Compare.
-type stepsToCompare struct {
-	Addition     *model.FlowAddition
-	Fingerprints []uint64
+// CompareSteps compares the steps of an addition with those that its flow has. It needs machine.RulesFlowChecks.
+func (f *Flows) CompareSteps(ctx context.Context, a *model.FlowAddition, fingerprints []uint64) (model.Comparison, error) {
+	return callCompareSteps.do(ctx, f, compareRequest{a, fingerprints})
 }
 
-var askCompare = newQuestion("compareSteps", func(r *Replica, _ context.Context, a stepsToCompare) (c model.Comparison, err error) {
-	r.inFlows(func(flows *machine.Queue, now, _ model.Instant) {
-		c, err = flows.Compare(a.Addition, a.Fingerprints, now)
+func (f *Flows) compareSteps(_ context.Context, req compareRequest) (c model.Comparison, err error) {
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
+		c, err = parking.Compare(req.Addition, req.Fingerprints, f.state.NowLocked())
 	})
 	return c, err
-})
-
-// CompareSteps compares an addition with its flow. It needs machine.RulesFlowChecks.
-func (r *Replica) CompareSteps(ctx context.Context, a *model.FlowAddition, fingerprints []uint64) (model.Comparison, error) {
-	return askCompare.ask(ctx, r, stepsToCompare{a, fingerprints})
 }
 
-// warnOfFlow logs a machine.EffectFlowWarning.
-func (r *Replica) warnOfFlow(e *machine.Effect) {
-	switch machine.FlowWarning(e.Tag) {
-	case machine.FlowAbandoned:
-		r.env.Log.Warn("a flow is cancelled, since it was neither extended nor closed for an hour", "flow", e.Note)
-	case machine.FlowTrimmed:
-		r.env.Log.Warn("a running flow forgets its done steps and their results, since those of all running flows exceed their limit",
-			"flow", e.Note, "cure", "replay or cancel the flows that are stuck, or raise Options.MemoryLimit")
-	}
-}
-
-// Destinations returns the queues that have steps of flows, at the leader.
-func (r *Replica) Destinations() (all []model.QueueID) {
-	r.inQueue(model.ParkingID, func(q *machine.Queue) { all = q.Destinations() })
-	return all
-}
-
-var askOutboxes = newQuestion("outboxes", func(r *Replica, ctx context.Context, _ none) (none, error) {
-	return none{}, r.awaitFlows(ctx, func(home *machine.Queue) (uint64, bool) { return submitters, home.Unsent() > mostUnsent })
-})
-
-// AwaitOutboxes returns when few released steps are still on their way to their queues.
-func (r *Replica) AwaitOutboxes(ctx context.Context) error {
-	_, err := askOutboxes.ask(ctx, r, none{})
+// AwaitOutboxes returns when at most maxUnsentEvents events, such as released steps, are still on their way to other Raft groups.
+func (f *Flows) AwaitOutboxes(ctx context.Context) error {
+	_, err := callOutboxes.do(ctx, f, none{})
 	return err
 }
 
-// MayHaveFlows reports whether a flow was ever started, or this node cannot tell.
-func (r *Replica) MayHaveFlows() bool {
-	had := r.IsGuest()
-	r.inQueue(model.ParkingID, func(q *machine.Queue) { had = had || q.HadFlows() })
-	return had
+func (f *Flows) awaitOutboxes(ctx context.Context, _ none) (none, error) {
+	return none{}, f.await(ctx, func(parking *machine.Queue) (uint64, bool) { return outboxWait, parking.Unsent() > maxUnsentEvents })
 }
 
-func (r *Replica) hasSteps(id model.QueueID) (has bool) {
-	r.inQueue(id, func(q *machine.Queue) { has = q.HasSteps() })
-	return has
+// Destinations returns the queues that have steps of flows. It is for the leader, and asks no host.
+func (f *Flows) Destinations() (all []model.QueueID) {
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) { all = parking.Destinations() })
+	return all
 }
 
-// EventBatch returns the parcel that a queue of r has for another queue.
-func (r *Replica) Parcel(from, to model.QueueID) (p machine.EventBatch, ok bool) {
-	r.inQueue(from, func(q *machine.Queue) { p, ok = q.EventBatch(to) })
-	return p, ok
-}
-
-// Ship stores a parcel of r in the replica of its destination, and then ends it in r. Like Transfer it is idempotent, whichever node
-// repeats it. The error is ErrQueueGone if the destination was deleted.
-func (r *Replica) Ship(ctx context.Context, p *machine.EventBatch, to *Replica) error {
-	parts, err := r.readParcel(p)
-	how := moving // otherwise steps that are released could keep the disk full
-	if len(parts) == 0 {
-		how = Freeing
-	}
-	for {
-		owed, seen, failed := r.owes(ctx, p.TransferID())
-		if !owed { // the messages of a parcel that has arrived may be gone
-			return failed
-		}
-		if err != nil {
-			return err
-		}
-		a := engine.Answer{Code: machine.AnswerStale}
-		if seen != 0 {
-			c := model.Receipt{Source: r.Number, Transfer: p.TransferID(), Queue: p.To, Seen: seen}
-			if stopped, _ := to.stopped(); stopped { // the queue may be deleted before the next try
-				return errStopped
-			}
-			encode := func(dst []byte, at model.Instant) []byte { return p.AppendTo(dst, at, c, parts) }
-			a, _, err = to.callUnlessStopped(ctx, how, encode)
-			if err != nil {
-				return err
-			}
-		}
-		switch a.Code {
-		case machine.AnswerOK:
-			_, err = r.Call(ctx, Passing, p.AppendDelivered)
-			return err
-		case machine.AnswerGone:
-			return engine.ErrQueueGone
-		case machine.AnswerFull:
-			err = errors.Join(to.Current(ctx), to.AwaitUnsealed(ctx, p.To))
-		default:
-			_, err = r.Call(ctx, Passing, machine.AppendTick) // to catch up
-		}
-	}
-}
-
-// readParcel returns the messages of p as they are stored. Neighbours mostly come from one command.
-func (r *Replica) readParcel(p *machine.EventBatch) (parts [][]byte, err error) {
-	var cmd []byte
-	var read engine.Ref
-	for ref, n := range p.Messages {
-		if ref != read {
-			cmd, err = r.Log.Read(ref, 0, cmd[:0])
-			if err != nil {
-				return nil, err
-			}
-			read = ref
-		}
-		part, err := model.PartOf(cmd, n)
-		if err != nil {
-			return nil, err
-		}
-		parts = append(parts, append([]byte(nil), part...))
-	}
-	return parts, nil
+// MayExist reports whether a flow was ever started. At a proxy, which cannot tell, it is true.
+func (f *Flows) MayExist() bool {
+	may := f.state.IsProxy()
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) { may = may || parking.HadFlows() })
+	return may
 }
 
 // ReadHeldSteps reads the message of each step that is not in its queue yet, and yields the error or nil.
-func (r *Replica) ReadHeldSteps(yield func(error) bool) {
+func (f *Flows) ReadHeldSteps(yield func(error) bool) {
 	var held []model.Entry
-	r.inQueue(model.ParkingID, func(q *machine.Queue) { held = q.HeldSteps() })
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) { held = parking.HeldSteps() })
 	for _, e := range held {
-		if _, err := r.read(nil, e.Ref, e.Part, e.Size, new(model.Message)); !yield(err) {
+		if _, err := f.log.ReadMessage(nil, e.Ref, e.Part, e.Size, new(model.Message)); !yield(err) {
 			return
 		}
+	}
+}
+
+// warn logs a machine.EffectFlowWarning.
+func (f *Flows) warn(e *machine.Effect) {
+	switch machine.FlowWarning(e.Tag) {
+	case machine.FlowAbandoned:
+		f.env.Log.Warn("a flow is cancelled, since it was neither extended nor closed for an hour", "flow", e.Note)
+	case machine.FlowTrimmed:
+		f.env.Log.Warn("a running flow forgets its done steps and their results, since those of all running flows exceed their limit",
+			"flow", e.Note, "cure", "replay or cancel the flows that are stuck, or raise Options.MemoryLimit")
 	}
 }

@@ -3,157 +3,112 @@ package replica
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A guest has no state to read. So whatever reads the machine of a queue for a caller is a question, which runs here or at a host. Nodes of
-// different releases ask each other, so the rules of package remote's calls apply: names stay, and fields may be added.
+// A proxy has no state to read. So every method that reads the machine for a caller is a host call: it runs on this node if the replica is
+// a host, and is sent to a host otherwise. Package engine calls that a question.
+//
+// Nodes of different releases call each other, and package codec encodes fields by name. So the name of a call, and the names of the fields
+// in its argument and its result, must never change. Fields may be added. testdata/hostcalls.txt lists them all.
 
-// question is a function of a replica that has the state. It must be idempotent.
-type question[A, R any] struct {
-	name string
-	run  func(r *Replica, ctx context.Context, a A) (R, error)
+// hostCall is a method of the part P that takes an A and returns an R. It must be idempotent, since a proxy repeats it if its host fails.
+type hostCall[P part, A, R any] struct {
+	name  string
+	local func(P, context.Context, A) (R, error)
 }
 
+// part is a pointer to a part of a replica that embeds core.
+type part interface{ replicaCore() *core }
+
+func (c *core) replicaCore() *core { return c }
+
+// none is the argument or the result of a call that has none.
 type none struct{}
 
-// reply is the result of a question on its way to the guest.
+// reply is what a host sends back.
 type reply[R any] struct {
 	Result R
 	Err    error
 }
 
-// answerers has the host's side of each question, by name.
-var answerers = map[string]func(r *Replica, ctx context.Context, arguments []byte) []byte{}
+// hostCallHandlers has the host's side of each call, by name.
+var hostCallHandlers = map[string]func(r *Replica, ctx context.Context, argument []byte) []byte{}
 
-func newQuestion[A, R any](name string, run func(*Replica, context.Context, A) (R, error)) question[A, R] {
-	answerers[name] = func(r *Replica, ctx context.Context, arguments []byte) []byte {
-		in := wire.NewReader(arguments)
-		var out reply[R]
+// newHostCall registers a call. partOf finds the part on which a host runs it.
+func newHostCall[P part, A, R any](name string, partOf func(*Replica) P, local func(P, context.Context, A) (R, error)) hostCall[P, A, R] {
+	hostCallHandlers[name] = func(r *Replica, ctx context.Context, argument []byte) []byte {
+		in := wire.NewReader(argument)
 		a, err := codec.Read[A](&in)
-		out.Err = err
+		out := reply[R]{Err: err}
 		if err == nil {
-			out.Result, out.Err = run(r, ctx, a)
+			out.Result, out.Err = local(partOf(r), ctx, a)
 		}
 		return codec.Append(nil, out)
 	}
-	return question[A, R]{name, run}
+	return hostCall[P, A, R]{name, local}
 }
 
-// ask returns the answer of this replica, or of a host. It asks again if the replica comes or goes meanwhile.
-func (q question[A, R]) ask(ctx context.Context, r *Replica, a A) (result R, err error) {
+// do runs the call here or at a host. It starts again if the replica changes its role meanwhile.
+func (call hostCall[P, A, R]) do(ctx context.Context, p P, a A) (result R, err error) {
+	c := p.replicaCore()
 	for {
-		moves := r.moves.Load()
-		if isGuest(moves) {
-			log, _ := r.Log.(engine.Asker) // only such a log calls Visit
-			result, err = q.askHost(ctx, r, log, a)
+		role := c.state.Role()
+		if role.IsProxy() {
+			result, err = call.send(ctx, c.env, c.hosts(), a)
 			if errors.Is(err, engine.ErrMoved) {
 				continue
 			}
-			return result, r.OrGone(err)
+			return result, c.log.OrGone(err)
 		}
-		result, err = q.run(r, ctx, a)
-		if r.moves.Load() == moves {
+		result, err = call.local(p, ctx, a)
+		if c.state.Role() == role {
 			return result, err
 		}
 	}
 }
 
-func (q question[A, R]) askHost(ctx context.Context, r *Replica, host engine.Host, a A) (result R, _ error) {
-	answer, err := host.Ask(r.env.Guard.Shield(ctx), codec.Append(wire.AppendString(nil, q.name), a))
+// send runs the call at host.
+func (call hostCall[P, A, R]) send(ctx context.Context, env *Env, host engine.Host, a A) (result R, _ error) {
+	encoded, err := host.Ask(env.Guard.Shield(ctx), codec.Append(wire.AppendString(nil, call.name), a))
 	if err != nil {
 		return result, err
 	}
-	in := wire.NewReader(answer)
+	in := wire.NewReader(encoded)
 	out, err := codec.Read[reply[R]](&in)
 	if err != nil {
-		return result, errtext.Errorf("the answer of another node to %q: %w", q.name, err)
+		return result, errtext.Errorf("the answer of another node to %q: %w", call.name, err)
 	}
 	return out.Result, out.Err
 }
 
-// glanceLimit is how long a call that has no context waits for a host.
-const glanceLimit = 2 * time.Second
+// hostCallTimeout is how long a call without a context waits for a host.
+const hostCallTimeout = 2 * time.Second
 
-// glance is ask for a caller that can do without the answer.
-func (q question[A, R]) glance(r *Replica, a A) (result R, ok bool) {
-	ctx := r.env.Over
-	if log, _ := r.Log.(engine.Asker); r.IsGuest() {
-		if !log.Reachable() {
+// try is do for a caller that has no context and can do without the result. ok is false after any error, or after hostCallTimeout.
+func (call hostCall[P, A, R]) try(p P, a A) (result R, ok bool) {
+	c := p.replicaCore()
+	ctx := c.env.Running
+	if c.state.IsProxy() {
+		if !c.hosts().Reachable() {
 			return result, false
 		}
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
-		defer r.env.Clock.AfterFunc(glanceLimit, cancel)()
+		defer c.env.Clock.AfterFunc(hostCallTimeout, cancel)()
 	}
-	result, err := q.ask(ctx, r, a)
+	result, err := call.do(ctx, p, a)
 	return result, err == nil
 }
 
-// Answer implements engine.Sharer.
-func (r *Replica) Answer(ctx context.Context, question []byte) ([]byte, error) {
-	in, moves := wire.NewReader(question), r.moves.Load()
-	name := in.String()
-	answer, known := answerers[name]
-	if !known {
-		return codec.Append(nil, reply[none]{Err: errtext.Errorf("%w: the node that stores the queue does not know the call %.64q",
-			engine.ErrOldMember, name)}), nil
-	}
-	if !r.hosts(moves) {
-		return nil, engine.ErrMoved
-	}
-	out := answer(r, ctx, in.Rest())
-	if !r.hosts(moves) { // the answer may come from an empty machine, or be the ErrClosed of this node
-		return nil, engine.ErrMoved
-	}
-	return out, nil
-}
-
-// hosts reports whether the replica is open, and has had the state ever since Replica.moves had this value.
-func (r *Replica) hosts(moves uint64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.Log != nil && !r.closing && !r.env.Closing.Load() && !isGuest(moves) && r.moves.Load() == moves
-}
-
-// condition is what a caller of await waits for.
-type condition struct {
-	holds func(*machine.Machine) bool
-	met   chan struct{}
-}
-
-// await returns nil when holds, which runs under the lock after each Apply, has returned true, or when the replica has moved or closes.
-func (r *Replica) await(ctx context.Context, holds func(*machine.Machine) bool) error {
-	c := &condition{holds, make(chan struct{})}
-	r.mu.Lock()
-	r.conditions = append(r.conditions, c)
-	r.checkConditionsLocked()
-	r.mu.Unlock()
-	select {
-	case <-c.met:
-		return nil
-	case <-ctx.Done():
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.conditions = slices.DeleteFunc(r.conditions, func(other *condition) bool { return other == c })
-	return ctx.Err()
-}
-
-func (r *Replica) checkConditionsLocked() {
-	r.conditions = slices.DeleteFunc(r.conditions, func(c *condition) bool {
-		met := r.closing || r.IsGuest() || c.holds(r.m)
-		if met {
-			close(c.met)
-		}
-		return met
-	})
+// hosts returns the way to the hosts of the replica. It is nil if the engine has no proxies.
+func (c *core) hosts() engine.Asker {
+	log, _ := c.log.Engine().(engine.Asker)
+	return log
 }

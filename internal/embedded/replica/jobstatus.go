@@ -11,53 +11,169 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A watch waits for the end of a job. Every replica applies every command, so it needs neither the leader nor a command of its own, and a
-// change of leaders does not concern it. It costs a map entry: the goroutine that applies commands looks up the ids that have ended.
+// Jobs reads what a queue knows about single messages: their status by ID, their progress, and the list of finished ones. It also lets
+// callers wait for the end of a job.
+//
+// Such a wait is called a watch. Every replica applies every command, so a watch needs neither the leader nor a command of its own, and a
+// change of leaders does not affect it. It costs a map entry and no goroutine: the goroutine that applies commands looks up the IDs that
+// have ended.
+type Jobs struct {
+	core
+	fsync *Fsync
 
-// watch is one call of Replica.Watch.
-type watch struct {
-	replica *Replica // fixed, as is this whole block
-	queue   model.QueueID
-	id      string
-	done    func(backend.Tracked, error)
-
-	result backend.Tracked // set when it leaves Replica.watches, like err
-	err    error
-	cancel context.CancelCauseFunc // ends the wait at a host; nil: it waits here; guarded by Replica.mu
+	watches map[model.QueueID]queueWatches // no inner map is empty; guarded by the replica lock
 }
 
-// queueWatches is the watches of one queue, by the key of their id.
+// queueWatches has the watches of one queue, by the key of their message ID.
 type queueWatches map[model.IDKey]map[*watch]struct{}
 
-// Watch calls done once: when the job with an id has ended and that is durable, when the queue no longer knows the id, or with an error.
-// done is called without a lock, and must not block.
-func (r *Replica) Watch(queue model.QueueID, id string, done func(backend.Tracked, error)) backend.Abandoner {
-	w := &watch{replica: r, queue: queue, id: id, done: done}
-	r.mu.Lock()
-	if r.closing {
-		err := r.session.err
-		r.mu.Unlock()
+// watch is one call of Jobs.Watch.
+type watch struct {
+	// These are fixed.
+	jobs  *Jobs
+	queue model.QueueID
+	id    string
+	done  func(backend.Tracked, error)
+
+	// These are set when the watch leaves Jobs.watches.
+	result backend.Tracked
+	err    error
+
+	cancel context.CancelCauseFunc // ends the wait at a host; nil while it waits on this node; guarded by the replica lock
+}
+
+// messageInQueue names a message of a queue by its ID.
+type messageInQueue struct {
+	Queue model.QueueID
+	ID    string
+}
+
+// unackedDelivery names an unacked delivery.
+type unackedDelivery struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Ticket   backend.Ticket
+}
+
+type finishedRequest struct {
+	Queue   model.QueueID
+	Request backend.FinishedRequest
+}
+
+func jobsOf(r *Replica) *Jobs { return &r.Jobs }
+
+var (
+	callTrack    = newHostCall("track", jobsOf, (*Jobs).track)
+	callFinished = newHostCall("finished", jobsOf, (*Jobs).finished)
+	callInbox    = newHostCall("seen", jobsOf, (*Jobs).readInbox)
+	callProgress = newHostCall("progress", jobsOf, (*Jobs).readProgress)
+
+	// callWatch is set by init, since it and Watch refer to each other.
+	callWatch hostCall[*Jobs, messageInQueue, backend.Tracked]
+)
+
+func init() { callWatch = newHostCall("watch", jobsOf, (*Jobs).awaitEnd) }
+
+// Track returns what a queue knows about a message ID. The error is ErrNotFound if the replica does not have the queue.
+func (j *Jobs) Track(ctx context.Context, queue model.QueueID, id string) (backend.Tracked, error) {
+	return callTrack.do(ctx, j, messageInQueue{queue, id})
+}
+
+func (j *Jobs) track(_ context.Context, m messageInQueue) (t backend.Tracked, _ error) {
+	if !j.state.InQueue(m.Queue, func(q *machine.Queue) { t = j.trackLocked(q, m.ID) }) {
+		return t, engine.ErrNotFound
+	}
+	return t, nil
+}
+
+func (j *Jobs) trackLocked(q *machine.Queue, id string) backend.Tracked {
+	offset := j.state.MachineLocked().Offset
+	t := backend.Tracked{QueueID: q.Def.ID, Offset: offset, Tracks: q.Def.Status.Window != 0, KnowsAll: q.KnowsAll()}
+	t.Status, t.Found = q.Status(id, j.state.NowLocked())
+	return t
+}
+
+// Finished returns a page of the finished jobs that a queue lists, once their outcomes are durable.
+func (j *Jobs) Finished(ctx context.Context, queue model.QueueID, req *backend.FinishedRequest) (backend.FinishedPage, error) {
+	return callFinished.do(ctx, j, finishedRequest{queue, *req})
+}
+
+func (j *Jobs) finished(ctx context.Context, a finishedRequest) (page backend.FinishedPage, _ error) {
+	req, err := &a.Request, engine.ErrNotFound
+	j.state.InQueue(a.Queue, func(q *machine.Queue) {
+		err = backend.ErrNoList
+		if !q.Def.Status.List {
+			return
+		}
+		found, next := q.Finished(req.Before, req.Only, req.Limit, j.state.NowLocked())
+		for _, f := range found {
+			page.Jobs = append(page.Jobs, backend.Finished{Finished: f, Offset: j.state.MachineLocked().Offset})
+		}
+		page.Next = next
+		err = nil
+	})
+	if len(page.Jobs) > 0 {
+		err = j.fsync.Await(ctx, page.Jobs[0].Position.At)
+	}
+	return page, err
+}
+
+// inboxHas implements consumer.Replica.InboxHas.
+func (j *Jobs) inboxHas(ctx context.Context, queue model.QueueID, id string) (bool, error) {
+	return callInbox.do(ctx, j, messageInQueue{queue, id})
+}
+
+func (j *Jobs) readInbox(_ context.Context, m messageInQueue) (seen bool, _ error) {
+	if !j.state.InQueue(m.Queue, func(q *machine.Queue) { seen = q.IsDone(m.ID, j.state.NowLocked()) }) {
+		return false, engine.ErrQueueGone
+	}
+	return seen, nil
+}
+
+// progress implements consumer.Replica.Progress.
+func (j *Jobs) progress(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (string, error) {
+	return callProgress.do(ctx, j, unackedDelivery{queue, c, t})
+}
+
+func (j *Jobs) readProgress(_ context.Context, d unackedDelivery) (encoded string, _ error) {
+	unacked := false
+	if !j.state.InQueue(d.Queue, func(q *machine.Queue) { encoded, unacked = q.UnackedProgress(d.Consumer, d.Ticket.Tag, d.Ticket.Slot) }) {
+		return "", engine.ErrQueueGone
+	}
+	if !unacked {
+		return "", backend.ErrStaleDelivery
+	}
+	return encoded, nil
+}
+
+// Watch calls done once: when the job with that ID has ended and its outcome is durable, when the queue no longer knows the ID, or with an
+// error. done is called without a lock, and must not block.
+func (j *Jobs) Watch(queue model.QueueID, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	w := &watch{jobs: j, queue: queue, id: id, done: done}
+	j.state.Lock()
+	if err := j.state.CloseErrLocked(); err != nil {
+		j.state.Unlock()
 		done(backend.Tracked{}, err)
 		return w
 	}
-	defer r.mu.Unlock()
-	if r.IsGuest() {
-		r.watchAtHostLocked(w)
+	defer j.state.Unlock()
+	if j.state.IsProxy() {
+		j.watchAtHostLocked(w)
 		return w
 	}
-	q := r.m.Queues[queue]
-	if w.isOverLocked(q) {
-		r.reportLocked([]*watch{w})
+	q := j.state.QueueLocked(queue)
+	if w.takeResultLocked(q) {
+		j.reportLocked([]*watch{w})
 		return w
 	}
-	if r.watches == nil {
-		r.watches = map[model.QueueID]queueWatches{}
+	if j.watches == nil {
+		j.watches = map[model.QueueID]queueWatches{}
 	}
-	if r.watches[queue] == nil {
-		r.watches[queue] = queueWatches{}
+	if j.watches[queue] == nil {
+		j.watches[queue] = queueWatches{}
 		q.Watch(true)
 	}
-	all, key := r.watches[queue], model.KeyOf([]byte(id))
+	all, key := j.watches[queue], model.KeyOf([]byte(id))
 	if all[key] == nil {
 		all[key] = map[*watch]struct{}{}
 	}
@@ -65,31 +181,26 @@ func (r *Replica) Watch(queue model.QueueID, id string, done func(backend.Tracke
 	return w
 }
 
-// askEnd is set by init, since it and Watch refer to each other.
-var askEnd question[messageID, backend.Tracked]
-
-func init() {
-	askEnd = newQuestion("watch", func(r *Replica, ctx context.Context, m messageID) (t backend.Tracked, err error) {
-		done := make(chan struct{})
-		w := r.Watch(m.Queue, m.ID, func(result backend.Tracked, failed error) {
-			t = result
-			err = failed
-			close(done)
-		})
-		defer context.AfterFunc(ctx, func() { w.Abandon(ctx.Err()) })()
-		<-done
-		return t, err
+// awaitEnd is Watch as a blocking call.
+func (j *Jobs) awaitEnd(ctx context.Context, m messageInQueue) (t backend.Tracked, err error) {
+	done := make(chan struct{})
+	w := j.Watch(m.Queue, m.ID, func(result backend.Tracked, failed error) {
+		t = result
+		err = failed
+		close(done)
 	})
+	defer context.AfterFunc(ctx, func() { w.Abandon(ctx.Err()) })()
+	<-done
+	return t, err
 }
 
-// watchAtHostLocked is Watch for a guest. Such a watch costs a goroutine here, and one at the host.
-func (r *Replica) watchAtHostLocked(w *watch) {
-	var ctx context.Context
-	ctx, w.cancel = context.WithCancelCause(context.Background())
-	cancel := w.cancel
-	r.goroutines.Go(func() { // ends with the job, by Abandon, or with the log
+// watchAtHostLocked is Watch for a proxy. Such a watch costs a goroutine here, and another at the host.
+func (j *Jobs) watchAtHostLocked(w *watch) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	w.cancel = cancel
+	j.state.Go(func() { // ends with the job, by Abandon, or with the log
 		defer cancel(nil)
-		t, err := askEnd.ask(ctx, r, messageID{w.queue, w.id})
+		t, err := callWatch.do(ctx, j, messageInQueue{w.queue, w.id})
 		if err != nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
@@ -97,22 +208,29 @@ func (r *Replica) watchAtHostLocked(w *watch) {
 	})
 }
 
-// isOverLocked takes the result of w from q, which is nil if the queue is gone. It returns false if the job has not ended.
-func (w *watch) isOverLocked(q *machine.Queue) bool {
+// moveWatchesToHostLocked is called when the replica has become a proxy.
+func (j *Jobs) moveWatchesToHostLocked() {
+	for _, w := range j.takeWatchesLocked() {
+		j.watchAtHostLocked(w)
+	}
+}
+
+// takeResultLocked reads the result of w from q, which is nil if the queue is gone. It returns false if the job has not ended.
+func (w *watch) takeResultLocked(q *machine.Queue) bool {
 	if q == nil {
 		w.err = engine.ErrQueueGone
 		return true
 	}
-	w.result = w.replica.trackLocked(q, w.id)
+	w.result = w.jobs.trackLocked(q, w.id)
 	return !w.result.Tracks || !w.result.Found || w.result.Final()
 }
 
 // Abandon implements backend.Abandoner.
 func (w *watch) Abandon(why error) {
-	r := w.replica
-	r.mu.Lock()
-	listed, cancel := r.unwatchLocked(w), w.cancel
-	r.mu.Unlock()
+	j := w.jobs
+	j.state.Lock()
+	listed, cancel := j.unwatchLocked(w), w.cancel
+	j.state.Unlock()
 	if listed {
 		w.done(backend.Tracked{}, why)
 	} else if cancel != nil {
@@ -121,8 +239,8 @@ func (w *watch) Abandon(why error) {
 }
 
 // unwatchLocked removes w, and reports whether it was there.
-func (r *Replica) unwatchLocked(w *watch) bool {
-	all, key := r.watches[w.queue], model.KeyOf([]byte(w.id))
+func (j *Jobs) unwatchLocked(w *watch) bool {
+	all, key := j.watches[w.queue], model.KeyOf([]byte(w.id))
 	if _, listed := all[key][w]; !listed {
 		return false
 	}
@@ -131,19 +249,27 @@ func (r *Replica) unwatchLocked(w *watch) bool {
 		delete(all, key)
 	}
 	if len(all) == 0 {
-		delete(r.watches, w.queue)
-		if q := r.m.Queues[w.queue]; q != nil {
+		delete(j.watches, w.queue)
+		if q := j.state.QueueLocked(w.queue); q != nil {
 			q.Watch(false)
 		}
 	}
 	return true
 }
 
-// checkWatchesLocked reports the jobs that the last commands have ended. After a snapshot has replaced the machine, any may have.
-func (r *Replica) checkWatchesLocked(restored bool) {
-	var over []*watch
-	for id, watches := range r.watches {
-		q, all := r.m.Queues[id], true
+// appliedLocked is called after each batch of commands.
+func (j *Jobs) appliedLocked() {
+	if len(j.watches) > 0 {
+		j.checkWatchesLocked(false)
+	}
+}
+
+// checkWatchesLocked reports the watched jobs that the last commands have ended. restored says that a snapshot has replaced the machine, so
+// that any job may have ended.
+func (j *Jobs) checkWatchesLocked(restored bool) {
+	var ended []*watch
+	for id, watches := range j.watches {
+		q, all := j.state.QueueLocked(id), true
 		var keys []model.IDKey
 		if q != nil {
 			q.Watch(true)
@@ -154,27 +280,27 @@ func (r *Replica) checkWatchesLocked(restored bool) {
 		}
 		for _, key := range keys {
 			for w := range watches[key] {
-				if w.isOverLocked(q) {
-					r.unwatchLocked(w)
-					over = append(over, w)
+				if w.takeResultLocked(q) {
+					j.unwatchLocked(w)
+					ended = append(ended, w)
 				}
 			}
 		}
 	}
-	if len(over) > 0 {
-		r.reportLocked(over)
+	if len(ended) > 0 {
+		j.reportLocked(ended)
 	}
 }
 
-// reportLocked passes on the results of watches once they are durable. One fsync serves them all. The replica is not closing.
-func (r *Replica) reportLocked(over []*watch) {
-	now := r.m.Now
-	r.goroutines.Go(func() { // ends when the log answers or is closed, and Close waits for it
+// reportLocked passes on the results of watches once they are durable. One fsync serves them all. The replica must not be closing.
+func (j *Jobs) reportLocked(ended []*watch) {
+	now := j.state.MachineLocked().Now
+	j.state.Go(func() { // ends when the log answers or is closed
 		var failed error
-		if slices.ContainsFunc(over, func(w *watch) bool { return w.err == nil && w.result.Final() }) {
-			failed = r.AwaitDurable(context.Background(), now)
+		if slices.ContainsFunc(ended, func(w *watch) bool { return w.err == nil && w.result.Final() }) {
+			failed = j.fsync.Await(context.Background(), now)
 		}
-		for _, w := range over {
+		for _, w := range ended {
 			if w.err == nil && w.result.Final() && failed != nil {
 				w.result = backend.Tracked{}
 				w.err = failed
@@ -184,15 +310,25 @@ func (r *Replica) reportLocked(over []*watch) {
 	})
 }
 
+// watchList is watches that have left Jobs.watches.
+type watchList []*watch
+
+// fail ends the watches with an error. The caller must not hold the lock.
+func (all watchList) fail(why error) {
+	for _, w := range all {
+		w.done(backend.Tracked{}, why)
+	}
+}
+
 // takeWatchesLocked removes all watches, and returns them.
-func (r *Replica) takeWatchesLocked() (all []*watch) {
-	for _, watches := range r.watches {
-		for _, same := range watches {
-			all = slices.AppendSeq(all, maps.Keys(same))
+func (j *Jobs) takeWatchesLocked() (all watchList) {
+	for _, watches := range j.watches {
+		for _, sameID := range watches {
+			all = slices.AppendSeq(all, maps.Keys(sameID))
 		}
 	}
 	for _, w := range all {
-		r.unwatchLocked(w)
+		j.unwatchLocked(w)
 	}
 	return all
 }

@@ -3,185 +3,276 @@ package replica
 import (
 	"context"
 	"errors"
-	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// session is the state of the session that this broker opens each time it begins to lead. It is guarded by Replica.mu.
-type session struct {
-	id        uint32
-	consumers uint32 // consumer IDs issued in this session
-	term      uint64 // how often this replica has begun to lead
-	resuming  bool   // the clock of the machine may be wrong for this broker, and leadLocked is about to correct it
-	err       error  // why consumers cannot attach; nil while the session is open. Final once Close has begun
+// Leadership follows the engine's elections. Each time this broker becomes the leader of the replica, it opens a session with a command.
+// Consumers can attach once that command is applied.
+type Leadership struct {
+	core
+	replica   leaderWork
+	consumers *consumer.Set
+
+	elected atomic.Bool // the engine has made this replica the leader
+
+	// The replica lock guards the fields below.
+	leading      bool   // the replica acts as the leader; in a cluster that begins only when the node knows the time
+	shared       bool   // Machine.Shared, as last announced
+	term         uint64 // how often the replica has begun to lead
+	resuming     bool   // the machine's clock may be wrong for this broker, and openSessionLocked is about to correct it
+	session      uint32
+	sessionErr   error  // why consumers cannot attach; nil while the session is open
+	lastConsumer uint32 // how many consumer IDs were issued in this session
 }
 
-// Lead implements engine.Machine. It may be called before Opened.
-func (r *Replica) Lead(leading bool) {
-	r.elected.Store(leading)
-	if !leading {
-		defer func() { // after mu is released
-			if !r.env.Mode.AnyNode() {
-				r.endWaits(r.env.LostLog)
-			}
-			r.env.On.Deposed(r)
-		}()
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch {
-	case r.leading == leading:
-	case leading:
-		r.beginLocked()
-	default:
-		r.leading = false
-		r.timer.tick = 0
-		r.setTimerLocked()
-		r.serveLocked(errNoSession)
-		for id, c := range r.consumers {
-			if !id.OfNode() {
-				r.endLocked(c, r.env.LostLog)
-			}
-		}
+// leaderWork is what Leadership asks of the rest of the replica.
+type leaderWork interface {
+	chooseRules()
+	keepTime()
+	runEffectsLocked(engine.Bodies, []machine.Effect)
+	stopTicksLocked()
+}
+
+// errNoSession means that no session is open, but one may be opened soon.
+var errNoSession = errors.New("no session yet")
+
+// Elected reports whether the engine has made this replica the leader.
+func (l *Leadership) Elected() bool { return l.elected.Load() }
+
+// LeadingLocked reports whether this replica acts as the leader. That begins some time after Elected, when the node knows the time.
+func (l *Leadership) LeadingLocked() bool { return l.leading }
+
+// Elsewhere reports whether another node is the leader and carries out the effects. If only leaders may propose it is always false, and the
+// log refuses the proposals of a follower instead.
+func (l *Leadership) Elsewhere() bool { return l.env.Mode.AnyNode() && !l.elected.Load() }
+
+// HasSession reports whether this broker leads the replica and has opened its session. The machine has then reported all its dead letters
+// to this broker.
+func (l *Leadership) HasSession() bool {
+	l.state.Lock()
+	defer l.state.Unlock()
+	return l.leading && l.sessionErr == nil && !l.state.ClosingLocked()
+}
+
+func (l *Leadership) resumingLocked() bool { return l.resuming }
+
+// win is called when the engine has made this replica the leader.
+func (l *Leadership) win() {
+	l.elected.Store(true)
+	l.state.Lock()
+	defer l.state.Unlock()
+	if !l.leading {
+		l.beginLocked()
 	}
 }
 
-// beginLocked makes this replica act as the leader. In a cluster it must know the time first.
-func (r *Replica) beginLocked() {
-	wait := r.env.Mode.BeforeLead(r.Number, r.m)
+// lose is called when this replica is no longer the leader. The consumers of a node's session stay, since they do not depend on the leader.
+func (l *Leadership) lose() {
+	l.elected.Store(false)
+	l.state.Lock()
+	defer l.state.Unlock()
+	if l.leading {
+		l.leading = false
+		l.replica.stopTicksLocked()
+		l.setSessionErrLocked(errNoSession)
+		l.consumers.EndWhereLocked(l.env.LostLog, func(id model.ConsumerID) bool { return !id.OfNode() })
+	}
+}
+
+// beginLocked makes this replica act as the leader. In a cluster it may first have to wait until the node knows the time.
+func (l *Leadership) beginLocked() {
+	wait := l.env.Mode.BeforeLead(l.log.Number(), l.state.MachineLocked())
 	if wait == nil {
-		r.leading = true
-		if r.Log != nil {
-			r.leadLocked()
+		l.leading = true
+		if l.log.IsOpen() {
+			l.openSessionLocked()
 		}
 		return
 	}
-	r.goroutines.Go(func() { // ends when the node knows the time, or with the broker
+	l.state.Go(func() { // ends when the node knows the time, or with the broker
 		if !wait() {
 			return
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.elected.Load() && !r.leading && !r.closing {
-			r.beginLocked()
+		l.state.Lock()
+		defer l.state.Unlock()
+		if l.elected.Load() && !l.leading && !l.state.ClosingLocked() {
+			l.beginLocked()
 		}
 	})
 }
 
-// leadLocked opens a session in which consumers can attach, and then has the machine repeat its pending effects. In the other order,
-// messages that become due would be delivered to the consumers of the previous session, which no longer exist, and would fail.
-func (r *Replica) leadLocked() {
-	r.session.term++
-	r.session.resuming = r.m.Opened()
-	term := r.session.term
-	r.goroutines.Go(func() { // ends with the answer, which comes at the latest when the log is closed
-		if !r.InMemory {
-			r.env.Mode.SetRules(r)
+// logOpenedLocked opens the session of a replica that became the leader before it had its log.
+func (l *Leadership) logOpenedLocked() {
+	if l.leading {
+		l.openSessionLocked()
+	}
+}
+
+// openSessionLocked opens a session in which consumers can attach, and then makes the machine repeat its pending effects. In the other
+// order, messages that become due would be delivered to the consumers of the previous session. Those no longer exist, so the deliveries
+// would fail.
+func (l *Leadership) openSessionLocked() {
+	l.term++
+	l.resuming = l.state.MachineLocked().Opened()
+	term := l.term
+	l.state.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+		answer, err := l.proposeSession(term)
+		l.state.Lock()
+		defer l.state.Unlock()
+		l.resuming = l.resuming && term != l.term
+		if l.leadsInLocked(term) {
+			l.repeatEffectsLocked()
 		}
-		set := r.env.Clock.Correction()
-		r.mu.Lock()
-		lease := r.env.Mode.Lease(r.Number, r.m)
-		before, now := r.m.Clock, r.resumeLocked(set)
-		if term == r.session.term {
-			r.session.resuming = r.session.resuming || now != before
+		if err == nil {
+			l.sessionOpenedLocked(uint32(answer.Code - machine.AnswerNumber))
+		} else if term == l.term { // otherwise a later attempt is under way, or has succeeded
+			l.setSessionErrLocked(err)
+			l.retryLocked(term)
 		}
-		r.mu.Unlock()
-		if by := time.Duration(now.Offset - before.Offset); r.Number == 1 && by.Abs() > time.Second {
-			r.env.Log.Warn("the clock was set since it was last checked: times of day follow it, durations do not", "by", by)
-		}
-		answer, err := r.Call(context.Background(), Lazily, func(dst []byte, at model.Instant) []byte {
-			if lease != 0 {
-				return machine.AppendLead(dst, at, now, lease)
-			}
-			return machine.AppendOpenWithClock(dst, at, r.env.Mode.Alone(), before, now)
-		})
-		if err != nil {
-			r.env.Log.Warn("consumers cannot attach, since no session was opened", "shard", r.Number, "err", err)
-		} else if lease != 0 {
-			r.KeepTime() // which resumeLocked leaves undone for a long queue
-		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.session.resuming = r.session.resuming && term != r.session.term
-		if term == r.session.term && r.leading && !r.closing {
-			r.runLocked(nil, r.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
-				r.runLocked(nil, out)
-				r.yieldLocked()
-				return out[:0]
-			}))
-		}
-		if err != nil {
-			if term == r.session.term { // otherwise another open is under way, or has succeeded
-				r.serveLocked(err)
-				r.leadAgainLocked(term)
-			}
-			return
-		}
-		// If leadership was lost and won again meanwhile another open is under way. It ends this session, and consumers that attach in this
-		// session until then must be told.
-		session := uint32(answer.Code - machine.AnswerNumber)
-		if !r.leading || r.closing || session <= r.session.id {
-			return
-		}
-		r.session.id = session
-		r.session.consumers = 0
-		for id, c := range r.consumers {
-			if id.Session() != session && !id.OfNode() {
-				r.endLocked(c, r.env.LostLog)
-			}
-		}
-		r.serveLocked(nil)
-		r.env.On.Led() // the replica may have missed a change of its queue
 	})
 }
 
-// leadAgainLocked retries, after a backoff, to lead the replica for all nodes. Calls block until that has succeeded.
-func (r *Replica) leadAgainLocked(term uint64) {
-	if r.closing || r.env.Mode.Lease(r.Number, r.m) == 0 {
+// leadsInLocked reports whether term is still the current one, and the replica still leads.
+func (l *Leadership) leadsInLocked(term uint64) bool {
+	return term == l.term && l.leading && !l.state.ClosingLocked()
+}
+
+// proposeSession proposes the command that opens a session and sets the machine's clock, and waits for the answer.
+func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
+	if !l.log.InMemory() {
+		l.replica.chooseRules()
+	}
+	correction := l.env.Clock.Correction()
+	l.state.Lock()
+	m := l.state.MachineLocked()
+	lease := l.env.Mode.Lease(l.log.Number(), m)
+	before, now := m.Clock, l.resumedClockLocked(correction)
+	if term == l.term {
+		l.resuming = l.resuming || now != before
+	}
+	l.state.Unlock()
+	if by := time.Duration(now.Offset - before.Offset); l.log.Number() == MetadataNumber && by.Abs() > time.Second {
+		l.env.Log.Warn("the clock was set since it was last checked: times of day follow it, durations do not", "by", by)
+	}
+	answer, err := l.log.Call(context.Background(), commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
+		if lease != 0 {
+			return machine.AppendLead(dst, at, now, lease)
+		}
+		return machine.AppendOpenWithClock(dst, at, l.env.Mode.Alone(), before, now)
+	})
+	if err != nil {
+		l.env.Log.Warn("consumers cannot attach, since no session was opened", "shard", l.log.Number(), "err", err)
+	} else if lease != 0 {
+		l.replica.keepTime() // resumedClockLocked does not correct the wall clock of a long queue
+	}
+	return answer, err
+}
+
+// resumedClockLocked returns the clock with which the machine continues under this broker. correction is that of the broker's clock.
+func (l *Leadership) resumedClockLocked(correction model.Instant) machine.Clock {
+	m := l.state.MachineLocked()
+	if !m.Shared {
+		return m.Resume(l.env.Now(), correction, l.env.Clock.Corrects())
+	}
+	now := m.Clock
+	if !m.WallIsLong() {
+		now.Offset, _ = now.OffsetFor(correction)
+	}
+	return now
+}
+
+// repeatEffectsLocked carries out the effects that an earlier leader may have left undone. It releases the lock between steps.
+func (l *Leadership) repeatEffectsLocked() {
+	rest := l.state.MachineLocked().LeadInSteps(nil, func(effects []machine.Effect) []machine.Effect {
+		l.replica.runEffectsLocked(nil, effects)
+		l.state.YieldLocked()
+		return effects[:0]
+	})
+	l.replica.runEffectsLocked(nil, rest)
+}
+
+// sessionOpenedLocked lets consumers attach in a session, and ends those of earlier sessions.
+//
+// If the leadership was lost and won again meanwhile, the command for another session is under way. It will end this session, and the call
+// for it will then end the consumers that have attached in between.
+func (l *Leadership) sessionOpenedLocked(session uint32) {
+	if !l.leading || l.state.ClosingLocked() || session <= l.session {
 		return
 	}
-	r.env.Clock.AfterFunc(retryBackoff, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if term == r.session.term && r.leading && !r.closing {
-			r.leadLocked()
+	l.session = session
+	l.lastConsumer = 0
+	l.consumers.EndWhereLocked(l.env.LostLog, func(id model.ConsumerID) bool { return id.Session() != session && !id.OfNode() })
+	l.setSessionErrLocked(nil)
+	l.env.On.Leading() // the replica may have missed an update of its queue
+}
+
+// retryLocked opens the session again after a backoff, if this broker leads for all nodes. Their calls block until that has succeeded.
+func (l *Leadership) retryLocked(term uint64) {
+	if l.state.ClosingLocked() || l.env.Mode.Lease(l.log.Number(), l.state.MachineLocked()) == 0 {
+		return
+	}
+	l.env.Clock.AfterFunc(retryBackoff, func() {
+		l.state.Lock()
+		defer l.state.Unlock()
+		if l.leadsInLocked(term) {
+			l.openSessionLocked()
 		}
 	})
 }
 
-// errNoSession means that a session is about to be opened.
-var errNoSession = errors.New("no session yet")
-
-func (r *Replica) serveLocked(err error) {
-	if r.closing {
-		return
+func (l *Leadership) setSessionErrLocked(err error) {
+	if !l.state.ClosingLocked() {
+		l.sessionErr = err
+		l.state.AnnounceLocked()
 	}
-	r.session.err = err
-	r.announceLocked()
 }
 
-// Serves waits until consumers can attach here.
-func (r *Replica) Serves(ctx context.Context) error {
-	if err := r.env.Mode.AwaitEntry(ctx); err != nil {
+// appliedLocked is called after commands, and with no entries after a snapshot. It wakes the goroutines that wait for what they have
+// changed.
+func (l *Leadership) appliedLocked(entries []engine.Entry) {
+	m := l.state.MachineLocked()
+	changed := m.Shared && !l.shared
+	l.shared = l.shared || m.Shared
+	if l.log.Number() == MetadataNumber {
+		changed = l.env.Mode.Applied(m, entries, l.leading) || changed
+	}
+	if changed {
+		l.state.AnnounceLocked()
+	}
+}
+
+// forgetSharedLocked is called when the machine has returned to its initial state.
+func (l *Leadership) forgetSharedLocked() { l.shared = false }
+
+// AwaitServing returns nil when consumers can attach on this node.
+func (l *Leadership) AwaitServing(ctx context.Context) error {
+	if err := l.env.Mode.AwaitReady(ctx); err != nil {
 		return err
 	}
-	anywhere := r.env.Mode.AnyNode()
+	anyNode := l.env.Mode.AnyNode()
 	for {
-		r.mu.Lock()
-		serving, leading, shared, over, changed := r.session.err, r.leading, r.shared, r.closing, r.changed
-		r.mu.Unlock()
+		l.state.Lock()
+		sessionErr, leading, shared := l.sessionErr, l.leading, l.shared
+		closeErr, changed := l.state.CloseErrLocked(), l.state.ChangedLocked()
+		l.state.Unlock()
 		switch {
-		case over || !anywhere && serving != nil && !errors.Is(serving, errNoSession):
-			return serving
-		case anywhere && (shared || r.IsGuest()):
+		case closeErr != nil:
+			return closeErr
+		case !anyNode && sessionErr != nil && !errors.Is(sessionErr, errNoSession):
+			return sessionErr
+		case anyNode && (shared || l.state.IsProxy()):
 			return nil
-		case anywhere: // its first leader is about to share it
+		case anyNode: // the first leader of the group is about to open it for all nodes
 		case !leading:
-			return r.env.LostLog
-		case serving == nil:
+			return l.env.LostLog
+		case sessionErr == nil:
 			return nil
 		}
 		select {
@@ -192,69 +283,50 @@ func (r *Replica) Serves(ctx context.Context) error {
 	}
 }
 
-// resumeLocked returns the clock with which the machine continues under this broker. set is the correction of the broker's clock.
-func (r *Replica) resumeLocked(set model.Instant) machine.Clock {
-	if !r.m.Shared {
-		return r.m.Resume(r.env.Now(), set, r.env.Clock.Corrects())
-	}
-	now := r.m.Clock
-	if !r.m.WallIsLong() {
-		now.Offset, _ = now.OffsetFor(set)
-	}
-	return now
-}
-
-// SetRules switches the rules of the machine for the commands that are proposed from now on.
-func (r *Replica) SetRules(rules machine.Rules) {
-	if !r.InMemory {
-		_ = r.Propose(&posting{env: r.env, how: Passing, encode: rules.AppendTo}) // the next command finds an error too
-	}
+// NextConsumerID returns a consumer ID in the session that this broker has opened as the leader.
+func (l *Leadership) NextConsumerID() model.ConsumerID {
+	l.state.Lock()
+	defer l.state.Unlock()
+	l.lastConsumer++
+	return model.ConsumerID(l.session)<<32 | model.ConsumerID(l.lastConsumer)
 }
 
 // EndSession removes all consumers with one command, by opening another session.
-func (r *Replica) EndSession() {
-	set := r.env.Clock.Correction()
-	r.mu.Lock()
-	before := r.m.Clock
-	r.mu.Unlock()
+func (l *Leadership) EndSession() {
+	correction := l.env.Clock.Correction()
+	l.state.Lock()
+	before := l.state.MachineLocked().Clock
+	l.state.Unlock()
 	now := before
-	now.Offset, _ = before.OffsetFor(set)
-	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
-	_ = r.Post(func(dst []byte, at model.Instant) []byte {
+	now.Offset, _ = before.OffsetFor(correction)
+	// An error means that the log has failed or is led elsewhere. The next session then requeues the messages.
+	_ = l.log.Post(func(dst []byte, at model.Instant) []byte {
 		return machine.AppendOpenWithClock(dst, at, false, before, now)
 	})
 }
 
-// RemoveNode removes the consumers of this node's session, and leaves those of other nodes.
-func (r *Replica) RemoveNode(session uint32) {
-	r.mu.Lock()
-	consumed := r.consumed // some may have just ended without a detach
-	r.mu.Unlock()
-	if consumed && !r.gone.Load() {
-		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
+// SetRules switches the rules of the machine for the commands that are proposed from now on.
+func (l *Leadership) SetRules(rules machine.Rules) {
+	if !l.log.InMemory() {
+		_ = l.log.PostAs(commandlog.LazilyEvenIfFull, rules.AppendTo) // the next command would get the same error
 	}
 }
 
-// MayHaveSession reports whether consumers of a session of this node may be attached.
-func (r *Replica) MayHaveSession(session uint32) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.IsGuest() && r.consumed && session != 0 || slices.Contains(r.m.Sessions(nil), session)
+// WasLeaderOnly reports whether the replica has so far been led only by brokers that took all its calls themselves, as earlier releases
+// did. It is for clusters that are being upgraded.
+func (l *Leadership) WasLeaderOnly() bool {
+	l.state.Lock()
+	defer l.state.Unlock()
+	m := l.state.MachineLocked()
+	return !m.Shared && m.Opened()
 }
 
-// NextConsumer returns an id in the session that this broker has opened as the leader.
-func (r *Replica) NextConsumer() model.ConsumerID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.session.consumers++
-	return model.ConsumerID(r.session.id)<<32 | model.ConsumerID(r.session.consumers)
+// LeadForAllNodes makes a leader that has served only its own consumers open a session for all nodes. It is for clusters that are being
+// upgraded.
+func (l *Leadership) LeadForAllNodes() {
+	l.state.Lock()
+	defer l.state.Unlock()
+	if l.leading && !l.state.MachineLocked().Shared && l.log.IsOpen() && !l.state.ClosingLocked() {
+		l.openSessionLocked()
+	}
 }
-
-// LeadingLocked reports whether this replica acts as the leader. That begins some time after IsLeader, when the node knows the time.
-func (r *Replica) LeadingLocked() bool { return r.leading }
-
-// IsLeader reports whether the engine has made this replica the leader.
-func (r *Replica) IsLeader() bool { return r.elected.Load() }
-
-// Elsewhere reports whether another node carries out the effects. Where only leaders propose it is false, and the log refuses instead.
-func (r *Replica) Elsewhere() bool { return r.env.Mode.AnyNode() && !r.elected.Load() }

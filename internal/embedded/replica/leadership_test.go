@@ -37,7 +37,7 @@ func (followerMode) Alone() bool { return false }
 
 func (followerMode) AnyNode() bool { return false }
 
-func (followerMode) AwaitEntry(context.Context) error { return nil }
+func (followerMode) AwaitReady(context.Context) error { return nil }
 
 func (followerMode) BeforeLead(uint64, *machine.Machine) func() bool { return nil }
 
@@ -48,9 +48,12 @@ func (followerMode) Lease(uint64, *machine.Machine) time.Duration { return 0 }
 func (followerMode) IsNew([]byte) bool { return true }
 
 func newTestReplica() *Replica {
-	env := &Env{Clock: clock.New(nil, nil), Log: slog.New(slog.DiscardHandler), LostLog: engine.ErrNotLeader, Mode: followerMode{}}
-	env.On = events{Declared: func(*topology.Topology) {}, Led: func() {}, Deposed: func(*Replica) {}}
-	return New(env, 1, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
+	env := &Env{Mode: followerMode{}}
+	env.Clock = clock.New(nil, nil)
+	env.Log = slog.New(slog.DiscardHandler)
+	env.LostLog = engine.ErrNotLeader
+	env.On = Hooks{TopologyChanged: func(*topology.Topology) {}, Leading: func() {}, Deposed: func(*Replica) {}}
+	return New(env, MetadataNumber, func() *machine.Machine { return machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})) })
 }
 
 // The replica wins, loses and wins the leadership, and the second session opens. The late failure of the first must not close it.
@@ -63,25 +66,25 @@ func TestSessionRefusedLate(t *testing.T) {
 	r.Lead(true)
 	second := <-log.asked
 	second.Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
-	require.NoError(t, r.Serves(context.Background()))
+	require.NoError(t, r.Leader.AwaitServing(context.Background()))
 	first.Done(engine.Answer{}, engine.ErrNotLeader)
-	r.goroutines.Wait()
-	require.NoError(t, r.Serves(context.Background()))
+	r.State.WaitForGoroutines()
+	require.NoError(t, r.Leader.AwaitServing(context.Background()))
 }
 
 // Leadership and commands may come before the log is known.
 func TestLeadBeforeOpened(t *testing.T) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	r.Lead(true)
-	r.mu.Lock()
-	r.runLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
+	r.State.Lock()
+	r.runEffectsLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
 	set := r.timer.stop != nil
-	r.mu.Unlock()
+	r.State.Unlock()
 	require.False(t, set, "a tick without a log")
 	r.Opened(log)
 	(<-log.asked).Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
-	require.NoError(t, r.Serves(context.Background()))
-	r.goroutines.Wait()
+	require.NoError(t, r.Leader.AwaitServing(context.Background()))
+	r.State.WaitForGoroutines()
 }
 
 // The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock that
@@ -89,18 +92,18 @@ func TestLeadBeforeOpened(t *testing.T) {
 func TestNoTickBeforeTheSession(t *testing.T) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	wakes := func() bool {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.runLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: r.env.Now() + model.Instant(time.Hour)}})
+		r.State.Lock()
+		defer r.State.Unlock()
+		r.runEffectsLocked(nil, []machine.Effect{{Kind: machine.EffectWake, At: r.env.Now() + model.Instant(time.Hour)}})
 		return r.timer.stop != nil
 	}
-	r.m.Offset = -model.Instant(72 * time.Hour)
+	r.State.MachineLocked().Offset = -model.Instant(72 * time.Hour)
 	r.Opened(log)
 	r.Lead(true)
 	open := <-log.asked
 	require.False(t, wakes())
 	open.Done(engine.Answer{Code: machine.AnswerNumber + 1}, nil)
-	r.goroutines.Wait()
+	r.State.WaitForGoroutines()
 	require.True(t, wakes())
 	r.Lead(false)
 }

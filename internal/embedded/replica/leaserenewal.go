@@ -7,22 +7,31 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Every command of the metadata group goes to every node. If each node renewed its lease with a command of its own, that traffic would grow
-// with the square of the nodes. So in a large cluster they ask the leader, which renews all their leases with one command.
+// LeaseRenewer renews the leases of all nodes with one command of the metadata group.
+//
+// Every command of that group goes to every node. If each node renewed its lease with a command of its own, the traffic would grow with the
+// square of the number of nodes. So the nodes of a large cluster ask the leader, which collects their requests.
+type LeaseRenewer struct {
+	core
+	leader *Leadership
 
-// gatherFor is how long the leader waits for the other nodes, which all ask at the same moment.
-const gatherFor = 100 * time.Millisecond
+	collecting *renewal // the command for which requests are being collected, or nil; guarded by the replica lock
+}
 
-// renewal is one such command.
+// renewalWindow is how long the leader collects requests. All nodes send theirs at the same moment.
+const renewalWindow = 100 * time.Millisecond
+
+// renewal is one command that renews leases.
 type renewal struct {
-	asked []uint32      // sessions; guarded by Replica.mu
-	done  chan struct{} // closed when index and err are set
-	index uint64        // of a command that is no earlier
-	err   error
+	sessions []uint32      // those that have asked; guarded by the replica lock
+	done     chan struct{} // closed when index and err are set
+	index    uint64        // the log index of the command, or a later one
+	err      error
 }
 
 type renewalRequest struct {
@@ -30,57 +39,70 @@ type renewalRequest struct {
 	Lease   time.Duration
 }
 
-var askRenewal = newQuestion("renew", func(r *Replica, ctx context.Context, q renewalRequest) (index uint64, _ error) {
-	r.mu.Lock()
-	next := r.renewal
+func leasesOf(r *Replica) *LeaseRenewer { return &r.Leases }
+
+var callRenew = newHostCall("renew", leasesOf, (*LeaseRenewer).request)
+
+// RenewAtLeader asks the leader to renew the lease of a session. It returns true when this replica has applied the renewal and the session
+// has not ended. After false the caller must propose the renewal itself, and learns the cause from the answer.
+func (lr *LeaseRenewer) RenewAtLeader(ctx context.Context, session uint32, lease time.Duration) bool {
+	hosts := lr.hosts()
+	if hosts == nil {
+		return false
+	}
+	index, err := uint64(0), error(engine.ErrMoved)
+	request := renewalRequest{session, lease}
+	if lr.leader.Elected() {
+		index, err = lr.request(ctx, request)
+	} else if leader := hosts.Leader(); leader != nil {
+		index, err = callRenew.send(ctx, lr.env, leader, request)
+	}
+	if err != nil || index == 0 {
+		return false
+	}
+	renewed := false
+	err = lr.state.Await(ctx, func(m *machine.Machine) bool {
+		applied := lr.state.IndexLocked() >= index
+		renewed = applied && !m.SessionEnded(session)
+		return applied
+	})
+	return err == nil && renewed
+}
+
+// request adds a session to the next command, and waits for that command. It runs on the leader.
+func (lr *LeaseRenewer) request(ctx context.Context, q renewalRequest) (index uint64, _ error) {
+	lr.state.Lock()
+	next := lr.collecting
 	if next == nil {
 		next = &renewal{done: make(chan struct{})}
-		r.renewal = next
-		r.env.Clock.AfterFunc(gatherFor, func() { r.renew(next, q.Lease) })
+		lr.collecting = next
+		lr.env.Clock.AfterFunc(renewalWindow, func() { lr.propose(next, q.Lease) })
 	}
-	next.asked = append(next.asked, q.Session)
-	r.mu.Unlock()
+	next.sessions = append(next.sessions, q.Session)
+	lr.state.Unlock()
 	if _, done := chans.Await(ctx, next.done); !done {
 		return 0, ctx.Err()
 	}
 	return next.index, next.err
-})
+}
 
-func (r *Replica) renew(next *renewal, lease time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.renewal = nil
-	if r.closing {
+// propose proposes the command. It lists the sessions that have not asked, which are usually none.
+func (lr *LeaseRenewer) propose(next *renewal, lease time.Duration) {
+	lr.state.Lock()
+	defer lr.state.Unlock()
+	lr.collecting = nil
+	if lr.state.ClosingLocked() {
 		next.err = engine.ErrClosed
 		close(next.done)
 		return
 	}
-	silent := slices.DeleteFunc(r.m.AllSessions(), func(session uint32) bool { return slices.Contains(next.asked, session) })
-	r.goroutines.Go(func() { // ends with the answer, or with the broker
+	hasAsked := func(session uint32) bool { return slices.Contains(next.sessions, session) }
+	silent := slices.DeleteFunc(lr.state.MachineLocked().AllSessions(), hasAsked)
+	lr.state.Go(func() { // ends with the answer, or with the broker
 		defer close(next.done)
-		_, next.err = r.Call(r.env.Over, Lazily, func(dst []byte, _ model.Instant) []byte {
+		_, next.err = lr.log.Call(lr.env.Running, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte {
 			return machine.AppendRenewAll(dst, lease, silent)
 		})
-		r.Look(func(*machine.Machine) { next.index = r.index })
+		lr.state.Look(func(*machine.Machine) { next.index = lr.state.IndexLocked() })
 	})
-}
-
-// RenewAtLeader has the leader of the metadata group r renew the lease of a session. It returns true when this replica has applied that,
-// and the session has not ended. After false the caller must propose the renewal itself, and learns the cause from that.
-func (r *Replica) RenewAtLeader(ctx context.Context, session uint32, lease time.Duration) bool {
-	log, ok := r.Log.(engine.Asker)
-	if !ok {
-		return false
-	}
-	index, err := uint64(0), error(engine.ErrMoved)
-	if request := (renewalRequest{session, lease}); r.IsLeader() {
-		index, err = askRenewal.run(r, ctx, request)
-	} else if leader := log.Leader(); leader != nil {
-		index, err = askRenewal.askHost(ctx, r, leader, request)
-	}
-	renewed := false
-	return err == nil && index != 0 && r.await(ctx, func(m *machine.Machine) bool {
-		renewed = r.index >= index && !m.SessionEnded(session)
-		return r.index >= index
-	}) == nil && renewed
 }

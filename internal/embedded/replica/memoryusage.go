@@ -5,33 +5,44 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// weighLocked reports to the memory limit what the last commands have changed.
-func (r *Replica) weighLocked(change model.MemoryUsage) {
+// memoryAccount reports the memory of a replica to the broker's memory limit. The replica lock guards it.
+type memoryAccount struct {
+	env      *Env
+	inMemory bool // the log is in memory, so it has no checkpoints
+
+	reported model.MemoryUsage // the sum of all changes so far
+	bodies   int64             // the part of reported that the engine needs for its references to bodies
+}
+
+// addLocked reports a change.
+func (a *memoryAccount) addLocked(change model.MemoryUsage) {
 	if change != (model.MemoryUsage{}) {
-		r.weight = r.weight.Plus(change)
-		r.env.Gate.AddWeight(change)
+		a.reported = a.reported.Plus(change)
+		a.env.Gate.AddUsage(change)
 	}
-	if lasting := change.Outcomes + change.Done; lasting != 0 && !r.InMemory {
-		r.env.Mode.Foresee(lasting)
+	if lasting := change.Outcomes + change.Done; lasting != 0 && !a.inMemory {
+		a.env.Mode.ExpectCheckpointGrowth(lasting)
 	}
 	if change.Outcomes == 0 {
 		return
 	}
-	if limit, first := r.env.Gate.OutcomesExceed(); first {
-		r.env.Log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
+	if limit, first := a.env.Gate.OutcomesExceed(); first {
+		a.env.Log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
 			"limit", limit, "cure", "a lower StatusMemory.MaxBytes or Dedup.MaxIDs, or a higher Options.MemoryLimit")
 	}
 }
 
-// weighNothingLocked releases the share of the memory limit of a machine that is closed or replaced.
-func (r *Replica) weighNothingLocked() {
-	r.weighLocked(model.MemoryUsage{}.Minus(r.weight))
+// countBodiesLocked reports the change in the memory of bodies, if the engine measures that.
+func (a *memoryAccount) countBodiesLocked(bodies engine.Bodies) {
+	if w, ok := bodies.(engine.Weighed); ok {
+		before := a.bodies
+		a.bodies = w.Memory()
+		a.addLocked(model.MemoryUsage{Messages: a.bodies - before})
+	}
 }
 
-func (r *Replica) weighBodiesLocked(bodies engine.Bodies) {
-	if w, ok := bodies.(engine.Weighed); ok {
-		before := r.kept
-		r.kept = w.Memory()
-		r.weighLocked(model.MemoryUsage{Messages: r.kept - before})
-	}
+// releaseLocked takes back all that was reported, because the machine is closed or replaced.
+func (a *memoryAccount) releaseLocked() {
+	a.bodies = 0
+	a.addLocked(model.MemoryUsage{}.Minus(a.reported))
 }

@@ -3,265 +3,165 @@ package replica
 import (
 	"context"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues change
-// afterwards.
-func (r *Replica) Look(f func(m *machine.Machine)) (changed <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	f(r.m)
-	return r.changed
+// Queues answers questions about single queues of a replica: their lifetime, their revision, their next message and their overdue work.
+type Queues struct {
+	core
+	leader  *Leadership
+	isGroup bool // Replica.IsGroup
 }
 
-// inQueue calls f with a queue under the lock. It returns false if the replica does not have the queue. r may be nil.
-func (r *Replica) inQueue(id model.QueueID, f func(q *machine.Queue)) bool {
-	if r == nil {
-		return false
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	q := r.m.Queues[id]
-	if q != nil {
-		f(q)
-	}
-	return q != nil
-}
+func queuesOf(r *Replica) *Queues { return &r.Queues }
 
-// ScheduleState returns a copy of a schedule's state, and whether the schedule exists. Its times lead the broker's clock by ahead, and the
-// wall clock leads them by shown.
-func (r *Replica) ScheduleState(id model.ScheduleID) (a model.ScheduleState, ahead, shown model.Instant, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	found := r.m.Schedule(id)
-	if found == nil {
-		return a, 0, 0, false
-	}
-	wall := found.Wall(r.m.Offset)
-	return *found, r.m.Ahead + wall, r.m.Offset - wall, true
-}
+var (
+	callLifetime = newHostCall("life", queuesOf, (*Queues).lifetime)
+	callCompare  = newHostCall("distance", queuesOf, (*Queues).compare)
+	callOverdue  = newHostCall("arrears", queuesOf, (*Queues).overdue)
+	callHead     = newHostCall("foremost", queuesOf, (*Queues).head)
 
-// ScheduleStates returns copies of the states of all schedules, by name, and the Offset of the machine.
-func (r *Replica) ScheduleStates() (all []model.ScheduleState, offset model.Instant) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for def := range r.m.Topology.Schedules {
-		all = append(all, *r.m.Schedule(def.ID))
-	}
-	return all, r.m.Offset
-}
+	callUnsealed = newHostCall("unsealed", queuesOf, func(qs *Queues, ctx context.Context, id model.QueueID) (none, error) {
+		return none{}, qs.state.Await(ctx, func(m *machine.Machine) bool { return m.Queues[id] == nil || !m.Queues[id].Sealed() })
+	})
+	callForwarded = newHostCall("forwarded", queuesOf, func(qs *Queues, ctx context.Context, id model.QueueID) (none, error) {
+		return none{}, qs.state.Await(ctx, func(m *machine.Machine) bool { return m.Queues[id] == nil || !m.Queues[id].HasDying() })
+	})
+)
 
-// SettingsOr returns the definition of a queue in this replica, or def if it is gone. Update waits for this copy, and not for the metadata
-// group at each node.
-func (r *Replica) SettingsOr(def model.QueueDef) model.QueueDef {
-	if !r.IsGuest() {
-		r.inQueue(def.ID, func(q *machine.Queue) { def = q.Def })
-	} else if now, ok := r.env.Routes.Load().QueueByID(def.ID); ok {
-		def = now
-	}
-	return def
-}
+// Lifetime says how close a queue is to its deletion.
+type Lifetime struct {
+	Revision uint64               // of the queue's definition in the replica
+	Ending   machine.DeleteReason // why the queue is about to be deleted, if it is
+	Sealed   bool                 // a DeleteIf is under way
+	Owes     bool                 // the queue has dead letters that have not been forwarded yet
 
-// Life is how far a queue is from its deletion.
-type Life struct {
-	Revision uint64 // of its definition in the replica
-	Ending   machine.DeleteReason
-	Sealed   bool // by a DeleteIf
-	Owes     bool // dead letters have yet to leave it
-
-	// Used and Until are the start and the end of its lifetime, on the broker's clock. They are 0 while that does not run.
+	// Used is when the queue was last used, and Until is when it expires, both on the broker's clock. They are 0 if the queue is in use or
+	// has no Expires.
 	Used, Until model.Instant
 }
 
-var askLife = newQuestion("life", func(r *Replica, _ context.Context, id model.QueueID) (l Life, _ error) {
-	if !r.inQueue(id, func(q *machine.Queue) { l = r.lifeLocked(q) }) && r.IsGroup {
-		l.Ending = machine.DeleteNoConsumers // the metadata group on the asking node may not know yet
+// Lifetime returns the Lifetime of a queue.
+func (qs *Queues) Lifetime(ctx context.Context, id model.QueueID) (Lifetime, error) {
+	return callLifetime.do(ctx, qs, id)
+}
+
+func (qs *Queues) lifetime(_ context.Context, id model.QueueID) (l Lifetime, _ error) {
+	found := qs.state.InQueue(id, func(q *machine.Queue) {
+		l = Lifetime{Revision: q.Revision, Ending: q.DeleteReason(), Sealed: q.Sealed()}
+		if until := q.UnusedUntil(); until != 0 {
+			l.Until = until - qs.state.MachineLocked().Ahead
+			l.Used = l.Until - model.Instant(q.Def.Expires)
+			l.Owes = q.HasPendingDeadLetters(until)
+		}
+	})
+	if !found && qs.isGroup { // the queue is deleted, which the metadata group on the calling node may not know yet
+		l.Ending = machine.DeleteNoConsumers
 	}
 	return l, nil
-})
-
-func (r *Replica) lifeLocked(q *machine.Queue) Life {
-	l := Life{Revision: q.Revision, Ending: q.DeleteReason(), Sealed: q.Sealed()}
-	if until := q.UnusedUntil(); until != 0 {
-		l.Until = until - r.m.Ahead
-		l.Used = l.Until - model.Instant(q.Def.Expires)
-		l.Owes = q.HasPendingDeadLetters(until)
-	}
-	return l
 }
 
-// Life returns the Life of a queue. r may be nil.
-func (r *Replica) Life(ctx context.Context, id model.QueueID) (Life, error) {
-	if r == nil {
-		return Life{}, nil
+// ReportEnding calls Hooks.QueueEnding for each queue that is ending or sealed. It is for a node that may have begun to lead the metadata
+// group.
+func (qs *Queues) ReportEnding() { qs.state.Look(func(*machine.Machine) { qs.reportEndingLocked() }) }
+
+// reportEndingLocked is also needed after a replay or a snapshot, since the effects that led to such a state were not carried out.
+func (qs *Queues) reportEndingLocked() {
+	for _, q := range qs.state.MachineLocked().Order {
+		if q.DeleteReason() != machine.DeleteNone || q.Sealed() {
+			qs.env.On.QueueEnding(q.Def.ID)
+		}
 	}
-	return askLife.ask(ctx, r, id)
 }
 
-var askUnsealed = newQuestion("unsealed", func(r *Replica, ctx context.Context, id model.QueueID) (none, error) {
-	return none{}, r.await(ctx, func(m *machine.Machine) bool { return m.Queues[id] == nil || !m.Queues[id].Sealed() })
-})
-
-// AwaitUnsealed returns when a queue is not sealed, is gone, or the replica closes.
-func (r *Replica) AwaitUnsealed(ctx context.Context, id model.QueueID) error {
-	_, err := askUnsealed.ask(ctx, r, id)
+// AwaitUnsealed returns when a queue is not sealed or is gone, or when the replica closes.
+func (qs *Queues) AwaitUnsealed(ctx context.Context, id model.QueueID) error {
+	_, err := callUnsealed.do(ctx, qs, id)
 	return err
 }
 
-// Revised is a definition of a queue with its revision.
-type Revised struct {
+// awaitDeadLetters returns when the dead letters of a queue have been forwarded, when ctx ends, or after an error.
+func (qs *Queues) awaitDeadLetters(ctx context.Context, id model.QueueID) {
+	if qs.env.Mode.AnyNode() {
+		_, _ = callForwarded.do(ctx, qs, id)
+		return
+	}
+	qs.env.On.FlushDeadLetters(ctx) // this needs no timer, so it also ends under a test clock
+}
+
+// Update is a definition of a queue with its revision.
+type Update struct {
 	Def      model.QueueDef
 	Revision uint64
 }
 
-// Distance is what a Revised would change in a replica.
-type Distance struct {
+// UpdateEffect says what an Update would do to a queue.
+type UpdateEffect struct {
 	Lacks      bool // the queue has an older revision
-	EvictsMany bool
+	EvictsMany bool // see Queues.EvictsMany
 }
 
-var askDistance = newQuestion("distance", func(r *Replica, _ context.Context, to Revised) (d Distance, _ error) {
-	r.inQueue(to.Def.ID, func(q *machine.Queue) { d.Lacks = q.Revision < to.Revision })
-	d.EvictsMany = r.EvictsMany(to.Def)
-	return d, nil
-})
-
-// Distance compares a queue with a definition.
-func (r *Replica) Distance(ctx context.Context, to Revised) (Distance, error) {
-	return askDistance.ask(ctx, r, to)
+// Compare returns what an update would do.
+func (qs *Queues) Compare(ctx context.Context, u Update) (UpdateEffect, error) {
+	return callCompare.do(ctx, qs, u)
 }
 
-// Behind reports whether this replica is led here and a queue in it has an older definition than revision.
-func (r *Replica) Behind(id model.QueueID, revision uint64) (behind bool) {
-	r.inQueue(id, func(q *machine.Queue) { behind = r.leading && r.Log != nil && q.Revision < revision })
-	return behind
+func (qs *Queues) compare(_ context.Context, u Update) (e UpdateEffect, _ error) {
+	qs.state.InQueue(u.Def.ID, func(q *machine.Queue) { e.Lacks = q.Revision < u.Revision })
+	e.EvictsMany = qs.EvictsMany(u.Def)
+	return e, nil
 }
 
-// IsOver reports whether the session of a node has ended, as far as this replica of the metadata group knows.
-func (r *Replica) IsOver(session uint32) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.SessionEnded(session)
+// EvictsMany reports whether an update to def would evict so many messages that the queue should do it in steps.
+func (qs *Queues) EvictsMany(def model.QueueDef) bool {
+	qs.state.Lock()
+	defer qs.state.Unlock()
+	return qs.allKnowStepsLocked() && qs.state.MachineLocked().EvictsMany(def.ID, def.Settings)
 }
 
-// nowLocked returns the time that the machine would have if it got a command now.
-func (r *Replica) nowLocked() model.Instant { return max(r.m.Now, r.env.Now()+r.m.Ahead) }
-
-var askTrack = newQuestion("track", func(r *Replica, _ context.Context, m messageID) (t backend.Tracked, _ error) {
-	if !r.inQueue(m.Queue, func(q *machine.Queue) { t = r.trackLocked(q, m.ID) }) {
-		return t, engine.ErrNotFound
-	}
-	return t, nil
-})
-
-// Track returns what a queue knows of a message id. The error is ErrNotFound if the replica does not have the queue.
-func (r *Replica) Track(ctx context.Context, queue model.QueueID, id string) (backend.Tracked, error) {
-	return askTrack.ask(ctx, r, messageID{queue, id})
+// NeedsUpdate reports whether this node leads the replica, and a queue in it has an older definition than revision.
+func (qs *Queues) NeedsUpdate(id model.QueueID, revision uint64) (needs bool) {
+	qs.state.InQueue(id, func(q *machine.Queue) { needs = qs.leader.LeadingLocked() && qs.log.IsOpen() && q.Revision < revision })
+	return needs
 }
 
-func (r *Replica) trackLocked(q *machine.Queue, id string) backend.Tracked {
-	t := backend.Tracked{QueueID: q.Def.ID, Offset: r.m.Offset, Tracks: q.Def.Status.Window != 0, KnowsAll: q.KnowsAll()}
-	t.Status, t.Found = q.Status(id, r.nowLocked())
-	return t
-}
-
-// Finished returns a page of the listed outcomes of one queue, once they are durable.
-func (r *Replica) Finished(ctx context.Context, queue model.QueueID, req *backend.FinishedRequest) (backend.FinishedPage, error) {
-	return askFinished.ask(ctx, r, finishedIn{queue, *req})
-}
-
-type finishedIn struct {
-	Queue   model.QueueID
-	Request backend.FinishedRequest
-}
-
-var askFinished = newQuestion("finished", (*Replica).finished)
-
-func (r *Replica) finished(ctx context.Context, a finishedIn) (page backend.FinishedPage, _ error) {
-	req, err := &a.Request, engine.ErrNotFound
-	r.inQueue(a.Queue, func(q *machine.Queue) {
-		err = backend.ErrNoList
-		if !q.Def.Status.List {
-			return
-		}
-		found, next := q.Finished(req.Before, req.Only, req.Limit, r.nowLocked())
-		for _, f := range found {
-			page.Jobs = append(page.Jobs, backend.Finished{Finished: f, Offset: r.m.Offset})
-		}
-		page.Next = next
-		err = nil
-	})
-	if len(page.Jobs) > 0 {
-		err = r.AwaitDurable(ctx, page.Jobs[0].Position.At)
-	}
-	return page, err
-}
-
-func (r *Replica) Rules() machine.Rules {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.Rules()
-}
-
-// Features implements engine.Featured.
-func (r *Replica) Features() []engine.Feature {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.Features()
-}
-
-// Shards implements engine.Catalogue.
-func (r *Replica) Shards() (all []uint64) {
-	t := r.topology()
-	for _, plan := range t.Plans() {
-		all = append(all, plan.Group)
-	}
-	for def := range t.Queues {
-		if t.Group(def.ID) == 0 {
-			all = append(all, topology.OwnLog(def.ID))
-		}
-	}
-	return all
-}
-
-// Needs implements engine.Needer.
-func (r *Replica) Needs() []engine.Need { return r.topology().Needs() }
-
-// ShardGroups returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards.
-// Package replicate asks the metadata group for them.
-func (r *Replica) Apart() [][]uint64 { return r.topology().ShardGroups() }
-
-func (r *Replica) topology() *topology.Topology {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.Topology
-}
-
-var askForemost = newQuestion("foremost", func(r *Replica, _ context.Context, id model.QueueID) (backend.Delivery, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.foremostLocked(id), nil
-})
-
-// Foremost returns the level and arrival of the message that a queue would deliver next. A queue that is empty, or whose hosts do not
-// answer, sorts after all others.
-func (r *Replica) Foremost(id model.QueueID) backend.Delivery {
-	if d, ok := askForemost.glance(r, id); ok {
+// Head returns the level and the arrival time of the message that a queue would deliver next. If the queue is empty, or no host replies
+// soon, the result sorts after all messages.
+func (qs *Queues) Head(id model.QueueID) backend.Delivery {
+	if d, ok := callHead.try(qs, id); ok {
 		return d
 	}
 	return backend.Delivery{Arrived: model.Never}
 }
 
-func (r *Replica) foremostLocked(id model.QueueID) backend.Delivery {
-	if q := r.m.Queues[id]; q != nil {
-		if e, ok := q.Head(r.m.Now); ok {
-			return backend.Delivery{Level: e.Level, Arrived: e.Arrived - r.m.Ahead}
-		}
+func (qs *Queues) head(_ context.Context, id model.QueueID) (backend.Delivery, error) {
+	qs.state.Lock()
+	defer qs.state.Unlock()
+	return consumer.NextDelivery(qs.state.MachineLocked(), id), nil
+}
+
+// overdueWork is the result of callOverdue.
+type overdueWork struct {
+	Overdue []model.Overdue
+}
+
+// Overdue returns the work that was due before a time and has not been done, as after downtime. All times are on the broker's clock. It
+// returns nothing if no host replies soon.
+func (qs *Queues) Overdue(before model.Instant) []model.Overdue {
+	work, _ := callOverdue.try(qs, before)
+	return work.Overdue
+}
+
+func (qs *Queues) overdue(_ context.Context, before model.Instant) (work overdueWork, _ error) {
+	qs.state.Lock()
+	defer qs.state.Unlock()
+	m := qs.state.MachineLocked()
+	work.Overdue = m.Overdue(before + m.Ahead)
+	for i := range work.Overdue {
+		work.Overdue[i].Due -= m.Ahead
 	}
-	return backend.Delivery{Arrived: model.Never}
+	return work, nil
 }

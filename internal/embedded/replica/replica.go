@@ -1,177 +1,187 @@
 package replica
 
 import (
+	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
+	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Replica is a log with its state machine. It applies the commands of the log and carries out the effects that the machine returns. It
-// implements engine.Machine.
+// Replica is a log with its state machine. It applies the commands of the log, and passes the effects on to its parts. It implements
+// engine.Machine and engine.Sharer.
 type Replica struct {
-	// Fixed before the first proposal. Opened sets Log, Local and Reader.
-	env      *Env
-	Log      engine.Log
-	Local    *localengine.Log // Log, if that is the write-ahead log of this process, whose records can be amended until they are written
-	Reader   payload.Reader
-	Number   uint64
-	IsGroup  bool     // a Raft group that any number of queues share
-	InMemory bool     // the log is in memory, and the messages are lost with it
-	Base     *Replica // for an overlay, the replica of its durable queue; else nil
-	// Initial returns the machine before the first command. It is set before the log is opened, if the replica may be a guest.
-	Initial func() *machine.Machine
+	// These are fixed before the first proposal.
+	Log       *commandlog.Log
+	State     *replicastate.State
+	Consumers *consumer.Set
+	IsGroup   bool     // the replica is a Raft group that any number of queues share
+	Base      *Replica // for an overlay, the replica of its durable queue; nil otherwise
+	env       *Env
+	initial   func() *machine.Machine // returns the machine before the first command
 
-	// Read without mu.
-	gone           atomic.Bool   // closed because its queue was deleted
-	elected        atomic.Bool   // the engine has made it the leader
-	ahead, Offset  atomic.Int64  // copies of m.Ahead and m.Offset
-	synced         atomic.Int64  // an instant of the machine: all that happened before it is fsynced
-	moves          atomic.Uint64 // how often it has become a guest or stopped being one; stored under mu
-	keptCuts       sync.Map      // by id, the *keptCut of guests
-	resultsDropped atomic.Int64  // the last minute in which dropping results was logged
+	// The parts that callers use.
+	Queues       Queues
+	Metadata     Metadata
+	Browser      Browser
+	Transfers    Transfers
+	Leader       Leadership
+	Leases       LeaseRenewer
+	WallClock    WallClock
+	Backpressure Backpressure
+	Fsync        Fsync
+	LongCommands LongCommands
+	Drafts       Drafts
+	Placer       QueuePlacer
+	Overlay      OverlaySync
+	Arrivals     Arrivals
+	Jobs         Jobs
+	Flows        Flows
+	Backups      Backups
+	Stats        Stats
 
-	// Each serialises one kind of long operation. The channels are locks of capacity 1 whose wait a context can end.
-	syncing    invariant.Mutex // held by FollowBase
-	preparing  chan struct{}   // from the preparation of an update or a purge until its answer
-	drafting   chan struct{}   // likewise for a long change of the topology; nil if the machine has no topology
-	goroutines sync.WaitGroup  // the goroutines that Close waits for
+	// The parts that only the replica uses.
+	feeds  *consumer.Feeds
+	bodies bodyReader
+	timer  timer
+	memory memoryAccount
 
-	mu      invariant.Mutex // guards all below; never held around a proposal
-	m       *machine.Machine
-	out     []machine.Effect // scratch space
-	index   uint64           // of the last command; 0: none was applied since the start or a snapshot
-	leading bool
-	shared  bool          // m.Shared, as last announced
-	closing bool          // Close has begun
-	changed chan struct{} // see Look
-	metered bool          // the replay is over, so what m counts is new activity
-
-	consumers map[model.ConsumerID]*Consumer
-	prefetch  int                         // the sum over all consumers
-	consumed  bool                        // a consumer has been registered at some time
-	touched   []*Consumer                 // those that got a delivery in this Apply
-	draining  map[*Consumer]chan struct{} // see idle
-	alarms    *btree.Tree[alarm]
-
-	fullQueues map[model.QueueID]*fullQueue
-	watches    map[model.QueueID]queueWatches // no inner map is empty
-	weight     model.MemoryUsage              // of m, as last reported to the memory limit
-	kept       int64                          // the share of weight that an engine.Weighed has reported
-
-	session   session
-	timer     timer
-	adjusting bool // adjustClockInSteps is running
-	steps     stepWatch
-	drafted   *draft // nil: none
-	arrivals  arrivals
-	cuts      []*Cut // those that record
-	flowWaits flowWaits
-
-	conditions []*condition
-	feeds      []*feed
-	renewal    *renewal                             // that is being gathered; nil: none
-	reviewing  bool                                 // the timer of reviewFeedsLocked is set
-	heard      map[model.QueueID]backend.QueueStats // at a guest, see RefreshStats
-	followed   *topology.Outline                    // the last that Place has seen followed at a host
+	effects []machine.Effect // reused by Apply; guarded by the replica lock
 }
 
-// New returns a replica of m that has no log yet, see Opened.
-func New(env *Env, number uint64, m *machine.Machine) *Replica {
-	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
-		m.SetRules(machine.RulesLatest)
-	}
-	r := &Replica{
-		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[model.ConsumerID]*Consumer),
-		fullQueues: make(map[model.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
-		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.New(afterAlarm),
-		preparing: make(chan struct{}, 1),
-	}
-	if m.Role.Declares() {
-		r.drafting = make(chan struct{}, 1)
-	}
+// core is what nearly every part needs: the broker's environment, the log, and the machine with the replica lock. Parts embed it.
+type core struct {
+	env   *Env
+	log   *commandlog.Log
+	state *replicastate.State
+}
+
+// alone reports whether the replica is the only copy of its state.
+func (c *core) alone() bool { return c.log.InMemory() || c.env.Mode.Alone() }
+
+// MetadataNumber is the number of the replica that holds the topology. In a single process it also holds all durable queues.
+const MetadataNumber = 1
+
+// New returns a replica whose log the engine stores. Nothing may be proposed before Opened. initial returns the machine before the first
+// command, and is called again whenever the replica becomes a proxy.
+func New(env *Env, number uint64, initial func() *machine.Machine) *Replica {
+	r := assemble(env, initial(), commandlog.New(&env.Env, env.Mode, number, commandlog.Stored), nil)
+	r.initial = initial
 	return r
 }
 
-// Opened gives the replica its log, and starts what had to wait for it. Nothing may be proposed before.
-func (r *Replica) Opened(log engine.Log) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.Log = log
-	r.Reader.Log = log
-	if l, ok := log.(*localengine.Log); ok {
-		r.Reader.Store = l.Store()
-		r.Local = l
-	}
-	r.meterFromLocked(nil)
-	r.reportEndingLocked()
-	if r.leading {
-		r.leadLocked()
-	}
-}
-
-func (r *Replica) announceLocked() {
-	close(r.changed)
-	r.changed = make(chan struct{})
-}
-
-// Alone reports whether the replica is the only copy of its state.
-func (r *Replica) Alone() bool { return r.InMemory || r.env.Mode.Alone() }
-
-// Close ends the consumers and closes the log. One command ends all consumers together: if they were detached one by one, the messages of
-// the first would be delivered to the next. That command comes after all settlements that found their consumer open, and opens another
-// session, so a later attach is refused.
-func (r *Replica) Close(why error) error {
-	r.gone.Store(errors.Is(why, engine.ErrQueueGone))
-	r.mu.Lock()
-	r.logClosedLocked(why)
-	r.timer.tick = 0
-	r.setTimerLocked()
-	r.serveLocked(why)
-	r.closing = true
-	if r.steps.stop != nil {
-		r.steps.stop()
-	}
-	r.dropDraftLocked()
-	r.checkConditionsLocked()
-	watches := r.takeWatchesLocked()
-	r.mu.Unlock()
-	for _, w := range watches {
-		w.done(backend.Tracked{}, why)
-	}
-	r.endWaits(why)
-	for _, c := range r.EndAll(why) {
-		c.settlements.wait()
-	}
-	r.env.Mode.Leave(r)
-	r.releaseCuts()
-	err := r.Log.Close()
-	r.goroutines.Wait()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.collectLocked(r.m.Order)
-	r.weighNothingLocked()
-	return err
-}
-
-// OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
+// OpenInMemory returns an open replica of m on a log in memory. For an overlay, base is the replica of the durable queue. For a transient
+// queue it is nil.
 func OpenInMemory(env *Env, id model.QueueID, m *machine.Machine, base *Replica) *Replica {
-	r := New(env, topology.OwnLog(id), m)
-	r.Base = base
-	r.InMemory = true
+	kind := commandlog.Transient
+	if base != nil {
+		kind = commandlog.Overlay
+	}
+	r := assemble(env, m, commandlog.New(&env.Env, env.Mode, topology.OwnLog(id), kind), base)
 	r.Lead(true)
 	r.Opened(localengine.NewMemoryLog(r, &env.Gate))
 	return r
 }
 
-// IsOpen reports whether the replay is over. It is for events, which are called under the lock.
-func (r *Replica) IsOpen() bool { return r.Log != nil }
+// assemble makes the parts of a replica, and gives each the other parts that it needs.
+func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) *Replica {
+	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory and is never replayed, so it needs no command for this
+		m.SetRules(machine.RulesLatest)
+	}
+	state := replicastate.New(&env.Env, m)
+	r := &Replica{Log: log, State: state, IsGroup: m.Role == machine.RoleGroup, Base: base, env: env}
+	c := core{env: env, log: log, state: state}
+
+	consumers := consumer.Config{Env: &env.Env, Cluster: env.Mode, Log: log, State: state, Replica: forConsumers{r}}
+	if base != nil {
+		consumers.Base = base.State
+		r.Overlay = OverlaySync{core: c, base: base.State}
+	}
+	r.Consumers = consumer.NewSet(consumers)
+	r.feeds = consumer.NewFeeds(&env.Env, log, state)
+
+	r.Leader = Leadership{core: c, replica: r, consumers: r.Consumers, sessionErr: errNoSession}
+	r.Leases = LeaseRenewer{core: c, leader: &r.Leader}
+	r.LongCommands = LongCommands{core: c, leader: &r.Leader, consumers: r.Consumers, preparing: make(chan struct{}, 1)}
+	r.WallClock = WallClock{core: c, leader: &r.Leader, longCommands: &r.LongCommands}
+	r.timer = timer{core: c, leader: &r.Leader, longCommands: &r.LongCommands, wallClock: &r.WallClock, consumers: r.Consumers}
+
+	r.Backpressure = Backpressure{core: c, leader: &r.Leader, full: make(map[model.QueueID]*fullQueue)}
+	r.Fsync = Fsync{core: c, leader: &r.Leader}
+	r.Drafts = Drafts{core: c}
+	if m.Role.Declares() {
+		r.Drafts.drafting = make(chan struct{}, 1)
+	}
+	r.Placer = QueuePlacer{core: c, leader: &r.Leader}
+	r.Transfers = Transfers{core: c}
+
+	r.Queues = Queues{core: c, leader: &r.Leader, isGroup: r.IsGroup}
+	r.Metadata = Metadata{state: state}
+	r.bodies = bodyReader{core: c}
+	r.Browser = Browser{core: c, bodies: &r.bodies}
+	r.Arrivals = Arrivals{core: c, bodies: &r.bodies, browser: &r.Browser}
+	r.Jobs = Jobs{core: c, fsync: &r.Fsync}
+	r.Flows = Flows{core: c, leader: &r.Leader}
+	r.Backups = Backups{core: c}
+	r.Stats = Stats{core: c, backpressure: &r.Backpressure}
+	r.memory = memoryAccount{env: env, inMemory: log.InMemory()}
+	return r
+}
+
+// Opened gives the replica its log, and starts the work that had to wait for it.
+func (r *Replica) Opened(log engine.Log) {
+	r.State.Lock()
+	defer r.State.Unlock()
+	r.Log.Open(log)
+	r.Stats.beginCountingLocked(nil)
+	r.Queues.reportEndingLocked()
+	r.Leader.logOpenedLocked()
+}
+
+// Alone reports whether the replica is the only copy of its state.
+func (r *Replica) Alone() bool { return r.Log.InMemory() || r.env.Mode.Alone() }
+
+// Flush is Log.AwaitCurrent, and also waits for the commands that this node has proposed without waiting, such as acks.
+func (r *Replica) Flush(ctx context.Context) error {
+	_, err := r.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick)
+	if err == nil && r.State.IsProxy() { // the next host call may go to another host than the one that has answered
+		err = r.Log.AwaitCurrent(ctx)
+	}
+	return err
+}
+
+// Close ends the consumers and closes the log. why, which must not be nil, is the error that consumers and waiting calls get.
+//
+// One command removes all consumers together. If they were detached one by one, the messages of the first would be delivered to the next.
+// That command comes after all acks, nacks and rejects that the consumers have accepted. It also opens another session, so a later attach
+// is refused.
+func (r *Replica) Close(why error) error {
+	r.Log.SetQueueGone(errors.Is(why, engine.ErrQueueGone))
+	r.State.Lock()
+	r.logDeletionsAtCloseLocked(why)
+	r.timer.setTickLocked(0)
+	r.State.BeginCloseLocked(why)
+	r.LongCommands.stopTimerLocked()
+	r.Drafts.dropLocked()
+	r.State.CheckConditionsLocked()
+	watches := r.Jobs.takeWatchesLocked()
+	r.State.Unlock()
+	watches.fail(why)
+	r.Backpressure.endWaits(why)
+	r.Consumers.Close(why)
+	r.env.Mode.Leave(r)
+	r.Backups.releaseAll()
+	err := r.Log.Engine().Close()
+	r.State.WaitForGoroutines()
+	r.State.Lock()
+	defer r.State.Unlock()
+	r.Stats.collectAllLocked()
+	r.memory.releaseLocked()
+	return err
+}

@@ -5,91 +5,118 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// timer is the one timer of a replica. Its instants are on the broker's clock. It is guarded by Replica.mu.
+// timer is the one timer of a replica. It expires at the earliest of three times: the tick that the machine has asked for, the next recall
+// of prefetched deliveries, and the next check of the wall clock.
 type timer struct {
-	tick    model.Instant // when the machine needs a tick; 0: never
-	checked model.Instant // when the wall clock was last checked
-	checks  bool          // m.WaitsForWallClock when the timer was set
-	at      model.Instant // when it expires; 0: it is not set
-	stop    func() bool
+	core
+	leader       *Leadership
+	longCommands *LongCommands
+	wallClock    *WallClock
+	consumers    *consumer.Set
+
+	// The replica lock guards the fields below. The instants are on the broker's clock.
+	tickAt       model.Instant // when the machine needs a tick; 0: never
+	wallChecked  model.Instant // when the wall clock was last checked
+	watchingWall bool          // Machine.WaitsForWallClock when the timer was set
+	at           model.Instant // when the timer expires; 0: it is not set
+	stop         func() bool
 }
 
-// setTimerLocked sets the timer to the next tick, alarm or check of the clock.
-func (r *Replica) setTimerLocked() {
-	at := r.timer.tick
-	r.timer.checks = r.m.WaitsForWallClock()
-	if r.timer.checks && at != 0 && r.env.Clock.Silent() {
-		at = min(at, r.timer.checked+model.Instant(clockCheckInterval))
-	}
-	if first, ok := btree.Min(r.alarms); ok && (at == 0 || first.at < at) {
-		at = first.at
-	}
-	if r.env.Closing.Load() {
-		at = 0
-	}
-	if at == r.timer.at {
-		return
-	}
-	if r.timer.stop != nil {
-		r.timer.stop()
-		r.timer.stop = nil
-	}
-	r.timer.at = at
-	if at != 0 {
-		r.timer.stop = r.env.Clock.AfterFunc(time.Duration(at-r.env.Now()), func() { r.onTimer(at) })
-	}
-}
-
-// retryBackoff is the wait before the replica repeats a command of its own that was refused.
+// retryBackoff is how long the replica waits before it repeats a command of its own that the log has refused.
 const retryBackoff = time.Second
 
-// onTimer does what is due when the timer that was set to at expires.
-func (r *Replica) onTimer(at model.Instant) {
-	set := r.env.Clock.Correction()
-	r.mu.Lock()
-	if r.timer.at == at {
-		r.timer.at = 0
-		r.timer.stop = nil
+// setTickLocked records when the machine needs a tick. at is on the machine's clock, and 0 means never.
+func (t *timer) setTickLocked(at model.Instant) {
+	if at != 0 {
+		at -= t.state.MachineLocked().Ahead
 	}
-	at = max(at, r.env.Now())
-	r.timer.checked = at
-	_, late := r.m.OffsetFor(set)
-	late = late && r.leading
-	due := r.timer.tick != 0 && r.timer.tick <= at
-	if due {
-		r.timer.tick = 0 // the machine says when the next one is
-	} else {
-		r.m.RefreshWallClockWait()
-	}
-	back := r.overdueLocked(at)
-	r.setTimerLocked()
-	r.mu.Unlock()
-	if due || late {
-		r.pace(at, 0)
-	}
-	if due && !late || len(back) > 0 {
-		r.tick(at, back)
-	}
-	if late { // after the recalls, which must not be delayed
-		r.adjustClock(at)
+	t.tickAt = at
+	t.resetLocked()
+}
+
+// appliedLocked starts the checks of the wall clock if the last commands have made the machine wait for a time of day.
+func (t *timer) appliedLocked() {
+	if !t.watchingWall && t.state.MachineLocked().WaitsForWallClock() {
+		t.resetLocked()
 	}
 }
 
-// tick proposes the tick that was due at the instant at, with the recalls. Each is requested only once, so the proposal is retried if the
-// disk is full. After any other error nothing is due here any more: the log is closed, has failed or is led elsewhere.
-func (r *Replica) tick(at model.Instant, back []machine.Recall) {
-	err := r.Post(func(dst []byte, now model.Instant) []byte {
-		if len(back) == 0 {
+// resetLocked sets the timer to the earliest of its three times.
+func (t *timer) resetLocked() {
+	at := t.tickAt
+	t.watchingWall = t.state.MachineLocked().WaitsForWallClock()
+	if t.watchingWall && at != 0 && t.env.Clock.Silent() {
+		at = min(at, t.wallChecked+model.Instant(wallClockCheckInterval))
+	}
+	if recall, ok := t.consumers.NextRecallLocked(); ok && (at == 0 || recall < at) {
+		at = recall
+	}
+	if t.env.Closing.Load() {
+		at = 0
+	}
+	if at == t.at {
+		return
+	}
+	if t.stop != nil {
+		t.stop()
+		t.stop = nil
+	}
+	t.at = at
+	if at != 0 {
+		t.stop = t.env.Clock.AfterFunc(time.Duration(at-t.env.Now()), func() { t.expire(at) })
+	}
+}
+
+// expire does what is due. at is the time to which the timer was set.
+func (t *timer) expire(at model.Instant) {
+	correction := t.env.Clock.Correction()
+	t.state.Lock()
+	if t.at == at {
+		t.at = 0
+		t.stop = nil
+	}
+	at = max(at, t.env.Now())
+	t.wallChecked = at
+	m := t.state.MachineLocked()
+	_, wallChanged := m.OffsetFor(correction)
+	wallChanged = wallChanged && t.leader.LeadingLocked()
+	tickDue := t.tickAt != 0 && t.tickAt <= at
+	if tickDue {
+		t.tickAt = 0 // the machine will say when it needs the next tick
+	} else {
+		m.RefreshWallClockWait()
+	}
+	recalls := t.consumers.DueRecallsLocked(at)
+	t.resetLocked()
+	t.state.Unlock()
+	if tickDue || wallChanged {
+		t.longCommands.pace(at, 0)
+	}
+	if tickDue && !wallChanged || len(recalls) > 0 {
+		proposeTick(t.env, t.log, at, recalls)
+	}
+	if wallChanged { // this may take long, so it comes after the recalls
+		t.wallClock.adjust(at)
+	}
+}
+
+// proposeTick proposes the tick that was due at the instant at, together with the recalls. Nothing asks for them a second time, so the
+// proposal is retried if the disk is full. After any other error nothing is due here any more: the log is closed, has failed or is led
+// elsewhere.
+func proposeTick(env *Env, log *commandlog.Log, at model.Instant, recalls []machine.Recall) {
+	err := log.Post(func(dst []byte, now model.Instant) []byte {
+		if len(recalls) == 0 {
 			return machine.AppendTick(dst, max(now, at))
 		}
-		return machine.AppendRecalls(dst, max(now, at), back)
+		return machine.AppendRecalls(dst, max(now, at), recalls)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
-		r.env.Clock.AfterFunc(retryBackoff, func() { r.tick(at, back) })
+		env.Clock.AfterFunc(retryBackoff, func() { proposeTick(env, log, at, recalls) })
 	}
 }

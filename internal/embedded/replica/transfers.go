@@ -6,83 +6,170 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Dead letters, replays and runs of schedules may move from one replica to another. The source keeps each message (it "owes" it) until all
-// targets have it, and resends it after an interruption. internal/machine/receipts.go has the side of the targets.
+// Transfers moves messages from this replica to another one: dead letters, replayed dead letters, runs of schedules, and the event batches
+// of flows.
+//
+// No command spans two logs. So the source keeps a transfer pending until the target has stored it, and sends it again after an
+// interruption. The target keeps a receipt, by which it recognizes the repeat. Package machine has the target's side.
+type Transfers struct{ core }
 
-// ErrPaid means that the source has completed or dropped the transfer meanwhile.
-var ErrPaid = errors.New("the message is not owed any more")
+// ErrNotPending means that the source has completed or dropped the transfer meanwhile.
+var ErrNotPending = errors.New("the message is not owed any more")
 
-// Transfer stores a message that r owes in a queue of another replica. Where all nodes of a cluster propose, it is idempotent, whichever
-// node repeats it. Elsewhere a repeat makes a duplicate. The answer is that of an enqueue.
-func (r *Replica) Transfer(
-	ctx context.Context, d model.TransferID, to *Replica, queue model.QueueID, message func([]byte) []byte,
-) (engine.Answer, error) {
-	how := Durably
-	if d.IsDeadLetter() { // otherwise rejected messages would keep the disk full
-		how = moving
+// PendingTransfers says which of some transfers are still pending in their source.
+type PendingTransfers struct {
+	Owed  []bool // for each transfer, whether it is pending
+	Index uint64 // the source's log index at that moment; 0 if it is not known
+}
+
+func transfersOf(r *Replica) *Transfers { return &r.Transfers }
+
+var callPending = newHostCall("owing", transfersOf, (*Transfers).lookUp)
+
+func (t *Transfers) lookUp(_ context.Context, encoded []byte) (p PendingTransfers, _ error) {
+	ids, err := model.DecodeTransferIDs(encoded)
+	t.state.Lock()
+	defer t.state.Unlock()
+	for _, id := range ids {
+		p.Owed = append(p.Owed, t.state.MachineLocked().TransferPending(id))
 	}
-	if !r.env.Mode.AnyNode() || r.InMemory { // an overlay may be left from before an upgrade
-		return to.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+	p.Index = t.state.IndexLocked()
+	return p, err
+}
+
+// Pending looks up some transfers. ok is false if the replica is a proxy and no host replies soon.
+func (t *Transfers) Pending(ids []model.TransferID) (p PendingTransfers, ok bool) {
+	return callPending.try(t, model.AppendTransferIDs(nil, ids...))
+}
+
+// isPending is Pending for one transfer, and waits for a host until ctx ends.
+func (t *Transfers) isPending(ctx context.Context, id model.TransferID) (pending bool, index uint64, _ error) {
+	p, err := callPending.do(ctx, t, model.AppendTransferIDs(nil, id))
+	return err == nil && p.Owed[0], p.Index, err
+}
+
+// IsDying reports whether a message still waits to be dead-lettered. It is for the leader, and asks no host.
+func (t *Transfers) IsDying(queue model.QueueID, seq uint64) bool {
+	t.state.Lock()
+	defer t.state.Unlock()
+	return t.state.MachineLocked().TransferPending(model.DeadLetterTransfer(queue, seq))
+}
+
+// DyingProgress returns the encoded progress of a message that waits to be dead-lettered. Its dead letter keeps that progress.
+func (t *Transfers) DyingProgress(queue model.QueueID, seq uint64) (encoded string) {
+	t.state.InQueue(queue, func(q *machine.Queue) { encoded = q.DyingProgress(seq) })
+	return encoded
+}
+
+// Send stores the message of a pending transfer in a queue of another replica, and returns the answer, which is that of an enqueue. message
+// appends the encoded message.
+//
+// In a cluster whose nodes all take calls, Send is idempotent, whichever node repeats it. Elsewhere a repeat stores a duplicate.
+func (t *Transfers) Send(
+	ctx context.Context, id model.TransferID, to *Replica, queue model.QueueID, message func([]byte) []byte,
+) (engine.Answer, error) {
+	how := commandlog.Durably
+	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
+		how = commandlog.DurablyEvenIfLow
+	}
+	if !t.env.Mode.AnyNode() || t.log.InMemory() { // an overlay may be left from before the cluster was upgraded
+		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{queue}))
 		})
 	}
 	for {
-		owed, seen, err := r.owes(ctx, d)
-		if !owed {
-			return engine.Answer{}, cmp.Or(err, ErrPaid)
+		pending, index, err := t.isPending(ctx, id)
+		if !pending {
+			return engine.Answer{}, cmp.Or(err, ErrNotPending)
 		}
-		if seen != 0 {
-			if stopped, _ := to.stopped(); stopped { // or each retry would leave a copy waiting
-				return engine.Answer{}, errStopped
+		if index != 0 {
+			if to.Log.Stalled() { // otherwise each retry would leave another copy waiting for the group
+				return engine.Answer{}, commandlog.ErrStalled
 			}
-			a, _, err := to.callUnlessStopped(ctx, how, func(dst []byte, at model.Instant) []byte {
-				return message(machine.AppendTransfer(dst, at, model.Receipt{Source: r.Number, Transfer: d, Queue: queue, Seen: seen}))
+			receipt := model.Receipt{Source: t.log.Number(), Transfer: id, Queue: queue, Seen: index}
+			a, _, err := to.Log.CallUnlessStalled(ctx, how, func(dst []byte, at model.Instant) []byte {
+				return message(machine.AppendTransfer(dst, at, receipt))
 			})
 			if err != nil || a.Code != machine.AnswerStale {
 				return a, err
 			}
 		}
-		if _, _, err := r.callUnlessStopped(ctx, Lazily, machine.AppendTick); err != nil { // to catch up
+		if _, _, err := t.log.CallUnlessStalled(ctx, commandlog.Lazily, machine.AppendTick); err != nil { // catch up, for a newer index
 			return engine.Answer{}, err
 		}
 	}
 }
 
-// Owing says which of some messages a replica owes.
-type Owing struct {
-	Owed  []bool
-	Index uint64 // of the log at which that holds; 0: it is not known
+// EventBatch returns the batch of flow events that a queue of this replica has for another queue.
+func (t *Transfers) EventBatch(from, to model.QueueID) (batch machine.EventBatch, ok bool) {
+	t.state.InQueue(from, func(q *machine.Queue) { batch, ok = q.EventBatch(to) })
+	return batch, ok
 }
 
-var askOwing = newQuestion("owing", func(r *Replica, _ context.Context, encoded []byte) (o Owing, _ error) {
-	debts, err := model.DecodeTransferIDs(encoded)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, d := range debts {
-		o.Owed = append(o.Owed, r.m.TransferPending(d))
+// SendEventBatch stores a batch in the replica of its destination, and then removes it from this replica. It is idempotent, whichever node
+// repeats it. The error is ErrQueueGone if the destination was deleted.
+func (t *Transfers) SendEventBatch(ctx context.Context, batch *machine.EventBatch, to *Replica) error {
+	parts, err := t.readMessages(batch)
+	how := commandlog.DurablyEvenIfLow // otherwise released steps could keep the disk full
+	if len(parts) == 0 {
+		how = commandlog.DurablyEvenIfFull
 	}
-	o.Index = r.index
-	return o, err
-})
-
-// Owing looks up some debts. ok is false if r is a guest and no host answers soon.
-func (r *Replica) Owing(debts []model.TransferID) (o Owing, ok bool) {
-	return askOwing.glance(r, model.AppendTransferIDs(nil, debts...))
+	for {
+		pending, index, lookUpErr := t.isPending(ctx, batch.TransferID())
+		if !pending { // an error of reading does not count then, since the messages of a delivered batch may be gone
+			return lookUpErr
+		}
+		if err != nil {
+			return err
+		}
+		a := engine.Answer{Code: machine.AnswerStale}
+		if index != 0 {
+			if to.Log.Stalled() { // the queue may be deleted before the next attempt
+				return commandlog.ErrStalled
+			}
+			receipt := model.Receipt{Source: t.log.Number(), Transfer: batch.TransferID(), Queue: batch.To, Seen: index}
+			encode := func(dst []byte, at model.Instant) []byte { return batch.AppendTo(dst, at, receipt, parts) }
+			a, _, err = to.Log.CallUnlessStalled(ctx, how, encode)
+			if err != nil {
+				return err
+			}
+		}
+		switch a.Code {
+		case machine.AnswerOK:
+			_, err = t.log.Call(ctx, commandlog.LazilyEvenIfFull, batch.AppendDelivered)
+			return err
+		case machine.AnswerGone:
+			return engine.ErrQueueGone
+		case machine.AnswerFull:
+			err = errors.Join(to.Log.AwaitCurrent(ctx), to.Queues.AwaitUnsealed(ctx, batch.To))
+		default:
+			_, err = t.log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick) // catch up, for a newer index
+		}
+	}
 }
 
-// owes is Owing for one debt, and waits for a host.
-func (r *Replica) owes(ctx context.Context, d model.TransferID) (owed bool, index uint64, _ error) {
-	o, err := askOwing.ask(ctx, r, model.AppendTransferIDs(nil, d))
-	return err == nil && o.Owed[0], o.Index, err
-}
-
-// IsDying reports whether the message still waits to be dead-lettered, at the leader.
-func (r *Replica) IsDying(queue model.QueueID, seq uint64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.TransferPending(model.DeadLetterTransfer(queue, seq))
+// readMessages returns the messages of a batch as they are stored. Consecutive messages mostly share a command, which is then read once.
+func (t *Transfers) readMessages(batch *machine.EventBatch) (parts [][]byte, err error) {
+	var cmd []byte
+	var read engine.Ref
+	for ref, n := range batch.Messages {
+		if ref != read {
+			cmd, err = t.log.Engine().Read(ref, 0, cmd[:0])
+			if err != nil {
+				return nil, err
+			}
+			read = ref
+		}
+		part, err := model.PartOf(cmd, n)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, append([]byte(nil), part...))
+	}
+	return parts, nil
 }

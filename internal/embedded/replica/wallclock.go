@@ -6,97 +6,113 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// clockCheckInterval is how often the wall clock is checked while the machine waits for a time of day. There is no notification when the
-// clock is set, or when the computer has been suspended, which its monotonic clock may not count.
-const clockCheckInterval = 15 * time.Second
+// WallClock tells the machine when the wall clock has been set. Messages and schedules that wait for a time of day then follow the change,
+// while durations do not.
+type WallClock struct {
+	core
+	leader       *Leadership
+	longCommands *LongCommands
 
-// adjustEach is a generous bound on the time that adjustClock takes per message. After the clock was set forward, messages may come due
-// late by that time.
-const adjustEach = 10 * time.Microsecond
+	adjusting bool // the goroutine of adjustInSteps is running; guarded by the replica lock
+}
 
-// adjustClock tells the machine the wall-clock time, which is also a tick. If that moves many messages it prepares the move in steps first,
-// and concurrent calls share the work.
-func (r *Replica) adjustClock(at model.Instant) {
-	if r.adjustClockInSteps() {
+// wallClockCheckInterval is how often the wall clock is checked while the machine waits for a time of day. Nothing reports that the clock
+// was set. Nor does anything report that the computer was suspended, during which its monotonic clock may stand still.
+const wallClockCheckInterval = 15 * time.Second
+
+// adjustTimePerMessage is a generous bound on the time that adjust takes for each message. After the clock was set forward, messages may
+// come due late by the time that it takes for all of them.
+const adjustTimePerMessage = 10 * time.Microsecond
+
+// Sync makes sure that the machine knows the wall-clock time before it gets the next proposal. A long queue in a cluster learns it later,
+// see adjustInSteps.
+func (w *WallClock) Sync() {
+	correction := w.env.Clock.Correction()
+	known := machine.Clock{Ahead: w.state.Ahead(), Offset: w.state.Offset()}
+	if !w.leader.Elected() {
+		return
+	}
+	if _, changed := known.OffsetFor(correction); changed && !w.env.Mode.Joining() { // a node that has not joined may not know the time
+		w.adjust(0)
+	}
+}
+
+// adjust tells the machine the wall-clock time, with a command that is also the tick for at. If that moves many messages, it first prepares
+// the move in steps. Concurrent calls share that work.
+func (w *WallClock) adjust(at model.Instant) {
+	if w.adjustInSteps() {
 		if at != 0 {
-			r.tick(at, nil)
+			proposeTick(w.env, w.log, at, nil)
 		}
 		return
 	}
 	var offset, since model.Instant
-	each := adjustEach
-	if !r.env.Clock.Silent() {
-		each = 0 // a TestClock stands still meanwhile
+	perMessage := adjustTimePerMessage
+	if !w.env.Clock.Silent() {
+		perMessage = 0 // a TestClock stands still meanwhile
 	}
 	stale := false
-	_ = r.drive(context.Background(), Passing, func() (_ Encoder, done bool) { // it proposes nothing, so it cannot fail
-		r.mu.Unlock() // the clock may be the user's
-		set, now := r.env.Clock.Correction(), r.env.Now()
-		r.mu.Lock()
-		stale = r.session.resuming && !r.m.Shared
-		offset, _ = r.m.OffsetFor(set)
-		done = stale || r.closing || !r.Alone()
+	// The steps propose nothing, so they cannot fail.
+	_ = w.runSteps(context.Background(), commandlog.LazilyEvenIfFull, func() (_ commandlog.Encoder, done bool) {
+		w.state.Unlock() // the clock may be user code
+		correction, now := w.env.Clock.Correction(), w.env.Now()
+		w.state.Lock()
+		m := w.state.MachineLocked()
+		stale = w.leader.resumingLocked() && !m.Shared
+		offset, _ = m.OffsetFor(correction)
+		done = stale || w.state.ClosingLocked() || !w.alone()
 		if !done {
-			since, done = r.m.PrepareWall(offset, now, each)
+			since, done = m.PrepareWall(offset, now, perMessage)
 		}
 		return nil, done
 	})
 	if stale {
-		return // the offset would be that of the previous session, and the open brings the right one
+		return // the offset is based on the previous session, and the command that opens the new one brings the right offset
 	}
-	err := r.Post(func(dst []byte, now model.Instant) []byte {
+	err := w.log.Post(func(dst []byte, now model.Instant) []byte {
 		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
-		r.env.Clock.AfterFunc(retryBackoff, func() { r.adjustClock(at) })
+		w.env.Clock.AfterFunc(retryBackoff, func() { w.adjust(at) })
 	}
 }
 
-// KeepTime makes sure that the machine knows the wall-clock time before it gets the next proposal. A long queue of a cluster learns it
-// later, see adjustClockInSteps.
-func (r *Replica) KeepTime() {
-	set := r.env.Clock.Correction()
-	if now := (machine.Clock{Ahead: model.Instant(r.ahead.Load()), Offset: model.Instant(r.Offset.Load())}); r.elected.Load() {
-		if _, late := now.OffsetFor(set); late && !r.env.Mode.Waits() { // a node that has not joined may not know the time
-			r.adjustClock(0)
-		}
-	}
-}
-
-// adjustClockInSteps is adjustClock for a long queue to which all nodes propose. It returns at once, with false for any other replica.
-func (r *Replica) adjustClockInSteps() bool {
-	set := r.env.Clock.Correction()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.m.Shared || !r.m.WallIsLong() {
+// adjustInSteps is adjust for a long queue in a cluster whose nodes all take calls. It does the work in the background. For any other
+// replica it does nothing and returns false.
+func (w *WallClock) adjustInSteps() bool {
+	correction := w.env.Clock.Correction()
+	w.state.Lock()
+	defer w.state.Unlock()
+	m := w.state.MachineLocked()
+	if !m.Shared || !m.WallIsLong() {
 		return false
 	}
-	if r.adjusting || r.closing || !r.leading {
+	if w.adjusting || w.state.ClosingLocked() || !w.leader.LeadingLocked() {
 		return true
 	}
-	r.adjusting = true
-	offset, _ := r.m.OffsetFor(set)
-	r.goroutines.Go(func() { // ends with the work, or with the log
-		over := r.env.Over
-		_ = r.prepareEverywhere(over, preparation{
-			work: machine.WorkWall, long: func() bool { return true },
+	w.adjusting = true
+	offset, _ := m.OffsetFor(correction)
+	w.state.Go(func() { // ends with the work, or with the log
+		_ = w.longCommands.prepareEverywhere(w.env.Running, preparation{
+			work: machine.WorkWall, isLong: func(*machine.Machine) bool { return true },
 			command: func(dst []byte, at model.Instant) []byte { return machine.AppendPrepareWall(dst, at, offset) },
 		})
-		r.mu.Lock()
-		since, leading := r.m.Steps.Since, r.leading
-		r.mu.Unlock()
-		if leading { // after an error the next check of the clock tries again
-			_, _ = r.Call(over, Lazily, func(dst []byte, at model.Instant) []byte {
+		w.state.Lock()
+		since, leading := w.state.MachineLocked().Steps.Since, w.leader.LeadingLocked()
+		w.state.Unlock()
+		if leading { // after an error, the next check of the clock tries again
+			_, _ = w.log.Call(w.env.Running, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendWallTickSince(dst, at, offset, since)
 			})
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.adjusting = false
+		w.state.Lock()
+		defer w.state.Unlock()
+		w.adjusting = false
 	})
 	return true
 }

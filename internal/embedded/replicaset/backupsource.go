@@ -6,11 +6,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/offline/export"
 )
 
-// source is the replica from which a backup reads a Raft group: that of this node, or that of one host. replica.FarCut has the contracts.
+// source is the replica from which a backup reads a Raft group: that of this node, or that of one host. replica.RemoteCut has the
+// contracts.
 type source interface {
 	CatchUp(ctx context.Context) error
 	Cut(ctx context.Context) (index uint64, _ error)
@@ -23,23 +25,23 @@ type source interface {
 
 // sourceOf returns the source of a group. budget limits what the replicas of this node record.
 func sourceOf(ctx context.Context, r *replica.Replica, budget *atomic.Int64) (source, error) {
-	if moves := r.Moves(); !r.IsGuest() {
-		log, _ := r.Log.(engine.Pinner) // all logs of an engine are alike
-		return &ownSource{Pinner: log, replica: r, moves: moves, budget: budget}, nil
+	if role := r.State.Role(); !r.State.IsProxy() {
+		log, _ := r.Log.Engine().(engine.Pinner) // all logs of an engine are alike
+		return &ownSource{Pinner: log, replica: r, role: role, budget: budget}, nil
 	}
-	return r.FarCut(ctx)
+	return r.Backups.RemoteCut(ctx)
 }
 
 type ownSource struct {
 	engine.Pinner
 	replica *replica.Replica
-	moves   uint64
+	role    replicastate.Role
 	budget  *atomic.Int64
 	cut     *replica.Cut
 }
 
 func (s *ownSource) Cut(context.Context) (_ uint64, err error) {
-	s.cut, err = s.replica.Cut(s.Pinner, s.budget)
+	s.cut, err = s.replica.Backups.Cut(s.budget)
 	if err != nil {
 		return 0, err
 	}
@@ -50,7 +52,7 @@ func (s *ownSource) Recorded(context.Context) (int, error) { return s.cut.Record
 
 func (s *ownSource) Stop(context.Context) ([]engine.Entry, bool, error) {
 	later, complete := s.cut.Stop()
-	return later, complete && s.replica.Moves() == s.moves, nil // else the cut may be that of an empty machine
+	return later, complete && s.replica.State.Role() == s.role, nil // else the cut may be that of an empty machine
 }
 
 func (s *ownSource) Machine(context.Context) (*machine.Machine, error) {

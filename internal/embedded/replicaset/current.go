@@ -23,11 +23,11 @@ func (p *Placement) Current(ctx context.Context) error {
 	if p.follower == nil {
 		return nil
 	}
-	return p.Mode.UnlessDegraded(p.env.Guard.Shield(ctx), p.catchUp) // the log waits for ctx on goroutines of its own
+	return p.Mode.UnlessDiskFull(p.env.Guard.Shield(ctx), p.catchUp) // the log waits for ctx on goroutines of its own
 }
 
 func (p *Placement) catchUp(ctx context.Context) error {
-	if err := p.Mode.AwaitEntry(ctx); err != nil {
+	if err := p.Mode.AwaitReady(ctx); err != nil {
 		return err
 	}
 	if err := p.follower.CatchUp(ctx); err != nil {
@@ -75,7 +75,7 @@ func (p *Placement) requireNewest() {
 	p.outdated.Store(p.routed < p.required)
 }
 
-func (m *membership) unsure() bool { return m.Waits() || m.leaseExpired() }
+func (m *membership) unsure() bool { return m.Joining() || m.leaseExpired() }
 
 func (m *membership) Ascertain(look func() error) error {
 	if err := look(); err == nil {

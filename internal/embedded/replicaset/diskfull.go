@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-func (m *membership) Scarce() bool {
+func (m *membership) LowOnSpace() bool {
 	node, ok := m.node.(engine.Limited)
 	return ok && node.Scarce()
 }
@@ -19,7 +19,7 @@ func (m *membership) Degraded() error {
 	return nil
 }
 
-func (m *membership) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+func (m *membership) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
 	if _, limited := m.node.(engine.Limited); !limited {
 		return wait(ctx)
 	}

@@ -1,5 +1,5 @@
-// Package replicaset knows which replica has a queue (Placement), and what differs between a single process and a cluster (Mode). The broker
-// routes by a topology only when the replicas of all its queues are open on this node.
+// Package replicaset knows which replica has a queue (Placement), and what differs between a single process and a cluster (Mode). The
+// broker routes by a topology only when the replicas of all its queues are open on this node.
 //
 // Its goroutines are Placement.run, the expirer and, in a cluster, membership.run. The lock order is the first replica or the base of an
 // overlay, overlays.mu, an overlay or a transient queue, and last one of the leaves Placement.mu, membership.mu, Latecomers.mu and

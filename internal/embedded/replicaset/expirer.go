@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -32,10 +33,10 @@ func (e *expirer) expire(id *model.QueueID) {
 	if usual, _ := e.p.replicas(); usual != 0 {
 		decider = e.p.Of(*id)
 	}
-	if decider == nil || decider.Elsewhere() {
+	if decider == nil || decider.Leader.Elsewhere() {
 		return
 	}
-	if e.env.Mode.AwaitEntry(e.Ctx) != nil { // the command must carry the cluster time
+	if e.env.Mode.AwaitReady(e.Ctx) != nil { // the command must carry the cluster time
 		return
 	}
 	err := errors.Join(e.retire(e.Ctx, *id), e.watchSeal(*id, overdue))
@@ -54,7 +55,7 @@ func (e *expirer) retire(ctx context.Context, id model.QueueID) error {
 	if r == nil {
 		return nil // gone already
 	}
-	life, err := r.Life(ctx, id)
+	life, err := r.Queues.Lifetime(ctx, id)
 	if err != nil || life.Ending == machine.DeleteNone {
 		return err
 	}
@@ -67,11 +68,11 @@ func (e *expirer) retire(ctx context.Context, id model.QueueID) error {
 			return err
 		}
 	}
-	how := replica.Freeing
+	how := commandlog.DurablyEvenIfFull
 	if def, ok := e.env.Routes.Load().QueueByID(id); ok && def.Transient {
-		how = replica.Passing
+		how = commandlog.LazilyEvenIfFull
 	}
-	a, err := e.p.First.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+	a, err := e.p.First.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendRetire(dst, at, id, life.Ending, life.Revision)
 	})
 	if Reissued(err) {
@@ -98,7 +99,7 @@ func newExpirer(p *Placement) *expirer {
 func (p *Placement) reportAllEnding() {
 	for _, r := range p.All() {
 		if r != p.First {
-			r.ReportEnding()
+			r.Queues.ReportEnding()
 		}
 	}
 }
@@ -123,7 +124,7 @@ func (p *Placement) Renew(ctx context.Context, had *topology.Topology, ds []mode
 			continue // the declaration itself has renewed it
 		}
 		// Expires starts with the first leader. An error means that another node leads the replica, and learns of the declaration.
-		if err := p.Mode.UnlessDegraded(ctx, r.Serves); err != nil {
+		if err := p.Mode.UnlessDiskFull(ctx, r.Leader.AwaitServing); err != nil {
 			again = again || errors.Is(err, engine.ErrQueueGone)
 			if ctx.Err() != nil || errors.Is(err, engine.ErrNoQuorum) {
 				return false, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
@@ -140,7 +141,7 @@ func (p *Placement) Renew(ctx context.Context, had *topology.Topology, ds []mode
 				return false, err
 			}
 		}
-		if life, err := r.Life(ctx, def.ID); err != nil {
+		if life, err := r.Queues.Lifetime(ctx, def.ID); err != nil {
 			return false, err
 		} else if life.Ending == machine.DeleteNoConsumers {
 			if err := p.Expirer.retire(ctx, def.ID); err != nil {

@@ -17,22 +17,22 @@ import (
 
 func (m *membership) SetRules(r *replica.Replica) {
 	founds := false
-	r.Look(func(state *machine.Machine) { founds = r == m.p.First && !state.Opened() })
+	r.State.Look(func(state *machine.Machine) { founds = r == m.p.First && !state.Opened() })
 	if founds && m.upgrader != nil {
-		m.upgrader.Found(m.env.Over)
+		m.upgrader.Found(m.env.Running)
 	}
 	m.raiseRules(r)
 }
 
 // raiseRules proposes newer rules for a replica that is led here, if the cluster allows them.
 func (m *membership) raiseRules(r *replica.Replica) {
-	switch have := r.Rules(); {
+	switch have := r.State.Rules(); {
 	case have == machine.RulesLatest:
 	case r != m.p.First:
 		m.leaderOnly.SetRules(r)
 	default:
 		if want := machine.RulesOf(m.agreed()); want > have {
-			r.SetRules(want)
+			r.Leader.SetRules(want)
 		}
 	}
 }
@@ -42,7 +42,7 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 	ctx = m.env.Guard.Shield(ctx)
 	for current := false; ; current = true {
 		var started bool
-		changed := m.p.First.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
+		changed := m.p.First.State.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
 		switch {
 		case started:
 			return m.Enter(ctx)
@@ -67,7 +67,7 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 		}
 		end()
 		switch {
-		case m.env.Over.Err() != nil:
+		case m.env.Running.Err() != nil:
 			return engine.ErrClosed
 		case ctx.Err() != nil:
 			return errtext.Errorf("%w: %s waits for the cluster to start the feature %s: %w", engine.ErrNoQuorum, field, f, ctx.Err())

@@ -52,7 +52,7 @@ func (p *Placement) run() {
 		if !p.Separate {
 			continue
 		}
-		if err := p.follow(context.Background(), p.env.Over); err != nil {
+		if err := p.follow(context.Background(), p.env.Running); err != nil {
 			p.env.Log.Error("the replica of a queue cannot be opened", "err", err)
 			p.env.Clock.AfterFunc(openBackoff, p.wake)
 		}
@@ -107,8 +107,7 @@ func (p *Placement) openGroups(ctx context.Context, plans []topology.Plan) error
 }
 
 func (p *Placement) open(ctx context.Context, number uint64, initial func() *machine.Machine) error {
-	r := replica.New(p.env, number, initial())
-	r.Initial = initial
+	r := replica.New(p.env, number, initial)
 	log, err := p.engine.Open(ctx, number, r)
 	if err != nil {
 		return err

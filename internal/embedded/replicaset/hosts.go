@@ -25,18 +25,15 @@ func (p *Placement) replicas() (usual, most int) {
 }
 
 // hosts is engine.Placer.Hosts, if the engine has that.
-func (p *Placement) hosts(r *replica.Replica) (nodes []uint64, stalled bool) {
-	if p.placer == nil || r == p.First {
+func (p *Placement) hosts(group uint64) (nodes []uint64, stalled bool) {
+	if p.placer == nil || group == replica.MetadataNumber {
 		return nil, false
 	}
-	return p.placer.Hosts(r.Number)
+	return p.placer.Hosts(group)
 }
 
-func (p *Placement) stopped(r *replica.Replica) (is, may bool) {
-	if r.InMemory {
-		return false, false
-	}
-	nodes, stalled := p.hosts(r)
+func (m *leaderOnly) Stalled(group uint64) (is, can bool) {
+	nodes, stalled := m.p.hosts(group)
 	return stalled, nodes != nil
 }
 
@@ -80,7 +77,7 @@ func (p *Placement) AwaitReplicas(ctx context.Context, ds []model.Declaration) e
 			if r == nil {
 				continue
 			}
-			if err := p.placer.AwaitHosts(p.env.Guard.Shield(ctx), r.Number, want); err != nil {
+			if err := p.placer.AwaitHosts(p.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
 				return backend.HalfDone(errtext.Errorf(
 					"queue %q is declared, and waits for its %d replicas, which needs as many running nodes and no pause of moves: %w",
 					q.Name, want, err))
@@ -98,24 +95,24 @@ const stallCheck = 250 * time.Millisecond
 func (p *Placement) place(ctx context.Context, plan topology.Plan) bool {
 	r := p.numbered(plan.Group)
 	if usual, _ := p.replicas(); usual == 0 {
-		return r.Place(ctx, plan)
+		return r.Placer.Place(ctx, plan)
 	}
-	for !r.Place(chans.Ended, plan) {
-		if _, stalled := p.hosts(r); stalled && ctx.Err() == nil {
+	for !r.Placer.Place(chans.Ended, plan) {
+		if _, stalled := p.hosts(r.Log.Number()); stalled && ctx.Err() == nil {
 			p.wakeLater()
 			return true
 		}
 		try, cancel := context.WithCancel(ctx)
 		var check func()
 		check = func() {
-			if _, stalled := p.hosts(r); stalled {
+			if _, stalled := p.hosts(r.Log.Number()); stalled {
 				cancel()
 			} else if try.Err() == nil {
 				p.env.Clock.AfterFunc(stallCheck, check)
 			}
 		}
 		check()
-		placed := r.Place(try, plan)
+		placed := r.Placer.Place(try, plan)
 		stalled := try.Err() != nil && ctx.Err() == nil
 		cancel()
 		if !stalled {
@@ -145,7 +142,7 @@ func (p *Placement) nameStopped(c *backend.ClusterStats) {
 	}
 	stalled, missing := map[*replica.Replica][]uint64{}, []uint64(nil)
 	for _, r := range p.All() {
-		if nodes, is := p.hosts(r); is {
+		if nodes, is := p.hosts(r.Log.Number()); is {
 			stalled[r] = nodes
 		}
 	}

@@ -83,8 +83,8 @@ func (l *Latecomers) Expect(ctx context.Context, t *topology.Topology, targets [
 // Expired reports whether the lifetime of a queue is over, so that it would be deleted with a message that arrives now. It completes the
 // deletion if that is under way.
 func (l *Latecomers) Expired(ctx context.Context, id model.QueueID) (bool, error) {
-	over := func(life replica.Life) bool { return life.Until != 0 && life.Until <= l.p.env.Now() }
-	life, err := l.p.Of(id).Life(ctx, id)
+	over := func(life replica.Lifetime) bool { return life.Until != 0 && life.Until <= l.p.env.Now() }
+	life, err := lifetimeIn(ctx, l.p.Of(id), id)
 	if err == nil && over(life) && l.p.Separate {
 		life, err = l.currentLife(ctx, id)
 	}
@@ -98,19 +98,27 @@ func (l *Latecomers) Expired(ctx context.Context, id model.QueueID) (bool, error
 }
 
 // currentLife is Replica.Life with all that was committed before the call.
-func (l *Latecomers) currentLife(ctx context.Context, id model.QueueID) (replica.Life, error) {
+func (l *Latecomers) currentLife(ctx context.Context, id model.QueueID) (replica.Lifetime, error) {
 	r := l.p.Of(id)
 	if r != nil {
-		if err := r.CatchUp(ctx); err != nil {
-			return replica.Life{}, err
+		if err := r.Log.CatchUp(ctx); err != nil {
+			return replica.Lifetime{}, err
 		}
 	}
-	return r.Life(ctx, id)
+	return lifetimeIn(ctx, r, id)
+}
+
+// lifetimeIn returns the Lifetime of a queue in r. If r is nil, because the queue is not known here, the result is zero.
+func lifetimeIn(ctx context.Context, r *replica.Replica, id model.QueueID) (replica.Lifetime, error) {
+	if r == nil {
+		return replica.Lifetime{}, nil
+	}
+	return r.Queues.Lifetime(ctx, id)
 }
 
 // restart restarts the lifetime of a queue, and reports whether the rules of the cluster have the command for that.
-func (l *Latecomers) restart(ctx context.Context, id model.QueueID, life replica.Life) (bool, error) {
-	if l.p.First.Rules() < machine.RulesSeals {
+func (l *Latecomers) restart(ctx context.Context, id model.QueueID, life replica.Lifetime) (bool, error) {
+	if l.p.First.State.Rules() < machine.RulesSeals {
 		return false, nil
 	}
 	return true, l.p.Unseal(ctx, []topology.Seal{{Queue: id, Revision: life.Revision}})
@@ -118,7 +126,7 @@ func (l *Latecomers) restart(ctx context.Context, id model.QueueID, life replica
 
 // keep restarts the lifetime of a queue that has expired, if a late message that was due before may still reach it. A message that is
 // stuck for good does so once for each start.
-func (l *Latecomers) keep(ctx context.Context, id model.QueueID, life replica.Life) (kept bool, _ error) {
+func (l *Latecomers) keep(ctx context.Context, id model.QueueID, life replica.Lifetime) (kept bool, _ error) {
 	if !l.p.Separate || life.Until == 0 || life.Until >= l.LateBefore() && life.Used >= l.Started() {
 		return false, nil
 	}
@@ -141,8 +149,8 @@ func (l *Latecomers) survey(ctx context.Context) *survey {
 	s := &survey{begun: l.p.env.Now(), awaiting: make(map[model.QueueID]model.Instant)}
 	var overdue []model.Overdue
 	for _, r := range append(l.p.DeadLetterSources(), l.p.First) {
-		_ = r.CatchUp(ctx) // then what this node knows has to do
-		overdue = append(overdue, r.Overdue(l.LateBefore())...)
+		_ = r.Log.CatchUp(ctx) // then what this node knows has to do
+		overdue = append(overdue, r.Queues.Overdue(l.LateBefore())...)
 	}
 	for _, o := range l.p.env.Routes.Load().Awaiting(overdue) {
 		s.awaiting[o.Queue] = o.Due
@@ -153,7 +161,7 @@ func (l *Latecomers) survey(ctx context.Context) *survey {
 // DeadLetterSources returns the replicas on disk whose queues have a dead-letter exchange or key.
 func (p *Placement) DeadLetterSources() (sources []*replica.Replica) {
 	for def := range p.env.Routes.Load().Queues {
-		if r := p.Of(def.ID); def.DeadLetter.HasTarget() && r != nil && !r.InMemory && !slices.Contains(sources, r) {
+		if r := p.Of(def.ID); def.DeadLetter.HasTarget() && r != nil && !r.Log.InMemory() && !slices.Contains(sources, r) {
 			sources = append(sources, r)
 		}
 	}

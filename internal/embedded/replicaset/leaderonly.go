@@ -29,30 +29,30 @@ func (*leaderOnly) start()                           {}
 func (*leaderOnly) stop()                            {}
 func (*leaderOnly) HandOver()                        {}
 func (*leaderOnly) Enter(context.Context) error      { return nil }
-func (*leaderOnly) AwaitEntry(context.Context) error { return nil }
-func (*leaderOnly) Waits() bool                      { return false }
+func (*leaderOnly) AwaitReady(context.Context) error { return nil }
+func (*leaderOnly) Joining() bool                    { return false }
 func (*leaderOnly) unsure() bool                     { return false }
 
 func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
 func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
 func (*leaderOnly) Applied(*machine.Machine, []engine.Entry, bool) bool { return false }
 func (*leaderOnly) IsNew(cmd []byte) bool                               { return cmd == nil }
-func (*leaderOnly) Leave(r *replica.Replica)                            { r.EndSession() }
+func (*leaderOnly) Leave(r *replica.Replica)                            { r.Leader.EndSession() }
 
-func (m *leaderOnly) Session() model.SessionID                      { return m.id }
-func (*leaderOnly) NewConsumer(r *replica.Replica) model.ConsumerID { return r.NextConsumer() }
-func (*leaderOnly) NodeSession() uint32                             { return 0 }
-func (*leaderOnly) Lifetime(model.ConsumerID) context.Context       { return context.Background() }
-func (*leaderOnly) Holds(model.ConsumerID, model.Instant) bool      { return true }
+func (m *leaderOnly) Session() model.SessionID                        { return m.id }
+func (*leaderOnly) NewConsumer(r *replica.Replica) model.ConsumerID   { return r.Leader.NextConsumerID() }
+func (*leaderOnly) NodeSession() uint32                               { return 0 }
+func (*leaderOnly) SessionContext(model.ConsumerID) context.Context   { return context.Background() }
+func (*leaderOnly) OwnsDelivery(model.ConsumerID, model.Instant) bool { return true }
 
 func (*leaderOnly) Grouping() topology.Grouping               { return topology.Grouping{} }
 func (*leaderOnly) Ascertain(look func() error) error         { return look() }
 func (*leaderOnly) confirmRoutes(uint64)                      {}
 func (*leaderOnly) AwaitRoutes(context.Context, uint64) error { return nil }
 
-func (*leaderOnly) Scarce() bool    { return false }
-func (*leaderOnly) Degraded() error { return nil }
-func (*leaderOnly) Foresee(int64)   {}
+func (*leaderOnly) LowOnSpace() bool             { return false }
+func (*leaderOnly) Degraded() error              { return nil }
+func (*leaderOnly) ExpectCheckpointGrowth(int64) {}
 
 func (*leaderOnly) Report(*backend.Stats, model.Instant)         {}
 func (*leaderOnly) Locate(*replica.Replica, *backend.QueueStats) {}
@@ -68,13 +68,13 @@ func (m *leaderOnly) Health() backend.Health {
 	}
 }
 
-func (*leaderOnly) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+func (*leaderOnly) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
 	return wait(ctx)
 }
 
 // awaitServing fails only with ctx, since this node may lead later or never.
 func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
-	if err := r.Serves(ctx); err != nil && ctx.Err() != nil {
+	if err := r.Leader.AwaitServing(ctx); err != nil && ctx.Err() != nil {
 		return err
 	}
 	return nil
@@ -83,8 +83,8 @@ func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
 // SetRules copies the rules of the first replica to the others. It never raises those of the first, because a node of an earlier release
 // would stop at that command.
 func (m *leaderOnly) SetRules(r *replica.Replica) {
-	if want := m.p.First.Rules(); r != m.p.First && want > r.Rules() {
-		r.SetRules(want)
+	if want := m.p.First.State.Rules(); r != m.p.First && want > r.State.Rules() {
+		r.Leader.SetRules(want)
 	}
 }
 

@@ -45,7 +45,7 @@ var errCutAgain = errors.New("this node lags, or Raft groups keep changing: retr
 
 // Backup reads one replica of each group, and proposes nothing. Package export explains how their different moments become one.
 func (m *membership) Backup(ctx context.Context, w io.Writer) error {
-	if _, ok := m.p.First.Log.(engine.Pinner); !ok {
+	if _, ok := m.p.First.Log.Engine().(engine.Pinner); !ok {
 		return m.leaderOnly.Backup(ctx, w)
 	}
 	ctx = m.env.Guard.Shield(ctx)
@@ -92,7 +92,7 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 	groups := make([]export.Group, len(all))
 	for i, s := range sources {
 		read := func(ref engine.Ref, dst []byte) ([]byte, error) { return s.Read(ctx, ref, dst) }
-		groups[i] = export.Group{Number: all[i].Number, Read: read}
+		groups[i] = export.Group{Number: all[i].Log.Number(), Read: read}
 		groups[i].Index, err = s.Cut(ctx)
 		if err != nil {
 			return nil, err
@@ -131,7 +131,7 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 	for i, s := range sources {
 		groups[i].Machine, err = s.Machine(ctx)
 		if err != nil {
-			return nil, errtext.Errorf("copy group %d: %w", all[i].Number, err)
+			return nil, errtext.Errorf("copy group %d: %w", all[i].Log.Number(), err)
 		}
 	}
 	return groups, nil
@@ -149,7 +149,7 @@ func (p *Placement) logged() (all []*replica.Replica) {
 
 // catchUpAll returns when the replicas have applied all that was committed before the call.
 func (m *membership) catchUpAll(ctx context.Context, all []source) error {
-	return m.UnlessDegraded(ctx, func(ctx context.Context) error {
+	return m.UnlessDiskFull(ctx, func(ctx context.Context) error {
 		errs := make([]error, len(all))
 		var waiting sync.WaitGroup
 		for i, s := range all {
@@ -162,7 +162,7 @@ func (m *membership) catchUpAll(ctx context.Context, all []source) error {
 
 // orCutAgain returns err, unless the cause is that one of the replicas has moved, or was closed with its queue.
 func (m *membership) orCutAgain(err error, all []*replica.Replica) error {
-	closed := errors.Is(err, engine.ErrClosed) && m.env.Over.Err() == nil && !slices.Equal(all, m.p.logged())
+	closed := errors.Is(err, engine.ErrClosed) && m.env.Running.Err() == nil && !slices.Equal(all, m.p.logged())
 	if closed || errors.Is(err, replica.ErrCutLost) {
 		return errCutAgain
 	}

@@ -83,7 +83,7 @@ func (m *membership) IsNew(cmd []byte) bool {
 // Lease is nonzero for a new cluster, and for an old one as soon as all its members support engine.FeatureAnyNode.
 func (m *membership) Lease(number uint64, state *machine.Machine) time.Duration {
 	anyNode := m.anyNode.Load()
-	if number == 1 {
+	if number == replica.MetadataNumber {
 		anyNode = state.Shared || !state.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
 	}
 	if !anyNode {
@@ -97,16 +97,16 @@ func (m *membership) Grouping() (g topology.Grouping) {
 		return g
 	}
 	g.MaxGroups = m.node.Groups()
-	if m.p.First.Rules() >= machine.RulesPlacement {
+	if m.p.First.State.Rules() >= machine.RulesPlacement {
 		g.Replicas, _ = m.p.replicas()
 	}
 	for _, r := range m.p.All() {
 		load, _ := m.progress(r)
-		if _, stalled := m.p.hosts(r); stalled {
+		if _, stalled := m.p.hosts(r.Log.Number()); stalled {
 			load = topology.Stalled
 		}
 		if r.IsGroup && load >= 1 {
-			g.Loads = append(g.Loads, topology.Load{Group: r.Number, Commands: uint32(load)})
+			g.Loads = append(g.Loads, topology.Load{Group: r.Log.Number(), Commands: uint32(load)})
 		}
 	}
 	return g
@@ -119,14 +119,14 @@ func (m *membership) HandOver() {
 }
 
 func (m *membership) Enter(ctx context.Context) error {
-	if !m.Waits() {
+	if !m.Joining() {
 		return nil
 	}
-	return m.UnlessDegraded(ctx, m.AwaitEntry)
+	return m.UnlessDiskFull(ctx, m.AwaitReady)
 }
 
 // AwaitEntry returns when this node knows whether all nodes take calls and, if so, has a session. Without a quorum it waits until ctx ends.
-func (m *membership) AwaitEntry(ctx context.Context) error {
+func (m *membership) AwaitReady(ctx context.Context) error {
 	for !m.ready.Load() {
 		m.mu.Lock()
 		changed, ready := m.changed, m.ready.Load()
@@ -136,7 +136,7 @@ func (m *membership) AwaitEntry(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
-		case <-m.env.Over.Done():
+		case <-m.env.Running.Done():
 			return engine.ErrClosed
 		case <-ctx.Done():
 			if full := m.Degraded(); full != nil {
@@ -148,7 +148,7 @@ func (m *membership) AwaitEntry(ctx context.Context) error {
 	return nil
 }
 
-func (m *membership) Waits() bool { return !m.ready.Load() }
+func (m *membership) Joining() bool { return !m.ready.Load() }
 
 func (m *membership) setReady(ready bool) {
 	m.mu.Lock()
@@ -170,12 +170,12 @@ func (m *membership) sleep(d time.Duration) bool {
 	case <-ctx.Done():
 	case <-m.wakeup:
 	}
-	return m.env.Over.Err() == nil
+	return m.env.Running.Err() == nil
 }
 
 // withTimeout returns a context that ends after d on the broker's clock, or when the broker closes.
 func (m *membership) withTimeout(d model.Instant) (ctx context.Context, end func()) {
-	ctx, cancel := context.WithCancel(m.env.Over)
+	ctx, cancel := context.WithCancel(m.env.Running)
 	stop := m.env.Clock.AfterFunc(time.Duration(d), cancel)
 	return ctx, func() { stop(); cancel() }
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/model"
@@ -63,16 +64,16 @@ type Mode interface {
 
 // modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.
 func modeOf(p *Placement) Mode {
-	base := leaderOnly{env: p.env, p: p, id: model.SessionID(replica.RandomID() | 1)}
+	base := leaderOnly{env: p.env, p: p, id: model.SessionID(brokerenv.RandomID() | 1)}
 	p.env.LostLog = engine.ErrNotLeader
-	p.env.On.Members = func() {}
+	p.env.On.SessionsChanged = func() {}
 	switch e := p.engine.(type) {
 	case *localengine.Engine:
 		p.env.LostLog = engine.ErrStorage
 		return &single{base, e}
 	case engine.Member:
 		m := newMembership(base, e)
-		p.env.On.Members = m.wake
+		p.env.On.SessionsChanged = m.wake
 		return m
 	}
 	return &base

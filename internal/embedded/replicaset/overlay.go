@@ -55,8 +55,8 @@ func (p *Placement) openOverlay(def model.QueueDef, base *replica.Replica) (*rep
 	}
 	p.SyncOverlay(def.ID)
 	// Later subscriptions find the overlay by themselves, and earlier ones are found here.
-	for _, sub := range base.Subscriptions(def.ID) {
-		sub.MergeWith(r)
+	for _, sub := range base.Consumers.Subscriptions(def.ID) {
+		sub.MergeWith(r.Consumers)
 	}
 	return r, nil
 }
@@ -74,7 +74,7 @@ func (p *Placement) makeOverlay(def model.QueueDef, base *replica.Replica) (r *r
 		return nil, false, engine.ErrClosed
 	case !ok:
 		return nil, false, engine.ErrQueueGone
-	case !base.IsLeader():
+	case !base.Leader.Elected():
 		return nil, false, p.env.LostLog
 	}
 	r = replica.OpenInMemory(p.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), backend.TransientSeq+1), base)
@@ -118,7 +118,7 @@ func (p *Placement) closeOverlaysBut(t *topology.Topology) {
 // and may be called concurrently.
 func (p *Placement) SyncOverlay(id model.QueueID) {
 	if r := p.Overlay(id); r != nil {
-		r.FollowBase(id)
+		r.Overlay.CopySettings(id)
 	}
 }
 
@@ -128,7 +128,7 @@ func (p *Placement) PurgeOverlay(ctx context.Context, id model.QueueID) (int, er
 	if r == nil {
 		return 0, nil
 	}
-	a, err := r.Purge(ctx, id)
+	a, err := r.LongCommands.Purge(ctx, id)
 	if err != nil {
 		return 0, err
 	}

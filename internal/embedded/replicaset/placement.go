@@ -67,20 +67,19 @@ func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement
 	p.Mode = modeOf(p)
 	p.Expirer = newExpirer(p)
 	env.Mode = p.Mode
-	env.On.Declared = p.changed
-	env.On.Ending = p.Expirer.Add
-	env.On.Led = p.wake
-	env.On.Retire = p.Expirer.retire
-	env.On.Stopped = p.stopped
+	env.On.TopologyChanged = p.changed
+	env.On.QueueEnding = p.Expirer.Add
+	env.On.Leading = p.wake
+	env.On.DeleteEnding = p.Expirer.retire
 	env.On.Deposed = func(base *replica.Replica) {
 		p.closeOverlays(env.LostLog, func(_ model.QueueID, r *replica.Replica) bool { return r.Base == base })
 	}
-	env.Over, p.quit = context.WithCancel(context.Background())
+	env.Running, p.quit = context.WithCancel(context.Background())
 	role, empty := machine.RoleAll, topology.New(topology.Limits{})
 	if p.Separate {
 		role = machine.RoleMetadata
 	}
-	p.First = replica.New(env, 1, machine.NewMachine(role, empty))
+	p.First = replica.New(env, replica.MetadataNumber, func() *machine.Machine { return machine.NewMachine(role, empty) })
 	env.Routes.Store(empty)
 	p.changed(empty)
 	return p
@@ -94,7 +93,7 @@ func (p *Placement) Start(ctx context.Context) (err error) {
 			p.Mode.stop()
 		}
 	}()
-	log, err := p.engine.Open(ctx, 1, p.First)
+	log, err := p.engine.Open(ctx, replica.MetadataNumber, p.First)
 	if err != nil {
 		return err
 	}
@@ -147,7 +146,7 @@ func (p *Placement) All() []*replica.Replica {
 
 // numbered returns the replica with a number, or nil if it is not open.
 func (p *Placement) numbered(number uint64) *replica.Replica {
-	if number == p.First.Number {
+	if number == p.First.Log.Number() {
 		return p.First
 	}
 	p.mu.Lock()
@@ -214,7 +213,7 @@ func (p *Placement) TargetIn(r *replica.Replica, m *model.Message, id model.Queu
 		}
 	}
 	if m.Timed() {
-		r.KeepTime()
+		r.WallClock.Sync()
 	}
 	return r, nil
 }
@@ -222,7 +221,7 @@ func (p *Placement) TargetIn(r *replica.Replica, m *model.Message, id model.Queu
 // closeReplica closes an overlay or the replica of a transient queue, unless Close will. Its consumers have ended on return; the rest
 // happens in the background. The caller may hold the first replica's lock, so that lock is never taken under the lock of r.
 func (p *Placement) closeReplica(r *replica.Replica, why error) {
-	r.EndAll(why)
+	r.Consumers.EndAll(why)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.ended {

@@ -19,7 +19,7 @@ func (m *membership) audit() {
 	m.auditing.Go(func() { // ends after a bounded wait for each source, or with the broker; run waits for it
 		defer m.audits.Store(false)
 		for _, r := range m.p.All() {
-			if r.IsLeader() {
+			if r.Leader.Elected() {
 				m.dropReceipts(r)
 			}
 		}
@@ -30,10 +30,10 @@ func (m *membership) audit() {
 // another replica idempotent, so it is needed as long as the source may retry.
 func (m *membership) dropReceipts(r *replica.Replica) {
 	var some []model.Receipt
-	r.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Number], receiptBatch) })
-	delete(m.audited, r.Number)
+	r.State.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Log.Number()], receiptBatch) })
+	delete(m.audited, r.Log.Number())
 	if len(some) == receiptBatch {
-		m.audited[r.Number] = some[len(some)-1]
+		m.audited[r.Log.Number()] = some[len(some)-1]
 	}
 	var completed []model.Receipt
 	for len(some) > 0 {
@@ -45,7 +45,7 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 		some = some[n:]
 	}
 	if len(completed) > 0 { // an error means that the log is closed
-		_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendForget(dst, at, completed) })
+		_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendForget(dst, at, completed) })
 	}
 }
 
@@ -53,14 +53,14 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 func (p *Placement) completed(receipts []model.Receipt) (done []model.Receipt) {
 	t, number := p.env.Routes.Load(), receipts[0].Source // read first, so that all of its replicas are open below
 	source := p.numbered(number)
-	owing := replica.Owing{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
+	owing := replica.PendingTransfers{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
 	known := source == nil && t.Deleted(model.QueueID(number-1)) // see topology.OwnLog
 	if source != nil {
 		debts := make([]model.TransferID, len(receipts))
 		for i, c := range receipts {
 			debts[i] = c.Transfer
 		}
-		owing, known = source.Owing(debts)
+		owing, known = source.Transfers.Pending(debts)
 	}
 	for i, c := range receipts {
 		if known && !owing.Owed[i] && owing.Index > c.Seen { // a replica that lags does not owe it yet

@@ -12,12 +12,12 @@ import (
 
 func (m *membership) confirmRoutes(reroutes uint64) {
 	// An error means that the log is closed, or that this node has yet to join, which confirms the routes too.
-	_ = m.p.First.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+	_ = m.p.First.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
 }
 
 // AwaitRoutes waits for every node with a session. A dead node keeps its session until its lease expires.
 func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
-	if err := m.UnlessDegraded(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
+	if err := m.UnlessDiskFull(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
 		return backend.HalfDone(err)
 	}
 	return nil
@@ -26,13 +26,13 @@ func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
 func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
 	for first := m.p.First; ; {
 		var done bool
-		changed := first.Look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
+		changed := first.State.Look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
 		if done {
 			return nil
 		}
 		select {
 		case <-changed:
-		case <-m.env.Over.Done():
+		case <-m.env.Running.Done():
 			return engine.ErrClosed
 		case <-ctx.Done():
 			return errtext.Errorf("%w: the change is stored, but not all nodes route by it yet: %w", engine.ErrUnknownOutcome, ctx.Err())

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -33,7 +34,7 @@ func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []top
 	}
 	for _, r := range order {
 		some := byReplica[r]
-		a, err := r.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
+		a, err := r.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendSeal(dst, at, only, some)
 		})
 		switch {
@@ -56,7 +57,7 @@ func (p *Placement) Unseal(ctx context.Context, seals []topology.Seal) error {
 	if len(seals) == 0 {
 		return nil
 	}
-	_, err := p.First.Call(ctx, replica.Freeing, func(dst []byte, at model.Instant) []byte {
+	_, err := p.First.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendUnseal(dst, at, seals)
 	})
 	if err == nil {
@@ -81,7 +82,7 @@ func (p *Placement) sendRevisions(ctx context.Context, seals []topology.Seal) er
 
 // watchSeal ends the seal of a queue if this is the second look at it, after sealPatience. overdue is the revision at the first, or nil.
 func (e *expirer) watchSeal(id model.QueueID, overdue any) error {
-	life, err := e.p.Of(id).Life(e.Ctx, id)
+	life, err := lifetimeIn(e.Ctx, e.p.Of(id), id)
 	switch revision := life.Revision; {
 	case !life.Sealed:
 		return err

@@ -8,6 +8,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -38,11 +40,11 @@ func (m *membership) run() {
 	}
 	m.node.Share()
 	m.confirmRoutes(0) // so that the metadata group starts to count confirmations
-	for first, lost := true, uint32(0); m.env.Over.Err() == nil; first = false {
+	for first, lost := true, uint32(0); m.env.Running.Err() == nil; first = false {
 		session, asked, ok := m.join(lost)
 		if ok && first {
 			for _, r := range m.p.All() {
-				r.Share() // now that this node knows the time of the cluster
+				r.Leader.LeadForAllNodes() // now that this node knows the time of the cluster
 			}
 		}
 		if ok {
@@ -55,18 +57,18 @@ func (m *membership) run() {
 // awaitAnyNode returns true when all nodes take calls, and false if the broker closes. While it is certain that they do not yet, it admits
 // calls in leader-only mode.
 func (m *membership) awaitAnyNode() bool {
-	if f := m.p.follower; f != nil && f.CatchUp(m.env.Over) != nil {
+	if f := m.p.follower; f != nil && f.CatchUp(m.env.Running) != nil {
 		return false
 	}
 	m.listening.Store(true)
 	for first, agreed := m.p.First, false; !m.anyNode.Load(); {
-		if !m.ready.Load() && first.WasOpened() {
+		if !m.ready.Load() && first.Leader.WasLeaderOnly() {
 			m.setReady(true)
 		}
-		if !agreed && m.ready.Load() && first.IsLeader() {
+		if !agreed && m.ready.Load() && first.Leader.Elected() {
 			agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode)
 			if agreed { // a later leader finds that out by itself
-				first.Share()
+				first.Leader.LeadForAllNodes()
 			}
 		}
 		if !m.sleep(tickInterval) {
@@ -80,12 +82,12 @@ func (m *membership) awaitAnyNode() bool {
 // join gets a session from the metadata group. asked is when it was requested, on the scale of leaseNow. lost is the previous
 // session, or 0.
 func (m *membership) join(lost uint32) (session uint32, asked model.Instant, ok bool) {
-	start, first := replica.RandomID(), m.p.First
+	start, first := brokerenv.RandomID(), m.p.First
 	reported, ticks := false, uint64(0)
-	for m.env.Over.Err() == nil {
+	for m.env.Running.Err() == nil {
 		asked = m.leaseNow()
 		ctx, end := m.withTimeout(m.trustPeriod() / 2) // so that at least half of the lease is left
-		a, err := first.Call(ctx, replica.Lazily, func(dst []byte, _ model.Instant) []byte {
+		a, err := first.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte {
 			if m.isLive() {
 				return machine.AppendRejoin(dst, m.node.Node(), start, m.node.Lease())
 			}
@@ -112,7 +114,7 @@ func (m *membership) join(lost uint32) (session uint32, asked model.Instant, ok 
 			m.mu.Lock()
 			m.joined = session
 			m.consumers = 0
-			m.life, m.end = context.WithCancel(m.env.Over)
+			m.life, m.end = context.WithCancel(m.env.Running)
 			m.mu.Unlock()
 			m.dropLost(lost)
 			m.setReady(true)
@@ -132,11 +134,11 @@ func (m *membership) keepAlive(session uint32, asked model.Instant) {
 	first := m.p.First
 	round := m.renewalRound()
 	for reroutes := uint64(0); m.sleep(m.untilTick()); {
-		if first.IsLeader() {
-			_ = first.Post(machine.AppendTick) // an error means that the log is closed
+		if first.Leader.Elected() {
+			_ = first.Log.Post(machine.AppendTick) // an error means that the log is closed
 		}
 		for _, r := range m.p.All() {
-			if r.IsLeader() {
+			if r.Leader.Elected() {
 				m.raiseRules(r)
 				m.removeLost(r)
 			}
@@ -145,7 +147,7 @@ func (m *membership) keepAlive(session uint32, asked model.Instant) {
 		m.traffic.measure(m.p)
 		now := m.leaseNow()
 		if now >= asked+trust || m.doubted.Load() == session { // deliveries may have been dropped, even if a renewal came after that
-			m.lose(backend.ErrCutOff)
+			m.lose(backend.ErrSessionLost)
 			return
 		}
 		if now-asked < model.Instant(lease)/renewAfter && round == m.renewalRound() {
@@ -162,7 +164,7 @@ func (m *membership) keepAlive(session uint32, asked model.Instant) {
 			asked = now
 			m.until.Store(int64(asked + trust))
 			m.reportTime(skew)
-		case m.env.Over.Err() != nil:
+		case m.env.Running.Err() != nil:
 			return
 		case err == nil, m.leaseNow() >= asked+trust:
 			m.lose(err)
@@ -176,11 +178,11 @@ func (m *membership) renew(ctx context.Context, session uint32, lease time.Durat
 	if m.inStep() {
 		brief, end := m.withTimeout(model.Instant(tickInterval / 2)) // so that a silent leader costs little of the lease
 		defer end()
-		if m.p.First.RenewAtLeader(brief, session, lease) && ctx.Err() == nil {
+		if m.p.First.Leases.RenewAtLeader(brief, session, lease) && ctx.Err() == nil {
 			return engine.Answer{Code: machine.AnswerOK}, nil
 		}
 	}
-	return m.p.First.Call(ctx, replica.Lazily, func(dst []byte, _ model.Instant) []byte {
+	return m.p.First.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte {
 		return machine.AppendRenewLease(dst, session, lease)
 	})
 }
@@ -219,7 +221,7 @@ func (m *membership) lose(why error) {
 	end()
 	m.env.Log.Warn("this node lost its session: its consumers have ended, and it rejoins the cluster", "node", m.node.Node(), "err", why)
 	for _, r := range m.p.All() {
-		r.CutOff()
+		r.Consumers.LoseSession()
 	}
 }
 
@@ -237,7 +239,7 @@ func (m *membership) leaseExpired() bool {
 }
 
 // Holds checks the lease itself, because a process that was paused may not have noticed yet that it has expired.
-func (m *membership) Holds(consumer model.ConsumerID, deadline model.Instant) bool {
+func (m *membership) OwnsDelivery(consumer model.ConsumerID, deadline model.Instant) bool {
 	if m.leaseExpired() {
 		m.doubted.Store(consumer.Session())
 		return false
@@ -271,7 +273,7 @@ func (m *membership) NewConsumer(r *replica.Replica) model.ConsumerID {
 	return model.ConsumerID(m.joined)<<32 | model.ConsumerID(m.consumers)
 }
 
-func (m *membership) Lifetime(id model.ConsumerID) context.Context {
+func (m *membership) SessionContext(id model.ConsumerID) context.Context {
 	if id.OfNode() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -288,9 +290,9 @@ func (m *membership) Leave(r *replica.Replica) {
 	case !m.anyNode.Load():
 		m.leaderOnly.Leave(r)
 	case session != 0:
-		r.RemoveNode(session)
+		r.Consumers.DetachSession(session)
 		if r == m.p.First {
-			_ = r.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendLeave(dst, session) })
+			_ = r.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendLeave(dst, session) })
 		}
 	}
 }
@@ -299,14 +301,14 @@ func (m *membership) Leave(r *replica.Replica) {
 // of such a node may add one.
 func (m *membership) removeLost(r *replica.Replica) {
 	var sessions []uint32
-	r.Look(func(state *machine.Machine) {
-		if r != m.p.First && r.LeadingLocked() {
+	r.State.Look(func(state *machine.Machine) {
+		if r != m.p.First && r.Leader.LeadingLocked() {
 			sessions = state.Sessions(nil)
 		}
 	})
 	for _, session := range sessions {
-		if m.p.First.IsOver(session) {
-			_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
+		if m.p.First.Metadata.SessionEnded(session) {
+			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
 }
@@ -315,8 +317,8 @@ func (m *membership) removeLost(r *replica.Replica) {
 // a publish that has waited for the quorum would go to such a consumer and count a failure.
 func (m *membership) dropLost(session uint32) {
 	for _, r := range m.p.All() {
-		if r.MayHaveSession(session) {
-			_ = r.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
+		if r.Consumers.MayHaveSession(session) {
+			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
 }

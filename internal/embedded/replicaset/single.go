@@ -22,24 +22,26 @@ type single struct {
 func (*single) Alone() bool { return true }
 
 // awaitServing waits, or a publish could come before the command that sets the time.
-func (*single) awaitServing(ctx context.Context, r *replica.Replica) error { return r.Serves(ctx) }
+func (*single) awaitServing(ctx context.Context, r *replica.Replica) error {
+	return r.Leader.AwaitServing(ctx)
+}
 
-func (*single) SetRules(r *replica.Replica) { r.SetRules(machine.RulesLatest) }
+func (*single) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesLatest) }
 
 // Leave returns to the first rules, so that an earlier release can open a directory after a clean shutdown. It does not while
 // those rules would delete dead letters.
 func (*single) Leave(r *replica.Replica) {
-	r.EndSession()
+	r.Leader.EndSession()
 	owes := false
-	r.Look(func(state *machine.Machine) { owes = state.KeptForDeadLetters() })
+	r.State.Look(func(state *machine.Machine) { owes = state.KeptForDeadLetters() })
 	if !owes {
-		r.SetRules(machine.RulesFirst)
+		r.Leader.SetRules(machine.RulesFirst)
 	}
 }
 
 func (*single) Need(context.Context, engine.Feature, string) error { return nil }
 
-func (m *single) Foresee(bytes int64) { m.engine.Store().Foresee(bytes) }
+func (m *single) ExpectCheckpointGrowth(bytes int64) { m.engine.Store().Foresee(bytes) }
 
 func (m *single) Backup(ctx context.Context, w io.Writer) error { return m.engine.Backup(ctx, w) }
 
@@ -61,7 +63,7 @@ func (m *single) Report(stats *backend.Stats, _ model.Instant) {
 }
 
 func (m *single) Health() backend.Health {
-	if !m.p.First.IsLeader() {
+	if !m.p.First.Leader.Elected() {
 		return backend.Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
 	}
 	return m.leaderOnly.Health()

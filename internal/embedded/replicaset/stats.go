@@ -17,7 +17,7 @@ const maxBusiest = 10
 
 func (m *membership) Report(stats *backend.Stats, now model.Instant) {
 	node, first := m.node, m.p.First
-	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Number)}
+	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Log.Number())}
 	if monitor, ok := node.(engine.Monitor); ok {
 		report := monitor.Report()
 		c.Members = report.Members
@@ -27,11 +27,11 @@ func (m *membership) Report(stats *backend.Stats, now model.Instant) {
 		c.Moves = report.Moves
 		c.MovesPaused = report.MovesPaused
 	}
-	c.Nodes = first.NodeStats(now)
+	c.Nodes = first.Metadata.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
 	for _, r := range m.p.All() {
 		load, lag := m.progress(r)
-		loads[r] = backend.QueueLoad{Leader: node.Leader(r.Number), Load: load, Lag: lag}
+		loads[r] = backend.QueueLoad{Leader: node.Leader(r.Log.Number()), Load: load, Lag: lag}
 		c.Lag += lag
 	}
 	for def := range m.env.Routes.Load().Queues {
@@ -71,9 +71,9 @@ func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 }
 
 func (m *membership) Locate(r *replica.Replica, stats *backend.QueueStats) {
-	stats.Leader = m.node.Leader(r.Number)
-	stats.Group = r.Number
-	stats.Nodes, _ = m.p.hosts(r)
+	stats.Leader = m.node.Leader(r.Log.Number())
+	stats.Group = r.Log.Number()
+	stats.Nodes, _ = m.p.hosts(r.Log.Number())
 }
 
 func (m *membership) Health() backend.Health {
@@ -112,7 +112,7 @@ func (t *traffic) measure(p *Placement) {
 	}
 	flows := make(map[model.QueueID]flow, len(before))
 	for _, r := range p.All() {
-		r.Look(func(m *machine.Machine) { divide(m.Order, before, flows) })
+		r.State.Look(func(m *machine.Machine) { divide(m.Order, before, flows) })
 	}
 	t.flows.Store(&flows)
 }
@@ -154,7 +154,7 @@ func divide(queues []*machine.Queue, before, flows map[model.QueueID]flow) {
 // progress is engine.Balancer.Progress, if the engine has that.
 func (m *membership) progress(r *replica.Replica) (load float64, lag uint64) {
 	if balancer, ok := m.node.(engine.Balancer); ok {
-		return balancer.Progress(r.Number)
+		return balancer.Progress(r.Log.Number())
 	}
 	return 0, 0
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -16,8 +17,8 @@ import (
 
 // takeTime adopts the cluster time.
 func (m *membership) takeTime() {
-	m.p.First.Look(func(state *machine.Machine) {
-		if !m.p.First.LeadingLocked() {
+	m.p.First.State.Look(func(state *machine.Machine) {
+		if !m.p.First.Leader.LeadingLocked() {
 			m.env.Clock.Follow(state.Now-state.Ahead, true)
 		}
 		m.knowsTime.Store(true)
@@ -32,12 +33,12 @@ const reportAfter = model.Instant(tickInterval * 3 / 2)
 // reports nothing.
 func (m *membership) reportTime(skew model.Instant) bool {
 	r, k := m.p.First, m.env.Clock
-	if !m.knowsTime.Load() || !k.Corrects() || r.IsLeader() {
+	if !m.knowsTime.Load() || !k.Corrects() || r.Leader.Elected() {
 		return false
 	}
 	now, behind := k.Own()+skew, model.Instant(0)
-	r.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
-	return behind > reportAfter && r.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
+	r.State.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
+	return behind > reportAfter && r.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
 }
 
 func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
@@ -59,7 +60,7 @@ func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, lea
 	}
 	if state.Shared && m.listening.Load() {
 		changed = changed || !m.isLive() // for findTime
-		m.listen(entries, m.p.First.IsLeader() && !leading)
+		m.listen(entries, m.p.First.Leader.Elected() && !leading)
 	}
 	return changed
 }
@@ -82,7 +83,7 @@ func (m *membership) listen(entries []engine.Entry, elected bool) {
 		m.ticks.Add(1)
 		if !m.isLive() {
 			close(m.live)
-		} else if m.Waits() {
+		} else if m.Joining() {
 			m.wake() // for join
 		}
 	}
@@ -90,11 +91,11 @@ func (m *membership) listen(entries []engine.Entry, elected bool) {
 
 // BeforeLead makes a new leader wait until it knows the time, which goes into each of its commands.
 func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait func() bool) {
-	if number != 1 {
-		if !m.Waits() {
+	if number != replica.MetadataNumber {
+		if !m.Joining() {
 			return nil
 		}
-		return func() bool { return m.AwaitEntry(context.Background()) == nil }
+		return func() bool { return m.AwaitReady(context.Background()) == nil }
 	}
 	m.listening.Store(true)
 	if !state.Shared || m.knowsTime.Load() {
@@ -114,14 +115,14 @@ func (m *membership) findTime(sessions []uint32) bool {
 	r, k := m.p.First, m.env.Clock
 	ctx, end := m.withTimeout(m.trustPeriod())
 	defer end()
-	for m.env.Over.Err() == nil {
+	for m.env.Running.Err() == nil {
 		set, found := k.Correction(), true
-		changed := r.Look(func(state *machine.Machine) {
+		changed := r.State.Look(func(state *machine.Machine) {
 			now := k.Now()
 			ahead := state.Resume(now, set, k.Corrects()).Ahead
 			sessions = slices.DeleteFunc(sessions, state.SessionEnded)
 			switch {
-			case m.knowsTime.Load() || !r.IsLeader():
+			case m.knowsTime.Load() || !r.Leader.Elected():
 			case m.isLive(), m.running.Load() && ctx.Err() != nil:
 				k.Follow(state.Now-state.Ahead, true)
 				m.knowsTime.Store(true)

@@ -40,7 +40,7 @@ func (t *transientQueues) all(yield func(model.QueueID, *replica.Replica) bool) 
 // followTransient opens a replica for each new transient queue of t, and closes those of deleted queues. It is called under the lock of the
 // first replica, or before anything runs.
 func (p *Placement) followTransient(t *topology.Topology) {
-	if !p.First.IsOpen() {
+	if !p.First.Log.IsOpen() {
 		return // the log is being replayed, and this queue ended with an earlier process
 	}
 	open := &p.transientQueues

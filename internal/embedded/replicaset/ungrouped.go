@@ -21,7 +21,7 @@ func (p *Placement) followUngrouped(ctx context.Context, t *topology.Topology) (
 		if !r.IsGroup && t.Deleted(id) {
 			gone = append(gone, r)
 			delete(p.queues, id)
-			delete(p.numbers, r.Number)
+			delete(p.numbers, r.Log.Number())
 		}
 	}
 	p.mu.Unlock()

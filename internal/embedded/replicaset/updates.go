@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -33,14 +34,15 @@ func (p *Placement) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (
 		}
 	}
 	// A replica prepares for one call at a time, so all calls must take them in one order.
-	for _, r := range slices.SortedFunc(maps.Keys(wanted), func(a, b *replica.Replica) int { return cmp.Compare(a.Number, b.Number) }) {
-		endOne, err := r.PrepareUpdates(ctx, wanted[r])
+	byNumber := func(a, b *replica.Replica) int { return cmp.Compare(a.Log.Number(), b.Log.Number()) }
+	for _, r := range slices.SortedFunc(maps.Keys(wanted), byNumber) {
+		endOne, err := r.LongCommands.PrepareUpdates(ctx, wanted[r])
 		ends = append(ends, endOne)
 		if err != nil {
 			return end, false, err
 		}
 	}
-	return end, slices.ContainsFunc(defs, p.First.EvictsMany), nil
+	return end, slices.ContainsFunc(defs, p.First.Queues.EvictsMany), nil
 }
 
 // SendUpdate sends the current definition of a queue to its replica, if that is led here, and waits for the answer.
@@ -52,17 +54,17 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 		return machine.AnswerGone, nil // deleted meanwhile
 	}
 	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID)}
-	distance, err := r.Distance(ctx, replica.Revised{Def: def, Revision: u.revision})
+	distance, err := r.Queues.Compare(ctx, replica.Update{Def: def, Revision: u.revision})
 	if err != nil {
 		return 0, err
 	}
-	how := replica.Durably
+	how := commandlog.Durably
 	u.inSteps = distance.EvictsMany
 	if distance.Lacks {
-		how = replica.Freeing // see queueUpdate.Frees
+		how = commandlog.DurablyEvenIfFull // see queueUpdate.Frees
 	}
-	a, err := r.Call(ctx, how, func(dst []byte, _ model.Instant) []byte { return u.AppendTo(dst) })
-	if how == replica.Durably && replica.RefusedForSpace(err) {
+	a, err := r.Log.Call(ctx, how, func(dst []byte, _ model.Instant) []byte { return u.AppendTo(dst) })
+	if how == commandlog.Durably && commandlog.RefusedForSpace(err) {
 		return machine.AnswerOK, nil // the queue has the definition already
 	}
 	if errors.Is(err, engine.ErrNotLeader) {
@@ -75,9 +77,9 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 // update of the metadata group and that of the queue. It runs whenever the topology changes or a replica begins to lead.
 func (p *Placement) sendUpdates(t *topology.Topology) {
 	for def, revision := range t.Changes {
-		if r := p.Of(def.ID); r != nil && r.Behind(def.ID, revision) {
-			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.EvictsMany(def)}
-			if err := r.Log.Propose(u); err != nil {
+		if r := p.Of(def.ID); r != nil && r.Queues.NeedsUpdate(def.ID, revision) {
+			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.Queues.EvictsMany(def)}
+			if err := r.Log.Engine().Propose(u); err != nil {
 				u.Done(engine.Answer{}, err)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/test/patience"
@@ -45,9 +45,9 @@ func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 		require.NoError(t, err)
 		id, position := locationOf(m)
 		s := nodeOf(b).Placement.Holding(id, m.Seq)
-		now, err := s.Locate(t.Context(), id, position)
+		now, err := s.Browser.Locate(t.Context(), id, position)
 		require.NoError(t, err)
-		block, _, err := s.Reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(model.Message))
+		block, _, err := s.Log.Reader().ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(model.Message))
 		require.NoError(t, err)
 		all = append(all, block != nil)
 	}
@@ -168,7 +168,8 @@ func TestCompressedCorrupt(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	block := s2.Encode(nil, sample.Text(5000))
-	_, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte { // a log never holds this
+	first := nodeOf(b).Placement.First
+	_, err := first.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte { // a log never holds this
 		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{def.ID})
 		body := &model.Compressed{Block: block, Saved: 100 << 20}
 		return model.AppendCompressed(dst, &model.Message{ID: "lies"}, body, model.MessageID{}, nil)
@@ -193,7 +194,7 @@ func TestTransientUnreadable(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "first", Transient: true}))
 	overlay := nodeOf(b).Placement.Overlay(consumerOf(s).Info().Queue.ID)
-	_, err = overlay.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+	_, err = overlay.Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{consumerOf(s).Info().Queue.ID})
 		lies := &model.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return model.AppendCompressed(dst, &model.Message{ID: "lies"}, lies, model.MessageID{}, nil)

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded"
+	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
@@ -79,9 +80,9 @@ func getConsumers(b *bourse.Broker) int {
 func atRest(b *bourse.Broker) bool {
 	busy := anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
 	for _, s := range nodeOf(b).Placement.All() {
-		s.Look(func(*machine.Machine) {
-			for _, full := range private(s, "fullQueues").Seq2() {
-				busy = busy || full.Elem().FieldByName("flying").Int() > 0
+		s.State.Look(func(*machine.Machine) {
+			for _, full := range private(s, "Backpressure", "full").Seq2() {
+				busy = busy || full.Elem().FieldByName("inFlight").Int() > 0
 			}
 		})
 	}
@@ -92,7 +93,7 @@ func atRest(b *bourse.Broker) bool {
 }
 
 func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.ScheduleStats) bool) bool {
-	states, _ := nodeOf(b).Placement.First.ScheduleStates()
+	states, _ := nodeOf(b).Placement.First.Metadata.Schedules()
 	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool {
 		return slices.ContainsFunc(states, func(a model.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
 	})
@@ -119,8 +120,8 @@ func transientOverlays(b *bourse.Broker) (n int) {
 }
 
 // consumerOf returns the consumer behind a subscription of a broker in this process.
-func consumerOf(s *bourse.Subscription) *replica.Consumer {
-	c, _ := privateAs[*pool.Receiver](s, "from").Consumer.(*replica.Consumer)
+func consumerOf(s *bourse.Subscription) *consumer.Consumer {
+	c, _ := privateAs[*pool.Receiver](s, "from").Consumer.(*consumer.Consumer)
 	return c
 }
 
@@ -133,7 +134,7 @@ func routesTo(b *bourse.Broker, queue string) bool {
 // awaitServed waits until consumers can attach to every queue that is led here.
 func awaitServed(ctx context.Context, b *bourse.Broker) {
 	for _, s := range nodeOf(b).Placement.All() {
-		_ = s.Serves(ctx) // an error: it is led elsewhere
+		_ = s.Leader.AwaitServing(ctx) // an error: it is led elsewhere
 	}
 }
 
@@ -142,7 +143,7 @@ func awaitServed(ctx context.Context, b *bourse.Broker) {
 func blockedPublishers(b *bourse.Broker) (near int64, outside, lines int) {
 	near, outside = nodeOf(b).Gate.Crowd()
 	for _, s := range nodeOf(b).Placement.All() {
-		s.Look(func(*machine.Machine) { lines += private(s, "fullQueues").Len() })
+		s.State.Look(func(*machine.Machine) { lines += private(s, "Backpressure", "full").Len() })
 	}
 	return near, outside, lines
 }
@@ -229,20 +230,20 @@ func TestMain(m *testing.M) {
 // unprepared returns the number of messages of a queue that commands had to process themselves, because no caller had prepared the work.
 func unprepared(b *bourse.Broker, queue string) (n int) {
 	s, id := replicaOf(b, queue)
-	s.Look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
+	s.State.Look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
 	return n
 }
 
 // undrafted returns the number of declarations and bindings that commands had to process themselves.
 func undrafted(b *bourse.Broker) (n int) {
-	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { n = m.Undrafted() })
+	nodeOf(b).Placement.First.State.Look(func(m *machine.Machine) { n = m.Undrafted() })
 	return n
 }
 
 // commandCount returns the index of the last command of the first shard.
 func commandCount(b *bourse.Broker) (n int) {
 	s := nodeOf(b).Placement.First
-	s.Look(func(*machine.Machine) { n = int(private(s, "index").Uint()) })
+	s.State.Look(func(*machine.Machine) { n = int(s.State.IndexLocked()) })
 	return n
 }
 
@@ -261,7 +262,7 @@ func setUntimed(b *bourse.Broker, queue string, off bool) {
 	s, id := replicaOf(b, queue)
 	nodeOf(b).Meters.Confirms.Off.Store(off)
 	handlerMeters(b).Stopwatch(nodeOf(b).Known(), id).Off.Store(off)
-	s.Look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
+	s.State.Look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
 }
 
 // alwaysBatch makes every eligible Publish join a batch, even without concurrency. Call it before b is used.
@@ -314,7 +315,7 @@ func refuseProposals(b *bourse.Broker) { batchLog(b).Refuse() }
 // hasSlab reports whether a transient queue has taken a slab for its commands.
 func hasSlab(b *bourse.Broker, queue string) bool {
 	s, _ := replicaOf(b, queue)
-	return !private(s.Log, "open").IsNil()
+	return !private(s.Log.Engine(), "open").IsNil()
 }
 
 func batchLog(b *bourse.Broker) *localengine.Log {

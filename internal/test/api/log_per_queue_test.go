@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/embedded/replica"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
@@ -297,7 +297,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 		require.True(t, ok)
 		s := nodeOf(b).Placement.Of(def.ID)
 		var settings model.Settings
-		s.Look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
+		s.State.Look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
 		return settings
 	}
 	follows := func(b *bourse.Broker, want bourse.Queue) {
@@ -311,7 +311,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	level := func(b *bourse.Broker) (l uint8) {
 		def, _ := nodeOf(b).Routes.Load().Queue("q")
 		s := nodeOf(b).Placement.Of(def.ID)
-		s.Look(func(m *machine.Machine) {
+		s.State.Look(func(m *machine.Machine) {
 			e, _ := m.Queues[def.ID].Head(0)
 			l = e.Level
 		})
@@ -353,7 +353,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	// A replica whose metadata lags must not revert the settings.
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	s := nodeOf(b).Placement.Of(def.ID)
-	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+	a, err := s.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendQueueUpdate(dst, at, model.QueueDef{ID: def.ID, Settings: settingsOf(t, declared)}, 1)
 	})
 	require.NoError(t, err)

@@ -34,11 +34,11 @@ func TestBudgetFollowsQueues(t *testing.T) {
 		s := nodeOf(b).Placement.All()[0] // there is one
 		patience.Until(t, func() bool {   // the new session requeues the unacked messages concurrently
 			sum, same := int64(0), false
-			s.Look(func(m *machine.Machine) {
+			s.State.Look(func(m *machine.Machine) {
 				for _, q := range m.Queues {
 					sum += q.MemoryUsage().Messages
 				}
-				same = sum == nodeOf(b).Gate.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
+				same = sum == nodeOf(b).Gate.Usage().Waiting && sum == private(s, "memory", "reported", "Messages").Int()
 			})
 			return sum >= least && same
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -34,7 +35,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at model.Instant, session model.SessionID) []byte) error {
-		a, err := nodeOf(b).Placement.First.Call(ctx, replica.Durably, func(dst []byte, at model.Instant) []byte {
+		a, err := nodeOf(b).Placement.First.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 			return encode(dst, at, nodeOf(b).Mode.Session()+2)
 		})
 		require.NoError(t, err)
@@ -127,7 +128,7 @@ func TestSemanticsExclusive(t *testing.T) {
 
 	// The owners survive a checkpoint, and their queues are deleted with the session.
 	var state []byte
-	nodeOf(b).Placement.First.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
+	nodeOf(b).Placement.First.State.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
 	m, err := machine.DecodeMachine(state, func(engine.Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
@@ -190,14 +191,14 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	own := nodeOf(b).Placement.Of(def.ID)
 	metadata.away.Store(true)
-	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+	_, err = own.Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendTick(dst, at+model.Instant(bourse.MaxDelay))
 	})
 	require.NoError(t, err)
-	life, err := own.Life(ctx, def.ID)
+	life, err := own.Queues.Lifetime(ctx, def.ID)
 	require.NoError(t, err)
 	require.Equal(t, machine.DeleteExpired, life.Ending)
-	require.NoError(t, nodeOf(b).On.Retire(ctx, def.ID))
+	require.NoError(t, nodeOf(b).On.DeleteEnding(ctx, def.ID))
 	require.NoError(t, b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.ErrorIs(t, err, bourse.ErrNotFound)
@@ -214,12 +215,12 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	require.NoError(t, d.AckSync(ctx))
 
 	metadata.away.Store(true)
-	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+	_, err = own.Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendTick(dst, at+2*model.Instant(bourse.MaxDelay))
 	})
 	require.NoError(t, err)
 	metadata.away.Store(false)
-	nodeOf(b).On.Led() // as when it begins to be led here
+	nodeOf(b).On.Leading() // as when it begins to be led here
 	for b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
 	}
@@ -266,7 +267,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	was, _ := nodeOf(b).Routes.Load().Queue("q")
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.NoError(t, err)
-	_, err = consumerOf(s).Replica.Call(ctx, replica.Lazily, func(dst []byte, at model.Instant) []byte {
+	_, err = replica.Of(consumerOf(s)).Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.Detach{Queue: was.ID, Consumer: consumerOf(s).Info().ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)
@@ -328,7 +329,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			expect(b, n, 0)
 			missed := 0
 			for _, s := range nodeOf(b).Placement.All() {
-				s.Look(func(m *machine.Machine) {
+				s.State.Look(func(m *machine.Machine) {
 					if q := m.Queues[def.ID]; q != nil {
 						missed += q.Unprepared()
 					}
@@ -344,7 +345,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			require.NoError(t, b.Update(ctx, q))
 			s := nodeOf(b).Placement.Of(def.ID)
 			var version byte
-			s.Look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
+			s.State.Look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
 			require.NotZero(t, version&8, "the queue does not evict in steps")
 			expect(b, n, 0)
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1}))

@@ -85,16 +85,37 @@ var layout = map[string]struct {
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter",
 	}},
-	"internal/embedded": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
-		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/route", "internal/errtext",
-		"internal/invariant", "internal/logging",
-		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/localengine",
-		"internal/payload", "internal/embedded/replica", "internal/embedded/replicaset",
+	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
+		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
+		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
+		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
+		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset",
 	}},
 	"internal/embedded/replicaset": {tests: testModules, imports: []string{
-		"engine", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging",
-		"internal/backend", "internal/chans",
-		"internal/localengine", "internal/embedded/replica", "internal/offline/export",
+		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
+		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
+		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",
+	}},
+	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
+		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
+		"internal/invariant", "internal/localengine", "internal/machine", "internal/meter", "internal/model", "internal/outbound",
+		"internal/payload", "internal/topology", "internal/wire", "internal/embedded/brokerenv", "internal/embedded/commandlog",
+		"internal/embedded/consumer", "internal/embedded/replicastate",
+	}},
+	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
+		"engine", "storage", "internal/backend", "internal/btree", "internal/chans", "internal/errtext", "internal/invariant",
+		"internal/localengine", "internal/machine", "internal/model", "internal/outbound", "internal/payload", "internal/wire",
+		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate",
+	}},
+	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
+		"engine", "internal/chans", "internal/errtext", "internal/localengine", "internal/machine", "internal/model", "internal/payload",
+		"internal/embedded/brokerenv",
+	}},
+	"internal/embedded/replicastate": {tests: append([]string{"engine"}, testModules...), imports: []string{
+		"internal/invariant", "internal/machine", "internal/model", "internal/embedded/brokerenv",
+	}},
+	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
+		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
 	}},
 	"internal/offline/export": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/localengine",
@@ -104,13 +125,6 @@ var layout = map[string]struct {
 	"internal/offline/split": {imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
 		"internal/localengine",
-	}},
-	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
-		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/wire",
-		"internal/invariant", "internal/backend",
-		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/localengine",
-		"internal/payload",
-		"internal/codec", "internal/btree", "internal/outbound",
 	}},
 	"internal/codec": {imports: []string{
 		"engine", "storage", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/backend",

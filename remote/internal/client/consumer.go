@@ -381,7 +381,7 @@ func (d *consumer) close(lost bool) error {
 		d.listener.Wake()
 		d.s.unregister(d)
 		err := errorOf(sessionCall(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
-		if before == nil && !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrClosed) &&
+		if before == nil && !errors.Is(err, backend.ErrSessionLost) && !errors.Is(err, engine.ErrClosed) &&
 			!errors.Is(err, backend.ErrStaleDelivery) { // in these cases the consumer has ended anyway
 			d.err = err
 		}

@@ -217,7 +217,7 @@ func (c *Client) setConnErrLocked(err error) {
 	}
 }
 
-// lostError is the error of the consumers of a lost session, and of the calls that depend on them. It matches backend.ErrCutOff, which
+// lostError is the error of the consumers of a lost session, and of the calls that depend on them. It matches backend.ErrSessionLost, which
 // makes a Work subscribe again.
 type lostError struct{ cause error }
 
@@ -226,7 +226,7 @@ func (e lostError) Error() string {
 }
 
 func (lostError) Is(target error) bool {
-	return target == protocol.ErrDisconnected || target == backend.ErrCutOff
+	return target == protocol.ErrDisconnected || target == backend.ErrSessionLost
 }
 
 // ending says how a session is dropped.

@@ -52,7 +52,7 @@ func (d *consumer) checkLocked(t backend.Ticket) error {
 		return nil
 	case errors.Is(ended, engine.ErrClosed):
 		return backend.ErrUnknownDelivery
-	case errors.Is(ended, backend.ErrCutOff):
+	case errors.Is(ended, backend.ErrSessionLost):
 		return backend.ErrStaleDelivery
 	}
 	return ended

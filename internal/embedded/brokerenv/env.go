@@ -1,0 +1,62 @@
+package brokerenv
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// Env is the environment of one broker. All fields except the atomics are fixed before the first replica is opened.
+type Env struct {
+	Clock      *clock.Keeper
+	Log        *slog.Logger
+	Guard      guard.Guard
+	Bodies     Bodies
+	Compresses bool // bodies are compressed before they go to a log on disk
+
+	// LostLog is the error for calls and consumers whose log has failed, or is now led by another node.
+	LostLog error
+	// Running is cancelled when the broker stops its background work.
+	Running context.Context
+
+	Routes  atomic.Pointer[topology.Topology] // the topology that the broker routes by
+	Closing atomic.Bool                       // Close has begun
+}
+
+// Now returns the time on the broker's clock.
+func (e *Env) Now() model.Instant { return e.Clock.Now() }
+
+// CheckOpen returns ErrClosed once Close has begun.
+func (e *Env) CheckOpen() error {
+	if e.Closing.Load() {
+		return engine.ErrClosed
+	}
+	return nil
+}
+
+// QueueName returns the name of a queue, or "" if the queue is gone.
+func (e *Env) QueueName(id model.QueueID) string { return e.Routes.Load().NameOf(id) }
+
+// Compress returns the compressed body, or nil if body is to be stored as it is.
+func (e *Env) Compress(body []byte) *model.Compressed {
+	if !e.Compresses {
+		return nil
+	}
+	return payload.Compress(body)
+}
+
+// RandomID returns a random number, for an ID that no other node or process may have.
+func RandomID() uint64 {
+	var seed [8]byte
+	_, _ = rand.Read(seed[:]) // it never fails
+	return binary.LittleEndian.Uint64(seed[:])
+}

@@ -1,0 +1,114 @@
+package commandlog
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Encoder appends a command with the timestamp at.
+type Encoder = func(dst []byte, at model.Instant) []byte
+
+// Durability says when a command is fsynced, and whether the log takes it when the disk is full.
+type Durability byte
+
+// The values of Durability. A full disk refuses Lazily and Durably.
+const (
+	// Lazily means that the command is written before it is applied, and fsynced with the next durable command.
+	Lazily Durability = iota
+	// Durably means that the command is fsynced before it is applied.
+	Durably
+	// DurablyEvenIfFull is Durably for a command that frees space, so a full disk takes it.
+	DurablyEvenIfFull
+	// LazilyEvenIfFull is Lazily for a command that a full disk must take.
+	LazilyEvenIfFull
+	// DurablyEvenIfLow is Durably for the copy of a message whose original is removed next. The log takes it below MinFreeDisk.
+	DurablyEvenIfLow
+)
+
+// proposal is an engine.Proposal whose answer is not needed.
+type proposal struct {
+	env    *brokerenv.Env
+	how    Durability
+	encode Encoder
+}
+
+func (p *proposal) AppendTo(dst []byte) []byte { return p.encode(dst, p.env.Now()) }
+
+func (p *proposal) Durable() bool {
+	return p.how == Durably || p.how == DurablyEvenIfFull || p.how == DurablyEvenIfLow
+}
+
+// Moves implements storage.Mover.
+func (p *proposal) Moves() bool { return p.how == DurablyEvenIfLow }
+
+// Frees implements storage.Freer.
+func (p *proposal) Frees() bool { return p.how == DurablyEvenIfFull || p.how == LazilyEvenIfFull }
+
+func (p *proposal) Done(engine.Answer, error) {}
+
+// PendingCall is a proposed command whose answer the caller wants.
+type PendingCall struct {
+	proposal
+	ctx    context.Context
+	answer engine.Answer
+	err    error
+	done   chan struct{} // closed by Done
+}
+
+// Patience implements storage.Impatient.
+func (p *PendingCall) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
+
+// Done implements engine.Proposal. Only the log calls it.
+func (p *PendingCall) Done(a engine.Answer, err error) {
+	p.answer = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}
+	p.err = err
+	close(p.done)
+}
+
+// Answered returns a channel that is closed when the log has answered. From then on Wait does not block.
+func (p *PendingCall) Answered() <-chan struct{} { return p.done }
+
+// Wait returns the answer. If the context of the call ends first, the error matches ErrUnknownOutcome.
+func (p *PendingCall) Wait() (engine.Answer, error) {
+	if _, known := chans.Await(p.ctx, p.done); !known {
+		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, p.ctx.Err())
+	}
+	return p.answer, p.err
+}
+
+// Call proposes a command and waits for the answer.
+func (l *Log) Call(ctx context.Context, how Durability, encode Encoder) (engine.Answer, error) {
+	if err := ctx.Err(); err != nil {
+		return engine.Answer{}, err
+	}
+	p, err := l.Begin(ctx, how, encode)
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	return p.Wait()
+}
+
+// Begin proposes a command whose answer the caller waits for later.
+func (l *Log) Begin(ctx context.Context, how Durability, encode Encoder) (*PendingCall, error) {
+	p := &PendingCall{proposal: proposal{env: l.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	if err := l.Propose(p); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Post proposes a command with the durability Lazily, and does not wait for the answer.
+func (l *Log) Post(encode Encoder) error { return l.PostAs(Lazily, encode) }
+
+// PostAs is Post with another durability.
+func (l *Log) PostAs(how Durability, encode Encoder) error {
+	return l.Propose(&proposal{env: l.env, how: how, encode: encode})
+}
+
+// Propose passes p to the engine's log, and its error through OrGone.
+func (l *Log) Propose(p engine.Proposal) error { return l.OrGone(l.engine.Propose(p)) }

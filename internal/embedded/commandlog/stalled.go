@@ -1,0 +1,60 @@
+package commandlog
+
+import (
+	"context"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// A Raft group is stalled if it has lost its majority while the rest of the cluster goes on. Code that serves other groups too must not
+// wait for a stalled one. That applies to the scheduler, the forwarder of dead letters, a Work on several queues or shards, and a shutdown.
+
+// stallCheckInterval is how often a waiting call checks whether its group has stalled.
+const stallCheckInterval = 250 * time.Millisecond
+
+// ErrStalled is the error of a call to a stalled Raft group.
+var ErrStalled = errtext.Errorf("%w: too few replicas of the queue are up", engine.ErrNoQuorum)
+
+// Stalled reports whether the Raft group of the log is stalled.
+func (l *Log) Stalled() bool {
+	is, _ := l.stalled()
+	return is
+}
+
+func (l *Log) stalled() (is, can bool) {
+	if l.InMemory() {
+		return false, false
+	}
+	return l.cluster.Stalled(l.number)
+}
+
+// CallUnlessStalled is Call, but returns ErrStalled instead of waiting for a stalled group. The command may then still be applied, and
+// pending gets its answer. With any other result pending is nil.
+func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Encoder) (_ engine.Answer, pending *PendingCall, _ error) {
+	if _, can := l.stalled(); !can || ctx.Err() != nil {
+		a, err := l.Call(ctx, how, encode)
+		return a, nil, err
+	}
+	p, err := l.Begin(ctx, how, encode)
+	if err != nil {
+		return engine.Answer{}, nil, err
+	}
+	for {
+		if l.Stalled() {
+			return engine.Answer{}, p, ErrStalled
+		}
+		again := make(chan struct{})
+		stop := l.env.Clock.AfterFunc(stallCheckInterval, func() { close(again) })
+		select {
+		case <-again:
+			continue
+		case <-p.done:
+		case <-ctx.Done():
+		}
+		stop()
+		a, err := p.Wait()
+		return a, nil, err
+	}
+}

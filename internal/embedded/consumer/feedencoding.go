@@ -1,0 +1,119 @@
+package consumer
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// feedBatch is what a host tells a guest about its consumers. There is one for each batch of deliveries, so the layout is fixed. A later
+// release may append to it.
+type feedBatch struct {
+	clock    machine.Clock
+	now      model.Instant
+	effects  []machine.Effect
+	messages [][]byte // for each effect, the stored message of a delivery; empty: the guest has to ask for it
+	views    []queueView
+
+	// The first news of a feed has the whole state instead of the effects that led to it.
+	first  bool
+	queues []model.QueueID // ascending
+	states []consumerState
+}
+
+func appendNumbers[T ~uint64 | ~uint32](dst []byte, numbers ...T) []byte {
+	for _, n := range numbers {
+		dst = wire.AppendUvarint(dst, uint64(n))
+	}
+	return dst
+}
+
+func appendEach[T any](dst []byte, all []T, one func([]byte, *T) []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(len(all)))
+	for i := range all {
+		dst = one(dst, &all[i])
+	}
+	return dst
+}
+
+func decodeEach[T any](r *wire.Reader, minBytes int, one func(*wire.Reader) T) []T {
+	all := make([]T, r.Count(minBytes))
+	for i := range all {
+		all[i] = one(r)
+	}
+	return all
+}
+
+func appendNumber[T ~uint64 | ~uint32](dst []byte, n *T) []byte { return appendNumbers(dst, *n) }
+
+func decodeNumber[T ~uint64 | ~uint32](r *wire.Reader) T { return T(r.Uvarint()) }
+
+const minEffectBytes = 27
+
+func appendEffect(dst []byte, e *machine.Effect) []byte {
+	dst = append(dst, byte(e.Kind), e.Part, e.Level)
+	dst = appendNumbers(dst, uint64(e.Consumer), e.Tag, uint64(e.Slot), e.Seq, uint64(e.Ref))
+	dst = appendNumbers(dst, e.Size, e.Deliveries, e.Failures)
+	return wire.AppendUint64(wire.AppendUint64(dst, uint64(e.At)), uint64(e.Arrived))
+}
+
+func decodeEffect(r *wire.Reader) machine.Effect {
+	return machine.Effect{
+		Kind: machine.EffectKind(r.Byte()), Part: r.Byte(), Level: r.Byte(),
+		Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: model.SlotID(r.Uvarint()), Seq: r.Uvarint(),
+		Ref: engine.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
+		At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),
+	}
+}
+
+// appendTo encodes n. message appends the stored message of an effect, or nothing.
+func (b *feedBatch) appendTo(dst []byte, message func(dst []byte, e *machine.Effect) []byte) []byte {
+	for _, at := range []model.Instant{b.clock.Ahead, b.clock.Offset, b.now} {
+		dst = wire.AppendVarint(dst, int64(at))
+	}
+	dst = appendEach(dst, b.effects, appendEffect)
+	for i := range b.effects {
+		at := len(dst)
+		dst = message(wire.AppendUint32(dst, 0), &b.effects[i])
+		wire.AppendUint32(dst[:at], uint32(len(dst)-at-4))
+	}
+	dst = appendEach(dst, b.views, func(dst []byte, v *queueView) []byte {
+		dst = appendNumbers(dst, uint64(v.consumer), uint64(v.deliverable), uint64(v.unacked), uint64(v.peers), uint64(v.rateOpens))
+		return wire.AppendBool(wire.AppendBool(dst, v.grouped), v.peerHasRoom)
+	})
+	dst = appendEach(wire.AppendBool(dst, b.first), b.queues, appendNumber)
+	return appendEach(dst, b.states, func(dst []byte, cs *consumerState) []byte {
+		dst = appendNumbers(dst, uint64(cs.consumer), cs.epoch)
+		return appendEach(appendEach(dst, cs.unacked, appendEffect), cs.holds, appendNumber)
+	})
+}
+
+// decodeFeedBatch returns news whose messages are parts of b.
+func decodeFeedBatch(encoded []byte) (b feedBatch, _ error) {
+	in := wire.NewReader(encoded)
+	r := &in
+	b.clock.Ahead = model.Instant(r.Varint())
+	b.clock.Offset = model.Instant(r.Varint())
+	b.now = model.Instant(r.Varint())
+	b.effects = decodeEach(r, minEffectBytes, decodeEffect)
+	b.messages = make([][]byte, len(b.effects))
+	for i := range b.messages {
+		b.messages[i] = r.Fixed(int(int32(r.Uint32())))
+	}
+	b.views = decodeEach(r, 7, func(r *wire.Reader) queueView {
+		return queueView{
+			consumer: model.ConsumerID(r.Uvarint()), deliverable: int(r.Uvarint()), unacked: int(r.Uvarint()), peers: int(r.Uvarint()),
+			rateOpens: model.Instant(r.Uvarint()), grouped: r.Bool(), peerHasRoom: r.Bool(),
+		}
+	})
+	b.first = r.Bool()
+	b.queues = decodeEach(r, 1, decodeNumber[model.QueueID])
+	b.states = decodeEach(r, 4, func(r *wire.Reader) consumerState {
+		return consumerState{
+			model.ConsumerID(r.Uvarint()), r.Uvarint(),
+			decodeEach(r, minEffectBytes, decodeEffect), decodeEach(r, 1, decodeNumber[uint64]),
+		}
+	})
+	return b, r.Err()
+}

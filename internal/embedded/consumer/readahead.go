@@ -1,0 +1,54 @@
+package consumer
+
+import "github.com/boursemq/bourse/internal/embedded/brokerenv"
+
+// readAhead holds the stored messages that a consumer at a guest has got and not read yet. It is guarded by Consumer.mu. A message that it
+// lacks is fetched when it is read, so it can refuse any.
+type readAhead struct {
+	byTag map[uint64][]byte
+	bytes int64
+}
+
+const (
+	// fetchedBytes is how much a guest reads ahead when it has to ask for a message.
+	fetchBytes = 1 << 20
+	// leastAheadBytes is what a consumer may hold although others have used up Bodies.aheadLimit. Without it, consumers that do not read
+	// would cost the others a round trip for each message.
+	minReadAheadBytes = 64 << 10
+)
+
+// room returns how many more bytes the consumer may hold.
+func (a *readAhead) room(all *brokerenv.Bodies) int64 {
+	return max(all.ReadAheadRoom(), minReadAheadBytes-a.bytes)
+}
+
+func (a *readAhead) put(all *brokerenv.Bodies, tag uint64, stored []byte) {
+	n := int64(len(stored))
+	if n == 0 || n > a.room(all) || a.byTag[tag] != nil {
+		return
+	}
+	if a.byTag == nil {
+		a.byTag = map[uint64][]byte{}
+	}
+	a.byTag[tag] = stored
+	a.bytes += n
+	all.AddReadAhead(n)
+}
+
+// take removes a message, and returns nil if it is not there.
+func (a *readAhead) take(all *brokerenv.Bodies, tag uint64) []byte {
+	stored := a.byTag[tag]
+	if stored != nil {
+		delete(a.byTag, tag)
+		a.bytes -= int64(len(stored))
+		all.AddReadAhead(-int64(len(stored)))
+	}
+	return stored
+}
+
+func (a *readAhead) clear(all *brokerenv.Bodies) {
+	if a.bytes > 0 {
+		all.AddReadAhead(-a.bytes)
+	}
+	*a = readAhead{}
+}

@@ -1,0 +1,127 @@
+package consumer
+
+import (
+	"math"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// A recall requeues prefetched messages that Next does not take. No handler works on them while they are buffered, and at their deadline
+// they would count as failed. So when the oldest has waited for two thirds of its deadline, all are requeued. Requeuing only that one would
+// put it behind those that were delivered after it.
+//
+// The replica does this for all its consumers with its one timer and in one command, so that the order of simultaneous events does not
+// depend on goroutine scheduling. It checks a consumer only when the oldest delivery of the previous check would be due, and not at all if
+// there was none. So a message that is taken in time costs one comparison.
+
+// recallCheck is the time at which the replica checks the buffer of a consumer.
+type recallCheck struct {
+	at       model.Instant
+	consumer *Consumer
+}
+
+func laterCheck(a, b recallCheck) bool {
+	return a.at > b.at || a.at == b.at && a.consumer.id > b.consumer.id
+}
+
+// recallAt returns when a buffered delivery is recalled. length is the whole time from its delivery to its deadline.
+func recallAt(deadline, length model.Instant) model.Instant { return deadline - length/3 }
+
+// setRecallCheckLocked replaces the alarm of c. model.Never removes it.
+func (s *Set) setRecallCheckLocked(c *Consumer, at model.Instant) {
+	if c.inSet.recallCheck == at {
+		return
+	}
+	if c.inSet.recallCheck != model.Never {
+		btree.Delete(s.recalls, recallCheck{c.inSet.recallCheck, c})
+	}
+	c.inSet.recallCheck = at
+	if at != model.Never {
+		btree.ReplaceOrInsert(s.recalls, recallCheck{at, c})
+	}
+	s.replica.ResetTimerLocked()
+}
+
+// NextRecallLocked returns when DueRecallsLocked must next be called. ok is false if there is no such time.
+func (s *Set) NextRecallLocked() (at model.Instant, ok bool) {
+	first, ok := btree.Min(s.recalls)
+	return first.at, ok
+}
+
+// DueRecallsLocked returns the recalls that are due at now.
+func (s *Set) DueRecallsLocked(now model.Instant) (back []machine.Recall) {
+	var due []*Consumer
+	for a, ok := btree.Min(s.recalls); ok && a.at <= now; a, ok = btree.Min(s.recalls) {
+		btree.DeleteMin(s.recalls)
+		a.consumer.inSet.recallCheck = model.Never
+		due = append(due, a.consumer)
+	}
+	for _, c := range due {
+		cmd, next := c.takeOverdue(now)
+		if next > now {
+			s.setRecallCheckLocked(c, next)
+		} else {
+			back = append(back, cmd)
+		}
+	}
+	return back
+}
+
+// takeOverdue removes the deliveries from the buffer that are recalled at now. If there are none, next is the time of the next recall, or
+// model.Never.
+func (c *Consumer) takeOverdue(now model.Instant) (cmd machine.Recall, next model.Instant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// Deliveries that putBack has returned stay in the buffer. They precede all that were never taken, and the tags in between may belong
+	// to messages that the consumer is processing.
+	first := c.first
+	for first < len(c.buffer) && c.buffer[first].Recall == model.Never {
+		first++
+	}
+	next = model.Never
+	for i := first; i < len(c.buffer); i++ {
+		next = min(next, c.buffer[i].Recall)
+	}
+	if next > now {
+		return cmd, next
+	}
+	c.recallFrom = c.buffer[first].Tag
+	c.buffer = c.buffer[:first]
+	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.recallFrom, FullPrefetch: c.prefetch.Load()}, next
+}
+
+// recalled records that the deliveries from a tag on were requeued, and whether the queue has reduced the prefetch because of that.
+func (c *Consumer) recalled(from uint64, throttled bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.recallFrom == from {
+		c.recallFrom = 0
+	}
+	if throttled {
+		c.throttled.Store(true)
+	}
+	c.notify(backend.PrefetchUnknown)
+}
+
+// restorePrefetch restores the full prefetch after a recall has reduced it. Next calls it when the buffer is empty, which means that the
+// consumer keeps up again.
+func (c *Consumer) restorePrefetch() {
+	if !c.throttled.Load() {
+		return
+	}
+	c.mu.Lock()
+	slow := c.recallFrom != 0 || c.first < len(c.buffer) || c.ended != nil
+	c.mu.Unlock()
+	if slow || !c.throttled.CompareAndSwap(true, false) {
+		return
+	}
+	c.prefetches.sending.Lock() // or this could undo a Resize
+	defer c.prefetches.sending.Unlock()
+	all := []machine.Recall{{Queue: c.queue.ID, Consumer: c.id, From: math.MaxUint64, FullPrefetch: c.prefetch.Load()}}
+	if c.log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
+		c.throttled.Store(true)
+	}
+}

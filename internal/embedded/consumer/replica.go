@@ -1,0 +1,67 @@
+package consumer
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/outbound"
+)
+
+// Replica is what consumers need from their replica, apart from its log and its state. Nothing here is called for an ordinary delivery or
+// ack. At a proxy most of these methods call a host.
+type Replica interface {
+	// NewConsumerID returns an ID that was never used before, or 0 while this node has no session.
+	NewConsumerID() model.ConsumerID
+	// AwaitServing returns nil when consumers can attach on this node.
+	AwaitServing(ctx context.Context) error
+	// AwaitUnsealed returns when no DeleteIf holds a queue.
+	AwaitUnsealed(ctx context.Context, id model.QueueID) error
+
+	// PaceFor is called before a consumer gets a prefetch. If that could make commands long, it tells the machine to do their work in
+	// steps.
+	PaceFor(prefetch int32)
+	// FinishSteps waits for the steps that commands have left in a queue.
+	FinishSteps(ctx context.Context, id model.QueueID)
+	// ResetTimerLocked says that the result of Set.NextRecallLocked may have changed.
+	ResetTimerLocked()
+
+	// InboxHas reports whether the inbox of a queue has a message ID.
+	InboxHas(ctx context.Context, queue model.QueueID, id string) (bool, error)
+	// Progress returns the encoded progress of an unacked delivery.
+	Progress(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (string, error)
+
+	// Fetch gets messages from a host, as its log stores them. bytes is about their size together. Fetch fails only if the first message
+	// cannot be read, and leaves any later one empty that cannot.
+	Fetch(ctx context.Context, places []Place, bytes int64) ([][]byte, error)
+	// Reloader returns a function that reads a body again, from the log or from a host.
+	Reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload
+
+	// AwaitDeadLetters returns when the dead letters of a queue have been forwarded, when ctx ends, or after an error.
+	AwaitDeadLetters(ctx context.Context, id model.QueueID)
+	// DeleteEnding deletes a queue if it has lost its last consumer or has expired, and waits for that.
+	DeleteEnding(ctx context.Context, id model.QueueID) error
+}
+
+// Place says where a log has a message. It is sent to other nodes, so the names of its fields must not change.
+type Place struct {
+	Ref  engine.Ref
+	Part uint8
+}
+
+// Cluster is what consumers need to know about their node. A single process implements it too.
+type Cluster interface {
+	// SessionContext returns a context that ends with the session of a consumer.
+	SessionContext(model.ConsumerID) context.Context
+
+	// OwnsDelivery reports whether a delivery with that ack deadline certainly still belongs to a consumer in the session of this node.
+	OwnsDelivery(consumer model.ConsumerID, deadline model.Instant) bool
+
+	// Need returns nil if the broker can use a feature. field names, for the error, what needs the feature. Need must not be called before
+	// this node takes calls.
+	Need(ctx context.Context, f engine.Feature, field string) error
+
+	// UnlessDiskFull is that of commandlog.Cluster.
+	UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error
+}

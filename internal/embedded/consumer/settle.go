@@ -1,0 +1,250 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+func (c *Consumer) Check(t backend.Ticket) error {
+	from := c.side(t.Overlay)
+	if !c.mustCheck.Load() && !from.mustCheck.Load() {
+		return nil
+	}
+	c.mu.Lock()
+	ended := c.ended // the overlay may learn of it later
+	c.mu.Unlock()
+	from.mu.Lock()
+	defer from.mu.Unlock()
+	ended = cmp.Or(ended, from.ended)
+	switch {
+	case errors.Is(ended, engine.ErrClosed):
+		return backend.ErrUnknownDelivery
+	case errors.Is(ended, backend.ErrSessionLost):
+		return backend.ErrStaleDelivery
+	case ended != nil:
+		return ended
+	case t.Tag <= from.ackedTo:
+		return backend.ErrUnknownDelivery
+	case from.withdrawn[t.Tag] == backend.ByAbort:
+		return errAbortedDelivery
+	case from.withdrawn[t.Tag] != backend.NotWithdrawn:
+		return backend.ErrStaleDelivery
+	}
+	return nil
+}
+
+func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted bool, err error) {
+	var awaited *syncSettleProposal
+	if v.Sync {
+		awaited = &syncSettleProposal{ctx: ctx, outcome: make(chan error, 1)}
+	}
+	if err := c.accept(&v, awaited); err != nil || awaited == nil {
+		return err == nil, err
+	}
+	err, known := chans.Await(ctx, awaited.outcome)
+	if !known {
+		err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, ctx.Err())
+	}
+	return true, err
+}
+
+// accept proposes a settlement, through awaited unless that is nil. If it returns nil, the settlement will be in the log before the
+// consumer's detach.
+func (c *Consumer) accept(v *backend.Settlement, awaited *syncSettleProposal) error {
+	c.settlements.enter()
+	defer c.settlements.leave()
+	if err := c.Check(v.Ticket); err != nil {
+		return c.refuse(v.Ticket, err)
+	}
+	if v.Spacing != 0 {
+		v.Pause = c.spacedPause(v.Pause, v.Spacing)
+	}
+	from := c.side(v.Overlay)
+	if v.Result != nil && from.dropsResult() {
+		v.Result = nil
+	}
+	if awaited == nil {
+		return from.send(v)
+	}
+	awaited.set(from, v)
+	return from.log.Engine().Propose(awaited)
+}
+
+func (c *Consumer) Ack(t backend.Ticket) error {
+	c.settlements.enter()
+	defer c.settlements.leave()
+	if err := c.Check(t); err != nil {
+		return c.refuse(t, err)
+	}
+	return c.side(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: model.SettleAck})
+}
+
+// refuse returns err, the result of Check. The consumer is done with a withdrawn delivery once it tries to settle it.
+func (c *Consumer) refuse(t backend.Ticket, err error) error {
+	if errors.Is(err, backend.ErrStaleDelivery) {
+		c.Abandon(t)
+	}
+	return err
+}
+
+// spacedPause lengthens pause so that the message returns at least spacing after the previous one.
+func (c *Consumer) spacedPause(pause, spacing time.Duration) time.Duration {
+	for now := int64(c.env.Now()); ; {
+		last := c.spacedTo.Load()
+		if next := min(max(last, now)+int64(spacing), now+int64(model.MaxDelay)); c.spacedTo.CompareAndSwap(last, next) {
+			return min(max(pause, time.Duration(next-now)), model.MaxDelay)
+		}
+	}
+}
+
+// dropsResult reports whether the result of a job must be dropped because the disk is full. A result can be larger than the message that
+// its ack frees. The steps of a flow keep their results, since later steps need them.
+func (c *Consumer) dropsResult() bool {
+	if !c.log.LowOnSpace() || c.state.IsProxy() {
+		return false
+	}
+	hasSteps := false
+	c.state.InQueue(c.queue.ID, func(q *machine.Queue) { hasSteps = q.HasSteps() })
+	if hasSteps {
+		return false
+	}
+	if minute := 1 + int64(c.env.Now()/machine.Instant(time.Minute)); c.set.resultsDropped.Swap(minute) != minute {
+		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.DeclaredName())
+	}
+	return true
+}
+
+// send proposes a settlement whose caller does not wait.
+func (c *Consumer) send(v *backend.Settlement) error {
+	if log := c.log.Local(); log != nil && v.Verdict == model.SettleAck && v.Result == nil {
+		return c.ackAsync(log, v.Tag, v.Slot)
+	}
+	p, _ := settleProposals.Get().(*settleProposal) // the pool holds nothing else
+	p.set(c, v)
+	return c.log.Engine().Propose(p)
+}
+
+// settleProposals saves an allocation for each settlement.
+var settleProposals = sync.Pool{New: func() any { return new(settleProposal) }}
+
+// settleProposal is the proposal of a settlement whose caller does not wait.
+type settleProposal struct {
+	freesSpace
+	consumer *Consumer
+	command  model.Settle
+	at       model.Instant // read before Propose, which may call AppendTo under a lock
+}
+
+func (p *settleProposal) set(c *Consumer, v *backend.Settlement) {
+	p.at = c.env.Now()
+	p.consumer = c
+	p.command = model.Settle{
+		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Kind: v.Verdict, Pause: v.Pause, Note: v.Note,
+	}
+	if v.Verdict == model.SettleDone {
+		p.command.Key = model.KeyOf([]byte(v.Note))
+	}
+	if v.Result != nil {
+		p.command.Result = *v.Result
+	}
+}
+
+func (p *settleProposal) AppendTo(dst []byte) []byte { return p.command.AppendTo(dst, p.at) }
+
+// CanWait lets the log of a cluster collect acks, see engine.Proposal.
+func (p *settleProposal) CanWait() bool {
+	return p.command.Kind == model.SettleAck && p.consumer.ackCanWait(p.at)
+}
+
+func (p *settleProposal) Done(_ engine.Answer, err error) {
+	p.report(err)
+	*p = settleProposal{}
+	settleProposals.Put(p)
+}
+
+func (p *settleProposal) report(err error) {
+	c := p.consumer
+	c.deliveryEnded(p.command.Tag)
+	if err != nil {
+		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
+	}
+	c.notify(backend.Answered)
+}
+
+// syncSettleProposal is the proposal of a settlement whose caller waits until it is durable.
+type syncSettleProposal struct {
+	settleProposal
+	ctx     context.Context
+	outcome chan error // capacity 1, sent by Done
+}
+
+func (*syncSettleProposal) Durable() bool { return true }
+
+func (*syncSettleProposal) CanWait() bool { return false }
+
+// Patience implements storage.Impatient.
+func (p *syncSettleProposal) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
+
+func (p *syncSettleProposal) Done(a engine.Answer, err error) {
+	p.report(err)
+	switch {
+	case err != nil:
+	case a.Code == machine.AnswerStale:
+		err = backend.ErrStaleDelivery
+	case a.Code == machine.AnswerGone:
+		err = engine.ErrQueueGone
+	}
+	p.outcome <- err
+}
+
+func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
+	from := c.side(t.Overlay)
+	p := &requeueProposal{done: make(chan struct{})}
+	p.set(from, &backend.Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted})
+	if err := from.log.Engine().Propose(p); err != nil {
+		p.Done(engine.Answer{}, err)
+	}
+	return p.done
+}
+
+// requeueProposal is the proposal of a Requeue.
+type requeueProposal struct {
+	settleProposal
+	done chan struct{}
+}
+
+func (p *requeueProposal) Done(_ engine.Answer, err error) {
+	if c := p.consumer; err != nil {
+		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
+	}
+	close(p.done)
+}
+
+// AckAtomically calls publish, which must commit the ack of a delivery together with its messages.
+func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(from *Consumer, ack model.Settle) error) error {
+	from := c.side(ack.Overlay)
+	err := publish(from, model.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
+	if err == nil {
+		from.deliveryEnded(ack.Tag)
+	}
+	return err
+}
+
+// freesSpace is embedded in the proposals of settlements and prefetches. They wait for no fsync. A full disk takes them, because consumers
+// free space.
+type freesSpace struct{}
+
+func (freesSpace) Durable() bool { return false }
+
+// Frees implements storage.Freer.
+func (freesSpace) Frees() bool { return true }

@@ -1,0 +1,75 @@
+package consumer
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// errAbortedDelivery is why the delivery of an aborted message cannot be settled.
+var errAbortedDelivery = errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
+
+// withdraw records that the queue has ended a delivery: its deadline passed, or its message was cancelled or aborted.
+func (c *Consumer) withdraw(tag uint64, why backend.Withdrawal) {
+	if !c.unbuffer(tag, why) {
+		c.deliveryEnded(tag)
+		c.listener.Notify(backend.Withdrew, c.ticket(tag, 0))
+	}
+}
+
+// unbuffer removes a delivery that was withdrawn, and reports whether Next had not taken it.
+func (c *Consumer) unbuffer(tag uint64, why backend.Withdrawal) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i, found := c.findLocked(tag); found {
+		c.buffer = slices.Delete(c.buffer, i, i+1)
+		return true
+	}
+	c.mustCheck.Store(true)
+	if c.withdrawn == nil {
+		c.withdrawn = make(map[uint64]backend.Withdrawal)
+	}
+	c.withdrawn[tag] = why
+	return false
+}
+
+// removedBy records why a delivery was just withdrawn, and reports whether Next had taken it.
+func (c *Consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, taken = c.withdrawn[tag]
+	if taken {
+		c.withdrawn[tag] = why
+	}
+	return taken
+}
+
+func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
+	from := c.side(t.Overlay)
+	if !from.mustCheck.Load() {
+		return backend.NotWithdrawn
+	}
+	from.mu.Lock()
+	defer from.mu.Unlock()
+	return from.withdrawn[t.Tag]
+}
+
+func (c *Consumer) Abandon(t backend.Ticket) { c.side(t.Overlay).endHold(t.Tag) }
+
+// endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its message group. After an error the
+// hold ends with the consumer, or at the deadline.
+func (c *Consumer) endHold(tag uint64) {
+	c.state.Lock()
+	holds := c.state.IsProxy() || c.state.MachineLocked().Holds(c.queue.ID, c.id, tag)
+	c.state.Unlock()
+	if holds {
+		release := model.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: tag, Kind: model.SettleRelease}
+		_ = c.log.PostAs(commandlog.LazilyEvenIfFull, release.AppendTo)
+	}
+}
+
+// endHoldLater is endHold for callers that hold Replica.mu. It uses a timer, not a goroutine, because a TestClock waits for its timers.
+func (c *Consumer) endHoldLater(tag uint64) { c.env.Clock.AfterFunc(0, func() { c.endHold(tag) }) }

@@ -1,0 +1,95 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/replicastate"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// Metadata reads the schedules and the sessions of the nodes. Only the replica with MetadataNumber has them, and it is never a proxy.
+type Metadata struct{ state *replicastate.State }
+
+// Schedule returns a copy of a schedule's state, and whether the schedule exists. For the times in that state:
+//
+//	time on the broker's clock = time - ahead
+//	time on the wall clock     = time + shown
+func (md *Metadata) Schedule(id model.ScheduleID) (s model.ScheduleState, ahead, shown model.Instant, ok bool) {
+	md.state.Lock()
+	defer md.state.Unlock()
+	m := md.state.MachineLocked()
+	found := m.Schedule(id)
+	if found == nil {
+		return s, 0, 0, false
+	}
+	wall := found.Wall(m.Offset)
+	return *found, m.Ahead + wall, m.Offset - wall, true
+}
+
+// Schedules returns copies of the states of all schedules, sorted by name, and the Offset of the machine's clock.
+func (md *Metadata) Schedules() (all []model.ScheduleState, offset model.Instant) {
+	md.state.Lock()
+	defer md.state.Unlock()
+	m := md.state.MachineLocked()
+	for def := range m.Topology.Schedules {
+		all = append(all, *m.Schedule(def.ID))
+	}
+	return all, m.Offset
+}
+
+// SessionEnded reports whether the session of a node has ended, as far as this replica knows.
+func (md *Metadata) SessionEnded(session uint32) bool {
+	md.state.Lock()
+	defer md.state.Unlock()
+	return md.state.MachineLocked().SessionEnded(session)
+}
+
+// NodeStats returns the nodes that have a session, by ascending number.
+func (md *Metadata) NodeStats(now model.Instant) (all []backend.NodeStats) {
+	md.state.Lock()
+	defer md.state.Unlock()
+	m := md.state.MachineLocked()
+	m.Leases(func(node uint64, session uint32, until model.Instant) {
+		all = append(all, backend.NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-m.Ahead))})
+	})
+	return all
+}
+
+func (md *Metadata) topology() *topology.Topology {
+	md.state.Lock()
+	defer md.state.Unlock()
+	return md.state.MachineLocked().Topology
+}
+
+// The engine finds the following methods on its engine.Machine, so they belong to Replica.
+
+// Features implements engine.Featured.
+func (r *Replica) Features() []engine.Feature {
+	r.State.Lock()
+	defer r.State.Unlock()
+	return r.State.MachineLocked().Features()
+}
+
+// Shards implements engine.Catalogue: it returns the numbers of all Raft groups that hold queues.
+func (r *Replica) Shards() (all []uint64) {
+	t := r.Metadata.topology()
+	for _, plan := range t.Plans() {
+		all = append(all, plan.Group)
+	}
+	for def := range t.Queues {
+		if t.Group(def.ID) == 0 {
+			all = append(all, topology.OwnLog(def.ID))
+		}
+	}
+	return all
+}
+
+// Needs implements engine.Needer.
+func (r *Replica) Needs() []engine.Need { return r.Metadata.topology().Needs() }
+
+// Apart returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards. Package
+// replicate finds this method by its name.
+func (r *Replica) Apart() [][]uint64 { return r.Metadata.topology().ShardGroups() }
