@@ -15,16 +15,16 @@ import (
 // spare room, and later acks fill that room until the log writes it. So an ack reaches the log no later than it would alone, and before
 // everything proposed after it: a consumer that acks and then publishes finds the room that its ack has made in the queue.
 
-// ackBatcher are the unwritten acks of a consumer. The zero value is ready for use.
+// ackBatcher collects the acks of a consumer that the local log has not written yet. The zero value is ready for use.
 type ackBatcher struct {
 	mu     sync.Mutex // guards the fields below and those of the records; leaf lock
-	open   *ackRecord // proposed and not written yet; nil: none
-	room   int        // bytes for acks in the next record
+	open   *ackRecord // the record that later acks may fill, or nil
+	room   int        // bytes for acks in the next record; it adapts to the rate of acks
 	idle   []*ackRecord
 	fences uint64 // calls of fence
 }
 
-// fence orders later acks behind all that has been proposed so far.
+// fence closes the open record, so that later acks come after everything that has been proposed so far.
 func (a *ackBatcher) fence() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,7 +61,7 @@ const (
 type ackRecord struct {
 	freesSpace
 	consumer *Consumer
-	uses     uint64 // generation; guarded by acks.mu, as are the fields below
+	uses     uint64 // how often it was taken from the idle list; guarded by ackBatcher.mu, as are the fields below
 	open     bool   // it can still be filled
 	room     int
 	last     uint64 // tag of the previous ack
@@ -127,7 +127,7 @@ func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot model.SlotID)
 	}
 	rec := a.takeLocked(c)
 	uses, fences := rec.uses, a.fences
-	rec.add(tag, slot) // one fits
+	rec.add(tag, slot) // a new record always has room for one ack
 	a.mu.Unlock()
 	err := log.Propose(rec)
 	a.mu.Lock()
@@ -135,13 +135,14 @@ func (c *Consumer) ackAsync(log *localengine.Log, tag uint64, slot model.SlotID)
 	switch {
 	case err != nil:
 		a.putLocked(rec)
-	case rec.uses == uses && rec.open && a.fences == fences: // otherwise it may have been written, and used again
+	case rec.uses == uses && rec.open && a.fences == fences: // otherwise it is written, reused or behind a fence
 		a.open = rec
 	}
 	return err
 }
 
-// ackMargin is how long before a deadline acks stop lingering in the log of a cluster. An ack that came too late would fail its delivery.
+// ackMargin is how long before an ack deadline the log of a cluster stops holding acks back. An ack that came too late would count as a
+// failure of its delivery.
 const ackMargin = model.Instant(time.Second)
 
 // acksDueLocked is machine.Queue.AcksDue on the broker's clock.
@@ -154,7 +155,8 @@ func (s *Set) acksDueLocked(c *Consumer) model.Instant {
 	return 0
 }
 
-// ackCanWait reports whether the log may hold back an ack of that time, by the state of the queue at the last delivery.
+// ackCanWait reports whether the log may hold back an ack with that timestamp, to batch it with others. It goes by the state that the queue
+// had at the last delivery.
 func (c *Consumer) ackCanWait(at model.Instant) bool {
 	return at+ackMargin < model.Instant(c.acksDue.Load()) && !c.stopping.Load()
 }

@@ -41,7 +41,7 @@ type ackUpToProposal struct {
 	freesSpace
 	consumer *Consumer
 	tag      uint64
-	at       model.Instant // read before Propose, like settling.at
+	at       model.Instant // read before Propose, like settleProposal.at
 }
 
 // propose passes a to the log. A long range is acked in steps first; if a step fails, the final command does the rest.

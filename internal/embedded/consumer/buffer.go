@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// deliveryOf converts an effect to a delivery with times on the broker's clock, which the machine's clock leads by ahead.
+// deliveryOf converts an effect to a delivery whose times are on the broker's clock. ahead is the machine's Clock.Ahead.
 func (c *Consumer) deliveryOf(e *machine.Effect, ahead model.Instant) backend.Delivery {
 	return backend.Delivery{
 		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
@@ -25,8 +25,8 @@ func (c *Consumer) findLocked(tag uint64) (i int, found bool) {
 	return c.first + i, found
 }
 
-// bufferStaged moves incoming to the buffer. The replica calls it under its own lock, once for several commands, and then wakes the
-// consumer.
+// bufferStaged moves the staged deliveries to the buffer, or drops them if c has ended or they are being recalled. The caller holds the
+// replica lock.
 func (c *Consumer) bufferStaged() {
 	if len(c.inSet.staged) == 0 {
 		return
@@ -69,7 +69,8 @@ func (c *Consumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, 
 	return got, err
 }
 
-// popCredited is pop for a consumer whose prefetch a pool controls, so that no limit applies to both buffers together.
+// popCredited is pop for a consumer whose prefetch a pool controls. The pool gives the queue and its overlay a prefetch each, so no limit
+// applies to both buffers together.
 func (c *Consumer) popCredited(m *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +128,7 @@ func (c *Consumer) buffered() int {
 
 func (c *Consumer) PutBack(ds []backend.Delivery) {
 	c.putBack(ds)
-	if c.paused.Load() { // otherwise Pause finds them
+	if c.paused.Load() { // otherwise a later Pause finds them in the buffer
 		c.GiveBack()
 		if m := c.merged.Load(); m != nil {
 			m.overlay.GiveBack()

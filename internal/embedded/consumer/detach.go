@@ -21,10 +21,11 @@ import (
 type pendingSettlements struct {
 	n      atomic.Int64
 	ending atomic.Bool
-	none   chan struct{} // capacity 1: ending is set and n is 0; sent by leave and wait, received by wait
+	none   chan struct{} // capacity 1; signals that ending is set and n is 0; sent by leave and wait, received by wait
 }
 
-// enter must be called before the check whether the consumer has ended, and leave when the settlement is in the log or was refused.
+// enter counts a settlement. It must be called before the check whether the consumer has ended. The caller calls leave when the settlement
+// is in the log or was refused.
 func (v *pendingSettlements) enter() { v.n.Add(1) }
 
 func (v *pendingSettlements) leave() {
@@ -51,7 +52,7 @@ func (c *Consumer) Err() error {
 	return c.firstErr
 }
 
-// endLocked marks the consumer as ended, and drops what Next has not taken.
+// endLocked marks the consumer as ended, and drops its buffer.
 func (c *Consumer) endLocked(why error) {
 	if c.ended == nil {
 		c.firstErr = why
@@ -64,7 +65,7 @@ func (c *Consumer) endLocked(why error) {
 	c.readAhead.clear(&c.env.Bodies)
 }
 
-// end makes Next return err from now on, unless the consumer has already ended.
+// end makes Take return err from now on, unless the consumer has already ended.
 func (c *Consumer) end(err error) {
 	c.mu.Lock()
 	if c.ended == nil {
@@ -77,13 +78,13 @@ func (c *Consumer) end(err error) {
 	c.wake()
 }
 
-// Stop makes Next return ErrClosed from now on, and pauses in the background. The channel is closed when that is done.
+// Stop makes Take return ErrClosed from now on, and calls Pause in the background. The channel is closed when Pause has returned.
 func (c *Consumer) Stop() <-chan struct{} {
 	c.stopping.Store(true)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ended != nil && c.stopped == nil {
-		return chans.Closed // an attach after the detach would bring the consumer back
+		return chans.Closed // Pause proposes an attach command, which would bring a detached consumer back
 	}
 	if c.stopped == nil {
 		stopped := make(chan struct{})
@@ -97,17 +98,17 @@ func (c *Consumer) Stop() <-chan struct{} {
 	return c.stopped
 }
 
-// Pause stops the deliveries, and requeues those that Next has not taken. It returns when the log has answered.
+// Pause stops the deliveries, and requeues those in the buffer. It returns when the log has answered.
 func (c *Consumer) Pause() {
 	c.paused.Store(true)
 	c.pauseMerged()
 	c.pauseSelf()
 }
 
-// pauseSelf is Pause for the consumer of the queue alone, or for that of its overlay.
+// pauseSelf is Pause for c alone, without its consumer in the overlay.
 func (c *Consumer) pauseSelf() {
 	c.prefetches.close()
-	// After an error nothing is delivered any more either.
+	// An error can be ignored, since a log that refuses the command delivers nothing any more.
 	_ = c.awaitPrefetch(0)
 	c.GiveBack()
 }
@@ -124,12 +125,12 @@ func (c *Consumer) Cancel(ctx context.Context) error {
 		c.awaitDeadLetters(ctx)
 	}
 	how := commandlog.LazilyEvenIfFull
-	if c.queue.SingleActiveConsumer { // see attachment
+	if c.queue.SingleActiveConsumer { // see attachDurability
 		how = commandlog.DurablyEvenIfFull
 	}
 	_, pending, err := c.log.CallUnlessStalled(ctx, how, machine.Cancel{Queue: c.queue.ID, Consumer: c.id}.AppendTo)
 	switch {
-	case pending != nil || errors.Is(err, engine.ErrQueueGone): // a stopped group applies it when it is back
+	case pending != nil || errors.Is(err, engine.ErrQueueGone): // a stalled group applies the command when it is back
 		return nil
 	case err != nil:
 		return err
@@ -178,7 +179,7 @@ func (c *Consumer) await(ctx context.Context, ch <-chan struct{}) error {
 	case <-c.done:
 	}
 	if c.drained.Load() {
-		return nil // by another Drain
+		return nil // another Drain has succeeded, and its caller has closed the consumer
 	}
 	return c.Err()
 }
@@ -209,6 +210,7 @@ func (s *Set) hasUnackedLocked(c *Consumer) bool {
 	return q != nil && q.UnackedOf(c.id) > 0
 }
 
+// NotifyDrainedLocked wakes the calls of Drain whose consumers have no unacked deliveries left.
 func (s *Set) NotifyDrainedLocked() {
 	if len(s.draining) == 0 {
 		return
@@ -245,7 +247,7 @@ func (c *Consumer) close(failed bool) error {
 	defer c.set.remove(c)
 	if m != nil {
 		defer func() { // detach the consumer of the overlay, whose messages are in memory
-			c.merging.Lock() // after the attach commands of MergeWith and balance
+			c.merging.Lock() // so that the detach comes after the attach commands of MergeWith and balance
 			defer c.merging.Unlock()
 			m.order.Lock()
 			defer m.order.Unlock()
@@ -261,7 +263,7 @@ func (c *Consumer) close(failed bool) error {
 	}
 	detach := machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}
 	_, pending, err := c.log.CallUnlessStalled(life, attachDurability(&c.queue), detach.AppendTo)
-	if pending != nil { // the group applies it when it is back, or removes the consumer with the session
+	if pending != nil { // a stalled group applies the detach when it is back, or removes the consumer with its session
 		return nil
 	}
 	if err != nil && !errors.Is(err, engine.ErrClosed) && !errors.Is(err, engine.ErrQueueGone) && life.Err() == nil {
@@ -275,11 +277,12 @@ func (c *Consumer) close(failed bool) error {
 	return nil
 }
 
-// deadLetterTimeout bounds awaitDeadLetters, since a dead-letter queue may be full for good.
+// deadLetterTimeout limits awaitDeadLetters, since a dead-letter queue may stay full forever.
 const deadLetterTimeout = 2 * time.Second
 
-// awaitDeadLetters lets the dead letters of a queue leave before the end of this consumer deletes it. Otherwise a message that the consumer
-// has just rejected would go with the queue. Those that cannot leave soon do, which is logged.
+// awaitDeadLetters waits until the dead letters of the queue have been forwarded, because the end of this consumer may delete the queue.
+// Otherwise a message that the consumer has just rejected would be deleted with it. Dead letters that cannot be forwarded in time are
+// deleted, and that is logged.
 func (c *Consumer) awaitDeadLetters(ctx context.Context) {
 	if !c.queue.DeadLetter.HasTarget() {
 		return

@@ -23,7 +23,7 @@ type extendProposal struct {
 }
 
 func (e *extendProposal) propose() (until model.Instant, err error) {
-	e.consumer.acksDue.Store(0) // the new deadline may be earlier
+	e.consumer.acksDue.Store(0) // the new deadline may be earlier, so acks must not be held back
 	if err := e.consumer.log.Engine().Propose(e); err != nil {
 		return 0, err
 	}
@@ -40,7 +40,8 @@ func (e *extendProposal) AppendTo(dst []byte) []byte {
 
 func (e *extendProposal) Durable() bool { return false }
 
-// Done reports no failure for a message that was cancelled, because its handler may finish.
+// Done tells the listener if the extension has failed. It does not for a message that was cancelled, because its handler may run to its
+// end.
 func (e *extendProposal) Done(a engine.Answer, err error) {
 	if e.taken && (err != nil || a.Code != machine.AnswerOK && !e.consumer.Withdrawn(e.ticket).Removed()) {
 		e.consumer.listener.Notify(backend.NotExtended, e.ticket)

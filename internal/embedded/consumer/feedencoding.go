@@ -7,18 +7,18 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// feedBatch is what a host tells a guest about its consumers. There is one for each batch of deliveries, so the layout is fixed. A later
-// release may append to it.
+// feedBatch is what a host sends to a proxy about that node's consumers. There is one for each batch of deliveries, so it has a compact
+// fixed layout and not the named fields of package codec. A later release may append to it.
 type feedBatch struct {
 	clock    machine.Clock
 	now      model.Instant
 	effects  []machine.Effect
-	messages [][]byte // for each effect, the stored message of a delivery; empty: the guest has to ask for it
+	messages [][]byte // for each effect, the stored message of a delivery; if it is empty, the proxy has to fetch it
 	views    []queueView
 
-	// The first news of a feed has the whole state instead of the effects that led to it.
+	// The first batch of a feed has the whole state, in place of the effects that led to it.
 	first  bool
-	queues []model.QueueID // ascending
+	queues []model.QueueID // all queues of the replica, ascending
 	states []consumerState
 }
 
@@ -67,7 +67,7 @@ func decodeEffect(r *wire.Reader) machine.Effect {
 	}
 }
 
-// appendTo encodes n. message appends the stored message of an effect, or nothing.
+// appendTo encodes b. message appends the stored message of an effect, or nothing.
 func (b *feedBatch) appendTo(dst []byte, message func(dst []byte, e *machine.Effect) []byte) []byte {
 	for _, at := range []model.Instant{b.clock.Ahead, b.clock.Offset, b.now} {
 		dst = wire.AppendVarint(dst, int64(at))
@@ -89,7 +89,7 @@ func (b *feedBatch) appendTo(dst []byte, message func(dst []byte, e *machine.Eff
 	})
 }
 
-// decodeFeedBatch returns news whose messages are parts of b.
+// decodeFeedBatch decodes a batch. Its messages share their memory with encoded.
 func decodeFeedBatch(encoded []byte) (b feedBatch, _ error) {
 	in := wire.NewReader(encoded)
 	r := &in

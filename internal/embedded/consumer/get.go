@@ -32,7 +32,7 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 	select {
 	case <-t.done:
 	case <-ctx.Done():
-		// The message may still be delivered, and is then requeued at once.
+		// The message may still be delivered, and must then be requeued at once. The goroutine ends with the answer.
 		go func() {
 			<-t.done
 			if d, err := t.delivery(); err == nil {

@@ -12,37 +12,33 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// The overlay of a durable queue holds its transient messages. It is a replica of its own on a log in memory, with the settings of the
-// queue. Package replicaset opens it for the first transient message, and closes it when the queue is deleted, the broker is closed, or
-// another node becomes the leader of the queue. Nothing that the queue's own log determines depends on the overlay.
-//
-// A queue has no overlay if one of its features needs all messages in one place, or if all nodes of a cluster take calls. Transient
-// messages are then stored as durable ones.
+// A durable queue may keep its transient messages in an overlay, which is a replica of its own (see overlay.go in package replica). A
+// consumer of such a queue then has a second consumer in the overlay.
 
-// merge presents two consumers as one: that of the queue, and one in its overlay. Each may have up to the prefetch unacked. Next returns at
-// most that many of both together, by level and then by arrival.
+// merge presents two consumers as one: the consumer of the durable queue, and the one in its overlay. Each may have as many unacked
+// deliveries as the prefetch allows. Take hands out at most that many of both together, ordered by level and then by arrival.
 //
 // Transient messages that wait behind unacked durable ones are requeued in the overlay, where other consumers can get them. The reverse
 // would need the log, so it is not done: while a consumer processes transient messages, up to a prefetch of durable ones may wait for it.
 //
-// A pool does none of this: it takes from both buffers itself, and gives each consumer its own credit.
+// None of this applies to a pool of handlers, which gives each of the two consumers its own prefetch.
 //
 // Invariants, while Consumer.mu is free:
 //
-//  1. shown has the unsettled deliveries of both consumers that are not in a buffer. It may contain some that have just ended.
-//  2. base counts those of the queue itself.
-//  3. The tags that Next has returned are strictly ascending.
+//  1. taken has the unsettled deliveries of both consumers that have left their buffers. It may contain some that have just ended.
+//  2. durable counts the entries of taken that are from the durable queue.
+//  3. The public tags of the deliveries that Take has returned are strictly ascending.
 type merge struct {
 	overlay  *Consumer   // the consumer in the overlay; fixed
-	attached atomic.Bool // the overlay knows its consumer
+	attached atomic.Bool // the overlay has answered the attach command
 
 	order invariant.Mutex // held while deliveries from the overlay are stopped or resumed
 
-	taken     map[deliveryKey]uint64 // the public tag of each; this block is guarded by the mu of the outer consumer
+	taken     map[deliveryKey]uint64 // the tag that the user sees, for each; mu of the outer consumer guards this block
 	durable   int
 	tag       uint64 // the latest public tag
-	suspended bool   // overlay gets no messages for now
-	paused    bool   // overlay gets no messages any more
+	suspended bool   // the consumer in the overlay gets no messages for now, see balance
+	paused    bool   // the consumer in the overlay gets no messages any more
 }
 
 // deliveryKey identifies a delivery by its tag in the machine.
@@ -81,7 +77,7 @@ func (c *Consumer) MergeWith(transient *Set) {
 	}
 }
 
-// connect counts the unacked deliveries of c, and makes j its merge from then on.
+// connect records in m the deliveries that c has already handed out, and makes m the merge of c. It returns false if c has ended.
 func (c *Consumer) connect(m *merge) bool {
 	c.state.Lock()
 	defer c.state.Unlock()
@@ -140,8 +136,8 @@ func (m *merge) nextLocked(c *Consumer) *Consumer {
 	return nil
 }
 
-// side returns the consumer that has a delivery: c, or the one that serves it in the overlay. The consumer of a Get is never merged, and
-// may itself be in an overlay.
+// side returns the consumer for the durable queue, which is c, or the consumer in its overlay. The consumer of Get is never merged, so it
+// is returned for both, even if it is itself in an overlay.
 func (c *Consumer) side(overlay bool) *Consumer {
 	if m := c.merged.Load(); overlay && m != nil {
 		return m.overlay
@@ -161,8 +157,8 @@ func (c *Consumer) origin(m *merge, d *backend.Delivery) (*Consumer, uint64) {
 	return from, m.tag
 }
 
-// putBackMerged returns transient deliveries to the buffer of the overlay, and removes all of rest from shown. It returns the deliveries of
-// the queue itself. The caller holds c.mu.
+// putBackMerged removes all of rest from m.taken, and returns the transient deliveries to the buffer of the overlay. Its result is the
+// other deliveries. The caller holds c.mu.
 func (c *Consumer) putBackMerged(m *merge, rest []backend.Delivery) (own []backend.Delivery) {
 	var transient []backend.Delivery
 	for _, d := range rest {
@@ -190,7 +186,7 @@ func (c *Consumer) deliveryEnded(tag uint64) {
 	o.wake()
 }
 
-// deliveriesEndedUpTo is returned for all deliveries with a tag up to this one.
+// deliveriesEndedUpTo is deliveryEnded for all deliveries with a tag up to this one.
 func (c *Consumer) deliveriesEndedUpTo(tag uint64) {
 	o, transient := c.owner()
 	m := o.merged.Load()
@@ -247,8 +243,8 @@ func (c *Consumer) upToMerged(m *merge, tag uint64) (own uint64, transient *ackU
 	return own, transient
 }
 
-// balance stops the consumer in the overlay while durable messages fill the prefetch, so that transient messages go to other consumers, and
-// resumes it later. It is called before and after deliveries are taken, without any Replica.mu.
+// balance suspends the consumer in the overlay while durable messages fill the prefetch, so that transient messages go to other consumers.
+// It resumes that consumer when there is room again. It is called before and after deliveries are taken, without a replica lock.
 func (c *Consumer) balance(m *merge) {
 	if c.credit != 0 {
 		return // the pool sets both prefetches
@@ -256,7 +252,7 @@ func (c *Consumer) balance(m *merge) {
 	m.order.Lock()
 	defer m.order.Unlock()
 	c.mu.Lock()
-	if c.ended != nil { // overlay is detached, or will be, and an attach would bring it back
+	if c.ended != nil { // the overlay's consumer is or will be detached, and an attach command would bring it back
 		c.mu.Unlock()
 		return
 	}
@@ -296,7 +292,7 @@ func (c *Consumer) resizeOverlay() {
 		_ = m.overlay.log.Post(machine.Attach{Queue: c.queue.ID, Consumer: m.overlay.id, Prefetch: n}.AppendTo)
 	}
 	m.order.Unlock()
-	c.wake() // Take balances, and may return more now
+	c.wake() // the next Take calls balance, and may return more now
 }
 
 // rebalance is balance if c has an overlay.

@@ -40,7 +40,7 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 		return
 	}
 	if c.Err() != nil || c.session().Err() != nil {
-		return // a prefetch is an attach command, which would bring the consumer back
+		return // a prefetch is set by an attach command, which would bring the detached consumer back
 	}
 	p := &prefetchProposal{consumer: c, prefetch: n, ctx: ctx}
 	if c.log.Local() != nil {
@@ -55,7 +55,8 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 	c.acks.fence()
 }
 
-// amend changes the prefetch of a proposal that is not written yet, if the new varint has the same length.
+// amend changes the prefetch in a proposal that is not written yet. It returns false if there is none, or if the new number would take
+// another length as a varint.
 func (p *prefetchSender) amend(n int32) bool {
 	size := func(n int32) int { return (bits.Len32(uint32(n)|1) + 6) / 7 }
 	p.mu.Lock()
@@ -92,6 +93,7 @@ func (p *prefetchProposal) Seal(data []byte) {
 	p.encode(data[:0])
 }
 
+// freeze keeps amend from changing p.
 func (p *prefetchProposal) freeze() {
 	pf := &p.consumer.prefetches
 	pf.mu.Lock()
@@ -126,7 +128,8 @@ func (c *Consumer) Resize(ctx context.Context, n int32) error {
 	return nil
 }
 
-// beginResize proposes the new prefetch ahead of any Pause or Close, after which an attach would undo these.
+// beginResize proposes the new prefetch. It holds prefetchSender.sending, so that the command comes before any Pause or Close, which it
+// would otherwise undo.
 func (c *Consumer) beginResize(ctx context.Context, n int32) (*commandlog.PendingCall, error) {
 	c.prefetches.sending.Lock()
 	defer c.prefetches.sending.Unlock()
@@ -171,7 +174,7 @@ func (c *Consumer) StandAside(suspend bool) error {
 	}
 	c.suspended.Store(false)
 	c.rebalance()
-	if c.paused.Load() && c.Err() == nil { // Pause may have come before that prefetch
+	if c.paused.Load() && c.Err() == nil { // the prefetch above may have undone a concurrent Pause
 		c.pauseSelf()
 	}
 	return nil
@@ -181,7 +184,7 @@ func (c *Consumer) StandAside(suspend bool) error {
 func (c *Consumer) awaitPrefetch(n int32) error {
 	attach := machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: n}
 	_, pending, err := c.log.CallUnlessStalled(c.session(), commandlog.Lazily, attach.AppendTo)
-	if pending != nil { // nothing is delivered before the group has applied it
+	if pending != nil { // the group is stalled, and delivers nothing before it has applied the command
 		return nil
 	}
 	return err

@@ -28,7 +28,8 @@ func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.P
 	return nil
 }
 
-// Progress need not catch up: the replica has made the delivery, so it has applied all that earlier attempts have saved.
+// Progress need not wait for the replica to catch up. The replica has made this delivery, so it has applied the progress of all earlier
+// attempts.
 func (c *Consumer) Progress(ctx context.Context, t backend.Ticket) (model.Progress, error) {
 	from := c.side(t.Overlay)
 	encoded, err := from.set.replica.Progress(ctx, c.queue.ID, from.id, t)

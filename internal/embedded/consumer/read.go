@@ -27,9 +27,10 @@ func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *model.Message)
 	if err != nil {
 		return backend.Details{}, from.readFailed(d, err)
 	}
-	// A consumer that republishes the message under another key would not expect the copies.
+	// MoreKeys is not delivered. A consumer that publishes the message again under another key would not expect the extra copies.
 	m.MoreKeys = nil
-	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 { // one that came from a Delay is on the broker's clock
+	// A DeliverAt that was computed from a Delay is on the broker's clock, so after a correction it could lie in the future.
+	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 {
 		if now := c.env.Clock.Shown(); m.DeliverAt.After(now) {
 			m.DeliverAt = now.Round(0)
 		}
@@ -51,7 +52,8 @@ func (c *Consumer) read(in *payload.Slab, d *backend.Delivery, m *model.Message)
 	return payload.ReadStored(in, stored, d.Part, d.Size, m)
 }
 
-// readFailed returns the error of Read. The message of a delivery that has ended may have been freed, which is not corruption.
+// readFailed returns the error of a Read that has failed. If the delivery has ended, its message may have been freed, and that is not
+// corruption.
 func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
 	c.mu.Lock()
 	over, ended := c.endedLocked(d.Tag), c.ended
@@ -88,8 +90,8 @@ func (c *Consumer) isSequential(ref engine.Ref) bool {
 // is requeued without a failure, to be redelivered at its deadline. A log that is closed or has failed accepts nothing, and the delivery
 // ends with the session.
 //
-// A replicated engine reads the copy of this node, and cannot tell whether another copy is intact. There the message stays unacked until
-// its deadline.
+// In a cluster this does nothing, and the message stays unacked until its deadline. A node reads only its own copy, and cannot tell whether
+// the other copies are intact.
 func (c *Consumer) settleUnreadable(d *backend.Delivery, cause error) {
 	if c.log.Local() == nil && !c.log.InMemory() {
 		return
@@ -101,7 +103,7 @@ func (c *Consumer) settleUnreadable(d *backend.Delivery, cause error) {
 	left := time.Duration(d.Deadline - c.env.Now())
 	v, pause := model.SettleRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
 	if errors.Is(cause, storage.ErrNoDescriptor) {
-		pause = min(pause, time.Second) // the shortage ends soon, and until then it hits one message after another
+		pause = min(pause, time.Second) // a shortage of file descriptors ends soon, and until then affects every message
 	}
 	var corrupt *storage.CorruptError
 	if !def.DeadLetter.Discard && errors.As(cause, &corrupt) {

@@ -2,17 +2,17 @@ package consumer
 
 import "github.com/boursemq/bourse/internal/embedded/brokerenv"
 
-// readAhead holds the stored messages that a consumer at a guest has got and not read yet. It is guarded by Consumer.mu. A message that it
-// lacks is fetched when it is read, so it can refuse any.
+// readAhead holds the stored messages that a consumer at a proxy has received and not read yet. Consumer.mu guards it. A message that is
+// not here is fetched when it is read, so put may refuse any message.
 type readAhead struct {
 	byTag map[uint64][]byte
 	bytes int64
 }
 
 const (
-	// fetchedBytes is how much a guest reads ahead when it has to ask for a message.
+	// fetchBytes is how much a proxy reads ahead when it has to fetch a message.
 	fetchBytes = 1 << 20
-	// leastAheadBytes is what a consumer may hold although others have used up Bodies.aheadLimit. Without it, consumers that do not read
+	// minReadAheadBytes is what a consumer may hold even if others have used up the broker's limit. Without it, consumers that do not read
 	// would cost the others a round trip for each message.
 	minReadAheadBytes = 64 << 10
 )

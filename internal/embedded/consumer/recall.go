@@ -9,13 +9,13 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A recall requeues prefetched messages that Next does not take. No handler works on them while they are buffered, and at their deadline
-// they would count as failed. So when the oldest has waited for two thirds of its deadline, all are requeued. Requeuing only that one would
-// put it behind those that were delivered after it.
+// A recall requeues prefetched deliveries that nobody takes from the buffer. No handler works on them there, and at their ack deadline they
+// would count as failed. So when the oldest has waited for two thirds of its deadline, all of them are requeued. Requeuing only the oldest
+// would put it behind those that were delivered after it.
 //
-// The replica does this for all its consumers with its one timer and in one command, so that the order of simultaneous events does not
-// depend on goroutine scheduling. It checks a consumer only when the oldest delivery of the previous check would be due, and not at all if
-// there was none. So a message that is taken in time costs one comparison.
+// The recalls of all consumers of a replica share its timer and one command, so that the order of simultaneous events does not depend on
+// goroutine scheduling. A buffer is checked only when the delivery that was the oldest at the previous check would be due, and not at all
+// if it was empty. So a delivery that is taken in time costs one comparison.
 
 // recallCheck is the time at which the replica checks the buffer of a consumer.
 type recallCheck struct {
@@ -30,7 +30,7 @@ func laterCheck(a, b recallCheck) bool {
 // recallAt returns when a buffered delivery is recalled. length is the whole time from its delivery to its deadline.
 func recallAt(deadline, length model.Instant) model.Instant { return deadline - length/3 }
 
-// setRecallCheckLocked replaces the alarm of c. model.Never removes it.
+// setRecallCheckLocked sets when the buffer of c is next checked. model.Never removes the check.
 func (s *Set) setRecallCheckLocked(c *Consumer, at model.Instant) {
 	if c.inSet.recallCheck == at {
 		return
@@ -51,8 +51,8 @@ func (s *Set) NextRecallLocked() (at model.Instant, ok bool) {
 	return first.at, ok
 }
 
-// DueRecallsLocked returns the recalls that are due at now.
-func (s *Set) DueRecallsLocked(now model.Instant) (back []machine.Recall) {
+// DueRecallsLocked removes the deliveries that must be recalled at now from their buffers. The caller must propose the result.
+func (s *Set) DueRecallsLocked(now model.Instant) (recalls []machine.Recall) {
 	var due []*Consumer
 	for a, ok := btree.Min(s.recalls); ok && a.at <= now; a, ok = btree.Min(s.recalls) {
 		btree.DeleteMin(s.recalls)
@@ -64,10 +64,10 @@ func (s *Set) DueRecallsLocked(now model.Instant) (back []machine.Recall) {
 		if next > now {
 			s.setRecallCheckLocked(c, next)
 		} else {
-			back = append(back, cmd)
+			recalls = append(recalls, cmd)
 		}
 	}
-	return back
+	return recalls
 }
 
 // takeOverdue removes the deliveries from the buffer that are recalled at now. If there are none, next is the time of the next recall, or
@@ -93,7 +93,7 @@ func (c *Consumer) takeOverdue(now model.Instant) (cmd machine.Recall, next mode
 	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.recallFrom, FullPrefetch: c.prefetch.Load()}, next
 }
 
-// recalled records that the deliveries from a tag on were requeued, and whether the queue has reduced the prefetch because of that.
+// recalled records that the queue has requeued the deliveries from a tag on. throttled says that it has also reduced the prefetch.
 func (c *Consumer) recalled(from uint64, throttled bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +106,7 @@ func (c *Consumer) recalled(from uint64, throttled bool) {
 	c.notify(backend.PrefetchUnknown)
 }
 
-// restorePrefetch restores the full prefetch after a recall has reduced it. Next calls it when the buffer is empty, which means that the
+// restorePrefetch restores the full prefetch after a recall has reduced it. Take calls it when the buffer is empty, which means that the
 // consumer keeps up again.
 func (c *Consumer) restorePrefetch() {
 	if !c.throttled.Load() {
@@ -118,7 +118,7 @@ func (c *Consumer) restorePrefetch() {
 	if slow || !c.throttled.CompareAndSwap(true, false) {
 		return
 	}
-	c.prefetches.sending.Lock() // or this could undo a Resize
+	c.prefetches.sending.Lock() // otherwise this command could undo a Resize
 	defer c.prefetches.sending.Unlock()
 	all := []machine.Recall{{Queue: c.queue.ID, Consumer: c.id, From: math.MaxUint64, FullPrefetch: c.prefetch.Load()}}
 	if c.log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {

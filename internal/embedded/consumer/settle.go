@@ -21,7 +21,7 @@ func (c *Consumer) Check(t backend.Ticket) error {
 		return nil
 	}
 	c.mu.Lock()
-	ended := c.ended // the overlay may learn of it later
+	ended := c.ended // the consumer in the overlay may end later than c
 	c.mu.Unlock()
 	from.mu.Lock()
 	defer from.mu.Unlock()
@@ -43,12 +43,12 @@ func (c *Consumer) Check(t backend.Ticket) error {
 	return nil
 }
 
-func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted bool, err error) {
+func (c *Consumer) Settle(ctx context.Context, s backend.Settlement) (accepted bool, err error) {
 	var awaited *syncSettleProposal
-	if v.Sync {
+	if s.Sync {
 		awaited = &syncSettleProposal{ctx: ctx, outcome: make(chan error, 1)}
 	}
-	if err := c.accept(&v, awaited); err != nil || awaited == nil {
+	if err := c.accept(&s, awaited); err != nil || awaited == nil {
 		return err == nil, err
 	}
 	err, known := chans.Await(ctx, awaited.outcome)
@@ -60,23 +60,23 @@ func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted b
 
 // accept proposes a settlement, through awaited unless that is nil. If it returns nil, the settlement will be in the log before the
 // consumer's detach.
-func (c *Consumer) accept(v *backend.Settlement, awaited *syncSettleProposal) error {
+func (c *Consumer) accept(s *backend.Settlement, awaited *syncSettleProposal) error {
 	c.settlements.enter()
 	defer c.settlements.leave()
-	if err := c.Check(v.Ticket); err != nil {
-		return c.refuse(v.Ticket, err)
+	if err := c.Check(s.Ticket); err != nil {
+		return c.refuse(s.Ticket, err)
 	}
-	if v.Spacing != 0 {
-		v.Pause = c.spacedPause(v.Pause, v.Spacing)
+	if s.Spacing != 0 {
+		s.Pause = c.spacedPause(s.Pause, s.Spacing)
 	}
-	from := c.side(v.Overlay)
-	if v.Result != nil && from.dropsResult() {
-		v.Result = nil
+	from := c.side(s.Overlay)
+	if s.Result != nil && from.dropsResult() {
+		s.Result = nil
 	}
 	if awaited == nil {
-		return from.send(v)
+		return from.send(s)
 	}
-	awaited.set(from, v)
+	awaited.set(from, s)
 	return from.log.Engine().Propose(awaited)
 }
 
@@ -89,7 +89,8 @@ func (c *Consumer) Ack(t backend.Ticket) error {
 	return c.side(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: model.SettleAck})
 }
 
-// refuse returns err, the result of Check. The consumer is done with a withdrawn delivery once it tries to settle it.
+// refuse returns err, an error of Check. A consumer that tries to settle a withdrawn delivery is done with it, so the delivery's message
+// group need not wait any longer.
 func (c *Consumer) refuse(t backend.Ticket, err error) error {
 	if errors.Is(err, backend.ErrStaleDelivery) {
 		c.Abandon(t)
@@ -97,7 +98,7 @@ func (c *Consumer) refuse(t backend.Ticket, err error) error {
 	return err
 }
 
-// spacedPause lengthens pause so that the message returns at least spacing after the previous one.
+// spacedPause lengthens pause so that the message is due at least spacing after the previous message that was released with a spacing.
 func (c *Consumer) spacedPause(pause, spacing time.Duration) time.Duration {
 	for now := int64(c.env.Now()); ; {
 		last := c.spacedTo.Load()
@@ -125,12 +126,12 @@ func (c *Consumer) dropsResult() bool {
 }
 
 // send proposes a settlement whose caller does not wait.
-func (c *Consumer) send(v *backend.Settlement) error {
-	if log := c.log.Local(); log != nil && v.Verdict == model.SettleAck && v.Result == nil {
-		return c.ackAsync(log, v.Tag, v.Slot)
+func (c *Consumer) send(s *backend.Settlement) error {
+	if log := c.log.Local(); log != nil && s.Verdict == model.SettleAck && s.Result == nil {
+		return c.ackAsync(log, s.Tag, s.Slot)
 	}
 	p, _ := settleProposals.Get().(*settleProposal) // the pool holds nothing else
-	p.set(c, v)
+	p.set(c, s)
 	return c.log.Engine().Propose(p)
 }
 
@@ -145,17 +146,17 @@ type settleProposal struct {
 	at       model.Instant // read before Propose, which may call AppendTo under a lock
 }
 
-func (p *settleProposal) set(c *Consumer, v *backend.Settlement) {
+func (p *settleProposal) set(c *Consumer, s *backend.Settlement) {
 	p.at = c.env.Now()
 	p.consumer = c
 	p.command = model.Settle{
-		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Kind: v.Verdict, Pause: v.Pause, Note: v.Note,
+		Queue: c.queue.ID, Consumer: c.id, Tag: s.Tag, Slot: s.Slot, Kind: s.Verdict, Pause: s.Pause, Note: s.Note,
 	}
-	if v.Verdict == model.SettleDone {
-		p.command.Key = model.KeyOf([]byte(v.Note))
+	if s.Verdict == model.SettleDone {
+		p.command.Key = model.KeyOf([]byte(s.Note))
 	}
-	if v.Result != nil {
-		p.command.Result = *v.Result
+	if s.Result != nil {
+		p.command.Result = *s.Result
 	}
 }
 
@@ -230,7 +231,8 @@ func (p *requeueProposal) Done(_ engine.Answer, err error) {
 	close(p.done)
 }
 
-// AckAtomically calls publish, which must commit the ack of a delivery together with its messages.
+// AckAtomically calls publish, which must commit the ack of a delivery together with some messages. from is the consumer that has the
+// delivery: c, or its consumer in the overlay.
 func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(from *Consumer, ack model.Settle) error) error {
 	from := c.side(ack.Overlay)
 	err := publish(from, model.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})

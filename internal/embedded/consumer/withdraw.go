@@ -20,7 +20,8 @@ func (c *Consumer) withdraw(tag uint64, why backend.Withdrawal) {
 	}
 }
 
-// unbuffer removes a delivery that was withdrawn, and reports whether Next had not taken it.
+// unbuffer removes a withdrawn delivery from the buffer. If the delivery has already left the buffer, it records why it was withdrawn, and
+// returns false.
 func (c *Consumer) unbuffer(tag uint64, why backend.Withdrawal) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -36,7 +37,7 @@ func (c *Consumer) unbuffer(tag uint64, why backend.Withdrawal) bool {
 	return false
 }
 
-// removedBy records why a delivery was just withdrawn, and reports whether Next had taken it.
+// removedBy replaces the reason why a delivery was just withdrawn, and reports whether it had left the buffer by then.
 func (c *Consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,8 +60,8 @@ func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 
 func (c *Consumer) Abandon(t backend.Ticket) { c.side(t.Overlay).endHold(t.Tag) }
 
-// endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its message group. After an error the
-// hold ends with the consumer, or at the deadline.
+// endHold tells the queue that the consumer is done with a withdrawn delivery, if that delivery still blocks its message group. After an
+// error the group is unblocked when the consumer ends, or at the ack deadline.
 func (c *Consumer) endHold(tag uint64) {
 	c.state.Lock()
 	holds := c.state.IsProxy() || c.state.MachineLocked().Holds(c.queue.ID, c.id, tag)
@@ -71,5 +72,6 @@ func (c *Consumer) endHold(tag uint64) {
 	}
 }
 
-// endHoldLater is endHold for callers that hold Replica.mu. It uses a timer, not a goroutine, because a TestClock waits for its timers.
+// endHoldLater is endHold for callers that hold the replica lock. It uses a timer and not a goroutine, because a TestClock waits for its
+// timers.
 func (c *Consumer) endHoldLater(tag uint64) { c.env.Clock.AfterFunc(0, func() { c.endHold(tag) }) }
