@@ -28,6 +28,7 @@ CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU s
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
+PREVIOUS  ?= 4df596c9 # the release whose API, modules and clients must keep working
 
 # These speed goals belong to suites that also judge losses. `make long` runs those suites without them.
 LEADERS_GOALS = -leaders.median 100ms -leaders.p99 400ms
@@ -200,6 +201,17 @@ import-memory:    ## the peak memory of Import and Restore with 5 GB waiting; ne
 
 raftlog:          ## the Raft library's own tests of log stores, on ours
 	.ci/raftlog
+
+##@ Compatibility with the release PREVIOUS
+
+compatible-api:   ## apidiff finds no break in the published modules
+	.ci/compatible api $(PREVIOUS)
+
+compatible-modules: ## its replicate, otelbourse and watermillbourse compile with this root module
+	.ci/compatible modules $(PREVIOUS)
+
+compatible-clients: ## its clients work with these servers, and the reverse
+	.ci/compatible clients $(PREVIOUS)
 
 ##@ Planted bugs, each of which the tests must find
 
