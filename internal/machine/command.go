@@ -518,3 +518,11 @@ func DecodeError(b []byte) error {
 	}
 	return err
 }
+
+// FlowWarning is the Tag of an EffectFlowWarning.
+type FlowWarning uint8
+
+const (
+	FlowAbandoned FlowWarning = iota // it is cancelled, since it was neither extended nor closed for FlowOpenTimeout
+	FlowTrimmed
+)

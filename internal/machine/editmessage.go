@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -75,7 +76,7 @@ func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r
 func (q *Queue) replayed(e Entry, out []Effect) []Effect {
 	q.Count.Replayed++
 	if q.flows != nil {
-		q.endStep(&e, EventDead, "") // a replayed step that is replayed again from its own queue
+		q.endStep(&e, flowgraph.EventDead, "") // a replayed step that is replayed again from its own queue
 	}
 	return q.free(e, out)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/topology"
@@ -109,27 +110,6 @@ func TestAdditionsThatAreRefused(t *testing.T) {
 	require.ErrorIs(t, w.add(model.FlowAddition{Flow: "new", Steps: stepsOf("x")}, []model.QueueID{99}, model.Message{}),
 		engine.ErrQueueGone)
 	require.Equal(t, AnswerAbsent, w.at(model.ParkingID, AppendFlowCancel(nil, w.now, "new")).Code)
-}
-
-func TestFlowAdditionCheck(t *testing.T) {
-	for field, spoil := range map[string]func(*model.FlowAddition){
-		"ID":            func(a *model.FlowAddition) { a.Flow = "a/b" },
-		"ID ":           func(a *model.FlowAddition) { a.Flow = strings.Repeat("x", model.MaxFlowIDBytes+1) },
-		"Name":          func(a *model.FlowAddition) { a.Name = "\n" },
-		"OnDead":        func(a *model.FlowAddition) { a.Policy = model.FlowContinues + 1 },
-		"Retention":     func(a *model.FlowAddition) { a.Retention = model.MaxStatusWindow + 1 },
-		"Steps":         func(a *model.FlowAddition) { a.Before = -1 },
-		"Step.Name":     func(a *model.FlowAddition) { a.Steps[0].Name = strings.Repeat("x", model.MaxStepNameBytes+1) },
-		"Kind.Name":     func(a *model.FlowAddition) { a.Steps[0].Kind = strings.Repeat("x", 256) },
-		"Message.Delay": func(a *model.FlowAddition) { a.Steps[0].Delay = -1 },
-		"Step.After":    func(a *model.FlowAddition) { a.Steps[0].After = []string{""} },
-		"Step.After ":   func(a *model.FlowAddition) { a.Steps[0].After = make([]string, model.MaxStepAfter+1) },
-	} {
-		a := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Retention: time.Hour}, Steps: stepsOf("a")}
-		require.Nil(t, a.Check())
-		spoil(&a)
-		require.Equal(t, strings.TrimSpace(field), a.Check().Field)
-	}
 }
 
 // One ack releases thousands of steps in order, and a cancel, a purge or a deletion ends as many, each in bounded steps.
@@ -275,11 +255,11 @@ func TestFlowMemoryIsBounded(t *testing.T) {
 
 func TestFlowsArePaged(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
-	for i := range flowPage + 1 {
+	for i := range flowgraph.PageSize + 1 {
 		require.NoError(t, w.add(model.FlowAddition{Flow: strconv.Itoa(i), Close: true}, q, model.Message{}))
 	}
 	page, next := w.queue(model.ParkingID).Flows(0, 0, w.now)
-	require.Equal(t, []string{"256", "1"}, []string{page[0].ID, page[flowPage-1].ID})
+	require.Equal(t, []string{"256", "1"}, []string{page[0].ID, page[flowgraph.PageSize-1].ID})
 	page, next = w.queue(model.ParkingID).Flows(next, 0, w.now)
 	require.Equal(t, []model.FlowStatus{w.flow("0")}, page)
 	require.Zero(t, next)

@@ -3,7 +3,6 @@ package machine
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -13,19 +12,10 @@ import (
 // outageGap is how late the tick for an open flow must be to show an outage.
 const outageGap = model.Instant(10 * time.Second)
 
-// firstOpen returns the open flow that counts as abandoned first, and when.
-func (g *Graph) firstOpen() (flowTimer, bool) {
-	first, ok := btree.Min(g.opens)
-	if ok && g.resumed != 0 {
-		first.at = max(first.at, g.resumed+model.Instant(model.FlowOpenTimeout))
-	}
-	return first, ok
-}
-
 // resumeFlows restarts the time of all open flows.
 func (m *Machine) resumeFlows() {
-	if q := m.Queues[model.ParkingID]; m.rules >= RulesFlowChecks && q != nil && q.graph() != nil && btree.Len(q.graph().opens) > 0 {
-		q.graph().resumed = m.Now
+	if q := m.Queues[model.ParkingID]; m.rules >= RulesFlowChecks && q != nil {
+		q.graph().Resume(m.Now)
 	}
 }
 
@@ -33,10 +23,10 @@ func (m *Machine) resumeFlows() {
 // quorum, and commands of other nodes that precede the first one of a new leader. The clock of a test jumps without an outage.
 func (m *Machine) resumeLateFlows() {
 	q := m.Queues[model.ParkingID]
-	if q == nil || q.graph() == nil || !m.Shared && !q.graph().broker.RealTime {
+	if q == nil || q.graph() == nil || !m.Shared && !q.graph().RealTime() {
 		return
 	}
-	if first, ok := q.graph().firstOpen(); ok && m.Now-first.at > outageGap {
+	if at, ok := q.graph().OpenTimeout(); ok && m.Now-at > outageGap {
 		m.resumeFlows()
 	}
 }

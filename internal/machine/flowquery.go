@@ -1,168 +1,38 @@
 package machine
 
 import (
-	"math"
-	"strconv"
-
-	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// What one page of steps or flows holds, and how many it looks at for that.
-const (
-	flowPage      = 256
-	flowPageBytes = 256 << 10
-	flowScan      = 8192
-)
-
-func (q *Queue) graph() *Graph {
-	if q.flows == nil {
-		return nil
-	}
-	return q.flows.graph
-}
+// graph returns the flows, or nil. Only ParkingQueue has any, and only it answers the queries in this file.
+func (q *Queue) graph() *flowgraph.Graph { return q.flows.Graph() }
 
 // HadFlows reports whether a flow was ever started. q is ParkingQueue.
 func (q *Queue) HadFlows() bool { return q.graph() != nil }
 
-func (f *flow) over(now model.Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
-
-func (f *flow) status() model.FlowStatus {
-	s := model.FlowStatus{
-		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
-		Counts: make([]int, model.StepStates), Queues: f.queues, Run: f.run, Forgotten: int(f.forgotten), LostResults: f.lostResults,
-	}
-	for state, n := range f.counts {
-		s.Counts[state] = int(n)
-	}
-	if f.phase == flowEnded {
-		s.Ended = f.at
-	}
-	s.State = f.state()
-	return s
-}
-
-func (f *flow) state() model.FlowState {
-	switch {
-	case f.phase != flowEnded:
-		return model.FlowRunning
-	case f.cancelled:
-		return model.FlowCancelled
-	case f.failed:
-		return model.FlowFailed
-	}
-	return model.FlowDone
-}
-
-// Flow returns the flow with an id. q is ParkingQueue.
+// Flow returns the flow with an id.
 func (q *Queue) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
-	g := q.graph()
-	if g == nil {
-		return model.FlowStatus{}, false
-	}
-	f, ok := g.find(model.KeyOf([]byte(id)))
-	if !ok || f.over(now) {
-		return model.FlowStatus{}, false
-	}
-	return f.status(), true
+	return q.graph().Flow(id, now)
 }
 
-// FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. q is ParkingQueue.
-func (q *Queue) FlowRun(id string) (run int64, ok bool) {
-	if g := q.graph(); g != nil {
-		f, ok := g.find(model.KeyOf([]byte(id)))
-		return f.run, ok
-	}
-	return 0, false
-}
+// FlowRun returns the FlowAddition.Run of the flow with an id, even if its retention is over.
+func (q *Queue) FlowRun(id string) (run int64, ok bool) { return q.graph().FlowRun(id) }
 
-// Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for
-// each FlowState. 0 means all for both.
+// Flows returns a page of flows, see flowgraph.Graph.Flows.
 func (q *Queue) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
-	g, seen := q.graph(), 0
-	if g == nil {
-		return nil, 0
-	}
-	btree.DescendLessOrEqual(g.flows, flow{number: before - 1}, func(f flow) bool {
-		seen++
-		if seen > flowScan || len(page) == flowPage {
-			next = f.number + 1
-			return false
-		}
-		if !f.over(now) && (states == 0 || states&(1<<f.state()) != 0) {
-			page = append(page, f.status())
-		}
-		return true
-	})
-	return page, next
+	return q.graph().Flows(before, states, now)
 }
 
-// Steps returns a page of the steps of the flow with a number. Numbered steps come first and in order. q is ParkingQueue.
-func (q *Queue) Steps(number uint64, query *model.StepQuery) (page model.StepPage) {
-	g, seen, bytes := q.graph(), 0, 0
-	var parent model.StepKey
-	if query.Parent != "" {
-		parent = model.StepKeyOf(query.Parent)
-	}
-	add := func(s step, at uint64) bool {
-		seen++
-		if seen > flowScan || len(page.Steps) == flowPage || bytes > flowPageBytes {
-			page.Next = at
-			return false
-		}
-		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
-			status := g.stepStatus(&s)
-			page.Steps = append(page.Steps, status)
-			bytes = bytes + len(status.Text) + model.MaxStepNameBytes*len(status.After)
-		}
-		return true
-	}
-	if len(query.Names) == 0 {
-		btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{number, model.StepKey(query.From)}}, func(s step) bool {
-			return s.flow == number && add(s, uint64(s.key))
-		})
-	}
-	for i := int(min(query.From, math.MaxInt32)); i < len(query.Names); i++ {
-		if s, ok := btree.Get(g.steps, step{stepID: stepID{number, model.StepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
-			break
-		}
-	}
-	return page
+// Steps returns a page of the steps of the flow with a number. That flow must exist.
+func (q *Queue) Steps(number uint64, query *model.StepQuery) model.StepPage {
+	return q.graph().Steps(number, query)
 }
 
-func (g *Graph) stepStatus(s *step) model.StepStatus {
-	status := model.StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
-	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
-		status.Text = t.text
-		status.Dropped = t.text == ""
-	}
-	if s.details == nil {
-		return status
-	}
-	nameOf := func(key model.StepKey) string {
-		if other, ok := btree.Get(g.steps, step{stepID: stepID{s.flow, key}}); ok {
-			return other.name()
-		}
-		return ""
-	}
-	status.Kind = s.details.kind
-	status.Order = int(s.details.order) + 1
-	if s.details.parent != 0 {
-		status.Parent = nameOf(s.details.parent)
-	}
-	for _, key := range s.details.after {
-		if name := nameOf(key); name != "" {
-			status.After = append(status.After, name)
-		} else {
-			status.Partial = true
-		}
-	}
-	return status
+// Compare compares an addition with the flow that has its id, see flowgraph.Graph.Compare.
+func (q *Queue) Compare(a *model.FlowAddition, fingerprints []uint64, now model.Instant) (model.Comparison, error) {
+	return q.graph().Compare(a, fingerprints, now)
 }
 
-func (s *step) name() string {
-	if s.details != nil {
-		return s.details.name
-	}
-	return strconv.FormatUint(uint64(s.key), 10)
-}
+// LargestFlow returns the id of the running flow that pins the most memory. HadFlows must be true.
+func (q *Queue) LargestFlow() (id string) { return q.graph().LargestFlow() }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -26,9 +27,9 @@ func (s *Salvager) requeueSteps() {
 // salvageSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are
 // missing, their messages are parked: they must be neither lost nor run too early.
 func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
-	_, messages := DecodeAddition(ref, &r)
+	_, messages := flowgraph.DecodeAddition(ref, &r)
 	mustDecode(model.CmdFlowAdd, r.Done())
-	if !slices.ContainsFunc(messages, func(m StepMessage) bool { return m.Queue >= s.known }) {
+	if !slices.ContainsFunc(messages, func(m flowgraph.StepMessage) bool { return m.Queue >= s.known }) {
 		var res Applied
 		res, out = s.M.Apply(ref, cmd, out)
 		if res.Answer.Code == AnswerOK {
@@ -49,7 +50,7 @@ func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue st
 	if parking == nil { // in a cluster, only one Raft group has it
 		return
 	}
-	parking.eachStepMessage(func(m *StepMessage) {
+	parking.flows.EachMessage(func(m *flowgraph.StepMessage) {
 		item := model.Item{Entry: model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size}}
 		if m.Ref != 0 && read(&item) != nil {
 			lost(s.M.Topology.NameOf(m.Queue), &item)
@@ -61,7 +62,7 @@ func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue st
 
 // HeldSteps returns where the log has the messages of the steps that are not in their queues yet.
 func (q *Queue) HeldSteps() (all []model.Entry) {
-	q.eachStepMessage(func(m *StepMessage) {
+	q.flows.EachMessage(func(m *flowgraph.StepMessage) {
 		if m.Ref != 0 {
 			all = append(all, model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size})
 		}

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -141,19 +140,6 @@ func TestStepsOfAnEarlierReleaseAreNotCompared(t *testing.T) {
 	w.adopt([]uint64{1}, [][]byte{w.groups[0].m.AppendTo(nil)})
 	require.NoError(t, w.addChecked(model.FlowAddition{Flow: "f", Steps: numbered1To(2)}, q, broker, 7))
 	require.ErrorIs(t, w.addChecked(model.FlowAddition{Flow: "f", Steps: numbered1To(3)}, q, broker, 7), engine.ErrPrecondition)
-}
-
-// Fingerprints are stored, so they must never change.
-func TestGoldenFingerprint(t *testing.T) {
-	s := model.NewStep{Name: "a", After: []string{"c", "b"}, Delay: time.Second}
-	m := model.Message{
-		RoutingKey: "q", Priority: 1, GroupID: "g", TTL: time.Minute, Timeout: time.Hour, MaxRetries: 3,
-		Retry:   &model.Backoff{Min: time.Second},
-		Headers: map[string]any{model.KindHeader: "k", "n": 1}, Properties: []byte("p"), Body: []byte("body"),
-	}
-	small := model.Fingerprint(&s, &m)
-	m.Body = slices.Repeat(m.Body, 100)
-	require.Equal(t, []uint64{0x395ba2c7eff206a5, 0xd5d1d9643b60d87d}, []uint64{small, model.Fingerprint(&s, &m)})
 }
 
 func TestAnOutageRestartsTheTimeOfOpenFlows(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.flowElements()
+		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements()
 	}
 	m.uninspected++
 	if n <= 1000 || m.uninspected*100 >= n {
@@ -396,4 +396,16 @@ func (x *idIndex) check() {
 		}
 	}
 	invariant.Check(generated == btree.Len(x.generated), "ids 3: %d generated ids, %d listed", generated, btree.Len(x.generated))
+}
+
+// checkFlows tests the invariants of package flowgraph, and that q is in the agenda if its flows have work.
+func (q *Queue) checkFlows() {
+	if q.flows == nil {
+		return
+	}
+	invariant.Check(q.flowsListed || !q.flows.Busy(), "flows: queue %d has work, and is not listed", q.Def.ID)
+	q.flows.Check(func(number uint64) bool {
+		p, _, ok := q.Locate(model.Position{Seq: number})
+		return ok && p.State != model.StateDying
+	})
 }

@@ -124,7 +124,7 @@ func (m *Machine) add(q *Queue) {
 	q.sawAMQP = &m.sawAMQP
 	q.agenda = &m.agenda
 	if q.flows != nil { // it comes from another machine
-		q.flows.listed = false
+		q.flowsListed = false
 		q.listFlows()
 	}
 	i, _ := slices.BinarySearchFunc(m.Order, q, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })

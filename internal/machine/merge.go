@@ -234,7 +234,7 @@ func (m *Machine) shift(by model.Instant) {
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}
-		q.shiftFlows(move)
+		q.graph().Shift(move)
 		move(&q.throttle.bucket.Full, &q.lifetime.since, &q.eviction.from)
 	}
 }
@@ -281,7 +281,7 @@ func (m *Machine) OnlyAdds(cmd []byte) bool {
 	case model.CmdFlowAdd:
 		return true
 	case model.CmdFlow:
-		return r.Byte() == flowCancel
+		return r.Byte() == model.FlowOpCancel
 	case model.CmdTransaction:
 		x := model.DecodeTransaction(&r)
 		return !x.Acks && !slices.ContainsFunc(x.Parts, func(p model.TransactionPart) bool { return !harmless(p.Targets) })

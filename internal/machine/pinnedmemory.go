@@ -35,19 +35,3 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	bytes[PinnedRates] = q.buckets.memory()
 	return bytes
 }
-
-// LargestFlow returns the id of the running flow that pins the most memory, among the flowScan oldest flows. q is ParkingQueue.
-func (q *Queue) LargestFlow() (id string) {
-	seen, most := 0, int64(0)
-	for f := range btree.All(q.graph().flows) {
-		if needed, _, _ := f.share(); needed > most {
-			most = needed
-			id = f.id
-		}
-		seen++
-		if seen == flowScan {
-			break
-		}
-	}
-	return id
-}

@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -70,7 +71,7 @@ type Queue struct {
 	status                   *statuses              // nil without Settings.Status, unless that is retained
 	retained                 *retained              // nil: no setting is
 	lastErrors               *btree.Tree[lastError] // nil until a message has one
-	flows                    *flowState             // nil until it has to do with a flow
+	flows                    *flowgraph.State       // nil until it has to do with a flow
 	extras                   *btree.Tree[extra]     // nil until a message has one
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
 	timer                    model.Instant          // when the machine looks at this queue; 0: not set
@@ -83,6 +84,7 @@ type Queue struct {
 	bytesGone                uint64 // total size of the messages that are gone
 	salvaging                bool   // no message dies of time, failures or limits, see Salvager
 	dropped                  bool   // its machine does not have it any more
+	flowsListed              bool   // the queue is in the agenda of its machine; not part of the state
 	memory                   trackedMemory
 	eviction                 eviction
 	share, work              int             // of the present command, see pace.share; no part of the state
@@ -193,7 +195,7 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 		btree.Delete(q.extras, extra{number: q.number(e)})
 	}
 	if q.flows != nil {
-		q.endStep(&e, EventCancelled, "") // unless an ack or a death has ended it
+		q.endStep(&e, flowgraph.EventCancelled, "") // unless an ack or a death has ended it
 	}
 	q.forgetError(&e)
 	q.dropOptional(e)

@@ -26,7 +26,7 @@ func (m *Machine) TransferPending(d model.TransferID) bool {
 			return a.Due != 0 && a.Due <= model.Instant(d.Which) && model.HashName(a.Name) == d.From
 		})
 	case d.Kind == model.TransferEventBatch:
-		return q.sealedIn(d.Which) != nil
+		return q != nil && q.flows.HasBatch(d.Which)
 	case d.Kind == model.TransferDeadLetter || q == nil:
 		return q.IsDying(d.Which)
 	}

@@ -28,14 +28,6 @@ type sectionWriter struct {
 	moved relocation
 }
 
-// ref leaves 0 alone, which stands for a corrupt message.
-func (w *sectionWriter) ref(ref engine.Ref) uint64 {
-	if ref != 0 {
-		ref = w.moved.of(ref)
-	}
-	return uint64(ref)
-}
-
 type sectionView struct {
 	tag   byte
 	write func(*sectionWriter)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -152,7 +153,7 @@ func (q *Queue) recordDone(e *Entry, result string) {
 		q.recordOutcome(*e, outcome{fate: model.FateDone, attempts: e.Failures + 1, text: result})
 	}
 	if q.flows != nil {
-		q.endStep(e, EventDone, result)
+		q.endStep(e, flowgraph.EventDone, result)
 	}
 }
 

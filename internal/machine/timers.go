@@ -124,7 +124,7 @@ func (q *Queue) due() model.Instant {
 		at = earlier(at, h.deadline)
 	}
 	if q.flows != nil {
-		at = earlier(at, q.flowsDue())
+		at = earlier(at, q.flows.Due(q.now))
 	}
 	if q.buckets != nil {
 		b, _ := btree.Min(q.buckets.byNext)

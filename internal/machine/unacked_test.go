@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -232,7 +233,7 @@ func TestAcksDue(t *testing.T) {
 		{commands: "queue q until-done; attach c q prefetch=9; enqueue a q", awaited: true},
 		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.Def.Concurrency = 5 }, true},
 		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.status = new(statuses) }, true},
-		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.flows = new(flowState) }, true},
+		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.flows = new(flowgraph.State) }, true},
 	} {
 		s := newScript(t, false)
 		for line := range strings.SplitSeq(c.commands, ";") {

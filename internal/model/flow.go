@@ -101,3 +101,10 @@ type FlowSettings struct {
 	Retention time.Duration
 	Digest    uint64 // of its steps, by which a repeated start is told from another flow; 0: they come as a stream
 }
+
+// The operations of a CmdFlow, which is one of these bytes and its arguments.
+const (
+	FlowOpCancel byte = iota + 1
+	FlowOpQueueDeleted
+	FlowOpBatchDelivered
+)

@@ -1,4 +1,4 @@
-package machine
+package flowgraph
 
 import (
 	"cmp"
@@ -103,7 +103,7 @@ func (g *Graph) doneBytes(s *step) (n int64) {
 func (g *Graph) noteDone(f *flow, s *step) {
 	f.done += g.doneBytes(s)
 	if g.broker.MaxDoneBytes > 0 {
-		f.progressed = g.home.now - g.home.now%progressUnit
+		f.progressed = g.now - g.now%progressUnit
 	}
 }
 
@@ -124,7 +124,7 @@ func (g *Graph) startTrim() {
 	f.trimming = true
 	g.store(&f)
 	g.addTask(task{kind: taskTrim, at: stepID{flow: f.number}})
-	g.effects = append(g.effects, Effect{Kind: EffectFlowWarning, Note: f.id, Tag: uint64(FlowTrimmed)})
+	g.effects = append(g.effects, Effect{Kind: FlowTrimmed, ID: f.id})
 }
 
 // trimNext trims the first step of f from at on, and reports whether more may follow. It leaves a flow alone that has ended meanwhile.
@@ -157,11 +157,3 @@ func (g *Graph) trimStep(f *flow, s *step) {
 	f.forgottenSubmitted += uint32(bit(s.parent() == 0))
 	f.lostResults = f.lostResults || hadText
 }
-
-// FlowWarning is the Tag of an EffectFlowWarning.
-type FlowWarning uint8
-
-const (
-	FlowAbandoned FlowWarning = iota // it is cancelled, since it was neither extended nor closed for FlowOpenTimeout
-	FlowTrimmed
-)

@@ -1,4 +1,4 @@
-package machine
+package flowgraph
 
 import (
 	"slices"
@@ -15,9 +15,8 @@ import (
 // of an addition is stored behind one that was refused.
 
 // Compare compares an addition with the flow that has its id. The error matches ErrPrecondition if a submitter's steps are not a repeat or
-// a continuation of that flow. q is ParkingQueue.
-func (q *Queue) Compare(a *model.FlowAddition, fingerprints []uint64, now model.Instant) (c model.Comparison, err error) {
-	g := q.graph()
+// a continuation of that flow.
+func (g *Graph) Compare(a *model.FlowAddition, fingerprints []uint64, now model.Instant) (c model.Comparison, err error) {
 	var f flow
 	if g != nil {
 		f, c.Exists = g.find(model.KeyOf([]byte(a.Flow)))
@@ -101,22 +100,4 @@ func (g *Graph) compareWhole(f *flow, a *model.FlowAddition) error {
 		}
 	}
 	return nil
-}
-
-// Addition is the head of a CmdFlowAdd.
-type Addition struct {
-	model.FlowAddition
-	checks *model.StepChecks // nil: it is from before RulesFlowChecks, or only keeps the flow open
-}
-
-// stale reports whether the proposer of a has compared it with other steps than f has now.
-func (a *Addition) stale(f *flow) bool {
-	return a.checks != nil && a.Parent == "" && (len(a.Steps) > 0 || a.Close) && a.checks.Sum != f.sum
-}
-
-func (a *Addition) fingerprint(i int) uint64 {
-	if a.checks == nil {
-		return 0
-	}
-	return a.checks.Fingerprints[i]
 }

@@ -1,0 +1,134 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// drainOutbox delivers some events of o, or seals them as a batch if their destination is in another Raft group. It returns the units of
+// work.
+func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did int, _ []Effect) {
+	if !o.CanDrain() {
+		return 0, out
+	}
+	free := func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }
+	if m.Role != RoleAll {
+		did, sealed := q.flows.Drain(q.now, o, false, nil, free)
+		if sealed {
+			out = append(out, q.batchEffect(o))
+		}
+		return did, out
+	}
+	to := m.queue(o.To())
+	did, _ = q.flows.Drain(q.now, o, to == nil, func(n *flowgraph.Event) { out = m.handleEvent(q.Def.ID, to, n, out) }, free)
+	if to != nil && to.Def.ID != model.ParkingID {
+		out = m.advance(to, out)
+	}
+	return did, out
+}
+
+func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event, out []Effect) []Effect {
+	switch n.Kind { //nolint:exhaustive // the others are for the flows
+	case flowgraph.EventRelease:
+		return m.takeStep(to, n, out)
+	case flowgraph.EventCancelFlow:
+		to.startSweep(n.Flow)
+	default:
+		if g := m.graph(); g != nil {
+			g.Handle(m.Now, from, n)
+		}
+	}
+	return out
+}
+
+func (q *Queue) batchEffect(o *flowgraph.Outbox) Effect {
+	return Effect{Kind: EffectEventBatch, Queue: q.Def.ID, Seq: uint64(o.To())}
+}
+
+// leadFlows appends an EffectEventBatch for each outbox of q. The new leader then sends its batch again, or finds that its destination
+// was deleted.
+func (q *Queue) leadFlows(out []Effect) []Effect {
+	for _, o := range q.flows.Outboxes() {
+		out = append(out, q.batchEffect(o))
+	}
+	return out
+}
+
+// Destinations returns the queues for which q has an outbox, except those that it knows to be deleted.
+func (q *Queue) Destinations() (ids []model.QueueID) {
+	for _, o := range q.flows.Outboxes() {
+		if !o.Lost() {
+			ids = append(ids, o.To())
+		}
+	}
+	return ids
+}
+
+// Unsent returns how many events of q have yet to reach their destinations.
+func (q *Queue) Unsent() (n int) {
+	for _, o := range q.flows.Outboxes() {
+		n += o.Len()
+	}
+	return n
+}
+
+// EventBatch is events of flows on their way from one Raft group to another.
+type EventBatch = flowgraph.EventBatch
+
+// EventBatch returns the batch that q has for another queue.
+func (q *Queue) EventBatch(to model.QueueID) (EventBatch, bool) { return q.flows.Batch(q.Def.ID, to) }
+
+// batchDelivered drops a batch that its destination has stored. q may be nil.
+func (q *Queue) batchDelivered(number uint64, out []Effect) []Effect {
+	if q != nil && q.flows.Delivered(number, func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }) {
+		q.listFlows()
+	}
+	return out
+}
+
+func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+	c, notices, steps := flowgraph.DecodeEventBatch(ref, r)
+	mustDecode(model.CmdEventBatch, r.Done())
+	q, s := m.queue(c.Queue), &m.receipts
+	s.open()
+	switch floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); {
+	case btree.Has(s.kept, receipt(c)):
+	case c.Seen < floor.Seen:
+		res.Answer.Code = AnswerStale
+	case q == nil:
+		res.Answer.Code = AnswerGone
+	case steps > 0 && q.sealedForPublish():
+		res.Answer.Code = AnswerFull
+	default:
+		btree.ReplaceOrInsert(s.kept, receipt(c))
+		for i := range notices {
+			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &notices[i], out)
+		}
+		out = m.advance(q, out)
+		res.Kept = steps
+	}
+	return res, out
+}
+
+// mergeFlows makes the parcels of a cluster the notices of a single process. Those with a receipt have arrived.
+func (x *Merged) mergeFlows() {
+	x.Transits = slices.DeleteFunc(x.Transits, func(t Transit) bool {
+		if t.Transfer.Kind == model.TransferEventBatch {
+			x.queue(model.QueueID(t.Transfer.From)).batchDelivered(t.Transfer.Which, nil)
+		}
+		return t.Transfer.Kind == model.TransferEventBatch
+	})
+	for _, q := range x.Order {
+		if q.flows != nil {
+			q.flows.UnsealAll()
+			q.listFlows()
+		}
+	}
+	x.noteDeletedQueues()
+	x.runFlows(nil) // it only sets the timers: the restored process hands the notices over
+}

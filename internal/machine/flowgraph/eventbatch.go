@@ -1,0 +1,116 @@
+package flowgraph
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// EventBatch is what a queue owes to a queue of another Raft group. It is immutable.
+type EventBatch struct {
+	From, To model.QueueID
+	number   uint64
+	events   []Event
+}
+
+// Batch returns the batch that is on its way from the queue of s, which is from, to another queue. s may be nil.
+func (s *State) Batch(from, to model.QueueID) (EventBatch, bool) {
+	if s == nil {
+		return EventBatch{}, false
+	}
+	o := s.findOutbox(to)
+	if o == nil || o.number == 0 {
+		return EventBatch{}, false
+	}
+	return EventBatch{From: from, To: to, number: o.number, events: o.batch}, true
+}
+
+// AppendDelivered appends a command that ends p in its source, since its target has it.
+func (p *EventBatch) AppendDelivered(dst []byte, at model.Instant) []byte {
+	dst = append(model.AppendHeader(dst, model.CmdFlow, at), model.FlowOpBatchDelivered)
+	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(p.From)), p.number)
+}
+
+// TransferID returns what the receipt of p is for.
+func (p *EventBatch) TransferID() model.TransferID {
+	return model.TransferID{Kind: model.TransferEventBatch, From: uint64(p.From), Which: p.number}
+}
+
+// Messages yields where the log has each message of p.
+func (p *EventBatch) Messages(yield func(ref engine.Ref, part uint8) bool) {
+	for i := range p.events {
+		if n := &p.events[i]; n.Kind == EventRelease && !yield(n.Message.Ref, n.Message.Part) {
+			return
+		}
+	}
+}
+
+// AppendTo appends a CmdEventBatch, for the replica of p.To. parts has the result of PartOf for each of Messages. The answer is AnswerOK,
+// AnswerGone, AnswerStale as for a transfer, or AnswerFull while the queue is sealed.
+//
+//	head      length and bytes: the receipt, count, then for each notice kind, flow, step, replayed, text, delay, the job's kind
+//	messages  as in a transaction
+func (p *EventBatch) AppendTo(dst []byte, at model.Instant, c model.Receipt, parts [][]byte) []byte {
+	head := wire.AppendUvarint(c.AppendTo(nil), uint64(len(p.events)))
+	for i := range p.events {
+		head = p.events[i].appendTo(head)
+	}
+	return model.AppendParts(wire.AppendBytes(model.AppendHeader(dst, model.CmdEventBatch, at), head), parts)
+}
+
+// HasBatch reports whether the batch with a number is still on its way. s may be nil.
+func (s *State) HasBatch(number uint64) bool { return s.sealedIn(number) != nil }
+
+// sealedIn returns the outbox that has the batch with a number, or nil. s may be nil.
+func (s *State) sealedIn(number uint64) *Outbox {
+	if s != nil && number != 0 {
+		if i := slices.IndexFunc(s.outboxes, func(o *Outbox) bool { return o.number == number }); i >= 0 {
+			return s.outboxes[i]
+		}
+	}
+	return nil
+}
+
+// Delivered drops a batch that its destination has stored, and calls free with the ref of each step message in it. It returns false if
+// there is no such batch. s may be nil.
+func (s *State) Delivered(number uint64, free func(engine.Ref)) bool {
+	o := s.sealedIn(number)
+	if o == nil {
+		return false
+	}
+	for i := range o.batch {
+		if ref := o.batch[i].Message.Ref; ref != 0 {
+			free(ref)
+		}
+		o.bytes -= o.batch[i].bytes()
+	}
+	o.batch = nil
+	o.number = 0
+	return true
+}
+
+// DecodeEventBatch reads the CmdEventBatch at ref, and also returns how many of its events release a step. r is behind the header.
+func DecodeEventBatch(ref engine.Ref, r *wire.Reader) (c model.Receipt, events []Event, steps int) {
+	head := wire.NewReader(r.Bytes())
+	c = model.DecodeReceipt(&head)
+	events = make([]Event, min(head.Count(smallestEvent), maxBatchEvents))
+	messages := decodeStepMessages(ref, r)
+	for i := range events {
+		n := &events[i]
+		*n = decodeEvent(&head, c.Queue)
+		if n.Kind == EventRelease {
+			steps++
+			if steps <= len(messages) {
+				messages[steps-1].Delay = n.Message.Delay
+				messages[steps-1].Kind = n.Message.Kind
+				n.Message = messages[steps-1]
+			}
+		}
+	}
+	if head.Done() != nil || steps != len(messages) || c.Transfer.Kind != model.TransferEventBatch {
+		r.Fail()
+	}
+	return c, events, steps
+}

@@ -1,0 +1,221 @@
+package flowgraph
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
+// ParkingQueue, because that queue always exists and has a Raft group to itself. It never touches another queue: it releases a step by a
+// notice to the step's queue, and learns of the step's end by a notice from there (flowpost.go).
+//
+// A step has ended when its state is final. It is complete when the steps that it added are complete too. Added steps wait for the end of
+// their parent, and other steps wait for the completion of siblings that were added before them. So no cycle can form.
+//
+// Elements never change in place, so that a snapshot can share the trees. Invariants, tested by check:
+//  1. The counts and the bytes of a flow are those of its steps.
+//  2. Exactly the waiting steps are held, each for as many edges as lead to it.
+//  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
+//  4. The outbox of a queue counts the steps of that queue which have not ended.
+//  5. running has the sums and the holders of the flows that have not ended.
+type Graph struct {
+	home  *State // the State that g belongs to, whose outboxes it fills
+	last  uint64 // the number of the newest flow
+	flows *btree.Tree[flow]
+	keys  *btree.Tree[keyed] // the number of each flow, by the key of its id and by its RunKey
+	opens *btree.Tree[flowTimer]
+	ends  *btree.Tree[flowTimer]
+	ended int64 // the bytes of the flows in ends
+
+	broker  model.FlowBroker // the zero value until a command has StepChecks, and when no flow is left
+	resumed model.Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
+	running runningFlows
+
+	steps *btree.Tree[step]
+	held  *btree.Tree[heldStep]
+	texts *btree.Tree[stepText]
+	edges *btree.Tree[edge]
+	tasks []task // in order; see flowchores.go
+
+	// No part of the state.
+	now     model.Instant // the time of the present command; each method that needs it sets it first
+	effects []Effect      // of the present command
+	recent  flow          // what store has stored last, since notices come in runs; the zero value if flows was changed otherwise
+}
+
+// flowPhase only advances.
+type flowPhase uint8
+
+const (
+	flowOpen      flowPhase = iota // the submitter is still adding steps
+	flowRunning                    // steps are left
+	flowCallbacks                  // only OnSuccess and OnEnd are left
+	flowEnded
+)
+
+type flow struct {
+	number uint64
+	key    model.IDKey // its RunKey
+	id     string
+	run    int64
+	model.FlowSettings
+	began, at model.Instant // at is the last addition while it is open, and else its end or 0
+	phase     flowPhase
+	stopping  bool // its steps are being cancelled
+	cancelled bool // on request, or because its submitter went away
+	failed    bool // a step has ended without success
+
+	counts     [model.StepStates]uint32 // without the callbacks
+	added      uint32                   // all steps
+	submitted  uint32                   // steps without a parent
+	unfinished uint32                   // those of them that are not complete, without the callbacks until flowCallbacks
+	queues     []model.QueueID          // of its steps; replaced, never changed
+	bytes      int64
+	results    int64  // the share of bytes that is texts
+	sum        uint64 // of the fingerprints of the steps without a parent
+	trimState
+}
+
+// What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
+const (
+	flowBytes    = 384
+	stepBytes    = 52
+	detailsBytes = 80
+	textBytes    = 52
+)
+
+type flowTimer struct {
+	at   model.Instant
+	flow uint64
+}
+
+// stepID is the beginning of the key of each tree of steps.
+type stepID struct {
+	flow uint64
+	key  model.StepKey
+}
+
+func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.flow && a.key < b.key }
+
+// step is kept small, since a batch has a million.
+type step struct {
+	stepID
+	queue       model.QueueID
+	fingerprint uint64       // see Fingerprint
+	details     *stepDetails // nil for a numbered step without parent and dependencies
+	open        uint32       // steps that it has added and that are not complete
+	state       model.StepState
+	adds        bool // it has added steps
+}
+
+func (s *step) complete() bool { return s.state.Final() && s.open == 0 }
+
+func (s *step) parent() model.StepKey {
+	if s.details == nil {
+		return 0
+	}
+	return s.details.parent
+}
+
+type stepDetails struct {
+	name, kind string
+	after      []model.StepKey
+	parent     model.StepKey // 0: none
+	order      uint32        // how many steps the flow had before it
+}
+
+func (a *stepDetails) bytes() int {
+	if a == nil {
+		return 0
+	}
+	return detailsBytes + len(a.name) + len(a.kind) + 8*len(a.after)
+}
+
+type heldStep struct {
+	stepID
+	StepMessage
+	waits uint32 // edges that lead to it
+}
+
+// stepText is the result of a step that is done, or why a step is dead or cancelled. An empty text is a result beyond MaxFlowResultBytes.
+type stepText struct {
+	stepID
+	text string
+}
+
+// edge says that the step to waits for another. Edges are ordered so that steps are released in the order in which they were added.
+type edge struct {
+	from    stepID
+	to      model.StepKey
+	order   uint32
+	toChild bool // to was added by from
+}
+
+func (a edge) before(b edge) bool {
+	switch {
+	case a.from != b.from:
+		return a.from.before(b.from)
+	case a.toChild != b.toChild:
+		return b.toChild
+	}
+	return a.order < b.order
+}
+
+var (
+	newFlows = btree.Maker(func(a, b flow) bool { return b.number < a.number },
+		func(f flow) int { return len(f.id) + len(f.Name) + 8*len(f.queues) })
+	newFlowTimers = btree.Maker(func(a, b flowTimer) bool { return b.at < a.at || b.at == a.at && b.flow < a.flow }, nil)
+	newSteps      = btree.Maker(func(a, b step) bool { return b.before(a.stepID) }, func(s step) int { return s.details.bytes() })
+	newHeldSteps  = btree.Maker(func(a, b heldStep) bool { return b.before(a.stepID) }, func(h heldStep) int { return len(h.Head) })
+	newStepTexts  = btree.Maker(func(a, b stepText) bool { return b.before(a.stepID) }, func(t stepText) int { return len(t.text) })
+	newEdges      = btree.Maker(func(a, b edge) bool { return b.before(a) }, nil)
+	newIDKeys     = btree.Maker(func(a, b keyed) bool { return byKey(b, a) }, nil)
+	newLinkKeys   = btree.Maker(func(a, b keyed) bool { return byKey(b, a) || b.key == a.key && b.seq < a.seq }, nil)
+)
+
+// keyed leads from the key of a flow to a number: that of the flow, or that of the first message of a link.
+type keyed struct {
+	key model.IDKey
+	seq uint64
+}
+
+func byKey(a, b keyed) bool {
+	return a.key.High < b.key.High || a.key.High == b.key.High && a.key.Low < b.key.Low
+}
+
+func newGraph(home *State) *Graph {
+	return &Graph{
+		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
+		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
+		running: runningFlows{candidates: newTrimCandidates()},
+	}
+}
+
+// RunKey identifies a flow in notices and links. No flow has it as the key of its id, since that has no slash.
+func RunKey(flow string, run int64) model.IDKey {
+	return model.KeyOf(wire.AppendVarint(append([]byte(flow), '/'), run))
+}
+
+// index adds f to keys, and reports whether no other flow has its id.
+func (g *Graph) index(f *flow) bool {
+	btree.ReplaceOrInsert(g.keys, keyed{f.key, f.number})
+	_, twice := btree.ReplaceOrInsert(g.keys, keyed{model.KeyOf([]byte(f.id)), f.number})
+	return !twice
+}
+
+// find returns a flow by the key of its id, or by its RunKey.
+func (g *Graph) find(key model.IDKey) (flow, bool) {
+	if g.recent.key == key && g.recent.number != 0 {
+		return g.recent, true
+	}
+	k, ok := btree.Get(g.keys, keyed{key: key})
+	if !ok {
+		return flow{}, false
+	}
+	return btree.Get(g.flows, flow{number: k.seq})
+}
+
+func (g *Graph) step(f *flow, key model.StepKey) (step, bool) {
+	return btree.Get(g.steps, step{stepID: stepID{f.number, key}})
+}

@@ -1,0 +1,151 @@
+package flowgraph
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// links says which messages of a queue are steps of flows. A message loses its link when it is acked, dies or is removed, and its flow
+// gets a notice of that in the same command.
+//
+// Invariants, tested by check:
+//  1. Both trees hold the same links, and each link has a message.
+//  2. A linked message is ready, delayed or unacked, unless a sweep for a purge has yet to reach it.
+type links struct {
+	byNumber *btree.Tree[link] // nil, as byFlow is, until there is a link
+	byFlow   *btree.Tree[keyed]
+	sweeps   []sweep // in order
+}
+
+// link is for up to 64 messages whose numbers and step keys rise together, as in a batch.
+type link struct {
+	first    uint64 // the number of the message of bit 0
+	live     uint64
+	step     model.StepKey // of bit 0
+	flow     model.IDKey
+	replayed bool // it is for one message, which has died before
+}
+
+const LinkSpan = 64
+
+// sweep ends the links of the messages with numbers from from to below: it cancels those of a flow, or with the zero key reports those
+// that a long purge has set aside.
+type sweep struct {
+	flow        model.IDKey
+	from, below uint64
+}
+
+var newLinks = btree.Maker(func(a, b link) bool { return b.first < a.first }, nil)
+
+func (l *links) put(x link) {
+	if l.byNumber == nil {
+		l.byNumber = newLinks()
+		l.byFlow = newLinkKeys()
+	}
+	if _, had := btree.ReplaceOrInsert(l.byNumber, x); !had {
+		btree.ReplaceOrInsert(l.byFlow, keyed{x.flow, x.first})
+	}
+}
+
+// Link records that the message with a number, which is the newest of its queue, is a step.
+func (s *State) Link(number uint64, flow model.IDKey, step model.StepKey, replayed bool) {
+	l := &s.links
+	if btree.Len(l.byNumber) > 0 && !replayed {
+		x, _ := btree.Max(l.byNumber)
+		if d := number - x.first; d < LinkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed {
+			x.live |= 1 << d
+			btree.ReplaceOrInsert(l.byNumber, x)
+			return
+		}
+	}
+	l.put(link{number, 1, step, flow, replayed})
+}
+
+// find returns the link of the message with a number, if that is a step.
+func (l *links) find(number uint64) (x link, ok bool) {
+	btree.DescendLessOrEqual(l.byNumber, link{first: number}, func(found link) bool { x = found; return false })
+	d := number - x.first
+	return x, d < LinkSpan && x.live&(1<<d) != 0
+}
+
+// Unlink ends the link of the message with a number, and sends its flow an event. It returns false if the message is no step.
+func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
+	l := &s.links
+	x, ok := l.find(number)
+	if !ok {
+		return false
+	}
+	d := number - x.first
+	x.live &^= 1 << d
+	if x.live != 0 {
+		btree.ReplaceOrInsert(l.byNumber, x)
+	} else {
+		btree.Delete(l.byNumber, x)
+		btree.Delete(l.byFlow, keyed{x.flow, x.first})
+	}
+	s.send(model.ParkingID, Event{Kind: kind, Flow: x.flow, Step: x.step + model.StepKey(d), Replayed: x.replayed, Text: text})
+	return true
+}
+
+// Relink is Link for the replayed dead letter of a step. It also tells the flow that the step is in its queue again.
+func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey) {
+	s.Link(number, flow, step, true)
+	s.send(model.ParkingID, Event{Kind: EventReplayed, Flow: flow, Step: step, Replayed: true})
+}
+
+// HasLinks reports whether any message of the queue is a step.
+func (s *State) HasLinks() bool { return btree.Len(s.links.byNumber) > 0 }
+
+// IsLinked reports whether the message with a number is a step.
+func (s *State) IsLinked(number uint64) bool {
+	_, ok := s.links.find(number)
+	return ok
+}
+
+// StartSweep starts a sweep of the linked messages with numbers under below: those of one flow, or with the zero key all of them.
+func (s *State) StartSweep(flow model.IDKey, below uint64) {
+	s.links.sweeps = append(s.links.sweeps, sweep{flow: flow, below: below})
+}
+
+// Sweeping reports whether NextSwept has something to do.
+func (s *State) Sweeping() bool { return len(s.links.sweeps) > 0 }
+
+// Swept is the messages of one link that a sweep has reached.
+type Swept struct {
+	First uint64 // the number of the message of bit 0
+	Live  uint64 // one bit for each linked message
+	Below uint64 // messages with this number or a higher one arrived after the sweep began, and are not part of it
+	Purge bool   // the sweep follows a purge, and not the cancellation of a flow
+}
+
+// NextSwept advances the first sweep by one link, and moves that sweep to the end of the list. It returns false, and drops the sweep, if
+// the sweep is complete.
+func (s *State) NextSwept() (Swept, bool) {
+	l := &s.links
+	w := l.sweeps[0]
+	l.sweeps = l.sweeps[1:]
+	if len(l.sweeps) == 0 {
+		l.sweeps = nil
+	}
+	purge := w.flow == model.IDKey{}
+	var x link
+	if purge {
+		btree.AscendGreaterOrEqual(l.byNumber, link{first: w.from}, func(found link) bool {
+			x = found
+			return false
+		})
+	} else {
+		btree.AscendGreaterOrEqual(l.byFlow, keyed{w.flow, w.from}, func(k keyed) bool {
+			if k.key == w.flow {
+				x, _ = btree.Get(l.byNumber, link{first: k.seq})
+			}
+			return false
+		})
+	}
+	if x.live == 0 || x.first >= w.below {
+		return Swept{}, false
+	}
+	w.from = x.first + 1
+	l.sweeps = append(l.sweeps, w)
+	return Swept{First: x.first, Live: x.live, Below: w.below, Purge: purge}, true
+}

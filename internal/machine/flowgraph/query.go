@@ -1,0 +1,173 @@
+package flowgraph
+
+import (
+	"math"
+	"strconv"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// What one page of steps or flows holds, and how many it looks at for that.
+const (
+	PageSize      = 256
+	flowPageBytes = 256 << 10
+	flowScan      = 8192
+)
+
+func (f *flow) over(now model.Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
+
+func (f *flow) status() model.FlowStatus {
+	s := model.FlowStatus{
+		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
+		Counts: make([]int, model.StepStates), Queues: f.queues, Run: f.run, Forgotten: int(f.forgotten), LostResults: f.lostResults,
+	}
+	for state, n := range f.counts {
+		s.Counts[state] = int(n)
+	}
+	if f.phase == flowEnded {
+		s.Ended = f.at
+	}
+	s.State = f.state()
+	return s
+}
+
+func (f *flow) state() model.FlowState {
+	switch {
+	case f.phase != flowEnded:
+		return model.FlowRunning
+	case f.cancelled:
+		return model.FlowCancelled
+	case f.failed:
+		return model.FlowFailed
+	}
+	return model.FlowDone
+}
+
+// Flow returns the flow with an id. g may be nil.
+func (g *Graph) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
+	if g == nil {
+		return model.FlowStatus{}, false
+	}
+	f, ok := g.find(model.KeyOf([]byte(id)))
+	if !ok || f.over(now) {
+		return model.FlowStatus{}, false
+	}
+	return f.status(), true
+}
+
+// FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. g may be nil.
+func (g *Graph) FlowRun(id string) (run int64, ok bool) {
+	if g != nil {
+		f, ok := g.find(model.KeyOf([]byte(id)))
+		return f.run, ok
+	}
+	return 0, false
+}
+
+// Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for
+// each FlowState. 0 means all for both.
+func (g *Graph) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
+	seen := 0
+	if g == nil {
+		return nil, 0
+	}
+	btree.DescendLessOrEqual(g.flows, flow{number: before - 1}, func(f flow) bool {
+		seen++
+		if seen > flowScan || len(page) == PageSize {
+			next = f.number + 1
+			return false
+		}
+		if !f.over(now) && (states == 0 || states&(1<<f.state()) != 0) {
+			page = append(page, f.status())
+		}
+		return true
+	})
+	return page, next
+}
+
+// Steps returns a page of the steps of the flow with a number. Numbered steps come first and in order.
+func (g *Graph) Steps(number uint64, query *model.StepQuery) (page model.StepPage) {
+	seen, bytes := 0, 0
+	var parent model.StepKey
+	if query.Parent != "" {
+		parent = model.StepKeyOf(query.Parent)
+	}
+	add := func(s step, at uint64) bool {
+		seen++
+		if seen > flowScan || len(page.Steps) == PageSize || bytes > flowPageBytes {
+			page.Next = at
+			return false
+		}
+		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
+			status := g.stepStatus(&s)
+			page.Steps = append(page.Steps, status)
+			bytes = bytes + len(status.Text) + model.MaxStepNameBytes*len(status.After)
+		}
+		return true
+	}
+	if len(query.Names) == 0 {
+		btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{number, model.StepKey(query.From)}}, func(s step) bool {
+			return s.flow == number && add(s, uint64(s.key))
+		})
+	}
+	for i := int(min(query.From, math.MaxInt32)); i < len(query.Names); i++ {
+		if s, ok := btree.Get(g.steps, step{stepID: stepID{number, model.StepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
+			break
+		}
+	}
+	return page
+}
+
+func (g *Graph) stepStatus(s *step) model.StepStatus {
+	status := model.StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
+	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
+		status.Text = t.text
+		status.Dropped = t.text == ""
+	}
+	if s.details == nil {
+		return status
+	}
+	nameOf := func(key model.StepKey) string {
+		if other, ok := btree.Get(g.steps, step{stepID: stepID{s.flow, key}}); ok {
+			return other.name()
+		}
+		return ""
+	}
+	status.Kind = s.details.kind
+	status.Order = int(s.details.order) + 1
+	if s.details.parent != 0 {
+		status.Parent = nameOf(s.details.parent)
+	}
+	for _, key := range s.details.after {
+		if name := nameOf(key); name != "" {
+			status.After = append(status.After, name)
+		} else {
+			status.Partial = true
+		}
+	}
+	return status
+}
+
+func (s *step) name() string {
+	if s.details != nil {
+		return s.details.name
+	}
+	return strconv.FormatUint(uint64(s.key), 10)
+}
+
+// LargestFlow returns the id of the running flow that pins the most memory, among the flowScan oldest flows.
+func (g *Graph) LargestFlow() (id string) {
+	seen, most := 0, int64(0)
+	for f := range btree.All(g.flows) {
+		if needed, _, _ := f.share(); needed > most {
+			most = needed
+			id = f.id
+		}
+		seen++
+		if seen == flowScan {
+			break
+		}
+	}
+	return id
+}

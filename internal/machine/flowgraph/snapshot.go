@@ -1,0 +1,400 @@
+package flowgraph
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// The section of flows in a snapshot. Each list is its length and its elements in order.
+//
+//	parcels
+//	outboxes  to, lost, number, the notices of the parcel, the waiting notices; a notice of a step is followed by its message
+//	links     first, live, step, flow, replayed
+//	sweeps    flow, from, below
+//	in ParkingQueue only: last, then
+//	flows     number, id, name, policy, retention, digest, run, began, at, phase, stopping, cancelled, failed, unfinished, queues
+//	steps     flow, key, queue, state, open, adds, whether more follows: name, kind, parent, order, after
+//	held      flow, key, delay, kind, message: ref, part, size, head
+//	texts     flow, key, text
+//	edges     flow, from, inner, order, to
+//	chores    kind, flow, key, queue
+//
+// If graph.checked, last is preceded by checkedGraph, broker and resumed. Each flow then ends with its sum and its trimState, and each step
+// with its fingerprint.
+//
+// The other counts follow from the steps and the edges.
+
+// checkedGraph is no number of a flow.
+const checkedGraph = math.MaxUint64
+
+// Checked reports whether g has state that came with machine.RulesFlowChecks. g may be nil.
+func (g *Graph) Checked() bool { return g != nil && (g.broker != model.FlowBroker{} || g.resumed != 0) }
+
+// ref leaves 0 alone, which stands for a corrupt message.
+func (w *writer) ref(ref engine.Ref) uint64 {
+	if ref != 0 && w.moved != nil {
+		ref = w.moved(ref)
+	}
+	return uint64(ref)
+}
+
+// writeList writes the elements of a tree or a slice.
+func writeList[T any](w *writer, n int, all func(func(T) bool), one func([]byte, T) []byte) {
+	*w.buf = wire.AppendUvarint(*w.buf, uint64(n))
+	all(func(x T) bool {
+		*w.buf = one(*w.buf, x)
+		return w.room()
+	})
+}
+
+func writeTree[T any](w *writer, t *btree.Tree[T], one func([]byte, T) []byte) {
+	writeList(w, btree.Len(t), btree.All(t), one)
+}
+
+func writeSlice[T any](w *writer, s []T, one func([]byte, T) []byte) {
+	writeList(w, len(s), slices.Values(s), one)
+}
+
+func appendNumbers(dst []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		dst = wire.AppendUvarint(dst, n)
+	}
+	return dst
+}
+
+// writer is where a view of a State is written.
+type writer struct {
+	buf   *[]byte
+	room  func() bool
+	moved func(engine.Ref) engine.Ref
+}
+
+// View returns a function that appends s, as it is now, to a snapshot. The function may run on another goroutine while s changes. It calls
+// room after each element, and cuts a list short if room returns false. Unless moved is nil, it translates each ref to another log.
+func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+	parcels, links, sweeps := s.lastBatch, btree.Clone(s.links.byNumber), s.links.sweeps
+	outboxes := make([]Outbox, 0, len(s.outboxes))
+	for _, o := range s.outboxes {
+		if !o.unused() {
+			outboxes = append(outboxes, *o)
+		}
+	}
+	var g *Graph
+	if now := s.graph; now != nil {
+		g = &Graph{
+			last: now.last, flows: btree.Clone(now.flows), steps: btree.Clone(now.steps), held: btree.Clone(now.held),
+			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), tasks: now.tasks, broker: now.broker, resumed: now.resumed,
+		}
+	}
+	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
+		w := &writer{buf: buf, room: room, moved: moved}
+		*w.buf = appendNumbers(*w.buf, parcels, uint64(len(outboxes)))
+		for _, o := range outboxes {
+			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
+			writeSlice(w, o.batch, w.appendEvent)
+			writeSlice(w, o.waiting, w.appendEvent)
+		}
+		writeTree(w, links, func(b []byte, x link) []byte {
+			return wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
+		})
+		writeSlice(w, sweeps, func(b []byte, s sweep) []byte { return appendNumbers(s.flow.AppendTo(b), s.from, s.below) })
+		if g != nil {
+			g.write(w)
+		}
+	}
+}
+
+func (w *writer) appendEvent(dst []byte, n Event) []byte {
+	dst = n.appendTo(dst)
+	if n.Kind == EventRelease {
+		dst = w.appendMessage(dst, &n.Message)
+	}
+	return dst
+}
+
+func (w *writer) appendMessage(dst []byte, m *StepMessage) []byte {
+	return wire.AppendString(wire.AppendUvarint(append(wire.AppendUvarint(dst, w.ref(m.Ref)), m.Part), uint64(m.Size)), m.Head)
+}
+
+func (m *StepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
+	m.Ref = engine.Ref(r.Uvarint())
+	m.Part = r.Byte()
+	m.Size = model.DecodeUint32(r)
+	m.Head = r.String()
+	head := wire.NewReader([]byte(m.Head))
+	if _, ok := DecodeStepHead(&head); !ok || head.Done() != nil || m.Part == 0 {
+		r.Fail()
+	}
+	if r.Err() == nil && m.Ref != 0 {
+		keep(m.Ref)
+	}
+}
+
+func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, uint64(a.key)) }
+
+func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), model.StepKey(r.Uvarint())} }
+
+func (g *Graph) write(w *writer) {
+	checked := g.Checked()
+	if checked {
+		*w.buf = wire.AppendVarint(g.broker.AppendTo(wire.AppendUvarint(*w.buf, checkedGraph)), int64(g.resumed))
+	}
+	*w.buf = wire.AppendUvarint(*w.buf, g.last)
+	writeTree(w, g.flows, func(b []byte, f flow) []byte {
+		b = append(wire.AppendString(wire.AppendString(wire.AppendUvarint(b, f.number), f.id), f.Name), byte(f.Policy))
+		b = wire.AppendVarint(wire.AppendUvarint(wire.AppendVarint(b, int64(f.Retention)), f.Digest), f.run)
+		b = wire.AppendVarint(wire.AppendVarint(b, int64(f.began)), int64(f.at))
+		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
+		b = model.AppendTargets(b, f.queues)
+		if checked {
+			b = f.trimState.appendTo(wire.AppendUint64(b, f.sum))
+		}
+		return b
+	})
+	writeTree(w, g.steps, func(b []byte, s step) []byte {
+		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.details != nil))
+		if a := s.details; a != nil {
+			b = wire.AppendString(wire.AppendString(b, a.name), a.kind)
+			b = appendNumbers(b, uint64(a.parent), uint64(a.order), uint64(len(a.after)))
+			for _, key := range a.after {
+				b = wire.AppendUvarint(b, uint64(key))
+			}
+		}
+		if checked {
+			b = wire.AppendUint64(b, s.fingerprint)
+		}
+		return b
+	})
+	writeTree(w, g.held, func(b []byte, h heldStep) []byte {
+		return w.appendMessage(wire.AppendString(wire.AppendUvarint(h.appendTo(b), uint64(h.Delay)), h.Kind), &h.StepMessage)
+	})
+	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
+	writeTree(w, g.edges, func(b []byte, e edge) []byte {
+		return appendNumbers(e.from.appendTo(b), bit(e.toChild), uint64(e.order), uint64(e.to))
+	})
+	writeSlice(w, g.tasks, func(b []byte, c task) []byte {
+		return wire.AppendUvarint(c.at.appendTo(append(b, byte(c.kind))), uint64(c.queue))
+	})
+}
+
+// readTree reads the elements of a tree, which must come in order. one says whether its element is valid.
+func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool, one func() (T, bool)) {
+	for range r.Count(2) {
+		x, ok := one()
+		if last, some := btree.Max(t); !ok || r.Err() != nil || some && !before(last, x) {
+			r.Fail()
+			return
+		}
+		btree.ReplaceOrInsert(t, x)
+	}
+}
+
+// Decode reads what View wrote into s, which is the zero value. id is its queue, whose next message gets the number nextSeq. Decode calls
+// keep for each reference to the log.
+func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, keep func(engine.Ref)) {
+	s.lastBatch = r.Uvarint()
+	for range r.Count(5) {
+		o := &Outbox{to: model.QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
+		for _, list := range []*[]Event{&o.batch, &o.waiting} {
+			for range r.Count(smallestEvent) {
+				n := decodeEvent(r, o.to)
+				if n.Kind == EventRelease {
+					n.Message.Queue = o.to
+					n.Message.decode(r, keep)
+				}
+				o.bytes = o.bytes + n.bytes()
+				*list = append(*list, n)
+			}
+		}
+		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == model.ParkingID) == (id == model.ParkingID) ||
+			o.number > s.lastBatch || (o.number == 0) != (len(o.batch) == 0) {
+			r.Fail()
+			return
+		}
+		s.outboxes = append(s.outboxes, o)
+	}
+	s.links.decode(r, nextSeq)
+	if id == model.ParkingID {
+		s.graph = newGraph(s)
+		s.graph.decode(r, keep)
+	}
+	if r.Err() == nil && (s.graph != nil && !s.graph.derive() || slices.ContainsFunc(s.outboxes, (*Outbox).unused)) {
+		r.Fail()
+	}
+}
+
+func (l *links) decode(r *wire.Reader, next uint64) {
+	free := uint64(1) // the lowest number that the next link may have
+	for range r.Count(20) {
+		x := link{first: r.Uvarint(), live: r.Uvarint(), step: model.StepKey(r.Uvarint()), flow: model.DecodeIDKey(r), replayed: r.Bool()}
+		if x.first < free || x.first >= next || x.live == 0 || x.flow == (model.IDKey{}) {
+			r.Fail()
+			return
+		}
+		l.put(x)
+		free = x.first + uint64(bits.Len64(x.live))
+	}
+	for range r.Count(18) {
+		l.sweeps = append(l.sweeps, sweep{model.DecodeIDKey(r), r.Uvarint(), r.Uvarint()})
+	}
+}
+
+func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
+	g.last = r.Uvarint()
+	checked := g.last == checkedGraph
+	if checked {
+		g.broker = model.DecodeFlowBroker(r)
+		g.resumed = model.Instant(r.Varint())
+		g.last = r.Uvarint()
+	}
+	if checked != g.Checked() || g.last == checkedGraph {
+		r.Fail()
+	}
+	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
+		f := flow{number: r.Uvarint(), id: r.String()}
+		f.FlowSettings = model.FlowSettings{r.String(), model.FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
+		f.run = r.Varint()
+		f.began = model.Instant(r.Varint())
+		f.at = model.Instant(r.Varint())
+		f.phase = flowPhase(r.Byte())
+		f.stopping = r.Bool()
+		f.cancelled = r.Bool()
+		f.failed = r.Bool()
+		f.unfinished = model.DecodeUint32(r)
+		f.queues = model.DecodeTargets(r)
+		if checked {
+			f.sum = r.Uint64()
+			f.trimState = decodeTrimState(r)
+		}
+		f.key = RunKey(f.id, f.run)
+		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
+		valid := (&model.FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
+		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
+	})
+	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
+		s := step{stepID: decodeStepID(r), queue: model.QueueID(r.Uvarint()), state: model.StepState(r.Byte()), open: model.DecodeUint32(r)}
+		s.adds = r.Bool()
+		if r.Bool() {
+			s.details = &stepDetails{name: r.String(), kind: r.String(), parent: model.StepKey(r.Uvarint()), order: model.DecodeUint32(r)}
+			for range r.Count(1) {
+				s.details.after = append(s.details.after, model.StepKey(r.Uvarint()))
+			}
+		}
+		if checked {
+			s.fingerprint = r.Uint64()
+		}
+		return s, s.state < model.StepStates && s.queue > model.ParkingID
+	})
+	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
+		h := heldStep{stepID: decodeStepID(r)}
+		s, ok := btree.Get(g.steps, step{stepID: h.stepID})
+		h.Queue = s.queue
+		h.Delay = time.Duration(r.Uvarint())
+		h.Kind = r.String()
+		h.decode(r, keep)
+		return h, ok && s.state == model.StepWaiting && h.Delay >= 0 && h.Delay <= model.MaxDelay
+	})
+	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
+		t := stepText{decodeStepID(r), r.String()}
+		return t, len(t.text) <= model.MaxResultBytes && btree.Has(g.steps, step{stepID: t.stepID})
+	})
+	readTree(r, g.edges, edge.before, func() (edge, bool) {
+		e := edge{from: decodeStepID(r), toChild: r.Bool(), order: model.DecodeUint32(r), to: model.StepKey(r.Uvarint())}
+		if h, ok := btree.Get(g.held, heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
+			h.waits++
+			btree.ReplaceOrInsert(g.held, h)
+		}
+		return e, true
+	})
+	for range r.Count(4) {
+		c := task{taskKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
+		g.addTask(c)
+		if c.kind < taskRemoveEdges || c.kind > taskTrim {
+			r.Fail()
+		}
+	}
+}
+
+// recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
+func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool) {
+	f.counts = [model.StepStates]uint32{model.StepDone: f.forgotten}
+	f.added = f.forgotten
+	f.submitted = f.forgottenSubmitted
+	f.results = 0
+	f.done = 0
+	f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
+	valid = true
+	btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{flow: f.number}}, func(s step) bool {
+		if s.flow != f.number {
+			return false
+		}
+		f.counts[s.state] += uint32(bit(!s.key.IsCallback()))
+		f.added = f.added + 1
+		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
+		f.bytes = f.bytes + int64(stepBytes+s.details.bytes())
+		f.done += g.doneBytes(&s)
+		if !s.state.Final() {
+			unended(s.queue)
+		}
+		valid = (s.state.Final() || f.phase != flowEnded) &&
+			(s.state != model.StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
+			(s.parent() == 0 || f.forgotten > 0 && s.complete() || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
+		return valid
+	})
+	btree.AscendGreaterOrEqual(g.texts, stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
+		if t.flow == f.number {
+			f.bytes = f.bytes + int64(textBytes+len(t.text))
+			f.results = f.results + int64(len(t.text))
+		}
+		return t.flow == f.number
+	})
+	return f, valid
+}
+
+// derive sets what a snapshot leaves out, and reports whether the steps fit their flows.
+func (g *Graph) derive() (valid bool) {
+	valid = true
+	for f := range btree.All(btree.Clone(g.flows)) {
+		f, ok := g.recount(f, func(id model.QueueID) {
+			if o := g.home.findOutbox(id); o != nil {
+				o.users++
+			} else {
+				valid = false
+			}
+		})
+		btree.ReplaceOrInsert(g.flows, f)
+		if !ok {
+			return false
+		}
+		g.running.replace(&flow{}, &f)
+		if f.phase == flowOpen {
+			btree.ReplaceOrInsert(g.opens, f.timer())
+		} else if f.phase == flowEnded {
+			btree.ReplaceOrInsert(g.ends, f.timer())
+			g.ended += f.bytes
+		}
+	}
+	return valid
+}
+
+// Shift passes each time that a snapshot of g holds to move. Afterwards g is only good for writing that snapshot. g may be nil.
+func (g *Graph) Shift(move func(...*model.Instant)) {
+	if g == nil {
+		return
+	}
+	g.recent = flow{}
+	shifted := newFlows()
+	for f := range btree.All(g.flows) {
+		move(&f.began, &f.at, &f.progressed)
+		btree.ReplaceOrInsert(shifted, f)
+	}
+	g.flows = shifted
+	move(&g.resumed)
+}

@@ -1,0 +1,76 @@
+package flowgraph
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// StepMessage is the message of a step that is not in its queue yet.
+type StepMessage struct {
+	Queue model.QueueID
+	Ref   engine.Ref // 0: Repair has found it corrupt
+	Head  string     // its attributes and its id as they are encoded, because the machine cannot read the log later
+	Kind  string     // for the listing of its outcome
+	Delay time.Duration
+	Size  uint32
+	Part  uint8
+}
+
+func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
+	n := r.Count(1)
+	if n > model.MaxParts {
+		r.Fail()
+		return nil
+	}
+	messages := make([]StepMessage, n)
+	for i := range messages {
+		b := r.Bytes()
+		part := wire.NewReader(b)
+		targets, queue := part.Count(1), model.QueueID(part.Uvarint())
+		from := len(b) - part.Len()
+		a, ok := DecodeStepHead(&part)
+		if !ok || targets != 1 || queue <= model.ParkingID {
+			r.Fail()
+			return nil
+		}
+		head := string(b[from : len(b)-part.Len()])
+		messages[i] = StepMessage{Queue: queue, Ref: ref, Head: head, Size: a.UncompressedSize(len(b)), Part: uint8(i + 1)}
+	}
+	return messages
+}
+
+// DecodeStepHead reads a StepMessage.Head, and reports whether a step can have it.
+func DecodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
+	a.Decode(r)
+	r.Bytes()
+	return a, r.Err() == nil && a.Flags&(model.FlagGivenID|model.FlagDeaths|model.FlagStamp) == model.FlagGivenID
+}
+
+// EachMessage calls change with the message of each step that is not in its queue yet, and keeps the result. No View of s may be in use. s
+// may be nil.
+func (s *State) EachMessage(change func(*StepMessage)) {
+	g := s.Graph()
+	if g == nil {
+		return
+	}
+	for h := range btree.All(btree.Clone(g.held)) {
+		was := h.Ref
+		change(&h.StepMessage)
+		if h.Ref != was {
+			btree.ReplaceOrInsert(g.held, h)
+		}
+	}
+	for _, o := range s.outboxes {
+		for _, list := range [...][]Event{o.batch, o.waiting} {
+			for i := range list {
+				if list[i].Kind == EventRelease {
+					change(&list[i].Message)
+				}
+			}
+		}
+	}
+}

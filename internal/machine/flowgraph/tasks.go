@@ -1,0 +1,148 @@
+package flowgraph
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+type taskKind uint8
+
+// The values are part of the format.
+const (
+	taskRemoveEdges      taskKind = iota + 1 // remove the edges from a complete step, and release what waited only for them
+	taskRemoveChildEdges                     // likewise for the edges to the steps that an ended step has added
+	taskComplete                             // the last step that an ended step has added is complete
+	taskStop                                 // cancel the steps of a flow that are not in a queue, from a key on
+	taskQueueDeleted                         // cancel the steps of all flows in a deleted queue, from a step on
+	taskForget                               // remove the steps of a flow whose retention is over
+	taskTrim                                 // forget the done steps of a running flow, from a key on
+)
+
+type task struct {
+	kind  taskKind
+	at    stepID
+	queue model.QueueID // of taskQueueDeleted
+}
+
+func (g *Graph) addTask(c task) { g.tasks = append(g.tasks, c) }
+
+// HasTasks reports whether RunTask has something to do. g may be nil.
+func (g *Graph) HasTasks() bool { return g != nil && len(g.tasks) > 0 }
+
+// RunTask does up to Quantum units of the first task, and returns how many. An unfinished task moves to the end of the list.
+func (g *Graph) RunTask(now model.Instant) (did int) {
+	g.now = now
+	c := g.tasks[0]
+	g.tasks = g.tasks[1:]
+	if len(g.tasks) == 0 {
+		g.tasks = nil
+	}
+	f, exists := btree.Get(g.flows, flow{number: c.at.flow})
+	for more := true; more; did++ {
+		if did == Quantum {
+			g.addTask(c)
+			break
+		}
+		switch c.kind {
+		case taskRemoveEdges, taskRemoveChildEdges:
+			more = g.removeEdge(&f, c.at, c.kind == taskRemoveChildEdges)
+		case taskComplete:
+			if s, ok := g.step(&f, c.at.key); ok && exists {
+				g.complete(&f, &s)
+			}
+			more = false
+		case taskStop:
+			more = f.stopping && g.stopNext(&f, &c.at)
+		case taskQueueDeleted:
+			more = g.cancelNextOfDeleted(&c)
+		case taskForget:
+			more = g.forgetNext(c.at)
+		case taskTrim:
+			more = exists && g.trimNext(&f, &c.at)
+		}
+	}
+	if exists && c.kind != taskQueueDeleted {
+		g.store(&f)
+	}
+	return did
+}
+
+// removeEdge removes one edge, and reports whether there was one.
+func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
+	e, ok := g.firstEdge(from, inner)
+	if !ok {
+		return false
+	}
+	btree.Delete(g.edges, e)
+	h, ok := btree.Get(g.held, heldStep{stepID: stepID{from.flow, e.to}})
+	if !ok {
+		return true // it was cancelled
+	}
+	h.waits--
+	if h.waits > 0 || f.stopping { // taskStop has yet to reach it
+		btree.ReplaceOrInsert(g.held, h)
+		return true
+	}
+	btree.Delete(g.held, h)
+	s, _ := g.step(f, e.to)
+	g.release(f, s, h.StepMessage)
+	return true
+}
+
+// next returns the first step from at on, and moves at behind it.
+func (g *Graph) next(at *stepID) (first step, ok bool) {
+	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
+		first = s
+		ok = true
+		return false
+	})
+	*at = (stepID{first.flow, first.key + 1})
+	if at.key == 0 {
+		at.flow++
+	}
+	return first, ok
+}
+
+func (g *Graph) stopNext(f *flow, at *stepID) bool {
+	s, ok := g.next(at)
+	switch {
+	case !ok || s.flow != f.number:
+		return false
+	case s.state == model.StepWaiting && !s.key.IsCallback():
+		g.unhold(f, s, model.StepCancelled)
+	case s.state == model.StepDead:
+		g.end(f, s, model.StepFailed, "")
+	}
+	return at.flow == f.number
+}
+
+// noteQueueGone is why a step is cancelled whose queue was deleted.
+const noteQueueGone = "its queue was deleted"
+
+// cancelNextOfDeleted leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
+func (g *Graph) cancelNextOfDeleted(c *task) bool {
+	s, ok := g.next(&c.at)
+	if ok && s.queue == c.queue && s.state != model.StepWaiting && !s.state.Final() {
+		f, _ := btree.Get(g.flows, flow{number: s.flow})
+		g.end(&f, s, model.StepCancelled, noteQueueGone)
+		g.store(&f)
+	}
+	return ok
+}
+
+func (g *Graph) forgetNext(at stepID) bool {
+	flow := at.flow
+	s, ok := g.next(&at)
+	ok = ok && s.flow == flow
+	if ok {
+		btree.Delete(g.steps, s)
+		btree.Delete(g.texts, stepText{stepID: s.stepID})
+	}
+	if btree.Len(g.flows)+btree.Len(g.steps) == 0 {
+		g.broker = model.FlowBroker{} // so that earlier releases can read the snapshot again
+	}
+	return ok
+}
+
+// Quantum is how many units of work one task, sweep or outbox does before the next has its turn. Logs depend on it.
+const Quantum = 128

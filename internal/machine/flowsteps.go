@@ -1,0 +1,134 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"math/bits"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// HasSteps reports whether a message of q is a step of a flow.
+func (q *Queue) HasSteps() bool { return q.flows != nil && q.flows.HasLinks() }
+
+// endStep tells the flow of e, if it has one, that e is leaving the queue. q.flows is not nil.
+func (q *Queue) endStep(e *Entry, kind flowgraph.EventKind, text string) {
+	if q.flows.HasLinks() {
+		q.unlink(q.number(*e), kind, text)
+	}
+}
+
+// stepDied is endStep for a message that dies. Without a dead letter there is nothing to replay.
+func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, dropped bool) {
+	kind := flowgraph.EventDead
+	if dropped {
+		kind = flowgraph.EventDropped
+	}
+	q.endStep(e, kind, cmp.Or(model.ClipNote(note), reason.String()))
+}
+
+func (q *Queue) isStep(e Entry) bool { return q.HasSteps() && q.flows.IsLinked(q.number(e)) }
+
+// unlink ends the link of the message with a number, if it is a step.
+func (q *Queue) unlink(number uint64, kind flowgraph.EventKind, text string) {
+	if q.flows.Unlink(number, kind, text) {
+		q.listFlows()
+	}
+}
+
+// takeStep accepts the message of a released step. The length limits do not refuse it, since its flow was confirmed. Dedup ignores it, so
+// that it is no duplicate, and no duplicate replaces it.
+func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
+	r := wire.NewReader([]byte(n.Message.Head))
+	var a model.Attributes
+	a.Decode(&r)
+	a.Part = n.Message.Part
+	if n.Message.Delay > 0 {
+		a.ReadyAt = m.Now + model.Instant(n.Message.Delay)
+		a.Flags = a.Flags &^ model.FlagTimeOfDay
+	} else if a.ReadyAt != 0 {
+		m.onMachineTime(&a)
+	}
+	before, _ := q.Length()
+	first := q.NextSeq
+	q.enqueue(n.Message.Ref, n.Message.Size, &a)
+	if q.status != nil {
+		q.track(idKey(&a, r))
+		if q.Def.Status.List {
+			q.setLabel(newLabel(r.String(), n.Message.Kind))
+		}
+	}
+	q.flowState().Link(q.NextSeq-1, n.Flow, n.Step, false)
+	if q.Def.Evicts() {
+		out = m.evict(q, before, first, m.advance(q, out))
+	}
+	return out
+}
+
+// relink links the dead letter that has just arrived, if it is a step that has died in this queue. r is behind its attributes.
+func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
+	if q.flows != nil {
+		e := model.Envelope{Attributes: *a}
+		e.DecodeAfterAttributes(&r)
+		q.relinkDecoded(&e)
+	}
+}
+
+func (q *Queue) relinkDecoded(e *model.Envelope) {
+	if q.flows == nil || q.Def.ID == model.ParkingID || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
+		return
+	}
+	headers, _ := route.DecodeHeaders(e.Headers) // without them it is no step
+	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
+	flow, name, ok := model.StepOf(string(e.ID), headers)
+	if ok && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }) {
+		q.flows.Relink(q.NextSeq-1, flowgraph.RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name))
+		q.listFlows()
+
+	}
+}
+
+// startSweep starts a sweep of the messages that q has now.
+func (q *Queue) startSweep(flow model.IDKey) {
+	if q.HasSteps() {
+		q.flows.StartSweep(flow, q.NextSeq)
+		q.listFlows()
+	}
+}
+
+// sweepLinks sweeps one link, and returns the units of work. What is left of the sweep goes behind the others.
+func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
+	x, ok := q.flows.NextSwept()
+	if !ok {
+		return 1, out
+
+	}
+
+	if x.Purge { // one look at all unacked messages, where Locate would take one for each message that is gone
+		for _, dv := range q.ledger.slots {
+			if dv != nil && q.number(dv.Entry)-x.First < flowgraph.LinkSpan {
+				x.Live &^= 1 << (q.number(dv.Entry) - x.First)
+			}
+		}
+		did += len(q.ledger.slots) / flowgraph.LinkSpan
+	}
+	for ; x.Live != 0; x.Live &= x.Live - 1 {
+		number := x.First + uint64(bits.TrailingZeros64(x.Live))
+		did++
+		if number >= x.Below {
+			break
+		}
+		if x.Purge {
+			if _, e, ok := q.searchIndexed(q.seqOf(number)); !ok || q.number(e) != number {
+				q.unlink(number, flowgraph.EventCancelled, "")
+			}
+		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // else it is left to the sweep of a purge
+			out = q.cancelAt(p, true, out)
+		}
+	}
+	return did + 1, out
+}
