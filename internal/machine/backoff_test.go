@@ -12,7 +12,7 @@ import (
 
 // Goal: the pause after a failure is what Backoff says, to the nanosecond, and jitter spreads it evenly over its range and is
 // a function of queue, message and failure alone. Method: tables, and counts over thousands of messages. Below is what the naive
-// model of model_reference_test.go says about it.
+// model of reference_machine_test.go says about it.
 
 func TestBackoffScatters(t *testing.T) {
 	const n, buckets = 20_000, 20

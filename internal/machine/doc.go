@@ -7,7 +7,7 @@
 //
 // # Making changes
 //
-// queue.go, acknack.go and dyingstate.go implement the life of a message in a queue. Each feature has its own file, such as messagettl.go
+// queue.go, acknack.go and deadletter.go implement the life of a message in a queue. Each feature has its own file, such as messagettl.go
 // or ratelimit.go, with its settings, their validation, encoding and defaults, and its behaviour. A new queue setting also needs a line
 // in queuesettings.go (validation, encoding), in redeclare.go, in queueupdate.go (if it is mutable), and in the root package's Queue and
 // its conversion.
@@ -30,9 +30,9 @@
 // An unacked message has a slot in the ledger. The consumer sends the slot back with its ack, nack or reject, so no search is needed.
 // Slots, and the order in which free slots are reused, are part of the snapshot.
 //
-// A message's id is stored only in its log record, so a lookup by id reads the whole queue unless the queue has an index (status.go). A
+// A message's id is stored only in its log record, so a lookup by id reads the whole queue unless the queue has an index (jobstatus.go). A
 // caller that has already seen a message identifies it by queue, number and last known position, and the machine looks there first
-// (browsecursor.go).
+// (browse.go).
 //
 // Browse also uses such a position as its cursor. A copy-on-write view of the queue would share every block, and make each later change
 // of a message copy one. A position stays valid after its message is gone, because every order that Browse walks is total.
@@ -111,13 +111,13 @@
 //   - downtime.go: the order of timers that are late, and which queues a late message may reach
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
-//   - repairgaps.go: applying a log with missing commands, for Repair
+//   - repair.go: applying a log with missing commands, for Repair
 //   - invariants.go: consistency checks for tests
 //   - doc.go: this overview
 //
 // Declarations:
 //
-//   - topology.go: all queues, exchanges, bindings and schedules, as one immutable value
+//   - declare.go: all queues, exchanges, bindings and schedules, as one immutable value
 //   - queuesettings.go: validation, defaults and encoding of a queue's settings
 //   - amqpsettings.go: the settings that came with engine.FeatureAMQP
 //   - redeclare.go, queueupdate.go: comparing a declaration with the existing one; updating a queue or schedule in use
@@ -132,33 +132,33 @@
 //   - readyset.go, packedbacklog.go: ready messages by priority and arrival; the compact form of a long backlog
 //   - trees.go, optionalattributes.go: a queue's B-trees; attributes that only some messages have
 //   - delay.go, messagettl.go, messagetimeout.go: delayed messages; expiry; Message.Timeout
-//   - extras.go, progress.go: what only some jobs have; the progress that a handler saves
+//   - jobextras.go, progress.go: what only some jobs have; the progress that a handler saves
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery blocking its group
 //   - maxlength.go, evict.go: length limits and overflow policies; which messages are evicted
 //   - ratelimit.go, pause.go: rate limits; paused queues
-//   - joblimits.go, grouprate.go: Concurrency and BackoffFreesGroup; a rate limit for each message group
-//   - dedupindex.go, inbox.go, status.go: remembered ids; completed ids; job status by id
-//   - debounce.go, listing.go, watch.go: duplicates that move a due time; listing outcomes; noticing that a job has ended
-//   - retained.go: what Dedup, Inbox and Status keep after they are disabled
-//   - senders.go: storing a publish once, however often its client resends it
+//   - concurrency.go, grouprate.go: Concurrency and BackoffFreesGroup; a rate limit for each message group
+//   - dedupindex.go, inbox.go, jobstatus.go: remembered ids; completed ids; job status by id
+//   - debounce.go, finishedjobs.go, jobwatch.go: duplicates that move a due time; listing outcomes; noticing that a job has ended
+//   - disabledsettings.go: what Dedup, Inbox and Status keep after they are disabled
+//   - resentpublishes.go: storing a publish once, however often its client resends it
 //   - transaction.go: several publishes and an ack in one command
-//   - browsecursor.go, editmessage.go: finding and paging by position; cancel, promote, set priority, edit and replay
+//   - browse.go, editmessage.go: finding and paging by position; cancel, promote, set priority, edit and replay
 //   - purge.go: purging or deleting a queue in one command, and freeing its records incrementally
 //   - queuestats.go, activity.go: a queue's counts and ages; counters and histograms for monitoring
 //
 // Consumers and failures:
 //
-//   - consumerattach.go, consumerturns.go: adding a consumer; choosing the next one by priority and prefetch
+//   - consumerattach.go, consumerset.go: adding a consumer; choosing the next one by priority and prefetch
 //   - consumercancel.go: a consumer that only keeps its unacked messages; DeleteOnCancel
 //   - singleactive.go: the single active consumer and its epoch
 //   - unacked.go, acknack.go: unacked deliveries and their deadlines; ack, nack, reject and release
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
 //   - backoff.go, retryattail.go, retrylimit.go: retry backoff and jitter; Backoff.AtTail; MaxRetries
-//   - retrypolicy.go: the retry limit and backoff of a single message
+//   - retry.go: the retry limit and backoff of a single message
 //   - lasterror.go: the error of a message's latest failed delivery
-//   - dyingstate.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
-//   - deadroute.go: the queues that get a dead letter
+//   - deadletter.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
+//   - deadletterroute.go: the queues that get a dead letter
 //
 // Flows:
 //
@@ -177,16 +177,16 @@
 //   - prepare.go: incremental work on a long queue before its command
 //   - preparepurge.go, prepareupdate.go: what a purge keeps; what an update rebuilds
 //   - preparetopology.go: building the next topology before a large Declare or Delete
-//   - preparereplicas.go, draftnotice.go: running the steps on all replicas; announcing a large Declare to them
+//   - preparereplicas.go, draftevents.go: running the steps on all replicas; announcing a large Declare to them
 //
 // Clusters:
 //
-//   - nodes.go: the sessions and leases of nodes, and their consumers
-//   - raftgroups.go: assignment of queues to Raft groups
+//   - nodesessions.go: the sessions and leases of nodes, and their consumers
+//   - placement.go: assignment of queues to Raft groups
 //   - receipts.go: deduplication of messages from other Raft groups
 //   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory
-//   - merge.go: the groups of a cluster as the machine of a single process, for a backup
-//   - split.go: dividing the state of a single process among the Raft groups of a new cluster
-//   - seal.go: DeleteIf across logs
-//   - reroutes.go: routing changes that all nodes must confirm
+//   - backupmerge.go: the groups of a cluster as the machine of a single process, for a backup
+//   - clustersplit.go: dividing the state of a single process among the Raft groups of a new cluster
+//   - deleteif.go: DeleteIf across logs
+//   - routingchanges.go: routing changes that all nodes must confirm
 package machine

@@ -30,7 +30,7 @@ type Machine struct {
 	Clock
 	session      uint32
 	rules        Rules
-	Shared       bool // every node proposes, see nodes.go
+	Shared       bool // every node proposes, see nodesessions.go
 	members      members
 	Topology     *topology.Topology // what is declared; a change replaces it
 	placed       model.QueueID      // with RoleGroup: no queue up to this one is added any more
@@ -70,7 +70,7 @@ const (
 	RoleAll      Role = iota // what is declared, and all queues but the transient: the one log of OneShard
 	RoleMetadata             // only what is declared: log 1 of ShardPerQueue
 	RoleQueue                // one queue: the other logs of ShardPerQueue, and the replicas in memory
-	RoleGroup                // the queues that the metadata group of a cluster has put there, see raftgroups.go
+	RoleGroup                // the queues that the metadata group of a cluster has put there, see placement.go
 )
 
 // Declares reports whether a machine holds what is declared.

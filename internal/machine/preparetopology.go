@@ -8,7 +8,7 @@ import (
 
 // A command that declares or removes a hundred thousand bindings takes a second. So the broker has the next topology made before it
 // proposes the command, with pauses in which other commands are applied. As in prepare.go that is no part of the state: a command that
-// finds no draft, or one of another topology, does the work itself. For a cluster see draftnotice.go.
+// finds no draft, or one of another topology, does the work itself. For a cluster see draftevents.go.
 
 // Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, and what it makes of a topology.
 type Draft struct {

@@ -78,7 +78,7 @@ type Queue struct {
 	blocked                  blockedPublishes
 	singleActive             singleActive
 	lifetime                 lifetime
-	sealed                   model.RemoveOnly // the conditions that it keeps meeting, see seal.go
+	sealed                   model.RemoveOnly // the conditions that it keeps meeting, see deleteif.go
 	Count                    model.Counters
 	bytesIn                  uint64 // total size of the messages that have arrived
 	bytesGone                uint64 // total size of the messages that are gone

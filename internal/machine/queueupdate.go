@@ -136,7 +136,7 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if one of
 //     Window, UntilDone and UntilStarted takes the place of another. The inbox is likewise, from when a message was done.
 //   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows the messages that come from then on.
-//   - With RulesJobs, what Dedup, Inbox and Status remember outlasts switching them off, see retained.go.
+//   - With RulesJobs, what Dedup, Inbox and Status remember outlasts switching them off, see disabledsettings.go.
 //   - The lifetime starts anew.
 //
 // If it was prepared (prepare.go), it does not go over the messages that wait.

@@ -25,13 +25,13 @@ const (
 	//
 	//   - Dedup remembers generated ids too (dedupindex.go).
 	//   - An unacked message that is cancelled keeps its place in its message group (grouphold.go).
-	//   - An update that switches off Dedup, Inbox or Status keeps what they remember (retained.go).
+	//   - An update that switches off Dedup, Inbox or Status keeps what they remember (disabledsettings.go).
 	//   - A message that has failed keeps its last error (lasterror.go).
 	//   - A release with the pause NotStarted does not count against Rate (ratelimit.go).
 	RulesJobs
-	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (senders.go).
+	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (resentpublishes.go).
 	RulesClients
-	// RulesSeals says that all replicas know the commands of seal.go. A publish waits behind those that have waited for a seal.
+	// RulesSeals says that all replicas know the commands of deleteif.go. A publish waits behind those that have waited for a seal.
 	RulesSeals
 	// RulesWorkflows says that all replicas know flows (flowgraph.go), and the options and commands for single jobs that came with them.
 	RulesWorkflows

@@ -28,7 +28,7 @@ const (
 type StatusMemory struct {
 	Window   time.Duration // from when a message has left the queue
 	MaxBytes int64         // of all outcomes; then the oldest is forgotten early
-	List     bool          // outcomes are listed, see listing.go; it is encoded with the job limits
+	List     bool          // outcomes are listed, see finishedjobs.go; it is encoded with the job limits
 }
 
 // Validate checks the fields, as those of Queue.Status.

@@ -54,7 +54,7 @@ type Topology struct {
 	raftGroups    []raftGroup                     // by ascending number
 	sharded       map[model.QueueID]*ShardedQueue // by their first partition; replaced, never changed
 	versions      []model.Version                 // by key; replaced, never changed
-	Reroutes      uint64                          // see reroutes.go
+	Reroutes      uint64                          // see routingchanges.go
 	ended         []model.QueueID                 // see EndedTransients; no part of the state
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: transactions, by the rule "all or nothing, and all at once", for model_reference_test.go. Method: what each message needs is
+// Goal: transactions, by the rule "all or nothing, and all at once", for reference_machine_test.go. Method: what each message needs is
 // looked for first; then the messages go in one by one, and the queues come to rest at the end.
 
 // plainPart is a message of a transaction.

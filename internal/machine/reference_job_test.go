@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// What single jobs have, and the limits of a queue's work, in the naive model of model_reference_test.go.
+// What single jobs have, and the limits of a queue's work, in the naive model of reference_machine_test.go.
 
 type plainJob struct {
 	retries  int

@@ -17,7 +17,7 @@ import (
 )
 
 // Goal: the listing has the outcomes that Status has, within the same limits, and a watch hears of each end. Method: single cases. The
-// random walks of status_test.go check the invariants and the snapshots of a listing.
+// random walks of jobstatus_test.go check the invariants and the snapshots of a listing.
 
 func listing(t *testing.T, maxBytes int64) *single {
 	return tracking(t, model.Settings{Status: model.StatusMemory{Window: time.Hour, MaxBytes: maxBytes, List: true}})

@@ -2,7 +2,7 @@ package machine
 
 import "slices"
 
-// Backoff.AtTail in the naive model of model_reference_test.go.
+// Backoff.AtTail in the naive model of reference_machine_test.go.
 
 // toTail moves a message that was handed out and has rested since behind all others.
 func (q *plainQueue) toTail(m *plainMessage) {

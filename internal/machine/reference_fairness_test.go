@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal and method as in model_reference_test.go: which message is next, and for whom.
+// Goal and method as in reference_machine_test.go: which message is next, and for whom.
 
 // next is the message to serve. Of each level one stands for it: of the first ones of all groups that are below the limit, and the
 // first without a group, that of who was served longest ago. Among these the one that is highest, or has risen highest, is next, and

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The rules of SEMANTICS 4, 9 and 10 about full queues, for the naive model of model_reference_test.go.
+// The rules of SEMANTICS 4, 9 and 10 about full queues, for the naive model of reference_machine_test.go.
 
 func (q *plainQueue) bounded() bool { return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 }
 

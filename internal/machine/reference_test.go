@@ -19,7 +19,7 @@ import (
 
 // Goal: the machine does what SEMANTICS says for any sequence of commands, and is a function of
 // its log: snapshot plus tail, and the whole log from scratch, lead to the same bytes.
-// Method: random valid commands in lock-step with the naive model of model_reference_test.go. After
+// Method: random valid commands in lock-step with the naive model of reference_machine_test.go. After
 // each command the answer, the effects and the whole visible state are compared, references to bodies are
 // counted, and (each time in short queues, now and then in deep ones) the invariants are checked.
 // A walk is a few hundred commands from an empty machine and has a seed of its own; a failure prints the

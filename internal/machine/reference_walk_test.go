@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: walks of TestMachineModel (model_test.go) that go everywhere. Method: commands are drawn with what
+// Goal: walks of TestMachineModel (reference_test.go) that go everywhere. Method: commands are drawn with what
 // the model knows, so that most of them count, and a few miss in each way they can: loans settled before, queues
 // and consumers that are gone, clocks that lag.
 

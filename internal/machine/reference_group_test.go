@@ -1,6 +1,6 @@
 package machine
 
-// Groups in the naive model of model_reference_test.go: who is next is found by looking at every message, each time.
+// Groups in the naive model of reference_machine_test.go: who is next is found by looking at every message, each time.
 
 // counted is how many messages of a group are lent, or rest after a loan.
 func (q *plainQueue) counted(group string) int {

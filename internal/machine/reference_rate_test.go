@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Settings.Rate in the naive model of model_reference_test.go: a number of deliveries, as a fraction, that grows with time.
+// Settings.Rate in the naive model of reference_machine_test.go: a number of deliveries, as a fraction, that grows with time.
 
 type plainCredit struct {
 	number big.Rat // as it was at

@@ -8,7 +8,7 @@ import (
 )
 
 // The commands of the plain machine: what each does to it as a whole, and its answer. What they do to a queue is in
-// model_reference_test.go.
+// reference_machine_test.go.
 
 func (p *plainMachine) forwarded(source model.QueueID, seq uint64, r *report) {
 	if q := p.queue(source); q != nil {

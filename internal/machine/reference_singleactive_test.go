@@ -2,7 +2,7 @@ package machine
 
 import "slices"
 
-// Goal and method as in model_reference_test.go: which consumer is the active one.
+// Goal and method as in reference_machine_test.go: which consumer is the active one.
 
 // plainActive says that a consumer has become the active one of its queue.
 type plainActive struct {
