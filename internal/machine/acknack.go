@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/model"
+import (
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
 
 // ack settles a message that is done.
 func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result string, out []Effect) (uint64, []Effect) {
@@ -86,4 +89,23 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	case model.SettleAck, model.SettleExtend: // returned above
 	}
 	return AnswerOK, out
+}
+
+// AckUpTo acks all deliveries of a consumer up to a tag.
+type AckUpTo struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Tag      uint64
+}
+
+// AppendTo appends the command.
+func (c AckUpTo) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdAckUpTo, at)
+	dst = wire.AppendUvarint(dst, uint64(c.Queue))
+	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
+	return wire.AppendUvarint(dst, c.Tag)
+}
+
+func decodeAckUpTo(r *wire.Reader) AckUpTo {
+	return AckUpTo{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint()}
 }

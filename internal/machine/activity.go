@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // This file counts what happens in queues, for monitoring. Nothing here is part of the state, and no command depends on it.
@@ -59,13 +58,6 @@ func (q *Queue) Collect(a *model.Activity) bool {
 		*n.waited = model.Histogram{}
 	}
 	return true
-}
-
-// TimeOf returns the time in the header of a command.
-func TimeOf(cmd []byte) model.Instant {
-	r := wire.NewReader(cmd)
-	r.Byte()
-	return model.Instant(r.Uint64())
 }
 
 // ForgetActivity makes Collect and Deleted begin now: what a snapshot or an old log has brought did not happen in this process.

@@ -188,3 +188,18 @@ func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 	g.refresh()
 	return out
 }
+
+// AppendWallTick appends a tick that also sets Clock.Offset, since the clock on the wall was corrected.
+func AppendWallTick(dst []byte, at, offset model.Instant) []byte {
+	return wire.AppendUint64(AppendTick(dst, at), uint64(offset))
+}
+
+// AppendWallTickSince is AppendWallTick for a correction that was prepared, see Machine.PrepareWall.
+// With 0 it is AppendWallTick.
+func AppendWallTickSince(dst []byte, at, offset, since model.Instant) []byte {
+	dst = AppendWallTick(dst, at, offset)
+	if since != 0 {
+		dst = wire.AppendUint64(dst, uint64(since))
+	}
+	return dst
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // MaxConsumers bounds the consumers of a queue. It is a constant, so that every replica gives the same answer.
@@ -62,4 +63,53 @@ func (q *Queue) consumerCount() int {
 		}
 	}
 	return n
+}
+
+// Attach adds a consumer to a queue. If it is there already, only its prefetch changes.
+type Attach struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Prefetch int32
+	Priority int32
+
+	Exclusive bool // it must be the only consumer; a last byte that is left out otherwise
+}
+
+// AppendTo appends the command.
+func (c Attach) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdAttach, at)
+	dst = wire.AppendUvarint(dst, uint64(c.Queue))
+	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
+	dst = wire.AppendUvarint(dst, uint64(c.Prefetch))
+	dst = wire.AppendVarint(dst, int64(c.Priority))
+	if c.Exclusive {
+		dst = wire.AppendBool(dst, true)
+	}
+	return dst
+}
+
+func decodeAttach(r *wire.Reader) (c Attach) {
+	c.Queue = model.QueueID(r.Uvarint())
+	c.Consumer = model.ConsumerID(r.Uvarint())
+	prefetch := r.Uvarint()
+	if prefetch > model.MaxPrefetch {
+		r.Fail()
+	}
+	c.Prefetch = int32(prefetch)
+	c.Priority = decodeConsumerPriority(r)
+	c.Exclusive = r.Len() > 0
+	if c.Exclusive && !r.Bool() {
+		r.Fail()
+	}
+	return c
+}
+
+// decodeConsumerPriority reads the priority of a consumer, which must be within MaxConsumerPriority.
+func decodeConsumerPriority(r *wire.Reader) int32 {
+	p := r.Varint()
+	if p < -model.MaxConsumerPriority || p > model.MaxConsumerPriority {
+		r.Fail()
+		return 0
+	}
+	return int32(p)
 }

@@ -117,3 +117,11 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	}
 	return res, out
 }
+
+// AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other logs, hold it.
+// For a source with a StatusMemory the caller appends these, as the targets of an enqueue.
+func AppendForwarded(dst []byte, at model.Instant, source model.QueueID, seq uint64) []byte {
+	dst = model.AppendHeader(dst, model.CmdForwarded, at)
+	dst = wire.AppendUvarint(dst, uint64(source))
+	return wire.AppendUvarint(dst, seq)
+}

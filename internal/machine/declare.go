@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
@@ -124,4 +125,37 @@ func (m *Machine) queueRemovable(only model.RemoveOnly, def *model.QueueDef) err
 		return errtext.Errorf("queue %q holds %d messages: %w", def.Name, q.Size(), engine.ErrNotEmpty)
 	}
 	return nil
+}
+
+// AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
+// command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.
+func AppendDeclare(dst []byte, at model.Instant, session model.SessionID, limits topology.Limits, ds []model.Declaration) []byte {
+	return appendDeclared(model.AppendHeader(dst, model.CmdDeclare, at), session, limits, ds)
+}
+
+func appendDeclared(dst []byte, session model.SessionID, limits topology.Limits, ds []model.Declaration) []byte {
+	dst = wire.AppendUvarint(dst, uint64(limits.Queues))
+	dst = wire.AppendUvarint(dst, uint64(limits.Exchanges))
+	dst = wire.AppendUvarint(dst, uint64(limits.Bindings))
+	dst = wire.AppendUvarint(dst, uint64(limits.Schedules))
+	dst = wire.AppendUint64(dst, uint64(session))
+	return model.AppendDeclarations(dst, ds)
+}
+
+func DecodeLimits(r *wire.Reader) (l topology.Limits) {
+	l.Queues = int(min(r.Uvarint(), model.MaxQueues))
+	l.Exchanges = int(min(r.Uvarint(), route.MaxExchanges))
+	l.Bindings = int(min(r.Uvarint(), route.MaxBindings))
+	l.Schedules = int(min(r.Uvarint(), model.MaxSchedules))
+	return l.WithDefaults()
+}
+
+// AppendRemove appends a command that removes ds: conditions, session, declarations.
+func AppendRemove(dst []byte, at model.Instant, session model.SessionID, only model.RemoveOnly, ds []model.Declaration) []byte {
+	dst = wire.AppendUint64(append(model.AppendHeader(dst, model.CmdRemove, at), byte(only)), uint64(session))
+	names := make([]model.Declaration, len(ds))
+	for i, d := range ds {
+		names[i] = model.Identity(d)
+	}
+	return model.AppendDeclarations(dst, names)
 }

@@ -62,26 +62,6 @@ func (m *Machine) SessionsExcept(node uint64) (sessions []uint32) {
 	return sessions
 }
 
-// Opened reports whether a broker has led this log.
-func (m *Machine) Opened() bool { return m.session > 0 }
-
-// AppendLead appends the command with which a broker begins to lead a shared log: the clock of the machine, and how long the leases of
-// all nodes run from now on at least, since nobody could renew them without a leader. The answer is that of an open.
-func AppendLead(dst []byte, at model.Instant, now Clock, lease time.Duration) []byte {
-	return wire.AppendUint64(now.appendTo(model.AppendHeader(dst, model.CmdLead, at)), uint64(lease))
-}
-
-func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
-	c, lease := decodeClock(r), decodeLease(r)
-	mustDecode(model.CmdLead, r.Done())
-	m.Shared = true
-	m.members.fresh = 0
-	for i := range m.members.all {
-		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
-	}
-	return m.open(false, m.setWall(c.Offset, 0, out))
-}
-
 func decodeLease(r *wire.Reader) model.Instant {
 	lease := model.Instant(r.Uint64())
 	if lease < 0 || lease > model.Instant(model.MaxDelay) {
@@ -279,16 +259,6 @@ func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	return out
 }
 
-// detachAll detaches the consumers for which gone returns true.
-func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []Effect) []Effect {
-	for _, c := range slices.Clone(q.consumers.all) {
-		if gone(c.id) {
-			out = q.detach(c.id, failed, out)
-		}
-	}
-	return out
-}
-
 // Sessions appends the sessions of nodes that have consumers here.
 func (m *Machine) Sessions(dst []uint32) []uint32 {
 	for _, q := range m.Order {
@@ -299,20 +269,6 @@ func (m *Machine) Sessions(dst []uint32) []uint32 {
 		}
 	}
 	return dst
-}
-
-// UnackedAfter appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
-func (q *Queue) UnackedAfter(id model.ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
-	c := q.consumers.find(id)
-	if c == nil {
-		return out, false
-	}
-	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].nextOfHolder {
-		if q.ledger.slots[s].tag > after {
-			out = q.appendDelivery(s, out)
-		}
-	}
-	return out, true
 }
 
 // AppendTo encodes the members for a snapshot: sessions given, count, then node, start, session and end of the lease of each.

@@ -142,12 +142,6 @@ func (q *Queue) makeTrees() {
 	}
 }
 
-func makeTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T]) {
-	if *tree == nil {
-		*tree = empty()
-	}
-}
-
 // step does about n units of the work, and returns how many. Fewer than n: all is done.
 func (p *preparation) step(n int) (did int) {
 	for _, w := range p.walks {

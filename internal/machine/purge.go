@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Emptying a queue takes one command, and after it all its messages are gone. But the log must hear of each of them that its record is not
@@ -181,4 +182,10 @@ func (q *Queue) drop(out []Effect) []Effect {
 		out = append(out, Effect{Kind: EffectFree, Ref: d.Ref})
 	}
 	return out
+}
+
+// AppendPurge appends a command that removes what is ready or delayed in a queue. The answer is AnswerNumber and how many messages that
+// were.
+func AppendPurge(dst []byte, at model.Instant, queue model.QueueID) []byte {
+	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdPurge, at), uint64(queue))
 }

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
@@ -95,91 +94,6 @@ type Queue struct {
 
 func newQueue(def model.QueueDef) *Queue {
 	return &Queue{Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status)}
-}
-
-// enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
-func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
-	e := Entry{
-		Seq: q.NextSeq, Ref: ref, Arrived: q.now, Size: size, Part: a.Part,
-		Level: q.level(a.Priority),
-	}
-	q.NextSeq++
-	q.Count.Enqueued++
-	q.bytesIn += uint64(size)
-	q.remember(&e, a)
-	if a.Flags&model.FlagJob != 0 {
-		q.takeExtra(&e, a)
-	}
-	x := optional{seq: e.Seq, ttl: a.TTL, group: q.groupName(a.Group)}
-	if a.ReadyAt > q.now {
-		x.start = min(a.ReadyAt, q.now+model.Instant(model.MaxDelay))
-		x.timed = a.Flags&model.FlagTimeOfDay != 0
-	}
-	e.HasOptional = x != (optional{seq: e.Seq})
-	if e.HasOptional {
-		q.setOptional(x)
-	}
-	if x.start != 0 {
-		q.delay(e, x.start)
-		return
-	}
-	q.pushReady(&e)
-}
-
-// level returns the level for a message of that priority.
-func (q *Queue) level(priority uint8) uint8 { return uint8(min(int(priority), q.Def.Priorities-1)) }
-
-// dispatch delivers ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
-func (q *Queue) dispatch(out []Effect) []Effect {
-	for !q.deliveryBlocked() && q.servable() {
-		c := q.consumers.next()
-		if c == nil {
-			break
-		}
-		out = q.deliverNext(c, out)
-	}
-	return out
-}
-
-// deliverNext gives the next ready message to c. The caller has checked the prefetch of c.
-func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
-	s := q.ledger.allocate()
-	dv := q.ledger.slots[s]
-	q.popReady(&dv.Entry)
-	q.noteWait(&dv.Entry)
-	dv.Deliveries++
-	if q.status != nil {
-		q.trackDelivery(&dv.Entry, s)
-	}
-	q.ledger.grant(s, c, q.now+model.Instant(q.Def.AckDeadline))
-	q.Count.Delivered++
-	q.takeToken()
-	q.consumers.deliveries++
-	c.lastServed = q.consumers.deliveries
-	q.consumers.fix(c)
-	return q.appendDelivery(s, out)
-}
-
-// appendDelivery appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
-func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
-	dv := q.ledger.slots[s]
-	out = append(out, Effect{})
-	e := &out[len(out)-1]
-	e.Kind = EffectDeliver
-	e.Queue = q.Def.ID
-	e.Consumer = dv.holder.id
-	e.Tag = dv.tag
-	e.Slot = s
-	e.Seq = dv.Seq
-	e.Ref = dv.Ref
-	e.Part = dv.Part
-	e.Level = dv.Level
-	e.Size = dv.Size
-	e.Deliveries = dv.Deliveries
-	e.Failures = dv.Failures
-	e.At = dv.deadline
-	e.Arrived = dv.Arrived
-	return out
 }
 
 // free orders that e is freed, since this queue does not refer to it any more.

@@ -8,8 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: deduplication by the rules of SEMANTICS 4, for reference_machine_test.go. Method: a list of ids, searched from end to end; whether a
-// message is done is looked up each time.
+// Goal: deduplication by the rules of SEMANTICS 4, for reference_machine_test.go. Method: a list of ids, searched from end to end; whether
+// a message is done is looked up each time.
 
 // plainID is the id of a message that a queue remembers.
 type plainID struct {

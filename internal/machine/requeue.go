@@ -3,9 +3,9 @@ package machine
 import (
 	"math"
 	"slices"
-	"time"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // requeueState says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
@@ -148,14 +148,68 @@ func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	return out
 }
 
-// requeueAfter makes e ready after a pause, at its old place.
-func (q *Queue) requeueAfter(e Entry, pause time.Duration) {
-	if pause <= 0 {
-		q.insertReady(e)
-		return
+// Detach removes a consumer. With Failed, each message that it held has failed once more.
+type Detach struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Failed   bool
+}
+
+// AppendTo appends the command.
+func (c Detach) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = model.AppendHeader(dst, model.CmdDetach, at)
+	dst = wire.AppendUvarint(dst, uint64(c.Queue))
+	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
+	return wire.AppendBool(dst, c.Failed)
+}
+
+func decodeDetach(r *wire.Reader) Detach {
+	return Detach{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Failed: r.Bool()}
+}
+
+// Recall takes back the deliveries of a consumer with the tag From or higher, see Queue.recall.
+type Recall struct {
+	Queue        model.QueueID
+	Consumer     model.ConsumerID
+	From         uint64
+	FullPrefetch int32 // its full prefetch, for a consumer that has taken all its deliveries
+}
+
+// AppendRecalls appends a tick with recalls: count, then each. They are one command, so that none of the messages is delivered to another
+// consumer before all are back. The tick comes last. So if the process was stopped for a while and both are late, deliveries that no
+// consumer has taken do not miss their deadline.
+func AppendRecalls(dst []byte, at model.Instant, list []Recall) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdRecall, at), uint64(len(list)))
+	for _, c := range list {
+		dst = wire.AppendUvarint(dst, uint64(c.Queue))
+		dst = wire.AppendUvarint(dst, uint64(c.Consumer))
+		dst = wire.AppendUvarint(dst, c.From)
+		dst = wire.AppendUvarint(dst, uint64(c.FullPrefetch))
 	}
-	if q.Def.BackoffFreesGroup || q.extras != nil {
-		q.freeGroup(&e)
+	return dst
+}
+
+func decodeRecalls(r *wire.Reader) []Recall {
+	list := make([]Recall, r.Count(4))
+	for i := range list {
+		c := Recall{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), From: r.Uvarint()}
+		most := r.Uvarint()
+		if most > model.MaxPrefetch {
+			r.Fail()
+			return nil
+		}
+		c.FullPrefetch = int32(most)
+		list[i] = c
 	}
-	q.delay(e, q.now+model.Instant(pause))
+	return list
+}
+
+// detachAll detaches the consumers for which gone returns true.
+func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []Effect) []Effect {
+	for _, c := range slices.Clone(q.consumers.all) {
+		if gone(c.id) {
+			out = q.detach(c.id, failed, out)
+		}
+	}
+	return out
 }

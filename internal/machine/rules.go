@@ -4,8 +4,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -98,67 +96,4 @@ func (m *Machine) SetRules(r Rules) {
 			m.arm(q) // and so does what is due
 		}
 	}
-}
-
-// hasRulesState reports whether the snapshot needs the sections that came with RulesJobs.
-func (m *Machine) hasRulesState() bool {
-	if m.rules != RulesFirst || m.Topology.HasVersions() || m.senders.used || m.sectioned() {
-		return true
-	}
-	for _, q := range m.Order {
-		if q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.holds != nil {
-			return true
-		}
-	}
-	return false
-}
-
-// The layouts of those sections. The first byte of a snapshot has no bit left, so later formats add a layout.
-const (
-	ruledLayout    = 1
-	sendersLayout  = 2 // the senders follow the rules
-	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
-	jobsLayout     = 4 // likewise, and each queue has a jobsView
-	amqpLayout     = 5 // the same, and a message may have properties or further keys
-	checkedLayout  = 6 // as jobsLayout, a byte says whether it is amqpLayout too, and the flows are checked, see graph.checked
-)
-
-func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
-	switch {
-	case m.hasCheckedFlows():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
-	case bool(m.sawAMQP):
-		dst = wire.AppendBool(append(dst, amqpLayout, byte(m.rules)), m.senders.used)
-	case jobs:
-		dst = wire.AppendBool(append(dst, jobsLayout, byte(m.rules)), m.senders.used)
-	case sectioned:
-		dst = wire.AppendBool(append(dst, sectionsLayout, byte(m.rules)), m.senders.used)
-	case m.senders.used:
-		dst = append(dst, sendersLayout, byte(m.rules))
-	default:
-		dst = append(dst, ruledLayout, byte(m.rules))
-	}
-	if m.senders.used {
-		dst = m.senders.appendTo(dst)
-	}
-	return dst
-}
-
-func (m *Machine) readRules(r *wire.Reader) error {
-	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > checkedLayout || rules > RulesLatest) {
-		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, checkedLayout, RulesLatest)
-	}
-	m.rules = rules
-	m.readsSections = layout >= sectionsLayout
-	m.readsJobs = layout >= jobsLayout
-	m.sawAMQP = layout == amqpLayout
-	if layout == checkedLayout {
-		m.sawAMQP = amqpFlag(r.Bool())
-	}
-	if layout == sendersLayout || m.readsSections && r.Bool() {
-		m.senders.decode(r)
-	}
-	return nil
 }

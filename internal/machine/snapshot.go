@@ -2,94 +2,12 @@ package machine
 
 import (
 	"io"
-	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
-
-// A snapshot of a machine:
-//
-//	version   1 byte: 1, without the sections in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
-//	          16 if there is something in the section for clusters, 32 while the machine is paced, 64 see Machine.extended, and
-//	          128 for the sections in braces, see Machine.hasRulesState
-//	role      1 byte
-//	now       varint
-//	session   uvarint
-//	{rules    see appendRules}
-//	[clock    as in an open]
-//	members   see members.AppendTo; only in version 7
-//	topology  length and bytes, see Topology.AppendTo; for RoleQueue see appendPlaced, for RoleGroup decodeAllPlaced
-//	schedules see schedules.AppendTo; not for these two roles
-//	{versions see Topology.AppendVersions}
-//	cluster   see appendReroutes, AppendGroups and receipts.AppendTo; only if 16 is added to the version
-//	queues    for each by ascending id:
-//	          {retained see retained.AppendTo}
-//	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
-//	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
-//	          groups    see groups.head; then by seat: turn, name
-//	          ids       count, then by seq: key, seq, until, {generated}
-//	          inbox     likewise
-//	          status    with Settings.Status: see statuses.write
-//	          {errors   count, then by number: number, text}
-//	          jobs      see jobsView.write; only with jobsLayout
-//	          ready     count of levels, then by level: level, count, then by seq a chain, see appendDelta
-//	          delayed   count, then by time: at, entry
-//	          dying     count, then by seq: entry, at, reason, note
-//	          consumers count, then by attachment: id, prefetch, priority, flags, lastTag, turn
-//	          active    with Settings.SingleActiveConsumer: see appendSingleActive
-//	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
-//	                    list first: slot, index of the consumer, tag, deadline, extended, entry
-//	          free      slots, the top of the stack last
-//	          {holds    see holds.AppendTo}
-//	          eviction  inSteps, levels, from; only if 8 is added to the version
-//	          sections  see snapshotsections.go; from sectionsLayout on
-//	pace      see appendPace; only if 32 is added to the version
-//
-// Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
-// machine writes them do not decode.
-const (
-	snapshotVersion  = 1
-	snapshotTimed    = snapshotVersion | 2 // for a state in which times of day matter
-	snapshotShared   = snapshotTimed | 4   // for a log to which all nodes propose
-	snapshotEvicts   = 8                   // added to any of them
-	snapshotCluster  = 16                  // likewise
-	snapshotPaced    = 32                  // likewise
-	snapshotExtended = 64                  // likewise
-	snapshotRuled    = 128                 // likewise
-	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended | snapshotRuled
-)
-
-// clustered reports whether the snapshot must have the section for clusters.
-func (m *Machine) clustered() bool {
-	return m.members.confirm || m.Topology.HasGroups() || !m.receipts.isEmpty()
-}
-
-// timed reports whether the snapshot must hold the clock, and which messages wait for a time of day. Without that, older releases can
-// read the snapshot.
-func (m *Machine) timed() bool {
-	return m.Shared || m.Clock != Clock{} ||
-		slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 }) ||
-		slices.ContainsFunc(m.schedules.all, func(a *model.ScheduleState) bool { return a.Back })
-}
-
-// extended reports whether a queue has, or was declared with, settings that not all releases can read. The version says so, or these would
-// take the snapshot for a damaged one.
-func (m *Machine) extended() bool {
-	for def := range m.Topology.Queues {
-		if declared := m.Topology.Declared(def); def.Extended() || declared.Extended() {
-			return true
-		}
-	}
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.Extended() })
-}
-
-// evictsInSteps reports whether the snapshot must say how each queue evicts.
-func (m *Machine) evictsInSteps() bool {
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.eviction.inSteps })
-}
 
 func appendEntry(dst []byte, e *Entry) []byte {
 	dst = wire.AppendUvarint(dst, e.Seq)

@@ -1,10 +1,7 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -46,22 +43,4 @@ func (q *Queue) decodeJobs(r *wire.Reader) {
 	q.decodeExtras(r)
 	q.decodeListing(r)
 	q.decodeBuckets(r)
-}
-
-// hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
-// snapshot for its layout, and not take it for a damaged one.
-func (m *Machine) hasJobState() bool {
-	if bool(m.sawAMQP) || m.hasCheckedFlows() { // their layouts include jobsLayout
-		return true
-	}
-	for def := range m.Topology.Queues {
-		if declared := m.Topology.Declared(def); def.WorkflowField() != "" || declared.WorkflowField() != "" {
-			return true
-		}
-	}
-	return slices.ContainsFunc(m.schedules.all, func(s *model.ScheduleState) bool { return s.Message.OwnRetries() }) ||
-		slices.ContainsFunc(m.Order, func(q *Queue) bool {
-			return btree.Len(q.extras) > 0 || q.status != nil && btree.Len(q.status.listing) > 0 || q.Def.WorkflowField() != "" ||
-				q.dedup().WorkflowField() != ""
-		})
 }

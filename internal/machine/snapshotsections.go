@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -31,13 +29,6 @@ type sectionWriter struct {
 type sectionView struct {
 	tag   byte
 	write func(*sectionWriter)
-}
-
-// sectioned reports whether the snapshot needs sectionsLayout or a later one.
-func (m *Machine) sectioned() bool {
-	return m.hasJobState() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return slices.ContainsFunc(sections, func(s section) bool { return s.has(q) })
-	})
 }
 
 func (q *Queue) viewSections() (views []sectionView) {

@@ -132,3 +132,8 @@ func (q *Queue) due() model.Instant {
 	}
 	return earlier(q.idsDue(earlier(at, q.nextTokenAt())), q.lifetimeEnd())
 }
+
+// AppendTick appends a command that only lets time pass.
+func AppendTick(dst []byte, at model.Instant) []byte {
+	return model.AppendHeader(dst, model.CmdTick, at)
+}

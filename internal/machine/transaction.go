@@ -4,8 +4,9 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // each yields those queues of p that exist.
@@ -86,29 +87,79 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 	return res, out
 }
 
-// accept takes the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
-// took.
-func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
-	if a.Flags&model.FlagStamp != 0 && !q.senders.add(q.Def.ID, a.Stamp, q.now) {
-		return 0, out
+// transactionRefused returns why a transaction does not fit. It is taken as a whole or not at all, and does not wait. Refusal.Turn is the
+// number of the first message that does not fit.
+func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refusal, []Effect) {
+	type sum struct {
+		q               *Queue
+		messages, bytes int64
 	}
-	q.sawAMQP.note(a)
-	if q.dedup().Enabled() {
-		var again bool
-		again, kept, out = q.handleDuplicate(ref, size, a, *r, out)
-		if again {
-			return kept, out
+	var sums []sum
+	var refused []Refusal
+	for i := range x.Parts {
+		p := &x.Parts[i]
+		m.each(p, func(q *Queue) {
+			if q.sealedForPublish() && len(refused) == 0 {
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.Size, Turn: uint64(i)})
+			}
+			if !q.Def.Limited() || len(refused) > 0 {
+				return
+			}
+			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
+			if at < 0 {
+				if !x.Acks || x.Ack.Queue != q.Def.ID { // else the delivery could expire before its ack
+					out = m.advance(q, out)
+				}
+				at = len(sums)
+				sums = append(sums, sum{q: q})
+			}
+			s := &sums[at]
+			// A duplicate needs no room, unless this transaction may make the queue forget its id.
+			mayForget := x.Acks && x.Ack.Queue == q.Def.ID || s.messages > 0 || x.Republishes(uint8(i+1), q.Def.ID)
+			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p.Attributes, &p.Rest) {
+				return
+			}
+			s.messages = s.messages + 1
+			s.bytes = s.bytes + int64(p.Size)
+			messages, bytes := q.Length()
+			switch {
+			case q.tooLarge(p.Size):
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.Size, Turn: uint64(i)})
+			case !q.Def.Evicts() && q.Def.Exceeds(messages+s.messages, bytes+s.bytes):
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.Size, Turn: uint64(i)})
+			}
+			if len(refused) > 0 {
+				q.Count.Rejected++
+			}
+		})
+	}
+	return refused, out
+}
+
+// waitingFrom counts the messages with numbers from first on that are ready or delayed. It costs by the number of messages that arrived
+// since then. A difference of lengths would not do after a transaction: messages that came due with it, or that went to a consumer after
+// its ack, hide how many new ones are left.
+func (q *Queue) waitingFrom(first uint64) int64 {
+	n := int64(0)
+	count := func(e Entry) bool {
+		if q.number(e) >= first {
+			n++
+		}
+		return true
+	}
+	for level := range q.ready.Levels() {
+		if q.ready.LenAt(level) > 0 {
+			q.ready.From(level, first, count)
 		}
 	}
-	q.enqueue(ref, size, a)
-	if q.status != nil {
-		q.track(idKey(a, *r))
-		if q.Def.Status.List {
-			q.setLabel(labelOf(a, *r))
-		}
+	if btree.Len(q.delayed) > 0 && btree.Len(q.optionals) > 0 { // each of them that was never delivered says when it is due
+		btree.AscendGreaterOrEqual(q.optionals, optional{seq: first}, func(x optional) bool {
+			if d, ok := btree.Get(q.delayed, delayed{x.start, Entry{Seq: x.seq}}); ok {
+				count(d.Entry)
+			}
+			return true
+		})
 	}
-	if a.Flags&model.FlagDeaths != 0 {
-		q.relink(a, *r)
-	}
-	return 1, out
+	invariant.Check(!invariant.Costly || n == q.walkFrom(first), "queue %q counts %d new messages", q.Def.Name, n)
+	return n
 }

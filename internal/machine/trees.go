@@ -58,3 +58,23 @@ func labelBytes(l listed) int { return len(l.label) }
 func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
 
 func bucketNameBytes(b groupBucket) int { return len(b.name) }
+
+func makeTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T]) {
+	if *tree == nil {
+		*tree = empty()
+	}
+}
+
+// rewriteTree replaces a tree, which may be nil, by one with changed items.
+func rewriteTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T], change func(*T)) {
+	old := *tree
+	if old == nil {
+		return
+	}
+	*tree = empty()
+	btree.Ascend(old, func(item T) bool {
+		change(&item)
+		btree.ReplaceOrInsert((*tree), item)
+		return true
+	})
+}

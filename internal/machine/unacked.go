@@ -320,3 +320,17 @@ func (m *Machine) StepUpTo(queue model.QueueID, id model.ConsumerID, tag uint64)
 	}
 	return tag
 }
+
+// UnackedAfter appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
+func (q *Queue) UnackedAfter(id model.ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
+	c := q.consumers.find(id)
+	if c == nil {
+		return out, false
+	}
+	for s := c.oldest; s != model.NoSlot; s = q.ledger.slots[s].nextOfHolder {
+		if q.ledger.slots[s].tag > after {
+			out = q.appendDelivery(s, out)
+		}
+	}
+	return out, true
+}

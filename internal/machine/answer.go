@@ -1,0 +1,105 @@
+package machine
+
+import (
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Answer codes. A command that answers with a number adds it to AnswerNumber.
+const (
+	AnswerOK         uint64 = iota
+	AnswerGone              // the queue does not exist any more
+	AnswerStale             // the delivery is over; or the command comes too late, and does nothing
+	AnswerEmpty             // nothing is ready
+	AnswerError             // Data is an error, see DecodeError
+	AnswerTooMany           // a limit on consumers is reached
+	AnswerAbsent            // the queue does not hold the message
+	AnswerNotWaiting        // the message is unacked or dying
+	AnswerTargetGone        // no queue of a message in a transaction exists any more
+	AnswerHeld              // the queue delivers nothing now: it is paused, at a limit, or a consumer has it to itself
+	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
+	AnswerLater             // steps are left before a message can be delivered, or the queue is sealed: ask again
+	AnswerNumber     uint64 = 1 << 32
+)
+
+// duplicateData is the Data of an AnswerOK to a publish that was a duplicate in all its queues. Nothing writes to it.
+var duplicateData = []byte{1}
+
+// IsDuplicate reports whether the answer to an enqueue or an enter says that no queue has added the message, because all knew its id.
+func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data) > 0 }
+
+// wireSentinels are the errors that a refusal in an answer can match. It is encoded as kind, then text or fields. A sentinel keeps its
+// index for ever.
+var wireSentinels = []error{
+	engine.ErrInvalid, engine.ErrNotFound, engine.ErrNoExchange, engine.ErrInUse, engine.ErrNotEmpty, engine.ErrTooMany,
+	engine.ErrQueueGone, engine.ErrPrecondition, engine.ErrLocked, engine.ErrNoQuorum,
+}
+
+const (
+	errorText byte = iota // a text, and the sentinel that it matches, if any
+	errorInvalid
+	errorPrecondition
+)
+
+// sentinelError is a refusal that was read from an answer. It has the text of the original, and matches its sentinel.
+type sentinelError struct {
+	text string
+	is   error
+}
+
+func (e *sentinelError) Error() string { return e.text }
+
+func (e *sentinelError) Unwrap() error { return e.is }
+
+func appendError(dst []byte, err error) []byte {
+	var invalid *engine.InvalidError
+	var pre *engine.PreconditionError
+	switch {
+	case errors.As(err, &invalid):
+		dst = append(dst, errorInvalid)
+		dst = wire.AppendString(dst, invalid.Field)
+		return wire.AppendString(dst, invalid.Reason)
+	case errors.As(err, &pre):
+		dst = append(dst, errorPrecondition)
+		return model.AppendFieldDiffs(wire.AppendString(dst, pre.Object), pre.Fields)
+	}
+	is := len(wireSentinels)
+	for i, s := range wireSentinels {
+		if errors.Is(err, s) {
+			is = i
+			break
+		}
+	}
+	dst = append(dst, errorText, byte(is))
+	return wire.AppendString(dst, err.Error())
+}
+
+// DecodeError reads the data of an answer with the code AnswerError. The result matches the same errors as the original. If the data does
+// not decode, the result says so.
+func DecodeError(b []byte) error {
+	r := wire.NewReader(b)
+	var err error
+	switch r.Byte() {
+	case errorInvalid:
+		err = &engine.InvalidError{Field: r.String(), Reason: r.String()}
+	case errorPrecondition:
+		err = &engine.PreconditionError{Object: r.String(), Fields: model.DecodeFieldDiffs(&r)}
+	case errorText:
+		is := int(r.Byte())
+		text := &sentinelError{text: r.String()}
+		if is < len(wireSentinels) {
+			text.is = wireSentinels[is]
+		}
+		err = text
+	default:
+		r.Fail()
+	}
+	if bad := r.Done(); bad != nil {
+		return errtext.Errorf("decode an error answer: %w", bad)
+	}
+	return err
+}

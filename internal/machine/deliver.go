@@ -1,0 +1,56 @@
+package machine
+
+import "github.com/boursemq/bourse/internal/model"
+
+// dispatch delivers ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
+func (q *Queue) dispatch(out []Effect) []Effect {
+	for !q.deliveryBlocked() && q.servable() {
+		c := q.consumers.next()
+		if c == nil {
+			break
+		}
+		out = q.deliverNext(c, out)
+	}
+	return out
+}
+
+// deliverNext gives the next ready message to c. The caller has checked the prefetch of c.
+func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
+	s := q.ledger.allocate()
+	dv := q.ledger.slots[s]
+	q.popReady(&dv.Entry)
+	q.noteWait(&dv.Entry)
+	dv.Deliveries++
+	if q.status != nil {
+		q.trackDelivery(&dv.Entry, s)
+	}
+	q.ledger.grant(s, c, q.now+model.Instant(q.Def.AckDeadline))
+	q.Count.Delivered++
+	q.takeToken()
+	q.consumers.deliveries++
+	c.lastServed = q.consumers.deliveries
+	q.consumers.fix(c)
+	return q.appendDelivery(s, out)
+}
+
+// appendDelivery appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
+func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
+	dv := q.ledger.slots[s]
+	out = append(out, Effect{})
+	e := &out[len(out)-1]
+	e.Kind = EffectDeliver
+	e.Queue = q.Def.ID
+	e.Consumer = dv.holder.id
+	e.Tag = dv.tag
+	e.Slot = s
+	e.Seq = dv.Seq
+	e.Ref = dv.Ref
+	e.Part = dv.Part
+	e.Level = dv.Level
+	e.Size = dv.Size
+	e.Deliveries = dv.Deliveries
+	e.Failures = dv.Failures
+	e.At = dv.deadline
+	e.Arrived = dv.Arrived
+	return out
+}

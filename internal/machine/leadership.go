@@ -1,0 +1,118 @@
+package machine
+
+import (
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// AppendOpen appends the command with which a broker begins to lead this log. Consumers of earlier sessions are gone. If they were lost
+// with their process, each message that they held has failed once more. The answer is AnswerNumber and the number of the new session. A
+// broker that closes sends it too, to end all consumers in one step.
+func AppendOpen(dst []byte, at model.Instant, lost bool) []byte {
+	return wire.AppendBool(model.AppendHeader(dst, model.CmdOpen, at), lost)
+}
+
+// AppendOpenWithClock is AppendOpen, and sets the clock of the machine if now differs from before.
+func AppendOpenWithClock(dst []byte, at model.Instant, lost bool, before, now Clock) []byte {
+	dst = AppendOpen(dst, at, lost)
+	if now != before {
+		dst = now.appendTo(dst)
+	}
+	return dst
+}
+
+// aheadOfOpen returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
+// behind the header.
+func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
+	r.Bool()
+	if r.Len() != clockBytes {
+		return before
+	}
+	return decodeClock(&r).Ahead
+}
+
+// open starts a new session: all consumers are gone but those of nodes, and the messages that they held come back. If the consumers were
+// lost, each message has failed once more.
+func (m *Machine) open(lost bool, out []Effect) []Effect {
+	m.session++
+	m.resumeFlows()
+	if !m.Shared {
+		out = m.unpace(out)
+	}
+	if m.Role.Declares() && !m.Shared { // the transient queues of a cluster end with a session or a consumer
+		if next := m.Topology.WithoutTransient(); next != m.Topology {
+			m.Topology = next
+			out = append(out, Effect{Kind: EffectTopology})
+		}
+	}
+	m.keepAwaited(m.Now)
+	for _, q := range m.Order {
+		q = m.queue(q.Def.ID)
+		out = q.detachAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
+		q.beginLifetime()
+		out = m.advance(q, out)
+	}
+	return m.deleteExpired(out)
+}
+
+// Opened reports whether a broker has led this log.
+func (m *Machine) Opened() bool { return m.session > 0 }
+
+// AppendLead appends the command with which a broker begins to lead a shared log: the clock of the machine, and how long the leases of
+// all nodes run from now on at least, since nobody could renew them without a leader. The answer is that of an open.
+func AppendLead(dst []byte, at model.Instant, now Clock, lease time.Duration) []byte {
+	return wire.AppendUint64(now.appendTo(model.AppendHeader(dst, model.CmdLead, at)), uint64(lease))
+}
+
+// aheadOfLead is aheadOfOpen for the command of AppendLead.
+func aheadOfLead(r wire.Reader) model.Instant { return decodeClock(&r).Ahead }
+
+func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
+	c, lease := decodeClock(r), decodeLease(r)
+	mustDecode(model.CmdLead, r.Done())
+	m.Shared = true
+	m.members.fresh = 0
+	for i := range m.members.all {
+		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
+	}
+	return m.open(false, m.setWall(c.Offset, 0, out))
+}
+
+// Lead appends the effects that the broker must carry out when it begins to lead this log: all that was ordered before and is not done.
+func (m *Machine) Lead(out []Effect) []Effect {
+	return m.LeadInSteps(out, func(out []Effect) []Effect { return out })
+}
+
+// LeadInSteps is Lead, and calls pause with the effects so far after each step of dying messages. Other methods of m may be called then.
+func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Effect {
+	n := 0
+	for _, q := range slices.Clone(m.Order) {
+		for from, more := uint64(0), q.dying != nil; more && !q.dropped; {
+			more = false
+			btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: from}}, func(d dying) bool {
+				out = append(out, q.forwardEffect(d))
+				from = d.Seq + 1
+				n = n + 1
+				more = n%paceStep == 0
+				return !more
+			})
+			if more {
+				out = pause(out)
+			}
+		}
+		if q.lifetime.deleteReason != DeleteNone {
+			out = append(out, q.retireEffect())
+		}
+		out = q.leadFlows(out)
+	}
+	m.woken = 0
+	out = m.schedules.lead(out)
+	if m.Role.Declares() {
+		out = append(out, Effect{Kind: EffectTopology})
+	}
+	return m.wake(out)
+}

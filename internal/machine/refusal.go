@@ -1,0 +1,56 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Refusal says that a queue did not take a publish.
+type Refusal struct {
+	Queue model.QueueID
+	Why   RefusalReason
+	Size  uint32 // of the command, by which the queue decided
+	Turn  uint64 // with RefusedWaits: the publish comes in after those with lower turns; in a transaction: the number of the message
+}
+
+// RefusalReason says why a queue did not take a publish.
+type RefusalReason byte
+
+const (
+	RefusedFull  RefusalReason = iota + 1 // no room
+	RefusedLarge                          // the message is larger than the queue may ever be
+	RefusedWaits                          // there is no room, or others wait: propose it again when there is
+)
+
+// refusedAnswer is the answer to a publish that not all queues took: how many took it, and for each other queue its id, reason, size and
+// turn.
+func refusedAnswer(kept int, refused []Refusal) engine.Answer {
+	data := wire.AppendUvarint(nil, uint64(kept))
+	data = wire.AppendUvarint(data, uint64(len(refused)))
+	for _, no := range refused {
+		data = wire.AppendUvarint(data, uint64(no.Queue))
+		data = append(data, byte(no.Why))
+		data = wire.AppendUvarint(data, uint64(no.Size))
+		data = wire.AppendUvarint(data, no.Turn)
+	}
+	return engine.Answer{Code: AnswerFull, Data: data}
+}
+
+// DecodeRefused reads the data of an answer with the code AnswerFull: how many queues took the publish, and the refusals of the others.
+func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
+	r := wire.NewReader(b)
+	kept = int(model.DecodeUint32(&r))
+	for range r.Count(4) {
+		no := Refusal{Queue: model.QueueID(r.Uvarint()), Why: RefusalReason(r.Byte()), Size: model.DecodeUint32(&r), Turn: r.Uvarint()}
+		if no.Why < RefusedFull || no.Why > RefusedWaits {
+			r.Fail()
+		}
+		refused = append(refused, no)
+	}
+	if err := r.Done(); err != nil {
+		return 0, nil, errtext.Errorf("decode the list of rejecting queues: %w", err)
+	}
+	return kept, refused, nil
+}

@@ -1,0 +1,49 @@
+package machine
+
+import "github.com/boursemq/bourse/internal/model"
+
+// shift adds to each time in the snapshot of m, which has no consumers and no schedules. m is then good only for writing that snapshot.
+func (m *Machine) shift(by model.Instant) {
+	move := func(times ...*model.Instant) {
+		for _, at := range times {
+			if *at != 0 {
+				*at += by
+			}
+		}
+	}
+	m.Ahead = m.Ahead + by
+	m.Offset = m.Offset - by
+	move(&m.Now)
+	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
+		w, _ := e.Value.(*window)
+		move(&w.used)
+	}
+	for _, q := range m.Order {
+		q.rewrite(func(e *Entry) { move(&e.Arrived) })
+		rewriteTree(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
+		rewriteTree(&q.dying, newDying, func(d *dying) { move(&d.at) })
+		rewriteTree(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
+		rewriteTree(&q.ids.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		rewriteTree(&q.inbox.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		if s := q.status; s != nil {
+			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
+			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
+		}
+		if s := q.buckets; s != nil {
+			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
+		}
+		if r := q.retained; r != nil {
+			move(&r.dedup.until, &r.inbox.until, &r.status.until)
+		}
+		q.graph().Shift(move)
+		move(&q.throttle.bucket.Full, &q.lifetime.since, &q.eviction.from)
+	}
+}
+
+// rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
+// use. change must leave seq, level and size.
+func (q *Queue) rewrite(change func(*Entry)) {
+	q.ready.Rewrite(change)
+	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
+	rewriteTree(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
+}
