@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// AppendAcks appends a command that acks the deliveries in list: queue, consumer, two bytes for the length of the list, the list, and
-// zeros up to room. So the length of the command does not depend on that of the list.
+// AppendAcks appends a command that acks the deliveries in list: queue, consumer, two bytes for the length of the list, the list, and zeros
+// up to room bytes. The padding makes the length of the command independent of the list.
 func AppendAcks(dst []byte, at model.Instant, queue model.QueueID, consumer model.ConsumerID, list []byte, room int) []byte {
 	dst = model.AppendHeader(dst, model.CmdAcks, at)
 	dst = wire.AppendUvarint(dst, uint64(queue))
@@ -18,12 +18,12 @@ func AppendAcks(dst []byte, at model.Instant, queue model.QueueID, consumer mode
 	return append(dst, zeros[:room-len(list)]...)
 }
 
-// MaxAckListBytes is the highest room of AppendAcks.
+// MaxAckListBytes is the highest value for the room of AppendAcks.
 const MaxAckListBytes = 1 << 10
 
-var zeros [MaxAckListBytes]byte // for the room that a list does not fill
+var zeros [MaxAckListBytes]byte // the padding of AppendAcks
 
-// AppendAck appends an element of a list: the difference of its tag to the one before, and its slot.
+// AppendAck appends one ack to a list for AppendAcks: the difference between its tag and the previous tag, and its slot.
 func AppendAck(dst []byte, tag, before uint64, slot model.SlotID) []byte {
 	return wire.AppendUvarint(wire.AppendVarint(dst, int64(tag-before)), uint64(uint32(slot)))
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// ack settles a message that is done.
+// ack ends a delivery successfully, and frees its message.
 func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result string, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
 	if s == model.NoSlot {
@@ -20,7 +20,7 @@ func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result s
 	return AnswerOK, q.free(e, out)
 }
 
-// ackUpTo acks all messages that a consumer holds under tags up to the given one. It returns how many there were.
+// ackUpTo acks all deliveries of a consumer with tags up to the given one, and returns how many there were.
 func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
 	c := q.consumers.find(id)
 	if c == nil {
@@ -39,7 +39,7 @@ func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, 
 	return n, out
 }
 
-// settle carries out a consumer's verdict on one delivery.
+// settle applies a consumer's ack, nack, reject, release or extension to one delivery.
 func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	if c.Kind == model.SettleAck {
 		return q.ack(c.Consumer, c.Tag, c.Slot, c.Result, out)

@@ -7,18 +7,18 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file counts what happens in queues, for monitoring. Nothing here is part of the state, and no command depends on it.
+// This file counts what happens in queues, for monitoring. The counts are not part of the state, and no command depends on them.
 
-// pendingActivity is what a queue keeps for Collect.
+// pendingActivity is what a queue has counted since the last Collect.
 type pendingActivity struct {
 	waited    *model.Histogram // since the last Collect; nil until the first delivery
-	starts    bool             // a message has had an optional.start
+	starts    bool             // some message has had a delay, so noteWait must look for one
 	untimed   bool             // see Untimed
 	deaths    [model.LastDeathReason + 1]uint64
 	collected *model.Flow // the totals at the last Collect; nil: all were 0
 }
 
-// noteWait records the first delivery of e. It takes the times of the commands, so no clock is read for it.
+// noteWait records how long e waited for its first delivery. It uses the times in commands, and reads no clock.
 func (q *Queue) noteWait(e *Entry) {
 	n := &q.activity
 	if e.Deliveries > 0 || n.untimed {
@@ -34,7 +34,7 @@ func (q *Queue) noteWait(e *Entry) {
 	n.waited.Add(time.Duration(q.now-ready), 1)
 }
 
-// Untimed switches Activity.Waited off or on, for the benchmark of what it costs.
+// Untimed switches the measurement of Activity.Waited off or on. A benchmark uses it to find out what the measurement costs.
 func (q *Queue) Untimed(off bool) { q.activity.untimed = off }
 
 // Collect adds to a what has happened in q since the last call, and reports whether there was anything.
@@ -60,7 +60,8 @@ func (q *Queue) Collect(a *model.Activity) bool {
 	return true
 }
 
-// ForgetActivity makes Collect and Deleted begin now: what a snapshot or an old log has brought did not happen in this process.
+// ForgetActivity resets Collect and Deleted. Activity that came from a snapshot or from replaying the log did not happen in this process,
+// and must not be reported.
 func (m *Machine) ForgetActivity() {
 	for _, q := range m.Order {
 		q.Collect(&m.Deleted)

@@ -13,27 +13,27 @@ import (
 const (
 	AnswerOK         uint64 = iota
 	AnswerGone              // the queue does not exist any more
-	AnswerStale             // the delivery is over; or the command comes too late, and does nothing
-	AnswerEmpty             // nothing is ready
+	AnswerStale             // the delivery has ended, or the command came too late and did nothing
+	AnswerEmpty             // no message is ready
 	AnswerError             // Data is an error, see DecodeError
 	AnswerTooMany           // a limit on consumers is reached
 	AnswerAbsent            // the queue does not hold the message
 	AnswerNotWaiting        // the message is unacked or dying
-	AnswerTargetGone        // no queue of a message in a transaction exists any more
-	AnswerHeld              // the queue delivers nothing now: it is paused, at a limit, or a consumer has it to itself
-	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
-	AnswerLater             // steps are left before a message can be delivered, or the queue is sealed: ask again
+	AnswerTargetGone        // all queues of some message in a transaction were deleted
+	AnswerHeld              // the queue cannot deliver now: it is paused, at a limit, or has an exclusive consumer
+	AnswerFull              // some queues refused the message; Data says which, see DecodeRefused
+	AnswerLater             // the queue has work left before it can deliver, or is sealed: try again
 	AnswerNumber     uint64 = 1 << 32
 )
 
-// duplicateData is the Data of an AnswerOK to a publish that was a duplicate in all its queues. Nothing writes to it.
+// duplicateData is the Data of an AnswerOK to a publish that was a duplicate in all its queues. It must not be modified.
 var duplicateData = []byte{1}
 
-// IsDuplicate reports whether the answer to an enqueue or an enter says that no queue has added the message, because all knew its id.
+// IsDuplicate reports whether the answer to a publish says that the message was a duplicate in all its queues.
 func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data) > 0 }
 
-// wireSentinels are the errors that a refusal in an answer can match. It is encoded as kind, then text or fields. A sentinel keeps its
-// index for ever.
+// wireSentinels are the errors that a decoded error answer can match. The encoding stores an index into this list, so entries may only be
+// appended.
 var wireSentinels = []error{
 	engine.ErrInvalid, engine.ErrNotFound, engine.ErrNoExchange, engine.ErrInUse, engine.ErrNotEmpty, engine.ErrTooMany,
 	engine.ErrQueueGone, engine.ErrPrecondition, engine.ErrLocked, engine.ErrNoQuorum,
@@ -45,7 +45,7 @@ const (
 	errorPrecondition
 )
 
-// sentinelError is a refusal that was read from an answer. It has the text of the original, and matches its sentinel.
+// sentinelError is an error that was decoded from an answer. It has the text of the original, and matches the same sentinel.
 type sentinelError struct {
 	text string
 	is   error

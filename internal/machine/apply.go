@@ -10,21 +10,23 @@ import (
 )
 
 // Applied is the result of one command: the answer, and how many references to the command the queues have taken. The log must keep the
-// command until as many EffectFree have come for it.
+// command until it has seen that many EffectFree for it.
 type Applied struct {
 	Answer engine.Answer
 	Kept   int
 }
 
 // Apply carries out the command that the log holds at ref, and appends to out what the broker must do. The machine keeps no reference to
-// cmd. A command that it does not know, or cannot decode, comes from a bug or from a newer version. Apply then panics with a NewerCommand
-// or an Undecodable, since the process must stop rather than guess.
+// cmd.
+//
+// An unknown or undecodable command comes from a bug or from a newer version. Apply then panics with a NewerCommand or an Undecodable,
+// because the process must stop rather than guess.
 func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Effect) {
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
 	at := model.Instant(r.Uint64())
 	//exhaustive:ignore
-	switch kind { // their clock applies to their own time already
+	switch kind { // the clock in these commands already applies to their own time
 	case model.CmdOpen:
 		m.Ahead = aheadOfOpen(r, m.Ahead)
 	case model.CmdLead:
@@ -243,14 +245,14 @@ func TimeOf(cmd []byte) model.Instant {
 	return model.Instant(r.Uint64())
 }
 
-// NewerCommand is the panic of Apply at a command of a kind that it does not know.
+// NewerCommand is the value with which Apply panics for a command of an unknown kind.
 type NewerCommand model.CommandKind
 
 func (k NewerCommand) Error() string {
 	return fmt.Sprintf("bourse: command of unknown kind %d: the log was written by a newer version", byte(k))
 }
 
-// Undecodable is the panic of Apply at a command of a known kind that does not decode.
+// Undecodable is the value with which Apply panics for a command of a known kind that does not decode.
 type Undecodable struct {
 	kind model.CommandKind
 	err  error
@@ -266,7 +268,7 @@ func mustDecode(kind model.CommandKind, err error) {
 	}
 }
 
-// queue returns the queue with an id, with its time set to now; nil if it is gone.
+// queue returns the queue with an id, prepared for a change by the present command, or nil if it is gone.
 func (m *Machine) queue(id model.QueueID) *Queue {
 	q := m.last
 	if q == nil || q.Def.ID != id {
@@ -282,8 +284,8 @@ func (m *Machine) queue(id model.QueueID) *Queue {
 	return q
 }
 
-// advance ends a command on q: what is due happens, a consumer becomes the active one if the queue needs one, ready messages go to
-// consumers with room, and the timer is set.
+// advance ends a command on q. It fires the timers that are due, elects an active consumer if q needs one, delivers ready messages to
+// consumers with room, and sets the timer of q.
 func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 	q.share = m.pace.share()
 	if q.share > 0 {

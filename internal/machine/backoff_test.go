@@ -10,9 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: the pause after a failure is what Backoff says, to the nanosecond, and jitter spreads it evenly over its range and is
-// a function of queue, message and failure alone. Method: tables, and counts over thousands of messages. Below is what the naive
-// model of reference_machine_test.go says about it.
+// Goal: jitter spreads a backoff evenly over its range, and depends only on the queue, the message and the failure. Method: counts over
+// thousands of messages. This file also has the backoff of the reference machine.
 
 func TestBackoffScatters(t *testing.T) {
 	const n, buckets = 20_000, 20
@@ -38,9 +37,8 @@ func TestBackoffScatters(t *testing.T) {
 	require.Equal(t, uint64(0xfc788579e4293fb1), scatter(2, 1, 1))
 }
 
-// pause is the retry policy for the next failure of m: the list if there is one, else Min, times Factor with each failure after
-// the first, at most Max; then more or less by Jitter. Where in that range it lies is for the machine to scatter, and for
-// TestBackoffScatters to judge.
+// pause returns the backoff for the next failure of m. It comes from Pauses if there are any. Otherwise it is Min, multiplied by Factor for
+// each failure after the first, up to Max. The machine chooses the jitter, which TestBackoffScatters checks.
 func (q *plainQueue) pause(m *plainMessage) time.Duration {
 	retry, n := q.def.Retry, m.failures+1
 	if m.backoff != nil {

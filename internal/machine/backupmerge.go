@@ -12,26 +12,27 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A backup of a cluster is the state of a single process. Merge makes that state from copies of the machines of all Raft groups. Queue ids
-// are the same everywhere, so the queues move as they are. Their refs still address the logs of their groups, until Relocate.
+// A backup of a cluster has the form of the state of a single process. Merge builds that state from copies of the machines of all Raft
+// groups. Queue ids are the same everywhere, so the queues move unchanged. Their refs still point into the logs of their groups, until
+// RelocatedView translates them.
 
 // Merged is the state of a cluster as one machine with RoleAll.
 type Merged struct {
 	*Machine
 	Home     map[model.QueueID]int // for each queue that came from a group, the index of that group
-	Transits []Transit             // what is still owed although some of its targets have it
+	Transits []Transit             // pending transfers that some of their targets have already stored
 	Empty    []model.QueueID       // declared queues that no group had
 	Orphans  []model.QueueID       // queues that the metadata group did not know yet
 }
 
-// Transit is a dead letter, a replay or a run of a schedule that was on its way between two groups.
+// Transit is a dead letter, a replay or a run of a schedule that was in flight between two groups.
 type Transit struct {
 	Transfer model.TransferID
 	Have     []model.QueueID // the targets that have the message
 }
 
-// Merge takes the machines apart, which may be of different moments. The metadata group decides which queues exist, and their settings. All
-// consumers are lost, as in a crash. Transient queues are left out.
+// Merge combines the machines of a cluster, which may be copies from different moments, and must not be used afterwards. The metadata group
+// decides which queues exist, and with which settings. All consumers are lost, as in a crash. Transient queues are left out.
 func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m, received := metadata, []model.Receipt(nil)
 	x := &Merged{Machine: m, Home: map[model.QueueID]int{}}
@@ -53,7 +54,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m.members = members{}
 	m.receipts = receipts{}
 	m.pace = pace{}
-	// Resume takes a machine without a session for a new one
+	// The session must not be 0, or Resume would treat the machine as new.
 	m.Topology = t.WithoutTransient()
 	m.session = max(m.session, 1)
 	var windows []*window
@@ -92,14 +93,14 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	return x, nil
 }
 
-// prepareMerge ends the consumers of a group, and returns the group with the given clock.
+// prepareMerge detaches the consumers of a group's machine, and returns the machine converted to the clock c.
 func (m *Machine) prepareMerge(c Clock) (*Machine, error) {
 	m.unpace(nil)
 	for _, q := range m.Order {
 		m.queue(q.Def.ID).detachAll(func(model.ConsumerID) bool { return true }, true, nil)
 		m.advance(q, nil)
 	}
-	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with clocks of their own
+	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with separate clocks
 		m.shift(by)
 		shifted, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
 		if err != nil {
@@ -111,7 +112,7 @@ func (m *Machine) prepareMerge(c Clock) (*Machine, error) {
 	return m, nil
 }
 
-// adoptQueue adds the queue of a group, which has no consumers.
+// adoptQueue adds a queue from the machine of a group. The queue has no consumers.
 func (m *Machine) adoptQueue(q *Queue, def model.QueueDef) {
 	redeclared := q.Revision < m.Topology.Revision(def.ID)
 	q.timer = 0
@@ -131,7 +132,7 @@ func (m *Machine) adoptQueue(q *Queue, def model.QueueDef) {
 
 func (x *Merged) findTransits(all []model.Receipt) {
 	for i := range all {
-		all[i].Source = 0 // a debt names its queue or schedule
+		all[i].Source = 0 // a TransferID is unique without its group
 	}
 	slices.SortFunc(all, func(a, b model.Receipt) int { return int(bit(byReceipt(b, a))) - int(bit(byReceipt(a, b))) })
 	for _, c := range all {
@@ -146,7 +147,7 @@ func (x *Merged) findTransits(all []model.Receipt) {
 	}
 }
 
-// Dying returns the forward effect for a DeadLetterTransfer that m owes.
+// Dying returns the EffectForward for a pending DeadLetterTransfer of m.
 func (m *Machine) Dying(d model.TransferID) (Effect, bool) {
 	q := m.Queues[model.QueueID(d.From)]
 	dead, ok := q.dyingMessage(d.Which)
@@ -156,7 +157,7 @@ func (m *Machine) Dying(d model.TransferID) (Effect, bool) {
 	return q.forwardEffect(dead), true
 }
 
-// Running returns the schedule and the time of a RunTransfer that m owes.
+// Running returns the schedule and the time of a pending RunTransfer of m.
 func (m *Machine) Running(d model.TransferID) (*model.ScheduleState, model.Instant, bool) {
 	i := slices.IndexFunc(m.schedules.all, func(a *model.ScheduleState) bool { return model.HashName(a.Name) == d.From })
 	if d.Kind != model.TransferRun || i < 0 || !m.TransferPending(d) {
@@ -165,7 +166,7 @@ func (m *Machine) Running(d model.TransferID) (*model.ScheduleState, model.Insta
 	return m.schedules.all[i], model.Instant(d.Which), true
 }
 
-// Replaying returns the change that ends a ReplayTransfer that m owes.
+// Replaying returns the Change that completes a pending ReplayTransfer of m.
 func (m *Machine) Replaying(d model.TransferID) (model.Change, bool) {
 	return model.Change{Queue: model.QueueID(d.From), Position: model.Position{Seq: d.Which}, What: model.ChangeReplayed},
 		d.Kind == model.TransferReplay && m.TransferPending(d)
@@ -190,7 +191,7 @@ func TransferIn(cmd []byte) (model.Receipt, bool) {
 	return model.DecodeReceipt(&r), true
 }
 
-// Seen yields for each receipt, and each that was dropped, the group that sent the message and a command that this group had applied.
+// Seen yields, for each receipt that m has or has dropped, the source group and an index that this group had applied.
 func (m *Machine) Seen(yield func(source, index uint64) bool) {
 	if s := &m.receipts; s.kept != nil {
 		more := true
@@ -200,8 +201,8 @@ func (m *Machine) Seen(yield func(source, index uint64) bool) {
 	}
 }
 
-// OnlyAdds reports whether a command publishes messages without acking, evicting or replacing another. Such a command does no harm to a
-// machine that has missed some before it. Adding steps and cancelling a flow count too, since a handler does those before its ack.
+// OnlyAdds reports whether a command publishes messages without acking, evicting or replacing any. Such a command does no harm to a machine
+// that has missed earlier commands. Adding steps and cancelling a flow count too, because a handler does those before its ack.
 func (m *Machine) OnlyAdds(cmd []byte) bool {
 	r := wire.NewReader(cmd[model.CommandHeader:])
 	harmless := func(targets wire.Reader) bool {

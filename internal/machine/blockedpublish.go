@@ -6,29 +6,29 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// blockedPublishes is the order of the publishes that were told to wait. Each has the next turn, from 0. The machine does not hear of
-// publishers that gave up; their turns are over when a later one comes in.
+// blockedPublishes keeps the publishes that wait for room in order. Each gets the next turn, counted from 0. The machine does not learn of
+// publishers that give up; their turns end when a later one is admitted.
 type blockedPublishes struct {
-	given   uint64 // turns given
-	over    uint64 // turns below are over; at most given
-	stalled bool   // a publish did not fit, so those that were proposed together with it wait too
+	given   uint64 // how many turns have been given out
+	over    uint64 // all turns below this one have ended; at most given
+	stalled bool   // a publish did not fit, so those that were proposed with it must wait too
 }
 
-// end says that a turn is over, if it was given, and with it all turns before it.
+// end ends a turn, if it has been given out, and all turns before it.
 func (t *blockedPublishes) end(turn uint64) {
 	if turn < t.given {
 		t.over = max(t.over, turn+1)
 	}
 }
 
-// AppendBlockedEnqueue appends the beginning of a command for a publish that was told to wait: its turn, and whether it is the first of
-// those that are proposed together. The target, which is one queue, and the message follow, as in an enqueue.
+// AppendBlockedEnqueue appends the start of a command that retries a blocked publish: its turn, and whether it is the first of the
+// publishes that are proposed together. The target, which is a single queue, and the message follow, as in a CmdEnqueue.
 func AppendBlockedEnqueue(dst []byte, at model.Instant, turn uint64, first bool) []byte {
 	return wire.AppendBool(wire.AppendUvarint(model.AppendHeader(dst, model.CmdBlockedEnqueue, at), turn), first)
 }
 
-// blockedEnqueue is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are
-// proposed together: if one of them does not fit, those behind it must not overtake it.
+// blockedEnqueue retries a blocked publish to one queue. first marks the first of the publishes that are proposed together. If one of them
+// does not fit, the later ones must not overtake it.
 func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	turn, first := r.Uvarint(), r.Bool()
 	if r.Count(1) != 1 {
@@ -51,7 +51,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	switch {
 	case q.sealedForPublish():
 		q.blocked.stalled = q.blocked.given > 0
-	case q.isDuplicate(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has made it evict
+	case q.isDuplicate(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has changed the overflow policy
 		no.Why = 0
 	case q.tooLarge(no.Size):
 		no.Why = RefusedLarge
@@ -75,7 +75,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	return Applied{Answer: refusedAnswer(0, []Refusal{no})}, out
 }
 
-// AppendTo encodes the turns for a snapshot: how many were given and, if any was, how many are over, and stalled.
+// appendTo encodes t for a snapshot: given and, unless that is 0, over and stalled.
 func (t blockedPublishes) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, t.given)
 	if t.given == 0 {

@@ -7,7 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Locate finds the message that was seen at p: there, or wherever it is now. If it has moved, that costs a walk over all that is unacked.
+// Locate finds the message that was seen at p, and returns its present position. If the message has moved, Locate may have to scan all
+// unacked messages.
 func (q *Queue) Locate(p model.Position) (model.Position, Entry, bool) {
 	number := p.Number()
 	if e, ok := q.entryAt(p); ok && q.number(e) == number {
@@ -34,7 +35,7 @@ func (q *Queue) search(seq uint64) (model.Position, Entry, bool) {
 	return p, e, ok
 }
 
-// searchIndexed is search without the unacked messages, which have no index.
+// searchIndexed is search without the unacked messages, which have no index by seq.
 func (q *Queue) searchIndexed(seq uint64) (model.Position, Entry, bool) {
 	for l := q.ready.OccupiedFrom(q.ready.Levels() - 1); l >= 0; l = q.ready.OccupiedFrom(l - 1) {
 		if e, ok := q.ready.Find(uint8(l), seq); ok {
@@ -51,7 +52,7 @@ func (q *Queue) searchIndexed(seq uint64) (model.Position, Entry, bool) {
 	return p, Entry{}, false
 }
 
-// entryAt returns the message that is at p, if it still is.
+// entryAt returns the message at p, if it is still there.
 func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 	switch p.State {
 	case model.StateReady:
@@ -74,12 +75,12 @@ func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 	return Entry{}, false
 }
 
-// Browse appends the messages behind a position to out, at most limit of them. It returns the position to go on from, of which the State is
-// beyond StateDying at the end. The position stays good when its message is gone.
+// Browse appends to out up to limit messages that follow a position. It returns the position to continue from, whose State is greater than
+// StateDying at the end. A position stays valid after its message is gone.
 //
-// States come in the order of the constants, without those that have no bit in states. Ready messages come by level from the highest, and
-// by seq within a level; delayed ones by time; unacked ones by slot; dying ones by seq. One call may return less than limit before the
-// end. Its cost is that of finding the position, however many messages the queue holds.
+// states has a bit for each State to include, and states come in the order of their constants. Ready messages are ordered by level, highest
+// first, and then by seq. Delayed messages are ordered by time, unacked messages by slot, and dying messages by seq. A call may return
+// fewer than limit messages before the end. Its cost does not depend on the length of the queue, apart from finding the position.
 func (q *Queue) Browse(after model.Position, states uint8, limit int, out []model.Item) ([]model.Item, model.Position) {
 	return q.browseAfter(after, states, len(out)+limit, out)
 }
@@ -92,7 +93,7 @@ func (q *Queue) item(p model.Position, e Entry) model.Item {
 	return model.Item{Position: p, Entry: e.Public(), Progress: q.extraOf(&e).progress, Shard: q.Def.ShardName(), Error: q.lastError(&e)}
 }
 
-// Messages yields all messages of q, in the order of Look.
+// Messages yields all messages of q, in the order of Browse.
 func (q *Queue) Messages(yield func(model.Item) bool) {
 	var page []model.Item
 	for after := model.FirstPosition(model.StateReady); after.State <= model.StateDying; {
@@ -161,7 +162,7 @@ func (q *Queue) browseDelayed(after model.Position, enough int, out []model.Item
 	return out
 }
 
-// browseUnacked is Queue.Browse for unacked messages. It returns the last slot that it has read, and whether that was the last of all.
+// browseUnacked is Browse for unacked messages. It returns the last slot that it has scanned, and whether it has reached the end.
 func (q *Queue) browseUnacked(after model.SlotID, enough int, out []model.Item) ([]model.Item, model.SlotID, bool) {
 	l := &q.ledger
 	for range model.BrowseSlots {

@@ -9,15 +9,15 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Clock relates the time of a machine to two others. The machine's own time, Machine.Now, only counts what elapses, and all durations go
-// by it. Times of day go by the clock on the wall: Message.DeliverAt while a message waits, and the times of a schedule with Cron. Both
-// fields are 0 where that clock was always right. They change only by command.
+// Clock relates the time of a machine to the broker's time and to the wall clock. The machine's time, Machine.Now, counts only elapsed
+// time, and all durations use it. Times of day use the wall clock: Message.DeliverAt of a delayed message, and the times of a schedule with
+// Cron. Both fields are 0 if the wall clock has never been corrected. Only commands change them.
 type Clock struct {
-	Ahead  model.Instant // how far the machine is ahead of the broker that proposes: a command of time t is applied at t+Ahead
-	Offset model.Instant // how far the clock on the wall is ahead of the machine: it shows Now+Offset
+	Ahead  model.Instant // machine time minus the proposing broker's time: a command with the time t is applied at t+Ahead
+	Offset model.Instant // wall clock minus machine time: the wall clock shows Now+Offset
 }
 
-// clockBytes is the length of an encoded clock. In an open command a clock is optional, and the length tells whether it is there.
+// clockBytes is the length of an encoded Clock. The clock is optional in a CmdOpen, whose length tells whether it is there.
 const clockBytes = 16
 
 func (c Clock) appendTo(dst []byte) []byte {
@@ -28,7 +28,7 @@ func decodeClock(r *wire.Reader) Clock {
 	return Clock{decodeDifference(r), decodeDifference(r)}
 }
 
-// decodeDifference reads the difference of two times, which is less than three hundred years.
+// decodeDifference reads the difference between two times, which must be less than about 250 years.
 func decodeDifference(r *wire.Reader) model.Instant {
 	d := model.Instant(r.Uint64())
 	if d > model.Never-model.Never/8 || d < -(model.Never-model.Never/8) {
@@ -38,18 +38,19 @@ func decodeDifference(r *wire.Reader) model.Instant {
 	return d
 }
 
-// minPlausibleTime is before any time that a correct clock can show. Computers whose clock has lost its time show less.
+// minPlausibleTime is earlier than any time that a correct clock can show. A computer whose clock was reset shows less.
 const minPlausibleTime = model.Instant(1_735_689_600) * model.Instant(time.Second) // 2025
 
-// maxPlausibleTime is after any time that a correct clock can show.
+// maxPlausibleTime is later than any time that a correct clock can show.
 const maxPlausibleTime = model.Instant(4_102_444_800) * model.Instant(time.Second) // 2100
 
-// Resume returns the clock with which the machine goes on under a broker whose time is now, while the clock on the wall shows now+set.
-// The time that has elapsed since the last command is what the clock on the wall says. If that cannot be, nothing has elapsed: the clock
-// was set back, or it had lost its time then and has it now. Where clocks cannot be corrected (corrects is false) and this one went back
-// by no more than Overlap, the machine keeps its clock, and the time has to catch up.
+// Resume returns the Clock with which the machine continues under a new broker. The broker's time is now, and its wall clock shows now+set.
+//
+// The wall clock decides how much time has elapsed since the last command. If its answer is impossible, no time has elapsed: either the
+// clock was set back, or it was reset before and is right now. If clocks cannot be corrected (corrects is false) and this one went back by
+// at most MaxClockRewind, the machine keeps its Clock and waits for the time to catch up.
 func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
-	if m.Now == 0 || m.session == 0 { // before the first open all times are those of this broker
+	if m.Now == 0 || m.session == 0 { // before the first open, all times come from this broker
 		return Clock{Offset: set}
 	}
 	shown := now + set
@@ -61,10 +62,10 @@ func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
 	if passed < 0 || before < minPlausibleTime && shown >= minPlausibleTime && passed > model.Instant(30*24*time.Hour) {
 		passed = 0
 	}
-	// else the errors of a clock that is often wrong would add up
+	// or the errors of an unreliable clock would add up
 	passed = min(passed, max(model.Instant(30*24*time.Hour), maxPlausibleTime-m.Now))
 	c := Clock{Ahead: m.Now + passed - now}
-	if model.Near(c.Ahead, m.Ahead, time.Second) { // not worth a change: a command waits for so long, or comes early by that
+	if model.Near(c.Ahead, m.Ahead, time.Second) { // too small to be worth a change: commands are up to a second late or early
 		c.Ahead = m.Ahead
 	}
 	c.Offset = m.Offset
@@ -72,8 +73,8 @@ func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
 	return c
 }
 
-// OffsetFor returns the Offset for a clock on the wall that was set by so much since its broker was opened, and whether it differs from
-// c.Offset by more than ClockSlack.
+// OffsetFor returns the Offset for a wall clock that has been corrected by set since its broker was opened. late reports whether that
+// differs from c.Offset by more than ClockSlack; if not, the result is c.Offset.
 func (c Clock) OffsetFor(set model.Instant) (offset model.Instant, late bool) {
 	offset = set - c.Ahead
 	if model.Near(offset, c.Offset, model.ClockSlack) {
@@ -82,7 +83,7 @@ func (c Clock) OffsetFor(set model.Instant) (offset model.Instant, late bool) {
 	return offset, true
 }
 
-// onMachineTime converts the time at which a message is ready into time of the machine.
+// onMachineTime converts the time at which a message becomes ready from the proposer's time or the wall clock to machine time.
 func (m *Machine) onMachineTime(a *model.Attributes) {
 	if a.Flags&model.FlagTimeOfDay != 0 {
 		a.ReadyAt -= m.Offset
@@ -91,7 +92,8 @@ func (m *Machine) onMachineTime(a *model.Attributes) {
 	}
 }
 
-// setWall takes the new offset of the clock on the wall, and moves what waits for a time of day. For since see Queue.setWall.
+// setWall applies a new offset of the wall clock, and moves the messages and schedules that wait for a time of day. Queue.setWall explains
+// since.
 func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 	defer m.unprepareWall()
 	by := offset - m.Offset
@@ -109,18 +111,20 @@ func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 	return m.schedules.setWall(offset, m.Now, out)
 }
 
-// WaitsForWallClock reports whether something may wait for a time of day, so that corrections of the clock on the wall matter. It may still
-// be true for messages that are gone, until Review is called.
+// WaitsForWallClock reports whether a message or schedule may be waiting for a time of day, in which case corrections of the wall clock
+// matter. It may stay true after such messages are gone, until RefreshWallClockWait is called.
 func (m *Machine) WaitsForWallClock() bool { return m.waitsForWall || m.schedules.waitsForWall }
 
-// RefreshWallClockWait finds out whether a message still waits for a time of day.
+// RefreshWallClockWait checks whether any message still waits for a time of day, and updates WaitsForWallClock.
 func (m *Machine) RefreshWallClockWait() {
 	m.waitsForWall = m.waitsForWall && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 })
 }
 
-// setWall moves the messages that wait for a time of day, since the clock on the wall was set forward by so much. A message whose time
-// has passed by that is ready now, and its TTL starts now. A preparation cannot know when that will be. So it names a time, since, by
-// which it expects the command, and no message is brought forward to before that. If the command comes later, since does not count.
+// setWall moves the messages that wait for a time of day, after the wall clock has advanced by the given amount. A message whose time has
+// now passed becomes ready, and its TTL starts now.
+//
+// A preparation cannot know when its command will be applied. So it picks a time, since, by which it expects the command, and moves no
+// message to before that time. If the command comes later, since is ignored.
 func (q *Queue) setWall(by, since model.Instant) {
 	if since < q.now {
 		since = 0
@@ -128,7 +132,7 @@ func (q *Queue) setWall(by, since model.Instant) {
 	q.swapIn(q.prepareWall(by, since))
 }
 
-// prepareWall returns the preparation for setWall. It begins one if none fits.
+// prepareWall returns the preparation for setWall, and starts a new one unless the present one has the same arguments.
 func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 	if p := q.prepared.wall; p != nil && p.by == by && p.since == since {
 		return p
@@ -152,7 +156,7 @@ func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 	convert(p, &q.optionals, func(x optional) optional { x.start = moved(x.start, x.timed && !q.IsDying(x.seq)); return x })
 	follow(p, q.dying, func(d dying) {
 		if x := q.optionalOf(d.Entry); x.timed {
-			q.setOptional(x) // it may have been moved before it died
+			q.setOptional(x) // the message may have been moved before it died
 		}
 	}, func(dying) {})
 	if q.dedup().FindsMessages() {
@@ -165,8 +169,8 @@ func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 	return p
 }
 
-// setWall takes the new offset of the clock on the wall. If the clock was set back, the next time of a schedule with Cron may be earlier
-// than the one that was found, so the broker is asked again. What is due already stays due.
+// setWall applies a new offset of the wall clock. If the clock was set back, a schedule with Cron may run earlier than its computed next
+// time, so the broker is asked again. Runs that are already due stay due.
 func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 	back := offset < g.offset
 	g.offset = offset
@@ -180,7 +184,7 @@ func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 			a.Asked = true
 			a.Back = a.Last > shown
 			out = append(out, dueEffect(a))
-		case a.Due == 0: // it was asked about
+		case a.Due == 0: // the broker has been asked already
 			a.Since = min(a.Since, shown)
 			a.Back = a.Last > a.Since
 		}
@@ -189,13 +193,12 @@ func (g *schedules) setWall(offset, now model.Instant, out []Effect) []Effect {
 	return out
 }
 
-// AppendWallTick appends a tick that also sets Clock.Offset, since the clock on the wall was corrected.
+// AppendWallTick appends a tick that also sets Clock.Offset, after the wall clock was corrected.
 func AppendWallTick(dst []byte, at, offset model.Instant) []byte {
 	return wire.AppendUint64(AppendTick(dst, at), uint64(offset))
 }
 
-// AppendWallTickSince is AppendWallTick for a correction that was prepared, see Machine.PrepareWall.
-// With 0 it is AppendWallTick.
+// AppendWallTickSince is AppendWallTick for a correction that Machine.PrepareWall has prepared. If since is 0, the two are the same.
 func AppendWallTickSince(dst []byte, at, offset, since model.Instant) []byte {
 	dst = AppendWallTick(dst, at, offset)
 	if since != 0 {

@@ -9,17 +9,17 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Piece is the first state of one Raft group of a new cluster.
+// Piece is the initial state of one Raft group of a new cluster.
 type Piece struct {
 	Group   uint64
 	Machine *Machine
 }
 
 // Split divides the machine of a single process among the Raft groups of a new cluster: the metadata group, the parking queue, and at most
-// so many groups of queues, by ascending number. It takes m apart, so m must not be used afterwards.
+// groups further groups of queues, by ascending number. m must not be used afterwards.
 //
-// First m is opened as a broker would open it at the wall clock time now: unacked messages are requeued with a failure, and transient
-// queues end. Each piece is then as a cluster leaves it when all its nodes have stopped. It follows the latest rules.
+// Split first opens m as a broker would at the wall clock time now: unacked messages are requeued with a failure, and transient queues are
+// deleted. Each piece is then in the state of a cluster whose nodes have all stopped, and follows the latest rules.
 func (m *Machine) Split(now model.Instant, groups int) []Piece {
 	invariant.Check(m.Role == RoleAll && !m.Shared && groups > 0, "Split of a machine with role %d into %d groups", m.Role, groups)
 	m.SetRules(RulesLatest)

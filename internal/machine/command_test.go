@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: commands, loans in answers and refusals mean the same after they went through a log. Method: round trips
+// Goal: commands, deliveries in answers and refusals mean the same after they went through a log. Method: round trips
 // of drawn values; tables for what has few values.
 
 // header reads the front of a command.
@@ -128,7 +128,7 @@ func TestCommandRoundTrip(t *testing.T) {
 				"schedules"),
 		}
 		r = header(t, AppendDeclare(nil, at, 77, limits, nil), model.CmdDeclare, at)
-		require.Equal(t, limits.WithDefaults(), DecodeLimits(&r))
+		require.Equal(t, limits.WithDefaults(), decodeLimits(&r))
 		require.EqualValues(t, 77, r.Uint64())
 		require.Empty(t, model.DecodeDeclarations(&r))
 		require.NoError(t, r.Done())
@@ -220,7 +220,7 @@ func TestCommandNumbers(t *testing.T) {
 		model.Settle{2, 1<<32 | 1, 3, 5, model.SettleNack, -1, "no", model.IDKey{}, ""}.AppendTo(nil, 0x0102030405060708))
 }
 
-func TestTakenLoanRoundTrip(t *testing.T) {
+func TestTakenDeliveryRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		u64 := rapid.Uint64()
 		want := Effect{
@@ -273,6 +273,6 @@ func TestEffectNames(t *testing.T) {
 	for kind := EffectDeliver; kind <= EffectFlowWarning+1; kind++ {
 		names = append(names, kind.String())
 	}
-	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold parcel "+
+	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold event batch "+
 		"flow ended deleted flow warning unknown]", fmt.Sprint(names))
 }

@@ -3,8 +3,8 @@ package machine
 // saturated reports whether q has as many unacked messages as Settings.Concurrency allows.
 func (q *Queue) saturated() bool { return q.Def.Concurrency != 0 && q.ledger.n >= q.Def.Concurrency }
 
-// freeGroup takes e, which begins a pause, off the count of its message group if the queue asks for that. The extra remembers it, so that
-// an update of the setting need not visit the messages that pause.
+// freeGroup stops counting e, whose backoff begins, against its message group if the queue has BackoffFreesGroup. The extra records the
+// decision, so that an update of the setting need not visit the messages that are in a backoff.
 func (q *Queue) freeGroup(e *Entry) {
 	x := q.extraOf(e)
 	x.freed = q.Def.BackoffFreesGroup && e.Counted

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// MaxConsumers bounds the consumers of a queue. It is a constant, so that every replica gives the same answer.
+// MaxConsumers limits the consumers of a queue. It is a constant, so that every replica gives the same answer.
 const MaxConsumers = 1000
 
 func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
@@ -33,14 +33,15 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 	return AnswerOK, m.advance(q, out)
 }
 
-// conflictsWithExclusive reports whether a new consumer conflicts with another because one of the two is exclusive.
+// conflictsWithExclusive reports whether a new consumer must be refused because it or an attached consumer is exclusive.
 func (q *Queue) conflictsWithExclusive(exclusive bool) bool {
 	return slices.ContainsFunc(q.consumers.all, func(c *consumer) bool {
 		return (exclusive || c.exclusive) && c.receives() && !c.requeue.detaches()
 	})
 }
 
-// attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.
+// attach adds a consumer. If the consumer is already attached, only its prefetch changes. A consumer without a prefetch gets messages only
+// by Take.
 func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 	if c := q.consumers.find(id); c != nil {
 		if !c.requeue.detaches() && !c.cancelled {
@@ -54,7 +55,7 @@ func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 	})
 }
 
-// consumerCount returns the number of consumers that are sent messages. Those of Get are not.
+// consumerCount returns the number of subscribed consumers. Consumers for Get and cancelled consumers do not count.
 func (q *Queue) consumerCount() int {
 	n := 0
 	for _, c := range q.consumers.all {
@@ -65,14 +66,14 @@ func (q *Queue) consumerCount() int {
 	return n
 }
 
-// Attach adds a consumer to a queue. If it is there already, only its prefetch changes.
+// Attach adds a consumer to a queue. If the consumer is already attached, only its prefetch changes.
 type Attach struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
 	Prefetch int32
 	Priority int32
 
-	Exclusive bool // it must be the only consumer; a last byte that is left out otherwise
+	Exclusive bool // no other consumer may be attached; encoded as a last byte only if true
 }
 
 // AppendTo appends the command.

@@ -5,12 +5,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A cancelled consumer stays in the roster for the messages that it holds, until it is detached. For everything else it has left: it gets
-// no messages, is not counted, keeps no queue alive and no other consumer out, and is not the active one.
+// A cancelled consumer stays attached for the sake of its unacked messages, until it is detached. In every other respect it is gone: it
+// gets no messages, is not counted, does not keep its queue alive, excludes no other consumer, and is not the active one.
 //
-// Only a cancel deletes a queue with Settings.DeleteOnCancel. So its messages survive a shutdown, a crash, and the loss of a node.
+// Only a cancel deletes a queue with Settings.DeleteOnCancel. Its messages therefore survive a shutdown, a crash and the loss of a node.
 
-// Cancel cancels a consumer. It does nothing if there is no such consumer, or that is cancelled already.
+// Cancel is the command that cancels a consumer. It does nothing if the consumer is unknown or already cancelled.
 type Cancel struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
@@ -40,7 +40,7 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	switch {
 	case !q.Def.DeleteOnCancel || q.hasConsumers() || q.lifetime.deleteReason != DeleteNone:
 	case m.Role.Declares():
-		q.lifetime.deleteReason = DeleteNoConsumers // for the log
+		q.lifetime.deleteReason = DeleteNoConsumers // so that EffectDeleted reports the cause
 		return m.deleteQueue(q.Def, out)
 	default:
 		out = append(out, q.retireEffect())

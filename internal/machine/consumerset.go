@@ -9,22 +9,22 @@ import (
 // consumer is a consumer of one queue.
 type consumer struct {
 	id          model.ConsumerID
-	prefetch    int32        // how many messages it may hold; 0: it only gets what it takes
-	outstanding int32        // how many messages it holds
-	lastTag     uint64       // tags count from 1, and none is used again
-	lastServed  uint64       // when it was served last, by the roster's count of deliveries
+	prefetch    int32        // the limit of unacked messages; 0: it gets messages only by Take
+	outstanding int32        // its unacked messages
+	lastTag     uint64       // tags count from 1, and are never reused
+	lastServed  uint64       // consumerSet.deliveries at its last delivery
 	oldest      model.SlotID // ends of the list of its unacked deliveries
 	newest      model.SlotID
 	priority    int32 // the highest is served first
 	pull        bool  // it was attached without a prefetch, for Get
-	exclusive   bool  // no other consumer may attach while this one counts
-	cancelled   bool  // it only keeps the messages that it holds, see consumercancel.go
+	exclusive   bool  // no other consumer may attach until this one is cancelled
+	cancelled   bool  // it only keeps its unacked messages, see consumercancel.go
 	standby     bool  // another consumer is the active one, see singleActive
-	index       int   // in roster.eligible; -1: it is not there
+	index       int   // in consumer set.eligible; -1: it is not there
 	requeue     requeueState
 }
 
-// receives reports whether c is a consumer in the users' sense: it is not that of Get, and not cancelled.
+// receives reports whether c is a subscription as users see it: it is neither for Get nor cancelled.
 func (c *consumer) receives() bool { return !c.pull && !c.cancelled }
 
 // The bits of consumer.flags.
@@ -39,7 +39,7 @@ func (c *consumer) flags() byte {
 	return byte(consumerPulls*bit(c.pull) | consumerExclusive*bit(c.exclusive) | consumerCancelled*bit(c.cancelled))
 }
 
-// setFlags is the inverse of flags. It returns false if no consumer can have them.
+// setFlags is the inverse of flags. It returns false for a combination that no consumer can have.
 func (c *consumer) setFlags(b byte) bool {
 	c.pull = b&consumerPulls != 0
 	c.exclusive = b&consumerExclusive != 0
@@ -51,23 +51,23 @@ func (c *consumer) hasRoom() bool {
 	return c.outstanding < c.prefetch && !c.standby && c.requeue.why == requeueNone
 }
 
-// consumerSet holds the consumers of a queue. Of those with room, next is the one with the highest priority; among equals the one with the
+// consumerSet holds the consumers of a queue, and chooses the next one to serve among those with room: the highest priority first, then the
 // fewest unacked messages, and then the one that was served longest ago.
 //
 // Invariants, tested by check:
 //  1. outstanding <= prefetch, except after the prefetch was lowered and for consumers without one.
-//  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and nothing is on its way back.
+//  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and none of its messages is being requeued.
 //  3. eligible is a heap: no element comes before its parent.
 //  4. byID, if it exists, has exactly the consumers of all.
 type consumerSet struct {
 	all        []*consumer                    // in order of attachment
-	byID       map[model.ConsumerID]*consumer // the same; nil until there were more than maxLinearSearch
+	byID       map[model.ConsumerID]*consumer // an index of all; nil until there were more than maxLinearSearch
 	eligible   []*consumer
 	deliveries uint64
-	requeueing int // consumers whose messages are on their way back
+	requeueing int // consumers whose messages are being requeued
 }
 
-// maxLinearSearch is up to how many consumers find looks at each.
+// maxLinearSearch is the number of consumers up to which find scans the list and needs no map.
 const maxLinearSearch = 16
 
 func (r *consumerSet) find(id model.ConsumerID) *consumer {
@@ -87,7 +87,7 @@ func (r *consumerSet) attach(c *consumer) {
 	r.fix(c)
 }
 
-// add adds c, which holds nothing, but does not make it eligible.
+// add adds c, which has no unacked messages, but does not make it eligible.
 func (r *consumerSet) add(c *consumer) {
 	c.index = -1
 	c.oldest = model.NoSlot
@@ -192,7 +192,7 @@ func (r *consumerSet) down(i int) bool {
 	return i > start
 }
 
-// Consumers yields the consumers that are sent messages, in the order in which they came.
+// Consumers yields the subscribed consumers in the order in which they attached.
 func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
 	for _, c := range q.consumers.all {
 		if c.receives() && !yield(model.ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
@@ -201,7 +201,7 @@ func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
 	}
 }
 
-// Subscribers is Consumers with the cancelled ones, which may still hold messages.
+// Subscribers is like Consumers, but includes the cancelled ones, which may still have unacked messages.
 func (q *Queue) Subscribers(yield func(model.ConsumerID) bool) {
 	for _, c := range q.consumers.all {
 		if !c.pull && !yield(c.id) {

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// dying is a dead message that stays here until its dead-letter queues have it.
+// dying is a dead message that stays in its queue until its dead-letter queues have stored it.
 type dying struct {
 	Entry
 	at     model.Instant
@@ -17,7 +17,7 @@ type dying struct {
 
 func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 
-// deadLetter ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
+// deadLetter marks e as dead. Unless the queue drops it, e stays in the state dying until it has reached its dead-letter queues.
 func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.Dead++
@@ -56,8 +56,8 @@ func (q *Queue) forwardEffect(d dying) Effect {
 	}
 }
 
-// finishDeadLetter ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the
-// message was still dying: an effect may repeat, but only the first command counts.
+// finishDeadLetter removes a dying message that its dead-letter queues have stored. where is at their ids, or empty. The result is false if
+// the message was not dying any more: an effect may be repeated, but only the first resulting command counts.
 func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (bool, []Effect) {
 	if q.dying == nil {
 		return false, out
@@ -72,7 +72,7 @@ func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (b
 	return true, q.free(d.Entry, out)
 }
 
-// armAfterMove sets the timer of a queue that a dead letter has left, for the outcome of that or for the end of the queue.
+// armAfterMove sets the timer of a queue after a dead letter has left it. The message's outcome may need to expire, or the queue itself.
 func (m *Machine) armAfterMove(q *Queue) {
 	if q.status != nil || q.lifetime.begun {
 		m.arm(q)
@@ -82,7 +82,7 @@ func (m *Machine) armAfterMove(q *Queue) {
 // HasDying reports whether dead letters have yet to leave q.
 func (q *Queue) HasDying() bool { return btree.Len(q.dying) > 0 }
 
-// IsDying reports whether the message with a seq is dead and still here.
+// IsDying reports whether the message with a seq is dead and still in q.
 func (q *Queue) IsDying(seq uint64) bool {
 	_, dies := q.dyingMessage(seq)
 	return dies
@@ -95,8 +95,8 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 	return btree.Get(q.dying, dying{Entry: Entry{Seq: seq}})
 }
 
-// move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,
-// an earlier move has done it, and this one does nothing. If a target has no room, the message stays where it is.
+// move carries out a CmdMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if the message is no
+// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source.
 func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
 	mustDecode(model.CmdMove, r.Err())
@@ -118,8 +118,8 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	return res, out
 }
 
-// AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other logs, hold it.
-// For a source with a StatusMemory the caller appends these, as the targets of an enqueue.
+// AppendForwarded appends a command that drops a dying message of source, because its dead-letter queues in other logs have stored it. If
+// source has a StatusMemory, the caller appends those queues with AppendTargets.
 func AppendForwarded(dst []byte, at model.Instant, source model.QueueID, seq uint64) []byte {
 	dst = model.AppendHeader(dst, model.CmdForwarded, at)
 	dst = wire.AppendUvarint(dst, uint64(source))

@@ -8,9 +8,11 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// RouteDead finds the queues for the dead letter of a forward effect, makes m that dead letter, and adds the death to its history. offset
-// is the Clock.Offset of its machine. The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a
-// cycle: parkReason is then ReasonUnroutable or ReasonCycle. The queues in expired count as deleted.
+// RouteDead finds the queues for the dead letter of an EffectForward, turns m into that dead letter, and adds the death to its history had.
+// offset is the Clock.Offset of the source's machine. The queues in expired count as deleted.
+//
+// The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a cycle. parkReason is then
+// ReasonUnroutable or ReasonCycle.
 func RouteDead(
 	t *topology.Topology, def model.QueueDef, e *Effect, offset model.Instant, m *model.Message, had []model.Death,
 	expired ...model.QueueID,
@@ -46,7 +48,7 @@ func RouteDead(
 		}
 		targets = append(targets, id)
 	}
-	if len(targets) > 0 { // a message that is only parked keeps its address
+	if len(targets) > 0 { // a message that is only parked keeps its exchange and key
 		*m = dead
 	}
 	if parkReason != "" {

@@ -38,7 +38,7 @@ func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	return answer, append(out, Effect{Kind: EffectTopology})
 }
 
-// adopt makes next the topology, and brings the state of the schedules in line with it.
+// adopt switches to the topology next, and updates the state of the schedules to match it.
 func (m *Machine) adopt(next *topology.Topology, out []Effect) []Effect {
 	changed := !next.SameSchedules(m.Topology)
 	m.Topology = next
@@ -49,7 +49,7 @@ func (m *Machine) adopt(next *topology.Topology, out []Effect) []Effect {
 }
 
 func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
-	if d == nil { // the program stopped at this command, so it has removed nothing, and it must not keep the directory from opening
+	if d == nil { // the program stopped at this command, so nothing was removed, and the directory must still open
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}, out
 	}
 	out = m.deleteExpired(out)
@@ -69,12 +69,12 @@ func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	return answer, append(out, Effect{Kind: EffectTopology})
 }
 
-// dropAll drops the queues that were removed from the topology, as far as they are here.
+// dropAll drops those of the removed queues that are in this machine.
 func (m *Machine) dropAll(removed []model.QueueDef, out []Effect) []Effect {
 	for _, def := range removed {
 		q := m.Queues[def.ID]
 		if q == nil {
-			continue // it is in a log of its own
+			continue // it has its own log
 		}
 		out = m.drop(q, out)
 		if q.timer != 0 {
@@ -93,8 +93,8 @@ func (m *Machine) dropAll(removed []model.QueueDef, out []Effect) []Effect {
 	return out
 }
 
-// removable returns why ds may not be removed under the conditions of only; nil if it may. sealed says that the queues in other logs
-// are known to meet the conditions.
+// removable returns why ds cannot be removed under the conditions in only, or nil. sealed says that the queues in other logs are known to
+// meet the conditions.
 func (m *Machine) removable(only model.RemoveOnly, ds []model.Declaration, sealed bool) error {
 	for _, d := range ds {
 		switch d := d.(type) {
@@ -127,8 +127,8 @@ func (m *Machine) queueRemovable(only model.RemoveOnly, def *model.QueueDef) err
 	return nil
 }
 
-// AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
-// command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.
+// AppendDeclare appends a command that declares ds: the limits of the proposing broker, its session, and the declarations. A Grouping may
+// follow. The limits are in the command because every replica must give the same answer, whatever options it was opened with.
 func AppendDeclare(dst []byte, at model.Instant, session model.SessionID, limits topology.Limits, ds []model.Declaration) []byte {
 	return appendDeclared(model.AppendHeader(dst, model.CmdDeclare, at), session, limits, ds)
 }
@@ -142,7 +142,7 @@ func appendDeclared(dst []byte, session model.SessionID, limits topology.Limits,
 	return model.AppendDeclarations(dst, ds)
 }
 
-func DecodeLimits(r *wire.Reader) (l topology.Limits) {
+func decodeLimits(r *wire.Reader) (l topology.Limits) {
 	l.Queues = int(min(r.Uvarint(), model.MaxQueues))
 	l.Exchanges = int(min(r.Uvarint(), route.MaxExchanges))
 	l.Bindings = int(min(r.Uvarint(), route.MaxBindings))

@@ -10,10 +10,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// keyOf returns the key by which q compares the message with the attributes a. r is at the id, behind the attributes. A message with the
-// zero key is never a duplicate: one that has died before, and before RulesJobs one with a generated id.
+// keyOf returns the key under which q looks for a duplicate of the message with the attributes a. r is at the id, behind the attributes.
+// The zero key means that the message is never a duplicate: it has died before, or it has a generated id and the rules are older than
+// RulesJobs.
 //
-// Generated ids are compared as well as remembered, since the retry of a publish may reach the log before the publish itself.
+// Generated ids are looked up as well as remembered, because the retry of a publish may reach the log before the publish itself.
 func (q *Queue) keyOf(a *model.Attributes, r wire.Reader) model.IDKey {
 	if a.Flags&model.FlagDeaths != 0 || a.Flags&model.FlagGivenID == 0 && q.rules < RulesJobs {
 		return model.IDKey{}
@@ -21,15 +22,15 @@ func (q *Queue) keyOf(a *model.Attributes, r wire.Reader) model.IDKey {
 	return idKey(a, r)
 }
 
-// idIndex is a set of ids, in the order in which they came. Each has a number that is higher than all before it. The trees hold values
-// that are never changed in place, so that a snapshot can share them.
+// idIndex is a set of message ids in the order of their arrival. Each id has a number that is higher than all earlier ones. The elements of
+// the trees are never changed in place, so that a snapshot can share them.
 //
 // Invariants, tested by check:
 //  1. byKey and inOrder hold the same ids.
-//  2. In the order of their numbers, no id expires before the one before it.
+//  2. In the order of their numbers, no id expires before its predecessor.
 //  3. generated lists the numbers of the generated ids.
 type idIndex struct {
-	byKey     *btree.Tree[keyed] // nil, as inOrder is, until there is an id
+	byKey     *btree.Tree[keyed] // nil, like inOrder, until there is an id
 	inOrder   *btree.Tree[idEntry]
 	generated *btree.Tree[uint64] // nil until there is a generated id
 }
@@ -39,15 +40,15 @@ type keyed struct {
 	seq uint64
 }
 
-// idEntry is an id with what belongs to it.
+// idEntry is one remembered id.
 type idEntry struct {
 	key        model.IDKey
-	seq        uint64        // in Dedup the number of its message
-	until      model.Instant // 0: until its message is done
-	readyAt    model.Instant // when its message is ready, if that is delayed and duplicates change what waits
-	currentSeq uint64        // the seq of its message, if that is not its number and duplicates change what waits
+	seq        uint64        // for Dedup, the number of its message
+	until      model.Instant // when it expires; 0: when its message is done
+	readyAt    model.Instant // when its message becomes ready, if that is delayed and Dedup.FindsMessages
+	currentSeq uint64        // the seq of its message, if that differs from the number and Dedup.FindsMessages
 
-	generated bool // by the broker; such ids are forgotten first
+	generated bool // the broker generated the id; such ids are forgotten first
 }
 
 func byKey(a, b keyed) bool {
@@ -70,8 +71,8 @@ func (x *idIndex) at(seq uint64) (idEntry, bool) {
 	return btree.Get(x.inOrder, idEntry{seq: seq})
 }
 
-// add inserts an id that is not there, with a number higher than all others. It then forgets ids until at most limit are left, and
-// returns how many these were. limit is not 0.
+// add inserts a new id, whose number is higher than all others. It then forgets ids until at most limit are left, and returns how many it
+// has forgotten. limit is not 0.
 func (x *idIndex) add(id idEntry, limit int) (forgotten uint64) {
 	if x.byKey == nil {
 		x.byKey = newIDKeys()
@@ -83,7 +84,7 @@ func (x *idIndex) add(id idEntry, limit int) (forgotten uint64) {
 	return forgotten
 }
 
-// put inserts an id into both trees, which must be there.
+// put inserts an id into the trees. byKey and inOrder must exist.
 func (x *idIndex) put(id idEntry) {
 	btree.ReplaceOrInsert(x.byKey, keyed{id.key, id.seq})
 	btree.ReplaceOrInsert(x.inOrder, id)
@@ -94,7 +95,7 @@ func (x *idIndex) put(id idEntry) {
 }
 
 // evictionCandidate returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against
-// the retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
+// the retry of one publish, while the program relies on its own ids for the whole window. x must not be empty.
 func (x *idIndex) evictionCandidate() idEntry {
 	id, _ := x.oldest()
 	if !id.generated && btree.Len(x.generated) > 0 {
@@ -104,7 +105,7 @@ func (x *idIndex) evictionCandidate() idEntry {
 	return id
 }
 
-// remove takes out the id with a number, if it is there.
+// remove removes the id with a number, if there is one.
 func (x *idIndex) remove(seq uint64) {
 	if id, ok := x.at(seq); ok {
 		btree.Delete(x.inOrder, id)
@@ -115,7 +116,7 @@ func (x *idIndex) remove(seq uint64) {
 	}
 }
 
-// forget takes out the id of key, if it is there.
+// forget removes the id with a key, if there is one.
 func (x *idIndex) forget(key model.IDKey) {
 	if id, ok := x.find(key); ok {
 		x.remove(id.seq)
@@ -124,7 +125,7 @@ func (x *idIndex) forget(key model.IDKey) {
 
 func (x *idIndex) has(seq uint64) bool { return btree.Has(x.inOrder, idEntry{seq: seq}) }
 
-// oldest is the id that came first.
+// oldest returns the id that arrived first.
 func (x *idIndex) oldest() (idEntry, bool) {
 	if x.inOrder == nil {
 		return idEntry{}, false
@@ -132,7 +133,7 @@ func (x *idIndex) oldest() (idEntry, bool) {
 	return btree.Min(x.inOrder)
 }
 
-// expire removes ids that have expired, and returns how many. Until then they have no effect, since each look-up compares their time.
+// expire removes up to most expired ids, and returns how many. Expired ids that remain do no harm, because each lookup checks the time.
 func (x *idIndex) expire(now model.Instant, most int) (n int) {
 	for ; n < most; n++ {
 		id, ok := x.oldest()
@@ -144,8 +145,8 @@ func (x *idIndex) expire(now model.Instant, most int) (n int) {
 	return n
 }
 
-// due returns when expire should be called at the latest; 0: never. Each command of the queue calls it too, and it only saves memory, so
-// this is well after the first id expires: a tick for each id would be a log entry for each message.
+// due returns the latest time at which expire should be called, or 0 for never. That is well after the first id expires, because a tick for
+// each id would add a log entry for each message. Expiring only saves memory, and every command on the queue does it too.
 func (x *idIndex) due(window time.Duration) model.Instant {
 	id, ok := x.oldest()
 	if !ok {
@@ -155,7 +156,7 @@ func (x *idIndex) due(window time.Duration) model.Instant {
 }
 
 // stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
-// failure or a checkpoint has not started, since it will run from the beginning.
+// failure or a checkpoint has not started, because it will run from the beginning.
 func (q *Queue) stillCounts(id idEntry) bool {
 	if id.until != 0 && id.until <= q.now {
 		return false
@@ -167,14 +168,15 @@ func (q *Queue) stillCounts(id idEntry) bool {
 	return waits && e.Failures == 0 && q.extraOf(&e).progress == ""
 }
 
-// handleDuplicate reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a.
-// kept is how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
+// handleDuplicate reports whether the message at ref is a duplicate, and if so applies OnDuplicate. r is behind the attributes a. kept is
+// how many references to ref the queue has taken. Timers that are due fire first, so that a message that has died by now no longer holds
+// its id.
 func (q *Queue) handleDuplicate(
 	ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect,
 ) (again bool, kept int, _ []Effect) {
 	out = q.expire(out)
 	a.IDKey = q.keyOf(a, r)
-	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a retained Dedup only remembers
+	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a disabled Dedup keeps recording ids, but finds no duplicates
 		return false, 0, out
 	}
 	id, ok := q.ids.find(a.IDKey)
@@ -227,13 +229,13 @@ func (q *Queue) waitingMessage(id idEntry) (at model.Position, e Entry, ok bool)
 	return model.Position{}, Entry{}, false
 }
 
-// remember adds the id of a message that the queue has just taken.
+// remember records the id of a message that has just arrived.
 func (q *Queue) remember(e *Entry, a *model.Attributes) {
 	d := q.dedup()
 	if a.IDKey == (model.IDKey{}) || !d.Enabled() || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return
 	}
-	q.ids.forget(a.IDKey) // it has expired, its message has started, or Dedup is switched off
+	q.ids.forget(a.IDKey) // the old entry has expired, its message has started, or Dedup is disabled
 	id := idEntry{key: a.IDKey, seq: e.Seq, generated: a.Flags&model.FlagGivenID == 0}
 	if d.Window != 0 {
 		id.until = q.now + model.Instant(d.Window)
@@ -241,7 +243,7 @@ func (q *Queue) remember(e *Entry, a *model.Attributes) {
 	q.Count.Forgotten += q.ids.add(id, d.MaxIDs)
 }
 
-// expireIDs takes out the ids whose time has come.
+// expireIDs removes the ids and outcomes that have expired.
 func (q *Queue) expireIDs() {
 	if q.dedup().Window != 0 {
 		q.work += q.ids.expire(q.now, q.stepSize())
@@ -257,7 +259,7 @@ func (q *Queue) expireIDs() {
 	}
 }
 
-// idsDue returns at, or the time at which expireIDs should be called if that is earlier; 0: never.
+// idsDue returns the earlier of at and the time at which expireIDs should be called. 0 means never.
 func (q *Queue) idsDue(at model.Instant) model.Instant {
 	if q.dedup().Window != 0 {
 		at = earlier(at, q.ids.due(q.dedup().Window))
@@ -271,14 +273,14 @@ func (q *Queue) idsDue(at model.Instant) model.Instant {
 	return at
 }
 
-// noteDelay notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
+// noteDelay records with the id of a delayed message when the message becomes ready. A duplicate needs that time to find it.
 func (q *Queue) noteDelay(e *Entry, at model.Instant) {
 	if q.dedup().FindsMessages() {
 		q.ids.noteDelay(q.number(*e), at)
 	}
 }
 
-// noteDelay sets rests of the id with a number, if that is there.
+// noteDelay sets readyAt of the id with a number, if there is one.
 func (x *idIndex) noteDelay(number uint64, at model.Instant) {
 	if id, ok := x.at(number); ok {
 		id.readyAt = at
@@ -286,7 +288,7 @@ func (x *idIndex) noteDelay(number uint64, at model.Instant) {
 	}
 }
 
-// noteSeq sets now of the id of a message, if that is there and the message has another seq than its number.
+// noteSeq sets currentSeq of the id of a message whose seq differs from its number, if that id is remembered.
 func (x *idIndex) noteSeq(of optional) {
 	if of.number == 0 {
 		return
@@ -297,17 +299,17 @@ func (x *idIndex) noteSeq(of optional) {
 	}
 }
 
-// forgetID forgets the id of a message that has left the queue or is dead, if ids last until then.
+// forgetID forgets the id of a message that has left the queue or has died, if ids last only until then.
 func (q *Queue) forgetID(e *Entry) {
 	if q.dedup().EndsWithMessage() {
 		q.ids.remove(q.number(*e))
 	}
 }
 
-// view returns the ids as they are now, unaffected by later changes; nil if there never were any.
+// view returns a copy of the ids that later changes do not affect, or nil if there never were any.
 func (x *idIndex) view() *btree.Tree[idEntry] { return btree.Clone(x.inOrder) }
 
-// AppendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
+// appendTo encodes an id for a snapshot. readyAt and currentSeq are left out, because they follow from the messages.
 func (id idEntry) appendTo(dst []byte, ruled bool) []byte {
 	dst = wire.AppendVarint(wire.AppendUvarint(id.key.AppendTo(dst), id.seq), int64(id.until))
 	if ruled {
@@ -316,7 +318,7 @@ func (id idEntry) appendTo(dst []byte, ruled bool) []byte {
 	return dst
 }
 
-// smallestID is a lower bound of the bytes of an id in a snapshot.
+// smallestID is a lower bound for the length of an id in a snapshot.
 const smallestID = 18
 
 // decodeIDs reads the ids of Dedup and of the inbox.
@@ -328,7 +330,7 @@ func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {
 	}
 }
 
-// decode reads at most limit ids with numbers below next, which expire or do not.
+// decode reads at most limit ids with numbers below next. expires says whether they have a time of expiry.
 func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires, ruled bool) {
 	last := idEntry{}
 	n := r.Count(smallestID)

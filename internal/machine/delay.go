@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// delayed is a message that is not ready before a time.
+// delayed is a message that becomes ready at a given time.
 type delayed struct {
 	at model.Instant
 	Entry
@@ -13,13 +13,14 @@ type delayed struct {
 
 func byTime(a, b delayed) bool { return a.at < b.at || a.at == b.at && a.Seq < b.Seq }
 
-// backoffEntry says where a message that was delivered before is among the delayed ones. For the others optional.start says that.
+// backoffEntry is the time until which a message that was delivered before is delayed. It is needed to find the message by its seq. For
+// other delayed messages, optional.start has that time.
 type backoffEntry struct {
 	seq uint64
 	at  model.Instant
 }
 
-// delay makes e ready at a time.
+// delay adds e to the delayed messages, to become ready at a given time.
 func (q *Queue) delay(e Entry, at model.Instant) {
 	makeTree(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
@@ -31,7 +32,7 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 	}
 }
 
-// removedFromDelayed notes that d was removed from the delayed messages.
+// removedFromDelayed updates the totals and the index after d was removed from the delayed messages.
 func (q *Queue) removedFromDelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
 	if d.Deliveries > 0 {
@@ -39,7 +40,7 @@ func (q *Queue) removedFromDelayed(d *delayed) {
 	}
 }
 
-// delayOf returns until when the message with a seq is delayed, if it is.
+// delayOf returns when the message with a seq becomes ready, provided that it is delayed.
 func (q *Queue) delayOf(seq uint64) model.Instant {
 	if p, ok := btree.Get(q.backoffs, backoffEntry{seq: seq}); ok {
 		return p.at
@@ -47,7 +48,8 @@ func (q *Queue) delayOf(seq uint64) model.Instant {
 	return q.optionalOf(Entry{Seq: seq, HasOptional: q.optionals != nil}).start
 }
 
-// endDelay makes a message ready whose delay is over. If it must not wait (NoWait), its chance is now, even if the tick comes late.
+// endDelay makes a message ready whose delay is over. A message with the TTL NoWait gets its one chance of a delivery now, even if the tick
+// is late.
 func (q *Queue) endDelay(e Entry) {
 	if x := q.optionalOf(e); e.Deliveries == 0 && x.start != 0 {
 		if late := q.noWait(e); late || x.timed {
@@ -61,7 +63,8 @@ func (q *Queue) endDelay(e Entry) {
 	q.insertReady(e)
 }
 
-// endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.
+// endDelays makes the delayed messages ready whose time has come. It takes larger steps than other timers, because priorities are respected
+// only among the messages of one step.
 func (q *Queue) endDelays() {
 	until := q.horizon()
 	for n := 0; n < min(4*q.stepSize(), stepLimit) && btree.Len(q.delayed) > 0; n++ {

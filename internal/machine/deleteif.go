@@ -9,14 +9,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// In a cluster, and for a transient queue, the conditions of a deletion are in other logs than the deletion. So each such queue is first
-// sealed in its own log: if it meets the conditions it keeps meeting them, because publishes wait as at a full queue, and so do new
-// consumers. The metadata group then removes all the queues in one command, provided that they still have the revisions at which they were
-// sealed.
+// This file implements conditional deletion across logs. In a cluster, and for a transient queue, the queue whose conditions must be
+// checked is in another log than the topology. So each such queue is first sealed in its own log. A sealed queue keeps meeting the
+// conditions, because publishes are blocked as at a full queue, and so are new consumers. The metadata group then removes all the queues in
+// one command, provided that they still have the revisions at which they were sealed.
 //
-// Only a change of the queue ends a seal. To give up, the caller therefore raises the revision in the metadata group, and so does the
-// leader of that group for a seal that has lasted too long. Whichever is first in that log wins, so no queue is removed after it has taken
-// a message again.
+// Only an update of the queue ends a seal. To give up, the caller therefore raises the revision in the metadata group, and the leader of
+// that group does the same for a seal that has lasted too long. Whichever command is first in that log wins, so no queue is removed after
+// it has accepted a message again.
 
 func appendSeals(dst []byte, seals ...topology.Seal) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(seals)))
@@ -89,7 +89,7 @@ func (m *Machine) removeSealed(r *wire.Reader, out []Effect) (engine.Answer, []E
 	return m.remove(d, out)
 }
 
-// AppendUnseal appends a command for the metadata group that raises the revisions in seals, where they are still the present ones.
+// AppendUnseal appends a command for the metadata group that raises the revision of each queue in seals, unless it has changed already.
 func AppendUnseal(dst []byte, at model.Instant, seals []topology.Seal) []byte {
 	return appendSeals(model.AppendHeader(dst, model.CmdUnseal, at), seals...)
 }
@@ -116,7 +116,8 @@ func (q *Queue) Sealed() bool { return q.sealed != 0 }
 // sealedForPublish reports whether q is sealed against messages.
 func (q *Queue) sealedForPublish() bool { return q.sealed&model.OnlyEmpty != 0 }
 
-// holdsPublishes reports whether a publish must wait for a seal, or for the publishes that did. Only a change ends a seal.
+// holdsPublishes reports whether a publish must wait for a seal to end, or behind the publishes that a seal has blocked. Only an update
+// ends a seal, so a queue with revision 0 has none of the latter.
 func (q *Queue) holdsPublishes() bool {
 	return q.sealedForPublish() || q.blocked.over < q.blocked.given && q.Revision > 0 && q.rules >= RulesSeals
 }

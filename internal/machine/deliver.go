@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// dispatch delivers ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
+// dispatch delivers ready messages until none is left, no consumer has room, or deliveries are blocked.
 func (q *Queue) dispatch(out []Effect) []Effect {
 	for !q.deliveryBlocked() && q.servable() {
 		c := q.consumers.next()
@@ -14,7 +14,7 @@ func (q *Queue) dispatch(out []Effect) []Effect {
 	return out
 }
 
-// deliverNext gives the next ready message to c. The caller has checked the prefetch of c.
+// deliverNext delivers the next ready message to c. The caller has checked the prefetch of c.
 func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 	s := q.ledger.allocate()
 	dv := q.ledger.slots[s]
@@ -33,7 +33,8 @@ func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 	return q.appendDelivery(s, out)
 }
 
-// appendDelivery appends the effect for the delivery in s. There is one for each message, so it is written directly to out.
+// appendDelivery appends the effect for the delivery in slot s. This runs for every message, so the effect is filled in directly in out,
+// without a copy.
 func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
 	dv := q.ledger.slots[s]
 	out = append(out, Effect{})

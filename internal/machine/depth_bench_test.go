@@ -20,7 +20,7 @@ var depthMost = flag.Float64("depth.most", 0, "fail if a million waiting message
 type deep struct {
 	*single
 	priority uint8
-	last     Effect // the loan that is out
+	last     Effect // the delivery that is out
 	cmd      []byte
 	page     []model.Item
 	pages    int
@@ -47,8 +47,8 @@ func (d *deep) publish() {
 	d.apply(d.cmd)
 }
 
-// lend has the queue hand out one message more.
-func (d *deep) lend() {
+// deliver makes the queue deliver one more message.
+func (d *deep) deliver() {
 	for i := range d.out {
 		if d.out[i].Kind == EffectDeliver {
 			d.last = d.out[i]
@@ -56,11 +56,11 @@ func (d *deep) lend() {
 	}
 }
 
-func (d *deep) verdict(v model.SettleKind) {
+func (d *deep) kind(v model.SettleKind) {
 	c := model.Settle{Queue: d.q.Def.ID, Consumer: d.consumer(1), Tag: d.last.Tag, Slot: d.last.Slot, Kind: v}
 	d.cmd = c.AppendTo(d.cmd[:0], d.now)
 	d.apply(d.cmd)
-	d.lend()
+	d.deliver()
 }
 
 // browse looks at a page of what is ready: four of them, one after the other, from the middle.
@@ -81,8 +81,8 @@ var depthOperations = []struct {
 	def  model.Settings
 	run  func(d *deep)
 }{
-	{"publish, dispatch and ack", model.Settings{}, func(d *deep) { d.publish(); d.verdict(model.SettleAck) }},
-	{"dispatch and nack", model.Settings{}, func(d *deep) { d.verdict(model.SettleNack) }},
+	{"publish, dispatch and ack", model.Settings{}, func(d *deep) { d.publish(); d.kind(model.SettleAck) }},
+	{"dispatch and nack", model.Settings{}, func(d *deep) { d.kind(model.SettleNack) }},
 	{"browse a page", model.Settings{}, (*deep).browse},
 	{"publish and expire", model.Settings{TTL: deepTTL}, func(d *deep) {
 		d.now += model.Instant(deepTTL) / model.Instant(d.q.ready.Len()+1)
@@ -98,7 +98,7 @@ func BenchmarkDepth(b *testing.B) {
 				d := newDeep(b, waiting, op.def)
 				if op.def.TTL == 0 {
 					d.attach(1, 1)
-					d.lend()
+					d.deliver()
 				}
 				machines = append(machines, d)
 			}

@@ -8,28 +8,28 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// During a deploy an older release of a program may switch off Dedup, Inbox or Status, and the newer one switch them on again. If the
-// queue forgot in between, unique jobs would be stored twice and waiting ones would have no status. So a setting that is switched off only
-// stops acting. Its memory is maintained under the old setting, takes new entries for RecordWhileOff, and goes when the last entry has run
-// out. Switching it on again is an update from the old setting to the new one.
+// During a deploy, an older release of a program may disable Dedup, Inbox or Status, and the newer one enable them again. If the queue
+// forgot their data in between, unique jobs would be stored twice and waiting jobs would have no status. So a disabled setting only stops
+// acting. Its data is maintained under the old setting, gets new entries for RecordWhileOff, and is dropped when the last entry has
+// expired. Enabling it again is an update from the old setting to the new one.
 
-// RecordWhileOff is how long a queue adds to a memory that was switched off. Logs depend on it.
+// RecordWhileOff is how long a queue keeps recording entries for a disabled setting. Logs depend on this value.
 const RecordWhileOff = 24 * time.Hour
 
-// retained has the settings of a queue that are switched off, and whose memory is still there. At least one of them is.
+// retained has the disabled settings of a queue whose data is still kept. There is at least one.
 type retained struct {
 	dedup  switchedOff[model.Dedup]
 	inbox  switchedOff[model.InboxMemory]
 	status switchedOff[model.StatusMemory]
 }
 
-// switchedOff is a setting as it was when it was switched off. It is the zero value for a setting that is not retained.
+// switchedOff is a setting as it was when it was disabled. It is the zero value for a setting that is not retained.
 type switchedOff[T comparable] struct {
 	was   T
 	until model.Instant // new entries are recorded before this time
 }
 
-// or returns the setting by which the memory is maintained, given the one in the definition of the queue.
+// or returns the setting under which the data is maintained: the retained one, or else declared.
 func (s *switchedOff[T]) or(declared *T) *T {
 	if s.until != 0 {
 		return &s.was
@@ -39,7 +39,7 @@ func (s *switchedOff[T]) or(declared *T) *T {
 
 func (s *switchedOff[T]) records(now model.Instant) bool { return s.until == 0 || now < s.until }
 
-// after returns s as it is after an update of the setting in q.
+// after returns what s becomes when an update of q changes the setting from had to next.
 func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
 	var off T
 	switch {
@@ -51,7 +51,7 @@ func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
 	return s
 }
 
-// end lets s go if it neither records nor remembers anything.
+// end clears s if it no longer records and has no entries left, and reports whether it did.
 func (s *switchedOff[T]) end(now model.Instant, entries int) (ended bool) {
 	ended = !s.records(now) && entries == 0
 	if ended {
@@ -60,8 +60,7 @@ func (s *switchedOff[T]) end(now model.Instant, entries int) (ended bool) {
 	return ended
 }
 
-// dedup, inboxMemory and statusMemory return the settings by which q maintains what it remembers. Whether q acts on that is for q.Def
-// to say.
+// dedup, inboxMemory and statusMemory return the settings under which q maintains its data. q.Def decides whether q acts on that data.
 func (q *Queue) dedup() *model.Dedup {
 	if q.retained == nil {
 		return &q.Def.Dedup
@@ -89,7 +88,7 @@ func (q *Queue) retainedAfter(d *model.Settings) (r retained) {
 		r = *q.retained
 	}
 	status := q.Def.Status
-	status.List = false // it only says whether new messages get a label
+	status.List = false // List only says whether new messages get a label
 	return retained{r.dedup.after(q, q.Def.Dedup, d.Dedup), r.inbox.after(q, q.Def.Inbox, d.Inbox), r.status.after(q, status, d.Status)}
 }
 
@@ -101,7 +100,7 @@ func (q *Queue) retain(r retained) {
 	}
 }
 
-// endRetained drops the retained settings whose memory has run out.
+// endRetained drops the retained settings that have no entries left.
 func (q *Queue) endRetained() {
 	r := *q.retained
 	r.dedup.end(q.now, q.ids.len())
@@ -115,7 +114,7 @@ func (q *Queue) endRetained() {
 	}
 }
 
-// AppendTo appends r for a snapshot: for each setting until and, unless that is 0, the setting. r may be nil.
+// appendTo appends r for a snapshot: for each setting its until and, unless that is 0, the setting itself. r may be nil.
 func (r *retained) appendTo(dst []byte) []byte {
 	if r == nil {
 		r = &retained{}

@@ -5,24 +5,27 @@
 // The package reads no clock, does no I/O, starts no goroutine, uses no randomness and never depends on map iteration order. The same log
 // therefore gives the same state on every replica and after every restart, and a test can drive a machine on its own.
 //
+// # Related packages
+//
+// Package model has the plain values, such as messages and settings, with their validation and encoding. Package topology has what is
+// declared. The subpackages backlog and flowgraph hold the ready messages of a queue and the state of flows. Only the in-process backend
+// and the offline tools import this package.
+//
 // # Making changes
 //
-// queue.go, acknack.go and deadletter.go implement the life of a message in a queue. Each feature has its own file, such as messagettl.go
-// or ratelimit.go, with its settings, their validation, encoding and defaults, and its behaviour. A new queue setting also needs a line
-// in queuesettings.go (validation, encoding), in redeclare.go, in queueupdate.go (if it is mutable), and in the root package's Queue and
-// its conversion.
+// enqueue.go, deliver.go, acknack.go and deadletter.go implement the life of a message in a queue. The behaviour of each feature has its
+// own file, such as messagettl.go or ratelimit.go. A new queue setting also needs lines in package model (queuesettings.go,
+// declarationencoding.go, redeclare.go, and queueupdate.go if it is mutable), and in the root package's Queue and its conversion.
 //
-// A new command gets a new number in command.go. Numbers are stored in logs and never reused. An earlier release panics on an unknown
-// command (NewerCommand), which the broker reports as a directory written by a newer version. New state needs code in snapshot.go and a
-// check in invariants.go.
+// A new command gets a new number in model/command.go, and its encoding goes beside the code that applies it. Numbers are stored in logs
+// and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker reports as a directory written by a
+// newer version. New state needs code in snapshot.go and a check in invariants.go.
 //
 // # Messages in memory
 //
-// A queue holds a message as a 40-byte Entry. Body, headers and names stay in the log, at Entry.Ref. Attributes that only some messages
-// have, such as a TTL or a message group, are stored separately (optionalattributes.go). When more than a thousand messages wait at one
-// priority level, entries are packed into blocks, at about 8 bytes each, until they near the head (packedbacklog.go). Blocks use the same
-// delta encoding as snapshots, which does not reveal block boundaries. Replicas therefore write identical snapshots even if their blocks
-// differ, as they do after a restore.
+// A queue holds a message as a 40-byte Entry, or in about 8 bytes if it is far back in a long backlog. Body, headers and names stay in the
+// log, at Entry.Ref. Attributes that only some messages have, such as a TTL or a message group, are stored separately
+// (optionalattributes.go).
 //
 // A message has a sequence number, which orders it, and a number, which identifies it. The two differ only after Backoff.AtTail: the
 // message gets a new sequence number, which puts it behind all others, and keeps its number, by which Browse and the id indexes find it.
@@ -99,50 +102,50 @@
 //
 // The machine:
 //
-//   - machine.go: Apply, dispatch by command kind, sessions
-//   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
-//   - messagecheck.go: the rules and limits for a published message
-//   - messageproperties.go: Message.Properties and MoreKeys
-//   - snapshot.go, snapshotdecode.go: encoding and decoding of the state, for checkpoints and replicas
-//   - snapshotjobs.go: extras, listed outcomes and the buckets of groups in a snapshot
-//   - snapshotsections.go: the parts of a queue that a snapshot has only if they are used
+//   - machine.go: the state of a replica, and its roles
+//   - apply.go: Apply, which dispatches by command kind, and the steps that end each command
+//   - answer.go, effect.go: what a command returns to its caller, and what it asks of the broker
+//   - leadership.go: the commands with which a broker begins to lead a log, and the effects that it then repeats
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
 //   - downtime.go: the order of timers that are late, and which queues a late message may reach
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
 //   - repair.go: applying a log with missing commands, for Repair
-//   - invariants.go: consistency checks for tests
+//   - trees.go, invariants.go: the constructors of the B-trees; consistency checks for tests
+//   - compat.go: names that released versions of other modules use
 //   - doc.go: this overview
+//
+// Snapshots:
+//
+//   - snapshot.go, snapshotdecode.go: the format, its encoding and its decoding
+//   - snapshotlayout.go: which version and layout a state needs
+//   - snapshotjobs.go, snapshotsections.go: the parts of a queue that a snapshot has only if they are used
+//   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory
 //
 // Declarations:
 //
-//   - declare.go: all queues, exchanges, bindings and schedules, as one immutable value
-//   - queuesettings.go: validation, defaults and encoding of a queue's settings
-//   - amqpsettings.go: the settings that came with engine.FeatureAMQP
-//   - redeclare.go, queueupdate.go: comparing a declaration with the existing one; updating a queue or schedule in use
-//   - reconcile.go, reconcileversion.go: Reconcile as one command; ReconcileOptions.Version
+//   - declare.go: declaring and removing
+//   - queueupdate.go, reconcile.go: updating a queue or schedule in use; Reconcile as one command
 //   - schedulestate.go: the due and completed runs of schedules
-//   - partitions.go: Queue.Shards: the names of the shards, and which one gets a message
-//   - queueexpiry.go, exclusivequeue.go: Expires and AutoDelete; ownership of exclusive queues
+//   - queueexpiry.go, exclusivequeue.go: Expires and AutoDelete; deleting exclusive queues with their sessions
 //
 // Queues:
 //
-//   - queue.go: the state of a queue; enqueue and delivery
-//   - readyset.go, packedbacklog.go: ready messages by priority and arrival; the compact form of a long backlog
-//   - trees.go, optionalattributes.go: a queue's B-trees; attributes that only some messages have
-//   - delay.go, messagettl.go, messagetimeout.go: delayed messages; expiry; Message.Timeout
-//   - jobextras.go, progress.go: what only some jobs have; the progress that a handler saves
+//   - queue.go: the state of a queue, and its invariants
+//   - enqueue.go, transaction.go: accepting a message; several publishes and an ack in one command
+//   - optionalattributes.go, jobextras.go: attributes that only some messages have, and that only some jobs have
+//   - delay.go, messagettl.go: delayed messages; expiry
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
-//   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery blocking its group
-//   - maxlength.go, evict.go: length limits and overflow policies; which messages are evicted
-//   - ratelimit.go, pause.go: rate limits; paused queues
-//   - concurrency.go, grouprate.go: Concurrency and BackoffFreesGroup; a rate limit for each message group
-//   - dedupindex.go, inbox.go, jobstatus.go: remembered ids; completed ids; job status by id
-//   - debounce.go, finishedjobs.go, jobwatch.go: duplicates that move a due time; listing outcomes; noticing that a job has ended
-//   - disabledsettings.go: what Dedup, Inbox and Status keep after they are disabled
+//   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery that blocks its group
+//   - maxlength.go, evict.go: length limits; which messages are evicted
+//   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish
+//   - ratelimit.go, grouprate.go: the rate limit of a queue, and of each message group
+//   - pause.go, concurrency.go: paused queues; Concurrency and BackoffFreesGroup
+//   - dedupindex.go, debounce.go, inbox.go: remembered ids; duplicates that move a due time; completed ids
 //   - resentpublishes.go: storing a publish once, however often its client resends it
-//   - transaction.go: several publishes and an ack in one command
+//   - jobstatus.go, finishedjobs.go, jobwatch.go: job status by id; listing outcomes; noticing that a job has ended
+//   - disabledsettings.go: what Dedup, Inbox and Status keep after they are disabled
 //   - browse.go, editmessage.go: finding and paging by position; cancel, promote, set priority, edit and replay
 //   - purge.go: purging or deleting a queue in one command, and freeing its records incrementally
 //   - queuestats.go, activity.go: a queue's counts and ages; counters and histograms for monitoring
@@ -152,25 +155,22 @@
 //   - consumerattach.go, consumerset.go: adding a consumer; choosing the next one by priority and prefetch
 //   - consumercancel.go: a consumer that only keeps its unacked messages; DeleteOnCancel
 //   - singleactive.go: the single active consumer and its epoch
-//   - unacked.go, acknack.go: unacked deliveries and their deadlines; ack, nack, reject and release
+//   - deliver.go, get.go: delivering to subscribed consumers, and on request
+//   - unacked.go: unacked deliveries and their deadlines
+//   - acknack.go, ackbatch.go: ack, nack, reject and release; a list of acks in one command
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
-//   - backoff.go, retryattail.go, retrylimit.go: retry backoff and jitter; Backoff.AtTail; MaxRetries
-//   - retry.go: the retry limit and backoff of a single message
-//   - lasterror.go: the error of a message's latest failed delivery
-//   - deadletter.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
-//   - deadletterroute.go: the queues that get a dead letter
+//   - retry.go, retryattail.go: the retry limit, backoff and jitter; Backoff.AtTail
+//   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
+//   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them
 //
-// Flows:
+// Flows, whose state is in package flowgraph:
 //
-//   - flowcommand.go: limits, and the commands that add steps and cancel flows
-//   - flowgraph.go: the steps of all flows, what they wait for, and what the end of a step releases
-//   - flowchores.go: the bounded work of flows after each command; retention
-//   - flowrepeat.go: fingerprints of steps, and comparing an addition with its flow
-//   - flowtrim.go: the limit on the done steps of running flows
-//   - flowoutage.go: the time of open flows across an outage
-//   - flowlinks.go: which messages of a queue are steps
-//   - flowpost.go: notices between the flows and the queues; parcels between Raft groups
-//   - flowquery.go, flowsnapshot.go, flowrepair.go: status; encoding and invariants; flows in a log with gaps
+//   - flowcommand.go: the commands that add steps and cancel flows
+//   - flowwork.go: the bounded work of flows after each command
+//   - flowevents.go: delivering events between the flows and the queues, within a machine or between Raft groups
+//   - flowsteps.go: the messages of a queue that are steps
+//   - flowoutage.go: the timeout of open flows across an outage
+//   - flowquery.go, flowsnapshot.go, flowrepair.go: status; flows in a snapshot; flows in a log with gaps
 //
 // Long commands, prepared in steps:
 //
@@ -182,11 +182,10 @@
 // Clusters:
 //
 //   - nodesessions.go: the sessions and leases of nodes, and their consumers
-//   - placement.go: assignment of queues to Raft groups
+//   - placement.go: adding queues to their Raft group, and removing them
 //   - receipts.go: deduplication of messages from other Raft groups
-//   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory
-//   - backupmerge.go: the groups of a cluster as the machine of a single process, for a backup
-//   - clustersplit.go: dividing the state of a single process among the Raft groups of a new cluster
-//   - deleteif.go: DeleteIf across logs
+//   - deleteif.go: conditional deletion across logs
 //   - routingchanges.go: routing changes that all nodes must confirm
+//   - backupmerge.go, timeshift.go: the groups of a cluster as the machine of a single process; moving a group to another clock
+//   - clustersplit.go: dividing the state of a single process among the Raft groups of a new cluster
 package machine

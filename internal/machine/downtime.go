@@ -8,19 +8,20 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// After downtime many timers are due at once. Under RulesTimers they take effect as they would have in the order of their times:
+// After downtime, many timers are due at once. From RulesTimers on, they take effect as if they had fired in the order of their times:
 //
-//  1. A queue's timers for messages fire up to the end of its lifetime, and no further (Queue.horizon).
+//  1. The message timers of a queue fire up to the time at which the queue expires, and no further (Queue.horizon).
 //  2. A queue does not expire before those timers have fired and its dead letters have left (Queue.lifetimeEnd, Machine.deleteExpired).
-//  3. A message that is late restarts the lifetime of each queue on its way that had not expired when the message was due. Its TTL in
-//     such a queue counts from its real arrival, so the queue would otherwise expire under it. Machine.keepAwaited does that where one
-//     machine has all queues, and package replicaset elsewhere.
-//  4. The broker forwards late dead letters by the times at which they were due (Effect.Arrived), and not to queues that had expired.
+//  3. A late message restarts the lifetime of each queue on its way that had not expired when the message was due. Its TTL in such a queue
+//     counts from its real arrival, so the queue would otherwise expire with the message in it. Machine.keepAwaited does this if one
+//     machine has all queues, and package replicaset otherwise.
+//  4. The broker forwards late dead letters in the order in which they were due (Effect.Arrived), and skips queues that had expired by
+//     then.
 
-// LateThreshold is how long after its time a timer counts as late, as it is after downtime, or in a process that was suspended.
+// LateThreshold is how long after its time a timer counts as late. That happens after downtime, or in a process that was suspended.
 const LateThreshold = model.Instant(time.Second)
 
-// horizon returns the time up to which the timers of messages fire.
+// horizon returns the time up to which the timers of messages fire: now, or when q expired if that is earlier.
 func (q *Queue) horizon() model.Instant {
 	if end := q.timerCutoff(); end != 0 && end < q.now {
 		return end
@@ -28,7 +29,7 @@ func (q *Queue) horizon() model.Instant {
 	return q.now
 }
 
-// timerCutoff returns the time after which no timer of a message fires unless q is used again; 0: there is none.
+// timerCutoff returns the time after which no timer of a message fires unless q is used again, or 0 if there is no such time.
 func (q *Queue) timerCutoff() model.Instant {
 	if !q.lifetime.begun || q.rules < RulesTimers {
 		return 0
@@ -36,7 +37,7 @@ func (q *Queue) timerCutoff() model.Instant {
 	return q.UnusedUntil()
 }
 
-// messagesDue returns when the next ack deadline, delay or TTL ends; 0: never, or only after the lifetime of q.
+// messagesDue returns when the next ack deadline, delay or TTL ends. It returns 0 if there is none before q expires.
 func (q *Queue) messagesDue() model.Instant {
 	at := model.Instant(0)
 	if s := q.ledger.nextDeadline(); s != model.NoSlot {
@@ -55,18 +56,18 @@ func (q *Queue) messagesDue() model.Instant {
 	return at
 }
 
-// HasPendingDeadLetters reports whether dead letters have yet to leave q, or may still result from what was due by now.
+// HasPendingDeadLetters reports whether dead letters have yet to leave q, or may still result from timers that are due by now.
 func (q *Queue) HasPendingDeadLetters(now model.Instant) bool {
 	due := q.messagesDue()
 	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.requeueing > 0
 }
 
-// KeptForDeadLetters reports whether a queue is only kept for its dead letters, so that earlier rules would delete them.
+// KeptForDeadLetters reports whether an expired queue is being kept only for its dead letters, which earlier rules would delete with it.
 func (m *Machine) KeptForDeadLetters() bool {
 	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.expired(m.Now) && q.HasPendingDeadLetters(m.Now) })
 }
 
-// dueOf returns when a dead letter was due. An expired message may have died long after that.
+// dueOf returns when a dead letter should have died. If its TTL ended during downtime, it really died much later.
 func (q *Queue) dueOf(d dying) model.Instant {
 	if d.reason != model.DeadExpired {
 		return d.at
@@ -74,8 +75,8 @@ func (q *Queue) dueOf(d dying) model.Instant {
 	return earlier(d.at, q.expiry(d.Entry))
 }
 
-// missDeadline fails a delivery that has missed its deadline. If that was long ago, a death has the time of the deadline. So has the
-// start of the backoff in a queue that may expire meanwhile.
+// missDeadline fails a delivery that has missed its deadline. If the deadline was long ago, a resulting death is dated at the deadline. In
+// a queue that may expire, the backoff then also counts from the deadline.
 func (q *Queue) missDeadline(e Entry, deadline model.Instant, out []Effect) []Effect {
 	pause := q.retryBackoff(&e)
 	late := q.rules >= RulesTimers && q.now-deadline > LateThreshold
@@ -91,7 +92,7 @@ func (q *Queue) missDeadline(e Entry, deadline model.Instant, out []Effect) []Ef
 	return out
 }
 
-// Overdue returns the earliest message of each kind in each queue, as far as they were due before a time.
+// Overdue returns, for each queue and each kind, the earliest message that was due before a given time.
 func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 	add := func(o model.Overdue) {
 		if o.Due != 0 && o.Due < before {
@@ -117,7 +118,7 @@ func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 	return all
 }
 
-// dyingDue returns when the earliest of the oldest stepLimit dead letters was due; 0: there is none.
+// dyingDue returns the earliest due time among the first stepLimit dying messages, or 0 if there are none.
 func (q *Queue) dyingDue() (due model.Instant) {
 	n := 0
 	btree.Ascend(q.dying, func(d dying) bool {
@@ -128,7 +129,8 @@ func (q *Queue) dyingDue() (due model.Instant) {
 	return due
 }
 
-// keepAwaited restarts the lifetime of the queues that a message may reach which was due before a time, and before they expired.
+// keepAwaited restarts the lifetime of each queue that a late message may reach, if that message was due before a given time and before the
+// queue expired.
 func (m *Machine) keepAwaited(before model.Instant) {
 	if m.rules < RulesTimers || m.Role != RoleAll {
 		return
@@ -141,7 +143,7 @@ func (m *Machine) keepAwaited(before model.Instant) {
 	}
 }
 
-// runsLate reports whether the timer of a message or a lifetime is late. A queue's own timer does not tell, since it may be early on some
+// runsLate reports whether a message timer or the expiry of a queue is late. Queue.timer cannot tell, because it may be early on some
 // replicas.
 func (m *Machine) runsLate() bool {
 	for t := range m.dueTimers {

@@ -7,14 +7,15 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// DraftEvent tells the replicas of the metadata group of a long command that is to come, see preparetopology.go. In the log it is a message
-// to no queue. Every machine passes over that, so nodes of earlier releases can be among the replicas. Behind the header come
+// DraftEvent announces a long command to the replicas of the metadata group, so that they can prepare it (see preparetopology.go). In the
+// log it is a message to no queue, which every machine ignores, so replicas of earlier releases are not disturbed. The header is followed
+// by
 //
-//	0 queues | flags, 0 | priority, 0 | verb | id, 8 | piece, the rest
+//	0 queues | flags, 0 | priority, 0 | verb | id, 8 | chunk, the rest
 type DraftEvent struct {
 	Verb  DraftVerb
 	ID    uint64 // of the draft, chosen by its proposer
-	Chunk []byte // of the command
+	Chunk []byte // a part of the announced command
 }
 
 // DraftVerb says what a replica is to do with a draft.
@@ -22,9 +23,9 @@ type DraftVerb byte
 
 // The values are part of the data format.
 const (
-	DraftBegin DraftVerb = 1 + iota // begin it, or begin it again, unless there is another
-	DraftChunk                      // append Piece to its command
-	DraftStep                       // work on it up to the next pause
+	DraftBegin DraftVerb = 1 + iota // begin the draft, or begin it again, unless there is another
+	DraftChunk                      // append Chunk to its command
+	DraftStep                       // work on it until the next pause
 	DraftEnd                        // drop it
 )
 
@@ -36,7 +37,7 @@ func (n DraftEvent) AppendTo(dst []byte, at model.Instant) []byte {
 	return append(wire.AppendUint64(dst, n.ID), n.Chunk...)
 }
 
-// DraftEventOf returns the notice that cmd is. Piece is a slice of cmd.
+// DraftEventOf decodes cmd if it is a DraftEvent. Chunk is a slice of cmd.
 func DraftEventOf(cmd []byte) (n DraftEvent, ok bool) {
 	const verbAt = model.CommandHeader + len(toNoQueue)
 	if len(cmd) < verbAt+9 || model.CommandKind(cmd[0]) != model.CmdEnqueue || string(cmd[model.CommandHeader:verbAt]) != toNoQueue {
@@ -52,11 +53,11 @@ func SameButForTime(a, b []byte) bool {
 		bytes.Equal(a[model.CommandHeader:], b[model.CommandHeader:])
 }
 
-// pausesPerDraftStep is how many pauses of Prepare make one step in a cluster, where a step takes a commit.
+// pausesPerDraftStep is how many pauses of Prepare make one DraftStep. Steps are larger in a cluster, because each takes a commit.
 const pausesPerDraftStep = 4
 
-// PrepareAnnounced is NewDraft and Prepare for a command that came in notices. It begins again if the topology has changed meanwhile, up
-// to tries attempts in all. It does nothing for a command that does not decode.
+// PrepareAnnounced is NewDraft and Prepare for a command that arrived in DraftEvents. If the topology changes meanwhile, it starts over,
+// for up to tries attempts in all. It does nothing if the command does not decode.
 func (m *Machine) PrepareAnnounced(cmd []byte, tries int, pause func()) {
 	pause = every(pausesPerDraftStep, pause)
 	d, err := decodeDraft(m.Role, cmd, pause)

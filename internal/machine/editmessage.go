@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// change carries out the command at ref. What is due in the queue happens first.
+// change carries out the CmdChange at ref. The queue's timers that are due fire first.
 func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c := model.DecodeChange(r)
 	plain := uint32(size)
@@ -16,7 +16,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case !c.What.HasMessage():
 		mustDecode(model.CmdChange, r.Done())
 	case c.What == model.ChangeEdit:
-		if r.Count(1) > 0 { // it has no targets
+		if r.Count(1) > 0 { // an edit has no targets
 			r.Fail()
 		}
 		var a model.Attributes
@@ -60,9 +60,9 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	return res, m.advance(q, out)
 }
 
-// replay moves the message at p, which waits in q, to the end of another queue, as the message of the command at ref.
+// replay removes the ready or delayed message at p from q, and enqueues the message of the command at ref in its place.
 func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	// It leaves q first. If q is also the target, it must not be delivered from its old place.
+	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
 	res, out := m.enqueue(ref, size, r, arrivesAgain, out)
 	if res.Kept == 0 {
@@ -72,16 +72,16 @@ func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r
 	return res, q.replayed(e, out)
 }
 
-// replayed ends a message that another queue has again.
+// replayed frees a message that has been replayed to another queue.
 func (q *Queue) replayed(e Entry, out []Effect) []Effect {
 	q.Count.Replayed++
 	if q.flows != nil {
-		q.endStep(&e, flowgraph.EventDead, "") // a replayed step that is replayed again from its own queue
+		q.endStep(&e, flowgraph.EventDead, "") // a step that was replayed here, and is now replayed from here
 	}
 	return q.free(e, out)
 }
 
-// takeOut removes the message at p, which waits there.
+// takeOut removes the message at p, which is ready or delayed.
 func (q *Queue) takeOut(p model.Position) Entry {
 	if p.State == model.StateDelayed {
 		d, _ := btree.Delete(q.delayed, delayed{p.At, Entry{Seq: p.Seq}})
@@ -101,7 +101,7 @@ func (q *Queue) putBack(p model.Position, e Entry) {
 	q.insertReady(e)
 }
 
-// withdraw removes the message at p, which is ready, delayed or unacked. Its consumer is told.
+// withdraw removes the message at p, which is ready, delayed or unacked. The consumer of an unacked message is told.
 func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 	if p.State != model.StateUnacked {
 		return q.takeOut(p), out
@@ -114,7 +114,7 @@ func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 	return e, out
 }
 
-// cancelAt is cancel for a message that may be unacked. With abort its handler is to stop.
+// cancelAt is like cancel, but keeps the message group of an unacked message blocked. With abort, it also asks the handler to stop.
 func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 	var tell []Effect
 	if p.State == model.StateUnacked {
@@ -127,7 +127,7 @@ func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 	return append(q.cancel(p, out), tell...)
 }
 
-// cancel removes the message at p. One that is dying is discarded.
+// cancel removes the message at p. A dying message counts as discarded.
 func (q *Queue) cancel(p model.Position, out []Effect) []Effect {
 	if p.State == model.StateDying {
 		d, _ := btree.Delete(q.dying, dying{Entry: Entry{Seq: p.Seq}})
@@ -155,14 +155,14 @@ func (q *Queue) promote(p model.Position) {
 	q.endDelay(e)
 }
 
-// move gives the message at p another level. Within that level its seq decides its place.
+// move gives the message at p another priority level. Its seq decides its place within that level.
 func (q *Queue) move(p model.Position, level uint8) {
 	e := q.takeOut(p)
 	e.Level = level
 	q.putBack(p, e)
 }
 
-// edit replaces the content of the message at p by that of the command at ref, or of a part of it.
+// edit replaces the content of the message at p with a part of the command at ref.
 func (q *Queue) edit(p model.Position, ref engine.Ref, part uint8, size uint32, out []Effect) []Effect {
 	e := q.takeOut(p)
 	out = append(out, Effect{Kind: EffectFree, Ref: e.Ref})

@@ -5,34 +5,34 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// EffectKind says what an Effect orders. Any effect may come again, after a change of leaders or a restart.
+// EffectKind says what an Effect asks the broker to do. Any effect may be repeated after a change of leader or a restart.
 type EffectKind byte
 
 const (
 	EffectDeliver     EffectKind = iota + 1 // hand the message to the consumer
-	EffectWithdraw                          // the delivery was taken back from the consumer; with Ref: since it missed its deadline
+	EffectWithdraw                          // the consumer has lost the delivery; Ref is set if it missed its deadline
 	EffectGone                              // the consumer's queue was deleted
 	EffectForward                           // forward the dying message to its dead-letter queues
-	EffectFree                              // this queue does not refer to the message any more; with Reason: it died and is dropped
-	EffectWake                              // propose a tick no earlier than At; this replaces the last wake; At 0: none
+	EffectFree                              // the queue no longer refers to the message; Reason is set if it died and is dropped
+	EffectWake                              // propose a tick no earlier than At, in place of the last wake; At 0: none
 	EffectTopology                          // the topology has changed
-	EffectScheduleDue                       // say what the schedule with the id Seq does at At; At 0: say when it runs first
-	EffectActive                            // the consumer is the active one from now on, with the epoch Seq
-	EffectRetire                            // propose to the metadata group that the queue retires
-	// the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
+	EffectScheduleDue                       // say what the schedule with the id Seq does at At; At 0: say when it first runs
+	EffectActive                            // the consumer has become the single active one, with the epoch Seq
+	EffectRetire                            // propose a CmdRetire for the queue to the metadata group
+	// the deliveries from Tag on were requeued, and the prefetch was lowered by Seq
 	EffectRecall
-	EffectMembers    // a session of a node has begun or ended, or a node has said by what it routes
-	EffectPlaced     // queues may have come into the Raft group, or left it
-	EffectAbort      // the handler of the delivery that was just withdrawn is to stop
-	EffectHold       // the delivery that was just withdrawn holds its message group until the consumer settles it
-	EffectEventBatch // send the parcel for the queue with the id Seq, if there is one
+	EffectMembers    // the session of a node has begun or ended, or a node has confirmed its routing
+	EffectPlaced     // queues may have entered or left the Raft group
+	EffectAbort      // stop the handler of the delivery that was just withdrawn
+	EffectHold       // the delivery just withdrawn blocks its message group until it is settled
+	EffectEventBatch // send the batch of events for the queue with the id Seq, if there is one
 	EffectFlowEnd    // the flow with the number Seq has ended
-	EffectDeleted    // the queue with the name Note was deleted with Seq messages; Tag is its Ending
+	EffectDeleted    // the queue named Note was deleted with Seq messages; Tag is the DeleteReason
 
 	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note
 )
 
-// ForConsumer reports whether an effect is for the broker that has the consumer.
+// ForConsumer reports whether an effect is meant for the broker that has the consumer.
 func (k EffectKind) ForConsumer() bool {
 	switch k {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
@@ -45,19 +45,19 @@ func (k EffectKind) ForConsumer() bool {
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold", "parcel", "flow ended", "deleted", "flow warning"}
+		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning"}
 	if int(k) < len(names) {
 		return names[k]
 	}
 	return "unknown"
 }
 
-// Effect is one order to the broker. Which fields are set depends on Kind.
+// Effect is one instruction to the broker. Which fields are set depends on Kind.
 type Effect struct {
 	Kind       EffectKind
 	Reason     model.DeathReason
-	Part       uint8 // which message of the command at Ref, from 1; 0: it holds one
-	Level      uint8 // deliver: the level at which it waited; not in the answer to a take
+	Part       uint8 // which message of the command at Ref, from 1; 0 if it holds a single one
+	Level      uint8 // deliver: the message's level; not in the answer to a Take
 	Slot       model.SlotID
 	Queue      model.QueueID
 	Consumer   model.ConsumerID
@@ -67,7 +67,7 @@ type Effect struct {
 	Size       uint32
 	Deliveries uint32
 	Failures   uint32
-	At         model.Instant // deliver: deadline; forward: death; wake: when
+	At         model.Instant // deliver: the deadline; forward: the time of death; wake: when to tick
 	Arrived    model.Instant // forward: when the death was due
 	Note       string
 }
@@ -76,6 +76,6 @@ type Effect struct {
 type FlowWarning uint8
 
 const (
-	FlowAbandoned FlowWarning = iota // it is cancelled, since it was neither extended nor closed for FlowOpenTimeout
+	FlowAbandoned FlowWarning = iota // the flow is cancelled, because it was neither extended nor closed for FlowOpenTimeout
 	FlowTrimmed
 )

@@ -8,7 +8,7 @@ import (
 
 // enqueue puts a message into the queues that the command names.
 func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival, out []Effect) (Applied, []Effect) {
-	// The ids come before the attributes, so if there are several they are read twice.
+	// The ids precede the attributes, which are needed first. So a list of several ids is read twice.
 	n := r.Count(1)
 	var id uint64
 	var ids wire.Reader
@@ -31,7 +31,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		how = arrivesAgain
 	}
 	var res Applied
-	taken := 0 // queues that have the message, or had it before
+	taken := 0 // queues that have stored the message, now or before
 	duplicates := uint64(0)
 	var refused []Refusal
 	for range n {
@@ -77,8 +77,8 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	return res, out
 }
 
-// accept takes the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
-// took.
+// accept enqueues the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
+// has taken.
 func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
 	if a.Flags&model.FlagStamp != 0 && !q.senders.add(q.Def.ID, a.Stamp, q.now) {
 		return 0, out
@@ -104,7 +104,7 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire
 	return 1, out
 }
 
-// enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
+// enqueue adds the message that is stored at ref. It becomes ready at once, or when its delay is over.
 func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
 	e := Entry{
 		Seq: q.NextSeq, Ref: ref, Arrived: q.now, Size: size, Part: a.Part,

@@ -6,19 +6,20 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// eviction says how a queue gets down to its limits. An update can leave it far above them. Then the next publish would have to evict
-// all that is too much, so the update can ask for steps: the publish evicts a few messages, and ticks the rest.
+// eviction says how a queue gets back within its length limits. An update can leave a queue far above them, and the next publish would then
+// have to evict all the excess at once. So the update can ask for eviction in steps: a publish evicts a few messages, and ticks evict the
+// rest.
 type eviction struct {
 	inSteps bool // from that update until the queue is within its limits
-	// What publishes have left to the ticks. They evict nothing that would come after the new messages themselves.
-	levels int           // ready messages of so many of the lowest levels; 0: nothing is left
-	from   model.Instant // delayed messages that are due then or later; 0: none
+	// These fields bound what the ticks evict. Nothing is evicted that would be a victim only after the new messages themselves.
+	levels int           // ready messages at this many of the lowest levels; 0: no work is left
+	from   model.Instant // delayed messages that are due at this time or later; 0: none
 }
 
-// How many messages a publish evicts itself where that goes in steps, and how many a tick.
+// How many messages a publish evicts when eviction goes in steps, and how many a tick evicts.
 const evictPerPublish, evictStep = 16, 1024
 
-// EvictsMany reports whether a queue would have more to evict under the settings d than one command should do.
+// EvictsMany reports whether, under the settings d, a queue would have to evict more messages than one command should.
 func (m *Machine) EvictsMany(id model.QueueID, d model.Settings) bool {
 	q := m.Queues[id]
 	if q == nil || !d.Evicts() {
@@ -28,7 +29,7 @@ func (m *Machine) EvictsMany(id model.QueueID, d model.Settings) bool {
 	return n > stepLimit && d.Exceeds(n-stepLimit, q.ready.Bytes()+q.delayedBytes)
 }
 
-// AppendEvictInSteps appends to the command of AppendUpdate or AppendQueueUpdate that the queue evicts in steps, if that is set.
+// AppendEvictInSteps appends to a command of AppendUpdate or AppendQueueUpdate the request to evict in steps, if set is true.
 func AppendEvictInSteps(cmd []byte, set bool) []byte {
 	if set {
 		cmd = append(cmd, 1)
@@ -46,12 +47,12 @@ func (q *Queue) updateEviction(had *model.Settings, inSteps bool) {
 	}
 }
 
-// AppendTo encodes v for a snapshot.
+// appendTo encodes v for a snapshot.
 func (v eviction) appendTo(dst []byte) []byte {
 	return wire.AppendVarint(wire.AppendVarint(wire.AppendBool(dst, v.inSteps), int64(v.levels)), int64(v.from))
 }
 
-// decodeEviction reads the eviction of q from a snapshot of that time.
+// decodeEviction reads the eviction of q from a snapshot that was taken at now.
 func (q *Queue) decodeEviction(r *wire.Reader, now model.Instant) {
 	v := eviction{r.Bool(), r.Int(), model.Instant(r.Varint())}
 	if v.levels < 0 || v.levels > model.MaxPriorities || v != (eviction{}) && !(v.inSteps && q.Def.Evicts()) {
@@ -59,16 +60,16 @@ func (q *Queue) decodeEviction(r *wire.Reader, now model.Instant) {
 	}
 	q.eviction = v
 	if v.levels > 0 {
-		q.now = now // when the next step is due
+		q.now = now // the next step is due at once
 	}
 }
 
-// evict makes room for new messages, which have numbers from first on. before is how many messages waited when they came. It ends when
-// the rest fits or no new message is left: a new message that went to a consumer at once needs no room.
+// evict makes room for the new messages, whose numbers start at first. before is the length of the queue before they arrived. Eviction ends
+// when the rest fits, or when no new message is left in the backlog: a message that was delivered at once needs no room.
 func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Effect {
 	messages, _ := q.Length()
 	for n, left := 0, messages-before; left > 0 && q.mustEvict(); n++ {
-		if n == evictPerPublish && q.eviction.inSteps || n == evictStep && q.share > 0 { // the latter after many messages have come back
+		if n == evictPerPublish && q.eviction.inSteps || n == evictStep && q.share > 0 { // the second case follows a large requeue
 			q.eviction.inSteps = true
 			q.evictLater(first)
 			m.arm(q)
@@ -100,7 +101,7 @@ func (q *Queue) evictLater(first uint64) {
 	}
 }
 
-// evictMore does a step of what evictLater has left.
+// evictMore does one step of the eviction that evictLater has left.
 func (q *Queue) evictMore(out []Effect) []Effect {
 	v := &q.eviction
 	for n := 0; n < evictStep && v.levels > 0; n++ {
@@ -121,14 +122,14 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 	return out
 }
 
-// endEviction ends the steps when q is within its limits.
+// endEviction ends eviction in steps once q is within its limits.
 func (q *Queue) endEviction() {
 	if q.eviction.inSteps && !q.Def.Exceeds(q.Length()) {
 		q.eviction = eviction{}
 	}
 }
 
-// mustEvict reports whether q is above its limits. A last message stays, even if it does not fit alone.
+// mustEvict reports whether q is above its limits. The last message is never evicted, even if it alone exceeds them.
 func (q *Queue) mustEvict() bool {
 	messages, bytes := q.Length()
 	return !q.salvaging && messages > 1 && q.Def.Exceeds(messages, bytes)
@@ -139,8 +140,8 @@ func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 	return q.deadLetter(e, model.DeadLength, "", out)
 }
 
-// victim removes and returns the message to evict: the oldest ready one of the lowest level. If none is ready, it is the delayed one that
-// is due last, whatever its level, since that would be served last.
+// victim removes and returns the message to evict: the oldest ready message of the lowest level. If no message is ready, it is the delayed
+// message that is due last, whatever its level, because that would be served last.
 func (q *Queue) victim() Entry {
 	if q.ready.Len() > 0 {
 		e := q.ready.Lowest()

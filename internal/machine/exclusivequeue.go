@@ -8,12 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// abandoned reports whether the exclusive queues of a session have lost their node.
+// abandoned reports whether session belongs to a node that has left the cluster or lost its lease.
 func (m *Machine) abandoned(session model.SessionID) bool {
 	return m.Shared && m.members.find(uint32(session)) < 0
 }
 
-// mayOwn refuses an exclusive queue whose node has lost its session while the declaration was on its way.
+// mayOwn refuses to create an exclusive queue if its node has lost its session while the declaration was in flight.
 func (m *Machine) mayOwn(session model.SessionID, created []model.QueueDef) error {
 	if m.abandoned(session) && slices.ContainsFunc(created, func(def model.QueueDef) bool { return def.Exclusive }) {
 		return errtext.Errorf("%w: this node lost contact with the cluster and cannot own an exclusive queue now", engine.ErrNoQuorum)

@@ -11,10 +11,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// An outcome holds only a hash of its id. With StatusMemory.List a message gets a label when it arrives, its id and kind, and its outcome
-// is then listed under that label. Queues without the setting keep the sizes by which they have always forgotten outcomes.
+// An outcome holds only a hash of its id. With StatusMemory.List, each arriving message gets a label that holds its id and its kind, and
+// its outcome is listed under that label. Labels are apart from outcomes, so that queues without the setting keep the sizes by which they
+// have always forgotten outcomes.
 
-// ListedBytes is what a listed outcome counts beyond OutcomeBytes and its label. It is part of the format, as that is.
+// ListedBytes is the size of a listed outcome in addition to OutcomeBytes and its label. Like OutcomeBytes, it is part of the format.
 const ListedBytes = 64
 
 // listed is an outcome with a label.
@@ -29,11 +30,11 @@ func (o *outcome) position() model.ListPosition {
 	return model.ListPosition{o.at, o.key.High, o.key.Low}
 }
 
-// envelopeLabel returns the id of m behind its length, and then its kind.
+// envelopeLabel returns the label of m: its id, preceded by its length, and then its kind.
 func envelopeLabel(m *model.Envelope) string {
 	var named model.Message
 	if len(m.Headers) > 0 {
-		named.Headers, _ = route.DecodeHeaders(m.Headers) // a consumer reports headers that do not decode
+		named.Headers, _ = route.DecodeHeaders(m.Headers) // the consumer will report corrupt headers
 	}
 	return newLabel(m.IDText(), named.Kind())
 }
@@ -91,7 +92,7 @@ func (s *statuses) outcomeOf(key model.IDKey) (outcome, bool) {
 // listSteps is how many outcomes one call of Queue.Finished looks at.
 const listSteps = 4096
 
-// Finished returns up to limit of the listed outcomes before a position, newest first. next is the position to go on from, or the zero
+// Finished returns up to limit of the listed outcomes before a position, newest first. next is the position to continue from, or the zero
 // value at the end.
 func (q *Queue) Finished(
 	before model.ListPosition, only model.ListFilter, limit int, now model.Instant,
@@ -121,7 +122,7 @@ func (q *Queue) Finished(
 	return found, next
 }
 
-// AppendTo appends the key and the label. The time is that of the outcome.
+// appendTo appends the key and the label. The time is that of the outcome.
 func (l listed) appendTo(dst []byte) []byte {
 	return wire.AppendString(model.IDKey{l.High, l.Low}.AppendTo(dst), l.label)
 }
@@ -145,7 +146,7 @@ func (q *Queue) decodeListing(r *wire.Reader) {
 	}
 }
 
-// checkListing tests that each listed outcome exists, and returns what the listing counts.
+// checkListing tests that each listed outcome exists, and returns the size of the listing.
 func (s *statuses) checkListing() (bytes int64) {
 	for l := range btree.All(s.listing) {
 		o, ok := s.outcomeOf(model.IDKey{l.High, l.Low})

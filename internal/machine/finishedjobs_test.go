@@ -105,7 +105,7 @@ func TestWatchHearsOfEachEnd(t *testing.T) {
 		return ids, all
 	}
 	s.finish("done", "")
-	c := s.lend("dead")
+	c := s.deliver("dead")
 	c.Kind = model.SettleReject
 	s.apply(c.AppendTo(nil, s.now))
 	require.Equal(t, "[done dead] false", fmt.Sprint(ended()))
@@ -129,7 +129,7 @@ func TestProgressOfADelivery(t *testing.T) {
 	}
 	s, want := tracking(t, model.Settings{}), model.Progress{1, 2, make([]byte, model.MaxCheckpointBytes)}
 	require.Nil(t, want.Validate())
-	c := s.lend("a")
+	c := s.deliver("a")
 	save := SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, want.Encode()}
 	require.Equal(t, AnswerOK, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
 	got, _ := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
@@ -139,8 +139,8 @@ func TestProgressOfADelivery(t *testing.T) {
 	c.Kind = model.SettleReject
 	s.apply(c.AppendTo(nil, s.now))
 	require.Equal(t, AnswerStale, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
-	_, lent := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
-	require.False(t, lent)
+	_, delivered := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
+	require.False(t, delivered)
 	require.Equal(t, want, model.DecodeProgress(s.q.DyingProgress(1)))
 	require.Empty(t, s.q.DyingProgress(2))
 }
@@ -151,11 +151,11 @@ func TestGroupRateIsRefunded(t *testing.T) {
 	s.send(model.Message{GroupID: "g"})
 	s.send(model.Message{GroupID: "g"})
 	s.attach(1, 1)
-	s.settleLoans(s.effects(EffectDeliver), model.SettleRelease, model.NotStarted)
+	s.settleDeliveries(s.effects(EffectDeliver), model.SettleRelease, model.NotStarted)
 	s.m.Check()
 	again := s.effects(EffectDeliver)
 	require.Len(t, again, 1)
-	s.settleLoans(again, model.SettleAck, 0)
+	s.settleDeliveries(again, model.SettleAck, 0)
 	require.Empty(t, s.effects(EffectDeliver))
 	require.Equal(t, s.now+model.Instant(time.Hour), s.q.GroupsOpen())
 }
@@ -177,7 +177,7 @@ func withJobState(t *testing.T) *single {
 	return s
 }
 
-// Whatever byte of a snapshot is damaged, it is refused or gives a machine whose own snapshot can be read.
+// Whatever byte of a snapshot is corrupt, it is refused or gives a machine whose own snapshot can be read.
 func TestJobStateInADamagedSnapshot(t *testing.T) {
 	s := withJobState(t)
 	whole := s.m.AppendTo(nil)

@@ -327,7 +327,7 @@ func TestRepairOfFlows(t *testing.T) {
 var writeFlowGolden = flag.Bool("flow.golden", false, "write the golden file of flows, if there is none")
 
 // testdata/flows1.golden has a line of hex for each command of a log with flows, and then for the snapshots that the commands lead to, in a
-// single process and after an import, and for a parcel. Later releases must replay the log to the same state, and read the rest.
+// single process and after an import, and for a batch. Later releases must replay the log to the same state, and read the rest.
 func TestGoldenFlows(t *testing.T) {
 	const name, states = "testdata/flows1.golden", 3
 	if _, err := os.Stat(name); err != nil && *writeFlowGolden {

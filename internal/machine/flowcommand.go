@@ -88,7 +88,7 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 	return res, out
 }
 
-// noteDeletedQueues calls lose for the queues that a single process no longer has.
+// noteDeletedQueues tells the flows of a single process which of their queues have been deleted.
 func (m *Machine) noteDeletedQueues() {
 	if m.Role != RoleAll {
 		return

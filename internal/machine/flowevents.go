@@ -92,7 +92,7 @@ func (q *Queue) batchDelivered(number uint64, out []Effect) []Effect {
 }
 
 func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
-	c, notices, steps := flowgraph.DecodeEventBatch(ref, r)
+	c, events, steps := flowgraph.DecodeEventBatch(ref, r)
 	mustDecode(model.CmdEventBatch, r.Done())
 	q, s := m.queue(c.Queue), &m.receipts
 	s.open()
@@ -106,8 +106,8 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 		res.Answer.Code = AnswerFull
 	default:
 		btree.ReplaceOrInsert(s.kept, receipt(c))
-		for i := range notices {
-			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &notices[i], out)
+		for i := range events {
+			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &events[i], out)
 		}
 		out = m.advance(q, out)
 		res.Kept = steps
@@ -115,7 +115,8 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 	return res, out
 }
 
-// mergeFlows makes the parcels of a cluster the notices of a single process. Those with a receipt have arrived.
+// mergeFlows turns the batches of a cluster back into waiting events of a single process. A batch with a receipt has arrived, and is
+// dropped.
 func (x *Merged) mergeFlows() {
 	x.Transits = slices.DeleteFunc(x.Transits, func(t Transit) bool {
 		if t.Transfer.Kind == model.TransferEventBatch {
@@ -130,5 +131,5 @@ func (x *Merged) mergeFlows() {
 		}
 	}
 	x.noteDeletedQueues()
-	x.runFlows(nil) // it only sets the timers: the restored process hands the notices over
+	x.runFlows(nil) // this only sets the timers; the restored process delivers the events
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// requeueSteps ends the unacked deliveries of steps where a gap begins. The gap may hold steps that they have added, so their acks must not
-// release what waits for those. They run again instead, and add the missing steps again.
+// requeueSteps requeues the unacked steps when a gap begins. The gap may hold steps that they have added, so their acks must not release
+// the steps that wait for them. They run again instead, and add the missing steps again.
 func (s *Salvager) requeueSteps() {
 	for _, q := range s.M.Order {
 		q = s.M.queue(q.Def.ID)
@@ -24,8 +24,8 @@ func (s *Salvager) requeueSteps() {
 	}
 }
 
-// salvageSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are
-// missing, their messages are parked: they must be neither lost nor run too early.
+// salvageSteps applies a CmdFlowAdd that follows a gap. If the flow cannot accept the steps, for example because their dependencies are
+// missing, their messages are parked. They must neither be lost nor run too early.
 func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
 	_, messages := flowgraph.DecodeAddition(ref, &r)
 	mustDecode(model.CmdFlowAdd, r.Done())
@@ -44,7 +44,7 @@ func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out [
 	return len(messages), s.M.advance(parking, out)
 }
 
-// discardSteps is Discard for the steps that are not in their queues. Each fails when it would be released.
+// discardSteps is Discard for the steps that are not in their queues yet. A discarded step fails when it would be released.
 func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
 	parking := s.M.Queues[model.ParkingID]
 	if parking == nil { // in a cluster, only one Raft group has it

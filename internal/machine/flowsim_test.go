@@ -16,7 +16,7 @@ import (
 )
 
 // Goal: no step starts before its dependencies have ended, none is released twice, and none is left waiting. Method: random flows among
-// failures, replays, cancels, purges, deleted queues, repeated and late parcels, snapshots, backups and imports, against a model that knows
+// failures, replays, cancels, purges, deleted queues, repeated and late batches, snapshots, backups and imports, against a model that knows
 // only what the handlers and operators did.
 
 var flowSeed = flag.Uint64("flow.seed", 0, "the one seed for TestFlowSimulation; 0: many")
@@ -148,7 +148,7 @@ func (s *flowSim) act(calm bool) {
 
 func (s *flowSim) replaying(m *model.Message) { s.steps[m.ID].replays++ }
 
-// carry ships a parcel, perhaps without telling its source, or repeats an old one.
+// carry ships a batch, perhaps without telling its source, or repeats an old one.
 func (s *flowSim) carry() {
 	if p, ok := pickOne(s.rnd, s.shipments()); ok {
 		s.ship(&p, s.rnd.IntN(3) == 0)
@@ -179,7 +179,7 @@ func (s *flowSim) operate() {
 	case 4:
 		for item := range s.queue(id).Messages {
 			m, _ := s.read(item.Entry.Ref, item.Entry.Part)
-			if item.Position.State != model.StateDying { // or its flow would wait for a replay for ever
+			if item.Position.State != model.StateDying { // or its flow would wait for a replay forever
 				s.steps[m.ID].doomed = true
 				s.at(id, model.Change{Queue: id, Position: item.Position, What: model.ChangeCancel}.AppendTo(nil, s.now))
 			}

@@ -15,7 +15,7 @@ func (m *Machine) hasCheckedFlows() bool {
 
 func (q *Queue) hasFlows() bool { return q.flows != nil }
 
-// stepRefs yields the refs of those messages.
+// stepRefs yields the refs of the messages of the steps that are not in their queues yet.
 func (q *Queue) stepRefs(yield func(engine.Ref)) {
 	q.flows.EachMessage(func(m *flowgraph.StepMessage) {
 		if m.Ref != 0 {

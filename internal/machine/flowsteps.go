@@ -22,7 +22,7 @@ func (q *Queue) endStep(e *Entry, kind flowgraph.EventKind, text string) {
 	}
 }
 
-// stepDied is endStep for a message that dies. Without a dead letter there is nothing to replay.
+// stepDied is endStep for a message that dies. If it is dropped, there is no dead letter that could be replayed.
 func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, dropped bool) {
 	kind := flowgraph.EventDead
 	if dropped {
@@ -40,8 +40,8 @@ func (q *Queue) unlink(number uint64, kind flowgraph.EventKind, text string) {
 	}
 }
 
-// takeStep accepts the message of a released step. The length limits do not refuse it, since its flow was confirmed. Dedup ignores it, so
-// that it is no duplicate, and no duplicate replaces it.
+// takeStep enqueues the message of a released step. Length limits do not refuse it, because its flow was already confirmed. Dedup ignores
+// it, so it is never a duplicate, and no duplicate replaces it.
 func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
 	r := wire.NewReader([]byte(n.Message.Head))
 	var a model.Attributes
@@ -69,7 +69,7 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 	return out
 }
 
-// relink links the dead letter that has just arrived, if it is a step that has died in this queue. r is behind its attributes.
+// relink links the message that has just arrived if it is the replayed dead letter of a step of this queue. r is behind its attributes.
 func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
 	if q.flows != nil {
 		e := model.Envelope{Attributes: *a}
@@ -82,7 +82,7 @@ func (q *Queue) relinkDecoded(e *model.Envelope) {
 	if q.flows == nil || q.Def.ID == model.ParkingID || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
 		return
 	}
-	headers, _ := route.DecodeHeaders(e.Headers) // without them it is no step
+	headers, _ := route.DecodeHeaders(e.Headers) // on an error, the message is no step
 	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
 	flow, name, ok := model.StepOf(string(e.ID), headers)
 	if ok && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }) {
@@ -92,7 +92,7 @@ func (q *Queue) relinkDecoded(e *model.Envelope) {
 	}
 }
 
-// startSweep starts a sweep of the messages that q has now.
+// startSweep starts a sweep of the steps that q has now: those of a flow, or with the zero key those that a purge has removed.
 func (q *Queue) startSweep(flow model.IDKey) {
 	if q.HasSteps() {
 		q.flows.StartSweep(flow, q.NextSeq)
@@ -100,7 +100,7 @@ func (q *Queue) startSweep(flow model.IDKey) {
 	}
 }
 
-// sweepLinks sweeps one link, and returns the units of work. What is left of the sweep goes behind the others.
+// sweepLinks does the next step of a sweep, which covers one link, and returns the units of work.
 func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	x, ok := q.flows.NextSwept()
 	if !ok {
@@ -108,7 +108,7 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 
 	}
 
-	if x.Purge { // one look at all unacked messages, where Locate would take one for each message that is gone
+	if x.Purge { // scan the unacked messages once; Locate would scan them for each purged message
 		for _, dv := range q.ledger.slots {
 			if dv != nil && q.number(dv.Entry)-x.First < flowgraph.LinkSpan {
 				x.Live &^= 1 << (q.number(dv.Entry) - x.First)
@@ -126,7 +126,7 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 			if _, e, ok := q.searchIndexed(q.seqOf(number)); !ok || q.number(e) != number {
 				q.unlink(number, flowgraph.EventCancelled, "")
 			}
-		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // else it is left to the sweep of a purge
+		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // otherwise a purge has removed it, and has its own sweep
 			out = q.cancelAt(p, true, out)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // on this value.
 const flowStep = 1024
 
-// agenda lists at least the queues whose flows have work to do. It is no part of the state.
+// agenda lists the queues whose flows have work to do, and perhaps some idle ones. It is not part of the state.
 type agenda []*Queue
 
 func (q *Queue) flowState() *flowgraph.State {
@@ -28,11 +28,11 @@ func (q *Queue) listFlows() {
 	}
 }
 
-// runFlows ends a command with the work of flows.
+// runFlows does up to flowStep units of the work of flows, at the end of a command.
 func (m *Machine) runFlows(out []Effect) []Effect {
 	var busy []*Queue
 	for left := flowStep; left > 0 && !m.merged; {
-		// Replicas may list different idle queues, so a round is for those that are busy when it begins.
+		// Replicas may list different idle queues. So a round covers only the queues that are busy when it begins.
 		busy = busy[:0]
 		for _, q := range m.agenda {
 			if !q.dropped && q.flows.Busy() {
@@ -67,7 +67,7 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 	return out
 }
 
-// flowRound gives each kind of work of q its turn.
+// flowRound gives a turn to each kind of work of q: sweeps, tasks and outboxes. left is the remaining budget.
 func (m *Machine) flowRound(q *Queue, left int, out []Effect) (int, []Effect) {
 	s, did := q.flows, 0
 	if s.Sweeping() {

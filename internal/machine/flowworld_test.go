@@ -211,13 +211,13 @@ func (w *flowWorld) replay(replaying func(*model.Message)) bool {
 	return false
 }
 
-// shipment is a parcel that a leader has read.
+// shipment is a batch that a leader has read.
 type shipment struct {
 	EventBatch
 	store []byte
 }
 
-// shipments returns all parcels, and tells the flows of deleted queues.
+// shipments returns all batches, and tells the flows of deleted queues.
 func (w *flowWorld) shipments() (all []shipment) {
 	for _, g := range w.groups {
 		for _, e := range g.m.Lead(nil) {
@@ -242,14 +242,14 @@ func (w *flowWorld) shipments() (all []shipment) {
 	return all
 }
 
-// ship stores a parcel in its target. Unless the leader crashes then, it also ends it in its source.
+// ship stores a batch in its target. Unless the leader crashes then, it also ends it in its source.
 func (w *flowWorld) ship(s *shipment, crash bool) {
 	if w.groupOf(s.To) != nil && w.at(s.To, s.store).Code == AnswerOK && !crash && w.groupOf(s.From) != nil {
 		w.at(s.From, s.AppendDelivered(nil, w.now))
 	}
 }
 
-// forgetReceipts drops the receipts of the parcels that their sources no longer owe.
+// forgetReceipts drops the receipts of the batches that are no longer pending in their sources.
 func (w *flowWorld) forgetReceipts() {
 	for _, g := range w.groups {
 		for _, c := range g.m.Receipts(model.Receipt{}, 100) {

@@ -25,16 +25,16 @@ import (
 // fuzzLimit keeps one input fast.
 const fuzzLimit = 150
 
-// interpreter makes commands out of bytes, and remembers loans so that verdicts can hit.
+// interpreter makes commands out of bytes, and remembers deliveries so that settlements can hit.
 type interpreter struct {
-	in    []byte
-	now   model.Instant
-	m     *Machine
-	ref   engine.Ref
-	held  map[engine.Ref]int
-	loans []model.Settle
-	dying []Effect
-	out   []Effect
+	in         []byte
+	now        model.Instant
+	m          *Machine
+	ref        engine.Ref
+	held       map[engine.Ref]int
+	deliveries []model.Settle
+	dying      []Effect
+	out        []Effect
 }
 
 func (p *interpreter) byte() int {
@@ -52,11 +52,11 @@ func (p *interpreter) consumer() model.ConsumerID {
 	return model.ConsumerID(p.m.session)<<32 | model.ConsumerID(p.byte()%5)
 }
 
-func (p *interpreter) loan() model.Settle {
-	if len(p.loans) == 0 {
+func (p *interpreter) unacked() model.Settle {
+	if len(p.deliveries) == 0 {
 		return model.Settle{Queue: p.queue(), Consumer: p.consumer(), Tag: 1}
 	}
-	return p.loans[p.byte()%len(p.loans)]
+	return p.deliveries[p.byte()%len(p.deliveries)]
 }
 
 func (p *interpreter) declaration() model.Settings {
@@ -111,7 +111,7 @@ func (p *interpreter) command() []byte {
 	case 7:
 		return Detach{p.queue(), p.consumer(), p.byte()%2 == 0}.AppendTo(nil, p.now)
 	case 8, 9, 10, 11:
-		c := p.loan()
+		c := p.unacked()
 		c.Kind = model.SettleKind(p.byte() % int(model.SettleDone+1))
 		if c.Kind == model.SettleDone {
 			c.Key = model.KeyOf([]byte{byte(p.byte() % 4)})
@@ -122,7 +122,7 @@ func (p *interpreter) command() []byte {
 		c.Result = strings.Repeat("r", kind/25%3*2000)
 		return c.AppendTo(nil, p.now)
 	case 12:
-		c := p.loan()
+		c := p.unacked()
 		if b := p.byte(); b >= 128 {
 			list := AppendAck(AppendAck(nil, c.Tag, 0, c.Slot), c.Tag+1, c.Tag, model.SlotID(b%4))
 			return AppendAcks(nil, p.now, c.Queue, c.Consumer, list, 16)
@@ -133,7 +133,7 @@ func (p *interpreter) command() []byte {
 		return Take{p.queue(), p.consumer()}.AppendTo(nil, p.now)
 	case 14:
 		if b := p.byte(); b >= 128 {
-			c := p.loan()
+			c := p.unacked()
 			return AppendRecalls(nil, p.now, []Recall{{c.Queue, c.Consumer, c.Tag, int32(b % 8)}})
 		} else if b%8 == 7 {
 			return AppendWallTick(nil, p.now, model.Instant(b/8-4)*model.Instant(time.Second))
@@ -182,7 +182,7 @@ func (p *interpreter) command() []byte {
 		}
 		return AppendDeclare(nil, p.now, 0, topology.Limits{Schedules: 2}, []model.Declaration{d})
 	case 23:
-		return p.fire()
+		return p.answerSchedule()
 	case 24:
 		cmd := model.AppendTargets(AppendBlockedEnqueue(nil, p.now, uint64(p.byte()%4), p.byte()%2 == 0), []model.QueueID{p.queue()})
 		return model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
@@ -200,7 +200,7 @@ func (p *interpreter) command() []byte {
 	return model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)
 }
 
-// change is of a message that is there, mostly.
+// amend returns a Change, usually of a message that exists.
 func (p *interpreter) amend() []byte {
 	c := model.Change{Queue: p.queue(), What: model.ChangeKind(1 + p.byte()%int(model.ChangeReplay)), Priority: uint8(p.byte())}
 	if q := p.m.Queues[c.Queue]; q != nil {
@@ -224,8 +224,8 @@ func (p *interpreter) amend() []byte {
 	return cmd
 }
 
-// fire is an answer for one of the schedules.
-func (p *interpreter) fire() []byte {
+// answerSchedule is an answer for one of the schedules.
+func (p *interpreter) answerSchedule() []byte {
 	c := model.ScheduleRun{Schedule: model.ScheduleID(p.byte()), Next: p.now + model.Instant(p.byte())*model.Instant(time.Second)/10 + 1}
 	if all := p.m.schedules.all; len(all) > 0 {
 		a := all[int(c.Schedule)%len(all)]
@@ -268,7 +268,7 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 		for _, e := range p.out {
 			switch e.Kind {
 			case EffectDeliver:
-				p.loans = append(p.loans, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
+				p.deliveries = append(p.deliveries, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
 			case EffectForward:
 				p.dying = append(p.dying, e)
 			case EffectFree:
@@ -397,7 +397,7 @@ func FuzzCommandDecode(f *testing.F) {
 			func(r *wire.Reader) []byte { return AppendRecalls(nil, 0, decodeRecalls(r))[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { return model.DecodeChange(r).AppendTo(nil, 0)[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { return model.AppendDeclarations(nil, model.DecodeDeclarations(r)) },
-			func(r *wire.Reader) []byte { DecodeLimits(r); return nil },
+			func(r *wire.Reader) []byte { decodeLimits(r); return nil },
 		} {
 			r := wire.NewReader(in)
 			// What decodes and is written again has at most the bytes that were read: numbers may only get shorter.

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Take asks for one message for a consumer. The answer holds the delivery, see DecodeDelivery.
+// Take asks for one message for a consumer, as Get does. The answer holds the delivery, see DecodeDelivery.
 type Take struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
@@ -23,7 +23,7 @@ func decodeTake(r *wire.Reader) Take {
 	return Take{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint())}
 }
 
-// take delivers one message to a consumer, whatever its prefetch. The answer holds the delivery.
+// take delivers one message to a consumer, regardless of its prefetch. The answer holds the delivery.
 func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	q := m.queue(c.Queue)
@@ -33,7 +33,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	out = q.expire(out)
 	holder := q.consumers.find(c.Consumer)
 	if holder == nil || holder.requeue.detaches() {
-		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // what became due above goes to other consumers
+		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
 	}
 	revived := q.horizon() < q.now
 	q.markUsed()
@@ -55,7 +55,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	return engine.Answer{Code: AnswerOK, Data: e.appendTo(nil)}, out
 }
 
-// AppendTo encodes a delivery for the answer to a take.
+// appendTo encodes a delivery for the answer to a take.
 func (e Effect) appendTo(dst []byte) []byte {
 	dst = wire.AppendUint64(dst, uint64(e.Queue))
 	dst = wire.AppendUint64(dst, uint64(e.Consumer))

@@ -11,10 +11,10 @@ import (
 
 // A message that is cancelled or aborted while it is unacked leaves its queue at once, but its handler is still running. If the next
 // message of its message group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts
-// against the limit of the group as the message did. The hold ends as the delivery would have: when its consumer settles it in any way,
-// when it is recalled, when the consumer goes, or at its deadline, which can be extended.
+// against the group's limit as the message did. The hold ends when the delivery would have ended: when its consumer settles it in any way,
+// when it is recalled, when the consumer detaches, or at its deadline, which can be extended.
 
-// hold is what is left of a cancelled delivery of a message with a group.
+// hold is what remains of a cancelled delivery of a message with a GroupID.
 type hold struct {
 	consumer model.ConsumerID
 	tag      uint64
@@ -30,15 +30,15 @@ func byEnd(a, b hold) bool {
 	return a.deadline < b.deadline || a.deadline == b.deadline && byDelivery(a, b)
 }
 
-// holds has the same elements in two orders. It is never empty.
+// holds indexes the holds of a queue in two orders. It is never empty.
 type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 
-// holdGroup makes a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
+// holdGroup creates a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
 // the consumer.
 func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
 	dv := q.ledger.slots[s]
 	c := dv.holder
-	// no handler has what is on its way back
+	// no handler has a message that is being requeued
 	if q.rules < RulesJobs || !dv.Counted || c.requeue.why != requeueNone && dv.tag >= c.requeue.from {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (s *holds) memory() int64 {
 	return btree.Bytes(s.byDelivery) + btree.Bytes(s.byEnd)
 }
 
-// AppendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
+// appendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
 func (s *holds) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(s.len()))
 	for h := range s.all {
@@ -163,7 +163,7 @@ func (s *holds) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// decodeHolds reads what AppendTo wrote. Consumers and groups have been read before.
+// decodeHolds reads what holds.appendTo wrote. The consumers and the groups must have been read before.
 func (q *Queue) decodeHolds(r *wire.Reader) {
 	last := hold{}
 	for range r.Count(5) {

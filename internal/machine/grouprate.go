@@ -10,30 +10,31 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Settings.GroupRate gives each message group a token bucket. A bucket outlives its group, which ends with its last message: otherwise a
-// tenant that sends one message at a time would have no limit. It is dropped when it is full again, since that is what no bucket means.
+// Settings.GroupRate gives each message group a token bucket. A bucket outlives its group, which ends with its last message; otherwise a
+// tenant that sends one message at a time would have no limit. A bucket is dropped when it is full again, because a missing bucket counts
+// as full.
 //
-// Whether a group is held for its rate is a flag that commands change, and no comparison with the time. The seats of the groups are
-// sorted by it, and must not move by themselves.
+// Whether a group is blocked by its rate is a flag that commands change, and not a comparison with the time. The positions of the groups
+// are sorted by that flag, and must not change as time passes.
 
 // groupBucket is the bucket of one message group.
 type groupBucket struct {
 	name   string
 	bucket model.TokenBucket
-	closed bool          // it allows no delivery, so the group is held
-	next   model.Instant // closed: when it opens; else when it is dropped. It follows from the fields above
+	closed bool          // it has no token, so the group is blocked
+	next   model.Instant // when it opens if closed, and else when it is dropped; derived from the fields above
 }
 
 func byNext(a, b groupBucket) bool { return a.next < b.next || a.next == b.next && a.name < b.name }
 
-// groupBuckets has the same elements in two orders.
+// groupBuckets indexes the buckets of a queue in two orders.
 //
-// Invariants, tested by check:
-//  1. A queue has them only if it has a GroupRate.
+// Invariants, tested by checkBuckets:
+//  1. A queue has buckets only if it has a GroupRate.
 //  2. Both trees hold the same elements, and next is as nextOf says.
 type groupBuckets struct{ byName, byNext *btree.Tree[groupBucket] }
 
-// nextOf returns groupBucket.next. Full buckets go at whole seconds, so that many share a tick.
+// nextOf computes groupBucket.next. Full buckets are dropped at whole seconds, so that many share a tick.
 func nextOf(r model.Rate, b groupBucket) model.Instant {
 	if b.closed {
 		return r.OpensAt(b.bucket)
@@ -42,7 +43,7 @@ func nextOf(r model.Rate, b groupBucket) model.Instant {
 	return ((b.bucket.Full+1)/second + 1) * second // a fraction of a nanosecond may follow full
 }
 
-// throttled reports whether a group is held for its rate in a queue with the settings d. An update of the rate drops all buckets.
+// throttled reports whether the rate blocks a group in a queue with the settings d. An update of the rate drops all buckets.
 func (q *Queue) throttled(d *model.Settings, g *group) bool {
 	if q.buckets == nil || d.GroupRate != q.Def.GroupRate {
 		return false
@@ -62,7 +63,7 @@ func (q *Queue) putBucket(b groupBucket) {
 	btree.ReplaceOrInsert(q.buckets.byNext, b)
 }
 
-// changeBucket replaces the bucket of a group that has no seat.
+// changeBucket replaces the bucket of a group. The caller has removed the group's position.
 func (q *Queue) changeBucket(g *group, change func(model.TokenBucket, model.Instant) model.TokenBucket) {
 	var had groupBucket
 	if q.buckets != nil {
@@ -72,7 +73,7 @@ func (q *Queue) changeBucket(g *group, change func(model.TokenBucket, model.Inst
 	q.putBucket(groupBucket{name: g.name, bucket: now, closed: q.Def.GroupRate.OpensAt(now) > q.now})
 }
 
-// refundGroup puts a delivery of e back into the bucket of its group.
+// refundGroup returns the token of a delivery of e to the bucket of its group.
 func (q *Queue) refundGroup(e Entry) {
 	if g := q.groupOf(e); g != nil && q.buckets != nil {
 		q.removePosition(g)
@@ -112,8 +113,8 @@ func (q *Queue) refillBuckets() {
 	}
 }
 
-// GroupsOpen returns when GroupRate next lets a message group go on, if messages are ready and none can be delivered; else 0. It looks at a
-// bounded number of buckets, so the time may be too early.
+// GroupsOpen returns when GroupRate next unblocks a message group, if messages are ready and none can be delivered. Otherwise it returns 0.
+// It scans a bounded number of buckets, so the time may be too early.
 func (q *Queue) GroupsOpen() (at model.Instant) {
 	if q.buckets == nil || q.ready.Len() == 0 || q.servable() {
 		return 0
@@ -129,7 +130,7 @@ func (q *Queue) GroupsOpen() (at model.Instant) {
 	return at
 }
 
-// view returns the buckets as they are now, by name. s may be nil, as in memory.
+// view returns a copy of the buckets, ordered by name. s may be nil.
 func (s *groupBuckets) view() *btree.Tree[groupBucket] {
 	if s == nil {
 		return nil

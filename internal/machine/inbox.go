@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// addToInbox adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
+// addToInbox adds an id to the inbox. An id that is already there keeps its time, so its window counts from the first Done.
 func (q *Queue) addToInbox(key model.IDKey) {
 	q.Count.Done++
 	memory := q.inboxMemory()
@@ -19,7 +19,7 @@ func (q *Queue) addToInbox(key model.IDKey) {
 	q.Count.Forgotten += q.inbox.add(id, memory.MaxIDs)
 }
 
-// IsDone reports whether the inbox of q remembers a message id at a time.
+// IsDone reports whether the inbox of q remembers a message id at the time now.
 func (q *Queue) IsDone(id string, now model.Instant) bool {
 	found, ok := q.inbox.find(model.KeyOf([]byte(id)))
 	return ok && found.until > now && q.Def.Inbox.Window != 0

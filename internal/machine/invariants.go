@@ -7,11 +7,11 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// This file walks the state of a machine and panics where an invariant does not hold. Tests call it after every command, and a build with
-// the tag invariants does so everywhere.
+// This file walks the state of a machine, and panics if an invariant does not hold. Tests call Check after every command, and so does every
+// machine in a build with the tag invariants.
 
-// inspect calls Check after a command while there are at most a thousand messages and ids. With more of them it calls Check more rarely,
-// so that on average a command pays for a hundred of them.
+// inspect calls Check after every command while there are at most 1,000 messages and ids. With more, it calls Check less often, so that a
+// command pays for checking 100 of them on average.
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
@@ -54,7 +54,7 @@ func (m *Machine) Check() {
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
 		}
 		m.checkMemory(q)
-		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its shard", q.Def.ID)
+		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its machine", q.Def.ID)
 		q.check(m.updatedHere(q))
 		q.checkStatus(m.updatedHere(q))
 		q.checkRate(m.Now)
@@ -63,7 +63,7 @@ func (m *Machine) Check() {
 	}
 }
 
-// walkFrom is waitingFrom by a walk over all that waits.
+// walkFrom computes the result of waitingFrom by scanning the whole backlog.
 func (q *Queue) walkFrom(first uint64) (n int64) {
 	count := func(e Entry) {
 		if q.number(e) >= first {
@@ -84,7 +84,7 @@ func (m *Machine) checkMemory(q *Queue) {
 	}
 	invariant.Check(listed == 1 == q.memory.stale && listed <= 1, "machine 4: queue %d is listed %d times", q.Def.ID, listed)
 	if w := q.MemoryUsage(); !q.memory.stale {
-		invariant.Check(q.memory.usage == w, "machine 4: queue %d weighs %+v, not %+v", q.Def.ID, w, q.memory.usage)
+		invariant.Check(q.memory.usage == w, "machine 4: queue %d takes %+v, not %+v", q.Def.ID, w, q.memory.usage)
 	}
 }
 
@@ -161,9 +161,9 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 }
 
-// CheckGroups counts the messages of each message group, and compares that with q.groups.
+// checkGroups counts the messages of each message group, and compares that with q.groups.
 func (q *Queue) checkGroups(updated bool) {
-	type tally struct{ ready, counted, lent int }
+	type tally struct{ ready, counted, delivered int }
 	want := make(map[string]tally)
 	members := 0
 	for e := range q.ready.Grouped {
@@ -177,11 +177,11 @@ func (q *Queue) checkGroups(updated bool) {
 		is, _ := btree.Get(q.groups.members, member{group: g.number, seq: e.Seq})
 		invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
 	}
-	count := func(e Entry, lent int) {
+	count := func(e Entry, delivered int) {
 		name := q.optionalOf(e).group
 		invariant.Check(e.Counted == (name != ""), "groups 1: message %d counts in %q: %v", e.Seq, name, e.Counted)
 		if c := want[name]; name != "" {
-			want[name] = tally{c.ready, c.counted + 1, c.lent + lent}
+			want[name] = tally{c.ready, c.counted + 1, c.delivered + delivered}
 		}
 	}
 	for i := range q.ledger.slots {
@@ -198,7 +198,7 @@ func (q *Queue) checkGroups(updated bool) {
 	}
 	for h := range q.holds.all {
 		c := want[h.group]
-		want[h.group] = tally{c.ready, c.counted + 1, c.lent + 1}
+		want[h.group] = tally{c.ready, c.counted + 1, c.delivered + 1}
 	}
 	if q.groups.isEmpty() {
 		s := q.groups
@@ -210,7 +210,7 @@ func (q *Queue) checkGroups(updated bool) {
 	s := q.groups
 	invariant.Check(len(s.ungroupedTurns) == q.Def.Priorities, "groups 3: %d levels of turns", len(s.ungroupedTurns))
 	invariant.Check(btree.Len(s.members) == members, "groups 2: %d members, %d ready", btree.Len(s.members), members)
-	invariant.Check(len(s.byName) == len(want) && btree.Len(s.positions) == len(want), "groups 1: %d, %d seats, %d known",
+	invariant.Check(len(s.byName) == len(want) && btree.Len(s.positions) == len(want), "groups 1: %d, %d positions, %d known",
 		len(want), btree.Len(s.positions), len(s.byName))
 	turns := make(map[uint64]bool)
 	for _, turn := range s.ungroupedTurns {
@@ -223,7 +223,7 @@ func (q *Queue) checkGroups(updated bool) {
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
 		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
 			g.name, c.ready, c.counted, g.ready, g.counted)
-		invariant.Check(c.lent <= q.Def.GroupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
+		invariant.Check(c.delivered <= q.Def.GroupLimit() || updated, "groups 4: group %q has %d unacked", g.name, c.delivered)
 		level := noLevel
 		if g.ready > 0 && g.counted < q.Def.GroupLimit() && !q.throttled(&q.Def.Settings, g) {
 			level = int(s.first(g).level)
@@ -242,8 +242,8 @@ func (q *Queue) check(updated bool) {
 	bytes := q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes
 	invariant.Check(q.bytesIn == uint64(bytes)+q.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.bytesIn, bytes, q.bytesGone)
-	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead do not add up")
-	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
+	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead letters do not add up")
+	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // a tick is due, and will deliver
 	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil ||
 		waits, "queue 3: %d ready while a consumer has room",
 		q.ready.Len())
@@ -319,7 +319,7 @@ func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
 		invariant.Check(l.slots[x.slot].extended && l.slots[x.slot].deadline == x.deadline, "ledger 1: slot %d in the tree", x.slot)
 		listed++
 	}
-	invariant.Check(listed == l.n, "ledger 1: %d loans have a deadline, %d exist", listed, l.n)
+	invariant.Check(listed == l.n, "ledger 1: %d deliveries have a deadline, %d exist", listed, l.n)
 	held := 0
 	for _, c := range r.all {
 		tag, n := uint64(0), int32(0)
@@ -335,34 +335,35 @@ func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
 		invariant.Check(n == c.outstanding, "ledger 2: consumer %x holds %d, counted %d", c.id, n, c.outstanding)
 		held += int(n)
 	}
-	invariant.Check(held == l.n && bytes == l.bytes, "ledger 4: %d loans of %d bytes, counted %d and %d", held, bytes, l.n, l.bytes)
+	invariant.Check(held == l.n && bytes == l.bytes, "ledger 4: %d deliveries of %d bytes, counted %d and %d", held, bytes, l.n, l.bytes)
 	spares := 0
 	for dv := l.spare; dv != nil; dv = dv.next {
-		invariant.Check(*dv == delivery{next: dv.next}, "ledger 5: something is left in a spare loan")
+		invariant.Check(*dv == delivery{next: dv.next}, "ledger 5: something is left in a spare delivery")
 		spares++
 	}
-	invariant.Check(spares == l.spares, "ledger 5: %d spare loans, counted %d", spares, l.spares)
+	invariant.Check(spares == l.spares, "ledger 5: %d spare deliveries, counted %d", spares, l.spares)
 }
 
 func (r *consumerSet) check() {
 	eligible := 0
-	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "roster 4: %d consumers, %d by id", len(r.all), len(r.byID))
+	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "consumers 4: %d consumers, %d by id", len(r.all), len(r.byID))
 	for _, c := range r.all {
-		invariant.Check(r.find(c.id) == c, "roster 4: consumer %x is not found", c.id)
+		invariant.Check(r.find(c.id) == c, "consumers 4: consumer %x is not found", c.id)
 		room := c.hasRoom()
-		invariant.Check(room == (c.index >= 0), "roster 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
+		invariant.Check(room == (c.index >= 0), "consumers 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
 		if room {
-			invariant.Check(r.eligible[c.index] == c, "roster 2: consumer %x is not at its index", c.id)
+			invariant.Check(r.eligible[c.index] == c, "consumers 2: consumer %x is not at its index", c.id)
 			eligible++
 		}
 	}
-	invariant.Check(eligible == len(r.eligible), "roster 2: %d eligible, %d have room", len(r.eligible), eligible)
+	invariant.Check(eligible == len(r.eligible), "consumers 2: %d eligible, %d have room", len(r.eligible), eligible)
 	for i := 1; i < len(r.eligible); i++ {
-		invariant.Check(!r.before(i, (i-1)/2), "roster 3: element %d is before its parent", i)
+		invariant.Check(!r.before(i, (i-1)/2), "consumers 3: element %d is before its parent", i)
 	}
 }
 
-// checkIDs tests the invariants of the ids that q remembers. alive has the numbers of its messages: true for those that are not dead.
+// checkIDs tests the invariants of the ids that q remembers. alive has an entry for the number of each message, which is false if the
+// message is dying.
 func (q *Queue) checkIDs(alive map[uint64]bool) {
 	q.ids.check()
 	q.inbox.check()

@@ -7,14 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// extra is what a queue knows of one job beyond its entry and its optional attributes. Extras have a tree of their own, so that messages
-// with a TTL or a group do not pay for them. They live as long as their message is in the queue, and never change in place.
+// extra holds the attributes that only some jobs have. Extras are in a tree of their own, apart from the optional attributes, so that
+// messages with a TTL or a group do not pay for them. An extra lives as long as its message is in the queue, and is never changed in place.
 type extra struct {
 	number   uint64 // of the message
-	retry    string // its own retry limit and backoff, see RetryPolicy; "": those of the queue
+	retry    string // its encoded model.RetryPolicy; "": that of the queue
 	progress string // see Progress.Encode; "": none was saved
-	label    string // its id and kind, see labelOf; "": it will not be listed
-	freed    bool   // its latest pause does not count against its message group, see Settings.BackoffFreesGroup
+	label    string // its id and kind, see labelOf; "": its outcome will not be listed
+	freed    bool   // its latest backoff does not block its message group, see Settings.BackoffFreesGroup
 }
 
 func (x extra) isEmpty() bool { return x == extra{number: x.number} }
@@ -42,7 +42,7 @@ func (q *Queue) setExtra(x extra) {
 	}
 }
 
-// takeExtra gives e the retry policy and the progress of the message with the attributes a, which has just become its content.
+// takeExtra gives e the retry policy and the progress of the message with the attributes a, which has just become the content of e.
 func (q *Queue) takeExtra(e *Entry, a *model.Attributes) {
 	x := q.extraOf(e)
 	retry, progress, _ := model.DecodeJob(a.Job)

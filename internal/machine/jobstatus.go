@@ -15,13 +15,15 @@ import (
 // maxOutcomeQueues is how many queues the outcome of a dead message names at most.
 const maxOutcomeQueues = 64
 
-// statuses is what a queue with a StatusMemory knows by id. Elements never change in place, so that a snapshot can share the trees.
+// statuses is the index by id of a queue with a StatusMemory: its messages, and the outcomes of those that have left. Elements are never
+// changed in place, so that a snapshot can share the trees.
 //
-// Invariants, tested by check:
-//  1. Each of present is a message in the queue. Messages that came before an update gave the queue a StatusMemory are not among them.
-//  2. Each pair of trees holds the same elements. There is one outcome at most for a key.
+// Invariants, tested by checkStatus:
+//  1. Each element of present is a message in the queue. Messages that arrived before an update enabled the StatusMemory are not in
+//     present.
+//  2. Each pair of trees holds the same elements. There is at most one outcome for a key.
 //  3. Outcomes are in the order of their times.
-//  4. bytes is the sum over all outcomes and the listing. While it is above the limit a tick is due.
+//  4. bytes is the sum over all outcomes and the listing. While it is above the limit, a tick is due.
 //  5. Each element of the listing has its outcome.
 type statuses struct {
 	present
@@ -32,7 +34,7 @@ type statuses struct {
 	last        uint64 // the number of the newest outcome; only their order is part of the state
 }
 
-// present is the messages that are in a queue, by id and by number. Several may have one id.
+// present indexes the messages in a queue by id and by number. Several messages may have the same id.
 type present struct {
 	keys     *btree.Tree[keyed]
 	messages *btree.Tree[tracked]
@@ -55,7 +57,7 @@ type outcome struct {
 	fate     model.Fate
 	reason   model.DeathReason
 	text     string // the result, or the note of the death
-	where    string // the queues that got it when it was dead, see AppendTargets; "": none
+	where    string // the queues that got its dead letter, see AppendTargets; "": none
 }
 
 func (o *outcome) size() int64 { return int64(model.OutcomeBytes + len(o.text) + len(o.where)) }
@@ -83,7 +85,7 @@ func (p present) remove(number uint64) (tracked, bool) {
 	return t, ok
 }
 
-// newest returns the message with a key that came last.
+// newest returns the most recent message with a key.
 func (p present) newest(key model.IDKey) (t tracked, ok bool) {
 	btree.DescendLessOrEqual(p.keys, keyed{key, math.MaxUint64}, func(k keyed) bool {
 		if k.key == key {
@@ -94,7 +96,7 @@ func (p present) newest(key model.IDKey) (t tracked, ok bool) {
 	return t, ok
 }
 
-// idKey returns the key of the id of a message as its consumers see it, whoever made it. r is at the id, behind the attributes.
+// idKey returns the key of a message's id as consumers see it, whether given or generated. r is at the id, behind the attributes a.
 func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	var id []byte
 	if a.Flags&model.FlagGivenID != 0 {
@@ -106,7 +108,7 @@ func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	return model.KeyOf(id)
 }
 
-// track adds the message that has just arrived. What became of an earlier one with its id is forgotten.
+// track indexes the message that has just arrived, and forgets the outcome of an earlier message with its id.
 func (q *Queue) track(key model.IDKey) {
 	q.status.forget(key)
 	if q.retained == nil || q.retained.status.records(q.now) {
@@ -114,7 +116,7 @@ func (q *Queue) track(key model.IDKey) {
 	}
 }
 
-// trackDelivery notes that e is unacked, in a slot.
+// trackDelivery records that e has just been delivered, and its slot.
 func (q *Queue) trackDelivery(e *Entry, slot model.SlotID) {
 	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
 		t.deliveredAt = q.now
@@ -123,7 +125,7 @@ func (q *Queue) trackDelivery(e *Entry, slot model.SlotID) {
 	}
 }
 
-// recordOutcome remembers o for e, which is about to leave the queue.
+// recordOutcome stores the outcome o for e, which is about to leave the queue.
 func (q *Queue) recordOutcome(e Entry, o outcome) {
 	if q.status == nil {
 		return
@@ -136,7 +138,7 @@ func (q *Queue) recordOutcome(e Entry, o outcome) {
 		if label := q.extraOf(&e).label; label != "" {
 			q.status.list(listed{o.position(), label})
 		}
-		q.forgetOutcomes(2 * model.MinStatusBytes / model.OutcomeBytes) // more than it takes to make room for one
+		q.forgetOutcomes(2 * model.MinStatusBytes / model.OutcomeBytes) // enough to make room for the largest outcome
 	}
 }
 
@@ -157,7 +159,7 @@ func (q *Queue) recordDone(e *Entry, result string) {
 	}
 }
 
-// recordDead is conclude for a dead message. where is at the queues that have it now, or empty.
+// recordDead is recordOutcome for a dead letter. where is at the ids of the queues that have it now, or empty.
 func (q *Queue) recordDead(d dying, where wire.Reader) {
 	if q.status == nil {
 		return
@@ -216,7 +218,7 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 	return n
 }
 
-// outcomesDue returns when forgetOutcomes should be called; 0: never. It is late on purpose, as idIndex.due is.
+// outcomesDue returns when forgetOutcomes should be called, or 0 for never. Like idIndex.due, it is late on purpose.
 func (q *Queue) outcomesDue() model.Instant {
 	o, ok := btree.Min(q.status.outcomes)
 	if !ok {
@@ -230,22 +232,22 @@ func (q *Queue) outcomesDue() model.Instant {
 	return o.at + model.Instant(window+max(window/16, time.Second))
 }
 
-// armOutcomes is arm for a command that lets a message leave q and does not touch q afterwards.
+// armOutcomes sets the timer for the outcomes of q. It is for commands that remove a message from q and do not call advance afterwards.
 func (m *Machine) armOutcomes(q *Queue) {
 	if q.status != nil {
 		m.arm(q)
 	}
 }
 
-// updateStatus follows a change of the settings. Outcomes that are too old or too many for them go in steps.
+// updateStatus creates or drops the index after a change of the settings. Outcomes that exceed the new limits are removed later, in steps.
 func (q *Queue) updateStatus() {
 	if d := q.statusMemory(); q.status == nil || d.Window == 0 {
 		q.status = newStatuses(*d)
 	}
 }
 
-// Status returns the state at a time of the newest message with an id, or the last outcome if there is no such message. It returns false
-// if neither is known.
+// Status returns the state of the newest message with an id or, if there is none in the queue, the last outcome for that id. It returns
+// false if neither is known at the time now.
 func (q *Queue) Status(id string, now model.Instant) (model.Status, bool) {
 	if q.status == nil {
 		return model.Status{}, false
@@ -269,11 +271,11 @@ func (q *Queue) statusOfOutcome(o *outcome) model.Status {
 }
 
 func (q *Queue) statusOf(t tracked) model.Status {
-	lent := model.Position{Seq: q.seqOf(t.number), State: model.StateUnacked, Slot: t.slot}
-	if lent.Seq != t.number {
-		lent.OriginalSeq = t.number
+	delivered := model.Position{Seq: q.seqOf(t.number), State: model.StateUnacked, Slot: t.slot}
+	if delivered.Seq != t.number {
+		delivered.OriginalSeq = t.number
 	}
-	p, e, _ := q.Locate(lent)
+	p, e, _ := q.Locate(delivered)
 	s := model.Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
 	s.Progress = q.extraOf(&e).progress
 	s.Shard = q.Def.ShardName()
@@ -297,7 +299,7 @@ func (q *Queue) statusOf(t tracked) model.Status {
 // KnowsAll reports whether Status knows each message that is in q.
 func (q *Queue) KnowsAll() bool { return q.status != nil && btree.Len(q.status.messages) == q.Size() }
 
-// memory is what s takes. s may be nil.
+// memory returns the memory that s takes. s may be nil.
 func (s *statuses) memory() model.MemoryUsage {
 	if s == nil {
 		return model.MemoryUsage{}
@@ -314,7 +316,7 @@ func (s *statuses) len() int {
 	return btree.Len(s.outcomes)
 }
 
-// view returns s as it is now, for write. s may be nil.
+// view returns a copy of s for write, which later changes do not affect. s may be nil.
 func (s *statuses) view() *statuses {
 	if s == nil {
 		return nil
@@ -324,7 +326,7 @@ func (s *statuses) view() *statuses {
 
 // write appends a view for a snapshot. flush is called after each element, and says whether to go on.
 //
-//	present   count, then by number: number, key, lent, slot
+//	present   count, then by number: number, key, delivered, slot
 //	outcomes  count, then from the oldest: key, at, attempts, fate, reason, text, where
 func (s *statuses) write(buf *[]byte, flush func() bool) {
 	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.messages)))

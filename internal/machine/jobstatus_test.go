@@ -34,7 +34,7 @@ func withStatuses(cmd []byte) []byte {
 		c.Result = fmt.Sprint("result ", c.Tag)
 		return append(bytes.Clone(cmd[:model.CommandHeader]), c.AppendTo(nil, 0)[model.CommandHeader:]...)
 	case model.CmdDeclare:
-		DecodeLimits(&r)
+		decodeLimits(&r)
 	case model.CmdUpdate:
 	default:
 		return cmd
@@ -148,8 +148,8 @@ func (s *single) status(id string) model.Status {
 	return got
 }
 
-// lend publishes a message with an id, and takes the next one.
-func (s *single) lend(id string) model.Settle {
+// deliver publishes a message with an id, and takes the next one.
+func (s *single) deliver(id string) model.Settle {
 	s.send(model.Message{ID: id})
 	s.attach(1, 0)
 	e, err := DecodeDelivery(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
@@ -158,7 +158,7 @@ func (s *single) lend(id string) model.Settle {
 }
 
 func (s *single) finish(id, result string) {
-	c := s.lend(id)
+	c := s.deliver(id)
 	c.Result = result
 	s.apply(c.AppendTo(nil, s.now))
 }
@@ -231,10 +231,10 @@ func TestMachineStatusOfEachEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := tracking(t, c.def)
-			loan := s.lend("a")
+			unacked := s.deliver("a")
 			require.Equal(t, s.now, s.status("a").At)
 			s.now++
-			c.end(s, loan)
+			c.end(s, unacked)
 			if c.want.Fate != 0 {
 				c.want.At = s.now
 			}
@@ -282,7 +282,7 @@ func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
 	update := func(d model.StatusMemory) {
 		require.Equal(t, AnswerOK, s.apply(AppendUpdate(nil, s.now, 0, model.Settings{Name: "q", Status: d})).Answer.Code)
 	}
-	early := s.lend("early")
+	early := s.deliver("early")
 	update(model.StatusMemory{Window: time.Hour})
 	require.False(t, s.q.KnowsAll())
 	s.apply(early.AppendTo(nil, s.now))
@@ -325,7 +325,7 @@ func TestMachineStatusPlace(t *testing.T) {
 	}
 }
 
-// An earlier release must not take a snapshot with settings that it does not know for a damaged one, and must read all others.
+// An earlier release must not take a snapshot with settings that it does not know for a corrupt one, and must read all others.
 func TestSnapshotVersionOfStatus(t *testing.T) {
 	require.Equal(t, byte(snapshotVersion), newSingle(t, model.Settings{}).m.AppendTo(nil)[0])
 	s := tracking(t, model.Settings{})
@@ -334,9 +334,9 @@ func TestSnapshotVersionOfStatus(t *testing.T) {
 	require.Equal(t, byte(snapshotVersion|snapshotExtended), s.m.AppendTo(nil)[0], "the first settings are kept")
 }
 
-func TestSnapshotOfStatusSpoilt(t *testing.T) {
+func TestSnapshotOfStatusCorrupt(t *testing.T) {
 	key := model.KeyOf([]byte("a"))
-	for name, spoil := range map[string]func(s *statuses){
+	for name, corrupt := range map[string]func(s *statuses){
 		"a message that is not there": func(s *statuses) { s.add(tracked{number: 9}) },
 		"no slot":                     func(s *statuses) { s.add(tracked{number: 2, slot: model.NoSlot}) },
 		"no fate":                     func(s *statuses) { s.remember(outcome{key: key}) },
@@ -348,7 +348,7 @@ func TestSnapshotOfStatusSpoilt(t *testing.T) {
 		s := tracking(t, model.Settings{})
 		s.finish("a", "")
 		s.send(model.Message{})
-		spoil(s.q.status)
+		corrupt(s.q.status)
 		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 		require.ErrorIs(t, err, wire.ErrMalformed, name)
 	}

@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// watch collects the ids of the messages that end in a queue, for a broker in which somebody waits for one. It is no part of the state.
+// watch collects the ids of the messages that end in a queue, while a caller of this broker waits for a job. It is not part of the state.
 type watch struct {
 	ended  []model.IDKey
 	purged uint64 // Count.Purged when ended was last taken
@@ -20,8 +20,9 @@ func (q *Queue) Watch(on bool) {
 	}
 }
 
-// Ended returns the ids of the messages that have died or left q since the last call, some of them twice. With all, any other may have
-// left too: a long purge does not visit its messages. q must be watched, and the result is valid until the next command.
+// Ended returns the ids of the messages that have died or left q since the last call, possibly with repetitions. If all is true, any other
+// message may have left too, because a long purge does not visit its messages. q must be watched, and the result is valid until the next
+// command.
 func (q *Queue) Ended() (keys []model.IDKey, all bool) {
 	w := q.watch
 	keys = w.ended
@@ -31,7 +32,7 @@ func (q *Queue) Ended() (keys []model.IDKey, all bool) {
 	return keys, all
 }
 
-// noteEnd tells the watch that e dies or leaves. It must come before the status of e is removed.
+// noteEnd tells the watch that e dies or leaves. It must be called before e is removed from the index by id.
 func (q *Queue) noteEnd(e *Entry) {
 	if q.watch == nil || q.status == nil {
 		return

@@ -7,15 +7,15 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// lastError is why the latest failed delivery of a message failed. It has a tree of its own, and is looked up only for messages with
-// failures, so that the others pay neither memory nor time for it.
+// lastError is why the latest failed delivery of a message failed. Errors are in a tree of their own, which is searched only for messages
+// with failures. Other messages pay neither memory nor time for them.
 type lastError struct {
 	number uint64 // of the message
 	text   string // 1 to MaxNoteBytes
 }
 
-// noteError records why the delivery of e has just failed. A failure without a text removes the error of the one before, which would
-// be taken for its reason.
+// noteError records why the delivery of e has just failed. A failure without a text removes the previous error, which would otherwise be
+// mistaken for its reason.
 func (q *Queue) noteError(e *Entry, text string) {
 	if text == "" || q.rules < RulesJobs {
 		q.forgetError(e)
@@ -29,7 +29,7 @@ func (q *Queue) putError(x lastError) {
 	btree.ReplaceOrInsert(q.lastErrors, x)
 }
 
-// forgetError must come before forget, after which the number of e is unknown.
+// forgetError removes the last error of e. It must precede dropOptional, after which the number of e is unknown.
 func (q *Queue) forgetError(e *Entry) {
 	if e.Failures > 0 && q.lastErrors != nil {
 		btree.Delete(q.lastErrors, lastError{number: q.number(*e)})

@@ -9,14 +9,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// AppendOpen appends the command with which a broker begins to lead this log. Consumers of earlier sessions are gone. If they were lost
-// with their process, each message that they held has failed once more. The answer is AnswerNumber and the number of the new session. A
-// broker that closes sends it too, to end all consumers in one step.
+// AppendOpen appends the command with which a broker begins to lead this log. It starts a new session, and removes the consumers of earlier
+// sessions. If those were lost with their process, each of their unacked messages counts a failure. The answer is AnswerNumber plus the
+// number of the new session. A broker also sends this command when it closes, to remove all consumers in one step.
 func AppendOpen(dst []byte, at model.Instant, lost bool) []byte {
 	return wire.AppendBool(model.AppendHeader(dst, model.CmdOpen, at), lost)
 }
 
-// AppendOpenWithClock is AppendOpen, and sets the clock of the machine if now differs from before.
+// AppendOpenWithClock is AppendOpen, and also sets the Clock of the machine if now differs from before.
 func AppendOpenWithClock(dst []byte, at model.Instant, lost bool, before, now Clock) []byte {
 	dst = AppendOpen(dst, at, lost)
 	if now != before {
@@ -25,8 +25,8 @@ func AppendOpenWithClock(dst []byte, at model.Instant, lost bool, before, now Cl
 	return dst
 }
 
-// aheadOfOpen returns Clock.Ahead from an open command on. It applies to the time of that command already, so it is read first. r is
-// behind the header.
+// aheadOfOpen returns the Clock.Ahead that holds from a CmdOpen on. Apply reads it first, because it already applies to the time of that
+// command. r is behind the header.
 func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
 	r.Bool()
 	if r.Len() != clockBytes {
@@ -35,8 +35,8 @@ func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
 	return decodeClock(&r).Ahead
 }
 
-// open starts a new session: all consumers are gone but those of nodes, and the messages that they held come back. If the consumers were
-// lost, each message has failed once more.
+// open starts a new session. It removes all consumers except those of nodes, and requeues their messages. If the consumers were lost, each
+// of those messages counts a failure.
 func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.session++
 	m.resumeFlows()
@@ -62,8 +62,8 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 // Opened reports whether a broker has led this log.
 func (m *Machine) Opened() bool { return m.session > 0 }
 
-// AppendLead appends the command with which a broker begins to lead a shared log: the clock of the machine, and how long the leases of
-// all nodes run from now on at least, since nobody could renew them without a leader. The answer is that of an open.
+// AppendLead appends the command with which a broker begins to lead a shared log: the Clock of the machine, and a lease. All nodes keep
+// their sessions for at least that lease, because none could renew while there was no leader. The answer is that of AppendOpen.
 func AppendLead(dst []byte, at model.Instant, now Clock, lease time.Duration) []byte {
 	return wire.AppendUint64(now.appendTo(model.AppendHeader(dst, model.CmdLead, at)), uint64(lease))
 }
@@ -82,12 +82,13 @@ func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	return m.open(false, m.setWall(c.Offset, 0, out))
 }
 
-// Lead appends the effects that the broker must carry out when it begins to lead this log: all that was ordered before and is not done.
+// Lead appends the effects that a broker must carry out when it begins to lead this log: all earlier effects whose work is not done.
 func (m *Machine) Lead(out []Effect) []Effect {
 	return m.LeadInSteps(out, func(out []Effect) []Effect { return out })
 }
 
-// LeadInSteps is Lead, and calls pause with the effects so far after each step of dying messages. Other methods of m may be called then.
+// LeadInSteps is Lead, but calls pause with the effects so far after every paceStep dying messages. Other methods of m may be called during
+// pause.
 func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Effect {
 	n := 0
 	for _, q := range slices.Clone(m.Order) {

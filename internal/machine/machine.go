@@ -9,33 +9,33 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Machine is the state of one replica: what is declared, and the queues. Only Apply changes it, by one command of the log at a time. It is
+// Machine is the state of one replica: the topology and the queues. Only Apply changes it, one command of the log at a time. It is
 // deterministic: equal commands give equal states, answers and effects. One goroutine at a time may call its methods.
 //
 // Invariants, tested by Check:
-//  1. Order holds the queues of the topology that are here, by ascending id. Queues finds each of them by its id. The topology of a
-//     group is empty.
-//  2. A queue in which something becomes due has a timer no later than that.
-//  3. Every consumer belongs to the session of the last CmdOpen, or to that of a node.
-//  4. Each queue weighs what it did when it was weighed last, or is listed, once, to be weighed.
-//  5. Only a shared machine has members, in the order of their nodes, with sessions that were given.
-//  6. The Raft group of a queue exists, and was given that queue.
+//  1. Order holds the queues of the topology that belong to this machine, by ascending id, and Queues finds each of them by its id. With
+//     RoleGroup the topology is empty.
+//  2. A queue that has something due has a timer no later than that.
+//  3. Every consumer belongs to the session of the last CmdOpen, or to the session of a node.
+//  4. The recorded memory usage of each queue is current, or else the queue is listed once in memory.stale.
+//  5. Only a shared machine has members. They are ordered by node, and their sessions have been issued.
+//  6. The Raft group of a queue exists, and has been assigned that queue.
 type Machine struct {
 	Role Role
 	Now  model.Instant // the time of the machine, see Clock
 	Clock
 	session      uint32
 	rules        Rules
-	Shared       bool // every node proposes, see nodesessions.go
+	Shared       bool // every node proposes to this log, see nodesessions.go
 	members      members
 	Topology     *topology.Topology // what is declared; a change replaces it
-	placed       model.QueueID      // with RoleGroup: no queue up to this one is added any more
+	placed       model.QueueID      // with RoleGroup: queues with ids up to this one are not added any more
 	receipts     receipts
 	senders      senders
 	sawAMQP      amqpFlag
 	agenda       agenda
-	Queues       map[model.QueueID]*Queue // for look-up only, never walked
-	last         *Queue                   // the queue that was found last, or nil: the next command is often for the same
+	Queues       map[model.QueueID]*Queue // for lookup only, never walked
+	last         *Queue                   // the queue found last, or nil; the next command is often for the same queue
 	Order        []*Queue                 // all queues, by ascending id
 	timers       *btree.Tree[timer]
 	woken        model.Instant // the time in the last EffectWake
@@ -43,52 +43,52 @@ type Machine struct {
 	schedules    schedules
 	memory       memoryTracker
 	pace         pace
-	pendingFrees []*pendingFree // what is left of purged and deleted queues; no part of the state
+	pendingFrees []*pendingFree // the messages of purged and deleted queues; not part of the state
 	step         int            // how many messages a command frees at once; 0: stepLimit
 
-	correction  correction // no part of the state
-	draft       *Draft     // likewise; nil: none
+	correction  correction // not part of the state
+	draft       *Draft     // not part of the state; nil: none
 	undrafted   int
 	Steps       Steps
 	uninspected int // commands since the last Check, see inspect
 
-	merged        bool // by Merge, so refs address the logs of Raft groups, and no step may move to its queue; no part of the state
-	readsSections bool // only while a snapshot with sectionsLayout is read
-	readsJobs     bool // likewise, with jobsLayout
+	merged        bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
+	readsSections bool // set only while a snapshot with sectionsLayout is read
+	readsJobs     bool // the same for jobsLayout
 
-	Deleted model.Activity // what was not collected from queues when they were deleted; no part of the state
+	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state
 }
 
 // Role says what a machine holds.
 type Role byte
 
 const (
-	RoleAll      Role = iota // what is declared, and all queues but the transient: the one log of OneShard
-	RoleMetadata             // only what is declared: log 1 of ShardPerQueue
+	RoleAll      Role = iota // the topology and all durable queues: the single log of OneShard
+	RoleMetadata             // only the topology: log 1 of ShardPerQueue
 	RoleQueue                // one queue: the other logs of ShardPerQueue, and the replicas in memory
-	RoleGroup                // the queues that the metadata group of a cluster has put there, see placement.go
+	RoleGroup                // the queues that a cluster has placed in one Raft group, see placement.go
 )
 
-// Declares reports whether a machine holds what is declared.
+// Declares reports whether a machine with this role holds the topology.
 func (r Role) Declares() bool { return r == RoleAll || r == RoleMetadata }
 
-// NewMachine returns a machine with empty queues. topology is what is declared: for a new log, that of New. NewQueueMachine is
-// for RoleQueue.
+// NewMachine returns a machine with empty queues for a topology, which for a new log is the result of topology.New. For RoleQueue, use
+// NewQueueMachine.
 func NewMachine(role Role, topology *topology.Topology) *Machine {
 	m := &Machine{Role: role, Topology: topology, Queues: make(map[model.QueueID]*Queue), timers: newTimers()}
 	m.populate()
 	return m
 }
 
-// NewQueueMachine returns a machine with RoleQueue, which holds the queue def and no messages. The seqs of its messages begin with
-// firstSeq. That is 1 except where they must differ from the seqs of another machine.
+// NewQueueMachine returns a machine with RoleQueue, which holds the queue def and no messages. Its seqs begin at firstSeq, which is 1
+// unless they must differ from the seqs of another machine.
 func NewQueueMachine(def model.QueueDef, firstSeq uint64) *Machine {
 	m := NewMachine(RoleQueue, topology.OfQueue(def))
 	m.Order[0].NextSeq = firstSeq
 	return m
 }
 
-// populate makes the queues of the topology that belong here. They are empty.
+// populate creates the empty queues of the topology that belong to this machine.
 func (m *Machine) populate() {
 	if m.Role == RoleMetadata {
 		return
@@ -105,7 +105,7 @@ func (m *Machine) holds(def model.QueueDef) bool {
 	return m.Role == RoleQueue || m.Role == RoleAll && !def.Transient
 }
 
-// create adds a queue that begins now.
+// create adds a new queue, whose lifetime begins now.
 func (m *Machine) create(q *Queue) {
 	q.now = m.Now
 	q.renew()
@@ -119,7 +119,7 @@ func (m *Machine) add(q *Queue) {
 	q.senders = &m.senders
 	q.sawAMQP = &m.sawAMQP
 	q.agenda = &m.agenda
-	if q.flows != nil { // it comes from another machine
+	if q.flows != nil { // the queue comes from another machine
 		q.flowsListed = false
 		q.listFlows()
 	}

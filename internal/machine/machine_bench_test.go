@@ -12,11 +12,11 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: what a message costs in the machine, alone and with a million waiting, and that it allocates
-// nothing. Method: benchmarks of one message in and one out, so that what waits stays the same; and
-// the same under testing.AllocsPerRun, whose mean says amortised.
+// Goal: what a message costs in the machine, alone and with a backlog of a million, and that it allocates nothing. Method: benchmarks that
+// add one message and remove one, so that the backlog stays constant. The same loops run under testing.AllocsPerRun, which reports the
+// amortised count.
 
-// One loan is made and the oldest one ends, with so many outstanding.
+// One delivery is made and the oldest one ends, with so many outstanding.
 func BenchmarkLedger(b *testing.B) {
 	for _, outstanding := range waitingCounts {
 		b.Run(fmt.Sprintf("outstanding=%d", outstanding), func(b *testing.B) {
@@ -24,19 +24,19 @@ func BenchmarkLedger(b *testing.B) {
 			seq := uint64(0)
 			for range outstanding {
 				seq++
-				l.lend(Entry{Seq: seq}, c, model.Instant(seq))
+				l.deliver(Entry{Seq: seq}, c, model.Instant(seq))
 			}
 			b.ReportAllocs()
 			for b.Loop() {
 				seq++
-				l.lend(Entry{Seq: seq}, c, model.Instant(seq))
+				l.deliver(Entry{Seq: seq}, c, model.Instant(seq))
 				l.end(c.oldest)
 			}
 		})
 	}
 }
 
-// cycle is one message through the machine: it is enqueued, the one lent is acked, and the next is lent.
+// cycle is one message through the machine: it is enqueued, the one delivered is acked, and the next is delivered.
 type cycle struct {
 	*single
 	body []byte
@@ -121,7 +121,7 @@ func TestMachineAllocatesNothing(t *testing.T) {
 
 	l, holder := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
 	require.Zero(t, testing.AllocsPerRun(5000, func() {
-		l.lend(Entry{Seq: 1}, holder, 1)
+		l.deliver(Entry{Seq: 1}, holder, 1)
 		l.end(holder.oldest)
 	}), "grant and end")
 	c := newCycle(t, 10_000)

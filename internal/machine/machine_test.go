@@ -172,7 +172,7 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 	s.m.Check()
 }
 
-// A loan that is extended ends at the latest after the most that a loan may last.
+// A delivery that is extended ends at the latest after the most that a delivery may last.
 func TestMachineExtendIsCapped(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	s.attach(1, 1)

@@ -8,10 +8,10 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file is what a queue does at its length limits: which messages come in, and which publishers wait.
+// This file decides what a queue accepts at its length limits. blockedpublish.go has the publishes that wait, and evict.go makes room.
 
-// Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
-// queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
+// Length returns what counts against the length limits: the ready, delayed and dying messages. In a queue that evicts, dying messages do
+// not count, because an eviction would otherwise make no room.
 func (q *Queue) Length() (messages, bytes int64) {
 	messages = int64(q.ready.Len() + btree.Len(q.delayed))
 	bytes = q.ready.Bytes() + q.delayedBytes
@@ -28,13 +28,14 @@ func (q *Queue) fits(size uint32) bool {
 	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
-// HasRoom reports whether so many messages of so many bytes together may come in. A queue that evicts has room unless it is sealed.
+// HasRoom reports whether q can accept that many more messages and bytes. A queue that evicts has room unless it is sealed.
 func (q *Queue) HasRoom(messages, bytes int64) bool {
 	waiting, waitingBytes := q.Length()
 	return !q.sealedForPublish() && (q.Def.Evicts() || !q.Def.Exceeds(waiting+messages, waitingBytes+bytes))
 }
 
-// WouldBlock reports whether a publish with a body of n bytes has to wait for room. It is an estimate, from before the message is encoded.
+// WouldBlock reports whether a publish with a body of n bytes would have to wait for room. It is an estimate, made before the message is
+// encoded.
 func (q *Queue) WouldBlock(n int64) bool {
 	size := uint32(n)
 	return q.Def.Overflow == model.Block && !q.fits(size) && !q.tooLarge(size)
@@ -48,13 +49,13 @@ type arrival byte
 
 const (
 	arrivesNew     arrival = iota // it was published
-	arrivesAgain                  // it was in another queue: it died there, or is replayed
-	arrivesDecided                // it was checked before that all its queues have room
+	arrivesAgain                  // it comes from another queue, as a dead letter or by a replay
+	arrivesDecided                // all its queues have already been checked for room
 )
 
-// acceptLimited is accept and touch for a queue with limits. What is due happens first, since it may make room, or take it. A duplicate
-// needs no room. If the message is not taken, the refusal has a reason. A message that comes from another queue is not a publish: it does
-// not wait, and is not counted as rejected.
+// acceptLimited is accept and advance for a queue with length limits. Timers that are due fire first, because they may free room or use it
+// up. A duplicate needs no room. If the message is refused, no.Why is set. A message that comes from another queue is not a publish: it is
+// never blocked, and is not counted as rejected.
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
@@ -98,8 +99,8 @@ func (q *Queue) isDuplicate(a *model.Attributes, r *wire.Reader) bool {
 	return ok && key != (model.IDKey{}) && q.stillCounts(id)
 }
 
-// acceptsDeadLetter reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same
-// step. Into an empty queue it always may, however large it is: it has to be somewhere.
+// acceptsDeadLetter reports whether a dead letter of that size fits, if lessMessages and lessBytes leave the queue in the same step. An
+// empty queue accepts a dead letter of any size, because the message has to be stored somewhere.
 func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bool {
 	messages, bytes := q.Length()
 	messages = messages - lessMessages
@@ -115,14 +116,14 @@ func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bo
 	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
-// fitsEdited reports whether e, which waits, may be replaced by a message of that size.
+// fitsEdited reports whether e, which is ready or delayed, may be replaced by a message of that size.
 func (q *Queue) fitsEdited(e Entry, size uint32) bool {
 	messages, bytes := q.Length()
 	return size <= e.Size || !q.Def.Exceeds(min(messages, q.Def.MaxMessages), bytes-int64(e.Size)+int64(size))
 }
 
-// fullTargets returns the targets that have no room for the dying message d of source, or, without a source, for the message of a schedule.
-// A message must not go to some of its queues before all have room.
+// fullTargets returns the targets that have no room for the dying message d of source or, if source is nil, for the message of a schedule.
+// Such a message must not go to any of its queues until all have room.
 func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reader, out []Effect) ([]Refusal, []Effect) {
 	message := ids
 	for range message.Count(1) {
@@ -150,7 +151,7 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 	return refused, out
 }
 
-// admit takes a message in, and evicts others if the queue does that.
+// admit accepts a message, and evicts others if the queue's overflow policy says so.
 func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
 	before, _ := q.Length()
 	first := q.NextSeq
@@ -162,7 +163,7 @@ func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *model.Attribut
 	return kept, out
 }
 
-// checkLimits tests invariants 12 and 13 of a queue. fresh counts the messages that wait and were never delivered.
+// checkLimits tests invariants 12 and 13 of a queue. fresh counts the ready and delayed messages that were never delivered.
 func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(q.Count.Evicted <= q.Count.Dead, "queue 12: %d evicted, %d dead", q.Count.Evicted, q.Count.Dead)
 	invariant.Check(q.blocked.over <= q.blocked.given, "queue 13: turn %d is over, %d were given", q.blocked.over, q.blocked.given)

@@ -8,19 +8,19 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// What counts, in bytes. Trees say themselves what they take.
+// The memory that messages take, in bytes. Trees report their own sizes.
 const (
-	UnackedBytes = ledgerBytes + bufferBytes // of an unacked message
-	ledgerBytes  = 110                       // of its unacked delivery and its slot
-	bufferBytes  = 80                        // of its place in the buffer of the subscription
+	UnackedBytes = ledgerBytes + bufferBytes // an unacked message
+	ledgerBytes  = 110                       // its delivery and its slot
+	bufferBytes  = 80                        // its place in the buffer of the subscription
 
-	RecordBytes = 8 // of a message in any queue but a transient one: what the log knows of the record, see storage.Log.Keep
+	RecordBytes = 8 // what the log keeps for a message of a durable queue, see storage.Log.Keep
 )
 
-// memory is what the unacked messages take. Free slots do not count.
+// memory returns the memory that the unacked messages take. Free slots do not count.
 func (l *ledger) memory() int64 { return UnackedBytes*int64(l.n) + btree.Bytes(l.extended) }
 
-// memory is what the message groups take, without the messages in them.
+// memory returns the memory that the message groups take, without their messages.
 func (s *groups) memory() int64 {
 	if s == nil {
 		return 0
@@ -28,17 +28,17 @@ func (s *groups) memory() int64 {
 	return btree.Bytes(s.positions) + btree.Bytes(s.members)
 }
 
-// memory is what the remembered ids take.
+// memory returns the memory that the remembered ids take.
 func (x *idIndex) memory() int64 {
 	return btree.Bytes(x.byKey) + btree.Bytes(x.inOrder) + btree.Bytes(x.generated)
 }
 
-// generatedMemory is the share of memory that is for generated ids.
+// generatedMemory returns the part of memory that is for generated ids.
 func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(btree.Len(x.generated)) }
 
 var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[idEntry]() + btree.ElementBytes[uint64]()
 
-// MemoryUsage is what q takes now.
+// MemoryUsage returns the memory that q takes now.
 func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
@@ -52,20 +52,21 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 	return w.Plus(q.status.memory()).Plus(q.flows.MemoryUsage())
 }
 
-// memoryTracker tells what the queues of a machine weigh. It follows from the state, and is no part of it.
+// memoryTracker tracks the memory of a machine's queues, so that MemoryChange visits only those that have changed. It is not part of the
+// state.
 type memoryTracker struct {
-	stale   []*Queue          // the queues that may have changed since they were weighed
-	dropped model.MemoryUsage // of queues that were dropped since the last Weigh, as a negative number
-	pending int64             // what the remnants weighed then
+	stale   []*Queue          // the queues that may have changed since they were measured
+	dropped model.MemoryUsage // minus the memory of the queues deleted since the last MemoryChange
+	pending int64             // the memory of the pending frees at that time
 }
 
-// trackedMemory is what the scale knows of one queue.
+// trackedMemory is what the memoryTracker knows about one queue.
 type trackedMemory struct {
-	usage model.MemoryUsage // when it was weighed last
-	stale bool              // it is listed in memoryTracker.stale
+	usage model.MemoryUsage // at the last measurement
+	stale bool              // the queue is listed in memoryTracker.stale
 }
 
-// markMemoryStale lists a queue that may change.
+// markMemoryStale lists a queue whose memory usage may change.
 func (m *Machine) markMemoryStale(q *Queue) {
 	if !q.memory.stale {
 		q.memory.stale = true
@@ -73,7 +74,7 @@ func (m *Machine) markMemoryStale(q *Queue) {
 	}
 }
 
-// untrackMemory takes a queue that is dropped off the scale.
+// untrackMemory subtracts the memory of a queue that is being deleted.
 func (m *Machine) untrackMemory(q *Queue) {
 	m.memory.dropped = m.memory.dropped.Minus(q.memory.usage)
 	q.memory.usage = model.MemoryUsage{}
@@ -82,8 +83,8 @@ func (m *Machine) untrackMemory(q *Queue) {
 	}
 }
 
-// MemoryChange returns by how much the weight of all queues has changed since the last call. It also frees the memory of deliveries that
-// have ended.
+// MemoryChange returns by how much the memory usage of all queues has changed since the last call. It also frees the memory of deliveries
+// that have ended.
 func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	change = m.memory.dropped
 	m.memory.dropped = model.MemoryUsage{}

@@ -17,9 +17,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: what a queue weighs is what it takes of the heap, whatever its messages use, and it gives that back. Method: a machine alone is
-// filled with many messages that use one feature, and the growth of the heap is compared with that of the weight. What the weight has for
-// the log and for subscriptions is taken off.
+// Goal: the memory usage that a queue reports is what it takes on the heap, whichever features its messages use, and the queue releases
+// that memory. Method: a machine is filled with many messages that use one feature, and the growth of the heap is compared with the
+// reported growth, less the shares of the log and the subscriptions.
 
 const filled = 50_000
 
@@ -40,34 +40,34 @@ func (s *single) sendSeveral(of func(i int) model.Message) {
 
 func (s *single) later() time.Time { return time.Unix(0, int64(s.now)).Add(time.Hour) }
 
-// lendSeveral publishes messages and lends all of them to a consumer, which then gets no more.
-func (s *single) lendSeveral() (lent []Effect) {
+// deliverSeveral publishes messages and delivers all of them to a consumer, which then gets no more.
+func (s *single) deliverSeveral() (delivered []Effect) {
 	s.sendSeveral(func(int) model.Message { return model.Message{} })
 	s.attach(1, filled)
-	lent = s.effects(EffectDeliver)
-	require.Len(s.t, lent, filled)
+	delivered = s.effects(EffectDeliver)
+	require.Len(s.t, delivered, filled)
 	s.attach(1, 0)
-	return lent
+	return delivered
 }
 
-// ackAll acks what lendSeveral has lent. Free slots stay, and so they are there before the memory is looked at.
+// ackAll acks what deliverSeveral has delivered. Free slots stay, and so they are there before the memory is looked at.
 func (s *single) ackAll() {
 	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), s.q.consumers.all[0].lastTag}.AppendTo(nil, s.now))
 	require.Zero(s.t, s.q.Size())
 }
 
 func withSlots(s *single) {
-	s.lendSeveral()
+	s.deliverSeveral()
 	s.ackAll()
 }
 
-func shuffled(lent []Effect) []Effect {
-	rand.New(rand.NewPCG(1, 1)).Shuffle(len(lent), func(i, j int) { lent[i], lent[j] = lent[j], lent[i] })
-	return lent
+func shuffled(delivered []Effect) []Effect {
+	rand.New(rand.NewPCG(1, 1)).Shuffle(len(delivered), func(i, j int) { delivered[i], delivered[j] = delivered[j], delivered[i] })
+	return delivered
 }
 
-func (s *single) settleEach(lent []Effect, c model.Settle) {
-	for i, e := range lent {
+func (s *single) settleEach(delivered []Effect, c model.Settle) {
+	for i, e := range delivered {
 		c.Queue = e.Queue
 		c.Consumer = e.Consumer
 		c.Tag = e.Tag
@@ -91,11 +91,11 @@ var memoryFeatures = []struct {
 }{
 	{"in order", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{} }) }},
 	{"came back in order", model.Settings{}, withSlots, func(s *single) {
-		s.lendSeveral()
+		s.deliverSeveral()
 		s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
 	}},
 	{"came back in any order", model.Settings{}, withSlots, func(s *single) {
-		s.settleEach(shuffled(s.lendSeveral()), model.Settle{Kind: model.SettleRelease})
+		s.settleEach(shuffled(s.deliverSeveral()), model.Settle{Kind: model.SettleRelease})
 	}},
 	{"few groups", model.Settings{}, nil, func(s *single) {
 		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i%10)} })
@@ -109,10 +109,10 @@ var memoryFeatures = []struct {
 	{"groups that are worked on", model.Settings{}, nil, func(s *single) {
 		s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i%1000)} })
 		s.attach(1, 1)
-		lent := s.effects(EffectDeliver)
+		delivered := s.effects(EffectDeliver)
 		s.several(func(i int) {
-			s.settleLoans(lent, model.SettleAck, 0)
-			lent = s.effects(EffectDeliver)
+			s.settleDeliveries(delivered, model.SettleAck, 0)
+			delivered = s.effects(EffectDeliver)
 			s.send(model.Message{GroupID: fmt.Sprint("group ", i%997)})
 		})
 	}},
@@ -136,7 +136,7 @@ var memoryFeatures = []struct {
 		})
 	}},
 	{"a pause after a failure", model.Settings{}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleNack, Pause: time.Hour})
+		s.settleEach(s.deliverSeveral(), model.Settle{Kind: model.SettleNack, Pause: time.Hour})
 	}},
 	{"10 priorities", model.Settings{Priorities: 10}, nil, func(s *single) {
 		s.sendSeveral(func(i int) model.Message { return model.Message{Priority: uint8(i % 10)} })
@@ -148,7 +148,7 @@ var memoryFeatures = []struct {
 		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
 	}},
 	{"ids of the inbox", model.Settings{Inbox: model.InboxMemory{Window: time.Hour}}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleDone})
+		s.settleEach(s.deliverSeveral(), model.Settle{Kind: model.SettleDone})
 	}},
 	{"known by id", model.Settings{Status: model.StatusMemory{Window: time.Hour}}, nil, func(s *single) {
 		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
@@ -159,17 +159,17 @@ var memoryFeatures = []struct {
 		s.settleEach(s.effects(EffectDeliver), model.Settle{Kind: model.SettleAck, Result: longText})
 		require.GreaterOrEqual(s.t, s.q.status.len(), filled)
 	}},
-	{"unacked", model.Settings{}, nil, func(s *single) { s.lendSeveral() }},
+	{"unacked", model.Settings{}, nil, func(s *single) { s.deliverSeveral() }},
 	{"extended", model.Settings{}, nil, func(s *single) {
-		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleExtend, Pause: time.Hour})
+		s.settleEach(s.deliverSeveral(), model.Settle{Kind: model.SettleExtend, Pause: time.Hour})
 	}},
 	{"dead", model.Settings{DeadLetter: model.DeadLetter{Exchange: "dead"}}, withSlots, func(s *single) {
-		s.settleEach(s.lendSeveral(), model.Settle{Kind: model.SettleReject, Note: longText})
+		s.settleEach(s.deliverSeveral(), model.Settle{Kind: model.SettleReject, Note: longText})
 		require.Equal(s.t, filled, btree.Len(s.q.dying))
 	}},
 }
 
-// memory returns what the queue takes of the heap by its weight, and the heap.
+// memory returns the heap that the queue reports to take, and the size of the heap.
 func (s *single) memory() (counted, heaped int64) {
 	s.m.MemoryChange()
 	s.out = nil
@@ -178,7 +178,7 @@ func (s *single) memory() (counted, heaped int64) {
 	return w.Messages + w.IDs - RecordBytes*int64(s.q.Size()) - bufferBytes*int64(s.q.ledger.n), heap()
 }
 
-func TestWeightIsMemory(t *testing.T) {
+func TestMemoryUsageMatchesTheHeap(t *testing.T) {
 	patience.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
@@ -211,7 +211,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 		name string
 		fill func(s *single)
 	}{
-		{"unacked", func(s *single) { s.lendSeveral() }},
+		{"unacked", func(s *single) { s.deliverSeveral() }},
 		{"groups", func(s *single) {
 			s.sendSeveral(func(i int) model.Message { return model.Message{GroupID: fmt.Sprint("group ", i)} })
 			s.attach(1, filled)
@@ -236,19 +236,19 @@ func TestMemoryIsGivenBack(t *testing.T) {
 func TestSlotsKeepTheirNumbers(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	s.attach(1, 1000)
-	var lent []Effect
-	lend := func(n int) (slots []model.SlotID) {
+	var delivered []Effect
+	deliver := func(n int) (slots []model.SlotID) {
 		for range n {
 			s.enqueue(0)
 			for _, e := range s.effects(EffectDeliver) {
-				lent = append(lent, e)
+				delivered = append(delivered, e)
 				slots = append(slots, e.Slot)
 			}
 		}
 		return slots
 	}
-	lend(1000)
-	order := shuffled(slices.Clone(lent))
+	deliver(1000)
+	order := shuffled(slices.Clone(delivered))
 	s.settleEach(order, model.Settle{Kind: model.SettleAck})
 	require.Equal(t, 1000, s.q.ledger.spares)
 	s.m.MemoryChange()
@@ -257,7 +257,7 @@ func TestSlotsKeepTheirNumbers(t *testing.T) {
 	for _, e := range slices.Backward(order) {
 		want = append(want, e.Slot)
 	}
-	require.Equal(t, want, lend(1000))
+	require.Equal(t, want, deliver(1000))
 	s.m.Check()
 }
 

@@ -8,44 +8,42 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// groups is what a queue knows of the messages with a GroupID that are ready, unacked, or pause after a failure. It decides which message
-// is next: no message group has more messages at work than the limit, each group goes in the order of arrival, and groups that can go on
-// take turns.
+// groups tracks the messages with a GroupID that are ready, unacked or in a backoff, and decides which is delivered next. No message group
+// has more messages in flight than the limit, each group is served in order of arrival, and groups take turns.
 //
-// Each group has one seat, at a level. It is held if no message of the group is ready, or if a limit is reached (see grouprate.go
-// too). Else it is at the level of the group's first ready message. The next message comes from the highest level, and there from the
-// group that was served longest ago. At each level the messages without a group take turns as one more group would, but without a limit.
-// So groups that are held are never looked at, and each choice costs the logarithm of the number of groups.
+// Each group has one position, which consists of a level and a turn. A group is blocked, and has noLevel, if none of its messages is ready
+// or it has reached a limit (see also grouprate.go). Otherwise it has the level of its first ready message. The next message comes from the
+// highest level, and within it from the group that was served longest ago. At each level, the messages without a group take turns like one
+// more group that has no limit. Blocked groups are never looked at, so each choice takes logarithmic time in the number of groups.
 //
-// A group exists while it has messages here. A new one is last in the order of turns. When no group is left, the numbers of turns start
-// anew.
+// A group exists while it has messages here. A new group gets the last turn. When no group is left, turns count from the beginning again.
 //
-// Invariants, tested by check:
-//  1. The groups are those of the messages that are ready, and of those that count against a limit: unacked, or pausing after a failure.
-//     Holds count too. ready and counted are how many.
-//  2. members lists the ready ones, which are those in Set.grouped.
-//  3. Each group has one seat, at its level, and no turn is taken twice.
-//  4. A group has no more unacked messages than the limit, unless that was lowered.
+// Invariants, tested by checkGroups:
+//  1. The groups are those of the ready messages, and of the messages and holds that count against a limit. ready and counted are how many
+//     each group has.
+//  2. members lists the ready messages, which are the grouped messages of Queue.ready.
+//  3. Each group has one position, at its level, and no turn is taken twice.
+//  4. A group has no more unacked messages than the limit, unless the limit was lowered.
 type groups struct {
-	byName         map[string]*group // for look-up only, never walked
+	byName         map[string]*group // for lookup only, never walked
 	positions      *btree.Tree[groupPosition]
 	members        *btree.Tree[member]
-	turn           uint64   // the last one taken
-	ungroupedTurns []uint64 // for each level, the turn in which a message without a group was served last
-	capacity       int      // how many groups byName has had room for
+	turn           uint64   // the last turn taken
+	ungroupedTurns []uint64 // for each level, the turn in which a message without a group was last served
+	capacity       int      // the most groups that byName has held
 	number         uint64   // of the newest group
 }
 
 type group struct {
 	name    string
 	number  uint64 // unique while the group lives; not part of the state
-	turn    uint64 // when it was served last; of a new group: when it came
-	level   int    // of its seat, when it took that; an update of the queue may have moved the seat
+	turn    uint64 // when it was last served, or else when it was created
+	level   int    // of its position when that was added; an update of the queue may have moved it since
 	ready   int
 	counted int
 }
 
-// noLevel is the level of the seat of a group that may not be served.
+// noLevel is the level of a group that is blocked. As a result, it means that there is nothing to serve.
 const noLevel = -1
 
 // groupPosition is the place of a group in the order of service.
@@ -73,10 +71,11 @@ func newGroups(levels int) *groups {
 	}
 }
 
-// isEmpty reports whether there is no group, so that the lines alone decide what is next.
+// isEmpty reports whether there is no group, so that priority and arrival alone decide what is next.
 func (s *groups) isEmpty() bool { return s == nil || btree.Len(s.positions) == 0 }
 
-// groupName returns b as a string. If there is a group of that name it is the string of the group, so that its messages share the memory.
+// groupName returns b as a string. If a group of that name exists, it returns the group's own string, so that its messages share the
+// memory.
 func (q *Queue) groupName(b []byte) string {
 	if len(b) == 0 {
 		return ""
@@ -97,7 +96,7 @@ func (q *Queue) groupOf(e Entry) *group {
 	return q.groups.byName[q.optionalOf(e).group]
 }
 
-// InsertGrouped makes a message with a group ready.
+// insertGrouped makes a message with a group ready.
 func (q *Queue) insertGrouped(e Entry, name string) {
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)
@@ -120,7 +119,7 @@ func (q *Queue) insertGrouped(e Entry, name string) {
 	q.addPosition(g)
 }
 
-// add makes a new group, which has no seat yet.
+// add creates a group, which has no position yet.
 func (s *groups) add(name string, turn uint64) *group {
 	s.number++
 	g := &group{name: name, number: s.number, turn: turn, level: noLevel}
@@ -129,7 +128,7 @@ func (s *groups) add(name string, turn uint64) *group {
 	return g
 }
 
-// addPosition gives a seat to g, which has none, or ends the group if it has no messages.
+// addPosition gives g a position, or removes the group if it has no messages. g must have no position.
 func (q *Queue) addPosition(g *group) {
 	s := q.groups
 	if g.ready+g.counted == 0 {
@@ -137,7 +136,7 @@ func (q *Queue) addPosition(g *group) {
 		if btree.Len(s.positions) == 0 {
 			s.turn = 0
 			clear(s.ungroupedTurns)
-			if s.capacity > 1000 { // a map never gives memory back
+			if s.capacity > 1000 { // a map never shrinks
 				s.byName = make(map[string]*group)
 				s.capacity = 0
 			}
@@ -148,7 +147,7 @@ func (q *Queue) addPosition(g *group) {
 	btree.ReplaceOrInsert(s.positions, groupPosition{g.level, g.turn, g})
 }
 
-// removePosition takes the seat of g away. That comes before any change of g or of its members.
+// removePosition removes the position of g. It must precede any change of g or of its members.
 func (q *Queue) removePosition(g *group) {
 	s := q.groups
 	if _, ok := btree.Delete(s.positions, groupPosition{level: g.level, turn: g.turn}); !ok {
@@ -156,7 +155,7 @@ func (q *Queue) removePosition(g *group) {
 	}
 }
 
-// levelUnder returns the level of the seat of g in a queue with the settings d.
+// levelUnder returns the level that the position of g has in a queue with the settings d.
 func (q *Queue) levelUnder(d *model.Settings, g *group) int {
 	if g.ready == 0 || g.counted >= d.GroupLimit() || q.throttled(d, g) {
 		return noLevel
@@ -173,8 +172,8 @@ func (s *groups) first(g *group) (m member) {
 	return m
 }
 
-// next returns the level to serve at a time, and the group whose turn it is there; nil for the messages without a group. Level held:
-// nothing can be served.
+// next returns the level to serve at a given time, and the group whose turn it is at that level. g is nil for the messages without a group.
+// The level is noLevel if nothing can be served.
 func (q *Queue) next(at model.Instant) (level int, g *group) {
 	if q.Def.Fairness == (model.Fairness{}) {
 		return q.nextFrom(model.MaxPriorities - 1)
@@ -197,10 +196,10 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 	if top.level < level || top.level == noLevel {
 		return level, nil
 	}
-	loose := top.level == level
+	ungrouped := top.level == level
 	level = top.level
 	btree.AscendGreaterOrEqual(s.positions, groupPosition{level: level}, func(first groupPosition) bool {
-		if !loose || first.turn < s.ungroupedTurns[level] {
+		if !ungrouped || first.turn < s.ungroupedTurns[level] {
 			g = first.group
 		}
 		return false
@@ -208,7 +207,7 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 	return level, g
 }
 
-// servable reports whether popReady has something to take. It has not if all ready messages belong to message groups that are held.
+// servable reports whether popReady has a message to return. It has none if all ready messages belong to blocked message groups.
 func (q *Queue) servable() bool {
 	if q.ready.Len() == 0 || q.groups.isEmpty() {
 		return q.ready.Len() > 0
@@ -217,8 +216,8 @@ func (q *Queue) servable() bool {
 	return top.level != noLevel || q.ready.Ungrouped() > 0
 }
 
-// popNext takes the next message to serve, in a queue that has groups. If the message has a group, it counts against the limit from then
-// on.
+// popNext removes the next message to serve, in a queue that has groups. If the message has a group, it counts against the group's limit
+// from now on.
 func (q *Queue) popNext(e *Entry) {
 	level, g := q.next(q.now)
 	s := q.groups
@@ -238,7 +237,7 @@ func (q *Queue) popNext(e *Entry) {
 	q.countInFlight(g, e)
 }
 
-// countInFlight counts a message of g, which is not ready any more, against the limit of g, and gives g a seat, which it must not have.
+// countInFlight counts e, which is no longer ready, against the limit of its group g. g must have no position, and gets one.
 func (q *Queue) countInFlight(g *group, e *Entry) {
 	btree.Delete(q.groups.members, member{group: g.number, seq: e.Seq})
 	g.ready--
@@ -247,7 +246,8 @@ func (q *Queue) countInFlight(g *group, e *Entry) {
 	q.addPosition(g)
 }
 
-// Head returns the message that is served next at a time, or would be if its group were not held. False: no message is ready.
+// Head returns the message that would be served next at a given time. If all groups are blocked, it ignores that. It returns false if no
+// message is ready.
 func (q *Queue) Head(at model.Instant) (Entry, bool) {
 	if q.ready.Len() == 0 {
 		return Entry{}, false
@@ -263,7 +263,7 @@ func (q *Queue) Head(at model.Instant) (Entry, bool) {
 	return q.ready.FirstOf(level), true
 }
 
-// uncount takes a message that ends off the count of its group, so that the next may go.
+// uncount stops counting e against the limit of its group, so that the group's next message can be delivered.
 func (q *Queue) uncount(e *Entry) {
 	if !e.Counted {
 		return
@@ -272,15 +272,14 @@ func (q *Queue) uncount(e *Entry) {
 	q.recount(q.groupOf(*e), -1)
 }
 
-// recount adds n to what counts against the limit of g, and brings its seat up to date.
+// recount adds n to the count against the limit of g, and updates the position of g.
 func (q *Queue) recount(g *group, n int) {
 	q.removePosition(g)
 	g.counted += n
 	q.addPosition(g)
 }
 
-// head appends what comes before the groups in a snapshot: their number and, if there are any, the last turn and, by level, the last
-// turns of the messages without a group.
+// head appends what precedes the groups in a snapshot: their number and, if there are any, the last turn and ungroupedTurns.
 func (s *groups) head(dst []byte) []byte {
 	if s.isEmpty() {
 		return wire.AppendUvarint(dst, 0)
@@ -293,9 +292,9 @@ func (s *groups) head(dst []byte) []byte {
 	return dst
 }
 
-// DecodeGroups reads the groups of a snapshot and returns them in the order in which they were written. Their messages come later, and
-// reseat checks that all fits together.
-func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
+// decodeGroups reads the groups of a snapshot, and returns them in the order in which they were written. Their messages come later, and
+// restorePositions checks that both agree.
+func (q *Queue) decodeGroups(r *wire.Reader) (restored []*group) {
 	n := r.Count(2)
 	if n == 0 {
 		return nil
@@ -323,12 +322,12 @@ func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
 		}
 		g := s.add(name, turn)
 		btree.ReplaceOrInsert(s.positions, groupPosition{noLevel, turn, g})
-		seated = append(seated, g)
+		restored = append(restored, g)
 	}
-	return seated
+	return restored
 }
 
-// restoreCount counts a message from a snapshot against its group, if it has one. It reports whether that group exists.
+// restoreCount counts a message from a snapshot against its group, if it has one. It returns false if that group does not exist.
 func (q *Queue) restoreCount(e *Entry) bool {
 	if q.optionalOf(*e).group == "" {
 		return true
@@ -342,18 +341,18 @@ func (q *Queue) restoreCount(e *Entry) bool {
 	return true
 }
 
-// restorePositions gives seats to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were
-// written in the order of their seats.
-func (q *Queue) restorePositions(seated []*group) bool {
-	if len(seated) == 0 {
+// restorePositions gives positions to the groups from a snapshot. It reports whether they are exactly the groups of the messages, and were
+// written in the order of their positions.
+func (q *Queue) restorePositions(restored []*group) bool {
+	if len(restored) == 0 {
 		return q.groups.isEmpty()
 	}
 	s := q.groups
-	if len(s.byName) != len(seated) {
+	if len(s.byName) != len(restored) {
 		return false // a message has another group
 	}
 	btree.Clear(s.positions)
-	for _, g := range seated {
+	for _, g := range restored {
 		if g.ready+g.counted == 0 {
 			return false
 		}
@@ -363,5 +362,5 @@ func (q *Queue) restorePositions(seated []*group) bool {
 			return false
 		}
 	}
-	return btree.Len(s.positions) == len(seated)
+	return btree.Len(s.positions) == len(restored)
 }

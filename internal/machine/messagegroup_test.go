@@ -16,38 +16,38 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Goal: what random walks (TestMachineModel) and scripts cannot say of groups: that their number and what waits behind them costs
-// nothing at a dispatch, that a ready set with groups is the list that it stands for, and that a snapshot which no machine wrote is
-// refused. Method: a machine with 100,000 groups, all but one held; a sorted slice in lock-step; a spoilt machine.
+// Goal: what random walks (TestMachineModel) and scripts cannot say of groups: that their number and the backlog behind them costs nothing
+// at a dispatch, that a ready set with groups is the list that it stands for, and that a snapshot which no machine wrote is refused.
+// Method: a machine with 100,000 groups, all but one held; a sorted slice in lock-step; a corrupt machine.
 
 func (s *single) send(m model.Message) Applied {
 	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
 	return s.apply(model.AppendMessage(cmd, &m, model.MessageID{}, nil))
 }
 
-// settleAll gives a verdict on every loan of the effects.
-func (s *single) settleLoans(lent []Effect, v model.SettleKind, pause time.Duration) {
-	for _, e := range lent {
+// settleDeliveries settles every delivery among the effects.
+func (s *single) settleDeliveries(delivered []Effect, v model.SettleKind, pause time.Duration) {
+	for _, e := range delivered {
 		s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", model.IDKey{}, ""}.AppendTo(nil, s.now))
 	}
 }
 
-// manyGroups is a machine with n groups that are held, each by a message on loan or resting, with another one behind it, and one
+// manyGroups is a machine with n groups that are held, each by a message unacked or resting, with another one behind it, and one
 // group that is not.
 func manyGroups(t testing.TB, n int) *single {
 	s := newSingle(t, model.Settings{AckDeadline: time.Hour})
 	s.attach(1, min(n, model.MaxPrefetch))
 	s.attach(2, min(n, model.MaxPrefetch))
-	var lent []Effect
+	var delivered []Effect
 	for i := range 2 * n {
 		s.send(model.Message{GroupID: fmt.Sprint("group ", i%n)})
-		lent = append(lent, s.effects(EffectDeliver)...)
+		delivered = append(delivered, s.effects(EffectDeliver)...)
 	}
-	require.Len(t, lent, n)
+	require.Len(t, delivered, n)
 	require.Equal(t, n, s.q.ready.Len())
 	s.attach(1, 0)
 	s.attach(2, 0)
-	s.settleLoans(lent[:n/2], model.SettleRelease, time.Hour)
+	s.settleDeliveries(delivered[:n/2], model.SettleRelease, time.Hour)
 	s.attach(3, 1)
 	return s
 }
@@ -60,13 +60,13 @@ func BenchmarkGroups(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				s.send(model.Message{GroupID: "free"})
-				s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
+				s.settleDeliveries(s.effects(EffectDeliver), model.SettleAck, 0)
 			}
 		})
 	}
 }
 
-// What a dispatch looks at does not grow with what it may not take: seats of groups that are held stand before all others, and
+// What a dispatch looks at does not grow with what it may not take: positions of groups that are held stand before all others, and
 // the first of a level is found from above. So the next one is right with any number of groups, and the cost is that of a tree.
 func TestGroupsHeldAreNotScanned(t *testing.T) {
 	n := 10_000
@@ -91,7 +91,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 		}
 	})
 	require.LessOrEqual(t, allocs, 2.0)
-	// The whole goes through a snapshot.
+	// The machine survives a snapshot.
 	b := s.m.AppendTo(nil)
 	m, err := DecodeMachine(b, func(engine.Ref) {})
 	require.NoError(t, err)
@@ -108,15 +108,15 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 	require.Nil(t, s.q.ready.FollowGrouped(nil, nil), "there is a tree to follow")
 	require.Nil(t, s.q.optionals)
 	require.Equal(t, uintptr(40), unsafe.Sizeof(Entry{}))
-	s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
+	s.settleDeliveries(s.effects(EffectDeliver), model.SettleAck, 0)
 	before := s.m.AppendTo(nil)
 	s.send(model.Message{GroupID: "g"})
-	s.settleLoans(s.effects(EffectDeliver), model.SettleAck, 0)
+	s.settleDeliveries(s.effects(EffectDeliver), model.SettleAck, 0)
 	again := newSingle(t, model.Settings{})
 	again.attach(1, 1)
 	for range 2 {
 		again.enqueue(0)
-		again.settleLoans(again.effects(EffectDeliver), model.SettleAck, 0)
+		again.settleDeliveries(again.effects(EffectDeliver), model.SettleAck, 0)
 	}
 	for _, counter := range slices.Concat(again.q.counters(), s.q.counters()) {
 		*counter = 0
@@ -125,7 +125,7 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 	require.NotEqual(t, before, s.m.AppendTo(nil))
 }
 
-func TestSnapshotOfGroupsSpoilt(t *testing.T) {
+func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 	made := func(t *testing.T) *single {
 		s := newSingle(t, model.Settings{Priorities: 2})
 		s.attach(1, 3)
@@ -134,7 +134,7 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 		}
 		s.attach(1, 1)
 		require.Equal(t, 3, s.q.ledger.n)
-		s.settleLoans(s.m.lentEffects(s.q)[:1], model.SettleRelease, time.Second)
+		s.settleDeliveries(s.m.lentEffects(s.q)[:1], model.SettleRelease, time.Second)
 		s.m.Check()
 		return s
 	}
@@ -153,9 +153,9 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 		_, err := DecodeMachine(b[:n], func(engine.Ref) {})
 		require.Error(t, err, "cut after %d of %d bytes", n, len(b))
 	}
-	for name, spoil := range map[string]func(q *Queue){
+	for name, corrupt := range map[string]func(q *Queue){
 		"a turn not taken yet":            func(q *Queue) { q.groups.turn = 1 },
-		"a turn of zero":                  func(q *Queue) { spoilSeat(q, func(at *groupPosition) { at.turn = 0 }) },
+		"a turn of zero":                  func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.turn = 0 }) },
 		"a turn twice":                    func(q *Queue) { q.groups.ungroupedTurns[0] = q.groups.byName["a"].turn },
 		"a turn of a level not taken yet": func(q *Queue) { q.groups.ungroupedTurns[1] = q.groups.turn + 1 },
 		"a name twice":                    func(q *Queue) { q.groups.byName["a"].name = "b" },
@@ -166,7 +166,7 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 			q.groups.turn++
 			btree.ReplaceOrInsert(q.groups.positions, groupPosition{1, q.groups.turn, &group{name: "z"}})
 		},
-		"seats out of order":              func(q *Queue) { spoilSeat(q, func(at *groupPosition) { at.level = 7 }) },
+		"seats out of order":              func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.level = 7 }) },
 		"a loan of a group not listed":    func(q *Queue) { rename(q, 2, "z") },
 		"a ready message of one":          func(q *Queue) { rename(q, 3, "z") },
 		"a resting message of one":        func(q *Queue) { rename(q, 1, "z") },
@@ -174,21 +174,21 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := made(t)
-			spoil(s.q)
+			corrupt(s.q)
 			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 			require.Error(t, err)
 		})
 	}
 }
 
-// spoilSeat changes the first seat.
-func spoilSeat(q *Queue, change func(*groupPosition)) {
+// corruptPosition changes the first position.
+func corruptPosition(q *Queue, change func(*groupPosition)) {
 	at, _ := btree.DeleteMin(q.groups.positions)
 	change(&at)
 	btree.ReplaceOrInsert(q.groups.positions, at)
 }
 
-// lentEffects are the deliveries that made the loans of q, by slot.
+// lentEffects are the deliveries that made the deliveries of q, by slot.
 func (m *Machine) lentEffects(q *Queue) (out []Effect) {
 	for s := range q.ledger.slots {
 		if q.ledger.slots[s] != nil {

@@ -16,19 +16,18 @@ type expiring struct {
 
 func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
 
-// Only ready messages expire. Those that have a TTL of their own, and those that came back, are listed in Queue.expiring by the time when
-// they do. All others have the TTL of the queue. So in each level they expire in the order in which they arrived, and it is enough to
-// look at the first of each level.
+// Only ready messages expire. Messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others
+// have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level.
 
-// noWait reports whether e must not wait at all.
+// noWait reports whether e has the TTL NoWait, of its own or from its queue.
 func (q *Queue) noWait(e Entry) bool {
 	return q.Def.TTL == model.NoWait || q.optionalOf(e).ttl == model.NoWait
 }
 
-// expiry returns when e expires, if it is ready until then; 0: never.
+// expiry returns when e expires if it stays ready, or 0 for never.
 func (q *Queue) expiry(e Entry) model.Instant { return q.expiryUnder(q.Def.TTL, e) }
 
-// expiryUnder is expiry if the queue has that TTL.
+// expiryUnder is expiry for a queue with the given TTL.
 func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 	start := e.Arrived
 	if e.HasOptional {
@@ -46,12 +45,12 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 	case ttl > 0:
 		return start + model.Instant(ttl)
 	case e.Deliveries == 0:
-		return start + 1 // lapse ends the message before that
+		return start + 1 // expireNoWait removes the message before then
 	}
 	return start
 }
 
-// pushReady makes a message ready that has just arrived.
+// pushReady makes a message that has just arrived ready.
 func (q *Queue) pushReady(e *Entry) {
 	if e.HasOptional || q.Def.TTL == model.NoWait {
 		q.insertReady(*e)
@@ -61,7 +60,7 @@ func (q *Queue) pushReady(e *Entry) {
 	q.ready.Push(e)
 }
 
-// insertReady makes a message ready at the place that its seq gives it.
+// insertReady makes a message ready, at its place in the order of seqs.
 func (q *Queue) insertReady(e Entry) {
 	q.ready.Grow(e.Level)
 	if name := q.optionalOf(e).group; name != "" {
@@ -82,7 +81,7 @@ func (q *Queue) trackExpiry(e Entry) {
 	}
 }
 
-// noteNoWait notes e, which is listed as x, for lapse if it became ready just now and must not wait.
+// noteNoWait lists e for expireNoWait if it has just become ready and has the TTL NoWait. x is its entry in expiring.
 func (q *Queue) noteNoWait(x expiring, e Entry) {
 	if x.at == q.now+1 && e.Deliveries == 0 && q.noWait(e) {
 		q.noWaits = append(q.noWaits, x)
@@ -103,8 +102,8 @@ func (q *Queue) popReady(e *Entry) {
 	q.untrackExpiry(e)
 }
 
-// takeReady removes a ready message that is not served: it ends, or is put back. Until then it counts against the limit of its message
-// group. False: it is not there.
+// takeReady removes a ready message without delivering it. The caller frees it or puts it back, and until then it counts against the limit
+// of its message group. The result is false if there is no such message.
 func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
 	e, ok := q.ready.Remove(level, seq)
 	if !ok {
@@ -118,7 +117,7 @@ func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
 	return e, true
 }
 
-// untrackExpiry removes e, which is not ready any more, from expiring and from what is prepared.
+// untrackExpiry removes e, which is no longer ready, from expiring and from a prepared update.
 func (q *Queue) untrackExpiry(e *Entry) {
 	if p := q.prepared.update; p != nil && p.left != nil {
 		p.left(*e)
@@ -128,7 +127,7 @@ func (q *Queue) untrackExpiry(e *Entry) {
 	}
 }
 
-// nextExpiry returns the message that expires first, and when. listed: it is in expiring. ok is false if no message expires.
+// nextExpiry returns the message that expires first, and when. listed reports whether it is in expiring. ok is false if no message expires.
 func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 	if q.expiring != nil {
 		next, listed = btree.Min(q.expiring)
@@ -151,7 +150,7 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 	return next, listed, ok
 }
 
-// expireReady ends messages that have waited too long, in the order in which they expire.
+// expireReady dead-letters the ready messages whose TTL is over, in the order in which they expired.
 func (q *Queue) expireReady(out []Effect) []Effect {
 	if q.salvaging || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
 		return out
@@ -170,7 +169,7 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 	return out
 }
 
-// expireNoWait ends the messages that came with this command, must not wait, and were not delivered.
+// expireNoWait dead-letters the messages with the TTL NoWait that became ready in this command and were not delivered.
 func (q *Queue) expireNoWait(out []Effect) []Effect {
 	for _, x := range q.noWaits {
 		if q.salvaging || !btree.Has(q.expiring, x) {
@@ -178,7 +177,7 @@ func (q *Queue) expireNoWait(out []Effect) []Effect {
 		}
 		e, ok := q.takeReady(x.level, x.seq)
 		if !ok {
-			continue // it has moved to another level since, and is listed again with that
+			continue // it has moved to another level, and is listed again with that level
 		}
 		q.Count.Expired++
 		out = q.deadLetter(e, model.DeadExpired, "", out)

@@ -10,30 +10,30 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// In a cluster whose nodes all take calls, consumers are on every node, and a change of the leader does not end them. They belong to the
-// session of their node: from when its broker has joined until it leaves, or until its lease is over. The metadata group gives sessions and
-// leases. When it has ended a session, the node that leads a queue removes the consumers of that session from the queue. The messages of
-// a node that left by itself are back by then, so what is still there was lost with the node, and counts as failed.
+// In a cluster whose nodes all take calls, every node has consumers, and a change of leader does not end them. They belong to the session
+// of their node, which lasts from when its broker joins until it leaves or its lease expires. The metadata group issues sessions and
+// leases. When it has ended a session, the leader of each queue removes that session's consumers. A node that leaves in order has requeued
+// its messages by then, so the messages that remain were lost with the node, and count a failure.
 //
-// A log is shared from the first time on that a broker led it by these rules. The times in its commands are then those of the cluster:
-// every node knows how far its clock is from them, and Clock.Ahead stays as it is.
+// A log is shared once a broker has led it with a CmdLead. From then on, its commands carry the time of the cluster: every node knows the
+// offset of its own clock, and Clock.Ahead no longer changes.
 
-// clusterNode is a node whose lease runs.
+// clusterNode is a node with a valid lease.
 type clusterNode struct {
 	node    uint64
 	start   uint64 // differs each time that the node starts
 	session uint32
 	until   model.Instant // the end of its lease
-	routes  uint64        // Topology.Reroutes of what it routes by
+	routes  uint64        // the Topology.Reroutes of the topology that it routes by
 }
 
 // members are the nodes whose brokers have joined. Only the metadata group has any.
 type members struct {
-	given uint32        // sessions given
+	given uint32        // how many sessions have been issued
 	all   []clusterNode // by ascending node
-	fresh uint32        // the last so many sessions went to brokers that may still wait for the time; no part of the state
+	fresh uint32        // how many of the newest sessions may not know the cluster's time yet; not part of the state
 
-	confirm bool // Topology.Reroutes are counted
+	confirm bool // Topology.Reroutes is being counted
 }
 
 func (l *members) find(session uint32) int {
@@ -52,7 +52,7 @@ func (m *Machine) Leases(f func(node uint64, session uint32, until model.Instant
 	}
 }
 
-// SessionsExcept returns the sessions of all nodes except one, if those may know the time of the cluster.
+// SessionsExcept returns the sessions of the other nodes that may know the time of the cluster.
 func (m *Machine) SessionsExcept(node uint64) (sessions []uint32) {
 	for _, x := range m.members.all {
 		if x.node != node && x.session&^model.NodeSessionBit <= m.members.given-m.members.fresh {
@@ -71,7 +71,7 @@ func decodeLease(r *wire.Reader) model.Instant {
 	return lease
 }
 
-// memberVerb is what a node says to the metadata group.
+// memberVerb is the operation of a CmdMember.
 type memberVerb byte
 
 const (
@@ -82,19 +82,20 @@ const (
 	memberRenewsAll
 )
 
-// AppendJoin appends the command with which the broker of a node joins. start differs each time. An earlier session of the node ends. The
-// answer is AnswerNumber and the number of the session.
+// AppendJoin appends the command with which the broker of a node joins. start differs for each start of the node. An earlier session of the
+// node ends. The answer is AnswerNumber plus the number of the session.
 func AppendJoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 	return appendJoin(dst, 0, node, start, lease)
 }
 
-// AppendRejoin is AppendJoin for a broker that knows the time of the cluster. The time 1 in the command says so, and moves nothing.
+// AppendRejoin is AppendJoin for a broker that knows the time of the cluster. It marks that by the time 1 in the command, which is too
+// early to advance any clock.
 func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 	return appendJoin(dst, 1, node, start, lease)
 }
 
-// KnowsTime reports whether the broker that proposed a command to a shared metadata group knew the time of the cluster. Until then it only
-// joins, and says by what it routes. A CmdRules carries no time.
+// KnowsTime reports whether the broker that proposed a command to a shared metadata group knew the time of the cluster. A broker that does
+// not know it yet only joins and confirms its routing. A CmdRules carries no time.
 func KnowsTime(cmd []byte) bool {
 	r := wire.NewReader(cmd)
 	kind, at, verb := model.CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
@@ -133,9 +134,9 @@ func (m *Machine) AllSessions() (sessions []uint32) {
 // reportUnit splits the time of a report into two numbers that fit the fields of a renewal.
 const reportUnit = model.Instant(time.Hour)
 
-// AppendTimeReport appends a command with which a node tells the other brokers its time. It changes no machine, so a report that comes
-// late or is wrong moves no deadline. Every release can apply it: it is the renewal of a session that cannot exist, since its number lacks
-// NodeSessionBit. That number holds the hours, and the lease holds the rest.
+// AppendTimeReport appends a command with which a node tells the other brokers its time. The command changes no machine, so a late or wrong
+// report moves no deadline. Every release can apply it, because it is encoded as the renewal of a session that cannot exist: the session's
+// number lacks NodeSessionBit. That number holds the hours, and the lease holds the rest.
 func AppendTimeReport(dst []byte, now model.Instant) []byte {
 	now = max(now, 0)
 	return AppendRenewLease(dst, uint32(now/reportUnit), time.Duration(now%reportUnit))
@@ -170,12 +171,13 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 	}
 	switch memberVerb(r.Byte()) {
 	case memberJoins:
-		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes} // it waits for those by itself
+		// a joining node catches up with those by itself
+		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes}
 		now.until = m.Now + decodeLease(r)
 		mustDecode(model.CmdMember, r.Done())
 		at, had := slices.BinarySearchFunc(l.all, now.node, func(m clusterNode, node uint64) int { return cmp.Compare(m.node, node) })
 		switch {
-		case had && l.all[at].start == now.start: // a repeat
+		case had && l.all[at].start == now.start: // the command was repeated
 			l.all[at].until = max(l.all[at].until, now.until)
 			return AnswerNumber + uint64(l.all[at].session), out
 		case !had && len(l.all) >= model.MaxNodes:
@@ -240,8 +242,8 @@ func (m *Machine) endLeases(out []Effect) []Effect {
 	return out
 }
 
-// AppendDropSession appends a command that removes all consumers of the session of a node. If they were lost with the node, each message
-// that they held has failed once more. They are removed together, so that none of them gets the messages of another.
+// AppendDropSession appends a command that removes all consumers of the session of a node. If they were lost with the node, each of their
+// unacked messages counts a failure. They are removed together, so that none of them gets the messages of another.
 func AppendDropSession(dst []byte, at model.Instant, session uint32, lost bool) []byte {
 	return wire.AppendBool(wire.AppendUint32(model.AppendHeader(dst, model.CmdDropSession, at), session), lost)
 }
@@ -271,7 +273,7 @@ func (m *Machine) Sessions(dst []uint32) []uint32 {
 	return dst
 }
 
-// AppendTo encodes the members for a snapshot: sessions given, count, then node, start, session and end of the lease of each.
+// appendTo encodes the members for a snapshot: the sessions issued, a count, then node, start, session and end of lease for each.
 func (l *members) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(l.given)), uint64(len(l.all)))
 	for _, m := range l.all {
@@ -297,7 +299,7 @@ func decodeMembers(r *wire.Reader) (l members) {
 
 func (m *Machine) checkMembers() {
 	l := &m.members
-	invariant.Check(m.Shared || l.given == 0 && len(l.all) == 0, "machine 5: %d sessions in a shard that is not shared", l.given)
+	invariant.Check(m.Shared || l.given == 0 && len(l.all) == 0, "machine 5: %d sessions in a log that is not shared", l.given)
 	for i, x := range l.all {
 		invariant.Check(x.session&model.NodeSessionBit != 0 &&
 			x.session&^model.NodeSessionBit <= l.given, "machine 5: session %x of %d", x.session, l.given)

@@ -16,7 +16,7 @@ import (
 // Goal: consumers belong to the session of their node: they outlast leaders, and go when that session ends, each message counted as what
 // happened says. Method: a catalogue and a queue, command by command; after each of them a snapshot says the same.
 
-// shared is a shard to which all nodes propose.
+// shared is a machine to which all nodes propose.
 type shared struct {
 	t   *testing.T
 	m   *Machine
@@ -142,7 +142,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	require.Equal(t, 4, q.ledger.n)
 	require.Equal(t, []uint32{one}, s.m.Sessions(nil))
 
-	// The node is lost, and its messages go to the other one, with a failure each. All are back before one is lent again.
+	// The node is lost, and its messages go to the other one, with a failure each. All are back before one is delivered again.
 	require.Equal(t, AnswerOK, attach(id(other, 1)))
 	s.apply(AppendDropSession(nil, s.now, one, true))
 	require.Equal(t, []uint32{other}, s.m.Sessions(nil))
@@ -164,7 +164,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	require.Equal(t, 2, q.ready.Len(), "no session of a node")
 }
 
-// Times in the commands of a shared shard are those of the cluster, and only a leader sets the clock on the wall.
+// The commands of a shared machine carry the time of the cluster, and only a leader sets the wall clock.
 func TestLeadSetsTheClock(t *testing.T) {
 	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	c := Clock{Ahead: model.Instant(time.Minute), Offset: -model.Instant(time.Second)}

@@ -7,16 +7,16 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// optional holds the attributes that only some messages have. They are apart from the entries, so that other messages need no memory for
-// them. They are found by seq, and live as long as the message is in the queue. The values are in a tree and never change in place, so
-// that a snapshot can share the tree.
+// optional holds the attributes that only some messages have. They are stored apart from the entries, so that other messages need no memory
+// for them. They are found by seq, and live as long as their message is in the queue. They are never changed in place, so that a snapshot
+// can share the tree.
 type optional struct {
 	seq    uint64
-	ttl    time.Duration // Message.TTL: 0 for ever, or NoWait
-	start  model.Instant // the TTL starts here; 0: at the arrival
+	ttl    time.Duration // Message.TTL: 0 for none, or NoWait
+	start  model.Instant // the end of its first delay, where the TTL starts; 0: it had none
 	group  string        // Message.GroupID
-	number uint64        // its number, if Backoff.AtTail has given it another seq since it arrived; else 0
-	timed  bool          // it waits for a time of day: start is that time, by the present offset of the clock on the wall
+	number uint64        // its number, if Backoff.AtTail has given it a new seq; else 0
+	timed  bool          // it waits for a time of day, which start holds under the present Clock.Offset
 }
 
 // optionalOf returns the optional attributes of e, or the zero value.

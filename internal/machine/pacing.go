@@ -10,24 +10,24 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A consumer may hold 65,535 messages, and thousands of queues may be due at the same moment. In a machine that is paced, one command does
-// only a step of such work. Queues with work left are due at once, so ticks do the rest, and other commands come in between.
+// A consumer may have 65,535 unacked messages, and thousands of queues may be due at the same moment. In a paced machine, one command does
+// only a step of such work. Queues with work left are due at once, so ticks do the rest, and other commands can run in between.
 //
-// Steps change which consumer gets which message, and the acks in a log rely on that. So a command switches them on, when the broker sees
-// that there may be long work. In a single process the end of the session switches them off.
+// Pacing changes which consumer gets which message, and the acks in a log rely on that. So a command switches it on, when the broker sees
+// that long work may be coming. In a single process, the end of the session switches it off.
 
-// paceStep is about how many messages a command of a paced machine delivers, requeues or lets expire. Logs depend on it.
+// paceStep is about how many messages one command of a paced machine delivers, requeues or expires. Logs depend on this value.
 const paceStep = 1024
 
 const (
-	minShare     = 4 // of each queue that a command names, so that a message for thousands of queues is delivered in all of them
-	deletionWork = 8 // what the end of an unused queue counts
+	minShare     = 4 // messages for each queue of a command, so that a fan-out to thousands is delivered in all
+	deletionWork = 8 // units of work that deleting an expired queue counts
 )
 
 type pace struct {
 	step int           // 0: the machine is not paced
-	last model.QueueID // the next tick begins behind this queue, so that each gets its turn
-	left int           // of the step, in the present command; no part of the state
+	last model.QueueID // the next tick begins after this queue, so that each gets its turn
+	left int           // what the present command has left of the step; not part of the state
 }
 
 // AppendPace appends the command that makes a machine paced.
@@ -43,7 +43,8 @@ func decodeStep(r *wire.Reader) int {
 	return int(step)
 }
 
-// NeedsPace reports whether m is not paced, although a command may be long at that time, or with so much prefetch of all consumers.
+// NeedsPace reports whether m is not paced yet and should be: a command at the given time could take long, or the consumers have that much
+// prefetch in total.
 func (m *Machine) NeedsPace(at model.Instant, prefetch int) bool {
 	const long = 2 * paceStep
 	if m.pace.step > 0 {
@@ -56,7 +57,7 @@ func (m *Machine) NeedsPace(at model.Instant, prefetch int) bool {
 		}
 		return t.at <= now && work <= long
 	})
-	return m.Shared || max(work, prefetch) > long // no node knows what the others are about to attach
+	return m.Shared || max(work, prefetch) > long // in a cluster, no node knows what the others are about to attach
 }
 
 func (q *Queue) isDue(now model.Instant) bool {
@@ -64,15 +65,16 @@ func (q *Queue) isDue(now model.Instant) bool {
 	return at != 0 && at <= now
 }
 
-// share is how many messages the present command may still handle in a queue; 0: it is not paced.
+// share returns how many messages the present command may still handle in one queue, or 0 if the machine is not paced.
 func (p *pace) share() int { return min(p.step, max(p.left, minShare)) }
 
 func (p *pace) spent() bool { return p.step > 0 && p.left <= 0 }
 
-// stepSize is how much one command does of each thing that is due.
+// stepSize returns how many timers of each kind one command fires at most.
 func (q *Queue) stepSize() int { return cmp.Or(q.share, stepLimit) }
 
-// touchPaced does a step of each kind of work. A message that must not wait makes it deliver all that it can.
+// touchPaced is advance for a paced machine: it does one step of each kind of work. While a message with the TTL NoWait is pending, it
+// delivers all that it can.
 func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	q.work = 0
 	if q.consumers.requeueing > 0 {
@@ -94,20 +96,22 @@ func (q *Queue) canDeliver() bool {
 	return q.consumers.next() != nil && !q.deliveryBlocked() && q.servable()
 }
 
-// deliveryMustWait reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come
-// back. A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
+// deliveryMustWait reports whether deliveries must wait for further steps, because an expired message is still ready or older messages are
+// being requeued. A queue with length limits does not wait for the latter, or it would refuse or evict messages although consumers have
+// room.
 func (q *Queue) deliveryMustWait() bool {
 	next, _, ok := q.nextExpiry()
 	return ok && next.at <= q.now || q.consumers.requeueing > 0 && len(q.noWaits) == 0 && !q.Def.Limited()
 }
 
-// unfinished reports whether steps are left to deliver or requeue messages. For a queue with a rate, refills says the former.
+// unfinished reports whether steps are left to requeue or deliver messages. For a queue with a rate limit, nextTokenAt covers the
+// deliveries.
 func (q *Queue) unfinished() bool {
 	return q.share > 0 && (q.consumers.requeueing > 0 || q.Def.Rate.Deliveries == 0 && q.canDeliver())
 }
 
-// StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the latter, for a caller that
-// asks again while consumers make room: it is the result of the last call, at first 0.
+// StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the deliveries that count, so that a
+// caller that keeps asking gets an end even while consumers make room. Pass 0 at first, and then the second result of the previous call.
 func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64) {
 	q := m.Queues[id]
 	if q == nil || m.pace.step == 0 {
@@ -123,12 +127,13 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 	return leaves || q.Count.Delivered < until && q.canDeliver(), until
 }
 
-// inTurn sorts the timers of a tick. Their times may differ between replicas, and must not decide where the step ends.
+// inTurn sorts the timers of a tick by queue, beginning after the queue that was served last. Their times may differ between replicas, so
+// those must not decide where the step ends.
 func (p *pace) inTurn(due []timer) {
 	slices.SortFunc(due, func(a, b timer) int { return cmp.Compare(uint64(a.queue-p.last-1), uint64(b.queue-p.last-1)) })
 }
 
-// unpace does at once what is left to requeue, and ends the steps. The caller delivers what can be delivered then.
+// unpace requeues at once all that is left to requeue, and switches pacing off. The caller then delivers what can be delivered.
 func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {
@@ -141,7 +146,7 @@ func (m *Machine) unpace(out []Effect) []Effect {
 	return out
 }
 
-// appendPace appends the end of the snapshot of a paced machine: step and last, then for all consumers what comes back.
+// appendPace appends the end of the snapshot of a paced machine: step, last, and the requeueState of each consumer.
 func (m *Machine) appendPace(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(m.pace.step)), uint64(m.pace.last))
 	for _, q := range m.Order {

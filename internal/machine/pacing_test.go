@@ -39,7 +39,7 @@ func moves(m *Machine) int {
 }
 
 // inSteps applies cmd and the ticks behind it. It returns the most that one of them has moved, and the seqs of the deliveries.
-func (s *single) inSteps(cmd []byte) (most int, lent []uint64) {
+func (s *single) inSteps(cmd []byte) (most int, delivered []uint64) {
 	for range 10_000 {
 		before, replica := moves(s.m), restored(s.t, s.m)
 		s.apply(cmd)
@@ -48,11 +48,11 @@ func (s *single) inSteps(cmd []byte) (most int, lent []uint64) {
 		require.True(s.t, bytes.Equal(s.m.AppendTo(nil), replica.AppendTo(nil)), "a replica that starts from a snapshot differs")
 		most = max(most, moves(s.m)-before)
 		for _, e := range s.effects(EffectDeliver) {
-			lent = append(lent, e.Seq)
+			delivered = append(delivered, e.Seq)
 		}
 		cmd = AppendTick(nil, s.now)
 		if s.m.woken == 0 || s.m.woken > s.now {
-			return most, lent
+			return most, delivered
 		}
 	}
 	panic("the ticks never end")
@@ -65,9 +65,12 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			s.publish(m)
 		}
 	}
-	lend := func(s *single) { s.attach(1, n); fill(s, model.Message{}); s.attach(2, n) }
+	deliver := func(s *single) { s.attach(1, n); fill(s, model.Message{}); s.attach(2, n) }
 	later := func(s *single) []byte { s.now += model.Instant(time.Minute); return AppendTick(nil, s.now) }
-	detach := func(s *single) []byte { lend(s); return Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now) }
+	detach := func(s *single) []byte {
+		deliver(s)
+		return Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now)
+	}
 	many := func(s *single, d model.Settings) {
 		for i := range n {
 			d.Name = fmt.Sprint(i)
@@ -86,7 +89,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 		}},
 		"resume": {model.Settings{Rate: model.Rate{Deliveries: n, Per: time.Second, Burst: n}}, func(s *single) []byte {
 			s.apply(AppendPause(nil, s.now, s.q.Def.ID, true))
-			lend(s)
+			deliver(s)
 			return AppendPause(nil, s.now, s.q.Def.ID, false)
 		}},
 		"detach":        {long: detach},
@@ -105,7 +108,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			fill(s, model.Message{})
 			return AppendRecalls(nil, s.now, []Recall{{s.q.Def.ID, s.consumer(1), 11, n}})
 		}},
-		"deadlines": {model.Settings{AckDeadline: time.Minute}, func(s *single) []byte { lend(s); return later(s) }},
+		"deadlines": {model.Settings{AckDeadline: time.Minute}, func(s *single) []byte { deliver(s); return later(s) }},
 		"expired ones are not lent": {long: func(s *single) []byte {
 			fill(s, model.Message{TTL: time.Second})
 			s.publish(model.Message{})
@@ -119,10 +122,10 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			plain, paced := newSingle(t, c.def), newSingle(t, c.def)
 			paced.apply(paceBy(step))
 			all, want := plain.inSteps(c.long(plain))
-			most, lent := paced.inSteps(c.long(paced))
+			most, delivered := paced.inSteps(c.long(paced))
 			require.GreaterOrEqual(t, all, n)
 			require.LessOrEqual(t, most, 4*step)
-			require.Equal(t, want, lent)
+			require.Equal(t, want, delivered)
 			require.Len(t, paced.m.Order, len(plain.m.Order))
 			for i, q := range plain.m.Order {
 				require.Equal(t, q.counters(), paced.m.Order[i].counters())
@@ -194,7 +197,7 @@ func TestMachineLeadsInSteps(t *testing.T) {
 }
 
 // Consumers go on while a purge is prepared. The result is that of purging message by message.
-func TestMachinePurgeIsPreparedForLoans(t *testing.T) {
+func TestMachinePurgeIsPreparedForUnacked(t *testing.T) {
 	for seed := range uint64(20) {
 		s, rng := newSingle(t, model.Settings{GroupConcurrency: 3, Dedup: model.Dedup{UntilDone: true, MaxIDs: 90}}),
 			rand.New(rand.NewPCG(seed, 0))

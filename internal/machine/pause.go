@@ -12,12 +12,12 @@ type throttle struct {
 	bucket model.TokenBucket // of Settings.Rate
 }
 
-// deliveryBlocked reports whether q delivers nothing now, to any consumer: it is paused, or at its rate limit or its Concurrency.
+// deliveryBlocked reports whether q cannot deliver to any consumer now: it is paused, or has reached its Rate or its Concurrency.
 func (q *Queue) deliveryBlocked() bool {
 	return q.throttle.paused || q.saturated() || q.RateLimitedUntil(q.now) != 0
 }
 
-// AppendTo encodes the throttle for a snapshot: whether the queue is paused and, if there is a rate, its bucket.
+// appendTo encodes the throttle for a snapshot: whether the queue is paused and, if there is a rate, its bucket.
 func (t throttle) appendTo(dst []byte, r model.Rate) []byte {
 	dst = wire.AppendBool(dst, t.paused)
 	if r.Deliveries == 0 {
@@ -44,7 +44,7 @@ func AppendPause(dst []byte, at model.Instant, queue model.QueueID, paused bool)
 	return wire.AppendBool(dst, paused)
 }
 
-// pause carries out a CmdPause. Consumers keep the messages that they hold.
+// pause carries out a CmdPause. Consumers keep their unacked messages.
 func (m *Machine) pause(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	id, paused := model.QueueID(r.Uvarint()), r.Bool()
 	mustDecode(model.CmdPause, r.Done())

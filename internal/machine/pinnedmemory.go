@@ -15,7 +15,7 @@ const (
 	PinnedUses
 )
 
-// Pinned returns the bytes that q has for each use. With inMemory the bodies of its messages count.
+// Pinned returns the bytes that q pins for each use. With inMemory, the bodies of its messages count too.
 func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	flows := q.flows.MemoryUsage()
 	if q.graph() != nil {

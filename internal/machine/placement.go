@@ -8,13 +8,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// In a cluster several queues share a log, that of their Raft group. The metadata group gives each new queue its group. A group has the
-// number that the log of its first queue would have had, and it stays when its queues are deleted.
+// In a cluster, several queues share the log of one Raft group. The metadata group assigns each new queue to a group. A group has the
+// number that the own log of its first queue would have had, and it remains when its queues are deleted.
 //
-// The machine of a group starts empty. Each broker compares it with the metadata group and proposes what is missing, as a CmdPlace. Ids
-// rise, and a group takes queues in that order. So a command that comes twice, or from a broker that lags, brings no deleted queue back.
+// The machine of a group starts empty. Each broker compares it with the metadata group, and proposes the difference as a CmdPlace. Queue
+// ids rise, and a group adds queues in that order. So a command that is repeated, or comes from a lagging broker, cannot bring back a
+// deleted queue.
 
-// Follows reports whether Toward would return nil for the plan behind o.
+// Follows reports whether NextPlacement would return nil for the plan that o outlines.
 func (m *Machine) Follows(o topology.Outline) bool {
 	return m.placed >= o.Last && !slices.ContainsFunc(m.Order, func(q *Queue) bool {
 		_, stays := slices.BinarySearch(o.Queues, q.Def.ID)
@@ -25,17 +26,17 @@ func (m *Machine) Follows(o topology.Outline) bool {
 // NewGroupMachine returns a machine with RoleGroup and no queues.
 func NewGroupMachine() *Machine { return NewMachine(RoleGroup, topology.Empty(topology.Limits{})) }
 
-// Place is a step that brings a group closer to a Plan.
+// Place is a command that brings a group one step closer to its Plan.
 type Place struct {
 	drop, add []model.QueueID
-	upTo      model.QueueID // no queue up to this one is added later
+	upTo      model.QueueID // queues with ids up to this one will not be added later
 	of        *topology.Topology
 }
 
 // placeStep is how many queues a Place adds at most, and how many it drops.
 const placeStep = 256
 
-// NextPlacement returns the next step to p. It is nil if the group has followed p, or a later plan.
+// NextPlacement returns the next step towards p, or nil if the group has carried out p or a later plan.
 func (m *Machine) NextPlacement(p topology.Plan) *Place {
 	c := Place{upTo: p.Last, of: p.Topology}
 	for _, q := range m.Order {
@@ -66,12 +67,12 @@ func (c *Place) AppendTo(dst []byte, at model.Instant) []byte {
 	return dst
 }
 
-// appendPlaced appends a queue that is not in the log of the declarations: id, settings, revision.
+// appendPlaced appends a queue whose log does not hold the topology: its id, settings and revision.
 func appendPlaced(dst []byte, def model.QueueDef, revision uint64) []byte {
 	return wire.AppendUvarint(def.Settings.AppendTo(wire.AppendUvarint(dst, uint64(def.ID))), revision)
 }
 
-// decodePlaced returns the empty queue. Its id must be above after.
+// decodePlaced reads what appendPlaced wrote, and returns an empty queue. Its id must be above after.
 func decodePlaced(r *wire.Reader, after model.QueueID) *Queue {
 	q := newQueue(model.QueueDef{ID: model.QueueID(r.Uvarint()), Settings: model.DecodeSettings(r)})
 	q.Revision = r.Uvarint()
@@ -81,7 +82,7 @@ func decodePlaced(r *wire.Reader, after model.QueueID) *Queue {
 	return q
 }
 
-// decodeAllPlaced reads an id, a count, and so many queues in the order of their ids, none of which is above the first number.
+// decodeAllPlaced reads the id upTo, a count, and that many queues by ascending id. None may have an id above upTo.
 func decodeAllPlaced(r *wire.Reader) (upTo model.QueueID, all []*Queue) {
 	upTo, last := model.QueueID(r.Uvarint()), model.QueueID(0)
 	for n := r.Count(12); n > 0 && r.Err() == nil; n-- {

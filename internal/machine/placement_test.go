@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: the shards of a cluster come to agree, whichever commands are late or repeated: groups hold the queues of the catalogue, and a
-// message of another shard arrives once. Method: command by command; after each of them a snapshot says the same.
+// Goal: the Raft groups of a cluster come to agree, whichever commands are late or repeated. The groups hold the queues of the metadata
+// group, and a message from another group arrives once. Method: command by command, with a round trip through a snapshot after each.
 
-func newCatalogue(t *testing.T) *shared {
+func newMetadata(t *testing.T) *shared {
 	return newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 }
 
@@ -30,8 +30,8 @@ func (s *shared) removes(ds ...model.Declaration) uint64 {
 }
 
 // follows makes s the first group of a catalogue, and returns the commands.
-func (s *shared) follows(catalogue *shared) (cmds [][]byte) {
-	plan := catalogue.m.Topology.Plans()[0]
+func (s *shared) follows(metadata *shared) (cmds [][]byte) {
+	plan := metadata.m.Topology.Plans()[0]
 	for step := s.m.NextPlacement(plan); step != nil; step = s.m.NextPlacement(plan) {
 		cmds = append(cmds, step.AppendTo(nil, s.now))
 		s.apply(cmds[len(cmds)-1])
@@ -55,7 +55,7 @@ func (s *shared) survivesDamage() {
 }
 
 func TestRaftGroupOfANewQueue(t *testing.T) {
-	s := newCatalogue(t)
+	s := newMetadata(t)
 	group := func(name, set string, most int, loads ...topology.Load) int {
 		require.Equal(t, AnswerOK, s.declares(topology.Grouping{MaxGroups: most, Loads: loads}, model.Settings{Name: name, AtomicSet: set}))
 		def, _ := s.m.Topology.Queue(name)
@@ -75,7 +75,7 @@ func TestRaftGroupOfANewQueue(t *testing.T) {
 }
 
 func TestRaftGroupFollowsInSteps(t *testing.T) {
-	c, g := newCatalogue(t), newShared(t, NewGroupMachine())
+	c, g := newMetadata(t), newShared(t, NewGroupMachine())
 	var all []model.Declaration
 	for i := range placeStep + 2 {
 		all = append(all, model.Settings{Name: fmt.Sprint("q", i)})
@@ -132,12 +132,12 @@ func TestTransferArrivesOnce(t *testing.T) {
 	require.Empty(t, s.m.Receipts(model.Receipt{}, 9))
 	sends(dead(1, 11), AnswerStale, 1)
 	sends(dead(2, 12), AnswerOK, 2)
-	fire := model.Receipt{1, model.RunTransfer("nightly", 5), 2, 1}
-	sends(fire, AnswerOK, 3)
-	sends(fire, AnswerOK, 3)
+	runAt := model.Receipt{1, model.RunTransfer("nightly", 5), 2, 1}
+	sends(runAt, AnswerOK, 3)
+	sends(runAt, AnswerOK, 3)
 	sends(dead(3, 12), AnswerFull, 3)
-	require.Equal(t, []model.Receipt{fire}, s.m.Receipts(model.Receipt{}, 1))
-	require.Equal(t, []model.Receipt{dead(2, 12)}, s.m.Receipts(fire, 9))
+	require.Equal(t, []model.Receipt{runAt}, s.m.Receipts(model.Receipt{}, 1))
+	require.Equal(t, []model.Receipt{dead(2, 12)}, s.m.Receipts(runAt, 9))
 	s.survivesDamage()
 
 	require.True(t, s.m.TransferPending(model.ReplayTransfer(2, 1, 1)))
@@ -148,8 +148,8 @@ func TestTransferArrivesOnce(t *testing.T) {
 	sends(dead(3, 12), AnswerOK, 1)
 }
 
-func TestFireIsOwedOverAnUpdate(t *testing.T) {
-	s := newCatalogue(t)
+func TestRunStaysPendingOverAnUpdate(t *testing.T) {
+	s := newMetadata(t)
 	s.declares(topology.Grouping{}, model.Schedule{Name: "s", Every: time.Minute})
 	due := s.now + model.Instant(time.Minute)
 	s.apply(model.ScheduleRun{Schedule: 2, Next: due}.AppendTo(nil, s.now))
@@ -162,7 +162,7 @@ func TestFireIsOwedOverAnUpdate(t *testing.T) {
 }
 
 func TestReroutesWaitForEachSession(t *testing.T) {
-	s, g := newCatalogue(t), topology.Grouping{MaxGroups: 1}
+	s, g := newMetadata(t), topology.Grouping{MaxGroups: 1}
 	s.joins(1, 1)
 	s.joins(2, 1)
 	s.apply(AppendRoutes(nil, 1, 0))
@@ -191,7 +191,7 @@ func TestExclusiveQueueEndsWithItsSession(t *testing.T) {
 		"it starts again": func(s *shared, _ uint32) { s.joins(1, 2) },
 		"its lease ends":  func(s *shared, _ uint32) { s.passes(time.Minute) },
 	} {
-		s := newCatalogue(t)
+		s := newMetadata(t)
 		session, ds := s.joins(1, 1), []model.Declaration{model.Settings{Name: "q", Transient: true, Exclusive: true}}
 		declare := AppendDeclare(nil, s.now, model.SessionID(session), topology.Limits{}, ds)
 		s.apply(declare)
@@ -205,7 +205,7 @@ func TestExclusiveQueueEndsWithItsSession(t *testing.T) {
 }
 
 func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
-	s := newCatalogue(t)
+	s := newMetadata(t)
 	group := func(q model.Settings, loads ...topology.Load) uint64 {
 		require.Equal(t, AnswerOK, s.declares(topology.Grouping{MaxGroups: 2, Replicas: 3, Loads: loads}, q))
 		def, _ := s.m.Topology.Queue(q.Name)
@@ -232,7 +232,7 @@ func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 }
 
 func TestAnOutlineTellsWhetherAGroupFollows(t *testing.T) {
-	c, g := newCatalogue(t), newShared(t, NewGroupMachine())
+	c, g := newMetadata(t), newShared(t, NewGroupMachine())
 	var before topology.Outline
 	for _, change := range []func(){
 		func() {
@@ -249,12 +249,12 @@ func TestAnOutlineTellsWhetherAGroupFollows(t *testing.T) {
 	}
 }
 
-func TestDebtsAreEncoded(t *testing.T) {
-	debts := []model.TransferID{model.DeadLetterTransfer(3, 7), model.RunTransfer("daily", 5)}
-	encoded := model.AppendTransferIDs(nil, debts...)
+func TestTransferIDsAreEncoded(t *testing.T) {
+	transfers := []model.TransferID{model.DeadLetterTransfer(3, 7), model.RunTransfer("daily", 5)}
+	encoded := model.AppendTransferIDs(nil, transfers...)
 	decoded, err := model.DecodeTransferIDs(encoded)
 	require.NoError(t, err)
-	require.Equal(t, debts, decoded)
+	require.Equal(t, transfers, decoded)
 	_, err = model.DecodeTransferIDs(encoded[:len(encoded)-1])
 	require.Error(t, err)
 }

@@ -8,28 +8,29 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Some commands go over all messages of a queue: an update of its settings, a correction of the clock, and a purge, for those that stay.
-// That takes seconds for a million. So the broker has the new trees and lines built before it proposes the command, bit by bit and beside
-// the ones in use. They follow what other commands do meanwhile, and the command only swaps them in.
+// Some commands visit all messages of a queue: an update of its settings, a correction of the clock, and a purge, which visits the messages
+// that stay. That takes seconds for a million messages. So before the broker proposes such a command, it has the new trees and blocks built
+// incrementally, beside the ones in use. They follow the changes that other commands make meanwhile, and the command only swaps them in.
 //
-// A preparation is no part of the state. A command that finds none, as in a replay, makes it at once, with the same result.
+// A preparation is not part of the state. A command that finds none, for example while the log is replayed, does all the work at once, with
+// the same result.
 
-// preparations are those of a queue, each for a command that is to come, or nil.
+// preparations has the preparations of one queue, each for an upcoming command. A field is nil if nothing is being prepared.
 type preparations struct {
 	update, wall, purge *preparation
 	missed              int         // see Queue.Unprepared
 	done                [works]bool // see Machine.StepsDone
 }
 
-// preparation is what is built for one command in one queue.
+// preparation is the work that is done in advance for one command in one queue.
 type preparation struct {
 	walks []btree.Walk
-	swaps []func() // put what was built in place, in this order
+	swaps []func() // these put the results in place, in this order
 
-	settings  *model.Settings // update: the new ones
-	now       model.Instant   // update: the time of the last step; the preparation is of no use to an earlier command
-	left      func(e Entry)   // update: is told of each message that is not ready any more; may be nil
-	by, since model.Instant   // wall: see Queue.setWall
+	settings  *model.Settings // for an update: the new settings
+	now       model.Instant   // for an update: the time of the last step; an earlier command cannot use the preparation
+	left      func(e Entry)   // for an update: is called for each message that stops being ready; may be nil
+	by, since model.Instant   // for a correction of the clock: see Queue.setWall
 }
 
 // prepareStep is how many messages or ids one call prepares. A queue with no more than that needs no preparation.
@@ -57,8 +58,8 @@ func (m *Machine) wallElements() (n int) {
 	return n
 }
 
-// PrepareUpdate does some of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
-// It reports whether all is done. What was prepared for other settings is dropped.
+// PrepareUpdate does one step of the work for a command that gives a queue the valid settings d, at the broker's time at or later. It
+// reports whether the work is complete. A preparation for other settings is dropped.
 func (m *Machine) PrepareUpdate(id model.QueueID, d model.Settings, at model.Instant) (done bool) {
 	q, n := m.Queues[id], m.prepareAtOnce()
 	if q == nil {
@@ -78,15 +79,15 @@ func (m *Machine) PreparePurge(id model.QueueID) (done bool) {
 	return q.preparePurge().step(n) < n
 }
 
-// Unprepare drops what was prepared for an update or a purge of a queue that has not come.
+// Unprepare drops the preparations for an update or a purge of a queue whose command has not come.
 func (m *Machine) Unprepare(id model.QueueID) {
 	if q := m.Queues[id]; q != nil {
 		abandon(&q.prepared.update, &q.prepared.purge)
 	}
 }
 
-// PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. each is how much time it may take for a message or an id. since is for
-// AppendWallTickSince; it is 0 if so few messages wait that nothing is prepared.
+// PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. each is how long the preparation may take per message or id. since is for
+// AppendWallTickSince. It is 0 if so few messages are affected that nothing is prepared.
 func (m *Machine) PrepareWall(offset, at model.Instant, each time.Duration) (since model.Instant, done bool) {
 	c, left := &m.correction, m.prepareAtOnce()
 	if c.since == 0 || offset == m.Offset {
@@ -107,10 +108,10 @@ func (m *Machine) PrepareWall(offset, at model.Instant, each time.Duration) (sin
 	return c.since, left > 0 || c.steps <= 0
 }
 
-// correction is the one of the clock that is being prepared.
+// correction is the correction of the wall clock that is being prepared.
 type correction struct {
 	since model.Instant // see Queue.setWall; 0: there is none
-	steps int           // how many are left; updates and further corrections make it begin again, and must not do so for ever
+	steps int           // steps left; a bound, since updates and further corrections restart the work
 }
 
 func (m *Machine) unprepareWall() {
@@ -120,14 +121,14 @@ func (m *Machine) unprepareWall() {
 	}
 }
 
-// Unprepared returns how many messages and ids of q commands have gone over themselves, since that had not been prepared.
+// Unprepared returns how many messages and ids of q the commands had to visit themselves, because that work had not been prepared.
 func (q *Queue) Unprepared() int { return q.prepared.missed }
 
 func (q *Queue) elements() int { return q.Size() + q.ids.len() + q.inbox.len() }
 
 func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
 
-// makeTrees makes the trees that q would make when it needs them, so that a preparation can follow them.
+// makeTrees allocates the trees that q would otherwise allocate on first use, so that a preparation can follow them.
 func (q *Queue) makeTrees() {
 	q.ready.MakeTrees(q.Def.Priorities)
 	if q.groups == nil {
@@ -142,7 +143,7 @@ func (q *Queue) makeTrees() {
 	}
 }
 
-// step does about n units of the work, and returns how many. Fewer than n: all is done.
+// step does about n units of the work, and returns how many it did. A result below n means that the work is complete.
 func (p *preparation) step(n int) (did int) {
 	for _, w := range p.walks {
 		if did < n {
@@ -152,7 +153,7 @@ func (p *preparation) step(n int) (did int) {
 	return did
 }
 
-// swapIn completes p, and puts what it has built in place.
+// swapIn completes p, and puts its results in place.
 func (q *Queue) swapIn(p *preparation) {
 	q.prepared.missed += p.step(math.MaxInt)
 	q.unprepare()
@@ -176,14 +177,14 @@ func abandon(all ...**preparation) {
 	}
 }
 
-// follow tells add and remove what a tree holds, see btree.Follow.
+// follow adds to p a walk that reports the elements of a tree, and its later changes, to add and remove. See btree.Follow.
 func follow[T any](p *preparation, tree *btree.Tree[T], add, remove func(T)) {
 	if tree != nil {
 		p.walks = append(p.walks, btree.Follow(tree, add, remove))
 	}
 }
 
-// convert prepares to replace each element of a tree by what f makes of it, see btree.Map.
+// convert prepares to replace each element x of a tree with f(x), see btree.Map.
 func convert[T comparable](p *preparation, tree **btree.Tree[T], f func(T) T) {
 	if *tree != nil {
 		next, w := btree.Map(*tree, f)

@@ -132,10 +132,10 @@ func TestMachinePreparesInSteps(t *testing.T) {
 				s.publish(model.Message{TTL: time.Hour})
 				s.publish(model.Message{})
 				s.attach(1, 2)
-				for _, verdict := range []model.SettleKind{model.SettleReject, model.SettleDone} {
+				for _, kind := range []model.SettleKind{model.SettleReject, model.SettleDone} {
 					slot := s.q.ledger.oldest
 					c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot,
-						Kind: verdict}
+						Kind: kind}
 					c.Key = model.KeyOf([]byte{byte(i)})
 					s.apply(c.AppendTo(nil, s.now))
 				}

@@ -5,9 +5,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A purge keeps the messages that are unacked or dying. This file builds the trees that hold only those. prepare.go says when.
+// A purge keeps the unacked and the dying messages. This file builds the trees that hold only those. prepare.go explains when.
 
-// preparePurge returns the preparation of a purge. It begins one if there is none.
+// preparePurge returns the preparation of a purge, and starts one if there is none.
 func (q *Queue) preparePurge() *preparation {
 	if q.prepared.purge != nil {
 		return q.prepared.purge
@@ -28,14 +28,15 @@ func (q *Queue) preparePurge() *preparation {
 	return p
 }
 
-// survivors is what is left of a queue after a purge. As a walk it goes over the slots of the ledger, which tells it of all changes.
+// survivors collects what remains of a queue after a purge. It is a btree.Walk over the slots of the ledger, which reports all later
+// changes to it.
 type survivors struct {
 	q       *Queue
-	slot    model.SlotID // the walk has passed those below
+	slot    model.SlotID // the walk has passed the slots below this one
 	kept    Queue        // optional attributes, last errors, extras, and ids if they last until their messages are done
-	present present      // if the queue knows its messages by id
+	present present      // the index by id, if the queue has a StatusMemory
 	groups  *groups
-	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
+	numbers map[uint64]bool // of the unacked messages, if ids are kept; for lookup only
 }
 
 // Step implements btree.Walk. Free slots cost next to nothing, and do not count.
@@ -56,7 +57,7 @@ func (k *survivors) Stop() { k.q.ledger.survivors = nil }
 
 func (k *survivors) delivered(s model.SlotID, e Entry) {
 	if s >= k.slot {
-		k.count(e, 0) // its message group has a new turn
+		k.count(e, 0) // its message group has taken a new turn
 		return
 	}
 	k.count(e, 1)
@@ -83,7 +84,7 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 	}
 }
 
-// keep adds what the queue knows of e beside the entry, and drop removes it.
+// keep adds what the queue stores about e besides its entry. drop removes that again.
 func (k *survivors) keep(e Entry) {
 	if e.HasOptional {
 		k.kept.setOptional(k.q.optionalOf(e))
@@ -114,7 +115,7 @@ func (k *survivors) keepID(id idEntry) {
 	}
 }
 
-// count adds n to the unacked messages of the message group of e, and brings its seat up to date.
+// count adds n to the unacked messages of the message group of e, and updates the group's position.
 func (k *survivors) count(e Entry, n int) {
 	if e.Counted {
 		k.countIn(k.q.groupOf(e), n)

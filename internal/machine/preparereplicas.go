@@ -7,9 +7,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// In a cluster every replica has to prepare a long command, see prepare.go. So each step is a command there, which changes nothing but
-// the time. When the replica of the proposer is done, all are done at that place in the log. Only a replica that gets a snapshot in
-// between has to do the rest at once.
+// In a cluster, every replica has to prepare a long command (see prepare.go). So there each step is itself a command, which changes no
+// state except the time. When the proposer's replica has finished, all replicas have finished at that point of the log. Only a replica that
+// receives a snapshot in between has to do the rest at once.
 
 // Work is a kind of command that can be prepared.
 type Work byte
@@ -22,14 +22,14 @@ const (
 	works
 )
 
-// Steps is what the commands for preparations have done in this replica. It is no part of the state.
+// Steps records what the CmdPrepare commands have done in this replica. It is not part of the state.
 type Steps struct {
 	Count uint64
 	Since model.Instant // see PrepareWall
-	wall  bool          // the last step for a correction of the clock found all done
+	wall  bool          // the last step for a correction of the clock has completed the work
 }
 
-// StepsDone reports whether the last step of a kind found all done: for that queue, or with WorkWall for all.
+// StepsDone reports whether the last step of a kind has completed the work: for one queue, or with WorkWall for all queues.
 func (m *Machine) StepsDone(work Work, id model.QueueID) bool {
 	if work == WorkWall {
 		return m.Steps.wall
@@ -60,7 +60,7 @@ func AppendPrepareWall(dst []byte, at, offset model.Instant) []byte {
 	return wire.AppendUint64(append(model.AppendHeader(dst, model.CmdPrepare, at), byte(WorkWall)), uint64(offset))
 }
 
-// replicatedTimePerMessage is how long those commands may take for each message, generously.
+// replicatedTimePerMessage is a generous estimate of how long those commands take for each message.
 const replicatedTimePerMessage = 100 * time.Microsecond
 
 func (m *Machine) prepare(r *wire.Reader) {
@@ -85,7 +85,7 @@ func (m *Machine) prepare(r *wire.Reader) {
 	}
 }
 
-// MaxSteps is more than any preparation takes, unless others make it begin again.
+// MaxSteps returns an upper bound for the steps of any preparation that other commands do not restart.
 func (m *Machine) MaxSteps() int {
 	n := 0
 	for _, q := range m.Order {

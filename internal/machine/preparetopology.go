@@ -6,14 +6,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A command that declares or removes a hundred thousand bindings takes a second. So the broker has the next topology made before it
-// proposes the command, with pauses in which other commands are applied. As in prepare.go that is no part of the state: a command that
-// finds no draft, or one of another topology, does the work itself. For a cluster see draftevents.go.
+// A command that declares or removes 100,000 bindings takes a second. So the broker has the next topology built before it proposes the
+// command, with pauses in which other commands are applied. As in prepare.go, such a draft is not part of the state: a command that finds
+// no draft, or one that is based on another topology, does the work itself. For clusters, see draftevents.go.
 
-// Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, and what it makes of a topology.
+// Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, with the topology that results from it.
 type Draft struct {
 	cmd      []byte
-	limits   topology.Limits // of a declaration, as is grouping
+	limits   topology.Limits // only for a declaration, like grouping
 	grouping topology.Grouping
 	only     model.RemoveOnly
 	sealed   bool // the removal is part of a CmdRemoveSealed
@@ -22,23 +22,23 @@ type Draft struct {
 
 	reconciling *reconciling // nil for the other kinds
 
-	base      *topology.Topology // nil: nothing below is made yet
-	had, next *topology.Topology // had is base within the limits
-	queues    []model.QueueDef   // that are created, or removed
+	base      *topology.Topology // the topology that the draft is based on; nil: the fields below are not set yet
+	had, next *topology.Topology // had is base with the limits of the command
+	queues    []model.QueueDef   // the queues that the command creates or removes
 	err       error
 }
 
 func (d *Draft) removes() bool { return model.CommandKind(d.cmd[0]) == model.CmdRemove }
 
-// NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does, and returns nil for a removal that no
-// machine reads: before AppendRemove left them out, settings could come into the log that nobody checks.
+// NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does. It returns nil for a removal with
+// settings that do not decode, which earlier releases could write because they did not reduce declarations to their names.
 func NewDraft(role Role, cmd []byte) *Draft {
 	d, err := decodeDraft(role, cmd, func() {})
 	mustDecode(model.CommandKind(cmd[0]), err)
 	return d
 }
 
-// decodeDraft is NewDraft with an error in place of the panic, and with the pauses of Prepare.
+// decodeDraft is NewDraft, but returns an error in place of the panic, and pauses as Prepare does.
 func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	d, r := &Draft{cmd: cmd}, wire.NewReader(cmd)
 	kind, _ := model.CommandKind(r.Byte()), r.Uint64()
@@ -51,7 +51,7 @@ func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	if d.removes() {
 		d.only = model.RemoveOnly(r.Byte())
 	} else {
-		d.limits = DecodeLimits(&r)
+		d.limits = decodeLimits(&r)
 	}
 	d.session = model.SessionID(r.Uint64())
 	list := r
@@ -68,8 +68,8 @@ func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 // draftStep is how many units of work Prepare does between two pauses. A unit is a plain declaration or binding.
 const draftStep = 256
 
-// Prepare makes the topology for d. Other methods of m may be called during pause, except Prepare. It returns false if they have changed
-// the topology, so that the work was in vain. With a nil d it drops a draft whose command has not come.
+// Prepare builds the topology for d. Other methods of m, except Prepare, may be called during pause. It returns false if those have changed
+// the topology, so that the work was in vain. With a nil d, it drops a draft whose command has not come.
 func (m *Machine) Prepare(d *Draft, pause func()) bool {
 	m.draft = nil
 	if d == nil {
@@ -80,7 +80,7 @@ func (m *Machine) Prepare(d *Draft, pause func()) bool {
 	return d.base == m.Topology
 }
 
-// every returns a function that calls f each nth time.
+// every returns a function that calls f on every nth call.
 func every(nth int, f func()) func() {
 	n := 0
 	return func() {
@@ -91,10 +91,10 @@ func every(nth int, f func()) func() {
 	}
 }
 
-// Undrafted returns how many units of work on the topology commands have done themselves.
+// Undrafted returns how many units of work on the topology the commands had to do themselves, for lack of a draft.
 func (m *Machine) Undrafted() int { return m.undrafted }
 
-// draftOf is NewDraft, unless cmd was prepared.
+// draftOf returns the prepared draft for cmd, or else a new one.
 func (m *Machine) draftOf(cmd []byte) *Draft {
 	d := m.draft
 	if d == nil || !SameButForTime(d.cmd, cmd) {
@@ -104,14 +104,14 @@ func (m *Machine) draftOf(cmd []byte) *Draft {
 	return d
 }
 
-// complete makes sure that d is made from the present topology.
+// complete rebuilds d unless it is based on the present topology.
 func (m *Machine) complete(d *Draft) {
 	if d.base != m.Topology {
 		d.makeFrom(m.Topology, func() { m.undrafted++ })
 	}
 }
 
-// makeFrom calls each for every unit of its work.
+// makeFrom builds the next topology from base. It calls each for every unit of work.
 func (d *Draft) makeFrom(base *topology.Topology, each func()) {
 	d.base = base
 	d.had = base

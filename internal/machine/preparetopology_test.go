@@ -86,8 +86,8 @@ func TestDraftCountsShardsAndHeaders(t *testing.T) {
 	}
 }
 
-// Goal: a rehearsal finds the differences that the command finds, but does not spend the work of encoding them.
-func TestRehearsalEncodesNoAnswer(t *testing.T) {
+// Goal: a dry run finds the same differences as the command, but does not spend the work of encoding them.
+func TestDryRunEncodesNoAnswer(t *testing.T) {
 	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 	ds := []model.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, route.Exchange{Name: "y", Kind: route.Fanout}}
 	cmd := Reconcile{}.AppendTo(nil, 1, 0, topology.Limits{}, ds)
@@ -103,8 +103,8 @@ func TestRehearsalEncodesNoAnswer(t *testing.T) {
 	require.Equal(t, planned, done)
 }
 
-// Goal: a notice changes nothing in a machine, and neither does a command in notices that is cut short.
-func TestNoticeIsPassedOver(t *testing.T) {
+// Goal: an event changes nothing in a machine, and neither does a command in notices that is cut short.
+func TestDraftEventIsIgnored(t *testing.T) {
 	m := NewMachine(RoleMetadata, topology.New(topology.Limits{}))
 	before, piece := m.AppendTo(nil), AppendDeclare(nil, 0, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "q"}})
 	want := DraftEvent{Verb: DraftChunk, ID: 7, Chunk: piece}

@@ -8,9 +8,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file is what has to be built anew when the settings of a queue change. prepare.go says when that happens.
+// This file rebuilds the parts of a queue that depend on its settings, for an update. prepare.go explains when.
 
-// prepareUpdate returns the preparation for the settings d and a command at now or later. It begins one if none fits.
+// prepareUpdate returns the preparation for the settings d and a command at now or later. It starts a new one unless the present one fits.
 func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation {
 	if p := q.prepared.update; p != nil && p.now <= now && p.settings.Equal(d) {
 		p.now = now
@@ -44,22 +44,22 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 	return p
 }
 
-// clamp returns e at the highest level, if it is above that.
+// clamp returns e with its level lowered to the highest level that d has.
 func clamp(d *model.Settings, e Entry) Entry {
 	e.Level = min(e.Level, uint8(d.Priorities-1))
 	return e
 }
 
-// nextReady is the ready messages under new settings: the lines that change, and when messages expire. As a walk it goes over the blocks
-// of those lines, all together in the order of arrival.
+// nextReady builds the ready messages under new settings: the levels that change, and the times of expiry. It is a btree.Walk over the
+// blocks of those levels, all together in order of arrival.
 type nextReady struct {
 	q        *Queue
 	p        *preparation
-	from     int         // the lowest level whose line changes
-	ready    backlog.Set // those lines
+	from     int         // the lowest level that changes
+	ready    backlog.Set // the new content of those levels
 	expiring *btree.Tree[expiring]
-	seq      uint64  // the walk has passed what is below
-	window   []Entry // memory of Step
+	seq      uint64  // the walk has passed the seqs below this one
+	window   []Entry // a scratch buffer for Step
 }
 
 func (q *Queue) prepareReady(p *preparation) {
@@ -75,7 +75,7 @@ func (q *Queue) prepareReady(p *preparation) {
 		if level < n.from {
 			p.add(q.ready.FollowRequeued(level, n.list, n.unlist))
 		} else {
-			p.add(q.ready.FollowRequeued(level, n.insert, func(Entry) {})) // left hears of it
+			p.add(q.ready.FollowRequeued(level, n.insert, func(Entry) {})) // left reports removals
 		}
 	}
 	p.add(q.ready.FollowGrouped(n.list, n.unlist))
@@ -101,7 +101,7 @@ func (n *nextReady) insert(e Entry) {
 	n.list(e)
 }
 
-// push adds a message that was in a block. Blocks must be in the order of expiry, and hold nothing that the command lets lapse.
+// push adds a message that was in a block. Blocks must be in order of expiry, and must hold no message that the command expires for NoWait.
 func (n *nextReady) push(e Entry) {
 	if n.p.settings.TTL == model.NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
 		n.insert(e)
@@ -117,7 +117,7 @@ func (n *nextReady) left(e Entry) {
 	}
 }
 
-// Step implements btree.Walk. It takes the messages of a range of seqs from all lines, and each finds its place by its seq.
+// Step implements btree.Walk. It collects the messages in a range of seqs from all levels, and sorts them by using the seq as an index.
 func (n *nextReady) Step(most int) (did int) {
 	for did < most {
 		first := uint64(math.MaxUint64)
@@ -148,7 +148,8 @@ func (n *nextReady) Step(most int) (did int) {
 	return did
 }
 
-// inBlocks yields, for each line that changes, the messages in its blocks that the walk has not passed, until yield returns false.
+// inBlocks yields, for each level that changes, the messages in its blocks that the walk has not passed. If yield returns false, it
+// continues with the next level.
 func (n *nextReady) inBlocks(yield func(Entry) bool) {
 	n.q.ready.InBlocks(n.from, n.seq, yield)
 }
@@ -177,11 +178,11 @@ func (q *Queue) prepareGroups(p *preparation) {
 	}
 	p.swaps = append(p.swaps, func() {
 		q.ready.FoldGroupedCounts(top)
-		loose := make([]uint64, top+1)
+		ungrouped := make([]uint64, top+1)
 		for l, turn := range s.ungroupedTurns {
-			loose[min(l, top)] = max(loose[min(l, top)], turn)
+			ungrouped[min(l, top)] = max(ungrouped[min(l, top)], turn)
 		}
-		s.ungroupedTurns = loose
+		s.ungroupedTurns = ungrouped
 	})
 }
 
@@ -192,20 +193,22 @@ func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {
 		return
 	}
 	if !had.FindsMessages() && d.FindsMessages() {
-		// These notes go to the ids in use, where nothing reads them yet.
+		// These notes are written to the ids in use. That is harmless, because nothing reads them under the present settings.
 		follow(p, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
 		follow(p, q.optionals, q.ids.noteSeq, func(optional) {})
 	}
 	q.prepareIDs(p, &q.ids, model.Instant(d.Window-had.Window), d.MaxIDs)
 }
 
-// nextIDs is remembered ids under a new window and limit. As a walk it drops those that have expired since they were added.
+// nextIDs builds the remembered ids under a new window and limit. As a btree.Walk, it drops the ids that have expired since they were
+// added.
 type nextIDs struct {
 	p     *preparation
 	by    model.Instant // how much longer the window is
 	limit int
 	kept  idIndex
-	// over has the ids beyond the limit, the given ones and the generated ones. They move up if others go before the command comes.
+	// over has the ids beyond the limit: given ids at index 0, and generated ids at 1. They return to kept if others go before the command
+	// comes.
 	over [2]*btree.Tree[idEntry]
 }
 
@@ -221,7 +224,7 @@ func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit i
 	})
 }
 
-// expired reports whether an id that lasts until then by the new window has expired, by that or by the old one.
+// expired reports whether an id has expired under the new window or under the old one. until is its expiry under the new window.
 func (n *nextIDs) expired(until model.Instant) bool { return min(until, until-n.by) <= n.p.now }
 
 func (n *nextIDs) add(id idEntry) {

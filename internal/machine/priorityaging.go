@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// raised returns the level to which e has risen by its age. If a clock lags, e has not risen.
+// raised returns the level to which aging has raised e. If the time at is before its arrival, e has not risen.
 func (q *Queue) raised(e *Entry, at model.Instant) int {
 	top, level := q.Def.Priorities-1, int(e.Level)
 	if a := q.Def.Fairness.Aging; a > 0 {
@@ -14,7 +14,7 @@ func (q *Queue) raised(e *Entry, at model.Instant) int {
 	return level
 }
 
-// bump raises a message that failed by a level, if the queue asks for that.
+// bump raises a failed message by one level, if the queue has BumpOnRedelivery.
 func (q *Queue) bump(e *Entry) {
 	if q.Def.BumpOnRedelivery && int(e.Level) < q.Def.Priorities-1 {
 		e.Level++

@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// contender is the message that is next at a level, and the level that its age has raised it to. Level held: none.
+// contender is the next message of one level, with the level to which aging has raised it. The level noLevel means no message.
 type contender struct {
 	level, raised int
 	seq           uint64
@@ -13,11 +13,11 @@ func (c contender) before(o contender) bool {
 	return o.level == noLevel || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
 }
 
-// fairNext is next under Fairness. It looks at the next message of each level only. Without message groups that is the one that came first,
-// and no message behind it has risen further.
+// fairNext is next for a queue with Fairness. It looks only at the next message of each level. Without message groups that is the oldest,
+// so no message behind it has risen further.
 func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	f := q.Def.Fairness
-	first, second := contender{level: noLevel}, contender{level: noLevel} // the best, and the best of those that have risen less
+	first, second := contender{level: noLevel}, contender{level: noLevel} // the best, and the best at a lower raised level
 	for level, g := q.nextFrom(model.MaxPriorities - 1); level != noLevel; level, g = q.nextFrom(level - 1) {
 		var e Entry
 		if g == nil {

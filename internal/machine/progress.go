@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// SaveProgress replaces the progress of the message that a consumer holds.
+// SaveProgress is the command that replaces the progress of an unacked message.
 type SaveProgress struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
@@ -54,7 +54,7 @@ func (m *Machine) saveProgress(r *wire.Reader, out []Effect) (uint64, []Effect) 
 	return AnswerOK, m.advance(q, out)
 }
 
-// UnackedProgress returns the encoded progress of the message that a consumer holds. It returns false if the delivery is over.
+// UnackedProgress returns the encoded progress of an unacked message. It returns false if the delivery has ended.
 func (q *Queue) UnackedProgress(id model.ConsumerID, tag uint64, slot model.SlotID) (string, bool) {
 	s := q.ledger.find(id, tag, slot)
 	if s == model.NoSlot {

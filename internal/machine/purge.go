@@ -10,14 +10,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Emptying a queue takes one command, and after it all its messages are gone. But the log must hear of each of them that its record is not
-// needed any more, which takes long for a million. So if there are many, the command only sets them aside, and the commands behind it free
-// them bit by bit: each tick up to stepLimit, and every other command a few.
+// Purging or deleting a queue takes one command, after which all its messages are gone. But the log must be told for each message that its
+// record is no longer needed, which takes long for a million. So a command with many messages only sets them aside, and later commands free
+// them incrementally: each tick up to stepLimit, and every other command a few.
 //
-// What is set aside is no part of the state. A snapshot does not hold it, and no answer depends on it. Who starts from a snapshot has no
-// references to these records in the first place.
+// Messages that are set aside are not part of the state. A snapshot does not hold them, and no answer depends on them. A replica that
+// starts from a snapshot has no references to their records in the first place.
 
-// pendingFree is what is left of a queue that was purged or deleted.
+// pendingFree holds the messages of a purged or deleted queue that have not been freed yet.
 type pendingFree struct {
 	ready   backlog.Set
 	delayed *btree.Tree[delayed]
@@ -27,7 +27,8 @@ type pendingFree struct {
 	since   model.Instant // when it was set aside
 }
 
-// freePerCommand is how many messages of remnants a command frees that is no tick. So they go too where another replica sets the pace.
+// freePerCommand is how many pending messages a command other than a tick frees. That way they are also freed on a replica that gets no
+// ticks for them, because the leader has finished already.
 const freePerCommand = 16
 
 // atOnce returns how many messages a command may free by itself.
@@ -35,7 +36,7 @@ func (m *Machine) atOnce() int {
 	return cmp.Or(m.step, stepLimit)
 }
 
-// purge removes what is ready or delayed in q, and returns how many messages that was.
+// purge removes the ready and delayed messages of q, and returns how many there were.
 func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	n := q.ready.Len() + btree.Len(q.delayed)
 	if n <= m.atOnce() {
@@ -50,13 +51,13 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	return uint64(n), out
 }
 
-// drop frees all messages of q, which is deleted, and tells its consumers.
+// drop frees all messages of q, which is being deleted, and tells its consumers.
 func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 	if q.Size() > 0 {
 		out = append(out, m.Deletion(q))
 	}
 	q.unprepare()
-	q.flows = nil                                         // its flows learn of the deletion as a whole, see noteDeletedQueues
+	q.flows = nil                                         // its flows learn of the deletion all at once, see noteDeletedQueues
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
 	}
@@ -78,13 +79,13 @@ func (m *Machine) Deletion(q *Queue) Effect {
 	return Effect{Kind: EffectDeleted, Queue: q.Def.ID, Seq: uint64(q.Size()), Tag: uint64(why), Note: q.Def.Name}
 }
 
-// Cause says why the queue of an EffectDeleted went.
+// Cause says why the queue of an EffectDeleted was deleted.
 func (e *Effect) Cause() string {
 	return [...]string{DeleteNone: "deleted", DeleteExpired: "expired", DeleteNoConsumers: "its last consumer left"}[e.Tag]
 }
 
-// clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked and dying
-// messages, unless it was prepared.
+// clear leaves q as if each ready or delayed message had been removed singly. Unless it was prepared, its cost grows with the number of
+// unacked and dying messages.
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
 	q.bytesGone += uint64(q.ready.Bytes() + q.delayedBytes)
@@ -95,7 +96,7 @@ func (q *Queue) clear() {
 	q.expiring = nil
 }
 
-// freePending frees messages that were set aside, up to a limit.
+// freePending frees up to limit of the messages that were set aside.
 func (m *Machine) freePending(limit int, out []Effect) []Effect {
 	for ; limit > 0 && len(m.pendingFrees) > 0; limit-- {
 		r := m.pendingFrees[0]
@@ -128,7 +129,7 @@ func (r *pendingFree) take() Entry {
 	return r.ledger.end(s)
 }
 
-// PendingFrees returns how many messages of purged and deleted queues the log has yet to hear of.
+// PendingFrees returns how many messages of purged and deleted queues have yet to be freed in the log.
 func (m *Machine) PendingFrees() (n int) {
 	for _, r := range m.pendingFrees {
 		n += r.size()
@@ -140,7 +141,7 @@ func (r *pendingFree) size() int {
 	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
 }
 
-// memory is what the messages that were set aside take.
+// memory returns the memory that the messages in r take.
 func (r *pendingFree) memory() int64 {
 	w := r.ready.Memory() + r.ledger.memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
 	if r.durable {
@@ -149,7 +150,7 @@ func (r *pendingFree) memory() int64 {
 	return w
 }
 
-// purge removes what is ready or delayed, and returns how many messages that was. Unacked messages stay, and may come back.
+// purge removes the ready and delayed messages one by one, and returns how many there were. Unacked messages stay, and may be requeued.
 func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 	n := uint64(0)
 	for q.ready.Len() > 0 {
@@ -184,8 +185,7 @@ func (q *Queue) drop(out []Effect) []Effect {
 	return out
 }
 
-// AppendPurge appends a command that removes what is ready or delayed in a queue. The answer is AnswerNumber and how many messages that
-// were.
+// AppendPurge appends a command that removes the ready and delayed messages of a queue. The answer is AnswerNumber plus their count.
 func AppendPurge(dst []byte, at model.Instant, queue model.QueueID) []byte {
 	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdPurge, at), uint64(queue))
 }

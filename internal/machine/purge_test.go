@@ -100,12 +100,12 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 		bits.rest(last.ref, now)
 		weight = weight.Plus(bits.m.MemoryChange())
 		bits.same()
-		require.Equal(t, weighed(bits.m), weight)
+		require.Equal(t, measured(bits.m), weight)
 	}
 	require.Greater(t, asides, patience.Size(33, 100), "the walks hardly purge or delete")
 }
 
-func weighed(m *Machine) (all model.MemoryUsage) {
+func measured(m *Machine) (all model.MemoryUsage) {
 	for _, q := range m.Order {
 		all = all.Plus(q.MemoryUsage())
 	}
@@ -149,7 +149,7 @@ func TestMachineEmptiesLongQueuesInSteps(t *testing.T) {
 			}
 			require.LessOrEqual(t, k.rest(60, s.now), n/stepLimit+2)
 			require.Empty(t, k.held)
-			require.Zero(t, weighed(s.m))
+			require.Zero(t, measured(s.m))
 		})
 	}
 }

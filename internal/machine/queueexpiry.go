@@ -12,35 +12,34 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file deletes unused queues. With Expires, a queue has a lifetime, which starts anew with each use. With AutoDelete, it goes with
-// its last consumer.
+// This file deletes unused queues. A queue with Expires has a lifetime, which restarts with each use. A queue with AutoDelete is deleted
+// when its last consumer leaves.
 //
-// Where the declarations are in the same log, the queue is deleted by the command that finds its lifetime over. A queue with a log of its
-// own cannot remove itself from the metadata group. It is ending: it lets no consumer in any more, and orders the broker to propose a
-// CmdRetire to the metadata group. The log of the metadata group then decides between that and a redeclare, by the number of changes that
-// the queue has heard of. A redeclare is a change. So a retire that comes after it does nothing, and when the change comes to the queue, it
-// starts another lifetime.
+// If the topology is in the same log, the command that finds the lifetime over deletes the queue. A queue with its own log cannot remove
+// itself from the metadata group. It gets a DeleteReason instead, admits no more consumers, and asks the broker to propose a CmdRetire to
+// the metadata group. That command races with a redeclaration, and the queue's revision decides. A redeclaration raises the revision, so a
+// later CmdRetire with the old revision does nothing, and the queue starts a new lifetime when the update reaches it.
 //
-// A queue whose last consumer has left always goes. A redeclare that comes meanwhile waits for that, and makes another queue.
+// A queue whose last consumer has left is always deleted. A redeclaration in the meantime waits for that, and creates a new queue.
 
 // lifetime says when a queue was last used. The zero value belongs to a queue that does not expire.
 type lifetime struct {
-	begun        bool          // false: the queue does not expire, or has a log of its own in which no session was opened yet
-	since        model.Instant // the last use, if begun; it does not matter while there are consumers
+	begun        bool          // false: the queue does not expire, or no session has been opened in its own log yet
+	since        model.Instant // the last use, if begun; irrelevant while there are consumers
 	deleteReason DeleteReason
 }
 
-// DeleteReason says why a queue with a log of its own is about to be deleted.
+// DeleteReason says why a queue with its own log is about to be deleted.
 type DeleteReason byte
 
 const (
-	DeleteNone        DeleteReason = iota // it is not
+	DeleteNone        DeleteReason = iota // it is not about to be deleted
 	DeleteExpired                         // its lifetime is over
 	DeleteNoConsumers                     // its last consumer has left, see Settings.AutoDelete
 	lastDeleteReason  = DeleteNoConsumers
 )
 
-// renew starts the lifetime of q anew.
+// renew restarts the lifetime of q, and cancels a pending deletion.
 func (q *Queue) renew() {
 	q.lifetime = lifetime{}
 	if q.Def.Expires != 0 {
@@ -48,21 +47,22 @@ func (q *Queue) renew() {
 	}
 }
 
-// markUsed notes a use that starts the lifetime anew, but does not bring back a queue that is ending.
+// markUsed restarts the lifetime of q, but does not cancel a pending deletion.
 func (q *Queue) markUsed() {
 	if q.lifetime.begun {
 		q.lifetime.since = q.now
 	}
 }
 
-// beginLifetime starts the lifetime of a queue with a log of its own, if it has not started.
+// beginLifetime starts the lifetime of a queue with its own log, unless it has started already.
 func (q *Queue) beginLifetime() {
 	if !q.lifetime.begun && q.lifetime.deleteReason == DeleteNone {
 		q.renew()
 	}
 }
 
-// consumerLeft ends the queue if the consumer that has just left was the last, and the queue goes with that. Consumers of Get do not count.
+// consumerLeft is called after a consumer has left. If that was the last subscribed consumer of a queue with AutoDelete, it begins the
+// deletion.
 func (q *Queue) consumerLeft(out []Effect) []Effect {
 	q.markUsed()
 	if !q.Def.AutoDelete || q.lifetime.deleteReason != DeleteNone || q.hasConsumers() {
@@ -72,12 +72,12 @@ func (q *Queue) consumerLeft(out []Effect) []Effect {
 	return append(out, q.retireEffect())
 }
 
-// hasConsumers reports whether q has consumers that are sent messages.
+// hasConsumers reports whether q has subscribed consumers.
 func (q *Queue) hasConsumers() bool {
 	return slices.ContainsFunc(q.consumers.all, (*consumer).receives)
 }
 
-// UnusedUntil returns when the lifetime of q is or was over; 0 while it does not run.
+// UnusedUntil returns when q expires or has expired, or 0 if its lifetime is not running.
 func (q *Queue) UnusedUntil() model.Instant {
 	if !q.lifetime.begun || q.hasConsumers() {
 		return 0
@@ -91,8 +91,8 @@ func (q *Queue) expired(now model.Instant) bool {
 	return end != 0 && end <= now
 }
 
-// lifetimeEnd returns when q is to be deleted; 0 while its lifetime does not run, or it waits for its dead letters to leave. A use keeps a
-// queue that waits.
+// lifetimeEnd returns when q is to be deleted. It returns 0 if its lifetime is not running, or while its dead letters have yet to leave. A
+// use during that wait keeps the queue.
 func (q *Queue) lifetimeEnd() model.Instant {
 	if !q.lifetime.begun || q.lifetime.deleteReason != DeleteNone || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
 		return 0
@@ -100,8 +100,9 @@ func (q *Queue) lifetimeEnd() model.Instant {
 	return q.UnusedUntil()
 }
 
-// deleteExpired deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend
-// on whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
+// deleteExpired deletes the queues whose lifetime is over. Every command that could notice them calls it first, so the result does not
+// depend on whether the tick was on time. If very many have expired, a paced machine deletes only some, and a use can still keep the
+// others.
 func (m *Machine) deleteExpired(out []Effect) []Effect {
 	if first, ok := btree.Min(m.timers); !ok || first.at > m.Now {
 		return out
@@ -141,22 +142,22 @@ func (m *Machine) deleteExpired(out []Effect) []Effect {
 
 func (q *Queue) retireEffect() Effect { return Effect{Kind: EffectRetire, Queue: q.Def.ID} }
 
-// deleteQueue removes a queue from the topology, with its messages if they are here.
+// deleteQueue removes a queue from the topology, and drops its messages if they are in this machine.
 func (m *Machine) deleteQueue(def model.QueueDef, out []Effect) []Effect {
 	next, removed, err := m.Topology.Remove([]model.Declaration{model.Settings{Name: def.Name}})
 	invariant.Check(err == nil && len(removed) == 1, "queue %q cannot be removed: %v", def.Name, err)
 	return append(m.dropAll(removed, m.adopt(next, out)), Effect{Kind: EffectTopology})
 }
 
-// AppendRetire appends a command that removes a queue that is ending from the metadata group: its id, why it ends, and the number of
-// changes that it has heard of.
+// AppendRetire appends a command that removes a queue with a DeleteReason from the metadata group: its id, the reason, and the revision
+// that the queue has reached.
 func AppendRetire(dst []byte, at model.Instant, id model.QueueID, why DeleteReason, revision uint64) []byte {
 	dst = append(wire.AppendUvarint(model.AppendHeader(dst, model.CmdRetire, at), uint64(id)), byte(why))
 	return wire.AppendUvarint(dst, revision)
 }
 
-// retireNamed carries out a CmdRetire in the metadata group. If the queue ends because it was unused, a change since then keeps it: the
-// change brings the queue back. A redeclare is such a change.
+// retireNamed carries out a CmdRetire in the metadata group. An expired queue is kept if it has been updated or redeclared since, because
+// that change restarts its lifetime.
 func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	id, why, revision := model.QueueID(r.Uvarint()), DeleteReason(r.Byte()), r.Uvarint()
 	if why == DeleteNone || why > lastDeleteReason {
@@ -173,8 +174,8 @@ func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Ef
 	return engine.Answer{Code: AnswerOK}, m.deleteQueue(def, out)
 }
 
-// renewed starts the lifetime of the queues among ds that had knows already. For a queue with a log of its own that takes a change
-// without new settings, in the topology that it returns in place of next.
+// renewed restarts the lifetime of the queues in ds that already exist in had. For a queue with its own log, it does that by raising the
+// revision, in the topology that it returns in place of next.
 func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, out []Effect) (*topology.Topology, []Effect) {
 	for _, d := range ds {
 		d, ok := d.(model.Settings)
@@ -187,7 +188,7 @@ func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, 
 		}
 		if q := m.queue(def.ID); q != nil {
 			q.renew()
-			m.arm(q) // its messages may be due in the new lifetime
+			m.arm(q) // its messages may be due within the new lifetime
 			continue
 		}
 		if next == had {
@@ -198,7 +199,8 @@ func (m *Machine) renewed(ds []model.Declaration, had, next *topology.Topology, 
 	return next, out
 }
 
-// appendLifetime encodes the lifetime for a snapshot: one byte for begun, Ending and the seal; since, if it has begun.
+// appendLifetime encodes the lifetime for a snapshot: one byte for begun, the DeleteReason and the seal, and then since if the lifetime has
+// begun.
 func (q *Queue) appendLifetime(dst []byte) []byte {
 	l := q.lifetime
 	dst = append(dst, byte(q.sealed)<<3|byte(l.deleteReason)<<1|byte(bit(l.begun)))
@@ -208,7 +210,7 @@ func (q *Queue) appendLifetime(dst []byte) []byte {
 	return dst
 }
 
-// decodeLifetime reads what appendLifetime wrote. own: the queue has a log of its own.
+// decodeLifetime reads what appendLifetime wrote. own says whether the queue has its own log.
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
 	q.lifetime.begun = b&1 != 0
@@ -226,7 +228,7 @@ func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	}
 }
 
-// checkLifetime tests invariants 16 and 17 of a queue. own: it has a log of its own.
+// checkLifetime tests invariants 16 and 17 of a queue. own says whether it has its own log.
 func (q *Queue) checkLifetime(own bool, now model.Instant) {
 	l := q.lifetime
 	invariant.Check(l.begun == (q.Def.Expires != 0) || !l.begun && own, "queue 16: a lifetime of %v has begun: %v", q.Def.Expires, l.begun)

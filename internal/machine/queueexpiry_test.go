@@ -15,25 +15,25 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: a queue with a shard of its own ends in both places or in none, whatever is on the way between them. Method: two machines, the
-// catalogue and the queue, and random commands to both; what one orders for the other comes late, twice, in any order or not at
-// all, until at the end everything is told anew, as it is when a leader changes.
+// Goal: a queue with its own log ends in both places or in none, whatever is on the way between them. Method: two machines, the metadata
+// group and the queue, and random commands to both; what one orders for the other comes late, twice, in any order or not at all, until at
+// the end everything is told anew, as it is when a leader changes.
 
-// couple is a catalogue and the shard of its one queue.
+// couple is a metadata group and the machine of its one queue.
 type couple struct {
-	t         *testing.T
-	rng       *rand.Rand
-	now       model.Instant
-	catalogue *Machine
-	own       *Machine // nil: not open
-	id        model.QueueID
-	def       model.Settings
-	used      model.Instant // the last use that the queue has accepted
-	pending   []func()      // on the way
-	ends      int
-	left      bool // its last consumer has left, and it goes with it
-	saved     int  // ends that a redeclare came before
-	leaves    int
+	t        *testing.T
+	rng      *rand.Rand
+	now      model.Instant
+	metadata *Machine
+	own      *Machine // nil: not open
+	id       model.QueueID
+	def      model.Settings
+	used     model.Instant // the last use that the queue has accepted
+	pending  []func()      // on the way
+	ends     int
+	left     bool // its last consumer has left, and it goes with it
+	saved    int  // ends that a redeclare came before
+	leaves   int
 }
 
 func (c *couple) tell(m *Machine, cmd []byte) Applied {
@@ -47,14 +47,14 @@ func (c *couple) tell(m *Machine, cmd []byte) Applied {
 	return res
 }
 
-// retire proposes to the catalogue what the queue ordered.
+// retire proposes to the metadata group what the queue ordered.
 func (c *couple) retire() {
 	id, revision, why := c.id, c.own.Order[0].Revision, c.own.Order[0].lifetime.deleteReason
 	c.pending = append(c.pending, func() {
-		before := c.catalogue.Topology
-		res := c.tell(c.catalogue, AppendRetire(nil, c.now, id, why, revision))
+		before := c.metadata.Topology
+		res := c.tell(c.metadata, AppendRetire(nil, c.now, id, why, revision))
 		if id != c.id {
-			require.Same(c.t, before, c.catalogue.Topology, "a queue that is gone was deleted again")
+			require.Same(c.t, before, c.metadata.Topology, "a queue that is gone was deleted again")
 			return
 		}
 		q := c.own.Order[0]
@@ -79,14 +79,14 @@ func (c *couple) retire() {
 	})
 }
 
-// update brings the queue what the catalogue says now.
+// redefine passes the metadata group's present settings on to the queue.
 func (c *couple) redefine() {
-	id, revision := c.id, c.catalogue.Topology.Revision(c.id)
-	def, ok := c.catalogue.Topology.QueueByID(id)
+	id, revision := c.id, c.metadata.Topology.Revision(c.id)
+	def, ok := c.metadata.Topology.QueueByID(id)
 	require.True(c.t, ok)
 	c.pending = append(c.pending, func() {
 		if c.own == nil || id != c.id {
-			return // its shard is closed
+			return // its log is closed
 		}
 		had := c.own.Order[0].Revision
 		res := c.tell(c.own, AppendQueueUpdate(nil, c.now, def, revision))
@@ -99,15 +99,15 @@ func (c *couple) redefine() {
 }
 
 func (c *couple) declare() {
-	c.tell(c.catalogue, AppendDeclare(nil, c.now, 0, topology.Limits{}, []model.Declaration{c.def}))
-	def, ok := c.catalogue.Topology.Queue(c.def.Name)
+	c.tell(c.metadata, AppendDeclare(nil, c.now, 0, topology.Limits{}, []model.Declaration{c.def}))
+	def, ok := c.metadata.Topology.Queue(c.def.Name)
 	require.True(c.t, ok)
 	if c.own == nil {
 		require.NotEqual(c.t, c.id, def.ID)
 		c.id = def.ID
 		c.used = c.now
 		c.left = false
-		c.own = NewQueueMachine(model.QueueDef{def.ID, c.catalogue.Topology.Declared(def)}, 1)
+		c.own = NewQueueMachine(model.QueueDef{def.ID, c.metadata.Topology.Declared(def)}, 1)
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		return
 	}
@@ -168,7 +168,7 @@ func (c *couple) step() {
 		}
 	case 10:
 		c.own = c.reload(c.own)
-		c.catalogue = c.reload(c.catalogue)
+		c.metadata = c.reload(c.metadata)
 	}
 	for len(c.pending) > 0 && c.rng.IntN(3) == 0 {
 		i := c.rng.IntN(len(c.pending))
@@ -183,7 +183,7 @@ func (c *couple) step() {
 	}
 }
 
-func TestLeaseOfOwnShard(t *testing.T) {
+func TestLifetimeInAnOwnLog(t *testing.T) {
 	seed := *walkSeed
 	if seed == 0 {
 		seed = uint64(patience.Seed())
@@ -194,7 +194,7 @@ func TestLeaseOfOwnShard(t *testing.T) {
 	for walk := range uint64(walks) {
 		c := &couple{
 			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: model.Instant(1_700_000_000 * time.Second),
-			catalogue: NewMachine(RoleMetadata, topology.New(topology.Limits{})), def: model.Settings{Name: "q", Expires: 10 * time.Second},
+			metadata: NewMachine(RoleMetadata, topology.New(topology.Limits{})), def: model.Settings{Name: "q", Expires: 10 * time.Second},
 		}
 		c.def.AutoDelete = walk%3 == 1
 		c.def.Transient = c.def.AutoDelete
@@ -231,7 +231,7 @@ func TestLeaseOfOwnShard(t *testing.T) {
 }
 
 // A lifetime in a snapshot that no machine can have is refused.
-func TestLeaseDecodesStrictly(t *testing.T) {
+func TestLifetimeDecodesStrictly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		lease   lifetime

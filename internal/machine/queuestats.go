@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file is what the broker asks of a queue between two commands. Nothing here changes the queue.
+// This file has the statistics that the broker reads from a queue between two commands. Nothing here changes the queue.
 
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() model.Stats {
@@ -18,8 +18,8 @@ func (q *Queue) Stats() model.Stats {
 	}
 }
 
-// Deliverable returns an upper bound of the messages that a consumer with room would get at a time. It is 0 only if there are none: the
-// queue is empty, paused or at a limit, or all ready messages belong to message groups that are held.
+// Deliverable returns an upper bound for the messages that a consumer with room would get at the time now. It is 0 only if there are none:
+// the queue is empty, paused or at a limit, or all ready messages belong to blocked message groups.
 func (q *Queue) Deliverable(now model.Instant) int {
 	most := q.ready.Len()
 	if q.Def.Concurrency != 0 {
@@ -34,7 +34,7 @@ func (q *Queue) Deliverable(now model.Instant) int {
 	return most
 }
 
-// Levels returns the state of each level at a time, from level 0; nil for a queue with one level.
+// Levels returns the state of each level at the time now, from level 0. It returns nil for a queue with one level.
 func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 	if q.Def.Priorities < 2 {
 		return nil
@@ -50,7 +50,7 @@ func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 	return all
 }
 
-// Oldest returns how long the message that is served next has waited at a time; 0 if none is ready.
+// Oldest returns how long the next message to be served has waited, or 0 if no message is ready.
 func (q *Queue) Oldest(now model.Instant) time.Duration {
 	next, ok := q.Head(now)
 	if !ok {

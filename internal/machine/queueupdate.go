@@ -11,10 +11,10 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file changes queues that are in use. The metadata group has the last word on the settings of a queue. Where queues have logs of
-// their own, the metadata group numbers the changes, and each comes into the log of the queue by a CmdQueueUpdate. Whenever a replica opens
-// such a log, it starts with the queue as it was first declared. The settings then change only by that log, so that all replicas
-// treat each message by the same settings.
+// This file updates queues that are in use. The metadata group is the authority for the settings of a queue. If queues have their own logs,
+// the metadata group numbers the updates, and a CmdQueueUpdate carries each into the queue's log. A replica that opens such a log always
+// starts with the settings of the first declaration. From there only that log changes them, so that all replicas apply the same settings to
+// each message.
 
 // AppendUpdate appends a command that changes a queue or a schedule in the metadata group: session, one declaration.
 func AppendUpdate(dst []byte, at model.Instant, session model.SessionID, d model.Declaration) []byte {
@@ -22,7 +22,7 @@ func AppendUpdate(dst []byte, at model.Instant, session model.SessionID, d model
 		[]model.Declaration{d})
 }
 
-// AppendQueueUpdate appends a command that brings a change into the log of the queue: queue id, number of the change, the settings.
+// AppendQueueUpdate appends a command that carries an update into the queue's own log: the queue's id, the revision, and the settings.
 func AppendQueueUpdate(dst []byte, at model.Instant, def model.QueueDef, revision uint64) []byte {
 	dst = model.AppendHeader(dst, model.CmdQueueUpdate, at)
 	dst = wire.AppendUvarint(dst, uint64(def.ID))
@@ -50,7 +50,7 @@ func decodeOneQueue(r *wire.Reader) model.Settings {
 	return d
 }
 
-// UpdateSchedule changes a schedule.
+// updateSchedule changes a schedule.
 func (m *Machine) updateSchedule(d model.Schedule, out []Effect) (engine.Answer, []Effect) {
 	out = m.deleteExpired(out)
 	next, err := m.Topology.UpdateSchedule(d)
@@ -80,7 +80,7 @@ func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool
 	return engine.Answer{Code: AnswerOK}, append(m.updateHere(next.QueuesOf(d.Name), inSteps, out), Effect{Kind: EffectTopology})
 }
 
-// updateHere gives queues the settings that the metadata group has just given them, as far as they are in this machine.
+// updateHere applies the settings that the metadata group has just changed to those of the queues that are in this machine.
 func (m *Machine) updateHere(changed []model.QueueDef, inSteps bool, out []Effect) []Effect {
 	for _, def := range changed {
 		if q := m.queue(def.ID); q != nil {
@@ -91,7 +91,7 @@ func (m *Machine) updateHere(changed []model.QueueDef, inSteps bool, out []Effec
 	return out
 }
 
-// updateQueue brings a change of the metadata group into the log of the queue. One that is not newer than the last does nothing.
+// updateQueue applies an update from the metadata group in the queue's own log. It ignores a revision that is not newer than the last.
 func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
 	q := m.queue(id)
 	if q == nil || q.lifetime.deleteReason == DeleteNoConsumers {
@@ -106,7 +106,7 @@ func (m *Machine) updateQueue(id model.QueueID, revision uint64, d model.Setting
 	}
 	q.Revision = revision
 	if q.Sealed() {
-		// for those who wait
+		// The effect wakes the callers that wait for the seal to end.
 		q.sealed = 0
 		out = append(out, Effect{Kind: EffectPlaced})
 	}
@@ -122,24 +122,24 @@ func (m *Machine) updatedHere(q *Queue) bool {
 	return q.Revision > 0 || m.Topology.Revision(q.Def.ID) > 0
 }
 
-// update gives q the settings d, which have their defaults. Every message stays where it is:
+// update gives q the settings d, which have their defaults applied. Every message keeps its state:
 //
-//   - A TTL counts from the arrival of each message that waits, as if it had always been set. expire finds messages that have waited too
-//     long.
-//   - With fewer priorities, messages above the highest level join it, in order of arrival. With more of them, messages keep their level.
-//   - A message group that has more messages at work than a lower GroupConcurrency allows goes on when it has fewer.
-//   - Deliveries keep their deadlines, and pauses their end.
-//   - A rate allows as many deliveries at once as the one before it did, in whole deliveries and up to its Burst; without one before, it
-//     allows all of its Burst.
-//   - Another GroupRate allows each message group all of its Burst.
-//   - The retry limit applies when a message fails the next time.
-//   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if one of
-//     Window, UntilDone and UntilStarted takes the place of another. The inbox is likewise, from when a message was done.
-//   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows the messages that come from then on.
-//   - With RulesJobs, what Dedup, Inbox and Status remember outlasts switching them off, see disabledsettings.go.
-//   - The lifetime starts anew.
+//   - A new TTL counts from the arrival of each message, as if it had always been set. expire then finds those that have waited too long.
+//   - With fewer priorities, messages above the new highest level join that level, in order of arrival. With more, messages keep their
+//     level.
+//   - A message group with more messages in flight than a lower GroupConcurrency allows is blocked until it has fewer.
+//   - Deliveries keep their deadlines, and backoffs keep their ends.
+//   - A new Rate starts with the whole tokens that the old one had, up to its Burst. If there was no rate, it starts with its full Burst.
+//   - A new GroupRate gives each message group its full Burst.
+//   - A new retry limit applies at a message's next failure.
+//   - An id is remembered for the new window, counted from the arrival of its message. Ids beyond a lower limit are forgotten. All ids are
+//     forgotten if the update switches between Window, UntilDone and UntilStarted. The inbox behaves alike, and counts from when a message
+//     was done.
+//   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows only the messages that arrive afterwards.
+//   - From RulesJobs on, Dedup, Inbox and Status keep their data when they are disabled, see disabledsettings.go.
+//   - The lifetime restarts.
 //
-// If it was prepared (prepare.go), it does not go over the messages that wait.
+// If the update was prepared (prepare.go), it does not visit the backlog.
 func (q *Queue) update(d model.Settings, evictInSteps bool) {
 	had := q.Def.Settings
 	q.swapIn(q.prepareUpdate(d, q.now))

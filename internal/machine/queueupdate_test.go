@@ -12,7 +12,7 @@ import (
 
 // Goal: a change of a queue is a command like others. Method: each field of Queue is tried; snapshots with changes in them.
 
-// A change goes through the snapshot of a topology and of a shard, and what could not have been written does not decode.
+// An update survives the snapshot of a machine, with the topology or with a single queue.
 func TestUpdateInSnapshots(t *testing.T) {
 	q := model.Settings{Name: "q"}
 	for _, role := range []Role{RoleAll, RoleQueue} {

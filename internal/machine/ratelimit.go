@@ -2,22 +2,22 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// takeToken takes a delivery out of the bucket.
+// takeToken takes the token for one delivery out of the bucket.
 func (q *Queue) takeToken() {
 	if q.Def.Rate.Deliveries != 0 {
 		q.throttle.bucket = q.Def.Rate.Take(q.throttle.bucket, q.now)
 	}
 }
 
-// refundToken puts a delivery back into the bucket, unless that is full.
+// refundToken returns the token of one delivery to the bucket, unless that is full.
 func (q *Queue) refundToken() {
 	if q.Def.Rate.Deliveries != 0 {
 		q.throttle.bucket = q.Def.Rate.Refund(q.throttle.bucket, q.now)
 	}
 }
 
-// updateRate adapts the bucket after the rate has changed from had. It allows as many whole deliveries at once as before, up to the new
-// Burst. If there was no rate, it is full.
+// updateRate adapts the bucket after the rate has changed from had. The bucket keeps its whole tokens, up to the new Burst. If there was no
+// rate, it is full.
 func (q *Queue) updateRate(had model.Rate) {
 	now, t := q.Def.Rate, &q.throttle
 	switch {
@@ -29,7 +29,7 @@ func (q *Queue) updateRate(had model.Rate) {
 	}
 }
 
-// nextTokenAt returns when the rate allows the next delivery, if that is all that a message waits for; 0 otherwise.
+// nextTokenAt returns when the rate allows the next delivery, if a message is waiting for nothing else. Otherwise it returns 0.
 func (q *Queue) nextTokenAt() model.Instant {
 	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.consumers.next() == nil {
 		return 0
@@ -37,7 +37,7 @@ func (q *Queue) nextTokenAt() model.Instant {
 	return q.Def.Rate.OpensAt(q.throttle.bucket)
 }
 
-// RateLimitedUntil returns until when the rate allows no delivery; 0 if it allows one now.
+// RateLimitedUntil returns when the rate allows the next delivery, or 0 if it allows one now.
 func (q *Queue) RateLimitedUntil(now model.Instant) model.Instant {
 	if q.Def.Rate.Deliveries == 0 {
 		return 0

@@ -13,9 +13,9 @@ import (
 	"github.com/boursemq/bourse/internal/test/patience"
 )
 
-// Goal: the promise of Rate, for any rate and any demand: no stretch of time sees more deliveries than it says, and a queue that always
-// has something to hand out comes to exactly that. Method: a thousand random rates; what is handed out is compared with the formula, in
-// big numbers, for every stretch from one delivery to another. Now and then the machine goes through a snapshot, or its clock lags.
+// Goal: for any rate and any demand, no period has more deliveries than Rate allows, and a queue that always has messages reaches exactly
+// that number. Method: a thousand random rates. For every period from one delivery to another, the deliveries are compared with the
+// formula, in big numbers. Now and then the machine is restored from a snapshot, or its clock lags.
 
 // anyRate is of any size that is allowed.
 func anyRate(rng *rand.Rand) model.Rate {
@@ -38,7 +38,7 @@ func anyRate(rng *rand.Rand) model.Rate {
 	}
 }
 
-// mostIn is what may be handed out in so many nanoseconds.
+// mostIn returns how many deliveries r allows in w nanoseconds.
 func mostIn(r model.Rate, w model.Instant) *big.Int {
 	n := new(big.Int).Mul(big.NewInt(int64(w)), big.NewInt(int64(r.Deliveries)))
 	return n.Add(n.Div(n, big.NewInt(int64(r.Per))), big.NewInt(int64(r.Burst)))
@@ -149,7 +149,7 @@ func TestRateIsReached(t *testing.T) {
 				break
 			}
 			want := start + after
-			for s.m.Now < want { // the deadline of the loan that is acked below may ring before
+			for s.m.Now < want { // the deadline of the delivery that is acked below may ring before
 				require.Equal(t, tag, uint64(n-1))
 				require.NotZero(t, wake)
 				require.LessOrEqual(t, wake, want, "%+v: nobody is woken for delivery %d", r, n)
@@ -174,7 +174,7 @@ func TestRateIsReached(t *testing.T) {
 	}
 }
 
-// told is when to wake the machine next, and the last loan.
+// told is when to wake the machine next, and the last delivery.
 func told(s *single, wake model.Instant, tag uint64, slot model.SlotID) (model.Instant, uint64, model.SlotID) {
 	for _, e := range s.out {
 		switch e.Kind {

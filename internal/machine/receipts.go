@@ -10,14 +10,15 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A message that goes from one Raft group to another is stored in its target first, and then ends in its source. After a crash or a
-// change of the leader it is sent again. So the target keeps a receipt, and takes each transfer once.
+// A message that moves from one Raft group to another is first stored in its target, and then removed from its source. After a crash or a
+// change of leader it is sent again. So the target keeps a receipt, and accepts each transfer only once.
 //
-// A receipt can go when the source no longer owes the message. But a node that lags may not know that yet, and still send it. So a transfer
-// says at which command of the source it was owed, and the command that drops a receipt says at which it was not. From then on the target
-// refuses transfers that were decided before that command. Their senders catch up and look again. No time is involved.
+// A receipt can be dropped when the transfer is no longer pending in its source. But a lagging node may not know that yet, and still send
+// it. So each transfer carries an index of the source's log at which it was pending, and the command that drops a receipt carries an index
+// at which it no longer was. From then on, the target refuses transfers with an earlier index. Their senders catch up and check again. No
+// clock is involved.
 
-// TransferPending reports whether m, the source of d, has not ended it yet.
+// TransferPending reports whether the transfer d, whose source is m, is not complete yet.
 func (m *Machine) TransferPending(d model.TransferID) bool {
 	q := m.Queues[model.QueueID(d.From)]
 	switch {
@@ -43,10 +44,10 @@ func byReceipt(a, b model.Receipt) bool {
 // receipt is the element of the trees. It is a type of this package, so that no other package compiles those trees (see package btree).
 type receipt model.Receipt
 
-// receipts are those of all queues of a machine. Both trees are nil until there is one.
+// receipts holds the receipts of all queues of a machine. Both trees are nil until there is one.
 type receipts struct {
 	kept   *btree.Tree[receipt]
-	floors *btree.Tree[receipt] // only Source and Seen: transfers that were decided earlier are refused
+	floors *btree.Tree[receipt] // only Source and Seen are set: transfers with an earlier index are refused
 }
 
 func (s *receipts) open() {
@@ -58,7 +59,7 @@ func (s *receipts) open() {
 
 func (s *receipts) isEmpty() bool { return s.kept == nil || btree.Len(s.kept)+btree.Len(s.floors) == 0 }
 
-// Receipts returns up to n receipts, from the one behind after on.
+// Receipts returns up to n of the receipts that follow after.
 func (m *Machine) Receipts(after model.Receipt, n int) (some []model.Receipt) {
 	after.Queue++
 	if m.receipts.kept != nil {
@@ -73,8 +74,8 @@ func (m *Machine) Receipts(after model.Receipt, n int) (some []model.Receipt) {
 // smallestReceipt is the least number of bytes of an encoded receipt.
 const smallestReceipt = 7
 
-// AppendTransfer appends the beginning of a command that brings a message of another group: the receipt, and its queue as the target of an
-// enqueue. The message follows. The answer is that of an enqueue, AnswerOK if the queue has got the message before, or AnswerStale.
+// AppendTransfer appends the start of a command that stores a message from another group: the receipt, and its queue as the only target.
+// The message follows. The answer is that of a CmdEnqueue, or AnswerOK if the queue has stored the message before, or AnswerStale.
 func AppendTransfer(dst []byte, at model.Instant, c model.Receipt) []byte {
 	return model.AppendTargets(c.AppendTo(model.AppendHeader(dst, model.CmdTransfer, at)), []model.QueueID{c.Queue})
 }
@@ -98,29 +99,29 @@ func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effec
 }
 
 // AppendForget appends a command that drops receipts: count, then each.
-func AppendForget(dst []byte, at model.Instant, paid []model.Receipt) []byte {
-	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdForget, at), uint64(len(paid)))
-	for _, c := range paid {
+func AppendForget(dst []byte, at model.Instant, completed []model.Receipt) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdForget, at), uint64(len(completed)))
+	for _, c := range completed {
 		dst = c.AppendTo(dst)
 	}
 	return dst
 }
 
 func (s *receipts) forget(r *wire.Reader) {
-	paid := make([]model.Receipt, r.Count(smallestReceipt))
-	for i := range paid {
-		paid[i] = model.DecodeReceipt(r)
+	completed := make([]model.Receipt, r.Count(smallestReceipt))
+	for i := range completed {
+		completed[i] = model.DecodeReceipt(r)
 	}
 	mustDecode(model.CmdForget, r.Done())
 	s.open()
-	for _, c := range paid {
+	for _, c := range completed {
 		btree.Delete(s.kept, receipt(c))
 		floor, _ := btree.Get(s.floors, receipt{Source: c.Source})
 		btree.ReplaceOrInsert(s.floors, receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
 	}
 }
 
-// AppendTo encodes the receipts for a snapshot: count and each in order, for kept and then for floors.
+// appendTo encodes the receipts for a snapshot: count and each in order, for kept and then for floors.
 func (s *receipts) appendTo(dst []byte) []byte {
 	s.open()
 	for _, tree := range []*btree.Tree[receipt]{s.kept, s.floors} {

@@ -9,10 +9,10 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file makes the topology match a list of declarations, in one command. The metadata group itself compares them with what exists. So
-// what the proposer knew does not matter, and of several equal commands only the first changes anything.
+// This file makes the topology match a list of declarations in one command. The metadata group itself compares them with what exists. So it
+// does not matter what the proposer knew, and of several equal commands only the first changes anything.
 
-// Reconcile is what a CmdReconcile has beyond a CmdDeclare.
+// Reconcile is what a CmdReconcile has in addition to a CmdDeclare.
 type Reconcile struct {
 	Pruning model.Pruning
 	Version model.Version
@@ -55,8 +55,8 @@ type reconciling struct {
 	inSteps bool // updated queues evict in steps
 }
 
-// DryRun returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is that of
-// Prepare. d is of no other use afterwards.
+// DryRun returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is as for Prepare.
+// d must not be used afterwards.
 func (m *Machine) DryRun(d *Draft, pause func()) (model.Reconciled, []model.QueueDef, error) {
 	d.reconciling.DryRun = true
 	d.makeFrom(m.Topology, every(draftStep, pause))

@@ -18,15 +18,15 @@ type plainPart struct {
 	again   []model.QueueID // where it is no repetition, whatever is known there
 }
 
-func (p *plainMachine) bundle(ref engine.Ref, ack *model.Settle, parts []plainPart, r *report) (code uint64, kept int) {
-	var loan *plainMessage
+func (p *plainMachine) transaction(ref engine.Ref, ack *model.Settle, parts []plainPart, r *report) (code uint64, kept int) {
+	var unacked *plainMessage
 	if ack != nil {
 		q := p.queue(ack.Queue)
 		if q == nil {
 			return AnswerGone, 0
 		}
-		loan = q.loan(ack.Consumer, ack.Tag)
-		if loan == nil || loan.slot != ack.Slot {
+		unacked = q.unacked(ack.Consumer, ack.Tag)
+		if unacked == nil || unacked.slot != ack.Slot {
 			return AnswerStale, 0
 		}
 	}
@@ -39,7 +39,7 @@ func (p *plainMachine) bundle(ref engine.Ref, ack *model.Settle, parts []plainPa
 			return AnswerTargetGone, 0
 		}
 	}
-	if p.bundleRefused(ack, parts, r) {
+	if p.transactionRefused(ack, parts, r) {
 		return AnswerFull, 0
 	}
 	first := map[model.QueueID]uint64{}
@@ -49,7 +49,7 @@ func (p *plainMachine) bundle(ref engine.Ref, ack *model.Settle, parts []plainPa
 	if ack != nil {
 		q := p.queue(ack.Queue)
 		q.count.Acked++
-		q.remove(loan, r)
+		q.remove(unacked, r)
 	}
 	for i, part := range parts {
 		for _, id := range part.targets {
@@ -103,21 +103,21 @@ func (q *plainQueue) accept(ref engine.Ref, size uint32, msg model.Message, died
 	return true
 }
 
-// transaction proposes several messages in one command, mostly with the ack of a loan.
-func (w *walker) bundle() {
+// transaction proposes several messages in one command, mostly with the ack of a delivery.
+func (w *walker) transaction() {
 	var ack *model.Settle
 	if w.one(2) {
-		c := w.loan()
+		c := w.unacked()
 		ack = &c
 	}
 	var parts []plainPart
 	var encoded [][]byte
 	var again []model.Republished
-	known := false // to a queue where it comes back
+	known := false // to a queue in which it was before
 	for i := range w.rng.IntN(5) {
 		p := plainPart{msg: w.message(), targets: w.targets()}
 		if ack != nil && !w.one(4) {
-			if q := w.knowing(); q != nil { // it may be that of the loan, or one where its message died
+			if q := w.knowing(); q != nil { // it may be that of the delivery, or one where its message died
 				p.msg.ID = q.known[w.rng.IntN(len(q.known))].id
 				if !slices.Contains(p.targets, q.id) {
 					p.targets = append(p.targets, q.id)
@@ -139,19 +139,19 @@ func (w *walker) bundle() {
 	}
 	at := w.at()
 	res := w.propose(at, model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, at), ack, again, encoded))
-	code, kept := w.p.bundle(w.ref, ack, parts, &w.want)
+	code, kept := w.p.transaction(w.ref, ack, parts, &w.want)
 	w.same("kept", res.Kept, kept)
 	switch {
 	case code == AnswerOK && ack != nil:
-		w.count.bundleAcks++
+		w.count.transactionAcks++
 		if known {
 			w.count.renewed++
 		}
 		fallthrough
 	case code == AnswerOK:
-		w.count.bundles++
+		w.count.transactions++
 	default:
-		w.count.bundlesRefused++
+		w.count.transactionsRefused++
 	}
 	w.agree(res.Answer.Code, code)
 }

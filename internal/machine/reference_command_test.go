@@ -72,7 +72,7 @@ func (p *plainMachine) settle(c model.Settle, r *report) uint64 {
 		return AnswerGone
 	}
 	code := AnswerOK
-	m := q.loan(c.Consumer, c.Tag)
+	m := q.unacked(c.Consumer, c.Tag)
 	switch {
 	case m == nil || m.slot != c.Slot:
 		code = AnswerStale
@@ -110,7 +110,7 @@ func (p *plainMachine) acks(l AckList, r *report) uint64 {
 		return AnswerGone
 	}
 	for tag, slot := range l.All {
-		if m := q.loan(l.consumer, tag); m != nil && m.slot == slot {
+		if m := q.unacked(l.consumer, tag); m != nil && m.slot == slot {
 			q.count.Acked++
 			q.remove(m, r)
 		}
@@ -126,7 +126,7 @@ func (p *plainMachine) ackUpTo(c AckUpTo, r *report) uint64 {
 	}
 	n := uint64(0)
 	if have := q.consumer(c.Consumer); have != nil {
-		for _, m := range q.loans(have) {
+		for _, m := range q.deliveries(have) {
 			if m.tag <= c.Tag {
 				q.count.Acked++
 				q.remove(m, r)
@@ -138,12 +138,12 @@ func (p *plainMachine) ackUpTo(c AckUpTo, r *report) uint64 {
 	return AnswerNumber + n
 }
 
-// Take returns the loan, if the answer is OK.
-func (p *plainMachine) take(c Take, r *report) (uint64, plainLoan) {
+// take returns the delivery, if the answer is OK.
+func (p *plainMachine) take(c Take, r *report) (uint64, plainDelivery) {
 	p.endUnused(r)
 	q := p.queue(c.Queue)
 	if q == nil {
-		return AnswerGone, plainLoan{}
+		return AnswerGone, plainDelivery{}
 	}
 	q.due(r)
 	have := q.consumer(c.Consumer)
@@ -151,7 +151,7 @@ func (p *plainMachine) take(c Take, r *report) (uint64, plainLoan) {
 		q.used = p.now
 	}
 	m := q.next()
-	code, lent := AnswerOK, plainLoan{}
+	code, delivered := AnswerOK, plainDelivery{}
 	switch {
 	case have == nil:
 		code = AnswerStale
@@ -160,10 +160,10 @@ func (p *plainMachine) take(c Take, r *report) (uint64, plainLoan) {
 	case m == nil:
 		code = AnswerEmpty
 	default:
-		lent = q.lend(m, have)
+		delivered = q.deliver(m, have)
 	}
 	q.settled(r)
-	return code, lent
+	return code, delivered
 }
 
 func (p *plainMachine) tick(r *report) {
@@ -182,7 +182,7 @@ func (p *plainMachine) recall(list []Recall, r *report) {
 			continue
 		}
 		have, n := q.consumer(c.Consumer), 0
-		for _, m := range q.loans(have) {
+		for _, m := range q.deliveries(have) {
 			if m.tag >= c.From {
 				q.count.Released++
 				q.rest(m, 0)
@@ -253,13 +253,13 @@ func (q *plainQueue) amend(
 		default:
 			q.count.Cancelled++
 		}
-		if m.state == plainLent {
+		if m.state == plainDelivered {
 			r.withdrawn = append(r.withdrawn, plainTag{q.id, m.holder.id, m.tag})
 		}
 		q.remove(m, r)
 		return AnswerOK, 0
 	}
-	if m.state == plainLent || m.state == plainDying {
+	if m.state == plainDelivered || m.state == plainDying {
 		return AnswerNotWaiting, 0
 	}
 	if (c.What == model.ChangeEdit || c.What == model.ChangeReplay) && c.Ref != m.ref {

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: deduplication by the rules of SEMANTICS 4, for reference_machine_test.go. Method: a list of ids, searched from end to end; whether
+// Goal: deduplication by the rules, for reference_machine_test.go. Method: a list of ids, searched from end to end; whether
 // a message is done is looked up each time.
 
 // plainID is the id of a message that a queue remembers.
@@ -31,7 +31,7 @@ func (q *plainQueue) started(k plainID) bool {
 	return q.def.Dedup.UntilStarted && (m == nil || m.state != plainReady && m.state != plainDelayed || m.failures > 0 || m.progress != "")
 }
 
-// repeats reports whether msg is a duplicate, and takes its body where the duplicate replaces what waits.
+// repeats reports whether msg is a duplicate, and takes its body where the duplicate replaces the original.
 func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg model.Message, r *report) (again, replaced bool) {
 	q.forget()
 	for _, k := range q.known {

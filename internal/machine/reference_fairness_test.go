@@ -28,7 +28,7 @@ func (q *plainQueue) next() *plainMessage {
 			continue
 		}
 		seen[who] = true
-		turn := q.loose[m.level]
+		turn := q.ungrouped[m.level]
 		if m.group != "" {
 			if limit := q.def.GroupConcurrency; limit != model.NoLimit && q.counted(m.group) >= limit ||
 				q.rateOf(m.group).heldUntil() != 0 {
@@ -82,7 +82,7 @@ func (p *plainMachine) pause(id model.QueueID, paused bool, r *report) uint64 {
 	return AnswerOK
 }
 
-// eligible is the consumer to serve: of those with room the one of the highest priority, then the one with least on loan,
+// eligible is the consumer to serve: of those with room the one of the highest priority, then the one with least unacked,
 // then the one served longest ago, then the one that came first.
 func (q *plainQueue) eligible() *plainConsumer {
 	var best *plainConsumer

@@ -2,11 +2,12 @@ package machine
 
 // Groups in the naive model of reference_machine_test.go: who is next is found by looking at every message, each time.
 
-// counted is how many messages of a group are lent, or rest after a loan.
+// counted is how many messages of a group are delivered, or rest after a delivery.
 func (q *plainQueue) counted(group string) int {
 	n := 0
 	for _, m := range q.messages {
-		atWork := m.state == plainLent || m.state == plainInHand && m.engaged || m.state == plainDelayed && m.deliveries > 0 && !m.freed
+		atWork := m.state == plainDelivered || m.state == plainInHand && m.engaged ||
+			m.state == plainDelayed && m.deliveries > 0 && !m.freed
 		if m.group == group && atWork {
 			n++
 		}
@@ -20,7 +21,7 @@ func (q *plainQueue) ready(m *plainMessage) {
 	if m.group != "" && q.turns[m.group] == 0 {
 		if q.turns == nil {
 			q.turns = map[string]uint64{}
-			q.loose = map[int]uint64{}
+			q.ungrouped = map[int]uint64{}
 		}
 		q.groupTurn++
 		q.turns[m.group] = q.groupTurn
@@ -41,17 +42,17 @@ func (q *plainQueue) endGroups() {
 	if len(q.turns) == 0 {
 		q.groupTurn = 0
 		q.turns = nil
-		q.loose = nil
+		q.ungrouped = nil
 	}
 }
 
 // mergeTurns makes the turns of levels that are gone those of the highest one that there is: the latest counts.
 func (q *plainQueue) mergeTurns() {
 	top := q.def.Priorities - 1
-	for level, turn := range q.loose {
+	for level, turn := range q.ungrouped {
 		if level > top {
-			q.loose[top] = max(q.loose[top], turn)
-			delete(q.loose, level)
+			q.ungrouped[top] = max(q.ungrouped[top], turn)
+			delete(q.ungrouped, level)
 		}
 	}
 }

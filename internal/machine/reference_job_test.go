@@ -12,7 +12,7 @@ type plainJob struct {
 }
 
 func (q *plainQueue) saturated() bool {
-	return q.def.Concurrency > 0 && q.in(plainLent) >= q.def.Concurrency
+	return q.def.Concurrency > 0 && q.in(plainDelivered) >= q.def.Concurrency
 }
 
 // rateOf returns a queue whose Rate is that of a group. Its credit is never forgotten.
@@ -57,13 +57,13 @@ func (q *plainQueue) debounce(m *plainMessage, msg model.Message) {
 }
 
 func (w *walker) saveProgress() {
-	l, at := w.loan(), w.at()
+	l, at := w.unacked(), w.at()
 	progress := model.Progress{Done: int64(w.rng.IntN(300)), Checkpoint: make([]byte, w.rng.IntN(3))}.Encode()
 	res := w.propose(at, SaveProgress{l.Queue, l.Consumer, l.Tag, l.Slot, progress}.AppendTo(nil, at))
 	code := AnswerGone
 	if q := w.p.queue(l.Queue); q != nil {
 		code = AnswerStale
-		if m := q.loan(l.Consumer, l.Tag); m != nil && m.slot == l.Slot {
+		if m := q.unacked(l.Consumer, l.Tag); m != nil && m.slot == l.Slot {
 			code = AnswerOK
 			m.progress = progress
 			w.count.saved++

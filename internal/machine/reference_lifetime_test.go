@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The lifetime of queues in the plain machine, by SEMANTICS 6: unused is without consumers, without a Get and without a redeclare.
+// The lifetime of queues in the reference machine. A queue is unused while it has no consumers, no Get and no redeclaration.
 
 // endsUnused is when q has been unused for too long, 0 for never.
 func (q *plainQueue) endsUnused() model.Instant {

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The rules of SEMANTICS 4, 9 and 10 about full queues, for the naive model of reference_machine_test.go.
+// The rules about full queues, for the naive model of reference_machine_test.go.
 
 func (q *plainQueue) bounded() bool { return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 }
 
@@ -235,8 +235,8 @@ func (p *plainMachine) enter(
 	return AnswerOK, 0
 }
 
-// bundleRefused says what of a transaction does not fit, counting what comes before it.
-func (p *plainMachine) bundleRefused(ack *model.Settle, parts []plainPart, r *report) bool {
+// transactionRefused says what of a transaction does not fit, counting what comes before it.
+func (p *plainMachine) transactionRefused(ack *model.Settle, parts []plainPart, r *report) bool {
 	rested := map[model.QueueID]bool{}
 	more, moreBytes := map[model.QueueID]int64{}, map[model.QueueID]int64{}
 	for i, part := range parts {

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: a second opinion on the machine, written from the rules of SEMANTICS 2, 3, 7, 8 and 10
+// Goal: a second opinion on the machine, written from the rules
 // rather than from the code. Method: one slice of messages per queue, one of consumers, linear search
 // everywhere, nothing that is kept up to date if it can be counted. What a plainMachine says
 // must happen outside is a report, which the tests compare with the effects of a machine.
@@ -43,8 +43,8 @@ type plainQueue struct {
 	count       model.Counters // bytes aside
 
 	groupTurn uint64            // turns taken since there are groups
-	turns     map[string]uint64 // of each group that has a message ready, lent, or resting after a loan
-	loose     map[int]uint64    // by level: when one without a group was last lent
+	turns     map[string]uint64 // of each group that has a message ready, delivered, or resting after a delivery
+	ungrouped map[int]uint64    // by level: when one without a group was last delivered
 
 	waiting []uint64 // turns of publishes that were told to wait, and did not come in yet
 	given   uint64   // of those turns
@@ -58,7 +58,7 @@ type plainState int
 
 const (
 	plainReady plainState = iota
-	plainLent
+	plainDelivered
 	plainDelayed
 	plainDying
 	plainInHand // on the way to another queue
@@ -82,10 +82,10 @@ type plainMessage struct {
 	timed      bool // it waits for a time of day
 	plainJob
 
-	at       model.Instant // delayed: until when; lent: the deadline; dying: since when
+	at       model.Instant // delayed: until when; delivered: the deadline; dying: since when
 	holder   *plainConsumer
 	tag      uint64
-	slot     model.SlotID // learnt from the machine: where it keeps the loan is its own affair
+	slot     model.SlotID // learnt from the machine: where it keeps the delivery is its own affair
 	extended bool
 	reason   string
 	note     string
@@ -102,7 +102,7 @@ type plainConsumer struct {
 
 // report is what a command makes happen outside, by kind.
 type report struct {
-	delivered []plainLoan
+	delivered []plainDelivery
 	withdrawn []plainTag
 	gone      []plainTag // tag 0: consumers of a queue that is gone
 	forward   []plainDeath
@@ -112,13 +112,13 @@ type report struct {
 	refused   []Refusal
 	stored    int // queues that have the message, or had it; not compared if all have
 	topology  bool
-	fires     []plainFire
+	runs      []plainRun
 	activated []plainActive
 	recalled  []plainActive // with how much less the prefetch is
 }
 
-// plainFire is the question what a schedule does.
-type plainFire struct {
+// plainRun is the question what a schedule does.
+type plainRun struct {
 	id  model.ScheduleID
 	due model.Instant
 }
@@ -129,7 +129,7 @@ type plainTag struct {
 	tag      uint64
 }
 
-type plainLoan struct {
+type plainDelivery struct {
 	plainTag
 	seq                  uint64
 	ref                  engine.Ref
@@ -179,7 +179,7 @@ func (p *plainMachine) named(name string) *plainQueue {
 	return nil
 }
 
-// setWall sets the clock on the wall by so much.
+// setWall sets the wall clock by so much.
 func (p *plainMachine) setWall(by model.Instant) {
 	for _, q := range p.queues {
 		for _, m := range q.messages {
@@ -207,10 +207,10 @@ func (q *plainQueue) consumer(id model.ConsumerID) *plainConsumer {
 	return nil
 }
 
-// loan is what the consumer knows by tag, or nil.
-func (q *plainQueue) loan(id model.ConsumerID, tag uint64) *plainMessage {
+// unacked returns the message that a consumer holds under a tag, or nil.
+func (q *plainQueue) unacked(id model.ConsumerID, tag uint64) *plainMessage {
 	for _, m := range q.messages {
-		if m.state == plainLent && m.holder.id == id && m.tag == tag {
+		if m.state == plainDelivered && m.holder.id == id && m.tag == tag {
 			return m
 		}
 	}
@@ -226,11 +226,11 @@ func (q *plainQueue) message(seq uint64) *plainMessage {
 	return nil
 }
 
-// loans are what c holds, by tag.
-func (q *plainQueue) loans(c *plainConsumer) []*plainMessage {
+// deliveries are what c holds, by tag.
+func (q *plainQueue) deliveries(c *plainConsumer) []*plainMessage {
 	var held []*plainMessage
 	for _, m := range q.messages {
-		if m.state == plainLent && m.holder == c {
+		if m.state == plainDelivered && m.holder == c {
 			held = append(held, m)
 		}
 	}
@@ -241,7 +241,7 @@ func (q *plainQueue) loans(c *plainConsumer) []*plainMessage {
 func (q *plainQueue) outstanding(c *plainConsumer) int {
 	n := 0
 	for _, m := range q.messages {
-		if m.state == plainLent && m.holder == c {
+		if m.state == plainDelivered && m.holder == c {
 			n++
 		}
 	}
@@ -283,20 +283,20 @@ func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg model.Message) {
 	}
 }
 
-func (q *plainQueue) lend(m *plainMessage, c *plainConsumer) plainLoan {
+func (q *plainQueue) deliver(m *plainMessage, c *plainConsumer) plainDelivery {
 	c.lastTag++
 	q.turn++
 	c.turn = q.turn
 	if len(q.turns) > 0 {
 		q.groupTurn++
 		if m.group == "" {
-			q.loose[m.level] = q.groupTurn
+			q.ungrouped[m.level] = q.groupTurn
 		} else {
 			q.turns[m.group] = q.groupTurn
 		}
 	}
 	m.at = q.now + model.Instant(q.def.AckDeadline)
-	m.state = plainLent
+	m.state = plainDelivered
 	m.holder = c
 	m.tag = c.lastTag
 	m.extended = false
@@ -304,13 +304,13 @@ func (q *plainQueue) lend(m *plainMessage, c *plainConsumer) plainLoan {
 	q.spend()
 	q.rateOf(m.group).spend()
 	q.count.Delivered++
-	return plainLoan{
+	return plainDelivery{
 		plainTag: plainTag{q.id, c.id, m.tag}, seq: m.seq, ref: m.ref, part: m.part, size: m.size,
 		deliveries: m.deliveries, failures: m.failures, deadline: m.at, arrived: m.arrived,
 	}
 }
 
-// settle lets what is due happen and hands out what can be. What then still must not wait dies.
+// settled fires the timers that are due and delivers what it can. Messages with the TTL NoWait that are left then expire.
 func (q *plainQueue) settled(r *report) {
 	q.due(r)
 	q.elect(r)
@@ -319,7 +319,7 @@ func (q *plainQueue) settled(r *report) {
 		if m == nil || c == nil || q.paused || q.saturated() || q.heldUntil() != 0 {
 			break
 		}
-		r.delivered = append(r.delivered, q.lend(m, c))
+		r.delivered = append(r.delivered, q.deliver(m, c))
 	}
 	q.expire(r, true)
 }
@@ -354,11 +354,11 @@ func (q *plainQueue) expire(r *report, all bool) {
 	}
 }
 
-// due takes back loans past their deadline, each as a failure, and ends delays.
+// due fails the deliveries that are past their deadline, and ends delays.
 func (q *plainQueue) due(r *report) {
 	var late []*plainMessage
 	for _, m := range q.messages {
-		if m.state == plainLent && m.at <= q.now {
+		if m.state == plainDelivered && m.at <= q.now {
 			late = append(late, m)
 		}
 	}
@@ -445,9 +445,9 @@ func (q *plainQueue) remove(m *plainMessage, r *report) {
 	r.freed = append(r.freed, m.ref)
 }
 
-// leave takes back what c holds, as failures or not, and forgets c.
+// leave requeues the messages of c, with or without a failure, and forgets c.
 func (q *plainQueue) leave(c *plainConsumer, failed bool, r *report) {
-	for _, m := range q.loans(c) {
+	for _, m := range q.deliveries(c) {
 		if failed {
 			q.fail(m, 0, "", r)
 		} else {
@@ -472,7 +472,7 @@ func (p *plainMachine) due() model.Instant {
 			at = end
 		}
 		for _, m := range q.messages {
-			if (m.state == plainLent || m.state == plainDelayed) && (at == 0 || m.at < at) {
+			if (m.state == plainDelivered || m.state == plainDelayed) && (at == 0 || m.at < at) {
 				at = m.at
 			}
 			if opens := q.rateOf(m.group).heldUntil(); m.state == plainReady {

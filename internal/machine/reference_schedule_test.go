@@ -29,8 +29,8 @@ type plainSchedule struct {
 	unroutable uint64
 }
 
-// ScheduleRun carries out an answer. kept is how many queues took the message.
-func (p *plainMachine) fire(
+// answerSchedule carries out an answer. kept is how many queues took the message.
+func (p *plainMachine) answerSchedule(
 	c model.ScheduleRun, ref engine.Ref, size uint32, msg model.Message, targets []model.QueueID, r *report,
 ) (code uint64, kept int) {
 	for _, s := range p.schedules {
@@ -69,7 +69,7 @@ func (p *plainMachine) ask(r *report) {
 	for _, s := range p.schedules {
 		if !s.asked && s.due <= p.now {
 			s.asked = true
-			r.fires = append(r.fires, plainFire{s.id, s.due})
+			r.runs = append(r.runs, plainRun{s.id, s.due})
 		}
 	}
 }
@@ -92,13 +92,14 @@ func (p *plainMachine) declareSchedule(def model.Schedule, r *report) error {
 		return nil
 	}
 	p.schedules = append(p.schedules, &plainSchedule{id: model.ScheduleID(p.nextID), def: def, since: p.now, asked: true})
-	r.fires = append(r.fires, plainFire{model.ScheduleID(p.nextID), 0})
+	r.runs = append(r.runs, plainRun{model.ScheduleID(p.nextID), 0})
 	p.nextID++
 	r.topology = true
 	return nil
 }
 
-// UpdateSchedule changes a schedule, which gets a new id. Of other times the first is looked for: after now, or after what is due.
+// updateSchedule changes a schedule, which gets a new id. If its times change, the first new one comes after now, or after the run that is
+// due.
 func (p *plainMachine) updateSchedule(def model.Schedule, r *report) error {
 	p.endUnused(r)
 	s := p.scheduleNamed(def.Name)
@@ -122,7 +123,7 @@ func (p *plainMachine) updateSchedule(def model.Schedule, r *report) error {
 	p.nextID++
 	p.schedules = append(slices.DeleteFunc(p.schedules, func(o *plainSchedule) bool { return o == s }), s)
 	if s.asked {
-		r.fires = append(r.fires, plainFire{s.id, s.due})
+		r.runs = append(r.runs, plainRun{s.id, s.due})
 	}
 	r.topology = true
 	return nil
@@ -155,8 +156,8 @@ func (w *walker) schedule() {
 	w.refusal(res, w.p.declareSchedule(def, &w.want))
 }
 
-// fire answers what was asked, or something like it.
-func (w *walker) fire() {
+// answerSchedule answers a question about a schedule, sometimes wrongly.
+func (w *walker) answerSchedule() {
 	c := model.ScheduleRun{Schedule: model.ScheduleID(w.rng.IntN(20)), Due: w.clock}
 	if len(w.p.schedules) > 0 {
 		s := w.p.schedules[w.rng.IntN(len(w.p.schedules))]
@@ -188,10 +189,10 @@ func (w *walker) fire() {
 		cmd, size = w.append(model.AppendTargets(cmd, targets), msg, nil)
 	}
 	res := w.propose(at, cmd)
-	code, kept := w.p.fire(c, w.ref, size, msg, targets, &w.want)
+	code, kept := w.p.answerSchedule(c, w.ref, size, msg, targets, &w.want)
 	w.same("kept", res.Kept, kept)
 	if code == AnswerOK {
-		w.count.fires++
+		w.count.runs++
 	}
 	w.agree(res.Answer.Code, code)
 }
@@ -245,8 +246,8 @@ func (s *script) timeOf(at model.Instant) string {
 	return s.when(at)
 }
 
-// fire carries out the command of that name.
-func (s *script) fire(a *scriptArgs) {
+// answerSchedule carries out the command of that name.
+func (s *script) answerSchedule(a *scriptArgs) {
 	at := func(name string, otherwise model.Instant) model.Instant {
 		if v, ok := a.value[name]; ok && v == "never" {
 			return model.Never

@@ -32,7 +32,7 @@ func (q *plainQueue) mayHave(c *plainConsumer) bool {
 	return !q.def.SingleActiveConsumer || q.active == c
 }
 
-// changes of the active consumer compares who is active, and asks that no epoch came before.
+// activations compares the active consumers of the machine and the reference, and checks that no epoch is repeated.
 func (w *walker) activations(q *Queue, p *plainQueue) {
 	w.t.Helper()
 	active := (*plainConsumer)(nil)

@@ -4,7 +4,7 @@ import "slices"
 
 // Backoff.AtTail in the naive model of reference_machine_test.go.
 
-// toTail moves a message that was handed out and has rested since behind all others.
+// toTail moves a message whose backoff has ended behind all others.
 func (q *plainQueue) toTail(m *plainMessage) {
 	if q.def.Retry.AtTail && m.deliveries > 0 && m.group == "" {
 		i := slices.Index(q.messages, m)

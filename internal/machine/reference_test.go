@@ -17,13 +17,11 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: the machine does what SEMANTICS says for any sequence of commands, and is a function of
-// its log: snapshot plus tail, and the whole log from scratch, lead to the same bytes.
-// Method: random valid commands in lock-step with the naive model of reference_machine_test.go. After
-// each command the answer, the effects and the whole visible state are compared, references to bodies are
-// counted, and (each time in short queues, now and then in deep ones) the invariants are checked.
-// A walk is a few hundred commands from an empty machine and has a seed of its own; a failure prints the
-// command that repeats just that walk.
+// Goal: the machine follows the documented semantics for any sequence of commands, and is a function of its log: snapshot plus tail, and
+// the whole log from scratch, lead to the same bytes. Method: random valid commands in lock-step with the naive model of
+// reference_machine_test.go. After each command the answer, the effects and the whole visible state are compared, references to bodies are
+// counted, and (each time in short queues, now and then in deep ones) the invariants are checked. A walk is a few hundred commands from an
+// empty machine and has a seed of its own; a failure prints the command that repeats just that walk.
 
 var (
 	commandsFlag = flag.Int("commands", patience.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
@@ -51,11 +49,11 @@ func TestMachineModel(t *testing.T) {
 	t.Logf("seed %d: %+v", seed, total)
 	if total.commands >= 100_000 {
 		for name, n := range map[string]int{
-			"fires": total.fires, "activations": total.activations, "successions": total.successions, "unused queues": total.ended,
+			"fires": total.runs, "activations": total.activations, "successions": total.successions, "unused queues": total.ended,
 			"deaths": total.deaths, "moves": total.moves, "deadlines": total.deadlines, "stale verdicts": total.stale,
 			"deletes": total.deletes, "sessions": total.sessions, "snapshots": total.snapshots, "takes": total.takes,
 			"delays": total.delays, "expired messages": total.expired, "updates": total.updates, "held groups": total.held,
-			"bundles": total.bundles, "acks in bundles": total.bundleAcks, "bundles refused": total.bundlesRefused,
+			"bundles": total.transactions, "acks in bundles": total.transactionAcks, "bundles refused": total.transactionsRefused,
 			"acked and published again": total.renewed,
 			"messages cancelled":        total.amended[model.ChangeCancel], "messages promoted": total.amended[model.ChangePromote],
 			"priorities changed": total.amended[model.ChangePriority], "messages edited": total.amended[model.ChangeEdit],
@@ -73,15 +71,15 @@ func TestMachineModel(t *testing.T) {
 
 // walkCount says what walks went through, so that a generator gone tame is noticed.
 type walkCount struct {
-	walks, commands, snapshots, checks                         int
-	delivered, deaths, moves, deadlines, stale, deletes, takes int
-	sessions, delays, expired, duplicates, updates, held       int
-	bundles, bundleAcks, bundlesRefused, renewed               int
-	evicted, entered, saved                                    int
-	amended                                                    [model.ChangeReplay + 1]int
-	fires, throttled, ended, tailed                            int
-	activations, successions                                   int
-	refusals                                                   [RefusedWaits + 1]int
+	walks, commands, snapshots, checks                          int
+	delivered, deaths, moves, deadlines, stale, deletes, takes  int
+	sessions, delays, expired, duplicates, updates, held        int
+	transactions, transactionAcks, transactionsRefused, renewed int
+	evicted, entered, saved                                     int
+	amended                                                     [model.ChangeReplay + 1]int
+	runs, throttled, ended, tailed                              int
+	activations, successions                                    int
+	refusals                                                    [RefusedWaits + 1]int
 }
 
 func (c *walkCount) add(o walkCount) {
@@ -98,7 +96,7 @@ func (c *walkCount) add(o walkCount) {
 	c.takes += o.takes
 	c.sessions += o.sessions
 	c.delays += o.delays
-	c.fires += o.fires
+	c.runs += o.runs
 	c.activations += o.activations
 	c.successions += o.successions
 	c.throttled += o.throttled
@@ -111,9 +109,9 @@ func (c *walkCount) add(o walkCount) {
 	c.duplicates += o.duplicates
 	c.updates += o.updates
 	c.held += o.held
-	c.bundles += o.bundles
-	c.bundleAcks += o.bundleAcks
-	c.bundlesRefused += o.bundlesRefused
+	c.transactions += o.transactions
+	c.transactionAcks += o.transactionAcks
+	c.transactionsRefused += o.transactionsRefused
 	c.renewed += o.renewed
 	c.evicted += o.evicted
 	c.entered += o.entered
@@ -139,12 +137,12 @@ type walker struct {
 	out   []Effect
 	got   report
 	want  report
-	past  []model.Settle // verdicts already given, to give again
+	past  []model.Settle // settlements already given, to give again
 	ids   uint32         // consumers given an id in this session
 	wall  Clock
-	setBy model.Instant // the clock on the wall, by the command that comes next
+	setBy model.Instant // the wall clock, by the command that comes next
 
-	weighed model.MemoryUsage // what the machine has said that it weighs
+	measured model.MemoryUsage // the sum of the results of MemoryChange
 
 	lastEpoch map[string]uint64 // of each name of a queue
 
@@ -249,7 +247,7 @@ func (r *report) add(e *Effect) {
 	tag := plainTag{e.Queue, e.Consumer, e.Tag}
 	switch e.Kind {
 	case EffectDeliver:
-		r.delivered = append(r.delivered, loanOf(e))
+		r.delivered = append(r.delivered, deliveryOf(e))
 	case EffectWithdraw:
 		r.withdrawn = append(r.withdrawn, tag)
 	case EffectGone:
@@ -265,12 +263,12 @@ func (r *report) add(e *Effect) {
 	case EffectRecall:
 		r.recalled = append(r.recalled, plainActive{tag, e.Seq})
 	case EffectScheduleDue:
-		r.fires = append(r.fires, plainFire{model.ScheduleID(e.Seq), e.At})
+		r.runs = append(r.runs, plainRun{model.ScheduleID(e.Seq), e.At})
 	}
 }
 
-func loanOf(e *Effect) plainLoan {
-	return plainLoan{
+func deliveryOf(e *Effect) plainDelivery {
+	return plainDelivery{
 		plainTag: plainTag{e.Queue, e.Consumer, e.Tag}, seq: e.Seq, ref: e.Ref, part: e.Part, size: e.Size,
 		deliveries: e.Deliveries, failures: e.Failures, deadline: e.At, arrived: e.Arrived,
 	}
@@ -305,27 +303,27 @@ func (w *walker) agree(got, want uint64) {
 	if due := w.p.due(); due != 0 && (w.armed == 0 || w.armed > due) {
 		w.t.Fatalf("something is due at %d, the wake is set to %d", due, w.armed)
 	}
-	w.weigh()
+	w.sumMemory()
 	w.m.Check()
 	w.count.checks++
 }
 
-// weigh adds the changes of the machine's weight up, now and then: they must come to what all queues weigh.
-func (w *walker) weigh() {
+// sumMemory adds up the results of MemoryChange now and then. The sum must equal the memory usage of all queues.
+func (w *walker) sumMemory() {
 	w.t.Helper()
 	if !w.one(3) {
 		return
 	}
-	w.weighed = w.weighed.Plus(w.m.MemoryChange())
+	w.measured = w.measured.Plus(w.m.MemoryChange())
 	var all model.MemoryUsage
 	for _, q := range w.m.Order {
 		all = all.Plus(q.MemoryUsage())
 	}
-	w.same("weight", w.weighed, all)
+	w.same("weight", w.measured, all)
 }
 
-// lists compares the reports. Deliveries of a queue come in the order of SEMANTICS 7; what comes back or goes
-// away at once has no order among itself, nor have queues.
+// lists compares the reports. The deliveries of a queue must come in the same order. Requeues and removals within one command have no
+// order, and neither have queues.
 func (w *walker) lists() {
 	w.t.Helper()
 	byTag := func(a, b plainTag) int {
@@ -333,7 +331,7 @@ func (w *walker) lists() {
 	}
 	byDeath := func(a, b plainDeath) int { return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.seq, b.seq)) }
 	for _, r := range []*report{&w.got, &w.want} {
-		slices.SortStableFunc(r.delivered, func(a, b plainLoan) int { return cmp.Compare(a.queue, b.queue) })
+		slices.SortStableFunc(r.delivered, func(a, b plainDelivery) int { return cmp.Compare(a.queue, b.queue) })
 		slices.Sort(r.freed)
 		slices.SortFunc(r.withdrawn, byTag)
 		slices.SortFunc(r.forward, byDeath)
@@ -359,18 +357,18 @@ func (w *walker) lists() {
 	if !slices.Equal(w.got.recalled, w.want.recalled) {
 		w.t.Fatalf("recalled %v, want %v", w.got.recalled, w.want.recalled)
 	}
-	if !slices.Equal(w.got.fires, w.want.fires) {
-		w.t.Fatalf("fires %v, want %v", w.got.fires, w.want.fires)
+	if !slices.Equal(w.got.runs, w.want.runs) {
+		w.t.Fatalf("fires %v, want %v", w.got.runs, w.want.runs)
 	}
 	if w.got.topology != w.want.topology {
 		w.t.Fatalf("topology changed: %v, want %v", w.got.topology, w.want.topology)
 	}
 }
 
-// learn tells the model in which slot the machine keeps a loan.
+// learn tells the model in which slot the machine keeps a delivery.
 func (w *walker) learn(e *Effect) {
 	if q := w.p.queue(e.Queue); q != nil {
-		if m := q.loan(e.Consumer, e.Tag); m != nil {
+		if m := q.unacked(e.Consumer, e.Tag); m != nil {
 			m.slot = e.Slot
 		}
 	}
@@ -437,11 +435,11 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	if count != p.count {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
-	if q.ready.Len() != p.in(plainReady) || q.ledger.n != p.in(plainLent) ||
+	if q.ready.Len() != p.in(plainReady) || q.ledger.n != p.in(plainDelivered) ||
 		btree.Len(q.delayed) != p.in(plainDelayed) || btree.Len(q.dying) != p.in(plainDying) {
 		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
 			q.ready.Len(), q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
-			p.in(plainReady), p.in(plainLent), p.in(plainDelayed), p.in(plainDying))
+			p.in(plainReady), p.in(plainDelivered), p.in(plainDelayed), p.in(plainDying))
 	}
 	q.ready.Each(func(e Entry) bool {
 		w.entry(p, e, plainReady)
@@ -464,7 +462,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	}
 	for s := range q.ledger.slots {
 		if dv := q.ledger.slots[s]; dv != nil {
-			m := w.entry(p, dv.Entry, plainLent)
+			m := w.entry(p, dv.Entry, plainDelivered)
 			if dv.holder.id != m.holder.id || dv.tag != m.tag || model.SlotID(s) != m.slot || dv.deadline != m.at {
 				w.t.Fatalf("slot %d: %+v, want %+v", s, dv, m)
 			}
@@ -492,7 +490,7 @@ func (w *walker) entry(p *plainQueue, e Entry, state plainState) *plainMessage {
 	want := Entry{
 		Seq: m.seq, Ref: m.ref, Arrived: m.arrived, Size: m.size, Deliveries: m.deliveries, Failures: m.failures, Level: uint8(m.level),
 		HasOptional: e.HasOptional, Part: m.part,
-		Counted: m.group != "" && (state == plainLent || state == plainDelayed && m.deliveries > 0 && !m.freed),
+		Counted: m.group != "" && (state == plainDelivered || state == plainDelayed && m.deliveries > 0 && !m.freed),
 	}
 	w.same("progress", w.m.Queues[p.id].extraOf(&e).progress, m.progress)
 	if e != want || m.state != state {
@@ -522,7 +520,7 @@ func (w *walker) reload() {
 	}
 	m.Check()
 	w.m = m
-	w.weighed = model.MemoryUsage{}
+	w.measured = model.MemoryUsage{}
 	// A leader that starts from a snapshot tells what is outstanding, and when to wake it.
 	w.armed = 0
 	w.got = w.got.emptied()
@@ -534,7 +532,7 @@ func (w *walker) reload() {
 	w.want.topology = true
 	for _, s := range w.p.schedules {
 		if s.asked {
-			w.want.fires = append(w.want.fires, plainFire{s.id, s.due})
+			w.want.runs = append(w.want.runs, plainRun{s.id, s.due})
 		}
 	}
 	for _, q := range w.p.queues {

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: walks of TestMachineModel (reference_test.go) that go everywhere. Method: commands are drawn with what
-// the model knows, so that most of them count, and a few miss in each way they can: loans settled before, queues
+// the model knows, so that most of them count, and a few miss in each way they can: deliveries settled before, queues
 // and consumers that are gone, clocks that lag.
 
 // step proposes one random command.
@@ -25,7 +25,7 @@ func (w *walker) step() {
 		w.update()
 		return
 	case 4, 5, 6, 7, 8, 9, 10, 11:
-		w.bundle()
+		w.transaction()
 		return
 	case 12, 13, 14, 15, 16, 17, 18, 19:
 		w.saveProgress()
@@ -80,7 +80,7 @@ func (w *walker) step() {
 	case k < 200:
 		w.schedule()
 	case k < 205:
-		w.fire()
+		w.answerSchedule()
 	default:
 		w.open(w.one(2))
 	}
@@ -116,7 +116,7 @@ func (w *walker) queue() *plainQueue {
 	return w.p.queues[1+w.rng.IntN(len(w.p.queues)-1)]
 }
 
-// QueueID is that of any queue, now and then one that is gone or never was.
+// queueID returns the id of a random queue, and now and then an id that was deleted or never existed.
 func (w *walker) queueID() model.QueueID {
 	switch {
 	case len(w.p.gone) > 0 && w.one(40):
@@ -148,7 +148,7 @@ func (w *walker) targets() []model.QueueID {
 func (w *walker) enqueue() {
 	targets, msg, at := w.targets(), w.message(), w.at()
 	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, at), targets)
-	deaths, died := []model.Death(nil), w.one(20) // brought from another shard
+	deaths, died := []model.Death(nil), w.one(20) // transferred from another Raft group
 	if died {
 		deaths = w.deaths()
 	}
@@ -222,23 +222,23 @@ func (w *walker) enter() {
 	w.agree(res.Answer.Code, code)
 }
 
-// loan is a verdict on a loan of any queue, or one that cannot count.
-func (w *walker) loan() model.Settle {
+// unacked returns a settlement of a delivery in any queue, or a stale one.
+func (w *walker) unacked() model.Settle {
 	var c model.Settle
 	q := w.queue()
-	var lent []*plainMessage
+	var delivered []*plainMessage
 	for _, m := range q.messages {
-		if m.state == plainLent {
-			lent = append(lent, m)
+		if m.state == plainDelivered {
+			delivered = append(delivered, m)
 		}
 	}
 	switch {
 	case len(w.past) > 0 && w.one(25):
 		c = w.past[w.rng.IntN(len(w.past))]
-	case len(lent) > 0:
-		m := lent[w.rng.IntN(len(lent))]
+	case len(delivered) > 0:
+		m := delivered[w.rng.IntN(len(delivered))]
 		if w.one(2) {
-			m = lent[0]
+			m = delivered[0]
 		}
 		c = model.Settle{Queue: q.id, Consumer: m.holder.id, Tag: m.tag, Slot: m.slot}
 	default:
@@ -258,7 +258,7 @@ func (w *walker) loan() model.Settle {
 }
 
 func (w *walker) settle() {
-	c := w.loan()
+	c := w.unacked()
 	c.Kind = []model.SettleKind{
 		model.SettleAck, model.SettleAck, model.SettleAck, model.SettleNack, model.SettleNack, model.SettleReject, model.SettleRelease,
 		model.SettleExtend,
@@ -300,7 +300,7 @@ func (w *walker) ackUpTo() {
 	w.agree(res.Answer.Code, w.p.ackUpTo(c, &w.want))
 }
 
-// acks are some of a consumer's loans, in any order, some twice and some that are not there.
+// acks are some of a consumer's deliveries, in any order, some twice and some that are not there.
 func (w *walker) acks() {
 	q := w.queue()
 	l := AckList{queue: q.id, consumer: w.consumer(q)}
@@ -309,7 +309,7 @@ func (w *walker) acks() {
 	}
 	var all []*plainMessage
 	if have := q.consumer(l.consumer); have != nil {
-		all = q.loans(have)
+		all = q.deliveries(have)
 	}
 	before := uint64(0)
 	for range w.rng.IntN(6) {
@@ -327,7 +327,7 @@ func (w *walker) acks() {
 	w.agree(res.Answer.Code, w.p.acks(l, &w.want))
 }
 
-// recall asks for the newer loans of some consumers, all of them, or none.
+// recall asks for the newer deliveries of some consumers, all of them, or none.
 func (w *walker) recall() {
 	list := make([]Recall, w.rng.IntN(4))
 	for i := range list {
@@ -388,7 +388,7 @@ func (w *walker) take() {
 	}
 	at := w.at()
 	res := w.propose(at, c.AppendTo(nil, at))
-	code, lent := w.p.take(c, &w.want)
+	code, delivered := w.p.take(c, &w.want)
 	w.same("answer", res.Answer.Code, code)
 	if code == AnswerOK {
 		w.count.takes++
@@ -396,7 +396,7 @@ func (w *walker) take() {
 		if err != nil {
 			w.t.Fatalf("the loan in an answer does not decode: %v", err)
 		}
-		w.same("taken", loanOf(&e), lent)
+		w.same("taken", deliveryOf(&e), delivered)
 		w.learn(&e)
 	}
 	w.agree(res.Answer.Code, code)
@@ -425,7 +425,7 @@ func (w *walker) tick() {
 	w.agree(res.Answer.Code, AnswerOK)
 }
 
-// setWall sets the clock on the wall, and gives the next broker a time of its own.
+// setWall sets the wall clock, and gives the next broker a time of its own.
 func (w *walker) setWall(ahead model.Instant) {
 	w.setBy = model.Instant(w.rng.IntN(7)-3) * []model.Instant{1, 450 * model.Instant(time.Millisecond),
 		90 * model.Instant(time.Minute)}[w.rng.IntN(3)]
@@ -444,7 +444,7 @@ func (w *walker) purge() {
 	w.agree(res.Answer.Code, w.p.purge(id, &w.want))
 }
 
-// change names a message in any state, with its place, an old one or none, and now and then one that is not there.
+// amend changes a message in any state, with its present position, an old one or none. Now and then the message does not exist.
 func (w *walker) amend() {
 	q := w.queue()
 	c := model.Change{Queue: q.id, What: model.ChangeKind(1 + w.rng.IntN(int(model.ChangeReplay))), Priority: w.priority()}
@@ -505,7 +505,7 @@ func (w *walker) placeOf(m *plainMessage) model.Position {
 	case plainDelayed:
 		p.State = model.StateDelayed
 		p.At = m.at
-	case plainLent:
+	case plainDelivered:
 		p.State = model.StateUnacked
 		p.Slot = m.slot
 	case plainDying:
@@ -817,7 +817,7 @@ func describeCommand(cmd []byte) string {
 	case model.CmdOpen:
 		what = fmt.Sprintf("open lost=%v", r.Bool())
 	case model.CmdDeclare:
-		DecodeLimits(&r)
+		decodeLimits(&r)
 		r.Uint64()
 		what = model.DecodeDeclarations(&r)
 	case model.CmdTransaction:

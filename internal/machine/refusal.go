@@ -7,25 +7,25 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Refusal says that a queue did not take a publish.
+// Refusal says that a queue did not accept a publish.
 type Refusal struct {
 	Queue model.QueueID
 	Why   RefusalReason
-	Size  uint32 // of the command, by which the queue decided
-	Turn  uint64 // with RefusedWaits: the publish comes in after those with lower turns; in a transaction: the number of the message
+	Size  uint32 // the size of the message as the queue counted it
+	Turn  uint64 // with RefusedWaits, its place among the blocked publishes; in a transaction, the message's index
 }
 
-// RefusalReason says why a queue did not take a publish.
+// RefusalReason says why a queue did not accept a publish.
 type RefusalReason byte
 
 const (
 	RefusedFull  RefusalReason = iota + 1 // no room
-	RefusedLarge                          // the message is larger than the queue may ever be
-	RefusedWaits                          // there is no room, or others wait: propose it again when there is
+	RefusedLarge                          // the message would not fit even into the empty queue
+	RefusedWaits                          // there is no room, or others are waiting: retry when there is room
 )
 
-// refusedAnswer is the answer to a publish that not all queues took: how many took it, and for each other queue its id, reason, size and
-// turn.
+// refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
+// size and turn.
 func refusedAnswer(kept int, refused []Refusal) engine.Answer {
 	data := wire.AppendUvarint(nil, uint64(kept))
 	data = wire.AppendUvarint(data, uint64(len(refused)))

@@ -13,31 +13,30 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Salvager takes a machine through a log in which commands are missing, and loses no message that is intact.
+// Salvager applies a log with gaps to a machine, and loses no intact message.
 //
-// Up to the first missing command the machine does what it always does. Behind it the outcome of a command is uncertain: with one publish
-// less, the next consumer gets other messages, and its acks would remove those. So from there on:
+// Up to the first gap, the machine behaves as always. After it, the effect of a command is uncertain: with one publish missing, the next
+// consumer would get other messages, and its acks would remove those. So from the first gap on:
 //
-//   - Nothing is delivered, and nothing dies of its age, its failures or a limit.
-//   - A command removes a message only if it is certain which one it means: by a verdict on a delivery from before, or with its queue. An
-//     ack of all deliveries up to a tag is no such verdict, since some of them may have gone back.
-//   - No step of a flow ends by a verdict, since steps that it has added may be missing.
-//   - Each message that a command brings is taken in, whatever a limit or a deduplication says. That includes messages that were edited
-//     or replayed.
+//   - Nothing is delivered, and no message dies of its age, its failures or a limit.
+//   - A command removes a message only if it is certain which message it means: it settles a delivery from before the gap, or deletes the
+//     queue. An ack of all deliveries up to a tag is ignored, because some of them may have been requeued.
+//   - No settlement ends a step of a flow, because steps that it has added may be missing.
+//   - Every message in a command is enqueued, regardless of limits and deduplication. That includes edited and replayed messages.
 //
-// So messages may come again, and none is missing.
+// Messages may therefore be delivered again, but none is lost.
 type Salvager struct {
-	M        *Machine // the machine, as far as it has come
+	M        *Machine // the machine with the commands applied so far
 	afterGap bool
-	known    model.QueueID            // queues with this id or a higher one were declared after the loss, so the id may mean another queue
-	certain  map[model.QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
+	known    model.QueueID            // queues with this id or a higher one were declared after the gap, so their ids are uncertain
+	certain  map[model.QueueID]uint64 // for each queue that existed at the gap, the first seq that is uncertain
 
-	applied uint64   // sequence of the last command
-	later   *Machine // what was declared at the newest checkpoint, if only that section of it can be read
-	since   uint64   // sequence of the first command after that checkpoint
+	applied uint64   // the sequence number of the last command
+	later   *Machine // the topology of the newest checkpoint, if only that part of it can be read
+	since   uint64   // the sequence number of the first command after that checkpoint
 
-	Redelivered int // verdicts without effect: their messages come again
-	Parked      int // messages that are parked, since their queue is not known
+	Redelivered int // settlements that had no effect, so their messages will be delivered again
+	Parked      int // messages that were parked because their queue is unknown
 }
 
 // NewSalvager returns a Salvager with a new machine.
@@ -45,7 +44,7 @@ func NewSalvager() *Salvager {
 	return &Salvager{M: NewMachine(RoleAll, topology.New(topology.Limits{}))}
 }
 
-// BeginGap says that a range of the log is missing from here on.
+// BeginGap tells s that commands are missing before the next one.
 func (s *Salvager) BeginGap() {
 	if s.afterGap {
 		return
@@ -69,9 +68,9 @@ func (s *Salvager) BeginGap() {
 	s.requeueSteps()
 }
 
-// suspend keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been
-// delivered, so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold
-// may be beyond their limits.
+// suspend stops all queues from delivering, and from dead-lettering messages on their own. It is unknown which messages would have been
+// delivered, so none counts as too old, as having failed too often, or as exceeding a limit. The queues are marked as updated, because they
+// may now hold more than their limits allow.
 func (s *Salvager) suspend() {
 	t := s.M.Topology.Clone()
 	for _, q := range s.M.Order {
@@ -84,8 +83,8 @@ func (s *Salvager) suspend() {
 	s.M.Topology = t
 }
 
-// UseCheckpoint keeps what the state in a damaged checkpoint says of queues and exchanges, if that can be read. since is the sequence of
-// the first command after the checkpoint.
+// UseCheckpoint keeps the topology from the state in a corrupt checkpoint, if that part can be read. since is the sequence number of the
+// first command after the checkpoint.
 func (s *Salvager) UseCheckpoint(state []byte, since uint64) {
 	r := wire.NewReader(state)
 	if m, _, err := readHead(&r); err == nil && r.Err() == nil && m.Role == RoleAll {
@@ -94,8 +93,8 @@ func (s *Salvager) UseCheckpoint(state []byte, since uint64) {
 	}
 }
 
-// adopt makes what was declared later the topology, so that messages find their queues by the ids in their commands. It changes nothing
-// if a queue with messages would have to go, or to change, for that.
+// adopt switches to the topology of the later checkpoint, so that the ids in commands lead to the right queues. It does nothing if that
+// would delete or change a queue that has messages.
 func (s *Salvager) adopt() {
 	var gone []model.QueueDef
 	for _, q := range s.M.Order {
@@ -122,7 +121,7 @@ func (s *Salvager) adopt() {
 	}
 }
 
-// stop keeps all consumers from getting more.
+// stop stops all deliveries by setting every prefetch to 0.
 func (r *consumerSet) stop() {
 	for _, c := range r.all {
 		c.prefetch = 0
@@ -130,11 +129,11 @@ func (r *consumerSet) stop() {
 	}
 }
 
-// epochsLost is more than the number of epochs that a log can give between two checkpoints. By so much the epochs move on, so that none
-// comes again.
+// epochsLost is more than the number of epochs that a log can issue between two checkpoints. After a gap, epochs skip ahead by this much,
+// so that none is issued twice.
 const epochsLost = 1 << 20
 
-// Apply is Machine.Apply for the command with a sequence. It returns how many references to the command the queues have taken.
+// Apply is Machine.Apply for the command with the sequence number seq. It returns how many references to the command the queues have taken.
 func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	s.applied = seq
 	r := wire.NewReader(cmd)
@@ -169,19 +168,19 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 	return res.Kept, out
 }
 
-// applies reports whether a command without messages is carried out as it is.
+// applies reports whether a command without messages is applied unchanged after a gap.
 func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
-	// Others are carried out, or the machine does not know them and panics.
+	// The other kinds are applied. If the machine does not know them, it panics.
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdAttach, model.CmdTake, model.CmdRecall, model.CmdAckUpTo, model.CmdPurge, model.CmdForwarded, model.CmdQueueUpdate,
 		model.CmdRetire, model.CmdPace, model.CmdCancel:
 		return false
-	case model.CmdDetach: // others may have been there, or the queue would go with it
+	case model.CmdDetach: // there may have been other consumers, so a queue with AutoDelete must stay
 		q := s.M.Queues[decodeDetach(&r).Queue]
 		return q != nil && !q.Def.AutoDelete
 	case model.CmdRemove:
-		if r.Byte() != 0 { // it has a condition, and it is not known whether that held
+		if r.Byte() != 0 { // the removal has a condition, and it is unknown whether that was met
 			return false
 		}
 		s.renew()
@@ -204,10 +203,10 @@ func (s *Salvager) renew() {
 	}
 }
 
-// salvageMessages takes in the messages of a command.
+// salvageMessages enqueues the messages of a command that follows a gap.
 func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	m := s.M
-	// Others bring no message.
+	// The other kinds hold no message, or need no special treatment.
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdFlowAdd:
@@ -226,9 +225,9 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		}
 		p, e, waits := q.search(seq)
 		if !waits {
-			break // it was moved before, or a verdict on a later delivery was taken for one on this message
+			break // it was moved before, or the settlement of a later delivery was applied to it
 		}
-		if q.isStep(e) { // it runs again, since its flow would take its removal for a cancel
+		if q.isStep(e) { // it runs again, since its flow would mistake its removal for a cancel
 			return 0, out
 		}
 		kept, out = s.enqueue(ref, 0, uint32(len(cmd)), r, out)
@@ -240,7 +239,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			_, out = q.finishDeadLetter(seq, r, out)
 		} else if kept > 0 {
 			q.untrack(p)
-			out = q.cancel(p, out) // its death is in the missing range
+			out = q.cancel(p, out) // its death was in the gap
 		}
 		m.armAfterMove(q)
 		return kept, out
@@ -272,7 +271,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			}
 			out = m.advance(q, out)
 		}
-		for _, c := range x.Republished { // the acked message again: the id that its queues remember is its own
+		for _, c := range x.Republished { // the acked message is republished, so its remembered id does not make it a duplicate
 			if q := m.queue(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
 				q.ids.forget(q.keyOf(&x.Parts[c.Part-1].Attributes, x.Parts[c.Part-1].Rest))
 			}
@@ -288,14 +287,14 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		exact := c.Position.Number() < s.certain[c.Queue]
 		if !c.What.HasMessage() {
 			if !exact {
-				return 0, out // it waits where it was
+				return 0, out // the message stays where it was
 			}
 			_, out = m.Apply(ref, cmd, out)
 			return 0, out
 		}
 		if q := m.queue(c.Queue); !exact && q != nil {
 			_, e, there := q.Locate(c.Position)
-			exact = there && e.Ref == c.Ref && e.Part == 0 // in a transaction it could be another message
+			exact = there && e.Ref == c.Ref && e.Part == 0 // a transaction has other messages at the same ref
 		}
 		if exact && !s.isUncertain(r) {
 			var res Applied
@@ -304,21 +303,21 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 				return res.Kept, out
 			}
 		}
-		if c.What == model.ChangeEdit { // what was edited is not there, but here it is whole
+		if c.What == model.ChangeEdit { // the original was not found, but the command holds the whole edited message
 			return s.enqueue(ref, 0, uint32(len(cmd)), r, out, c.Queue)
 		}
 	}
 	return s.enqueue(ref, 0, uint32(len(cmd)), r, out)
 }
 
-// isUncertain reports whether one of the queue ids with which r begins may mean another queue.
+// isUncertain reports whether any of the queue ids at the start of r may refer to another queue than it did originally.
 func (s *Salvager) isUncertain(r wire.Reader) bool {
 	return slices.ContainsFunc(model.DecodeTargets(&r), func(id model.QueueID) bool { return id >= s.known })
 }
 
-// enqueue puts a message into its queues. r begins with their ids, and also names more of them. If it is uncertain which queue an id means,
-// the message goes where its exchange sends it now, and else to ParkingQueue. size is that of the command or, for a part, what the queue
-// is to count.
+// enqueue adds a message to its queues: those whose ids are at the start of r, and those in also. If it is uncertain which queue an id
+// means, the message is routed again, and parked if that fails. size is the size of the command or, for a part, the size that the queue is
+// to count.
 func (s *Salvager) enqueue(
 	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...model.QueueID,
 ) (kept int, _ []Effect) {
@@ -339,7 +338,7 @@ func (s *Salvager) enqueue(
 		if e.Flags&model.FlagDeaths == 0 {
 			headers, err := route.DecodeHeaders(e.Headers)
 			if err == nil {
-				found, _ = s.route(&e, headers) // an error: it goes to no queue
+				found, _ = s.route(&e, headers) // after an error, the message is parked
 			}
 		}
 		found = slices.DeleteFunc(found, func(id model.QueueID) bool { return id < s.known })
@@ -387,8 +386,8 @@ func (s *Salvager) route(e *model.Envelope, headers map[string]any) ([]model.Que
 	return s.M.Topology.RouteMessage(&m)
 }
 
-// isDuplicate reports whether a publish with that id is certainly a duplicate: of a message from before the loss, whatever happened to that
-// since.
+// isDuplicate reports whether a publish with that id is certainly a duplicate. That is so if a message from before the gap had the id,
+// whatever has happened to that message since.
 func (s *Salvager) isDuplicate(q *Queue, key model.IDKey) bool {
 	if key == (model.IDKey{}) || q.Def.Dedup.Window == 0 || q.Def.Dedup.OnDuplicate != model.IgnoreDuplicate {
 		return false
@@ -397,12 +396,12 @@ func (s *Salvager) isDuplicate(q *Queue, key model.IDKey) bool {
 	return ok && id.seq < s.certain[q.Def.ID] && id.until > q.now
 }
 
-// ApplyCorrupt applies a corrupt command, if it is the publish of a usual message and the corruption can only be in fields that no queue
-// looks at. ok tells whether it did. The message is in its queue then, and cannot be read. So it stays known which messages consumers got
-// after it.
+// ApplyCorrupt applies a corrupt command if it publishes an ordinary message and the corruption can only be in fields that no queue uses.
+// ok reports whether it did. The message is then in its queue, although it cannot be read. That avoids a gap, so it stays known which
+// messages the consumers got afterwards.
 //
-// The queues in the command count as intact if its exchange leads to them. That also confirms where the other fields begin. Messages with a
-// priority level, a time or another attribute that a queue acts on are left out.
+// The queue ids in the command count as intact if its exchange routes to them, which also confirms where the other fields begin. Messages
+// with a priority level, a time or another attribute that a queue acts on are not applied.
 func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	r := wire.NewReader(cmd)
 	if s.afterGap || model.CommandKind(r.Byte()) != model.CmdEnqueue {
@@ -411,7 +410,7 @@ func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) 
 	at := model.Instant(r.Uint64()) + s.M.Ahead
 	first, timed := btree.Min(s.M.timers)
 	if at < s.M.Now-model.Instant(time.Hour) || at > s.M.Now+model.Instant(time.Hour) || timed && first.at <= max(at, s.M.Now) {
-		return 0, false // the time is damaged, or something is due that may come first
+		return 0, false // the time is corrupt, or a timer is due that may have come first
 	}
 	ids := model.DecodeTargets(&r)
 	for _, id := range ids {
@@ -433,13 +432,13 @@ func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) 
 		return 0, false
 	}
 	whole := slices.Clone(cmd)
-	clear(whole[1:model.CommandHeader]) // the next command says how late it is
+	clear(whole[1:model.CommandHeader]) // do not trust its time; the next command sets that
 	res, _ := s.M.Apply(ref, whole, nil)
 	return res.Kept, true
 }
 
-// Discard removes the messages for which read returns an error, whatever their state. It reports each to lost, and to free what no queue
-// refers to any more.
+// Discard removes the messages for which read returns an error, whatever their state. It reports each to lost, and passes to free each ref
+// that a queue has given up.
 func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
 	var out []Effect
 	s.discardSteps(read, lost, free)
@@ -449,7 +448,7 @@ func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string,
 				continue
 			}
 			lost(q.Def.Name, &m)
-			s.M.queue(q.Def.ID).consumers.stop() // a consumer that held the message has room now
+			s.M.queue(q.Def.ID).consumers.stop() // or a consumer that had the message would get another
 			q.untrack(m.Position)
 			out = q.cancel(m.Position, out[:0])
 			for j := range out {

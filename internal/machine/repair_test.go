@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: what is behind a damaged place of a log is not lost by it. Method: the logs of random walks (reference_test.go), each without
+// Goal: what is behind a corrupt place of a log is not lost by it. Method: the logs of random walks (reference_test.go), each without
 // one of its commands. What the machine holds that has seen all must be there.
 
 // stored is where the log has a message.

@@ -8,22 +8,22 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// requeueState says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
-// more than one command.
+// requeueState says which messages of a consumer are being requeued. The consumer gets no other messages meanwhile. Only in a paced machine
+// does that take more than one command.
 type requeueState struct {
 	why  requeueReason
 	from uint64 // the lowest tag
-	done int32  // how many are back
+	done int32  // how many have been requeued
 }
 
-// The values are part of the data format.
+// requeueReason says why the messages of a consumer are requeued. The values are part of the data format.
 type requeueReason byte
 
 const (
 	requeueNone     requeueReason = iota
-	requeueRecalled               // the consumer stays
+	requeueRecalled               // the consumer stays attached
 	requeueClosed
-	requeueLost // each message has failed once more
+	requeueLost // each message counts a failure
 )
 
 func (b requeueState) detaches() bool { return b.why >= requeueClosed }
@@ -34,8 +34,8 @@ func (r *consumerSet) setRequeue(c *consumer, back requeueState) {
 	r.fix(c)
 }
 
-// detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. In a paced
-// machine that is left to touch.
+// detach removes a consumer, and requeues its messages at their old places. If failed is set, each counts a failure. In a paced machine,
+// advance does the requeueing.
 func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect {
 	c := q.consumers.find(id)
 	if c == nil || c.requeue.detaches() {
@@ -50,8 +50,8 @@ func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect 
 	return out
 }
 
-// recall takes back, without a failure, the deliveries that a consumer has not taken from its buffer. If there are none, the consumer has
-// taken everything, and has its full prefetch again. A consumer without a prefetch stays so.
+// recall requeues, without a failure, the deliveries that a consumer has not read from its buffer. If there are none, the consumer has
+// caught up, and gets its full prefetch again. A consumer without a prefetch does not get one.
 func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	q.endHolds(r.Consumer, r.From, lastTag)
 	c := q.consumers.find(r.Consumer)
@@ -69,7 +69,7 @@ func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	return out
 }
 
-// requeueSome takes back up to so many of the messages that are on their way back.
+// requeueSome continues the pending requeues of all consumers, for up to most messages.
 func (q *Queue) requeueSome(most int, out []Effect) []Effect {
 	before := q.ledger.n
 	for _, c := range slices.Clone(q.consumers.all) {
@@ -80,7 +80,7 @@ func (q *Queue) requeueSome(most int, out []Effect) []Effect {
 	return out
 }
 
-// requeueDeliveries is requeueSome for one consumer, whose oldest deliveries come first.
+// requeueDeliveries is requeueSome for one consumer. Its oldest deliveries come first.
 func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect {
 	s := c.oldest
 	if s != model.NoSlot && q.ledger.slots[s].tag < c.requeue.from {
@@ -108,8 +108,8 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 	return q.finishRequeue(c, out)
 }
 
-// finishRequeue completes a detach or a recall. A consumer that stays was sent more than it can use. So its new prefetch is the number of
-// messages that it works on, and half the number that came back, at least one.
+// finishRequeue completes a detach or a recall. A recall shows that the consumer was sent more than it can handle. So its prefetch is
+// lowered to the number of messages that it works on, plus half of those that were requeued, rounded up.
 func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
 	back, less := c.requeue, int32(0)
 	if back.done > 0 {
@@ -128,14 +128,14 @@ func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
 	return out
 }
 
-// recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it delivers the messages to
+// recall requeues the deliveries that consumers have not read, before any of them can miss its deadline. It then delivers those messages to
 // consumers with room.
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	for _, c := range list {
 		if q := m.queue(c.Queue); q != nil {
 			out = q.recall(c, out)
 			if q.share > 0 {
-				m.arm(q) // or the tick would come here only on replicas with an early timer
+				m.arm(q) // or the tick would visit q only on replicas with an early timer
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	return out
 }
 
-// Detach removes a consumer. With Failed, each message that it held has failed once more.
+// Detach removes a consumer and requeues its unacked messages. With Failed, that counts as a failure of each message.
 type Detach struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
@@ -167,17 +167,17 @@ func decodeDetach(r *wire.Reader) Detach {
 	return Detach{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Failed: r.Bool()}
 }
 
-// Recall takes back the deliveries of a consumer with the tag From or higher, see Queue.recall.
+// Recall requeues the deliveries of a consumer with tags from From on, see Queue.recall.
 type Recall struct {
 	Queue        model.QueueID
 	Consumer     model.ConsumerID
 	From         uint64
-	FullPrefetch int32 // its full prefetch, for a consumer that has taken all its deliveries
+	FullPrefetch int32 // restored if the consumer has read all its deliveries
 }
 
-// AppendRecalls appends a tick with recalls: count, then each. They are one command, so that none of the messages is delivered to another
-// consumer before all are back. The tick comes last. So if the process was stopped for a while and both are late, deliveries that no
-// consumer has taken do not miss their deadline.
+// AppendRecalls appends a tick with recalls: their count, then each recall. They share one command, so that no message is delivered to
+// another consumer before all are requeued. The tick is applied last. If the process was suspended and both are late, deliveries that no
+// consumer has read are therefore requeued before they can miss their deadline.
 func AppendRecalls(dst []byte, at model.Instant, list []Recall) []byte {
 	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdRecall, at), uint64(len(list)))
 	for _, c := range list {

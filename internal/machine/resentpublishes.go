@@ -9,12 +9,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A client in another process resends the publishes whose confirms it has not received when it loses its server. Each carries a Stamp,
-// which commits with the message, and a queue stores a stamp once. That is decided for each queue, because some queues of a publish may
-// have stored it while others refused it or are in another log.
+// When a remote client loses its server, it resends the publishes whose confirms it has not received. Each carries a Stamp, which commits
+// with the message, and a queue stores a stamp only once. Each queue decides that for itself, because some queues of a publish may have
+// stored it while others refused it or are in another log.
 
 const (
-	// Above maxSenderWeight the least recently used windows are forgotten early. A unit is about 16 bytes: a run, or part of a window.
+	// Above maxSenderWeight, the least recently used windows are forgotten early. A unit is about 16 bytes: a run is 1, and a window 8.
 	maxSenderWeight = 1 << 20
 	windowWeight    = 8
 )
@@ -98,10 +98,10 @@ func (s *senders) insert(w *window) {
 	s.weight += windowWeight + len(w.runs)
 }
 
-// forget drops up to two old windows. A publish adds at most one, so that keeps up and bounds the work of a command.
+// forget drops up to two old windows. A publish adds at most one, so that is enough to keep up, and it bounds the work of a command.
 func (s *senders) forget(now model.Instant) {
 	for range 2 {
-		w, _ := s.byUse.Front().Value.(*window) // it holds nothing else, and the newest window is never dropped
+		w, _ := s.byUse.Front().Value.(*window) // the list is never empty, since the newest window is never dropped
 		if s.weight <= maxSenderWeight && now-w.used < model.Instant(model.SenderMemory) {
 			return
 		}
@@ -111,7 +111,7 @@ func (s *senders) forget(now model.Instant) {
 	}
 }
 
-// AppendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
+// appendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
 // its distance from the previous one, and its length.
 func (s *senders) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(s.byUse.Len()))

@@ -12,13 +12,13 @@ import (
 // retryPolicyOf returns the policy of e. It is the zero value for most messages.
 func (q *Queue) retryPolicyOf(e *Entry) (p model.RetryPolicy) {
 	if btree.Len(q.extras) > 0 {
-		p, _ = model.DecodeRetryPolicy([]byte(q.extraOf(e).retry)) // it was checked when it came
+		p, _ = model.DecodeRetryPolicy([]byte(q.extraOf(e).retry)) // it was checked on arrival
 	}
 	return p
 }
 
-// maxRetries returns the retry limit of e. No message dies of failures in the parking queue: Replay would then lead back there, and not to
-// the queue that the message belongs in.
+// maxRetries returns the retry limit of e. In the parking queue no message dies of failures, because Replay would then send it back there,
+// and not to the queue that it belongs in.
 func (q *Queue) maxRetries(e *Entry) int {
 	if q.Def.ID == model.ParkingID {
 		return q.Def.MaxRetries
@@ -26,7 +26,7 @@ func (q *Queue) maxRetries(e *Entry) int {
 	return cmp.Or(q.retryPolicyOf(e).Limit, q.Def.MaxRetries)
 }
 
-// fail takes back a message whose delivery has failed. It is dead if that was one failure too many, and else ready again after pause.
+// fail handles a failed delivery. The message is dead-lettered if it has exceeded its retry limit, and else requeued after pause.
 func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
 	e.Failures++
 	q.Count.Failed++
@@ -38,7 +38,7 @@ func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []
 	return out
 }
 
-// retryBackoff returns how long e pauses after its next failure.
+// retryBackoff returns the delay with which e is retried after its next failure.
 func (q *Queue) retryBackoff(e *Entry) time.Duration {
 	retry := &q.Def.Retry
 	if own := q.retryPolicyOf(e).Backoff; own != nil {
@@ -53,12 +53,12 @@ func (q *Queue) retryBackoff(e *Entry) time.Duration {
 	return retry.WithJitter(d, scatter(q.Def.ID, e.Seq, n))
 }
 
-// scatter returns a number that looks random, and is the same for the same failure wherever it is computed.
+// scatter returns the pseudo-random number for the jitter of one failure. It is a hash, so every replica computes the same number.
 func scatter(id model.QueueID, seq uint64, failures uint32) uint64 {
 	return route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures))
 }
 
-// requeueAfter makes e ready after a pause, at its old place.
+// requeueAfter makes e ready again at its old place, after a delay if pause is positive.
 func (q *Queue) requeueAfter(e Entry, pause time.Duration) {
 	if pause <= 0 {
 		q.insertReady(e)

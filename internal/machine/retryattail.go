@@ -6,13 +6,12 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// A message has a number and a seq. The number, by arrival, names it to the outside and in the ids that the queue remembers. The seq
-// orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.number then keeps the
-// number. Seqs and numbers come from one row, so the number of a message is never the seq of another.
+// A message has a number and a seq. The number identifies it, to callers and in the ids that the queue remembers. The seq orders it. The
+// two are equal until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.number then keeps the number. Both
+// come from the same counter, so the number of one message is never the seq of another.
 
-// toTail gives e, whose pause is over, a place behind all messages that are here, if Backoff.AtTail is set. A message that was never
-// delivered keeps its place by arrival: it was waiting for its time of delivery. So does a message with a GroupID, since its message group
-// goes in order.
+// toTail moves e, whose delay is over, behind all messages of the queue, if Backoff.AtTail is set. A message that was never delivered keeps
+// its place, because its delay was not a backoff. So does a message with a GroupID, because its group must stay in order.
 func (q *Queue) toTail(e Entry) Entry {
 	if !q.Def.Retry.AtTail || e.Deliveries == 0 || q.optionalOf(e).group != "" {
 		return e
@@ -40,7 +39,7 @@ func (q *Queue) number(e Entry) uint64 {
 // renumbered is a message whose seq is not its number.
 type renumbered struct{ number, seq uint64 }
 
-// seqOf returns the seq that a message with a number would have.
+// seqOf returns the seq that the message with a number has, if it is in the queue.
 func (q *Queue) seqOf(number uint64) uint64 {
 	if r, ok := btree.Get(q.numbers, renumbered{number: number}); ok {
 		return r.seq
@@ -48,7 +47,7 @@ func (q *Queue) seqOf(number uint64) uint64 {
 	return number
 }
 
-// noteSeqs calls names for all messages.
+// noteSeqs calls noteSeq for all messages.
 func (q *Queue) noteSeqs() {
 	if q.renumbered == 0 {
 		return
@@ -58,7 +57,7 @@ func (q *Queue) noteSeqs() {
 	}
 }
 
-// noteSeq notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
+// noteSeq records with the id of a message the seq that the message has now. A duplicate needs that seq to find it.
 func (q *Queue) noteSeq(x optional) {
 	if q.dedup().FindsMessages() {
 		q.ids.noteSeq(x)

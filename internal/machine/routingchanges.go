@@ -10,12 +10,13 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A node that has not heard of a new queue or exchange notices that by itself, since it does not find the name. A Raft group tells it that
-// a queue is deleted. But nothing tells it of a binding. So the metadata group counts such changes, each node says up to which of them it
-// routes, and the call that made one waits for all nodes that have a session.
+// A node that has not learned of a new queue or exchange notices that by itself, because it does not find the name. A Raft group tells it
+// when a queue is deleted. But nothing would tell it about a changed binding. So the metadata group counts such changes in
+// Topology.Reroutes, each node confirms the count that it has reached, and the call that made the change waits for all nodes that have a
+// session.
 
-// AppendRoutes appends the command with which a node says that it routes by a topology with so many Reroutes. The metadata group counts
-// them from the first such command on.
+// AppendRoutes appends the command with which a node confirms that it routes by a topology with the given Reroutes. The metadata group
+// starts counting at the first such command.
 func AppendRoutes(dst []byte, node, reroutes uint64) []byte {
 	dst = append(model.AppendHeader(dst, model.CmdMember, 0), byte(memberRoutes))
 	return wire.AppendUvarint(wire.AppendUint64(dst, node), reroutes)
@@ -30,13 +31,14 @@ func (l *members) routes(node, reroutes uint64) {
 	}
 }
 
-// AllRoute reports whether each node with a session routes by a topology with at least so many Reroutes.
+// AllRoute reports whether every node with a session has confirmed at least the given Reroutes.
 func (m *Machine) AllRoute(reroutes uint64) bool {
 	return !slices.ContainsFunc(m.members.all, func(x clusterNode) bool { return x.routes < reroutes })
 }
 
-// reroute returns the answer to a command that has made next out of had, by declaring or removing ds. If the caller has to wait for all
-// nodes, that is AnswerNumber and the Reroutes to wait for. It waits also if nothing has changed: another call may just have done that.
+// reroute returns the answer to a command that has turned had into next by declaring or removing ds. If the caller has to wait for all
+// nodes, the answer is AnswerNumber plus the Reroutes to wait for. The caller waits even if nothing has changed, because another call may
+// just have made the same change.
 func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, removes bool) engine.Answer {
 	unnoticed := func(d model.Declaration) bool {
 		switch d := d.(type) {
@@ -61,7 +63,7 @@ func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, 
 	return engine.Answer{Code: AnswerNumber + next.Reroutes}
 }
 
-// appendReroutes encodes for a snapshot whether they are counted, how many there were, and up to which each node routes.
+// appendReroutes encodes for a snapshot whether Reroutes is being counted, its value, and the value that each node has confirmed.
 func (m *Machine) appendReroutes(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendBool(dst, m.members.confirm), m.Topology.Reroutes)
 	for _, x := range m.members.all {

@@ -8,12 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Rules is the version of what a machine does with its commands. A log must replay as it ran, and all replicas must agree. So a change of
-// behaviour gets a new version, and takes effect at a CmdRules in the log, which releases without that version refuse.
+// Rules is the version of a machine's behaviour. A log must replay exactly as it ran, and all replicas must agree. So each change of
+// behaviour gets a new version, which takes effect at a CmdRules in the log. Releases that lack the version refuse that command.
 //
-// The version only decides whether new kinds of state are created. State that exists is maintained under any version, so the rules may
-// be lowered again. A single process does that when it closes: an older release can then open the directory, unless such state is left.
-// In a cluster the rules only rise.
+// The version only decides whether new kinds of state are created. Existing state is maintained under any version, so the rules may be
+// lowered again. A single process does that when it closes, so that an older release can open the directory unless such state is left. In a
+// cluster the rules only rise.
 type Rules uint8
 
 const (
@@ -29,9 +29,9 @@ const (
 	RulesJobs
 	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (resentpublishes.go).
 	RulesClients
-	// RulesSeals says that all replicas know the commands of deleteif.go. A publish waits behind those that have waited for a seal.
+	// RulesSeals says that all replicas know the commands of deleteif.go. A publish waits behind those that a seal has blocked.
 	RulesSeals
-	// RulesWorkflows says that all replicas know flows (flowgraph.go), and the options and commands for single jobs that came with them.
+	// RulesWorkflows says that all replicas know flows, and the options and commands for single jobs that came with them.
 	RulesWorkflows
 	// RulesPlacement changes no command. It says that all replicas can read Settings.Replicas and Grouping.Replicas.
 	RulesPlacement
@@ -39,7 +39,7 @@ const (
 	RulesAMQP
 	// RulesTimers lets timers that are late take effect in the order of their times (downtime.go).
 	RulesTimers
-	// RulesFlowChecks restarts the time of open flows after an outage (flowoutage.go), and says that all replicas can read StepChecks.
+	// RulesFlowChecks restarts the timeout of open flows after an outage (flowoutage.go), and says that all replicas can read StepChecks.
 	RulesFlowChecks
 
 	// RulesLatest is the highest version that this release knows.
@@ -61,7 +61,7 @@ func RulesOf(features []engine.Feature) (r Rules) {
 	return r
 }
 
-// Features returns the features that the log of a cluster has started, oldest first.
+// Features returns the features that the log of a cluster has enabled, oldest first.
 func (m *Machine) Features() []engine.Feature {
 	if !m.Shared {
 		return nil
@@ -69,8 +69,8 @@ func (m *Machine) Features() []engine.Feature {
 	return slices.Clone(featureOfRules[:m.rules+1])
 }
 
-// AppendTo appends the command from which on a machine follows r. It carries no time, because it precedes the command that says how
-// the clock of a new session relates to that of the machine.
+// AppendTo appends the command that switches a machine to r. It carries no time, because it precedes the command that relates the clock of
+// a new session to that of the machine.
 func (r Rules) AppendTo(dst []byte, _ model.Instant) []byte {
 	return append(model.AppendHeader(dst, model.CmdRules, 0), byte(r))
 }

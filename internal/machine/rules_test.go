@@ -24,10 +24,10 @@ import (
 // rulesWalk draws commands that mostly hit something in a machine.
 type rulesWalk struct {
 	*rand.Rand
-	m     *Machine
-	now   model.Instant
-	loans []model.Settle
-	made  uint64
+	m          *Machine
+	now        model.Instant
+	deliveries []model.Settle
+	made       uint64
 }
 
 const walkedQueue = model.ParkingID + 1
@@ -55,9 +55,9 @@ func (w *rulesWalk) command() []byte {
 		w.now += model.Instant(RecordWhileOff)
 	}
 	consumer := model.ConsumerID(w.m.session)<<32 | model.ConsumerID(w.IntN(2))
-	loan := model.Settle{Queue: walkedQueue, Consumer: consumer}
-	if n := len(w.loans); n > 0 {
-		loan = w.loans[n-1-w.IntN(min(n, 8))]
+	unacked := model.Settle{Queue: walkedQueue, Consumer: consumer}
+	if n := len(w.deliveries); n > 0 {
+		unacked = w.deliveries[n-1-w.IntN(min(n, 8))]
 	}
 	switch n := w.IntN(100); {
 	case n < 36:
@@ -67,11 +67,11 @@ func (w *rulesWalk) command() []byte {
 		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, w.now), []model.QueueID{walkedQueue})
 		return model.AppendMessage(cmd, &m, model.MessageID{Number: w.made}, nil)
 	case n < 62:
-		loan.Kind = oneOf(w, model.SettleNack, model.SettleKind(w.IntN(int(model.SettleDone)+1)))
-		loan.Pause = oneOf(w, model.NotStarted, time.Second)
-		loan.Note = oneOf(w, "", "it failed", "it failed again")
-		loan.Key = model.KeyOf([]byte{byte(w.IntN(5))})
-		return loan.AppendTo(nil, w.now)
+		unacked.Kind = oneOf(w, model.SettleNack, model.SettleKind(w.IntN(int(model.SettleDone)+1)))
+		unacked.Pause = oneOf(w, model.NotStarted, time.Second)
+		unacked.Note = oneOf(w, "", "it failed", "it failed again")
+		unacked.Key = model.KeyOf([]byte{byte(w.IntN(5))})
+		return unacked.AppendTo(nil, w.now)
 	case n < 72:
 		c := model.Change{Queue: walkedQueue, What: model.ChangeCancel, Abort: n%2 == 0}
 		if held, _ := w.m.Queues[walkedQueue].Browse(model.FirstPosition(model.StateUnacked), 255, 4, nil); len(held) > 0 {
@@ -89,9 +89,9 @@ func (w *rulesWalk) command() []byte {
 	}
 	return oneOf(w,
 		Detach{walkedQueue, consumer, true}.AppendTo(nil, w.now), AppendOpen(nil, w.now, true), AppendTick(nil, w.now), paceBy(2),
-		AckUpTo{walkedQueue, loan.Consumer, loan.Tag}.AppendTo(nil, w.now),
-		AppendRecalls(nil, w.now, []Recall{{walkedQueue, loan.Consumer, loan.Tag, 3}}),
-		model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, w.now), &loan, nil, nil))
+		AckUpTo{walkedQueue, unacked.Consumer, unacked.Tag}.AppendTo(nil, w.now),
+		AppendRecalls(nil, w.now, []Recall{{walkedQueue, unacked.Consumer, unacked.Tag, 3}}),
+		model.AppendTransaction(model.AppendHeader(nil, model.CmdTransaction, w.now), &unacked, nil, nil))
 }
 
 func TestMachineRulesOnAllReplicas(t *testing.T) {
@@ -113,7 +113,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 			w.m.Check()
 			for _, e := range effects {
 				if e.Kind == EffectDeliver {
-					w.loans = append(w.loans, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
+					w.deliveries = append(w.deliveries, model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
 				}
 			}
 			states = append(states, w.m.AppendTo(nil))

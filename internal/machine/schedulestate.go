@@ -10,25 +10,25 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// schedules is the state of the schedules of a topology. The machine knows no calendar. When a schedule is due it asks the broker, with an
-// EffectScheduleDue. The answer is a CmdScheduleRun with what to publish, and when to ask again. So the parser and the time zones of one
-// broker decide, once, and every replica does the same. An answer for a time that is not due any more does nothing, so neither a repetition
-// nor a second node can repeat a run.
+// schedules is the state of the schedules of a topology. The machine has no calendar. When a schedule is due, it asks the broker with an
+// EffectScheduleDue. The broker answers with a CmdScheduleRun, which says what to publish and when to ask again. So the parser and the time
+// zones of one broker decide, once, and every replica does the same. An answer for a time that is no longer due does nothing, so neither a
+// repeated command nor a second node can repeat a run.
 //
 // Invariants, tested by check:
 //  1. all holds the schedules of the topology, by ascending id.
-//  2. next is the earliest time of those that the broker was not asked about; 0 if there is none.
-//  3. If Due is not known, the broker has been asked, and the schedule has not run after Since unless the clock on the wall was set back.
+//  2. next is the earliest due time that the broker has not been asked about, or 0.
+//  3. If Due is unknown, the broker has been asked, and the schedule has not run after Since unless the wall clock was set back.
 //  4. Last < Due, if Due is known.
 //  5. Last is set if and only if a run was counted.
 type schedules struct {
 	all          []*model.ScheduleState
-	next         model.Instant // by the time of the machine
+	next         model.Instant // in machine time
 	offset       model.Instant // Clock.Offset
-	waitsForWall bool          // one of them waits for a time of day
+	waitsForWall bool          // some schedule waits for a time of day
 }
 
-// Schedule returns the state of a schedule; nil if there is none. It belongs to the machine, which changes it in place.
+// Schedule returns the state of a schedule, or nil. The result belongs to the machine, which changes it in place.
 func (m *Machine) Schedule(id model.ScheduleID) *model.ScheduleState { return m.schedules.find(id) }
 
 // find returns the state of a schedule; nil if there is none.
@@ -40,7 +40,7 @@ func (g *schedules) find(id model.ScheduleID) *model.ScheduleState {
 	return g.all[i]
 }
 
-// follow brings the state in line with the schedules of t. New schedules begin now, and those that were updated go on.
+// follow makes g match the schedules of t. New schedules begin now, and updated ones continue their state.
 func (g *schedules) follow(t *topology.Topology, now model.Instant, out []Effect) []Effect {
 	known := schedules{all: g.all}
 	g.all = nil
@@ -64,7 +64,7 @@ func (g *schedules) follow(t *topology.Topology, now model.Instant, out []Effect
 	return out
 }
 
-// dueEffect asks the broker what to do at Due.
+// dueEffect returns the effect that asks the broker what to do at a.Due.
 func dueEffect(a *model.ScheduleState) Effect {
 	return Effect{Kind: EffectScheduleDue, Seq: uint64(a.ID), At: a.Due}
 }
@@ -99,7 +99,7 @@ func (g *schedules) refresh() {
 	}
 }
 
-// lead asks again what was not answered.
+// lead repeats the questions that the broker has not answered.
 func (g *schedules) lead(out []Effect) []Effect {
 	for _, a := range g.all {
 		if a.Asked {
@@ -109,8 +109,7 @@ func (g *schedules) lead(out []Effect) []Effect {
 	return out
 }
 
-// runSchedule carries out a CmdScheduleRun. It does nothing if the command is about another time than the one that is due, or comes too
-// early.
+// runSchedule carries out a CmdScheduleRun. It does nothing if the command is about a run that is not the due one, or comes too early.
 func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	c := model.DecodeScheduleRun(r)
 	if c.Outcome == model.OutcomeHere {
@@ -146,7 +145,7 @@ func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Ef
 	case c.RunAt != 0:
 		a.Last = c.RunAt
 	case a.Back:
-		a.Last = min(a.Last, c.Next-1) // the clock on the wall shows that time again
+		a.Last = min(a.Last, c.Next-1) // the wall clock will pass that time again
 	}
 	a.Due = c.Next
 	a.Asked = false
@@ -155,8 +154,8 @@ func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Ef
 	return res, m.schedules.askDue(m.Now, out)
 }
 
-// AppendTo encodes the state for a snapshot, behind the topology: for each schedule by ascending id since, due, asked, last, fired,
-// skipped, unroutable.
+// appendTo encodes the state for a snapshot, after the topology. For each schedule by ascending id it has Since, Due, Asked, Last, Fired,
+// Skipped and Unroutable.
 func (g *schedules) appendTo(dst []byte) []byte {
 	for _, a := range g.all {
 		dst = wire.AppendVarint(dst, int64(a.Since))

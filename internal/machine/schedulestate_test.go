@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: schedules in topologies and snapshots come back as they were, and what nobody can have written is refused. Method: a
-// machine with schedules in every state, spoilt one thing at a time. Random states are the business of TestMachineModel.
+// machine with schedules in every state, corrupt one thing at a time. Random states are the business of TestMachineModel.
 
 func everySchedule(t testing.TB) *single {
 	s := newSingle(t, model.Settings{})
@@ -44,7 +44,7 @@ func TestScheduleSnapshot(t *testing.T) {
 	m.Check()
 	require.Equal(t, b, m.AppendTo(nil))
 	require.Equal(t, s.m.schedules, m.schedules)
-	for name, spoil := range map[string]func(all []*model.ScheduleState){
+	for name, corrupt := range map[string]func(all []*model.ScheduleState){
 		"forgotten":                func(all []*model.ScheduleState) { all[0].Asked = false },
 		"fired before it is known": func(all []*model.ScheduleState) { all[0].Last = 1 },
 		"fired since it was changed": func(all []*model.ScheduleState) {
@@ -65,7 +65,7 @@ func TestScheduleSnapshot(t *testing.T) {
 		"with a message for a while": func(all []*model.ScheduleState) { all[0].Message.DeliverAt = time.Unix(9, 0) },
 	} {
 		s := everySchedule(t)
-		spoil(s.m.schedules.all)
+		corrupt(s.m.schedules.all)
 		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 		require.Error(t, err, name)
 	}

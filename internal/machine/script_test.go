@@ -21,11 +21,10 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: every rule of SEMANTICS for a queue can be read as an example, and keeps to it. Method: the scripts
-// in testdata/scripts. A step is commands, a line of dashes, and what was recorded: answers that are
-// not plain ok, and effects. -rewrite records anew, and the diff is what has to be reviewed. Every script
-// runs twice: the second time the machine goes through a snapshot after each command, which must change
-// nothing but when it asks to be woken.
+// Goal: every rule for a queue can be read as an example, and keeps to it. Method: the scripts in testdata/scripts. A step is commands, a
+// line of dashes, and what was recorded: answers that are not plain ok, and effects. -rewrite records anew, and the diff is what has to be
+// reviewed. Every script runs twice: the second time the machine goes through a snapshot after each command, which must change nothing but
+// when it asks to be woken.
 //
 //	queue q [priorities=N] [retries=N|none|forever] [retry=MIN[..MAX]|D,D,..] [factor=F] [jitter=J] [deadline=D] [discard] [dead=EXCHANGE]
 //	      [ttl=D|none] [groups=N|none] [lower-one-in=N] [aging=D] [bump] [max=N] [max-bytes=N] [overflow=drop|dead-letter|block] [single]
@@ -48,10 +47,9 @@ import (
 //	snapshot                          go on with a machine that was decoded, and leads
 //	show q                            what the queue holds
 //
-// q@2 is the queue with id 2, be it gone; parked is the parking queue.
-// A verdict names its loan by consumer and tag, and the harness adds the slot that came with the
-// delivery. Consumers keep their id while their session lasts. Times in outcomes count from the start
-// of the script.
+// q@2 is the queue with id 2, be it gone; parked is the parking queue. A settlement names its delivery by consumer and tag, and the harness
+// adds the slot that came with the delivery. Consumers keep their id while their session lasts. Times in outcomes count from the start of
+// the script.
 
 var rewriteFlag = flag.Bool("rewrite", false, "record the outcomes of testdata/scripts anew")
 
@@ -152,7 +150,7 @@ func (s *script) drained() {
 
 func (s *script) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
 
-// words of a command: those with a value, such as prefetch=3, and the rest.
+// scriptArgs are the arguments of a command in a script: those with a value, such as prefetch=3, and the others.
 type scriptArgs struct {
 	s     *script
 	words []string
@@ -334,7 +332,7 @@ func (s *script) command(words []string) {
 	case "show-schedule":
 		s.showSchedule(s.schedule(a.word(1)))
 	case "fire":
-		s.fire(a)
+		s.answerSchedule(a)
 	case "pause", "resume":
 		s.apply(AppendPause(nil, s.now, s.queue(a.word(1)), a.words[0] == "pause"))
 	case "enter":
@@ -465,7 +463,7 @@ func (s *script) take(a *scriptArgs) {
 	if res.Answer.Code == AnswerOK {
 		e, err := DecodeDelivery(res.Answer.Data)
 		require.NoError(s.t, err)
-		s.say("taken %s", s.loan(&e))
+		s.say("taken %s", s.unacked(&e))
 	}
 }
 
@@ -575,7 +573,7 @@ func (s *script) effects(out []Effect) {
 		e := &out[i]
 		switch e.Kind {
 		case EffectDeliver:
-			s.say("deliver %s", s.loan(e))
+			s.say("deliver %s", s.unacked(e))
 		case EffectWithdraw:
 			s.say("withdraw %s %d", s.consumerName(e.Consumer), e.Tag)
 		case EffectGone:
@@ -609,8 +607,8 @@ func (s *script) effects(out []Effect) {
 	}
 }
 
-// loan describes a delivery and remembers its slot.
-func (s *script) loan(e *Effect) string {
+// unacked describes a delivery and remembers its slot.
+func (s *script) unacked(e *Effect) string {
 	s.slots[plainTag{e.Queue, e.Consumer, e.Tag}] = e.Slot
 	text := fmt.Sprintf("%s %s tag=%d", s.consumerName(e.Consumer), s.messages[e.Ref], e.Tag)
 	return text + counts(e.Deliveries, 1, e.Failures) + " until " + s.when(e.At)

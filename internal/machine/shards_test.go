@@ -1,6 +1,6 @@
 package machine
 
-// Goal: partitions are chosen as a consistent-hash exchange chooses, get Raft groups of their own, and decode only as a complete set.
+// Goal: Repair finds the shard of a message whose queue id is uncertain.
 
 import (
 	"fmt"
@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// After a gap in the log the ids in commands may mean other queues. A message then finds its partition by its key.
-func TestPartitionsAfterAGap(t *testing.T) {
+// After a gap in the log the ids in commands may mean other queues. A message then finds its shard by its key.
+func TestShardsAfterAGap(t *testing.T) {
 	s := NewSalvager()
 	s.BeginGap()
 	s.Apply(1, 1, Reconcile{}.AppendTo(nil, 1, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "q", Shards: 4}}), nil)

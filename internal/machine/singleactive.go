@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// singleActive says which consumer of a queue with SingleActiveConsumer is served, and with which epoch. A consumer stays the active one
-// until it is detached. Then the messages that it held go back, and elect chooses the next one before anything is delivered. All other
+// singleActive says which consumer of a queue with SingleActiveConsumer is served, and with which epoch. A consumer stays active until it
+// is cancelled or detached. A detach requeues its messages, and elect chooses the next consumer before anything is delivered. All other
 // consumers are on standby, and not eligible.
 //
-// The epoch rises with each change of the active consumer, over restarts and redeclarations, as long as there is a queue of that name.
-// Its upper half is the id of the queue, which rises with each declaration and is never used again. The lower half is the count of
-// changes. When that is used up, no consumer becomes active any more.
+// The epoch rises with each change of the active consumer, across restarts and redeclarations of a queue with that name. Its upper half is
+// the id of the queue, which rises with each declaration and is never reused. Its lower half counts the changes. When that count is
+// exhausted, no consumer becomes active any more.
 //
-// An epoch that was seen outside must not come again after a crash. So the broker has attach and detach, the commands that may change the
-// active consumer, synced before they are applied.
+// An epoch that a program has seen must not be issued again after a crash. So the broker makes attach and detach commands, which may change
+// the active consumer, durable before they are applied.
 type singleActive struct {
 	active *consumer // nil: none
 	count  uint32    // changes of the active consumer since the queue was declared
@@ -56,8 +56,8 @@ func (q *Queue) elect(out []Effect) []Effect {
 	return append(out, Effect{Kind: EffectActive, Queue: q.Def.ID, Consumer: c.id, Seq: q.Epoch()})
 }
 
-// candidate returns the consumer that would become the active one; nil if there is none. Of those that are sent messages it is the one
-// with the highest priority, among equals the one that was attached first.
+// candidate returns the consumer that would become the active one, or nil: the subscribed consumer with the highest priority, and among
+// equals the one that attached first.
 func (q *Queue) candidate() (best *consumer) {
 	if q.singleActive.count == math.MaxUint32 {
 		return nil
@@ -70,14 +70,14 @@ func (q *Queue) candidate() (best *consumer) {
 	return best
 }
 
-// deactivate is called for a consumer that is cancelled, or is detached and holds nothing any more.
+// deactivate ends the active role of c, which was cancelled, or was detached and has no unacked messages left.
 func (q *Queue) deactivate(c *consumer) {
 	if q.singleActive.active == c {
 		q.singleActive.active = nil
 	}
 }
 
-// onlyActiveHolds reports whether no consumer on standby holds a message, other than a cancelled one or that of Get.
+// onlyActiveHolds reports whether no subscribed consumer on standby has an unacked message.
 func (q *Queue) onlyActiveHolds() bool {
 	return !slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.standby && c.receives() && c.outstanding > 0 })
 }
@@ -104,7 +104,7 @@ func (q *Queue) checkSingleActive() {
 		a.count > 0, "queue 14: consumer %x is active, by change %d", a.active.id, a.count)
 }
 
-// appendSingleActive appends the count, and the index of the active consumer in roster.all, from 1; 0: none.
+// appendSingleActive appends the count, and the index of the active consumer in consumer set.all, from 1; 0: none.
 func (q *Queue) appendSingleActive(dst []byte) []byte {
 	if !q.Def.SingleActiveConsumer {
 		return dst
@@ -113,7 +113,7 @@ func (q *Queue) appendSingleActive(dst []byte) []byte {
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(q.singleActive.count)), uint64(place))
 }
 
-// decodeSingleActive reads what appendSingleActive wrote, behind the consumers.
+// decodeSingleActive reads what appendSingleActive wrote. The consumers must have been read before.
 func (q *Queue) decodeSingleActive(r *wire.Reader) {
 	if !q.Def.SingleActiveConsumer {
 		return

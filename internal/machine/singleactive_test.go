@@ -14,7 +14,7 @@ import (
 // Goal: what scripts (testdata/scripts/single_active.txt) do not show of the active consumer: snapshots that no machine wrote, and the
 // ends of the numbers. Method: a machine with one queue.
 
-// succession is a machine whose queue is at its second active consumer, with one on loan, one ready, and two that stand by.
+// succession is a machine whose queue is at its second active consumer, with one unacked, one ready, and two that stand by.
 func succession(t testing.TB) *single {
 	s := newSingle(t, model.Settings{SingleActiveConsumer: true, AckDeadline: time.Minute})
 	s.attach(1, 1)
@@ -30,7 +30,7 @@ func succession(t testing.TB) *single {
 }
 
 func TestActivationOfNoMachine(t *testing.T) {
-	for name, spoil := range map[string]func(q *Queue){
+	for name, corrupt := range map[string]func(q *Queue){
 		"nobody active":              func(q *Queue) { q.singleActive.active = nil },
 		"one who takes is active":    func(q *Queue) { q.singleActive.active = q.consumers.all[2] },
 		"active without activations": func(q *Queue) { q.singleActive.count = 0 },
@@ -38,7 +38,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := succession(t)
-			spoil(s.q)
+			corrupt(s.q)
 			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 			require.Error(t, err)
 		})

@@ -29,9 +29,9 @@ func bit(set bool) uint64 {
 	return 0
 }
 
-// View is the state of a machine at one moment. It can be written out while the machine goes on. It shares blocks and trees with the
-// machine, which does not change them any more. So taking a view costs time by the number of queues, consumers, unacked messages and
-// blocks of the ready sets, not by the number of messages that wait.
+// View is the state of a machine at one moment. It can be written out while the machine continues, because it shares blocks and trees with
+// the machine copy-on-write. The time to take a view therefore grows with the number of queues, consumers, unacked messages and blocks, and
+// not with the number of messages in the backlog.
 type View struct {
 	timed     bool
 	ruled     bool
@@ -51,7 +51,7 @@ type queueView struct {
 	errors    *btree.Tree[lastError]
 	jobs      jobsView
 	groups    *btree.Tree[groupPosition]
-	order     []byte // of the message groups
+	order     []byte // what precedes the message groups, see groups.head
 	ready     backlog.View
 	delayed   *btree.Tree[delayed]
 	dying     *btree.Tree[dying]
@@ -179,14 +179,15 @@ func (v *View) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// PieceBytes is about how many bytes View.Write gives to emit at a time.
+// PieceBytes is about how many bytes View.Write passes to emit at a time.
 const PieceBytes = 64 << 10
 
-// Write gives the snapshot to emit in pieces, which are valid during the call only. It stops at the first error of emit and returns it.
+// Write passes the snapshot to emit in pieces, each of which is valid only during that call. It stops at the first error of emit, and
+// returns it.
 func (v *View) Write(emit func(piece []byte) error) error {
 	buf := append(make([]byte, 0, PieceBytes+1024), v.head...)
 	var failed error
-	room := func() bool { // after each element
+	room := func() bool { // called after each element
 		if len(buf) >= PieceBytes && failed == nil {
 			failed = emit(buf)
 			buf = buf[:0]

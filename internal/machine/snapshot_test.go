@@ -17,27 +17,27 @@ import (
 )
 
 // Goal: a snapshot says everything that a machine is, and what no machine wrote is refused. Method: a machine
-// with something in every account is taken apart and together again; then one thing in it is spoilt at a time.
+// with something in every account is taken apart and together again; then one thing in it is corrupt at a time.
 // Random states are the business of TestMachineModel.
 
-// everyAccount is a machine whose queue has ready, lent, extended, delayed and dying messages, and free slots.
+// everyAccount is a machine whose queue has ready, delivered, extended, delayed and dying messages, and free slots.
 func everyAccount(t testing.TB) *single {
 	s := newSingle(t, model.Settings{Priorities: 3, AckDeadline: time.Minute})
-	var lent []Effect
+	var delivered []Effect
 	s.attach(1, 8)
 	s.attach(2, 2)
 	s.attach(3, 0)
 	for i := range 14 {
 		s.enqueue(uint8(i))
-		lent = append(lent, s.effects(EffectDeliver)...)
+		delivered = append(delivered, s.effects(EffectDeliver)...)
 		s.now++
 	}
-	require.Len(t, lent, 10)
+	require.Len(t, delivered, 10)
 	s.attach(1, 1)
 	s.attach(2, 1)
 	for i, v := range []model.SettleKind{model.SettleAck, model.SettleRelease, model.SettleRelease, model.SettleReject, model.SettleNack,
 		model.SettleExtend, model.SettleReject} {
-		e := lent[i]
+		e := delivered[i]
 		c := model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", model.KeyOf([]byte{byte(i)}), ""}
 		s.apply(c.AppendTo(nil, s.now))
 	}
@@ -119,7 +119,7 @@ func TestSnapshotStreamed(t *testing.T) {
 	require.ErrorIs(t, err, broken)
 }
 
-func TestSnapshotSpoilt(t *testing.T) {
+func TestSnapshotCorrupt(t *testing.T) {
 	held := func(q *Queue, i int) *delivery {
 		s := q.ledger.oldest
 		for range i {
@@ -146,10 +146,10 @@ func TestSnapshotSpoilt(t *testing.T) {
 			btree.ReplaceOrInsert(q.dying, d)
 		},
 	}
-	for name, spoil := range cases {
+	for name, corrupt := range cases {
 		t.Run(name, func(t *testing.T) {
 			s := everyAccount(t)
-			spoil(s.q)
+			corrupt(s.q)
 			_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 			require.Error(t, err)
 		})

@@ -23,7 +23,7 @@ func (v *View) readyOf(queue int) backlog.View {
 	return v.queues[queue].ready
 }
 
-// relocation returns where another log has a command. nil leaves refs as they are.
+// relocation translates a ref to the place of the same command in another log. nil leaves refs unchanged.
 type relocation func(engine.Ref) engine.Ref
 
 func (to relocation) of(ref engine.Ref) engine.Ref {
@@ -33,8 +33,8 @@ func (to relocation) of(ref engine.Ref) engine.Ref {
 	return to(ref)
 }
 
-// RelocatedView is View for another log, which has the command at a ref of a queue at to(queue, ref). m has no unacked messages. to is
-// called whenever the view is written.
+// RelocatedView is View for another log, in which the command at a ref of a queue is at to(queue, ref). m must have no unacked messages. to
+// is called whenever the view is written.
 func (m *Machine) RelocatedView(to func(model.QueueID, engine.Ref) engine.Ref) *View {
 	v := m.View()
 	for i, q := range m.Order {

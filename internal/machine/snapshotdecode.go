@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Decoding of a snapshot. snapshot.go describes the format.
+// This file decodes a snapshot. snapshot.go describes the format.
 
 func decodeEntry(r *wire.Reader, levels int) Entry {
 	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
@@ -180,7 +180,7 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, own)
 	q.decodeOptionals(r, timed)
-	seated := q.decodeGroups(r)
+	restored := q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
 	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
@@ -272,7 +272,7 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.restorePositions(seated) || !q.onlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.restorePositions(restored) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.consumers.all {
@@ -306,9 +306,9 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 	l := &q.ledger
 	slots := r.Uvarint()
-	loans := r.Count(smallestEntry)
+	deliveries := r.Count(smallestEntry)
 	// Each slot without a delivery is listed as free, which takes at least a byte.
-	if slots > uint64(loans+r.Len()) {
+	if slots > uint64(deliveries+r.Len()) {
 		r.Fail()
 		return
 	}
@@ -318,7 +318,7 @@ func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 		extended bool
 	}
 	var inOrder []held
-	for range loans {
+	for range deliveries {
 		s, index := r.Uvarint(), r.Uvarint()
 		tag, deadline, extended := r.Uvarint(), model.Instant(r.Varint()), r.Bool()
 		e := take()
@@ -339,7 +339,7 @@ func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 		inOrder = append(inOrder, next)
 	}
 	taken := make([]bool, slots)
-	for range int(slots) - loans {
+	for range int(slots) - deliveries {
 		s := r.Uvarint()
 		if s >= slots || taken[s] || l.slots[s] != nil {
 			r.Fail()
@@ -348,7 +348,7 @@ func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 		taken[s] = true
 		l.free = append(l.free, model.SlotID(s))
 	}
-	// First the list by deadline, in the order in which it was written, then each holder's list by tag.
+	// Rebuild the list by deadline in the order in which it was written, and then each holder's list by tag.
 	for _, h := range inOrder {
 		if h.extended {
 			if l.extended == nil {

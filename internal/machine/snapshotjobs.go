@@ -5,8 +5,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// jobsView is the extras, the listing and the buckets of a queue. They precede its messages in a snapshot, and so are no section: whether
-// a message counts against its group, and whether that is held, depends on them.
+// jobsView has the extras, the listing and the buckets of a queue. In a snapshot they precede the messages, and so cannot be a section:
+// they decide whether a message counts against its group, and whether that group is blocked.
 type jobsView struct {
 	extras  *btree.Tree[extra]
 	listing *btree.Tree[listed]

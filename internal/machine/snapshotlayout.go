@@ -10,8 +10,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// amqpFlag says that a machine has had a message with Properties or MoreKeys. Its snapshots then have amqpLayout, so that an earlier
-// release refuses them, and does not take the messages for corrupt. It stays set, since a machine cannot tell when the last one has left.
+// amqpFlag records that a machine has had a message with Properties or MoreKeys. Its snapshots then have amqpLayout, so that an earlier
+// release refuses them and does not mistake the messages for corrupt ones. The flag stays set, because a machine cannot tell when the last
+// such message has left.
 type amqpFlag bool
 
 func (c *amqpFlag) note(a *model.Attributes) {
@@ -33,14 +34,15 @@ func (m *Machine) hasRulesState() bool {
 	return false
 }
 
-// The layouts of those sections. The first byte of a snapshot has no bit left, so later formats add a layout.
+// The layouts of the sections that came with RulesJobs and later. The first byte of a snapshot has no bit left, so each newer format adds a
+// layout.
 const (
 	ruledLayout    = 1
 	sendersLayout  = 2 // the senders follow the rules
-	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
-	jobsLayout     = 4 // likewise, and each queue has a jobsView
+	sectionsLayout = 3 // a byte says whether there are senders, and each queue ends with its sections
+	jobsLayout     = 4 // the same, and each queue has a jobsView
 	amqpLayout     = 5 // the same, and a message may have properties or further keys
-	checkedLayout  = 6 // as jobsLayout, a byte says whether it is amqpLayout too, and the flows are checked, see graph.checked
+	checkedLayout  = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
 )
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
@@ -93,16 +95,16 @@ func (m *Machine) readRules(r *wire.Reader) error {
 //	session   uvarint
 //	{rules    see appendRules}
 //	[clock    as in an open]
-//	members   see members.AppendTo; only in version 7
+//	members   see members.appendTo; only in version 7
 //	topology  length and bytes, see Topology.AppendTo; for RoleQueue see appendPlaced, for RoleGroup decodeAllPlaced
-//	schedules see schedules.AppendTo; not for these two roles
+//	schedules see schedules.appendTo; not for these two roles
 //	{versions see Topology.AppendVersions}
-//	cluster   see appendReroutes, AppendGroups and receipts.AppendTo; only if 16 is added to the version
+//	cluster   see appendReroutes, AppendGroups and receipts.appendTo; only if 16 is added to the version
 //	queues    for each by ascending id:
-//	          {retained see retained.AppendTo}
+//	          {retained see retained.appendTo}
 //	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
 //	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
-//	          groups    see groups.head; then by seat: turn, name
+//	          groups    see groups.head; then by position: turn, name
 //	          ids       count, then by seq: key, seq, until, {generated}
 //	          inbox     likewise
 //	          status    with Settings.Status: see statuses.write
@@ -116,7 +118,7 @@ func (m *Machine) readRules(r *wire.Reader) error {
 //	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
-//	          {holds    see holds.AppendTo}
+//	          {holds    see holds.appendTo}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
 //	          sections  see snapshotsections.go; from sectionsLayout on
 //	pace      see appendPace; only if 32 is added to the version
@@ -127,11 +129,11 @@ const (
 	snapshotVersion  = 1
 	snapshotTimed    = snapshotVersion | 2 // for a state in which times of day matter
 	snapshotShared   = snapshotTimed | 4   // for a log to which all nodes propose
-	snapshotEvicts   = 8                   // added to any of them
-	snapshotCluster  = 16                  // likewise
-	snapshotPaced    = 32                  // likewise
-	snapshotExtended = 64                  // likewise
-	snapshotRuled    = 128                 // likewise
+	snapshotEvicts   = 8                   // a flag that may be added to any of the three, as may those below
+	snapshotCluster  = 16
+	snapshotPaced    = 32
+	snapshotExtended = 64
+	snapshotRuled    = 128
 	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended | snapshotRuled
 )
 
@@ -140,7 +142,7 @@ func (m *Machine) clustered() bool {
 	return m.members.confirm || m.Topology.HasGroups() || !m.receipts.isEmpty()
 }
 
-// timed reports whether the snapshot must hold the clock, and which messages wait for a time of day. Without that, older releases can
+// timed reports whether the snapshot must hold the Clock, and mark the messages that wait for a time of day. If not, older releases can
 // read the snapshot.
 func (m *Machine) timed() bool {
 	return m.Shared || m.Clock != Clock{} ||
@@ -148,8 +150,8 @@ func (m *Machine) timed() bool {
 		slices.ContainsFunc(m.schedules.all, func(a *model.ScheduleState) bool { return a.Back })
 }
 
-// extended reports whether a queue has, or was declared with, settings that not all releases can read. The version says so, or these would
-// take the snapshot for a damaged one.
+// extended reports whether a queue has, or was declared with, settings that older releases cannot read. The version of the snapshot must
+// say so, or those releases would mistake it for a corrupt one.
 func (m *Machine) extended() bool {
 	for def := range m.Topology.Queues {
 		if declared := m.Topology.Declared(def); def.Extended() || declared.Extended() {
@@ -165,7 +167,7 @@ func (m *Machine) evictsInSteps() bool {
 }
 
 // hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
-// snapshot for its layout, and not take it for a damaged one.
+// snapshot for its layout, and not mistake it for a corrupt one.
 func (m *Machine) hasJobState() bool {
 	if bool(m.sawAMQP) || m.hasCheckedFlows() { // their layouts include jobsLayout
 		return true

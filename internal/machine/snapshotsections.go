@@ -10,7 +10,7 @@ import (
 type section struct {
 	tag    byte // part of the format; never 0
 	has    func(*Queue) bool
-	view   func(*Queue) func(*sectionWriter) // the result runs on another goroutine, while the machine goes on
+	view   func(*Queue) func(*sectionWriter) // the result runs on another goroutine, while the machine continues
 	decode func(*Machine, *Queue, *wire.Reader, func(engine.Ref))
 }
 

@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// timer says when a queue must be looked at. That may be earlier than needed.
+// timer says when a tick must visit a queue. It may be earlier than necessary.
 type timer struct {
 	at    model.Instant
 	queue model.QueueID
@@ -19,7 +19,7 @@ func earlier(a, b model.Instant) model.Instant {
 	return a
 }
 
-// arm sets the timer of q to when something becomes due there. A timer that is too early stays: to move it with every ack would cost more
+// arm sets the timer of q to when its next work is due. A timer that is too early is left alone: moving it with every ack would cost more
 // than the one tick that it may waste.
 func (m *Machine) arm(q *Queue) {
 	m.waitsForWall = m.waitsForWall || q.timed > 0
@@ -34,7 +34,7 @@ func (m *Machine) arm(q *Queue) {
 	btree.ReplaceOrInsert(m.timers, timer{due, q.Def.ID})
 }
 
-// wake orders the next tick, if its time has changed.
+// wake appends an EffectWake if the time of the next tick has changed.
 func (m *Machine) wake(out []Effect) []Effect {
 	first, _ := btree.Min(m.timers)
 	at := earlier(first.at, m.schedules.next)
@@ -48,15 +48,15 @@ func (m *Machine) wake(out []Effect) []Effect {
 	return append(out, Effect{Kind: EffectWake, At: at})
 }
 
-// dueTimers yields the timers that have come, from the earliest.
+// dueTimers yields the timers that are due, from the earliest.
 func (m *Machine) dueTimers(yield func(timer) bool) {
 	btree.Ascend(m.timers, func(t timer) bool { return t.at <= m.Now && yield(t) })
 }
 
-// tick looks at every queue whose timer has come.
+// tick advances every queue whose timer is due, and asks about the schedules that are due.
 func (m *Machine) tick(out []Effect) []Effect {
 	if m.woken <= m.Now {
-		m.woken = 0 // that wake has come: what stepLimit leaves due needs another one, for the same time
+		m.woken = 0 // that wake has fired; work left by stepLimit needs a new one, even for the same time
 	}
 	out = m.endLeases(m.deleteExpired(out))
 	var due []timer
@@ -75,7 +75,7 @@ func (m *Machine) tick(out []Effect) []Effect {
 		q := m.queue(t.queue)
 		q.timer = 0
 		if !q.isDue(m.Now) {
-			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
+			m.arm(q) // The timer was too early. That happens only on some replicas, so the state must not change here.
 			continue
 		}
 		evicted := q.Count.Evicted
@@ -88,11 +88,11 @@ func (m *Machine) tick(out []Effect) []Effect {
 	return m.schedules.askDue(m.Now, out)
 }
 
-// stepLimit bounds how much one command does of what is due. If more is due, the queue asks for the next tick at once.
+// stepLimit bounds how many timers of each kind one command fires. If more are due, the queue asks for the next tick at once.
 const stepLimit = 4096
 
-// expire does what is due: deliveries past their deadline fail, delayed messages become ready, and messages that have waited too long
-// die.
+// expire fires the timers of q that are due: deliveries past their deadline fail, delayed messages become ready, and messages past their
+// TTL are dead-lettered.
 func (q *Queue) expire(out []Effect) []Effect {
 	if s := q.ledger.nextDeadline(); s != model.NoSlot && q.ledger.slots[s].deadline <= q.now {
 		out = q.missDeadlines(out)
@@ -133,7 +133,7 @@ func (q *Queue) due() model.Instant {
 	return earlier(q.idsDue(earlier(at, q.nextTokenAt())), q.lifetimeEnd())
 }
 
-// AppendTick appends a command that only lets time pass.
+// AppendTick appends a command that advances the time and fires the timers that are due.
 func AppendTick(dst []byte, at model.Instant) []byte {
 	return model.AppendHeader(dst, model.CmdTick, at)
 }

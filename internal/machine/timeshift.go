@@ -2,7 +2,8 @@ package machine
 
 import "github.com/boursemq/bourse/internal/model"
 
-// shift adds to each time in the snapshot of m, which has no consumers and no schedules. m is then good only for writing that snapshot.
+// shift adds by to every time that a snapshot of m holds. m must have no consumers and no schedules. Afterwards m is only good for writing
+// that snapshot.
 func (m *Machine) shift(by model.Instant) {
 	move := func(times ...*model.Instant) {
 		for _, at := range times {
@@ -40,8 +41,8 @@ func (m *Machine) shift(by model.Instant) {
 	}
 }
 
-// rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
-// use. change must leave seq, level and size.
+// rewrite changes each message of q in place, so that a long backlog is never in memory twice. q must have no consumers and no view in use.
+// change must leave Seq, Level and Size as they are.
 func (q *Queue) rewrite(change func(*Entry)) {
 	q.ready.Rewrite(change)
 	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })

@@ -19,8 +19,8 @@ func (m *Machine) each(p *model.TransactionPart, yield func(*Queue)) {
 	}
 }
 
-// Transaction carries out all of a transaction or nothing. The delivery to ack must not be over, each message must have at least one
-// queue that exists, and all queues must have room. Its messages are delivered only when all of them are there.
+// transaction carries out all of a transaction or nothing. The delivery to ack must still be unacked, each message must have at least one
+// existing queue, and all queues must have room. No message is delivered before all have been enqueued.
 func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect) (res Applied, _ []Effect) {
 	var touched []*Queue
 	var first []uint64 // for each of touched, the number of the first message of this transaction there
@@ -87,8 +87,8 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 	return res, out
 }
 
-// transactionRefused returns why a transaction does not fit. It is taken as a whole or not at all, and does not wait. Refusal.Turn is the
-// number of the first message that does not fit.
+// transactionRefused returns why a transaction does not fit. A transaction is accepted as a whole or not at all, and is never blocked.
+// Refusal.Turn is the index of the first message that does not fit.
 func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refusal, []Effect) {
 	type sum struct {
 		q               *Queue
@@ -107,7 +107,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			}
 			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
 			if at < 0 {
-				if !x.Acks || x.Ack.Queue != q.Def.ID { // else the delivery could expire before its ack
+				if !x.Acks || x.Ack.Queue != q.Def.ID { // otherwise the delivery could time out before its ack
 					out = m.advance(q, out)
 				}
 				at = len(sums)
@@ -136,9 +136,9 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	return refused, out
 }
 
-// waitingFrom counts the messages with numbers from first on that are ready or delayed. It costs by the number of messages that arrived
-// since then. A difference of lengths would not do after a transaction: messages that came due with it, or that went to a consumer after
-// its ack, hide how many new ones are left.
+// waitingFrom counts the ready and delayed messages with numbers from first on. Its cost grows with the number of messages that have
+// arrived since. Comparing lengths would not work after a transaction: messages that became due with it, or were delivered after its ack,
+// would hide how many new ones are left.
 func (q *Queue) waitingFrom(first uint64) int64 {
 	n := int64(0)
 	count := func(e Entry) bool {
@@ -152,7 +152,8 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 			q.ready.From(level, first, count)
 		}
 	}
-	if btree.Len(q.delayed) > 0 && btree.Len(q.optionals) > 0 { // each of them that was never delivered says when it is due
+	// a delayed message that was never delivered has its due time in optional.start
+	if btree.Len(q.delayed) > 0 && btree.Len(q.optionals) > 0 {
 		btree.AscendGreaterOrEqual(q.optionals, optional{seq: first}, func(x optional) bool {
 			if d, ok := btree.Get(q.delayed, delayed{x.start, Entry{Seq: x.seq}}); ok {
 				count(d.Entry)

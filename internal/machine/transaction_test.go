@@ -15,7 +15,7 @@ import (
 // A transaction that acks in the queue that it publishes to brings that to the present only when its messages are there. What joins the
 // end of its level then is behind them, and not new: from a lower level it is evicted as what was there before, and in one level only
 // what the transaction brought is.
-func TestBundleEvictsWhatJoinsTheTail(t *testing.T) {
+func TestTransactionEvictsWhatJoinsTheTail(t *testing.T) {
 	for _, row := range []struct {
 		priority       uint8
 		stay, evicted  int
@@ -46,7 +46,7 @@ at +1s
 	}
 }
 
-func TestBundleDecodes(t *testing.T) {
+func TestTransactionDecodes(t *testing.T) {
 	message := func(body string, targets ...model.QueueID) []byte {
 		return model.AppendMessage(model.AppendTargets(nil, targets), &model.Message{Body: []byte(body), Priority: 3},
 			model.MessageID{Instance: 1, Number: 2}, nil)

@@ -5,7 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The trees of a machine. Each is made with its order backwards, as package btree wants it.
+// The constructors of a machine's trees. Package btree wants each order reversed.
 
 var (
 	newDelayed         = btree.Maker(func(a, b delayed) bool { return byTime(b, a) }, nil)
@@ -34,8 +34,8 @@ var (
 	newReceipts        = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
 )
 
-// optionalBytes counts the name of a message group with each message that arrived with a delay. Such a message mostly comes before the
-// others of its group, and then it has the name for itself.
+// optionalBytes counts the name of a message group for each message that arrived with a delay. Such a message usually arrives before its
+// group exists, and so cannot share the group's string.
 func optionalBytes(x optional) int {
 	if x.start == 0 {
 		return 0
@@ -43,7 +43,7 @@ func optionalBytes(x optional) int {
 	return len(x.group)
 }
 
-// positionBytes counts the message groups with their seats. groupBytes is for a group and its place in groups.byName.
+// positionBytes counts the memory of a message group with its position. groupBytes covers the group and its entry in groups.byName.
 func positionBytes(s groupPosition) int {
 	const groupBytes = 104
 	return groupBytes + len(s.group.name)
@@ -65,7 +65,7 @@ func makeTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T]) {
 	}
 }
 
-// rewriteTree replaces a tree, which may be nil, by one with changed items.
+// rewriteTree replaces a tree, which may be nil, with a tree of the changed items.
 func rewriteTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T], change func(*T)) {
 	old := *tree
 	if old == nil {

@@ -9,22 +9,22 @@ import (
 type delivery struct {
 	Entry
 	holder   *consumer
-	tag      uint64 // names the delivery to its holder
+	tag      uint64 // identifies the delivery to its holder
 	deadline model.Instant
-	extended bool // in ledger.extended instead of the list by deadline
+	extended bool // it is in ledger.extended, and not in the list by deadline
 
-	prevOfHolder, nextOfHolder int32 // neighbours among the deliveries of the holder, by tag; or NoSlot
-	older, newer               int32 // neighbours among all deliveries that were not extended, by deadline
+	prevOfHolder, nextOfHolder int32 // neighbours in the holder's list by tag, or NoSlot
+	older, newer               int32 // neighbours in the list by deadline, unless extended
 
-	next *delivery // of ledger.spare
+	next *delivery // the next element of ledger.spare
 }
 
-// ledger records which consumer holds which message, and until when. Its operations cost the same whatever the number of unacked
-// deliveries. Only a delivery that was extended costs a search in a tree.
+// ledger records the unacked deliveries: which consumer holds which message, and until when. Its operations take constant time, except that
+// an extended delivery costs a search in a tree.
 //
-// Consumers and logs name slots, and which slot is used next depends on all deliveries before. So there are always as many slots as there
-// ever were deliveries at a time, with the same numbers, and a free one takes some 14 bytes. The memory of the deliveries is apart from the
-// slots, and is given back when there are fewer deliveries.
+// Consumers and logs refer to slots, and which slot is used next depends on all earlier deliveries. So slots are never removed or
+// renumbered. There are as many as the highest number of unacked messages so far, and a free slot takes about 14 bytes. The deliveries
+// themselves are allocated separately, and their memory is released when there are fewer.
 //
 // Invariants, tested by check:
 //  1. A slot is either free and listed once in free, or holds a delivery. The delivery is in its holder's list, and either in the list by
@@ -32,7 +32,7 @@ type delivery struct {
 //  2. A holder's list is in ascending order of tag; its length is holder.outstanding.
 //  3. The list by deadline is in ascending order of deadline.
 //  4. n and bytes are the sums over all deliveries.
-//  5. spare is a list of spares loan structs that are in no slot, linked by next.
+//  5. spare is a list of unused delivery structs, linked by next, and spares is its length.
 type ledger struct {
 	slots    []*delivery    // nil: the slot is free
 	free     []model.SlotID // a stack
@@ -42,13 +42,13 @@ type ledger struct {
 	newest   model.SlotID
 	extended *btree.Tree[extension] // nil until a delivery is extended
 
-	spare  *delivery // memory of deliveries that have ended, for the next ones
+	spare  *delivery // a free list of the structs of ended deliveries
 	spares int
 
-	survivors *survivors // is told of deliveries while a purge is prepared; else nil
+	survivors *survivors // is told of each change while a purge is being prepared; else nil
 }
 
-// spareDeliveries is how many loan structs trim leaves in ledger.spare, beside one for eight that are in slots.
+// spareDeliveries is how many structs trim allows in ledger.spare, plus one for every eight unacked deliveries.
 const spareDeliveries = 64
 
 type extension struct {
@@ -62,7 +62,7 @@ func byDeadline(a, b extension) bool {
 
 func newLedger() ledger { return ledger{oldest: model.NoSlot, newest: model.NoSlot} }
 
-// allocate returns a slot that was free, with an empty loan. The caller puts the message there and then calls grant.
+// allocate returns a free slot with an empty delivery. The caller stores the message there, and then calls grant.
 func (l *ledger) allocate() model.SlotID {
 	dv := l.spare
 	if dv == nil {
@@ -82,8 +82,7 @@ func (l *ledger) allocate() model.SlotID {
 	return model.SlotID(len(l.slots) - 1)
 }
 
-// trim gives back the memory of ended deliveries if there are far more of them than the next commands are likely to need. It costs the same
-// for any number of them.
+// trim drops the spare structs if there are far more than the next commands are likely to need. It takes constant time.
 func (l *ledger) trim() {
 	if l.spares > spareDeliveries+l.n/8 {
 		l.spare = nil
@@ -91,7 +90,7 @@ func (l *ledger) trim() {
 	}
 }
 
-// grant delivers the message in s, a slot from fresh, to c until deadline, under the next tag of c. The caller has checked the prefetch of
+// grant assigns the message in s, a slot from allocate, to c until deadline, with the next tag of c. The caller has checked the prefetch of
 // c.
 func (l *ledger) grant(s model.SlotID, c *consumer, deadline model.Instant) {
 	c.lastTag++
@@ -145,7 +144,7 @@ func (l *ledger) append(s model.SlotID) {
 	l.newest = s
 }
 
-// insertExtended puts the delivery in s into the tree, with a deadline.
+// insertExtended puts the delivery in s into the tree of extended deliveries, with a new deadline.
 func (l *ledger) insertExtended(s model.SlotID, deadline model.Instant) {
 	makeTree(&l.extended, newExtended)
 	dv := l.slots[s]
@@ -174,8 +173,8 @@ func (l *ledger) clearDeadline(s model.SlotID) {
 	}
 }
 
-// extend gives the delivery in s another deadline. The delivery moves to the tree, since the end of the list must stay open for new
-// deliveries, whose deadlines are usually earlier.
+// extend gives the delivery in s a new deadline. The delivery moves to the tree, because new deliveries usually have earlier deadlines, and
+// could not be appended to the list after it.
 func (l *ledger) extend(s model.SlotID, deadline model.Instant) {
 	l.clearDeadline(s)
 	l.insertExtended(s, deadline)
@@ -244,7 +243,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		dv := q.ledger.slots[s]
 		holder := dv.holder
 		if holder.requeue.why != requeueNone && dv.tag >= holder.requeue.from {
-			break // it was given back in time
+			break // it is already being requeued, so it does not fail
 		}
 		q.work++
 		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag}
@@ -272,8 +271,8 @@ func (q *Queue) UnackedOf(id model.ConsumerID) int {
 	return 0
 }
 
-// AcksDue returns the first deadline of the queue, if nothing else can come to wait for a consumer's acks: no delivery, publish or caller.
-// Otherwise it returns 0.
+// AcksDue returns the earliest deadline in the queue if nothing else can come to depend on the acks of a consumer: no delivery, publish or
+// caller. Its acks may then be held back and batched. Otherwise it returns 0.
 func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
 	c, first := q.consumers.find(id), q.ledger.nextDeadline()
 	if c == nil || first == model.NoSlot || c.outstanding > c.prefetch/2 || q.ready.Len() > 0 || !q.groups.isEmpty() || q.status != nil ||
@@ -296,7 +295,7 @@ func (q *Queue) Tags(id model.ConsumerID) (last uint64, held []uint64) {
 	return c.lastTag, held
 }
 
-// UnackedSeq returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the delivery is over.
+// UnackedSeq returns the seq of the message that a consumer holds under a tag and a slot, or 0 if that delivery has ended.
 func (q *Queue) UnackedSeq(id model.ConsumerID, tag uint64, slot model.SlotID) uint64 {
 	if s := q.ledger.find(id, tag, slot); s != model.NoSlot {
 		return q.ledger.slots[s].Seq
@@ -321,7 +320,8 @@ func (m *Machine) StepUpTo(queue model.QueueID, id model.ConsumerID, tag uint64)
 	return tag
 }
 
-// UnackedAfter appends the deliveries that a consumer holds under tags above after, by tag. It reports whether the consumer is attached.
+// UnackedAfter appends an EffectDeliver for each unacked delivery of a consumer with a tag above after, in the order of tags. It reports
+// whether the consumer is attached.
 func (q *Queue) UnackedAfter(id model.ConsumerID, after uint64, out []Effect) ([]Effect, bool) {
 	c := q.consumers.find(id)
 	if c == nil {

@@ -12,19 +12,19 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: the ledger knows who has which message since when, and the roster who is to be served. Method:
-// twins, a slice of loans and a scan over consumers, in lock-step under random operations, with the invariants
+// Goal: the ledger knows who has which message since when, and the consumer set who is to be served. Method:
+// twins, a slice of deliveries and a scan over consumers, in lock-step under random operations, with the invariants
 // checked after each.
 
-// lend is fresh and grant for e.
-func (l *ledger) lend(e Entry, c *consumer, deadline model.Instant) model.SlotID {
+// deliver is fresh and grant for e.
+func (l *ledger) deliver(e Entry, c *consumer, deadline model.Instant) model.SlotID {
 	s := l.allocate()
 	l.slots[s].Entry = e
 	l.grant(s, c, deadline)
 	return s
 }
 
-type plainLedgerLoan struct {
+type plainLedgerDelivery struct {
 	e        Entry
 	c        *consumer
 	tag      uint64
@@ -35,16 +35,16 @@ type plainLedgerLoan struct {
 func TestLedgerModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l, r := newLedger(), consumerSet{}
-		var loans []plainLedgerLoan
+		var deliveries []plainLedgerDelivery
 		var free []model.SlotID // a stack
 		slots := model.SlotID(0)
 		seq, now := uint64(0), model.Instant(0)
 		attached := model.ConsumerID(0)
 		pick := func(t *rapid.T) int {
-			if len(loans) == 0 {
+			if len(deliveries) == 0 {
 				t.Skip("no loan")
 			}
-			return rapid.IntRange(0, len(loans)-1).Draw(t, "loan")
+			return rapid.IntRange(0, len(deliveries)-1).Draw(t, "loan")
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"attach": func(t *rapid.T) {
@@ -63,7 +63,7 @@ func TestLedgerModel(t *testing.T) {
 				e := Entry{Seq: seq, Size: uint32(seq), Deliveries: 1}
 				deadline := now + model.Instant(rapid.SampledFrom([]int{10, 10, 10, 3}).Draw(t, "deadline"))
 				tag := c.lastTag + 1
-				s := l.lend(e, c, deadline)
+				s := l.deliver(e, c, deadline)
 				r.fix(c)
 				want := slots
 				if n := len(free); n > 0 {
@@ -73,15 +73,15 @@ func TestLedgerModel(t *testing.T) {
 					slots++
 				}
 				require.Equal(t, want, s, "old logs name another slot")
-				loans = append(loans, plainLedgerLoan{e, c, tag, deadline, s})
+				deliveries = append(deliveries, plainLedgerDelivery{e, c, tag, deadline, s})
 			},
 			"end": func(t *rapid.T) {
 				i := pick(t)
-				require.Equal(t, loans[i].e, l.end(loans[i].slot))
-				r.fix(loans[i].c)
-				require.Equal(t, model.NoSlot, l.find(loans[i].c.id, loans[i].tag, loans[i].slot))
-				free = append(free, loans[i].slot)
-				loans = slices.Delete(loans, i, i+1)
+				require.Equal(t, deliveries[i].e, l.end(deliveries[i].slot))
+				r.fix(deliveries[i].c)
+				require.Equal(t, model.NoSlot, l.find(deliveries[i].c.id, deliveries[i].tag, deliveries[i].slot))
+				free = append(free, deliveries[i].slot)
+				deliveries = slices.Delete(deliveries, i, i+1)
 			},
 			"give memory back": func(*rapid.T) {
 				l.spare = nil
@@ -89,8 +89,8 @@ func TestLedgerModel(t *testing.T) {
 			}, // as trim does
 			"extend": func(t *rapid.T) {
 				i := pick(t)
-				loans[i].deadline = now + model.Instant(rapid.IntRange(0, 30).Draw(t, "by"))
-				l.extend(loans[i].slot, loans[i].deadline)
+				deliveries[i].deadline = now + model.Instant(rapid.IntRange(0, 30).Draw(t, "by"))
+				l.extend(deliveries[i].slot, deliveries[i].deadline)
 			},
 			"detach": func(t *rapid.T) {
 				if len(r.all) == 0 {
@@ -106,15 +106,15 @@ func TestLedgerModel(t *testing.T) {
 					l.end(c.oldest)
 				}
 				r.detach(c)
-				loans = slices.DeleteFunc(loans, func(o plainLedgerLoan) bool { return o.c == c })
+				deliveries = slices.DeleteFunc(deliveries, func(o plainLedgerDelivery) bool { return o.c == c })
 			},
 			"": func(t *rapid.T) {
 				l.check(&r, func(Entry, bool) {})
 				r.check()
-				require.Equal(t, len(loans), l.n)
+				require.Equal(t, len(deliveries), l.n)
 				due, bytes := model.Instant(0), int64(0)
 				held := map[*consumer]int32{}
-				for i, o := range loans {
+				for i, o := range deliveries {
 					if i == 0 || o.deadline < due {
 						due = o.deadline
 					}
@@ -128,7 +128,7 @@ func TestLedgerModel(t *testing.T) {
 				for _, c := range r.all {
 					require.Equal(t, held[c], c.outstanding)
 				}
-				if next := l.nextDeadline(); len(loans) == 0 {
+				if next := l.nextDeadline(); len(deliveries) == 0 {
 					require.Equal(t, model.NoSlot, next)
 				} else {
 					require.Equal(t, due, l.slots[next].deadline)
@@ -142,7 +142,7 @@ func TestLedgerModel(t *testing.T) {
 func TestLedgerFindBeyondTheTable(t *testing.T) {
 	l, c := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
 	require.Equal(t, model.NoSlot, l.find(1, 1, 0))
-	s := l.lend(Entry{Seq: 1}, c, 5)
+	s := l.deliver(Entry{Seq: 1}, c, 5)
 	require.Equal(t, s, l.find(1, 1, s))
 	require.Equal(t, model.NoSlot, l.find(1, 1, -1))
 	require.Equal(t, model.NoSlot, l.find(1, 1, s+1))
@@ -150,7 +150,7 @@ func TestLedgerFindBeyondTheTable(t *testing.T) {
 }
 
 // The next consumer is the one that a scan over all finds.
-func TestRosterModel(t *testing.T) {
+func TestConsumerSetModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := consumerSet{}
 		next := model.ConsumerID(0)

@@ -22,7 +22,7 @@ func TestViewIsOfItsMoment(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, seed))
 	m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 	now, ref := model.Instant(1), engine.Ref(0)
-	held := []Effect{} // loans without a verdict
+	held := []Effect{} // deliveries without a settlement
 	apply := func(cmd []byte) engine.Answer {
 		ref++
 		res, out := m.Apply(ref, cmd, nil)

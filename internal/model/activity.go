@@ -14,8 +14,8 @@ var Bounds = [...]time.Duration{
 	time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour,
 }
 
-// buckets has, for each length in bits, the first bucket that a duration of that length can be in, and the bound of that. Above the bound
-// it is in the next.
+// buckets lets Histogram.Add find a bucket without a search. For each bit length of a duration, it has the first bucket that such a
+// duration can fall into, and that bucket's bound. A duration above the bound belongs to the next bucket.
 var buckets = func() (all [64]struct {
 	first int
 	bound time.Duration
@@ -34,13 +34,13 @@ var buckets = func() (all [64]struct {
 	return all
 }()
 
-// Histogram counts durations by Bounds. The last bucket has those above all bounds.
+// Histogram counts durations in buckets with the upper limits Bounds. The last bucket counts the durations above all bounds.
 type Histogram struct {
 	Counts [len(Bounds) + 1]uint64
-	Sum    float64 // in nanoseconds; a backlog that drains would overflow an integer within seconds
+	Sum    float64 // in nanoseconds; an integer would overflow within seconds when a backlog drains
 }
 
-// Add counts d so many times. A negative d, which clocks of several nodes can bring, counts as 0.
+// Add counts d the given number of times. A negative d, which clock skew between nodes can cause, counts as 0.
 func (h *Histogram) Add(d time.Duration, times uint32) {
 	d = max(d, 0)
 	b := &buckets[bits.Len64(uint64(d))]
@@ -52,7 +52,7 @@ func (h *Histogram) Add(d time.Duration, times uint32) {
 	h.Sum += float64(d) * float64(times)
 }
 
-// Merge adds all of other.
+// Merge adds the counts of other to h.
 func (h *Histogram) Merge(other *Histogram) {
 	for i, n := range other.Counts {
 		h.Counts[i] += n
@@ -60,7 +60,8 @@ func (h *Histogram) Merge(other *Histogram) {
 	h.Sum += other.Sum
 }
 
-// Flow are the counters of an Activity; see Counters.
+// Flow has the counters of an Activity; see Counters for their meaning. It has nothing to do with flows of jobs, but as an embedded field
+// its name is part of the protocol.
 type Flow struct {
 	Enqueued, Delivered, Acked, Failed, Released, TimedOut, Rejected, Duplicates, Discarded uint64
 	Deaths                                                                                  [LastDeathReason + 1]uint64 // by DeathReason
@@ -88,7 +89,7 @@ type Activity struct {
 	Waited Histogram // from when a message became ready to its first delivery
 }
 
-// Merge adds all of other.
+// Merge adds the counts of other to a.
 func (a *Activity) Merge(other *Activity) {
 	a.AddChange(&other.Flow, &Flow{})
 	a.Waited.Merge(&other.Waited)

@@ -17,25 +17,25 @@ import (
 // Limits of a Backoff.
 const (
 	MaxBackoffFactor = 10
-	MaxPauses        = 64 // of Backoff.Pauses
+	MaxPauses        = 64 // entries of Backoff.Pauses
 )
 
-// Backoff is the pause after a failure, as bourse.Backoff describes it. The zero value is no pause. The n-th failure of a message is
-// followed by
+// Backoff is the delay before a failed message is retried, as bourse.Backoff describes it. The zero value retries at once. The n-th failure
+// of a message is followed by a delay of
 //
 //	min(Min * Factor^(n-1), Max) * (1 ± Jitter)
 //
-// or, with Pauses, by the n-th of them and from then on by the last. It is at most MaxDelay.
+// With Pauses, the delay is the n-th entry, or the last if there are fewer. No delay exceeds MaxDelay.
 type Backoff struct {
 	Min    time.Duration
-	Max    time.Duration   // default Min: a constant pause
-	Factor float64         // 1 to MaxBackoffFactor, to a hundredth; default 2
+	Max    time.Duration   // default Min, which gives a constant delay
+	Factor float64         // 1 to MaxBackoffFactor, rounded to 0.01; default 2
 	Pauses []time.Duration // instead of Min, Max and Factor
-	Jitter float64         // the share by which a pause varies, 0 to 1, to a hundredth
-	AtTail bool            // after its pause a message joins the end of its level, instead of its place by arrival
+	Jitter float64         // the fraction by which a delay varies: 0 to 1, rounded to 0.01
+	AtTail bool            // after the delay, the message goes to the end of its level and not to its old place
 }
 
-// Validate checks the fields, as those of Queue.Retry.
+// Validate checks the fields. Errors name them as fields of Queue.Retry.
 func (b Backoff) Validate() *engine.InvalidError {
 	switch {
 	case b.Min < 0:
@@ -50,7 +50,7 @@ func (b Backoff) Validate() *engine.InvalidError {
 		return engine.Invalid("Queue.Retry.Max", "is %v, but Min is not set", b.Max)
 	case b.Max > 0 && b.Min > b.Max:
 		return engine.Invalid("Queue.Retry.Min", "is %v, more than Max, %v", b.Min, b.Max)
-	case b.Factor != 0 && !(b.Factor >= 1 && b.Factor <= MaxBackoffFactor): // written in this way, it refuses NaN
+	case b.Factor != 0 && !(b.Factor >= 1 && b.Factor <= MaxBackoffFactor): // the negation also rejects NaN
 		return engine.Invalid("Queue.Retry.Factor", "is %v, want 1 to %d", b.Factor, MaxBackoffFactor)
 	case b.Factor != 0 && b.Max == 0:
 		return engine.Invalid("Queue.Retry.Factor", "is %v, but Max is not set", b.Factor)
@@ -71,6 +71,7 @@ func (b Backoff) Validate() *engine.InvalidError {
 	return nil
 }
 
+// WithDefaults returns b with its defaults, and with Factor and Jitter rounded as they are stored.
 func (b Backoff) WithDefaults() Backoff {
 	b.Max = cmp.Or(b.Max, b.Min)
 	if b.Factor == 0 && b.Min > 0 {
@@ -94,7 +95,7 @@ func (b *Backoff) Clone() *Backoff {
 	return &c
 }
 
-// compare adds the fields in which have is not as b; both have their defaults.
+// compare adds to f each field in which have differs from b. Both must have their defaults applied.
 func (b Backoff) compare(have Backoff, f *route.Differences) {
 	f.Add("Retry.Min", have.Min.String(), b.Min.String())
 	f.Add("Retry.Max", have.Max.String(), b.Max.String())
@@ -116,7 +117,7 @@ func (b Backoff) appendTo(dst []byte) []byte {
 	return wire.AppendBool(dst, b.AtTail)
 }
 
-// Delay returns how long a message pauses after its n-th failure, before jitter. Each step is cut to a whole nanosecond.
+// Delay returns the backoff after the n-th failure of a message, without jitter. Each multiplication rounds down to a nanosecond.
 func (b Backoff) Delay(n uint32) time.Duration {
 	if k := len(b.Pauses); k > 0 {
 		return b.Pauses[min(int64(n), int64(k))-1]
@@ -132,14 +133,14 @@ func (b Backoff) Delay(n uint32) time.Duration {
 	return d
 }
 
-// WithJitter changes the pause d by up to Jitter of it. h, a number among all 64-bit numbers, decides by how much.
+// WithJitter changes the delay d by up to ±Jitter of it. h is a uniformly distributed number that chooses the amount.
 func (b Backoff) WithJitter(d time.Duration, h uint64) time.Duration {
 	share := time.Duration(hundredths(b.Jitter))
 	most := d/100*share + d%100*share/100
 	return min(d-most+time.Duration(h%uint64(2*most+1)), MaxDelay)
 }
 
-// hundredths is a factor or a share in the form in which the machine computes with it and stores it.
+// hundredths converts a factor or a fraction to the integer that is stored and computed with, so that all platforms agree.
 func hundredths(f float64) int64 { return int64(math.Round(f * 100)) }
 
 func shareText(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }

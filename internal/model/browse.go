@@ -2,12 +2,12 @@ package model
 
 import "github.com/boursemq/bourse/engine"
 
-// Item is a message as Look finds it.
+// Item is a message as a query shows it, without its content.
 type Item struct {
 	Position Position
 	Entry    Entry
-	At       Instant // delayed: until when; unacked: the deadline; dying: since when
-	Expires  Instant // ready and delayed; 0: never
+	At       Instant // delayed: when it becomes ready; unacked: its deadline; dying: when it died
+	Expires  Instant // when a ready or delayed message expires; 0: never
 	Holder   ConsumerID
 	Tag      uint64
 	Reason   DeathReason
@@ -17,10 +17,10 @@ type Item struct {
 	Shard    string // see Settings.ShardName
 }
 
-// BrowsePage is how many messages a caller reads at a time while it holds the lock of the replica.
+// BrowsePage is how many messages a caller should read at a time while it holds the lock of the replica.
 const BrowsePage = 64
 
-// BrowseSlots is how many slots of the ledger one Look reads at most.
+// BrowseSlots is how many slots of unacked messages one call of Browse scans at most.
 const BrowseSlots = 4096
 
 // Entry describes a message without its content: where the log has it, and what has happened to it in its queue.

@@ -8,54 +8,54 @@ import "github.com/boursemq/bourse/internal/wire"
 //	at       8 bytes   the proposer's clock, nanoseconds
 //	...      by kind, see the append functions
 //
-// Kinds and layouts are part of the data format: they are never changed or used again, only added to.
+// Kinds and layouts are part of the data format. New ones may be added, but none is ever changed or reused.
 type CommandKind byte
 
 const (
-	CmdEnqueue        CommandKind = 1  // a message to one or more queues
-	CmdAttach         CommandKind = 2  // a consumer comes
-	CmdDetach         CommandKind = 3  // and goes
-	CmdSettle         CommandKind = 4  // a verdict on one delivery
-	CmdAckUpTo        CommandKind = 5  // acks of all deliveries up to a tag
-	CmdTake           CommandKind = 6  // one message for a consumer without prefetch
-	CmdTick           CommandKind = 7  // time passes
+	CmdEnqueue        CommandKind = 1  // publish a message to one or more queues
+	CmdAttach         CommandKind = 2  // add a consumer
+	CmdDetach         CommandKind = 3  // remove a consumer
+	CmdSettle         CommandKind = 4  // ack, nack, reject, release or extend one delivery
+	CmdAckUpTo        CommandKind = 5  // ack all deliveries up to a tag
+	CmdTake           CommandKind = 6  // deliver one message to a consumer without prefetch, for Get
+	CmdTick           CommandKind = 7  // advance the time, and fire the timers that are due
 	CmdOpen           CommandKind = 8  // a broker begins to lead this log
-	CmdDeclare        CommandKind = 9  // declarations to make
-	CmdRemove         CommandKind = 10 // declarations to undo
-	CmdMove           CommandKind = 11 // a dying message into its dead-letter queues
-	CmdForwarded      CommandKind = 12 // a dying message is in other logs
-	CmdPurge          CommandKind = 13 // remove what is ready or delayed
+	CmdDeclare        CommandKind = 9  // declare exchanges, queues, bindings and schedules
+	CmdRemove         CommandKind = 10 // remove declarations
+	CmdMove           CommandKind = 11 // move a dying message to its dead-letter queues
+	CmdForwarded      CommandKind = 12 // drop a dying message that its dead-letter queues in other logs have stored
+	CmdPurge          CommandKind = 13 // remove the ready and delayed messages of a queue
 	CmdChange         CommandKind = 14 // cancel, promote, edit or replay one message, or change its priority
-	CmdUpdate         CommandKind = 15 // change a queue or a schedule
-	CmdQueueUpdate    CommandKind = 16 // bring that change into the queue's own log
-	CmdTransaction    CommandKind = 17 // several messages, and perhaps the ack of a delivery
-	CmdScheduleRun    CommandKind = 18 // what a schedule that is due does
+	CmdUpdate         CommandKind = 15 // update a queue or a schedule
+	CmdQueueUpdate    CommandKind = 16 // apply an update in the queue's own log
+	CmdTransaction    CommandKind = 17 // publish several messages, and optionally ack a delivery
+	CmdScheduleRun    CommandKind = 18 // run or skip a schedule that is due
 	CmdPause          CommandKind = 19 // stop or start the deliveries of a queue
-	CmdBlockedEnqueue CommandKind = 20 // a message that was told to wait for room, to one queue
-	CmdRetire         CommandKind = 21 // a queue that is ending in its own log leaves the metadata group
-	CmdAcks           CommandKind = 22 // acks of some deliveries of one consumer
-	CmdRecall         CommandKind = 23 // time passes, and deliveries that consumers have not taken go back
+	CmdBlockedEnqueue CommandKind = 20 // retry a publish that was blocked by a full queue
+	CmdRetire         CommandKind = 21 // remove from the metadata group a queue that has expired or lost its consumers
+	CmdAcks           CommandKind = 22 // ack a list of deliveries of one consumer
+	CmdRecall         CommandKind = 23 // requeue deliveries that consumers have not read, and tick
 	CmdLead           CommandKind = 24 // a broker begins to lead this log, to which all nodes propose
-	CmdMember         CommandKind = 25 // a node joins, stays or leaves
-	CmdDropSession    CommandKind = 26 // the consumers of a node go
-	CmdPrepare        CommandKind = 27 // all replicas do a step of the work for a long command that is to come
-	CmdPlace          CommandKind = 28 // queues come into their Raft group, or leave it
-	CmdTransfer       CommandKind = 29 // a message of another Raft group, to be taken once
-	CmdForget         CommandKind = 30 // receipts of such messages are not needed any more
-	CmdPace           CommandKind = 31 // from now on long work goes in steps
-	CmdReconcile      CommandKind = 32 // declarations that the topology is to match
-	CmdRules          CommandKind = 33 // from now on the machine follows other rules
+	CmdMember         CommandKind = 25 // a node joins, renews its lease, or leaves
+	CmdDropSession    CommandKind = 26 // remove the consumers of a node
+	CmdPrepare        CommandKind = 27 // do one step of the preparation for a long command, on all replicas
+	CmdPlace          CommandKind = 28 // add queues to their Raft group, or remove them
+	CmdTransfer       CommandKind = 29 // store a message from another Raft group, exactly once
+	CmdForget         CommandKind = 30 // drop the receipts of such messages
+	CmdPace           CommandKind = 31 // from now on, do long work in steps
+	CmdReconcile      CommandKind = 32 // make the topology match a list of declarations
+	CmdRules          CommandKind = 33 // switch to another version of the rules
 
-	CmdSeal         CommandKind = 34 // queues keep meeting the conditions of a deletion
-	CmdRemoveSealed CommandKind = 35 // that deletion, in the metadata group
-	CmdUnseal       CommandKind = 36 // it is given up
+	CmdSeal         CommandKind = 34 // seal queues, so that they keep meeting the conditions of a deletion
+	CmdRemoveSealed CommandKind = 35 // delete sealed queues in the metadata group
+	CmdUnseal       CommandKind = 36 // abandon that deletion
 
-	CmdFlowAdd    CommandKind = 37 // steps of a flow, with their messages
-	CmdFlow       CommandKind = 38 // a flow is cancelled, a queue of steps is gone, or a parcel has arrived
-	CmdEventBatch CommandKind = 39 // released steps, or what became of steps, from another Raft group, to be taken once
+	CmdFlowAdd    CommandKind = 37 // add steps to a flow, with their messages
+	CmdFlow       CommandKind = 38 // cancel a flow, report a deleted queue to the flows, or confirm a batch of events
+	CmdEventBatch CommandKind = 39 // apply events of flows from another Raft group, exactly once
 
-	CmdProgress CommandKind = 40 // a consumer saves the progress of a delivery
-	CmdCancel   CommandKind = 41 // a consumer gets no more messages, and keeps those that it holds
+	CmdProgress CommandKind = 40 // save the progress of a delivery
+	CmdCancel   CommandKind = 41 // stop delivering to a consumer, which keeps its unacked messages
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -79,7 +79,7 @@ func (k CommandKind) HasParts() bool {
 	return k == CmdTransaction || k == CmdFlowAdd || k == CmdEventBatch
 }
 
-// CommandHeader is the length of what is the same in all commands: kind and time.
+// CommandHeader is the length of the kind and the time, with which every command begins.
 const CommandHeader = 1 + 8
 
 // AppendHeader appends the kind and time of a command.
@@ -87,6 +87,7 @@ func AppendHeader(dst []byte, kind CommandKind, at Instant) []byte {
 	return wire.AppendUint64(append(dst, byte(kind)), uint64(at))
 }
 
+// AppendParts appends the messages of a command that has parts: their count, and each with its length.
 func AppendParts(dst []byte, parts [][]byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(parts)))
 	for _, p := range parts {
@@ -95,7 +96,7 @@ func AppendParts(dst []byte, parts [][]byte) []byte {
 	return dst
 }
 
-// PartOf returns message number n, from 1, of a command that has parts. It is encoded as an enqueue without header.
+// PartOf returns message number n, counted from 1, of a command that has parts. It is encoded like a CmdEnqueue without the header.
 func PartOf(cmd []byte, n uint8) ([]byte, error) {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
@@ -119,8 +120,8 @@ func PartOf(cmd []byte, n uint8) ([]byte, error) {
 // MaxParts is the highest number of messages in a transaction: Entry.Part has one byte.
 const MaxParts = 1<<8 - 1
 
-// AppendMove appends the beginning of a command that moves a dying message: source queue, and seq of the message. Targets and message
-// follow, as in an enqueue. So one log entry takes the message out of its source and puts it into its targets.
+// AppendMove appends the start of a command that moves a dying message: its queue and its seq. The targets and the message follow, as in a
+// CmdEnqueue. One log entry thus removes the message from its source and adds it to its targets.
 func AppendMove(dst []byte, at Instant, source QueueID, seq uint64) []byte {
 	dst = AppendHeader(dst, CmdMove, at)
 	dst = wire.AppendUvarint(dst, uint64(source))

@@ -10,15 +10,15 @@ import (
 
 // Values of Death.Reason.
 const (
-	ReasonRejected      = "rejected"       // a consumer rejected it, or the broker did, since it was damaged
+	ReasonRejected      = "rejected"       // a consumer rejected it, or the broker did because it was corrupt
 	ReasonDeliveryLimit = "delivery_limit" // it failed more often than Settings.MaxRetries allows
 	ReasonExpired       = "expired"        // it waited longer than its TTL, or than that of the queue
 	ReasonMaxLength     = "maxlen"         // it was evicted at a length limit of its queue, see DropHead
-	ReasonCycle         = "cycle"          // parked: dead-lettering would have gone round in a circle for ever
-	ReasonUnroutable    = "unroutable"     // parked: Settings.DeadLetter led nowhere
+	ReasonCycle         = "cycle"          // parked: dead-lettering would have looped forever
+	ReasonUnroutable    = "unroutable"     // parked: Settings.DeadLetter routed it to no queue
 )
 
-// DeathReason is the reason of a death, in the state and in effects. Its String is Death.Reason.
+// DeathReason is why a message died, as the state and the effects store it. Its String is the value of Death.Reason.
 type DeathReason uint8
 
 const (
@@ -38,11 +38,11 @@ func (r DeathReason) String() string {
 	}[r]
 }
 
-// DropsByDefault reports whether a message that dies for this reason is dropped if the queue has no dead-letter exchange or key.
+// DropsByDefault reports whether a message that dies for this reason is dropped, and not parked, if its queue has no dead-letter target.
 func (r DeathReason) DropsByDefault() bool { return r == DeadExpired || r == DeadLength }
 
-// Death records the deaths of a message in one queue for one reason. A history is sorted by the latest death, newest first. Only the
-// broker writes it: it survives restarts and moves, and a published message starts without one, whatever headers it has.
+// Death records the deaths of a message in one queue for one reason. A history is sorted by latest death, newest first. Only the broker
+// writes it. It survives restarts and moves, and a published message starts without one, whatever headers it has.
 type Death struct {
 	Queue      string
 	Reason     string
@@ -50,23 +50,22 @@ type Death struct {
 	Failures   int       // failed deliveries in this queue, at the latest death
 	First      time.Time // time of the first of these deaths
 	Last       time.Time // time of the latest
-	Exchange   string    // the message was published to it before the first death
-	RoutingKey string    // likewise
-	Note       string    // what the consumer said at the latest: a handler's error, the text of Reject
-	// TTL is Message.TTL as it was before the first death. The message loses it then, or it would expire where dead messages wait.
+	Exchange   string    // the exchange that the message was published to before the first death
+	RoutingKey string    // its routing key at that time
+	Note       string    // the latest explanation of a consumer: a handler's error, or the text of Reject
+	// TTL is Message.TTL as it was before the first death. A dead letter loses its TTL, or it would expire in the dead-letter queue.
 	TTL time.Duration
 }
 
-// maxDeaths bounds a history. Beyond it the oldest entries are forgotten, except for the very first death. Only a message that dies in so
-// many queues gets there.
+// maxDeaths limits the length of a history. Beyond it the oldest entries are dropped, except for the very first death. A message reaches
+// the limit only if it dies in dozens of queues.
 const maxDeaths = 64
 
 // MaxNoteBytes is how much of a consumer's explanation is kept.
 const MaxNoteBytes = 255
 
-// AddDeath adds a death to a history and returns the new history. An earlier death in the same queue for the same reason is counted in the
-// same entry, which moves to the front and keeps time and address of the first, as in x-death of RabbitMQ. The history passed in is not
-// changed.
+// AddDeath returns a copy of history with d added. If the message has died before in the same queue for the same reason, that entry counts
+// the new death, moves to the front, and keeps the time, exchange and key of its first death. RabbitMQ's x-death does the same.
 func AddDeath(history []Death, d Death) []Death {
 	out := make([]Death, 0, len(history)+1)
 	out = append(out, d)
@@ -103,8 +102,8 @@ func firstDeath(history []Death) int {
 	return first
 }
 
-// Cycles reports whether a message with this history, its latest death first, would go round for ever if it went to target: it died there
-// before, and no consumer has rejected it since. A rejection breaks the circle, because a consumer decides on it each time.
+// Cycles reports whether a message with this history would loop forever if it went to target: it has died there before, and no consumer has
+// rejected it since. A rejection breaks the cycle, because a consumer decides anew each time.
 func Cycles(history []Death, target string) bool {
 	for _, h := range history {
 		if h.Reason == ReasonRejected {
@@ -124,12 +123,12 @@ func ClipNote(s string) string {
 	}
 	n := MaxNoteBytes
 	for n > 0 && !utf8.RuneStart(s[n]) {
-		n-- // not through the middle of a character
+		n-- // do not cut a character in half
 	}
 	return s[:n]
 }
 
-// deathsVersion is the version of a history in a message: version, count, then each death from the newest.
+// deathsVersion is the version of an encoded history: version, count, then each death from the newest.
 const deathsVersion = 1
 
 func appendDeaths(dst []byte, history []Death) []byte {
@@ -150,7 +149,7 @@ func appendDeaths(dst []byte, history []Death) []byte {
 	return dst
 }
 
-// DecodeDeaths reads the history in Envelope.Deaths; nil if that is empty.
+// DecodeDeaths reads the history in Envelope.Deaths. It returns nil if b is empty.
 func DecodeDeaths(b []byte) ([]Death, error) {
 	if len(b) == 0 {
 		return nil, nil
@@ -177,7 +176,7 @@ func DecodeDeaths(b []byte) ([]Death, error) {
 	return history, r.Done()
 }
 
-// The last errors of failures that no consumer has reported.
+// The last errors for failures that no consumer has reported.
 const (
 	ErrorDeadline = "the ack deadline passed"
 	ErrorLost     = "the consumer was lost: its process ended, or its node left the cluster"

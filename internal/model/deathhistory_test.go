@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Goal: the history and cycle rules of SEMANTICS 10, and the pause of 11. Method: tables of histories
-// in a short notation, a naive twin for bury, and round trips of the encoding.
+// Goal: the rules for death histories and cycles. Method: tables of histories in a short notation, a naive twin of AddDeath, and round
+// trips of the encoding.
 
 // history reads "q/rejected*2 r/delivery_limit", newest first.
 func history(text string) (all []Death) {
@@ -39,7 +39,7 @@ func historyText(all []Death) string {
 	return strings.Join(words, " ")
 }
 
-func TestBuryTable(t *testing.T) {
+func TestAddDeathTable(t *testing.T) {
 	rows := []struct{ before, death, after string }{
 		{"", "q/rejected", "q/rejected"},
 		{"q/rejected", "r/rejected", "r/rejected q/rejected"},
@@ -61,7 +61,7 @@ func TestBuryTable(t *testing.T) {
 }
 
 // Time and address of the first death stay, time, failures and note of the latest are new.
-func TestBuryKeepsTheFirst(t *testing.T) {
+func TestAddDeathKeepsTheFirst(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	first := Death{Queue: "q", Reason: ReasonRejected, Count: 1, First: at(1), Last: at(1), Exchange: "ex", RoutingKey: "k", Note: "one",
 		Failures: 3}
@@ -74,7 +74,7 @@ func TestBuryKeepsTheFirst(t *testing.T) {
 }
 
 // A history is bounded; the very first death stays, wherever it stands.
-func TestBuryIsBounded(t *testing.T) {
+func TestAddDeathIsBounded(t *testing.T) {
 	var all []Death
 	die := func(queue string, s int64) {
 		all = AddDeath(all, Death{Queue: queue, Reason: ReasonRejected, Count: 1, First: time.Unix(s, 0), Last: time.Unix(s, 0)})
@@ -100,7 +100,7 @@ func TestBuryIsBounded(t *testing.T) {
 }
 
 // The twin keeps every single death and counts when asked.
-func TestBuryModel(t *testing.T) {
+func TestAddDeathModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var all, every []Death
 		for i := range rapid.IntRange(1, 40).Draw(t, "deaths") {

@@ -9,11 +9,11 @@ import (
 
 // Declaration is a route.Exchange, Settings of a queue, a route.Binding or a Schedule.
 type Declaration interface {
-	// Validate checks what can be told of the declaration alone.
+	// Validate checks everything that does not depend on other declarations.
 	Validate() *engine.InvalidError
 }
 
-// ValidateDeclarations checks each of ds by itself, and returns the first error. Only declarations that pass may be encoded.
+// ValidateDeclarations checks each of ds on its own, and returns the first error. Only declarations that pass may be encoded.
 func ValidateDeclarations(ds []Declaration) error {
 	for _, d := range ds {
 		switch d.(type) {
@@ -51,12 +51,14 @@ func ValidateRemovals(ds []Declaration) error {
 	return nil
 }
 
-// NotDeclaration refuses nil, and pointers. Go accepts a pointer as a Declaration, since it has the methods of the value.
+// NotDeclaration returns the error for nil or a pointer in place of a Declaration. The compiler accepts a pointer, because it has the
+// methods of the value.
 func NotDeclaration(d Declaration) *engine.InvalidError {
 	return engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
 }
 
-// Identity is d with only what a removal looks at. ValidateRemovals does not check the other fields, so a log with them might not decode.
+// Identity returns d with only the fields that a removal uses. ValidateRemovals does not check the other fields, so a command that held
+// them might not decode.
 func Identity(d Declaration) Declaration {
 	switch d := d.(type) {
 	case route.Exchange:
@@ -72,7 +74,7 @@ func Identity(d Declaration) Declaration {
 	return d
 }
 
-// RemoveOnly is a set of conditions, which all queues and exchanges of a remove must meet.
+// RemoveOnly is a set of conditions that every queue and exchange of a removal must meet.
 type RemoveOnly byte
 
 const (
@@ -91,13 +93,14 @@ func Effort(d Declaration) int {
 	return 1
 }
 
-// CountEffort calls each for every unit of work of d.
+// CountEffort calls each once for every unit of work that d counts for.
 func CountEffort(d Declaration, each func()) {
 	for range Effort(d) {
 		each()
 	}
 }
 
+// CheckEach calls check with each of ds on its own, and returns the first error. It calls each for every unit of work.
 func CheckEach(ds []Declaration, each func(), check func([]Declaration) error) error {
 	for one := range slices.Chunk(ds, 1) {
 		CountEffort(one[0], each)

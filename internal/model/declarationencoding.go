@@ -22,7 +22,7 @@ const (
 	kindSchedule
 )
 
-// AppendDeclarations appends ds, which have passed ValidateDeclarations. To be removed they need no more than their names.
+// AppendDeclarations appends ds, which have passed ValidateDeclarations. For a removal, their names are enough.
 func AppendDeclarations(dst []byte, ds []Declaration) []byte {
 	return AppendDeclarationsCounted(dst, ds, func(Declaration) {})
 }
@@ -49,8 +49,8 @@ func AppendDeclarationsCounted(dst []byte, ds []Declaration, before func(Declara
 	return dst
 }
 
-// DecodeDeclarations reads what AppendDeclarations wrote. It checks the form only. Values are checked where they are used, so that a
-// refusal is an answer. If the input does not decode, r fails and the result is nil.
+// DecodeDeclarations reads what AppendDeclarations wrote. It checks only the form. Values are checked where they are used, so that an
+// invalid one leads to an error answer and not to a panic. If the input does not decode, r fails and the result is nil.
 func DecodeDeclarations(r *wire.Reader) []Declaration { return DecodeDeclarationsCounted(r, func() {}) }
 
 // DecodeDeclarationsCounted is DecodeDeclarations, and calls each for every unit of its work.
@@ -84,7 +84,8 @@ func DecodeDeclarationsCounted(r *wire.Reader, each func()) []Declaration {
 	return ds
 }
 
-// forms are the encoded fields of each kind of declaration: v is a number, b a byte, s bytes behind their length, and p a count of numbers.
+// forms describes the encoded fields of each kind of declaration: v is a varint, b a byte, s a length and bytes, and p a count and that
+// many varints.
 var forms = map[byte]string{
 	kindExchange: "sbs", kindBinding: "sssssv", kindSchedule: "ssvsbs",
 	kindQueue: "sv" + "vvb" + "vvb" + "v" + "vvvvpb" + "vvv" + "vvv" + "bb" + "ssb" + "vbbv" + "vv" + "vbb",
@@ -118,6 +119,7 @@ func WellFormedDeclarations(r wire.Reader) bool {
 	return r.Done() == nil
 }
 
+// AppendTo appends the settings as commands and snapshots hold them.
 func (d Settings) AppendTo(dst []byte) []byte {
 	dst = wire.AppendString(dst, d.Name)
 	dst = wire.AppendVarint(dst, int64(d.Priorities))
@@ -159,7 +161,7 @@ func (d Settings) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// Each of these is added to the byte of Exclusive if its field is set, and then follows.
+// These bits share a byte with Exclusive. Each says that its optional field is set, and follows that byte.
 const (
 	withAtomicSet byte = 2 << iota
 	withStatus
@@ -176,9 +178,10 @@ func (d *Settings) optionalFields() byte {
 		withAMQP*byte(bit(d.amqpField() != ""))
 }
 
-// Extended reports whether d has fields that need snapshotExtended.
+// Extended reports whether d has fields that older releases cannot read. A snapshot with such a queue says so in its version.
 func (d *Settings) Extended() bool { return d.optionalFields() > withAtomicSet }
 
+// DecodeSettings reads what Settings.AppendTo wrote. It does not validate the values.
 func DecodeSettings(r *wire.Reader) Settings {
 	d := Settings{
 		Name:                 r.String(),

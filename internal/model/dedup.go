@@ -12,29 +12,29 @@ import (
 // Limits of a Dedup.
 const (
 	MaxDedupWindow  = 7 * 24 * time.Hour
-	MaxDedupIDs     = 1 << 24 // of Dedup.MaxIDs
+	MaxDedupIDs     = 1 << 24 // the limit of Dedup.MaxIDs
 	DefaultDedupIDs = 1 << 20
 )
 
-// Dedup says which publishes a queue takes for duplicates, as bourse.Dedup describes it. The zero value remembers nothing.
+// Dedup says which publishes a queue treats as duplicates, as bourse.Dedup describes it. The zero value remembers nothing.
 type Dedup struct {
-	Window       time.Duration   // how long an id is remembered, from when the queue took the message
+	Window       time.Duration   // how long an id is remembered after its message has arrived
 	UntilDone    bool            // an id is remembered while its message is ready, delayed or unacked
-	OnDuplicate  DuplicateAction // what a duplicate does to the message that it repeats, while that waits
-	MaxIDs       int             // how many ids are remembered; then the oldest is forgotten early
-	UntilStarted bool            // as UntilDone, but an id does not count once its message has started
+	OnDuplicate  DuplicateAction // what a duplicate does to the original while that is ready or delayed
+	MaxIDs       int             // how many ids are remembered; beyond that, the oldest is forgotten early
+	UntilStarted bool            // like UntilDone, but an id stops counting once its message has started
 }
 
-// DuplicateAction is what a duplicate does to the message that waits.
+// DuplicateAction is what a duplicate does to the original message while that is ready or delayed.
 type DuplicateAction uint8
 
 const (
 	IgnoreDuplicate DuplicateAction = iota // nothing
-	// ReplaceWaiting puts the content of the duplicate in its place. Level, arrival, TTL, delay and counts stay.
+	// ReplaceWaiting gives the original the content of the duplicate. Its level, arrival, TTL, delay and counts stay.
 	ReplaceWaiting
-	// BumpWaiting raises it to the level of the duplicate, if that is higher. The content stays.
+	// BumpWaiting raises the original to the level of the duplicate, if that is higher. Its content stays.
 	BumpWaiting
-	// DebounceWaiting is ReplaceWaiting, and the message is due when the duplicate would be, see debounce.go.
+	// DebounceWaiting is like ReplaceWaiting, and also gives the original the due time of the duplicate.
 	DebounceWaiting
 )
 
@@ -48,16 +48,16 @@ func (a DuplicateAction) String() string {
 	return "action " + strconv.Itoa(int(a))
 }
 
-// Enabled reports whether anything is remembered.
+// Enabled reports whether the queue remembers ids.
 func (d *Dedup) Enabled() bool { return d.Window != 0 || d.EndsWithMessage() }
 
-// EndsWithMessage reports whether an id is remembered no longer than its message lives.
+// EndsWithMessage reports whether an id is forgotten at the latest when its message leaves the queue.
 func (d *Dedup) EndsWithMessage() bool { return d.UntilDone || d.UntilStarted }
 
-// FindsMessages reports whether a duplicate has to find the message of its id.
+// FindsMessages reports whether handling a duplicate requires finding the original message.
 func (d *Dedup) FindsMessages() bool { return d.OnDuplicate != IgnoreDuplicate || d.UntilStarted }
 
-// Validate checks the fields, as those of Queue.Dedup.
+// Validate checks the fields. Errors name them as fields of Queue.Dedup.
 func (d Dedup) Validate() *engine.InvalidError {
 	switch {
 	case d.Window < 0 || d.Window > MaxDedupWindow:
@@ -78,6 +78,7 @@ func (d Dedup) Validate() *engine.InvalidError {
 	return nil
 }
 
+// WithDefaults returns d with its default for MaxIDs.
 func (d Dedup) WithDefaults() Dedup {
 	if d.MaxIDs == 0 && d.Enabled() {
 		d.MaxIDs = DefaultDedupIDs
@@ -85,7 +86,7 @@ func (d Dedup) WithDefaults() Dedup {
 	return d
 }
 
-// compare adds the fields in which have is not as d; both have their defaults.
+// compare adds to f each field in which have differs from d. Both must have their defaults applied.
 func (d Dedup) compare(have Dedup, f *route.Differences) {
 	f.Add("Dedup.Window", have.Window.String(), d.Window.String())
 	f.Add("Dedup.UntilDone", strconv.FormatBool(have.UntilDone), strconv.FormatBool(d.UntilDone))
@@ -94,12 +95,14 @@ func (d Dedup) compare(have Dedup, f *route.Differences) {
 	f.Add("Dedup.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
 }
 
+// AppendTo appends d as a part of the settings of a queue.
 func (d Dedup) AppendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(d.Window))
 	dst = append(dst, byte(bit(d.UntilDone)|bit(d.UntilStarted)<<1), byte(d.OnDuplicate))
 	return wire.AppendVarint(dst, int64(d.MaxIDs))
 }
 
+// DecodeDedup reads what Dedup.AppendTo wrote. It does not validate the values.
 func DecodeDedup(r *wire.Reader) Dedup {
 	window, until := time.Duration(r.Varint()), r.Byte()
 	if until > 3 {

@@ -10,24 +10,24 @@ type ChangeKind byte
 
 const (
 	ChangeCancel   ChangeKind = iota + 1 // remove it, whatever its state
-	ChangePromote                        // make it ready now, if it is delayed
+	ChangePromote                        // make a delayed message ready now
 	ChangePriority                       // move it to another level
-	ChangeReplayed                       // remove it, since a command in another log has put it back into the queue where it died
-	ChangeEdit                           // replace it by the message that follows
-	ChangeReplay                         // put the message that follows into the targets that follow, and remove this one
+	ChangeReplayed                       // remove it, because a command in another log has replayed it
+	ChangeEdit                           // replace it with the message that follows
+	ChangeReplay                         // remove it, and add the message that follows to the targets that follow
 )
 
-// Change names a message and says what to do with it. The message is looked for at Position first.
+// Change is the command that changes one message. The machine looks for the message at Position first.
 type Change struct {
 	Queue    QueueID
 	Position Position
 	What     ChangeKind
 	Priority uint8      // the new level, for ChangePriority
-	Abort    bool       // for ChangeCancel: a handler that has the message is to stop
-	Ref      engine.Ref // what was read, for ChangeEdit and ChangeReplay: if the message is another by now, nothing is done
+	Abort    bool       // for ChangeCancel: also stop the handler that has the message
+	Ref      engine.Ref // for ChangeEdit and ChangeReplay: the content that was read; the command is stale if it has changed
 }
 
-// HasMessage reports whether targets and a message follow, as in an enqueue.
+// HasMessage reports whether targets and a message follow the command, as in a CmdEnqueue.
 func (k ChangeKind) HasMessage() bool { return k == ChangeEdit || k == ChangeReplay }
 
 // AppendTo appends the command. For a kind that has a message, the caller appends targets and message, as in an enqueue.
@@ -39,10 +39,11 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.Level)
 	dst = wire.AppendVarint(dst, int64(c.Position.At))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.Slot)))
-	dst = append(dst, c.Priority|byte(bit(c.Abort))) // releases that do not know Abort come to the same state
+	dst = append(dst, c.Priority|byte(bit(c.Abort))) // releases that do not know Abort reach the same state
 	return wire.AppendUvarint(dst, uint64(c.Ref))
 }
 
+// DecodeChange reads what Change.AppendTo wrote. r is behind the header.
 func DecodeChange(r *wire.Reader) (c Change) {
 	c.What = ChangeKind(r.Byte())
 	c.Queue = QueueID(r.Uvarint())

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
+// DecodeUint32 reads a uvarint, and fails r unless it fits into 32 bits.
 func DecodeUint32(r *wire.Reader) uint32 {
 	v := r.Uvarint()
 	if v > math.MaxUint32 {

@@ -9,7 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Envelope is an encoded message, taken apart in place: its slices point into the command. Use each value for one message only.
+// Envelope is an encoded message, split into its fields without copying: the slices point into the command. Use each Envelope for one
+// message only.
 type Envelope struct {
 	Attributes
 	ID         []byte
@@ -23,7 +24,7 @@ type Envelope struct {
 	Body       []byte
 }
 
-// IDText returns the id of the message as deliveries say it.
+// IDText returns the id of the message as deliveries show it.
 func (m *Envelope) IDText() string {
 	if m.Flags&FlagGivenID == 0 {
 		return hex.EncodeToString(m.ID)
@@ -31,12 +32,13 @@ func (m *Envelope) IDText() string {
 	return string(m.ID)
 }
 
-// Decode reads a message into m, which is the zero value.
+// Decode reads a message into m, which must be the zero value.
 func (m *Envelope) Decode(r *wire.Reader) {
 	m.Attributes.Decode(r)
 	m.DecodeAfterAttributes(r)
 }
 
+// DecodeAfterAttributes is Decode for a message whose Attributes are set already. r is behind them.
 func (m *Envelope) DecodeAfterAttributes(r *wire.Reader) {
 	if m.Flags&FlagGivenID != 0 {
 		m.ID = r.Bytes()
@@ -63,8 +65,8 @@ func (m *Envelope) DecodeAfterAttributes(r *wire.Reader) {
 	m.Body = r.Rest()
 }
 
-// Find finds the message in a command that holds one: an enqueue, an enter, a move, an edit, a replay, a run of a schedule or a transfer. m
-// is the zero value.
+// Find decodes the message of a command that holds a single one: a publish, a blocked publish, a move, an edit, a replay, a run of a
+// schedule or a transfer. m must be the zero value.
 func (m *Envelope) Find(cmd []byte) error {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
@@ -95,9 +97,9 @@ func (m *Envelope) Find(cmd []byte) error {
 	return m.findBehindTargets(&r)
 }
 
-// FindPlain is Find for the most frequent kind: a message that was published to one queue and has no optional fields. It returns false for
-// any other command, and leaves m unchanged. One queue refers to such a message, so the consumer is the only reader of its memory unless
-// the message comes back.
+// FindPlain is a fast Find for the most common case: a message that was published to one queue and has no optional fields. For any other
+// command it returns false and leaves m unchanged. Only one queue refers to such a message, so its consumer is the only reader of its
+// memory unless the message is requeued.
 func (m *Envelope) FindPlain(cmd []byte) bool {
 	const behindTime = 1 + 8 // kind, time
 	if len(cmd) < behindTime+1 || CommandKind(cmd[0]) != CmdEnqueue || cmd[behindTime] != 1 {
@@ -142,16 +144,16 @@ func (m *Envelope) findBehindTargets(r *wire.Reader) error {
 	return r.Err()
 }
 
-// MessageRoom is how much room a caller leaves free behind a command: for the id in Envelope.Message, and for what a log may read along
-// with the command.
+// MessageRoom is how many bytes a caller leaves free after a command: for the id that Envelope.Message writes there, and for what a log may
+// read along with the command.
 const MessageRoom = 48
 
-// An id that the broker made fits into that room, with the attributes of a compressed body, which do not count.
+// A generated id must fit into that room, together with the attributes of a compressed body, which the size of a message leaves out.
 const _ = uint(MessageRoom - 2*GeneratedIDBytes - 8)
 
-// Message fills out with the message. It copies nothing: strings and body point into the command in which m was found. So the caller
-// gives up the command, and nothing may write to it again, except the receiver to the body, which cannot grow into what lies behind it.
-// An id that the broker made is written out behind room, if there is space: that is the command, or other memory of the receiver.
+// Message fills out with the message. It copies nothing: the strings and the body point into the command in which m was found. The caller
+// therefore gives up the command, and nothing may write to it again. Only the receiver may change the body, whose capacity ends with it. A
+// generated id is formatted into the spare capacity of room if it fits; room is the command, or other memory of the receiver.
 func (m *Envelope) Message(room []byte, out *Message) error {
 	if m.Flags&FlagGivenID == 0 {
 		out.ID = text(hex.AppendEncode(room, m.ID)[len(room):])
@@ -172,7 +174,7 @@ func (m *Envelope) Message(room []byte, out *Message) error {
 	}
 	if m.Flags&FlagJob != 0 {
 		retry, _, _ := DecodeJob(m.Job)
-		p, _ := DecodeRetryPolicy(retry) // decode has checked it
+		p, _ := DecodeRetryPolicy(retry) // Decode has checked it
 		out.MaxRetries = p.Limit
 		out.Retry = p.Backoff
 	}

@@ -9,20 +9,20 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Limits and defaults of flows. A replay applies them, so they are part of the format. Package flow documents them.
+// Limits and defaults of flows. Replaying a log applies them, so they are part of the format. Package flow documents them.
 const (
 	MaxFlowSteps       = 1 << 20
 	MaxFlowQueues      = 1024
 	MaxFlowIDBytes     = 100
 	MaxStepNameBytes   = route.MaxNameBytes - MaxFlowIDBytes - 1
-	MaxStepAfter       = 4096 // of one step, and of all steps in one command
+	MaxStepAfter       = 4096 // dependencies of one step, and of all steps in one command
 	MaxFlowResultBytes = 64 << 20
 	MaxEndedFlowBytes  = 128 << 20
-	MinDoneStepBytes   = 128 << 20 // FlowBroker.MaxDoneBytes is this or the memory limit, whichever is more
+	MinDoneStepBytes   = 128 << 20 // FlowBroker.MaxDoneBytes is the larger of this and the memory limit
 	FlowOpenTimeout    = time.Hour
 )
 
-// FlowHeader holds the id of the flow that a message is a step of. The id of the message is StepID.
+// FlowHeader is the header that holds the id of the flow that a message is a step of. The message's own id comes from StepID.
 const FlowHeader = "bourse.flow"
 
 // FlowRunHeader holds FlowAddition.Run. A dead letter can outlive its flow, and must not count for a later flow with the same id.
@@ -53,8 +53,8 @@ func RunOf(headers map[string]any) int64 {
 	return run
 }
 
-// WithFlowHeaders returns headers, or a copy with the headers of a step if from has them. A dead letter without them would leave its flow
-// waiting.
+// WithFlowHeaders returns headers, or a copy with the flow headers of from if that has them. A dead letter that lost those headers would
+// leave its flow waiting.
 func WithFlowHeaders(headers, from map[string]any) map[string]any {
 	if from[FlowHeader] == nil || from[FlowRunHeader] == nil {
 		return headers
@@ -66,14 +66,17 @@ func WithFlowHeaders(headers, from map[string]any) map[string]any {
 	return all
 }
 
-// StepKey identifies a step in its flow: the number that is its name, or else 63 bits of the hash of its name with the top bit set. The
-// jobs of a batch are numbered, so that they need no memory for names.
+// StepKey identifies a step within its flow. If the step's name is a number, the key is that number. Otherwise it is a 63-bit hash of the
+// name, with the top bit set. The jobs of a batch are numbered, so that they need no memory for names.
 type StepKey uint64
 
+// NamedStepBit is set in the key of a step whose name is not a number.
 const NamedStepBit StepKey = 1 << 63
 
+// KeyOnSuccess and KeyOnEnd are the keys of the two callbacks.
 var KeyOnSuccess, KeyOnEnd = StepKeyOf(StepOnSuccess), StepKeyOf(StepOnEnd)
 
+// StepKeyOf returns the key of the step with a name.
 func StepKeyOf(name string) StepKey {
 	if name != "" && name[0] >= '1' && name[0] <= '9' {
 		if n, err := strconv.ParseUint(name, 10, 32); err == nil {
@@ -83,15 +86,16 @@ func StepKeyOf(name string) StepKey {
 	return StepKey(HashName(name)) | NamedStepBit
 }
 
+// IsCallback reports whether k is the key of OnSuccess or OnEnd.
 func (k StepKey) IsCallback() bool { return k == KeyOnSuccess || k == KeyOnEnd }
 
 // FlowPolicy says what a flow does when a step dies.
 type FlowPolicy uint8
 
 const (
-	FlowWaits     FlowPolicy = iota // for the replay of the dead letter
-	FlowCancels                     // the steps that have not ended
-	FlowContinues                   // as if the step had succeeded
+	FlowWaits     FlowPolicy = iota // wait for the dead letter to be replayed
+	FlowCancels                     // cancel the steps that have not ended
+	FlowContinues                   // continue as if the step had succeeded
 )
 
 // FlowSettings are fixed when a flow begins.
@@ -99,10 +103,10 @@ type FlowSettings struct {
 	Name      string
 	Policy    FlowPolicy
 	Retention time.Duration
-	Digest    uint64 // of its steps, by which a repeated start is told from another flow; 0: they come as a stream
+	Digest    uint64 // a hash of all steps, which tells a repeated start from another flow; 0: the steps are streamed
 }
 
-// The operations of a CmdFlow, which is one of these bytes and its arguments.
+// The operations of a CmdFlow. The header is followed by one of these bytes, and then by its arguments.
 const (
 	FlowOpCancel byte = iota + 1
 	FlowOpQueueDeleted

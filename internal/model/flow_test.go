@@ -10,7 +10,7 @@ import (
 )
 
 func TestFlowAdditionCheck(t *testing.T) {
-	for field, spoil := range map[string]func(*FlowAddition){
+	for field, corrupt := range map[string]func(*FlowAddition){
 		"ID":            func(a *FlowAddition) { a.Flow = "a/b" },
 		"ID ":           func(a *FlowAddition) { a.Flow = strings.Repeat("x", MaxFlowIDBytes+1) },
 		"Name":          func(a *FlowAddition) { a.Name = "\n" },
@@ -25,7 +25,7 @@ func TestFlowAdditionCheck(t *testing.T) {
 	} {
 		a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Retention: time.Hour}, Steps: []NewStep{{Name: "a"}}}
 		require.Nil(t, a.Check())
-		spoil(&a)
+		corrupt(&a)
 		require.Equal(t, strings.TrimSpace(field), a.Check().Field)
 	}
 }

@@ -13,20 +13,20 @@ import (
 type FlowAddition struct {
 	Flow string
 	FlowSettings
-	Parent string // the running step that adds them; "": they come from the submitter, and begin the flow if there is none
-	Before int    // steps that the submitter has sent earlier; if the flow has fewer, an addition was lost
+	Parent string // the running step that adds them; "": the submitter adds them, and starts the flow if necessary
+	Before int    // how many steps the submitter has sent earlier; if the flow has fewer, an addition was lost
 	Close  bool   // the submitter has no more steps
 	Steps  []NewStep
 
-	Run     int64 // tells the flow from others that have had its id; drawn at random for a new flow
-	Resumes bool  // Run is that of a flow which existed, so it must not begin another
+	Run     int64 // distinguishes the flow from others that have had its id; random for a new flow
+	Resumes bool  // Run belongs to a flow that existed, so the addition must not start another
 }
 
 // NewStep is a step without its message.
 type NewStep struct {
 	Name, Kind string
-	After      []string      // steps with the same parent that were added before it
-	Delay      time.Duration // from its release
+	After      []string      // earlier steps with the same parent that it waits for
+	Delay      time.Duration // counts from its release
 }
 
 // checkFlowID returns an *InvalidError unless id can name a flow.
@@ -72,9 +72,9 @@ func (a *FlowAddition) Check() *engine.InvalidError {
 	return nil
 }
 
-// AppendTo appends a CmdFlowAdd, for the replica of ParkingQueue. parts has a message for each step, encoded as an enqueue to one queue
-// without header. The answer is AnswerOK, AnswerTargetGone, AnswerError, or AnswerStale if Run or StepChecks.Sum does not fit the
-// flow that has the id now.
+// AppendTo appends a CmdFlowAdd, for the replica of ParkingQueue. parts has a message for each step, encoded like a CmdEnqueue to one queue
+// without the header. The answer is AnswerOK, AnswerTargetGone or AnswerError. It is AnswerStale if Run or StepChecks.Sum does not match
+// the flow that now has the id.
 //
 //	head      length and bytes: flow, name, policy, retention, parent, digest, run, resumes, before, close, count; then for each step
 //	          name, kind, delay, count, and the names that it comes after; then the StepChecks, unless checks is nil
@@ -120,13 +120,14 @@ func (s *NewStep) Check() *engine.InvalidError {
 	return nil
 }
 
-// StepChecks is what a CmdFlowAdd carries under RulesFlowChecks.
+// StepChecks is what a CmdFlowAdd carries from machine.RulesFlowChecks on.
 type StepChecks struct {
-	Sum          uint64   // of the fingerprints of the submitter's steps that the flow must have; ignored for the steps of a parent
-	Fingerprints []uint64 // of each step of the command
+	Sum          uint64   // the sum of fingerprints that the flow must have; ignored for steps with a parent
+	Fingerprints []uint64 // one for each step of the command
 	Broker       FlowBroker
 }
 
+// AppendTo appends Broker, Sum and the fingerprints.
 func (c *StepChecks) AppendTo(dst []byte) []byte {
 	dst = wire.AppendUint64(c.Broker.AppendTo(dst), c.Sum)
 	for _, x := range c.Fingerprints {
@@ -135,6 +136,7 @@ func (c *StepChecks) AppendTo(dst []byte) []byte {
 	return dst
 }
 
+// DecodeStepChecks reads what StepChecks.AppendTo wrote for a command with that many steps.
 func DecodeStepChecks(r *wire.Reader, steps int) *StepChecks {
 	c := &StepChecks{Broker: DecodeFlowBroker(r), Sum: r.Uint64(), Fingerprints: make([]uint64, steps)}
 	for i := range c.Fingerprints {
@@ -146,16 +148,18 @@ func DecodeStepChecks(r *wire.Reader, steps int) *StepChecks {
 	return c
 }
 
-// FlowBroker is what the flows know of the broker that has added steps last.
+// FlowBroker is what the flows know about the broker that last added steps.
 type FlowBroker struct {
-	MaxDoneBytes int64 // the limit of flowtrim.go; above 0
-	RealTime     bool  // its clock is not that of a test, so a tick that is very late means an outage
+	MaxDoneBytes int64 // the limit for the done steps of running flows; above 0
+	RealTime     bool  // it has a real clock and not that of a test, so a very late tick means an outage
 }
 
+// AppendTo appends both fields.
 func (b FlowBroker) AppendTo(dst []byte) []byte {
 	return wire.AppendBool(wire.AppendVarint(dst, b.MaxDoneBytes), b.RealTime)
 }
 
+// DecodeFlowBroker reads what FlowBroker.AppendTo wrote.
 func DecodeFlowBroker(r *wire.Reader) FlowBroker {
 	b := FlowBroker{MaxDoneBytes: r.Varint(), RealTime: r.Bool()}
 	if b.MaxDoneBytes < 0 {
@@ -164,7 +168,7 @@ func DecodeFlowBroker(r *wire.Reader) FlowBroker {
 	return b
 }
 
-// Comparison is the result of Queue.Compare.
+// Comparison is the result of comparing a FlowAddition with the flow that has its id.
 type Comparison struct {
 	Exists    bool
 	Over      bool // its retention is over, and the next tick forgets it; nothing was compared

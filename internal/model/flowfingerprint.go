@@ -28,7 +28,7 @@ func Fingerprint(s *NewStep, m *Message) uint64 {
 		b = wire.AppendString(b, name)
 	}
 	for _, d := range [...]time.Duration{s.Delay, m.TTL, m.Timeout} {
-		if d > 0 && d%time.Millisecond != 0 { // it comes from a clock or from jitter
+		if d > 0 && d%time.Millisecond != 0 { // such a value comes from a clock or from jitter
 			d = 0
 		}
 		b = wire.AppendVarint(b, int64(d))
@@ -50,7 +50,7 @@ func Fingerprint(s *NewStep, m *Message) uint64 {
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
-// traceHeaders has the beginnings of the headers in which W3C Trace Context and the common tracers propagate a trace.
+// traceHeaders has the prefixes of the headers in which W3C Trace Context and the common tracers propagate a trace.
 var traceHeaders = [...]string{
 	"traceparent", "tracestate", "x-b3-", "uber-trace-id", "uberctx-", "ot-tracer-", "ot-baggage-", "x-amzn-trace-id",
 	"x-cloud-trace-context", "grpc-trace-bin", "x-datadog-", "sentry-trace", "elastic-apm-traceparent", "newrelic",
@@ -69,7 +69,7 @@ func stableHeaders(h map[string]any) map[string]any {
 	}
 	stable := make(map[string]any, len(h))
 	for _, name := range slices.Sorted(maps.Keys(h)) {
-		_, isTime := h[name].(interface{ UnixNano() int64 }) // of the types of headers, only times have that method
+		_, isTime := h[name].(interface{ UnixNano() int64 }) // among header values, only times have this method
 		if !isTime && name != FlowHeader && name != FlowRunHeader && !isTraceHeader(name) {
 			stable[name] = h[name]
 		}

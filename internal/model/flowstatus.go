@@ -22,7 +22,7 @@ type FlowStatus struct {
 	Began, Ended Instant
 	Counts       []int // by StepState, without the callbacks
 	Queues       []QueueID
-	Forgotten    int  // done steps that are no longer listed, see flowtrim.go
+	Forgotten    int  // done steps that were forgotten to save memory
 	LostResults  bool // some of them had a result
 }
 
@@ -30,20 +30,22 @@ type FlowStatus struct {
 type StepState uint8
 
 const (
-	StepWaiting   StepState = iota // for other steps
-	StepReleased                   // on the way to its queue, or in it
-	StepDead                       // dead-lettered, and the flow waits for the replay
-	StepReplayed                   // in its queue again
+	StepWaiting   StepState = iota // waits for other steps
+	StepReleased                   // is on the way to its queue, or in it
+	StepDead                       // was dead-lettered, and the flow waits for the replay
+	StepReplayed                   // is in its queue again
 	StepDone                       // this state and the following are final
-	StepFailed                     // dead for good
-	StepCancelled                  // removed, or never released
+	StepFailed                     // has died, and will not be replayed
+	StepCancelled                  // was removed, or never released
 	StepSkipped                    // OnSuccess of a flow that did not succeed
 	StepStates
 )
 
+// Final reports whether a step in this state has ended.
 func (s StepState) Final() bool { return s >= StepDone }
 
-// Ran reports whether a step has certainly left its queue, so that the outcome there is its own.
+// Ran reports whether a step has certainly been in its queue and left it. An outcome that the queue has for its id is then that of the
+// step.
 func (s StepState) Ran() bool { return s == StepDone || s == StepDead }
 
 // StepStatus describes a step.
@@ -65,10 +67,10 @@ type StepQuery struct {
 	Names  []string // if there are any, only these, in this order
 	States uint8    // a bit for each StepState; 0: all
 	Parent string   // if not "", only the steps that it has added
-	From   uint64   // StepPage.Next of the page before
+	From   uint64   // StepPage.Next of the previous page
 }
 
-// StepPage is some steps of a flow. It may be empty before the end.
+// StepPage is one page of the steps of a flow. A page before the last may be empty.
 type StepPage struct {
 	Steps []StepStatus
 	Next  uint64 // 0: there are no more

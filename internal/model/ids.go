@@ -9,17 +9,17 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// QueueID is one incarnation of a queue, see route.QueueID.
+// QueueID identifies one incarnation of a queue, see route.QueueID.
 type QueueID = route.QueueID
 
 // ParkingID is the id of ParkingQueue in every topology.
 const ParkingID QueueID = 1
 
-// ParkingQueue is the queue for messages that were rejected, or failed too often, and that no other queue took. It always exists, is
-// durable, and can be consumed like any other. It cannot be declared, bound or deleted.
+// ParkingQueue is the queue for dead letters that no other queue has taken: messages that were rejected or failed too often. It always
+// exists, is durable, and can be consumed like any other. It cannot be declared, bound or deleted.
 const ParkingQueue = "bourse.parked"
 
-// AppendTargets appends the queues of a message: count, then ids. In an enqueue they follow the header, and the message follows them.
+// AppendTargets appends the queues of a message: their count, then their ids. In a CmdEnqueue they come between the header and the message.
 func AppendTargets(dst []byte, targets []QueueID) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(targets)))
 	for _, id := range targets {
@@ -36,19 +36,19 @@ func DecodeTargets(r *wire.Reader) (ids []QueueID) {
 	return ids
 }
 
-// ScheduleID is one incarnation of a schedule: each declaration and each update gives it a new id. Ids are from the same numbers as
+// ScheduleID identifies one version of a schedule: each declaration and each update gives it a new id. It comes from the same counter as
 // QueueID.
 type ScheduleID uint64
 
-// SessionID names one life of one Broker. A declaration, and what removes one, carries the session that proposes it, since several nodes
-// may propose to one log. In a cluster it is the session of the node. 0 is no session.
+// SessionID identifies one run of one Broker, from open to close. In a cluster it is the session of the node. Commands that declare or
+// remove carry the session that proposes them, because several nodes may propose to one log. 0 is no session.
 type SessionID uint64
 
-// ConsumerID names a consumer: the session that attached it in the upper 32 bits, its number in that session in the lower. The broker
-// chooses the ids, and the machine only compares them.
+// ConsumerID identifies a consumer. The upper 32 bits are the session that attached it, and the lower 32 bits are its number in that
+// session. The broker chooses the ids.
 type ConsumerID uint64
 
-// NodeSessionBit is set in the numbers of the sessions of nodes, and not in those that an open begins.
+// NodeSessionBit is set in the sessions of nodes, and not in the sessions that a CmdOpen starts.
 const NodeSessionBit = 1 << 31
 
 // Session returns the session that attached the consumer.
@@ -62,14 +62,15 @@ func (c ConsumerID) String() string {
 // OfNode reports whether the consumer belongs to the session of a node.
 func (c ConsumerID) OfNode() bool { return c.Session()&NodeSessionBit != 0 }
 
-// SlotID is an index in the ledger. A consumer sends it back with its ack, nack or reject, so that finding the delivery needs no search.
-// The tag tells whether the slot still holds the same delivery.
+// SlotID is an index into the unacked deliveries of a queue. A consumer sends it back with its ack, nack or reject, so that finding the
+// delivery needs no search. The tag tells whether the slot still holds the same delivery.
 type SlotID = int32
 
+// NoSlot stands for no slot.
 const NoSlot SlotID = -1
 
-// IDKey stands for a message id: the first 128 bits of its SHA-256. Publishers choose ids, so it must be hard to find two with the same
-// key.
+// IDKey stands for a message id: the first 128 bits of its SHA-256. The hash is cryptographic because publishers choose the ids, and must
+// not be able to make two collide.
 type IDKey struct{ High, Low uint64 }
 
 // KeyOf returns the key of a message id.
@@ -78,12 +79,15 @@ func KeyOf(id []byte) IDKey {
 	return IDKey{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
 }
 
+// AppendTo appends the 16 bytes of k.
 func (k IDKey) AppendTo(dst []byte) []byte {
 	return wire.AppendUint64(wire.AppendUint64(dst, k.High), k.Low)
 }
 
+// DecodeIDKey reads what IDKey.AppendTo wrote.
 func DecodeIDKey(r *wire.Reader) IDKey { return IDKey{r.Uint64(), r.Uint64()} }
 
+// HashName returns the first 64 bits of the SHA-256 of a name. Such hashes are stored, so this is part of the format.
 func HashName(name string) uint64 {
 	sum := sha256.Sum256([]byte(name))
 	return binary.LittleEndian.Uint64(sum[:])

@@ -10,13 +10,13 @@ import (
 )
 
 // InboxMemory says how long a queue remembers the messages that were ended by Inbox.Done, as bourse.InboxMemory describes it. The zero
-// value is no inbox.
+// value disables the inbox.
 type InboxMemory struct {
 	Window time.Duration // how long an id is remembered, from the first Done with it
 	MaxIDs int           // as in Dedup
 }
 
-// Validate checks the fields, as those of Queue.Inbox.
+// Validate checks the fields. Errors name them as fields of Queue.Inbox.
 func (d InboxMemory) Validate() *engine.InvalidError {
 	switch {
 	case d.Window < 0 || d.Window > MaxDedupWindow:
@@ -29,6 +29,7 @@ func (d InboxMemory) Validate() *engine.InvalidError {
 	return nil
 }
 
+// WithDefaults returns d with its default for MaxIDs.
 func (d InboxMemory) WithDefaults() InboxMemory {
 	if d.MaxIDs == 0 && d.Window != 0 {
 		d.MaxIDs = DefaultDedupIDs
@@ -36,16 +37,18 @@ func (d InboxMemory) WithDefaults() InboxMemory {
 	return d
 }
 
-// compare adds the fields in which have is not as d; both have their defaults.
+// compare adds to f each field in which have differs from d. Both must have their defaults applied.
 func (d InboxMemory) compare(have InboxMemory, f *route.Differences) {
 	f.Add("Inbox.Window", have.Window.String(), d.Window.String())
 	f.Add("Inbox.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
 }
 
+// AppendTo appends Window and MaxIDs.
 func (d InboxMemory) AppendTo(dst []byte) []byte {
 	return wire.AppendVarint(wire.AppendVarint(dst, int64(d.Window)), int64(d.MaxIDs))
 }
 
+// DecodeInboxMemory reads what InboxMemory.AppendTo wrote.
 func DecodeInboxMemory(r *wire.Reader) InboxMemory {
 	return InboxMemory{Window: time.Duration(r.Varint()), MaxIDs: r.Int()}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has Settings.Concurrency and Settings.BackoffFreesGroup, and the encoding of the settings that came with them.
+// This file validates and encodes the settings that came with machine.RulesWorkflows: Concurrency, GroupRate and BackoffFreesGroup.
 
 func (d *Settings) validateJobLimits() *engine.InvalidError {
 	if d.Concurrency < 0 || d.Concurrency > MaxConcurrency {
@@ -43,6 +43,7 @@ func (d *Settings) WorkflowField() string {
 	return d.Dedup.WorkflowField()
 }
 
+// WorkflowField is Settings.WorkflowField for the fields of d.
 func (d *Dedup) WorkflowField() string {
 	switch {
 	case d.UntilStarted:

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Limits that hold for every broker. Those that Options can lower say so there.
+// Limits that hold for every broker. Where Options can lower one, its documentation says so.
 const (
 	MaxBodyBytes    = 128 << 20 // of a body; Options.MaxBodyBytes defaults to 16 MiB
 	MaxPriorities   = 256       // levels of a queue
@@ -19,17 +19,17 @@ const (
 
 // Values for Settings.MaxRetries. NoLimit is also one for Settings.GroupConcurrency.
 const (
-	NoRetry = -2 // the first failure is death
-	NoLimit = -1 // no number of failures is too high; a message group may have any number of unacked messages
+	NoRetry = -2 // the first failure dead-letters the message
+	NoLimit = -1 // no limit on failures, or on the unacked messages of a message group
 )
 
-// NoWait is the TTL of messages that must not wait: they go to a consumer that has room when they arrive, or die.
+// NoWait is the TTL of a message that must not wait: it is delivered on arrival if a consumer has room, and expires otherwise.
 const NoWait time.Duration = -1
 
-// MaxConsumerPriority is the highest SubscribeOptions.Priority; the lowest is as far below zero.
+// MaxConsumerPriority is the highest SubscribeOptions.Priority. The lowest is its negative.
 const MaxConsumerPriority = 1000
 
-// MaxGroupConcurrency is the most that Settings.GroupConcurrency can say, apart from NoLimit.
+// MaxGroupConcurrency is the limit of Settings.GroupConcurrency, apart from NoLimit.
 const MaxGroupConcurrency = MaxPrefetch
 
 // MaxConcurrency is the limit of Settings.Concurrency.

@@ -13,12 +13,12 @@ type Overflow uint8
 const (
 	// RejectPublish refuses the new message.
 	RejectPublish Overflow = iota
-	// DropHead makes room: the oldest message of the lowest level dies, then the next, until the new one fits. That may be the new one
-	// itself.
+	// DropHead makes room by evicting the oldest messages of the lowest level until the new message fits. The new message itself may be
+	// evicted.
 	DropHead
-	// DeadLetterHead is DropHead for a queue whose dead messages go to another queue, so that what is evicted is never dropped.
+	// DeadLetterHead is DropHead for a queue with a dead-letter target, so that an evicted message is never dropped.
 	DeadLetterHead
-	// Block lets publishers wait for room, in the order in which they came.
+	// Block applies backpressure: publishers wait for room, in the order in which they came.
 	Block
 )
 

@@ -8,22 +8,22 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Message is a message to encode or to show, as bourse.Message describes it. Mandatory, Delay and Transient are for the broker: they are
-// not stored.
+// Message is a message to encode or to show, as bourse.Message describes it. Mandatory, Delay and Transient are instructions for the
+// broker, and are not stored.
 type Message struct {
 	Exchange   string         // to publish to; "" is the default exchange
 	RoutingKey string         // at most MaxNameBytes
 	Mandatory  bool           // it is an error if no queue gets it
-	ID         string         // "": the broker makes one
+	ID         string         // "": the broker generates one
 	Priority   uint8          // see Settings.Priorities
-	Transient  bool           // a copy in memory will do
-	GroupID    string         // messages with one GroupID are processed in order, see groups
-	TTL        time.Duration  // how long it may wait in a queue; 0: for ever; or NoWait
+	Transient  bool           // it need not be written to disk
+	GroupID    string         // messages with the same GroupID are processed in order
+	TTL        time.Duration  // how long it may wait in a queue; 0: forever; or NoWait
 	Timeout    time.Duration  // how long a handler may run; stored in TimeoutHeader
 	MaxRetries int            // 0: that of the queue, see RetryPolicy
 	Retry      *Backoff       // nil: that of the queue
-	Delay      time.Duration  // it is not ready before so much time has passed
-	DeliverAt  time.Time      // likewise, before a time
+	Delay      time.Duration  // it becomes ready after this time
+	DeliverAt  time.Time      // it becomes ready at this time of day
 	Headers    map[string]any // values: string, bool, integers, floats, time.Time, []byte
 	Timestamp  time.Time      // the publisher's; carried, not interpreted
 	Body       []byte
@@ -31,7 +31,7 @@ type Message struct {
 	MoreKeys   []string // further routing keys
 }
 
-// Timed reports whether m waits for a time of day. With a Delay it does not: DeliverAt then only follows from the Delay.
+// Timed reports whether m waits for a time of day. It does not if it has a Delay, because DeliverAt is then computed from the Delay.
 func (m *Message) Timed() bool { return !m.DeliverAt.IsZero() && m.Delay == 0 }
 
 // KindHeader is bourse.KindHeader.
@@ -51,7 +51,7 @@ func (m *Message) Kind() string {
 	}
 }
 
-// MessageID is an id that the broker made. Instance was drawn at random when the broker was opened, and Number counts.
+// MessageID is an id that the broker has generated. Instance is chosen at random when the broker opens, and Number is a counter.
 type MessageID struct {
 	Instance, Number uint64
 	Stamp            *Stamp // not part of the id, but stored with it; nil unless a client may resend the publish

@@ -43,22 +43,23 @@ const (
 	FlagsKnown = 1<<iota - 1 // all of them
 )
 
-// Attributes are the fields of a message that decide what a queue does with it. They come first, so that the rest need not be decoded.
+// Attributes are the fields of an encoded message that decide what a queue does with it. They come first, so that the machine need not
+// decode the rest.
 type Attributes struct {
 	Flags    uint64
 	Priority uint8
 	TTL      time.Duration
 	ReadyAt  Instant // 0: at once
-	Part     uint8   // its number in a transaction, else 0; not decoded
-	IDKey    IDKey   // only set where a queue remembers ids, since the id comes behind the attributes
+	Part     uint8   // its number in a transaction, and else 0; set by the caller
+	IDKey    IDKey   // set by the caller, and only for a queue that remembers ids
 	Group    []byte  // a slice of the command
-	Saved    int     // by how much compression has made the body shorter; 0: it is not compressed
+	Saved    int     // bytes that compression has saved; 0: the body is not compressed
 	Stamp    Stamp   // if FlagStamp
 	Job      []byte  // if FlagJob, see DecodeJob; a slice of the command
 }
 
-// Decode reads what AppendMessage wrote into a, which is the zero value. It fills in a value of the caller, as Envelope.Decode does: each
-// message is decoded several times, and to return so much costs more than to read it.
+// Decode reads the attributes that AppendMessage wrote into a, which must be the zero value. Like Envelope.Decode, it fills in the caller's
+// value: each message is decoded several times, and returning so large a struct would cost more than decoding it.
 func (a *Attributes) Decode(r *wire.Reader) {
 	a.Flags = r.Uvarint()
 	if a.Flags&^FlagsKnown != 0 {
@@ -107,12 +108,13 @@ func (a *Attributes) Decode(r *wire.Reader) {
 	}
 }
 
-// compressedCost is by how much the attributes are longer because the body is compressed.
+// compressedCost returns how many bytes the attributes have grown because the body is compressed.
 func (a *Attributes) compressedCost() int {
 	return wire.UvarintLen(a.Flags) - wire.UvarintLen(a.Flags&^FlagCompressed) + wire.UvarintLen(uint64(a.Saved))
 }
 
-// UncompressedSize returns what the size of a message with these attributes would be without compression. Queues count by that.
+// UncompressedSize converts the size of an encoded message with these attributes to what it would be without compression. Queues count that
+// size.
 func (a *Attributes) UncompressedSize(size int) uint32 {
 	if a.Flags&FlagCompressed == 0 {
 		return uint32(size)
@@ -123,11 +125,11 @@ func (a *Attributes) UncompressedSize(size int) uint32 {
 // Compressed is a compressed body as a log keeps it.
 type Compressed struct {
 	Block  []byte // one block of S2, which begins with the length of the body
-	Saved  int    // by how much it is shorter than the body
-	Memory []byte // holds Block, and has room for the next
+	Saved  int    // by how many bytes Block is shorter than the body
+	Memory []byte // the buffer that holds Block, for reuse
 }
 
-// AppendMessage appends m to a command, with the id that the broker made, which counts if m has none, and the history of its deaths.
+// AppendMessage appends m and its history of deaths to a command. made is the generated id, which is stored if m has no ID.
 func AppendMessage(dst []byte, m *Message, made MessageID, deaths []Death) []byte {
 	return AppendCompressed(dst, m, nil, made, deaths)
 }
@@ -137,7 +139,7 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	return AppendResumed(dst, m, c, made, deaths, "")
 }
 
-// AppendResumed is AppendCompressed for a message that takes its encoded Progress from one queue to another.
+// AppendResumed is AppendCompressed for a message that carries its encoded Progress from one queue to another.
 func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string) []byte {
 	return appendEncoded(dst, m, c, made, deaths, progress, m.EncodedHeaders())
 }
@@ -248,12 +250,12 @@ func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths
 	return append(dst, m.Body...)
 }
 
-// appendJob appends the field of a message that FlagJob announces: the retry policy and the progress, each with its length.
+// appendJob appends the field that FlagJob announces: the retry policy and the progress, each with its length.
 func appendJob(dst []byte, m *Message, progress string) []byte {
 	return wire.AppendBytes(dst, wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), progress))
 }
 
-// DecodeJob reads the content of that field. It returns false unless the content is valid and not empty.
+// DecodeJob reads the field that FlagJob announces. It returns false if the content is invalid or empty.
 func DecodeJob(b []byte) (retry, progress []byte, ok bool) {
 	r := wire.NewReader(b)
 	retry, progress = r.Bytes(), r.Bytes()

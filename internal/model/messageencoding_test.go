@@ -17,7 +17,7 @@ import (
 // Goal: a message comes out of a command as it went in, and what a receiver does to it cannot reach
 // anything else. Method: round trips of drawn messages through an enqueue and a move.
 
-// envelopeOf is the message in a command. What findPlain finds is the same.
+// envelopeOf is the message in a command. What FindPlain finds is the same.
 func envelopeOf(cmd []byte) (m Envelope, err error) {
 	err = m.Find(cmd)
 	var plain Envelope

@@ -27,10 +27,11 @@ func (m *Message) AMQPField() string {
 	return ""
 }
 
-// NamesQueues reports whether m goes to several queues by name. A node that lags could then find some of them, and not notice the others.
+// NamesQueues reports whether m goes to several queues by name. A node with an outdated topology could then find some of them and miss the
+// others unnoticed.
 func (m *Message) NamesQueues() bool { return len(m.MoreKeys) > 0 && m.Exchange == "" }
 
-// validateAMQP checks Properties and MoreKeys. The name of the field begins with prefix.
+// validateAMQP checks Properties and MoreKeys. An error names the field with prefix before it.
 func (m *Message) validateAMQP(prefix string) *engine.InvalidError {
 	switch {
 	case len(m.Properties) > MaxPropertyBytes:

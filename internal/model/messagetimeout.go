@@ -8,8 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// TimeoutHeader is where a Message.Timeout is stored, as nanoseconds. No queue acts on it, so it needs no flag: a release that does not
-// know it reads the message all the same, and passes the header on.
+// TimeoutHeader is the header in which Message.Timeout is stored, in nanoseconds. No queue acts on it, so it needs no flag: a release that
+// does not know it still reads the message, and passes the header on.
 const TimeoutHeader = "bourse.timeout"
 
 // storedHeaders returns the headers of m as they are encoded.
@@ -23,7 +23,7 @@ func (m *Message) storedHeaders() map[string]any {
 	return all
 }
 
-// setStoredHeaders is the inverse of storedHeaders. m gets h. A value that is no timeout stays a header.
+// setStoredHeaders is the inverse of storedHeaders. m takes ownership of h. A value that is not a valid timeout stays a header.
 func (m *Message) setStoredHeaders(h map[string]any) {
 	if n, ok := h[TimeoutHeader].(int64); ok && n > 0 && n <= int64(MaxAckDeadline) {
 		m.Timeout = time.Duration(n)
@@ -35,7 +35,7 @@ func (m *Message) setStoredHeaders(h map[string]any) {
 	m.Headers = h
 }
 
-// ValidateHeaders checks Headers and Timeout of m, which share the limits of headers. The name of the field begins with prefix.
+// ValidateHeaders checks Headers and Timeout of m, which share the limits of headers. An error names the field with prefix before it.
 func (m *Message) ValidateHeaders(prefix string) *engine.InvalidError {
 	if m.Timeout < 0 || m.Timeout > MaxAckDeadline {
 		return engine.Invalid(prefix+"Message.Timeout", "is %v, want 0 to %v", m.Timeout, time.Duration(MaxAckDeadline))

@@ -7,14 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// State says where in its queue a message is.
+// State is the state of a message in its queue.
 type State uint8
 
 const (
 	StateReady   State = iota + 1 // waits for a consumer
 	StateDelayed                  // waits for a time
-	StateUnacked                  // a consumer holds it
-	StateDying                    // is dead, and not in its dead-letter queues yet
+	StateUnacked                  // was delivered, and is not settled yet
+	StateDying                    // is dead, and has not reached its dead-letter queues yet
 )
 
 func (s State) String() string {
@@ -24,14 +24,14 @@ func (s State) String() string {
 	return [...]string{StateReady: "ready", StateDelayed: "delayed", StateUnacked: "unacked", StateDying: "dying"}[s]
 }
 
-// Position says where in its queue a message was seen. As long as the message is there, it is found without a search.
+// Position says where in its queue a message was last seen. While the message is still there, it is found without a search.
 type Position struct {
 	Seq         uint64
-	OriginalSeq uint64  // its number, if that is not Seq; else 0
-	At          Instant // delayed: until when
-	Slot        SlotID  // unacked
+	OriginalSeq uint64  // the message's number if that differs from Seq, and else 0
+	At          Instant // for a delayed message: when it becomes ready
+	Slot        SlotID  // for an unacked message: its slot in the ledger
 	State       State   // 0: not known
-	Level       uint8   // ready
+	Level       uint8   // for a ready message: its priority level
 }
 
 // FirstPosition returns the position before all messages of a state.
@@ -39,11 +39,11 @@ func FirstPosition(s State) Position {
 	return Position{State: s, Level: MaxPriorities - 1, At: math.MinInt64, Slot: NoSlot}
 }
 
-// Number returns the number of the message that was seen at p. The number names a message to the outside: it stays the same when
-// Backoff.AtTail gives the message another seq.
+// Number returns the number of the message that was seen at p. Callers identify a message by its number, which stays the same when
+// Backoff.AtTail gives the message a new seq.
 func (p Position) Number() uint64 { return cmp.Or(p.OriginalSeq, p.Seq) }
 
-// SkipTo returns the position from which Look leaves out the ready messages of the level of p up to seq.
+// SkipTo returns a position from which Browse skips the ready messages at the level of p with seqs up to seq.
 func (p Position) SkipTo(seq uint64) Position {
 	if p.State == StateReady && p.Seq < seq {
 		p.Seq = seq
@@ -52,14 +52,14 @@ func (p Position) SkipTo(seq uint64) Position {
 	return p
 }
 
-// AppendTo appends p for DecodePosition. It is not stored, and so no format.
+// AppendTo appends p for DecodePosition. The encoding is not stored in the log, but clients get it in locators and cursors.
 func (p Position) AppendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, p.Seq), p.OriginalSeq)
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(p.At)), uint64(p.Slot))
 	return append(dst, byte(p.State), p.Level)
 }
 
-// Storable reports whether a Change can hold p.
+// Storable reports whether p can be encoded in a Change.
 func (p Position) Storable() bool { return p.State <= StateDying && p.Slot >= 0 }
 
 // MarshalBinary implements encoding.BinaryMarshaler.
@@ -77,7 +77,7 @@ func (p *Position) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// DecodePosition is the inverse of Position.AppendTo. It returns false for all that is not the position of a message.
+// DecodePosition is the inverse of Position.AppendTo. It returns false unless b is the position of a message.
 func DecodePosition(b []byte) (p Position, ok bool) {
 	if p.UnmarshalBinary(b) != nil || p.Seq == 0 || p.Seq > math.MaxInt64 || p.Slot < 0 {
 		return Position{}, false

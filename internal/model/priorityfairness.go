@@ -7,11 +7,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Fairness says how lower levels get their share, as bourse.Fairness describes it. The zero value is strict priority. In each level the
-// rules look at one message: the one that came first or, among message groups, the one whose turn it is.
+// Fairness says how lower priority levels get their share, as bourse.Fairness describes it. The zero value is strict priority. The rules
+// look at one message in each level: the oldest or, among message groups, the one whose turn it is.
 type Fairness struct {
-	LowerOneIn int           // one delivery in so many goes to the next lower level that is not empty; 0: none
-	Aging      time.Duration // a message rises by a level for each such time since it arrived; 0: never
+	LowerOneIn int           // every n-th delivery goes to the next lower level that has messages; 0: none
+	Aging      time.Duration // a message rises by one level each time it has waited this long; 0: never
 }
 
 // MaxLowerOneIn is the limit of Fairness.LowerOneIn.

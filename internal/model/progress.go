@@ -10,14 +10,14 @@ import (
 // MaxCheckpointBytes is the limit of Progress.Checkpoint.
 const MaxCheckpointBytes = 4 << 10
 
-// Progress is what a handler has saved of its work on a message, as bourse.Progress describes it. The queue keeps it in the extra of the
-// message. A message that moves to another queue carries it in its command, see AppendResumed.
+// Progress is what a handler has saved of its work on a message, as bourse.Progress describes it. A message that moves to another queue
+// carries its progress in its command, see AppendResumed.
 type Progress struct {
 	Done, Total int64
 	Checkpoint  []byte
 }
 
-// Validate checks the fields, as those of bourse.Progress.
+// Validate checks the fields. Errors name them as fields of bourse.Progress.
 func (p Progress) Validate() *engine.InvalidError {
 	switch {
 	case p.Done < 0:
@@ -30,8 +30,8 @@ func (p Progress) Validate() *engine.InvalidError {
 	return nil
 }
 
-// Encode returns done, total and the checkpoint. That is never empty, so a message that has had progress keeps an extra. A snapshot
-// without extras therefore has no message that an earlier release cannot read.
+// Encode returns Done, Total and the checkpoint as a string. The result is never empty, so the machine keeps an extra for every message
+// that has had progress. A snapshot without extras therefore has no message that an earlier release cannot read.
 func (p Progress) Encode() string {
 	return string(append(wire.AppendUvarint(wire.AppendUvarint(nil, uint64(p.Done)), uint64(p.Total)), p.Checkpoint...))
 }

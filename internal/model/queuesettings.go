@@ -16,31 +16,31 @@ type Settings struct {
 	Priorities           int           // number of levels
 	Fairness             Fairness      // how lower levels get their share
 	BumpOnRedelivery     bool          // a message rises by a level with each failure that it survives
-	MaxMessages          int64         // how many messages may wait; 0: any number
-	MaxBytes             int64         // bytes of these, as if nothing were compressed; 0: any number
+	MaxMessages          int64         // the limit of the backlog in messages; 0: none
+	MaxBytes             int64         // the limit of the backlog in uncompressed bytes; 0: none
 	Overflow             Overflow      // what happens to a publish at one of these limits
 	MaxRetries           int           // failures that a message survives; or NoRetry, NoLimit
-	Retry                Backoff       // the pause after a failure
+	Retry                Backoff       // the backoff after a failure
 	AckDeadline          time.Duration // a delivery that is not settled by then has failed
-	TTL                  time.Duration // how long a message may wait; 0: for ever; or NoWait
-	GroupConcurrency     int           // how many messages with one GroupID may be unacked, or pause after a failure, at a time; or NoLimit
-	SingleActiveConsumer bool          // one consumer at a time gets messages, see singleActive
+	TTL                  time.Duration // how long a message may wait; 0: forever; or NoWait
+	GroupConcurrency     int           // how many messages with one GroupID may be unacked or in a backoff; or NoLimit
+	SingleActiveConsumer bool          // only one consumer at a time gets messages
 	Rate                 Rate          // how fast messages are delivered
-	DeadLetter           DeadLetter    // where dead messages go
+	DeadLetter           DeadLetter    // where dead letters go
 	Dedup                Dedup         // which publishes are duplicates
 	Transient            bool          // queue and messages are in memory only
 	Inbox                InboxMemory   // how long the queue remembers messages that consumers have ended with Inbox.Done
-	Expires              time.Duration // the queue is deleted when it was unused for so long; 0: never
+	Expires              time.Duration // the queue is deleted after it has been unused for this long; 0: never
 	AutoDelete           bool          // the queue is deleted with its last consumer
 	Exclusive            bool          // the queue belongs to the session that declared it
-	AtomicSet            string        // queues with the same one share a log
-	Status               StatusMemory  // how long the queue remembers how its messages have ended
-	Shards               int           // the number of partitions, see partitions.go
+	AtomicSet            string        // queues with the same AtomicSet share a log
+	Status               StatusMemory  // how long the queue remembers the outcomes of its messages
+	Shards               int           // the number of shards; 0: the queue is not sharded
 	Concurrency          int           // how many messages may be unacked at a time; 0: any number
-	GroupRate            Rate          // how fast the messages of each message group are delivered, see grouprate.go
-	BackoffFreesGroup    bool          // a message that pauses does not count against GroupConcurrency
-	Replicas             int           // how many nodes of a cluster store the queue at least; 0: the cluster's default
-	DeleteOnCancel       bool          // the queue is deleted when its last consumer is cancelled, see consumercancel.go
+	GroupRate            Rate          // how fast the messages of each message group are delivered
+	BackoffFreesGroup    bool          // a message in a backoff does not count against GroupConcurrency
+	Replicas             int           // the least number of nodes that store the queue; 0: the cluster's default
+	DeleteOnCancel       bool          // the queue is deleted when its last consumer is cancelled
 	AllowGet             bool          // Get works despite SingleActiveConsumer
 	Note                 string        // never compared or changed
 }
@@ -56,7 +56,7 @@ func (d Settings) Validate() *engine.InvalidError {
 	return cmp.Or(route.ValidateOwnName("Queue.Name", d.Name), d.ValidateFields())
 }
 
-// ValidateFields checks all fields but the name, for the queues that the broker declares itself.
+// ValidateFields checks all fields except the name. The queues that the broker declares itself have reserved names.
 func (d Settings) ValidateFields() *engine.InvalidError {
 	switch {
 	case d.Priorities < 0 || d.Priorities > MaxPriorities:
@@ -115,7 +115,7 @@ func (d Settings) WithDefaults() Settings {
 	return d
 }
 
-// Equal reports whether d and o are the same in each field that is stored.
+// Equal reports whether d and o are equal in every field that is stored.
 func (d Settings) Equal(o Settings) bool { return bytes.Equal(d.AppendTo(nil), o.AppendTo(nil)) }
 
 // DeletedWithLastConsumer reports whether the queue is deleted when its last consumer leaves.
@@ -124,7 +124,7 @@ func (d *Settings) DeletedWithLastConsumer() bool { return d.AutoDelete || d.Del
 // RefusesGet reports whether only the active consumer may take messages.
 func (d *Settings) RefusesGet() bool { return d.SingleActiveConsumer && !d.AllowGet }
 
-// GroupLimit is how many messages with one GroupID may be unacked, or pause after a failure.
+// GroupLimit returns how many messages with one GroupID may be unacked or in a backoff at a time.
 func (d *Settings) GroupLimit() int {
 	if d.GroupConcurrency == NoLimit {
 		return math.MaxInt

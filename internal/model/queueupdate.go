@@ -1,8 +1,8 @@
 package model
 
-// mutable sets the fields that Broker.Update can change. The others are fixed when a queue is declared: its name, Transient, Exclusive,
-// AutoDelete, DeleteOnCancel, AtomicSet, Shards, Note, AllowGet, and SingleActiveConsumer, since several consumers might hold messages
-// when it is set.
+// mutable has a setter for the fields that Broker.Update can change. The others are fixed when a queue is declared: Name, Transient,
+// Exclusive, AutoDelete, DeleteOnCancel, AtomicSet, Shards, Note, AllowGet and SingleActiveConsumer. The last is fixed because several
+// consumers might have unacked messages when it is switched on.
 var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Priorities = to.Priorities },
 	func(q, to *Settings) {

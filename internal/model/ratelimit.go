@@ -14,16 +14,15 @@ import (
 // MaxRate is the limit of Rate.Deliveries and Rate.Burst.
 const MaxRate = 1_000_000_000
 
-// Rate bounds how fast a queue delivers messages, as bourse.Rate describes it. The zero value is no bound. In any time w there are at
-// most Burst + w*Deliveries/Per deliveries, rounded down, and a queue that always has messages and consumers with room reaches that
-// number.
+// Rate limits how fast a queue delivers messages, as bourse.Rate describes it. The zero value is no limit. Any period of length w has at
+// most Burst + w*Deliveries/Per deliveries, rounded down. A queue that always has messages and consumers with room reaches that number.
 type Rate struct {
-	Deliveries int           // 1 to MaxRate; 0: no bound
+	Deliveries int           // 1 to MaxRate; 0: no limit
 	Per        time.Duration // 1ns to MaxDelay; default a second
 	Burst      int           // deliveries that can be made at once; default Deliveries
 }
 
-// Validate checks the fields, as those of Queue.Rate.
+// Validate checks the fields. Errors name them as fields of Queue.Rate.
 func (r Rate) Validate() *engine.InvalidError {
 	switch {
 	case r.Deliveries < 0 || r.Deliveries > MaxRate:
@@ -55,7 +54,7 @@ func (r Rate) withDefaults() Rate {
 	return r
 }
 
-// compare adds the fields of the setting name in which have is not as r; both have their defaults.
+// compare adds to f each field in which have differs from r, under the given name of the setting. Both must have their defaults applied.
 func (r Rate) compare(name string, have Rate, f *route.Differences) {
 	f.Add(name+".Deliveries", strconv.Itoa(have.Deliveries), strconv.Itoa(r.Deliveries))
 	f.Add(name+".Per", have.Per.String(), r.Per.String())
@@ -72,22 +71,21 @@ func decodeRate(r *wire.Reader) Rate {
 	return Rate{Deliveries: r.Int(), Per: time.Duration(r.Varint()), Burst: r.Int()}
 }
 
-// TokenBucket is a token bucket: the time at which it is full again if nothing is delivered until then. That time is exact: full, and
-// fraction/Deliveries of a nanosecond. Once it has passed the bucket is full, however long ago that was; so the zero value is a full
-// bucket.
+// TokenBucket is stored as the time at which the bucket is full again if nothing is delivered until then. That time is exact: Full
+// nanoseconds plus Fraction/Deliveries of a nanosecond. Once the time has passed the bucket is full, so the zero value is a full bucket.
 type TokenBucket struct {
 	Full     Instant
 	Fraction uint32
 }
 
-// Span returns how long n deliveries take, at most Burst: whole nanoseconds, and fraction/Deliveries of one.
+// Span returns how long n tokens take to refill: whole nanoseconds, and fraction/Deliveries of one. n is at most Burst.
 func (r Rate) Span(n int) (whole Instant, fraction uint32) {
 	high, low := bits.Mul64(uint64(n), uint64(r.Per))
 	q, rest := bits.Div64(high, low, uint64(r.Deliveries))
 	return Instant(q), uint32(rest)
 }
 
-// OpensAt returns the first time at which b allows a delivery.
+// OpensAt returns the first time at which b has a token.
 func (r Rate) OpensAt(b TokenBucket) Instant {
 	whole, fraction := r.Span(r.Burst - 1)
 	at := b.Full - whole
@@ -97,8 +95,8 @@ func (r Rate) OpensAt(b TokenBucket) Instant {
 	return at
 }
 
-// Take returns b after a delivery at now, which b allowed. Time comes in whole nanoseconds. So a bucket that became full within the last
-// one is not late, and keeps the fraction: else a rate that is no whole number of nanoseconds would fall behind.
+// Take returns b after a delivery at now, for which b had a token. Time advances in whole nanoseconds, so a bucket that became full within
+// the last nanosecond keeps its fraction. Otherwise a rate whose interval is not a whole number of nanoseconds would fall behind.
 func (r Rate) Take(b TokenBucket, now Instant) TokenBucket {
 	if b.Full < now-1 || b.Full == now-1 && b.Fraction == 0 {
 		b = TokenBucket{Full: now}
@@ -113,7 +111,7 @@ func (r Rate) Take(b TokenBucket, now Instant) TokenBucket {
 	return b
 }
 
-// Tokens returns how many deliveries b allows at once.
+// Tokens returns how many whole tokens b has at the time now.
 func (r Rate) Tokens(b TokenBucket, now Instant) int {
 	if b.Full < now {
 		return r.Burst
@@ -123,7 +121,7 @@ func (r Rate) Tokens(b TokenBucket, now Instant) int {
 	return r.Burst - int(quotient(high+carry, low, uint64(r.Per)))
 }
 
-// BucketWith returns a bucket that allows n deliveries at once, or Burst if that is less.
+// BucketWith returns a bucket that has n tokens at the time now, or Burst if that is less.
 func (r Rate) BucketWith(n int, now Instant) TokenBucket {
 	if n >= r.Burst {
 		return TokenBucket{}
@@ -132,7 +130,7 @@ func (r Rate) BucketWith(n int, now Instant) TokenBucket {
 	return TokenBucket{now + whole, fraction}
 }
 
-// Refund returns b with a delivery put back.
+// Refund returns b with one more token.
 func (r Rate) Refund(b TokenBucket, now Instant) TokenBucket {
 	whole, fraction := r.Span(1)
 	if b.Fraction < fraction {
@@ -147,7 +145,7 @@ func (r Rate) Refund(b TokenBucket, now Instant) TokenBucket {
 	return b
 }
 
-// quotient returns the 128-bit number high:low divided by by, which is more than high.
+// quotient returns the 128-bit number high:low divided by by, which must be greater than high.
 func quotient(high, low, by uint64) uint64 {
 	q, _ := bits.Div64(high, low, by)
 	return q

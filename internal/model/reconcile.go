@@ -9,20 +9,22 @@ import (
 // Pruning says which schedules and bindings a CmdReconcile removes if it does not declare them.
 type Pruning struct {
 	On     bool
-	Prefix string // of the name of a schedule, and of the target of a binding
+	Prefix string // of the name of a schedule, or of the target of a binding
 }
 
-// Version is the release of a program that a CmdReconcile comes from. The topology remembers the highest number for each key, and a
-// command with a lower one changes nothing. The zero value is no version: such a command always applies.
+// Version is the release of the program that a CmdReconcile comes from. The topology remembers the highest number for each key, and a
+// command with a lower number changes nothing. The zero value is no version, and such a command is always applied.
 type Version struct {
 	Key    string
 	Number uint64
 }
 
+// AppendTo appends the key and the number.
 func (v Version) AppendTo(dst []byte) []byte {
 	return wire.AppendUvarint(wire.AppendString(dst, v.Key), v.Number)
 }
 
+// DecodeVersion reads what Version.AppendTo wrote, and fails r unless it is a valid version.
 func DecodeVersion(r *wire.Reader) Version {
 	v := Version{r.String(), r.Uvarint()}
 	if v.Number == 0 || len(v.Key) > route.MaxNameBytes {
@@ -50,7 +52,7 @@ type Difference struct {
 // Reconciled is the result of a CmdReconcile.
 type Reconciled struct {
 	Differences []Difference
-	Newer       uint64 // the higher version because of which nothing was changed; 0: the command applied
+	Newer       uint64 // the higher version that kept the command from changing anything; 0: it was applied
 }
 
 // AppendDifferences appends the declarations as AppendDeclarations does, and then kind and fields of each. It calls each for
@@ -79,6 +81,7 @@ func DecodeReconciled(b []byte) (c Reconciled, err error) {
 	return c, r.Done()
 }
 
+// AppendFieldDiffs appends a count, and for each field its name and its two values.
 func AppendFieldDiffs(dst []byte, fields []engine.FieldDiff) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(fields)))
 	for _, f := range fields {
@@ -87,6 +90,7 @@ func AppendFieldDiffs(dst []byte, fields []engine.FieldDiff) []byte {
 	return dst
 }
 
+// DecodeFieldDiffs reads what AppendFieldDiffs wrote.
 func DecodeFieldDiffs(r *wire.Reader) (fields []engine.FieldDiff) {
 	for range r.Count(3) {
 		fields = append(fields, engine.FieldDiff{Field: r.String(), Have: r.String(), Want: r.String()})

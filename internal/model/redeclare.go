@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Compare returns a *PreconditionError with each field in which have, which exists, differs from d; nil if none does. Both have their
-// defaults.
+// Compare returns a *PreconditionError with each field in which the existing settings have differ from d, or nil if none does. Both must
+// have their defaults applied.
 func (d Settings) Compare(have Settings) error {
 	var f route.Differences
 	f.Add("Priorities", strconv.Itoa(have.Priorities), strconv.Itoa(d.Priorities))

@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// RetryPolicy is Message.MaxRetries and Message.Retry. The machine applies it, since most failures are not reported by a handler that
-// could: missed deadlines, lost consumers, crashes.
+// RetryPolicy is Message.MaxRetries and Message.Retry. The machine applies the policy, and not the handler, because many failures never
+// reach a handler: missed deadlines, lost consumers and crashes.
 type RetryPolicy struct {
 	Limit   int      // 0: that of the queue
 	Backoff *Backoff // nil: that of the queue
@@ -21,7 +21,7 @@ func (m *Message) retryPolicy() RetryPolicy { return RetryPolicy{m.MaxRetries, m
 // OwnRetries reports whether m overrides the retry limit or the backoff of its queue.
 func (m *Message) OwnRetries() bool { return m.MaxRetries != 0 || m.Retry != nil }
 
-// validate checks p as fields of a message, whose names begin with prefix.
+// validate checks p as fields of a message. An error names the field with prefix before it.
 func (p RetryPolicy) validate(prefix string) *engine.InvalidError {
 	switch {
 	case p.Limit < NoRetry || p.Limit > math.MaxInt32:
@@ -38,7 +38,7 @@ func (p RetryPolicy) validate(prefix string) *engine.InvalidError {
 	return err
 }
 
-// AppendTo appends the limit and, if there is one, the backoff. The zero value has no bytes.
+// appendTo appends the limit and, if there is one, the backoff. The zero value has no bytes.
 func (p RetryPolicy) appendTo(dst []byte) []byte {
 	if p == (RetryPolicy{}) {
 		return dst
@@ -50,6 +50,7 @@ func (p RetryPolicy) appendTo(dst []byte) []byte {
 	return dst
 }
 
+// DecodeRetryPolicy decodes the policy that DecodeJob returns. It does not validate the values.
 func DecodeRetryPolicy(b []byte) (p RetryPolicy, err error) {
 	if len(b) == 0 {
 		return p, nil
@@ -62,7 +63,7 @@ func DecodeRetryPolicy(b []byte) (p RetryPolicy, err error) {
 	return p, r.Done()
 }
 
-// ValidRetry reports whether b is what AppendTo writes for a valid policy.
+// ValidRetry reports whether b is what RetryPolicy.appendTo writes for a valid policy.
 func ValidRetry(b []byte) bool {
 	p, err := DecodeRetryPolicy(b)
 	return err == nil && p.validate("") == nil && (len(b) == 0 || p != RetryPolicy{})
@@ -77,7 +78,7 @@ func backoffText(b *Backoff) string {
 	return fmt.Sprintf("%+v", decodeBackoff(&r))
 }
 
-// OverLimit reports whether so many failures are the death of a message with that retry limit, which is not 0.
+// OverLimit reports whether a message with that many failures has exceeded a retry limit, which is not 0.
 func OverLimit(failures uint32, limit int) bool {
 	return limit != NoLimit && failures > uint32(max(limit, 0))
 }

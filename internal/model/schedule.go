@@ -15,7 +15,7 @@ import (
 // Limits of schedules.
 const (
 	MaxSchedules     = 1000     // of a broker; Options.MaxSchedules can lower it
-	MaxScheduleName  = 200      // bytes; the ids of its messages are longer, and have their own limit
+	MaxScheduleName  = 200      // bytes; leaves room for the time in the ids of its messages
 	MaxScheduleBody  = 64 << 10 // bytes of Schedule.Message.Body, which is kept in memory
 	MaxCatchUp       = 1000     // missed runs that CatchUpAll makes up for
 	MinEvery         = time.Second
@@ -26,8 +26,8 @@ const (
 // Schedule publishes a message at the times of a cron expression or at a fixed rate, as bourse.Schedule describes it.
 type Schedule struct {
 	Name     string        // at most MaxScheduleName bytes
-	Cron     string        // when, as the fields of a crontab; or Every is set
-	Every    time.Duration // a fixed rate, from the declaration on, or from the update that sets it
+	Cron     string        // the fields of a crontab; empty if Every is set
+	Every    time.Duration // a fixed interval, counted from the declaration or update that sets it
 	TimeZone string        // of Cron, by its IANA name; default UTC
 	CatchUp  CatchUp       // what happens to runs that were missed
 	Message  Message       // what is published, without ID, Timestamp, Delay, DeliverAt and Mandatory
@@ -37,11 +37,11 @@ type Schedule struct {
 type CatchUp uint8
 
 const (
-	// CatchUpSkip skips runs that are late by more than a minute, and all but the last if several are late.
+	// CatchUpSkip skips runs that are more than a minute late. If several are late, it skips all but the last.
 	CatchUpSkip CatchUp = iota
-	// CatchUpOne makes up for the last of them, however late it is, and skips the others.
+	// CatchUpOne makes up for the last missed run, however late it is, and skips the others.
 	CatchUpOne
-	// CatchUpAll makes up for each of them in order. Of more than MaxCatchUp it skips the oldest.
+	// CatchUpAll makes up for each missed run, in order. If there are more than MaxCatchUp, it skips the oldest.
 	CatchUpAll
 )
 
@@ -60,8 +60,8 @@ func validateScheduleName(s string) *engine.InvalidError {
 	return route.ValidateOwnName("Schedule.Name", s)
 }
 
-// Validate checks all that every replica must judge alike. What Cron and TimeZone mean depends on the parser of the program and on the
-// time zones of its system, so Broker.Declare checks them.
+// Validate checks everything that all replicas judge alike. The meaning of Cron and TimeZone depends on the program's parser and on the
+// system's time zones, so Broker.Declare checks those.
 func (d Schedule) Validate() *engine.InvalidError {
 	if err := validateScheduleName(d.Name); err != nil {
 		return err
@@ -156,6 +156,7 @@ func (d Schedule) Compare(have Schedule) error {
 	return f.Precondition(fmt.Sprintf("schedule %q", d.Name))
 }
 
+// AppendTo appends the schedule as commands and snapshots hold it.
 func (d Schedule) AppendTo(dst []byte) []byte {
 	dst = wire.AppendString(dst, d.Name)
 	dst = wire.AppendString(dst, d.Cron)
@@ -165,14 +166,15 @@ func (d Schedule) AppendTo(dst []byte) []byte {
 	return wire.AppendBytes(dst, AppendMessage(nil, &d.Message, MessageID{}, nil))
 }
 
-// RunMessage returns the message for the run of a schedule at fire. The wall clock leads the times of the schedule by shown.
-func (d *Schedule) RunMessage(fire, shown Instant) Message {
+// RunMessage returns the message for the run of a schedule at runAt. The wall clock is ahead of the schedule's times by shown.
+func (d *Schedule) RunMessage(runAt, shown Instant) Message {
 	m := d.Message
-	m.Timestamp = time.Unix(0, int64(fire+shown))
+	m.Timestamp = time.Unix(0, int64(runAt+shown))
 	m.ID = d.Name + "@" + m.Timestamp.UTC().Format(time.RFC3339Nano)
 	return m
 }
 
+// DecodeSchedule reads what Schedule.AppendTo wrote. The result shares no memory with r.
 func DecodeSchedule(r *wire.Reader) Schedule {
 	d := Schedule{
 		Name: r.String(), Cron: r.String(), Every: time.Duration(r.Varint()), TimeZone: r.String(), CatchUp: CatchUp(r.Byte()),
@@ -193,7 +195,7 @@ func DecodeSchedule(r *wire.Reader) Schedule {
 	}
 	d.Message.ID = ""
 	if !bytes.Equal(b, AppendMessage(nil, &d.Message, MessageID{}, nil)) {
-		r.Fail() // another encoding of the same message
+		r.Fail() // it is not the canonical encoding of the message
 	}
 	if len(d.Message.Body) == 0 {
 		d.Message.Body = nil

@@ -2,19 +2,19 @@ package model
 
 import "github.com/boursemq/bourse/internal/wire"
 
-// ScheduleState is the state of one schedule. Its times are those of the machine or, with Cron, those of the clock on the wall, see Wall.
+// ScheduleState is the state of one schedule. Its times are in machine time or, with Cron, on the wall clock; see Wall.
 type ScheduleState struct {
 	*ScheduleDef
-	Since Instant // it runs at times after this one: when it was declared, or what succeed says
+	Since Instant // its runs come after this time: that of its declaration, or what Continue sets
 	Due   Instant // time of the next run; 0: not known yet
-	Asked bool    // the broker was asked what to do at Due
-	Back  bool    // Due is not known because the clock on the wall was set back to before Last
+	Asked bool    // the broker has been asked what to do at Due
+	Back  bool    // Due is unknown because the wall clock was set back to before Last
 	Last  Instant // time of the last run; 0: none
 
 	Fired, Skipped, Unroutable uint64
 }
 
-// Wall returns how far the times of a are ahead of the time of the machine. Those of a schedule with Cron are times of day.
+// Wall returns by how much the times of a are ahead of machine time: the wall clock's offset for a schedule with Cron, and else 0.
 func (a *ScheduleState) Wall(offset Instant) Instant {
 	if a.Cron == "" {
 		return 0
@@ -22,10 +22,11 @@ func (a *ScheduleState) Wall(offset Instant) Instant {
 	return offset
 }
 
-// Continue makes a, which begins now, continue had, the same schedule before it was updated. If its times are the same, they go on as they
-// were. New times begin now. But a run that is due and has not happened stays due, and the new times begin then, so that it is not lost.
+// Continue makes a, the updated version of a schedule, continue the state of the previous version had. If the times are unchanged, they
+// continue as before. New times begin now. But a run that is due and has not happened stays due, and the new times begin with it, so that
+// it is not lost.
 //
-// a has a new id. An answer that is on its way was found by the old times, and must not decide the next one.
+// a has a new id, because an answer in flight was computed from the old times, and must not decide the next run.
 func (a *ScheduleState) Continue(had *ScheduleState, now, offset Instant) {
 	before := *had
 	for _, at := range []*Instant{&before.Since, &before.Due, &before.Last} {
@@ -51,7 +52,7 @@ func (a *ScheduleState) Continue(had *ScheduleState, now, offset Instant) {
 	a.Back = a.Due == 0 && a.Last > a.Since
 }
 
-// LowerBound returns the time after which the next run comes: that of the last one or, if the clock on the wall was set back beyond that,
+// LowerBound returns the time that the next run must come after: that of the last run or, if the wall clock was set back to before that,
 // the time to which it was set.
 func (a *ScheduleState) LowerBound() Instant {
 	if a.Back {
@@ -64,18 +65,18 @@ func (a *ScheduleState) LowerBound() Instant {
 type RunOutcome byte
 
 const (
-	OutcomeNone       RunOutcome = iota // nothing: it is the first command of a schedule, or missed runs are skipped
+	OutcomeNone       RunOutcome = iota // no run: this is the schedule's first command, or missed runs are skipped
 	OutcomeHere                         // the command holds the message, with its queues
-	OutcomeElsewhere                    // the queues of the message, in other logs, have it already
+	OutcomeElsewhere                    // the message's queues are in other logs, and have stored it
 	OutcomeUnroutable                   // the message was routed to no queue
 )
 
-// ScheduleRun is the answer of the broker to an EffectScheduleDue:
+// ScheduleRun is the command with which the broker answers an EffectScheduleDue:
 //
-//	schedule, due, outcome, fire, next, skipped; then as an enqueue, with OutcomeHere
+//	schedule, due, outcome, run at, next, skipped; then as in a CmdEnqueue, with OutcomeHere
 type ScheduleRun struct {
 	Schedule ScheduleID
-	Due      Instant // which run it is about, as in the effect
+	Due      Instant // the run that this is about, as in the effect
 	Outcome  RunOutcome
 	RunAt    Instant // the time for which the schedule runs: Due, or later if runs were skipped; 0 with OutcomeNone
 	Next     Instant // time of the next run, or Never

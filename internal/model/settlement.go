@@ -6,23 +6,23 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// SettleKind is what a consumer says about a delivery.
+// SettleKind says how a consumer settles a delivery.
 type SettleKind byte
 
 const (
-	SettleAck     SettleKind = iota // done
-	SettleNack                      // failed: retry after Pause; below zero: after the pause of the queue's Retry
-	SettleReject                    // failed: dead
-	SettleRelease                   // not a failure: ready again after Pause
-	SettleExtend                    // still working: the new deadline is in Pause from now
-	SettleDone                      // done, and Key goes into the inbox
+	SettleAck     SettleKind = iota // success
+	SettleNack                      // failure: retry after Pause, or after the message's backoff if Pause is negative
+	SettleReject                    // failure: dead-letter the message
+	SettleRelease                   // no failure: requeue the message after Pause
+	SettleExtend                    // still working: the new deadline is Pause from now
+	SettleDone                      // success, and the inbox remembers Key
 )
 
-// NotStarted is the Pause of a SettleRelease whose delivery no handler has started. The message is ready again at once. With
-// RulesJobs the delivery does not count against the queue's Rate; without them this is a release like any other.
+// NotStarted is the Pause of a SettleRelease for a delivery that no handler has started. The message is requeued at once. From
+// machine.RulesJobs on, the delivery does not count against the queue's Rate; under earlier rules this is an ordinary release.
 const NotStarted time.Duration = -1
 
-// Settle is a verdict on one delivery. Tag and Slot come from its EffectDeliver.
+// Settle is the command that settles one delivery. Tag and Slot come from the delivery's EffectDeliver.
 type Settle struct {
 	Queue    QueueID
 	Consumer ConsumerID
@@ -53,6 +53,7 @@ func (c Settle) AppendTo(dst []byte, at Instant) []byte {
 	return wire.AppendString(dst, c.Note)
 }
 
+// DecodeSettle reads what Settle.AppendTo wrote. r is behind the header.
 func DecodeSettle(r *wire.Reader) (c Settle) {
 	c.Queue = QueueID(r.Uvarint())
 	c.Consumer = ConsumerID(r.Uvarint())

@@ -11,26 +11,26 @@ import (
 const (
 	// MaxShards is the highest Settings.Shards.
 	MaxShards = 256
-	// MaxShardedNameBytes is the length of the longest name that leaves room for those of the partitions.
+	// MaxShardedNameBytes is the longest name of a sharded queue, which leaves room for the names of its shards.
 	MaxShardedNameBytes = route.MaxNameBytes - len(shardPrefix) - len(".255")
 
 	shardPrefix = "bourse.shard."
 )
 
-// ShardName returns the name of a partition, counted from 0. Keys are hashed with it, so it is a format.
+// ShardName returns the name of shard i of a queue, counted from 0. Keys are hashed with that name, so it is part of the format.
 func ShardName(whole string, i int) string {
 	return shardPrefix + whole + "." + strconv.Itoa(i)
 }
 
-// IsShard reports whether d are the settings of one partition.
+// IsShard reports whether d are the settings of one shard.
 func (d *Settings) IsShard() bool {
 	return d.Shards != 0 && strings.HasPrefix(d.Name, shardPrefix)
 }
 
-// IsSharded reports whether d has partitions, and is not one of them.
+// IsSharded reports whether d are the settings of a sharded queue as a whole.
 func (d *Settings) IsSharded() bool { return d.Shards != 0 && !d.IsShard() }
 
-// DeclaredName returns the name that the queue was declared by: for a partition that of the whole, else its own.
+// DeclaredName returns the name by which the queue was declared. For a shard, that is the name of the sharded queue.
 func (d *Settings) DeclaredName() string {
 	if d.Shards == 0 {
 		return d.Name
@@ -47,7 +47,7 @@ func DeclaredName(name string) string {
 	return name
 }
 
-// ShardName returns the name of a partition, and "" for any other queue.
+// ShardName returns the name of a shard, and "" for any other queue.
 func (d *Settings) ShardName() string {
 	if d.Shards == 0 {
 		return ""
@@ -55,13 +55,13 @@ func (d *Settings) ShardName() string {
 	return d.Name
 }
 
-// ValidateStored is Validate for settings that may be those of a partition.
+// ValidateStored is Validate for settings that may be those of a shard.
 func (d Settings) ValidateStored() *engine.InvalidError {
 	d.Name = d.DeclaredName()
 	return d.Validate()
 }
 
-// validateShards refuses what would let one partition end without the others, or would put all into one log.
+// validateShards refuses settings that would let one shard be deleted without the others, or would put all shards into one log.
 func (d Settings) validateShards() *engine.InvalidError {
 	switch {
 	case d.Shards == 0:

@@ -5,30 +5,30 @@ import "time"
 // Stats is what a queue holds at one moment.
 type Stats struct {
 	Ready     int   // messages that wait for a consumer
-	Unacked   int   // messages that consumers hold
+	Unacked   int   // messages that were delivered and are not settled
 	Delayed   int   // messages that wait for a time
 	Dying     int   // dead messages that are not in their dead-letter queues yet
 	Bytes     int64 // size of all these messages
-	Consumers int   // consumers that are sent messages; those of Get do not count
+	Consumers int   // subscribed consumers; those for Get do not count
 	IDs       int   // message ids that Settings.Dedup remembers; some may have expired
 	InboxIDs  int   // likewise, ids that the inbox remembers
 }
 
-// Counters are totals since the queue was declared. They are part of the state.
+// Counters are the totals of a queue since it was declared. They are part of the machine's state.
 type Counters struct {
 	Enqueued  uint64 // messages that arrived
 	Delivered uint64 // deliveries
-	Acked     uint64 // messages done
+	Acked     uint64 // messages that were acked
 	Failed    uint64 // deliveries that failed: nack, reject, deadline, lost consumer
-	Released  uint64 // deliveries that came back without a failure
+	Released  uint64 // deliveries that were requeued without a failure
 	TimedOut  uint64 // those of Failed whose deadline passed
 	Dead      uint64 // messages that died
-	Expired   uint64 // those of Dead that waited too long
+	Expired   uint64 // those of Dead whose TTL was over
 	Discarded uint64 // those of Dead that were dropped: by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
 	Moved     uint64 // those of Dead that are in their dead-letter queues
 	Purged    uint64 // messages removed by Purge
 	Cancelled uint64 // messages removed by Cancel, without those that were dying
-	Replayed  uint64 // messages that went back to the queue they had died in
+	Replayed  uint64 // messages that were replayed to the queue in which they had died
 	Rejected  uint64 // publishes refused at a limit
 	Evicted   uint64 // those of Dead that were evicted at a limit
 
@@ -51,12 +51,12 @@ type ConsumerStats struct {
 	Standby                     bool
 }
 
-// MemoryUsage is about how many bytes of memory something takes.
+// MemoryUsage is an estimate of the memory that something takes, in bytes.
 type MemoryUsage struct {
-	Messages int64 // of messages; it is free again when they are gone
-	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
-	Outcomes int64 // the share of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
-	Done     int64 // the share of IDs that is for ended flows and done steps, which have their own limits and never stop publishers
+	Messages int64 // memory of messages, which is freed when they leave
+	IDs      int64 // memory of remembered ids and outcomes, which no consumer can free
+	Outcomes int64 // the part of IDs for outcomes and generated ids, which alone must not block publishers
+	Done     int64 // the part of IDs for ended flows and done steps, which have their own limits and never block
 }
 
 // Plus returns the sum of w and o.
@@ -64,7 +64,7 @@ func (w MemoryUsage) Plus(o MemoryUsage) MemoryUsage {
 	return MemoryUsage{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes, w.Done + o.Done}
 }
 
-// Minus returns w less o.
+// Minus returns w minus o.
 func (w MemoryUsage) Minus(o MemoryUsage) MemoryUsage {
 	return MemoryUsage{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes, w.Done - o.Done}
 }

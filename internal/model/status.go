@@ -17,21 +17,21 @@ const (
 	MaxResultBytes     = 4 << 10
 	MinStatusBytes     = 2 * MaxResultBytes // so that the largest outcome fits
 	MaxStatusBytes     = 1 << 32
-	DefaultStatusBytes = 32 << 20 // a replay applies it, so it is part of the format
+	DefaultStatusBytes = 32 << 20 // replaying a log applies it, so it is part of the format
 
-	// OutcomeBytes is what an outcome counts without its texts. It decides what is forgotten, so it is part of the format.
+	// OutcomeBytes is the size of an outcome without its texts. It decides what is forgotten, so it is part of the format.
 	OutcomeBytes = 128
 )
 
-// StatusMemory says how long a queue remembers how its messages have ended, as bourse.StatusMemory describes it. With the zero value it
-// does not know its messages by id.
+// StatusMemory says how long a queue remembers the outcomes of its messages, as bourse.StatusMemory describes it. With the zero value, the
+// queue has no index of its messages by id.
 type StatusMemory struct {
-	Window   time.Duration // from when a message has left the queue
-	MaxBytes int64         // of all outcomes; then the oldest is forgotten early
-	List     bool          // outcomes are listed, see finishedjobs.go; it is encoded with the job limits
+	Window   time.Duration // counts from when a message leaves the queue
+	MaxBytes int64         // the limit for all outcomes; beyond it, the oldest is forgotten early
+	List     bool          // outcomes can be listed; encoded in joblimits.go
 }
 
-// Validate checks the fields, as those of Queue.Status.
+// Validate checks the fields. Errors name them as fields of Queue.Status.
 func (d StatusMemory) Validate() *engine.InvalidError {
 	switch {
 	case d.Window < 0 || d.Window > MaxStatusWindow:
@@ -46,25 +46,27 @@ func (d StatusMemory) Validate() *engine.InvalidError {
 	return nil
 }
 
-// WithDefaults divides the default among the partitions of a queue.
-func (d StatusMemory) WithDefaults(partitions int) StatusMemory {
+// WithDefaults returns d with its default for MaxBytes, which is divided among the shards of a queue.
+func (d StatusMemory) WithDefaults(shards int) StatusMemory {
 	if d.MaxBytes == 0 && d.Window != 0 {
-		d.MaxBytes = DefaultStatusBytes / int64(min(max(partitions, 1), MaxShards))
+		d.MaxBytes = DefaultStatusBytes / int64(min(max(shards, 1), MaxShards))
 	}
 	return d
 }
 
-// compare adds the fields in which have is not as d; both have their defaults.
+// compare adds to f each field in which have differs from d. Both must have their defaults applied.
 func (d StatusMemory) compare(have StatusMemory, f *route.Differences) {
 	f.Add("Status.Window", have.Window.String(), d.Window.String())
 	f.Add("Status.MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
 	f.Add("Status.List", strconv.FormatBool(have.List), strconv.FormatBool(d.List))
 }
 
+// AppendTo appends Window and MaxBytes.
 func (d StatusMemory) AppendTo(dst []byte) []byte {
 	return wire.AppendVarint(wire.AppendVarint(dst, int64(d.Window)), d.MaxBytes)
 }
 
+// DecodeStatusMemory reads what StatusMemory.AppendTo wrote.
 func DecodeStatusMemory(r *wire.Reader) StatusMemory {
 	return StatusMemory{Window: time.Duration(r.Varint()), MaxBytes: r.Varint()}
 }
@@ -78,14 +80,14 @@ const (
 	FateCancelled                 // it was cancelled or aborted
 )
 
-// Status is what a queue knows of an id.
+// Status is what a queue knows about a message id.
 type Status struct {
 	Position Position // of the message; its State is 0 if it has left
 	Fate     Fate     // 0 if it has not
-	Place    int      // ready: 1 and the number of ready messages before it
-	Attempts uint32   // deliveries that failed, and the one that it is in or that ended it
+	Place    int      // for a ready message: its place in the queue, from 1
+	Attempts uint32   // the failed deliveries, plus the present or the final one
 	Arrived  Instant  // 0 if it has left
-	At       Instant  // delayed: until when; unacked, dying: since when; else when it left
+	At       Instant  // delayed: when it becomes ready; unacked, dying: since when; else when it left
 	Reason   DeathReason
 	Text     string // the result, or the note of the death
 	Where    []QueueID
@@ -94,7 +96,7 @@ type Status struct {
 	Shard    string // see Settings.ShardName
 }
 
-// Final reports whether the message has come to its end: it has left the queue, or is dying.
+// Final reports whether the message has reached a final state: it has left the queue, or is dying.
 func (s *Status) Final() bool { return s.Fate != 0 || s.Position.State == StateDying }
 
 // Finished is a listed outcome.
@@ -104,13 +106,13 @@ type Finished struct {
 	Status   Status
 }
 
-// ListPosition is the place of an outcome in the listing. It is the same on all replicas, and stays valid when the outcome is gone.
+// ListPosition is the place of an outcome in the listing. It is the same on all replicas, and stays valid after the outcome is gone.
 type ListPosition struct {
 	At        Instant
 	High, Low uint64 // of the IDKey
 }
 
-// ListEnd is behind all outcomes.
+// ListEnd is the position after all outcomes.
 var ListEnd = ListPosition{At: math.MaxInt64}
 
 // Compare orders positions from the oldest.

@@ -6,11 +6,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Transaction is several messages in one command, so in one record of a log: after a crash either all of them are there or none. It may
-// also ack a delivery. A message in it is found by the command and its number there, its part, which takes no memory of its own in an
-// Entry. To read one message the whole command is read, since the checksum covers all of it. So transactions are bounded.
+// Transaction is several messages in one command, and so in one record of the log: after a crash, either all of them exist or none. It may
+// also ack a delivery. A message in it is addressed by the command and by its part, which is its number there, and needs no extra memory in
+// an Entry. Reading one message reads the whole command, because the checksum covers all of it. That is why transactions are limited in
+// size.
 //
-//	loan      1 byte, 1 if a delivery is acked; then queue, consumer, tag, slot. 2 if the message that is acked comes back: then, behind
+//	ack       1 byte, 1 if a delivery is acked; then queue, consumer, tag, slot. 2 if the acked message is republished: then, after
 //	          these, count, and for each the number of its part and the queue. 4 is added if the result of the ack comes last
 //	messages  count, then for each: length and bytes, which are as in an enqueue: count, queue ids, message
 type Transaction struct {
@@ -20,8 +21,8 @@ type Transaction struct {
 	Parts       []TransactionPart
 }
 
-// Republished says that a part is the acked message again, in a queue where it was before. So it is no duplicate there, whatever ids the
-// queue remembers.
+// Republished says that a part is the acked message itself, going to a queue in which it was before. It is not a duplicate there, even if
+// the queue remembers its id.
 type Republished struct {
 	Part  uint8 // from 1
 	Queue QueueID
@@ -35,7 +36,7 @@ type TransactionPart struct {
 	Size uint32
 }
 
-// What a transaction says of a delivery.
+// The values of the first byte of a transaction.
 const (
 	ackNone byte = iota
 	ackPlain
@@ -43,8 +44,8 @@ const (
 	ackHasResult byte = 4 // added to one of the last two
 )
 
-// AppendTransaction appends the content of a transaction behind the header. ack is the delivery to ack, or nil. Each part is encoded as
-// an enqueue without header.
+// AppendTransaction appends the content of a transaction after the header. ack is the delivery to ack, or nil. Each part is encoded like a
+// CmdEnqueue without the header.
 func AppendTransaction(dst []byte, ack *Settle, again []Republished, parts [][]byte) []byte {
 	if ack == nil {
 		dst = append(dst, ackNone)
@@ -107,6 +108,7 @@ func decodeTransactionHead(r *wire.Reader) (x Transaction, n int) {
 	return x, n
 }
 
+// DecodeTransaction reads what AppendTransaction wrote. It fails r if a part has no queue.
 func DecodeTransaction(r *wire.Reader) Transaction {
 	x, n := decodeTransactionHead(r)
 	for range n {
@@ -128,7 +130,7 @@ func DecodeTransaction(r *wire.Reader) Transaction {
 	return x
 }
 
-// Republishes reports whether a part is the acked message again, in that queue.
+// Republishes reports whether a part is the acked message itself, going to that queue.
 func (x *Transaction) Republishes(part uint8, queue QueueID) bool {
 	return len(x.Republished) > 0 && slices.Contains(x.Republished, Republished{part, queue})
 }

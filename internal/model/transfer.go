@@ -5,14 +5,16 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// TransferID is a message that a group owes to queues in other groups. A group that has stopped owing it never does so again.
+// TransferID identifies a message that a Raft group has to deliver to queues in other groups. Once a transfer is complete, its id is never
+// pending again.
 type TransferID struct {
 	Kind  TransferKind
 	From  uint64     // a queue, or the hash of the name of a schedule
-	Which uint64     // a message, a parcel, or the time of a schedule's run
+	Which uint64     // a message, a batch, or the time of a schedule's run
 	Ref   engine.Ref // of a message that is replayed
 }
 
+// TransferKind says what a TransferID refers to.
 type TransferKind byte
 
 // The values are part of the data format.
@@ -23,55 +25,57 @@ const (
 	TransferEventBatch
 )
 
-// DeadLetterTransfer is a dying message.
+// DeadLetterTransfer returns the id for the transfer of a dying message.
 func DeadLetterTransfer(queue QueueID, seq uint64) TransferID {
 	return TransferID{TransferDeadLetter, uint64(queue), seq, 0}
 }
 
-// IsDeadLetter reports whether d is a DeadLetterTransfer.
+// IsDeadLetter reports whether d comes from DeadLetterTransfer.
 func (d TransferID) IsDeadLetter() bool { return d.Kind == TransferDeadLetter }
 
-// ReplayTransfer is a message that is replayed. It is owed as long as its queue holds it, and it is not edited.
+// ReplayTransfer returns the id for the transfer of a replayed message. It is pending as long as the queue holds the message unedited.
 func ReplayTransfer(queue QueueID, number uint64, ref engine.Ref) TransferID {
 	return TransferID{TransferReplay, uint64(queue), number, ref}
 }
 
-// RunTransfer is a run of a schedule. It goes by the name, since an update gives the schedule another id.
-func RunTransfer(name string, fire Instant) TransferID {
-	return TransferID{TransferRun, HashName(name), uint64(fire), 0}
+// RunTransfer returns the id for the transfer of a schedule's run. It uses the name, because an update gives the schedule a new id.
+func RunTransfer(name string, runAt Instant) TransferID {
+	return TransferID{TransferRun, HashName(name), uint64(runAt), 0}
 }
 
-// AppendTransferIDs encodes debts for a question to another node.
-func AppendTransferIDs(dst []byte, debts ...TransferID) []byte {
-	for _, d := range debts {
+// AppendTransferIDs encodes ids of transfers for a call to another node.
+func AppendTransferIDs(dst []byte, transfers ...TransferID) []byte {
+	for _, d := range transfers {
 		dst = Receipt{Transfer: d}.AppendTo(dst)
 	}
 	return dst
 }
 
 // DecodeTransferIDs reads what AppendTransferIDs wrote.
-func DecodeTransferIDs(b []byte) (debts []TransferID, _ error) {
+func DecodeTransferIDs(b []byte) (transfers []TransferID, _ error) {
 	r := wire.NewReader(b)
 	for r.Len() > 0 && r.Err() == nil {
-		debts = append(debts, DecodeReceipt(&r).Transfer)
+		transfers = append(transfers, DecodeReceipt(&r).Transfer)
 	}
-	return debts, r.Err()
+	return transfers, r.Err()
 }
 
-// Receipt says that a queue has got a message of another Raft group.
+// Receipt records that a queue has stored a message from another Raft group.
 type Receipt struct {
 	Source   uint64 // that group
 	Transfer TransferID
 	Queue    QueueID
-	Seen     uint64 // engine.Entry.Index of the source: the message was owed then or, in AppendForget, not any more
+	Seen     uint64 // an engine.Entry.Index of the source at which the transfer was pending; in a CmdForget, complete
 }
 
+// AppendTo appends the receipt as commands and snapshots hold it.
 func (c Receipt) AppendTo(dst []byte) []byte {
 	dst = append(wire.AppendUvarint(dst, c.Source), byte(c.Transfer.Kind))
 	dst = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(dst, c.Transfer.From), c.Transfer.Which), uint64(c.Transfer.Ref))
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.Queue)), c.Seen)
 }
 
+// DecodeReceipt reads what Receipt.AppendTo wrote.
 func DecodeReceipt(r *wire.Reader) Receipt {
 	c := Receipt{Source: r.Uvarint(), Transfer: TransferID{TransferKind(r.Byte()), r.Uvarint(), r.Uvarint(), engine.Ref(r.Uvarint())}}
 	c.Queue = QueueID(r.Uvarint())

@@ -1,10 +1,10 @@
 package route
 
-// askAlternates follows the alternates of hops that led to no queue. It reports whether there were any. If one such hop leads to another,
-// only the inner one's alternate is followed: what its alternate routes, the outer hop has routed too. Hops that lead to each other are
-// followed together. So the result does not depend on the order of hops.
+// askAlternates follows the alternate exchanges of the hops that have led to no queue, and reports whether there were any. If one such hop
+// leads to another, only the alternate of the inner one is followed, because whatever that routes counts as routed by the outer hop too.
+// Hops that lead to each other are followed together. So the result does not depend on the order of the hops.
 func (w *walk) askAlternates() bool {
-	for k := range w.n { // close links and routed over paths
+	for k := range w.n { // compute the transitive closure of links, and then of routed
 		for i := range w.n {
 			if w.links[i]&(1<<k) != 0 {
 				w.links[i] |= w.links[k]
@@ -30,7 +30,7 @@ func (w *walk) askAlternates() bool {
 			due |= 1 << i
 		}
 	}
-	for i := range w.n { // new hops are added behind these
+	for i := range w.n { // new hops are added after these
 		if due&(1<<i) != 0 {
 			w.follow(i, w.hops[i].Alternate)
 		}

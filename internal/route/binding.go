@@ -8,12 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// binding is a Binding that exists, with its defaults. Its Headers are only in identity: the caller's map may change, and a map for each
-// binding would take more memory than all else.
+// binding is a Binding in a table, with its defaults applied. Its Headers are kept only in encoded form, in identity: the caller's map may
+// change, and a map for each binding would take more memory than everything else.
 type binding struct {
 	Binding
 	queue    QueueID  // the target's incarnation, 0 if the target is an exchange
-	identity string   // Headers encoded: equal criteria, equal bytes
+	identity string   // the encoded Headers; equal criteria give equal bytes
 	criteria criteria // Headers prepared for matching, if it is at a HeadersMatch exchange and in a table
 }
 

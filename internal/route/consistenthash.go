@@ -5,18 +5,18 @@ import (
 	"math/bits"
 )
 
-// This file chooses the target of a ConsistentHash exchange, by weighted rendezvous hashing: every target draws a number from the key and
-// its own name, and the best draw wins.
+// This file chooses the target of a ConsistentHash exchange by weighted rendezvous hashing: every target computes a score from the key and
+// its own name, and the best score wins.
 //
-// With u uniform in (0, 1], the draw is -log(u)/weight, and the smallest wins. So the probability that a target wins is its weight over
-// the sum of weights. No draw depends on the other targets. So the choice does not depend on the order of binding. A new target only
-// takes keys for itself, its share from each of the others. A target that leaves gives its keys to all others.
+// With u uniform in (0, 1], the score is -log(u)/weight, and the smallest wins. The probability that a target wins is then its weight
+// divided by the sum of all weights. No score depends on the other targets, so the choice does not depend on the order of binding. A new
+// target only takes keys for itself, its share from each of the others. A target that leaves spreads its keys over all others.
 //
-// A ring of points was the alternative. It finds a target in logarithmic instead of linear time, but shares keys out unevenly unless
-// every target has hundreds of points; with weights to 100 that is tens of thousands each. A draw costs some nanoseconds, and hash
-// exchanges have tens of targets.
+// The alternative was a hash ring. It finds a target in logarithmic instead of linear time, but distributes keys unevenly unless every
+// target has hundreds of points; with weights up to 100, that is tens of thousands each. A score costs some nanoseconds, and hash exchanges
+// have tens of targets.
 //
-// All of it is a format: another hash would move the keys of running systems. It uses integers only, so that all platforms agree.
+// All of this is a format: another hash would move the keys of running systems. It uses only integers, so that all platforms agree.
 
 // hashTarget is one target of a ConsistentHash exchange.
 type hashTarget struct {
@@ -35,7 +35,7 @@ func compareHashTarget(a, b hashTarget) int {
 // hashTargets are the targets of one exchange, by name. They never change; they are replaced.
 type hashTargets struct{ sortedList[hashTarget] }
 
-// change returns the targets after n more bindings like b, which is 1, or -1 if b is gone. A target without bindings is gone too.
+// change returns the targets after the binding b was added (n is 1) or removed (n is -1). A target without bindings is removed.
 func (ts hashTargets) change(b *binding, n int) hashTargets {
 	t := hashTarget{name: b.targetName(), queue: b.queue, point: hashPoint(b.targetName(), b.queue != 0)}
 	if c, i, found := ts.find(t, compareHashTarget); found {
@@ -73,7 +73,7 @@ func (ts hashTargets) pick(key string) *hashTarget {
 	return best
 }
 
-// Hash chooses among queues as a ConsistentHash exchange does that is bound to each of them with the weight 1. It never changes.
+// Hash chooses among queues like a ConsistentHash exchange that is bound to each of them with the weight 1. It is immutable.
 type Hash struct{ targets hashTargets }
 
 // With returns h with one more queue.
@@ -84,8 +84,8 @@ func (h Hash) With(name string, id QueueID) Hash {
 // Pick returns the queue for key. h must have one.
 func (h Hash) Pick(key string) QueueID { return h.targets.pick(key).queue }
 
-// better reports whether hash a with weight wa draws less than hash b with weight wb. An equal draw is not better, so of two equal
-// targets the first by name wins.
+// better reports whether hash a with weight wa has a smaller score than hash b with weight wb. An equal score is not better, so of two
+// equal targets the first by name wins.
 func better(a, wa, b, wb uint64) bool {
 	if wa == wb {
 		return a > b
@@ -100,7 +100,7 @@ func better(a, wa, b, wb uint64) bool {
 func hashPoint(name string, queue bool) uint64 {
 	h := hashString(fnvOffset, name)
 	if queue {
-		h = hashString(h, "\x00q") // a control character is in no name
+		h = hashString(h, "\x00q") // no name contains a control character
 	} else {
 		h = hashString(h, "\x00x")
 	}
@@ -155,9 +155,8 @@ func makeLog2Table() (t [1<<logCellBits + 1]uint64) {
 	return t
 }
 
-// negLog2 returns -log2((h+1)/2^64), with logBits fraction bits. Between the points of its
-// table it is linear, which makes it wrong by at most 3 in a million, and by the same
-// factor for all draws near zero, where large exchanges decide.
+// negLog2 returns -log2((h+1)/2^64), with logBits fraction bits. It interpolates linearly between the points of its table, so it is wrong
+// by at most 3 in a million. For scores near zero, which decide in large exchanges, the error is the same factor for all.
 func negLog2(h uint64) uint64 {
 	if h == ^uint64(0) {
 		return 0

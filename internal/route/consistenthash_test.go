@@ -114,9 +114,9 @@ func TestHashIsIndependentOfOrder(t *testing.T) {
 		}
 		mixed := rapid.Permutation(append(slices.Clone(queues), bindings...)).Draw(t, "order")
 		hash := Exchange{Name: "e", Kind: ConsistentHash}
-		one, err := newCatalogue().declare(slices.Concat([]any{hash}, queues, bindings))
+		one, err := newDeclarations().declare(slices.Concat([]any{hash}, queues, bindings))
 		require.NoError(t, err)
-		two, err := newCatalogue().declare([]any{queue{Name: "zero"}, hash})
+		two, err := newDeclarations().declare([]any{queue{Name: "zero"}, hash})
 		require.NoError(t, err)
 		two, err = two.declare(mixed)
 		require.NoError(t, err)
@@ -147,7 +147,7 @@ func TestHashWeightsOfOneTargetAddUp(t *testing.T) {
 }
 
 // naivePick is the definition: of all targets that no binding drains, the best draw wins, and the first by name if two are equal.
-func naivePick(top *catalogue, key string) []string {
+func naivePick(top *declarations, key string) []string {
 	weights, drained := map[string]int{}, map[string]bool{}
 	for b := range top.Bindings {
 		weights[b.Queue] += b.Weight
@@ -175,7 +175,7 @@ func TestHashAgreesWithNaive(t *testing.T) {
 		for i := range rapid.SampledFrom([]int{0, 5, 2 * chunkItems}).Draw(t, "targets") {
 			ds = append(ds, Binding{Exchange: "e", Queue: fmt.Sprint("q", i)})
 		}
-		top, err := newCatalogue().declare(ds)
+		top, err := newDeclarations().declare(ds)
 		require.NoError(t, err)
 		for range rapid.IntRange(1, 20).Draw(t, "changes") {
 			d := Binding{Exchange: "e", Queue: fmt.Sprint("q", rapid.IntRange(0, 5).Draw(t, "queue")),

@@ -30,7 +30,8 @@
 // # Files
 //
 //   - routemessage.go: the path of a message through the exchanges
-//   - bindingtable.go: Table and Editor
+//   - table.go, editor.go, tableencoding.go: Table; changing it; its encoding
+//   - exchange.go, binding.go: an exchange with its indexes; a binding in a table, and the orders of bindings
 //   - exchangesettings.go: validation, defaults, comparison and encoding of exchanges and bindings
 //   - topic.go, headermatch.go, consistenthash.go: topic, headers and consistent-hash exchanges
 //   - alternate.go: alternate exchanges

@@ -7,12 +7,12 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// Editor makes a Table out of another. It copies at the first real change, so without one the result is the original.
+// Editor derives one Table from another. It copies at the first real change, so without a change the result is the original.
 type Editor struct {
 	*Table
-	Each   func() // is called for each binding that goes with its queue or exchange
+	Each   func() // is called for each binding that is removed with its queue or exchange
 	copied bool
-	own    *exchange // the exchange that was copied last: the next binding is often of the same
+	own    *exchange // the exchange copied last; the next binding often belongs to the same one
 
 	unbound []string // AutoDelete exchanges that have lost their last binding; empty between calls
 }
@@ -37,8 +37,8 @@ func (e *Editor) writeExchange(ex *exchange) *exchange {
 	return e.own
 }
 
-// AddExchange adds d if it does not exist, as long as there are fewer than most. Errors: a *PreconditionError if there is another
-// exchange of that name; ErrTooMany.
+// AddExchange adds d unless it exists. It returns a *PreconditionError if an exchange of that name has other settings, and ErrTooMany if
+// there are already most exchanges.
 func (e *Editor) AddExchange(d Exchange, most int) error {
 	if have, ok := e.exchange(d.Name); ok {
 		return d.Compare(have.Exchange)
@@ -67,15 +67,15 @@ func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 	return before, nil
 }
 
-// AddQueue adds a queue, or gives the name of one to another incarnation.
+// AddQueue adds a queue, or points an existing name to a new incarnation.
 func (e *Editor) AddQueue(name string, id QueueID) {
 	if e.Target(name) != id {
 		btree.ReplaceOrInsert(e.write().queues, named[QueueID]{name, id})
 	}
 }
 
-// AddBinding adds d if it does not exist, as long as there are fewer than most. Errors: an *InvalidError if d does not fit the kind of
-// its exchange; ErrNoExchange or ErrNotFound for an end that does not exist; ErrTooMany.
+// AddBinding adds d unless it exists. It returns an *InvalidError if d does not fit the kind of its exchange, ErrNoExchange or ErrNotFound
+// for an end that does not exist, and ErrTooMany if there are already most bindings.
 func (e *Editor) AddBinding(d Binding, most int) error {
 	ex, ok := e.exchange(d.Exchange)
 	if !ok {
@@ -123,7 +123,7 @@ func (e *Editor) RemoveExchange(name string) {
 	e.removeUnbound()
 }
 
-// removeUnbound is a loop, because a chain of exchanges may be thousands long.
+// removeUnbound removes the exchanges in unbound. It loops and does not recurse, because a chain of exchanges may be thousands long.
 func (e *Editor) removeUnbound() {
 	for i := 0; i < len(e.unbound); i++ {
 		e.removeExchange(e.unbound[i])
@@ -148,7 +148,7 @@ func (e *Editor) removeExchange(name string) {
 	}
 	t := e.write()
 	e.removeInbound(&binding{Binding: Binding{Destination: name, Weight: -1}})
-	// Its bindings to itself are gone, from inbound and perhaps from a copy of ex.
+	// Its bindings to itself have left inbound already, although ex may still list them. dropInbound skips those.
 	for b := range btree.All(ex.bindings) {
 		e.Each()
 		t.dropInbound(b)

@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// exchange is an exchange with what it needs to route. It never changes once a table refers to it: a change makes a copy, which shares
-// what stayed the same.
+// exchange is an exchange with the indexes that it needs to route. It never changes once a table refers to it. A change makes a copy, which
+// shares the unchanged parts.
 type exchange struct {
 	Exchange
 	bindings *btree.Tree[*binding] // the bindings that lead away from it, by compareBinding
@@ -80,7 +80,7 @@ func (ex *exchange) remove(b *binding) {
 	case Topic:
 		ex.topic = ex.topic.without(b.Key, b)
 	case Fanout:
-		if !ex.leadsTo(b) { // else a binding with another key still leads there
+		if !ex.leadsTo(b) { // otherwise a binding with another key still leads there
 			ex.fanout = ex.fanout.without(b)
 		}
 	case ConsistentHash:
@@ -103,8 +103,8 @@ func (ex *exchange) leadsTo(b *binding) bool {
 
 // targets is a set of queues and exchanges that bindings lead to. nil is the empty set. A set never changes; it is replaced.
 type targets struct {
-	queues    []QueueID // rising
-	exchanges []string  // rising
+	queues    []QueueID // ascending
+	exchanges []string  // ascending
 }
 
 // with returns the set together with the target of b.

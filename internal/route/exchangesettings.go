@@ -32,7 +32,7 @@ func (k ExchangeKind) String() string {
 type Exchange struct {
 	Name      string       // "" is the default exchange
 	Kind      ExchangeKind // default Direct
-	Alternate string       // the exchange that gets what this one brings to no queue; it need not exist
+	Alternate string       // the exchange that gets the messages that this one routes to no queue; need not exist
 
 	AutoDelete bool   // it is removed with its last binding
 	Internal   bool   // it takes no publishes, see Table.RouteKeys
@@ -46,7 +46,7 @@ type Binding struct {
 	Exchange    string
 	Queue       string         // the target, if it is a queue
 	Destination string         // the target, if it is an exchange
-	Key         string         // compared with the routing key; a pattern for Topic; ignored by other kinds than Direct and Topic
+	Key         string         // matched against the routing key: a pattern for Topic; only Direct and Topic use it
 	Headers     map[string]any // the criteria of a HeadersMatch exchange
 	Weight      int            // the target's share at a ConsistentHash exchange: 1 (default) to MaxWeight; negative: no keys
 	Note        string
@@ -88,7 +88,7 @@ func (d Binding) Validate() *engine.InvalidError {
 }
 
 // validateFor checks the fields that have a meaning only for some kinds of exchange. A field without a meaning is refused rather than
-// ignored, since a caller that sets it expects an effect. Key is the exception: it also tells bindings apart.
+// ignored, because a caller that sets it expects an effect. Key is the exception, because it also tells bindings apart.
 func (d Binding) validateFor(kind ExchangeKind) *engine.InvalidError {
 	if len(d.Headers) > 0 && kind != HeadersMatch {
 		return engine.Invalid("Binding.Headers", "is set, but exchange %q is of kind %v", d.Exchange, kind)
@@ -125,7 +125,7 @@ func (f Differences) Precondition(object string) error {
 	return &engine.PreconditionError{Object: object, Fields: f}
 }
 
-// Compare returns a *PreconditionError with every field in which have, which exists, differs from d; nil if none does.
+// Compare returns a *PreconditionError with every field in which the existing exchange have differs from d, or nil if none does.
 func (d Exchange) Compare(have Exchange) error {
 	var f Differences
 	f.Add("Kind", have.Kind.String(), d.Kind.String())
@@ -151,7 +151,7 @@ func (d Exchange) AMQPField() string {
 	return ""
 }
 
-// Identity appends what tells d from other bindings at an exchange of that kind.
+// Identity appends the bytes that distinguish d from other bindings of an exchange of that kind.
 func (d Binding) Identity(dst []byte, kind ExchangeKind) []byte {
 	d.Note = ""
 	return d.WithDefaults(kind).AppendTo(dst)
@@ -165,8 +165,8 @@ func (d Binding) Title() string {
 	return fmt.Sprintf("binding of exchange %q to %q", d.Exchange, cmp.Or(d.Queue, d.Destination))
 }
 
-// AppendTo appends name, kind and alternate. If one of the other fields is set, they come first, behind an empty string. No encoded
-// exchange has an empty name.
+// AppendTo appends name, kind and alternate. If any other field is set, those fields come first, after an empty string. That is
+// unambiguous, because no encoded exchange has an empty name.
 func (d Exchange) AppendTo(dst []byte) []byte {
 	if d.AMQPField() != "" {
 		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(wire.AppendString(dst, ""), d.AutoDelete), d.Internal), d.Transient)

@@ -9,8 +9,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// catalogue declares queues, exchanges and bindings as the machine does, and keeps nothing else. It is an immutable value, as its Table is.
-type catalogue struct {
+// declarations declares queues, exchanges and bindings as the machine does, and keeps nothing else. It is an immutable value, as its Table
+// is.
+type declarations struct {
 	*Table
 	nextID QueueID
 	names  []string // of the queues, by id; empty: deleted
@@ -19,12 +20,12 @@ type catalogue struct {
 // queue declares a queue.
 type queue struct{ Name string }
 
-func newCatalogue() *catalogue {
-	return &catalogue{Table: NewTable(), nextID: 2, names: make([]string, 2)}
+func newDeclarations() *declarations {
+	return &declarations{Table: NewTable(), nextID: 2, names: make([]string, 2)}
 }
 
 // declare makes all of ds, of which bindings come last, or none.
-func (c *catalogue) declare(ds []any) (*catalogue, error) {
+func (c *declarations) declare(ds []any) (*declarations, error) {
 	e, next := c.Edit(), *c
 	next.names = slices.Clone(c.names)
 	for _, d := range ds {
@@ -58,7 +59,7 @@ func (c *catalogue) declare(ds []any) (*catalogue, error) {
 	return &next, nil
 }
 
-func (c *catalogue) remove(ds ...any) *catalogue {
+func (c *declarations) remove(ds ...any) *declarations {
 	e, next := c.Edit(), *c
 	next.names = slices.Clone(c.names)
 	for _, d := range ds {
@@ -78,16 +79,16 @@ func (c *catalogue) remove(ds ...any) *catalogue {
 	return &next
 }
 
-func declared(t testing.TB, ds ...any) *catalogue {
+func declared(t testing.TB, ds ...any) *declarations {
 	t.Helper()
-	top, err := newCatalogue().declare(ds)
+	top, err := newDeclarations().declare(ds)
 	require.NoError(t, err)
 	top.Check()
 	return top
 }
 
 // routed returns the names of the queues that a message goes to, in the order of Route.
-func routed(t testing.TB, top *catalogue, exchange, key string, headers map[string]any) []string {
+func routed(t testing.TB, top *declarations, exchange, key string, headers map[string]any) []string {
 	t.Helper()
 	ids, err := top.Route(exchange, key, headers, nil)
 	require.NoError(t, err)
@@ -98,10 +99,10 @@ func routed(t testing.TB, top *catalogue, exchange, key string, headers map[stri
 	return names
 }
 
-func (c *catalogue) encoded() []byte { return c.AppendBindings(c.AppendExchanges(nil)) }
+func (c *declarations) encoded() []byte { return c.AppendBindings(c.AppendExchanges(nil)) }
 
 // decode reads what encoded wrote, where c has the queues.
-func (c *catalogue) decode(b []byte) (*Table, error) {
+func (c *declarations) decode(b []byte) (*Table, error) {
 	e, r := NewTable().Edit(), wire.NewReader(b)
 	for id, name := range c.names {
 		if name != "" {

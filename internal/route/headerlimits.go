@@ -5,7 +5,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// validateCriteria checks the criteria of a binding, as headers. There a value may also be nil, for a header that must only be present.
+// validateCriteria checks the criteria of a binding like the headers of a message. A value may also be nil, for a header that only has to
+// be present.
 func validateCriteria(field string, h map[string]any) *engine.InvalidError {
 	if err := ValidateHeaderSet(field, h, true); err != nil {
 		return err

@@ -9,12 +9,12 @@ import (
 
 // This file matches the headers of a message against the bindings of a HeadersMatch exchange.
 //
-// Each criterion is a pair: a name, and the value that it must have. A binding that asks for all of its pairs is listed under one of them,
-// and a binding that asks for any of them is listed under each. A message looks up its own pairs, so it meets the bindings that it matches,
-// and those that share the one pair under which they are listed. Bindings that it has nothing in common with cost it nothing.
+// Each criterion is a pair of a name and the value that it must have. A binding that requires all of its pairs is indexed under one of
+// them, and a binding that requires any is indexed under each. A message looks up its own pairs. So it is checked only against the bindings
+// that it matches, and those that happen to be indexed under one of its pairs. Bindings that have nothing in common with it cost nothing.
 //
-// The pair for a binding that asks for all is the one with the fewest bindings under it. So of region=eu and customer=4711 it is soon the
-// customer.
+// A binding that requires all pairs is indexed under the pair that has the fewest bindings. With region=eu and customer=4711, that is soon
+// the customer.
 
 // criteria are the Headers of a binding, prepared for matching.
 type criteria struct {
@@ -47,8 +47,8 @@ func newCriteria(h map[string]any) criteria {
 	return c
 }
 
-// match reports whether h fulfils the criteria of a binding that is listed under pair. Without any criteria, every message does. If one
-// criterion is enough, it must be the first that holds: so a message with several such pairs finds the binding once.
+// match reports whether h fulfils the criteria of a binding that is indexed under pair. Without criteria, every message does. If one
+// criterion is enough, pair must be the first that holds, so that a message with several matching pairs finds the binding only once.
 func (c *criteria) match(h map[string]any, pair uint64) bool {
 	for i := range c.list {
 		if c.list[i].match(h) == c.any {
@@ -67,8 +67,8 @@ func (c *criterion) match(h map[string]any) bool {
 	return ok && f.equal(c.value)
 }
 
-// pairOf returns a hash of a name and a value in plain form. tagNil stands for any value. Equal values have equal hashes. Different pairs
-// may have one hash, which costs time and changes no result. It is in memory only, so it may change.
+// pairOf returns a hash of a name and a value in plain form. tagNil stands for any value. Equal values have equal hashes. A collision costs
+// time, but changes no result. The hash is never stored, so it may change.
 func pairOf(name string, v *headerValue) uint64 {
 	h := hashString(fnvOffset, name)
 	h = (h ^ uint64(v.tag)) * fnvPrime
@@ -77,7 +77,7 @@ func pairOf(name string, v *headerValue) uint64 {
 	return (h ^ uint64(v.nsec)) * fnvPrime
 }
 
-// hashEnds is hashString for the first and the last bytes of a long value, which is more than most values have.
+// hashEnds is hashString, but of a long value it hashes only the first and the last 64 bytes.
 func hashEnds[S string | []byte](h uint64, s S) uint64 {
 	const end = 64
 	if len(s) > 2*end {
@@ -129,7 +129,8 @@ func (x headerIndex) add(b *binding) {
 	}
 }
 
-// rarest returns the pair with the fewest bindings. One that only asks for a header is the last choice, since more messages have it.
+// rarest returns the pair with the fewest bindings. A pair that only requires a header to be present is the last choice, because more
+// messages match it.
 func (x headerIndex) rarest(list []criterion) (pair uint64) {
 	least := -1
 	for i := range list {

@@ -36,7 +36,7 @@ func naiveHeaders(want, have map[string]any) bool {
 }
 
 // naiveRoute returns the queues that a message at exchange "h" goes to, in the order of Route, and how many bindings match.
-func naiveRoute(top *catalogue, headers map[string]any) (ids []QueueID, matches int) {
+func naiveRoute(top *declarations, headers map[string]any) (ids []QueueID, matches int) {
 	for b := range top.Bindings {
 		if naiveHeaders(b.Headers, headers) {
 			ids = append(ids, QueueID(slices.Index(top.names, b.Queue)))
@@ -63,9 +63,9 @@ func drawHeadersBinding(t *rapid.T) Binding {
 func TestHeadersAgreeWithNaive(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		queues := []any{queue{Name: "q0"}, queue{Name: "q1"}, queue{Name: "q2"}, queue{Name: "q3"}, queue{Name: "q4"}}
-		top, err := newCatalogue().declare(append(queues, Exchange{Name: "h", Kind: HeadersMatch}))
+		top, err := newDeclarations().declare(append(queues, Exchange{Name: "h", Kind: HeadersMatch}))
 		require.NoError(t, err)
-		compare := func(top *catalogue) {
+		compare := func(top *declarations) {
 			headers := drawHeaders(t)
 			want, matches := naiveRoute(top, headers)
 			got, err := top.Route("h", "", headers, nil)
@@ -76,7 +76,7 @@ func TestHeadersAgreeWithNaive(t *testing.T) {
 			matchHeaders(&w, 0, ex.headers)
 			require.Len(t, w.dst, matches, "a binding was found twice")
 		}
-		var past []*catalogue
+		var past []*declarations
 		for range rapid.IntRange(1, 30).Draw(t, "changes") {
 			past = append(past, top)
 			have := slices.Collect(top.Bindings)
@@ -100,7 +100,7 @@ func TestHeadersAgreeWithNaive(t *testing.T) {
 }
 
 // tried returns how many bindings of exchange "h" a message is compared with.
-func tried(top *catalogue, headers map[string]any) int {
+func tried(top *declarations, headers map[string]any) int {
 	ex, _ := top.exchange("h")
 	n := ex.headers.under(noPair).len()
 	for name, v := range headers {
@@ -112,7 +112,7 @@ func tried(top *catalogue, headers map[string]any) int {
 
 // manyHeaders binds 100 queues by n criteria of which a message fulfils few: customers of one region, any of two tags, and a header that
 // must be there beside one with a value.
-func manyHeaders(tb testing.TB, n int) *catalogue {
+func manyHeaders(tb testing.TB, n int) *declarations {
 	ds := []any{Exchange{Name: "h", Kind: HeadersMatch}}
 	for i := range 100 {
 		ds = append(ds, queue{Name: fmt.Sprint("q", i)})

@@ -14,8 +14,7 @@ import (
 
 // This file has the types of header values, their encoding and their comparison.
 
-// sortedNames appends the names of h to buf in byte order. Only through it does this file read a Go map as a whole, so that the order of
-// maps never shows.
+// sortedNames appends the names of h to buf in byte order. This file iterates over maps only through it, so that map order never shows.
 func sortedNames(buf []string, h map[string]any) []string {
 	buf = slices.AppendSeq(buf, maps.Keys(h))
 	slices.Sort(buf)
@@ -45,8 +44,8 @@ const (
 	tagTime   = 8 // varint Unix seconds, uvarint nanoseconds
 )
 
-// headerValue is a header value in the one form in which equal values are equal, field by field. Numbers of any type that are integers
-// become tagInt or tagUint, and only the rest is tagFloat. So 1 equals 1.0, and 1<<53+1 does not equal any float.
+// headerValue is a header value in a canonical form, in which equal values have equal fields. Numbers of any type that are integers become
+// tagInt or tagUint, and only the rest is tagFloat. So 1 equals 1.0, and 1<<53+1 does not equal any float.
 type headerValue struct {
 	tag  byte
 	nsec int32
@@ -55,7 +54,8 @@ type headerValue struct {
 	raw  []byte
 }
 
-// encodeForm returns the form of v for encoding: as plainForm, but a float stays one. False means that v is of no header type.
+// encodeForm returns the form of v for encoding, which is like plainForm except that a float stays a float. It returns false if headers
+// cannot have the type of v.
 func encodeForm(v any) (headerValue, bool) {
 	switch v := v.(type) {
 	case nil:
@@ -108,7 +108,7 @@ func uintForm(v uint64) headerValue {
 	return headerValue{tag: tagUint, bits: v}
 }
 
-// plainForm returns the form of v for comparison. False means that v is of no header type.
+// plainForm returns the form of v for comparison. It returns false if headers cannot have the type of v.
 func plainForm(v any) (headerValue, bool) {
 	f, ok := encodeForm(v)
 	if !ok || f.tag != tagFloat {
@@ -188,9 +188,8 @@ func AppendHeaders(dst []byte, h map[string]any) []byte {
 	return dst
 }
 
-// DecodeHeaders returns the headers that AppendHeaders wrote as the whole of b, with copies
-// of what b holds. The result is nil if there are none. What decodes is within the limits of
-// headers, or of criteria if a value is nil; all else is wire.ErrMalformed.
+// DecodeHeaders decodes all of b, which AppendHeaders wrote. The result shares no memory with b, and is nil if there are no headers. It is
+// within the limits of headers, except that values may be nil as in criteria. Anything else is wire.ErrMalformed.
 func DecodeHeaders(b []byte) (map[string]any, error) {
 	if len(b) == 0 {
 		return nil, nil
@@ -252,7 +251,7 @@ func decodeHeaderValue(r *wire.Reader) any {
 	return nil
 }
 
-// matchHeader is the name of the one criterion that compares nothing: it holds the mode.
+// matchHeader is the name of the criterion that holds the mode, and is not compared with anything.
 const matchHeader = "x-match"
 
 // matchMode says how the criteria of a binding combine.

@@ -38,8 +38,8 @@ func (t *Table) Check() {
 	invariant.Check(bytes == t.bytes, "bindings of %d bytes, and %d counted", bytes, t.bytes)
 }
 
-// checkHeaders panics unless the index has each binding where its matches look, and nothing else. Which pair it chose for a binding that
-// asks for all depends on the bindings that were there before.
+// checkHeaders panics unless the index has each binding exactly where matching looks for it. For a binding that requires all pairs, any of
+// them will do, because the choice depends on the earlier bindings.
 func (ex *exchange) checkHeaders() {
 	has := func(pair uint64, b *binding) bool {
 		_, _, found := ex.headers.under(pair).find(b, compareBinding)
@@ -71,7 +71,7 @@ func (ex *exchange) checkHeaders() {
 	}
 }
 
-// matchers returns as text what ex matches by.
+// matchers returns the matching indexes of ex as text, for comparison.
 func (ex *exchange) matchers() string {
 	var s strings.Builder
 	set := func(ts *targets) string {

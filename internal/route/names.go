@@ -25,8 +25,8 @@ const (
 const reservedPrefix = "bourse."
 
 // ValidateName checks the name of a queue or exchange, or another identifier that must not be empty: 1 to MaxNameBytes bytes of UTF-8
-// without control characters. It returns nil if s is valid. The result is a concrete type, so compare it with nil before it becomes an
-// error.
+// without control characters. It returns nil if s is valid. The result is a concrete type, so compare it with nil before converting it to
+// an error.
 func ValidateName(field, s string) *engine.InvalidError {
 	if s == "" {
 		return engine.Invalid(field, "is empty")
@@ -39,7 +39,7 @@ func ValidateKey(field, s string) *engine.InvalidError {
 	if len(s) > MaxNameBytes {
 		return engine.Invalid(field, "has %d bytes, the limit is %d", len(s), MaxNameBytes)
 	}
-	if printableASCII(s) { // as most keys are, and each message has some
+	if printableASCII(s) { // a fast path, since every message has keys to check
 		return nil
 	}
 	if !utf8.ValidString(s) {

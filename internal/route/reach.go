@@ -6,8 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// Reach returns, in ascending order, the queues to which an exchange may route some message, over any number of other exchanges. byKey
-// reports whether the routing key alone chooses among them, so that Route needs no more of a message.
+// Reach returns, in ascending order, the queues to which an exchange may route some message, through any number of other exchanges. byKey
+// reports whether the routing key alone chooses among them, so that Route needs nothing else of a message.
 func (t *Table) Reach(exchange string) (queues []QueueID, byKey bool) {
 	byKey = true
 	seen := map[string]bool{exchange: true}

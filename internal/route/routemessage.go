@@ -8,27 +8,27 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// This file routes: from an exchange, a key and headers to queues. It reads an immutable table, takes no lock and allocates nothing.
+// This file routes a message from an exchange, a key and headers to queues. It reads an immutable table, takes no lock and allocates
+// nothing.
 
-// Route appends to dst the queues that a message goes to, each once and in the order in which they were declared. What dst held stays,
-// and on an error nothing is appended. It allocates nothing if dst has room for the queue of every binding that matches. If nothing is
-// appended, the message is unroutable.
+// Route appends to dst the queues that a message goes to, each once and in the order in which they were declared. On an error it appends
+// nothing. It does not allocate if dst has room for the queue of every matching binding. If nothing is appended, the message is unroutable.
 //
-// If the bindings of an exchange brought the message to no queue, directly or over other exchanges, the exchange passes it to its
+// If the bindings of an exchange route the message to no queue, directly or through other exchanges, the exchange passes it to its
 // alternate. Exchanges on the way do the same, the innermost first. Each exchange gets a message at most once.
 //
-// Errors: ErrNoExchange if the exchange does not exist; ErrInvalid if the key is too long; ErrTooMany if the message would pass more than
-// MaxExchangeHops exchanges. It is refused then, rather than given to some of its queues.
+// The error is ErrNoExchange if the exchange does not exist, ErrInvalid if the key is too long, and ErrTooMany if the message would pass
+// more than MaxExchangeHops exchanges. The message is refused in that case, so that it never reaches only some of its queues.
 func (t *Table) Route(exchange, key string, headers map[string]any, dst []QueueID) ([]QueueID, error) {
 	return t.RouteKeys(exchange, key, nil, headers, dst, false)
 }
 
-// RouteKeys is Route for a message that may have more keys. Every exchange on the way matches all of them, and turns to its alternate only
-// if none leads to a queue. If the message is published, and no dead letter or run of a schedule, an Internal exchange refuses it with an
-// *InvalidError.
+// RouteKeys is Route for a message that may have further keys. Every exchange on the way matches all of them, and uses its alternate only
+// if none leads to a queue. published says that the message is neither a dead letter nor the run of a schedule; an Internal exchange then
+// refuses it with an *InvalidError.
 func (t *Table) RouteKeys(exchange, key string, more []string, headers map[string]any, dst []QueueID, published bool) ([]QueueID, error) {
 	if exchange == "" && len(key) <= MaxNameBytes && len(more) == 0 {
-		// The default exchange has no bindings and no alternate: most messages need no walk.
+		// The default exchange has no bindings and no alternate, so most messages need no walk.
 		if q, ok := btree.Find(t.queues, named[QueueID]{name: key}); ok {
 			dst = append(dst, q.value)
 		}
@@ -71,21 +71,21 @@ type hopSet uint64
 // A walk has a bit for every hop.
 const _ = uint(64 - MaxExchangeHops)
 
-// walk is the way of one message through the exchanges. It lives on the stack of Route. Matching only adds hops and never calls back,
-// since a cycle of calls would move the walk to the heap.
+// walk is the path of one message through the exchanges. It lives on the stack of Route. Matching only adds hops and never calls back,
+// because a cycle of calls would move the walk to the heap.
 type walk struct {
 	table   *Table
 	key     string
 	more    []string
 	headers map[string]any
 	dst     []QueueID
-	emits   int // how often queues were appended to dst: after one time there are no duplicates
+	emits   int // how often queues were appended to dst; a single append has no duplicates
 
-	hops       [MaxExchangeHops]*exchange // the exchanges that were found; those before next are matched
+	hops       [MaxExchangeHops]*exchange // the exchanges found so far; those before next have been matched
 	n, next    int
-	routed     hopSet                  // those that brought the message to a queue
-	alternates hopSet                  // those with an alternate that was not followed yet
-	links      [MaxExchangeHops]hopSet // for each hop, those that it leads to
+	routed     hopSet                  // the hops that have routed the message to a queue
+	alternates hopSet                  // the hops with an alternate that has not been followed yet
+	links      [MaxExchangeHops]hopSet // for each hop, the hops that it leads to
 	tooMany    bool
 }
 
@@ -106,7 +106,7 @@ func (w *walk) run() {
 	}
 }
 
-// add returns the hop of ex, a new one if it is found for the first time.
+// add returns the index of the hop for ex, and adds a hop if ex is new.
 func (w *walk) add(ex *exchange) int {
 	for i, known := range w.hops[:w.n] {
 		if known == ex {
@@ -126,7 +126,7 @@ func (w *walk) add(ex *exchange) int {
 	return at
 }
 
-// match emits what the bindings of ex lead to. ex is the hop at.
+// match emits the targets of the matching bindings of ex, which is the hop with the index at.
 func (w *walk) match(at int, ex *exchange, key string) {
 	switch ex.Kind {
 	case Direct:
@@ -180,7 +180,7 @@ func (w *walk) emitTarget(at int, queue QueueID, exchange string) {
 	}
 }
 
-// follow links hop at to an exchange, if that exists: an alternate need not.
+// follow links the hop at to an exchange, if that exists. An alternate exchange need not exist.
 func (w *walk) follow(at int, exchange string) {
 	if ex, ok := w.table.exchange(exchange); ok {
 		w.links[at] |= 1 << w.add(ex)

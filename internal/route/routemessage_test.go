@@ -17,7 +17,7 @@ import (
 // routeCase is one kind of publish, with the number of queues it must reach.
 type routeCase struct {
 	name          string
-	top           *catalogue
+	top           *declarations
 	exchange, key string
 	headers       map[string]any
 	want          int
@@ -65,7 +65,7 @@ func routeCases(tb testing.TB, bindings int) []routeCase {
 var longKey = strings.Repeat("a.", 127) + "x"
 
 // declaredTopics is manyTopics in one call.
-func declaredTopics(tb testing.TB, n int) *catalogue {
+func declaredTopics(tb testing.TB, n int) *declarations {
 	ds := []any{Exchange{Name: "e", Kind: Topic}}
 	for i := range 100 {
 		ds = append(ds, queue{Name: fmt.Sprint("q", i)})
@@ -119,7 +119,7 @@ func TestRouteBesideDeclare(t *testing.T) {
 			}
 		})
 	}
-	for _, top := range []*catalogue{cases[0].top, cases[3].top} {
+	for _, top := range []*declarations{cases[0].top, cases[3].top} {
 		for i := range 100 {
 			next, err := top.declare([]any{queue{Name: fmt.Sprint("new", i)}, Exchange{Name: "more", Kind: Topic},
 				Binding{Exchange: "more", Queue: "q1", Key: fmt.Sprint(i)}})

@@ -118,7 +118,7 @@ func TestSemanticsDefaultExchange(t *testing.T) {
 
 func TestSemanticsNoExchange(t *testing.T) {
 	dst := []QueueID{7}
-	got, err := newCatalogue().Route("nowhere", "k", nil, dst)
+	got, err := newDeclarations().Route("nowhere", "k", nil, dst)
 	require.ErrorIs(t, err, engine.ErrNoExchange)
 	require.ErrorContains(t, err, "nowhere")
 	require.Equal(t, dst, got)
@@ -167,7 +167,7 @@ func TestSemanticsHeadersModes(t *testing.T) {
 		require.Equal(t, row.want, len(routed(t, top, "e", "key", row.message)) == 1, row.name)
 	}
 	for _, mode := range []any{"", "ALL", "some", 1, nil, true} {
-		_, err := newCatalogue().declare([]any{Exchange{Name: "e", Kind: HeadersMatch}, queue{Name: "q"},
+		_, err := newDeclarations().declare([]any{Exchange{Name: "e", Kind: HeadersMatch}, queue{Name: "q"},
 			Binding{Exchange: "e", Queue: "q", Headers: h{"x-match": mode}}})
 		require.ErrorIs(t, err, engine.ErrInvalid, "mode %v", mode)
 		require.ErrorContains(t, err, "Binding.Headers")

@@ -5,8 +5,8 @@ import "slices"
 // chunkItems is the most items in one chunk of a sortedList.
 const chunkItems = 256
 
-// sortedList is a sorted list in chunks, none of which is empty. A list never changes: it is replaced, which copies one chunk and the list
-// of chunks. (A tree would do, but its iterator takes a function, which would move the walk of a message to the heap.)
+// sortedList is a sorted list in chunks, none of which is empty. It is immutable: a change copies one chunk and the list of chunks. A tree
+// would do too, but its iterator takes a function, which would move the walk of a message to the heap.
 type sortedList[T any] [][]T
 
 // find returns the chunk that holds x, or to which it belongs, and the place of x in it.
@@ -44,7 +44,7 @@ func (l sortedList[T]) with(x T, compare func(a, b T) int) sortedList[T] {
 	return next
 }
 
-// without returns the list without the equal of x. False: there was none.
+// without returns the list without the item that equals x. It returns false if there was none.
 func (l sortedList[T]) without(x T, compare func(a, b T) int) (sortedList[T], bool) {
 	c, i, found := l.find(x, compare)
 	if !found {

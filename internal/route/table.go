@@ -6,17 +6,17 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// QueueID is one incarnation of a queue: a queue that is deleted and declared again has
-// another. Ids rise and are never used twice; 0 is none.
+// QueueID identifies one incarnation of a queue: a queue that is deleted and declared again gets a new id. Ids rise and are never reused. 0
+// is no queue.
 type QueueID uint64
 
-// Table holds the exchanges, bindings and queue names of a broker, as an immutable value. An Editor makes a new one, which shares with
-// the old what did not change. One change costs time in the logarithm of what exists, and in the number of targets of the key or exchange
-// that it changes.
+// Table holds the exchanges, bindings and queue names of a broker, as an immutable value. An Editor makes a new one, which shares the
+// unchanged parts with the old. One change takes time logarithmic in the size of the table, plus linear in the number of targets of the key
+// or exchange that it changes.
 //
 // Invariants, tested by Check:
-//  1. Every binding leads from an existing exchange to an existing queue or exchange, and to the present incarnation of the queue.
-//  2. The bindings of all exchanges are those in inbound.
+//  1. Every binding leads from an existing exchange to an existing exchange, or to the present incarnation of a queue.
+//  2. inbound holds exactly the bindings of all exchanges.
 //  3. The index that an exchange has for matching holds exactly its bindings.
 //  4. bytes is the size of all bindings.
 type Table struct {
@@ -27,7 +27,7 @@ type Table struct {
 }
 
 // named is an item of a tree that is ordered by name. It is passed by value, so that a
-// look-up allocates nothing.
+// lookup allocates nothing.
 type named[V any] struct {
 	name  string
 	value V
@@ -72,12 +72,12 @@ func (t *Table) Target(name string) QueueID {
 	return q.value
 }
 
-// Targets yields the names of AddQueue in their order, each with its id.
+// Targets yields the names that were passed to AddQueue, in alphabetical order, each with its id.
 func (t *Table) Targets(yield func(string, QueueID) bool) {
 	btree.Ascend(t.queues, func(q named[QueueID]) bool { return yield(q.name, q.value) })
 }
 
-// Exchanges yields the declared exchanges, so without the default exchange, in the order of their names.
+// Exchanges yields the declared exchanges in the order of their names. The default exchange is not among them.
 func (t *Table) Exchanges(yield func(Exchange) bool) {
 	btree.Ascend(t.exchanges, func(ex named[*exchange]) bool { return ex.name == "" || yield(ex.value.Exchange) })
 }
@@ -172,7 +172,7 @@ func noExchange(name string) error {
 	return errtext.Errorf("exchange %.255q: %w", name, engine.ErrNoExchange)
 }
 
-// TooMany returns ErrTooMany for a declaration that would be one more than there can be. things is what the limit counts.
+// TooMany returns ErrTooMany for a declaration that would exceed a limit. things names what the limit counts.
 func TooMany(declaration string, most int, things string) error {
 	return errtext.Errorf("%s: the limit is %d %s: %w", declaration, most, things, engine.ErrTooMany)
 }

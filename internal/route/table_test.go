@@ -50,7 +50,7 @@ func TestManyBindings(t *testing.T) {
 }
 
 // manyTopics binds q0 to q99 by n patterns, one call each.
-func manyTopics(t testing.TB, n int) *catalogue {
+func manyTopics(t testing.TB, n int) *declarations {
 	ds := []any{Exchange{Name: "e", Kind: Topic}}
 	for i := range 100 {
 		ds = append(ds, queue{Name: fmt.Sprint("q", i)})
@@ -287,7 +287,7 @@ func drawModelKey(t *rapid.T, words ...string) string {
 
 func TestTableAgreesWithModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		top := newCatalogue()
+		top := newDeclarations()
 		m := &model{}
 		// Most of the time there is something to bind.
 		start := []any{queue{Name: "q1"}, queue{Name: "q2"}, queue{Name: "q3"}}
@@ -303,7 +303,7 @@ func TestTableAgreesWithModel(t *testing.T) {
 			m.declare(d)
 		}
 		type old struct {
-			top   *catalogue
+			top   *declarations
 			bytes []byte
 		}
 		var past []old

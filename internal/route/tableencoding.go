@@ -24,7 +24,8 @@ func (t *Table) AppendBindings(dst []byte) []byte {
 	return dst
 }
 
-// DecodeExchanges adds what AppendExchanges wrote. What could not have been declared, or is not in the one order, is wire.ErrMalformed.
+// DecodeExchanges adds what AppendExchanges wrote. It returns wire.ErrMalformed for anything that could not have been declared, or is out
+// of order.
 func (e *Editor) DecodeExchanges(r *wire.Reader) error {
 	last := ""
 	for range r.Count(3) {

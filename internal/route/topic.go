@@ -10,14 +10,14 @@ import (
 
 // This file matches routing keys against the patterns of a topic exchange.
 //
-// Patterns are in a trie of words: each edge is a literal word, * or #. The trie is an immutable value. A change copies the path to its
+// The patterns are in a trie of words, in which each edge is a literal word, * or #. The trie is immutable. A change copies the path to its
 // node and shares the rest, so readers need no lock.
 //
-// Matching walks the trie, not the key. For each node it knows the set of places in the key at which the node can be reached: place i
-// means that i words are used up. The edge of a word moves a place by one if that word is there, * moves any place by one, and # reaches
-// every place from the lowest on. So a node is visited once per key, whatever mixture of # led there, and the cost
-// is at most the nodes that the key can reach times its words. (Trying every length for every # is exponential: 127 words against
-// #.a.#.a.#.a would already be millions of steps.)
+// Matching walks the trie, and not the key. For each node it computes the set of places in the key at which the node can be reached, where
+// place i means that i words are used up. A literal edge advances a place by one if the key has that word there, * advances any place by
+// one, and # reaches every place from the lowest on. So each node is visited once per key, whatever combination of # led there, and the
+// cost is at most the reachable nodes times the words of the key. Trying every length for every # would be exponential: 127 words against
+// #.a.#.a.#.a would already take millions of steps.
 
 // topicNode is a node of the trie. It never changes once a table refers to it.
 type topicNode struct {
@@ -42,8 +42,8 @@ func (n *topicNode) without(pattern string, b *binding) *topicNode {
 	return n.change(pattern, pattern != "", func(ts *targets) *targets { return ts.without(b) })
 }
 
-// change returns a copy of n in which change has been applied to the targets at the end of
-// pattern. more says whether a word is left: one empty word and no word look the same.
+// change returns a copy of n in which change has been applied to the targets at the end of pattern. more says whether a word is left,
+// because one empty word and no word are both "".
 func (n *topicNode) change(pattern string, more bool, change func(*targets) *targets) *topicNode {
 	var c topicNode
 	if n != nil {
@@ -68,9 +68,8 @@ func (n *topicNode) change(pattern string, more bool, change func(*targets) *tar
 	return &c
 }
 
-// wordEdges are the literal edges of a node, a persistent map. Most nodes have one edge,
-// and a few, such as one per customer, have very many: a sorted slice serves the first
-// and a tree, which is copied by paths, the second.
+// wordEdges are the literal edges of a node, as a persistent map. Most nodes have one edge, and use a sorted slice. A few have very many,
+// such as one per customer, and use a copy-on-write tree.
 type wordEdges struct {
 	few  []wordEdge // in byte order
 	many *btree.Tree[wordEdge]
@@ -92,7 +91,7 @@ func (e *wordEdges) len() int {
 	return len(e.few)
 }
 
-// get returns the node behind the word, nil if there is none.
+// get returns the node that the word leads to, or nil.
 func (e *wordEdges) get(word string) *topicNode {
 	if e.many != nil {
 		edge, _ := btree.Find(e.many, wordEdge{word: word})
@@ -200,16 +199,15 @@ func (p *places) up(last int) places {
 	return out
 }
 
-// topicMatch is the match of one key at one exchange. It lives on the stack of route; the walk
-// is passed beside it, not inside, or it would move to the heap.
+// topicMatch is the match of one key at one exchange. It lives on the stack. The walk is passed as an argument and is not a field, or it
+// would move to the heap.
 type topicMatch struct {
 	hop int // the exchange, in the walk
 	key string
 	n   int // words of key
 	// start is where each word starts. A key has at most 255 bytes, so a byte is enough.
 	start [maxWords]uint8
-	// same leads from a word to the next one that is equal, 0 if there is none. It is only
-	// needed behind a #, and built then.
+	// same links each word to the next equal word, or holds 0 if there is none. It is needed only after a #, and is built on demand.
 	same      [maxWords]uint8
 	sameBuilt bool
 }
@@ -240,8 +238,7 @@ func (m *topicMatch) word(i int) string {
 	return m.key[m.start[i]:]
 }
 
-// visit is visitAll for a node that is reached at one place only: all nodes, as long as no
-// # was passed.
+// visit is visitAll for a node that is reached at only one place, as all nodes are until a # is passed.
 func (m *topicMatch) visit(w *walk, n *topicNode, i int) {
 	if n.hash != nil {
 		m.visitHash(w, n.hash, i)
@@ -258,14 +255,14 @@ func (m *topicMatch) visit(w *walk, n *topicNode, i int) {
 	}
 }
 
-// visitHash visits the node behind a # whose lowest place is i.
+// visitHash visits the node after a # whose lowest place is i.
 func (m *topicMatch) visitHash(w *walk, n *topicNode, i int) {
 	var at places
 	at.addRange(i, m.n)
 	m.visitAll(w, n, at)
 }
 
-// visitAll goes on from n, which is reached at every place of at and at no other.
+// visitAll continues from n, which is reached at exactly the places in at.
 func (m *topicMatch) visitAll(w *walk, n *topicNode, at places) {
 	lowest := at.next(0)
 	if n.hash != nil {
@@ -285,8 +282,7 @@ func (m *topicMatch) visitAll(w *walk, n *topicNode, at places) {
 	}
 }
 
-// visitWords follows the literal edges of n, each word that occurs at one of the places
-// once, with all its places together.
+// visitWords follows the literal edges of n. It handles each distinct word once, with all the places at which it occurs.
 func (m *topicMatch) visitWords(w *walk, n *topicNode, at places) {
 	m.buildSame()
 	for i := at.next(0); i < m.n; i = at.next(i + 1) {

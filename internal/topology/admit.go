@@ -12,11 +12,11 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Admit returns ds as a command should hold them, without repetitions. A broker asks before it proposes them, so that its log never gets
-// much more than can be declared. Errors: a *PreconditionError if two of ds have one name and differ; ErrTooMany if what is new in ds goes
-// beyond limits or route.MaxBindingBytes, together with what is in t. Other faults of ds are found when they are declared.
+// Admit returns ds without repetitions, as a command should hold them. A broker calls it before it proposes, so that its log never gets
+// much more than can be declared. The error is a *PreconditionError if two of ds have the same name and differ. It is ErrTooMany if t and
+// the new declarations together exceed limits or route.MaxBindingBytes. Other faults in ds are found when they are declared.
 //
-// The machine still applies the limits, since t may be out of date and other declarations may be on their way. It does not apply
+// The machine still applies the limits, because t may be out of date and other declarations may be in flight. It does not apply
 // MaxBindingBytes, because the logs of earlier versions may hold more.
 func (t *Topology) Admit(limits Limits, ds []model.Declaration) ([]model.Declaration, error) {
 	return t.admit(limits.WithDefaults(), route.MaxBindingBytes, ds)
@@ -51,7 +51,7 @@ func (t *Topology) admit(limits Limits, mostBytes int64, ds []model.Declaration)
 			title = fmt.Sprintf("schedule %q", d.Name)
 			n = &schedules
 		default:
-			continue // a binding: its exchange may come behind it
+			continue // a binding, whose exchange may come later in ds
 		}
 		if first, again := byTitle[title]; again {
 			if err := declaredTwice(first, d); err != nil {
@@ -70,7 +70,7 @@ func (t *Topology) admit(limits Limits, mostBytes int64, ds []model.Declaration)
 	return t.admitBindings(limits.Bindings, mostBytes, ds, byTitle, once)
 }
 
-// admitBindings appends the bindings of ds to once. byTitle has the exchanges of ds.
+// admitBindings appends the distinct bindings of ds to once. byTitle has the exchanges of ds.
 func (t *Topology) admitBindings(
 	most int, mostBytes int64, ds []model.Declaration, byTitle map[string]model.Declaration, once []model.Declaration,
 ) ([]model.Declaration, error) {
@@ -108,7 +108,7 @@ func (t *Topology) admitBindings(
 	return once, nil
 }
 
-// AdmitRemoval is Admit for what is to be removed: ErrTooMany if the bindings in ds have more bytes than there can be.
+// AdmitRemoval is Admit for a removal. It returns ErrTooMany if the bindings in ds have more bytes than any topology can hold.
 func (t *Topology) AdmitRemoval(ds []model.Declaration) error {
 	_, _, have := t.Size()
 	most, bytes := max(have, route.MaxBindingBytes), int64(0)
@@ -125,7 +125,7 @@ func (t *Topology) AdmitRemoval(ds []model.Declaration) error {
 	return nil
 }
 
-// tally counts the declarations of one kind that there would be.
+// tally counts the declarations of one kind against their limit.
 type tally struct {
 	n, most int
 	things  string

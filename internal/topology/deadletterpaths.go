@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Awaiting returns the queues with Expires that overdue messages may reach without a consumer's help, each with the earliest such message.
-// It sorts overdue.
+// Awaiting returns the queues with Expires that overdue messages may reach without the help of a consumer, each with the due time of the
+// earliest such message. It sorts overdue in place.
 func (t *Topology) Awaiting(overdue []model.Overdue) (awaiting []model.Overdue) {
 	slices.SortStableFunc(overdue, func(a, b model.Overdue) int { return cmp.Compare(a.Due, b.Due) })
 	ways := deadLetterWays{topology: t, byKey: map[string]bool{}, exhausted: map[string]bool{}}
@@ -35,14 +35,15 @@ func (t *Topology) Awaiting(overdue []model.Overdue) (awaiting []model.Overdue) 
 	return awaiting
 }
 
-// deadLetterWays finds where dead letters may go. It goes through the bindings of an exchange at most twice, however many queues share it.
+// deadLetterWays finds the queues to which dead letters may go. It scans the bindings of an exchange at most twice, however many queues use
+// that exchange.
 type deadLetterWays struct {
 	topology  *Topology
 	byKey     map[string]bool // by exchange, see route.Table.Reach
-	exhausted map[string]bool // exchanges all of whose queues were returned
+	exhausted map[string]bool // exchanges whose queues have all been returned
 }
 
-// from returns the queues that may get the dead letters of a queue. It may leave out those that it has returned before.
+// from returns the queues that may get the dead letters of a queue. It may leave out queues that it has returned before.
 func (w *deadLetterWays) from(id model.QueueID) (targets []model.QueueID) {
 	def, ok := w.topology.QueueByID(id)
 	to := def.DeadLetter
@@ -55,11 +56,11 @@ func (w *deadLetterWays) from(id model.QueueID) (targets []model.QueueID) {
 		w.byKey[to.Exchange] = byKey
 	}
 	if byKey && (to.RoutingKey != "" || to.EmptyKey) {
-		targets, _ = w.topology.Route(to.Exchange, to.RoutingKey, nil, nil) // such dead letters are parked
+		targets, _ = w.topology.Route(to.Exchange, to.RoutingKey, nil, nil) // on an error, the dead letters are parked
 	} else {
 		targets, _ = w.topology.Reach(to.Exchange)
 		w.exhausted[to.Exchange] = true
 	}
-	w.topology.PickShards(targets, "", "") // all shards have the same settings
+	w.topology.PickShards(targets, "", "") // any shard will do, since all have the same settings
 	return targets
 }

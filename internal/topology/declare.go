@@ -7,11 +7,11 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Declare makes all of ds exist, or changes nothing. It creates what is missing, and what exists must be the same. ds may be in any
-// order. It returns t itself if everything existed, and else the queues that it created, in the order of ds.
+// Declare makes all of ds exist, or changes nothing. It creates what is missing, and requires what exists to be equal. ds may be in any
+// order. It returns t itself if everything existed. created lists the new queues, in the order of ds.
 //
 // The first refusal decides the error: an *InvalidError, a *PreconditionError with every field that differs, ErrNoExchange or ErrNotFound
-// for an end of a binding that does not exist, ErrTooMany over a limit.
+// for an end of a binding that does not exist, or ErrTooMany at a limit.
 func (t *Topology) Declare(ds []model.Declaration) (next *Topology, created []model.QueueDef, err error) {
 	return t.DeclareCounted(ds, func() {})
 }
@@ -47,9 +47,9 @@ func (t *Topology) DeclareCounted(ds []model.Declaration, each func()) (next *To
 	return change.done(), change.created, nil
 }
 
-// Remove makes sure that none of ds exists. Removing what does not exist is no error, and if that is all of ds, the result is t itself.
-// With an exchange go its bindings in both directions, with a queue those to it. Exchanges, queues and schedules are found by name,
-// bindings by all their fields. It returns the queues that it removed, in the order of ds.
+// Remove makes sure that none of ds exists. Removing what does not exist is not an error, and if nothing changes, the result is t itself.
+// Removing an exchange also removes the bindings from and to it, and removing a queue those to it. Exchanges, queues and schedules are
+// found by name, and bindings by all their fields. removed lists the removed queues, in the order of ds.
 func (t *Topology) Remove(ds []model.Declaration) (next *Topology, removed []model.QueueDef, err error) {
 	return t.RemoveCounted(ds, func() {})
 }
@@ -77,8 +77,8 @@ func (t *Topology) RemoveCounted(ds []model.Declaration, each func()) (next *Top
 	return change.done(), change.removed, nil
 }
 
-// Missing returns why the first of ds that does not exist, or differs, would not pass a check; nil if all of ds exist as they are. The
-// error is that of declare, or ErrNotFound, for an exchange ErrNoExchange.
+// Missing returns nil if all of ds exist exactly as given, and else an error for the first that does not. If it differs, the error is that
+// of Declare. If it does not exist, the error is ErrNotFound, or ErrNoExchange for an exchange.
 func (t *Topology) Missing(ds []model.Declaration) error {
 	for _, d := range ds {
 		var err error
@@ -107,7 +107,7 @@ func (t *Topology) Missing(ds []model.Declaration) error {
 	return nil
 }
 
-// IsLong reports whether declaring ds, or removing them, is worth a draft.
+// IsLong reports whether declaring or removing ds takes so long that it should be prepared in steps.
 func (t *Topology) IsLong(ds []model.Declaration, removes bool) bool {
 	n := 0
 	for i := 0; i < len(ds) && n <= longChange; i++ {
@@ -125,7 +125,7 @@ func (t *Topology) IsLong(ds []model.Declaration, removes bool) bool {
 	return n > longChange
 }
 
-// PruningIsLong is IsLong for looking at all bindings.
+// PruningIsLong is IsLong for a pruning, which looks at all bindings.
 func (t *Topology) PruningIsLong() bool {
 	_, bindings, bytes := t.Size()
 	return int64(bindings)+bytes>>7 > longChange

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// editor makes a topology out of another. It copies at the first real change, so without one the result is the original.
+// editor derives one topology from another. It copies at the first real change, so without a change the result is the original.
 type editor struct {
 	*Topology
 	copied  bool
@@ -20,7 +20,7 @@ type editor struct {
 	removed []model.QueueDef
 
 	ownSchedules bool // its tree of schedules is not shared
-	ownSharded   bool // likewise
+	ownSharded   bool // its map of sharded queues is not shared
 }
 
 func (t *Topology) edit() editor { return editor{Topology: t, routes: t.Table.Edit()} }
@@ -97,8 +97,8 @@ func (e *editor) removeQueue(name string) {
 	e.removed = append(e.removed, *q.value)
 }
 
-// WithOrphan returns t with a queue that was declared after t, and with the other partitions of its whole. An older queue of that name was
-// deleted in between.
+// WithOrphan returns t with a queue that was declared after t, and with its sibling shards. An older queue of that name must have been
+// deleted in between, and is removed.
 func (t *Topology) WithOrphan(def model.QueueDef) *Topology {
 	name, first := def.DeclaredName(), def.ID
 	for i := range def.Shards {
@@ -115,7 +115,7 @@ func (t *Topology) WithOrphan(def model.QueueDef) *Topology {
 	e.nextID = first
 	def.Name = name
 	e.limits.Queues = model.MaxQueues
-	_ = e.addQueue(def.Settings) // the metadata group has accepted it
+	_ = e.addQueue(def.Settings) // cannot fail, since the metadata group has accepted it
 	e.nextID = max(e.nextID, next)
 	return e.done()
 }

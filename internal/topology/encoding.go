@@ -16,7 +16,7 @@ import (
 //	count | count times: a binding                      as bindings yields them
 //	count | count times: id, a schedule                 by name
 //
-// with the fields as queuesettings.go encodes them. Everything is in the one order it can have,
+// with the fields as package model encodes them. Everything is in the one order it can have,
 // so equal topologies have equal encodings, whatever their history.
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
@@ -38,7 +38,7 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 	return t.appendSchedules(t.AppendBindings(dst))
 }
 
-// needsAMQP reports whether t, or the first settings of one of its queues, has a field that needs engine.FeatureAMQP.
+// needsAMQP reports whether t has a field that needs engine.FeatureAMQP. The settings with which a queue was first declared count too.
 func (t *Topology) needsAMQP() bool {
 	for def := range t.Queues {
 		if model.AMQPField(def.Settings) != "" || model.AMQPField(t.Declared(def)) != "" {
@@ -53,8 +53,8 @@ func (t *Topology) needsAMQP() bool {
 	return t.NeedsAMQP()
 }
 
-// Decode is the inverse of AppendTo, for a reader of the declarations. The result has default limits, and neither Raft groups nor
-// the versions of Reconcile, which a checkpoint stores separately.
+// Decode is the inverse of AppendTo, for readers of the declarations. The result has default limits. It lacks the Raft groups and the
+// versions of Reconcile, which a checkpoint stores separately.
 func Decode(b []byte) (*Topology, error) {
 	r := wire.NewReader(b)
 	t, err := Read(&r, Limits{})
@@ -64,8 +64,9 @@ func Decode(b []byte) (*Topology, error) {
 	return t, r.Done()
 }
 
-// Read reads what AppendTo wrote. What could not have been declared, or is not in the one order, is wire.ErrMalformed. limits
-// hold for later declarations: what was declared under higher limits is kept, as a broker must open what it stored.
+// Read reads what AppendTo wrote. It returns wire.ErrMalformed for anything that could not have been declared, or is out of order. limits
+// apply only to later declarations. What was declared under higher limits is kept, because a broker must be able to open what it has
+// stored.
 func Read(r *wire.Reader, limits Limits) (*Topology, error) {
 	t, err := decodeTopologyBody(r)
 	if err != nil {

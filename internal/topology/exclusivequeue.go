@@ -31,7 +31,7 @@ func (t *Topology) LockedFor(session model.SessionID, def model.QueueDef) error 
 	return nil
 }
 
-// AnyLockedFor is LockedFor for all queues that ds names, and those that its bindings lead to.
+// AnyLockedFor is LockedFor for every queue that ds declares or binds.
 func (t *Topology) AnyLockedFor(session model.SessionID, ds []model.Declaration) error {
 	if btree.Len(t.owners) == 0 {
 		return nil
@@ -53,8 +53,8 @@ func (t *Topology) AnyLockedFor(session model.SessionID, ds []model.Declaration)
 	return nil
 }
 
-// OwnedBy returns a copy of t in which the given exclusive queues belong to session. It is the view of a client, whose exclusive queues
-// belong to its server as far as the log knows.
+// OwnedBy returns a copy of t in which the given exclusive queues belong to session. This is the view of a remote client: in the log, its
+// exclusive queues belong to its server.
 func (t *Topology) OwnedBy(session model.SessionID, queues []model.QueueID) *Topology {
 	view := *t
 	view.owners = newOwners() // a Clone would write to t, which other goroutines read

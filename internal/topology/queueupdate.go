@@ -15,8 +15,8 @@ type updated struct {
 	declared model.Settings
 }
 
-// Update changes the queue of d's name to d, or all its partitions. Fields that are not mutable must be the same already. It returns t
-// itself if nothing changes. Errors: an *InvalidError; ErrNotFound; a *PreconditionError with every field that cannot be changed.
+// Update gives the queue with the name of d, or all its shards, the settings d. Fields that are not mutable must be unchanged. It returns t
+// itself if nothing changes. The error is an *InvalidError, ErrNotFound, or a *PreconditionError with every field that cannot be changed.
 func (t *Topology) Update(d model.Settings) (*Topology, model.QueueDef, error) {
 	if err := d.Validate(); err != nil {
 		return t, model.QueueDef{}, err
@@ -55,7 +55,7 @@ func (t *Topology) Revision(id model.QueueID) uint64 {
 	return change.revision
 }
 
-// Changes yields the queues that were changed since they were declared, with the number of their changes, in the order of their ids.
+// Changes yields the queues that have been updated since they were declared, with their revisions, by ascending id.
 func (t *Topology) Changes(yield func(def model.QueueDef, revision uint64) bool) {
 	btree.Ascend(t.updated, func(change updated) bool {
 		def, _ := t.QueueByID(change.id)
@@ -97,13 +97,14 @@ func (t *Topology) decodeRevision(r *wire.Reader, def *model.QueueDef) bool {
 	return true
 }
 
-// Seal names a queue at one revision.
+// Seal names a queue at the revision at which a conditional deletion seals it, see machine.AppendSeal.
 type Seal struct {
 	Queue    model.QueueID
 	Revision uint64
 }
 
-// Seals returns those that a conditional removal of ds needs. separate says that the durable queues have other logs too.
+// Seals returns the seals that a conditional removal of ds needs. separate says that durable queues, like transient ones, are in other logs
+// than the topology.
 func (t *Topology) Seals(ds []model.Declaration, separate bool) (seals []Seal) {
 	for _, d := range ds {
 		if d, ok := d.(model.Settings); ok {

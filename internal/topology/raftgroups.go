@@ -18,7 +18,7 @@ const MaxGroups = 1024
 // raftGroup is a Raft group as the topology records it.
 type raftGroup struct {
 	number uint64
-	last   model.QueueID // the newest queue that it was given, which may be deleted
+	last   model.QueueID // the newest queue assigned to it, which may have been deleted
 }
 
 // home is the group of a queue.
@@ -27,7 +27,7 @@ type home struct {
 	group uint64
 }
 
-// OwnLog returns the number of the log for a queue that is in no group.
+// OwnLog returns the number of the log of a queue that is in no Raft group with others.
 func OwnLog(id model.QueueID) uint64 { return uint64(id) + 1 }
 
 // Group returns the number of the group of a queue; 0: it is in none.
@@ -40,15 +40,15 @@ func (t *Topology) findGroup(number uint64) (int, bool) {
 	return slices.BinarySearchFunc(t.raftGroups, number, func(g raftGroup, n uint64) int { return cmp.Compare(g.number, n) })
 }
 
-// Grouping is what the proposer of a declaration says about groups. With the zero value each new queue gets a log of its own.
+// Grouping is the input from the proposer of a declaration for assigning Raft groups. With the zero value, each new queue gets its own log.
 type Grouping struct {
-	MaxGroups int // groups that there may be
+	MaxGroups int // how many groups there may be
 	Loads     []Load
-	// Replicas is the default of Settings.Replicas. It is 0 where every node stores every group, so that any queues may share one.
+	// Replicas is the default of Settings.Replicas. It is 0 if every node stores every group, in which case any queues may share a group.
 	Replicas int
 }
 
-// Load is the commands a second of a group.
+// Load is the number of commands per second that a group handles.
 type Load struct {
 	Group    uint64
 	Commands uint32
@@ -72,6 +72,7 @@ func (g Grouping) AppendTo(dst []byte) []byte {
 	return dst
 }
 
+// DecodeGrouping reads what Grouping.AppendTo wrote.
 func DecodeGrouping(r *wire.Reader) (g Grouping) {
 	g.MaxGroups = int(min(r.Uvarint(), MaxGroups))
 	for range r.Count(2) {
@@ -83,12 +84,12 @@ func DecodeGrouping(r *wire.Reader) (g Grouping) {
 	return g
 }
 
-// AssignGroups gives each new queue a group: that of its AtomicSet, else an empty one, else a new one, else the one with the least to do. A
-// queue counts as one command a second there. A partition chooses among the groups with the fewest others of its whole. If there are new
-// queues, t must not be shared yet.
+// AssignGroups assigns each new queue to a group. In order of preference, that is the group of its AtomicSet, an empty group, a new group,
+// or the group with the lowest load. Each queue adds one command per second to its group's load. A shard chooses among the groups that have
+// the fewest of its siblings. If there are new queues, t must not be shared yet.
 //
-// A group has as many replicas as the most demanding of its queues. So queues share groups only with others of the same Replicas where they
-// can, and each value of Replicas may have a quarter of g.Most groups even if that makes more than g.Most.
+// A group has as many replicas as the most demanding of its queues. So where possible, queues share a group only with queues of the same
+// Replicas. Each value of Replicas may have a quarter of g.MaxGroups groups, even if the total then exceeds g.MaxGroups.
 func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 	if g.MaxGroups == 0 || len(created) == 0 {
 		return
@@ -117,7 +118,7 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 			work[i] += uint64(l.Commands)
 		}
 	}
-	var siblings map[int]int // the partitions of the last whole in each group
+	var siblings map[int]int // how many shards of the present sharded queue each group has
 	for _, def := range created {
 		if def.Shards == 0 || t.sharded[def.ID] != nil {
 			siblings = map[int]int{}
@@ -147,7 +148,7 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 	}
 }
 
-// Plan is what a group has to hold by one topology.
+// Plan is the queues that one Raft group must hold according to a topology.
 type Plan struct {
 	Group    uint64
 	Queues   []model.QueueID // ascending
@@ -155,7 +156,7 @@ type Plan struct {
 	Topology *Topology
 }
 
-// Plans returns one for each group, by ascending number.
+// Plans returns the plan of each group, by ascending number.
 func (t *Topology) Plans() []Plan {
 	plans := make([]Plan, len(t.raftGroups))
 	for i, g := range t.raftGroups {
@@ -168,22 +169,22 @@ func (t *Topology) Plans() []Plan {
 	return plans
 }
 
-// Outline is a Plan without the settings of its queues. It is enough to tell whether a group has followed the plan.
+// Outline is a Plan without the settings of its queues. It is enough to tell whether a group has carried out the plan.
 type Outline struct {
 	Queues     []model.QueueID
-	Last, Next model.QueueID // the newest queue that the group was given; the id of the topology's next queue
+	Last, Next model.QueueID // the newest queue assigned to the group, and the id of the topology's next queue
 }
 
 // Outline returns the outline of p.
 func (p Plan) Outline() Outline { return Outline{p.Queues, p.Last, p.Topology.nextID} }
 
-// Same reports whether a group that has followed one of two outlines has followed the other.
+// Same reports whether a group that has carried out one of the two outlines has carried out the other too.
 func (o Outline) Same(other Outline) bool {
 	return o.Last == other.Last && slices.Equal(o.Queues, other.Queues)
 }
 
-// Needs returns what the queues ask of each log other than that of the declarations, by ascending number. The parking queue holds the dead
-// letters and flows of all queues, so it asks for as much as any of them.
+// Needs returns what the queues require of each log except the metadata group, by ascending number. The parking queue holds the dead
+// letters and flows of all queues, so it requires as many replicas as any of them.
 func (t *Topology) Needs() []engine.Need {
 	needs, most := make([]engine.Need, len(t.raftGroups)), 0
 	for i, g := range t.raftGroups {
@@ -217,6 +218,7 @@ func (t *Topology) AppendGroups(dst []byte) []byte {
 	return dst
 }
 
+// DecodeGroups reads what AppendGroups wrote. t must not be shared yet.
 func (t *Topology) DecodeGroups(r *wire.Reader) {
 	before := OwnLog(model.ParkingID)
 	for range r.Count(3) {
@@ -236,6 +238,7 @@ func (t *Topology) DecodeGroups(r *wire.Reader) {
 	}
 }
 
+// CheckGroups panics unless the group of each queue exists, and has been assigned that queue.
 func (t *Topology) CheckGroups() {
 	for h := range btree.All(t.homes) {
 		i, ok := t.findGroup(h.group)

@@ -10,11 +10,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Reconciliation is what a Draft of a CmdReconcile has beyond that of a CmdDeclare.
+// Reconciliation makes a topology match a list of declarations. The caller sets the first three fields, and Apply sets the others.
 type Reconciliation struct {
 	Pruning model.Pruning
 	Version model.Version
-	DryRun  bool // it needs no answer
+	DryRun  bool // no Answer is needed
 
 	model.Reconciled
 	Answer   []byte              // Reconciled, encoded
@@ -22,7 +22,8 @@ type Reconciliation struct {
 	Replaced []model.Declaration // the updated exchanges, as they were before
 }
 
-// Apply is Topology.Declare, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
+// Apply is like Topology.DeclareCounted, but it prunes first, and updates the declarations that differ. Pruning comes first because it
+// makes room under the limits.
 func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func()) (next *Topology, created []model.QueueDef, err error) {
 	c.Reconciled = model.Reconciled{}
 	c.Answer = nil
@@ -42,7 +43,7 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 		return had, nil, err
 	}
 	_, _, pruned := next.Size()
-	missing := make([]model.Declaration, 0, len(ds)) // long slices get their room at once, since growing copies all in one piece
+	missing := make([]model.Declaration, 0, len(ds)) // allocated at once, since growing a long slice copies it without a pause
 	c.Differences = make([]model.Difference, 0, len(ds)+len(gone))
 	for _, d := range ds {
 		model.CountEffort(d, each)
@@ -54,7 +55,7 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 				return had, nil, err
 			}
 			c.Differences = append(c.Differences, model.Difference{model.Updated, d, differs.Fields})
-		case err != nil: // declare refuses it if there is more to it
+		case err != nil: // Declare reports any problem other than its absence
 			missing = append(missing, d)
 			c.Differences = append(c.Differences, model.Difference{Kind: model.Created, Declaration: d})
 		}
@@ -97,11 +98,11 @@ func (c *Reconciliation) update(t *Topology, d model.Declaration) (*Topology, er
 	case model.Schedule:
 		return t.UpdateSchedule(d)
 	}
-	return t, model.NotDeclaration(d) // a binding is there or not
+	return t, model.NotDeclaration(d) // a binding cannot differ: it exists or not
 }
 
-// undeclared returns the bindings and schedules that p removes. A queue that goes by itself belongs to the running program that declared
-// it, and so do the bindings to it.
+// undeclared returns the bindings and schedules that p removes. A queue that is deleted automatically belongs to the running program that
+// declared it, so the bindings to it are kept unless ds declares the queue.
 func (t *Topology) undeclared(p model.Pruning, ds []model.Declaration, each func()) (gone []model.Declaration) {
 	if !p.On {
 		return nil

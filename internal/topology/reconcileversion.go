@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// MaxVersionKeys is for how many keys a topology remembers a version.
+// MaxVersionKeys is the number of keys for which a topology can remember a version.
 const MaxVersionKeys = 1000
 
 func (t *Topology) findVersion(key string) (int, bool) {
@@ -24,7 +24,7 @@ func (t *Topology) newerThan(v model.Version) uint64 {
 	return 0
 }
 
-// Remembers reports whether t needs no command to know of v: v is no version, or t has the same or a higher one.
+// Remembers reports whether recording v would change nothing: v is no version, or t has the same or a higher one.
 func (t *Topology) Remembers(v model.Version) bool {
 	i, known := t.findVersion(v.Key)
 	return v.Number == 0 || known && t.versions[i].Number >= v.Number
@@ -53,6 +53,7 @@ func (t *Topology) AppendVersions(dst []byte) []byte {
 	return dst
 }
 
+// DecodeVersions reads what AppendVersions wrote. t must not be shared yet.
 func (t *Topology) DecodeVersions(r *wire.Reader) {
 	for i := range r.Count(2) {
 		v := model.DecodeVersion(r)

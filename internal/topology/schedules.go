@@ -22,7 +22,7 @@ func (e *editor) addSchedule(d model.Schedule) error {
 	return nil
 }
 
-// putSchedule adds a new incarnation of a schedule, in place of the one before if there is one.
+// putSchedule adds a schedule with a new id, in place of the schedule of that name if there is one.
 func (e *editor) putSchedule(d model.Schedule) {
 	t := e.write()
 	s := &model.ScheduleDef{model.ScheduleID(t.nextID), d}
@@ -30,7 +30,8 @@ func (e *editor) putSchedule(d model.Schedule) {
 	btree.ReplaceOrInsert(e.writeSchedules(), named[*model.ScheduleDef]{d.Name, s})
 }
 
-// UpdateSchedule changes the schedule of d's name to d. It returns t itself if nothing changes. Errors: an *InvalidError; ErrNotFound.
+// UpdateSchedule replaces the schedule that has the name of d. It returns t itself if nothing changes. The error is an *InvalidError or
+// ErrNotFound.
 func (t *Topology) UpdateSchedule(d model.Schedule) (*Topology, error) {
 	if err := d.Validate(); err != nil {
 		return t, err
@@ -54,7 +55,8 @@ func (e *editor) removeSchedule(name string) {
 	}
 }
 
-// writeSchedules returns the tree to change. The tree is copied only by that, so if two topologies share it, no schedule has changed.
+// writeSchedules returns the tree of schedules, copied so that it may be changed. Nothing else copies that tree, so if two topologies share
+// it, no schedule has changed.
 func (e *editor) writeSchedules() *btree.Tree[named[*model.ScheduleDef]] {
 	t := e.write()
 	if !e.ownSchedules {

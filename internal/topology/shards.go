@@ -12,31 +12,31 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A queue with Settings.Shards is that many ordinary queues, its partitions. The API calls them shards.
-// Partitions have reserved names, consecutive ids, and the settings of the whole. The whole has no QueueDef. It is a name in the routing
-// table, whose id is that of the first partition with shardedBit added. So bindings lead to it as to any queue, and whoever routes a
-// message replaces that id by a partition, see Pick.
+// A queue with Settings.Shards consists of that many ordinary queues, its shards. Shards have reserved names, consecutive ids, and the
+// settings of the declared queue. The sharded queue itself has no QueueDef. It is a name in the routing table, whose id is that of the
+// first shard with shardedBit set. So bindings lead to it like to any queue, and after routing, PickShards replaces that id with one of the
+// shards.
 
 // shardedBit is set in the id under which the routing table knows a sharded queue.
 const shardedBit model.QueueID = 1 << 63
 
-// ShardedQueue is a queue with partitions. It never changes.
+// ShardedQueue is a queue with shards. It never changes.
 type ShardedQueue struct {
 	Name   string
-	First  model.QueueID // of partition 0
+	First  model.QueueID // the id of shard 0
 	Shards int
 	hash   route.Hash
 }
 
-// Has reports whether the queue with that id is a partition of w.
+// Has reports whether the queue with that id is a shard of w.
 func (w *ShardedQueue) Has(id model.QueueID) bool {
 	return id >= w.First && id-w.First < model.QueueID(w.Shards)
 }
 
-// Sharded returns the queue of that name if it has partitions, and else nil.
+// Sharded returns the queue of that name if it has shards, and else nil.
 func (t *Topology) Sharded(name string) *ShardedQueue { return t.shardedOf(t.Target(name)) }
 
-// shardedOf is Whole for an id of the routing table.
+// shardedOf is Sharded for an id from the routing table.
 func (t *Topology) shardedOf(target model.QueueID) *ShardedQueue {
 	if target&shardedBit == 0 {
 		return nil
@@ -44,7 +44,7 @@ func (t *Topology) shardedOf(target model.QueueID) *ShardedQueue {
 	return t.sharded[target&^shardedBit]
 }
 
-// QueuesOf returns the queue of that name, or its partitions in their order. It returns none if there is no such name.
+// QueuesOf returns the queue of that name, or its shards in order. It returns nothing if the name is unknown.
 func (t *Topology) QueuesOf(name string) (all []model.QueueDef) {
 	if def, ok := t.Queue(name); ok {
 		return []model.QueueDef{def}
@@ -58,7 +58,7 @@ func (t *Topology) QueuesOf(name string) (all []model.QueueDef) {
 	return all
 }
 
-// Named is Queue, and also finds a whole. That has the id of its first partition.
+// Named is like Queue, but also finds a sharded queue, to which it gives the id of its first shard.
 func (t *Topology) Named(name string) (model.QueueDef, bool) {
 	w := t.Sharded(name)
 	if w == nil {
@@ -69,7 +69,7 @@ func (t *Topology) Named(name string) (model.QueueDef, bool) {
 	return def, ok
 }
 
-// AllNamed is Queues with each whole, as Named returns it, in the place of its partitions.
+// AllNamed is like Queues, but yields each sharded queue once, as Named returns it, in place of its shards.
 func (t *Topology) AllNamed(yield func(model.QueueDef) bool) {
 	if len(t.sharded) == 0 {
 		t.Queues(yield)
@@ -91,13 +91,13 @@ func (t *Topology) NameOf(id model.QueueID) string {
 	return def.DeclaredName()
 }
 
-// AnySharded reports whether a result of Route needs Pick. It is in the order of the ids, so wholes are last.
+// AnySharded reports whether a result of Route needs PickShards. Such a result is sorted by id, so sharded queues come last.
 func AnySharded(targets []model.QueueID) bool {
 	return len(targets) > 0 && targets[len(targets)-1]&shardedBit != 0
 }
 
-// PickShards replaces each whole in a result of t.Route by the partition for a message with that GroupID and id. The key is the GroupID, or
-// else the id.
+// PickShards replaces each sharded queue in a result of Route with the shard for a message. The shard is chosen by the message's GroupID,
+// or else by its id.
 func (t *Topology) PickShards(targets []model.QueueID, group, id string) {
 	if !AnySharded(targets) {
 		return
@@ -114,18 +114,18 @@ func (t *Topology) PickShards(targets []model.QueueID, group, id string) {
 func (t *Topology) RouteMessage(m *model.Message) ([]model.QueueID, error) {
 	targets, err := t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, nil, false)
 	t.PickShards(targets, m.GroupID, m.ID)
-	return slices.Compact(targets), err // one key may name a whole, and another its partition
+	return slices.Compact(targets), err // one key may name a sharded queue, and another one of its shards
 }
 
-// addShards adds a whole that does not exist.
+// addShards adds a sharded queue that does not exist yet.
 func (e *editor) addShards(d model.Settings) error {
 	if btree.Len(e.queueNames)-1+d.Shards > e.limits.Queues {
 		return route.TooMany(fmt.Sprintf("queue %q with %d shards", d.Name, d.Shards), e.limits.Queues, "queues")
 	}
 	first := e.nextID
-	for i, partition := 0, d; i < d.Shards; i++ {
-		partition.Name = model.ShardName(d.Name, i)
-		if err := e.createQueue(partition); err != nil {
+	for i, shard := 0, d; i < d.Shards; i++ {
+		shard.Name = model.ShardName(d.Name, i)
+		if err := e.createQueue(shard); err != nil {
 			return err
 		}
 	}
@@ -153,7 +153,7 @@ func (e *editor) removeSharded(w *ShardedQueue) {
 	e.done()
 }
 
-// writeSharded returns the map to change.
+// writeSharded returns the map of sharded queues, copied so that it may be changed.
 func (e *editor) writeSharded() map[model.QueueID]*ShardedQueue {
 	t := e.write()
 	if !e.ownSharded {
@@ -165,7 +165,7 @@ func (e *editor) writeSharded() map[model.QueueID]*ShardedQueue {
 	return t.sharded
 }
 
-// findSharded adds the wholes of the partitions that were decoded. Each must have all of its partitions, and there must be no others.
+// findSharded adds the sharded queues for the shards that were decoded. It fails unless every shard belongs to a complete set.
 func (e *editor) findSharded() error {
 	var firsts []model.QueueDef
 	strays := 0
@@ -197,7 +197,7 @@ func (e *editor) findSharded() error {
 	return nil
 }
 
-// ShardGroups returns for each whole the Raft groups of its partitions, if those are several.
+// ShardGroups returns the Raft groups of the shards of each sharded queue that spans several groups.
 func (t *Topology) ShardGroups() (all [][]uint64) {
 	for _, first := range slices.Sorted(maps.Keys(t.sharded)) {
 		var groups []uint64

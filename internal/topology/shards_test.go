@@ -11,11 +11,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-func TestPartitionsAreBehindAConsistentHash(t *testing.T) {
+func TestShardsAreBehindAConsistentHash(t *testing.T) {
 	top := declared(t, model.Settings{Name: "q", Shards: 5}, model.Settings{Name: "later"},
 		route.Exchange{Name: "hash", Kind: route.ConsistentHash}, route.Exchange{Name: "all", Kind: route.Fanout},
 		route.Binding{Exchange: "all", Queue: "q"}, route.Binding{Exchange: "all", Queue: "later"})
-	change := top.edit() // callers cannot bind a partition
+	change := top.edit() // callers cannot bind a shard
 	for i := range 5 {
 		require.NoError(t, change.routes.AddBinding(route.Binding{Exchange: "hash", Queue: model.ShardName("q", i)}, 100))
 	}
@@ -34,7 +34,7 @@ func TestPartitionsAreBehindAConsistentHash(t *testing.T) {
 	}
 }
 
-func TestPartitionsGetGroupsOfTheirOwn(t *testing.T) {
+func TestShardsGetGroupsOfTheirOwn(t *testing.T) {
 	top := New(Limits{})
 	declare := func(g Grouping, ds ...model.Declaration) {
 		next, created, err := top.Declare(ds)
@@ -56,11 +56,11 @@ func TestPartitionsGetGroupsOfTheirOwn(t *testing.T) {
 	require.Equal(t, [][]uint64{{4, 5}, {3, 4, 5}}, top.ShardGroups())
 }
 
-func TestPartitionsDecodeOnlyComplete(t *testing.T) {
+func TestShardsDecodeOnlyComplete(t *testing.T) {
 	add := func(d model.Settings) func(*editor) {
 		return func(e *editor) { require.NoError(t, e.createQueue(d.WithDefaults())) }
 	}
-	for name, spoil := range map[string]func(*editor){
+	for name, corrupt := range map[string]func(*editor){
 		"":                        func(*editor) {},
 		"without the first":       func(e *editor) { e.removeQueue(model.ShardName("q", 0)) },
 		"without the last":        func(e *editor) { e.removeQueue(model.ShardName("q", 2)) },
@@ -69,7 +69,7 @@ func TestPartitionsDecodeOnlyComplete(t *testing.T) {
 		"a queue of the name too": add(model.Settings{Name: "q"}),
 	} {
 		change := declared(t, model.Settings{Name: "q", Shards: 3}).edit()
-		spoil(&change)
+		corrupt(&change)
 		r := wire.NewReader(change.done().AppendTo(nil))
 		_, err := Read(&r, Limits{})
 		require.Equal(t, name != "", err != nil, "%s: %v", name, err)

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Limits bound what can be declared. 0 is the default, which is also the highest value.
+// Limits bound what can be declared. 0 stands for the default, which is also the highest value.
 type Limits struct {
 	Queues    int // default MaxQueues; ParkingQueue does not count
 	Exchanges int // default MaxExchanges; the default exchange does not count
@@ -14,6 +14,7 @@ type Limits struct {
 	Schedules int // default MaxSchedules
 }
 
+// WithDefaults returns l with the default in place of each value that is not set or too high.
 func (l Limits) WithDefaults() Limits {
 	return Limits{
 		Queues:    limitOr(l.Queues, model.MaxQueues),
@@ -30,16 +31,16 @@ func limitOr(n, most int) int {
 	return n
 }
 
-// Topology is what a broker has declared: exchanges, bindings, queues and schedules. It is an immutable value. declare and remove return
-// a new one, which shares with the old what did not change. So any number of goroutines may read and route while one makes the next; two
-// must not call declare or remove on the same value at a time. One change costs time in the logarithm of what exists, and in the number
-// of targets of the key or exchange that it changes.
+// Topology is what a broker has declared: exchanges, bindings, queues and schedules. It is an immutable value. Declare and Remove return a
+// new one, which shares the unchanged parts with the old. So any number of goroutines may read and route while one builds the next, but two
+// must not call Declare or Remove on the same value at once. One change takes time logarithmic in the size of the topology, plus linear in
+// the number of targets of the key or exchange that it changes.
 //
-// Invariants, tested by check, beside those of route.Table:
-//  1. The table knows exactly the queues and the wholes.
+// Invariants, in addition to those of route.Table:
+//  1. The table knows exactly the queues and the sharded queues.
 //  2. Every id is below nextID and belongs to one queue or schedule.
-//  3. What is in updated belongs to a queue.
-//  4. What is in owners is exclusive.
+//  3. Each element of updated belongs to a queue.
+//  4. Each element of owners belongs to an exclusive queue.
 type Topology struct {
 	*route.Table  // exchanges, bindings, and the names of the queues
 	limits        Limits
@@ -50,15 +51,15 @@ type Topology struct {
 	updated       *btree.Tree[updated]  // the queues that were changed since they were declared
 	scheduleNames *btree.Tree[named[*model.ScheduleDef]]
 	owners        *btree.Tree[owned]              // the sessions of exclusive queues
-	homes         *btree.Tree[home]               // of the queues that are in Raft groups
+	homes         *btree.Tree[home]               // the Raft group of each queue that has one
 	raftGroups    []raftGroup                     // by ascending number
-	sharded       map[model.QueueID]*ShardedQueue // by their first partition; replaced, never changed
+	sharded       map[model.QueueID]*ShardedQueue // by the id of their first shard; replaced, never changed in place
 	versions      []model.Version                 // by key; replaced, never changed
-	Reroutes      uint64                          // see routingchanges.go
-	ended         []model.QueueID                 // see EndedTransients; no part of the state
+	Reroutes      uint64                          // counts the changes that all nodes must confirm, see machine.AppendRoutes
+	ended         []model.QueueID                 // see EndedTransients; not part of the state
 }
 
-// named is an item of a tree that is ordered by name. It is passed by value, so that a look-up allocates nothing.
+// named is an item of a tree that is ordered by name. It is passed by value, so that a lookup allocates nothing.
 type named[V any] struct {
 	name  string
 	value V
@@ -70,7 +71,7 @@ type numbered struct {
 	def *model.QueueDef
 }
 
-// The trees of a topology.
+// The constructors of a topology's trees. Package btree wants each order reversed.
 var (
 	newQueueNames    = btree.Maker(func(a, b named[*model.QueueDef]) bool { return b.name < a.name }, nil)
 	newQueueIDs      = btree.Maker(func(a, b numbered) bool { return b.id < a.id }, nil)
@@ -83,12 +84,13 @@ var (
 // New returns a topology with the default exchange and ParkingQueue.
 func New(limits Limits) *Topology {
 	t := Empty(limits)
-	// A message in ParkingQueue has failed already: no failure there may kill it.
+	// A message in ParkingQueue has died already, and must not die there again.
 	t.addOwn(&model.QueueDef{model.ParkingID, model.Settings{Name: model.ParkingQueue, MaxRetries: model.NoLimit}.WithDefaults()})
 	t.nextID = model.ParkingID + 1
 	return t
 }
 
+// Empty returns a topology that has only the default exchange, and not even ParkingQueue.
 func Empty(limits Limits) *Topology {
 	return &Topology{
 		Table:         route.NewTable(),
@@ -103,7 +105,7 @@ func Empty(limits Limits) *Topology {
 	}
 }
 
-// OfQueue returns the topology for a machine with RoleQueue: one queue.
+// OfQueue returns a topology with a single queue, for a machine that holds only that queue.
 func OfQueue(def model.QueueDef) *Topology {
 	t := Empty(Limits{})
 	t.addOwn(&def)
@@ -118,6 +120,7 @@ func (t *Topology) addOwn(q *model.QueueDef) {
 	e.addDef(q)
 }
 
+// Clone returns a copy of t that is not shared yet, for the methods that change their receiver.
 func (t *Topology) Clone() *Topology {
 	next := *t
 	next.ended = nil
@@ -154,7 +157,7 @@ func (t *Topology) Queue(name string) (model.QueueDef, bool) {
 	return *q.value, true
 }
 
-// QueueByID returns the queue with that id. False: it was deleted, even if there is another of its name.
+// QueueByID returns the queue with that id. It returns false if the queue was deleted, even if there is a new one with its name.
 func (t *Topology) QueueByID(id model.QueueID) (model.QueueDef, bool) {
 	q, ok := btree.Find(t.queueIDs, numbered{id: id})
 	if !ok {

@@ -20,8 +20,8 @@ func (t *Topology) TransientsAfter(after model.QueueID) (newer []model.QueueDef,
 // EndedTransients returns the transient queues that the last change has removed. One command may make several changes.
 func (t *Topology) EndedTransients() []model.QueueID { return t.ended }
 
-// AllTransient reports whether nothing of ds outlives the process: transient queues, and bindings to them. With a single active consumer
-// the id of a new queue does, since it is in its epochs, which must rise.
+// AllTransient reports whether nothing in ds outlives the process: there are only transient queues, and bindings to them. A new queue with
+// a single active consumer does not qualify, because its id is part of its epochs, which must keep rising after a restart.
 func (t *Topology) AllTransient(ds []model.Declaration) bool {
 	coming := make(map[string]bool)
 	for _, d := range ds {
@@ -44,7 +44,7 @@ func (t *Topology) AllTransient(ds []model.Declaration) bool {
 	})
 }
 
-// WithoutTransient returns t without its transient queues and exchanges, and t itself if it has none.
+// WithoutTransient returns t without its transient queues and exchanges, or t itself if it has none.
 func (t *Topology) WithoutTransient() *Topology {
 	change := t.edit()
 	for d := range t.Exchanges {

@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A chain holds entries of one level by seq. Each is encoded as its difference from the one before it:
+// The delta encoding holds entries of one level in the order of their seqs. Each entry is encoded as its difference from the previous one:
 //
 //	what      1 byte, the sum of the constants below for what follows
 //	seq       uvarint
@@ -16,22 +16,22 @@ import (
 //	history   uvarint deliveries, uvarint failures, the values themselves
 //	part      1 byte, the value itself
 //
-// The first entry of a line is encoded as if an entry of zeros came before it. The same entries always give the same chain. So a piece of
-// it can go into a snapshot as it is, wherever blocks begin and end.
+// The first entry of a level is encoded as if an entry of zeros came before it. The same entries always give the same bytes. So a packed
+// block can be copied into a snapshot unchanged, wherever blocks begin and end.
 const (
-	deltaSeq      = 1 << iota // unless it is one more
-	deltaArrived              // unless it is the same
-	deltaSize                 // unless it is the same
-	deltaHistory              // unless it was never delivered
-	deltaPart                 // unless it is 0
-	deltaOptional             // the entry has optional attributes; nothing follows for it
+	deltaSeq      = 1 << iota // left out if the seq is the previous one plus 1
+	deltaArrived              // left out if unchanged
+	deltaSize                 // left out if unchanged
+	deltaHistory              // left out if the message was never delivered
+	deltaPart                 // left out if 0
+	deltaOptional             // the entry has optional attributes; a flag without a value
 	deltaEnd
 )
 
-// smallestDelta is the least number of bytes of an entry in a chain.
+// smallestDelta is the shortest length of an encoded entry.
 const smallestDelta = 2
 
-// appendDelta appends e, which comes after before.
+// appendDelta appends e as its difference from the previous entry, before.
 func appendDelta(dst []byte, before, e *Entry) []byte {
 	what := byte(0)
 	at := len(dst)
@@ -65,7 +65,7 @@ func appendDelta(dst []byte, before, e *Entry) []byte {
 	return dst
 }
 
-// decodeDelta reads the entry that comes after before. It refuses what appendDelta would have written in another way.
+// decodeDelta reads the entry that follows before. It fails on any encoding other than the one that appendDelta writes.
 func decodeDelta(r *wire.Reader, before *Entry) Entry {
 	what := r.Byte()
 	e := Entry{Seq: before.Seq + 1, Arrived: before.Arrived, Size: before.Size, Level: before.Level, HasOptional: what&deltaOptional != 0}
@@ -96,7 +96,8 @@ func decodeDelta(r *wire.Reader, before *Entry) Entry {
 	return e
 }
 
-// applyDelta changes e into the entry after it, whose link is at index at of b. It returns the index behind that link.
+// applyDelta turns e into the next entry, whose delta starts at b[at]. It returns the index after that delta. It trusts b, and is faster
+// than decodeDelta.
 func applyDelta(b []byte, at int, e *Entry) int {
 	what, v := b[at], uint64(0)
 	at++
@@ -136,7 +137,7 @@ func applyDelta(b []byte, at int, e *Entry) int {
 	return at
 }
 
-// uvarintAt reads what AppendUvarint wrote at index at of b, and returns the index behind it.
+// uvarintAt reads a uvarint at b[at], and returns the index after it.
 func uvarintAt(b []byte, at int) (v uint64, next int) {
 	for shift := 0; ; shift += 7 {
 		c := b[at]

@@ -5,19 +5,19 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Entry is a message as a queue knows it: where its content is, and what has happened to it. Body, headers and names stay in the log, so
-// that millions of waiting messages fit into memory.
+// Entry is a message as its queue holds it: where its content is, and what has happened to it. Body, headers and names stay in the log, so
+// that millions of messages fit into memory.
 type Entry struct {
 	Seq         uint64        // order of arrival in this queue, from 1
 	Ref         engine.Ref    // the command in the log that holds the message
-	Arrived     model.Instant // when it came to this queue
-	Size        uint32        // bytes of the command at Ref, or of its part there, without compression
+	Arrived     model.Instant // when it entered this queue
+	Size        uint32        // uncompressed bytes of the command at Ref, or of its part of that command
 	Deliveries  uint32        // times it was delivered
 	Failures    uint32        // deliveries that failed
 	Level       uint8         // its priority level; the highest is served first
-	HasOptional bool          // there is more about it in Queue.optionals
-	Counted     bool          // it counts against the limit of its message group: it is unacked, or pauses after a failure
-	Part        uint8         // which message of the command at Ref, from 1; 0: the command holds one
+	HasOptional bool          // its queue stores optional attributes for it
+	Counted     bool          // it counts against the limit of its message group: it is unacked or in a backoff
+	Part        uint8         // which message of the command at Ref, from 1; 0 if it holds a single one
 }
 
 // Public returns e without the flags that only its queue needs.

@@ -8,18 +8,19 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// fifo holds the messages of one level. New messages have the highest seq so far, and go to the end of a row of blocks. When the row is
-// long, its first block goes to the packed section. A message that comes back, or comes from another level, may have any seq, and goes into
-// returned. That is nil in a queue where no message ever comes back. The next message is the one with the lower seq of both heads.
+// fifo holds the messages of one level. A new message has the highest seq so far, and is appended to the last block. When there are many
+// blocks, the oldest moves to the packed section. A message that is requeued or comes from another level may have any seq, and goes into
+// the tree requeued, which is nil until then. The next message is the first in the blocks or the first in the tree, whichever has the lower
+// seq.
 type fifo struct {
-	packed   *packed  // what comes before the row; nil while the line is short
-	blocks   []*block // the blocks are row[head:], in order
+	packed   *packed  // the messages before blocks; nil while the fifo is short
+	blocks   []*block // the blocks in use are blocks[head:], in order
 	head     int
-	n        int // messages, those of returned included
+	n        int // all messages, including the requeued ones
 	requeued *btree.Tree[Entry]
 }
 
-// block is a piece of a line. It holds entries[first:last], at least one.
+// block is a run of consecutive messages of a fifo. It holds entries[first:last], which is never empty.
 type block struct {
 	entries     [blockEntries]Entry
 	first, last int
@@ -39,7 +40,7 @@ func (r *Set) newBlock() *block {
 	return b
 }
 
-// recycle keeps a block that is in no line any more for the next push. A shared block is left to its views.
+// recycle keeps a block that is no longer in a fifo for the next push. A shared block is left to its views.
 func (r *Set) recycle(b *block) {
 	r.levelBytes -= blockBytes
 	if !b.shared {
@@ -49,7 +50,7 @@ func (r *Set) recycle(b *block) {
 	}
 }
 
-// appendBlock adds b to the end of row[*head:]. It uses the space of removed blocks again before the row grows.
+// appendBlock appends b to row[*head:]. It reuses the space of removed blocks before it lets the slice grow.
 func appendBlock[B any](row []*B, head *int, b *B) []*B {
 	if len(row) == cap(row) && *head > len(row)/2 {
 		row = slices.Delete(row, 0, *head)
@@ -58,7 +59,7 @@ func appendBlock[B any](row []*B, head *int, b *B) []*B {
 	return append(row, b)
 }
 
-// cut removes block i from the row.
+// cut removes block i from l.
 func (l *fifo) cut(i int) {
 	if i == l.head {
 		l.blocks[i] = nil
@@ -72,7 +73,7 @@ func (l *fifo) cut(i int) {
 	}
 }
 
-// next returns the first entry in the blocks; nil if there is none. One in returned may come before it.
+// next returns the first entry in the blocks, or nil. A requeued entry may come before it.
 func (l *fifo) next() *Entry {
 	if l.packed != nil {
 		b := l.packed.front
@@ -99,8 +100,8 @@ func (r *Set) dropFirst(l *fifo) {
 	}
 }
 
-// search returns where seq is in the row, as block n and entry i, and whether it is there. If it is not, that is the first entry with a
-// higher seq; if there is none, n is the length of the row.
+// search finds seq in the unpacked blocks, as entry i of block n. If seq is not there, the result is the first entry with a higher seq. If
+// there is none, n is len(l.blocks).
 func (l *fifo) search(seq uint64) (n, i int, found bool) {
 	n, _ = slices.BinarySearchFunc(l.blocks[l.head:], seq, func(b *block, seq uint64) int {
 		return cmp.Compare(b.entries[b.last-1].Seq, seq)
@@ -127,7 +128,7 @@ func (l *fifo) from(seq uint64, yield func(Entry) bool) {
 	if l.packed != nil {
 		w = l.packed.from(seq)
 	}
-	upTo := func(end uint64) { // what is in the blocks and before end
+	upTo := func(end uint64) { // yields the entries in the blocks with seqs below end
 		more = more && w.before(end, yield, nil)
 		for more && n < len(l.blocks) && l.blocks[n].entries[i].Seq < end {
 			more = yield(l.blocks[n].entries[i])
@@ -155,7 +156,7 @@ func (r *Set) without(b *block, i int) *block {
 	if b.shared {
 		i -= b.first
 		b = r.copyOf(b)
-		r.levelBytes -= blockBytes // of the one that is left to the view
+		r.levelBytes -= blockBytes // the original now belongs to the view
 	}
 	copy(b.entries[i:], b.entries[i+1:b.last])
 	b.last--
@@ -169,7 +170,7 @@ func (r *Set) copyOf(b *block) *block {
 	return c
 }
 
-// merge joins block n and the one behind it, which fit into one. After many removals a few messages must not take a block each.
+// merge joins the blocks n and n+1, which fit into one. Otherwise, after many removals, a few messages could take a block each.
 func (r *Set) merge(l *fifo, n int) {
 	a, b := l.blocks[n], l.blocks[n+1]
 	c := r.copyOf(a)

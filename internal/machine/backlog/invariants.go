@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// Check panics if an invariant of r does not hold. It calls once for each message, with false as the second argument.
 func (r *Set) Check(once func(Entry, bool)) {
 	n, bytes := 0, int64(0)
 	last := Entry{}
@@ -49,7 +50,7 @@ func (r *Set) Check(once func(Entry, bool)) {
 		invariant.Check(r.levels[l].n == per[l], "ready 5: level %d holds %d, counted %d", l, per[l], r.levels[l].n)
 	}
 	weight := memoryOf(r.levels)
-	invariant.Check(weight == r.levelBytes, "ready 6: the lines take %d bytes, counted %d", weight, r.levelBytes)
+	invariant.Check(weight == r.levelBytes, "ready 6: the levels take %d bytes, counted %d", weight, r.levelBytes)
 	invariant.Check(n == r.n && bytes == r.bytes, "ready 3: %d messages of %d bytes, counted %d and %d", n, bytes, r.n, r.bytes)
 }
 

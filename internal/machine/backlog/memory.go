@@ -2,13 +2,13 @@ package backlog
 
 import "github.com/boursemq/bourse/internal/btree"
 
-// RequeuedBytes is what a message takes that has come back from a consumer.
+// RequeuedBytes is the memory that a requeued message takes.
 var RequeuedBytes = btree.ElementBytes[Entry]()
 
-// Memory is what the messages in r take. What views hold does not count.
+// Memory returns the memory that the messages in r take. Blocks that only views still hold do not count.
 func (r *Set) Memory() int64 { return r.levelBytes + btree.Bytes(r.grouped) }
 
-// memoryOf is what these lines take: their blocks, and what was returned to them.
+// memoryOf returns the memory that these levels take: their blocks and their requeued messages.
 func memoryOf(lines []fifo) (weight int64) {
 	for i := range lines {
 		l := &lines[i]

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// blockShape says when the blocks of a line are packed.
+// blockShape says how large blocks are, and when they are packed.
 type blockShape struct {
-	full int // entries that a block takes, at most blockEntries
-	warm int // open blocks that a line has before the first of them is packed; at least 1
+	full int // entries in a full block, at most blockEntries
+	warm int // unpacked blocks that a fifo keeps before it packs the oldest; at least 1
 }
 
 // fullShape is the shape of all sets outside of tests.
@@ -17,29 +17,29 @@ var fullShape = blockShape{full: blockEntries, warm: 8}
 // defaultShape is the shape of new sets. Only ShrinkBlocks changes it.
 var defaultShape = fullShape
 
-// packed is the older section of a long line: all of it comes before the row. Only its first block is open. The others are packed into a
-// few bytes a message, since it takes long until they are needed. Each block is packed once, when the row gets too long, and unpacked once,
-// when those before it are gone. A short line has no packed section.
+// packed is the older section of a long fifo, which comes before fifo.blocks. Only its front block is unpacked. The other blocks take a few
+// bytes per message, because they will not be needed for a long time. Each block is packed once, when the fifo gets too long, and unpacked
+// once, when it reaches the front. A short fifo has no packed section.
 //
 // Invariants, tested by check:
 //  1. front has at least one entry, and so has each packed block.
-//  2. A packed block says what is in it: how many entries, the first and the last.
-//  3. Nothing before head is kept.
+//  2. The count, the first and the last entry of a packed block match its content.
+//  3. The elements of blocks before head are nil.
 type packed struct {
 	front  *block
-	blocks []*packedBlock // the blocks behind front are row[head:], in order
+	blocks []*packedBlock // the blocks after front are blocks[head:], in order
 	head   int
-	bytes  []byte // memory to pack in, kept for the next time
+	bytes  []byte // a scratch buffer for packing
 }
 
-// packedBlock is a piece of a line that takes little memory. It never changes, so that views can share it.
+// packedBlock is a run of entries in the delta encoding. It never changes, so that views can share it.
 type packedBlock struct {
 	first, last Entry
 	n           int
-	deltas      []byte // a chain of the entries behind the first, see appendDelta
+	deltas      []byte // the entries after first, see appendDelta
 }
 
-// pack returns a packed block of entries, of which there is at least one. buf is memory to work in, returned for the next time.
+// pack returns a packed block of entries, which must not be empty. buf is a scratch buffer, and is returned for reuse.
 func pack(entries []Entry, buf []byte) (*packedBlock, []byte) {
 	buf = buf[:0]
 	for i := 1; i < len(entries); i++ {
@@ -71,7 +71,8 @@ func (p *packedBlock) find(seq uint64) (Entry, bool) {
 	return e, e.Seq == seq
 }
 
-// without returns the entry with a seq, and p without it, or nil if that is empty. False: the entry is not in p.
+// without returns the entry with a seq, and a copy of p without it, which is nil if no entry remains. It returns false if the entry is not
+// in p.
 func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	var before Entry
 	e, start, end := p.first, 0, 0
@@ -104,7 +105,7 @@ func (p *packedBlock) without(seq uint64) (Entry, *packedBlock, bool) {
 	return e, &rest, true
 }
 
-// packOld shortens the row of a long line: its first block goes to the packed section.
+// packOld moves the oldest unpacked block of l to its packed section.
 func (r *Set) packOld(l *fifo) {
 	b := l.blocks[l.head]
 	l.cut(l.head)
@@ -113,7 +114,7 @@ func (r *Set) packOld(l *fifo) {
 		l.packed = &packed{front: b}
 		return
 	}
-	// It is packed in two halves, since a packed block can only be read from its beginning.
+	// The block is packed in two halves, because a search has to decode a packed block from its beginning.
 	for entries := range slices.Chunk(b.entries[b.first:b.last], (b.len()+1)/2) {
 		var p *packedBlock
 		p, c.bytes = pack(entries, c.bytes)
@@ -143,7 +144,7 @@ func (c *packed) dropFirst(r *Set, l *fifo) {
 	c.head++
 }
 
-// search returns the index of the first packed block that ends at seq or later; the length of the row if there is none.
+// search returns the index of the first packed block that ends at seq or later, or len(c.blocks) if there is none.
 func (c *packed) search(seq uint64) int {
 	n, _ := slices.BinarySearchFunc(c.blocks[c.head:], seq, func(p *packedBlock, seq uint64) int { return cmp.Compare(p.last.Seq, seq) })
 	return c.head + n
@@ -164,7 +165,7 @@ func (c *packed) find(seq uint64) (Entry, bool) {
 	return c.blocks[n].find(seq)
 }
 
-// remove removes the entry with a seq from the packed section of l. False: it is not there.
+// remove removes the entry with a seq from the packed section of l. It returns false if the entry is not there.
 func (c *packed) remove(r *Set, l *fifo, seq uint64) (Entry, bool) {
 	if b := c.front; seq <= b.entries[b.last-1].Seq {
 		i, ok := b.search(seq)
@@ -202,7 +203,7 @@ func (c *packed) remove(r *Set, l *fifo, seq uint64) (Entry, bool) {
 	return e, ok
 }
 
-// merge joins packed block n and the one behind it, which fit into one.
+// merge joins the packed blocks n and n+1, which fit into one.
 func (c *packed) merge(r *Set, n int) {
 	a, b := c.blocks[n], c.blocks[n+1]
 	r.levelBytes -= a.memory() + b.memory()
@@ -212,13 +213,13 @@ func (c *packed) merge(r *Set, n int) {
 	c.blocks = slices.Delete(c.blocks, n+1, n+2)
 }
 
-// packedCursor is the position of a walk through the packed section of a line.
+// packedCursor is the position of an iteration over the packed section of a fifo.
 type packedCursor struct {
 	front  []Entry
-	packed []*packedBlock // blocks behind front
-	inside bool           // the walk is inside packed[0]
+	packed []*packedBlock // the blocks after front
+	inside bool           // the iteration is inside packed[0]
 	next   Entry          // the next entry inside it
-	at     int            // index of the link behind next
+	at     int            // the index of the delta after next
 }
 
 // from returns a cursor before the first entry with that seq or a higher one.
@@ -232,8 +233,8 @@ func (c *packed) from(seq uint64) (w packedCursor) {
 	return w
 }
 
-// before yields the entries with a lower seq, and returns false if yield did. If whole is not nil, it gets packed blocks in which all
-// entries have a lower seq, as they are.
+// before yields the entries with seqs below seq, and returns false if yield did. If whole is not nil, it is called in place of yield for
+// each packed block that lies entirely below seq.
 func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*packedBlock) bool) bool {
 	for len(w.front) > 0 {
 		e := w.front[0]

@@ -18,10 +18,10 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: messages that nobody needs soon take some bytes each, are what they were when they are needed, and cost nothing while the
-// queue is short; and a snapshot does not show which are packed. Method: the models of ready sets (set_test.go), of
-// the machine and of the whole broker run with blocks so small that most messages get packed; a chain is compared with its
-// entries and with a naive one, cut, and read from random bytes; memory and allocations of a million messages are measured.
+// Goal: packed messages take a few bytes each, are unchanged when they are unpacked, and cost nothing while the queue is short. A snapshot
+// does not show which messages are packed. Method: the models of this package, of the machine and of the whole broker run with blocks so
+// small that most messages get packed. The delta encoding is compared with a naive one, cut short, and read from random bytes. Memory and
+// allocations are measured for a long backlog.
 
 func bySeqOrder(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) }
 
@@ -70,7 +70,7 @@ func plainChain(sorted []Entry) []byte {
 	return b
 }
 
-func TestColdChain(t *testing.T) {
+func TestDeltaEncoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		level := rapid.Uint8().Draw(t, "level")
 		entries := make([]Entry, rapid.IntRange(1, blockEntries).Draw(t, "n"))
@@ -115,7 +115,7 @@ func TestColdChain(t *testing.T) {
 }
 
 // What a machine would have written in another way is refused.
-func TestColdChainRefuses(t *testing.T) {
+func TestDeltaEncodingRefuses(t *testing.T) {
 	before := Entry{Seq: 5, Ref: 100, Arrived: 50, Size: 9}
 	for name, b := range map[string][]byte{
 		"nothing":                  {},
@@ -150,8 +150,8 @@ func TestColdChainRefuses(t *testing.T) {
 	}
 }
 
-// A chain that is read is written again as it was, but for numbers in more bytes than they need, and a ready set made of it holds.
-func FuzzColdChain(f *testing.F) {
+// Whatever decodes is encoded again to the same bytes, except for overlong varints, and gives a valid set.
+func FuzzDeltaEncoding(f *testing.F) {
 	f.Add(plainChain([]Entry{{Seq: 1, Ref: 3, Size: 5}, drawnEntry(16), drawnEntry(17), {Seq: 18, Level: 2, Ref: 4}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var all []Entry
@@ -168,7 +168,7 @@ func FuzzColdChain(f *testing.F) {
 }
 
 // A message that waits far behind takes a few bytes.
-func TestColdMemory(t *testing.T) {
+func TestPackedMemory(t *testing.T) {
 	const n = 300_000
 	heap := func() uint64 {
 		var s runtime.MemStats
@@ -191,8 +191,8 @@ func TestColdMemory(t *testing.T) {
 	require.Nil(t, r.levels[0].packed)
 }
 
-// In a short line nothing is packed; what goes through a long one allocates less than one thing a message.
-func TestColdOnlyWhenDeep(t *testing.T) {
+// A short fifo packs nothing. Passing messages through a long one takes less than one allocation per message.
+func TestPackedOnlyWhenDeep(t *testing.T) {
 	r := New(1)
 	r.shape = fullShape
 	seq := uint64(0)
@@ -228,15 +228,15 @@ func TestMain(m *testing.M) {
 
 var (
 	smallShape = blockShape{full: 3, warm: 1}
-	coldShapes = []blockShape{{1, 1}, smallShape, {7, 2}, {blockEntries, 1}, fullShape}
+	testShapes = []blockShape{{1, 1}, smallShape, {7, 2}, {blockEntries, 1}, fullShape}
 )
 
 // Sets of equal content write equal bytes, whatever has happened to them.
-func TestColdSnapshotShowsNoBlocks(t *testing.T) {
+func TestSnapshotShowsNoBlocks(t *testing.T) {
 	const n = 3000
 	var want []byte
-	for _, shape := range coldShapes {
-		for _, stray := range []uint64{0, 7, 64} { // each of so many comes back
+	for _, shape := range testShapes {
+		for _, stray := range []uint64{0, 7, 64} { // every n-th message is requeued
 			r := New(2)
 			r.shape = shape
 			var back []Entry

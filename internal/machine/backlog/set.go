@@ -8,36 +8,38 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Set holds the messages that wait for a consumer. There is one line for each priority level, in order of arrival. Push and pop cost
-// the same for 1 level or 256, and for ten messages or ten million. A message that comes back goes to its old place.
+// Set holds the ready messages of a queue. It has one fifo for each priority level, in order of arrival. Push and PopOf take the same time
+// for 1 level or 256, and for ten messages or ten million. A requeued message returns to its old place.
 //
-// Messages with a GroupID are in grouped, beside the lines, since they may have to wait for others of their message group. messagegroup.go
-// decides which of them is next. The methods top, pop and FirstOf only look at the lines; all others look at both.
+// Messages with a GroupID are in grouped, beside the fifos, because they may have to wait for others of their message group. The machine
+// decides which of them is next. Top, PopOf and FirstOf look only at the fifos. Methods that find, remove or iterate look at both.
 //
-// Invariants, tested by check:
-//  1. Each line is in ascending order of seq, and all messages in it have its level.
-//  2. Bit l of occupied is set if and only if line l is not empty.
-//  3. n and bytes are the sums over all lines and grouped.
+// Invariants, tested by Check:
+//  1. Each fifo is in ascending order of seq, and all its messages have its level.
+//  2. Bit l of occupied is set if and only if fifo l is not empty.
+//  3. n and bytes are the sums over all fifos and grouped.
 //  4. No block is empty, and none is the spare one.
-//  5. n of a line is the number of its messages, and perLevel that of the grouped.
-//  6. weight is memoryOf all lines.
+//  5. n of a fifo is the number of its messages, and perLevel counts the grouped messages.
+//  6. levelBytes is memoryOf all fifos.
 type Set struct {
-	levels     []fifo // by level; they end at the highest level that has had a message, see reach
+	levels     []fifo // by level, up to the highest level that has had a message; see Grow
 	occupied   [model.MaxPriorities / 64]uint64
 	grouped    *btree.Tree[Entry] // messages with a GroupID, by level and seq; nil until there is one
-	perLevel   []int              // how many of grouped are at each level; nil as long as grouped is
+	perLevel   []int              // how many of grouped are at each level; nil while grouped is nil
 	n          int
 	bytes      int64
-	levelBytes int64  // bytes of memory that the lines take
+	levelBytes int64  // the memory that the fifos take
 	spare      *block // one emptied block, kept for the next push
 	shape      blockShape
 }
 
+// New returns an empty set with room for that many levels.
 func New(levels int) Set {
 	return Set{levels: make([]fifo, levels), shape: defaultShape}
 }
 
-// Grow makes sure that there are lines up to a level. Most queues with 256 levels use few of them, and each line takes memory.
+// Grow makes sure that r has fifos up to a level. They are added on demand, because each takes memory, and most queues with 256 levels use
+// only a few.
 func (r *Set) Grow(level uint8) {
 	if more := int(level) + 1 - len(r.levels); more > 0 {
 		r.levels = append(r.levels, make([]fifo, more)...)
@@ -61,7 +63,7 @@ func (r *Set) Push(e *Entry) {
 	r.added(e)
 }
 
-// Insert adds e at the place that its seq gives it in its level.
+// Insert adds e to its level, at its place in the order of seqs.
 func (r *Set) Insert(e Entry) {
 	l := &r.levels[e.Level]
 	if l.requeued == nil {
@@ -84,7 +86,7 @@ func (r *Set) InsertGrouped(e Entry) {
 	r.bytes += int64(e.Size)
 }
 
-// RemoveGrouped removes a message with a GroupID. False: it is not there.
+// RemoveGrouped removes a message with a GroupID. It returns false if there is no such message.
 func (r *Set) RemoveGrouped(level uint8, seq uint64) (Entry, bool) {
 	if r.grouped == nil {
 		return Entry{}, false
@@ -116,7 +118,7 @@ func (r *Set) added(e *Entry) {
 	r.bytes += int64(e.Size)
 }
 
-// Top returns the highest level whose line is not empty. There must be one.
+// Top returns the highest level that has a message without a GroupID. There must be one.
 func (r *Set) Top() int {
 	for w := len(r.occupied) - 1; w >= 0; w-- {
 		if r.occupied[w] != 0 {
@@ -138,7 +140,7 @@ func (r *Set) OccupiedFrom(level int) int {
 	return found
 }
 
-// UngroupedFrom returns the highest level, up to the given one, whose line is not empty; -1 if there is none.
+// UngroupedFrom returns the highest level, up to the given one, that has a message without a GroupID, or -1.
 func (r *Set) UngroupedFrom(level int) int {
 	for ; level >= 0; level-- {
 		if w := r.occupied[level/64] << (63 - level%64); w != 0 {
@@ -149,14 +151,14 @@ func (r *Set) UngroupedFrom(level int) int {
 	return -1
 }
 
-// pop removes and returns the first message of the highest level. The lines must not be empty.
+// pop removes and returns the first message of the level that Top returns.
 func (r *Set) pop() (e Entry) {
 	r.PopOf(r.Top(), &e)
 	return e
 }
 
-// PopOf removes the first message from the line of a level, which must not be empty, and writes it to e. (To pass an entry by value
-// copies it at each call. For each message of a queue that would cost more than the rest.)
+// PopOf removes the first message without a GroupID from a level, which must have one, and writes it to e. Returning it by value would copy
+// it at each call on the way, which costs more than all the rest.
 func (r *Set) PopOf(level int, e *Entry) {
 	l := &r.levels[level]
 	next := l.next()
@@ -202,7 +204,7 @@ func (r *Set) Lowest() Entry {
 	return e
 }
 
-// FirstOf returns the message that PopOf would take.
+// FirstOf returns the message that PopOf would remove.
 func (r *Set) FirstOf(level int) Entry {
 	l := &r.levels[level]
 	next := l.next()
@@ -214,7 +216,8 @@ func (r *Set) FirstOf(level int) Entry {
 	return *next
 }
 
-// Any returns one of the messages: the first of the highest level or, if all have a GroupID, one of these. The set must not be empty.
+// Any returns some message of the set, which must not be empty: the first of the highest level, or one with a GroupID if there are no
+// others.
 func (r *Set) Any() Entry {
 	if r.Ungrouped() > 0 {
 		return r.FirstOf(r.Top())
@@ -223,7 +226,7 @@ func (r *Set) Any() Entry {
 	return e
 }
 
-// Find returns the message with a seq at a level, and whether it is there. It costs the logarithm of the number of messages.
+// Find returns the message with a seq at a level, and whether it is there. It takes logarithmic time.
 func (r *Set) Find(level uint8, seq uint64) (Entry, bool) {
 	l := &r.levels[level]
 	if n, i, ok := l.search(seq); ok {
@@ -268,8 +271,8 @@ func (r *Set) From(level int, seq uint64, yield func(Entry) bool) {
 	}
 }
 
-// Remove removes the message with a seq from a level. False: it is not there. It costs as much as find, and moves what is behind the
-// message in its block.
+// Remove removes the message with a seq from a level, and returns false if it is not there. It costs as much as Find, plus moving the rest
+// of the message's block.
 func (r *Set) Remove(level uint8, seq uint64) (Entry, bool) {
 	l := &r.levels[level]
 	n, i, ok := l.search(seq)
@@ -313,10 +316,11 @@ func (r *Set) Remove(level uint8, seq uint64) (Entry, bool) {
 // Each yields every message, by level from the lowest, and by seq within a level. The set must not change meanwhile.
 func (r *Set) Each(yield func(Entry) bool) { r.viewOf(false).each(yield) }
 
-// ExactPlaces is up to where Status.Place is sure to be exact. Trees cannot say how many elements come before one, so they are walked.
+// ExactPlaces is the count up to which CountBefore is sure to be exact. A tree cannot tell the rank of an element, so it has to be walked,
+// and this bounds the walk.
 const ExactPlaces = 10_000
 
-// CountBefore returns how many messages are at higher levels, or at that level with a lower seq. See ExactPlaces.
+// CountBefore returns how many messages are at higher levels, or at the given level with a lower seq. See ExactPlaces.
 func (r *Set) CountBefore(level uint8, seq uint64) int {
 	walked := 0
 	count := func(e Entry) bool {

@@ -34,7 +34,7 @@ func BenchmarkReadySet(b *testing.B) {
 	}
 }
 
-// The message that was popped comes back each time.
+// The message that was popped is requeued each time.
 func BenchmarkReadySetReturn(b *testing.B) {
 	for _, waiting := range waitingCounts {
 		b.Run(fmt.Sprintf("waiting=%d", waiting), func(b *testing.B) {
@@ -47,7 +47,7 @@ func BenchmarkReadySetReturn(b *testing.B) {
 	}
 }
 
-// One message is pushed, and one from the middle of what waits is removed.
+// One message is pushed, and one is removed from the middle of the backlog.
 func BenchmarkReadySetRemove(b *testing.B) {
 	for _, waiting := range waitingCounts {
 		b.Run(fmt.Sprintf("waiting=%d", waiting), func(b *testing.B) {

@@ -54,7 +54,7 @@ func TestReadySetModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		levels := rapid.SampledFrom([]int{1, 2, 10, 64, 65, 256}).Draw(t, "levels")
 		r, p := New(levels), plainReadySet{}
-		r.shape = rapid.SampledFrom(coldShapes).Draw(t, "shape")
+		r.shape = rapid.SampledFrom(testShapes).Draw(t, "shape")
 		seq := uint64(0)
 		var out []Entry // popped or removed, may come back
 		type seen struct {
@@ -213,7 +213,7 @@ func TestReadySetMergesBlocks(t *testing.T) {
 // A view keeps what is removed from its blocks: at the front, in between, at the end, and of several at once.
 func TestReadySetViewKeepsRemoved(t *testing.T) {
 	const n = 3 * blockEntries
-	for _, shape := range coldShapes {
+	for _, shape := range testShapes {
 		for _, gone := range [][]uint64{{0}, {5}, {blockEntries - 1}, {blockEntries}, {n - 1}, {5, 6, blockEntries + 7, n - 2, n - 1}} {
 			r := New(1)
 			r.shape = shape
@@ -237,7 +237,7 @@ func TestReadySetViewKeepsRemoved(t *testing.T) {
 	}
 }
 
-// A row whose head moves on for ever does not grow.
+// A row whose head moves on forever does not grow.
 func TestReadySetRowIsUsedAgain(t *testing.T) {
 	r, seq := New(1), uint64(0)
 	for r.shape = fullShape; seq < 20*blockEntries; {
@@ -253,7 +253,7 @@ func TestReadySetRowIsUsedAgain(t *testing.T) {
 	r.Check(func(Entry, bool) {})
 }
 
-// Ten returned in any order come back by seq, before, between and behind what waits.
+// Ten messages that are requeued in any order return by seq: before, between and after the backlog.
 func TestReadySetReturnsToItsPlace(t *testing.T) {
 	for _, waiting := range []int{0, 1, blockEntries - 1, blockEntries, blockEntries + 1} {
 		for _, order := range [][]int{{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {9, 8, 7, 6, 5, 4, 3, 2, 1, 0}, {4, 9, 0, 7, 2, 5, 8, 1, 6, 3}} {

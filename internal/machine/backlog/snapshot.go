@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Write appends the messages to buf for a snapshot. After each message, or packed block, it calls room, which returns the buffer to go on
-// with, and whether to go on.
+// Write appends the messages to buf for a snapshot. Unless moved is nil, it translates each ref to another log. After each message or
+// packed block, Write calls room, which returns the buffer to continue with, and whether to continue.
 func (v View) Write(buf []byte, moved func(engine.Ref) engine.Ref, room func([]byte) ([]byte, bool)) []byte {
 	levels := 0
 	for i := range v.levels {
@@ -75,10 +75,11 @@ func (r *Set) Decode(in *wire.Reader, levels int, source View, accept func(Entry
 	}
 }
 
-// blockSharing replaces the blocks of a line that is being decoded by the equal blocks of its source.
+// blockSharing replaces the blocks of a level that is being decoded with the equal blocks of its source, so that a copy takes little
+// memory.
 type blockSharing struct {
-	blocks []*packedBlock // of the source, that are not decoded completely
-	from   int            // where the first of them begins in the packed row; -1: nowhere
+	blocks []*packedBlock // the blocks of the source that are not fully decoded yet
+	from   int            // the index in the copy's packed blocks at which the first of them begins; -1: none
 }
 
 func sharingWith(source []fifoView, level uint8) blockSharing {
@@ -118,7 +119,7 @@ func (s *blockSharing) add(r *Set, e Entry, push func(Entry)) {
 	}
 }
 
-// packAll packs the open blocks of a level, and returns the length of its packed row, or -1 if it has no packed section.
+// packAll packs all blocks of a level, and returns the length of its list of packed blocks, or -1 if it has no packed section.
 func (r *Set) packAll(level uint8) int {
 	r.Grow(level)
 	l := &r.levels[level]

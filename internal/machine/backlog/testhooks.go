@@ -2,8 +2,8 @@ package backlog
 
 import "slices"
 
-// ShrinkBlocks makes blocks so small that a short queue has many packed ones. It is for tests, and must be called before there is a
-// queue.
+// ShrinkBlocks makes blocks so small that even a short queue has many packed ones. It is for tests, and must be called before the first Set
+// is made.
 func ShrinkBlocks() { defaultShape = blockShape{full: 3, warm: 1} }
 
 // UseFullBlocks undoes ShrinkBlocks for r. It is for tests that measure memory or allocations.

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// View is the content of a ready set at one moment.
+// View is the content of a Set at one moment.
 type View struct {
 	n      int
 	levels []fifoView
@@ -15,12 +15,12 @@ type View struct {
 
 type fifoView struct {
 	level    uint8
-	n        int            // messages, with those in returned
-	front    blockView      // the open block of the packed section; without a block if there is none
+	n        int            // all messages, including the requeued ones
+	front    blockView      // the unpacked block of the packed section, if there is such a section
 	packed   []*packedBlock // the other blocks of that section
 	blocks   []blockView
 	requeued *btree.Tree[Entry]
-	grouped  *btree.Tree[Entry] // of all levels; nil: none
+	grouped  *btree.Tree[Entry] // the messages with a GroupID of all levels; nil: none
 }
 
 // blockView is entries[first:last] of a block.
@@ -29,8 +29,8 @@ type blockView struct {
 	first, last int
 }
 
-// View returns the set as it is now, unaffected by later changes. The view shares the blocks. From then on push only adds entries behind
-// those that the view sees, pop leaves a shared block to the view instead of using it again, and remove copies it.
+// View returns the content of r, unaffected by later changes. The view shares the blocks with r. From then on, Push only adds entries after
+// those that the view sees, PopOf leaves an emptied shared block to the view and does not reuse it, and Remove copies a shared block.
 func (r *Set) View() View { return r.viewOf(true) }
 
 func (r *Set) viewOf(share bool) View {
@@ -61,7 +61,7 @@ func (r *Set) viewOf(share bool) View {
 	return v
 }
 
-// view returns the blocks of l, and what was returned to it.
+// view returns the blocks and the requeued messages of l. With share, the blocks are marked as shared.
 func (l *fifo) view(share bool) fifoView {
 	v := fifoView{requeued: l.requeued}
 	if c := l.packed; c != nil {
@@ -93,7 +93,8 @@ func (v View) each(yield func(Entry) bool) {
 	}
 }
 
-// walk goes over the line with c, with the messages of message groups in between. It returns false if a function of c did.
+// walk passes the messages of the level to c in the order of their seqs, including those with a GroupID. It returns false if a function of
+// c did.
 func (l *fifoView) walk(c fifoCursor) bool {
 	c.packed = packedCursor{packed: l.packed}
 	c.blocks = l.blocks
@@ -115,21 +116,21 @@ func (l *fifoView) walk(c fifoCursor) bool {
 	return on && c.before(math.MaxUint64)
 }
 
-// fifoCursor is the position of a walk through the blocks of a line, and through what was returned to it.
+// fifoCursor is the position of an iteration over the blocks and the requeued messages of a fifo.
 type fifoCursor struct {
 	yield func(Entry) bool
-	whole func(*packedBlock) bool // gets packed blocks that no other message comes between, in place of yield; nil: none
+	whole func(*packedBlock) bool // if not nil, gets in place of yield each packed block that no other message interrupts
 
 	packed   packedCursor
-	open     []Entry     // rest of the present block
-	blocks   []blockView // the blocks behind it
-	requeued []Entry     // rest of what was returned
+	open     []Entry     // the rest of the present block
+	blocks   []blockView // the blocks after it
+	requeued []Entry     // the rest of the requeued messages
 }
 
-// before yields the messages with a lower seq. It returns false if yield did.
+// before yields the messages with seqs below seq. It returns false if yield did.
 func (c *fifoCursor) before(seq uint64) bool {
 	for {
-		end := seq // for what is in the blocks
+		end := seq // the bound for the blocks
 		if len(c.requeued) > 0 {
 			end = min(end, c.requeued[0].Seq)
 		}
@@ -147,7 +148,7 @@ func (c *fifoCursor) before(seq uint64) bool {
 	}
 }
 
-// inBlocks is before, without what was returned.
+// inBlocks is like before, but leaves out the requeued messages.
 func (c *fifoCursor) inBlocks(seq uint64) bool {
 	if !c.packed.before(seq, c.yield, c.whole) {
 		return false

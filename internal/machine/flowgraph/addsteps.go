@@ -12,13 +12,13 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Addition is the head of a CmdFlowAdd.
+// Addition is the head of a decoded CmdFlowAdd.
 type Addition struct {
 	model.FlowAddition
-	checks *model.StepChecks // nil: it is from before RulesFlowChecks, or only keeps the flow open
+	checks *model.StepChecks // nil: the command predates machine.RulesFlowChecks, or only keeps the flow open
 }
 
-// stale reports whether the proposer of a has compared it with other steps than f has now.
+// stale reports whether the steps of f have changed since the proposer compared a with them.
 func (a *Addition) stale(f *flow) bool {
 	return a.checks != nil && a.Parent == "" && (len(a.Steps) > 0 || a.Close) && a.checks.Sum != f.sum
 }
@@ -30,6 +30,7 @@ func (a *Addition) fingerprint(i int) uint64 {
 	return a.checks.Fingerprints[i]
 }
 
+// DecodeAddition reads the CmdFlowAdd at ref, and returns a message for each of its steps. r is behind the header.
 func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []StepMessage) {
 	head := wire.NewReader(r.Bytes())
 	a.Flow = head.String()
@@ -47,7 +48,7 @@ func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []Step
 	for i := range a.Steps {
 		s := &a.Steps[i]
 		s.Name = head.String()
-		if b := head.Bytes(); string(b) != kind { // neighbours mostly share one string
+		if b := head.Bytes(); string(b) != kind { // consecutive steps usually have the same kind, and share its string
 			kind = string(b)
 		}
 		s.Delay = time.Duration(head.Uvarint())
@@ -72,7 +73,7 @@ func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []Step
 	return a, messages
 }
 
-// admit returns the indexes of the steps that f does not have yet, or why a is refused. It adds their queues to f.
+// admit returns the indexes of the steps that f does not have yet, or the reason why a is refused. It adds the queues of those steps to f.
 func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []StepMessage) (fresh []int, err error) {
 	var parent model.StepKey
 	switch {
@@ -90,7 +91,7 @@ func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []St
 	case f.phase == flowOpen && int(f.submitted) < a.Before:
 		return nil, errtext.Errorf("%w: earlier steps were not stored; start the flow again with the same ID", engine.ErrPrecondition)
 	}
-	added := make(map[model.StepKey]bool, len(a.Steps)) // for look-up only
+	added := make(map[model.StepKey]bool, len(a.Steps)) // for lookup only
 	highest, fresh := g.highestNumber(f), make([]int, 0, len(a.Steps))
 	for i := range a.Steps {
 		s := &a.Steps[i]
@@ -128,7 +129,7 @@ func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []St
 	return fresh, nil
 }
 
-// highestNumber returns the highest key of a numbered step of f, or 0. It saves the look-up of each new job of a batch.
+// highestNumber returns the highest key of a numbered step of f, or 0. A higher key is new, which saves a lookup for each job of a batch.
 func (g *Graph) highestNumber(f *flow) (key model.StepKey) {
 	btree.DescendLessOrEqual(g.steps, step{stepID: stepID{f.number, model.NamedStepBit - 1}}, func(s step) bool {
 		if s.flow == f.number {

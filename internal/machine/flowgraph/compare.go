@@ -9,10 +9,10 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// An addition may be a repeat, after a timeout or a crash. Each step has a fingerprint, so the proposer can compare an addition with its
-// flow before it proposes anything (Queue.Compare). It then proposes only the new steps, together with the sum of the fingerprints that it
-// has seen. If the flow has another sum by then, the command is stale. So two submitters cannot interleave different steps, and no command
-// of an addition is stored behind one that was refused.
+// An addition may repeat an earlier one, after a timeout or a crash. Each step has a fingerprint, so the proposer can compare an addition
+// with its flow before it proposes anything (Graph.Compare). It then proposes only the new steps, together with the sum of the fingerprints
+// that it has seen. If the flow has another sum by then, the command is stale. Two submitters therefore cannot interleave different steps,
+// and no command of an addition is stored after one that was refused.
 
 // Compare compares an addition with the flow that has its id. The error matches ErrPrecondition if a submitter's steps are not a repeat or
 // a continuation of that flow.
@@ -35,7 +35,7 @@ func (g *Graph) Compare(a *model.FlowAddition, fingerprints []uint64, now model.
 	var parent model.StepKey
 	if a.Parent != "" {
 		parent = model.StepKeyOf(a.Parent)
-	} else if err := g.compareWhole(&f, a); err != nil {
+	} else if err := g.compareFlow(&f, a); err != nil {
 		return c, err
 	} else if f.phase == flowOpen {
 		c.Open = true
@@ -58,7 +58,7 @@ func (g *Graph) Compare(a *model.FlowAddition, fingerprints []uint64, now model.
 		case ok:
 			return c, errtext.Errorf("%w: the flow with this ID has a step %q with other arguments or settings; "+
 				"repeat the same steps in the same order, or use another ID", engine.ErrPrecondition, name)
-		case forgotten && f.Digest != 0: // the digest has vouched for it
+		case forgotten && f.Digest != 0: // the flow's digest has matched, which covers this step
 		case forgotten:
 			return c, errtext.Errorf("%w: job %s of the batch with this ID is done, and cannot be compared, since it was forgotten to "+
 				"save memory", engine.ErrPrecondition, name)
@@ -79,8 +79,8 @@ func errFlowClosed(step string) error {
 		engine.ErrPrecondition, step)
 }
 
-// compareWhole finds the differences that no single step of a submitter shows.
-func (g *Graph) compareWhole(f *flow, a *model.FlowAddition) error {
+// compareFlow finds the differences between a submitter's addition and its flow that comparing single steps would miss.
+func (g *Graph) compareFlow(f *flow, a *model.FlowAddition) error {
 	if f.FlowSettings != a.FlowSettings {
 		return errOtherSettings
 	}
@@ -92,7 +92,7 @@ func (g *Graph) compareWhole(f *flow, a *model.FlowAddition) error {
 		return nil
 	}
 	hasJobs := f.counts != [model.StepStates]uint32{}
-	for _, name := range [...]string{model.StepOnSuccess, model.StepOnEnd} { // a batch begins with them
+	for _, name := range [...]string{model.StepOnSuccess, model.StepOnEnd} { // a batch begins with its callbacks
 		_, stored := g.step(f, model.StepKeyOf(name))
 		given := slices.ContainsFunc(a.Steps, func(s model.NewStep) bool { return s.Name == name })
 		if stored && !given || given && !stored && hasJobs {

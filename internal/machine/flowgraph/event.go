@@ -8,10 +8,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// The flows and the queues of their steps talk by notices. The command that causes a notice puts it into an outbox of its queue. In a
-// single process the same command hands it over. In a cluster the outbox seals its first notices as a parcel, which the leader sends to the
-// other Raft group, where a receipt makes it count once (receipts.go). An outbox has one parcel on its way, so notices keep their order.
+// The graph and the queues of its steps communicate by events. The command that causes an event puts it into an outbox of its queue. In a
+// single process the same command delivers it. In a cluster the outbox seals its first events as a batch, which the leader sends to the
+// other Raft group, where a receipt makes it count once. An outbox has at most one batch in flight, so events keep their order.
 
+// EventKind says what an Event reports or asks for.
 type EventKind uint8
 
 // The values are part of the format.
@@ -19,13 +20,14 @@ const (
 	EventRelease    EventKind = iota + 1 // to a queue: the message of a released step
 	EventCancelFlow                      // to a queue: cancel the steps of the flow
 
-	EventDone      // from a queue, as are the following: the step was acked
+	EventDone      // from a queue, like all the following: the step was acked
 	EventDead      // it is being dead-lettered
 	EventDropped   // it has died, and the queue keeps no dead letter
 	EventCancelled // it was removed in any other way
 	EventReplayed  // its dead letter is in the queue again
 )
 
+// Event is what the graph and the queue of a step tell each other.
 type Event struct {
 	Flow     model.IDKey // its RunKey
 	Step     model.StepKey
@@ -47,7 +49,7 @@ func (n *Event) appendTo(dst []byte) []byte {
 // smallestEvent is the least number of bytes of an encoded notice.
 const smallestEvent = 22
 
-// decodeEvent reads a notice to a queue, without its message.
+// decodeEvent reads an event for the queue to, without its message.
 func decodeEvent(r *wire.Reader, to model.QueueID) Event {
 	n := Event{Kind: EventKind(r.Byte()), Flow: model.DecodeIDKey(r), Step: model.StepKey(r.Uvarint()), Replayed: r.Bool(),
 		Text: r.String()}

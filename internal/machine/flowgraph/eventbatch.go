@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// EventBatch is what a queue owes to a queue of another Raft group. It is immutable.
+// EventBatch is events that a queue sends to a queue of another Raft group. It is immutable.
 type EventBatch struct {
 	From, To model.QueueID
 	number   uint64
@@ -27,18 +27,18 @@ func (s *State) Batch(from, to model.QueueID) (EventBatch, bool) {
 	return EventBatch{From: from, To: to, number: o.number, events: o.batch}, true
 }
 
-// AppendDelivered appends a command that ends p in its source, since its target has it.
+// AppendDelivered appends a command that drops p in its source, after its destination has stored it.
 func (p *EventBatch) AppendDelivered(dst []byte, at model.Instant) []byte {
 	dst = append(model.AppendHeader(dst, model.CmdFlow, at), model.FlowOpBatchDelivered)
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(p.From)), p.number)
 }
 
-// TransferID returns what the receipt of p is for.
+// TransferID returns the id under which the destination keeps its receipt for p.
 func (p *EventBatch) TransferID() model.TransferID {
 	return model.TransferID{Kind: model.TransferEventBatch, From: uint64(p.From), Which: p.number}
 }
 
-// Messages yields where the log has each message of p.
+// Messages yields the place in the log of each step message in p.
 func (p *EventBatch) Messages(yield func(ref engine.Ref, part uint8) bool) {
 	for i := range p.events {
 		if n := &p.events[i]; n.Kind == EventRelease && !yield(n.Message.Ref, n.Message.Part) {
@@ -50,7 +50,7 @@ func (p *EventBatch) Messages(yield func(ref engine.Ref, part uint8) bool) {
 // AppendTo appends a CmdEventBatch, for the replica of p.To. parts has the result of PartOf for each of Messages. The answer is AnswerOK,
 // AnswerGone, AnswerStale as for a transfer, or AnswerFull while the queue is sealed.
 //
-//	head      length and bytes: the receipt, count, then for each notice kind, flow, step, replayed, text, delay, the job's kind
+//	head      length and bytes: the receipt, count, then for each event kind, flow, step, replayed, text, delay, the job's kind
 //	messages  as in a transaction
 func (p *EventBatch) AppendTo(dst []byte, at model.Instant, c model.Receipt, parts [][]byte) []byte {
 	head := wire.AppendUvarint(c.AppendTo(nil), uint64(len(p.events)))

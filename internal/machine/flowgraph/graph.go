@@ -6,19 +6,19 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
-// ParkingQueue, because that queue always exists and has a Raft group to itself. It never touches another queue: it releases a step by a
-// notice to the step's queue, and learns of the step's end by a notice from there (flowpost.go).
+// Graph holds all flows of a broker: their steps, what each step waits for, and the messages of the waiting steps. It belongs to
+// ParkingQueue, because that queue always exists and has a Raft group to itself. The graph never touches another queue. It releases a step
+// by sending an event to the step's queue, and learns from an event how the step has ended.
 //
-// A step has ended when its state is final. It is complete when the steps that it added are complete too. Added steps wait for the end of
-// their parent, and other steps wait for the completion of siblings that were added before them. So no cycle can form.
+// A step has ended when its state is final. It is complete when the steps that it has added are complete too. An added step waits for its
+// parent to end, and any step may wait for earlier siblings to be complete. So no cycle can form.
 //
-// Elements never change in place, so that a snapshot can share the trees. Invariants, tested by check:
+// Elements are never changed in place, so that a snapshot can share the trees. Invariants, tested by check:
 //  1. The counts and the bytes of a flow are those of its steps.
-//  2. Exactly the waiting steps are held, each for as many edges as lead to it.
+//  2. Exactly the waiting steps are in held, each with the number of edges that lead to it.
 //  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
-//  4. The outbox of a queue counts the steps of that queue which have not ended.
-//  5. running has the sums and the holders of the flows that have not ended.
+//  4. The outbox for a queue counts the steps in that queue which have not ended.
+//  5. running has the sums and the trim candidates of the flows that have not ended.
 type Graph struct {
 	home  *State // the State that g belongs to, whose outboxes it fills
 	last  uint64 // the number of the newest flow
@@ -28,28 +28,28 @@ type Graph struct {
 	ends  *btree.Tree[flowTimer]
 	ended int64 // the bytes of the flows in ends
 
-	broker  model.FlowBroker // the zero value until a command has StepChecks, and when no flow is left
-	resumed model.Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
+	broker  model.FlowBroker // zero until a command has StepChecks, and when no flow is left
+	resumed model.Instant    // the end of the last outage during which a flow was open, see Resume; 0 if no flow is open
 	running runningFlows
 
 	steps *btree.Tree[step]
 	held  *btree.Tree[heldStep]
 	texts *btree.Tree[stepText]
 	edges *btree.Tree[edge]
-	tasks []task // in order; see flowchores.go
+	tasks []task // in order; see tasks.go
 
 	// No part of the state.
 	now     model.Instant // the time of the present command; each method that needs it sets it first
 	effects []Effect      // of the present command
-	recent  flow          // what store has stored last, since notices come in runs; the zero value if flows was changed otherwise
+	recent  flow          // a cache of the flow stored last, since events come in runs; zero after other changes of flows
 }
 
-// flowPhase only advances.
+// flowPhase is how far a flow has come. It only advances.
 type flowPhase uint8
 
 const (
 	flowOpen      flowPhase = iota // the submitter is still adding steps
-	flowRunning                    // steps are left
+	flowRunning                    // some steps have not ended
 	flowCallbacks                  // only OnSuccess and OnEnd are left
 	flowEnded
 )
@@ -60,24 +60,24 @@ type flow struct {
 	id     string
 	run    int64
 	model.FlowSettings
-	began, at model.Instant // at is the last addition while it is open, and else its end or 0
+	began, at model.Instant // at: the last addition while the flow is open, its end once it has ended, and else 0
 	phase     flowPhase
 	stopping  bool // its steps are being cancelled
-	cancelled bool // on request, or because its submitter went away
+	cancelled bool // on request, or because its submitter went silent
 	failed    bool // a step has ended without success
 
 	counts     [model.StepStates]uint32 // without the callbacks
 	added      uint32                   // all steps
 	submitted  uint32                   // steps without a parent
-	unfinished uint32                   // those of them that are not complete, without the callbacks until flowCallbacks
-	queues     []model.QueueID          // of its steps; replaced, never changed
+	unfinished uint32                   // such steps that are not complete; callbacks count only from flowCallbacks on
+	queues     []model.QueueID          // the queues of its steps; replaced, never changed in place
 	bytes      int64
-	results    int64  // the share of bytes that is texts
-	sum        uint64 // of the fingerprints of the steps without a parent
+	results    int64  // the part of bytes that is texts
+	sum        uint64 // the sum of the fingerprints of the steps without a parent
 	trimState
 }
 
-// What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
+// The sizes that count against MaxEndedFlowBytes, in addition to strings. They decide what is forgotten, so they are part of the format.
 const (
 	flowBytes    = 384
 	stepBytes    = 52
@@ -90,7 +90,7 @@ type flowTimer struct {
 	flow uint64
 }
 
-// stepID is the beginning of the key of each tree of steps.
+// stepID identifies a step. The trees of steps, messages, texts and edges are ordered by it first.
 type stepID struct {
 	flow uint64
 	key  model.StepKey
@@ -98,7 +98,7 @@ type stepID struct {
 
 func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.flow && a.key < b.key }
 
-// step is kept small, since a batch has a million.
+// step is one step of a flow. It is kept small, because a batch may have a million.
 type step struct {
 	stepID
 	queue       model.QueueID
@@ -122,7 +122,7 @@ type stepDetails struct {
 	name, kind string
 	after      []model.StepKey
 	parent     model.StepKey // 0: none
-	order      uint32        // how many steps the flow had before it
+	order      uint32        // how many steps the flow had before this one
 }
 
 func (a *stepDetails) bytes() int {
@@ -138,18 +138,19 @@ type heldStep struct {
 	waits uint32 // edges that lead to it
 }
 
-// stepText is the result of a step that is done, or why a step is dead or cancelled. An empty text is a result beyond MaxFlowResultBytes.
+// stepText is the result of a step that is done, or the reason why a step is dead or cancelled. An empty text stands for a result that did
+// not fit into MaxFlowResultBytes.
 type stepText struct {
 	stepID
 	text string
 }
 
-// edge says that the step to waits for another. Edges are ordered so that steps are released in the order in which they were added.
+// edge says that the step to waits for the step from. Edges are ordered so that steps are released in the order in which they were added.
 type edge struct {
 	from    stepID
 	to      model.StepKey
 	order   uint32
-	toChild bool // to was added by from
+	toChild bool // from is the parent of to
 }
 
 func (a edge) before(b edge) bool {
@@ -192,7 +193,7 @@ func newGraph(home *State) *Graph {
 	}
 }
 
-// RunKey identifies a flow in notices and links. No flow has it as the key of its id, since that has no slash.
+// RunKey identifies one run of a flow in events and links. It cannot equal the key of a flow's id, because an id has no slash.
 func RunKey(flow string, run int64) model.IDKey {
 	return model.KeyOf(wire.AppendVarint(append([]byte(flow), '/'), run))
 }

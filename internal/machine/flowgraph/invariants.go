@@ -26,7 +26,7 @@ func (s *State) Check(alive func(number uint64) bool) {
 }
 
 func (g *Graph) check() {
-	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for look-up only
+	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for lookup only
 	opens, ends, ended := 0, 0, int64(0)
 	running := runningFlows{candidates: newTrimCandidates()}
 	for f := range btree.All(g.flows) {

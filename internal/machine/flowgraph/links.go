@@ -5,31 +5,32 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// links says which messages of a queue are steps of flows. A message loses its link when it is acked, dies or is removed, and its flow
-// gets a notice of that in the same command.
+// links says which messages of a queue are steps of flows. A message loses its link when it is acked, dies or is removed, and the same
+// command sends its flow an event.
 //
-// Invariants, tested by check:
+// Invariants, tested by Check:
 //  1. Both trees hold the same links, and each link has a message.
-//  2. A linked message is ready, delayed or unacked, unless a sweep for a purge has yet to reach it.
+//  2. A linked message is ready, delayed or unacked, unless the sweep after a purge has yet to reach it.
 type links struct {
-	byNumber *btree.Tree[link] // nil, as byFlow is, until there is a link
+	byNumber *btree.Tree[link] // nil, like byFlow, until there is a link
 	byFlow   *btree.Tree[keyed]
 	sweeps   []sweep // in order
 }
 
-// link is for up to 64 messages whose numbers and step keys rise together, as in a batch.
+// link covers up to 64 messages whose numbers and step keys rise together, as they do in a batch. live has a bit for each of them.
 type link struct {
 	first    uint64 // the number of the message of bit 0
 	live     uint64
-	step     model.StepKey // of bit 0
+	step     model.StepKey // the key of the step of bit 0
 	flow     model.IDKey
-	replayed bool // it is for one message, which has died before
+	replayed bool // the link is for a single message, which has died before
 }
 
+// LinkSpan is how many messages one link covers at most.
 const LinkSpan = 64
 
-// sweep ends the links of the messages with numbers from from to below: it cancels those of a flow, or with the zero key reports those
-// that a long purge has set aside.
+// sweep ends the links of the messages with numbers in [from, below). With the key of a flow, it cancels the messages of that flow. With
+// the zero key, it reports the messages that a long purge has removed.
 type sweep struct {
 	flow        model.IDKey
 	from, below uint64

@@ -8,18 +8,18 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Outbox holds the notices of one queue for another. Notices are never changed in place, so that a snapshot can share the slices.
+// Outbox holds the events of one queue for another. Events are never changed in place, so that a snapshot can share the slices.
 type Outbox struct {
 	to      model.QueueID
 	waiting []Event
 	batch   []Event // sealed, and not known to have arrived
-	number  uint64  // of the parcel; 0: there is none
+	number  uint64  // of the batch; 0: there is none
 	lost    bool    // the destination was deleted
-	users   uint32  // in ParkingQueue: steps of the destination that have not ended; follows from the steps
-	bytes   int64   // of all notices
+	users   uint32  // in ParkingQueue: the steps in the destination that have not ended; derived from the steps
+	bytes   int64   // of all events
 }
 
-// Limits of a parcel. A delivery reads the whole command that brought its message, so a parcel of steps is kept small.
+// Limits of a batch. A delivery reads the whole command that holds its message, so a batch of steps is kept small.
 const (
 	maxBatchEvents    = 1024
 	maxBatchStepBytes = 64 << 10
@@ -57,7 +57,7 @@ func (s *State) send(to model.QueueID, n Event) {
 	o.waiting = append(o.waiting, n)
 }
 
-// undeliverable reports whether a notice is not to be sent. If it has a step, that ends.
+// undeliverable reports whether an event must be dropped. If the event releases a step, that step ends.
 func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, lost bool) bool {
 	if n.Kind != EventRelease {
 		return lost

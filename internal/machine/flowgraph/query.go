@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// What one page of steps or flows holds, and how many it looks at for that.
+// Limits of one page of steps or flows: its entries, its bytes, and how many candidates it scans.
 const (
 	PageSize      = 256
 	flowPageBytes = 256 << 10
@@ -65,8 +65,8 @@ func (g *Graph) FlowRun(id string) (run int64, ok bool) {
 	return 0, false
 }
 
-// Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for
-// each FlowState. 0 means all for both.
+// Flows returns a page of the flows with numbers below before, newest first. next is the value of before for the next page, or 0 at the
+// end. states has a bit for each FlowState. For both arguments, 0 means all. g may be nil.
 func (g *Graph) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
 	seen := 0
 	if g == nil {

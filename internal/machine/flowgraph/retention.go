@@ -13,7 +13,7 @@ func (f *flow) timer() flowTimer {
 	return flowTimer{f.at + model.Instant(f.Retention), f.number}
 }
 
-// overfull reports whether an ended flow has to be forgotten early. A single one always fits.
+// overfull reports whether an ended flow has to be forgotten before its retention is over. A single flow always fits.
 func (g *Graph) overfull() bool { return g.ended > model.MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
 // Expire cancels the flows whose submitters have gone silent, trims running flows, and forgets flows whose retention is over. It handles at

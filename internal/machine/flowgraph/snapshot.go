@@ -14,8 +14,8 @@ import (
 
 // The section of flows in a snapshot. Each list is its length and its elements in order.
 //
-//	parcels
-//	outboxes  to, lost, number, the notices of the parcel, the waiting notices; a notice of a step is followed by its message
+//	batches
+//	outboxes  to, lost, number, the events of the batch, the waiting events; an event of a step is followed by its message
 //	links     first, live, step, flow, replayed
 //	sweeps    flow, from, below
 //	in ParkingQueue only: last, then
@@ -24,20 +24,20 @@ import (
 //	held      flow, key, delay, kind, message: ref, part, size, head
 //	texts     flow, key, text
 //	edges     flow, from, inner, order, to
-//	chores    kind, flow, key, queue
+//	tasks    kind, flow, key, queue
 //
 // If graph.checked, last is preceded by checkedGraph, broker and resumed. Each flow then ends with its sum and its trimState, and each step
 // with its fingerprint.
 //
 // The other counts follow from the steps and the edges.
 
-// checkedGraph is no number of a flow.
+// checkedGraph marks a graph with fingerprints in a snapshot. No flow can have this number.
 const checkedGraph = math.MaxUint64
 
 // Checked reports whether g has state that came with machine.RulesFlowChecks. g may be nil.
 func (g *Graph) Checked() bool { return g != nil && (g.broker != model.FlowBroker{} || g.resumed != 0) }
 
-// ref leaves 0 alone, which stands for a corrupt message.
+// ref translates a ref to the log that the snapshot is for. It leaves 0 unchanged, which stands for a corrupt message.
 func (w *writer) ref(ref engine.Ref) uint64 {
 	if ref != 0 && w.moved != nil {
 		ref = w.moved(ref)
@@ -79,7 +79,7 @@ type writer struct {
 // View returns a function that appends s, as it is now, to a snapshot. The function may run on another goroutine while s changes. It calls
 // room after each element, and cuts a list short if room returns false. Unless moved is nil, it translates each ref to another log.
 func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
-	parcels, links, sweeps := s.lastBatch, btree.Clone(s.links.byNumber), s.links.sweeps
+	batches, links, sweeps := s.lastBatch, btree.Clone(s.links.byNumber), s.links.sweeps
 	outboxes := make([]Outbox, 0, len(s.outboxes))
 	for _, o := range s.outboxes {
 		if !o.unused() {
@@ -95,7 +95,7 @@ func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref
 	}
 	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
 		w := &writer{buf: buf, room: room, moved: moved}
-		*w.buf = appendNumbers(*w.buf, parcels, uint64(len(outboxes)))
+		*w.buf = appendNumbers(*w.buf, batches, uint64(len(outboxes)))
 		for _, o := range outboxes {
 			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
 			writeSlice(w, o.batch, w.appendEvent)
@@ -184,7 +184,7 @@ func (g *Graph) write(w *writer) {
 	})
 }
 
-// readTree reads the elements of a tree, which must come in order. one says whether its element is valid.
+// readTree reads the elements of a tree, which must come in order. one decodes an element, and reports whether it is valid.
 func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool, one func() (T, bool)) {
 	for range r.Count(2) {
 		x, ok := one()
@@ -322,7 +322,7 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	}
 }
 
-// recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
+// recount returns f with the counts that follow from its steps. It calls unended with the queue of each step that has not ended.
 func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool) {
 	f.counts = [model.StepStates]uint32{model.StepDone: f.forgotten}
 	f.added = f.forgotten
@@ -358,7 +358,7 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 	return f, valid
 }
 
-// derive sets what a snapshot leaves out, and reports whether the steps fit their flows.
+// derive computes the fields that a snapshot leaves out, and reports whether the steps are consistent with their flows.
 func (g *Graph) derive() (valid bool) {
 	valid = true
 	for f := range btree.All(btree.Clone(g.flows)) {

@@ -64,7 +64,7 @@ func bit(set bool) uint64 {
 	return 0
 }
 
-// MemoryUsage is what s takes. s may be nil.
+// MemoryUsage returns the memory that s takes. s may be nil.
 func (s *State) MemoryUsage() (w model.MemoryUsage) {
 	if s == nil {
 		return w

@@ -13,7 +13,7 @@ import (
 type StepMessage struct {
 	Queue model.QueueID
 	Ref   engine.Ref // 0: Repair has found it corrupt
-	Head  string     // its attributes and its id as they are encoded, because the machine cannot read the log later
+	Head  string     // its encoded attributes and id, kept because the machine cannot read the log later
 	Kind  string     // for the listing of its outcome
 	Delay time.Duration
 	Size  uint32
@@ -43,7 +43,7 @@ func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
 	return messages
 }
 
-// DecodeStepHead reads a StepMessage.Head, and reports whether a step can have it.
+// DecodeStepHead reads a StepMessage.Head, and reports whether it is valid for a step.
 func DecodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
 	a.Decode(r)
 	r.Bytes()

@@ -9,13 +9,13 @@ type taskKind uint8
 
 // The values are part of the format.
 const (
-	taskRemoveEdges      taskKind = iota + 1 // remove the edges from a complete step, and release what waited only for them
-	taskRemoveChildEdges                     // likewise for the edges to the steps that an ended step has added
-	taskComplete                             // the last step that an ended step has added is complete
-	taskStop                                 // cancel the steps of a flow that are not in a queue, from a key on
-	taskQueueDeleted                         // cancel the steps of all flows in a deleted queue, from a step on
+	taskRemoveEdges      taskKind = iota + 1 // remove the edges from a complete step, and release the steps that waited only for it
+	taskRemoveChildEdges                     // the same for the edges from an ended step to the steps that it has added
+	taskComplete                             // complete a step whose added steps are now all complete
+	taskStop                                 // cancel the steps of a flow that are not in a queue, starting at a key
+	taskQueueDeleted                         // cancel the steps of all flows in a deleted queue, starting at a step
 	taskForget                               // remove the steps of a flow whose retention is over
-	taskTrim                                 // forget the done steps of a running flow, from a key on
+	taskTrim                                 // forget the done steps of a running flow, starting at a key
 )
 
 type task struct {
@@ -67,7 +67,8 @@ func (g *Graph) RunTask(now model.Instant) (did int) {
 	return did
 }
 
-// removeEdge removes one edge, and reports whether there was one.
+// removeEdge removes the first edge from a step, and releases its target if that waits for nothing else. It reports whether there was an
+// edge.
 func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	e, ok := g.firstEdge(from, inner)
 	if !ok {
@@ -76,10 +77,10 @@ func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	btree.Delete(g.edges, e)
 	h, ok := btree.Get(g.held, heldStep{stepID: stepID{from.flow, e.to}})
 	if !ok {
-		return true // it was cancelled
+		return true // the target was cancelled
 	}
 	h.waits--
-	if h.waits > 0 || f.stopping { // taskStop has yet to reach it
+	if h.waits > 0 || f.stopping { // if the flow is stopping, taskStop will cancel the step
 		btree.ReplaceOrInsert(g.held, h)
 		return true
 	}
@@ -89,7 +90,7 @@ func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	return true
 }
 
-// next returns the first step from at on, and moves at behind it.
+// next returns the first step at or after at, and advances at past it.
 func (g *Graph) next(at *stepID) (first step, ok bool) {
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
 		first = s
@@ -116,10 +117,11 @@ func (g *Graph) stopNext(f *flow, at *stepID) bool {
 	return at.flow == f.number
 }
 
-// noteQueueGone is why a step is cancelled whose queue was deleted.
+// noteQueueGone is the text of a step that was cancelled because its queue was deleted.
 const noteQueueGone = "its queue was deleted"
 
-// cancelNextOfDeleted leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
+// cancelNextOfDeleted looks at the next step, and cancels it if it was released to the deleted queue. A waiting step is cancelled later, by
+// its outbox, because the steps after it must still wait for the steps before it.
 func (g *Graph) cancelNextOfDeleted(c *task) bool {
 	s, ok := g.next(&c.at)
 	if ok && s.queue == c.queue && s.state != model.StepWaiting && !s.state.Final() {

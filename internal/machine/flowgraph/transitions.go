@@ -14,13 +14,13 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 	btree.ReplaceOrInsert(g.steps, *s)
 }
 
-// release sends the message of a step to its queue. The outbox ends the step if the message cannot go there any more.
+// release sends the message of a step to its queue. If the message can no longer go there, the outbox ends the step.
 func (g *Graph) release(f *flow, s step, message StepMessage) {
 	g.setState(f, &s, model.StepReleased)
 	g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message})
 }
 
-// unhold ends a waiting step without releasing it.
+// unhold ends a waiting step without releasing it, and frees its message.
 func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 	if h.Ref != 0 {
@@ -59,7 +59,7 @@ func (g *Graph) Handle(now model.Instant, from model.QueueID, n *Event) {
 	g.store(&f)
 }
 
-// setText replaces the text of s, which has its new state.
+// setText replaces the text of s, whose state has just changed.
 func (g *Graph) setText(f *flow, s *step, text string) {
 	if had, ok := btree.Delete(g.texts, stepText{stepID: s.stepID}); ok {
 		f.bytes = f.bytes - int64(textBytes+len(had.text))
@@ -76,7 +76,7 @@ func (g *Graph) setText(f *flow, s *step, text string) {
 	btree.ReplaceOrInsert(g.texts, stepText{s.stepID, text})
 }
 
-// end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
+// end gives a step its final state. A dead step that fails keeps the note of its death unless text replaces it.
 func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	keeps := s.state == model.StepDead && state == model.StepFailed && text == ""
 	g.setState(f, &s, state)
@@ -101,7 +101,7 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	}
 }
 
-// complete passes the completion of s on to the steps that wait for it, and to its parent or its flow.
+// complete passes the completion of s on to the steps that wait for s, and to its parent or its flow.
 func (g *Graph) complete(f *flow, s *step) {
 	if _, ok := g.firstEdge(s.stepID, false); ok {
 		g.addTask(task{kind: taskRemoveEdges, at: s.stepID})
@@ -115,7 +115,7 @@ func (g *Graph) complete(f *flow, s *step) {
 	btree.ReplaceOrInsert(g.steps, parent)
 	if parent.complete() {
 		g.noteComplete(f, &parent)
-		g.addTask(task{kind: taskComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
+		g.addTask(task{kind: taskComplete, at: parent.stepID}) // a task, since the chain of parents may be long
 	}
 }
 
@@ -130,7 +130,7 @@ func (g *Graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
 	return first, ok
 }
 
-// stop begins to cancel the steps of f. It leaves the callbacks alone.
+// stop begins to cancel the steps of f, except for the callbacks.
 func (g *Graph) stop(f *flow) {
 	if f.stopping || f.phase > flowRunning {
 		return
@@ -147,7 +147,7 @@ func (g *Graph) stop(f *flow) {
 	}
 }
 
-// cancelFlow reports whether there is such a flow. Once only callbacks are left, it gives up those that wait for a replay.
+// cancelFlow cancels a flow, and reports whether it exists. If only callbacks are left, it fails those that wait for a replay.
 func (g *Graph) cancelFlow(key model.IDKey) bool {
 	f, ok := g.find(key)
 	if !ok {
@@ -166,7 +166,7 @@ func (g *Graph) cancelFlow(key model.IDKey) bool {
 	return true
 }
 
-// store ends each change of a flow. It releases the callbacks, or ends the flow, if no step is left.
+// store saves f, and must end every change of a flow. If all steps are complete, it releases the callbacks, or ends the flow.
 func (g *Graph) store(f *flow) {
 	if f.phase == flowRunning && f.unfinished == 0 {
 		f.phase = flowCallbacks

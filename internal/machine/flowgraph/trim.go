@@ -10,13 +10,13 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A flow can run for months, for example while it waits for a replay, and no consumer can free its done steps. So those do not count
-// against the memory limit. They have a limit of their own, FlowBroker.MaxDoneBytes. Beyond it a flow is trimmed: it forgets its done steps
-// and their results, keeps their count, and goes on.
+// A flow can run for months, for example while it waits for a replay, and no consumer can free its done steps. So done steps do not count
+// against the memory limit, but against a limit of their own, FlowBroker.MaxDoneBytes. Beyond that limit a flow is trimmed: it forgets its
+// done steps and their results, keeps their count, and continues.
 
 // trimState is the part of a flow that trimming needs.
 type trimState struct {
-	done               int64         // the share of bytes that a trim would free; follows from the steps
+	done               int64         // the part of bytes that a trim would free; derived from the steps
 	progressed         model.Instant // when a step was last done, rounded down to progressUnit; 0: unknown
 	forgotten          uint32        // done steps that were removed
 	forgottenSubmitted uint32        // those of them without a parent
@@ -24,7 +24,7 @@ type trimState struct {
 	trimming           bool          // a taskTrim is under way
 }
 
-// progressUnit keeps a busy flow from moving among the holders with each ack.
+// progressUnit is coarse, so that a busy flow does not move among the trim candidates with each ack.
 const progressUnit = model.Instant(time.Minute)
 
 // largeCandidateBytes separates the flows that are worth trimming from those that would lose their results for little gain.
@@ -43,14 +43,14 @@ func decodeTrimState(r *wire.Reader) trimState {
 	}
 }
 
-// runningFlows sums up the flows that have not ended. It follows from them.
+// runningFlows sums up the flows that have not ended. It is derived from them.
 type runningFlows struct {
 	needed     int64                      // their bytes that no trim frees, which count against the memory limit
-	done       int64                      // the bytes that trimming the holders would free
-	candidates *btree.Tree[trimCandidate] // those that can be trimmed, in the order in which they are
+	done       int64                      // the bytes that trimming all candidates would free
+	candidates *btree.Tree[trimCandidate] // the flows that can be trimmed, in the order in which they will be
 }
 
-// trimCandidate is a flow with done steps. Large ones come first, and among them the one that has been stuck for longest.
+// trimCandidate is a flow with done steps. Large flows come first, and among them the one that has been stuck longest.
 type trimCandidate struct {
 	small      bool
 	progressed model.Instant
@@ -61,19 +61,19 @@ var newTrimCandidates = btree.Maker(func(a, b trimCandidate) bool {
 	return cmp.Or(cmp.Compare(bit(b.small), bit(a.small)), cmp.Compare(b.progressed, a.progressed), cmp.Compare(b.flow, a.flow)) < 0
 }, nil)
 
-// share returns what f adds to runningFlows. The holder is the zero value if f cannot be trimmed.
+// share returns what f contributes to runningFlows. The candidate is the zero value if f cannot be trimmed.
 func (f *flow) share() (needed, done int64, h trimCandidate) {
 	if f.phase == flowEnded {
 		return 0, 0, h
 	}
-	unfinishedStart := f.phase == flowOpen && f.Digest != 0 // its remaining steps may name the done ones
+	unfinishedStart := f.phase == flowOpen && f.Digest != 0 // its remaining steps may depend on the done ones
 	if f.done == 0 || f.trimming || unfinishedStart {
 		return f.bytes - f.done, 0, h
 	}
 	return f.bytes - f.done, f.done, trimCandidate{small: f.done < largeCandidateBytes, progressed: f.progressed, flow: f.number}
 }
 
-// replace follows the change of a flow. before is the zero value for a new one.
+// replace updates r after a flow has changed. before is the zero value for a new flow.
 func (r *runningFlows) replace(before, after *flow) {
 	hadNeeded, hadDone, was := before.share()
 	needed, done, is := after.share()
@@ -87,7 +87,7 @@ func (r *runningFlows) replace(before, after *flow) {
 	}
 }
 
-// doneBytes returns what a trim would free of s. A step whose added steps are not complete loses only its result.
+// doneBytes returns how many bytes trimming s would free. A step whose added steps are not complete loses only its result.
 func (g *Graph) doneBytes(s *step) (n int64) {
 	if s.state != model.StepDone || s.key.IsCallback() {
 		return 0
@@ -127,7 +127,7 @@ func (g *Graph) startTrim() {
 	g.effects = append(g.effects, Effect{Kind: FlowTrimmed, ID: f.id})
 }
 
-// trimNext trims the first step of f from at on, and reports whether more may follow. It leaves a flow alone that has ended meanwhile.
+// trimNext trims the first step of f at or after at, and reports whether more may follow. It stops if the flow has ended meanwhile.
 func (g *Graph) trimNext(f *flow, at *stepID) bool {
 	s, ok := g.next(at)
 	if !ok || s.flow != f.number || f.phase == flowEnded {

@@ -107,12 +107,12 @@ func simProgress(c *sim.Command) string {
 	return model.Progress{Done: c.Message.Progress}.Encode()
 }
 
-// lent is the effect of a delivery, with the progress that its consumer would read.
-func (s *simSystem) lent(e *machine.Effect) sim.Effect {
-	lent := simEffect(e, sim.Deliver)
+// delivered is the effect of a delivery, with the progress that its consumer would read.
+func (s *simSystem) delivered(e *machine.Effect) sim.Effect {
+	delivered := simEffect(e, sim.Deliver)
 	progress, _ := s.m.Queues[e.Queue].UnackedProgress(e.Consumer, e.Tag, e.Slot)
-	lent.Progress = model.DecodeProgress(progress).Done
-	return lent
+	delivered.Progress = model.DecodeProgress(progress).Done
+	return delivered
 }
 
 func simChange(c *sim.Command) model.Change {
@@ -241,7 +241,7 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 			if err != nil {
 				panic(err)
 			}
-			out.Delivery = s.lent(&e)
+			out.Delivery = s.delivered(&e)
 		}
 	default:
 		out.Code = map[uint64]sim.Code{
@@ -258,7 +258,7 @@ func (s *simSystem) effects(out *sim.Outcome) {
 		var kind sim.EffectKind
 		switch e.Kind {
 		case machine.EffectDeliver:
-			out.Effects = append(out.Effects, s.lent(e))
+			out.Effects = append(out.Effects, s.delivered(e))
 			continue
 		case machine.EffectWithdraw:
 			kind = sim.Withdraw
