@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// deleteSealed is a Delete with conditions where queues have other logs than their declarations; see internal/machine/seal.go.
+// deleteSealed is a Delete with conditions where queues have other logs than their declarations; see internal/machine/deleteif.go.
 func (n *Node) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
 	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
 		return err

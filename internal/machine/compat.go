@@ -16,8 +16,8 @@ type (
 	QueueID = model.QueueID
 )
 
-// OwnLog is topology.OwnLog.
-func OwnLog(id model.QueueID) uint64 { return topology.OwnLog(id) }
+// OwnLog is used by the released replicate.
+var OwnLog = topology.OwnLog
 
 // Used by the tests of replicate.
 type (
@@ -41,8 +41,8 @@ const (
 	ParkingID       = model.ParkingID
 )
 
-// NewTopology is topology.New.
-func NewTopology(limits topology.Limits) *topology.Topology { return topology.New(limits) }
-
-// NoticeOf is DraftEventOf.
-func NoticeOf(cmd []byte) (DraftEvent, bool) { return DraftEventOf(cmd) }
+// Used by the tests of replicate.
+var (
+	NewTopology = topology.New
+	NoticeOf    = DraftEventOf
+)

@@ -119,7 +119,7 @@ func (c *Consumer) dropsResult() bool {
 	if hasSteps {
 		return false
 	}
-	if minute := 1 + int64(c.env.Now()/machine.Instant(time.Minute)); c.set.resultsDropped.Swap(minute) != minute {
+	if minute := 1 + int64(c.env.Now()/model.Instant(time.Minute)); c.set.resultsDropped.Swap(minute) != minute {
 		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.DeclaredName())
 	}
 	return true

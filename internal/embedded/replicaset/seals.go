@@ -16,8 +16,8 @@ import (
 // sealPatience is how long the leader of the metadata group leaves a queue sealed before it takes the caller of DeleteIf for dead.
 const sealPatience = 3 * time.Second
 
-// Seal seals queues for a deletion, see internal/machine/seal.go. It goes through their replicas in turn, so that a queue which fails the
-// conditions holds up as few others as possible. done is the queues that are sealed or may be, also after an error. again means that a
+// Seal seals queues for a deletion, see internal/machine/deleteif.go. It goes through their replicas in turn, so that a queue which fails
+// the conditions holds up as few others as possible. done is the queues that are sealed or may be, also after an error. again means that a
 // queue was changed meanwhile.
 func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []topology.Seal) (done []topology.Seal, again bool, err error) {
 	var order []*replica.Replica

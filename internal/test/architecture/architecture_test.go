@@ -30,7 +30,9 @@ const modulePath = "github.com/boursemq/bourse"
 
 // pureFolders are the packages without I/O, clocks, goroutines or randomness. They must compute the same results on every replica and after
 // every restart.
-var pureFolders = []string{"internal/machine", "internal/machine/backlog", "internal/model", "internal/route", "internal/topology"}
+var pureFolders = []string{
+	"internal/machine", "internal/machine/backlog", "internal/machine/flowgraph", "internal/model", "internal/route", "internal/topology",
+}
 
 // pureImports lists everything that pure files may import. It is an allow list because a deny list would have to know every package with a
 // clock, a lock or a random seed (hash/maphash has one).
@@ -54,7 +56,7 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 // history of dead letters and in the IDs of scheduled runs. These files still may not call time.Now.
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
-	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadroute.go",
+	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadletterroute.go",
 }
 
 // linkedModules are the only modules that a program with a broker links. Tests may also use testModules.
@@ -169,6 +171,9 @@ var layout = map[string]struct {
 	}},
 	"internal/machine/backlog": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/wire", "internal/invariant", "internal/btree",
+	}},
+	"internal/machine/flowgraph": {tests: testModules, imports: []string{
+		"engine", "internal/model", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
 	"internal/machine/simulation": {tests: []string{"engine", "internal/machine", "internal/model", "internal/topology", "internal/route"}},
 	"internal/topology": {tests: testModules, imports: []string{
