@@ -119,7 +119,7 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 			}
 		}
 	}
-	own, _ := b.backend.(*embedded.Node) // NewBroker opens nothing else
+	own, _ := b.backend.(*embedded.Broker) // NewBroker opens nothing else
 	for err := range own.ReadHeldSteps {
 		switch {
 		case errors.Is(err, storage.ErrNoDescriptor) || ctx.Err() != nil:

@@ -17,23 +17,23 @@ import (
 // maxArrivalBytes limits the bodies that one call of Arrivals returns. The message that exceeds it is the oldest one returned.
 const maxArrivalBytes = 64 << 20
 
-// arrivalsToken is the format of Arrivals.Next: the queue id, then sequence number and count for the queue and for its overlay.
+// arrivalsToken is the format of Arrivals.Next: the ID of the queue, and then the replica.ArrivalPosition of the queue and of its overlay.
 const arrivalsToken = "a%x-%x-%x-%x-%x"
 
-func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
+func (b *Broker) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
 	var id uint64
 	var was, now [2]replica.ArrivalPosition
 	if _, err := fmt.Sscanf(after, arrivalsToken, &id, &was[0].Seq, &was[0].Count, &was[1].Seq, &was[1].Count); err != nil && after != "" {
 		return a, engine.Invalid("after", "is %.80q, which is not the Next of an earlier call", after)
 	}
-	def, base, err := n.findMessages(ctx, queue, 0)
+	def, base, err := b.findMessages(ctx, queue, 0)
 	if w := shardedIn(err); w != nil {
-		return n.arrivalsOfShards(ctx, w, after, limit)
+		return b.arrivalsOfShards(ctx, w, after, limit)
 	} else if err != nil {
 		return a, err
 	}
 	var total uint64
-	for i, r := range []*replica.Replica{base, n.Placement.Overlay(def.ID)} {
+	for i, r := range []*replica.Replica{base, b.Replicas.Overlay(def.ID)} {
 		if r == nil {
 			continue
 		}
@@ -55,17 +55,19 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 		a.Missed = total - min(total, uint64(len(a.Messages)))
 	}
 	a.Next = fmt.Sprintf(arrivalsToken, uint64(def.ID), now[0].Seq, now[0].Count, now[1].Seq, now[1].Count)
-	return a, n.CheckOpen()
+	return a, b.CheckOpen()
 }
 
 // arrivalsOfShards merges the arrivals of all shards. Its token is their tokens, joined by dots.
-func (n *Node) arrivalsOfShards(ctx context.Context, w *topology.ShardedQueue, after string, limit int) (all backend.Arrivals, err error) {
+func (b *Broker) arrivalsOfShards(
+	ctx context.Context, w *topology.ShardedQueue, after string, limit int,
+) (all backend.Arrivals, err error) {
 	tokens, bytes := strings.Split(after, "."), 0
 	if len(tokens) != w.Shards { // the first call, or the queue was recreated
 		tokens = slices.Repeat(tokens[:1], w.Shards)
 	}
 	for i := range tokens {
-		a, err := n.Arrivals(ctx, model.ShardName(w.Name, i), tokens[i], limit)
+		a, err := b.Arrivals(ctx, model.ShardName(w.Name, i), tokens[i], limit)
 		if err != nil {
 			return backend.Arrivals{}, err
 		}

@@ -6,21 +6,21 @@ import (
 	"io"
 )
 
-func (n *Node) Backup(ctx context.Context, w io.Writer) error {
-	return n.maintain(func() error { return n.Mode.Backup(ctx, w) })
+func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
+	return b.maintain(func() error { return b.Mode.Backup(ctx, w) })
 }
 
-func (n *Node) Compact(ctx context.Context) error {
-	return n.maintain(func() error { return n.Mode.Compact(ctx) })
+func (b *Broker) Compact(ctx context.Context) error {
+	return b.maintain(func() error { return b.Mode.Compact(ctx) })
 }
 
 // maintain runs a job on the files of the engine.
-func (n *Node) maintain(job func() error) error {
-	if err := n.CheckOpen(); err != nil {
+func (b *Broker) maintain(job func() error) error {
+	if err := b.CheckOpen(); err != nil {
 		return err
 	}
 	if err := job(); err != nil {
-		return cmp.Or(n.CheckOpen(), err) // if the node has closed meanwhile, that is the cause
+		return cmp.Or(b.CheckOpen(), err) // if the broker has closed meanwhile, that is the cause
 	}
 	return nil
 }

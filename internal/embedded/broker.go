@@ -23,7 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Options are the settings of a node, with their defaults filled in. bourse.Options describes them.
+// Options are the settings of a Broker, with their defaults filled in. bourse.Options describes them.
 type Options struct {
 	Clock                        *clock.Keeper
 	Log                          *slog.Logger
@@ -34,130 +34,131 @@ type Options struct {
 	Limits                       topology.Limits
 }
 
-// Node is the backend.Backend whose queues are in this process.
-type Node struct {
+// Broker is the backend.Backend whose queues are in this process. That interface documents its exported methods.
+type Broker struct {
 	replica.Env
-	opts       Options // fixed after Open, like all fields above hasAMQP
-	Mode       replicaset.Mode
-	engine     engine.Engine
-	Placement  *replicaset.Placement
-	forwarder  *forwarder
-	scheduler  *scheduler
-	courier    *courier
-	deaths     deathLog
-	instance   uint64 // random; the first half of the message ids that this node generates
-	unregister func() // stops following the clock
+	opts        Options // fixed after Open, like all fields above hasAMQP
+	Mode        replicaset.Mode
+	engine      engine.Engine
+	Replicas    *replicaset.Set
+	forwarder   *forwarder
+	scheduler   *scheduler
+	flowRelay   *flowRelay
+	deadLetters deadLetterLog
+	instance    uint64 // random; the Instance of the message IDs that this broker generates
+	unregister  func() // stops following the clock
 
 	hasAMQP       atomic.Bool  // engine.FeatureAMQP is known to have started, so that a publish need not ask
 	redeclared    atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
 	routeCache    routeCache
-	syncPublishes sync.Pool // of *syncPublish; per node, because a channel made in a synctest bubble must stay in it
+	syncPublishes sync.Pool // of *syncPublish; not global, because a channel made in a synctest bubble must stay in it
 	_             [64]byte
-	convoys       convoys
+	batcher       autoBatcher
 	_             [64]byte      // these counters change with every message, so each has its own cache line
-	made          atomic.Uint64 // number of generated message ids; written by publishers
+	lastID        atomic.Uint64 // number of generated message ids; written by publishers
 	_             [64]byte
 	published     atomic.Uint64 // number of confirmed publishes; written by the log
 	_             [64]byte
 	unroutable    atomic.Uint64
-	strays        logging.Once[string] // missing queues for which a dropped message was logged
+	missingQueues logging.Once[string] // missing queues for which a dropped message was logged
 
-	pullers pullers
-	servers backend.Servers
+	getConsumers getConsumers
+	servers      backend.Servers
 }
 
 // Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.
-func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
+func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	kind := e.Placement()
 	if kind != engine.OneShard && kind != engine.ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
-	n := &Node{opts: opts, engine: e, instance: brokerenv.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
-	n.Clock = opts.Clock
-	n.Guard = guard.Guard{Log: opts.Log}
-	n.Log = opts.Log
-	n.Compresses = opts.Compress
-	n.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
-	n.Bodies.Init(opts.MemoryLimit)
-	n.routeCache.seed = maphash.MakeSeed()
-	n.forwarder = &forwarder{node: n}
-	n.forwarder.Init()
-	n.forwarder.order.forwarder = n.forwarder
-	n.scheduler = &scheduler{node: n, copied: make(map[string]copies)}
-	n.scheduler.Init()
-	n.deaths.node = n
-	n.On.DeadLetter = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
-	n.On.DeadLetterDropped = func(def model.QueueDef, e *machine.Effect) {
-		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
+	b := &Broker{opts: opts, engine: e, instance: brokerenv.RandomID()}
+	b.getConsumers.all = make(map[getConsumerKey]*getConsumer)
+	b.Clock = opts.Clock
+	b.Guard = guard.Guard{Log: opts.Log}
+	b.Log = opts.Log
+	b.Compresses = opts.Compress
+	b.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
+	b.Bodies.Init(opts.MemoryLimit)
+	b.routeCache.seed = maphash.MakeSeed()
+	b.forwarder = &forwarder{broker: b}
+	b.forwarder.Init()
+	b.forwarder.order.forwarder = b.forwarder
+	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies)}
+	b.scheduler.Init()
+	b.deadLetters.broker = b
+	b.On.DeadLetter = func(e *machine.Effect) { b.forwarder.Add(forwardTask{Effect: *e}) }
+	b.On.DeadLetterDropped = func(def model.QueueDef, e *machine.Effect) {
+		b.deadLetters.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
-	n.On.FlushDeadLetters = n.forwarder.flush
-	n.On.ScheduleDue = n.scheduler.Add
-	n.courier = newCourier(n)
-	n.On.FlowEvents = n.courier.order
-	n.Placement = replicaset.NewPlacement(&n.Env, e, func() {
-		n.routeCache.forget()
-		n.courier.rerouted()
+	b.On.FlushDeadLetters = b.forwarder.flush
+	b.On.ScheduleDue = b.scheduler.Add
+	b.flowRelay = newFlowRelay(b)
+	b.On.FlowEvents = b.flowRelay.add
+	b.Replicas = replicaset.New(&b.Env, e, func() {
+		b.routeCache.forget()
+		b.flowRelay.rerouted()
 	})
-	n.Mode = n.Placement.Mode
-	if err := n.Placement.Start(ctx); err != nil {
+	b.Mode = b.Replicas.Mode
+	if err := b.Replicas.Start(ctx); err != nil {
 		return nil, err
 	}
-	n.convoys.start(n)
-	n.courier.start()
-	n.scheduler.wait.start(n.scheduler)
-	go n.forwarder.Run(n.forwarder.order.take) // Close stops it and waits
-	go n.scheduler.Run(n.scheduler.runDue)     // likewise
-	n.unregister = n.Clock.Register(clock.Follower{CatchUp: n.catchUp, Corrected: n.keepTime})
-	return n, nil
+	b.batcher.start(b)
+	b.flowRelay.start()
+	b.scheduler.wait.start(b.scheduler)
+	go b.forwarder.Run(b.forwarder.order.take) // Close stops it and waits
+	go b.scheduler.Run(b.scheduler.runDue)     // likewise
+	b.unregister = b.Clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
+	return b, nil
 }
 
-func (n *Node) Topology() (*topology.Topology, model.SessionID) {
-	return n.Routes.Load(), n.Mode.Session()
+func (b *Broker) Topology() (*topology.Topology, model.SessionID) {
+	return b.Routes.Load(), b.Mode.Session()
 }
 
-func (n *Node) Known() *topology.Topology { return n.Routes.Load() }
+func (b *Broker) Known() *topology.Topology { return b.Routes.Load() }
 
-func (n *Node) HandOver() { n.Mode.HandOver() }
+func (b *Broker) HandOver() { b.Mode.HandOver() }
 
-func (n *Node) Close() error {
-	n.Closing.Store(true)
-	n.unregister()
-	n.Gate.Close()
-	n.Placement.Stop()
-	n.forwarder.Stop()
-	n.scheduler.Stop()
-	n.courier.stop()
-	n.scheduler.wait.stop()
-	defer n.deaths.flush()
-	return errors.Join(n.Placement.Close(), n.engine.Close())
+func (b *Broker) Close() error {
+	b.Closing.Store(true)
+	b.unregister()
+	b.Gate.Close()
+	b.Replicas.Stop()
+	b.forwarder.Stop()
+	b.scheduler.Stop()
+	b.flowRelay.stop()
+	b.scheduler.wait.stop()
+	defer b.deadLetters.flush()
+	return errors.Join(b.Replicas.Close(), b.engine.Close())
 }
 
-// catchUp returns when all earlier proposals have been applied, and reports whether the node is then idle. A test clock calls it.
-func (n *Node) catchUp() bool {
-	before, idle := n.backgroundDone()
-	if !n.Mode.Alone() {
+// catchUp returns when all earlier proposals have been applied, and reports whether the broker is then idle. A test clock calls it.
+func (b *Broker) catchUp() bool {
+	before, idle := b.backgroundDone()
+	if !b.Mode.Alone() {
 		return idle // a cluster may have no leader, so a proposal could block
 	}
-	for _, r := range n.Placement.All() { // errors are ignored: a replica that fails has no more work
+	for _, r := range b.Replicas.All() { // errors are ignored: a replica that fails has no more work
 		if r.Leader.AwaitServing(context.Background()) == nil {
 			_, _ = r.Log.Call(context.Background(), commandlog.Lazily, machine.AppendTick)
 		}
 	}
-	done, still := n.backgroundDone()
+	done, still := b.backgroundDone()
 	return idle && still && done == before
 }
 
 // backgroundDone returns the number of finished background tasks, and whether none is pending.
-func (n *Node) backgroundDone() (done uint64, all bool) {
-	moved, allMoved := n.forwarder.Progress()
-	fired, allFired := n.scheduler.Progress()
-	retired, allRetired := n.Placement.Expirer.Progress()
+func (b *Broker) backgroundDone() (done uint64, all bool) {
+	moved, allMoved := b.forwarder.Progress()
+	fired, allFired := b.scheduler.Progress()
+	retired, allRetired := b.Replicas.Expirer.Progress()
 	return moved + fired + retired, allMoved && allFired && allRetired
 }
 
 // keepTime tells all replicas that the wall clock was corrected.
-func (n *Node) keepTime() {
-	for _, r := range n.Placement.All() {
+func (b *Broker) keepTime() {
+	for _, r := range b.Replicas.All() {
 		r.WallClock.Sync()
 	}
 }

@@ -9,33 +9,34 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// CanRelay takes the program's word for an engine that cannot tell the releases of its replicas: starting a server is its choice.
-func (n *Node) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
-	err = n.CheckOpen()
-	if _, knows := n.engine.(engine.Upgrader); knows && err == nil {
-		err = n.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
+// CanRelay checks the feature only if the engine knows the releases of its replicas. With any other engine, the program that starts a
+// server is responsible for that.
+func (b *Broker) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
+	err = b.CheckOpen()
+	if _, knows := b.engine.(engine.Upgrader); knows && err == nil {
+		err = b.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
 	}
-	return n.opts.MaxBodyBytes, err
+	return b.opts.MaxBodyBytes, err
 }
 
 // relayedPublish is the publisher of Relay.
 type relayedPublish struct {
-	pub     publication
-	id      model.MessageID
-	stamp   model.Stamp
-	done    backend.Outcome
-	patient bool
+	pub      publication
+	id       model.MessageID
+	stamp    model.Stamp
+	done     backend.Outcome
+	mayBlock bool
 }
 
 func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.duplicate, err) }
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
-func (n *Node) Relay(ctx context.Context, m model.Message, id model.MessageID, patient bool, done backend.Outcome) backend.Abandoner {
+func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done backend.Outcome) backend.Abandoner {
 	r := &relayedPublish{id: model.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
-	r.patient = patient
+	r.mayBlock = mayBlock
 	p := &r.pub
-	p.node = n
+	p.broker = b
 	p.owner = r
 	r.id.Stamp = &r.stamp
 	p.message = m
@@ -49,24 +50,24 @@ func (n *Node) Relay(ctx context.Context, m model.Message, id model.MessageID, p
 	return r
 }
 
-func (n *Node) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
-	return (&transaction{node: n, messages: ms, first: first}).run(ctx)
+func (b *Broker) RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error {
+	return (&transaction{broker: b, messages: ms, first: first}).run(ctx)
 }
 
-func (n *Node) ReleaseSchedules(names []string) {
+func (b *Broker) ReleaseSchedules(names []string) {
 	var ds []model.Declaration
 	for _, name := range names {
-		if _, exists := n.Routes.Load().Schedule(name); exists {
+		if _, exists := b.Routes.Load().Schedule(name); exists {
 			ds = append(ds, model.Schedule{Name: name})
 		}
 	}
-	n.scheduler.wait.declared(ds)
+	b.scheduler.wait.declared(ds)
 }
 
-func (n *Node) Servers() *backend.Servers { return &n.servers }
+func (b *Broker) Servers() *backend.Servers { return &b.servers }
 
-func (n *Node) Disconnect(_ context.Context, client string) error {
-	if err := n.CheckOpen(); err != nil || n.servers.Disconnect(client) {
+func (b *Broker) Disconnect(_ context.Context, client string) error {
+	if err := b.CheckOpen(); err != nil || b.servers.Disconnect(client) {
 		return err
 	}
 	return engine.ErrNotFound

@@ -11,37 +11,37 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
-	ctx = n.Guard.Shield(ctx) // a panic in ctx would leak the consumer
-	def, r, err := n.find(ctx, queue, 0)
+func (b *Broker) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
+	ctx = b.Guard.Shield(ctx) // a panic in ctx would leak the consumer
+	def, r, err := b.find(ctx, queue, 0)
 	if err == nil && opts.Exclusive {
-		err = n.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
+		err = b.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
 	}
 	var c *consumer.Consumer
-	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
-		c, err = r.Consumers.Attach(ctx, def, opts, listener)
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
+		c, err = r.Consumers.Attach(ctx, def, opts, to)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if overlay := n.Placement.Overlay(def.ID); overlay != nil {
+	if overlay := b.Replicas.Overlay(def.ID); overlay != nil {
 		c.MergeWith(overlay.Consumers)
 	}
 	return c, nil
 }
 
-func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
-	names = n.queuesOf(ctx, queue)
+func (b *Broker) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
+	names = b.queuesOf(ctx, queue)
 	if check {
-		_, _, err = n.find(ctx, names[0], 0)
+		_, _, err = b.find(ctx, names[0], 0)
 	}
 	return names, err
 }
 
 // queuesOf returns the names that a consumer of all of a queue attaches to: the queue's own, or those of its shards.
-func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
-	all, err := n.findAll(ctx, name)
-	if w := n.Routes.Load().Sharded(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
+func (b *Broker) queuesOf(ctx context.Context, name string) (names []string) {
+	all, err := b.findAll(ctx, name)
+	if w := b.Routes.Load().Sharded(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
 		for i := range w.Shards {
 			names = append(names, model.ShardName(name, i))
 		}
@@ -58,12 +58,12 @@ func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
 	return names
 }
 
-func (n *Node) FindInbox(queue string) (first model.QueueID, count int, err error) {
-	err = n.Mode.Ascertain(func() error {
-		def, err := n.queue(queue)
+func (b *Broker) FindInbox(queue string) (first model.QueueID, count int, err error) {
+	err = b.Mode.LookUpCurrent(func() error {
+		def, err := b.queue(queue)
 		count = 1
 		if w := shardedIn(err); w != nil {
-			def, _, err = n.shard(queue, w.First)
+			def, _, err = b.shard(queue, w.First)
 			count = w.Shards
 		}
 		first = def.ID
@@ -75,17 +75,17 @@ func (n *Node) FindInbox(queue string) (first model.QueueID, count int, err erro
 	return first, count, err
 }
 
-func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []model.Message) error {
+func (b *Broker) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []model.Message) error {
 	own, ok := c.(*consumer.Consumer)
 	if !ok {
 		return backend.ErrUnknownDelivery
 	}
 	return own.AckAtomically(&ack, func(from *consumer.Consumer, settle model.Settle) error {
 		acked := atomicAck{replica: replica.Of(from), settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
-		return (&transaction{node: n, messages: ms, ack: acked}).run(ctx)
+		return (&transaction{broker: b, messages: ms, ack: acked}).run(ctx)
 	})
 }
 
-func (n *Node) Traits() backend.Traits {
-	return n.Mode.Traits()
+func (b *Broker) Traits() backend.Traits {
+	return b.Mode.Traits()
 }

@@ -21,15 +21,15 @@ import (
 // forwarder moves dead letters to their dead-letter queues. The machine requests a move with a forward effect, and keeps the message in the
 // dying state until the move is in the log.
 type forwarder struct {
-	replicaset.Background[forwardTask]
-	node  *Node
-	order deadOrder
+	replicaset.TaskQueue[forwardTask]
+	broker *Broker
+	order  deadLetterOrder
 
 	parked atomic.Uint64 // see Stats.Parked
 	warned logging.Once[parkCause]
 }
 
-// parkCause is a queue whose dead letters are parked despite its DeadLetter, and the reason.
+// parkCause is a queue whose dead letters are parked although it has a DeadLetter target, and the reason for that.
 type parkCause struct {
 	queue  model.QueueID
 	reason string
@@ -48,30 +48,30 @@ type forwardTask struct {
 	missed bool            // its targets were deleted, which this node's topology may not show yet
 	copied []model.QueueID // targets in other replicas that already hold the message
 
-	expected bool          // Latecomers.Expect has prepared its targets
-	release  model.Instant // if not 0, the task is only a round of deadOrder
-	reached  chan struct{} // if not nil, the task is only to close it, see flush
+	expected bool          // LateMessages.Expect has prepared its targets
+	release  model.Instant // if not 0, the task only starts a round of deadLetterOrder up to that time
+	reached  chan struct{} // if not nil, the task only closes this channel, see flush
 }
 
 // move is the engine.Proposal that moves one dead letter.
 type move struct {
-	forwarder  *forwarder
-	source     *replica.Replica
-	task       forwardTask
-	from       model.QueueDef // the queue where the message died
-	message    model.Message
-	body       *model.Compressed // the body as stored in the log; nil: not compressed
-	deaths     []model.Death
-	progress   string // encoded
-	made       model.MessageID
-	targets    []model.QueueID
-	parkReason string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
+	forwarder   *forwarder
+	source      *replica.Replica
+	task        forwardTask
+	from        model.QueueDef // the queue where the message died
+	message     model.Message
+	body        *model.Compressed // the body as stored in the log; nil: not compressed
+	deaths      []model.Death
+	progress    string // encoded
+	generatedID model.MessageID
+	targets     []model.QueueID
+	parkReason  string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
-	dst = model.AppendMove(dst, m.forwarder.node.Now(), m.task.Queue, m.task.Seq)
+	dst = model.AppendMove(dst, m.forwarder.broker.Now(), m.task.Queue, m.task.Seq)
 	dst = model.AppendTargets(dst, m.targets)
-	return model.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+	return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.progress)
 }
 
 func (m *move) Durable() bool { return true }
@@ -89,7 +89,7 @@ func (m *move) Done(a engine.Answer, err error) {
 		again.missed = true
 		m.forwarder.Add(again)
 	case err == nil && a.Code == machine.AnswerFull:
-		m.forwarder.retryLater(&m.task, m.forwarder.node.fullError(a))
+		m.forwarder.retryLater(&m.task, m.forwarder.broker.fullError(a))
 	case err != nil:
 		m.forwarder.refused(&m.task, err)
 	}
@@ -104,7 +104,7 @@ func (m *move) moved() {
 	if m.parkReason != "" || !m.from.DeadLetter.HasTarget() {
 		what = "a message is parked"
 	}
-	m.forwarder.node.deaths.died(what, m.from, m.message.ID, &m.task.Effect)
+	m.forwarder.broker.deadLetters.died(what, m.from, m.message.ID, &m.task.Effect)
 }
 
 // warnIfParked logs that the DeadLetter of a queue does not work, once per queue and reason.
@@ -113,21 +113,21 @@ func (m *move) warnIfParked(def model.QueueDef) {
 		return
 	}
 	if def.DeadLetter.Exchange == "" {
-		m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter queue does not exist or forms a cycle",
+		m.forwarder.broker.Log.Warn("dead letters are parked, since their dead-letter queue does not exist or forms a cycle",
 			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", m.parkReason)
 		return
 	}
-	m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter exchange does not route them to a queue",
+	m.forwarder.broker.Log.Warn("dead letters are parked, since their dead-letter exchange does not route them to a queue",
 		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", m.parkReason)
 }
 
-// transfer moves the message to targets in other replicas. It first stores a copy in each, see Replica.Transfer, and then removes the
-// message from the source. Targets in the source's Raft group get the message in that last step.
+// transfer moves the message to targets in other replicas. It first stores a copy in each, see replica.Transfers, and then removes the
+// message from the source. Targets in the source's own Raft group get the message in that last step.
 func (m *move) transfer() error {
 	var near []model.QueueID
 	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
 	for _, id := range m.targets {
-		target := m.forwarder.node.Placement.Of(id)
+		target := m.forwarder.broker.Replicas.Of(id)
 		switch {
 		case slices.Contains(m.task.copied, id):
 			continue // stored by an earlier attempt, in which another target was full
@@ -139,13 +139,13 @@ func (m *move) transfer() error {
 		}
 		a, err := m.source.Transfers.Send(m.forwarder.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id,
 			func(dst []byte) []byte {
-				return model.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
+				return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.progress)
 			})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrQueueGone
 		}
 		if err == nil && a.Code == machine.AnswerFull {
-			err = m.forwarder.node.fullError(a)
+			err = m.forwarder.broker.fullError(a)
 		}
 		if err != nil {
 			return err
@@ -186,15 +186,15 @@ func (m *move) route(t *topology.Topology, def model.QueueDef, expired ...model.
 	m.targets, m.deaths, m.parkReason = machine.RouteDead(t, def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
 }
 
-// routeToLiving is route without the queues that have expired and still exist, since they would take the dead letter with them.
-func (m *move) routeToLiving(t *topology.Topology, def model.QueueDef) error {
-	n := m.forwarder.node
+// routeToUnexpired is route without the queues that have expired but still exist. They would be deleted with the dead letter in them.
+func (m *move) routeToUnexpired(t *topology.Topology, def model.QueueDef) error {
+	b := m.forwarder.broker
 	message, had := m.message, m.deaths
 	var expired []model.QueueID
 	for {
 		m.route(t, def, expired...)
 		if !m.task.expected {
-			if err := n.Placement.Latecomers.Expect(m.forwarder.Ctx, t, m.targets, m.source.State.BrokerTime(m.task.Arrived)); err != nil {
+			if err := b.Replicas.LateMessages.Expect(m.forwarder.Ctx, t, m.targets, m.source.State.BrokerTime(m.task.Arrived)); err != nil {
 				return err
 			}
 		}
@@ -207,7 +207,7 @@ func (m *move) routeToLiving(t *topology.Topology, def model.QueueDef) error {
 			return nil
 		}
 		expired = append(expired, more...)
-		t = n.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
+		t = b.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
 		m.message = message
 		m.deaths = had
 	}
@@ -218,7 +218,7 @@ func (m *move) expiredTargets(t *topology.Topology) (expired []model.QueueID, _ 
 		if def, _ := t.QueueByID(id); def.Expires == 0 || slices.Contains(m.task.copied, id) {
 			continue
 		}
-		over, err := m.forwarder.node.Placement.Latecomers.Expired(m.forwarder.Ctx, id)
+		over, err := m.forwarder.broker.Replicas.LateMessages.Expired(m.forwarder.Ctx, id)
 		if err != nil {
 			return nil, err
 		}
@@ -235,7 +235,7 @@ func (m *move) logMissedDeadline(def model.QueueDef) {
 	if m.read() == nil {
 		id = m.message.ID
 	}
-	m.forwarder.node.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
+	m.forwarder.broker.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
 }
 
 // flush returns when the tasks so far have been run once.
@@ -251,7 +251,7 @@ func (f *forwarder) flush(ctx context.Context) {
 
 // refused retries a task that the log has refused, unless the machine will request it again.
 func (f *forwarder) refused(task *forwardTask, err error) {
-	if !replicaset.Reissued(err) {
+	if !replicaset.MachineRepeats(err) {
 		f.retryLater(task, err)
 	}
 }
@@ -261,28 +261,28 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 		return
 	}
 	if task.tries == 0 {
-		f.node.Log.Warn("a dead letter cannot be moved now", "queue", task.Queue, "msg", task.Seq, "err", err)
+		f.broker.Log.Warn("a dead letter cannot be moved now", "queue", task.Queue, "msg", task.Seq, "err", err)
 	}
 	again := *task
 	again.tries++
-	f.node.Clock.AfterFunc(min(minMoveBackoff<<min(task.tries, 10), maxMoveBackoff), func() { f.Add(again) })
+	f.broker.Clock.AfterFunc(min(minMoveBackoff<<min(task.tries, 10), maxMoveBackoff), func() { f.Add(again) })
 }
 
 // forward runs one task, on the forwarder's goroutine.
 func (f *forwarder) forward(task *forwardTask) {
-	if t := f.node.Routes.Load(); f.node.Placement.MayLag() && !t.Deleted(task.Queue) {
+	if t := f.broker.Routes.Load(); f.broker.Replicas.MayLag() && !t.Deleted(task.Queue) {
 		// The queue's replica may be ahead of this node's topology.
-		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Ctx) != nil {
-			return // the node is closing
+		if _, ok := t.QueueByID(task.Queue); !ok && f.broker.Replicas.AwaitCurrent(f.Ctx) != nil {
+			return // the broker is closing
 		}
 	}
-	t := f.node.Routes.Load()
-	m := &move{forwarder: f, task: *task, source: f.node.Placement.Holding(task.Queue, task.Seq)}
+	t := f.broker.Routes.Load()
+	m := &move{forwarder: f, task: *task, source: f.broker.Replicas.OfMessage(task.Queue, task.Seq)}
 	def, ok := t.QueueByID(task.Queue)
 	if !ok || m.source == nil {
 		return // the queue was deleted with its messages
 	}
-	if f.node.Mode.AnyNode() {
+	if f.broker.Mode.AnyNode() {
 		def = m.source.State.SettingsOr(def)
 	}
 	if task.Kind == machine.EffectWithdraw {
@@ -300,28 +300,28 @@ func (f *forwarder) forward(task *forwardTask) {
 			f.retryLater(&m.task, err)
 			return
 		}
-		f.node.Log.Error("a dead letter cannot be read and stays where it died",
+		f.broker.Log.Error("a dead letter cannot be read and stays where it died",
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}
 	m.progress = m.source.Transfers.DyingProgress(task.Queue, task.Seq)
 	m.from = def
-	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
-	t = f.node.Routes.Load()
-	if behind || f.node.Placement.MayLag() && (task.missed || len(m.message.MoreKeys) > 0 || m.isUnroutable(t)) {
-		if err := f.node.Placement.Current(f.Ctx); err != nil {
+	behind := f.broker.Replicas.Behind() // before Routes.Load, since it says nothing about an earlier topology
+	t = f.broker.Routes.Load()
+	if behind || f.broker.Replicas.MayLag() && (task.missed || len(m.message.MoreKeys) > 0 || m.isUnroutable(t)) {
+		if err := f.broker.Replicas.AwaitCurrent(f.Ctx); err != nil {
 			f.retryLater(&m.task, err)
 			return
 		}
-		t = f.node.Routes.Load()
+		t = f.broker.Routes.Load()
 	}
-	if err := m.routeToLiving(t, def); err != nil {
+	if err := m.routeToUnexpired(t, def); err != nil {
 		f.retryLater(&m.task, err)
 		return
 	}
 	m.warnIfParked(def)
 	for _, id := range m.targets {
-		if f.node.Placement.Of(id) != m.source {
+		if f.broker.Replicas.Of(id) != m.source {
 			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrNotPending) {
 				f.retryLater(&m.task, err)
 			}

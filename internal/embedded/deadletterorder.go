@@ -10,13 +10,13 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// deadOrder holds back the dead letters that became due during downtime, and forwards them in the order in which they were due. Machines
-// find them queue by queue and in steps, and other nodes forward those of other Raft groups. Dead letters that come meanwhile wait behind
-// them. It is owned by the forwarder's goroutine.
+// deadLetterOrder holds back the dead letters that became due during downtime, and forwards them in the order in which they were due. They
+// do not arrive in that order: a machine finds them queue by queue and in steps, and other nodes forward those of other Raft groups. Dead
+// letters that arrive meanwhile wait behind them. The forwarder's goroutine owns this type.
 //
-// It works in rounds. A round first finds the earliest time that is still overdue somewhere else than in the forwarder, and then adds a
-// task for itself. When that task is run, all dead letters from before that time are in held, and can go.
-type deadOrder struct {
+// It works in rounds. A round finds the earliest due time of a dead letter that the forwarder has not got yet, and adds a task with that
+// time to the forwarder's queue. When that task is run, all dead letters from before that time are in held, and can be forwarded.
+type deadLetterOrder struct {
 	forwarder *forwarder
 	held      heldLetters
 	arrivals  uint64 // tasks ever held
@@ -27,16 +27,16 @@ type deadOrder struct {
 	pollsBegan model.Instant // on the node's own clock
 }
 
-// The forwarder waits for other nodes for at most 10 seconds in an hour. After that their dead letters, which may be stuck at a full queue,
-// no longer hold up its own.
+// The forwarder waits for other nodes for at most 10 seconds in an hour. After that it no longer holds its own dead letters back for
+// theirs, which may be stuck at a full queue.
 const (
-	orderPoll      = 10 * time.Millisecond
-	mostOrderPolls = 1000
-	orderPeriod    = model.Instant(time.Hour)
+	orderPoll     = 10 * time.Millisecond
+	maxOrderPolls = 1000
+	orderPeriod   = model.Instant(time.Hour)
 )
 
-// take runs or holds a task.
-func (o *deadOrder) take(task *forwardTask) {
+// take runs a task of the forwarder, or holds it back.
+func (o *deadLetterOrder) take(task *forwardTask) {
 	f := o.forwarder
 	switch {
 	case task.reached != nil:
@@ -57,23 +57,23 @@ func (o *deadOrder) take(task *forwardTask) {
 	}
 }
 
-// releaseNothing is before all times.
+// releaseNothing is before all times, so a round with it only prepares the next one.
 const releaseNothing model.Instant = -1
 
 // late reports whether a dead letter was due before the start, or its timer fired late, as in a process that was suspended.
-func (o *deadOrder) late(task *forwardTask) bool {
-	return task.At-task.Arrived > machine.LateThreshold || o.due(task) < o.forwarder.node.Placement.Latecomers.Started()
+func (o *deadLetterOrder) late(task *forwardTask) bool {
+	return task.At-task.Arrived > machine.LateThreshold || o.due(task) < o.forwarder.broker.Replicas.LateMessages.Started()
 }
 
-func (o *deadOrder) due(task *forwardTask) model.Instant {
-	if source := o.forwarder.node.Placement.Holding(task.Queue, task.Seq); source != nil {
+func (o *deadLetterOrder) due(task *forwardTask) model.Instant {
+	if source := o.forwarder.broker.Replicas.OfMessage(task.Queue, task.Seq); source != nil {
 		return source.State.BrokerTime(task.Arrived)
 	}
 	return task.Arrived
 }
 
 // round forwards what was due up to a time, and prepares the next round.
-func (o *deadOrder) round(upTo model.Instant) {
+func (o *deadLetterOrder) round(upTo model.Instant) {
 	f := o.forwarder
 	for len(o.held) > 0 && o.held[0].due <= upTo && f.Ctx.Err() == nil {
 		first := o.held[0]
@@ -87,33 +87,34 @@ func (o *deadOrder) round(upTo model.Instant) {
 	}
 	next, behind := o.earliestElsewhere()
 	task := forwardTask{release: next}
-	if next >= o.held[0].due || behind.Leader.HasSession() && behind.Log.CatchUp(f.Ctx) == nil { // the tick fires more of its timers
+	// If this node leads the replica that is behind, the tick of CatchUp makes it expire more of its messages.
+	if next >= o.held[0].due || behind.Leader.HasSession() && behind.Log.CatchUp(f.Ctx) == nil {
 		f.Add(task)
 		return
 	}
 	o.polls++
-	f.node.Clock.AfterFunc(orderPoll, func() { f.Add(task) })
+	f.broker.Clock.AfterFunc(orderPoll, func() { f.Add(task) })
 }
 
 // earliestElsewhere returns when the earliest dead letter was due that may precede those in held, and its replica. Without such a dead
 // letter the time is model.Never.
-func (o *deadOrder) earliestElsewhere() (due model.Instant, in *replica.Replica) {
-	n := o.forwarder.node
+func (o *deadLetterOrder) earliestElsewhere() (due model.Instant, in *replica.Replica) {
+	b := o.forwarder.broker
 	due = model.Never
-	if now := n.Clock.Own(); o.polls == 0 || now-o.pollsBegan > orderPeriod {
+	if now := b.Clock.Own(); o.polls == 0 || now-o.pollsBegan > orderPeriod {
 		o.polls = 0
 		o.pollsBegan = now
 	}
-	if o.polls >= mostOrderPolls {
+	if o.polls >= maxOrderPolls {
 		return due, nil
 	}
-	sources := n.Placement.DeadLetterSources()
-	if !o.caughtUp && n.Placement.MayLag() {
+	sources := b.Replicas.DeadLetterSources()
+	if !o.caughtUp && b.Replicas.MayLag() {
 		o.catchUp(sources)
 	}
 	for _, r := range sources {
 		here := r.Leader.HasSession()
-		for _, x := range r.Queues.Overdue(n.Placement.Latecomers.LateBefore()) {
+		for _, x := range r.Queues.Overdue(b.Replicas.LateMessages.LateBefore()) {
 			pending := x.Kind == model.OverdueTimer || x.Kind == model.OverdueDying && !here
 			if pending && x.Due < due {
 				due = x.Due
@@ -124,13 +125,13 @@ func (o *deadOrder) earliestElsewhere() (due model.Instant, in *replica.Replica)
 	return due, in
 }
 
-// catchUp waits until the replicas know their messages, which right after a start a follower may not.
-func (o *deadOrder) catchUp(sources []*replica.Replica) {
+// catchUp waits until the replicas have applied what is committed. Right after a start, a follower may not know its messages yet.
+func (o *deadLetterOrder) catchUp(sources []*replica.Replica) {
 	ctx, cancel := context.WithCancel(o.forwarder.Ctx)
 	defer cancel()
-	defer o.forwarder.node.Clock.AfterFunc(mostOrderPolls*orderPoll, cancel)()
+	defer o.forwarder.broker.Clock.AfterFunc(maxOrderPolls*orderPoll, cancel)()
 	for _, r := range sources {
-		_ = r.Log.CatchUp(ctx) // its dead letters then come out of order
+		_ = r.Log.CatchUp(ctx) // after an error its dead letters may come out of order
 	}
 	o.caughtUp = true
 }

@@ -18,7 +18,7 @@ import (
 // replayMove is the move of one dead letter back to the queue where it died.
 type replayMove struct {
 	backend.Revision
-	node     *Node
+	broker   *Broker
 	source   *replica.Replica
 	call     *commandlog.PendingCall // not nil while the answer is outstanding
 	progress string                  // encoded
@@ -26,11 +26,11 @@ type replayMove struct {
 }
 
 // Replay proposes all moves before it waits for the first, so that they share an fsync.
-func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
+func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
 	outcomes = make([]backend.ReplayOutcome, len(revisions))
 	moves := make([]replayMove, len(revisions))
 	for i := 0; i < len(moves) && err == nil; i++ {
-		moves[i] = replayMove{Revision: revisions[i], node: n, outcome: &outcomes[i]}
+		moves[i] = replayMove{Revision: revisions[i], broker: b, outcome: &outcomes[i]}
 		err = ctx.Err()
 		if err == nil {
 			err = moves[i].start(ctx)
@@ -52,19 +52,19 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	var target model.QueueID
 	var there *replica.Replica
 	back := model.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
-	if found, _ := m.node.Routes.Load().RouteMessage(&back); len(found) == 1 {
-		there = m.node.Placement.Of(found[0])
+	if found, _ := m.broker.Routes.Load().RouteMessage(&back); len(found) == 1 {
+		there = m.broker.Replicas.Of(found[0])
 		target = found[0]
 	}
 	if there == nil {
 		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
 	}
-	m.source, err = m.node.holderOf(m.Locator)
+	m.source, err = m.broker.holderOf(m.Locator)
 	if err != nil {
 		return err
 	}
 	now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position)
-	if err != nil && !errors.Is(err, engine.ErrNotFound) && !errors.Is(err, engine.ErrQueueGone) { // the move itself finds those out
+	if err != nil && !errors.Is(err, engine.ErrNotFound) && !errors.Is(err, engine.ErrQueueGone) { // the command gets those errors too
 		return err
 	}
 	m.progress = now.Progress
@@ -114,7 +114,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 	case machine.AnswerStale:
 		return m.again(ctx)
 	case machine.AnswerFull:
-		m.outcome.Failure = m.node.fullError(a)
+		m.outcome.Failure = m.broker.fullError(a)
 	default:
 		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.Deaths[0].Queue, engine.ErrQueueGone)
 	}
@@ -123,7 +123,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 
 // again rereads a message that has changed, and restarts its move.
 func (m *replayMove) again(ctx context.Context) error {
-	now, err := m.node.Peek(ctx, m.Locator)
+	now, err := m.broker.Peek(ctx, m.Locator)
 	switch {
 	case errors.Is(err, engine.ErrNotFound):
 		m.outcome.Skipped = true
@@ -163,7 +163,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	if err != nil {
 		return backend.HalfDone(err)
 	}
-	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.node.Mode.AnyNode() // another Replay has made the same copy, and counts it
+	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.broker.Mode.AnyNode() // another Replay has made the same copy, and counts it
 	m.outcome.Moved = !m.outcome.Skipped
 	return nil
 }

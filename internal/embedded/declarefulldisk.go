@@ -19,20 +19,20 @@ const (
 // redeclare completes a call that was refused on a full disk, if the durable declarations already match ds. Programs make such calls at
 // every start, and could not drain the backlog if they failed. If anything durable would change, it returns refusal.
 //
-// Usually nothing is written. Otherwise send must propose, as commandlog.DurablyEvenIfFull, a command that prunes nothing and has
-// want.Version and the declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in
-// model.Reconciled.
-func (n *Node) redeclare(
+// Usually nothing is written. Otherwise redeclare calls send with the declarations that still need a command: queues whose lifetime a
+// declaration renews, and missing transient queues. send must propose them with want.Version, without pruning, and as
+// commandlog.DurablyEvenIfFull. newer is as in model.Reconciled.
+func (b *Broker) redeclare(
 	ctx context.Context, refusal error, want machine.Reconcile, ds []model.Declaration, send func(rest []model.Declaration) error,
 ) (newer uint64, err error) {
-	if err := n.Placement.Current(ctx); err != nil {
+	if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 		return 0, err
 	}
-	rest, newer, err := n.missingTransient(refusal, want, ds)
+	rest, newer, err := b.missingTransient(refusal, want, ds)
 	if err != nil || newer != 0 {
 		return newer, err
 	}
-	t := n.Routes.Load()
+	t := b.Routes.Load()
 	for _, d := range ds {
 		if q, ok := d.(model.Settings); ok && (q.Expires != 0 || q.DeletedWithLastConsumer()) {
 			if _, exists := t.Named(q.Name); exists {
@@ -42,31 +42,31 @@ func (n *Node) redeclare(
 	}
 	raises := !t.Remembers(want.Version)
 	if raises || len(rest) > 0 {
-		if n.redeclared.Load() >= redeclareBytes {
+		if b.redeclared.Load() >= redeclareBytes {
 			return 0, refusal
 		}
-		n.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, n.opts.Limits, rest)) + redeclareOverhead))
+		b.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, b.opts.Limits, rest)) + redeclareOverhead))
 		if err := send(rest); err != nil {
 			return 0, err
 		}
 	}
 	if raises { // an older release of the program, on a node with free space, may have changed something before the version was stored
-		if _, _, err := n.missingTransient(refusal, want, ds); err != nil {
+		if _, _, err := b.missingTransient(refusal, want, ds); err != nil {
 			return 0, backend.HalfDone(err)
 		}
 	}
-	if n.Mode.AnyNode() { // another call may just have made the bindings
-		err = n.Mode.AwaitRoutes(ctx, t.Reroutes)
+	if b.Mode.AnyNode() { // another call may just have made the bindings
+		err = b.Mode.AwaitRoutes(ctx, t.Reroutes)
 	}
 	return 0, err
 }
 
 // missingTransient returns the transient queues and their bindings that want would create. It returns refusal if want would do more.
-func (n *Node) missingTransient(
+func (b *Broker) missingTransient(
 	refusal error, want machine.Reconcile, ds []model.Declaration,
 ) (missing []model.Declaration, newer uint64, err error) {
-	cmd := want.AppendTo(nil, 0, n.Mode.Session(), n.opts.Limits, ds)
-	planned, _, err := n.Placement.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, cmd))
+	cmd := want.AppendTo(nil, 0, b.Mode.Session(), b.opts.Limits, ds)
+	planned, _, err := b.Replicas.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
 		return nil, 0, err
 	}
@@ -74,7 +74,7 @@ func (n *Node) missingTransient(
 		missing = append(missing, d.Declaration)
 	}
 	alters := slices.ContainsFunc(planned.Differences, func(d model.Difference) bool { return d.Kind != model.Created })
-	if alters || len(missing) > 0 && !n.Routes.Load().AllTransient(missing) {
+	if alters || len(missing) > 0 && !b.Routes.Load().AllTransient(missing) {
 		return nil, 0, refusal
 	}
 	return missing, planned.Newer, nil

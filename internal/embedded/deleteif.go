@@ -9,35 +9,36 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// deleteSealed is a Delete with conditions where queues have other logs than their declarations; see internal/machine/deleteif.go.
-func (n *Node) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
-	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
+// deleteSealed is a Delete with conditions, for queues that are not in the log of their declarations. It seals each queue in its own log,
+// so that the conditions keep holding, and then removes them all. See internal/machine/deleteif.go.
+func (b *Broker) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []model.Declaration) error {
+	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
-	if err := n.Mode.Need(ctx, engine.FeatureDeleteIf, "DeleteOnly"); err != nil {
+	if err := b.Mode.Need(ctx, engine.FeatureDeleteIf, "DeleteOnly"); err != nil {
 		return err
 	}
 	for {
-		if err := n.Placement.Current(ctx); err != nil {
+		if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 			return err
 		}
-		t := n.Routes.Load()
+		t := b.Routes.Load()
 		if len(t.Seals(ds, false)) > 0 {
-			if err := n.Mode.Need(ctx, engine.FeatureAMQP, "DeleteOnly for a transient queue"); err != nil {
+			if err := b.Mode.Need(ctx, engine.FeatureAMQP, "DeleteOnly for a transient queue"); err != nil {
 				return err
 			}
 		}
-		sealed, again, err := n.Placement.Seal(ctx, only, t.Seals(ds, n.Placement.Separate))
+		sealed, again, err := b.Replicas.Seal(ctx, only, t.Seals(ds, b.Replicas.SeparateLogs))
 		if err == nil && !again {
 			var a engine.Answer
-			a, err = n.change(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
-				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, n.Mode.Session(), only, ds)
+			a, err = b.change(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
+				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, b.Mode.Session(), only, ds)
 			})
 			if err == nil && a.Code != machine.AnswerStale {
 				return nil
 			}
 		}
-		_ = n.Placement.Unseal(ctx, sealed) // after an error the leader of the metadata group does it
+		_ = b.Replicas.Unseal(ctx, sealed) // after an error, the leader of the metadata group unseals them
 		if err != nil {
 			return err
 		}

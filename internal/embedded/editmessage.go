@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
-	id, r, err := n.findMessage(ctx, l)
+func (b *Broker) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
+	id, r, err := b.findMessage(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -27,11 +27,11 @@ func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) 
 	return cmp.Or(err, changeError(a))
 }
 
-func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
-	if err := n.checkMessage(&rev.Message); err != nil {
+func (b *Broker) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
+	if err := b.checkMessage(&rev.Message); err != nil {
 		return false, err
 	}
-	r, err := n.holderOf(rev.Locator)
+	r, err := b.holderOf(rev.Locator)
 	if err != nil {
 		return false, err
 	}
@@ -47,11 +47,11 @@ func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) 
 }
 
 // holderOf returns the replica of a message that an earlier call has returned.
-func (n *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
-	if _, _, err := n.findAgain(l.Queue, l.QueueID); err != nil {
+func (b *Broker) holderOf(l backend.Locator) (*replica.Replica, error) {
+	if _, _, err := b.findAgain(l.Queue, l.QueueID); err != nil {
 		return nil, err
 	}
-	if r := n.Placement.Holding(l.QueueID, l.Position.Number()); r != nil {
+	if r := b.Replicas.OfMessage(l.QueueID, l.Position.Number()); r != nil {
 		return r, nil
 	}
 	return nil, engine.ErrQueueGone

@@ -17,18 +17,18 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// tally collects the outcomes of a publication that takes more than one command: those of the legs of a fan-out, and those of its waits at
-// full queues. It is the owner of each replica.Waiter.
+// tally collects the outcomes of a publication that takes more than one command: those of the branches of a fan-out, and those of its waits
+// at full queues. It is the replica.BlockedPublish of each of its waiters.
 type tally struct {
 	p *publication // fixed
 
-	mu      sync.Mutex // guards below; leaf lock
-	left    int        // legs and waits without an outcome
-	taken   int        // queues that stored it
-	known   int        // those of taken in which it was a duplicate
-	failed  error
-	refused []backend.Refusal
-	waiters []*replica.Waiter // including finished ones
+	mu          sync.Mutex // guards below; leaf lock
+	left        int        // branches and waits without an outcome
+	storedIn    int        // queues that stored it
+	duplicateIn int        // those of them in which it was a duplicate
+	failed      error
+	refused     []backend.Refusal
+	waiters     []*replica.Waiter // including finished ones
 }
 
 func (t *tally) Pin() { t.p.mu.Lock() }
@@ -37,31 +37,31 @@ func (t *tally) Unpin() { t.p.mu.Unlock() }
 
 func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
 
-func (t *tally) WaitEnded(queue model.QueueID, stored, duplicate bool, no machine.Refusal, err error) {
+func (t *tally) WaitEnded(queue model.QueueID, stored, duplicate bool, refusal machine.Refusal, err error) {
 	t.record(func() {
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
 		case errors.Is(err, backend.ErrQueueFull):
-			t.refused = append(t.refused, backend.Refusal{Queue: t.p.node.QueueName(queue), Err: err})
+			t.refused = append(t.refused, backend.Refusal{Queue: t.p.broker.QueueName(queue), Err: err})
 		case err != nil:
 			t.failLocked(queue, err)
-		case no.Why != 0:
-			t.refused = append(t.refused, t.p.node.refusal(no))
+		case refusal.Why != 0:
+			t.refused = append(t.refused, t.p.broker.refusal(refusal))
 		case stored:
-			t.tookLocked(1, duplicate)
+			t.storedLocked(1, duplicate)
 		}
 	})
 }
 
-func (t *tally) tookLocked(queues int, duplicate bool) {
-	t.taken += queues
+func (t *tally) storedLocked(queues int, duplicate bool) {
+	t.storedIn += queues
 	if duplicate {
-		t.known += queues
+		t.duplicateIn += queues
 	}
 }
 
 func (t *tally) failLocked(queue model.QueueID, err error) {
-	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.node.QueueName(queue), err))
+	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.broker.QueueName(queue), err))
 }
 
 // refusedBy records that some queues did not take the message, and starts waiting at those that apply backpressure.
@@ -70,16 +70,16 @@ func (t *tally) refusedBy(a engine.Answer) {
 	kept, refused, err := machine.DecodeRefused(a.Data)
 	invariant.Check(err == nil, "decode the refusals of a publish: %v", err)
 	var waiters []*replica.Waiter
-	patience := p.waitsWith()
+	ctx := p.waitContext()
 	t.mu.Lock()
-	t.taken += kept
-	for _, no := range refused {
-		r := p.node.Placement.Of(no.Queue)
+	t.storedIn += kept
+	for _, refusal := range refused {
+		r := p.broker.Replicas.Of(refusal.Queue)
 		switch {
-		case no.Why != machine.RefusedWaits:
-			t.refused = append(t.refused, p.node.refusal(no))
+		case refusal.Why != machine.RefusedWaits:
+			t.refused = append(t.refused, p.broker.refusal(refusal))
 		case r != nil: // otherwise the queue is gone
-			waiters = append(waiters, r.Backpressure.NewWaiter(patience, t, &p.message, p.id(), no))
+			waiters = append(waiters, r.Backpressure.NewWaiter(ctx, t, &p.message, p.id(), refusal))
 		}
 	}
 	t.waiters = append(t.waiters, waiters...)
@@ -88,8 +88,8 @@ func (t *tally) refusedBy(a engine.Answer) {
 	p.waitsForRoom = p.waitsForRoom || leaves
 	t.mu.Unlock()
 	if leaves {
-		p.node.Gate.ToFullQueue(p.cost())
-		p.came()
+		p.broker.Gate.ToFullQueue(p.cost())
+		p.endReservation()
 	}
 	for _, w := range waiters {
 		w.Wait()
@@ -98,17 +98,17 @@ func (t *tally) refusedBy(a engine.Answer) {
 }
 
 // refusal converts the machine's refusal to the one that the caller gets.
-func (n *Node) refusal(no machine.Refusal) backend.Refusal {
-	r := backend.Refusal{Queue: n.QueueName(no.Queue), Err: backend.ErrQueueFull}
-	if no.Why == machine.RefusedLarge {
-		r.Err = engine.Invalid("Message.Body", "takes %d bytes with headers and names, more than Queue.MaxBytes", no.Size)
+func (b *Broker) refusal(refusal machine.Refusal) backend.Refusal {
+	r := backend.Refusal{Queue: b.QueueName(refusal.Queue), Err: backend.ErrQueueFull}
+	if refusal.Why == machine.RefusedLarge {
+		r.Err = engine.Invalid("Message.Body", "takes %d bytes with headers and names, more than Queue.MaxBytes", refusal.Size)
 	}
 	return r
 }
 
-// record calls note under the lock, for a leg or a wait that has ended. The last one decides the outcome of the publication: nil if at
-// least one target stored the message and all others are gone. If some stored it and others failed, the error matches ErrUnknownOutcome,
-// because "not stored" would be false.
+// record calls note under the lock, for a branch or a wait that has ended. The last call decides the outcome of the publication. That is
+// nil if at least one target stored the message and all others are gone. If some stored it and others failed, the error matches
+// ErrUnknownOutcome, because "not stored" would be false.
 func (t *tally) record(note func()) {
 	p := t.p
 	t.mu.Lock()
@@ -118,35 +118,36 @@ func (t *tally) record(note func()) {
 	t.mu.Unlock()
 	switch {
 	case left > 0:
-	case t.failed != nil && t.taken > 0:
-		p.finish(errtext.Errorf("%w: stored in %d of %d queues: %w", engine.ErrUnknownOutcome, t.taken, len(p.targets), t.failed))
+	case t.failed != nil && t.storedIn > 0:
+		p.finish(errtext.Errorf("%w: stored in %d of %d queues: %w", engine.ErrUnknownOutcome, t.storedIn, len(p.targets), t.failed))
 	case t.failed != nil:
 		p.finish(t.failed)
 	case len(t.refused) > 0:
 		slices.SortFunc(t.refused, func(a, b backend.Refusal) int { return strings.Compare(a.Queue, b.Queue) })
-		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.taken})
-	case t.taken > 0:
-		p.duplicate = t.known == t.taken
+		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.storedIn})
+	case t.storedIn > 0:
+		p.duplicate = t.duplicateIn == t.storedIn
 		p.finish(nil)
 	default:
-		go p.again() // all targets are gone; see publication.Done
+		go p.retry() // all targets are gone; see publication.Done
 	}
 }
 
-// leg is one command of a fan-out, a publication whose targets are in several replicas. It has one target, or all that share a Raft group.
-type leg struct {
+// branch is one command of a fan-out, which is a publication whose targets are in several replicas. It has one target, or all targets that
+// share a Raft group.
+type branch struct {
 	tally   *tally
 	targets []model.QueueID
 	replica *replica.Replica  // of the targets; nil: they are gone
 	body    *model.Compressed // as in publication
 }
 
-// split returns the legs of the publication.
-func (t *tally) split() []leg {
+// split returns the branches of the publication.
+func (t *tally) split() []branch {
 	p := t.p
-	all, groups := make([]leg, 0, len(p.targets)), map[*replica.Replica]int{}
+	all, groups := make([]branch, 0, len(p.targets)), map[*replica.Replica]int{}
 	for i, id := range p.targets {
-		r := p.node.Placement.Of(id)
+		r := p.broker.Replicas.Of(id)
 		if at, ok := groups[r]; ok {
 			all[at].targets = append(all[at].targets, id)
 			continue
@@ -154,68 +155,68 @@ func (t *tally) split() []leg {
 		if r != nil && r.IsGroup {
 			groups[r] = len(all)
 		}
-		all = append(all, leg{tally: t, replica: r, targets: p.targets[i : i+1 : i+1]})
+		all = append(all, branch{tally: t, replica: r, targets: p.targets[i : i+1 : i+1]})
 	}
 	return all
 }
 
-// submitLegs proposes one command for each leg. They succeed or fail independently.
-func (p *publication) submitLegs() {
+// submitBranches proposes one command for each branch. They succeed or fail independently.
+func (p *publication) submitBranches() {
 	t := &tally{p: p}
 	all := t.split()
 	t.left = len(all)
 	p.tally.Store(t)
-	c := p.node.Compress(p.message.Body)
+	c := p.broker.Compress(p.message.Body)
 	defer payload.Release(c)
 	for i := range all {
-		l := &all[i]
-		r, err := p.node.Placement.TargetIn(l.replica, &p.message, l.targets[0])
+		br := &all[i]
+		r, err := p.broker.Replicas.TargetIn(br.replica, &p.message, br.targets[0])
 		if err == nil {
 			if !r.Log.InMemory() {
-				l.body = c
+				br.body = c
 			}
-			err = r.Log.Propose(l)
+			err = r.Log.Propose(br)
 		}
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
-			l.Done(engine.Answer{Code: machine.AnswerGone}, nil)
+			br.Done(engine.Answer{Code: machine.AnswerGone}, nil)
 		case err != nil:
-			l.Done(engine.Answer{}, err)
+			br.Done(engine.Answer{}, err)
 		}
 	}
 }
 
-func (l *leg) AppendTo(dst []byte) []byte {
-	p := l.tally.p
+func (br *branch) AppendTo(dst []byte) []byte {
+	p := br.tally.p
 	dst = model.AppendHeader(dst, model.CmdEnqueue, p.at)
-	dst = model.AppendTargets(dst, l.targets)
-	return model.AppendCompressed(dst, &p.message, l.body, p.id(), nil)
+	dst = model.AppendTargets(dst, br.targets)
+	return model.AppendCompressed(dst, &p.message, br.body, p.id(), nil)
 }
 
-func (l *leg) Durable() bool { return true }
+func (br *branch) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
-func (l *leg) Patience() context.Context { return l.tally.p.Patience() }
+func (br *branch) Patience() context.Context { return br.tally.p.Patience() }
 
-func (l *leg) Done(a engine.Answer, err error) {
-	t := l.tally
+func (br *branch) Done(a engine.Answer, err error) {
+	t := br.tally
 	switch {
 	case err != nil:
-		t.record(func() { t.failLocked(l.targets[0], err) })
+		t.record(func() { t.failLocked(br.targets[0], err) })
 	case a.Code == machine.AnswerFull:
 		t.refusedBy(a)
 	case a.Code == machine.AnswerOK:
-		t.record(func() { t.tookLocked(len(l.targets), machine.IsDuplicate(a)) })
+		t.record(func() { t.storedLocked(len(br.targets), machine.IsDuplicate(a)) })
 	default: // the queue is gone
 		t.record(func() {})
 	}
 }
 
 // fullError converts an AnswerFull to an error that names the full queues.
-func (n *Node) fullError(a engine.Answer) error {
+func (b *Broker) fullError(a engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(a.Data)
-	for _, no := range refused {
-		err = errors.Join(err, errtext.Errorf("queue %q: %w", n.QueueName(no.Queue), backend.ErrQueueFull))
+	for _, refusal := range refused {
+		err = errors.Join(err, errtext.Errorf("queue %q: %w", b.QueueName(refusal.Queue), backend.ErrQueueFull))
 	}
 	return err
 }

@@ -21,20 +21,20 @@ const keepOpenInterval = time.Minute
 
 // addition is one call of AddSteps.
 type addition struct {
-	node         *Node
-	home         *replica.Replica
+	broker       *Broker
+	parking      *replica.Replica
 	given        *backend.FlowAddition
 	fingerprints []uint64 // of the given steps
 	checked      bool     // the log takes model.StepChecks
 
-	// What compare has found last.
+	// compare sets the fields below.
 	found  model.Comparison
 	fresh  backend.FlowAddition // given, without the steps that the flow has
 	checks model.StepChecks     // for fresh
 }
 
-func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addition {
-	x := &addition{node: n, home: home, given: a, checked: n.Placement.First.State.Rules() >= machine.RulesFlowChecks}
+func (b *Broker) newAddition(a *backend.FlowAddition, parking *replica.Replica) *addition {
+	x := &addition{broker: b, parking: parking, given: a, checked: b.Replicas.First.State.Rules() >= machine.RulesFlowChecks}
 	if x.checked {
 		x.fingerprints = make([]uint64, len(a.Steps))
 		for i := range a.Steps {
@@ -44,7 +44,8 @@ func (n *Node) newAddition(a *backend.FlowAddition, home *replica.Replica) *addi
 	return x
 }
 
-// compare finds the steps that are new, and the run that they are for: that of the parent, that of the flow with their ID, or a new one.
+// compare finds the steps that are new, and the run number that they get: that of their parent step, that of the existing flow with their
+// ID, or a new one.
 func (x *addition) compare(ctx context.Context) (err error) {
 	x.fresh = *x.given
 	if x.checked {
@@ -66,9 +67,9 @@ func (x *addition) compare(ctx context.Context) (err error) {
 	return err
 }
 
-// findRun is all that compare can do while a member of the cluster lacks the feature.
+// findRun only looks up the run number. compare can do no more while a member of the cluster lacks machine.RulesFlowChecks.
 func (x *addition) findRun(ctx context.Context) error {
-	run, err := x.home.Flows.RunNumber(ctx, x.given.Flow)
+	run, err := x.parking.Flows.RunNumber(ctx, x.given.Flow)
 	x.found = model.Comparison{Exists: run != nil}
 	if run != nil {
 		x.found.Run = *run
@@ -78,18 +79,18 @@ func (x *addition) findRun(ctx context.Context) error {
 
 func (x *addition) leaveOutStored(ctx context.Context) (err error) {
 	for {
-		x.found, err = x.home.Flows.CompareSteps(ctx, &x.given.FlowAddition, x.fingerprints)
+		x.found, err = x.parking.Flows.CompareSteps(ctx, &x.given.FlowAddition, x.fingerprints)
 		if err != nil {
 			return err
 		}
 		if !x.found.Over {
 			break
 		}
-		if _, err := x.home.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick); err != nil {
+		if _, err := x.parking.Log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick); err != nil {
 			return err
 		}
 	}
-	broker := model.FlowBroker{MaxDoneBytes: max(model.MinDoneStepBytes, x.node.opts.MemoryLimit), RealTime: x.node.Clock.IsSystem()}
+	broker := model.FlowBroker{MaxDoneBytes: max(model.MinDoneStepBytes, x.broker.opts.MemoryLimit), RealTime: x.broker.Clock.IsSystem()}
 	x.checks = model.StepChecks{Sum: x.found.Sum, Fingerprints: elementsAt(x.fingerprints, x.found.New), Broker: broker}
 	x.fresh.Steps = elementsAt(x.given.Steps, x.found.New)
 	x.fresh.Messages = elementsAt(x.given.Messages, x.found.New)
@@ -111,15 +112,15 @@ func elementsAt[T any](all []T, indexes []int) []T {
 	return some
 }
 
-// compareAgain is compare with all that was confirmed before, which this node's replica may have lacked.
+// compareAgain is compare after this node's replica has caught up with all that was confirmed before.
 func (x *addition) compareAgain(ctx context.Context) error {
-	if err := x.home.Log.AwaitCurrent(ctx); err != nil {
+	if err := x.parking.Log.AwaitCurrent(ctx); err != nil {
 		return err
 	}
 	return x.compare(ctx)
 }
 
-// begin is the first compare. It refuses an addition only by the current state.
+// begin is the first compare. If that refuses the addition, the replica may only have lagged, so begin checks again.
 func (x *addition) begin(ctx context.Context) error {
 	err := x.compare(ctx)
 	if errors.Is(err, engine.ErrPrecondition) {
@@ -130,7 +131,7 @@ func (x *addition) begin(ctx context.Context) error {
 
 // admit waits until the broker has room for the new steps. The caller releases bytes afterwards.
 func (x *addition) admit(ctx context.Context, bytes int64) error {
-	n := x.node
+	b := x.broker
 	if x.found.Idle >= keepOpenInterval { // the steps may be refused, but their submitter is alive
 		x.keepOpen(x.fresh.Run)
 	}
@@ -138,31 +139,31 @@ func (x *addition) admit(ctx context.Context, bytes int64) error {
 		defer x.keepOpenMeanwhile(x.fresh.Run)()
 	}
 	if len(x.fresh.Steps) > 0 {
-		if err := x.home.Flows.AwaitOutboxes(ctx); err != nil {
+		if err := x.parking.Flows.AwaitOutboxes(ctx); err != nil {
 			return err
 		}
 	}
-	if n.Gate.Enter(bytes, x.frees()) {
+	if b.Gate.Enter(bytes, x.skipsMemoryLimit()) {
 		return nil
 	}
 	if err := x.compareAgain(ctx); err != nil {
 		return err
 	}
-	return n.Gate.Acquire(n.Guard.Shield(ctx), bytes, x.frees())
+	return b.Gate.Acquire(b.Guard.Shield(ctx), bytes, x.skipsMemoryLimit())
 }
 
-// frees reports whether the addition must not wait for memory. A repeat takes none. Like AckAndPublish, a step must not wait for the memory
-// that only its own end can free.
-func (x *addition) frees() bool {
+// skipsMemoryLimit reports whether the addition must not wait for memory. An addition without new steps needs none. A running step that
+// adds steps must not wait for memory that only its own end can free, just as with AckAndPublish.
+func (x *addition) skipsMemoryLimit() bool {
 	return x.given.Parent != "" || x.found.Exists && len(x.fresh.Steps) == 0
 }
 
-// keepOpen restarts the timeout of the flow by an addition without steps, which a full disk admits too.
+// keepOpen restarts the timeout of the open flow. It proposes an addition without steps, which even a full disk takes.
 func (x *addition) keepOpen(run int64) {
 	empty := model.FlowAddition{Flow: x.given.Flow, FlowSettings: x.given.FlowSettings, Run: run, Resumes: true}
 	encode := func(dst []byte, at model.Instant) []byte { return empty.AppendTo(dst, at, nil, nil) }
 	// An error means an outage of the log, which restarts the timeout as well.
-	_, _ = x.home.Log.Begin(x.node.Running, commandlog.LazilyEvenIfFull, encode)
+	_, _ = x.parking.Log.Begin(x.broker.Running, commandlog.LazilyEvenIfFull, encode)
 }
 
 // keepOpenMeanwhile calls keepOpen regularly until stop is called.
@@ -171,7 +172,7 @@ func (x *addition) keepOpenMeanwhile(run int64) (stop func()) {
 	go func() { // ends with stop, or with its proposal if one is under way; nothing waits for it
 		for {
 			due := make(chan struct{})
-			cancel := x.node.Clock.AfterFunc(keepOpenInterval, func() { close(due) })
+			cancel := x.broker.Clock.AfterFunc(keepOpenInterval, func() { close(due) })
 			select {
 			case <-due:
 				x.keepOpen(run)
@@ -195,7 +196,7 @@ func (x *addition) store(ctx context.Context) error {
 		case errors.Is(err, errFlowChanged):
 			partly = partly || errors.Is(err, engine.ErrUnknownOutcome)
 			err = x.compare(ctx)
-		case errors.Is(err, backend.ErrQueueFull): // perhaps with these very steps, from a call that has just stored them
+		case errors.Is(err, backend.ErrQueueFull): // the queue may be full of these very steps, stored by a concurrent call
 			before := x.found.New
 			if x.compareAgain(ctx) == nil && !slices.Equal(before, x.found.New) {
 				err = nil
@@ -214,7 +215,7 @@ func (x *addition) store(ctx context.Context) error {
 }
 
 func (x *addition) try(ctx context.Context) error {
-	parts, err := x.node.encodeSteps(ctx, &x.fresh, x.home)
+	parts, err := x.broker.encodeSteps(ctx, &x.fresh, x.parking)
 	if err != nil {
 		return err
 	}
@@ -222,11 +223,11 @@ func (x *addition) try(ctx context.Context) error {
 	if x.checked {
 		checks = &x.checks
 	}
-	return x.node.proposeSteps(ctx, &x.fresh, checks, parts, x.home)
+	return x.broker.proposeSteps(ctx, &x.fresh, checks, parts, x.parking)
 }
 
 func (x *addition) logDifferent() {
 	if different := x.found.Different; len(different) > 0 {
-		backend.LogDifferentSteps(x.node.Log, &x.given.FlowAddition, x.given.Steps[different[0]].Name, len(different))
+		backend.LogDifferentSteps(x.broker.Log, &x.given.FlowAddition, x.given.Steps[different[0]].Name, len(different))
 	}
 }

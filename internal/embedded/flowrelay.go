@@ -14,165 +14,165 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// courier carries the parcels of flows between the Raft groups that this node leads and the others. A single process has none. Routes are
-// served concurrently, so that a group without a leader holds up only its own steps.
-type courier struct {
-	node *Node
-	ctx  context.Context // ends with stop
-	quit context.CancelFunc
+// flowRelay sends the event batches of flows from the Raft groups that this node leads to other groups. In a single process it does
+// nothing. Outboxes are served concurrently, so that a group without a leader holds up only its own steps.
+type flowRelay struct {
+	broker *Broker
+	ctx    context.Context // ends with stop
+	quit   context.CancelFunc
 
 	workers sync.WaitGroup
-	mu      invariant.Mutex // guards below; taken under Replica.mu
+	mu      invariant.Mutex // guards the fields below; taken under a replica lock
 	started bool
 	running int
-	line    []parcelRoute        // that wait for a worker
-	routes  map[parcelRoute]bool // in line or being served; true: ordered since its worker last looked
+	waiting []outbox        // the outboxes that wait for a worker
+	known   map[outbox]bool // all that wait or are being served; true if add was called since the worker began
 }
 
-// parcelRoute is an outbox. The zero value stands for a look at which destinations still exist.
-type parcelRoute struct{ from, to model.QueueID }
+// outbox names the events that one queue has for another. The zero value stands for a check which destinations still exist.
+type outbox struct{ from, to model.QueueID }
 
 const (
-	mostCouriers     = 64
-	minParcelBackoff = 50 * time.Millisecond
+	maxRelayWorkers = 64
+	minRelayBackoff = 50 * time.Millisecond
 )
 
-func newCourier(n *Node) *courier {
-	c := &courier{node: n, routes: map[parcelRoute]bool{}}
-	c.ctx, c.quit = context.WithCancel(context.Background())
-	return c
+func newFlowRelay(b *Broker) *flowRelay {
+	r := &flowRelay{broker: b, known: map[outbox]bool{}}
+	r.ctx, r.quit = context.WithCancel(context.Background())
+	return r
 }
 
-func (c *courier) start() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.started = c.node.Placement.Separate
-	c.hireLocked()
+func (r *flowRelay) start() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.started = r.broker.Replicas.SeparateLogs
+	r.startWorkersLocked()
 }
 
-func (c *courier) stop() {
-	c.mu.Lock()
-	c.started = false
-	c.mu.Unlock()
-	c.quit()
-	c.workers.Wait()
+func (r *flowRelay) stop() {
+	r.mu.Lock()
+	r.started = false
+	r.mu.Unlock()
+	r.quit()
+	r.workers.Wait()
 }
 
-func (c *courier) rerouted() { c.order(0, 0) }
+func (r *flowRelay) rerouted() { r.add(0, 0) }
 
-// order does not block.
-func (c *courier) order(from, to model.QueueID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	route := parcelRoute{from, to}
-	if _, known := c.routes[route]; !known {
-		c.line = append(c.line, route)
+// add makes a worker serve an outbox. It does not block.
+func (r *flowRelay) add(from, to model.QueueID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	box := outbox{from, to}
+	if _, listed := r.known[box]; !listed {
+		r.waiting = append(r.waiting, box)
 	}
-	c.routes[route] = true
-	c.hireLocked()
+	r.known[box] = true
+	r.startWorkersLocked()
 }
 
-func (c *courier) hireLocked() {
-	for c.started && len(c.line) > 0 && c.running < mostCouriers {
-		route := c.line[0]
-		c.line = c.line[1:]
-		c.routes[route] = false
-		c.running++
-		c.workers.Go(func() { // ends with one parcel or with c.ctx; stop waits for it
-			c.serve(route)
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.running--
-			if c.routes[route] {
-				c.line = append(c.line, route)
+func (r *flowRelay) startWorkersLocked() {
+	for r.started && len(r.waiting) > 0 && r.running < maxRelayWorkers {
+		box := r.waiting[0]
+		r.waiting = r.waiting[1:]
+		r.known[box] = false
+		r.running++
+		r.workers.Go(func() { // ends with one batch or with r.ctx; stop waits for it
+			r.serve(box)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.running--
+			if r.known[box] {
+				r.waiting = append(r.waiting, box)
 			} else {
-				delete(c.routes, route)
+				delete(r.known, box)
 			}
-			c.hireLocked()
+			r.startWorkersLocked()
 		})
 	}
 }
 
-// serve repeats a parcel until it has arrived, or another node has to send it.
-func (c *courier) serve(route parcelRoute) {
+// serve sends the next batch of an outbox, and retries until it has arrived or another node has to send it.
+func (r *flowRelay) serve(box outbox) {
 	for tries := 0; ; tries++ {
-		err := c.try(route)
-		if err == nil || c.ctx.Err() != nil {
+		err := r.try(box)
+		if err == nil || r.ctx.Err() != nil {
 			return
 		}
 		if tries == 5 {
-			c.node.Log.Warn("the steps of flows are held up between two Raft groups", "from", c.node.QueueName(route.from),
-				"to", c.node.QueueName(route.to), "err", err)
+			r.broker.Log.Warn("the steps of flows are held up between two Raft groups", "from", r.broker.QueueName(box.from),
+				"to", r.broker.QueueName(box.to), "err", err)
 		}
 		due := make(chan struct{})
-		stop := c.node.Clock.AfterFunc(min(minParcelBackoff<<min(tries, 10), maxMoveBackoff), func() { close(due) })
+		stop := r.broker.Clock.AfterFunc(min(minRelayBackoff<<min(tries, 10), maxMoveBackoff), func() { close(due) })
 		select {
 		case <-due:
-		case <-c.ctx.Done():
+		case <-r.ctx.Done():
 			stop()
 			return
 		}
 	}
 }
 
-func (c *courier) try(route parcelRoute) error {
-	p := c.node.Placement
-	if route == (parcelRoute{}) {
-		c.findDeleted()
+func (r *flowRelay) try(box outbox) error {
+	replicas := r.broker.Replicas
+	if box == (outbox{}) {
+		r.findDeleted()
 		return nil
 	}
-	source, err := c.replicaOf(route.from)
+	source, err := r.replicaOf(box.from)
 	if err != nil || source == nil || source.Leader.Elsewhere() {
 		return err
 	}
-	target, err := c.replicaOf(route.to)
+	target, err := r.replicaOf(box.to)
 	if err != nil {
 		return err
 	}
 	if target == nil {
-		_, err := source.Log.Call(c.ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
-			return machine.AppendFlowLose(dst, at, route.to)
+		_, err := source.Log.Call(r.ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
+			return machine.AppendFlowLose(dst, at, box.to)
 		})
 		return err
 	}
-	parcel, ok := source.Transfers.EventBatch(route.from, route.to)
+	batch, ok := source.Transfers.EventBatch(box.from, box.to)
 	if !ok {
 		return nil
 	}
-	err = source.Transfers.SendEventBatch(c.ctx, &parcel, target)
+	err = source.Transfers.SendEventBatch(r.ctx, &batch, target)
 	if errors.Is(err, engine.ErrQueueGone) {
-		return errors.Join(err, p.Current(c.ctx)) // the next try finds it deleted
+		return errors.Join(err, replicas.AwaitCurrent(r.ctx)) // the next attempt finds the queue deleted
 	}
 	return err
 }
 
 // replicaOf returns nil if the queue was deleted.
-func (c *courier) replicaOf(id model.QueueID) (*replica.Replica, error) {
+func (r *flowRelay) replicaOf(id model.QueueID) (*replica.Replica, error) {
 	for current := false; ; current = true {
-		if c.node.Routes.Load().Deleted(id) {
+		if r.broker.Routes.Load().Deleted(id) {
 			return nil, nil
 		}
-		if r := c.node.Placement.Of(id); r != nil {
-			return r, nil
+		if found := r.broker.Replicas.Of(id); found != nil {
+			return found, nil
 		}
 		if current {
 			return nil, engine.ErrQueueGone
 		}
-		if err := c.node.Placement.Current(c.ctx); err != nil {
+		if err := r.broker.Replicas.AwaitCurrent(r.ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// findDeleted orders the routes to deleted queues, whose steps will never be heard of.
-func (c *courier) findDeleted() {
-	home, t := c.node.Placement.Of(model.ParkingID), c.node.Routes.Load()
-	if home == nil || home.Leader.Elsewhere() {
+// findDeleted adds the outboxes whose destinations were deleted. No event will ever come from the steps in those queues.
+func (r *flowRelay) findDeleted() {
+	parking, t := r.broker.Replicas.Of(model.ParkingID), r.broker.Routes.Load()
+	if parking == nil || parking.Leader.Elsewhere() {
 		return
 	}
-	for _, id := range home.Flows.Destinations() {
+	for _, id := range parking.Flows.Destinations() {
 		if t.Deleted(id) {
-			c.order(model.ParkingID, id)
+			r.add(model.ParkingID, id)
 		}
 	}
 }

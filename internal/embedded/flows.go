@@ -16,44 +16,46 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// flowCommandBytes limits the commands of an addition that need not be atomic, because each delivery reads the whole command of its step.
+// flowCommandBytes limits the size of each command of an addition that need not be atomic. It is small because the delivery of a step reads
+// the whole command that holds it.
 const flowCommandBytes = 4 << 10
 
-// flowHome returns the replica that holds the flows.
-func (n *Node) flowHome(ctx context.Context) (*replica.Replica, error) {
-	_, home, err := n.find(ctx, model.ParkingQueue, 0)
+// flowReplica returns the replica that holds the flows, once the broker can use them.
+func (b *Broker) flowReplica(ctx context.Context) (*replica.Replica, error) {
+	_, parking, err := b.find(ctx, model.ParkingQueue, 0)
 	if err == nil {
-		err = n.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
+		err = b.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
 	}
-	return home, cmp.Or(err, ctx.Err())
+	return parking, cmp.Or(err, ctx.Err())
 }
 
-func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
-	bytes, err := a.Check(n.opts.MaxBodyBytes, n.Clock)
+func (b *Broker) AddSteps(ctx context.Context, a backend.FlowAddition) error {
+	bytes, err := a.Check(b.opts.MaxBodyBytes, b.Clock)
 	if err != nil {
 		return err
 	}
-	home, err := n.flowHome(ctx)
+	parking, err := b.flowReplica(ctx)
 	for i := 0; i < len(a.Messages) && err == nil; i++ {
-		err = n.needFields(ctx, &a.Messages[i])
+		err = b.needFields(ctx, &a.Messages[i])
 	}
-	if err == nil && n.Mode.AnyNode() {
-		err = n.Placement.Current(ctx) // no queue refuses a step, so one for a queue that was recreated would be cancelled
+	if err == nil && b.Mode.AnyNode() {
+		// A step that is routed to a queue which has been recreated meanwhile would be cancelled, and not routed again.
+		err = b.Replicas.AwaitCurrent(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	x := n.newAddition(&a, home)
+	x := b.newAddition(&a, parking)
 	if err := x.begin(ctx); err != nil {
 		return err
 	}
 	if err := x.admit(ctx, bytes); err != nil {
 		return err
 	}
-	defer n.Gate.Release(bytes)
-	began := n.Now()
+	defer b.Gate.Release(bytes)
+	began := b.Now()
 	err = x.store(ctx)
-	n.countAtomic(len(a.Steps), began, err)
+	b.countAtomic(len(a.Steps), began, err)
 	return err
 }
 
@@ -62,8 +64,8 @@ func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 var errFlowChanged = errors.New("the flow has changed")
 
 // encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
-func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
-	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
+func (b *Broker) encodeSteps(ctx context.Context, a *backend.FlowAddition, parking *replica.Replica) ([][]byte, error) {
+	t, parts, checked := b.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
 	var all []byte
 	var few [1]model.QueueID
 	var headers []byte
@@ -83,15 +85,15 @@ func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *r
 			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
 		}
 		if !checked[targets[0]] {
-			if err := n.takesSteps(ctx, t, targets[0], a.Steps[i].Name); err != nil {
+			if err := b.checkTakesSteps(ctx, t, targets[0], a.Steps[i].Name); err != nil {
 				return nil, err
 			}
 			checked[targets[0]] = true
 		}
 		if m.Timed() {
-			n.Placement.Of(targets[0]).WallClock.Sync()
+			b.Replicas.Of(targets[0]).WallClock.Sync()
 		}
-		from, c := len(all), home.Log.Compress(m.Body)
+		from, c := len(all), parking.Log.Compress(m.Body)
 		all = model.AppendStep(model.AppendTargets(all, targets), &m, c, headers)
 		payload.Release(c)
 		parts[i] = all[from:len(all):len(all)]
@@ -105,10 +107,10 @@ func sameKindOnly(a, b *model.Message) bool {
 	return ok && len(a.Headers) == 1 && len(b.Headers) == 1 && b.Headers[model.KindHeader] == kind && a.Timeout == b.Timeout
 }
 
-// takesSteps returns why a queue cannot take the steps of a flow now.
-func (n *Node) takesSteps(ctx context.Context, t *topology.Topology, id model.QueueID, step string) error {
+// checkTakesSteps returns why a queue cannot take the steps of a flow now, or nil.
+func (b *Broker) checkTakesSteps(ctx context.Context, t *topology.Topology, id model.QueueID, step string) error {
 	def, _ := t.QueueByID(id)
-	r := n.Placement.Of(id)
+	r := b.Replicas.Of(id)
 	switch err := backend.CheckStepQueue(&def, step); {
 	case err != nil:
 		return err
@@ -124,8 +126,8 @@ func (n *Node) takesSteps(ctx context.Context, t *topology.Topology, id model.Qu
 }
 
 // proposeSteps proposes all commands before it waits for the first, so that they share an fsync. checks may be nil.
-func (n *Node) proposeSteps(
-	ctx context.Context, a *backend.FlowAddition, checks *model.StepChecks, parts [][]byte, home *replica.Replica,
+func (b *Broker) proposeSteps(
+	ctx context.Context, a *backend.FlowAddition, checks *model.StepChecks, parts [][]byte, parking *replica.Replica,
 ) (err error) {
 	var calls []*commandlog.PendingCall
 	var earlier uint64 // the sum of the fingerprints in the commands so far
@@ -146,7 +148,7 @@ func (n *Node) proposeSteps(
 		}
 		var call *commandlog.PendingCall
 		encode := func(dst []byte, at model.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
-		call, err = home.Log.Begin(ctx, commandlog.Durably, encode)
+		call, err = parking.Log.Begin(ctx, commandlog.Durably, encode)
 		if err == nil {
 			calls = append(calls, call)
 		}
@@ -176,27 +178,27 @@ func (n *Node) proposeSteps(
 
 // commandEnd returns the end of the steps that share a command with the one at from.
 func commandEnd(a *backend.FlowAddition, parts [][]byte, from int) (to int) {
-	most := flowCommandBytes
+	maxBytes := flowCommandBytes
 	if a.Atomic {
-		most = backend.MaxAtomicBytes
+		maxBytes = backend.MaxAtomicBytes
 	}
 	bytes, edges := 0, 0
 	for to = from; to < len(parts) && to-from < model.MaxParts; to++ {
 		bytes = bytes + len(parts[to])
 		edges = edges + len(a.Steps[to].After)
-		if to > from && (bytes > most || edges > model.MaxStepAfter) {
+		if to > from && (bytes > maxBytes || edges > model.MaxStepAfter) {
 			break
 		}
 	}
 	return to
 }
 
-func (n *Node) CancelFlow(ctx context.Context, id string) error {
-	home, err := n.flowHome(ctx)
+func (b *Broker) CancelFlow(ctx context.Context, id string) error {
+	parking, err := b.flowReplica(ctx)
 	if err != nil {
 		return err
 	}
-	a, err := home.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
+	a, err := parking.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendFlowCancel(dst, at, id)
 	})
 	if err == nil && a.Code == machine.AnswerAbsent {
@@ -207,48 +209,48 @@ func (n *Node) CancelFlow(ctx context.Context, id string) error {
 
 // currentFlows returns the replica of the flows once it has all that was confirmed before. It needs no feature, since without the feature
 // there are no flows.
-func (n *Node) currentFlows(ctx context.Context) (*replica.Replica, error) {
-	_, home, err := n.findMessages(ctx, model.ParkingQueue, 0)
-	return home, cmp.Or(err, ctx.Err())
+func (b *Broker) currentFlows(ctx context.Context) (*replica.Replica, error) {
+	_, parking, err := b.findMessages(ctx, model.ParkingQueue, 0)
+	return parking, cmp.Or(err, ctx.Err())
 }
 
-func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, err error) {
-	home, err := n.currentFlows(ctx)
+func (b *Broker) Flow(ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, err error) {
+	parking, err := b.currentFlows(ctx)
 	if err != nil {
 		return report, err
 	}
-	report, err = home.Flows.Get(ctx, q)
+	report, err = parking.Flows.Get(ctx, q)
 	if err != nil {
 		return report, err
 	}
 	if report.Flow.State != model.FlowRunning {
-		err = home.Fsync.Await(ctx, report.Flow.Ended)
+		err = parking.Fsync.Await(ctx, report.Flow.Ended)
 	}
-	n.nameQueues(&report)
+	b.nameQueues(&report)
 	return report, err
 }
 
-func (n *Node) nameQueues(r *backend.FlowReport) {
-	t := n.Routes.Load()
+func (b *Broker) nameQueues(r *backend.FlowReport) {
+	t := b.Routes.Load()
 	for _, id := range r.Flow.Queues {
 		def, _ := t.QueueByID(id)
 		r.Names = append(r.Names, def.DeclaredName())
 	}
 }
 
-func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, err error) {
-	home, err := n.currentFlows(ctx)
+func (b *Broker) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, err error) {
+	parking, err := b.currentFlows(ctx)
 	if err != nil {
 		return page, err
 	}
-	page, err = home.Flows.List(ctx, q)
+	page, err = parking.Flows.List(ctx, q)
 	for i := range page.Flows {
-		n.nameQueues(&page.Flows[i])
+		b.nameQueues(&page.Flows[i])
 	}
 	return page, err
 }
 
-// ReadHeldSteps is Replica.ReadHeldSteps, for Repair: Browse does not reach those messages.
-func (n *Node) ReadHeldSteps(yield func(error) bool) {
-	n.Placement.Of(model.ParkingID).Flows.ReadHeldSteps(yield)
+// ReadHeldSteps calls replica.Flows.ReadHeldSteps. Repair needs it, because Browse does not reach those messages.
+func (b *Broker) ReadHeldSteps(yield func(error) bool) {
+	b.Replicas.Of(model.ParkingID).Flows.ReadHeldSteps(yield)
 }

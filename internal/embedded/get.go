@@ -15,19 +15,19 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
-	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
-	def, r, err := n.find(ctx, queue, 0)
+func (b *Broker) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
+	def, r, err := b.find(ctx, queue, 0)
 	var got pulled
-	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
-		got, err = n.get(ctx, def, r)
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
+		got, err = b.get(ctx, def, r)
 		if errors.Is(err, engine.ErrQueueGone) {
 			err = engine.ErrNotFound // it was deleted meanwhile
 		}
 	}
 	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // the queue may have been recreated with shards
-		if w := n.Routes.Load().Sharded(queue); w != nil {
-			got, err = n.getFromShards(ctx, w)
+		if w := b.Routes.Load().Sharded(queue); w != nil {
+			got, err = b.getFromShards(ctx, w)
 		}
 	}
 	if err != nil {
@@ -42,10 +42,10 @@ type pulled struct {
 	from *consumer.Consumer
 }
 
-func (n *Node) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
-	overlay := n.Placement.Overlay(def.ID)
+func (b *Broker) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
+	overlay := b.Replicas.Overlay(def.ID)
 	if overlay == nil {
-		return n.getFrom(ctx, def, r)
+		return b.getFrom(ctx, def, r)
 	}
 	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
@@ -54,16 +54,16 @@ func (n *Node) get(ctx context.Context, def model.QueueDef, r *replica.Replica) 
 			second = r
 		}
 	}
-	got, err := n.getFrom(ctx, def, first)
+	got, err := b.getFrom(ctx, def, first)
 	if errors.Is(err, backend.ErrEmpty) {
-		got, err = n.getFrom(ctx, def, second)
+		got, err = b.getFrom(ctx, def, second)
 	}
 	return got, err
 }
 
 // getFrom is Get from one replica: the queue's own, or its overlay.
-func (n *Node) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
-	got.from, err = n.pullers.consumer(ctx, def, r)
+func (b *Broker) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
+	got.from, err = b.getConsumers.consumer(ctx, def, r)
 	if err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
 	}
@@ -71,15 +71,15 @@ func (n *Node) getFrom(ctx context.Context, def model.QueueDef, r *replica.Repli
 }
 
 // getFromShards is Get from the first shard that has a message to deliver, in the order of sortByNextMessage.
-func (n *Node) getFromShards(ctx context.Context, w *topology.ShardedQueue) (pulled, error) {
-	all, err := n.shardsOf(w)
+func (b *Broker) getFromShards(ctx context.Context, w *topology.ShardedQueue) (pulled, error) {
+	all, err := b.shardsOf(w)
 	if err != nil {
 		return pulled{}, err
 	}
 	sortByNextMessage(all)
 	none := backend.ErrEmpty
 	for _, q := range all {
-		switch d, err := n.getFrom(ctx, q.def, q.replica); {
+		switch d, err := b.getFrom(ctx, q.def, q.replica); {
 		case errors.Is(err, backend.ErrHeldBack):
 			none = err
 		case errors.Is(err, engine.ErrQueueGone):
@@ -97,7 +97,7 @@ func sortByNextMessage(all []located) {
 	var asking sync.WaitGroup
 	for i, q := range all {
 		if q.replica.State.IsProxy() {
-			asking.Go(func() { found[i] = q.replica.Queues.Head(q.def.ID) }) // which waits only briefly
+			asking.Go(func() { found[i] = q.replica.Queues.Head(q.def.ID) }) // ends after a short timeout at the latest
 		} else {
 			found[i] = q.replica.Queues.Head(q.def.ID)
 		}
@@ -113,28 +113,28 @@ func sortByNextMessage(all []located) {
 	})
 }
 
-// pullers holds the consumers that Get uses, one per queue and one per overlay. Each is attached by the first Get, and stays until its
-// queue or the session ends.
-type pullers struct {
+// getConsumers holds the consumers that Get uses, one for each queue and one for each overlay. Each is attached by the first Get, and stays
+// until its queue or its session ends.
+type getConsumers struct {
 	mu  sync.Mutex // guards all; leaf lock
-	all map[pullerKey]*puller
+	all map[getConsumerKey]*getConsumer
 }
 
-type pullerKey struct {
+type getConsumerKey struct {
 	replica *replica.Replica
 	queue   model.QueueID
 }
 
-// puller is the consumer of Get, and its listener.
-type puller struct {
+// getConsumer is a consumer of Get together with its listener.
+type getConsumer struct {
 	backend.Signal // nil, since Get takes its message from the answer
-	in             *pullers
-	key            pullerKey
+	in             *getConsumers
+	key            getConsumerKey
 	consumer       *consumer.Consumer
 }
 
 // Ended removes the consumer, so that the next Get attaches a new one.
-func (p *puller) Ended(error) {
+func (p *getConsumer) Ended(error) {
 	p.in.mu.Lock()
 	defer p.in.mu.Unlock()
 	if p.in.all[p.key] == p {
@@ -143,18 +143,18 @@ func (p *puller) Ended(error) {
 }
 
 // consumer returns the consumer for a queue in a replica, and attaches it if necessary.
-func (ps *pullers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *consumer.Consumer, err error) {
+func (ps *getConsumers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *consumer.Consumer, err error) {
 	if def.RefusesGet() {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
-	key := pullerKey{r, def.ID}
+	key := getConsumerKey{r, def.ID}
 	ps.mu.Lock()
 	p := ps.all[key]
 	ps.mu.Unlock()
 	if p != nil {
 		return p.consumer, nil
 	}
-	p = &puller{in: ps, key: key}
+	p = &getConsumer{in: ps, key: key}
 	p.consumer, err = r.Consumers.Attach(ctx, def, backend.AttachOptions{}, p)
 	if err != nil {
 		return nil, err

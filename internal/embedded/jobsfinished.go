@@ -8,13 +8,13 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Finished merges the pages of all shards. It keeps only what is no older than the point where some shard has stopped looking, since the
-// next page begins there.
-func (n *Node) Finished(ctx context.Context, req backend.FinishedRequest) (page backend.FinishedPage, err error) {
+// Finished merges the pages of all shards. Each shard stops at its own position, and the next page begins at the newest of those. So the
+// jobs that are older than that position are left out here.
+func (b *Broker) Finished(ctx context.Context, req backend.FinishedRequest) (page backend.FinishedPage, err error) {
 	if err := ctx.Err(); err != nil {
 		return page, err
 	}
-	all, err := n.findAllMessages(ctx, req.Queue)
+	all, err := b.findAllMessages(ctx, req.Queue)
 	if err != nil {
 		return page, err
 	}

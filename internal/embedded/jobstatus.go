@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
-	t, holder, err := n.track(ctx, queue, id)
+func (b *Broker) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
+	t, holder, err := b.track(ctx, queue, id)
 	if err == nil && durable && t.Tracks && t.Found && t.Final() {
 		err = holder.Fsync.Await(ctx, t.At)
 	}
 	return t, err
 }
 
-func (n *Node) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
-	t, holder, err := n.track(ctx, queue, id)
+func (b *Broker) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	t, holder, err := b.track(ctx, queue, id)
 	if err != nil || !t.Tracks || !t.Found {
 		done(t, err)
 		return backend.Over{}
@@ -27,11 +27,11 @@ func (n *Node) Watch(ctx context.Context, queue, id string, done func(backend.Tr
 }
 
 // track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
-func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracked, holder *replica.Replica, err error) {
+func (b *Broker) track(ctx context.Context, queue, id string) (best backend.Tracked, holder *replica.Replica, err error) {
 	if err := ctx.Err(); err != nil {
 		return best, nil, err
 	}
-	all, err := n.findAllMessages(ctx, queue)
+	all, err := b.findAllMessages(ctx, queue)
 	if err != nil {
 		return best, nil, err
 	}
@@ -47,22 +47,22 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 			holder = q.replica
 		}
 	}
-	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
-	if best.Found && best.Fate != 0 && n.ofEarlierFlow(ctx, id, best.At+best.Offset) {
+	best.KnowsAll = knowsAll && b.Replicas.Overlay(best.QueueID) == nil
+	if best.Found && best.Fate != 0 && b.ofEarlierFlow(ctx, id, best.At+best.Offset) {
 		best.Found = false
 	}
 	return best, holder, nil
 }
 
-// ofEarlierFlow reports whether a job that has ended at a wall-clock time has the ID of a step whose flow began after that. The outcome is
-// then that of an earlier flow with the same ID. If the flows cannot be read, it stands.
-func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended model.Instant) bool {
+// ofEarlierFlow reports whether an outcome belongs to an earlier flow with the same ID. That is so if id names a step that has not run, in
+// a flow that began after the job had ended. ended is a wall-clock time. If the flows cannot be read, the result is false.
+func (b *Broker) ofEarlierFlow(ctx context.Context, id string, ended model.Instant) bool {
 	flow, step, ok := strings.Cut(id, "/")
-	home := n.Placement.Of(model.ParkingID)
-	if !ok || home == nil || !home.Flows.MayExist() || home.Log.AwaitCurrent(ctx) != nil {
+	parking := b.Replicas.Of(model.ParkingID)
+	if !ok || parking == nil || !parking.Flows.MayExist() || parking.Log.AwaitCurrent(ctx) != nil {
 		return false
 	}
-	r, err := home.Flows.Get(ctx, backend.FlowQuery{ID: flow, Steps: &model.StepQuery{Names: []string{step}}})
+	r, err := parking.Flows.Get(ctx, backend.FlowQuery{ID: flow, Steps: &model.StepQuery{Names: []string{step}}})
 	return err == nil && len(r.Page.Steps) > 0 && ended < r.Flow.Began+r.Offset && !r.Page.Steps[0].State.Ran()
 }
 

@@ -15,15 +15,15 @@ import (
 )
 
 // queue looks up a queue by name. The error is ErrLocked if it is exclusive to another broker, and a shardedError if it has Shards.
-func (n *Node) queue(name string) (model.QueueDef, error) {
-	t := n.Routes.Load()
+func (b *Broker) queue(name string) (model.QueueDef, error) {
+	t := b.Routes.Load()
 	def, ok := t.Queue(name)
 	switch {
 	case !ok && t.Sharded(name) != nil:
 		return def, shardedError{t.Sharded(name)}
 	case !ok:
 		return def, engine.ErrNotFound
-	case def.Exclusive && t.LockedFor(n.Mode.Session(), def) != nil:
+	case def.Exclusive && t.LockedFor(b.Mode.Session(), def) != nil:
 		return def, engine.ErrLocked
 	}
 	return def, nil
@@ -31,20 +31,20 @@ func (n *Node) queue(name string) (model.QueueDef, error) {
 
 // find returns a queue and its replica. If id is not 0 the queue must have that id, and not be a later one of the same name. For a sharded
 // queue id selects the shard; with 0 the error is a shardedError.
-func (n *Node) find(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	err := n.CheckOpen()
-	if err == nil && n.Mode.Joining() {
-		err = n.Mode.Enter(n.Guard.Shield(ctx))
+func (b *Broker) find(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	err := b.CheckOpen()
+	if err == nil && b.Mode.Joining() {
+		err = b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx))
 	}
 	if err != nil {
 		return model.QueueDef{}, nil, err
 	}
-	def, r, err := n.known(queue, id)
-	if err != nil && n.Placement.MayLag() {
-		if err := n.Placement.Current(ctx); err != nil {
+	def, r, err := b.known(queue, id)
+	if err != nil && b.Replicas.MayLag() {
+		if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 			return model.QueueDef{}, nil, err
 		}
-		def, r, err = n.known(queue, id)
+		def, r, err = b.known(queue, id)
 	}
 	switch {
 	case id != 0 && def.ID != id:
@@ -55,22 +55,22 @@ func (n *Node) find(ctx context.Context, queue string, id model.QueueID) (model.
 	return def, r, nil
 }
 
-// findCurrent is find for calls that would not otherwise notice that another node has recreated the queue. In a cluster it costs a round
-// trip.
-func (n *Node) findCurrent(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	err := n.CheckOpen()
-	if err == nil && (n.Mode.Joining() || n.Mode.AnyNode()) {
-		err = n.Placement.Current(ctx)
+// findCurrent is find after catching up with the metadata group, which in a cluster costs a round trip. It is for calls that would not
+// otherwise notice that another node has recreated the queue.
+func (b *Broker) findCurrent(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	err := b.CheckOpen()
+	if err == nil && (b.Mode.Joining() || b.Mode.AnyNode()) {
+		err = b.Replicas.AwaitCurrent(ctx)
 	}
 	if err != nil {
 		return model.QueueDef{}, nil, err
 	}
-	return n.find(ctx, queue, id)
+	return b.find(ctx, queue, id)
 }
 
 // findMessages is findCurrent for a call that reads messages: the replica has applied everything that was confirmed before the call.
-func (n *Node) findMessages(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	def, r, err := n.findCurrent(ctx, queue, id)
+func (b *Broker) findMessages(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	def, r, err := b.findCurrent(ctx, queue, id)
 	if err == nil {
 		err = r.Log.AwaitCurrent(ctx)
 	}
@@ -81,10 +81,10 @@ func (n *Node) findMessages(ctx context.Context, queue string, id model.QueueID)
 var errNoOverlay = errtext.Errorf("transient: %w", engine.ErrNotFound)
 
 // findMessage returns the queue of a message, and the replica that holds the message.
-func (n *Node) findMessage(ctx context.Context, l backend.Locator) (model.QueueID, *replica.Replica, error) {
-	def, r, err := n.findMessages(ctx, l.Queue, l.QueueID)
+func (b *Broker) findMessage(ctx context.Context, l backend.Locator) (model.QueueID, *replica.Replica, error) {
+	def, r, err := b.findMessages(ctx, l.Queue, l.QueueID)
 	if err == nil && l.Position.Number() > backend.TransientSeq {
-		r = n.Placement.Overlay(def.ID)
+		r = b.Replicas.Overlay(def.ID)
 		if r == nil {
 			err = errNoOverlay
 		}
@@ -93,11 +93,11 @@ func (n *Node) findMessage(ctx context.Context, l backend.Locator) (model.QueueI
 }
 
 // findAgain returns a queue that an earlier call has found. It asks no other node.
-func (n *Node) findAgain(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	if err := n.CheckOpen(); err != nil {
+func (b *Broker) findAgain(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	if err := b.CheckOpen(); err != nil {
 		return model.QueueDef{}, nil, err
 	}
-	def, r, err := n.known(queue, id)
+	def, r, err := b.known(queue, id)
 	if err != nil || def.ID != id {
 		return model.QueueDef{}, nil, engine.ErrQueueGone
 	}
@@ -105,15 +105,15 @@ func (n *Node) findAgain(queue string, id model.QueueID) (model.QueueDef, *repli
 }
 
 // known is find without catching up with other nodes. A queue without a replica is being deleted.
-func (n *Node) known(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	def, err := n.queue(queue)
+func (b *Broker) known(queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	def, err := b.queue(queue)
 	if err != nil {
 		if w := shardedIn(err); w != nil && w.Has(id) {
-			return n.shard(queue, id)
+			return b.shard(queue, id)
 		}
 		return def, nil, err
 	}
-	r := n.Placement.Of(def.ID)
+	r := b.Replicas.Of(def.ID)
 	if r == nil {
 		return model.QueueDef{}, nil, engine.ErrNotFound
 	}
@@ -122,11 +122,11 @@ func (n *Node) known(queue string, id model.QueueID) (model.QueueDef, *replica.R
 
 // replaced is called when a queue is found to be deleted. It reports whether the queue has been recreated, which this node may not have
 // seen yet, and if so updates def and r.
-func (n *Node) replaced(ctx context.Context, def *model.QueueDef, r **replica.Replica) bool {
-	if !n.Placement.MayLag() || n.Placement.Current(ctx) != nil {
+func (b *Broker) replaced(ctx context.Context, def *model.QueueDef, r **replica.Replica) bool {
+	if !b.Replicas.MayLag() || b.Replicas.AwaitCurrent(ctx) != nil {
 		return false
 	}
-	now, its, err := n.find(ctx, def.Name, 0)
+	now, its, err := b.find(ctx, def.Name, 0)
 	if err != nil || now.ID == def.ID {
 		return false
 	}
@@ -159,9 +159,9 @@ type located struct {
 }
 
 // shard returns one shard of a queue, under the name of the whole queue. The only error is ErrQueueGone.
-func (n *Node) shard(whole string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
-	def, ok := n.Routes.Load().QueueByID(id)
-	r := n.Placement.Of(id)
+func (b *Broker) shard(whole string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
+	def, ok := b.Routes.Load().QueueByID(id)
+	r := b.Replicas.Of(id)
 	if !ok || r == nil || def.DeclaredName() != whole {
 		return model.QueueDef{}, nil, engine.ErrQueueGone
 	}
@@ -170,11 +170,11 @@ func (n *Node) shard(whole string, id model.QueueID) (model.QueueDef, *replica.R
 }
 
 // shardsOf calls shard for each shard of w. The only error is ErrNotFound.
-func (n *Node) shardsOf(w *topology.ShardedQueue) ([]located, error) {
+func (b *Broker) shardsOf(w *topology.ShardedQueue) ([]located, error) {
 	all := make([]located, w.Shards)
 	for i := range all {
 		var err error
-		all[i].def, all[i].replica, err = n.shard(w.Name, w.First+model.QueueID(i))
+		all[i].def, all[i].replica, err = b.shard(w.Name, w.First+model.QueueID(i))
 		if err != nil {
 			return nil, engine.ErrNotFound
 		}
@@ -183,32 +183,32 @@ func (n *Node) shardsOf(w *topology.ShardedQueue) ([]located, error) {
 }
 
 // findAll is findCurrent for a queue that may be sharded. It returns the queue, or its shards.
-func (n *Node) findAll(ctx context.Context, queue string) ([]located, error) {
-	def, r, err := n.findCurrent(ctx, queue, 0)
+func (b *Broker) findAll(ctx context.Context, queue string) ([]located, error) {
+	def, r, err := b.findCurrent(ctx, queue, 0)
 	if w := shardedIn(err); w != nil {
-		return n.shardsOf(w)
+		return b.shardsOf(w)
 	} else if err != nil {
 		return nil, err
 	}
 	return []located{{def, r}}, nil
 }
 
-// findAllMessages is to findAll what findMessages is to findCurrent.
-func (n *Node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
-	all, err := n.findAll(ctx, queue)
-	if err != nil || !n.Mode.AnyNode() {
+// findAllMessages is findAll for a call that reads messages: each replica has applied everything that was confirmed before the call.
+func (b *Broker) findAllMessages(ctx context.Context, queue string) ([]located, error) {
+	all, err := b.findAll(ctx, queue)
+	if err != nil || !b.Mode.AnyNode() {
 		return all, err
 	}
-	errs := n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Log.AwaitCurrent(ctx) })
+	errs := b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Log.AwaitCurrent(ctx) })
 	return all, cmp.Or(errs...)
 }
 
 // inParallel calls f for 0 to count-1 concurrently, so that the calls share fsyncs and round trips. It returns their errors.
-func (n *Node) inParallel(ctx context.Context, count int, f func(ctx context.Context, i int) error) []error {
+func (b *Broker) inParallel(ctx context.Context, count int, f func(ctx context.Context, i int) error) []error {
 	if count == 1 {
 		return []error{f(ctx, 0)}
 	}
-	errs, safe := make([]error, count), n.Guard.Shield(ctx)
+	errs, safe := make([]error, count), b.Guard.Shield(ctx)
 	var calls sync.WaitGroup
 	for i := range count {
 		calls.Go(func() { errs[i] = f(safe, i) }) // f ends with ctx at the latest

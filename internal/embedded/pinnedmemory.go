@@ -13,15 +13,16 @@ var pinnedUseNames = [machine.PinnedUses]string{
 	machine.PinnedStatus: "status", machine.PinnedRates: "group_rates",
 }
 
-// pinnedMemory returns Stats.Pinned. It looks at the queues only if they can have a share that is worth listing.
-func (n *Node) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
-	least := m.Limit / 16
-	if m.Waiting+m.Transient+m.IDs < least {
+// pinnedMemory returns Stats.Pinned: the memory that consumers cannot free, by its use. It lists only uses that take a sixteenth of the
+// limit or more.
+func (b *Broker) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
+	threshold := m.Limit / 16
+	if m.Waiting+m.Transient+m.IDs < threshold {
 		return nil
 	}
 	var uses [machine.PinnedUses]backend.PinnedMemory
 	var largest [machine.PinnedUses]int64
-	for _, r := range n.Placement.All() {
+	for _, r := range b.Replicas.All() {
 		r.State.Look(func(state *machine.Machine) {
 			for _, q := range state.Order {
 				for use, bytes := range q.Pinned(r.Log.InMemory()) {
@@ -32,7 +33,7 @@ func (n *Node) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
 					largest[use] = bytes
 					if machine.PinnedUse(use) != machine.PinnedFlows {
 						uses[use].Queue = q.Def.DeclaredName()
-					} else if bytes >= least {
+					} else if bytes >= threshold {
 						uses[use].Flow = q.LargestFlow()
 					}
 				}
@@ -41,7 +42,7 @@ func (n *Node) pinnedMemory(m *backend.MemoryStats) []backend.PinnedMemory {
 	}
 	var pinned []backend.PinnedMemory
 	for use, p := range uses {
-		if p.Bytes >= least {
+		if p.Bytes >= threshold {
 			p.Use = pinnedUseNames[use]
 			pinned = append(pinned, p)
 		}

@@ -26,23 +26,23 @@ type publisher interface {
 
 // publication is one message on its way into the log, and the engine.Proposal for it.
 type publication struct {
-	node    *Node
-	owner   publisher
-	message model.Message
-	made    uint64        // the second half of its generated message id
-	at      model.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
-	began   model.Instant // start of the confirm latency: its first wait, or else its first at; 0: not set yet
-	targets []model.QueueID
-	few     [2]model.QueueID  // backs targets in the common case, to avoid an allocation
-	body    *model.Compressed // the compressed body while p is proposed; nil: message.Body is used
-	ctx     context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
+	broker   *Broker
+	owner    publisher
+	message  model.Message
+	idNumber uint64        // the Number of its generated message ID
+	at       model.Instant // the command's time; read outside the log's lock, so it may precede that of an earlier command
+	began    model.Instant // start of the confirm latency: when it first waited or was routed; 0 until then
+	targets  []model.QueueID
+	few      [2]model.QueueID  // backs targets in the common case, to avoid an allocation
+	body     *model.Compressed // the compressed body while p is proposed; nil: message.Body is used
+	ctx      context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
 	index        int32                 // its position in a batch
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
 	duplicate    bool                  // all its queues knew its id; set before finish
-	impatient    bool                  // of TryPublish
-	near         bool                  // it counts as approaching a full queue, until came; owned by the goroutine that has p
+	failFast     bool                  // it is a TryPublish
+	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
 }
@@ -52,7 +52,7 @@ func (p *publication) id() model.MessageID {
 	if r, ok := p.owner.(*relayedPublish); ok {
 		return r.id
 	}
-	return p.node.messageID(p.made)
+	return p.broker.messageID(p.idNumber)
 }
 
 func (p *publication) AppendTo(dst []byte) []byte {
@@ -70,7 +70,7 @@ func (p *publication) Wakes() bool {
 }
 
 // Patience implements storage.Impatient.
-func (p *publication) Patience() context.Context { return p.node.Guard.Shield(p.ctx) }
+func (p *publication) Patience() context.Context { return p.broker.Guard.Shield(p.ctx) }
 
 func (p *publication) Done(a engine.Answer, err error) {
 	switch {
@@ -84,13 +84,13 @@ func (p *publication) Done(a engine.Answer, err error) {
 	default:
 		// The queues were deleted after routing. Routing again may block, so it must not run on the log's goroutine. The new goroutine ends
 		// when p is proposed or has its outcome.
-		go p.again()
+		go p.retry()
 	}
 }
 
-// waitsWith returns the context that ends the waits of p at full queues. It is nil for PublishAsync and Relay, whose context counts only
+// waitContext returns the context that ends the waits of p at full queues. It is nil for PublishAsync and Relay, whose context counts only
 // until p is first proposed.
-func (p *publication) waitsWith() context.Context {
+func (p *publication) waitContext() context.Context {
 	switch p.owner.(type) {
 	case *asyncPublish, *relayedPublish:
 		return nil
@@ -98,9 +98,9 @@ func (p *publication) waitsWith() context.Context {
 	return p.ctx
 }
 
-// again routes and submits p once more. It copies body and headers, because the caller may reuse them as soon as it gives up.
-func (p *publication) again() {
-	p.ctx = p.waitsWith()
+// retry routes and submits p once more. It copies body and headers, because the caller may reuse them as soon as it gives up.
+func (p *publication) retry() {
+	p.ctx = p.waitContext()
 	p.mu.Lock()
 	abandoned := p.abandoned.Load()
 	if !abandoned {
@@ -111,7 +111,7 @@ func (p *publication) again() {
 		p.finish(engine.ErrQueueGone) // the caller has given up
 		return
 	}
-	if p.node.Placement.MayLag() { // a stale topology would route it to the same deleted queues forever
+	if p.broker.Replicas.MayLag() { // a stale topology would route it to the same deleted queues forever
 		if _, err := p.routeAgain(); err != nil {
 			p.finish(err)
 			return
@@ -142,16 +142,16 @@ func (p *publication) abandon(why error) {
 }
 
 func (p *publication) finish(err error) {
-	n := p.node
+	b := p.broker
 	if p.waitsForRoom {
 		p.waitsForRoom = false
-		n.Gate.FromFullQueue(p.cost())
+		b.Gate.FromFullQueue(p.cost())
 	} else {
-		n.Gate.Release(p.cost())
+		b.Gate.Release(p.cost())
 	}
-	p.came()
+	p.endReservation()
 	if err == nil {
-		n.timeConfirm(n.published.Add(1), p.began)
+		b.timeConfirm(b.published.Add(1), p.began)
 	} else {
 		err = p.describe(err)
 	}
@@ -163,11 +163,11 @@ func (p *publication) finish(err error) {
 	p.owner.published(p, err)
 }
 
-// came undoes approach: p now waits at a full queue, or will not have to.
-func (p *publication) came() {
-	if p.near {
-		p.near = false
-		p.node.Gate.EndReservation(p.cost())
+// endReservation undoes reserve, because p now waits at a full queue or will not have to.
+func (p *publication) endReservation() {
+	if p.reserved {
+		p.reserved = false
+		p.broker.Gate.EndReservation(p.cost())
 	}
 }
 
@@ -176,13 +176,13 @@ func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
 
 // describe counts p as failed, and adds its exchange and routing key to err.
 func (p *publication) describe(err error) error {
-	p.node.Meters.Failed.Add(1)
+	p.broker.Meters.Failed.Add(1)
 	return backend.PublishError(&p.message, err)
 }
 
 // submit routes p and proposes it. Its owner gets the outcome, now or later.
 func (p *publication) submit() {
-	if r := p.aim(nil); r != nil {
+	if r := p.findReplica(nil); r != nil {
 		p.proposeTo(r)
 	}
 }
@@ -194,50 +194,51 @@ func (p *publication) proposeTo(r *replica.Replica) {
 	err := r.Log.Propose(p)
 	payload.Release(c) // not p.body: p may already have been reused
 	if err != nil {
-		p.proposed(err)
+		p.proposalFailed(err)
 	}
 }
 
-// aim routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out. To keep
-// the order of a batch, it submits before ahead of a fan-out or a wait.
-func (p *publication) aim(before *memoryRun) *replica.Replica {
+// findReplica routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out.
+// before has the earlier messages of the same PublishBatch, and may be nil. To keep their order, findReplica submits them before it waits
+// or starts a fan-out.
+func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	var targets []model.QueueID
 	var err error
-	behind := p.node.Placement.Behind() // then a queue could miss the message because its binding is not known here yet
+	behind := p.broker.Replicas.Behind() // with a stale topology, a queue could miss the message
 	if !behind {
-		targets, err = p.node.route(&p.message, p.id(), p.few[:0])
+		targets, err = p.broker.route(&p.message, p.id(), p.few[:0])
 	}
-	if behind || (len(targets) == 0 || p.message.NamesQueues()) && p.node.Placement.MayLag() {
+	if behind || (len(targets) == 0 || p.message.NamesQueues()) && p.broker.Replicas.MayLag() {
 		before.submit()
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
 		err = unroutableError(&p.message)
 		if err == nil {
-			p.node.countUnroutable(&p.message)
+			p.broker.countUnroutable(&p.message)
 			p.began = 0
 			p.finish(nil)
 			return nil
 		}
 	}
 	if err == nil {
-		p.at = p.node.Now()
+		p.at = p.broker.Now()
 		p.targets = targets
 		p.began = cmp.Or(p.began, p.at)
 		var r, other *replica.Replica
-		r, err = p.node.Placement.Target(&p.message, targets[0])
+		r, err = p.broker.Replicas.Target(&p.message, targets[0])
 		for _, id := range targets[1:] {
-			other, _ = p.node.Placement.Target(&p.message, id)
+			other, _ = p.broker.Replicas.Target(&p.message, id)
 			if other != r {
 				before.submit()
-				p.submitLegs()
+				p.submitBranches()
 				return nil
 			}
 		}
 		if err == nil {
 			return r
 		}
-		p.proposed(err)
+		p.proposalFailed(err)
 		return nil
 	}
 	p.finish(err)
@@ -249,11 +250,11 @@ func (p *publication) routeAgain() ([]model.QueueID, error) {
 	if p.ctx != nil {
 		ctx = p.ctx
 	}
-	return p.node.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
+	return p.broker.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
 }
 
-// proposed handles the error of a proposal. After nil, Done has been or will be called.
-func (p *publication) proposed(err error) {
+// proposalFailed handles the error with which the log has refused p.
+func (p *publication) proposalFailed(err error) {
 	switch {
 	case errors.Is(err, engine.ErrQueueGone):
 		p.Done(engine.Answer{Code: machine.AnswerGone}, nil)
@@ -265,63 +266,63 @@ func (p *publication) proposed(err error) {
 // start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it submits the publications
 // in before, because they may be what fills the limit.
 func (p *publication) start(ctx context.Context, before *memoryRun) error {
-	if err := p.node.checkMessage(&p.message); err != nil {
+	if err := p.broker.checkMessage(&p.message); err != nil {
 		return p.describe(err)
 	}
 	if err := ctx.Err(); err != nil {
 		return p.describe(err)
 	}
-	if err := p.node.needFields(ctx, &p.message); err != nil {
+	if err := p.broker.needFields(ctx, &p.message); err != nil {
 		return p.describe(err)
 	}
 	if p.message.ID == "" {
-		p.made = p.node.made.Add(1)
+		p.idNumber = p.broker.lastID.Add(1)
 	}
 	p.began = 0
-	if p.node.Gate.Crowded() {
-		p.began = p.node.Now()
+	if p.broker.Gate.Crowded() {
+		p.began = p.broker.Now()
 		before.submit()
-		if r, ok := p.owner.(*relayedPublish); p.impatient || ok && !r.patient {
-			if p.approach(chans.Ended) != nil {
+		if r, ok := p.owner.(*relayedPublish); p.failFast || ok && !r.mayBlock {
+			if p.reserve(chans.Ended) != nil {
 				return backend.ErrWouldBlock
 			}
-		} else if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
+		} else if err := p.reserve(p.broker.Guard.Shield(ctx)); err != nil {
 			return p.describe(err)
 		}
 	}
-	if !p.node.Gate.Enter(p.cost(), false) {
-		p.began = cmp.Or(p.began, p.node.Now())
+	if !p.broker.Gate.Enter(p.cost(), false) {
+		p.began = cmp.Or(p.began, p.broker.Now())
 		before.submit()
 		// Without Shield, a panic in ctx would leave the waiter queued at the gate.
-		if err := p.acquire(p.node.Guard.Shield(ctx)); err != nil {
-			p.came()
+		if err := p.acquire(p.broker.Guard.Shield(ctx)); err != nil {
+			p.endReservation()
 			if errors.Is(err, backend.ErrWouldBlock) {
 				return err
 			}
 			return p.describe(err)
 		}
 	}
-	p.node.startDelay(&p.message)
+	p.broker.startDelay(&p.message)
 	p.ctx = ctx
 	return nil
 }
 
 func (p *publication) acquire(ctx context.Context) error {
-	if p.impatient {
-		return p.node.Gate.AcquireUnlessFull(ctx, p.cost())
+	if p.failFast {
+		return p.broker.Gate.AcquireUnlessFull(ctx, p.cost())
 	}
-	return p.node.Gate.Acquire(ctx, p.cost(), false)
+	return p.broker.Gate.Acquire(ctx, p.cost(), false)
 }
 
-// approach applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
-func (p *publication) approach(ctx context.Context) error {
-	// A routing error is ignored here; aim reports it.
-	targets, _ := p.node.route(&p.message, p.id(), nil)
+// reserve applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
+func (p *publication) reserve(ctx context.Context) error {
+	// A routing error is ignored here, since findReplica reports it.
+	targets, _ := p.broker.route(&p.message, p.id(), nil)
 	for _, id := range targets {
-		if r := p.node.Placement.Of(id); r != nil {
-			near, err := r.Backpressure.Reserve(ctx, id, p.cost())
-			p.near = near
-			if near || err != nil {
+		if r := p.broker.Replicas.Of(id); r != nil {
+			reserved, err := r.Backpressure.Reserve(ctx, id, p.cost())
+			p.reserved = reserved
+			if reserved || err != nil {
 				return err
 			}
 		}
@@ -330,19 +331,19 @@ func (p *publication) approach(ctx context.Context) error {
 }
 
 // startDelay sets DeliverAt from Delay. Delay stays set, so that a correction of the wall clock does not move that time.
-func (n *Node) startDelay(m *model.Message) {
+func (b *Broker) startDelay(m *model.Message) {
 	if m.Delay > 0 {
-		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
+		m.DeliverAt = time.Unix(0, int64(b.Now())).Add(m.Delay)
 	}
 }
 
 // timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
-func (n *Node) timeConfirm(number uint64, began model.Instant) {
-	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
-		n.Meters.Confirms.Add(began, n.Now(), began, weight)
+func (b *Broker) timeConfirm(number uint64, began model.Instant) {
+	if weight := b.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
+		b.Meters.Confirms.Add(began, b.Now(), began, weight)
 	}
 }
 
-func (n *Node) messageID(number uint64) model.MessageID {
-	return model.MessageID{Instance: n.instance, Number: number}
+func (b *Broker) messageID(number uint64) model.MessageID {
+	return model.MessageID{Instance: b.instance, Number: number}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// syncPublish is the publisher of a Publish outside a convoy. It is pooled.
+// syncPublish is the publisher of a Publish that is not in an autoBatch. It is pooled.
 type syncPublish struct {
 	outcome chan error // capacity 1; never closed
 	pub     publication
@@ -29,7 +29,7 @@ func (w *syncPublish) result(ctx context.Context, m *model.Message) error {
 		err, known = chans.Await(ctx, w.outcome)
 	}
 	if known {
-		w.pub.node.syncPublishes.Put(w)
+		w.pub.broker.syncPublishes.Put(w)
 		return err
 	}
 	// w does not return to the pool, because its outcome may still arrive.
@@ -40,44 +40,44 @@ func (w *syncPublish) result(ctx context.Context, m *model.Message) error {
 	return unknownOutcome(ctx, m)
 }
 
-func (n *Node) Publish(ctx context.Context, m model.Message) (made model.MessageID, err error) {
-	var t ticket
-	if n.convoys.takes(n, &m) {
-		t = n.takeSeat(ctx, &m)
+func (b *Broker) Publish(ctx context.Context, m model.Message) (generatedID model.MessageID, err error) {
+	var t slotRef
+	if b.batcher.accepts(b, &m) {
+		t = b.joinBatch(ctx, &m)
 	}
-	if t.convoy == nil {
-		return n.publishAlone(ctx, &m)
+	if t.batch == nil {
+		return b.publishAlone(ctx, &m)
 	}
-	made = n.messageID(t.made)
-	if t.role == sleeps { // not in a helper: each stack frame costs a cache miss when the caller wakes
-		t.convoy.woken.Wait()
-		if t.convoy.allStored() {
-			return made, nil
+	generatedID = b.messageID(t.idNumber)
+	if t.wait == waitOnCond { // not in a helper, since each stack frame costs a cache miss when the caller wakes
+		t.batch.woken.Wait()
+		if t.batch.allStored() {
+			return generatedID, nil
 		}
 	}
-	return made, t.await(ctx, &m)
+	return generatedID, t.await(ctx, &m)
 }
 
-func (n *Node) publishAlone(ctx context.Context, m *model.Message) (made model.MessageID, err error) {
-	w := n.newSyncPublish(m)
+func (b *Broker) publishAlone(ctx context.Context, m *model.Message) (generatedID model.MessageID, err error) {
+	w := b.newSyncPublish(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {
 		p.message = model.Message{}
-		n.syncPublishes.Put(w)
-		return made, err
+		b.syncPublishes.Put(w)
+		return generatedID, err
 	}
-	made = p.id()
+	generatedID = p.id()
 	p.submit()
-	return made, w.result(ctx, m)
+	return generatedID, w.result(ctx, m)
 }
 
-func (n *Node) newSyncPublish(m *model.Message) *syncPublish {
-	w, ok := n.syncPublishes.Get().(*syncPublish)
+func (b *Broker) newSyncPublish(m *model.Message) *syncPublish {
+	w, ok := b.syncPublishes.Get().(*syncPublish)
 	if !ok {
 		w = &syncPublish{outcome: make(chan error, 1)}
 	}
 	w.pub.owner = w
-	w.pub.node = n
+	w.pub.broker = b
 	w.pub.message = *m
 	return w
 }
@@ -94,30 +94,30 @@ type asyncPublish struct {
 
 func (a *asyncPublish) published(_ *publication, err error) { a.confirm.Resolve(err) }
 
-func (n *Node) PublishAsync(ctx context.Context, m model.Message) *backend.Confirm {
-	return n.publishAsync(ctx, &m, false)
+func (b *Broker) PublishAsync(ctx context.Context, m model.Message) *backend.Confirm {
+	return b.publishAsync(ctx, &m, false)
 }
 
-func (n *Node) TryPublish(ctx context.Context, m model.Message) *backend.Confirm {
-	return n.publishAsync(ctx, &m, true)
+func (b *Broker) TryPublish(ctx context.Context, m model.Message) *backend.Confirm {
+	return b.publishAsync(ctx, &m, true)
 }
 
-func (n *Node) AwaitRoom(ctx context.Context) error {
-	ctx = n.Guard.Shield(ctx)
-	if err := n.Gate.Acquire(ctx, 0, false); err != nil {
+func (b *Broker) AwaitRoom(ctx context.Context) error {
+	ctx = b.Guard.Shield(ctx)
+	if err := b.Gate.Acquire(ctx, 0, false); err != nil {
 		return err
 	}
-	n.Gate.Release(0)
-	return n.Placement.First.Log.AwaitSpace(ctx)
+	b.Gate.Release(0)
+	return b.Replicas.First.Log.AwaitSpace(ctx)
 }
 
-func (n *Node) publishAsync(ctx context.Context, m *model.Message, impatient bool) *backend.Confirm {
+func (b *Broker) publishAsync(ctx context.Context, m *model.Message, failFast bool) *backend.Confirm {
 	a := newAsyncPublish()
 	p := &a.pub
-	p.node = n
+	p.broker = b
 	p.owner = a
 	p.message = *m
-	p.impatient = impatient
+	p.failFast = failFast
 	if err := p.start(ctx, nil); err != nil {
 		p.message = model.Message{}
 		a.confirm.Resolve(err)

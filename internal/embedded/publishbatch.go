@@ -27,16 +27,16 @@ type batchItem struct {
 	outcome atomic.Pointer[error] // written once, before left is decremented; nil: not known yet
 }
 
-func (n *Node) PublishBatch(ctx context.Context, ms []model.Message) []error {
-	_, errs := n.publishBatch(ctx, ms)
+func (b *Broker) PublishBatch(ctx context.Context, ms []model.Message) []error {
+	_, errs := b.publishBatch(ctx, ms)
 	return errs
 }
 
-func (n *Node) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
-	b, errs := n.publishBatch(ctx, ms)
+func (b *Broker) Submit(ctx context.Context, ms []model.Message) []backend.Submitted {
+	batch, errs := b.publishBatch(ctx, ms)
 	all := make([]backend.Submitted, len(ms))
 	for i := range all {
-		p := &b.items[i].pub
+		p := &batch.items[i].pub
 		all[i].Made = p.id()
 		if errs != nil && errs[i] != nil {
 			all[i].Err = errs[i]
@@ -47,60 +47,60 @@ func (n *Node) Submit(ctx context.Context, ms []model.Message) []backend.Submitt
 	return all
 }
 
-func (n *Node) publishBatch(ctx context.Context, ms []model.Message) (*publishBatch, []error) {
-	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
-	b.left.Store(int64(len(ms)))
+func (b *Broker) publishBatch(ctx context.Context, ms []model.Message) (*publishBatch, []error) {
+	batch := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
+	batch.left.Store(int64(len(ms)))
 	var run memoryRun
 	for i := range ms {
-		p := &b.items[i].pub
-		p.node = n
-		p.owner = b
+		p := &batch.items[i].pub
+		p.broker = b
+		p.owner = batch
 		p.message = ms[i]
 		p.index = int32(i)
 		if err := p.start(ctx, &run); err != nil {
-			b.published(p, err)
+			batch.published(p, err)
 			continue
 		}
 		run.add(p)
 	}
 	run.submit()
-	_, known := chans.Await(ctx, b.done)
-	if known && !b.failed.Load() {
-		return b, nil
+	_, known := chans.Await(ctx, batch.done)
+	if known && !batch.failed.Load() {
+		return batch, nil
 	}
 	if !known {
-		for i := range b.items {
-			b.items[i].pub.abandon(ctx.Err())
+		for i := range batch.items {
+			batch.items[i].pub.abandon(ctx.Err())
 		}
 	}
-	return b, b.outcomes(ctx.Err())
+	return batch, batch.outcomes(ctx.Err())
 }
 
 // stored is the nil outcome that all stored messages point to.
 var stored error
 
-func (b *publishBatch) published(p *publication, err error) {
+func (batch *publishBatch) published(p *publication, err error) {
 	if err == nil {
-		b.items[p.index].outcome.Store(&stored)
+		batch.items[p.index].outcome.Store(&stored)
 	} else {
 		refused := err // a copy, so that err does not escape to the heap in the usual case
-		b.items[p.index].outcome.Store(&refused)
-		b.failed.Store(true)
+		batch.items[p.index].outcome.Store(&refused)
+		batch.failed.Store(true)
 	}
-	if b.left.Add(-1) == 0 {
-		close(b.done)
+	if batch.left.Add(-1) == 0 {
+		close(batch.done)
 	}
 }
 
 // outcomes returns a snapshot of the outcome of each message; outcomes that arrive later do not change it. For a message without an outcome
 // the error matches ErrUnknownOutcome and why.
-func (b *publishBatch) outcomes(why error) []error {
-	errs := make([]error, len(b.items))
+func (batch *publishBatch) outcomes(why error) []error {
+	errs := make([]error, len(batch.items))
 	for i := range errs {
-		if told := b.items[i].outcome.Load(); told != nil {
-			errs[i] = *told
+		if outcome := batch.items[i].outcome.Load(); outcome != nil {
+			errs[i] = *outcome
 		} else {
-			errs[i] = backend.PublishError(&b.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
+			errs[i] = backend.PublishError(&batch.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
 		}
 	}
 	if cmp.Or(errs...) == nil {
@@ -118,7 +118,7 @@ type memoryRun struct {
 
 // add routes p, and collects it if it goes to an in-memory log. Otherwise it proposes p at once, after the collected ones.
 func (r *memoryRun) add(p *publication) {
-	target := p.aim(r)
+	target := p.findReplica(r)
 	if target == nil {
 		return
 	}
@@ -138,7 +138,7 @@ func (r *memoryRun) add(p *publication) {
 	}
 }
 
-// submit proposes the collected publications. c may be nil.
+// submit proposes the collected publications. r may be nil.
 func (r *memoryRun) submit() {
 	if r == nil || len(r.ps) == 0 {
 		return
@@ -146,7 +146,7 @@ func (r *memoryRun) submit() {
 	if err := r.replica.Log.OrGone(r.log.ProposeAll(r.ps)); err != nil {
 		for _, p := range r.ps {
 			if p, ok := p.(*publication); ok {
-				p.proposed(err)
+				p.proposalFailed(err)
 			}
 		}
 	}

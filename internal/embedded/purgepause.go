@@ -14,9 +14,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
+func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 	var purged atomic.Int64
-	err := n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+	err := b.changeAll(ctx, queue, func(ctx context.Context, q located) error {
 		a, err := q.replica.LongCommands.Purge(ctx, q.def.ID)
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
@@ -24,19 +24,19 @@ func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 		if err != nil {
 			return err
 		}
-		beside, err := n.Placement.PurgeOverlay(ctx, q.def.ID)
+		beside, err := b.Replicas.PurgeOverlay(ctx, q.def.ID)
 		purged.Add(int64(a.Code-machine.AnswerNumber) + int64(beside))
 		return err
 	})
 	return int(purged.Load()), err
 }
 
-func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
+func (b *Broker) Pause(ctx context.Context, queue string, paused bool) error {
 	how := commandlog.DurablyEvenIfFull // otherwise a paused queue could not be resumed and drained on a full disk
 	if paused {
 		how = commandlog.Durably
 	}
-	return n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+	return b.changeAll(ctx, queue, func(ctx context.Context, q located) error {
 		id := q.def.ID
 		a, err := q.replica.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return machine.AppendPause(dst, at, id, paused)
@@ -44,7 +44,7 @@ func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}
-		n.Placement.SyncOverlay(id)
+		b.Replicas.SyncOverlay(id)
 		q.replica.LongCommands.Finish(ctx, id)
 		return err
 	})
@@ -52,12 +52,12 @@ func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
 
 // changeAll calls change for a queue, or concurrently for all its shards. It returns the first error, which matches ErrUnknownOutcome if
 // another shard may have changed.
-func (n *Node) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
-	all, err := n.findAll(ctx, queue)
+func (b *Broker) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
+	all, err := b.findAll(ctx, queue)
 	if err != nil {
 		return err
 	}
-	errs := n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
+	errs := b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
 	err = cmp.Or(errs...)
 	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, engine.ErrUnknownOutcome) }) {
 		return backend.HalfDone(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) (done model.Reconciled, _ error) {
-	ds, err := n.checkReconcile(ctx, opts, ds)
+func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) (done model.Reconciled, _ error) {
+	ds, err := b.checkReconcile(ctx, opts, ds)
 	if err != nil {
 		return done, err
 	}
@@ -24,20 +24,21 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		Version: model.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
 	encode := func(dst []byte, at model.Instant) []byte {
-		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
+		return cmd.AppendTo(dst, at, b.Mode.Session(), b.opts.Limits, ds)
 	}
-	// The dry run finds the long queues to prepare. The command decides again, and does whatever was not prepared itself.
-	planned, updated, err := n.Placement.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	// The dry run finds the long queues that need a preparation. The command compares the declarations again, and does itself whatever was
+	// not prepared.
+	planned, updated, err := b.Replicas.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
 		return planned, err
 	}
-	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
+	end, inSteps, err := b.Replicas.PrepareUpdates(ctx, updated)
 	defer end()
 	if err != nil {
 		return done, err
 	}
 	cmd.InSteps = inSteps
-	before := n.Routes.Load()
+	before := b.Routes.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
 	answered := func(a engine.Answer) {
 		result, err := model.DecodeReconciled(a.Data)
@@ -45,12 +46,12 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		done.Differences = append(done.Differences, result.Differences...)
 		done.Newer = result.Newer
 	}
-	err = n.declareWith(ctx, commandlog.Durably, long, ds, encode, answered)
+	err = b.declareWith(ctx, commandlog.Durably, long, ds, encode, answered)
 	if commandlog.RefusedForSpace(err) {
 		var newer uint64
-		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []model.Declaration) error {
-			return n.declareWith(ctx, commandlog.DurablyEvenIfFull, false, rest, func(dst []byte, at model.Instant) []byte {
-				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, rest)
+		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []model.Declaration) error {
+			return b.declareWith(ctx, commandlog.DurablyEvenIfFull, false, rest, func(dst []byte, at model.Instant) []byte {
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.Mode.Session(), b.opts.Limits, rest)
 			}, answered)
 		})
 		done.Newer = max(done.Newer, newer)
@@ -58,35 +59,35 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	if err != nil || done.Newer != 0 {
 		return done, err
 	}
-	n.scheduler.wait.declared(ds)
-	n.warnOfMissingDeadLetterTargets(before, ds)
-	if err := n.awaitUpdates(ctx, everUpdated(n.Routes.Load(), ds)); err != nil {
+	b.scheduler.wait.declared(ds)
+	b.warnOfMissingDeadLetterTargets(before, ds)
+	if err := b.awaitUpdates(ctx, everUpdated(b.Routes.Load(), ds)); err != nil {
 		return done, backend.HalfDone(err)
 	}
 	return done, nil
 }
 
 // checkReconcile validates the call and returns the declarations for the command. It also brings this node's topology up to date.
-func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) ([]model.Declaration, error) {
-	err := n.CheckOpen()
+func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) ([]model.Declaration, error) {
+	err := b.CheckOpen()
 	if err == nil {
-		err = cmp.Or(ctx.Err(), n.Placement.Current(ctx))
+		err = cmp.Or(ctx.Err(), b.Replicas.AwaitCurrent(ctx))
 	}
 	if err == nil {
-		err = n.checkPlacement(ctx, ds)
+		err = b.checkPlacement(ctx, ds)
 	}
 	if err == nil {
-		err = n.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
+		err = b.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
 	}
 	if err == nil && opts.Version != 0 {
-		err = n.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+		err = b.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
 	}
 	if err != nil {
 		return nil, err
 	}
-	t := n.Routes.Load()
+	t := b.Routes.Load()
 	keepCronSpelling(t, ds)
-	if err := n.checkSchedules(ds); err != nil {
+	if err := b.checkSchedules(ds); err != nil {
 		return nil, err
 	}
 	return t.Distinct(ds)

@@ -46,8 +46,8 @@ func (r *cachedRoute) is(t *topology.Topology, key string) bool {
 
 // route appends the queues that m goes to. made is the id of m if it has none. Routes to sharded queues are never cached, so a cache hit
 // needs no choice of a shard.
-func (n *Node) route(m *model.Message, made model.MessageID, dst []model.QueueID) (_ []model.QueueID, err error) {
-	c, t := &n.routeCache, n.Routes.Load()
+func (b *Broker) route(m *model.Message, generatedID model.MessageID, dst []model.QueueID) (_ []model.QueueID, err error) {
+	c, t := &b.routeCache, b.Routes.Load()
 	if m.Exchange != "" || m.MoreKeys != nil {
 		dst, err = t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, dst, true)
 	} else {
@@ -63,32 +63,32 @@ func (n *Node) route(m *model.Message, made model.MessageID, dst []model.QueueID
 		}
 	}
 	if topology.AnySharded(dst) {
-		pickShards(t, m, made, dst)
+		pickShards(t, m, generatedID, dst)
 		dst = slices.Compact(dst) // one key may name a queue, and another its shard
 	}
 	return dst, err
 }
 
 // pickShards replaces each sharded queue in targets with the shard for m.
-func pickShards(t *topology.Topology, m *model.Message, made model.MessageID, targets []model.QueueID) {
+func pickShards(t *topology.Topology, m *model.Message, generatedID model.MessageID, targets []model.QueueID) {
 	id := m.ID
 	if id == "" && m.GroupID == "" {
-		id = made.String()
+		id = generatedID.String()
 	}
 	t.PickShards(targets, m.GroupID, id)
 }
 
 // routeCurrent is route after catching up with the metadata group, because another node may just have declared the queues of m.
-func (n *Node) routeCurrent(
-	ctx context.Context, m *model.Message, made model.MessageID, dst []model.QueueID,
+func (b *Broker) routeCurrent(
+	ctx context.Context, m *model.Message, generatedID model.MessageID, dst []model.QueueID,
 ) ([]model.QueueID, error) {
-	if err := n.Mode.Degraded(); err != nil { // catching up could not succeed
+	if err := b.Mode.DiskFullErr(); err != nil { // catching up could not succeed
 		return nil, err
 	}
-	if err := n.Placement.Current(ctx); err != nil {
+	if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 		return nil, err
 	}
-	return n.route(m, made, dst)
+	return b.route(m, generatedID, dst)
 }
 
 // unroutableError returns the error for a message that matches no queue, or nil if the message is to be dropped.
@@ -110,9 +110,9 @@ func unroutableError(m *model.Message) error {
 
 // countUnroutable counts a dropped message. With the default exchange the routing key is a queue name and therefore a mistake, so the first
 // message for each such name is logged.
-func (n *Node) countUnroutable(m *model.Message) {
-	n.unroutable.Add(1)
-	if m.Exchange == "" && n.strays.First(strings.Clone(m.RoutingKey)) {
-		n.Log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
+func (b *Broker) countUnroutable(m *model.Message) {
+	b.unroutable.Add(1)
+	if m.Exchange == "" && b.missingQueues.First(strings.Clone(m.RoutingKey)) {
+		b.Log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
 	}
 }

@@ -18,38 +18,38 @@ import (
 // Goal: the route cache never returns a stale route. Method: route more keys than the cache has slots, while their queues are deleted and
 // declared again, and compare with the topology.
 
-// openTestNode returns a node in memory, which is closed when the test ends.
-func openTestNode(t *testing.T) *Node {
+// openTestBroker returns a broker in memory, which is closed when the test ends.
+func openTestBroker(t *testing.T) *Broker {
 	log := slog.New(slog.DiscardHandler)
 	e, err := localengine.Open(t.Context(), "", localengine.Options{Logger: log})
 	require.NoError(t, err)
-	n, err := Open(t.Context(), e, Options{
+	b, err := Open(t.Context(), e, Options{
 		Clock: clock.New(nil, log), Log: log,
 		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.LeastMemory,
 		Limits: topology.Limits{Queues: 1000, Bindings: 1000, Schedules: 1000},
 	})
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, n.Close()) })
-	return n
+	t.Cleanup(func() { require.NoError(t, b.Close()) })
+	return b
 }
 
 func TestRouteCacheFollowsTheTopology(t *testing.T) {
 	ctx := context.Background()
-	n := openTestNode(t)
+	b := openTestBroker(t)
 	queue := func(i int) []model.Declaration { return []model.Declaration{model.Settings{Name: fmt.Sprint(i)}} }
 	route := func(name string) []model.QueueID {
-		got, err := n.route(&model.Message{RoutingKey: name}, model.MessageID{}, nil)
+		got, err := b.route(&model.Message{RoutingKey: name}, model.MessageID{}, nil)
 		require.NoError(t, err)
-		want, err := n.Routes.Load().Route("", name, nil, nil)
+		want, err := b.Routes.Load().Route("", name, nil, nil)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 		return got
 	}
-	keys := 3 * len(n.routeCache.slots)
+	keys := 3 * len(b.routeCache.slots)
 	first := make([][]model.QueueID, keys)
 	for i := range keys {
 		require.Empty(t, route(fmt.Sprint(i)))
-		require.NoError(t, n.Declare(ctx, queue(i)))
+		require.NoError(t, b.Declare(ctx, queue(i)))
 	}
 	for range 2 {
 		for i := range keys {
@@ -58,23 +58,23 @@ func TestRouteCacheFollowsTheTopology(t *testing.T) {
 		}
 	}
 	full := 0
-	for i := range n.routeCache.slots {
-		if n.routeCache.slots[i].Load() != nil {
+	for i := range b.routeCache.slots {
+		if b.routeCache.slots[i].Load() != nil {
 			full++
 		}
 	}
-	require.Greater(t, full, len(n.routeCache.slots)/2, "hardly any is used")
+	require.Greater(t, full, len(b.routeCache.slots)/2, "hardly any is used")
 	for i := range keys {
-		require.NoError(t, n.Delete(ctx, 0, queue(i)))
+		require.NoError(t, b.Delete(ctx, 0, queue(i)))
 		require.Empty(t, route(fmt.Sprint(i)))
 		if i%2 == 0 {
-			require.NoError(t, n.Declare(ctx, queue(i)))
+			require.NoError(t, b.Declare(ctx, queue(i)))
 			require.NotEqual(t, first[i], route(fmt.Sprint(i)))
 		}
 	}
-	for i := range n.routeCache.slots { // the cache keeps no old topology alive
-		if known := n.routeCache.slots[i].Load(); known != nil {
-			require.Same(t, n.Routes.Load(), known.topology)
+	for i := range b.routeCache.slots { // the cache keeps no old topology alive
+		if known := b.routeCache.slots[i].Load(); known != nil {
+			require.Same(t, b.Routes.Load(), known.topology)
 		}
 	}
 }

@@ -22,9 +22,9 @@ import (
 // scheduler runs schedules. The machine reports a due schedule with an effect; the scheduler evaluates its times, routes its message and
 // proposes the run. The schedule advances only when that command is in the log.
 type scheduler struct {
-	replicaset.Background[model.ScheduleID]
-	node         *Node
-	copied       map[string]copies    // by schedule name, because Update changes the id; owned by runDue
+	replicaset.TaskQueue[model.ScheduleID]
+	broker       *Broker
+	copied       map[string]runCopies // by schedule name, because Update changes the id; owned by runDue
 	unroutable   logging.Once[string] // schedules that were logged as unroutable
 	unknownZones logging.Once[string] // time zones that were logged as missing from this system
 	wait         scheduleWait
@@ -37,7 +37,7 @@ type scheduler struct {
 func (s *scheduler) times(d model.Schedule, since model.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
 	if tt.BuiltinZone && s.unknownZones.First(d.TimeZone) {
-		s.node.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
+		s.broker.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
 			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
 	return tt, bad
@@ -45,14 +45,14 @@ func (s *scheduler) times(d model.Schedule, since model.Instant) (cron.Times, *e
 
 // runDue handles one due schedule, on the scheduler's goroutine.
 func (s *scheduler) runDue(id *model.ScheduleID) {
-	first := s.node.Placement.First
+	first := s.broker.Replicas.First
 	a, ahead, shown, ok := first.Metadata.Schedule(*id)
 	if !ok || !a.Asked || first.Leader.Elsewhere() {
 		return // deleted, or a duplicate task after a leader change
 	}
-	if early := s.node.Clock.Early(a.Due); a.Cron != "" && early > 0 {
+	if early := s.broker.Clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
-		s.node.Clock.AfterFunc(early, func() { s.Add(again) })
+		s.broker.Clock.AfterFunc(early, func() { s.Add(again) })
 		return
 	}
 	asOf, ok := s.wait.admit(&a, ahead)
@@ -70,10 +70,10 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	}
 	r.command = cron.Decide(&a, &tt, asOf)
 	if r.command.Next == model.Never {
-		s.node.Log.Warn("a schedule has no more runs", "schedule", a.Name)
+		s.broker.Log.Warn("a schedule has no more runs", "schedule", a.Name)
 	}
 	if r.command.Outcome == model.OutcomeHere {
-		r.body = s.node.Compress(a.Message.Body)
+		r.body = s.broker.Compress(a.Message.Body)
 		defer payload.Release(r.body) // the proposal is encoded before runDue returns
 		if err := r.route(&a); errors.Is(err, replica.ErrNotPending) {
 			s.Add(*id) // this run is done, but another may be due
@@ -95,12 +95,12 @@ type blockedRun struct {
 	reason   string
 }
 
-// copies lists, by the time of the run, the queues in other replicas that already have the message of an unfinished run. A run is
-// unfinished if another queue was full. There can be several, because CatchUpOne moves on to a later run, and an Update of CatchUp may
-// return to an earlier one. Losing an entry only causes a duplicate.
-type copies map[model.Instant][]model.QueueID
+// runCopies lists, by the time of the run, the queues in other replicas that already have the message of an unfinished run. A run is
+// unfinished if another queue was full. There can be several such runs, because CatchUpOne moves on to a later run, and an Update of
+// CatchUp may return to an earlier one. Losing an entry only causes a duplicate.
+type runCopies map[model.Instant][]model.QueueID
 
-// maxCopies limits the number of runs in copies.
+// maxCopies limits the number of runs in a runCopies.
 const maxCopies = 10_000
 
 // The backoff before a run is retried.
@@ -113,7 +113,7 @@ const (
 type scheduleRun struct {
 	scheduler *scheduler
 	command   model.ScheduleRun
-	ahead     model.Instant // the schedule's time minus the node's; see Replica.ScheduleState, also for shown
+	ahead     model.Instant // this and shown are the results of replica.Metadata.Schedule
 	shown     model.Instant
 	name      string // of the schedule
 	message   model.Message
@@ -124,7 +124,7 @@ type scheduleRun struct {
 // AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
 // the command too early.
 func (r *scheduleRun) AppendTo(dst []byte) []byte {
-	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.RunAt)-r.ahead))
+	dst = r.command.AppendTo(dst, max(r.scheduler.broker.Now(), max(r.command.Due, r.command.RunAt)-r.ahead))
 	if r.command.Outcome != model.OutcomeHere {
 		return dst
 	}
@@ -138,37 +138,37 @@ func (r *scheduleRun) Durable() bool { return true }
 func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
-		r.scheduler.node.Log.Warn("a schedule was late, and skips its missed runs",
+		r.scheduler.broker.Log.Warn("a schedule was late, and skips its missed runs",
 			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
 	case err != nil:
 		r.scheduler.refused(r, err)
 	case a.Code == machine.AnswerGone:
 		r.scheduler.Add(r.command.Schedule)
 	case a.Code == machine.AnswerFull:
-		r.scheduler.retryLater(r, runBackoff, r.scheduler.node.fullError(a))
+		r.scheduler.retryLater(r, runBackoff, r.scheduler.broker.fullError(a))
 	case a.Code != machine.AnswerOK && a.Code != machine.AnswerStale:
 		r.scheduler.retryLater(r, runBackoff, errtext.Errorf("a queue refused the message with answer %d", a.Code))
 	}
 }
 
-// route builds the message of the run and finds its queues. Queues in other replicas get it at once, see Replica.Transfer.
+// route builds the message of the run and finds its queues. Queues in other replicas get the message at once, see replica.Transfers.
 func (r *scheduleRun) route(a *model.ScheduleState) error {
-	n := r.scheduler.node
-	if err := n.Placement.Settled(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
+	b := r.scheduler.broker
+	if err := b.Replicas.AwaitRouting(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
 	r.message = a.RunMessage(r.command.RunAt, r.shown)
-	targets, err := n.Routes.Load().RouteMessage(&r.message)
+	targets, err := b.Routes.Load().RouteMessage(&r.message)
 	if err != nil || len(targets) == 0 {
 		r.command.Outcome = model.OutcomeUnroutable
 		if r.scheduler.unroutable.First(a.Name) {
-			n.Log.Warn("the message of a schedule is dropped, since it is unroutable",
+			b.Log.Warn("the message of a schedule is dropped, since it is unroutable",
 				"schedule", a.Name, "exchange", a.Message.Exchange, "key", a.Message.RoutingKey)
 		}
 		return nil
 	}
-	if n.scheduler.blockedBy(a) == "" { // a run that a full queue refuses again and again must not keep that queue
-		if err := n.Placement.Latecomers.Expect(r.scheduler.Ctx, n.Routes.Load(), targets, r.command.RunAt-r.ahead); err != nil {
+	if b.scheduler.blockedBy(a) == "" { // retries of a blocked run must not keep its queue from expiring
+		if err := b.Replicas.LateMessages.Expect(r.scheduler.Ctx, b.Routes.Load(), targets, r.command.RunAt-r.ahead); err != nil {
 			return err
 		}
 	}
@@ -178,15 +178,15 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 	have := r.scheduler.copied[a.Name]
 	maps.DeleteFunc(have, func(fire model.Instant, _ []model.QueueID) bool { return fire < a.Due }) // these runs are done
 	if have == nil || len(have) >= maxCopies {
-		have = make(copies)
+		have = make(runCopies)
 		r.scheduler.copied[a.Name] = have
 	}
 	for _, id := range targets {
 		if slices.Contains(have[r.command.RunAt], id) {
 			continue
 		}
-		target := n.Placement.Of(id)
-		if target == n.Placement.First {
+		target := b.Replicas.Of(id)
+		if target == b.Replicas.First {
 			r.targets = append(r.targets, id)
 			continue
 		}
@@ -198,11 +198,11 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 			body = nil
 		}
 		debt := model.RunTransfer(a.Name, r.command.RunAt)
-		answer, err := n.Placement.First.Transfers.Send(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
+		answer, err := b.Replicas.First.Transfers.Send(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
 			return model.AppendCompressed(dst, &r.message, body, model.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {
-			err = n.fullError(answer)
+			err = b.fullError(answer)
 		}
 		if err == nil && answer.Code != machine.AnswerOK {
 			err = engine.ErrQueueGone
@@ -219,9 +219,9 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 }
 
 // noRoute returns why the message of a schedule is unroutable now, or "".
-func (n *Node) noRoute(s *model.Schedule) string {
+func (b *Broker) noRoute(s *model.Schedule) string {
 	m := &s.Message
-	targets, err := n.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
+	targets, err := b.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
 	switch {
 	case err != nil:
 	case len(targets) > 0:
@@ -236,20 +236,20 @@ func (n *Node) noRoute(s *model.Schedule) string {
 
 // refused retries a run that the log has refused, unless the machine will request it again.
 func (s *scheduler) refused(r *scheduleRun, err error) {
-	if !replicaset.Reissued(err) {
+	if !replicaset.MachineRepeats(err) {
 		s.retryLater(r, runBackoff, err)
 	}
 }
 
 func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
-	if s.node.Closing.Load() {
+	if s.broker.Closing.Load() {
 		return
 	}
 	id := r.command.Schedule
 	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
-		s.node.Log.Warn("a schedule cannot run now", "schedule", r.name, "err", err)
+		s.broker.Log.Warn("a schedule cannot run now", "schedule", r.name, "err", err)
 	}
-	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
+	s.broker.Clock.AfterFunc(pause, func() { s.Add(id) })
 }
 
 // block records why a schedule cannot run, and reports whether that is new.

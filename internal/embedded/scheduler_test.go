@@ -33,7 +33,7 @@ func TestRunID(t *testing.T) {
 
 // A clock that is set back between the decision and the command does not make the run come before its time.
 func TestRunAfterClockIsSetBack(t *testing.T) {
-	v := &scheduler{node: &Node{Env: replica.Env{Env: brokerenv.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}}
+	v := &scheduler{broker: &Broker{Env: replica.Env{Env: brokerenv.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}}
 	for _, c := range []model.ScheduleRun{
 		{
 			Schedule: 3, Due: model.Instant(2 * time.Hour), Outcome: model.OutcomeUnroutable, RunAt: model.Instant(3 * time.Hour),

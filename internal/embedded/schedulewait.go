@@ -36,12 +36,12 @@ type scheduleWait struct {
 // start begins the wait. In a cluster it begins only when this node has joined: declarations block until then, and after a restart of all
 // nodes that can take arbitrarily long.
 func (w *scheduleWait) start(s *scheduler) {
-	w.opened = s.node.Clock.Own()
+	w.opened = s.broker.Clock.Own()
 	w.scheduler = s
-	w.limit = s.node.opts.ScheduleWait
+	w.limit = s.broker.opts.ScheduleWait
 	w.begun = make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
-	if s.node.Mode.Joining() {
+	if s.broker.Mode.Joining() {
 		go w.begin() // ends with the join or when the scheduler stops; stop waits for it
 	} else {
 		w.begin()
@@ -50,10 +50,10 @@ func (w *scheduleWait) start(s *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == model.NoWait || w.scheduler.node.Mode.AwaitReady(w.scheduler.Ctx) != nil {
+	if w.limit == model.NoWait || w.scheduler.broker.Mode.AwaitReady(w.scheduler.Ctx) != nil {
 		return
 	}
-	ends := w.scheduler.node.Clock.Own() + model.Instant(w.limit)
+	ends := w.scheduler.broker.Clock.Own() + model.Instant(w.limit)
 	w.mu.Lock()
 	w.ends = ends
 	w.mu.Unlock()
@@ -73,7 +73,7 @@ func (w *scheduleWait) stop() {
 //
 // ahead is the schedule's time minus the node's. After false, the scheduler gets the schedule again when it is released.
 func (w *scheduleWait) admit(a *model.ScheduleState, ahead model.Instant) (asOf model.Instant, ok bool) {
-	clock := w.scheduler.node.Clock
+	clock := w.scheduler.broker.Clock
 	now, shift := clock.Own(), clock.Skew()+ahead
 	if w.limit == model.NoWait || a.Due == 0 { // a Due of 0 only asks for the time of the first run, and publishes nothing
 		return now + shift, true
@@ -95,7 +95,8 @@ func (w *scheduleWait) admit(a *model.ScheduleState, ahead model.Instant) (asOf 
 		return 0, false
 	}
 	defer w.mu.Unlock()
-	// The allowance ends after cron.MissedAfter: a run that is still due then is late for another reason, such as a full queue.
+	// A run that was held counts as punctual only for cron.MissedAfter. If it is still due then, it is late for another reason, such as a
+	// full queue.
 	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= cron.MissedAfter {
 		return min(max(a.Due, s.since+shift), now+shift), true
 	}
@@ -117,6 +118,7 @@ func (w *scheduleWait) parkLocked(a *model.ScheduleState, now model.Instant) tim
 	return time.Duration(w.ends - now)
 }
 
+// ring is called when the timer for the end of the wait expires.
 func (w *scheduleWait) ring() {
 	w.mu.Lock()
 	w.timed = false
@@ -143,7 +145,7 @@ func (w *scheduleWait) wake() {
 
 // declared releases the schedules in ds. The topology must already have these definitions.
 func (w *scheduleWait) declared(ds []model.Declaration) {
-	if w.limit != model.NoWait && w.releaseAll(ds, w.scheduler.node.Clock.Own()) {
+	if w.limit != model.NoWait && w.releaseAll(ds, w.scheduler.broker.Clock.Own()) {
 		w.wake()
 	}
 }
@@ -164,7 +166,7 @@ func (w *scheduleWait) releaseAll(ds []model.Declaration, now model.Instant) (pa
 		}
 	}
 	if len(w.awaited) > 2*model.MaxSchedules {
-		t := w.scheduler.node.Routes.Load()
+		t := w.scheduler.broker.Routes.Load()
 		maps.DeleteFunc(w.awaited, func(name string, _ *awaitedSchedule) bool { _, exists := t.Schedule(name); return !exists })
 	}
 	return parked

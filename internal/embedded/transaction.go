@@ -18,7 +18,7 @@ import (
 
 // atomicAck is the delivery that a transaction acks.
 type atomicAck struct {
-	replica   *replica.Replica // that delivered it; nil: the transaction acks nothing
+	replica   *replica.Replica // the replica that delivered it; nil if the transaction acks nothing
 	settle    model.Settle     // Queue, Consumer, Tag, Slot and Result
 	messageID string
 	diedIn    []string // names of the queues where the message died before
@@ -26,29 +26,29 @@ type atomicAck struct {
 
 // transaction is one atomic publish on its way into a log.
 type transaction struct {
-	node     *Node
+	broker   *Broker
 	ack      atomicAck
 	messages []model.Message // owned by the caller; never modified
-	first    model.MessageID // the generated id and the stamp of the first; the others count on from there
+	first    model.MessageID // the generated ID and the stamp of the first message; the others count on from there
 
 	// Each call of try resets the fields below.
-	parts     [][]byte            // the encoded messages, without the unroutable ones
-	indexes   []int               // for each part, its index in messages
-	comesBack []model.Republished // see comeBack
-	replica   *replica.Replica    // that has all queues; nil: no message goes to a queue
-	queue     model.QueueID       // the first of these queues
-	few       [2]model.QueueID    // backs the targets of one message
+	parts       [][]byte            // the encoded messages, without the unroutable ones
+	indexes     []int               // for each part, its index in messages
+	republished []model.Republished // see exemptRepublished
+	replica     *replica.Replica    // the replica that has all target queues; nil if no message goes to a queue
+	queue       model.QueueID       // the first of these queues
+	few         [2]model.QueueID    // backs the targets of one message
 }
 
-func (n *Node) PublishAtomic(ctx context.Context, ms []model.Message) error {
-	return (&transaction{node: n, messages: ms}).run(ctx)
+func (b *Broker) PublishAtomic(ctx context.Context, ms []model.Message) error {
+	return (&transaction{broker: b, messages: ms}).run(ctx)
 }
 
 // run publishes the messages and acks the delivery, if any, in the same commit.
 func (tx *transaction) run(ctx context.Context) error {
-	began := tx.node.Now()
+	began := tx.broker.Now()
 	err := tx.commit(ctx)
-	tx.node.countAtomic(len(tx.messages), began, err)
+	tx.broker.countAtomic(len(tx.messages), began, err)
 	return err
 }
 
@@ -65,44 +65,44 @@ func (tx *transaction) id(i int) model.MessageID {
 }
 
 func (tx *transaction) commit(ctx context.Context) error {
-	n := tx.node
-	bytes, err := backend.CheckAtomic(tx.messages, n.opts.MaxBodyBytes, n.Clock)
+	b := tx.broker
+	bytes, err := backend.CheckAtomic(tx.messages, b.opts.MaxBodyBytes, b.Clock)
 	if err == nil {
-		err = n.CheckOpen()
+		err = b.CheckOpen()
 	}
 	if err == nil {
 		err = ctx.Err()
 	}
 	for i := 0; i < len(tx.messages) && err == nil; i++ {
-		err = n.needFields(ctx, &tx.messages[i])
+		err = b.needFields(ctx, &tx.messages[i])
 	}
 	if err == nil {
-		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
+		err = b.Gate.Acquire(b.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
 	}
 	if err != nil {
 		return err
 	}
-	defer n.Gate.Release(bytes)
+	defer b.Gate.Release(bytes)
 	if count := uint64(len(tx.messages)); tx.first.Stamp == nil {
-		tx.first = n.messageID(n.made.Add(count) - count + 1)
+		tx.first = b.messageID(b.lastID.Add(count) - count + 1)
 	}
-	for sure := !n.Mode.AnyNode(); ; sure = true {
+	for current := !b.Mode.AnyNode(); ; current = true {
 		again, err := tx.try(ctx)
 		switch {
-		case errors.Is(err, backend.ErrNotAtomic) && !sure: // another node may have recreated the queues
+		case errors.Is(err, backend.ErrNotAtomic) && !current: // another node may have recreated the queues
 		case err != nil:
 			return err
 		case !again:
 			for i := range tx.messages {
 				if !slices.Contains(tx.indexes, i) {
-					n.countUnroutable(&tx.messages[i])
+					b.countUnroutable(&tx.messages[i])
 				}
 			}
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		if err := n.Placement.Current(ctx); err != nil {
+		if err := b.Replicas.AwaitCurrent(ctx); err != nil {
 			return err
 		}
 	}
@@ -113,12 +113,12 @@ func (tx *transaction) commit(ctx context.Context) error {
 func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	tx.parts = tx.parts[:0]
 	tx.indexes = tx.indexes[:0]
-	tx.comesBack = tx.comesBack[:0]
+	tx.republished = tx.republished[:0]
 	tx.replica = tx.ack.replica
 	tx.queue = tx.ack.settle.Queue
 	total := int64(0)
 	for i, m := range tx.messages {
-		tx.node.startDelay(&m)
+		tx.broker.startDelay(&m)
 		part, err := tx.encode(ctx, &m, tx.id(i))
 		if err != nil {
 			return false, backend.RefusedBy(tx.messages, i, err)
@@ -139,8 +139,9 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	case answer.Code == machine.AnswerTargetGone:
 		return true, nil
 	case answer.Code == machine.AnswerFull:
-		if _, no, _ := machine.DecodeRefused(answer.Data); len(no) == 1 && no[0].Why == machine.RefusedWaits { // a DeleteIf is under way
-			return true, tx.replica.Queues.AwaitUnsealed(ctx, no[0].Queue)
+		_, refusals, _ := machine.DecodeRefused(answer.Data)
+		if len(refusals) == 1 && refusals[0].Why == machine.RefusedWaits { // a DeleteIf is under way
+			return true, tx.replica.Queues.AwaitUnsealed(ctx, refusals[0].Queue)
 		}
 		return false, tx.refused(answer)
 	case answer.Code == machine.AnswerStale:
@@ -156,22 +157,23 @@ func (tx *transaction) appendTo(dst []byte, at model.Instant) []byte {
 	if tx.ack.replica != nil {
 		settle = &tx.ack.settle
 	}
-	return model.AppendTransaction(model.AppendHeader(dst, model.CmdTransaction, at), settle, tx.comesBack, tx.parts)
+	return model.AppendTransaction(model.AppendHeader(dst, model.CmdTransaction, at), settle, tx.republished, tx.parts)
 }
 
-// comeBack exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that delivered the
-// message and those where it died before, all of which may remember its id. A second part with that id is a duplicate.
-func (tx *transaction) comeBack(m *model.Message, targets []model.QueueID) {
+// exemptRepublished exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that
+// delivered the message and those that dead-lettered it before, all of which may remember its ID. A second part with that ID is a
+// duplicate.
+func (tx *transaction) exemptRepublished(m *model.Message, targets []model.QueueID) {
 	if m.ID == "" || m.ID != tx.ack.messageID {
 		return
 	}
-	t := tx.node.Routes.Load()
+	t := tx.broker.Routes.Load()
 	for _, id := range targets {
-		if slices.ContainsFunc(tx.comesBack, func(c model.Republished) bool { return c.Queue == id }) {
+		if slices.ContainsFunc(tx.republished, func(c model.Republished) bool { return c.Queue == id }) {
 			continue
 		}
 		if id == tx.ack.settle.Queue || slices.Contains(tx.ack.diedIn, t.NameOf(id)) {
-			tx.comesBack = append(tx.comesBack, model.Republished{Part: uint8(len(tx.parts) + 1), Queue: id})
+			tx.republished = append(tx.republished, model.Republished{Part: uint8(len(tx.parts) + 1), Queue: id})
 		}
 	}
 }
@@ -179,18 +181,18 @@ func (tx *transaction) comeBack(m *model.Message, targets []model.QueueID) {
 // replicaFor returns the replica that stores m for a queue. That is the queue's own replica even if m is transient, except that a
 // transaction which acks a delivery from the queue's overlay may publish to that overlay.
 func (tx *transaction) replicaFor(m *model.Message, id model.QueueID) *replica.Replica {
-	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
-		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && replicaset.FitsOverlay(&def, m) {
+	if tx.ack.replica != nil && m.Transient && tx.broker.Replicas.Overlay(id) == tx.ack.replica {
+		if def, ok := tx.broker.Routes.Load().QueueByID(id); ok && replicaset.FitsOverlay(&def, m) {
 			return tx.ack.replica
 		}
 	}
-	return tx.node.Placement.Of(id)
+	return tx.broker.Replicas.Of(id)
 }
 
-// byChance reports whether a queue shares the Raft group of the first queue without being in its AtomicSet. Programs must not come to rely
-// on such a placement. A deleted queue is left for the Raft group to report.
-func (tx *transaction) byChance(id model.QueueID) bool {
-	t := tx.node.Routes.Load()
+// sharesGroupByChance reports whether a queue is in the Raft group of the first queue without being in its AtomicSet. Programs must not
+// come to rely on such a placement. For a deleted queue it is false, and the Raft group then reports that the queue is gone.
+func (tx *transaction) sharesGroupByChance(id model.QueueID) bool {
+	t := tx.broker.Routes.Load()
 	first, known := t.QueueByID(tx.queue)
 	def, ok := t.QueueByID(id)
 	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet)
@@ -200,16 +202,16 @@ func (tx *transaction) byChance(id model.QueueID) bool {
 func (tx *transaction) refused(answer engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
-	rejected := &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}}
+	rejected := &backend.RejectedError{Refusals: []backend.Refusal{tx.broker.refusal(refused[0])}}
 	return backend.RefusedBy(tx.messages, tx.indexes[refused[0].Turn], rejected)
 }
 
 // encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.
-func (tx *transaction) encode(ctx context.Context, m *model.Message, made model.MessageID) ([]byte, error) {
-	behind := tx.node.Placement.Behind() // must come before route: it says nothing about an earlier topology
-	targets, err := tx.node.route(m, made, tx.few[:0])
-	if (len(targets) == 0 || m.NamesQueues()) && tx.node.Placement.MayLag() || behind {
-		targets, err = tx.node.routeCurrent(ctx, m, made, tx.few[:0])
+func (tx *transaction) encode(ctx context.Context, m *model.Message, generatedID model.MessageID) ([]byte, error) {
+	behind := tx.broker.Replicas.Behind() // before route, since it says nothing about an earlier topology
+	targets, err := tx.broker.route(m, generatedID, tx.few[:0])
+	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
+		targets, err = tx.broker.routeCurrent(ctx, m, generatedID, tx.few[:0])
 	}
 	switch {
 	case err != nil:
@@ -225,27 +227,27 @@ func (tx *transaction) encode(ctx context.Context, m *model.Message, made model.
 		case tx.replica == nil:
 			tx.replica = r
 			tx.queue = id
-		case tx.replica != r, r.IsGroup && tx.byChance(id):
+		case tx.replica != r, r.IsGroup && tx.sharesGroupByChance(id):
 			return nil, backend.ErrNotAtomic
 		}
 	}
 	if m.Timed() {
 		tx.replica.WallClock.Sync()
 	}
-	tx.comeBack(m, targets)
+	tx.exemptRepublished(m, targets)
 	c := tx.replica.Log.Compress(m.Body)
 	defer payload.Release(c)
-	return model.AppendCompressed(model.AppendTargets(nil, targets), m, c, made, nil), nil
+	return model.AppendCompressed(model.AppendTargets(nil, targets), m, c, generatedID, nil), nil
 }
 
 // countAtomic updates the metrics for a transaction that has ended with err.
-func (n *Node) countAtomic(messages int, began model.Instant, err error) {
+func (b *Broker) countAtomic(messages int, began model.Instant, err error) {
 	if err != nil {
-		n.Meters.Failed.Add(uint64(messages))
+		b.Meters.Failed.Add(uint64(messages))
 		return
 	}
-	last := n.published.Add(uint64(messages))
+	last := b.published.Add(uint64(messages))
 	for i := range uint64(messages) {
-		n.timeConfirm(last-i, began)
+		b.timeConfirm(last-i, began)
 	}
 }

@@ -8,78 +8,78 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (n *Node) checkMessage(m *model.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
+func (b *Broker) checkMessage(m *model.Message) error { return m.Check(b.opts.MaxBodyBytes, b.Clock) }
 
-// needFields returns nil once all replicas can read m.
-func (n *Node) needFields(ctx context.Context, m *model.Message) error {
+// needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m.
+func (b *Broker) needFields(ctx context.Context, m *model.Message) error {
 	switch field := m.AMQPField(); {
-	case field != "" && !n.hasAMQP.Load():
-		err := n.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
-		n.hasAMQP.Store(err == nil)
+	case field != "" && !b.hasAMQP.Load():
+		err := b.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
+		b.hasAMQP.Store(err == nil)
 		return err
 	case m.OwnRetries():
-		return n.needRetries(ctx, m, "")
+		return b.needRetries(ctx, m, "")
 	}
 	return nil
 }
 
 // needRetries returns nil once all replicas can read m, which has its own retry limit or backoff. The field's name begins with prefix.
-func (n *Node) needRetries(ctx context.Context, m *model.Message, prefix string) error {
+func (b *Broker) needRetries(ctx context.Context, m *model.Message, prefix string) error {
 	if m.MaxRetries != 0 {
-		return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
+		return b.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
 	}
-	return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.Retry")
+	return b.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.Retry")
 }
 
 // needSettings returns nil once all replicas can read d.
-func (n *Node) needSettings(ctx context.Context, d model.Declaration) error {
+func (b *Broker) needSettings(ctx context.Context, d model.Declaration) error {
 	if field := model.AMQPField(d); field != "" {
-		return n.Mode.Need(ctx, engine.FeatureAMQP, field)
+		return b.Mode.Need(ctx, engine.FeatureAMQP, field)
 	}
 	if q, _ := d.(model.Settings); q.WorkflowField() != "" {
-		return n.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
+		return b.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
 	}
 	if s, _ := d.(model.Schedule); s.Message.OwnRetries() {
-		return n.needRetries(ctx, &s.Message, "Schedule.")
+		return b.needRetries(ctx, &s.Message, "Schedule.")
 	}
 	return nil
 }
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
-func (n *Node) checkPlacement(ctx context.Context, ds []model.Declaration) error {
-	if !n.Placement.Separate {
+func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) error {
+	if !b.Replicas.SeparateLogs {
 		return nil
 	}
-	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
+	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
 	for _, d := range ds {
 		q, _ := d.(model.Settings)
-		if field := sharedField(&q); field != "" {
-			if err := n.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
+		if field := anyNodeField(&q); field != "" {
+			if err := b.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
 				return err
 			}
 		}
-		if err := n.needSettings(ctx, d); err != nil {
+		if err := b.needSettings(ctx, d); err != nil {
 			return err
 		}
-		if err := n.Placement.CheckReplicas(ctx, &q); err != nil {
+		if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
 			return err
 		}
 		switch {
-		case q.Transient && !n.Mode.AnyNode():
+		case q.Transient && !b.Mode.AnyNode():
 			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
 		case q.Transient && !q.Exclusive && !q.AutoDelete:
 			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
-		case q.AtomicSet != "" && !n.Mode.AnyNode():
+		case q.AtomicSet != "" && !b.Mode.AnyNode():
 			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
 		}
 	}
 	return nil
 }
 
-// sharedField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
-func sharedField(q *model.Settings) string {
+// anyNodeField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
+func anyNodeField(q *model.Settings) string {
 	switch {
 	case q.Transient:
 		return "Queue.Transient"
@@ -94,25 +94,25 @@ func sharedField(q *model.Settings) string {
 }
 
 // checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.
-func (n *Node) checkSchedules(ds []model.Declaration) error {
+func (b *Broker) checkSchedules(ds []model.Declaration) error {
 	for _, d := range ds {
 		s, ok := d.(model.Schedule)
 		if !ok {
 			continue
 		}
 		if s.Cron != "" {
-			n.Placement.First.WallClock.Sync()
+			b.Replicas.First.WallClock.Sync()
 		}
-		now := n.Now()
-		tt, wrong := n.scheduler.times(s, now)
-		if wrong != nil && !n.hasTimes(s) {
+		now := b.Now()
+		tt, wrong := b.scheduler.times(s, now)
+		if wrong != nil && !b.hasTimes(s) {
 			return wrong
 		}
 		if wrong == nil && tt.After(now) == model.Never {
 			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
 		}
 		var bad *engine.InvalidError
-		if err := n.checkMessage(&s.Message); errors.As(err, &bad) {
+		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
 			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
 		} else if err != nil {
 			return err
@@ -123,7 +123,7 @@ func (n *Node) checkSchedules(ds []model.Declaration) error {
 
 // hasTimes reports whether s already exists with the same cron expression and time zone. They were valid when they were declared, so they
 // are accepted even if they cannot be evaluated now: programs declare their schedules at every start.
-func (n *Node) hasTimes(s model.Schedule) bool {
-	have, ok := n.Routes.Load().Schedule(s.Name)
+func (b *Broker) hasTimes(s model.Schedule) bool {
+	have, ok := b.Routes.Load().Schedule(s.Name)
 	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
 }

@@ -24,7 +24,7 @@ func unsupported(verb string) error {
 	return engine.Invalid("Options.Engine", "cannot %s its data: use the local engine, or a current release of package replicate", verb)
 }
 
-func (m *membership) Compact(ctx context.Context) error {
+func (m *clusterNode) Compact(ctx context.Context) error {
 	node, ok := m.node.(engine.Compactor)
 	if !ok {
 		return m.leaderOnly.Compact(ctx)
@@ -36,56 +36,57 @@ func (m *membership) Compact(ctx context.Context) error {
 }
 
 const (
-	recordingBytes = 96 << 20 // of the commands that all groups apply while they are cut
-	cutAttempts    = 16
+	recordingBytes = 96 << 20 // limits the commands that all groups together record during a backup
+	backupAttempts = 16
 )
 
-// errCutAgain means that a cut is of no use, and that the next may be.
-var errCutAgain = errors.New("this node lags, or Raft groups keep changing: retry, or back up through another node")
+// errRetryBackup means that this attempt at a backup has failed, and that the next one may succeed.
+var errRetryBackup = errors.New("this node lags, or Raft groups keep changing: retry, or back up through another node")
 
-// Backup reads one replica of each group, and proposes nothing. Package export explains how their different moments become one.
-func (m *membership) Backup(ctx context.Context, w io.Writer) error {
-	if _, ok := m.p.First.Log.Engine().(engine.Pinner); !ok {
+// Backup reads one replica of each Raft group, and proposes nothing. Package export explains how their states are brought to the same
+// moment.
+func (m *clusterNode) Backup(ctx context.Context, w io.Writer) error {
+	if _, ok := m.set.First.Log.Engine().(engine.Pinner); !ok {
 		return m.leaderOnly.Backup(ctx, w)
 	}
 	ctx = m.env.Guard.Shield(ctx)
-	if err := m.Need(ctx, engine.FeatureAnyNode, "Broker.Backup"); err != nil { // before it, targets keep no receipts
+	if err := m.Need(ctx, engine.FeatureAnyNode, "Broker.Backup"); err != nil { // without it, transfers have no receipts
 		return err
 	}
-	err := errCutAgain
-	for i := 0; i < cutAttempts && errors.Is(err, errCutAgain); i++ {
+	err := errRetryBackup
+	for i := 0; i < backupAttempts && errors.Is(err, errRetryBackup); i++ {
 		err = m.backUp(ctx, w)
 	}
 	return err
 }
 
-// backUp makes one attempt. It has written nothing if it returns errCutAgain.
-func (m *membership) backUp(ctx context.Context, w io.Writer) error {
-	if err := m.p.Current(ctx); err != nil {
+// backUp makes one attempt. It has written nothing if it returns errRetryBackup.
+func (m *clusterNode) backUp(ctx context.Context, w io.Writer) error {
+	if err := m.set.AwaitCurrent(ctx); err != nil {
 		return err
 	}
-	all := m.p.logged()
+	all := m.set.raftGroups()
 	var budget atomic.Int64
 	budget.Store(recordingBytes)
-	sources := make([]source, len(all))
+	sources := make([]backupSource, len(all))
 	for i, r := range all {
 		s, err := sourceOf(ctx, r, &budget)
 		if err != nil {
-			return m.orCutAgain(err, all)
+			return m.orRetryBackup(err, all)
 		}
 		defer s.Release()
 		sources[i] = s
 	}
 	groups, err := m.cut(ctx, all, sources)
 	if err != nil {
-		return m.orCutAgain(err, all)
+		return m.orRetryBackup(err, all)
 	}
 	_, err = export.Write(ctx, w, groups)
 	return err
 }
 
-// cut takes the state of all groups, and the commands that make those states agree.
-func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []source) (_ []export.Group, err error) {
+// cut captures the state of all groups, and records the commands of two more rounds of catching up, with which those states can be aligned.
+func (m *clusterNode) cut(ctx context.Context, all []*replica.Replica, sources []backupSource) (_ []export.Group, err error) {
 	if err := m.catchUpAll(ctx, sources); err != nil { // now they have all that was confirmed before the call
 		return nil, err
 	}
@@ -112,21 +113,21 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 	}
 	for i, s := range sources {
 		if i == len(sources)-1 { // the metadata group ends last, so that it knows all queues of the others
-			if err := m.p.Current(ctx); err != nil {
+			if err := m.set.AwaitCurrent(ctx); err != nil {
 				return nil, err
 			}
 		}
 		var complete bool
 		groups[i].Later, complete, err = s.Stop(ctx)
 		if !complete {
-			return nil, cmp.Or(err, errCutAgain)
+			return nil, cmp.Or(err, errRetryBackup)
 		}
 	}
-	if err := m.p.Settled(ctx); err != nil {
+	if err := m.set.AwaitRouting(ctx); err != nil {
 		return nil, err
 	}
-	if !slices.Equal(all, m.p.logged()) { // a dead letter may have gone to a group that was not cut
-		return nil, errCutAgain
+	if !slices.Equal(all, m.set.raftGroups()) { // a dead letter may have gone to a group that was not cut
+		return nil, errRetryBackup
 	}
 	for i, s := range sources {
 		groups[i].Machine, err = s.Machine(ctx)
@@ -137,18 +138,18 @@ func (m *membership) cut(ctx context.Context, all []*replica.Replica, sources []
 	return groups, nil
 }
 
-// logged returns the open Raft groups by number, with the metadata group last.
-func (p *Placement) logged() (all []*replica.Replica) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, number := range slices.Sorted(maps.Keys(p.numbers)) {
-		all = append(all, p.numbers[number])
+// raftGroups returns the replicas of the open Raft groups, sorted by number, except that the metadata group is last.
+func (rs *Set) raftGroups() (all []*replica.Replica) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for _, number := range slices.Sorted(maps.Keys(rs.numbers)) {
+		all = append(all, rs.numbers[number])
 	}
-	return append(all, p.First)
+	return append(all, rs.First)
 }
 
 // catchUpAll returns when the replicas have applied all that was committed before the call.
-func (m *membership) catchUpAll(ctx context.Context, all []source) error {
+func (m *clusterNode) catchUpAll(ctx context.Context, all []backupSource) error {
 	return m.UnlessDiskFull(ctx, func(ctx context.Context) error {
 		errs := make([]error, len(all))
 		var waiting sync.WaitGroup
@@ -160,11 +161,12 @@ func (m *membership) catchUpAll(ctx context.Context, all []source) error {
 	})
 }
 
-// orCutAgain returns err, unless the cause is that one of the replicas has moved, or was closed with its queue.
-func (m *membership) orCutAgain(err error, all []*replica.Replica) error {
-	closed := errors.Is(err, engine.ErrClosed) && m.env.Running.Err() == nil && !slices.Equal(all, m.p.logged())
+// orRetryBackup returns errRetryBackup if the cause of err is that one of the replicas has moved, or was closed with its queue. Otherwise
+// it returns err.
+func (m *clusterNode) orRetryBackup(err error, all []*replica.Replica) error {
+	closed := errors.Is(err, engine.ErrClosed) && m.env.Running.Err() == nil && !slices.Equal(all, m.set.raftGroups())
 	if closed || errors.Is(err, replica.ErrCutLost) {
-		return errCutAgain
+		return errRetryBackup
 	}
 	return err
 }

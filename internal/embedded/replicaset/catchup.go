@@ -10,31 +10,31 @@ import (
 )
 
 // MayLag reports whether this node's topology can be older than that of other nodes.
-func (p *Placement) MayLag() bool { return p.follower != nil }
+func (rs *Set) MayLag() bool { return rs.follower != nil }
 
 // Behind reports whether the topology may be far out of date, because this node has just started or was partitioned.
-func (p *Placement) Behind() bool {
-	return p.follower != nil && (p.Mode.unsure() || p.outdated.Load() || p.follower.Behind())
+func (rs *Set) Behind() bool {
+	return rs.follower != nil && (rs.Mode.mayBeStale() || rs.outdated.Load() || rs.follower.Behind())
 }
 
-// Current returns when the broker routes by a topology with everything that was declared before the call. Until then no caller may be told
-// that something does not exist.
-func (p *Placement) Current(ctx context.Context) error {
-	if p.follower == nil {
+// AwaitCurrent returns when the broker routes by a topology that has everything that was declared before the call. Until then no caller may
+// be told that something does not exist.
+func (rs *Set) AwaitCurrent(ctx context.Context) error {
+	if rs.follower == nil {
 		return nil
 	}
-	return p.Mode.UnlessDiskFull(p.env.Guard.Shield(ctx), p.catchUp) // the log waits for ctx on goroutines of its own
+	return rs.Mode.UnlessDiskFull(rs.env.Guard.Shield(ctx), rs.catchUp) // the log uses ctx on its own goroutines
 }
 
-func (p *Placement) catchUp(ctx context.Context) error {
-	if err := p.Mode.AwaitReady(ctx); err != nil {
+func (rs *Set) catchUp(ctx context.Context) error {
+	if err := rs.Mode.AwaitReady(ctx); err != nil {
 		return err
 	}
-	if err := p.follower.CatchUp(ctx); err != nil {
+	if err := rs.follower.CatchUp(ctx); err != nil {
 		return err
 	}
 	switch {
-	case p.Settled(ctx) == nil:
+	case rs.AwaitRouting(ctx) == nil:
 		return nil
 	case ctx.Err() == nil:
 		return engine.ErrClosed
@@ -42,48 +42,48 @@ func (p *Placement) catchUp(ctx context.Context) error {
 	return errtext.Errorf("%w: %w", engine.ErrNoQuorum, ctx.Err())
 }
 
-// Settled waits until the broker routes by the topology that the first replica has now.
-func (p *Placement) Settled(ctx context.Context) error {
-	if !p.Separate {
+// AwaitRouting waits until the broker routes by the topology that the first replica has now.
+func (rs *Set) AwaitRouting(ctx context.Context) error {
+	if !rs.SeparateLogs {
 		return nil
 	}
-	p.mu.Lock()
-	want := p.generation
-	for p.routed < want && !p.ended {
-		moved := p.moved
-		p.mu.Unlock()
+	rs.mu.Lock()
+	want := rs.generation
+	for rs.routed < want && !rs.ended {
+		moved := rs.moved
+		rs.mu.Unlock()
 		select {
 		case <-moved:
 		case <-ctx.Done():
 			return errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, ctx.Err())
 		}
-		p.mu.Lock()
+		rs.mu.Lock()
 	}
-	defer p.mu.Unlock()
-	if p.routed < want {
+	defer rs.mu.Unlock()
+	if rs.routed < want {
 		return backend.HalfDone(engine.ErrClosed)
 	}
 	return nil
 }
 
-// requireNewest makes Behind true until the broker routes by the topology that the first replica has now. It is for changes that no call
-// has waited for.
-func (p *Placement) requireNewest() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.required = p.generation
-	p.outdated.Store(p.routed < p.required)
+// requireNewest makes Behind true until the broker routes by the topology that the first replica has now. It is for changes of the topology
+// whose callers have not waited for this node.
+func (rs *Set) requireNewest() {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.required = rs.generation
+	rs.outdated.Store(rs.routed < rs.required)
 }
 
-func (m *membership) unsure() bool { return m.Joining() || m.leaseExpired() }
+func (m *clusterNode) mayBeStale() bool { return m.Joining() || m.leaseExpired() }
 
-func (m *membership) Ascertain(look func() error) error {
+func (m *clusterNode) LookUpCurrent(look func() error) error {
 	if err := look(); err == nil {
 		return err
 	}
 	ctx, end := m.withTimeout(m.trustPeriod())
 	defer end()
-	if m.p.Current(ctx) != nil {
+	if m.set.AwaitCurrent(ctx) != nil {
 		return cmp.Or(m.env.CheckOpen(), engine.ErrNoQuorum)
 	}
 	return look()

@@ -18,37 +18,37 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// membership is the mode of a cluster node. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode. session.go
-// describes the node's session, and time.go the cluster time.
-type membership struct {
+// clusterNode is the mode of a node in a cluster. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode.
+// session.go describes the node's session, and clustertime.go the cluster time.
+type clusterNode struct {
 	leaderOnly
 	node     engine.Member   // fixed, as are all fields above listening
-	upgrader engine.Upgrader // node, if it is one; else nil
+	upgrader engine.Upgrader // node, if it implements that interface; nil otherwise
 	started  model.Instant   // on the scale of Clock.Own
 	done     chan struct{}   // closed when run has returned; nil: it was not started
 	wakeup   chan struct{}   // capacity 1; sent by wake, received by run
 	live     chan struct{}   // closed, under the first replica's lock, when its log has the time of a running cluster
 
-	listening atomic.Bool   // the first replica has caught up, so further commands are recent
-	running   atomic.Bool   // a recent command came from a node that knows the time
-	ticks     atomic.Uint64 // number of recent commands that carried a time
-	doubted   atomic.Uint32 // a session whose lease Holds has found expired
-	ready     atomic.Bool   // calls need not wait, see AwaitEntry
-	knowsTime atomic.Bool   // this node has learned the cluster time since it started
-	anyNode   atomic.Bool   // all nodes take calls
-	until     atomic.Int64  // when the lease stops being trusted, on the scale of leaseNow
+	listening      atomic.Bool   // the first replica has caught up, so further commands are recent
+	running        atomic.Bool   // a recent command came from a node that knows the time
+	ticks          atomic.Uint64 // number of recent commands that carried a time
+	expiredSession atomic.Uint32 // a session whose lease OwnsDelivery has found expired
+	ready          atomic.Bool   // calls need not wait, see AwaitReady
+	knowsTime      atomic.Bool   // this node has learned the cluster time since it started
+	anyNode        atomic.Bool   // all nodes take calls
+	trustedUntil   atomic.Int64  // when the lease stops being trusted, on the scale of leaseNow
 
-	traffic   traffic
-	rules     machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
-	audited   map[uint64]model.Receipt // by replica: where dropReceipts goes on; owned by the goroutine of audit
-	auditing  sync.WaitGroup           // that goroutine
-	audits    atomic.Bool              // it is running
-	mu        invariant.Mutex          // guards below; a leaf
-	changed   chan struct{}            // closed and replaced when ready changes
-	joined    uint32                   // the session; 0: none
-	consumers uint32                   // ids issued in the session
-	life      context.Context          // ends with the session; nil before the first
-	end       context.CancelFunc
+	traffic          traffic
+	rules            machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
+	receiptCursor    map[uint64]model.Receipt // by replica, where dropReceipts continues; owned by the goroutine of checkReceipts
+	receiptChecks    sync.WaitGroup           // has the goroutine of checkReceipts
+	checkingReceipts atomic.Bool              // the goroutine of checkReceipts is running
+	mu               invariant.Mutex          // guards below; a leaf
+	changed          chan struct{}            // closed and replaced when ready changes
+	joined           uint32                   // the session; 0: none
+	consumers        uint32                   // consumer IDs issued in the session
+	sessionCtx       context.Context          // ends with the session; nil before the first
+	endSession       context.CancelFunc
 }
 
 const (
@@ -56,32 +56,32 @@ const (
 	renewAfter   = 5           // a lease is renewed when a fifth of it has passed
 )
 
-func newMembership(base leaderOnly, node engine.Member) *membership {
-	m := &membership{
-		leaderOnly: base, node: node, started: base.env.Clock.Own(), audited: map[uint64]model.Receipt{},
+func newClusterNode(base leaderOnly, node engine.Member) *clusterNode {
+	m := &clusterNode{
+		leaderOnly: base, node: node, started: base.env.Clock.Own(), receiptCursor: map[uint64]model.Receipt{},
 		wakeup: make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
 	}
 	m.upgrader, _ = node.(engine.Upgrader)
 	return m
 }
 
-func (m *membership) AnyNode() bool  { return m.anyNode.Load() }
-func (*membership) SyncsFirst() bool { return true }
+func (m *clusterNode) AnyNode() bool  { return m.anyNode.Load() }
+func (*clusterNode) SyncsFirst() bool { return true }
 
-func (m *membership) Traits() backend.Traits {
+func (m *clusterNode) Traits() backend.Traits {
 	return backend.Traits{Waits: true, Resumes: m.anyNode.Load()}
 }
 
 // awaitServing does not wait, because serving needs a quorum.
-func (*membership) awaitServing(context.Context, *replica.Replica) error { return nil }
+func (*clusterNode) awaitServing(context.Context, *replica.Replica) error { return nil }
 
-// IsNew goes by the time of cmd, because a node replays its logs after they are open.
-func (m *membership) IsNew(cmd []byte) bool {
+// IsNew goes by the timestamp of cmd, because a node replays its logs after they are open.
+func (m *clusterNode) IsNew(cmd []byte) bool {
 	return cmd != nil && machine.TimeOf(cmd) >= m.started+m.env.Clock.Skew()
 }
 
 // Lease is nonzero for a new cluster, and for an old one as soon as all its members support engine.FeatureAnyNode.
-func (m *membership) Lease(number uint64, state *machine.Machine) time.Duration {
+func (m *clusterNode) Lease(number uint64, state *machine.Machine) time.Duration {
 	anyNode := m.anyNode.Load()
 	if number == replica.MetadataNumber {
 		anyNode = state.Shared || !state.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
@@ -92,17 +92,17 @@ func (m *membership) Lease(number uint64, state *machine.Machine) time.Duration 
 	return m.node.Lease()
 }
 
-func (m *membership) Grouping() (g topology.Grouping) {
-	if !m.anyNode.Load() || !m.p.Separate {
+func (m *clusterNode) Grouping() (g topology.Grouping) {
+	if !m.anyNode.Load() || !m.set.SeparateLogs {
 		return g
 	}
 	g.MaxGroups = m.node.Groups()
-	if m.p.First.State.Rules() >= machine.RulesPlacement {
-		g.Replicas, _ = m.p.replicas()
+	if m.set.First.State.Rules() >= machine.RulesPlacement {
+		g.Replicas, _ = m.set.replicas()
 	}
-	for _, r := range m.p.All() {
+	for _, r := range m.set.All() {
 		load, _ := m.progress(r)
-		if _, stalled := m.p.hosts(r.Log.Number()); stalled {
+		if _, stalled := m.set.hosts(r.Log.Number()); stalled {
 			load = topology.Stalled
 		}
 		if r.IsGroup && load >= 1 {
@@ -112,21 +112,21 @@ func (m *membership) Grouping() (g topology.Grouping) {
 	return g
 }
 
-func (m *membership) HandOver() {
+func (m *clusterNode) HandOver() {
 	if node, ok := m.node.(engine.Balancer); ok {
 		node.HandOver()
 	}
 }
 
-func (m *membership) Enter(ctx context.Context) error {
+func (m *clusterNode) AwaitReadyUnlessFull(ctx context.Context) error {
 	if !m.Joining() {
 		return nil
 	}
 	return m.UnlessDiskFull(ctx, m.AwaitReady)
 }
 
-// AwaitEntry returns when this node knows whether all nodes take calls and, if so, has a session. Without a quorum it waits until ctx ends.
-func (m *membership) AwaitReady(ctx context.Context) error {
+// AwaitReady returns when this node knows whether all nodes take calls and, if so, has a session. Without a quorum it waits until ctx ends.
+func (m *clusterNode) AwaitReady(ctx context.Context) error {
 	for !m.ready.Load() {
 		m.mu.Lock()
 		changed, ready := m.changed, m.ready.Load()
@@ -139,7 +139,7 @@ func (m *membership) AwaitReady(ctx context.Context) error {
 		case <-m.env.Running.Done():
 			return engine.ErrClosed
 		case <-ctx.Done():
-			if full := m.Degraded(); full != nil {
+			if full := m.DiskFullErr(); full != nil {
 				return errtext.Errorf("%w: %w: %w", engine.ErrNoQuorum, full, ctx.Err())
 			}
 			return errtext.Errorf("%w: %w", engine.ErrNoQuorum, ctx.Err())
@@ -148,9 +148,9 @@ func (m *membership) AwaitReady(ctx context.Context) error {
 	return nil
 }
 
-func (m *membership) Joining() bool { return !m.ready.Load() }
+func (m *clusterNode) Joining() bool { return !m.ready.Load() }
 
-func (m *membership) setReady(ready bool) {
+func (m *clusterNode) setReady(ready bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ready.Store(ready)
@@ -158,12 +158,12 @@ func (m *membership) setReady(ready bool) {
 	m.changed = make(chan struct{})
 }
 
-func (m *membership) wake() {
+func (m *clusterNode) wake() {
 	chans.Notify(m.wakeup)
 }
 
 // sleep waits for d or until wake. It returns false if the broker is closing.
-func (m *membership) sleep(d time.Duration) bool {
+func (m *clusterNode) sleep(d time.Duration) bool {
 	ctx, end := m.withTimeout(model.Instant(d))
 	defer end()
 	select {
@@ -174,7 +174,7 @@ func (m *membership) sleep(d time.Duration) bool {
 }
 
 // withTimeout returns a context that ends after d on the broker's clock, or when the broker closes.
-func (m *membership) withTimeout(d model.Instant) (ctx context.Context, end func()) {
+func (m *clusterNode) withTimeout(d model.Instant) (ctx context.Context, end func()) {
 	ctx, cancel := context.WithCancel(m.env.Running)
 	stop := m.env.Clock.AfterFunc(time.Duration(d), cancel)
 	return ctx, func() { stop(); cancel() }

@@ -11,14 +11,14 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The time of a cluster is in the log of its metadata group, whose leader proposes a tick each second. Every node derives from those how
-// far its own clock is off, so the wall clock of one node moves no deadline. Without a leader the time in the log stands still. A leader
-// that has just started therefore takes the time from the nodes that stayed up.
+// The time of a cluster is in the log of its metadata group, whose leader proposes a tick each second. From those ticks every node derives
+// how far its own clock is off, so the wall clock of one node moves no deadline. Without a leader, the time in the log stands still. A
+// leader that has just started therefore takes the time from the nodes that stayed up.
 
 // takeTime adopts the cluster time.
-func (m *membership) takeTime() {
-	m.p.First.State.Look(func(state *machine.Machine) {
-		if !m.p.First.Leader.LeadingLocked() {
+func (m *clusterNode) takeTime() {
+	m.set.First.State.Look(func(state *machine.Machine) {
+		if !m.set.First.Leader.LeadingLocked() {
 			m.env.Clock.Follow(state.Now-state.Ahead, true)
 		}
 		m.knowsTime.Store(true)
@@ -28,11 +28,11 @@ func (m *membership) takeTime() {
 // reportAfter is how far the time in the log must lag a node's time to show that ticks are missing.
 const reportAfter = model.Instant(tickInterval * 3 / 2)
 
-// reportTime proposes this node's time (local clock + skew) if the log lags it, and reports whether it did. It is called right after an
-// answer, because a report that waited for a quorum would be stale. A clock without a monotonic reading may have been set meanwhile, so it
-// reports nothing.
-func (m *membership) reportTime(skew model.Instant) bool {
-	r, k := m.p.First, m.env.Clock
+// reportTime proposes this node's time, which is its own clock plus skew, if the time in the log lags behind it. It returns whether it has.
+// It is called right after an answer, because a report that had to wait for a quorum would be stale. A clock without a monotonic reading
+// may have been set meanwhile, so with such a clock it reports nothing.
+func (m *clusterNode) reportTime(skew model.Instant) bool {
+	r, k := m.set.First, m.env.Clock
 	if !m.knowsTime.Load() || !k.Corrects() || r.Leader.Elected() {
 		return false
 	}
@@ -41,11 +41,11 @@ func (m *membership) reportTime(skew model.Instant) bool {
 	return behind > reportAfter && r.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
 }
 
-func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
+func (m *clusterNode) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
 	if rules := state.Rules(); rules != m.rules {
 		m.rules = rules
 		changed = true
-		m.wake() // the groups that are led here follow
+		m.wake() // so that the groups that are led here get the new rules
 	}
 	if !m.anyNode.Load() {
 		m.anyNode.Store(state.Shared)
@@ -55,19 +55,20 @@ func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, lea
 		m.env.Clock.Follow(state.Now-state.Ahead, m.ready.Load())
 	}
 	if state.Shared && leading {
-		// A deposed leader may first apply a tick that has waited for a quorum. As its only sample, that would set its time back.
+		// The leader keeps giving its clock samples of its own time. After it is deposed, it may first apply a tick that has waited for a
+		// quorum. If that were the only sample, it would set the node's time back.
 		m.env.Clock.Follow(m.env.Clock.Now(), false)
 	}
 	if state.Shared && m.listening.Load() {
 		changed = changed || !m.isLive() // for findTime
-		m.listen(entries, m.p.First.Leader.Elected() && !leading)
+		m.listen(entries, m.set.First.Leader.Elected() && !leading)
 	}
 	return changed
 }
 
-// listen looks for the time of a running cluster in the commands of the metadata group. If this node was just elected, a command may have
-// waited for a leader since an outage began, and only reports count.
-func (m *membership) listen(entries []engine.Entry, elected bool) {
+// listen looks for the time of a running cluster in the commands of the metadata group. elected says that this node was just elected and
+// does not lead yet. A command may then have waited for a leader since the start of an outage, so only reports of the time count.
+func (m *clusterNode) listen(entries []engine.Entry, elected bool) {
 	for i := range entries {
 		cmd := entries[i].Cmd
 		if machine.KnowsTime(cmd) {
@@ -90,7 +91,7 @@ func (m *membership) listen(entries []engine.Entry, elected bool) {
 }
 
 // BeforeLead makes a new leader wait until it knows the time, which goes into each of its commands.
-func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait func() bool) {
+func (m *clusterNode) BeforeLead(number uint64, state *machine.Machine) (wait func() bool) {
 	if number != replica.MetadataNumber {
 		if !m.Joining() {
 			return nil
@@ -109,10 +110,10 @@ func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait fun
 // closes.
 //
 // If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Earlier releases send no
-// report, and then the time in the log has to do. If all nodes were down, the time comes from the wall clock. That is assumed once the
-// given sessions have ended or been silent for too long, and at once if the wall clock is close to the time in the log.
-func (m *membership) findTime(sessions []uint32) bool {
-	r, k := m.p.First, m.env.Clock
+// report, and then the time in the log has to suffice. If all nodes were down, the time comes from the wall clock. findTime assumes that
+// case once the given sessions have ended or have been silent for too long, and at once if the wall clock is close to the time in the log.
+func (m *clusterNode) findTime(sessions []uint32) bool {
+	r, k := m.set.First, m.env.Clock
 	ctx, end := m.withTimeout(m.trustPeriod())
 	defer end()
 	for m.env.Running.Err() == nil {
@@ -141,7 +142,7 @@ func (m *membership) findTime(sessions []uint32) bool {
 	return false
 }
 
-func (m *membership) isLive() bool {
+func (m *clusterNode) isLive() bool {
 	_, live := chans.Await(chans.Ended, m.live)
 	return live
 }

@@ -10,21 +10,21 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func (m *membership) confirmRoutes(reroutes uint64) {
+func (m *clusterNode) confirmRoutes(reroutes uint64) {
 	// An error means that the log is closed, or that this node has yet to join, which confirms the routes too.
-	_ = m.p.First.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+	_ = m.set.First.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
 }
 
 // AwaitRoutes waits for every node with a session. A dead node keeps its session until its lease expires.
-func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
+func (m *clusterNode) AwaitRoutes(ctx context.Context, reroutes uint64) error {
 	if err := m.UnlessDiskFull(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
 		return backend.HalfDone(err)
 	}
 	return nil
 }
 
-func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
-	for first := m.p.First; ; {
+func (m *clusterNode) awaitAllRoute(ctx context.Context, reroutes uint64) error {
+	for first := m.set.First; ; {
 		var done bool
 		changed := first.State.Look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
 		if done {
@@ -40,14 +40,14 @@ func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
 	}
 }
 
-// confirmEarly keeps a lagging replica from blocking binding changes on other nodes. due is the result of the previous call. If the broker
-// does not route by it yet, this node confirms it anyway, and its own publishes wait instead.
-func (p *Placement) confirmEarly(due uint64) (next uint64) {
-	if due > p.env.Routes.Load().Reroutes {
-		p.requireNewest()
-		p.Mode.confirmRoutes(due)
+// confirmEarly keeps a lagging node from blocking changes of bindings on other nodes. due is the result of the previous call. If the broker
+// does not route by that many changes yet, the node confirms them anyway, and makes its own publishes wait until it does.
+func (rs *Set) confirmEarly(due uint64) (next uint64) {
+	if due > rs.env.Routes.Load().Reroutes {
+		rs.requireNewest()
+		rs.Mode.confirmRoutes(due)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.newest.Reroutes
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.newest.Reroutes
 }

@@ -13,17 +13,18 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// sealPatience is how long the leader of the metadata group leaves a queue sealed before it takes the caller of DeleteIf for dead.
-const sealPatience = 3 * time.Second
+// sealTimeout is how long a queue may stay sealed. After that the caller of DeleteIf is assumed to be dead, and the expirer unseals the
+// queue.
+const sealTimeout = 3 * time.Second
 
-// Seal seals queues for a deletion, see internal/machine/deleteif.go. It goes through their replicas in turn, so that a queue which fails
-// the conditions holds up as few others as possible. done is the queues that are sealed or may be, also after an error. again means that a
-// queue was changed meanwhile.
-func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []topology.Seal) (done []topology.Seal, again bool, err error) {
+// Seal seals queues for a deletion with conditions, see internal/machine/deleteif.go. It goes through their replicas one by one, so that a
+// queue which fails the conditions holds up as few others as possible. done has the queues that are sealed or may be, even after an error.
+// again means that a queue was changed meanwhile, so the caller must start over.
+func (rs *Set) Seal(ctx context.Context, only model.RemoveOnly, seals []topology.Seal) (done []topology.Seal, again bool, err error) {
 	var order []*replica.Replica
 	byReplica := map[*replica.Replica][]topology.Seal{}
 	for _, s := range seals {
-		r := p.Of(s.Queue)
+		r := rs.Of(s.Queue)
 		if r == nil {
 			return nil, true, nil
 		}
@@ -45,7 +46,7 @@ func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []top
 		case a.Code == machine.AnswerError:
 			return done, false, machine.DecodeError(a.Data)
 		case a.Code == machine.AnswerStale:
-			return done, true, p.sendRevisions(ctx, some)
+			return done, true, rs.sendRevisions(ctx, some)
 		}
 		done = append(done, some...)
 	}
@@ -53,26 +54,26 @@ func (p *Placement) Seal(ctx context.Context, only model.RemoveOnly, seals []top
 }
 
 // Unseal gives up a deletion, and returns when the queues take messages and consumers again.
-func (p *Placement) Unseal(ctx context.Context, seals []topology.Seal) error {
+func (rs *Set) Unseal(ctx context.Context, seals []topology.Seal) error {
 	if len(seals) == 0 {
 		return nil
 	}
-	_, err := p.First.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
+	_, err := rs.First.Log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendUnseal(dst, at, seals)
 	})
 	if err == nil {
-		err = p.Settled(ctx)
+		err = rs.AwaitRouting(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	return p.sendRevisions(ctx, seals)
+	return rs.sendRevisions(ctx, seals)
 }
 
-func (p *Placement) sendRevisions(ctx context.Context, seals []topology.Seal) error {
+func (rs *Set) sendRevisions(ctx context.Context, seals []topology.Seal) error {
 	for _, s := range seals {
-		if def, ok := p.env.Routes.Load().QueueByID(s.Queue); ok {
-			if _, err := p.SendUpdate(ctx, def.Name); err != nil && !errors.Is(err, engine.ErrQueueGone) {
+		if def, ok := rs.env.Routes.Load().QueueByID(s.Queue); ok {
+			if _, err := rs.SendUpdate(ctx, def.Name); err != nil && !errors.Is(err, engine.ErrQueueGone) {
 				return err
 			}
 		}
@@ -80,16 +81,17 @@ func (p *Placement) sendRevisions(ctx context.Context, seals []topology.Seal) er
 	return nil
 }
 
-// watchSeal ends the seal of a queue if this is the second look at it, after sealPatience. overdue is the revision at the first, or nil.
+// watchSeal limits how long a queue stays sealed. When it first sees a seal, it sets a timer for sealTimeout. overdue is the revision of
+// the seal for which that timer has expired, or nil. If the queue still has that seal, watchSeal unseals it.
 func (e *expirer) watchSeal(id model.QueueID, overdue any) error {
-	life, err := lifetimeIn(e.Ctx, e.p.Of(id), id)
+	life, err := lifetimeIn(e.Ctx, e.set.Of(id), id)
 	switch revision := life.Revision; {
 	case !life.Sealed:
 		return err
 	case overdue == any(revision):
-		return e.p.Unseal(e.Ctx, []topology.Seal{{Queue: id, Revision: revision}})
+		return e.set.Unseal(e.Ctx, []topology.Seal{{Queue: id, Revision: revision}})
 	default:
-		e.env.Clock.AfterFunc(sealPatience, func() {
+		e.env.Clock.AfterFunc(sealTimeout, func() {
 			e.overdue.Store(id, revision)
 			e.Add(id)
 		})

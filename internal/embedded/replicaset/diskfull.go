@@ -7,19 +7,19 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-func (m *membership) LowOnSpace() bool {
+func (m *clusterNode) LowOnSpace() bool {
 	node, ok := m.node.(engine.Limited)
 	return ok && node.Scarce()
 }
 
-func (m *membership) Degraded() error {
+func (m *clusterNode) DiskFullErr() error {
 	if node, ok := m.node.(engine.Limited); ok {
 		return node.Degraded()
 	}
 	return nil
 }
 
-func (m *membership) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
+func (m *clusterNode) UnlessDiskFull(ctx context.Context, wait func(context.Context) error) error {
 	if _, limited := m.node.(engine.Limited); !limited {
 		return wait(ctx)
 	}
@@ -33,7 +33,7 @@ func (m *membership) UnlessDiskFull(ctx context.Context, wait func(context.Conte
 		if err == nil || !late || ctx.Err() != nil {
 			return err
 		}
-		if full := m.Degraded(); full != nil {
+		if full := m.DiskFullErr(); full != nil {
 			return errtext.Errorf("%w: %w", engine.ErrNoQuorum, full)
 		}
 	}

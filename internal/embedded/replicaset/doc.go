@@ -1,27 +1,40 @@
-// Package replicaset knows which replica has a queue (Placement), and what differs between a single process and a cluster (Mode). The
-// broker routes by a topology only when the replicas of all its queues are open on this node.
+// Package replicaset opens and closes the replicas of a broker, and knows which replica has a queue (Set). It also has what differs between
+// a single process and a cluster (Mode). The broker routes by a topology only when the replicas of all its queues are open on this node.
 //
-// Its goroutines are Placement.run, the expirer and, in a cluster, membership.run. The lock order is the first replica or the base of an
-// overlay, overlays.mu, an overlay or a transient queue, and last one of the leaves Placement.mu, membership.mu, Latecomers.mu and
-// Background.mu.
+// # Goroutines and locks
 //
-//   - mode.go, single.go, membership.go: the Mode interface, and its implementations for one process and for a cluster node
+// The goroutines are Set.run, the expirer and, in a cluster, clusterNode.run. The lock order is: the replica lock of the first replica or
+// of a durable queue, overlays.mu, and the replica lock of an overlay or a transient queue. Set.mu, clusterNode.mu, LateMessages.mu and
+// TaskQueue.mu are leaves.
+//
+// # Files
+//
+// The set of replicas:
+//
+//   - set.go: finding the replica of a queue; opening and closing
+//   - followtopology.go: opening Raft groups and placing queues as the metadata group changes
+//   - catchup.go: whether this node's topology is current, and waiting until it is
+//   - replicacount.go: Queue.Replicas, and Raft groups that have lost their majority while the others work
+//   - overlay.go, transientqueues.go: replicas in memory, for transient messages and for transient queues
+//   - ownlogs.go: queues with a log of their own, in old clusters and with third-party engines
+//
+// Work that spans replicas:
+//
+//   - queueupdates.go: bringing changed settings to the replica of a queue
+//   - deleteif.go: sealing queues for DeleteIf
+//   - expirer.go, taskqueue.go: Expires and AutoDelete; the queue for such background tasks
+//   - latemessages.go: keeping a queue for the messages that were due before it expired
+//   - receipts.go: dropping the receipts of completed transfers
+//   - backup.go, backupsource.go: Backup and Compact through a node; the replicas that a backup reads
+//
+// The modes:
+//
+//   - mode.go: the Mode interface
+//   - singleprocess.go, clusternode.go, leaderonly.go: its implementations; the last serves old clusters and third-party engines
 //   - session.go: a node's session, its lease and its consumers
-//   - time.go: the cluster time
+//   - clustertime.go: the time of a cluster
 //   - features.go: starting features during a rolling upgrade
-//   - diskfull.go: waits that full disks would make endless
-//   - routes.go: confirming that all nodes route by changed bindings
-//   - receipts.go: dropping the receipts of completed transfers between replicas
-//   - maintenance.go, backupsource.go: Backup and Compact through a node; the replicas that a backup reads
-//   - stats.go: cluster statistics and health
-//   - placement.go: finding the replica of a queue; opening and closing
-//   - follow.go: opening Raft groups and placing queues as the metadata group changes
-//   - hosts.go: Raft groups that are stored on some of the nodes, and may be stalled while the others work
-//   - current.go: whether this node's topology is current
-//   - seals.go: DeleteIf across Raft groups
-//   - updates.go: bringing changed settings to a queue's replica
-//   - expirer.go, background.go: Expires and AutoDelete across replicas, and the task queue for such work
-//   - latecomers.go: keeping queues for the messages that were due before they expired
-//   - overlay.go, transient.go: replicas in memory, for transient messages and for transient queues
-//   - leaderonly.go, ungrouped.go: only for old clusters and third-party engines
+//   - confirmroutes.go: confirming that all nodes route by changed bindings
+//   - diskfull.go: ending the waits that a full disk would make endless
+//   - stats.go: the statistics and the health of a cluster
 package replicaset

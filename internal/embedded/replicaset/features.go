@@ -11,24 +11,24 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// A cluster starts a feature by a command in the metadata group, which its leader proposes once the engine says that all members agree. The
-// leaders of the other groups follow the metadata group and ask no member. So a feature holds while members are down, and in groups that
-// are created later.
+// A cluster starts a feature by a command in the metadata group, which that group's leader proposes once the engine says that all members
+// support it. The leaders of the other groups follow the metadata group, and do not ask the members. So a feature stays on while members
+// are down, and is on in groups that are created later.
 
-func (m *membership) SetRules(r *replica.Replica) {
-	founds := false
-	r.State.Look(func(state *machine.Machine) { founds = r == m.p.First && !state.Opened() })
-	if founds && m.upgrader != nil {
+func (m *clusterNode) SetRules(r *replica.Replica) {
+	isNew := false
+	r.State.Look(func(state *machine.Machine) { isNew = r == m.set.First && !state.Opened() })
+	if isNew && m.upgrader != nil {
 		m.upgrader.Found(m.env.Running)
 	}
 	m.raiseRules(r)
 }
 
 // raiseRules proposes newer rules for a replica that is led here, if the cluster allows them.
-func (m *membership) raiseRules(r *replica.Replica) {
+func (m *clusterNode) raiseRules(r *replica.Replica) {
 	switch have := r.State.Rules(); {
 	case have == machine.RulesLatest:
-	case r != m.p.First:
+	case r != m.set.First:
 		m.leaderOnly.SetRules(r)
 	default:
 		if want := machine.RulesOf(m.agreed()); want > have {
@@ -38,20 +38,20 @@ func (m *membership) raiseRules(r *replica.Replica) {
 }
 
 // Need waits until the cluster has started f. It fails at once if a member lacks f.
-func (m *membership) Need(ctx context.Context, f engine.Feature, field string) error {
+func (m *clusterNode) Need(ctx context.Context, f engine.Feature, field string) error {
 	ctx = m.env.Guard.Shield(ctx)
 	for current := false; ; current = true {
 		var started bool
-		changed := m.p.First.State.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
+		changed := m.set.First.State.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
 		switch {
 		case started:
-			return m.Enter(ctx)
+			return m.AwaitReadyUnlessFull(ctx)
 		case m.upgrader == nil && f == engine.FeatureAnyNode:
 			return engine.Invalid(field, "is refused while the cluster still needs Config.Upgraded")
 		case m.upgrader == nil:
 			return cannotStart(f, field)
-		case !current: // this node may only lag
-			if err := m.p.Current(ctx); err != nil {
+		case !current: // the feature may have started, and this node only lags
+			if err := m.set.AwaitCurrent(ctx); err != nil {
 				return err
 			}
 			continue
@@ -59,7 +59,7 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
 			return &engine.FeatureError{Field: field, Feature: f, Members: lacking}
 		}
-		pause, end := m.withTimeout(model.Instant(tickInterval)) // a member may go down before the others have agreed
+		pause, end := m.withTimeout(model.Instant(tickInterval)) // check again, since a member may go down before all have agreed
 		select {
 		case <-changed:
 		case <-pause.Done():
@@ -76,7 +76,7 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 }
 
 // agreed returns the features that the leader of the metadata group may start.
-func (m *membership) agreed() []engine.Feature {
+func (m *clusterNode) agreed() []engine.Feature {
 	if m.upgrader == nil {
 		return nil
 	}

@@ -18,20 +18,20 @@ import (
 // defaults.
 type leaderOnly struct {
 	env *replica.Env
-	p   *Placement
+	set *Set
 	id  model.SessionID
 }
 
-func (*leaderOnly) Alone() bool                      { return false }
-func (*leaderOnly) AnyNode() bool                    { return false }
-func (*leaderOnly) SyncsFirst() bool                 { return false }
-func (*leaderOnly) start()                           {}
-func (*leaderOnly) stop()                            {}
-func (*leaderOnly) HandOver()                        {}
-func (*leaderOnly) Enter(context.Context) error      { return nil }
-func (*leaderOnly) AwaitReady(context.Context) error { return nil }
-func (*leaderOnly) Joining() bool                    { return false }
-func (*leaderOnly) unsure() bool                     { return false }
+func (*leaderOnly) Alone() bool                                { return false }
+func (*leaderOnly) AnyNode() bool                              { return false }
+func (*leaderOnly) SyncsFirst() bool                           { return false }
+func (*leaderOnly) start()                                     {}
+func (*leaderOnly) stop()                                      {}
+func (*leaderOnly) HandOver()                                  {}
+func (*leaderOnly) AwaitReadyUnlessFull(context.Context) error { return nil }
+func (*leaderOnly) AwaitReady(context.Context) error           { return nil }
+func (*leaderOnly) Joining() bool                              { return false }
+func (*leaderOnly) mayBeStale() bool                           { return false }
 
 func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
 func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
@@ -46,21 +46,21 @@ func (*leaderOnly) SessionContext(model.ConsumerID) context.Context   { return c
 func (*leaderOnly) OwnsDelivery(model.ConsumerID, model.Instant) bool { return true }
 
 func (*leaderOnly) Grouping() topology.Grouping               { return topology.Grouping{} }
-func (*leaderOnly) Ascertain(look func() error) error         { return look() }
+func (*leaderOnly) LookUpCurrent(look func() error) error     { return look() }
 func (*leaderOnly) confirmRoutes(uint64)                      {}
 func (*leaderOnly) AwaitRoutes(context.Context, uint64) error { return nil }
 
 func (*leaderOnly) LowOnSpace() bool             { return false }
-func (*leaderOnly) Degraded() error              { return nil }
+func (*leaderOnly) DiskFullErr() error           { return nil }
 func (*leaderOnly) ExpectCheckpointGrowth(int64) {}
 
-func (*leaderOnly) Report(*backend.Stats, model.Instant)         {}
-func (*leaderOnly) Locate(*replica.Replica, *backend.QueueStats) {}
-func (*leaderOnly) Traits() backend.Traits                       { return backend.Traits{} }
+func (*leaderOnly) AddStats(*backend.Stats, model.Instant)              {}
+func (*leaderOnly) AddQueueStats(*replica.Replica, *backend.QueueStats) {}
+func (*leaderOnly) Traits() backend.Traits                              { return backend.Traits{} }
 
 func (m *leaderOnly) Health() backend.Health {
 	var r engine.Report
-	if monitor, ok := m.p.engine.(engine.Monitor); ok {
+	if monitor, ok := m.set.engine.(engine.Monitor); ok {
 		r = monitor.Report()
 	}
 	return backend.Health{
@@ -72,7 +72,7 @@ func (*leaderOnly) UnlessDiskFull(ctx context.Context, wait func(context.Context
 	return wait(ctx)
 }
 
-// awaitServing fails only with ctx, since this node may lead later or never.
+// awaitServing returns only the error of ctx, since this node may become the leader later or never.
 func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
 	if err := r.Leader.AwaitServing(ctx); err != nil && ctx.Err() != nil {
 		return err
@@ -83,13 +83,13 @@ func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
 // SetRules copies the rules of the first replica to the others. It never raises those of the first, because a node of an earlier release
 // would stop at that command.
 func (m *leaderOnly) SetRules(r *replica.Replica) {
-	if want := m.p.First.State.Rules(); r != m.p.First && want > r.State.Rules() {
+	if want := m.set.First.State.Rules(); r != m.set.First && want > r.State.Rules() {
 		r.Leader.SetRules(want)
 	}
 }
 
 func (m *leaderOnly) Need(_ context.Context, f engine.Feature, field string) error {
-	if f == engine.FeatureAnyNode || slices.Contains(m.p.First.Features(), f) {
+	if f == engine.FeatureAnyNode || slices.Contains(m.set.First.Features(), f) {
 		return nil
 	}
 	return cannotStart(f, field)

@@ -18,14 +18,15 @@ import (
 type Mode interface {
 	replica.Mode
 
-	// Enter is AwaitEntry for a user's call: it fails if full disks are the reason for waiting.
-	Enter(ctx context.Context) error
+	// AwaitReadyUnlessFull is AwaitReady for a user's call. It fails if a full disk is the reason for the wait.
+	AwaitReadyUnlessFull(ctx context.Context) error
 
 	// start is called when the first replica is open, and stop when the broker closes.
 	start()
 	stop()
 
-	// awaitServing waits for a replica that was opened at the start, if the broker must not be used before.
+	// awaitServing is called for each replica that is opened at the start. It waits until consumers can attach, if the broker must not be
+	// used before that.
 	awaitServing(ctx context.Context, r *replica.Replica) error
 
 	// HandOver lets other nodes take over leadership, because this broker is about to close.
@@ -37,22 +38,24 @@ type Mode interface {
 	// Grouping is what the metadata group needs to choose Raft groups for new queues.
 	Grouping() topology.Grouping
 
-	// unsure reports whether this node may be far behind, because it has not joined or its lease may have expired.
-	unsure() bool
+	// mayBeStale reports whether this node may be far behind, because it has not joined or its lease may have expired.
+	mayBeStale() bool
 
-	// Ascertain runs a lookup for a call without a context. It returns the lookup's error only if the topology is current.
-	Ascertain(look func() error) error
+	// LookUpCurrent runs a lookup for a call that has no context. It returns the lookup's error only if the topology is known to be
+	// current.
+	LookUpCurrent(look func() error) error
 
-	// confirmRoutes announces that this node routes by a topology with that many binding changes. AwaitRoutes waits until all nodes do.
+	// confirmRoutes announces that this node routes by a topology whose Reroutes, the number of changes of bindings, has that value.
+	// AwaitRoutes waits until all nodes do.
 	confirmRoutes(reroutes uint64)
 	AwaitRoutes(ctx context.Context, reroutes uint64) error
 
-	// Degraded returns an ErrDiskFull while this node has no disk space to follow its cluster.
-	Degraded() error
+	// DiskFullErr returns an error that matches ErrDiskFull while this node has no disk space to follow its cluster, and nil otherwise.
+	DiskFullErr() error
 
-	// Report adds the engine's statistics. Locate adds the Raft group of a queue in r, its leader and its nodes.
-	Report(stats *backend.Stats, now model.Instant)
-	Locate(r *replica.Replica, stats *backend.QueueStats)
+	// AddStats adds the engine's statistics. AddQueueStats adds the Raft group of a queue in r, its leader and its nodes.
+	AddStats(stats *backend.Stats, now model.Instant)
+	AddQueueStats(r *replica.Replica, stats *backend.QueueStats)
 
 	Health() backend.Health
 	Traits() backend.Traits
@@ -62,18 +65,18 @@ type Mode interface {
 	Compact(ctx context.Context) error
 }
 
-// modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.
-func modeOf(p *Placement) Mode {
-	base := leaderOnly{env: p.env, p: p, id: model.SessionID(brokerenv.RandomID() | 1)}
-	p.env.LostLog = engine.ErrNotLeader
-	p.env.On.SessionsChanged = func() {}
-	switch e := p.engine.(type) {
+// modeOf returns the mode for the engine of rs, and fills in the fields of the Env that depend on it.
+func modeOf(rs *Set) Mode {
+	base := leaderOnly{env: rs.env, set: rs, id: model.SessionID(brokerenv.RandomID() | 1)}
+	rs.env.LostLog = engine.ErrNotLeader
+	rs.env.On.SessionsChanged = func() {}
+	switch e := rs.engine.(type) {
 	case *localengine.Engine:
-		p.env.LostLog = engine.ErrStorage
-		return &single{base, e}
+		rs.env.LostLog = engine.ErrStorage
+		return &singleProcess{base, e}
 	case engine.Member:
-		m := newMembership(base, e)
-		p.env.On.SessionsChanged = m.wake
+		m := newClusterNode(base, e)
+		rs.env.On.SessionsChanged = m.wake
 		return m
 	}
 	return &base

@@ -40,75 +40,75 @@ func FitsOverlay(d *model.QueueDef, m *model.Message) bool {
 }
 
 // Overlay returns the overlay of a queue, or nil if it is not open.
-func (p *Placement) Overlay(id model.QueueID) *replica.Replica {
-	return p.overlays.load()[id]
+func (rs *Set) Overlay(id model.QueueID) *replica.Replica {
+	return rs.overlays.load()[id]
 }
 
 // openOverlay returns the overlay of a queue, and opens it if necessary.
-func (p *Placement) openOverlay(def model.QueueDef, base *replica.Replica) (*replica.Replica, error) {
-	if r := p.Overlay(def.ID); r != nil {
+func (rs *Set) openOverlay(def model.QueueDef, base *replica.Replica) (*replica.Replica, error) {
+	if r := rs.Overlay(def.ID); r != nil {
 		return r, nil
 	}
-	r, made, err := p.makeOverlay(def, base)
+	r, made, err := rs.makeOverlay(def, base)
 	if err != nil || !made {
 		return r, err
 	}
-	p.SyncOverlay(def.ID)
-	// Later subscriptions find the overlay by themselves, and earlier ones are found here.
+	rs.SyncOverlay(def.ID)
+	// A subscription that attaches from now on finds the overlay by itself. Those that exist already are merged with it here.
 	for _, sub := range base.Consumers.Subscriptions(def.ID) {
 		sub.MergeWith(r.Consumers)
 	}
 	return r, nil
 }
 
-func (p *Placement) makeOverlay(def model.QueueDef, base *replica.Replica) (r *replica.Replica, made bool, err error) {
-	p.overlays.mu.Lock()
-	defer p.overlays.mu.Unlock()
-	open := p.overlays.load()
+func (rs *Set) makeOverlay(def model.QueueDef, base *replica.Replica) (r *replica.Replica, made bool, err error) {
+	rs.overlays.mu.Lock()
+	defer rs.overlays.mu.Unlock()
+	open := rs.overlays.load()
 	if r := open[def.ID]; r != nil {
 		return r, false, nil
 	}
-	// closeOverlays is called after these conditions have changed, and waits for mu.
-	switch _, ok := p.env.Routes.Load().QueueByID(def.ID); {
-	case p.env.Closing.Load():
+	// Whoever changes one of these conditions calls closeOverlays afterwards, which waits for mu. So no overlay is left open.
+	switch _, ok := rs.env.Routes.Load().QueueByID(def.ID); {
+	case rs.env.Closing.Load():
 		return nil, false, engine.ErrClosed
 	case !ok:
 		return nil, false, engine.ErrQueueGone
 	case !base.Leader.Elected():
-		return nil, false, p.env.LostLog
+		return nil, false, rs.env.LostLog
 	}
-	r = replica.OpenInMemory(p.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), backend.TransientSeq+1), base)
+	r = replica.OpenInMemory(rs.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), backend.TransientSeq+1), base)
 	now := make(replicasByQueue, len(open)+1)
 	maps.Copy(now, open)
 	now[def.ID] = r
-	p.overlays.open.Store(&now)
+	rs.overlays.open.Store(&now)
 	return r, true, nil
 }
 
 // closeOverlays closes the overlays for which gone returns true.
-func (p *Placement) closeOverlays(why error, gone func(id model.QueueID, r *replica.Replica) bool) {
-	p.overlays.mu.Lock()
-	defer p.overlays.mu.Unlock()
-	before := p.overlays.open.Load()
+func (rs *Set) closeOverlays(why error, gone func(id model.QueueID, r *replica.Replica) bool) {
+	rs.overlays.mu.Lock()
+	defer rs.overlays.mu.Unlock()
+	before := rs.overlays.open.Load()
 	if before == nil {
 		return
 	}
 	stay := make(replicasByQueue, len(*before))
 	for id, r := range *before {
 		if gone(id, r) {
-			p.closeReplica(r, why)
+			rs.closeReplica(r, why)
 		} else {
 			stay[id] = r
 		}
 	}
 	if len(stay) < len(*before) {
-		p.overlays.open.Store(&stay)
+		rs.overlays.open.Store(&stay)
 	}
 }
 
 // closeOverlaysBut closes the overlays of queues that are not in t. The broker must already route by t.
-func (p *Placement) closeOverlaysBut(t *topology.Topology) {
-	p.closeOverlays(engine.ErrQueueGone, func(id model.QueueID, _ *replica.Replica) bool {
+func (rs *Set) closeOverlaysBut(t *topology.Topology) {
+	rs.closeOverlays(engine.ErrQueueGone, func(id model.QueueID, _ *replica.Replica) bool {
 		_, ok := t.QueueByID(id)
 		return !ok
 	})
@@ -116,15 +116,15 @@ func (p *Placement) closeOverlaysBut(t *topology.Topology) {
 
 // SyncOverlay copies the settings of a queue, and whether it is paused, to its overlay. It is called whenever one of them may have changed,
 // and may be called concurrently.
-func (p *Placement) SyncOverlay(id model.QueueID) {
-	if r := p.Overlay(id); r != nil {
+func (rs *Set) SyncOverlay(id model.QueueID) {
+	if r := rs.Overlay(id); r != nil {
 		r.Overlay.CopySettings(id)
 	}
 }
 
 // PurgeOverlay purges the overlay of a queue, and returns the number of removed messages.
-func (p *Placement) PurgeOverlay(ctx context.Context, id model.QueueID) (int, error) {
-	r := p.Overlay(id)
+func (rs *Set) PurgeOverlay(ctx context.Context, id model.QueueID) (int, error) {
+	r := rs.Overlay(id)
 	if r == nil {
 		return 0, nil
 	}

@@ -12,32 +12,32 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// followUngrouped opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
+// followOwnLogs opens and closes the replicas of queues that are in no Raft group and so have a replica of their own. It serves only
 // clusters that declared queues before they shared Raft groups, and third-party engines.
-func (p *Placement) followUngrouped(ctx context.Context, t *topology.Topology) (failed error) {
-	p.mu.Lock()
+func (rs *Set) followOwnLogs(ctx context.Context, t *topology.Topology) (failed error) {
+	rs.mu.Lock()
 	var gone []*replica.Replica
-	for id, r := range p.queues {
+	for id, r := range rs.queues {
 		if !r.IsGroup && t.Deleted(id) {
 			gone = append(gone, r)
-			delete(p.queues, id)
-			delete(p.numbers, r.Log.Number())
+			delete(rs.queues, id)
+			delete(rs.numbers, r.Log.Number())
 		}
 	}
-	p.mu.Unlock()
+	rs.mu.Unlock()
 	for _, r := range gone {
 		failed = errors.Join(failed, r.Close(engine.ErrQueueGone))
 	}
 	for def := range t.Queues {
-		if p.Of(def.ID) != nil || t.Group(def.ID) != 0 {
+		if rs.Of(def.ID) != nil || t.Group(def.ID) != 0 {
 			continue
 		}
 		first := model.QueueDef{ID: def.ID, Settings: t.Declared(def)}
-		if err := p.open(ctx, topology.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
+		if err := rs.open(ctx, topology.OwnLog(def.ID), func() *machine.Machine { return machine.NewQueueMachine(first, 1) }); err != nil {
 			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
 			continue
 		}
-		p.put(topology.OwnLog(def.ID), def.ID)
+		rs.put(topology.OwnLog(def.ID), def.ID)
 	}
 	return failed
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// PrepareUpdates prepares queues and their overlays for defs, whose defaults are filled in. inSteps goes into the command. The caller must
-// call end, also after an error.
-func (p *Placement) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (end func(), inSteps bool, err error) {
+// PrepareUpdates prepares queues and their overlays for the new definitions defs, whose defaults are filled in. inSteps says that the
+// command must tell the queues to evict in steps. The caller must call end, even after an error.
+func (rs *Set) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (end func(), inSteps bool, err error) {
 	var ends []func()
 	end = func() {
 		for _, end := range ends {
@@ -26,41 +26,41 @@ func (p *Placement) PrepareUpdates(ctx context.Context, defs []model.QueueDef) (
 	}
 	wanted := map[*replica.Replica][]model.QueueDef{}
 	for _, def := range defs {
-		if r := p.Of(def.ID); r != nil {
+		if r := rs.Of(def.ID); r != nil {
 			wanted[r] = append(wanted[r], def)
 		}
-		if r := p.Overlay(def.ID); r != nil {
+		if r := rs.Overlay(def.ID); r != nil {
 			wanted[r] = append(wanted[r], replica.OverlaySettings(def))
 		}
 	}
-	// A replica prepares for one call at a time, so all calls must take them in one order.
-	byNumber := func(a, b *replica.Replica) int { return cmp.Compare(a.Log.Number(), b.Log.Number()) }
-	for _, r := range slices.SortedFunc(maps.Keys(wanted), byNumber) {
+	// A replica prepares for one call at a time. To avoid a deadlock, all calls go through the replicas in the same order.
+	ascending := func(a, b *replica.Replica) int { return cmp.Compare(a.Log.Number(), b.Log.Number()) }
+	for _, r := range slices.SortedFunc(maps.Keys(wanted), ascending) {
 		endOne, err := r.LongCommands.PrepareUpdates(ctx, wanted[r])
 		ends = append(ends, endOne)
 		if err != nil {
 			return end, false, err
 		}
 	}
-	return end, slices.ContainsFunc(defs, p.First.Queues.EvictsMany), nil
+	return end, slices.ContainsFunc(defs, rs.First.Queues.EvictsMany), nil
 }
 
 // SendUpdate sends the current definition of a queue to its replica, if that is led here, and waits for the answer.
-func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, err error) {
-	t := p.env.Routes.Load()
+func (rs *Set) SendUpdate(ctx context.Context, name string) (code uint64, err error) {
+	t := rs.env.Routes.Load()
 	def, ok := t.Queue(name)
-	r := p.Of(def.ID)
+	r := rs.Of(def.ID)
 	if !ok || r == nil {
 		return machine.AnswerGone, nil // deleted meanwhile
 	}
-	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID)}
-	distance, err := r.Queues.Compare(ctx, replica.Update{Def: def, Revision: u.revision})
+	u := queueUpdate{set: rs, def: def, revision: t.Revision(def.ID)}
+	effect, err := r.Queues.Compare(ctx, replica.Update{Def: def, Revision: u.revision})
 	if err != nil {
 		return 0, err
 	}
 	how := commandlog.Durably
-	u.inSteps = distance.EvictsMany
-	if distance.Lacks {
+	u.inSteps = effect.EvictsMany
+	if effect.Lacks {
 		how = commandlog.DurablyEvenIfFull // see queueUpdate.Frees
 	}
 	a, err := r.Log.Call(ctx, how, func(dst []byte, _ model.Instant) []byte { return u.AppendTo(dst) })
@@ -68,17 +68,17 @@ func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, e
 		return machine.AnswerOK, nil // the queue has the definition already
 	}
 	if errors.Is(err, engine.ErrNotLeader) {
-		return machine.AnswerOK, nil // its leader follows
+		return machine.AnswerOK, nil // the leader sends the update, see sendUpdates
 	}
 	return a.Code, err
 }
 
 // sendUpdates sends changed definitions to the replicas that are led here and lack them, as after a crash or a change of leader between the
 // update of the metadata group and that of the queue. It runs whenever the topology changes or a replica begins to lead.
-func (p *Placement) sendUpdates(t *topology.Topology) {
+func (rs *Set) sendUpdates(t *topology.Topology) {
 	for def, revision := range t.Changes {
-		if r := p.Of(def.ID); r != nil && r.Queues.NeedsUpdate(def.ID, revision) {
-			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.Queues.EvictsMany(def)}
+		if r := rs.Of(def.ID); r != nil && r.Queues.NeedsUpdate(def.ID, revision) {
+			u := &queueUpdate{set: rs, def: def, revision: revision, inSteps: r.Queues.EvictsMany(def)}
 			if err := r.Log.Engine().Propose(u); err != nil {
 				u.Done(engine.Answer{}, err)
 			}
@@ -88,14 +88,14 @@ func (p *Placement) sendUpdates(t *topology.Topology) {
 
 // queueUpdate proposes a queue's new definition to its replica.
 type queueUpdate struct {
-	p        *Placement
+	set      *Set
 	def      model.QueueDef
 	revision uint64
 	inSteps  bool
 }
 
 func (u *queueUpdate) AppendTo(dst []byte) []byte {
-	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, u.p.env.Now(), u.def, u.revision), u.inSteps)
+	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, u.set.env.Now(), u.def, u.revision), u.inSteps)
 }
 
 func (u *queueUpdate) Durable() bool { return true }
@@ -105,8 +105,8 @@ func (u *queueUpdate) Frees() bool { return true }
 
 // Done does not retry if the replica is closed or led elsewhere: sendUpdates runs again when it is led here.
 func (u *queueUpdate) Done(_ engine.Answer, err error) {
-	u.p.SyncOverlay(u.def.ID)
+	u.set.SyncOverlay(u.def.ID)
 	if err != nil && !errors.Is(err, engine.ErrNotLeader) && !errors.Is(err, engine.ErrClosed) {
-		u.p.env.Clock.AfterFunc(openBackoff, u.p.wake)
+		u.set.env.Clock.AfterFunc(openBackoff, u.set.wake)
 	}
 }

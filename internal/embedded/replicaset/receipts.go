@@ -8,17 +8,18 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// receiptBatch is how many receipts of a replica dropReceipts checks in one call: more than arrive between two calls.
+// receiptBatch is how many receipts of a replica dropReceipts checks in one call. It is more than can arrive between two calls.
 const receiptBatch = 8192
 
-// audit calls dropReceipts for the replicas that are led here. That may wait for other nodes, which must not delay the lease.
-func (m *membership) audit() {
-	if !m.audits.CompareAndSwap(false, true) {
+// checkReceipts calls dropReceipts for the replicas that are led here. It does that in the background, because it may wait for other nodes
+// and must not delay the renewal of the lease.
+func (m *clusterNode) checkReceipts() {
+	if !m.checkingReceipts.CompareAndSwap(false, true) {
 		return
 	}
-	m.auditing.Go(func() { // ends after a bounded wait for each source, or with the broker; run waits for it
-		defer m.audits.Store(false)
-		for _, r := range m.p.All() {
+	m.receiptChecks.Go(func() { // ends after a bounded wait for each source, or with the broker; run waits for it
+		defer m.checkingReceipts.Store(false)
+		for _, r := range m.set.All() {
 			if r.Leader.Elected() {
 				m.dropReceipts(r)
 			}
@@ -28,12 +29,12 @@ func (m *membership) audit() {
 
 // dropReceipts makes a replica that is led here forget the receipts of completed transfers. A receipt makes the transfer of a message from
 // another replica idempotent, so it is needed as long as the source may retry.
-func (m *membership) dropReceipts(r *replica.Replica) {
+func (m *clusterNode) dropReceipts(r *replica.Replica) {
 	var some []model.Receipt
-	r.State.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Log.Number()], receiptBatch) })
-	delete(m.audited, r.Log.Number())
+	r.State.Look(func(state *machine.Machine) { some = state.Receipts(m.receiptCursor[r.Log.Number()], receiptBatch) })
+	delete(m.receiptCursor, r.Log.Number())
 	if len(some) == receiptBatch {
-		m.audited[r.Log.Number()] = some[len(some)-1]
+		m.receiptCursor[r.Log.Number()] = some[len(some)-1]
 	}
 	var completed []model.Receipt
 	for len(some) > 0 {
@@ -41,7 +42,7 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 		for n < len(some) && some[n].Source == some[0].Source {
 			n++
 		}
-		completed = append(completed, m.p.completed(some[:n])...)
+		completed = append(completed, m.set.completed(some[:n])...)
 		some = some[n:]
 	}
 	if len(completed) > 0 { // an error means that the log is closed
@@ -49,22 +50,23 @@ func (m *membership) dropReceipts(r *replica.Replica) {
 	}
 }
 
-// completed returns those receipts of one source whose transfers are complete, each with a log index by which it was.
-func (p *Placement) completed(receipts []model.Receipt) (done []model.Receipt) {
-	t, number := p.env.Routes.Load(), receipts[0].Source // read first, so that all of its replicas are open below
-	source := p.numbered(number)
-	owing := replica.PendingTransfers{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
+// completed returns those receipts of one source whose transfers are complete. In each it sets Seen to a log index of the source at which
+// the transfer was complete.
+func (rs *Set) completed(receipts []model.Receipt) (done []model.Receipt) {
+	t, number := rs.env.Routes.Load(), receipts[0].Source // the topology is read first, so that all its replicas are open below
+	source := rs.byNumber(number)
+	pending := replica.PendingTransfers{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
 	known := source == nil && t.Deleted(model.QueueID(number-1)) // see topology.OwnLog
 	if source != nil {
-		debts := make([]model.TransferID, len(receipts))
+		transfers := make([]model.TransferID, len(receipts))
 		for i, c := range receipts {
-			debts[i] = c.Transfer
+			transfers[i] = c.Transfer
 		}
-		owing, known = source.Transfers.Pending(debts)
+		pending, known = source.Transfers.Pending(transfers)
 	}
 	for i, c := range receipts {
-		if known && !owing.Owed[i] && owing.Index > c.Seen { // a replica that lags does not owe it yet
-			c.Seen = owing.Index
+		if known && !pending.Owed[i] && pending.Index > c.Seen { // a source that lags has not begun the transfer yet
+			c.Seen = pending.Index
 			done = append(done, c)
 		}
 	}

@@ -16,68 +16,69 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// replicas is engine.Placer.Replicas, if the engine has that.
-func (p *Placement) replicas() (usual, most int) {
-	if p.placer == nil {
+// replicas calls engine.Placer.Replicas. It returns zeros if the engine is no Placer.
+func (rs *Set) replicas() (usual, limit int) {
+	if rs.placer == nil {
 		return 0, 0
 	}
-	return p.placer.Replicas()
+	return rs.placer.Replicas()
 }
 
-// hosts is engine.Placer.Hosts, if the engine has that.
-func (p *Placement) hosts(group uint64) (nodes []uint64, stalled bool) {
-	if p.placer == nil || group == replica.MetadataNumber {
+// hosts calls engine.Placer.Hosts. It returns nothing if the engine is no Placer, and for the metadata group, which every node stores.
+func (rs *Set) hosts(group uint64) (nodes []uint64, stalled bool) {
+	if rs.placer == nil || group == replica.MetadataNumber {
 		return nil, false
 	}
-	return p.placer.Hosts(group)
+	return rs.placer.Hosts(group)
 }
 
 func (m *leaderOnly) Stalled(group uint64) (is, can bool) {
-	nodes, stalled := m.p.hosts(group)
+	nodes, stalled := m.set.hosts(group)
 	return stalled, nodes != nil
 }
 
 // CheckReplicas returns nil if the cluster can give a queue as many replicas as it asks for.
-func (p *Placement) CheckReplicas(ctx context.Context, q *model.Settings) error {
+func (rs *Set) CheckReplicas(ctx context.Context, q *model.Settings) error {
 	if q.Replicas == 0 {
 		return nil
 	}
-	if p.placer == nil {
+	if rs.placer == nil {
 		return engine.Invalid("Queue.Replicas", "is set, but this Engine does not say how many replicas it has")
 	}
-	if err := p.Mode.Need(ctx, engine.FeaturePlacement, "Queue.Replicas"); err != nil {
+	if err := rs.Mode.Need(ctx, engine.FeaturePlacement, "Queue.Replicas"); err != nil {
 		return err
 	}
-	have, _ := p.env.Routes.Load().Named(q.Name)
-	switch usual, most := p.replicas(); {
-	case q.Replicas <= max(most, have.Replicas):
+	have, _ := rs.env.Routes.Load().Named(q.Name)
+	switch usual, limit := rs.replicas(); {
+	case q.Replicas <= max(limit, have.Replicas):
 		return nil
 	case usual == 0:
 		return engine.Invalid("Queue.Replicas", "is %d, but the cluster has only %d voters; ask for fewer, or add nodes and call "+
-			"Broker.Rebalance", q.Replicas, most)
+			"Broker.Rebalance", q.Replicas, limit)
 	default:
-		return engine.Invalid("Queue.Replicas", "is %d, but the cluster can store only %d; add nodes, or ask for fewer", q.Replicas, most)
+		return engine.Invalid("Queue.Replicas", "is %d, but the cluster can store only %d; add nodes, or ask for fewer", q.Replicas, limit)
 	}
 }
 
-// AwaitReplicas returns when the queues in ds have as many replicas as they ask for. They may be in a Raft group that had fewer.
-func (p *Placement) AwaitReplicas(ctx context.Context, ds []model.Declaration) error {
-	usual, most := p.replicas()
+// AwaitReplicas returns when the queues in ds have as many replicas as they ask for. They may have been put into a Raft group that had
+// fewer.
+func (rs *Set) AwaitReplicas(ctx context.Context, ds []model.Declaration) error {
+	usual, limit := rs.replicas()
 	if usual == 0 {
 		return nil
 	}
-	t := p.env.Routes.Load()
+	t := rs.env.Routes.Load()
 	for _, d := range ds {
 		q, _ := d.(model.Settings)
 		for _, def := range t.QueuesOf(q.Name) {
-			r, want := p.Of(def.ID), def.Replicas
+			r, want := rs.Of(def.ID), def.Replicas
 			if want == 0 {
-				want = min(usual, most)
+				want = min(usual, limit)
 			}
 			if r == nil {
 				continue
 			}
-			if err := p.placer.AwaitHosts(p.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
+			if err := rs.placer.AwaitHosts(rs.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
 				return backend.HalfDone(errtext.Errorf(
 					"queue %q is declared, and waits for its %d replicas, which needs as many running nodes and no pause of moves: %w",
 					q.Name, want, err))
@@ -87,28 +88,28 @@ func (p *Placement) AwaitReplicas(ctx context.Context, ds []model.Declaration) e
 	return nil
 }
 
-// stallCheck is how often place looks whether a Raft group has lost its majority.
-const stallCheck = 250 * time.Millisecond
+// stallCheckInterval is how often place checks whether a Raft group has lost its majority.
+const stallCheckInterval = 250 * time.Millisecond
 
-// place returns true when a Raft group has followed its plan, or is stalled. A stalled group must not keep the other queues from being
-// declared and routed to, so it follows later.
-func (p *Placement) place(ctx context.Context, plan topology.Plan) bool {
-	r := p.numbered(plan.Group)
-	if usual, _ := p.replicas(); usual == 0 {
+// place returns true when a Raft group has the queues of its plan, or is stalled. A stalled group must not keep other queues from being
+// declared and routed to, so it gets its queues later.
+func (rs *Set) place(ctx context.Context, plan topology.Plan) bool {
+	r := rs.byNumber(plan.Group)
+	if usual, _ := rs.replicas(); usual == 0 {
 		return r.Placer.Place(ctx, plan)
 	}
 	for !r.Placer.Place(chans.Ended, plan) {
-		if _, stalled := p.hosts(r.Log.Number()); stalled && ctx.Err() == nil {
-			p.wakeLater()
+		if _, stalled := rs.hosts(r.Log.Number()); stalled && ctx.Err() == nil {
+			rs.wakeLater()
 			return true
 		}
 		try, cancel := context.WithCancel(ctx)
 		var check func()
 		check = func() {
-			if _, stalled := p.hosts(r.Log.Number()); stalled {
+			if _, stalled := rs.hosts(r.Log.Number()); stalled {
 				cancel()
 			} else if try.Err() == nil {
-				p.env.Clock.AfterFunc(stallCheck, check)
+				rs.env.Clock.AfterFunc(stallCheckInterval, check)
 			}
 		}
 		check()
@@ -123,34 +124,34 @@ func (p *Placement) place(ctx context.Context, plan topology.Plan) bool {
 }
 
 // wakeLater makes run follow the topology again after openBackoff. Calls within that time share one timer.
-func (p *Placement) wakeLater() {
-	if p.wakes.CompareAndSwap(false, true) {
-		p.env.Clock.AfterFunc(openBackoff, func() {
-			p.wakes.Store(false)
-			p.wake()
+func (rs *Set) wakeLater() {
+	if rs.wakes.CompareAndSwap(false, true) {
+		rs.env.Clock.AfterFunc(openBackoff, func() {
+			rs.wakes.Store(false)
+			rs.wake()
 		})
 	}
 }
 
-// mostNamed limits the queues in the text of a problem.
-const mostNamed = 3
+// maxNamedQueues limits how many queues the text of a problem names.
+const maxNamedQueues = 3
 
-// nameStopped adds the queues of stalled Raft groups to c, and a problem that names them.
-func (p *Placement) nameStopped(c *backend.ClusterStats) {
+// addStalled adds the queues of stalled Raft groups to c, together with a problem that names them.
+func (rs *Set) addStalled(c *backend.ClusterStats) {
 	if c.Replicas == 0 {
 		return
 	}
 	stalled, missing := map[*replica.Replica][]uint64{}, []uint64(nil)
-	for _, r := range p.All() {
-		if nodes, is := p.hosts(r.Log.Number()); is {
+	for _, r := range rs.All() {
+		if nodes, is := rs.hosts(r.Log.Number()); is {
 			stalled[r] = nodes
 		}
 	}
 	if len(stalled) == 0 {
 		return
 	}
-	for def := range p.env.Routes.Load().Queues {
-		if nodes := stalled[p.Of(def.ID)]; nodes != nil {
+	for def := range rs.env.Routes.Load().Queues {
+		if nodes := stalled[rs.Of(def.ID)]; nodes != nil {
 			c.Stopped = append(c.Stopped, def.DeclaredName())
 			missing = append(missing, nodes...)
 		}
@@ -168,10 +169,10 @@ func (p *Placement) nameStopped(c *backend.ClusterStats) {
 			missing[:min(len(missing), 16)])
 	}
 	var names []string
-	for _, name := range c.Stopped[:min(len(c.Stopped), mostNamed)] {
+	for _, name := range c.Stopped[:min(len(c.Stopped), maxNamedQueues)] {
 		names = append(names, fmt.Sprintf("%+.20q", name))
 	}
-	if more := len(c.Stopped) - mostNamed; more > 0 {
+	if more := len(c.Stopped) - maxNamedQueues; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	c.Problems = slices.Insert(c.Problems, 0, engine.Problem{Kind: "no_majority", Reporter: c.Node, Text: fmt.Sprintf(

@@ -15,8 +15,8 @@ import (
 // maxBusiest limits the length of ClusterStats.Busiest.
 const maxBusiest = 10
 
-func (m *membership) Report(stats *backend.Stats, now model.Instant) {
-	node, first := m.node, m.p.First
+func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
+	node, first := m.node, m.set.First
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Log.Number())}
 	if monitor, ok := node.(engine.Monitor); ok {
 		report := monitor.Report()
@@ -29,19 +29,19 @@ func (m *membership) Report(stats *backend.Stats, now model.Instant) {
 	}
 	c.Nodes = first.Metadata.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
-	for _, r := range m.p.All() {
+	for _, r := range m.set.All() {
 		load, lag := m.progress(r)
 		loads[r] = backend.QueueLoad{Leader: node.Leader(r.Log.Number()), Load: load, Lag: lag}
 		c.Lag += lag
 	}
 	for def := range m.env.Routes.Load().Queues {
-		if q, ok := loads[m.p.Of(def.ID)]; ok {
+		if q, ok := loads[m.set.Of(def.ID)]; ok {
 			q.Load = q.Load * m.traffic.share(def.ID)
 			q.Name = def.Name
 			addLoad(&c, q)
 		}
 	}
-	m.p.nameStopped(&c)
+	m.set.addStalled(&c)
 	if c.Voters > 0 { // the session of a removed member lasts until its lease ends
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(n backend.NodeStats) bool {
 			return !slices.ContainsFunc(c.Members, func(m engine.MemberStats) bool { return m.Node == n.Node })
@@ -70,13 +70,13 @@ func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 	c.Nodes[i].Load += q.Load
 }
 
-func (m *membership) Locate(r *replica.Replica, stats *backend.QueueStats) {
+func (m *clusterNode) AddQueueStats(r *replica.Replica, stats *backend.QueueStats) {
 	stats.Leader = m.node.Leader(r.Log.Number())
 	stats.Group = r.Log.Number()
-	stats.Nodes, _ = m.p.hosts(r.Log.Number())
+	stats.Nodes, _ = m.set.hosts(r.Log.Number())
 }
 
-func (m *membership) Health() backend.Health {
+func (m *clusterNode) Health() backend.Health {
 	h := m.leaderOnly.Health()
 	h.WhyNotReady = cmp.Or(h.WhyNotReady, m.whyNotReady())
 	h.Ready = h.WhyNotReady == ""
@@ -84,75 +84,75 @@ func (m *membership) Health() backend.Health {
 }
 
 // whyNotReady says what calls at this node would wait for, apart from the engine.
-func (m *membership) whyNotReady() string {
+func (m *clusterNode) whyNotReady() string {
 	switch {
-	case m.unsure():
+	case m.mayBeStale():
 		return "this node has no session in the cluster yet"
-	case m.p.outdated.Load():
+	case m.set.outdated.Load():
 		return "this node is still opening its queues"
 	}
 	return ""
 }
 
-// traffic apportions the load of each Raft group to its queues, by their recent publishes and deliveries.
+// traffic divides the load of each Raft group among its queues, in proportion to their recent publishes and deliveries.
 type traffic struct {
-	at    model.Instant                          // of the last measure; owned by membership.run
-	flows atomic.Pointer[map[model.QueueID]flow] // of the queues that are not alone in their replicas; a stored map is never changed
+	at      model.Instant                                  // of the last call of measure; owned by clusterNode.run
+	byQueue atomic.Pointer[map[model.QueueID]queueTraffic] // for the queues that share a replica; a stored map is never changed
 }
 
-func (t *traffic) measure(p *Placement) {
-	now := p.env.Clock.Own()
+func (t *traffic) measure(rs *Set) {
+	now := rs.env.Clock.Own()
 	if now-t.at < model.Instant(tickInterval) {
 		return
 	}
-	var before map[model.QueueID]flow
+	var before map[model.QueueID]queueTraffic
 	t.at = now
-	if t.flows.Load() != nil {
-		before = *t.flows.Load()
+	if t.byQueue.Load() != nil {
+		before = *t.byQueue.Load()
 	}
-	flows := make(map[model.QueueID]flow, len(before))
-	for _, r := range p.All() {
-		r.State.Look(func(m *machine.Machine) { divide(m.Order, before, flows) })
+	byQueue := make(map[model.QueueID]queueTraffic, len(before))
+	for _, r := range rs.All() {
+		r.State.Look(func(m *machine.Machine) { divide(m.Order, before, byQueue) })
 	}
-	t.flows.Store(&flows)
+	t.byQueue.Store(&byQueue)
 }
 
 func (t *traffic) share(id model.QueueID) float64 {
-	if flows := t.flows.Load(); flows != nil {
-		if f, ok := (*flows)[id]; ok {
+	if byQueue := t.byQueue.Load(); byQueue != nil {
+		if f, ok := (*byQueue)[id]; ok {
 			return f.share
 		}
 	}
 	return 1
 }
 
-type flow struct {
+type queueTraffic struct {
 	total  uint64
-	recent float64 // each measure halves it, and adds what is new
+	recent float64 // each call of measure halves it, and adds the new traffic
 	share  float64
 }
 
-// divide sets the flows of the queues of one replica.
-func divide(queues []*machine.Queue, before, flows map[model.QueueID]flow) {
+// divide computes the traffic of the queues of one replica, and stores it in byQueue.
+func divide(queues []*machine.Queue, before, byQueue map[model.QueueID]queueTraffic) {
 	if len(queues) < 2 {
 		return
 	}
-	all, sum := make([]flow, len(queues)), 0.0
+	all, sum := make([]queueTraffic, len(queues)), 0.0
 	for i, q := range queues {
 		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
-		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
+		all[i] = queueTraffic{total: total, recent: was.recent/2 + float64(total-was.total)}
 		sum += all[i].recent
 	}
 	for i, f := range all {
 		if f.recent > sum/1e6 {
 			f.share = f.recent / sum
 		}
-		flows[queues[i].Def.ID] = f
+		byQueue[queues[i].Def.ID] = f
 	}
 }
 
-// progress is engine.Balancer.Progress, if the engine has that.
-func (m *membership) progress(r *replica.Replica) (load float64, lag uint64) {
+// progress calls engine.Balancer.Progress. It returns zeros if the engine is no Balancer.
+func (m *clusterNode) progress(r *replica.Replica) (load float64, lag uint64) {
 	if balancer, ok := m.node.(engine.Balancer); ok {
 		return balancer.Progress(r.Log.Number())
 	}

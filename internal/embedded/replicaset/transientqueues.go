@@ -16,7 +16,7 @@ import (
 type transientQueues struct {
 	byQueue sync.Map // from model.QueueID to *replica.Replica
 	count   atomic.Int64
-	newest  model.QueueID // the last queue that was added
+	newest  model.QueueID // the queue that was added last
 }
 
 // of returns the replica of a queue, or nil if that is not transient.
@@ -39,20 +39,20 @@ func (t *transientQueues) all(yield func(model.QueueID, *replica.Replica) bool) 
 
 // followTransient opens a replica for each new transient queue of t, and closes those of deleted queues. It is called under the lock of the
 // first replica, or before anything runs.
-func (p *Placement) followTransient(t *topology.Topology) {
-	if !p.First.Log.IsOpen() {
+func (rs *Set) followTransient(t *topology.Topology) {
+	if !rs.First.Log.IsOpen() {
 		return // the log is being replayed, and this queue ended with an earlier process
 	}
-	open := &p.transientQueues
+	open := &rs.transientQueues
 	newer, count := t.TransientsAfter(open.newest)
 	for _, def := range newer {
-		open.byQueue.Store(def.ID, replica.OpenInMemory(p.env, def.ID, machine.NewQueueMachine(def, 1), nil))
+		open.byQueue.Store(def.ID, replica.OpenInMemory(rs.env, def.ID, machine.NewQueueMachine(def, 1), nil))
 		open.count.Add(1)
 		open.newest = def.ID
 	}
 	end := func(id model.QueueID) {
 		if r := open.of(id); r != nil && t.Deleted(id) {
-			p.closeReplica(r, engine.ErrQueueGone)
+			rs.closeReplica(r, engine.ErrQueueGone)
 			open.byQueue.Delete(id)
 			open.count.Add(-1)
 		}

@@ -44,7 +44,7 @@ func keptCompressed(t *testing.T, b *bourse.Broker, queue string) (all []bool) {
 	for m, err := range b.Browse(context.Background(), queue, bourse.BrowseOptions{}) {
 		require.NoError(t, err)
 		id, position := locationOf(m)
-		s := nodeOf(b).Placement.Holding(id, m.Seq)
+		s := nodeOf(b).Replicas.OfMessage(id, m.Seq)
 		now, err := s.Browser.Locate(t.Context(), id, position)
 		require.NoError(t, err)
 		block, _, err := s.Log.Reader().ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(model.Message))
@@ -168,7 +168,7 @@ func TestCompressedCorrupt(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	block := s2.Encode(nil, sample.Text(5000))
-	first := nodeOf(b).Placement.First
+	first := nodeOf(b).Replicas.First
 	_, err := first.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte { // a log never holds this
 		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{def.ID})
 		body := &model.Compressed{Block: block, Saved: 100 << 20}
@@ -193,7 +193,7 @@ func TestTransientUnreadable(t *testing.T) {
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "first", Transient: true}))
-	overlay := nodeOf(b).Placement.Overlay(consumerOf(s).Info().Queue.ID)
+	overlay := nodeOf(b).Replicas.Overlay(consumerOf(s).Info().Queue.ID)
 	_, err = overlay.Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{consumerOf(s).Info().Queue.ID})
 		lies := &model.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}

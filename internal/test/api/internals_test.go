@@ -36,11 +36,11 @@ import (
 var behind sync.Map
 
 // nodeOf returns the backend of a broker in this process.
-func nodeOf(b *bourse.Broker) *embedded.Node {
+func nodeOf(b *bourse.Broker) *embedded.Broker {
 	if far, ok := behind.Load(b); ok {
 		b, _ = far.(*bourse.Broker)
 	}
-	n, _ := backend.PartsOf(b).Backend.(*embedded.Node)
+	n, _ := backend.PartsOf(b).Backend.(*embedded.Broker)
 	return n
 }
 
@@ -62,24 +62,24 @@ func privateAs[T any](of any, path ...string) T {
 // replicaOf returns the replica that has a queue, and the id of the queue.
 func replicaOf(b *bourse.Broker, queue string) (*replica.Replica, model.QueueID) {
 	def, _ := nodeOf(b).Routes.Load().Queue(queue)
-	return nodeOf(b).Placement.Of(def.ID), def.ID
+	return nodeOf(b).Replicas.Of(def.ID), def.ID
 }
 
 func encodedTopology(b *bourse.Broker) []byte { return nodeOf(b).Routes.Load().AppendTo(nil) }
 
 // getConsumers returns the number of queues for which the broker keeps a hidden consumer for Get.
 func getConsumers(b *bourse.Broker) int {
-	mu := privateAs[sync.Locker](nodeOf(b), "pullers", "mu")
+	mu := privateAs[sync.Locker](nodeOf(b), "getConsumers", "mu")
 	mu.Lock()
 	defer mu.Unlock()
-	return private(nodeOf(b), "pullers", "all").Len()
+	return private(nodeOf(b), "getConsumers", "all").Len()
 }
 
 // atRest reports whether no blocked publish is on its way into a queue, and each schedule has its next run in the log. If so, it also
 // flushes the logger.
 func atRest(b *bourse.Broker) bool {
 	busy := anySchedule(b, func(a *model.ScheduleState, s bourse.ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
-	for _, s := range nodeOf(b).Placement.All() {
+	for _, s := range nodeOf(b).Replicas.All() {
 		s.State.Look(func(*machine.Machine) {
 			for _, full := range private(s, "Backpressure", "full").Seq2() {
 				busy = busy || full.Elem().FieldByName("inFlight").Int() > 0
@@ -93,7 +93,7 @@ func atRest(b *bourse.Broker) bool {
 }
 
 func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.ScheduleStats) bool) bool {
-	states, _ := nodeOf(b).Placement.First.Metadata.Schedules()
+	states, _ := nodeOf(b).Replicas.First.Metadata.Schedules()
 	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool {
 		return slices.ContainsFunc(states, func(a model.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
 	})
@@ -101,7 +101,7 @@ func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.Schedule
 
 // stopScheduler stops the scheduler, so that schedules stay as they are right after their declaration.
 func stopScheduler(b *bourse.Broker) {
-	privateAs[interface{ Stop() }](nodeOf(b), "scheduler", "Background").Stop()
+	privateAs[interface{ Stop() }](nodeOf(b), "scheduler", "TaskQueue").Stop()
 }
 
 // scheduleAtWork reports whether a schedule is publishing a run. A run that is held until the program declares its schedule does not count.
@@ -111,7 +111,7 @@ func scheduleAtWork(b *bourse.Broker) bool {
 
 // transientOverlays returns the number of durable queues that have an overlay for transient messages.
 func transientOverlays(b *bourse.Broker) (n int) {
-	for _, s := range nodeOf(b).Placement.All() {
+	for _, s := range nodeOf(b).Replicas.All() {
 		if s.Base != nil {
 			n++
 		}
@@ -133,7 +133,7 @@ func routesTo(b *bourse.Broker, queue string) bool {
 
 // awaitServed waits until consumers can attach to every queue that is led here.
 func awaitServed(ctx context.Context, b *bourse.Broker) {
-	for _, s := range nodeOf(b).Placement.All() {
+	for _, s := range nodeOf(b).Replicas.All() {
 		_ = s.Leader.AwaitServing(ctx) // an error: it is led elsewhere
 	}
 }
@@ -142,7 +142,7 @@ func awaitServed(ctx context.Context, b *bourse.Broker) {
 // the number of queues with a waiting line. All three are zero in an idle broker.
 func blockedPublishers(b *bourse.Broker) (near int64, outside, lines int) {
 	near, outside = nodeOf(b).Gate.Crowd()
-	for _, s := range nodeOf(b).Placement.All() {
+	for _, s := range nodeOf(b).Replicas.All() {
 		s.State.Look(func(*machine.Machine) { lines += private(s, "Backpressure", "full").Len() })
 	}
 	return near, outside, lines
@@ -236,13 +236,13 @@ func unprepared(b *bourse.Broker, queue string) (n int) {
 
 // undrafted returns the number of declarations and bindings that commands had to process themselves.
 func undrafted(b *bourse.Broker) (n int) {
-	nodeOf(b).Placement.First.State.Look(func(m *machine.Machine) { n = m.Undrafted() })
+	nodeOf(b).Replicas.First.State.Look(func(m *machine.Machine) { n = m.Undrafted() })
 	return n
 }
 
 // commandCount returns the index of the last command of the first shard.
 func commandCount(b *bourse.Broker) (n int) {
-	s := nodeOf(b).Placement.First
+	s := nodeOf(b).Replicas.First
 	s.State.Look(func(*machine.Machine) { n = int(s.State.IndexLocked()) })
 	return n
 }
@@ -266,19 +266,19 @@ func setUntimed(b *bourse.Broker, queue string, off bool) {
 }
 
 // alwaysBatch makes every eligible Publish join a batch, even without concurrency. Call it before b is used.
-func alwaysBatch(b *bourse.Broker) { private(nodeOf(b), "convoys", "from").SetInt(0) }
+func alwaysBatch(b *bourse.Broker) { private(nodeOf(b), "batcher", "minPending").SetInt(0) }
 
 // alwaysStripe makes publish batching use several stripes as soon as there are several callers. Call it before b is used.
-func alwaysStripe(b *bourse.Broker) { private(nodeOf(b), "convoys", "each").SetInt(1) }
+func alwaysStripe(b *bourse.Broker) { private(nodeOf(b), "batcher", "perStripe").SetInt(1) }
 
 // stripesInUse returns the number of stripes over which callers of Publish are spread.
 func stripesInUse(b *bourse.Broker) int {
-	return int(privateAs[*atomic.Uint32](nodeOf(b), "convoys", "served").Load())
+	return int(privateAs[*atomic.Uint32](nodeOf(b), "batcher", "active").Load())
 }
 
 // forgetStripe makes the caller pick another stripe, as if it ran on another CPU.
 func forgetStripe(b *bourse.Broker) {
-	for privateAs[*sync.Pool](nodeOf(b), "convoys", "numbers").Get() != nil {
+	for privateAs[*sync.Pool](nodeOf(b), "batcher", "cpuNumbers").Get() != nil {
 		continue
 	}
 }
@@ -296,7 +296,7 @@ func holdWriter(b *bourse.Broker) (release func()) {
 
 // slotsTaken returns the number of publishes in the batches that are still open.
 func slotsTaken(b *bourse.Broker) (n int) {
-	stops := private(nodeOf(b), "convoys", "stops")
+	stops := private(nodeOf(b), "batcher", "stripes")
 	for i := range stops.Len() {
 		at := stops.Index(i).Addr().Interface()
 		mu := privateAs[sync.Locker](at, "mu")
@@ -319,5 +319,5 @@ func hasSlab(b *bourse.Broker, queue string) bool {
 }
 
 func batchLog(b *bourse.Broker) *localengine.Log {
-	return *privateAs[**localengine.Log](nodeOf(b), "convoys", "log")
+	return *privateAs[**localengine.Log](nodeOf(b), "batcher", "log")
 }

@@ -295,7 +295,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	inForce := func(b *bourse.Broker) model.Settings {
 		def, ok := nodeOf(b).Routes.Load().Queue("q")
 		require.True(t, ok)
-		s := nodeOf(b).Placement.Of(def.ID)
+		s := nodeOf(b).Replicas.Of(def.ID)
 		var settings model.Settings
 		s.State.Look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
 		return settings
@@ -310,7 +310,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 2}))
 	level := func(b *bourse.Broker) (l uint8) {
 		def, _ := nodeOf(b).Routes.Load().Queue("q")
-		s := nodeOf(b).Placement.Of(def.ID)
+		s := nodeOf(b).Replicas.Of(def.ID)
 		s.State.Look(func(m *machine.Machine) {
 			e, _ := m.Queues[def.ID].Head(0)
 			l = e.Level
@@ -331,8 +331,8 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.True(t, inForce(b).Equal(settingsOf(t, declared).WithDefaults()))
 	refuse.Store(deafness{})
 	led, _ := nodeOf(b).Routes.Load().Queue("q")
-	nodeOf(b).Placement.Of(led.ID).Lead(false)
-	nodeOf(b).Placement.Of(led.ID).Lead(true)
+	nodeOf(b).Replicas.Of(led.ID).Lead(false)
+	nodeOf(b).Replicas.Of(led.ID).Lead(true)
 	follows(b, q)
 
 	// The queue could not be reached, and then the process died.
@@ -352,7 +352,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 
 	// A replica whose metadata lags must not revert the settings.
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
-	s := nodeOf(b).Placement.Of(def.ID)
+	s := nodeOf(b).Replicas.Of(def.ID)
 	a, err := s.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendQueueUpdate(dst, at, model.QueueDef{ID: def.ID, Settings: settingsOf(t, declared)}, 1)
 	})

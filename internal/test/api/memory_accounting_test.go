@@ -31,8 +31,8 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	}
 	weighs := func(b *bourse.Broker, least int64) {
 		t.Helper()
-		s := nodeOf(b).Placement.All()[0] // there is one
-		patience.Until(t, func() bool {   // the new session requeues the unacked messages concurrently
+		s := nodeOf(b).Replicas.All()[0] // there is one
+		patience.Until(t, func() bool {  // the new session requeues the unacked messages concurrently
 			sum, same := int64(0), false
 			s.State.Look(func(m *machine.Machine) {
 				for _, q := range m.Queues {

@@ -35,7 +35,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at model.Instant, session model.SessionID) []byte) error {
-		a, err := nodeOf(b).Placement.First.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
+		a, err := nodeOf(b).Replicas.First.Log.Call(ctx, commandlog.Durably, func(dst []byte, at model.Instant) []byte {
 			return encode(dst, at, nodeOf(b).Mode.Session()+2)
 		})
 		require.NoError(t, err)
@@ -128,7 +128,7 @@ func TestSemanticsExclusive(t *testing.T) {
 
 	// The owners survive a checkpoint, and their queues are deleted with the session.
 	var state []byte
-	nodeOf(b).Placement.First.State.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
+	nodeOf(b).Replicas.First.State.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
 	m, err := machine.DecodeMachine(state, func(engine.Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
@@ -189,7 +189,7 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: bourse.MaxDelay}))
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
-	own := nodeOf(b).Placement.Of(def.ID)
+	own := nodeOf(b).Replicas.Of(def.ID)
 	metadata.away.Store(true)
 	_, err = own.Log.Call(ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		return machine.AppendTick(dst, at+model.Instant(bourse.MaxDelay))
@@ -224,7 +224,7 @@ func TestExpiryWhereMetadataIsLedElsewhere(t *testing.T) {
 	for b.Check(bourse.Queue{Name: "q", Expires: bourse.MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
 	}
-	require.Nil(t, nodeOf(b).Placement.Of(def.ID))
+	require.Nil(t, nodeOf(b).Replicas.Of(def.ID))
 	require.NoError(t, b.Close())
 }
 
@@ -242,7 +242,7 @@ func TestTransientLogIsGone(t *testing.T) {
 	_, err = b.Get(ctx, "q")
 	require.ErrorIs(t, err, bourse.ErrEmpty)
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
-	require.NoError(t, nodeOf(b).Placement.Of(def.ID).Close(bourse.ErrQueueGone)) // the topology still has it, as it has for a moment
+	require.NoError(t, nodeOf(b).Replicas.Of(def.ID).Close(bourse.ErrQueueGone)) // the topology still has it, as it has for a moment
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
 	kept, _ := b.QueueStats("kept")
 	require.Equal(t, 1, kept.Ready)
@@ -261,7 +261,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	require.NoError(t, err)
-	privateAs[interface{ Stop() }](nodeOf(b).Placement, "Expirer", "Background").Stop()
+	privateAs[interface{ Stop() }](nodeOf(b).Replicas, "Expirer", "TaskQueue").Stop()
 	q := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}
 	require.NoError(t, b.Declare(ctx, q))
 	was, _ := nodeOf(b).Routes.Load().Queue("q")
@@ -328,7 +328,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			clock.Set(clock.Now().Add(2 * time.Hour))
 			expect(b, n, 0)
 			missed := 0
-			for _, s := range nodeOf(b).Placement.All() {
+			for _, s := range nodeOf(b).Replicas.All() {
 				s.State.Look(func(m *machine.Machine) {
 					if q := m.Queues[def.ID]; q != nil {
 						missed += q.Unprepared()
@@ -343,7 +343,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			q.MaxMessages = 10
 			q.Overflow = bourse.DropHead
 			require.NoError(t, b.Update(ctx, q))
-			s := nodeOf(b).Placement.Of(def.ID)
+			s := nodeOf(b).Replicas.Of(def.ID)
 			var version byte
 			s.State.Look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
 			require.NotZero(t, version&8, "the queue does not evict in steps")

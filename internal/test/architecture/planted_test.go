@@ -108,7 +108,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"clock", "internal/test/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
 	{"clock", "bench/run.go", `import "time"; var t = time.Now()`, clean},
 
-	{"backend", "queue.go", `import "` + modulePath + `/internal/embedded"; var n *embedded.Node`, "embedded.Node goes around the backend"},
+	{"backend", "queue.go", `import "` + modulePath + `/internal/embedded"; var n *embedded.Broker`, "embedded.Broker goes around the backend"},
 	{"backend", "stats.go",
 		`import "` + modulePath + `/internal/machine"; var m *machine.Machine`, "machine.Machine is the state of a replica"},
 	{"backend", "internal/pool/lane.go",
