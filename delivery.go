@@ -29,14 +29,14 @@ type Delivery struct {
 	EnqueuedAt time.Time // when it arrived in this queue
 	Deaths     []Death   // dead-letter history, newest first
 
-	b     *Broker // nil if a test constructed the Delivery
-	lease pool.Lease
+	b       *Broker // nil if a test constructed the Delivery
+	unacked pool.Unacked
 }
 
 func init() {
 	backend.UnackedOf = func(delivery any) backend.Unacked {
 		d, _ := delivery.(*Delivery)
-		return backend.Unacked{Consumer: d.lease.Consumer, Ticket: d.lease.Ticket, Deadline: d.lease.Deadline()}
+		return backend.Unacked{Consumer: d.unacked.Consumer, Ticket: d.unacked.Ticket, Deadline: d.unacked.Deadline()}
 	}
 }
 
@@ -56,7 +56,7 @@ func (d *Delivery) Redelivered() bool { return d.Deliveries > 1 }
 func (d *Delivery) LastAttempt() bool {
 	limit := d.MaxRetries
 	if d.b != nil && (limit == 0 || d.Queue == ParkingQueue) {
-		limit = d.lease.Consumer.Settings().MaxRetries
+		limit = d.unacked.Consumer.Settings().MaxRetries
 	}
 	return model.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
 }
@@ -70,7 +70,7 @@ func (d *Delivery) Epoch() uint64 {
 	if d.b == nil {
 		return 0
 	}
-	return d.lease.Consumer.Epoch()
+	return d.unacked.Consumer.Epoch()
 }
 
 // blockDeliveries is the number of deliveries per allocation, since allocating each one would cost more than reading its message. It fills
@@ -122,6 +122,6 @@ func (b *Broker) read(in *arena, c backend.Consumer, got *backend.Delivery) (*De
 	d.b = b
 	d.EnqueuedAt = b.clock.TimeOf(got.Arrived)
 	d.Deaths = deathsOf(details.Deaths)
-	d.lease.Open(c, got, d.ID)
+	d.unacked.Open(c, got, d.ID)
 	return d, nil
 }

@@ -59,7 +59,7 @@ func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
 	}
-	seen, err := d.lease.Consumer.Seen(inboxKey(d))
+	seen, err := d.unacked.Consumer.Seen(inboxKey(d))
 	return seen, d.describe("look up", err)
 }
 
@@ -87,11 +87,11 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	switch {
 	case d.b == nil:
 		return ErrUnknownDelivery
-	case d.lease.Consumer.Info().Queue.ID-i.first < i.n:
-		if d.lease.Consumer.Settings().Inbox.Window == 0 && d.lease.Consumer.Err() == nil {
+	case d.unacked.Consumer.Info().Queue.ID-i.first < i.n:
+		if d.unacked.Consumer.Settings().Inbox.Window == 0 && d.unacked.Consumer.Err() == nil {
 			return backend.ErrNoInbox // Update has removed it
 		}
-		if d.lease.Ticket.Overlay {
+		if d.unacked.Ticket.Overlay {
 			// The message arrived before Update added the inbox. It is in the overlay, where Done could not be durable.
 			return engine.Invalid("Delivery", "is a transient message in a durable queue")
 		}

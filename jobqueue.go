@@ -39,7 +39,7 @@ func (d *Delivery) warnIfRetriesBurned() {
 	if d.Failures <= fewRetries || !d.LastAttempt() {
 		return
 	}
-	queue := d.lease.Consumer.Settings()
+	queue := d.unacked.Consumer.Settings()
 	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
 	if delays(backoff) || !d.b.noBackoff.First(queue.DeclaredName()) {
 		return

@@ -169,7 +169,7 @@ func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) Kin
 	}
 	return KindHandler{k.Name, func(ctx context.Context, d *Delivery) error {
 		b := d.b
-		if b != nil && b.uniqueChecked.First([2]string{d.Queue, k.Name}) && d.lease.Consumer.Settings().Dedup == (model.Dedup{}) {
+		if b != nil && b.uniqueChecked.First([2]string{d.Queue, k.Name}) && d.unacked.Consumer.Settings().Dedup == (model.Dedup{}) {
 			b.log.Warn("jobs of a unique kind are not unique, since their queue has no Dedup", "queue", d.Queue, "kind", k.Name,
 				"cure", "Queue.Dedup")
 		}
@@ -213,7 +213,7 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
-		if b, queue := d.b, d.lease.Consumer.Info().Queue; b.noStatus.First(queue.DeclaredName()) {
+		if b, queue := d.b, d.unacked.Consumer.Info().Queue; b.noStatus.First(queue.DeclaredName()) {
 			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.DeclaredName(),
 				"cure", "Queue.Status")
 		}

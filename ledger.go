@@ -14,7 +14,7 @@ import (
 // This file has the operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
 func (d *Delivery) settle(op string, v model.SettleKind, pause time.Duration, note string) error {
-	return d.describe(op, d.lease.Settle(v, pause, note))
+	return d.describe(op, d.unacked.Settle(v, pause, note))
 }
 
 // Deadline returns the ack deadline by the broker's clock. The delivery fails at that time unless it is settled or extended.
@@ -23,7 +23,7 @@ func (d *Delivery) Deadline() time.Time {
 		return time.Unix(0, 0)
 	}
 	d.b.clock.Correction()
-	return d.b.clock.TimeOf(d.lease.Deadline())
+	return d.b.clock.TimeOf(d.unacked.Deadline())
 }
 
 // Ack acknowledges the message, which removes it from the queue.
@@ -43,7 +43,7 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v model.SettleKind
 	if err := ctx.Err(); err != nil {
 		return d.describe(op, err)
 	}
-	return d.describe(op, d.lease.Send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
+	return d.describe(op, d.unacked.Send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
 }
 
 // AckAndPublish acks the message and publishes ms in one transaction, and returns when that is durable. ms may include the acked message,
@@ -63,7 +63,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	for _, death := range d.Deaths {
 		diedIn = append(diedIn, death.Queue)
 	}
-	return d.describe("ack and publish", publishError(d.lease.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms))))
+	return d.describe("ack and publish", publishError(d.unacked.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms))))
 }
 
 // SetResult attaches a copy of result to the job for Broker.Status, replacing any earlier result. It is stored atomically with the ack by
@@ -74,19 +74,19 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 //
 // Errors: an *InvalidError if result exceeds MaxResultBytes or the queue has no Queue.Status; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
-	err := d.lease.Check()
+	err := d.unacked.Check()
 	switch {
 	case err != nil:
 	case len(result) > MaxResultBytes:
 		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
-	case d.lease.Consumer.Settings().Status.Window == 0 && !d.isStep():
+	case d.unacked.Consumer.Settings().Status.Window == 0 && !d.isStep():
 		err = errNoStatus
 	}
 	if err != nil {
 		return d.describe("set the result of", err)
 	}
 	text := string(result)
-	d.lease.Result.Store(&text)
+	d.unacked.Result.Store(&text)
 	return nil
 }
 
@@ -133,7 +133,7 @@ func (d *Delivery) Extend(by time.Duration) error {
 	if by <= 0 || by > MaxAckDeadline {
 		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
 	}
-	return d.describe("extend", d.lease.Extend(by))
+	return d.describe("extend", d.unacked.Extend(by))
 }
 
 func checkDelay(field string, d time.Duration) error {

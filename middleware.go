@@ -72,7 +72,7 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 			begin := clock.Time()
 			defer func() {
 				j.took = clock.Time().Sub(begin)
-				j.end, j.err = d.lease.Outcome(j.err)
+				j.end, j.err = d.unacked.Outcome(j.err)
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)
@@ -139,7 +139,7 @@ func Timeout(limit time.Duration) Middleware {
 			if limit <= 0 || d.Timeout > 0 {
 				return next(ctx, d)
 			}
-			return d.lease.Within(ctx, d.clock(), limit, func(ctx context.Context) error { return next(ctx, d) })
+			return d.unacked.Within(ctx, d.clock(), limit, func(ctx context.Context) error { return next(ctx, d) })
 		}
 	}
 }

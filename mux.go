@@ -43,7 +43,7 @@ func Mux(handlers ...KindHandler) Handler {
 		}
 		if d.b != nil { // otherwise a test constructed d
 			d.b.unknownKinds.warnOnce(d.b.log, d.Queue, kind, d.ID)
-			d.lease.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
+			d.unacked.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
 		}
 		return fmt.Errorf("%w %.255q", ErrUnknownKind, kind)
 	}

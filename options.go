@@ -112,8 +112,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.MemoryLimit == 0 {
 		o.MemoryLimit = admit.DefaultMemory
 	}
-	if o.MemoryLimit < admit.LeastMemory {
-		return o, engine.Invalid("Options.MemoryLimit", "%d, must be at least %d, or 0", o.MemoryLimit, int64(admit.LeastMemory))
+	if o.MemoryLimit < admit.MinMemory {
+		return o, engine.Invalid("Options.MemoryLimit", "%d, must be at least %d, or 0", o.MemoryLimit, int64(admit.MinMemory))
 	}
 	if o.DirWait < 0 {
 		return o, engine.Invalid("Options.DirWait", "%v, must not be negative", o.DirWait)

@@ -30,12 +30,12 @@ func (p Progress) IsZero() bool { return p.Done == 0 && p.Total == 0 && len(p.Ch
 // its deadline cannot overwrite the checkpoint of the next attempt; ErrUnknownDelivery if it is settled; ErrDiskFull; ErrOldMember; and
 // ErrUnknownOutcome, after which either the old or the new progress is stored.
 func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
-	err := d.lease.Check()
+	err := d.unacked.Check()
 	if wrong := model.Progress(p).Validate(); err == nil && wrong != nil {
 		err = wrong
 	}
 	if err == nil {
-		err = d.lease.Consumer.SaveProgress(ctx, d.lease.Ticket, model.Progress(p))
+		err = d.unacked.Consumer.SaveProgress(ctx, d.unacked.Ticket, model.Progress(p))
 	}
 	return d.describe("save the progress of", err)
 }
@@ -44,12 +44,12 @@ func (d *Delivery) SaveProgress(ctx context.Context, p Progress) error {
 // Through package remote it takes a round trip. Errors: those of Ack if the delivery has ended, or ctx.Err().
 func (d *Delivery) Progress(ctx context.Context) (Progress, error) {
 	var p model.Progress
-	err := d.lease.Check()
+	err := d.unacked.Check()
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err == nil {
-		p, err = d.lease.Consumer.Progress(ctx, d.lease.Ticket)
+		p, err = d.unacked.Consumer.Progress(ctx, d.unacked.Ticket)
 	}
 	return Progress(p), d.describe("read the progress of", err)
 }

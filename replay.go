@@ -114,7 +114,7 @@ func (r *replay) run(ctx context.Context, from string) error {
 		case err == nil:
 			err = failed
 		case errors.Is(failed, ErrUnknownOutcome):
-			err = backend.HalfDone(err)
+			err = backend.UnknownOutcome(err)
 		}
 	}
 	if err == nil && !r.limitReached() {

@@ -144,7 +144,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 func (s *Subscription) deliver(in *arena, got *backend.Delivery) (*Delivery, error) {
 	d, err := s.b.read(in, s.from.Consumer, got)
 	if err == nil && s.auto {
-		err = d.lease.AutoAck()
+		err = d.unacked.AutoAck()
 	}
 	switch {
 	case err == nil:

@@ -234,7 +234,7 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	d, err := b.read(in, c, got)
 	in.release()
 	if err == nil {
-		j.Lease = &d.lease
+		j.Unacked = &d.unacked
 		j.Delivery = d
 		j.Queue = d.Queue
 		j.ID = d.ID

@@ -132,7 +132,7 @@ func (s *server) addImpactsOfSteps(r *request, j *impactsJSON, jobs []string) er
 			return err
 		}
 		for _, step := range page.Steps {
-			if step.State == flow.StepActive && step.Queue == backend.WholeName(r.name) {
+			if step.State == flow.StepActive && step.Queue == backend.DeclaredName(r.name) {
 				j.add(&f, effectOfLosing(&f, &step))
 			} else if step.State == flow.StepDead && f.OnDead == flow.WaitForReplay {
 				j.add(&f, effectBlocks)
@@ -168,7 +168,7 @@ func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 	defer account.Release()
 	scanned, err := s.scan(outbound.WithAccount(r.ctx, &account), r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
 		id, step, ok := flow.Of(m.Message)
-		dead := m.State == bourse.StateDying || len(m.Deaths) > 0 && m.Deaths[0].Queue != backend.WholeName(r.name)
+		dead := m.State == bourse.StateDying || len(m.Deaths) > 0 && m.Deaths[0].Queue != backend.DeclaredName(r.name)
 		is := role{id, dead, step == flow.OnSuccess || step == flow.OnEnd}
 		switch {
 		case !ok || seen[is] || complete && !running[id]:
@@ -200,7 +200,7 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 	if deletes {
 		states = append(states, flow.StepWaiting, flow.StepDead)
 	}
-	queue, sources := backend.WholeName(r.name), s.b.DeadLetterQueues()
+	queue, sources := backend.DeclaredName(r.name), s.b.DeadLetterQueues()
 	for _, f := range related[:min(len(related), maxImpacts)] {
 		if mayWaitFor(&f, queue, sources) {
 			dead, err := flow.Steps(r.ctx, s.b, f.ID, flow.StepOptions{State: flow.StepDead})
@@ -263,7 +263,7 @@ func (s *server) flowsOfQueue(ctx context.Context, queue string) (related []flow
 			return nil, false, err
 		}
 		for _, f := range page.Flows {
-			if !f.Stopping && (slices.Contains(f.Queues, backend.WholeName(queue)) || mayWaitFor(&f, queue, sources)) {
+			if !f.Stopping && (slices.Contains(f.Queues, backend.DeclaredName(queue)) || mayWaitFor(&f, queue, sources)) {
 				related = append(related, f)
 			}
 		}
@@ -279,5 +279,5 @@ func (s *server) flowsOfQueue(ctx context.Context, queue string) (related []flow
 func mayWaitFor(f *flow.Status, queue string, sources map[string][]string) bool {
 	onlyCallbacks := f.Counts.Waiting+f.Counts.Active == 0 // The counts leave out callbacks.
 	return f.OnDead == flow.WaitForReplay && (f.Counts.Dead > 0 || onlyCallbacks) &&
-		slices.Contains(deadLetterQueuesOf(f.Queues, sources), backend.WholeName(queue))
+		slices.Contains(deadLetterQueuesOf(f.Queues, sources), backend.DeclaredName(queue))
 }

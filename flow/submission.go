@@ -150,7 +150,7 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 	}
 	refused := s.next.Parent == "" && errors.Is(err, bourse.ErrPrecondition) // another try would not help
 	if err != nil && s.stored && !refused {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	return err
 }

@@ -1,7 +1,7 @@
 // Package admit applies backpressure to publishers, to keep a broker within its limits on unconfirmed publishes and on memory. It starts no
 // goroutine, and its locks are leaves.
 //
-//   - gate.go: the limit on unconfirmed publishes, and the line of waiting publishers
+//   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
 //   - fullqueues.go: the limit on publishes that wait at full queues
 package admit

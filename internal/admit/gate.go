@@ -14,46 +14,46 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker to its memory limit. A publish that does not fit
-// waits in line, and later ones queue up behind it. Operations that free memory never block on the memory limit, so they are admitted ahead
-// of the publishes that might.
+// Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker within its memory limit. A publish that does not
+// fit waits, and later ones queue up behind it. Operations that free memory never block on the memory limit, so they are admitted ahead of
+// the publishes that might.
 //
 // A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue (see package replica). What
 // stays in flight needs no consumer to finish, so a queue without consumers does not block publishes to other queues.
 //
-// A publish that need not wait takes no lock. No waiter is forgotten while there is room: a waiter first counts in waits and then looks for
-// room, while Release first makes room and then looks at waits, so one of them sees the other.
+// A publish that need not wait takes no lock. Still, no waiter is forgotten while there is room. A waiter first increments waiterCount and
+// then looks for room, while Release first makes room and then reads waiterCount. So at least one of them sees the other.
 type Gate struct {
 	maxCount     int64 // fixed, as maxBytes is
 	maxBytes     int64
 	memory       memoryLimit
-	waits        atomic.Int64 // publishes in line, plus one if the limit is closed
-	atFullQueues atomic.Int64 // a load: publishes that wait at full queues
-	approaching  atomic.Int64 // a load: publishes that were admitted to a full queue and have not reached it yet
+	waiterCount  atomic.Int64 // len(waiters), plus one if the gate is closed
+	atFullQueues atomic.Int64 // a Load: the publishes that wait at full queues
+	reserved     atomic.Int64 // a Load: the deferred publishes that were admitted, and have not reached their queue yet
 
-	// in minus out is what is in flight; both only grow. Publishers change one and the log changes the other, all the time and on different
-	// CPUs, so each has its own cache line.
+	// What is in flight is in - out, and both only grow. Publishers change in and the log changes out, all the time and on different CPUs,
+	// so each has its own cache line.
 	_    [64]byte
-	in   atomic.Int64 // loads, as out is
+	in   atomic.Int64 // a Load, like out
 	seen atomic.Int64 // an earlier value of out, which is often enough to know that there is room
 	_    [64]byte
 	out  atomic.Int64
 	_    [64]byte
 
-	mu        sync.Mutex // guards below; leaf lock
-	line      []*waiter
-	impatient bool // an impatient waiter may be in line
-	closed    bool
+	mu       sync.Mutex // guards below; leaf lock
+	waiters  []*waiter
+	failFast bool // a waiter with failFast may be waiting
+	closed   bool
 
-	deferredMu sync.Mutex // guards deferred and Deferred.place; leaf lock, taken under Replica.mu
+	deferredMu sync.Mutex // guards deferred and Deferred.element; a leaf lock that may be taken under a replica lock
 	deferred   list.List  // of *Deferred, in order of arrival
 }
 
 type waiter struct {
-	bytes     int64
-	frees     bool
-	impatient bool       // it leaves the line when memory is full
-	admitted  chan error // capacity 1
+	bytes    int64
+	frees    bool
+	failFast bool       // it fails, and does not wait, when memory is full
+	admitted chan error // capacity 1
 }
 
 // Load packs a number of publishes, in the bits above bytesBits, and their bytes, in the bits below, so that one atomic add changes both.
@@ -72,18 +72,18 @@ func (l Load) bytes() int64 { return int64(l & (1<<bytesBits - 1)) }
 
 // InFlight returns the admitted load. Changes during the call may or may not be counted.
 func (g *Gate) InFlight() Load {
-	out := g.out.Load() // before in, see take
+	out := g.out.Load() // before in, see tryAdd
 	return Load(g.in.Load() - out)
 }
 
-// take adds a publish of n bytes, and reports whether there is room for it. If not, the caller must call undo. As far as memory allows, one
-// publish of any size is admitted when nothing is in flight.
-func (g *Gate) take(n int64, frees bool) bool {
+// tryAdd adds a publish of n bytes, and reports whether there is room for it. If not, the caller must call undo. As far as memory allows,
+// one publish of any size is admitted when nothing else is in flight.
+func (g *Gate) tryAdd(n int64, frees bool) bool {
 	// out is read before in, here and below. In the other order a publish that comes and goes in between would be subtracted and not added.
 	seen := g.seen.Load()
-	most, waiting := Load(g.in.Add(int64(LoadOf(n)))-seen), Load(g.atFullQueues.Load())
-	if most.Count() <= g.maxCount && most.bytes() <= g.maxBytes &&
-		(frees || g.memory.surelyAdmits((most+waiting).Count(), (most+waiting).bytes())) {
+	atMost, waiting := Load(g.in.Add(int64(LoadOf(n)))-seen), Load(g.atFullQueues.Load())
+	if atMost.Count() <= g.maxCount && atMost.bytes() <= g.maxBytes &&
+		(frees || g.memory.certainlyAdmits((atMost+waiting).Count(), (atMost+waiting).bytes())) {
 		return true
 	}
 	out := g.out.Load()
@@ -95,22 +95,22 @@ func (g *Gate) take(n int64, frees bool) bool {
 
 func (g *Gate) undo(n int64) { g.out.Add(int64(LoadOf(n))) }
 
-// Enter admits n bytes if they need not wait.
-func (g *Gate) Enter(n int64, frees bool) bool {
-	if g.waits.Load() != 0 {
+// TryAcquire admits a publish of n bytes if it need not wait, and reports whether it has.
+func (g *Gate) TryAcquire(n int64, frees bool) bool {
+	if g.waiterCount.Load() != 0 {
 		return false
 	}
-	if g.take(n, frees) {
+	if g.tryAdd(n, frees) {
 		return true
 	}
-	g.Release(n) // for a moment it may have taken the room of a publish that is in line since then
+	g.Release(n) // for a moment it may have taken the room of a publish that now waits
 	return false
 }
 
-// Acquire admits n bytes, and waits for room until ctx ends. frees is true for operations that free memory as well. Errors: ErrClosed,
-// ctx.Err(), and with that ErrMemoryFull if memory was the reason.
+// Acquire admits a publish of n bytes, and waits for room until ctx ends. frees is true for an operation that also frees memory. The error
+// is ErrClosed or ctx.Err(). With the latter it also matches ErrMemoryFull, if memory was the reason for the wait.
 func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
-	if g.Enter(n, frees) {
+	if g.TryAcquire(n, frees) {
 		return nil
 	}
 	return g.wait(ctx, &waiter{bytes: n, frees: frees, admitted: make(chan error, 1)})
@@ -121,7 +121,7 @@ var errWouldBlock = errtext.Errorf("%w: %w", backend.ErrWouldBlock, backend.ErrM
 // AcquireUnlessFull is Acquire, but waits only for the publishes in flight. If memory is full, the error matches ErrWouldBlock and
 // ErrMemoryFull.
 func (g *Gate) AcquireUnlessFull(ctx context.Context, n int64) error {
-	return g.wait(ctx, &waiter{bytes: n, impatient: true, admitted: make(chan error, 1)})
+	return g.wait(ctx, &waiter{bytes: n, failFast: true, admitted: make(chan error, 1)})
 }
 
 func (g *Gate) wait(ctx context.Context, w *waiter) error {
@@ -131,25 +131,25 @@ func (g *Gate) wait(ctx context.Context, w *waiter) error {
 		g.mu.Unlock()
 		return engine.ErrClosed
 	}
-	place := len(g.line)
+	at := len(g.waiters)
 	if frees {
-		place = slices.IndexFunc(g.line, func(o *waiter) bool { return !o.frees })
-		if place < 0 {
-			place = len(g.line)
+		at = slices.IndexFunc(g.waiters, func(other *waiter) bool { return !other.frees })
+		if at < 0 {
+			at = len(g.waiters)
 		}
 	}
-	g.line = slices.Insert(g.line, place, w)
-	g.impatient = g.impatient || w.impatient
-	g.waits.Add(1)
+	g.waiters = slices.Insert(g.waiters, at, w)
+	g.failFast = g.failFast || w.failFast
+	g.waiterCount.Add(1)
 	g.admitLocked()
 	g.mu.Unlock()
 	if err, known := chans.Await(ctx, w.admitted); known {
 		return err
 	}
 	g.mu.Lock()
-	if i := slices.Index(g.line, w); i >= 0 {
-		g.line = slices.Delete(g.line, i, i+1)
-		g.waits.Add(-1)
+	if i := slices.Index(g.waiters, w); i >= 0 {
+		g.waiters = slices.Delete(g.waiters, i, i+1)
+		g.waiterCount.Add(-1)
 		full := !frees && g.memory.full.Load()
 		g.admitLocked() // the next one may be smaller
 		g.mu.Unlock()
@@ -159,7 +159,7 @@ func (g *Gate) wait(ctx context.Context, w *waiter) error {
 		return ctx.Err()
 	}
 	g.mu.Unlock()
-	// It was admitted, or the limit was closed, at the same moment.
+	// It was admitted, or the gate was closed, just as ctx ended.
 	if err := <-w.admitted; err != nil {
 		return errors.Join(err, ctx.Err())
 	}
@@ -179,45 +179,45 @@ func (g *Gate) ReleaseAll(l Load) {
 // Pending returns the load of all unconfirmed publishes.
 func (g *Gate) Pending() Load { return g.InFlight() + Load(g.atFullQueues.Load()) }
 
-// admitLocked admits publishes from the head of the line, as long as they fit.
+// admitLocked admits waiters in order, as long as they fit.
 func (g *Gate) admitLocked() {
-	for len(g.line) > 0 {
-		w := g.line[0]
-		if !g.take(w.bytes, w.frees) {
+	for len(g.waiters) > 0 {
+		w := g.waiters[0]
+		if !g.tryAdd(w.bytes, w.frees) {
 			g.undo(w.bytes)
-			if !g.impatient || !g.memory.full.Load() {
+			if !g.failFast || !g.memory.full.Load() {
 				return
 			}
-			g.refuseImpatientLocked()
+			g.refuseFailFastLocked()
 			continue
 		}
-		g.line = g.line[1:]
-		g.waits.Add(-1)
+		g.waiters = g.waiters[1:]
+		g.waiterCount.Add(-1)
 		w.admitted <- nil
 	}
 }
 
-func (g *Gate) refuseImpatientLocked() {
-	g.impatient = false
-	g.line = slices.DeleteFunc(g.line, func(w *waiter) bool {
-		if w.impatient {
-			g.waits.Add(-1)
+func (g *Gate) refuseFailFastLocked() {
+	g.failFast = false
+	g.waiters = slices.DeleteFunc(g.waiters, func(w *waiter) bool {
+		if w.failFast {
+			g.waiterCount.Add(-1)
 			w.admitted <- errWouldBlock
 		}
-		return w.impatient
+		return w.failFast
 	})
 }
 
-// Close refuses all publishes that wait in line, and all later ones. Those in flight are not affected.
+// Close refuses all publishes that wait, and all later ones. Those in flight are not affected.
 func (g *Gate) Close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.closed = true
-	for _, w := range g.line {
+	for _, w := range g.waiters {
 		w.admitted <- engine.ErrClosed
 	}
-	g.waits.Add(1 - int64(len(g.line)))
-	g.line = nil
+	g.waiterCount.Add(1 - int64(len(g.waiters)))
+	g.waiters = nil
 }
 
 // Init sets the limits, before the first use.
@@ -227,19 +227,19 @@ func (g *Gate) Init(pending int, pendingBytes, memory int64) {
 	g.memory.open(memory)
 }
 
-// admitWaiters admits publishes from the line, if there is room. It is called after room was made, and a waiter looks for room after it has
-// joined the line, so no wakeup is lost.
+// admitWaiters admits waiters if there is room. It is called after room was made, and a waiter looks for room after it has queued up, so no
+// wakeup is lost.
 func (g *Gate) admitWaiters() {
-	if g.waits.Load() != 0 {
+	if g.waiterCount.Load() != 0 {
 		g.mu.Lock()
 		g.admitLocked()
 		g.mu.Unlock()
 	}
 }
 
-// waiting is the number of publishes in line.
+// waiting returns the number of publishes that wait to be admitted.
 func (g *Gate) waiting() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.line)
+	return len(g.waiters)
 }

@@ -20,7 +20,7 @@ import (
 )
 
 func TestBudgetShares(t *testing.T) {
-	for _, limit := range []int64{LeastMemory, 100_000_000, DefaultMemory, 1 << 50} {
+	for _, limit := range []int64{MinMemory, 100_000_000, DefaultMemory, 1 << 50} {
 		var b memoryLimit
 		b.open(limit)
 		require.Positive(t, b.low)
@@ -35,33 +35,33 @@ func TestBudgetShares(t *testing.T) {
 	require.Greater(t, b.high, 7_000_000*(machine.RequeuedBytes+machine.RecordBytes), "and for seven million that have come back")
 }
 
-// A broker full of ids, which no consumer frees, lets one message in at a time.
+// A broker that is full of IDs, which no consumer frees, admits one message at a time.
 func TestBudgetOfIDs(t *testing.T) {
 	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
-	g.memory.open(LeastMemory)
-	g.AddUsage(model.MemoryUsage{IDs: LeastMemory})
+	g.memory.open(MinMemory)
+	g.AddUsage(model.MemoryUsage{IDs: MinMemory})
 	require.NoError(t, g.Acquire(context.Background(), 1, false))
-	require.False(t, g.Enter(1, false))
+	require.False(t, g.TryAcquire(1, false))
 	g.AddUsage(model.MemoryUsage{Messages: 50})
 	g.Release(1)
-	require.False(t, g.Enter(1, false))
-	require.True(t, g.Enter(1, true), "it frees")
+	require.False(t, g.TryAcquire(1, false))
+	require.True(t, g.TryAcquire(1, true), "it frees")
 	g.Release(1)
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	require.ErrorIs(t, g.Acquire(ended, 1, false), backend.ErrMemoryFull)
 	g.AddUsage(model.MemoryUsage{Messages: -50})
-	require.True(t, g.Enter(1, false))
+	require.True(t, g.TryAcquire(1, false))
 	g.Release(1)
-	g.AddUsage(model.MemoryUsage{IDs: -LeastMemory})
-	require.True(t, g.Enter(1, false))
-	require.True(t, g.Enter(1, false))
+	g.AddUsage(model.MemoryUsage{IDs: -MinMemory})
+	require.True(t, g.TryAcquire(1, false))
+	require.True(t, g.TryAcquire(1, false))
 }
 
-// What frees memory waits for its turn among those that do, and for nobody else.
+// An operation that frees memory waits only behind other such operations.
 func TestGateFreesFirst(t *testing.T) {
 	g := &Gate{maxCount: 1, maxBytes: 1 << 30}
-	g.memory.open(LeastMemory)
+	g.memory.open(MinMemory)
 	ctx := context.Background()
 	require.NoError(t, g.Acquire(ctx, 1, false))
 	var order []string
@@ -86,12 +86,12 @@ func TestGateFreesFirst(t *testing.T) {
 	require.Equal(t, []string{"frees 1", "frees 2", "a", "b"}, order)
 }
 
-// Publishers come, wait, give up and get in, while consumers free what they brought: what is stored and on its way is never more than
-// high, and nobody is left at the end.
+// Publishers wait, give up and are admitted, while consumers free their messages. The stored messages and those in flight never take more
+// than high, and nobody is left waiting at the end.
 func TestGateWithinBudget(t *testing.T) {
 	const publishers, each = 8, 1500
 	g := &Gate{maxCount: 6, maxBytes: 1 << 30}
-	g.memory.open(LeastMemory)
+	g.memory.open(MinMemory)
 	var all, consumers sync.WaitGroup
 	var gaveUp, inside atomic.Int64
 	stored := make(chan int64, publishers*each)
@@ -103,7 +103,7 @@ func TestGateWithinBudget(t *testing.T) {
 				if rng.Intn(8) == 0 {
 					cancel()
 				}
-				n := int64(rng.Intn(LeastMemory / 8))
+				n := int64(rng.Intn(MinMemory / 8))
 				err := g.Acquire(ctx, n, false)
 				cancel()
 				if err != nil {
@@ -116,7 +116,7 @@ func TestGateWithinBudget(t *testing.T) {
 				if now := inside.Add(1); now > g.maxCount {
 					t.Errorf("%d on their way, more than %d", now, g.maxCount)
 				}
-				// In this order, as a replica does: what is stored is counted, then no more as being on its way.
+				// As in a replica, a message first counts as stored, and only then stops counting as in flight.
 				if total := g.memory.messages.Load() + n; total > g.memory.high {
 					t.Errorf("%d in memory with one of %d on its way, more than %d", total, n, g.memory.high)
 				}
@@ -141,6 +141,6 @@ func TestGateWithinBudget(t *testing.T) {
 	require.Zero(t, g.InFlight().Count())
 	require.Zero(t, g.InFlight().bytes())
 	require.Zero(t, g.waiting())
-	require.True(t, g.Enter(1, false))
+	require.True(t, g.TryAcquire(1, false))
 	require.Positive(t, gaveUp.Load())
 }

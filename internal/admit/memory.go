@@ -11,10 +11,10 @@ import (
 // what is admitted without waiting. The rest is for messages: unconfirmed publishes, the entries of the backlog, the bodies of transient
 // ones, and remembered ids.
 //
-// Once a publish does not fit below high, publishers wait at the in-flight limit until usage is below low. So they are admitted in batches,
-// and not one with each ack. Operations that free memory never wait, and neither does the broker's own work: dead letters, schedules and
-// replays. So usage exceeds high by what these add, and by what the admitted publishes take beyond their bodies: names, headers, a message
-// group, and a copy for each transient queue.
+// Once a publish does not fit below high, publishers wait until usage is below low. So they are admitted in batches, and not one with each
+// ack. Operations that free memory never wait, and neither does the broker's own work: dead letters, schedules and replays. Usage can
+// therefore exceed high by what these add, and by what the admitted publishes take beyond their bodies: names, headers, a message group,
+// and a copy for each transient queue.
 //
 // A publish always fits if there is no backlog and no other publish is in flight. Otherwise a message larger than the limit, or a broker
 // full of ids, would make it wait forever.
@@ -26,7 +26,7 @@ type memoryLimit struct {
 	ids      atomic.Int64 // remembered ids in the machines
 	outcomes atomic.Int64 // the share of ids that is for Queue.Status and for generated ids
 	done     atomic.Int64 // the share of ids that is for ended flows and done steps
-	warned   atomic.Bool  // that outcomes take more than their half
+	warned   atomic.Bool  // OutcomesExceed has reported that outcomes take more than half of the limit
 	bodies   atomic.Int64 // held by memory logs
 	full     atomic.Bool  // usage has reached high, and is not below low yet
 }
@@ -34,7 +34,7 @@ type memoryLimit struct {
 // Shares of Options.MemoryLimit.
 const (
 	DefaultMemory   = 512 << 20
-	LeastMemory     = 8 << 20
+	MinMemory       = 8 << 20
 	CacheShare      = 16  // the cache of recent records gets limit / CacheShare
 	AheadShare      = 128 // the log's read-ahead gets limit / AheadShare
 	slackShare      = 16
@@ -52,19 +52,20 @@ func (m *memoryLimit) open(limit int64) {
 	m.low = m.high - limit/hysteresisShare
 }
 
-// remembered returns how much of ids counts toward the limit. Outcomes may stay for months and generated ids for days, and would block all
-// publishers for that long, so they count only up to half of the limit. What is done of flows has limits of its own, and does not count.
+// remembered returns how much of ids counts toward the limit. Outcomes may stay for months and generated IDs for days, and would block all
+// publishers for that long. So they count only up to half of the limit. Ended flows and done steps have limits of their own, and do not
+// count.
 func (m *memoryLimit) remembered() int64 {
 	return max(m.ids.Load()-m.done.Load()-max(m.outcomes.Load()-m.limit/2, 0), 0)
 }
 
-// surelyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
-func (m *memoryLimit) surelyAdmits(count, bytes int64) bool {
+// certainlyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
+func (m *memoryLimit) certainlyAdmits(count, bytes int64) bool {
 	return !m.full.Load() && m.messages.Load()+m.bodies.Load()+m.remembered()+bytes+count*pendingBytes <= m.high
 }
 
-// admits reports whether there is room for count publishes with bytes in their bodies. That is all publishes under way, including a new one
-// of n bytes.
+// admits reports whether there is room for count publishes whose bodies have that many bytes. These are all publishes under way, including
+// a new one of n bytes.
 func (m *memoryLimit) admits(count, bytes, n int64) bool {
 	waiting := m.messages.Load() + m.bodies.Load()
 	if waiting <= 0 && count == 1 {
@@ -89,7 +90,8 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Messages != 0 {
 		g.memory.messages.Add(change.Messages)
 	}
-	if change.Done > 0 { // before ids, and after it if it falls, so that no publisher sees done steps count
+	// done rises before ids and falls after it, so that no publisher sees done steps count toward the limit.
+	if change.Done > 0 {
 		g.memory.done.Add(change.Done)
 	}
 	if change.IDs != 0 {

@@ -31,12 +31,12 @@ type Flusher interface {
 	// wait, since the other process may never answer.
 	Flush(ctx context.Context)
 
-	// LimitClose makes Close give up soon after ctx has ended, also one that is running. stop removes the limit, and reports whether it
-	// has taken effect.
+	// LimitClose makes Close give up soon after ctx has ended, even if Close is already running. stop removes the limit, and reports
+	// whether it has taken effect.
 	LimitClose(ctx context.Context) (stop func() (cutShort bool))
 }
 
-// Follower follows the declared exchanges, queues, bindings and schedules.
+// Follower returns the declared exchanges, queues, bindings and schedules.
 type Follower interface {
 	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.
 	Topology() (*topology.Topology, model.SessionID)

@@ -16,10 +16,10 @@ type Relayer interface {
 	// CanRelay returns nil once all replicas can store a model.Stamp, and the largest body that a publish may have.
 	CanRelay(ctx context.Context) (maxBodyBytes int, err error)
 
-	// Relay is PublishAsync for a message whose id and stamp come from a client. done gets the outcome once, and must not block. Unlike
-	// PublishAsync, the publish can be abandoned while it waits at a full queue. If too many wait at full queues, a further
-	// publish to one of them blocks; without patient, Relay then does nothing and returns nil.
-	Relay(ctx context.Context, m model.Message, id model.MessageID, patient bool, done Outcome) Abandoner
+	// Relay is PublishAsync for a message whose ID and stamp come from a client. done gets the outcome once, and must not block. Unlike
+	// with PublishAsync, the publish can be abandoned while it waits at a full queue. If too many publishes already wait at full queues, a
+	// further publish to such a queue blocks. If mayBlock is false, Relay then does nothing and returns nil.
+	Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done Outcome) Abandoner
 
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
 	RelayAtomic(ctx context.Context, ms []model.Message, first model.MessageID) error
@@ -39,7 +39,8 @@ type Outcome interface {
 
 // Abandoner is a publish in flight, or a watch.
 type Abandoner interface {
-	// Abandon ends the waits at full queues, with ErrQueueFull and why; or the watch, with why. The outcome still comes.
+	// Abandon ends a watch with why. It ends a publish that waits at full queues with ErrQueueFull and why. In both cases the outcome is
+	// still reported.
 	Abandon(why error)
 }
 
@@ -68,7 +69,7 @@ type Server interface {
 	Disconnect(id string) bool
 }
 
-// Servers is the servers of one backend. The zero value is ready for use.
+// Servers lists the servers of one backend. The zero value is ready for use.
 type Servers struct {
 	mu  sync.Mutex // guards all, whose array is never modified; leaf lock
 	all []Server
@@ -118,14 +119,14 @@ type Parts struct {
 	Backend Backend
 	Clock   *clock.Keeper
 	Log     *slog.Logger
-	// NewDir says that NewBroker has begun the log in Options.Dir, so that no client can depend on an earlier run.
+	// NewDir says that NewBroker has created the log in Options.Dir, so that no client can depend on an earlier run.
 	NewDir bool
 	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
 	BeforeClose func(f func()) (remove func(), ok bool)
 }
 
-// Package bourse sets these functions when it is initialized. They let package remote look behind a *bourse.Broker and make one, without
-// an exported name that users could come to depend on.
+// Package bourse sets these functions when it is initialized. They let packages remote and flow get at the parts of a *bourse.Broker, and
+// make one, without an exported name that users could come to depend on.
 var (
 	PartsOf   func(broker any) Parts
 	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)

@@ -18,8 +18,8 @@ type Source interface {
 	// Get takes the next message of a queue. All calls for one queue share the consumer, so the caller must not close it.
 	Get(ctx context.Context, queue string) (Consumer, Delivery, error)
 
-	// Resolve returns the names to attach to in order to consume a whole queue: its own, or those of its shards, ordered by their next
-	// message. Without check it does not fail for a missing queue, which Attach then reports.
+	// Resolve returns the names to attach to in order to consume a whole queue: its own name, or those of its shards, ordered by their next
+	// message. If check is false it does not fail for a missing queue, which Attach then reports.
 	Resolve(ctx context.Context, queue string, check bool) ([]string, error)
 
 	// FindInbox returns the ids of a queue that has an inbox: n consecutive ones if it has shards.
@@ -43,7 +43,7 @@ type AttachOptions struct {
 	Prefetch, Priority int32
 	// Credit, unless 0, is the initial prefetch of a consumer that is controlled with SetPrefetch. Prefetch is then the upper limit.
 	Credit int32
-	// Exclusive makes Attach fail with ErrInUse if the queue has a consumer, and other calls of Attach while it has this one.
+	// Exclusive makes Attach fail with ErrInUse if the queue has a consumer. Other calls of Attach then fail while this one is attached.
 	Exclusive bool
 }
 
@@ -52,7 +52,7 @@ type AttachOptions struct {
 type Consumer interface {
 	Receiver
 	Settler
-	Regulator
+	PrefetchController
 
 	// Info returns what is fixed when the consumer attaches, and its present prefetch.
 	Info() ConsumerInfo
@@ -77,14 +77,14 @@ type Consumer interface {
 	Drain(ctx context.Context) error
 	// Close detaches the consumer after all accepted settlements, and requeues its deliveries without a failure. It is idempotent.
 	Close() error
-	// Lose is Close for a consumer whose process has died: each of its deliveries counts a failure.
-	Lose() error
+	// CloseAsFailed is Close for a consumer whose process has died: each of its deliveries counts a failure.
+	CloseAsFailed() error
 }
 
 // Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: see Listener.Wake.
 type Receiver interface {
-	// Take appends up to limit deliveries to dst. The error is the reason why the consumer has ended, or ErrClosed after Stop. With
-	// AttachOptions.Credit there is none. A limit of 0 only asks for the error.
+	// Take appends up to limit deliveries to dst. The error is the reason why the consumer has ended, or ErrClosed after Stop. A consumer
+	// with AttachOptions.Credit never gets an error. A limit of 0 only asks for the error.
 	Take(dst []Delivery, limit int) ([]Delivery, error)
 	// Peek returns the first delivery in the buffer, or else the first one of the overlay, without taking it.
 	Peek() (d Delivery, ok bool)
@@ -127,15 +127,15 @@ type Settler interface {
 	Seen(id string) (bool, error)
 }
 
-// Regulator is what a pool of handlers needs to decide which queue delivers next.
-type Regulator interface {
+// PrefetchController is what a pool of handlers needs to decide which queue delivers next.
+type PrefetchController interface {
 	// SetPrefetch changes the prefetch of a consumer with AttachOptions.Credit, in order with its settlements. ctx bounds the wait for room
 	// in the log. A failure is reported as PrefetchUnknown, after which the caller must call again with resend.
 	SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool)
-	// StandAside suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
-	StandAside(aside bool) error
-	// GiveBack requeues the deliveries in the buffer, except those of the overlay.
-	GiveBack()
+	// Suspend suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
+	Suspend(suspend bool) error
+	// RequeueBuffered requeues the deliveries in the buffer, except those of the overlay.
+	RequeueBuffered()
 
 	// Backlog describes what the queue or its overlay could deliver now. ok is false if the queue is gone.
 	Backlog(overlay bool) (b Backlog, ok bool)
@@ -164,12 +164,13 @@ type Ticket struct {
 	Overlay bool // it is in the overlay of the queue
 }
 
-// Delivery is a delivery without its message. It has 64 bytes: a larger value is not copied in registers, which costs 50 ns per message.
+// Delivery is a delivery without its message. It has 64 bytes and must not grow: a larger value is not copied in registers, which costs 50
+// ns per message.
 type Delivery struct {
 	Ticket
 	Ref        engine.Ref // with Size and Part, where the backend stores the message
 	Deadline   model.Instant
-	Recall     model.Instant // when it is requeued unless taken; model.Never: it was taken and put back
+	Recall     model.Instant // when it is requeued if it is still buffered; model.Never if it was taken and put back
 	Arrived    model.Instant
 	Size       uint32
 	Deliveries uint32
@@ -190,19 +191,19 @@ type Details struct {
 	Deaths []model.Death
 }
 
-// Settlement is an ack, nack, reject or release of a delivery.
+// Settlement is an ack, nack, reject or release of a delivery. Clients send it to servers, so the names of its fields must not change.
 type Settlement struct {
 	Ticket
 	Verdict model.SettleKind
 	Pause   time.Duration
-	// Spacing, unless 0, lengthens Pause so that the messages which this consumer releases with a Spacing return that far apart.
+	// Spacing, unless 0, lengthens Pause so that the messages which this consumer releases with a Spacing are due at least that far apart.
 	Spacing time.Duration
 	Note    string  // for SettleDone the message ID
 	Result  *string // nil: none
 	Sync    bool    // wait until the settlement is durable
 }
 
-// AtomicAck is the ack of an AckAndPublish. By MessageID and DiedIn the backend recognizes the message if it is published again.
+// AtomicAck is the ack of an AckAndPublish. The backend uses MessageID and DiedIn to recognize the message if it is published again.
 type AtomicAck struct {
 	Ticket
 	Result    string
@@ -229,12 +230,12 @@ type Backlog struct {
 	Deliverable int           // messages that it would deliver if there were room
 	Buffered    int           // deliveries in the buffer of the consumer
 	Unacked     int           // all deliveries of the consumer
-	Opens       model.Instant // when its Rate allows the next delivery; 0: now
+	Opens       model.Instant // when its Rate allows the next delivery; 0 means now
 	Grouped     bool          // nothing is deliverable, and messages wait only for their message groups
 	NoWait      bool          // messages are dead-lettered unless they are delivered at once
 
-	// Charged says that a requeued delivery counts against the Rate, as in a cluster that is being upgraded. Refill is then the time that
-	// the Rate takes to refill its Burst.
+	// Charged says that a requeued delivery counts against the Rate, as it does in a cluster that is being upgraded. Refill is then the
+	// time that the Rate takes to refill its Burst.
 	Charged bool
 	Refill  time.Duration
 

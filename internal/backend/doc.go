@@ -1,7 +1,7 @@
 // Package backend is the interface between the API and the place where queues live. Package embedded implements it in this process, and
 // package remote over a connection.
 //
-// A Backend carries four kinds of traffic, and an operator's calls (Maintainer):
+// A Backend carries four kinds of traffic, in addition to an operator's calls (Maintainer):
 //   - Propose (Proposer): a publish or a declaration, and its outcome. Requests name exchanges and queues; the backend routes and encodes.
 //   - Consume (Source, Consumer, Listener): deliveries within the prefetch one way, acks the other, and events such as an abort.
 //   - Query (Querier): a page of messages, a status or statistics, answered where the state is.
@@ -22,9 +22,9 @@
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound
 //   - unacked.go: the ack deadline of a delivery, for the AMQP listener
 //   - query.go, stats.go: browsing and status; statistics and health
-//   - maintain.go: changing single messages, replaying dead letters, backup and compaction, changing the members
-//   - jobs.go: what became of a publish; waiting for a job; finished jobs
+//   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
+//   - jobs.go: the outcome of each publish; waiting for a job; finished jobs
 //   - flows.go: the calls of package flow
-//   - relay.go: acting for clients in other processes
+//   - clients.go: acting for clients in other processes, and what packages remote and flow need from a bourse.Broker
 //   - errors.go: the errors that package engine does not define
 package backend

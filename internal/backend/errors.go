@@ -40,21 +40,23 @@ var (
 	// ErrNoInbox is the error for a queue without an inbox.
 	ErrNoInbox = engine.Invalid("Queue.Inbox", "is not set")
 	// ErrSessionLost ends the consumers of a node whose session has ended.
-	ErrSessionLost = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
+	ErrSessionLost = errtext.Errorf(
+		"%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
 )
 
 // NoQueue returns ErrNotFound with the name of the queue.
 func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }
 
-// HalfDone adds ErrUnknownOutcome to the error of a call that has already changed something. Alone, err would say that nothing changed.
-func HalfDone(err error) error {
+// UnknownOutcome adds ErrUnknownOutcome to the error of a call that has already changed something, or may have. By itself, err would say
+// that nothing has changed.
+func UnknownOutcome(err error) error {
 	if !errors.Is(err, engine.ErrUnknownOutcome) {
 		err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
 	}
 	return err
 }
 
-// AtomicError is bourse.AtomicError.
+// AtomicError is the source of bourse.AtomicError, which describes it.
 type AtomicError struct {
 	Index int // of the message
 	Err   error

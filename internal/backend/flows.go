@@ -21,10 +21,11 @@ type Flows interface {
 	ListFlows(ctx context.Context, q FlowsQuery) (FlowsPage, error)
 }
 
-// FlowAddition is stored in one commit if Atomic is set and it is within the limits of a transaction, and else in several.
+// FlowAddition has steps to add to a flow. It is stored in one commit if Atomic is set and it is within the limits of a transaction, and
+// otherwise in several. The backend sets Run, unless Resumes is set.
 type FlowAddition struct {
 	model.FlowAddition
-	Messages []model.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run unless it Resumes
+	Messages []model.Message // RoutingKey names the queue; the backend sets the ID and the flow's headers
 	Atomic   bool
 }
 
@@ -34,7 +35,8 @@ const (
 	MaxAddedBytes = MaxAtomicBytes // of the bodies; a single step may exceed it
 )
 
-// MaxStepBodyBytes is well below the largest command of a cluster. A step that was stored must also fit into the parcel that releases it.
+// MaxStepBodyBytes is well below the largest command of a cluster. A step that was stored must also fit into the event batch that releases
+// it.
 const MaxStepBodyBytes = 16 << 20
 
 // FlowQuery asks for one flow.
@@ -81,7 +83,8 @@ func (a *FlowAddition) Check(maxBodyBytes int, clock model.WallClock) (bytes int
 	return bytes, FitsAtomic(a.Messages, bytes)
 }
 
-// LogDifferentSteps warns that a retried step has added count steps, of which one is named, that differ from those of an earlier attempt.
+// LogDifferentSteps warns that a retried step has added count steps which differ from those of an earlier attempt. step is the name of one
+// of them.
 func LogDifferentSteps(log *slog.Logger, a *model.FlowAddition, step string, count int) {
 	log.Warn("a retried step has added steps that differ from the stored ones, which stay", "flow", a.Flow, "parent", a.Parent,
 		"step", step, "count", count)
@@ -112,4 +115,4 @@ func CheckStepQueue(def *model.QueueDef, step string) error {
 }
 
 // DeclaredName returns the name by which a flow knows a queue: for a shard that of its queue.
-func WholeName(queue string) string { return model.DeclaredName(queue) }
+func DeclaredName(queue string) string { return model.DeclaredName(queue) }

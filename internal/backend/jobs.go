@@ -7,14 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Jobs is the calls that follow a job from its publish to its end.
+// Jobs has the calls that follow a job from its publish to its end.
 type Jobs interface {
-	// Submit is PublishBatch, and returns for each message what became of it.
+	// Submit is PublishBatch, and also returns the generated ID of each message and whether it was a duplicate.
 	Submit(ctx context.Context, ms []model.Message) []Submitted
 
-	// Watch calls done once, with what Track would return: when that is final and durable, or does not have the id. ctx bounds only the
-	// start, and the Abandoner ends the wait with its error. done may be called before Watch returns, and must not block. A watch has no
-	// goroutine.
+	// Watch calls done once with what Track would return, as soon as the job has ended and that is durable, or the queue does not know the
+	// ID. ctx limits only the start of the watch; the Abandoner ends the wait with an error. done may be called before Watch returns, and
+	// must not block. A watch needs no goroutine.
 	Watch(ctx context.Context, queue, id string, done func(Tracked, error)) Abandoner
 
 	// Finished returns a page of the listed outcomes of a queue, all of them durable. The request has passed its Check.
@@ -28,11 +28,11 @@ type Submitted struct {
 	Err       error
 }
 
-// Over is the Abandoner of a call that already has its outcome.
-type Over struct{}
+// Completed is the Abandoner of a call that already has its outcome.
+type Completed struct{}
 
 // Abandon does nothing.
-func (Over) Abandon(error) {}
+func (Completed) Abandon(error) {}
 
 // MaxFinished is bourse.MaxFinished.
 const MaxFinished = 1000
@@ -53,7 +53,7 @@ func (r FinishedRequest) Check() error {
 	return nil
 }
 
-// FinishedPage is outcomes, newest first.
+// FinishedPage is a page of outcomes, newest first.
 type FinishedPage struct {
 	Jobs []Finished
 	Next model.ListPosition // the zero value at the end

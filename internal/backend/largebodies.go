@@ -23,7 +23,7 @@ func ReserveBody(ctx context.Context, c Consumer, d *Delivery) error {
 		return nil
 	}
 	account := outbound.AccountOf(ctx)
-	account.Release() // what it holds is for a delivery that has ended before it was read
+	account.Release() // anything that it holds is for a delivery that has ended before it was read
 	return account.Reserve(ctx, source.Budget(), d.Size)
 }
 
@@ -34,7 +34,8 @@ func NoteBody(ctx context.Context, c Consumer, d *Delivery, body []byte) {
 	}
 }
 
-// ReadPulled calls read for the result of Source.Get, between ReserveBody and NoteBody. If ctx ends first, it requeues the delivery.
+// ReadPulled calls read for the delivery that Source.Get has returned, between ReserveBody and NoteBody. If ctx ends first, it requeues the
+// delivery.
 func ReadPulled(ctx context.Context, c Consumer, d *Delivery, read func() (body []byte, err error)) error {
 	if err := ReserveBody(ctx, c, d); err != nil {
 		// After an error it is requeued at its deadline, or with the session.

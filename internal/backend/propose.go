@@ -55,8 +55,8 @@ func FitsAtomic(ms []model.Message, bytes int64) error {
 // No method modifies a message, or keeps it after its outcome is known or the caller has given up. Messages are passed by value, because a
 // pointer passed through an interface would cost each publish an allocation.
 type Proposer interface {
-	// Publish routes m and waits for its outcome. made is the id that was generated if m.ID is empty.
-	Publish(ctx context.Context, m model.Message) (made model.MessageID, err error)
+	// Publish routes m and waits for its outcome. generatedID is the ID of the message if m.ID is empty.
+	Publish(ctx context.Context, m model.Message) (generatedID model.MessageID, err error)
 
 	// PublishAsync returns as soon as the order of m among the caller's publishes is fixed.
 	PublishAsync(ctx context.Context, m model.Message) *Confirm
@@ -136,7 +136,7 @@ func CloneContent(m *model.Message) {
 	m.Retry = m.Retry.Clone()
 }
 
-// DropContent forgets all that m shares with its caller, to whom it belongs again.
+// DropContent removes all references that m shares with its caller, who may then reuse that memory.
 func DropContent(m *model.Message) {
 	m.Body = nil
 	m.Properties = nil

@@ -79,7 +79,8 @@ type Cursor struct {
 // TransientSeq separates sequence numbers: those in the overlay of a durable queue are higher, and all others are lower.
 const TransientSeq = 1 << 62
 
-// Mark is bourse.Mark. Shards has the id of the first shard and then the last seq of each, with dots between.
+// Mark is the source of bourse.Mark. For a sharded queue, Shards is the ID of the first shard and then the last sequence number of each
+// shard, joined by dots.
 type Mark struct {
 	Seq, TransientSeq uint64
 	Shards            string

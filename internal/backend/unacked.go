@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Unacked is what the backend knows a *bourse.Delivery by.
+// Unacked identifies a *bourse.Delivery for its backend.
 type Unacked struct {
 	Consumer Consumer
 	Ticket   Ticket
@@ -22,7 +22,8 @@ func (u Unacked) Overdue(now model.Instant) bool {
 	return u.Deadline <= now || u.Consumer.Withdrawn(u.Ticket) == ByDeadline
 }
 
-// Fail counts the failure of an overdue delivery, unless the queue has done that. Closing its consumer first would requeue it without one.
+// Fail counts the failure of an overdue delivery, unless the queue has already done that. Closing the consumer first would requeue the
+// message without a failure.
 func (u Unacked) Fail() {
 	if u.Consumer.Check(u.Ticket) == nil {
 		nack := Settlement{Ticket: u.Ticket, Verdict: model.SettleNack, Pause: -1, Note: model.ErrorDeadline}

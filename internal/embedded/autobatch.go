@@ -173,7 +173,7 @@ func (b *Broker) joinBatch(ctx context.Context, m *model.Message) (t slotRef) {
 		return t
 	}
 	t.done = ctx.Done()
-	if b.Gate.Crowded() || !b.Gate.Enter(int64(len(m.Body)), false) {
+	if b.Gate.TooManyBlocked() || !b.Gate.TryAcquire(int64(len(m.Body)), false) {
 		return t
 	}
 

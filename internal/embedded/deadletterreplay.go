@@ -41,7 +41,7 @@ func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) (outc
 		case err == nil:
 			err = failed
 		case errors.Is(failed, engine.ErrUnknownOutcome):
-			err = backend.HalfDone(err)
+			err = backend.UnknownOutcome(err)
 		}
 	}
 	return outcomes, err
@@ -148,8 +148,8 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	if now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref {
 		return m.again(ctx)
 	}
-	debt := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
-	a, err := m.source.Transfers.Send(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
+	transfer := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
+	a, err := m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
 	switch {
 	case errors.Is(err, replica.ErrNotPending):
 		return m.again(ctx)
@@ -161,7 +161,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed}
 	a, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
 	if err != nil {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.broker.Mode.AnyNode() // another Replay has made the same copy, and counts it
 	m.outcome.Moved = !m.outcome.Skipped

@@ -116,7 +116,7 @@ func (b *Broker) declareWith(
 			again, err = b.Replicas.Renew(ctx, had, ds)
 		}
 		if err != nil && changed {
-			return backend.HalfDone(err)
+			return backend.UnknownOutcome(err)
 		} else if err != nil {
 			return err
 		}
@@ -173,7 +173,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	}
 	b.warnOfMissingDeadLetterTargets(before, ds)
 	if err := b.awaitUpdates(ctx, b.Routes.Load().QueuesOf(q.Name)); err != nil {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	return b.Replicas.AwaitReplicas(ctx, ds)
 }

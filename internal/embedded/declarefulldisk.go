@@ -52,7 +52,7 @@ func (b *Broker) redeclare(
 	}
 	if raises { // an older release of the program, on a node with free space, may have changed something before the version was stored
 		if _, _, err := b.missingTransient(refusal, want, ds); err != nil {
-			return 0, backend.HalfDone(err)
+			return 0, backend.UnknownOutcome(err)
 		}
 	}
 	if b.Mode.AnyNode() { // another call may just have made the bindings

@@ -143,7 +143,7 @@ func (x *addition) admit(ctx context.Context, bytes int64) error {
 			return err
 		}
 	}
-	if b.Gate.Enter(bytes, x.skipsMemoryLimit()) {
+	if b.Gate.TryAcquire(bytes, x.skipsMemoryLimit()) {
 		return nil
 	}
 	if err := x.compareAgain(ctx); err != nil {
@@ -206,7 +206,7 @@ func (x *addition) store(ctx context.Context) error {
 			return nil
 		}
 		if err != nil && partly {
-			return backend.HalfDone(err)
+			return backend.UnknownOutcome(err)
 		}
 		if err != nil {
 			return err

@@ -171,7 +171,7 @@ func (b *Broker) proposeSteps(
 	}
 	err = cmp.Or(first, err)
 	if err != nil && stored && !errors.Is(err, engine.ErrUnknownOutcome) {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	return err
 }

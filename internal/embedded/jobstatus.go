@@ -21,7 +21,7 @@ func (b *Broker) Watch(ctx context.Context, queue, id string, done func(backend.
 	t, holder, err := b.track(ctx, queue, id)
 	if err != nil || !t.Tracks || !t.Found {
 		done(t, err)
-		return backend.Over{}
+		return backend.Completed{}
 	}
 	return holder.Jobs.Watch(t.QueueID, id, done)
 }

@@ -279,7 +279,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 		p.idNumber = p.broker.lastID.Add(1)
 	}
 	p.began = 0
-	if p.broker.Gate.Crowded() {
+	if p.broker.Gate.TooManyBlocked() {
 		p.began = p.broker.Now()
 		before.submit()
 		if r, ok := p.owner.(*relayedPublish); p.failFast || ok && !r.mayBlock {
@@ -290,7 +290,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 			return p.describe(err)
 		}
 	}
-	if !p.broker.Gate.Enter(p.cost(), false) {
+	if !p.broker.Gate.TryAcquire(p.cost(), false) {
 		p.began = cmp.Or(p.began, p.broker.Now())
 		before.submit()
 		// Without Shield, a panic in ctx would leave the waiter queued at the gate.

@@ -133,7 +133,7 @@ func (r *memoryRun) add(p *publication) {
 	r.replica = target
 	r.log = log
 	r.ps = append(r.ps, p)
-	if len(r.ps) == localengine.MemoryAtOnce {
+	if len(r.ps) == localengine.MemoryBatch {
 		r.submit()
 	}
 }

@@ -60,7 +60,7 @@ func (b *Broker) changeAll(ctx context.Context, queue string, change func(contex
 	errs := b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
 	err = cmp.Or(errs...)
 	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, engine.ErrUnknownOutcome) }) {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	return err
 }

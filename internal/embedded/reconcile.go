@@ -62,7 +62,7 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	b.scheduler.wait.declared(ds)
 	b.warnOfMissingDeadLetterTargets(before, ds)
 	if err := b.awaitUpdates(ctx, everUpdated(b.Routes.Load(), ds)); err != nil {
-		return done, backend.HalfDone(err)
+		return done, backend.UnknownOutcome(err)
 	}
 	return done, nil
 }

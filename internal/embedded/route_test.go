@@ -25,7 +25,7 @@ func openTestBroker(t *testing.T) *Broker {
 	require.NoError(t, err)
 	b, err := Open(t.Context(), e, Options{
 		Clock: clock.New(nil, log), Log: log,
-		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.LeastMemory,
+		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.MinMemory,
 		Limits: topology.Limits{Queues: 1000, Bindings: 1000, Schedules: 1000},
 	})
 	require.NoError(t, err)

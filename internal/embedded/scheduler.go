@@ -176,7 +176,7 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 		clear(r.scheduler.copied) // most of these schedules no longer exist
 	}
 	have := r.scheduler.copied[a.Name]
-	maps.DeleteFunc(have, func(fire model.Instant, _ []model.QueueID) bool { return fire < a.Due }) // these runs are done
+	maps.DeleteFunc(have, func(runAt model.Instant, _ []model.QueueID) bool { return runAt < a.Due }) // these runs are done
 	if have == nil || len(have) >= maxCopies {
 		have = make(runCopies)
 		r.scheduler.copied[a.Name] = have
@@ -197,8 +197,8 @@ func (r *scheduleRun) route(a *model.ScheduleState) error {
 		if target.Log.InMemory() {
 			body = nil
 		}
-		debt := model.RunTransfer(a.Name, r.command.RunAt)
-		answer, err := b.Replicas.First.Transfers.Send(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
+		transfer := model.RunTransfer(a.Name, r.command.RunAt)
+		answer, err := b.Replicas.First.Transfers.Send(r.scheduler.Ctx, transfer, target, id, func(dst []byte) []byte {
 			return model.AppendCompressed(dst, &r.message, body, model.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {

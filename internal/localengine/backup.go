@@ -55,7 +55,7 @@ func (e *Engine) pin(ctx context.Context) (*pin, error) {
 		return p, p.err
 	case <-ctx.Done():
 	}
-	gaveUp := ctx.Err() // not under the lock, which the log takes: ctx may be the caller's own type
+	gaveUp := ctx.Err() // outside the lock, which the log's goroutine takes, since ctx may be user code
 	e.pins.mu.Lock()
 	defer e.pins.mu.Unlock()
 	select {

@@ -41,30 +41,30 @@ func (e *Engine) save(ctx context.Context) error {
 // Close writes a checkpoint if that is cheap. It is worthwhile because corruption of the log after the newest checkpoint prevents the whole
 // directory from opening, while corruption before it costs a single message.
 //
-// A checkpoint is cheap if it is no larger than the log that an open would replay without it, or than finalCheckpointFree if that is more.
-// It is never larger than finalCheckpointMax, which limits the time as well: a disk that writes 20 MB a second needs less than half a
-// second. If the disk hangs Close blocks, as it does for the end of the log.
+// A checkpoint is cheap if its size is at most max(log that an open would replay without it, finalCheckpointFree). It is never larger than
+// finalCheckpointMax, which limits the time as well: a disk that writes 20 MB a second needs less than half a second. If the disk hangs,
+// Close blocks, as it does for the end of the log.
 const (
 	finalCheckpointFree       = 256 << 10
 	finalCheckpointMax        = 8 << 20
 	checkpointBytesPerMessage = 12 // approximate bytes of a checkpoint for each message
 )
 
-// closingMark is how Close gets the mark for its checkpoint, which the log only gives on its own goroutine.
-type closingMark struct {
+// finalMark passes the log position for the last checkpoint to Close. The log gives out such a mark only on its own goroutine.
+type finalMark struct {
 	persistent bool // fixed after Open: the directory outlives the engine, and may be written to
 	asked      atomic.Pointer[chan storage.Mark]
 }
 
 // take sends the mark to Close, if that waits for it. It runs between two batches.
-func (p *closingMark) take(store *storage.Log) {
+func (p *finalMark) take(store *storage.Log) {
 	if asked := p.asked.Swap(nil); asked != nil {
 		*asked <- store.Mark() // the channel has room for one
 	}
 }
 
 // end tells Close that there will be no mark.
-func (p *closingMark) end() {
+func (p *finalMark) end() {
 	if asked := p.asked.Swap(nil); asked != nil {
 		close(*asked)
 	}
@@ -81,18 +81,18 @@ func (e *Engine) writeFinalCheckpoint() {
 	state := &checkpoint{}
 	for id, had := range e.unopened {
 		if had.closed == nil {
-			running = false // only the machine of that replica could name its messages
+			running = false // only the machine of that replica knows which messages it refers to
 			break
 		}
 		state.replicas = append(state.replicas, savedReplica{id, had.closed})
 	}
 	e.mu.Unlock()
 	size := stats.Live * checkpointBytesPerMessage
-	if !e.last.persistent || !running || tail == 0 || stats.Failed || stats.Full || stats.Low || size > limit {
+	if !e.final.persistent || !running || tail == 0 || stats.Failed || stats.Full || stats.Low || size > limit {
 		return
 	}
 	asked := make(chan storage.Mark, 1)
-	e.last.asked.Store(&asked)
+	e.final.asked.Store(&asked)
 	e.store.Poke()
 	mark, ok := <-asked
 	if !ok {
@@ -129,7 +129,7 @@ var errCheckpointTooLarge = errors.New("the checkpoint would be larger than the 
 
 // checkpointDue reports whether the log has grown enough for a checkpoint, or one would free space.
 func (e *Engine) checkpointDue() bool {
-	return e.store.SinceCheckpoint() >= max(e.every, 8*e.size.Load()) || e.store.Reclaimable() > 0
+	return e.store.SinceCheckpoint() >= max(e.checkpointBytes, 8*e.size.Load()) || e.store.Reclaimable() > 0
 }
 
 // checkpoint starts to write the state of the machines, unless a checkpoint is already being written. The state is captured here, between
@@ -165,9 +165,9 @@ func (e *Engine) checkpoint() {
 	}()
 }
 
-// capture takes the state of all replicas, or without states that of none. It returns nil if the engine is being closed, or if a replica
-// was never opened, because then no machine knows which messages that replica refers to. If the result is not nil the caller must call
-// saving.Done.
+// capture takes the state of all replicas. If states is false, it returns an empty checkpoint instead. It returns nil if the engine is
+// being closed, or if a replica was never opened, because then no machine knows which messages that replica refers to. If the result is not
+// nil, the caller must call saving.Done.
 func (e *Engine) capture(states bool) (*checkpoint, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

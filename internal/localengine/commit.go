@@ -14,7 +14,7 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 	if err != nil {
 		e.fail(batch, err)
 		e.endPins(StorageError(err))
-		e.last.end()
+		e.final.end()
 		return
 	}
 	for woken := 0; len(batch) > 0; {
@@ -25,14 +25,14 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 		woken += e.apply(batch[:n])
 		batch = batch[n:]
 		if woken >= wakeBatch || len(batch) == 0 && woken > applyBatch/2 {
-			e.yielder.Once() // the publishers are in the run queue of this P
+			e.yielder.Once() // the woken publishers are in the run queue of this P, so let them run
 			woken = 0
 		}
 	}
 	if e.pins.waiting.Load() > 0 {
 		e.takePins()
 	}
-	e.last.take(e.store)
+	e.final.take(e.store)
 	if e.checkpointDue() {
 		e.checkpoint()
 	}
@@ -90,7 +90,7 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 			proposalOf(&batch[i]).Done(answer, nil)
 		}
 	}
-	s.left(int64(len(batch)))
+	s.finish(int64(len(batch)))
 	return woken
 }
 
@@ -101,6 +101,6 @@ func (e *Engine) fail(batch []storage.Committed, err error) {
 		s := e.opened(batch[i].Stream)
 		s.m.Lead(false)
 		proposalOf(&batch[i]).Done(engine.Answer{}, err)
-		s.left(1)
+		s.finish(1)
 	}
 }

@@ -16,10 +16,10 @@ import (
 // Engine commits the commands of all replicas to one storage.Log. Each replica has its own stream of records in it, numbered like the
 // replica.
 type Engine struct {
-	store *storage.Log // fixed after Open, as are all fields above mu
-	log   *slog.Logger
-	every int64                // minimum bytes of log between checkpoints
-	low   storage.LowDiskError // with the directory and the minimum
+	store           *storage.Log // fixed after Open, as are all fields above mu
+	log             *slog.Logger
+	checkpointBytes int64                // minimum bytes of log between checkpoints
+	low             storage.LowDiskError // the template for that error, with the directory and the minimum
 
 	inMemory bool // it has no directory
 
@@ -33,7 +33,7 @@ type Engine struct {
 	saved    atomic.Uint64  // checkpoints written
 	size     atomic.Int64   // bytes of the last checkpoint; the larger it is, the later the next is due
 	pins     pins           // backups and compactions that wait for the next batch
-	last     closingMark    // the checkpoint of Close
+	final    finalMark      // the checkpoint of Close
 
 	entries []engine.Entry // owned by commit; reused
 	bodies  bodies         // owned by commit

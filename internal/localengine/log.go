@@ -17,7 +17,7 @@ type Log struct {
 	replica uint64
 	m       engine.Machine
 	closed  atomic.Bool
-	empty   chan struct{} // capacity 1: closed, and no proposal is pending; sent by left, received by Close
+	empty   chan struct{} // capacity 1; signals that it is closed and nothing is pending; sent by finish, received by Close
 
 	_       [64]byte     // keeps pending, which changes all the time, on another cache line
 	pending atomic.Int64 // proposals that are not done
@@ -35,11 +35,11 @@ func (l *Log) Propose(p engine.Proposal) error {
 	// In this order: Close sets closed and then reads pending, so one of them sees the other.
 	l.pending.Add(1)
 	if l.closed.Load() {
-		l.left(1)
+		l.finish(1)
 		return engine.ErrClosed
 	}
 	if err := l.e.store.Append(l.replica, p.Durable(), p); err != nil {
-		l.left(1)
+		l.finish(1)
 		if errors.Is(err, storage.ErrDiskFull) {
 			l.Reclaim()
 		}
@@ -56,15 +56,15 @@ func (l *Log) Propose(p engine.Proposal) error {
 func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
 	l.pending.Add(1) // before closed is read, as in Propose
 	accepted := !l.closed.Load() && l.e.store.BeforeWrite(func() {
-		defer l.left(1)
+		defer l.finish(1)
 		f(func(p engine.Proposal, n int) int {
-			n, _ = l.e.store.AppendMany(l.replica, p.Durable(), p, n) // an error comes again when the rest is proposed alone
-			l.pending.Add(int64(n))                                   // in time, since this goroutine has yet to write them
+			n, _ = l.e.store.AppendMany(l.replica, p.Durable(), p, n) // the rest gets the error when it is proposed alone
+			l.pending.Add(int64(n))                                   // not too late, since this goroutine has yet to write them
 			return n
 		})
 	})
 	if !accepted {
-		l.left(1)
+		l.finish(1)
 	}
 	return accepted
 }
@@ -79,7 +79,7 @@ func (l *Log) Close() error {
 	for l.pending.Load() > 0 {
 		<-l.empty
 	}
-	l.left(0) // for a concurrent Close
+	l.finish(0) // pass the signal on to a concurrent Close
 	l.e.mu.Lock()
 	defer l.e.mu.Unlock()
 	if l.e.replicas[l.replica] != l {
@@ -94,8 +94,8 @@ func (l *Log) Close() error {
 	return nil
 }
 
-// left records that n proposals are done.
-func (l *Log) left(n int64) {
+// finish records that n proposals are done.
+func (l *Log) finish(n int64) {
 	if l.pending.Add(-n) == 0 && l.closed.Load() {
 		chans.Notify(l.empty)
 	}

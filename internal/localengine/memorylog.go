@@ -17,20 +17,20 @@ type MemoryLog struct {
 	m    engine.Machine // fixed
 	gate *admit.Gate    // fixed: is told how much memory the log holds; may be nil
 
-	mu       sync.Mutex // held for each call of m; guards below. Taken before Replica.mu and the lock of gate
-	closed   bool
-	index    uint64
-	entries  []engine.Entry // of one call of m; reused
-	slabs    []*memorySlab  // the slab of each entry's command, nil if that has memory of its own; reused
-	open     *memorySlab    // the slab that commands are written to; nil: none
-	usual    int            // typical size of a command
-	free     []uint32       // unused places in kept; a stack
-	freed    []engine.Ref   // commands without references after the current call of m
-	retired  []*memorySlab  // slabs without commands, which a reader may still be using
-	full     int            // slabs with commands, without open
-	large    int64          // bytes of kept commands outside of slabs
-	reported int64          // the amount that was last reported to gate
-	renewed  uint32         // number of commands ever kept: the upper half of a Ref
+	mu           sync.Mutex // held for each call of m; guards the fields below; taken before the replica lock and that of gate
+	closed       bool
+	index        uint64
+	entries      []engine.Entry // of one call of m; reused
+	slabs        []*memorySlab  // the slab of each entry's command, nil if that has memory of its own; reused
+	open         *memorySlab    // the slab that commands are written to; nil: none
+	typicalBytes int            // typical size of a command
+	free         []uint32       // unused places in kept; a stack
+	freed        []engine.Ref   // commands without references after the current call of m
+	retired      []*memorySlab  // slabs without commands, which a reader may still be using
+	full         int            // slabs that have commands, not counting open
+	large        int64          // bytes of kept commands outside of slabs
+	reported     int64          // the amount that was last reported to gate
+	generation   uint32         // number of commands ever kept: the upper half of a Ref
 
 	readers atomic.Int64 // readers that are copying a command from kept
 
@@ -39,7 +39,7 @@ type MemoryLog struct {
 }
 
 // keptCommand is the command at one place of kept. The lower half of its Ref is the place plus 1. The upper half is different for each
-// command, so that a reader whose delivery is over cannot get the message that now has the place.
+// command, so that a reader whose delivery has ended cannot get a later message in the same place.
 type keptCommand struct {
 	cmd  []byte // nil: the place is free
 	slab *memorySlab
@@ -61,7 +61,7 @@ const (
 	keptBytes       = 64 // memory of a keptCommand
 	memorySlabBytes = 32 << 10
 	maxWasted       = 4 << 10 // bytes that may stay unused at the end of a slab
-	MemoryAtOnce    = 64      // commands in one call of the machine
+	MemoryBatch     = 64      // commands in one call of the machine
 	maxRetired      = 256     // slabs that may wait for readers; more are left to the garbage collector
 	maxPlaces       = 4096    // places that kept has without commands; more are left to the garbage collector
 )
@@ -71,9 +71,9 @@ func NewMemoryLog(m engine.Machine, gate *admit.Gate) *MemoryLog {
 	return &MemoryLog{m: m, gate: gate}
 }
 
-// held is how many bytes the log has for commands that are kept. A full slab counts completely, however little of it is still needed. Slabs
-// that can be reused do not count, so a log without messages holds nothing.
-func (l *MemoryLog) held() int64 {
+// heldBytes returns how much memory the log holds for commands that are kept. A full slab counts completely, however little of it is still
+// needed. Slabs that can be reused do not count, so a log without messages holds nothing.
+func (l *MemoryLog) heldBytes() int64 {
 	held := l.large + memorySlabBytes*int64(l.full) + keptBytes*int64(len(l.kept)-len(l.free))
 	if s := l.open; s != nil && s.live > 0 {
 		held += int64(len(s.all) - len(s.rest))
@@ -98,7 +98,7 @@ func (l *MemoryLog) ProposeAll(ps []engine.Proposal) error {
 		return engine.ErrClosed
 	}
 	for len(ps) > 0 {
-		n := min(len(ps), MemoryAtOnce)
+		n := min(len(ps), MemoryBatch)
 		l.apply(ps[:n])
 		ps = ps[n:]
 	}
@@ -106,21 +106,21 @@ func (l *MemoryLog) ProposeAll(ps []engine.Proposal) error {
 }
 
 func (l *MemoryLog) apply(ps []engine.Proposal) {
-	brings := false
+	holdsMessage := false
 	for _, p := range ps {
 		cmd, slab := l.write(p)
 		l.index++
 		l.entries = append(l.entries, engine.Entry{Index: l.index, Cmd: cmd})
 		l.slabs = append(l.slabs, slab)
-		brings = brings || model.CommandKind(cmd[0]).HoldsMessage()
+		holdsMessage = holdsMessage || model.CommandKind(cmd[0]).HoldsMessage()
 	}
-	if brings {
+	if holdsMessage {
 		l.put()
 	}
 	l.m.Apply(l, l.entries)
 	l.sweep()
 	l.recycle()
-	l.report(l.held())
+	l.report(l.heldBytes())
 	for i, p := range ps {
 		p.Done(l.entries[i].Answer, nil)
 	}
@@ -130,19 +130,19 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 	l.slabs = l.slabs[:0]
 }
 
-// write encodes p into the open slab or, if that has no room, into memory of its own. A new log takes no slab.
+// write encodes p into the open slab or, if that has no room, into memory of its own.
 func (l *MemoryLog) write(p engine.Proposal) ([]byte, *memorySlab) {
-	if l.renewed == 0 && l.open == nil { // up to the first message; a reply queue often gets no second one
+	if l.generation == 0 && l.open == nil { // take no slab for the first message, since a reply queue often gets no second one
 		cmd := p.AppendTo(nil)
 		l.large += int64(len(cmd))
 		return cmd, nil
 	}
-	if l.open == nil || len(l.open.rest) < min(l.usual, maxWasted) {
-		l.renew()
+	if l.open == nil || len(l.open.rest) < min(l.typicalBytes, maxWasted) {
+		l.openSlab()
 	}
 	s := l.open
 	cmd := p.AppendTo(s.rest[:0])
-	l.usual = max(len(cmd), l.usual-l.usual/8)
+	l.typicalBytes = max(len(cmd), l.typicalBytes-l.typicalBytes/8)
 	if len(cmd) > len(s.rest) {
 		l.large += int64(len(cmd))
 		return cmd, nil
@@ -152,8 +152,8 @@ func (l *MemoryLog) write(p engine.Proposal) ([]byte, *memorySlab) {
 	return cmd[:len(cmd):len(cmd)], s
 }
 
-// renew opens another slab.
-func (l *MemoryLog) renew() {
+// openSlab opens another slab.
+func (l *MemoryLog) openSlab() {
 	if s := l.open; s != nil && s.live == 0 {
 		l.retired = append(l.retired, s)
 	} else if s != nil {
@@ -163,8 +163,8 @@ func (l *MemoryLog) renew() {
 	l.open.rest = l.open.all
 }
 
-// leave records that a command in s is no longer needed. s is nil if the command has memory of its own.
-func (l *MemoryLog) leave(s *memorySlab, cmd []byte) {
+// release records that a command in s is no longer needed. s is nil if the command has memory of its own.
+func (l *MemoryLog) release(s *memorySlab, cmd []byte) {
 	if s == nil {
 		l.large -= int64(len(cmd))
 		return
@@ -210,8 +210,8 @@ func (l *MemoryLog) put() {
 			l.kept = append(l.kept, keptCommand{})
 			place = uint32(len(l.kept))
 		}
-		l.renewed++
-		e.Ref = engine.Ref(l.renewed)<<32 | engine.Ref(place)
+		l.generation++
+		e.Ref = engine.Ref(l.generation)<<32 | engine.Ref(place)
 		l.kept[place-1] = keptCommand{cmd: e.Cmd, slab: l.slabs[i], ref: e.Ref}
 	}
 }
@@ -220,7 +220,7 @@ func (l *MemoryLog) put() {
 func (l *MemoryLog) sweep() {
 	for i := range l.entries {
 		if ref := l.entries[i].Ref; ref == 0 {
-			l.leave(l.slabs[i], l.entries[i].Cmd)
+			l.release(l.slabs[i], l.entries[i].Cmd)
 		} else if l.at(ref).refs == 0 {
 			l.freed = append(l.freed, ref)
 		}
@@ -235,7 +235,7 @@ func (l *MemoryLog) sweep() {
 		if k.refs > 0 || k.ref != ref {
 			continue // listed twice
 		}
-		l.leave(k.slab, k.cmd)
+		l.release(k.slab, k.cmd)
 		*k = keptCommand{}
 		l.free = append(l.free, uint32(ref))
 	}

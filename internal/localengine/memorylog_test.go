@@ -114,7 +114,7 @@ func TestMemoryLogHolds(t *testing.T) {
 	require.Zero(t, l.gate.Usage().Transient)
 }
 
-// After a long queue in memory was emptied, nothing is left of it, and who has an old reference finds no new message.
+// After a long queue in memory was emptied, its memory is released, and an old reference does not lead to a new message.
 func TestMemoryLogGivesPlacesBack(t *testing.T) {
 	k := &keepsLast{most: 2 * maxPlaces}
 	l := NewMemoryLog(k, nil)

@@ -46,10 +46,10 @@ func openLog(ctx context.Context, dir string, opts Options, log storage.Options)
 	}
 	clock := clock.New(opts.Clock, nil)
 	for left := opts.DirWait; left > 0 && errors.Is(err, storage.ErrLocked); left -= dirRetry {
-		come := make(chan struct{})
-		stop := clock.AfterFunc(min(left, dirRetry), func() { close(come) })
+		due := make(chan struct{})
+		stop := clock.AfterFunc(min(left, dirRetry), func() { close(due) })
 		select {
-		case <-come:
+		case <-due:
 			l, err = storage.Open(dir, log)
 		case <-ctx.Done():
 			stop()
@@ -70,7 +70,7 @@ func RefuseNodeDir(dir string) error {
 		return errtext.Errorf("%w: %s belongs to a node of a cluster; open the node's directory with replicate.Start",
 			engine.ErrForeignDir, dir)
 	}
-	if has("FORMAT.imported") && retired(dir) {
+	if has("FORMAT.imported") && wasImported(dir) {
 		return errtext.Errorf("%w: a cluster has imported %s, and its jobs would run twice; to roll back, stop the cluster and rename "+
 			"FORMAT.imported to FORMAT", engine.ErrForeignDir, dir)
 	}
@@ -83,8 +83,9 @@ func HasLog(dir string) bool {
 	return slices.Contains(names, "FORMAT")
 }
 
-// retired reports whether replicate.Import has taken its last step in dir. After a crash before that step the directory is still usable.
-func retired(dir string) bool {
+// wasImported reports whether replicate.Import has taken its last step in dir. After a crash before that step the directory is still
+// usable.
+func wasImported(dir string) bool {
 	const format = "bourse log, format 9999\n"
 	f, err := storage.OS.Open(filepath.Join(dir, "FORMAT"))
 	if err != nil {
@@ -122,7 +123,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	if inMemory {
 		dir = "memory"
 		opts.FS = &storage.MemFS{Volatile: true}
-		// the files are already in memory
+		// The files are already in memory, so a cache would gain nothing.
 		cache = -1
 		ahead = -1
 		opts.MinFreeDisk = -1
@@ -148,7 +149,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		spare = int((opts.Preallocate + size - 1) / size)
 	}
 	e := &Engine{
-		log: opts.Logger, every: opts.CheckpointBytes, replicas: make(map[uint64]*Log),
+		log: opts.Logger, checkpointBytes: opts.CheckpointBytes, replicas: make(map[uint64]*Log),
 		low:     storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk},
 		yielder: clock.NewYielder(), inMemory: inMemory,
 	}
@@ -163,7 +164,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	}
 	e.store = log
 	e.bodies.store = log
-	e.last.persistent = !opts.ReadOnly && !inMemory
+	e.final.persistent = !opts.ReadOnly && !inMemory
 	if err := e.load(); err != nil {
 		return nil, errors.Join(openError(err), log.Close())
 	}

@@ -17,15 +17,15 @@ type recovered struct {
 	saved   bool           // it is in the checkpoint
 	bytes   int64          // its size there
 	entries []engine.Entry // the log after the checkpoint
-	closed  io.WriterTo    // replaces all others if the replica was open: the log already counts its references
+	closed  io.WriterTo    // the snapshot of a replica that was open; it replaces the other fields
 }
 
-// counted ignores references, because the log already counts them.
-type counted struct{}
+// alreadyCounted is the engine.Bodies for the snapshot of a closed replica. It ignores references, because the log already counts them.
+type alreadyCounted struct{}
 
-func (counted) Keep(engine.Ref, int) {}
+func (alreadyCounted) Keep(engine.Ref, int) {}
 
-func (counted) Free(engine.Ref) {}
+func (alreadyCounted) Free(engine.Ref) {}
 
 // Open replays the log on its first call. The entries of other replicas stay in memory until those are opened.
 func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (engine.Log, error) {
@@ -46,7 +46,7 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 			if _, err := had.closed.WriteTo(&b); err != nil {
 				return nil, err
 			}
-			if err := m.Restore(counted{}, &b); err != nil {
+			if err := m.Restore(alreadyCounted{}, &b); err != nil {
 				return nil, err
 			}
 		}
@@ -126,7 +126,7 @@ func RefuseNewer(err *error) {
 	}
 }
 
-// replayed applies entries that an earlier process wrote.
+// applyReplayed applies entries that an earlier process wrote.
 func applyReplayed(m engine.Machine, refs *bodies, entries []engine.Entry) (err error) {
 	defer RefuseNewer(&err)
 	m.Apply(refs, entries)
@@ -181,7 +181,7 @@ func (e *Engine) restore(replica uint64, m engine.Machine, bytes int64) error {
 	return StorageError(err)
 }
 
-// measured is a reader that reports how much is left, see wire.ReaderOf.
+// sizedReader is a reader that reports how much is left, see wire.ReaderOf.
 type sizedReader struct {
 	io.Reader
 	left int

@@ -9,13 +9,13 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// extender extends the ack deadlines of one lane's deliveries: those of running handlers, and those that wait in the buffer. It has one
-// timer and no goroutine, however many deliveries there are. Without WorkOptions.AutoExtend only coverTimeout does anything.
+// extender extends the ack deadlines of one subscription's deliveries: those of running handlers, and those that wait in the buffer. It has
+// one timer and no goroutine, however many deliveries there are. Without WorkOptions.AutoExtend only coverTimeout does anything.
 //
 // It scans six times per AckDeadline, and renews each deadline of which a third has passed. So a handler that returns sooner costs no log
 // record, and if an extension fails, for example on a full disk, there is time for two retries.
 type extender struct {
-	lane  *lane // fixed, like clock and auto
+	sub   *subscription // fixed, like clock and auto
 	clock *clock.Keeper
 	auto  bool // WorkOptions.AutoExtend
 
@@ -28,13 +28,13 @@ type extender struct {
 
 // extendable is a delivery whose handler is running.
 type extendable struct {
-	lease *Lease
-	ctx   *handlerContext // once it has expired the delivery is no longer extended
-	index int             // in extender.running
+	unacked *Unacked
+	ctx     *handlerContext // once it has expired the delivery is no longer extended
+	index   int             // in extender.running
 }
 
-func newExtender(l *lane) *extender {
-	x := &extender{lane: l, clock: l.w.Clock, auto: l.w.AutoExtend}
+func newExtender(sub *subscription) *extender {
+	x := &extender{sub: sub, clock: sub.w.Clock, auto: sub.w.AutoExtend}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.auto {
@@ -43,17 +43,17 @@ func newExtender(l *lane) *extender {
 	return x
 }
 
-func (x *extender) begin(ctx *handlerContext, d *Lease) *extendable {
+func (x *extender) begin(ctx *handlerContext, u *Unacked) *extendable {
 	if !x.auto {
 		return nil
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	e := &extendable{lease: d, ctx: ctx, index: len(x.running)}
+	e := &extendable{unacked: u, ctx: ctx, index: len(x.running)}
 	x.running = append(x.running, e)
 	// Normally half of the deadline is left at the next scan. Scan earlier if an Update has shortened AckDeadline since the last one.
 	now := x.clock.Now()
-	if half := (d.Deadline() - now) / 2; x.next > now+half && x.stop() {
+	if half := (u.Deadline() - now) / 2; x.next > now+half && x.stop() {
 		x.setLocked(time.Duration(half))
 	}
 	return e
@@ -95,7 +95,7 @@ func (x *extender) setLocked(after time.Duration) {
 }
 
 // ackDeadline returns the current Queue.AckDeadline.
-func (x *extender) ackDeadline() time.Duration { return x.lane.Consumer.AckDeadline() }
+func (x *extender) ackDeadline() time.Duration { return x.sub.Consumer.AckDeadline() }
 
 func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 
@@ -116,36 +116,36 @@ func (x *extender) extend(by time.Duration, limit model.Instant) {
 	for _, e := range running {
 		// Errors are ignored: either the delivery has ended, or the next scan retries.
 		switch {
-		case e.ctx.expired() || e.lease.Deadline() > limit:
-		case e.lease.removed(): // its handler is still running, and may block a message group
-			_ = e.lease.extendUnchecked(by)
+		case e.ctx.expired() || e.unacked.Deadline() > limit:
+		case e.unacked.removed(): // its handler is still running, and may block a message group
+			_ = e.unacked.extendUnchecked(by)
 		default:
-			_ = e.lease.Extend(by)
+			_ = e.unacked.Extend(by)
 		}
 	}
-	x.lane.Consumer.ExtendWaiting(by, limit)
+	x.sub.Consumer.ExtendWaiting(by, limit)
 }
 
-// coverTimeout extends d if its handler would have too little time to clean up after the timeout of ctx. Otherwise the message would be
+// coverTimeout extends u if its handler would have too little time to clean up after the timeout of ctx. Otherwise the message would be
 // redelivered while the handler is still running, and the handler's result would not count.
-func (x *extender) coverTimeout(d *Lease, ctx *handlerContext) {
+func (x *extender) coverTimeout(u *Unacked, ctx *handlerContext) {
 	whole := x.ackDeadline()
 	left := min(ctx.timeoutAt.Sub(x.clock.Time()), model.MaxAckDeadline)
-	has := time.Duration(d.Deadline() - x.clock.Now())
+	has := time.Duration(u.Deadline() - x.clock.Now())
 	if has >= left+max(whole/3, returnTimeout) {
 		return
 	}
 	by := left + max(whole, returnTimeout)
-	switch err := d.Extend(min(by, model.MaxAckDeadline)); {
-	case err == nil && by <= model.MaxAckDeadline, d.Check() != nil:
+	switch err := u.Extend(min(by, model.MaxAckDeadline)); {
+	case err == nil && by <= model.MaxAckDeadline, u.Check() != nil:
 		return
 	case err == nil: // one extension cannot reach that far
 		has = model.MaxAckDeadline
 	default:
-		x.lane.w.Log.Warn("a delivery cannot be extended, so its handler may end before its timeout",
-			"queue", x.lane.Info.Queue.Name, "err", err)
+		x.sub.w.Log.Warn("a delivery cannot be extended, so its handler may end before its timeout",
+			"queue", x.sub.Info.Queue.Name, "err", err)
 	}
 	if has > returnTimeout {
-		ctx.later(has/2, func() { x.coverTimeout(d, ctx) })
+		ctx.later(has/2, func() { x.coverTimeout(u, ctx) })
 	}
 }

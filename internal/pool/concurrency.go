@@ -11,7 +11,8 @@ import (
 )
 
 // slots limits the handler goroutines of one call of Broker.Work. Each session of that call has a Work of its own, and they share the
-// slots. So a leftover, a handler that ignores the end of its session, counts against Concurrency until it returns.
+// slots. A leftover is a handler that keeps running although its session has ended. It holds its slot, and so counts against Concurrency,
+// until it returns.
 type slots struct {
 	taken chan struct{} // a semaphore with capacity Concurrency; fixed, like total
 	total *atomic.Int64 // the slots that are taken in the whole broker
@@ -69,8 +70,8 @@ func (s *slots) beginGrace(now model.Instant) {
 func (w *Work) replaceLeftovers(start func()) {
 	resume := make(chan struct{})
 	if w.freeAtStart == 0 && w.pool == nil { // prefetched messages would wait for a handler that may never return
-		for _, l := range w.lanes {
-			l.park(resume)
+		for _, sub := range w.subs {
+			sub.park(resume)
 		}
 	}
 	for n := w.freeAtStart; n < w.Concurrency && w.slots.take(w.intake.Done()); n++ {

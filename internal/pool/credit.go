@@ -18,49 +18,49 @@ import (
 //
 // A queue immediately fills the room that an ack makes. So a delivery leaves held, and the lower prefetch is proposed, before the ack.
 type credit struct {
-	p       *pool // fixed, like lane and overlay
-	lane    *lane
+	p       *pool // fixed, like sub and overlay
+	sub     *subscription
 	overlay bool
 
 	held        map[backend.Ticket]struct{} // unacked deliveries that went to a handler; guarded by pool.mu, like all fields before want
-	claims      int                         // free handlers that wait for this queue
-	spare       int                         // for idle handlers, which other queues count too
-	backlog     int                         // messages without a claim, as of the last refresh
+	claims      int                         // free handlers that wait for a delivery from this queue
+	spare       int                         // credit for idle handlers, which the other queues offer too
+	backlog     int                         // deliverable messages without a claim, as of the last refresh
 	rateOpens   model.Instant               // when the Rate allows the next delivery, as of the last refresh; 0: now
 	requeueCost int                         // 1 if a requeued delivery counts against the Rate, else 0
 	eager       bool                        // spare covers every idle handler, not a fraction of them
 	polled      bool                        // spare stays 0, and idle handlers poll for a backlog instead
 
-	want    atomic.Int32 // the prefetch; stored under pool.mu
-	claimed atomic.Bool  // claims > 0; stored under pool.mu
-	dry     atomic.Bool  // the queue had nothing to deliver when its log last answered
-	stale   atomic.Bool  // held may contain deliveries that the queue has ended
-	silent  atomic.Int32 // calls of pool.passStalledLocked since the log last answered
-	unsure  atomic.Bool  // the queue's prefetch may differ from sent
+	want       atomic.Int32 // the prefetch; stored under pool.mu
+	claimed    atomic.Bool  // claims > 0; stored under pool.mu
+	wasEmpty   atomic.Bool  // the queue had nothing to deliver at its last answer
+	stale      atomic.Bool  // held may contain deliveries that the queue has ended
+	unanswered atomic.Int32 // calls of pool.skipStalledLocked since the log last answered
+	inDoubt    atomic.Bool  // the queue's prefetch may differ from sent
 
 	sending invariant.Mutex // held while a prefetch is proposed; guards sent
 	sent    int32
 }
 
-func (p *pool) newCredit(l *lane, overlay bool) *credit {
-	c := &credit{p: p, lane: l, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.initial), sent: p.initial}
+func (p *pool) newCredit(sub *subscription, overlay bool) *credit {
+	c := &credit{p: p, sub: sub, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.initial), sent: p.initial}
 	c.want.Store(p.initial)
 	return c
 }
 
 // standby reports whether another consumer is the single active one. This one then keeps its prefetch, or it could not be elected.
 func (c *credit) standby() bool {
-	return c.lane.Info.Queue.SingleActiveConsumer && (c.overlay || c.lane.Consumer.Epoch() == 0)
+	return c.sub.Info.Queue.SingleActiveConsumer && (c.overlay || c.sub.Consumer.Epoch() == 0)
 }
 
-func (c *credit) queueState() (backend.Backlog, bool) { return c.lane.Consumer.Backlog(c.overlay) }
+func (c *credit) queueState() (backend.Backlog, bool) { return c.sub.Consumer.Backlog(c.overlay) }
 
 const (
-	// trustedBacklog is how many claims may be made without a refresh.
+	// trustedBacklog is how many claims may be made before the state of the queue is read again.
 	trustedBacklog = 64
 	pollInterval   = 20 * time.Millisecond
-	// minPolledRefill is how long a Rate must take to refill its Burst for the queue to be polled. A faster one would lose more deliveries
-	// while the credit is in flight than to a requeue.
+	// minPolledRefill is how long a Rate must take to refill its Burst for the queue to be polled. With a faster Rate, polling would lose
+	// more deliveries while the credit is on its way than requeuing the excess does.
 	minPolledRefill = 100 * time.Millisecond
 )
 
@@ -74,7 +74,7 @@ func (c *credit) refreshLocked() (grouped bool) {
 	c.backlog = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog)
 	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
-	c.eager = len(c.p.w.lanes) == 1 || b.NoWait || c.p.w.Priority > 0
+	c.eager = len(c.p.w.subs) == 1 || b.NoWait || c.p.w.Priority > 0
 	c.requeueCost = 0
 	c.polled = false
 	if b.Charged {
@@ -101,7 +101,7 @@ func (c *credit) nextPoll() time.Duration {
 // backloggedLocked reports whether a claim would bring a delivery. settling says that a delivery of c is about to be settled, which may
 // unblock the next message of its message group.
 func (c *credit) backloggedLocked(settling bool) bool {
-	if c.spare > 0 || c.silent.Load() >= stalledAfter || c.standby() || c.lane.aside.Load() {
+	if c.spare > 0 || c.unanswered.Load() >= stalledAfter || c.standby() || c.sub.suspended.Load() {
 		return false // with spare credit the queue delivers without a claim
 	}
 	if c.backlog > 0 {
@@ -120,7 +120,7 @@ func (c *credit) claimLocked(n int) {
 	c.p.claims += n
 }
 
-// dropClaimsLocked frees the handlers that wait for this queue to serve others.
+// dropClaimsLocked turns the claims on this queue into spare credit, so that their handlers can serve other queues.
 func (c *credit) dropClaimsLocked() {
 	c.backlog = 0
 	c.spare = c.spare + c.claims
@@ -129,27 +129,27 @@ func (c *credit) dropClaimsLocked() {
 
 // reconcileLocked compares the credit with the queue if an event has put it in doubt.
 func (c *credit) reconcileLocked() {
-	if c.unsure.Load() {
+	if c.inDoubt.Load() {
 		c.p.afterLocked(timerResend, retryPrefetch/10, func() { c.p.changed = append(c.p.changed, c.p.credits...) })
 	}
-	if c.lane.aside.Load() {
+	if c.sub.suspended.Load() {
 		c.dropClaimsLocked()
 	}
 	if c.stale.Load() && c.stale.Swap(false) {
 		c.p.tickets = slices.AppendSeq(c.p.tickets[:0], maps.Keys(c.held))
-		for _, t := range c.lane.Consumer.Ended(c.p.tickets) {
+		for _, t := range c.sub.Consumer.Ended(c.p.tickets) {
 			delete(c.held, t)
 		}
 		c.refreshLocked()
 	}
-	if !c.dry.Load() || !c.dry.Swap(false) || c.claims == 0 {
+	if !c.wasEmpty.Load() || !c.wasEmpty.Swap(false) || c.claims == 0 {
 		return
 	}
 	switch b, ok := c.queueState(); {
 	case !ok || b.Deliverable > 0:
 	case b.Unacked > len(c.held):
 		c.backlog = 0
-		c.dry.Store(true) // a delivery or an ack is in flight, and will cause another step
+		c.wasEmpty.Store(true) // a delivery or an ack is in flight, and will cause another step
 	default:
 		c.dropClaimsLocked()
 	}
@@ -191,7 +191,7 @@ func (c *credit) markStale() {
 
 func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	switch e {
-	case backend.Aborted, backend.NotExtended: // see lane.Notify
+	case backend.Aborted, backend.NotExtended: // see subscription.Notify
 	case backend.NotSettled:
 		c.restore(t)
 	case backend.Discarding:
@@ -202,32 +202,33 @@ func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	case backend.Answered:
 		c.answered()
 	case backend.PrefetchUnknown:
-		c.unsure.Store(true) // reconcileLocked resends it after a backoff
+		c.inDoubt.Store(true) // reconcileLocked resends it after a backoff
 		c.p.wake()
 	case backend.OverlayAttached:
-		c.lane.hasOverlay.Store(true)
+		c.sub.hasOverlay.Store(true)
 	}
 }
 
 // answered is called when the queue has applied a command of this consumer.
 func (c *credit) answered() {
-	c.silent.Store(0)
+	c.unanswered.Store(0)
 	if !c.claimed.Load() {
 		return
 	}
 	if b, ok := c.queueState(); ok && b.Deliverable == 0 {
-		c.dry.Store(true)
+		c.wasEmpty.Store(true)
 		c.p.wake()
 	}
 }
 
-// send ensures that the prefetch precedes the caller's next proposal in the log. ctx bounds the wait for room there.
+// send proposes the prefetch if it has changed. It is then ahead of the caller's next proposal in the log. ctx limits the wait for room
+// there.
 func (c *credit) send(ctx context.Context) {
 	c.sending.Lock()
 	defer c.sending.Unlock()
-	n, unsure := c.want.Load(), c.unsure.Load() && c.unsure.Swap(false)
-	if n != c.sent || unsure {
+	n, inDoubt := c.want.Load(), c.inDoubt.Load() && c.inDoubt.Swap(false)
+	if n != c.sent || inDoubt {
 		c.sent = n
-		c.lane.Consumer.SetPrefetch(ctx, c.overlay, n, unsure)
+		c.sub.Consumer.SetPrefetch(ctx, c.overlay, n, inDoubt)
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// planLocked gives a claim or spare credit to each free handler that has no claim. last, if not nil, has just finished a job.
+// planLocked gives a claim or spare credit to each free handler that has no claim. last is the credit of a job that has just finished, or
+// nil.
 func (p *pool) planLocked(last *credit) {
 	if p.closed || p.w.intake.Err() != nil {
 		return
@@ -14,16 +15,17 @@ func (p *pool) planLocked(last *credit) {
 	for len(p.credits) > 1 && p.claims < p.free && p.claimLocked(last) {
 	}
 	if p.claims > 0 {
-		p.afterLocked(timerStall, stallTimeout/stalledAfter, p.passStalledLocked)
+		p.afterLocked(timerStall, stallTimeout/stalledAfter, p.skipStalledLocked)
 	}
 	idle, surplus := p.free-p.claims, 0
 	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
-		last.spare++ // keeps its prefetch unchanged; with at least 2, a trickle of jobs needs no command at all
+		// This keeps the prefetch of last unchanged. With a spare credit of at least 2, a trickle of jobs needs no command at all.
+		last.spare++
 	}
 	for _, c := range p.credits {
 		switch {
 		case c.standby():
-		case c.lane.aside.Load():
+		case c.sub.suspended.Load():
 			c.spare = 0
 		case c.polled:
 			c.spare = 0
@@ -44,22 +46,22 @@ func (p *pool) planLocked(last *credit) {
 	}
 }
 
-// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Among the shards of a queue it chooses
-// the one with the fewest jobs in this Work, which is often that of last and then needs no command.
+// claimLocked makes a claim on the queue whose turn it is, and returns false if no queue has a backlog. Among the shards of a queue it
+// chooses the one with the fewest jobs in this Work. That is often the shard of last, whose prefetch then needs no command.
 func (p *pool) claimLocked(last *credit) bool {
 	for i, s := range p.shares {
 		var best *credit
-		for _, l := range s.lanes {
-			if best != nil && !l.precedesLocked(best.lane) {
+		for _, sub := range s.subs {
+			if best != nil && !sub.precedesLocked(best.sub) {
 				continue
 			}
-			if c := l.backloggedLocked(last); c != nil {
+			if c := sub.backloggedLocked(last); c != nil {
 				best = c
 			}
 		}
 		if best != nil {
 			p.served++
-			best.lane.served = p.served
+			best.sub.served = p.served
 			best.backlog--
 			best.claimLocked(1)
 			p.shares.served(i)
@@ -95,34 +97,34 @@ func (p *pool) trimLocked(idle, n int) {
 	}
 }
 
-// stalledAfter is the number of calls of passStalledLocked after which a queue whose log does not answer loses its claims.
+// stalledAfter is the number of calls of skipStalledLocked after which a queue whose log does not answer loses its claims.
 const stalledAfter = 2
 
-// passStalledLocked frees the handlers that wait for a stalled log. Its queue gets no claims until the log answers.
-func (p *pool) passStalledLocked() {
+// skipStalledLocked frees the handlers that wait for a log that does not answer. Its queue gets no claims until the log answers again.
+func (p *pool) skipStalledLocked() {
 	for _, c := range p.credits {
-		if c.claims > 0 && c.silent.Add(1) >= stalledAfter {
+		if c.claims > 0 && c.unanswered.Add(1) >= stalledAfter {
 			c.dropClaimsLocked()
 		}
 	}
 }
 
-// laneCredit is the state that a pool keeps for a lane.
-type laneCredit struct {
+// subCredit is the state that a pool keeps for a subscription.
+type subCredit struct {
 	share   *share
-	credits []*credit // those of lane.allCredits that the pool has adopted
+	credits []*credit // those of subscription.allCredits that the pool has adopted
 	served  uint64    // pool.served at its last job
 }
 
-func (l *lane) precedesLocked(other *lane) bool {
-	a, b := l.credits[0], other.credits[0]
+func (sub *subscription) precedesLocked(other *subscription) bool {
+	a, b := sub.credits[0], other.credits[0]
 	n, m := len(a.held)+a.claims, len(b.held)+b.claims
-	return n < m || n == m && l.served < other.served
+	return n < m || n == m && sub.served < other.served
 }
 
-// backloggedLocked returns the credit through which the lane's next message would come, or nil.
-func (l *lane) backloggedLocked(last *credit) (found *credit) {
-	for _, c := range l.credits {
+// backloggedLocked returns the credit through which the next message of sub would come, or nil.
+func (sub *subscription) backloggedLocked(last *credit) (found *credit) {
+	for _, c := range sub.credits {
 		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
 			found = c
 		}

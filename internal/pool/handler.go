@@ -15,7 +15,7 @@ import (
 
 // Job is a delivery whose message has been read. The fields after Delivery are copies, because the handler may modify the delivery.
 type Job struct {
-	Lease     *Lease
+	Unacked   *Unacked
 	Delivery  any // a *bourse.Delivery
 	Queue, ID string
 	Attempt   int // failures before this attempt, plus one
@@ -26,62 +26,62 @@ type Job struct {
 }
 
 // handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
-func (w *Work) handle(l *lane, j *Job) {
-	d, timeout := j.Lease, cmp.Or(j.Timeout, w.Timeout)
+func (w *Work) handle(sub *subscription, j *Job) {
+	u, timeout := j.Unacked, cmp.Or(j.Timeout, w.Timeout)
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
-	ctx.lease = d
+	ctx.unacked = u
 	if !w.begin(ctx) {
-		d.abandonRemoved()
+		u.abandonRemoved()
 		return // closing the consumer requeues it
 	}
-	if d.removed() { // possibly before begin, when the Aborted event found no handler
+	if u.removed() { // the message may have been aborted before begin, when the event found no handler
 		w.end(ctx)
-		w.free(d)
-		d.abandonRemoved()
+		w.free(u)
+		u.abandonRemoved()
 		return
 	}
-	d.ctx = ctx
-	d.syncContext() // the deadline counts from the delivery, which may have waited for this handler
+	u.ctx = ctx
+	u.syncContext() // the deadline counts from the delivery, which may have waited for this handler
 	if w.turns != nil {
-		l.renew(d)
+		sub.renew(u)
 	}
 	if timeout > 0 && !w.AutoExtend {
-		l.extender.coverTimeout(d, ctx)
+		sub.extender.coverTimeout(u, ctx)
 	}
-	extended := l.extender.begin(ctx, d)
-	r := result{verdict: model.SettleNack, backoff: -1, note: "the handler called runtime.Goexit"}
+	extended := sub.extender.begin(ctx, u)
+	r := result{kind: model.SettleNack, backoff: -1, note: "the handler called runtime.Goexit"}
 	defer func() {
-		l.extender.end(extended)
+		sub.extender.end(extended)
 		ctx.end(nil)
 		canceled := w.end(ctx)
-		w.free(d)
-		w.settle(l, j, &r, canceled)
+		w.free(u)
+		w.settle(sub, j, &r, canceled)
 	}()
-	w.timedCall(l.times, ctx, j, &r)
+	w.timedCall(sub.times, ctx, j, &r)
 }
 
-// free tells the pool that the handler of d can take another job.
-func (w *Work) free(d *Lease) {
+// free tells the pool that the handler of u can take another job.
+func (w *Work) free(u *Unacked) {
 	if w.pool != nil {
-		w.pool.finished(d.credit(), d)
+		w.pool.finished(u.credit(), u)
 	}
 }
 
 // settle acks, nacks or rejects a delivery as r says. If the handler stopped because its Work did, its error is not a failure of the
 // message. The message is then released once the queue can no longer redeliver it to this Work, or requeued when the consumer closes.
-func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
-	d := j.Lease
-	if r.verdict != model.SettleAck && (canceled || r.stopped) {
+func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
+	u := j.Unacked
+	if r.kind != model.SettleAck && (canceled || r.stopped) {
 		w.Log.Debug("a handler stopped", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
-		if canceled || !w.awaitStopped(l) {
-			d.abandonRemoved()
+		if canceled || !w.awaitStopped(sub) {
+			u.abandonRemoved()
 			return
 		}
-		*r = result{verdict: model.SettleRelease}
+		*r = result{kind: model.SettleRelease}
 	}
-	err := d.Settle(r.verdict, r.backoff, r.note)
+	err := u.Settle(r.kind, r.backoff, r.note)
 	switch {
-	case err == nil && (r.verdict == model.SettleNack || r.verdict == model.SettleReject):
+	case err == nil && (r.kind == model.SettleNack || r.kind == model.SettleReject):
 		w.Log.Debug("a handler failed", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 		if r.backoff < 0 {
 			w.Nacked(j)
@@ -89,7 +89,7 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	case err != nil && !errors.Is(err, backend.ErrUnknownDelivery):
 		// ErrUnknownDelivery means that the handler settled the delivery itself. ErrStaleDelivery and ErrClosed mean that the delivery has
 		// ended: the message is elsewhere by now, and this result does not count.
-		if r.verdict == model.SettleAck && errors.Is(err, backend.ErrStaleDelivery) && !d.removed() {
+		if r.kind == model.SettleAck && errors.Is(err, backend.ErrStaleDelivery) && !u.removed() {
 			w.Log.Warn("a handler finished after the ack deadline, and its message was requeued", "queue", j.Queue, "id", j.ID,
 				"attempt", j.Attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
 			return
@@ -98,9 +98,10 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	}
 }
 
-// timedCall is call, with its duration sampled. The deadline serves as the timestamp, since it tells when the message was delivered.
+// timedCall is call, and samples its duration. The ack deadline serves as the timestamp of the sample, since it tells when the message was
+// delivered.
 func (w *Work) timedCall(times *meter.Stopwatch, ctx *handlerContext, j *Job, r *result) {
-	stamp := j.Lease.Deadline()
+	stamp := j.Unacked.Deadline()
 	if weight := times.Weight(j.Tag, stamp); weight != 0 {
 		begin := w.Clock.Own()
 		defer func() { times.Add(begin, w.Clock.Own(), stamp, weight) }()
@@ -129,7 +130,7 @@ func (w *Work) call(ctx context.Context, j *Job, r *result) {
 	}()
 	err = w.Handler(ctx, j.Delivery)
 	if err == nil {
-		*r = result{verdict: model.SettleAck}
+		*r = result{kind: model.SettleAck}
 	} else {
 		r.classify(err)
 		r.note = err.Error() // after classify, whose decision holds even if Error panics

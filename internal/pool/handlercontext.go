@@ -19,7 +19,7 @@ type handlerContext struct {
 	clock      *clock.Keeper
 	timeoutAt  time.Time // zero: no timeout
 	autoExtend bool      // the ack deadline is extended until timeoutAt
-	lease      *Lease    // set before h is in Work.running
+	unacked    *Unacked  // set before h is in Work.running
 	index      int       // in Work.running; guarded by Work.mu
 
 	once sync.Once
@@ -28,7 +28,7 @@ type handlerContext struct {
 
 	mu         invariant.Mutex // guards below; leaf lock
 	deadline   time.Time
-	generation int // of the timer, so that one which was replaced just as it expired does nothing
+	generation int // of the timer, so that a timer which was replaced just as it expired does nothing
 	stopTimer  func() bool
 	err        error                      // context.DeadlineExceeded after expiry
 	notify     func()                     // ends ctx with err
@@ -73,8 +73,8 @@ func (h *handlerContext) Value(key any) any {
 // innermostKey is the context key of the innermost *handlerContext.
 type innermostKey struct{}
 
-// follow makes h end when ctx does, until stop is called. If an outer handlerContext ends ctx, h has ended by the time that call returns,
-// which TestClock.Advance relies on. context.AfterFunc alone would end h later, on another goroutine.
+// follow makes h end when ctx does, until stop is called. If it is an outer handlerContext that ends ctx, h has ended when the outer one's
+// call returns, which TestClock.Advance relies on. context.AfterFunc alone would end h later, on another goroutine.
 func (h *handlerContext) follow(ctx context.Context) (stop func()) {
 	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no user code, so it may be used under locks
 	var once sync.Once
@@ -248,12 +248,12 @@ func (h *handlerContext) endLocked() {
 }
 
 // Within calls run with a context that also ends after timeout, and extends the delivery if its ack deadline is too early for that.
-func (l *Lease) Within(ctx context.Context, clock *clock.Keeper, timeout time.Duration, run func(context.Context) error) error {
+func (u *Unacked) Within(ctx context.Context, clock *clock.Keeper, timeout time.Duration, run func(context.Context) error) error {
 	h := newHandlerContext(context.WithoutCancel(ctx), clock, timeout, true)
 	h.setDeadline(h.timeoutAt)
 	defer h.end(nil)
-	if l.ctx != nil && l.ctx.timeoutAt.IsZero() { // otherwise the Work extends the delivery for its own timeout
-		l.lane.extender.coverTimeout(l, h)
+	if u.ctx != nil && u.ctx.timeoutAt.IsZero() { // otherwise the Work extends the delivery for its own timeout
+		u.sub.extender.coverTimeout(u, h)
 	}
 	defer h.follow(ctx)()
 	return run(timeoutContext{h, ctx})

@@ -11,7 +11,7 @@ import (
 
 // result says how to settle the delivery of a handler that has returned. It holds only plain values, so using it runs no user code.
 type result struct {
-	verdict model.SettleKind // SettleAck, SettleNack, SettleReject or SettleRelease
+	kind    model.SettleKind // SettleAck, SettleNack, SettleReject or SettleRelease
 	backoff time.Duration    // for SettleNack; negative: use Queue.Retry
 	note    string           // the error text
 	stopped bool             // the handler stopped because its Work did
@@ -23,19 +23,19 @@ func (r *result) classify(err error) {
 	var retry RetryAfter
 	switch {
 	case errors.As(err, &reject):
-		r.verdict = model.SettleReject
+		r.kind = model.SettleReject
 		r.backoff = 0
 	case errors.As(err, &retry):
 		r.backoff = retry.Pause
 	case errors.Is(err, backend.ErrUnknownKind): // Mux has already released it, unless that failed
-		r.verdict = model.SettleRelease
+		r.kind = model.SettleRelease
 		r.backoff = maxUnknownDelay
 	}
 }
 
 // stopped reports whether the handler returned err because its Work is stopping. r must be classified by err.
 func (w *Work) stopped(r *result, err error) bool {
-	if r.verdict != model.SettleNack || r.backoff >= 0 {
+	if r.kind != model.SettleNack || r.backoff >= 0 {
 		return false
 	}
 	select {
@@ -82,40 +82,40 @@ var errTooLate = errors.New("the handler returned after the deadline of the deli
 
 // Outcome returns the outcome of a handler that returned err, and the error to report. As in Work.settle, err decides only if nothing has
 // ended the delivery before.
-func (l *Lease) Outcome(err error) (JobEnd, error) {
+func (u *Unacked) Outcome(err error) (JobEnd, error) {
 	var why backend.Withdrawal
-	if l.Consumer != nil {
-		why = l.Consumer.Withdrawn(l.Ticket)
+	if u.Consumer != nil {
+		why = u.Consumer.Withdrawn(u.Ticket)
 	}
-	r := result{verdict: model.SettleAck}
+	r := result{kind: model.SettleAck}
 	switch {
 	case why.Removed():
 		return EndAborted, err
 	case why == backend.ByDeadline:
-		r.verdict = model.SettleNack
+		r.kind = model.SettleNack
 		if err == nil {
 			err = errTooLate
 		}
-	case l.unacked.Load():
-		r.verdict = l.verdict
-		if err == nil && l.note != "" {
-			err = errors.New(l.note)
+	case u.notAcked.Load():
+		r.kind = u.kind
+		if err == nil && u.note != "" {
+			err = errors.New(u.note)
 		}
-	case err != nil && l.state.Load() != leaseSettled:
-		r = result{verdict: model.SettleNack, backoff: -1}
+	case err != nil && u.state.Load() != stateSettled:
+		r = result{kind: model.SettleNack, backoff: -1}
 		r.classify(err)
-		if l.lane != nil && (isClosed(l.lane.w.canceled) || l.lane.w.stopped(&r, err)) {
-			r.verdict = model.SettleRelease
+		if u.sub != nil && (isClosed(u.sub.w.canceled) || u.sub.w.stopped(&r, err)) {
+			r.kind = model.SettleRelease
 		}
 	}
 	switch {
-	case r.verdict == model.SettleNack:
+	case r.kind == model.SettleNack:
 		return EndFailed, err
-	case r.verdict == model.SettleReject:
+	case r.kind == model.SettleReject:
 		return EndRejected, err
-	case r.verdict == model.SettleRelease && errors.Is(err, backend.ErrUnknownKind):
+	case r.kind == model.SettleRelease && errors.Is(err, backend.ErrUnknownKind):
 		return EndUnknownKind, err
-	case r.verdict == model.SettleRelease:
+	case r.kind == model.SettleRelease:
 		return EndReleased, err
 	}
 	return EndDone, err

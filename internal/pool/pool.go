@@ -24,7 +24,7 @@ import (
 // first, so the message does not come back until a handler is free.
 type pool struct {
 	w       *Work          // fixed, like all fields before stepping
-	signal  backend.Signal // shared by all lanes
+	signal  backend.Signal // shared by all subscriptions
 	initial int32          // the prefetch with which a consumer attaches
 	more    chan struct{}  // capacity 1: ready has a job, or the pool is closed
 
@@ -33,7 +33,7 @@ type pool struct {
 	offered  []assigned
 	popped   []backend.Delivery
 
-	mu      invariant.Mutex // guards below, and some fields of each credit and lane
+	mu      invariant.Mutex // guards the fields below, and some fields of each credit and subscription
 	shares  shares
 	credits []*credit
 	changed []*credit  // those whose prefetch must be sent, see unlock
@@ -41,7 +41,7 @@ type pool struct {
 	taken   int
 	free    int           // handlers without a job
 	claims  int           // the sum over all credits
-	served  uint64        // counts turns, for laneCredit.served
+	served  uint64        // counts turns, for subCredit.served
 	trimmed model.Instant // see trimLocked
 	timers  [poolTimers]func() bool
 	tickets []backend.Ticket // scratch for credit.reconcileLocked
@@ -64,33 +64,33 @@ const (
 	poolTimers
 )
 
-func newPool(w *Work, lanes int, signal backend.Signal) *pool {
+func newPool(w *Work, subs int, signal backend.Signal) *pool {
 	n := w.freeAtStart
 	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // prefetch 0 would mean the consumer of Get
-	if lanes == 1 {
+	if subs == 1 {
 		p.initial = int32(max(n, 1))
 	}
 	return p
 }
 
-// open starts serving the lanes, which must all be attached, and requeues their excess.
+// open starts serving the subscriptions, which must all be attached, and requeues their excess.
 func (p *pool) open(all shares) {
 	p.mu.Lock()
 	p.shares = all
-	for _, l := range p.w.lanes {
-		p.adoptLocked(l.allCredits[0])
+	for _, sub := range p.w.subs {
+		p.adoptLocked(sub.allCredits[0])
 	}
 	p.mu.Unlock()
 	p.step()
 }
 
 func (p *pool) adoptLocked(c *credit) {
-	c.lane.credits = append(c.lane.credits, c)
+	c.sub.credits = append(c.sub.credits, c)
 	p.credits = append(p.credits, c)
 	c.refreshLocked()
 }
 
-// dispatch runs the steps that no free handler runs, until intake ends.
+// dispatch calls step when a signal comes that no free handler receives. It returns when intake ends.
 func (p *pool) dispatch() {
 	for {
 		select {
@@ -152,40 +152,41 @@ func (p *pool) take() (a assigned, ok bool) {
 	}
 }
 
-// next waits for a free handler's next job. The lane is nil once the pool is closed. After an error the handler counts as free again.
-func (p *pool) next(j *Job) (*lane, error) {
+// next waits for the next job of a free handler. The subscription is nil once the pool is closed. After an error the handler counts as free
+// again.
+func (p *pool) next(j *Job) (*subscription, error) {
 	for a, ok := p.take(); ok; a, ok = p.take() {
 		c := a.from
 		if a.after != nil {
 			<-a.after
 		}
 		if p.w.intake.Err() != nil {
-			if p.w.awaitStopped(c.lane) {
-				c.lane.Consumer.Requeue(a.got.Ticket)
+			if p.w.awaitStopped(c.sub) {
+				c.sub.Consumer.Requeue(a.got.Ticket)
 			}
 			continue
 		}
 		j.taken[0] = a.got
-		err := c.lane.read(j)
-		if j.Lease == nil {
+		err := c.sub.read(j)
+		if j.Unacked == nil {
 			c.markStale() // the queue may count the delivery until its ack deadline
 			p.finished(c, nil)
 		}
-		if j.Lease != nil || err != nil {
-			return c.lane, err
+		if j.Unacked != nil || err != nil {
+			return c.sub, err
 		}
 	}
 	return nil, nil
 }
 
 // finished frees a handler that had a job of c. It is called before the ack is proposed, so that the free handler goes to the queue whose
-// turn it is and not back to c. l is nil if the delivery will not be settled.
-func (p *pool) finished(c *credit, l *Lease) {
-	leaves := l != nil && !l.left.Swap(true)
+// turn it is, and not back to c. u is nil if the delivery will not be settled.
+func (p *pool) finished(c *credit, u *Unacked) {
+	leaves := u != nil && !u.left.Swap(true)
 	p.mu.Lock()
 	p.free++
 	if leaves {
-		delete(c.held, l.Ticket)
+		delete(c.held, u.Ticket)
 	}
 	p.planLocked(c)
 	c.updateLocked()
@@ -223,8 +224,8 @@ func (p *pool) step() bool {
 	p.started = p.started[:0]
 	p.offered = p.offered[:0]
 	for _, s := range p.shares {
-		for _, l := range s.lanes {
-			p.collectLocked(l)
+		for _, sub := range s.subs {
+			p.collectLocked(sub)
 		}
 	}
 	excess := p.admitLocked()
@@ -248,14 +249,14 @@ func (p *pool) step() bool {
 	return len(p.started)+len(excess) > 0
 }
 
-// collectLocked empties the buffer of a lane. Claimed deliveries start, and the others are offered to idle handlers.
-func (p *pool) collectLocked(l *lane) {
-	p.popped, _ = l.Consumer.Take(p.popped[:0], math.MaxInt) // with credit there is no error
-	if len(l.credits) == 1 && l.hasOverlay.Load() {
-		p.adoptLocked(l.allCredits[1])
+// collectLocked empties the buffer of a subscription. Claimed deliveries start, and the others are offered to idle handlers.
+func (p *pool) collectLocked(sub *subscription) {
+	p.popped, _ = sub.Consumer.Take(p.popped[:0], math.MaxInt) // with credit there is no error
+	if len(sub.credits) == 1 && sub.hasOverlay.Load() {
+		p.adoptLocked(sub.allCredits[1])
 	}
 	for _, got := range p.popped {
-		if a := (assigned{from: l.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
+		if a := (assigned{from: sub.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
 			a.from.claimLocked(-1)
 			p.startLocked(a)
 		} else {
@@ -267,7 +268,7 @@ func (p *pool) collectLocked(l *lane) {
 func (p *pool) startLocked(a assigned) {
 	p.free--
 	a.from.held[a.got.Ticket] = struct{}{}
-	a.from.silent.Store(0)
+	a.from.unanswered.Store(0)
 	p.started = append(p.started, a)
 }
 
@@ -280,8 +281,8 @@ func (p *pool) admitLocked() (excess []assigned) {
 	for _, a := range p.offered[:n] {
 		a.from.spare = max(a.from.spare-1, 0)
 		p.served++
-		a.from.lane.served = p.served
-		p.shares.servedEarly(a.from.lane.share)
+		a.from.sub.served = p.served
+		p.shares.servedEarly(a.from.sub.share)
 		p.startLocked(a)
 	}
 	for _, a := range p.offered[n:] {
@@ -300,7 +301,7 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	answers, done := make([]<-chan struct{}, len(excess)), make(chan struct{})
 	for i, a := range excess {
 		a.from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
-		answers[i] = a.from.lane.Consumer.Requeue(a.got.Ticket)
+		answers[i] = a.from.sub.Consumer.Requeue(a.got.Ticket)
 	}
 	if !p.w.spawn(func() {
 		defer close(done)

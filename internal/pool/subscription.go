@@ -11,118 +11,118 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// lane is one consumer of a Work, attached to a queue or a shard. It is also that consumer's backend.Listener.
-type lane struct {
-	Receiver   // fixed after Attach, like all fields before aside
+// subscription is one consumer of a Work, attached to a queue or a shard. It is also that consumer's backend.Listener.
+type subscription struct {
+	Receiver   // fixed after Attach, like all fields before suspended
 	w          *Work
 	name       string // of the queue as the caller gave it, even for a shard
 	extender   *extender
 	times      *meter.Stopwatch // handler durations
 	allCredits [2]*credit       // for the queue and for its overlay; nil without a pool
 
-	aside      atomic.Bool  // standAside has suspended deliveries
-	stopped    atomic.Bool  // stop was called
-	hasOverlay atomic.Bool  // the OverlayAttached event has come
-	stoodAside atomic.Int64 // the last period in which handOver stood aside
+	suspended    atomic.Bool  // suspend has stopped the deliveries
+	stopped      atomic.Bool  // stop was called
+	hasOverlay   atomic.Bool  // the OverlayAttached event has come
+	handedOverIn atomic.Int64 // the last period in which handOver has suspended the deliveries
 
-	laneTurn   // guarded by turns.mu
-	laneCredit // guarded by pool.mu
+	subTurn   // guarded by turns.mu
+	subCredit // guarded by pool.mu
 }
 
-// newLane attaches a consumer to queue, which is name or one of its shards.
-func (w *Work) newLane(ctx context.Context, name, queue string, signal backend.Signal) (*lane, error) {
-	l := &lane{Receiver: Receiver{Signal: signal}, w: w, name: name}
+// newSubscription attaches a consumer to queue, which is name or one of its shards.
+func (w *Work) newSubscription(ctx context.Context, name, queue string, signal backend.Signal) (*subscription, error) {
+	sub := &subscription{Receiver: Receiver{Signal: signal}, w: w, name: name}
 	opts := backend.AttachOptions{Prefetch: int32(w.Prefetch), Priority: int32(w.Priority)}
 	if p := w.pool; p != nil {
-		l.allCredits = [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
+		sub.allCredits = [2]*credit{p.newCredit(sub, false), p.newCredit(sub, true)}
 		opts.Credit = p.initial
 	}
-	if err := l.Attach(ctx, w.Source, queue, opts, l); err != nil {
+	if err := sub.Attach(ctx, w.Source, queue, opts, sub); err != nil {
 		return nil, err
 	}
-	l.extender = newExtender(l)
-	l.times = w.HandlerTimes(l.Info.Queue.ID)
-	return l, nil
+	sub.extender = newExtender(sub)
+	sub.times = w.HandlerTimes(sub.Info.Queue.ID)
+	return sub, nil
 }
 
 // creditOf returns the credit that counts a delivery, or nil if the Work has no pool.
-func (l *lane) creditOf(t backend.Ticket) *credit {
+func (sub *subscription) creditOf(t backend.Ticket) *credit {
 	if t.Overlay {
-		return l.allCredits[1]
+		return sub.allCredits[1]
 	}
-	return l.allCredits[0]
+	return sub.allCredits[0]
 }
 
-func (l *lane) Wake() { l.Signal.Wake() }
+func (sub *subscription) Wake() { sub.Signal.Wake() }
 
-// Ended cancels all handlers of the Work, because the lane's deliveries are being requeued.
-func (l *lane) Ended(err error) {
-	w := l.w
+// Ended cancels all handlers of the Work, because the deliveries of this subscription are being requeued.
+func (sub *subscription) Ended(err error) {
+	w := sub.w
 	w.mu.Lock()
 	if w.lost == nil {
 		w.lost = err
-		w.lostIn = l
+		w.lostIn = sub
 		w.interrupted = len(w.running) > 0
 	}
 	w.mu.Unlock()
 	w.cancelHandlers(err)
 }
 
-func (l *lane) Notify(e backend.Event, t backend.Ticket) {
-	switch c := l.creditOf(t); {
+func (sub *subscription) Notify(e backend.Event, t backend.Ticket) {
+	switch c := sub.creditOf(t); {
 	case e == backend.Aborted:
-		l.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })
+		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })
 	case e == backend.NotExtended:
-		l.withHandler(t, func(h *handlerContext) { h.expire(0) })
+		sub.withHandler(t, func(h *handlerContext) { h.expire(0) })
 	case c != nil:
 		c.notify(e, t)
 	}
 }
 
 // withHandler calls f with the context of the handler that has the delivery, if any.
-func (l *lane) withHandler(t backend.Ticket, f func(*handlerContext)) {
-	l.w.mu.Lock()
-	defer l.w.mu.Unlock()
-	for _, h := range l.w.running {
-		if d := h.lease; d.lane == l && d.Ticket.Tag == t.Tag && d.Ticket.Overlay == t.Overlay {
+func (sub *subscription) withHandler(t backend.Ticket, f func(*handlerContext)) {
+	sub.w.mu.Lock()
+	defer sub.w.mu.Unlock()
+	for _, h := range sub.w.running {
+		if u := h.unacked; u.sub == sub && u.Ticket.Tag == t.Tag && u.Ticket.Overlay == t.Overlay {
 			f(h)
 		}
 	}
 }
 
 // stop ends the flow of deliveries. The channel is closed once the queue knows.
-func (l *lane) stop() <-chan struct{} {
-	l.stopped.Store(true)
-	return l.Consumer.Stop()
+func (sub *subscription) stop() <-chan struct{} {
+	sub.stopped.Store(true)
+	return sub.Consumer.Stop()
 }
 
-func (l *lane) poll(j *Job, limit int) (bool, error) {
-	got, err := l.Consumer.Take(j.taken[:0], limit)
-	return len(got) > 0, l.Describe("next", err)
+func (sub *subscription) poll(j *Job, limit int) (bool, error) {
+	got, err := sub.Consumer.Take(j.taken[:0], limit)
+	return len(got) > 0, sub.Describe("next", err)
 }
 
-// read reads the message of the delivery in j. If the delivery has ended meanwhile, j gets no lease and there is no error.
-func (l *lane) read(j *Job) error {
-	err := l.w.Read(l.Consumer, &j.taken[0], j)
+// read reads the message of the delivery in j. If the delivery has ended meanwhile, j.Unacked stays nil and there is no error.
+func (sub *subscription) read(j *Job) error {
+	err := sub.w.Read(sub.Consumer, &j.taken[0], j)
 	if err == nil {
-		j.Lease.lane = l
+		j.Unacked.sub = sub
 	} else if errors.Is(err, backend.ErrStaleDelivery) {
 		err = nil
 	}
-	return l.Describe("next", err)
+	return sub.Describe("next", err)
 }
 
-// next waits for the next job of a Work that has no other lane and no pool.
-func (l *lane) next(ctx context.Context, j *Job) error {
-	for j.Lease == nil {
-		if err := l.Interrupted(ctx); err != nil {
+// next waits for the next job of a Work that has no other subscription and no pool.
+func (sub *subscription) next(ctx context.Context, j *Job) error {
+	for j.Unacked == nil {
+		if err := sub.Interrupted(ctx); err != nil {
 			return err
 		}
-		ok, err := l.poll(j, 1)
+		ok, err := sub.poll(j, 1)
 		if ok {
-			err = l.read(j)
+			err = sub.read(j)
 		} else if err == nil {
-			l.Wait(ctx)
+			sub.Wait(ctx)
 		}
 		if err != nil {
 			return err
@@ -131,69 +131,70 @@ func (l *lane) next(ctx context.Context, j *Job) error {
 	return nil
 }
 
-// only reads the job of a WorkOne, if there is one. The queue delivers nothing after it.
-func (l *lane) only(j *Job) error {
-	l.Consumer.AwaitSteps()
-	if ok, err := l.poll(j, 1); !ok {
+// takeOnlyJob reads the job of a WorkOne, if there is one. The queue delivers nothing after it.
+func (sub *subscription) takeOnlyJob(j *Job) error {
+	sub.Consumer.AwaitSteps()
+	if ok, err := sub.poll(j, 1); !ok {
 		return err
 	}
-	<-l.stop()
-	err := l.read(j)
-	if j.Lease != nil {
-		l.w.mu.Lock()
-		l.w.handled = true
-		l.w.mu.Unlock()
+	<-sub.stop()
+	err := sub.read(j)
+	if j.Unacked != nil {
+		sub.w.mu.Lock()
+		sub.w.handled = true
+		sub.w.mu.Unlock()
 	}
 	return err
 }
 
 // renew restarts the ack deadline of a delivery that has spent a tenth of it waiting for a handler.
-func (l *lane) renew(d *Lease) {
-	if whole := l.extender.ackDeadline(); d.Deadline()-l.w.Clock.Now() < model.Instant(whole-whole/10) {
-		_ = d.Extend(whole) // after an error the old deadline holds
+func (sub *subscription) renew(u *Unacked) {
+	if whole := sub.extender.ackDeadline(); u.Deadline()-sub.w.Clock.Now() < model.Instant(whole-whole/10) {
+		_ = u.Extend(whole) // after an error the old deadline holds
 	}
 }
 
 // othersHaveRoom reports whether the queue could deliver to another consumer now.
-func (l *lane) othersHaveRoom() bool {
-	_, room := l.Consumer.Peers()
+func (sub *subscription) othersHaveRoom() bool {
+	_, room := sub.Consumer.Peers()
 	return room
 }
 
-// standAside suspends deliveries to l, so that what it requeues goes to other consumers. Once the queue knows, meanwhile runs on a new
-// goroutine. Then deliveries resume and resumed is closed. The result is nil if l already stands aside, or the Work is closing.
-func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
-	if !l.aside.CompareAndSwap(false, true) {
+// suspend stops the deliveries to sub, so that the messages which it requeues go to other consumers. Once the queue knows, meanwhile runs
+// on a new goroutine. After that the deliveries resume, and resumed is closed. The result is nil if sub is already suspended, or the Work
+// is closing.
+func (sub *subscription) suspend(meanwhile func()) (resumed <-chan struct{}) {
+	if !sub.suspended.CompareAndSwap(false, true) {
 		return nil
 	}
 	done := make(chan struct{})
-	if !l.w.spawn(func() {
+	if !sub.w.spawn(func() {
 		defer close(done)
-		if p := l.w.pool; p != nil { // the pool gives no credit to a lane that stands aside
+		if p := sub.w.pool; p != nil { // the pool gives no credit to a suspended subscription
 			p.step()
 			meanwhile()
-			l.aside.Store(false)
+			sub.suspended.Store(false)
 			p.wake()
 			return
 		}
-		_ = l.Consumer.StandAside(true) // after an error this consumer may get the same messages again
+		_ = sub.Consumer.Suspend(true) // after an error this consumer may get the same messages again
 		meanwhile()
-		for l.Consumer.StandAside(false) != nil && l.w.sleep(retryPrefetch) {
+		for sub.Consumer.Suspend(false) != nil && sub.w.sleep(retryPrefetch) {
 		}
-		l.aside.Store(false)
+		sub.suspended.Store(false)
 	}) {
 		return nil
 	}
 	return done
 }
 
-// park requeues the buffer of l, and suspends its deliveries until wanted is closed. The result is that of standAside.
-func (l *lane) park(wanted <-chan struct{}) (resumed <-chan struct{}) {
-	return l.standAside(func() {
-		l.Consumer.GiveBack()
+// park requeues the buffer of sub, and suspends its deliveries until wanted is closed. The result is that of suspend.
+func (sub *subscription) park(wanted <-chan struct{}) (resumed <-chan struct{}) {
+	return sub.suspend(func() {
+		sub.Consumer.RequeueBuffered()
 		select {
 		case <-wanted:
-		case <-l.w.closing:
+		case <-sub.w.closing:
 		}
 	})
 }

@@ -30,14 +30,14 @@ func (c *scriptedConsumer) Take(dst []backend.Delivery, limit int) ([]backend.De
 // One commit often refills several buffers, and it may do so in the middle of a pass over the shares.
 func TestADeliveryThatArrivesDuringAPassWaitsForItsTurn(t *testing.T) {
 	due, later := &scriptedConsumer{}, &scriptedConsumer{arriving: 1}
-	first, second := &lane{Receiver: Receiver{Consumer: due}}, &lane{Receiver: Receiver{Consumer: later}}
+	first, second := &subscription{Receiver: Receiver{Consumer: due}}, &subscription{Receiver: Receiver{Consumer: later}}
 	first.asking = true
 	first.awaited = true
-	order := &turns{shares: shares{{lanes: []*lane{first}, stride: 2}, {lanes: []*lane{second}, stride: 2, due: 1}}}
-	take := func() *lane {
-		l, err := order.takeLocked(new(Job))
+	order := &turns{shares: shares{{subs: []*subscription{first}, stride: 2}, {subs: []*subscription{second}, stride: 2, due: 1}}}
+	take := func() *subscription {
+		sub, err := order.takeLocked(new(Job))
 		require.NoError(t, err)
-		return l
+		return sub
 	}
 	require.Nil(t, take())
 	require.Nil(t, take())

@@ -1,7 +1,7 @@
 package pool_test
 
-// Goal: WorkQueues gives each queue its share with one pool of handlers, and what waits for a handler comes to no harm. Method: the order
-// in which handlers begin, in synctest bubbles, so that no log is ever slow. Package jobtest has the cases for three nodes.
+// Goal: WorkQueues gives each queue its share with one pool of handlers, and deliveries that wait for a handler do not fail. Method: the
+// order in which handlers begin, in synctest bubbles, so that no log is ever slow. Package jobtest has the cases for three nodes.
 
 import (
 	"context"
@@ -173,7 +173,7 @@ func passesASlowLog(t *testing.T, opts bourse.WorkOptions) {
 	})
 }
 
-// Goal: a job that kills its process does not take along the jobs that wait in other queues. Method: a crash each time that it begins.
+// Goal: a job that kills its process does not get the jobs in other queues dead-lettered with it. Method: a crash each time that it begins.
 func TestWorkQueuesPoisonDiesAlone(t *testing.T) {
 	for i, poisoned := range []string{"a", "b", "c", "a", "b", "c"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,20 +11,20 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The values of Lease.state.
+// The values of Unacked.state.
 const (
-	leaseOpen uint32 = iota
-	leaseSettled
-	leaseAuto // acked by SubscribeOptions.AutoAck
+	stateOpen uint32 = iota
+	stateSettled
+	stateAutoAcked // acked by SubscribeOptions.AutoAck
 )
 
-// Lease is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
+// Unacked is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
 // handler's context in step with it. The zero value belongs to a delivery that a test has built, and cannot be settled.
-type Lease struct {
+type Unacked struct {
 	Consumer backend.Consumer // fixed, like Ticket and id
 	Ticket   backend.Ticket
-	id       string // of the message; a copy, because the handler may modify the delivery
-	lane     *lane  // nil outside a Work; set before the handler runs, like ctx
+	id       string        // of the message; a copy, because the handler may modify the delivery
+	sub      *subscription // nil outside a Work; set before the handler runs, like ctx
 	ctx      *handlerContext
 
 	deadline atomic.Int64 // a model.Instant
@@ -32,175 +32,176 @@ type Lease struct {
 	left     atomic.Bool            // the credit no longer counts it, see leaveCredit
 	Result   atomic.Pointer[string] // from Delivery.SetResult; may be nil
 
-	unacked atomic.Bool // a nack, reject or release was accepted; verdict and note may be read from then on
-	verdict model.SettleKind
-	note    string
+	notAcked atomic.Bool // a nack, reject or release was accepted; kind and note may be read from then on
+	kind     model.SettleKind
+	note     string
 }
 
-// Open initializes l for a delivery whose message has the given id.
-func (l *Lease) Open(c backend.Consumer, d *backend.Delivery, id string) {
-	l.Consumer = c
-	l.Ticket = d.Ticket
-	l.id = id
-	l.deadline.Store(int64(d.Deadline))
+// Open initializes u for a delivery whose message has the given id.
+func (u *Unacked) Open(c backend.Consumer, d *backend.Delivery, id string) {
+	u.Consumer = c
+	u.Ticket = d.Ticket
+	u.id = id
+	u.deadline.Store(int64(d.Deadline))
 }
 
 // Deadline returns the current ack deadline.
-func (l *Lease) Deadline() model.Instant { return model.Instant(l.deadline.Load()) }
+func (u *Unacked) Deadline() model.Instant { return model.Instant(u.deadline.Load()) }
 
 // Check returns why the delivery can no longer be settled, as far as that is known without asking the queue.
-func (l *Lease) Check() error {
-	switch state := l.state.Load(); {
-	case l.Consumer == nil || state == leaseSettled:
+func (u *Unacked) Check() error {
+	switch state := u.state.Load(); {
+	case u.Consumer == nil || state == stateSettled:
 		return backend.ErrUnknownDelivery
-	case state == leaseAuto:
+	case state == stateAutoAcked:
 		return backend.ErrAutoAck
 	}
-	return l.Consumer.Check(l.Ticket)
+	return u.Consumer.Check(u.Ticket)
 }
 
 // begin reserves the delivery for one settlement. If that is not accepted, the caller must call reopen.
-func (l *Lease) begin(ctx context.Context) error {
-	if err := l.Check(); err != nil {
+func (u *Unacked) begin(ctx context.Context) error {
+	if err := u.Check(); err != nil {
 		if errors.Is(err, backend.ErrStaleDelivery) {
-			l.Consumer.Abandon(l.Ticket)
+			u.Consumer.Abandon(u.Ticket)
 		}
 		return err
 	}
-	if !l.state.CompareAndSwap(leaseOpen, leaseSettled) {
+	if !u.state.CompareAndSwap(stateOpen, stateSettled) {
 		return backend.ErrUnknownDelivery
 	}
-	l.leaveCredit(ctx)
+	u.leaveCredit(ctx)
 	return nil
 }
 
-func (l *Lease) reopen() {
-	l.rejoinCredit()
-	l.state.Store(leaseOpen)
+func (u *Unacked) reopen() {
+	u.rejoinCredit()
+	u.state.Store(stateOpen)
 }
 
 // Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
-func (l *Lease) Settle(v model.SettleKind, pause time.Duration, note string) error {
-	if v != model.SettleAck || l.Result.Load() != nil {
-		return l.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
+func (u *Unacked) Settle(v model.SettleKind, pause time.Duration, note string) error {
+	if v != model.SettleAck || u.Result.Load() != nil {
+		return u.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
 	}
-	err := l.begin(context.Background())
+	err := u.begin(context.Background())
 	if err == nil {
-		err = l.Consumer.Ack(l.Ticket)
+		err = u.Consumer.Ack(u.Ticket)
 		if err != nil {
-			l.reopen()
+			u.reopen()
 		}
 	}
 	return err
 }
 
 // Send fills in the ticket and the result of s, and proposes it.
-func (l *Lease) Send(ctx context.Context, s *backend.Settlement) error {
-	if err := l.begin(ctx); err != nil {
+func (u *Unacked) Send(ctx context.Context, s *backend.Settlement) error {
+	if err := u.begin(ctx); err != nil {
 		return err
 	}
-	s.Ticket = l.Ticket
+	s.Ticket = u.Ticket
 	s.Note = model.ClipNote(s.Note)
-	s.Result = l.Result.Load()
-	accepted, err := l.Consumer.Settle(ctx, *s)
+	s.Result = u.Result.Load()
+	accepted, err := u.Consumer.Settle(ctx, *s)
 	if !accepted {
-		l.reopen()
+		u.reopen()
 	} else if s.Verdict != model.SettleAck && s.Verdict != model.SettleDone {
-		l.verdict = s.Verdict
-		l.note = s.Note
-		l.unacked.Store(true)
+		u.kind = s.Verdict
+		u.note = s.Note
+		u.notAcked.Store(true)
 	}
 	return err
 }
 
 // AutoAck acks the delivery for SubscribeOptions.AutoAck.
-func (l *Lease) AutoAck() error {
-	err := l.Settle(model.SettleAck, 0, "")
+func (u *Unacked) AutoAck() error {
+	err := u.Settle(model.SettleAck, 0, "")
 	if err == nil {
-		l.state.Store(leaseAuto)
+		u.state.Store(stateAutoAcked)
 	}
 	return err
 }
 
 // AckAndPublish acks the delivery and publishes ms in one commit.
-func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []model.Message) error {
-	if err := l.begin(ctx); err != nil {
+func (u *Unacked) AckAndPublish(ctx context.Context, source backend.Source, diedIn []string, ms []model.Message) error {
+	if err := u.begin(ctx); err != nil {
 		return err
 	}
-	ack := backend.AtomicAck{Ticket: l.Ticket, MessageID: l.id, DiedIn: diedIn}
-	if text := l.Result.Load(); text != nil {
+	ack := backend.AtomicAck{Ticket: u.Ticket, MessageID: u.id, DiedIn: diedIn}
+	if text := u.Result.Load(); text != nil {
 		ack.Result = *text
 	}
-	err := source.AckAndPublish(ctx, l.Consumer, ack, ms)
+	err := source.AckAndPublish(ctx, u.Consumer, ack, ms)
 	if err == nil {
 		return nil
 	}
 	over := errors.Is(err, engine.ErrUnknownOutcome) || errors.Is(err, backend.ErrStaleDelivery) || errors.Is(err, engine.ErrQueueGone)
 	if _, refused := errors.AsType[*backend.AtomicError](err); refused || !over {
-		l.reopen()
+		u.reopen()
 	} else {
-		l.rejoinCredit()
+		u.rejoinCredit()
 	}
 	return err
 }
 
 // removed reports whether the message was canceled or aborted.
-func (l *Lease) removed() bool { return l.Consumer.Withdrawn(l.Ticket).Removed() }
+func (u *Unacked) removed() bool { return u.Consumer.Withdrawn(u.Ticket).Removed() }
 
 // abandonRemoved gives up a delivery whose message was removed, so that its message group need not wait for the ack deadline.
-func (l *Lease) abandonRemoved() {
-	if l.removed() {
-		l.Consumer.Abandon(l.Ticket)
+func (u *Unacked) abandonRemoved() {
+	if u.removed() {
+		u.Consumer.Abandon(u.Ticket)
 	}
 }
 
 // Extend moves the ack deadline to by from now, unless the delivery is known to have ended.
-func (l *Lease) Extend(by time.Duration) error {
-	if err := l.Check(); err != nil {
+func (u *Unacked) Extend(by time.Duration) error {
+	if err := u.Check(); err != nil {
 		return err
 	}
-	return l.extendUnchecked(by)
+	return u.extendUnchecked(by)
 }
 
 // extendUnchecked moves the handler's deadline at once, because the old one might pass before the extension commits. If the extension then
-// fails, lane.Notify ends the context.
-func (l *Lease) extendUnchecked(by time.Duration) error {
-	until, err := l.Consumer.Extend(l.Ticket, by)
+// fails, subscription.Notify ends the context.
+func (u *Unacked) extendUnchecked(by time.Duration) error {
+	until, err := u.Consumer.Extend(u.Ticket, by)
 	if err == nil {
-		l.deadline.Store(int64(until))
-		l.syncContext()
+		u.deadline.Store(int64(until))
+		u.syncContext()
 	}
 	return err
 }
 
 // syncContext sets the deadline of the handler's context to the ack deadline, converted from the cluster's time to this process's.
-func (l *Lease) syncContext() {
-	if l.ctx != nil {
-		l.ctx.setDeadline(time.Unix(0, int64(l.Deadline()-l.ctx.clock.Skew())))
+func (u *Unacked) syncContext() {
+	if u.ctx != nil {
+		u.ctx.setDeadline(time.Unix(0, int64(u.Deadline()-u.ctx.clock.Skew())))
 	}
 }
 
 // credit returns the credit that counts the delivery, or nil if there is no pool.
-func (l *Lease) credit() *credit {
-	if l.lane == nil {
+func (u *Unacked) credit() *credit {
+	if u.sub == nil {
 		return nil
 	}
-	return l.lane.creditOf(l.Ticket)
+	return u.sub.creditOf(u.Ticket)
 }
 
-// leaveCredit must precede every settlement, see credit. ctx bounds the wait for room in the log.
-func (l *Lease) leaveCredit(ctx context.Context) {
-	if c := l.credit(); c != nil {
-		if !l.left.Swap(true) { // the handler settles the delivery itself, and is not free yet
-			c.forget(l.Ticket)
+// leaveCredit removes the delivery from its credit, and proposes the lower prefetch. It must precede every settlement, see credit. ctx
+// limits the wait for room in the log.
+func (u *Unacked) leaveCredit(ctx context.Context) {
+	if c := u.credit(); c != nil {
+		if !u.left.Swap(true) { // the handler settles the delivery itself, and is not free yet
+			c.forget(u.Ticket)
 		}
 		c.send(ctx)
 	}
 }
 
 // rejoinCredit undoes leaveCredit if the delivery could not be settled.
-func (l *Lease) rejoinCredit() {
-	if c := l.credit(); c != nil && l.left.Swap(false) {
-		c.restore(l.Ticket)
+func (u *Unacked) rejoinCredit() {
+	if c := u.credit(); c != nil && u.left.Swap(false) {
+		c.restore(u.Ticket)
 	}
 }

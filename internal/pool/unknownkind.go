@@ -15,8 +15,8 @@ import (
 const (
 	firstUnknownDelay = 100 * time.Millisecond
 	maxUnknownDelay   = 30 * time.Second
-	// A released message returns to its old position, ahead of newer ones. With a bounded backoff alone, enough of them would keep a
-	// consumer busy and starve the other messages. So after freeUnknownRounds they return one per unknownSpacing.
+	// A released message returns to its old position, ahead of newer ones. With a bounded backoff alone, enough such messages would keep a
+	// consumer busy and starve the others. So after freeUnknownRounds they return one at a time, with the interval of unknownSpacing.
 	freeUnknownRounds = 3
 	minUnknownSpacing = 10 * time.Millisecond
 	maxUnknownSpacing = time.Second
@@ -24,30 +24,31 @@ const (
 
 // ReleaseUnknownKind releases a delivery for which this process has no handler. round counts its deliveries that did not fail, from 1.
 // Errors are ignored: either the delivery has ended, or the Work releases it when the handler returns ErrUnknownKind.
-func (l *Lease) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, round int) {
-	if l.lane != nil && l.lane.handOver(ctx, l) {
+func (u *Unacked) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, round int) {
+	if u.sub != nil && u.sub.handOver(ctx, u) {
 		return
 	}
 	half := min(firstUnknownDelay<<min(round-1, 16), maxUnknownDelay) / 2
 	// Without jitter all would return together, while the process that knows their kind has room for few.
-	delay := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(l.id))>>(round%24)&0xff)
+	delay := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(u.id))>>(round%24)&0xff)
 	release := backend.Settlement{Verdict: model.SettleRelease, Pause: delay}
 	if round > freeUnknownRounds {
-		release.Spacing = l.unknownSpacing(clock.Now())
+		release.Spacing = u.unknownSpacing(clock.Now())
 	}
-	_ = l.Send(context.Background(), &release)
+	_ = u.Send(context.Background(), &release)
 }
 
-// unknownSpacing returns the spacing at which messages that take as long as this one has taken fill a third of the prefetch.
-func (l *Lease) unknownSpacing(now model.Instant) time.Duration {
-	def := l.Consumer.Settings()
-	took := time.Duration(now-l.Deadline()) + def.AckDeadline
-	spacing := min(max(3*took/time.Duration(max(l.Consumer.Info().Prefetch, 1)), minUnknownSpacing), maxUnknownSpacing)
-	return max(spacing, rateSpacing(l.Consumer, &def))
+// unknownSpacing returns the interval at which messages like this one may return, so that they occupy a third of the prefetch. It goes by
+// the time that this delivery has taken.
+func (u *Unacked) unknownSpacing(now model.Instant) time.Duration {
+	def := u.Consumer.Settings()
+	took := time.Duration(now-u.Deadline()) + def.AckDeadline
+	spacing := min(max(3*took/time.Duration(max(u.Consumer.Info().Prefetch, 1)), minUnknownSpacing), maxUnknownSpacing)
+	return max(spacing, rateSpacing(u.Consumer, &def))
 }
 
-// rateSpacing returns the interval between deliveries to each consumer at which all consumers together use a sixth of Queue.Rate, or 0
-// without a Rate. Delayed releases and hand-overs each keep to it.
+// rateSpacing returns the interval between deliveries to each consumer at which all consumers together use a sixth of Queue.Rate. It
+// returns 0 without a Rate. Delayed releases keep to that interval, and so do hand-overs.
 func rateSpacing(c backend.Consumer, def *model.QueueDef) time.Duration {
 	r := def.Rate
 	if r.Deliveries == 0 {
@@ -58,27 +59,27 @@ func rateSpacing(c backend.Consumer, def *model.QueueDef) time.Duration {
 	return min(r.Per/time.Duration(r.Deliveries), model.MaxDelay/shares) * shares
 }
 
-// A Work stands aside for handOverTime, at most once per handOverPeriod. The periods are aligned on all nodes, so a message can pass
-// several consumers that do not know its kind before the first one resumes.
+// A subscription is suspended for handOverTime, at most once in each handOverPeriod. The periods are aligned on all nodes, so a message can
+// pass several consumers that do not know its kind before the first of them resumes.
 const (
 	handOverTime   = 200 * time.Millisecond
 	handOverPeriod = model.Instant(time.Second)
 )
 
-// handOver releases d while this consumer stands aside, if another one has room, and reports whether it did. With a backoff alone the queue
-// might choose this consumer every time, for its priority or because it has fewer unacked deliveries.
-func (l *lane) handOver(ctx context.Context, d *Lease) bool {
-	def := l.Consumer.Settings()
-	period := int64(l.w.Clock.Now() / max(handOverPeriod, model.Instant(rateSpacing(l.Consumer, &def))))
-	if l.stoodAside.Load() == period || l.stopped.Load() || !l.othersHaveRoom() {
+// handOver releases u while this consumer is suspended, if another consumer has room, and reports whether it has. With a backoff alone the
+// queue might choose this consumer every time, for its priority or because it has fewer unacked deliveries.
+func (sub *subscription) handOver(ctx context.Context, u *Unacked) bool {
+	def := sub.Consumer.Settings()
+	period := int64(sub.w.Clock.Now() / max(handOverPeriod, model.Instant(rateSpacing(sub.Consumer, &def))))
+	if sub.handedOverIn.Load() == period || sub.stopped.Load() || !sub.othersHaveRoom() {
 		return false
 	}
 	released := make(chan struct{})
-	if l.standAside(func() {
-		l.stoodAside.Store(period)
-		_ = d.Settle(model.SettleRelease, 0, "") // as in ReleaseUnknownKind
+	if sub.suspend(func() {
+		sub.handedOverIn.Store(period)
+		_ = u.Settle(model.SettleRelease, 0, "") // as in ReleaseUnknownKind
 		close(released)
-		l.w.sleep(handOverTime)
+		sub.w.sleep(handOverTime)
 	}) == nil {
 		return false
 	}

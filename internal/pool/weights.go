@@ -9,10 +9,10 @@ import (
 // has a job is served, and is due again after its stride, the inverse of its weight. A share without jobs stays due, and saves no turns.
 type shares []*share
 
-// share holds the lanes of one queue: one, or one per shard.
+// share holds the subscriptions of one queue: one, or one for each shard.
 type share struct {
-	lanes  []*lane
-	next   int // the lane that turns asks first
+	subs   []*subscription
+	next   int // the subscription that turns asks first
 	stride int64
 	due    int64
 }
@@ -38,7 +38,8 @@ func (all shares) served(i int) {
 	all.postpone(i, all[i].stride)
 }
 
-// servedEarly charges s for a job that it got out of turn. It owes at most one turn, since the others may have had no jobs.
+// servedEarly charges s for a job that it got out of turn. It is postponed by at most one extra turn, since the other shares may have had
+// no jobs.
 func (all shares) servedEarly(s *share) {
 	all.postpone(slices.Index(all, s), min(s.due, s.stride)+s.stride)
 }

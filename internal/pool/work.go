@@ -19,16 +19,16 @@ type Work struct {
 	Assignment
 	ctx    context.Context // the caller's, shielded so that it runs no user code
 	values context.Context // the caller's without its cancellation, for the handlers
-	lanes  []*lane         // one per queue or shard
+	subs   []*subscription // one per queue or shard
 	pool   *pool           // nil unless Pooled
-	turns  *turns          // nil if Pooled, or with a single lane
+	turns  *turns          // nil if Pooled, or with a single subscription
 
 	slots       *slots // shared with the earlier and later sessions
 	freeAtStart int    // the slots that no leftover had when this Work subscribed
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
-	unregister func()      // from a TestClock
+	unregister func()      // removes the Work from a TestClock
 	stopping   atomic.Bool // the grace timer is set
 
 	canceled chan struct{}  // closed by cancelHandlers
@@ -38,11 +38,11 @@ type Work struct {
 
 	mu          invariant.Mutex // guards below
 	running     []*handlerContext
-	cause       error // why the handlers were canceled; nil before
-	lost        error // why the first consumer ended by itself
-	lostIn      *lane // that consumer
-	interrupted bool  // a handler was running at that moment
-	handled     bool  // WorkOne has got its message
+	cause       error         // why the handlers were canceled; nil before
+	lost        error         // why the first consumer ended by itself
+	lostIn      *subscription // that consumer
+	interrupted bool          // a handler was running at that moment
+	handled     bool          // WorkOne has got its message
 }
 
 // returnTimeout is how long a Work waits for handlers to return after it has canceled their contexts.
@@ -100,8 +100,8 @@ func (w *Work) run() error {
 		w.slots.beginGrace(w.Clock.Own())
 	}
 	w.stopIntake()
-	for _, l := range w.lanes {
-		l.stop()
+	for _, sub := range w.subs {
+		sub.stop()
 	}
 	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace period of %v is over", w.Grace)) })
 	defer stopGrace()
@@ -184,7 +184,7 @@ func (w *Work) end(h *handlerContext) (canceled bool) {
 
 // loop handles one delivery after another, until intake or a consumer ends.
 func (w *Work) loop() {
-	var l *lane
+	var sub *subscription
 	j := new(Job) // filled in place, because it is too large to be passed in registers
 	ended := w.ctx.Done()
 	for {
@@ -195,38 +195,38 @@ func (w *Work) loop() {
 		var err error
 		switch {
 		case w.pool != nil:
-			l, err = w.pool.next(j)
+			sub, err = w.pool.next(j)
 		case w.turns != nil:
-			l, err = w.turns.next(w.intake, l, j)
+			sub, err = w.turns.next(w.intake, sub, j)
 		case w.once:
-			l = w.lanes[0]
-			err = l.only(j)
+			sub = w.subs[0]
+			err = sub.takeOnlyJob(j)
 		default:
-			l = w.lanes[0]
-			err = l.next(w.intake, j)
+			sub = w.subs[0]
+			err = sub.next(w.intake, j)
 		}
 		switch {
-		case err == nil && j.Lease == nil:
+		case err == nil && j.Unacked == nil:
 			return // WorkOne has found nothing, or the pool is closed
 		case err == nil:
-			w.handle(l, j)
+			w.handle(sub, j)
 		case w.intake.Err() != nil:
 			return
 		case errors.Is(err, backend.ErrUnreadable):
 			// The backend has settled this delivery, and the consumer continues.
-			w.Log.Error("a message cannot be read", "queue", l.name, "err", err)
-		case l.Consumer.Err() == nil:
+			w.Log.Error("a message cannot be read", "queue", sub.name, "err", err)
+		case sub.Consumer.Err() == nil:
 			return // the consumer was stopped, and intake is about to end
 		default:
-			l.Ended(err)
+			sub.Ended(err)
 			return
 		}
 	}
 }
 
-// awaitStopped stops l and waits until its queue knows. It returns false if the handlers are canceled first.
-func (w *Work) awaitStopped(l *lane) bool {
-	stopped := l.stop()
+// awaitStopped stops sub and waits until its queue knows. It returns false if the handlers are canceled first.
+func (w *Work) awaitStopped(sub *subscription) bool {
+	stopped := sub.stop()
 	select {
 	case <-stopped:
 		return true
@@ -235,9 +235,9 @@ func (w *Work) awaitStopped(l *lane) bool {
 	}
 }
 
-// subscribe attaches all lanes, or none.
+// subscribe attaches all subscriptions, or none.
 func (w *Work) subscribe(ctx context.Context) error {
-	all, lanes := make([][]string, len(w.Queues)), 0
+	all, subs := make([][]string, len(w.Queues)), 0
 	for i, q := range w.Queues {
 		var err error
 		// Report a missing queue before any other one has delivered messages.
@@ -245,31 +245,31 @@ func (w *Work) subscribe(ctx context.Context) error {
 		if err != nil {
 			return errtext.Errorf("work on %.255q: %w", q.Name, err)
 		}
-		lanes += len(all[i])
+		subs += len(all[i])
 	}
 	signal := make(backend.Signal, 1)
 	w.freeAtStart = w.Concurrency - w.slots.inUse()
 	if w.Pooled {
-		w.pool = newPool(w, lanes, signal)
+		w.pool = newPool(w, subs, signal)
 	}
 	order := make(shares, len(w.Queues))
 	for i, q := range w.Queues {
 		order[i] = &share{stride: unitStride / int64(q.Weight)}
 		for _, name := range all[i] {
-			l, err := w.newLane(ctx, q.Name, name, signal)
+			sub, err := w.newSubscription(ctx, q.Name, name, signal)
 			if err != nil {
 				_ = w.unsubscribe() // the first error says more
 				return err
 			}
-			l.share = order[i]
-			w.lanes = append(w.lanes, l)
-			order[i].lanes = append(order[i].lanes, l)
+			sub.share = order[i]
+			w.subs = append(w.subs, sub)
+			order[i].subs = append(order[i].subs, sub)
 		}
 	}
 	order.begin()
 	if w.pool != nil {
 		w.pool.open(order)
-	} else if lanes > 1 {
+	} else if subs > 1 {
 		w.turns = newTurns(w, order, signal)
 	}
 	return nil
@@ -284,13 +284,13 @@ func (w *Work) unsubscribe() error {
 	w.turns.close()
 	w.pool.close()
 	w.spawned.Wait()
-	errs := make([]error, len(w.lanes))
+	errs := make([]error, len(w.subs))
 	var closing sync.WaitGroup
-	for i, l := range w.lanes { // concurrently, since each waits for a commit
+	for i, sub := range w.subs { // concurrently, since each waits for a commit
 		closing.Go(func() {
-			<-l.stop()
-			errs[i] = l.Consumer.Close()
-			l.extender.close()
+			<-sub.stop()
+			errs[i] = sub.Consumer.Close()
+			sub.extender.close()
 		})
 	}
 	closing.Wait()

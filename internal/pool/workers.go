@@ -37,14 +37,14 @@ type Workers struct {
 	// Nacked is called after a job has failed, unless its handler has settled it or chosen its backoff.
 	Nacked func(j *Job)
 
-	handlers atomic.Int64 // slots.total
+	handlers atomic.Int64 // the handler goroutines of all Works, see slots.total
 
 	mu   sync.Mutex    // guards below; leaf lock
 	n    int           // running calls of Work, and those whose leftovers have not had their Grace
 	idle chan struct{} // closed when n drops to 0; nil if nothing waits for that
 }
 
-// Assignment is the arguments of a Work. The options are those of bourse.WorkOptions, with defaults filled in.
+// Assignment has the arguments of a Work. The options are those of bourse.WorkOptions, with defaults filled in.
 type Assignment struct {
 	Queues  []Weighted // sorted by name
 	Handler func(ctx context.Context, delivery any) error

@@ -129,9 +129,9 @@ func (c *Consumer) buffered() int {
 func (c *Consumer) PutBack(ds []backend.Delivery) {
 	c.putBack(ds)
 	if c.paused.Load() { // otherwise a later Pause finds them in the buffer
-		c.GiveBack()
+		c.RequeueBuffered()
 		if m := c.merged.Load(); m != nil {
-			m.overlay.GiveBack()
+			m.overlay.RequeueBuffered()
 		}
 	}
 }
@@ -163,7 +163,7 @@ func (c *Consumer) endedLocked(tag uint64) bool {
 	return stale || tag <= c.ackedTo
 }
 
-func (c *Consumer) GiveBack() {
+func (c *Consumer) RequeueBuffered() {
 	c.mu.Lock()
 	rest := slices.Clone(c.buffer[c.first:])
 	c.buffer = c.buffer[:0]

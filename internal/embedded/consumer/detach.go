@@ -110,7 +110,7 @@ func (c *Consumer) pauseSelf() {
 	c.prefetches.close()
 	// An error can be ignored, since a log that refuses the command delivers nothing any more.
 	_ = c.awaitPrefetch(0)
-	c.GiveBack()
+	c.RequeueBuffered()
 }
 
 func (c *Consumer) Cancel(ctx context.Context) error {
@@ -225,7 +225,7 @@ func (s *Set) NotifyDrainedLocked() {
 
 func (c *Consumer) Close() error { return c.closeOnce(false) }
 
-func (c *Consumer) Lose() error { return c.closeOnce(true) }
+func (c *Consumer) CloseAsFailed() error { return c.closeOnce(true) }
 
 func (c *Consumer) closeOnce(failed bool) error {
 	c.closing.Do(func() { c.closeErr = c.close(failed) })

@@ -270,7 +270,7 @@ func (c *Consumer) balance(m *merge) {
 	// An error, here and below, means that the overlay is being closed.
 	_ = m.overlay.log.Post(machine.Attach{Queue: c.queue.ID, Consumer: m.overlay.id, Prefetch: prefetch}.AppendTo)
 	if suspend {
-		m.overlay.GiveBack()
+		m.overlay.RequeueBuffered()
 	}
 }
 

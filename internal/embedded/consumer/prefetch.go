@@ -161,7 +161,7 @@ func (c *Consumer) setPrefetch(n int32) (before int32) {
 	return before
 }
 
-func (c *Consumer) StandAside(suspend bool) error {
+func (c *Consumer) Suspend(suspend bool) error {
 	if suspend {
 		c.suspended.Store(true)
 		c.rebalance()

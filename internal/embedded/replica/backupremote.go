@@ -87,7 +87,7 @@ func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) h
 	})
 }
 
-// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the engine's logs are engine.Pinners.
+// serveCut makes a cut for a proxy, and returns its log index. The proxy has checked that the logs implement engine.Pinner.
 func (b *Backups) serveCut(_ context.Context, q cutRequest) (index uint64, _ error) {
 	budget := new(atomic.Int64)
 	budget.Store(remoteRecordingBytes)

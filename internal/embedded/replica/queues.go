@@ -32,7 +32,7 @@ var (
 	})
 )
 
-// Lifetime says how close a queue is to its deletion.
+// Lifetime says how close a queue is to its deletion. It is the result of a host call, which fixes the names of its fields.
 type Lifetime struct {
 	Revision uint64               // of the queue's definition in the replica
 	Ending   machine.DeleteReason // why the queue is about to be deleted, if it is

@@ -19,9 +19,10 @@ import (
 type Transfers struct{ core }
 
 // ErrNotPending means that the source has completed or dropped the transfer meanwhile.
-var ErrNotPending = errors.New("the message is not owed any more")
+var ErrNotPending = errors.New("the transfer is not pending any more")
 
-// PendingTransfers says which of some transfers are still pending in their source.
+// PendingTransfers says which of some transfers are still pending in their source. It is the result of a host call, which fixes the names
+// of its fields.
 type PendingTransfers struct {
 	Owed  []bool // for each transfer, whether it is pending
 	Index uint64 // the source's log index at that moment; 0 if it is not known

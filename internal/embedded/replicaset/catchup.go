@@ -61,7 +61,7 @@ func (rs *Set) AwaitRouting(ctx context.Context) error {
 	}
 	defer rs.mu.Unlock()
 	if rs.routed < want {
-		return backend.HalfDone(engine.ErrClosed)
+		return backend.UnknownOutcome(engine.ErrClosed)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func (m *clusterNode) confirmRoutes(reroutes uint64) {
 // AwaitRoutes waits for every node with a session. A dead node keeps its session until its lease expires.
 func (m *clusterNode) AwaitRoutes(ctx context.Context, reroutes uint64) error {
 	if err := m.UnlessDiskFull(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
-		return backend.HalfDone(err)
+		return backend.UnknownOutcome(err)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ type lateScan struct {
 // expectation records that Expect has prepared a queue, at the time at, for the messages that were due from due on.
 type expectation struct{ at, due model.Instant }
 
-// maxExpected limits Latecomers.expected.
+// maxExpected limits LateMessages.expected.
 const maxExpected = 4096
 
 // Started returns when this node started.

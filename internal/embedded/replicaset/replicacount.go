@@ -79,7 +79,7 @@ func (rs *Set) AwaitReplicas(ctx context.Context, ds []model.Declaration) error 
 				continue
 			}
 			if err := rs.placer.AwaitHosts(rs.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {
-				return backend.HalfDone(errtext.Errorf(
+				return backend.UnknownOutcome(errtext.Errorf(
 					"queue %q is declared, and waits for its %d replicas, which needs as many running nodes and no pause of moves: %w",
 					q.Name, want, err))
 			}

@@ -9,7 +9,7 @@ import (
 // replay is a group that applies its recorded commands.
 type replay struct {
 	Group
-	done int // of Later
+	done int // how many commands of Later it has applied
 }
 
 // advance applies the commands before end, and reports whether there were any.
@@ -31,7 +31,7 @@ func align(groups []Group) {
 		all[i] = &replay{Group: g}
 		byNumber[g.Number] = all[i]
 	}
-	paid := func(e *engine.Entry) bool {
+	completed := func(e *engine.Entry) bool {
 		c, ok := machine.TransferIn(e.Cmd)
 		if !ok || e.Answer.Code != machine.AnswerOK {
 			return false
@@ -43,7 +43,7 @@ func align(groups []Group) {
 		moved = false
 		for _, r := range all {
 			end := r.Reach
-			for end > r.done && !paid(&r.Later[end-1]) {
+			for end > r.done && !completed(&r.Later[end-1]) {
 				end--
 			}
 			moved = r.advance(end) || moved
@@ -63,8 +63,8 @@ func align(groups []Group) {
 	for _, r := range all {
 		for _, e := range r.Later[r.done:] {
 			kind := model.CommandKind(e.Cmd[0])
-			// A transfer can still be paid here if a repeated one has led beyond the moment of the cut.
-			if r.Number == metadataGroup && kind != model.CmdScheduleRun || kind == model.CmdPlace || paid(&e) ||
+			// A transfer can still be complete here, if a repeat of it has made its source advance beyond the moment of the cut.
+			if r.Number == metadataGroup && kind != model.CmdScheduleRun || kind == model.CmdPlace || completed(&e) ||
 				e.Answer.Code == machine.AnswerOK && r.Machine.OnlyAdds(e.Cmd) {
 				r.Machine.Apply(e.Ref, e.Cmd, nil)
 			}

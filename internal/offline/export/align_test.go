@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// A message dies in one group and goes to another, to which a handler publishes too. Wherever the two logs are cut, the message is in one
-// place afterwards, and the publish is there.
+// A message is dead-lettered from one group to another, to which a handler publishes too. Wherever the two logs are cut, the dead letter is
+// in one place afterwards, and the published message is there.
 func TestAlignEveryCut(t *testing.T) {
 	const at, source, target, consumer = model.Instant(1), model.QueueID(2), model.QueueID(3), model.ConsumerID(1<<32 | 1)
 	message := func(dst []byte) []byte {
@@ -50,7 +50,7 @@ func TestAlignEveryCut(t *testing.T) {
 			align(groups)
 			copies := groups[0].Machine.Order[0].Size() + groups[1].Machine.Order[0].Size()
 			if len(groups[1].Machine.Receipts(model.Receipt{}, 1)) == 1 && groups[0].Machine.TransferPending(receipt.Transfer) {
-				copies-- // completeTransits ends it
+				copies-- // completeTransfers ends it
 			}
 			require.Equal(t, 2, copies, "cut at %d and %d", i, j)
 		}

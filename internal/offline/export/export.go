@@ -19,7 +19,7 @@ import (
 // Group is one Raft group at some moment.
 type Group struct {
 	Number  uint64           // 1 is the metadata group
-	Machine *machine.Machine // Write takes it apart
+	Machine *machine.Machine // Write modifies it
 	// Read appends the command at a ref of Machine to dst. Write calls it from one goroutine, mostly with ascending refs.
 	Read func(ref engine.Ref, dst []byte) ([]byte, error)
 
@@ -97,7 +97,7 @@ func Copy(v *machine.View) (*machine.Machine, error) {
 func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 	var metadata *machine.Machine
 	var others []*machine.Machine
-	b := bodies{made: map[engine.Ref][]byte{}}
+	b := bodies{synthetic: map[engine.Ref][]byte{}}
 	for _, g := range groups {
 		if g.Number == metadataGroup {
 			metadata = g.Machine
@@ -119,17 +119,17 @@ func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	if err := b.completeTransits(); err != nil {
+	if err := b.completeTransfers(); err != nil {
 		return Report{}, err
 	}
 	return b.report(), b.write(ctx, w)
 }
 
-// bodies is the merged machine, and where the commands are that it refers to.
+// bodies has the merged machine, and knows where the commands are that it refers to.
 type bodies struct {
 	*machine.Merged
-	sources []source              // as Merged.Home counts them
-	made    map[engine.Ref][]byte // the commands of completeTransits
+	sources   []source              // in the order of the indexes in Merged.Home
+	synthetic map[engine.Ref][]byte // the commands of completeTransfers
 }
 
 // source is a group with queues.
@@ -138,12 +138,12 @@ type source struct {
 	later map[engine.Ref][]byte
 }
 
-// madeRef is set in the refs of commands that no log has.
-const madeRef engine.Ref = 1 << 63
+// syntheticRef is set in the refs of the commands that completeTransfers has made, which no log has.
+const syntheticRef engine.Ref = 1 << 63
 
 // home returns the index of the source that has a command of a queue, or len(b.sources) if none has it.
 func (b *bodies) home(queue model.QueueID, ref engine.Ref) int {
-	if ref&madeRef != 0 {
+	if ref&syntheticRef != 0 {
 		return len(b.sources)
 	}
 	return b.Home[queue]
@@ -151,7 +151,7 @@ func (b *bodies) home(queue model.QueueID, ref engine.Ref) int {
 
 func (b *bodies) read(home int, ref engine.Ref, dst []byte) ([]byte, error) {
 	if home == len(b.sources) {
-		return append(dst, b.made[ref]...), nil
+		return append(dst, b.synthetic[ref]...), nil
 	}
 	s := &b.sources[home]
 	if cmd, ok := s.later[ref]; ok {

@@ -39,11 +39,11 @@ func TestAlignEveryCutOfAFlow(t *testing.T) {
 	}
 	lead := machine.AppendLead(nil, at, machine.Clock{}, time.Minute)
 	logs[home] = [][]byte{lead, add("", "parent")}
-	parcel, _ := cut(home, 2).Machine.Order[0].EventBatch(queue)
-	logs[home] = append(logs[home], parcel.AppendDelivered(nil, at), add("parent", "child"))
+	batch, _ := cut(home, 2).Machine.Order[0].EventBatch(queue)
+	logs[home] = append(logs[home], batch.AppendDelivered(nil, at), add("parent", "child"))
 	logs[queue] = [][]byte{
 		lead, machine.Attach{Queue: queue, Consumer: consumer, Prefetch: 1}.AppendTo(nil, at),
-		parcel.AppendTo(nil, at, model.Receipt{Source: topology.OwnLog(home), Transfer: parcel.TransferID(), Queue: queue, Seen: 2}, parts),
+		batch.AppendTo(nil, at, model.Receipt{Source: topology.OwnLog(home), Transfer: batch.TransferID(), Queue: queue, Seen: 2}, parts),
 		model.Settle{Queue: queue, Consumer: consumer, Tag: 1}.AppendTo(nil, at),
 	}
 	for i := 1; i <= len(logs[home]); i++ {
@@ -51,7 +51,7 @@ func TestAlignEveryCutOfAFlow(t *testing.T) {
 			groups := []Group{cut(home, i), cut(queue, j)}
 			align(groups)
 			flows, count := groups[0].Machine, groups[1].Machine.Order[0].Count
-			require.True(t, count.Enqueued == 1 || flows.TransferPending(parcel.TransferID()), "cut at %d and %d: the step is lost", i, j)
+			require.True(t, count.Enqueued == 1 || flows.TransferPending(batch.TransferID()), "cut at %d and %d: the step is lost", i, j)
 			f, _ := flows.Order[0].Flow("f", at)
 			require.True(t, count.Acked == 0 || f.Counts[model.StepWaiting] == 1, "cut at %d and %d: the added step is lost", i, j)
 		}

@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// refList is ascending refs in one or two bytes each. A slice would take as much memory as the backlog itself.
+// refList holds ascending refs in one or two bytes each. A slice would take as much memory as the backlog itself.
 type refList struct {
 	blocks []refBlock
 	n      int
 	last   engine.Ref
-	step   uint64 // from the ref before last
+	step   uint64 // the distance between the last two refs
 }
 
-// refBlock has up to blockRefs refs. Neighbours are mostly about equally far apart, so it holds by how much each distance differs from the
-// one before.
+// refBlock has up to blockRefs refs. The distances between neighbours are mostly similar, so it stores the difference between each distance
+// and the one before.
 type refBlock struct {
 	first   engine.Ref
 	changes []byte
@@ -26,7 +26,7 @@ type refBlock struct {
 
 const (
 	blockRefs = 128
-	runRefs   = 1 << 16 // that are sorted at a time
+	runRefs   = 1 << 16 // refs that are sorted at a time
 )
 
 // add appends a ref that is not below the last one. It skips a repeat.
@@ -77,7 +77,7 @@ func (l *refList) all(yield func(engine.Ref) bool) {
 	}
 }
 
-// index returns how many refs come before one that l has.
+// index returns the position of ref, which must be in l.
 func (l *refList) index(ref engine.Ref) int {
 	block, first := slices.BinarySearchFunc(l.blocks, ref, func(b refBlock, ref engine.Ref) int { return cmp.Compare(b.first, ref) })
 	if !first {

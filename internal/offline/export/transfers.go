@@ -10,18 +10,18 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// completeTransits ends each debt that some targets have received, and gives the message to the others. If one of those is full the debt
-// stays, and the restored broker sends the message to all targets again.
-func (b *bodies) completeTransits() error {
+// completeTransfers completes each transfer that some of its targets have received, by giving the message to the others. If one of those is
+// full the transfer stays pending, and the restored broker sends the message to all targets again.
+func (b *bodies) completeTransfers() error {
 	for _, x := range b.Transits {
 		if c, ok := b.Replaying(x.Transfer); ok {
 			b.apply(c.AppendTo(nil, b.at()))
 		}
-		if a, fire, ok := b.Running(x.Transfer); ok {
-			b.completeRun(a, fire, x.Have)
+		if a, runAt, ok := b.Running(x.Transfer); ok {
+			b.completeRun(a, runAt, x.Have)
 		}
 		if e, ok := b.Dying(x.Transfer); ok {
-			if err := b.completeDeath(&e, x.Have); err != nil {
+			if err := b.completeDeadLetter(&e, x.Have); err != nil {
 				return err
 			}
 		}
@@ -33,9 +33,9 @@ func (b *bodies) completeTransits() error {
 func (b *bodies) at() model.Instant { return b.Now - b.Ahead }
 
 func (b *bodies) apply(cmd []byte) {
-	ref := madeRef | engine.Ref(len(b.made))
+	ref := syntheticRef | engine.Ref(len(b.synthetic))
 	if res, _ := b.Apply(ref, cmd, nil); res.Kept > 0 {
-		b.made[ref] = cmd
+		b.synthetic[ref] = cmd
 	}
 }
 
@@ -43,7 +43,7 @@ func without(targets, have []model.QueueID) []model.QueueID {
 	return slices.DeleteFunc(targets, func(id model.QueueID) bool { return slices.Contains(have, id) })
 }
 
-func (b *bodies) completeDeath(e *machine.Effect, have []model.QueueID) error {
+func (b *bodies) completeDeadLetter(e *machine.Effect, have []model.QueueID) error {
 	var m model.Message
 	reader := payload.Reader{Log: queueLog{b, e.Queue}}
 	body, deaths, err := reader.ReadCompressed(e.Ref, e.Part, e.Size, &m)
@@ -71,17 +71,17 @@ func (l queueLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	return l.read(l.home(l.queue, ref), ref, dst)
 }
 
-func (b *bodies) completeRun(a *model.ScheduleState, fire model.Instant, have []model.QueueID) {
+func (b *bodies) completeRun(a *model.ScheduleState, runAt model.Instant, have []model.QueueID) {
 	times, bad := cron.New(a.Schedule, a.Since)
 	if bad != nil { // this system lacks the time zone
 		return
 	}
-	c := cron.Decide(a, &times, fire)
-	if c.RunAt != fire { // an update has changed its times
+	c := cron.Decide(a, &times, runAt)
+	if c.RunAt != runAt { // an update has changed its times
 		return
 	}
 	wall := a.Wall(b.Offset)
-	m, at := a.RunMessage(fire, b.Offset-wall), max(b.at(), fire-wall-b.Ahead)
+	m, at := a.RunMessage(runAt, b.Offset-wall), max(b.at(), runAt-wall-b.Ahead)
 	targets, _ := b.Topology.RouteMessage(&m) // an exchange that is gone has no targets
 	targets = without(targets, have)
 	if len(targets) == 0 {

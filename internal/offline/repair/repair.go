@@ -48,7 +48,7 @@ func Run(ctx context.Context, files storage.FS, shadow func() storage.FS, dir st
 		return r, nil
 	case errors.Is(err, storage.ErrNoDescriptor) || errors.Is(err, fs.ErrPermission): // no sign of corruption
 		return fail(err)
-	case err != nil && !errors.Is(err, engine.ErrStorage) && !errors.Is(err, engine.ErrForeignDir): // as a corrupt FORMAT file is
+	case err != nil && !errors.Is(err, engine.ErrStorage) && !errors.Is(err, engine.ErrForeignDir): // a corrupt FORMAT looks foreign
 		return fail(err)
 	}
 	// Dry run on a copy in memory, so that a directory that cannot be repaired stays as it is.
@@ -144,7 +144,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 			return err
 		}
 	} else {
-		remember(s, how)
+		recoverDeclarations(s, how)
 	}
 	restored = true
 	if missing {
@@ -202,12 +202,13 @@ func (r records) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
 	return r.Log.Read(storage.Position(ref), size, dst)
 }
 
-// remember gives s what a lost checkpoint said about queues and exchanges, as far as that can be read.
-func remember(s *machine.Salvager, how *storage.Salvaging) {
+// recoverDeclarations gives s the queues and exchanges of a corrupt checkpoint, as far as that can be read.
+func recoverDeclarations(s *machine.Salvager, how *storage.Salvaging) {
 	if len(how.Remains) == 0 {
 		return
 	}
-	_ = localengine.ScanCheckpoint(bytes.NewReader(how.Remains), func(replica uint64, state io.Reader) error { // an error is why it is lost
+	// An error is expected, since the checkpoint is corrupt.
+	_ = localengine.ScanCheckpoint(bytes.NewReader(how.Remains), func(replica uint64, state io.Reader) error {
 		b, _ := io.ReadAll(state)
 		if replica == firstReplica {
 			s.UseCheckpoint(b, how.Since)
@@ -216,7 +217,7 @@ func remember(s *machine.Salvager, how *storage.Salvaging) {
 	})
 }
 
-// salvageSegmentBytes keeps the files small that a repair prepares. The next broker creates its own.
+// salvageSegmentBytes keeps the segments small that the log preallocates during a repair. The next broker creates its own.
 const salvageSegmentBytes = 1 << 20
 
 // replaySalvaged applies records of the log.
@@ -225,7 +226,7 @@ func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, 
 	var out []machine.Effect
 	for i := range batch {
 		c, kept := &batch[i], 0
-		if c.Stream > firstReplica { // 0: it is no longer known
+		if c.Stream > firstReplica { // the stream is 0 if it is no longer known
 			return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
 		}
 		kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0])

@@ -22,9 +22,9 @@ type Loss struct {
 	Records   int
 }
 
-// note records the losses at d: one for each message whose id can still be read.
+// note records the losses in a corrupt range: one for each message whose ID can still be read, or else one for the whole range.
 func (r *Report) note(t *topology.Topology, d storage.Damage) {
-	told := len(r.Losses)
+	before := len(r.Losses)
 	add := func(id string, targets []byte) {
 		if id != "" {
 			r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Queue: firstTarget(t, targets), ID: id, Records: 1})
@@ -45,12 +45,12 @@ func (r *Report) note(t *topology.Topology, d storage.Damage) {
 			add(idIn(cmd, 0), nil)
 		}
 	}
-	if len(r.Losses) == told {
+	if len(r.Losses) == before {
 		r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Records: int(d.Records)})
 	}
 }
 
-// idIn is the id of the message in a command, or in part of one; empty if it cannot be read.
+// idIn returns the ID of the message in a command, or in one part of it. It returns "" if the ID cannot be read.
 func idIn(cmd []byte, part uint8) string {
 	var e model.Envelope
 	err := error(nil)
@@ -68,7 +68,7 @@ func idIn(cmd []byte, part uint8) string {
 	return e.IDText()
 }
 
-// firstTarget is the name of the first queue in the targets at the start of b, or empty.
+// firstTarget returns the name of the first queue in the encoded targets at the start of b, or "".
 func firstTarget(t *topology.Topology, b []byte) string {
 	r := wire.NewReader(b)
 	if r.Count(1) == 0 {

@@ -19,13 +19,13 @@ import (
 
 // Source is an open directory. One goroutine uses it.
 type Source struct {
-	// Pieces are its data, divided among Raft groups. Their refs are for Read.
+	// Pieces are the directory's data, divided among Raft groups. Read returns the commands that they refer to.
 	Pieces []machine.Piece
 	log    *storage.Log
 }
 
-// Open recovers the state in dir as a broker would at the wall clock time now, and divides its queues among at most so many Raft groups.
-// The caller holds the lock of dir. The error matches ErrForeignDir, ErrStorage or that of ctx.
+// Open recovers the state in dir as a broker would at the wall-clock time now, and divides its queues among at most groups Raft groups. The
+// caller holds the lock of dir. The error matches ErrForeignDir, ErrStorage or the error of ctx.
 func Open(ctx context.Context, dir string, now model.Instant, groups int) (*Source, error) {
 	files := &frozenFS{FS: storage.Shadow()}
 	log, err := storage.Open(dir, storage.Options{
@@ -122,11 +122,11 @@ func (s *Source) Read(ref engine.Ref, dst []byte) ([]byte, error) {
 	return dst, localengine.StorageError(err)
 }
 
-// Close releases the files.
-func (s *Source) Close() { _ = s.log.Close() } // it fails to write its end, which would have stayed in memory
+// Close releases the files. Closing the log fails, because frozenFS refuses its last write. That write would only have gone to memory.
+func (s *Source) Close() { _ = s.log.Close() }
 
-// frozenFS is a shadow that takes no lock, and refuses writes once recovery is over. The log's compactor would otherwise copy the backlog
-// into memory.
+// frozenFS is a storage.Shadow that takes no lock, and refuses writes once recovery is over. The log's compactor would otherwise copy the
+// backlog into memory.
 type frozenFS struct {
 	storage.FS
 	frozen atomic.Bool

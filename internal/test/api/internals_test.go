@@ -141,7 +141,7 @@ func awaitServed(ctx context.Context, b *bourse.Broker) {
 // blockedPublishers returns the number of publishes that are blocked at full queues, the number that wait for a slot in that budget, and
 // the number of queues with a waiting line. All three are zero in an idle broker.
 func blockedPublishers(b *bourse.Broker) (near int64, outside, lines int) {
-	near, outside = nodeOf(b).Gate.Crowd()
+	near, outside = nodeOf(b).Gate.Blocked()
 	for _, s := range nodeOf(b).Replicas.All() {
 		s.State.Look(func(*machine.Machine) { lines += private(s, "Backpressure", "full").Len() })
 	}

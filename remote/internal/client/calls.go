@@ -55,7 +55,7 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
 	replaced, err := exchange[bool](ctx, c, r, nil)
 	if err == nil && !replaced && !r.unknownSince.IsZero() { // a resent call may have seen its own change, which must not be applied twice
-		err = backend.HalfDone(protocol.ErrDisconnected)
+		err = backend.UnknownOutcome(protocol.ErrDisconnected)
 	}
 	return replaced, err
 }

@@ -49,7 +49,7 @@ func (d *droppedPublishes) errorLocked() error {
 		return errtext.Errorf("unconfirmed publishes were dropped (%d): %w", d.count, d.cause)
 	}
 	return errtext.Errorf("unconfirmed publishes were dropped (%d, of which %d may be stored): %w",
-		d.count, d.maybeStored, backend.HalfDone(d.cause))
+		d.count, d.maybeStored, backend.UnknownOutcome(d.cause))
 }
 
 var errNoRoom = errtext.Errorf("%w while they waited for room at the server; Shutdown waits for that until its context ends",
@@ -64,7 +64,7 @@ func (s *session) cancelledByByeLocked(r *request, err error) {
 	case wasBlocked(err):
 		s.c.dropped.addLocked(errNoRoom, r)
 	case errors.Is(err, context.Canceled) || errors.Is(err, engine.ErrClosed):
-		s.c.dropped.addLocked(backend.HalfDone(engine.ErrClosed), r)
+		s.c.dropped.addLocked(backend.UnknownOutcome(engine.ErrClosed), r)
 	}
 }
 

@@ -41,7 +41,7 @@ type consumer struct {
 	backlogs   [2]backend.Backlog
 	hasOverlay bool
 	attached   bool          // Attach has returned, so the listener is told of the end
-	ended, why error         // as in package replica: why is the first cause, and ended becomes ErrClosed with Close
+	ended, why error         // as in package consumer: why is the first cause, and ended becomes ErrClosed with Close
 	stopped    chan struct{} // nil until Stop
 }
 
@@ -257,7 +257,7 @@ func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n int32, resend 
 	d.command(protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)})
 }
 
-func (d *consumer) StandAside(aside bool) error {
+func (d *consumer) Suspend(aside bool) error {
 	return errorOf(sessionCall(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
 }
 
@@ -364,7 +364,7 @@ func (d *consumer) awaitSettled(ctx context.Context) error {
 
 func (d *consumer) Close() error { return d.close(false) }
 
-func (d *consumer) Lose() error { return d.close(true) }
+func (d *consumer) CloseAsFailed() error { return d.close(true) }
 
 func (d *consumer) close(lost bool) error {
 	d.once.Do(func() {

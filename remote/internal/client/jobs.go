@@ -42,7 +42,7 @@ func (c *Client) Watch(ctx context.Context, queue, id string, done func(backend.
 	}
 	if err != nil {
 		done(backend.Tracked{}, err)
-		return backend.Over{}
+		return backend.Completed{}
 	}
 	return w
 }

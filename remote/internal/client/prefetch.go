@@ -174,7 +174,7 @@ func (d *consumer) releaseLocked(match func(*backend.Delivery) bool) {
 	}
 }
 
-func (d *consumer) GiveBack() {
+func (d *consumer) RequeueBuffered() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.commandLocked(protocol.Command{Op: protocol.OpGiveBack})
@@ -195,7 +195,7 @@ func (d *consumer) setRecallLocked(at model.Instant) {
 	d.recall = clock.AfterFunc(time.Duration(min(at, model.Never-1)-clock.Now()), d.recallOverdue)
 }
 
-// recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package replica does. Nobody has
+// recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package consumer does. Nobody has
 // seen these messages, so they must not count a failure.
 func (d *consumer) recallOverdue() {
 	now := d.s.c.Clock.Now()

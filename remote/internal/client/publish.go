@@ -90,7 +90,7 @@ func (c *Client) Publish(ctx context.Context, m model.Message) (model.MessageID,
 }
 
 func (c *Client) unknownOutcome(ctx context.Context, m *model.Message) error {
-	return backend.PublishError(m, backend.HalfDone(c.explain(ctx.Err())))
+	return backend.PublishError(m, backend.UnknownOutcome(c.explain(ctx.Err())))
 }
 
 // asyncPublish is the request and the outcome of a PublishAsync.

@@ -275,7 +275,7 @@ func (r *request) finish(result []byte, err error) {
 		same := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrPrecondition) ||
 			r.class == publishing && (rejected || errors.Is(err, backend.ErrUnroutable))
 		if !same {
-			err = backend.HalfDone(err)
+			err = backend.UnknownOutcome(err)
 		}
 	}
 	r.done.answered(r, result, err)

@@ -118,7 +118,7 @@ func exchange[R any](ctx context.Context, c *Client, r *request, late func(error
 		}
 		err = c.explain(ctx.Err())
 		if !r.query {
-			err = backend.HalfDone(err)
+			err = backend.UnknownOutcome(err)
 		}
 		return result, err
 	}
@@ -126,7 +126,7 @@ func exchange[R any](ctx context.Context, c *Client, r *request, late func(error
 		in := wire.NewReader(got.result)
 		result, err = codec.Read[R](&in)
 		if err != nil {
-			return result, backend.HalfDone(errtext.Errorf("the server's answer to %s: %w", r.call, err))
+			return result, backend.UnknownOutcome(errtext.Errorf("the server's answer to %s: %w", r.call, err))
 		}
 	}
 	return result, got.err

@@ -50,7 +50,7 @@ func (c *session) command(body []byte) error {
 		d.prefetch[side(t.Overlay)].Store(int32(cmd.Number))
 		d.SetPrefetch(c.calling, t.Overlay, int32(cmd.Number), cmd.Sync)
 	case protocol.OpGiveBack:
-		d.GiveBack()
+		d.RequeueBuffered()
 	case protocol.OpTaken:
 		if d.untaken.Add(-cmd.Number)+cmd.Number >= protocol.ConsumerWindow {
 			d.Wake()

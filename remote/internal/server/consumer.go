@@ -40,7 +40,7 @@ type consumer struct {
 
 	sent atomic.Pointer[chan struct{}] // see awaitSent
 
-	// attaching keeps StandAside from running during or after close. StandAside changes the prefetch with an attach command, which would
+	// attaching keeps Suspend from running during or after close. Suspend changes the prefetch with an attach command, which would
 	// bring a closed consumer back.
 	attaching sync.Mutex
 
@@ -205,7 +205,7 @@ func (d *consumer) close(lost bool) error {
 		_, err := d.Settle(context.Background(), s)
 		return err
 	case lost:
-		return d.Lose()
+		return d.CloseAsFailed()
 	}
 	return d.Close()
 }

@@ -122,7 +122,7 @@ func (d *consumer) standAside(_ context.Context, a protocol.StandingAside) (prot
 	if d.credit || d.closed.Load() {
 		return protocol.None{}, errOutOfRange
 	}
-	return protocol.None{}, d.StandAside(a.Aside)
+	return protocol.None{}, d.Suspend(a.Aside)
 }
 
 func (d *consumer) resize(ctx context.Context, a protocol.Resizing) (protocol.None, error) {
