@@ -212,9 +212,12 @@ func (s *Set) hasUnackedLocked(c *Consumer) bool {
 
 // NotifyDrainedLocked wakes the calls of Drain whose consumers have no unacked deliveries left.
 func (s *Set) NotifyDrainedLocked() {
-	if len(s.draining) == 0 {
-		return
+	if len(s.draining) > 0 {
+		s.checkDrainingLocked()
 	}
+}
+
+func (s *Set) checkDrainingLocked() {
 	for c, whenDrained := range s.draining {
 		if !s.hasUnackedLocked(c) {
 			close(whenDrained)

@@ -23,7 +23,7 @@ type Feeds struct {
 
 	// The replica lock guards the fields below.
 	open     []*feed
-	timerSet bool // the timer of AppliedLocked is set
+	timerSet bool // the timer of setTimerLocked is set
 }
 
 // feed implements engine.Feed for one proxy.
@@ -82,6 +82,12 @@ func (fs *Feeds) AddLocked(e *machine.Effect) {
 // AppliedLocked is called after each batch of commands, which may have changed the views of consumers. Comparing all views each time would
 // cost more than the commands, so it only sets a timer that wakes the feeds.
 func (fs *Feeds) AppliedLocked() {
+	if len(fs.open) > 0 {
+		fs.setTimerLocked()
+	}
+}
+
+func (fs *Feeds) setTimerLocked() {
 	if fs.timerSet || !slices.ContainsFunc(fs.open, (*feed).hasConsumersLocked) {
 		return
 	}

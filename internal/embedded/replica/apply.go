@@ -33,6 +33,8 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if cap(r.effects) > maxKeptEffects {
 		r.effects = nil
 	}
+	// Each part follows the batch. In a transient queue a batch is often one message, so the parts that are usually idle begin with a check
+	// that the compiler can inline.
 	r.Backups.recordLocked(entries)
 	r.timer.appliedLocked()
 	r.Consumers.FlushLocked()

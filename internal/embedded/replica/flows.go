@@ -57,9 +57,12 @@ func (f *Flows) wakeLocked(key uint64) {
 
 // appliedLocked wakes the callers of AwaitOutboxes if the last commands have emptied the outboxes far enough.
 func (f *Flows) appliedLocked() {
-	if len(f.waits) == 0 {
-		return
+	if len(f.waits) > 0 {
+		f.checkOutboxesLocked()
 	}
+}
+
+func (f *Flows) checkOutboxesLocked() {
 	if q := f.state.QueueLocked(model.ParkingID); f.waits[outboxWait] != nil && q != nil && q.Unsent() <= maxUnsentEvents {
 		f.wakeLocked(outboxWait)
 	}

@@ -15,7 +15,7 @@ import (
 // of flows.
 //
 // No command spans two logs. So the source keeps a transfer pending until the target has stored it, and sends it again after an
-// interruption. The target keeps a receipt, by which it recognizes the repeat. Package machine has the target's side.
+// interruption. The target keeps a receipt, by which it recognizes the repeat. internal/machine/receipts.go has the target's side.
 type Transfers struct{ core }
 
 // ErrNotPending means that the source has completed or dropped the transfer meanwhile.

@@ -15,8 +15,8 @@ import (
 )
 
 // LateMessages keeps a queue from expiring before it has got the messages that were due earlier. After downtime, dead letters and runs of
-// schedules from other replicas arrive late, while the queue's Expires may have passed meanwhile. Package machine has the rules for
-// downtime.
+// schedules from other replicas arrive late, while the queue's Expires may have passed meanwhile. internal/machine/downtime.go has the
+// rules.
 //
 // The lifetime of such a queue is restarted by whichever comes first: the sender, before it sends the message, or the expirer, which looks
 // for senders before it deletes the queue. Both raise the queue's revision, which defeats a deletion that is under way. All times are on

@@ -47,9 +47,12 @@ func (s *State) Await(ctx context.Context, holds func(*machine.Machine) bool) er
 
 // CheckConditionsLocked ends the calls of Await that need not wait any longer. The replica calls it after each change of the state.
 func (s *State) CheckConditionsLocked() {
-	if len(s.conditions) == 0 {
-		return
+	if len(s.conditions) > 0 {
+		s.endMetConditionsLocked()
 	}
+}
+
+func (s *State) endMetConditionsLocked() {
 	s.conditions = slices.DeleteFunc(s.conditions, func(c *condition) bool {
 		met := s.ClosingLocked() || s.IsProxy() || c.holds(s.machine)
 		if met {
