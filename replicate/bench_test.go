@@ -44,19 +44,13 @@ type side struct {
 	consume func(n int, got func())
 }
 
-func benchMust(err error) {
-	if err != nil {
-		panic(err) // most calls are on goroutines that must not end a benchmark
-	}
-}
-
 // rawSide makes a proposal of each message and of each ack. What the library drops at a change of the leader is proposed again.
 func rawSide(from, at *Node, queue, messages int, body []byte) side {
-	session, stored := from.host.GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
+	session, stored := from.host.nodeHost().GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
 	propose := func(n *Node, cmd []byte) func() {
-		rs, err := n.host.Propose(session, cmd, n.timeout())
+		rs, err := n.host.nodeHost().Propose(session, cmd, n.cfg.timing().timeout())
 		return func() {
-			for ; ; rs, err = n.host.Propose(session, cmd, n.timeout()) {
+			for ; ; rs, err = n.host.nodeHost().Propose(session, cmd, n.cfg.timing().timeout()) {
 				if dragonboat.IsTempError(err) {
 					continue
 				}
@@ -159,9 +153,9 @@ func startLibrary(b *testing.B, w scenario, body []byte) []way {
 	c := startOnDisk(b)
 	together(3*w.queues, func(i int) {
 		n := c.nodes[i%3]
-		settings := n.settings(rawShard + uint64(i/3))
+		settings := replicaConfig(rawShard+uint64(i/3), n.cfg.NodeID)
 		settings.SnapshotEntries = uint64(n.cfg.SnapshotBytes) / uint64(len(body))
-		benchMust(n.host.StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
+		benchMust(n.host.nodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
 	})
 	return []way{
 		{"raw-leader", func(q int) side { return rawSide(c.nodes[0], c.nodes[0], q, w.n, body) }, func() {}},

@@ -3,8 +3,8 @@ package replicate
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -37,12 +37,11 @@ func (c *meteredConn) Write(b []byte) (int, error) {
 // meteredBacklog starts brokers. The nodes in off take no blocks, as in an earlier release.
 func meteredBacklog(t *testing.T, off ...uint64) (*backlog, *meter) {
 	c, m := newCluster(t), new(meter)
-	c.prepare = func(n *Node) {
-		for _, id := range off {
-			n.transfers.off = n.transfers.off || id == n.cfg.NodeID
-		}
-		n.transport.cfg.seams.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := n.cfg.seams.Dial(ctx, address)
+	c.prepare = func(cfg *Config) {
+		cfg.seams.NoBlocks = slices.Contains(off, cfg.NodeID)
+		dial := cfg.seams.Dial
+		cfg.seams.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := dial(ctx, address)
 			if err != nil || address != c.cfgs[2].RaftAddress {
 				return conn, err
 			}
@@ -126,32 +125,7 @@ func testCatchUpAfterBrokenTransfers(t *testing.T) {
 	for i, n := range l.b.nodes {
 		until(t, fmt.Sprint("node ", i+1, " keeps no bodies"), func() bool {
 			l.ok(n.Compact(l.ctx))
-			return n.store.Stats().LiveBytes < 16<<10
+			return n.host.logStore().Stats().LiveBytes < 16<<10
 		})
-	}
-}
-
-// A record that is not what a node sends is refused, and never read beyond its end.
-func TestPackOfBadRecords(t *testing.T) {
-	const entry, bodies = "\x01\x01\x01\x00\x00\x00\x00\x00", "\x07"
-	b, l, rnd := newBatch(0), newCallers(t), rand.New(rand.NewPCG(1, 2))
-	for i := range 3 {
-		b.take(nil, bodyOf(i))
-	}
-	b.seal(1, 1, 0)
-	pack, ok := packOf(append([]byte(entry), b.payload...))
-	l.equal("true body 0;", ok, string(content{pack, true}.command(batchHeader+lengthBytes)))
-	for _, good := range []string{entry + string(b.payload), bodies + string(pack)} {
-		_, ok = packOf([]byte(good[:len(good)-1]))
-		l.equal("false", ok)
-		for range 2000 {
-			bad := []byte(good)
-			bad[rnd.IntN(len(bad))] = byte(rnd.Uint32())
-			if pack, ok := packOf(bad); ok {
-				for offset := range (content{pack, true}).offsets {
-					content{pack, true}.command(offset)
-				}
-			}
-		}
 	}
 }

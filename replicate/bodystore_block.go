@@ -12,7 +12,6 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -30,14 +29,6 @@ type content struct {
 func contentOf(record []byte) (c content) {
 	c.b, c.packed = raftlog.Content(record)
 	return c
-}
-
-func refAt(index uint64, offset uint32) bourse.Ref {
-	return bourse.Ref(index<<refBits | uint64(offset))
-}
-
-func splitRef(ref bourse.Ref) (index uint64, offset uint32) {
-	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
 }
 
 func (c content) number(at int) int { return int(binary.LittleEndian.Uint32(c.b[at:])) }
@@ -80,6 +71,12 @@ func (p *packer) add(offset uint32, cmd []byte) {
 	p.commands = append(p.commands, cmd...)
 	p.table = append(p.table, [2]uint32{offset, uint32(len(p.commands))})
 }
+
+// count returns how many commands were added since the last pack.
+func (p *packer) count() int { return len(p.table) }
+
+// size returns the bytes of those commands.
+func (p *packer) size() int { return len(p.commands) }
 
 // pack returns the pack in new memory, and empties p.
 func (p *packer) pack() []byte {
@@ -167,7 +164,7 @@ func readBodies(path string, into restorer, stop <-chan struct{}) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	r, b, at := bufio.NewReaderSize(f, chunkBytes), []byte(nil), int64(0)
+	r, b, at := bufio.NewReaderSize(f, readBufferBytes), []byte(nil), int64(0)
 	more := func(n int) bool {
 		b = slices.Grow(b, n)[:len(b)+n]
 		_, err = io.ReadFull(r, b[len(b)-n:])
@@ -184,7 +181,7 @@ func readBodies(path string, into restorer, stop <-chan struct{}) error {
 			return nil
 		}
 		index, size := binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:])
-		if !ok || size > 2*MaxCommandBytes || !more(int(size)) || blockSum(b) != binary.LittleEndian.Uint32(b[12:]) {
+		if !ok || size > 2*maxCommandBytes || !more(int(size)) || blockSum(b) != binary.LittleEndian.Uint32(b[12:]) {
 			break
 		}
 		c := contentOf(b[blockHeader:])
@@ -199,3 +196,6 @@ func readBodies(path string, into restorer, stop <-chan struct{}) error {
 	}
 	return &storage.CorruptError{File: path, Offset: at, Wanted: "bodies of a snapshot", Found: "a wrong length or checksum"}
 }
+
+// readBufferBytes is the size of the buffer through which a file of blocks is read.
+const readBufferBytes = 256 << 10

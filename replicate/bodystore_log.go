@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sort"
 	"sync"
@@ -19,10 +20,11 @@ import (
 
 // logBodies are bodies that stay where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
 type logBodies struct {
-	store *raftlog.Store // fixed, as all above mu
-	id    raftio.NodeInfo
-	cache *blockCache
-	node  *Node // nil: disk space is not watched
+	store   *raftlog.Store // fixed, as all above mu
+	id      raftio.NodeInfo
+	cache   *blockCache
+	space   diskBudget
+	packing packPolicy
 
 	freed   atomic.Int64 // bytes of blocks that only the last snapshot still needs
 	aborted atomic.Bool  // a snapshot was given up for want of disk space; taken by compact
@@ -33,6 +35,69 @@ type logBodies struct {
 	saving   bool            // from capture until the end of save
 	late     []raftlog.Block // what is released then
 }
+
+// bodiesEnv is what the stores of all groups of a node share.
+type bodiesEnv struct {
+	Log   *raftlog.Store
+	Cache *blockCache
+
+	// Space and Packing may be nil. Disk space is then not watched, and blocks are packed only if more than half is garbage.
+	Space   diskBudget
+	Packing packPolicy
+}
+
+// diskBudget keeps snapshots and packs from filling the disk.
+type diskBudget interface {
+	// hasRoom reports whether the log can take so many bytes besides its entries.
+	hasRoom(bytes int64) bool
+
+	// awaitRoom waits until hasRoom is true. It returns false if stop is closed first, or the node is.
+	awaitRoom(bytes int64, stop <-chan struct{}) bool
+
+	// withinFreeSpace returns a state that gives up its snapshot, and calls aborted, before a write would fail.
+	withinFreeSpace(state io.WriterTo, aborted func()) io.WriterTo
+}
+
+// packPolicy says when a snapshot should free as much of the log as it can.
+type packPolicy interface {
+	// packsThoroughly reports whether the snapshots of a group should pack all blocks that are at least one eighth garbage.
+	packsThoroughly(groupID uint64) bool
+
+	// roomToPack reports whether such a snapshot may write so many bytes.
+	roomToPack(bytes int64) bool
+}
+
+// unlimited is the diskBudget and the packPolicy of a store that has none.
+type unlimited struct{}
+
+func (unlimited) hasRoom(int64) bool                                      { return true }
+func (unlimited) awaitRoom(int64, <-chan struct{}) bool                   { return true }
+func (unlimited) withinFreeSpace(state io.WriterTo, _ func()) io.WriterTo { return state }
+func (unlimited) packsThoroughly(uint64) bool                             { return false }
+func (unlimited) roomToPack(int64) bool                                   { return true }
+
+// newLogBodies returns an empty store for a replica.
+func newLogBodies(env bodiesEnv, id raftio.NodeInfo) *logBodies {
+	return &logBodies{
+		store:   env.Log,
+		id:      id,
+		cache:   env.Cache,
+		space:   cmp.Or[diskBudget](env.Space, unlimited{}),
+		packing: cmp.Or[packPolicy](env.Packing, unlimited{}),
+	}
+}
+
+// replicaInfo identifies the replica whose bodies these are.
+func (l *logBodies) replicaInfo() raftio.NodeInfo { return l.id }
+
+// logBytes returns the size of the replica's Raft log.
+func (l *logBodies) logBytes() int64 { return l.store.LogBytes(l.id) }
+
+// freedBytes returns the size of the blocks that only the last snapshot still needs. The next snapshot frees them.
+func (l *logBodies) freedBytes() int64 { return l.freed.Load() }
+
+// takeAborted reports whether a snapshot was given up for lack of disk space since the last call.
+func (l *logBodies) takeAborted() bool { return l.aborted.Swap(false) }
 
 // blockTable counts the references to commands.
 type blockTable struct {
@@ -160,6 +225,7 @@ func (l *logBodies) Memory() int64 {
 	return int64(len(l.blocks)-l.dead) * blockBytes
 }
 
+// size returns the bytes of the blocks that hold kept commands.
 func (l *logBodies) size() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

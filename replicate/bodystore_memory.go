@@ -24,6 +24,9 @@ type memoryBodies struct {
 	held map[bourse.Ref]*body
 }
 
+// newMemoryBodies returns an empty store.
+func newMemoryBodies() *memoryBodies { return &memoryBodies{held: map[bourse.Ref]*body{}} }
+
 func (b *memoryBodies) len() int {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -46,16 +49,16 @@ func (b *memoryBodies) read(ref bourse.Ref, dst []byte) ([]byte, error) {
 
 // kept is a kept command in a snapshot.
 type kept struct {
-	ref bourse.Ref
-	*body
+	ref  bourse.Ref
+	data []byte
 }
 
-func (b *memoryBodies) capture(m *moment) {
+func (b *memoryBodies) capture(m *captured) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	all := make([]kept, 0, len(b.held))
 	for ref, x := range b.held {
-		all = append(all, kept{ref, x})
+		all = append(all, kept{ref: ref, data: x.data})
 	}
 	slices.SortFunc(all, func(x, y kept) int { return cmp.Compare(x.ref, y.ref) })
 	m.kept = all

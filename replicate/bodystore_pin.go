@@ -10,20 +10,6 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-var _ engine.Pinner = (*shardLog)(nil)
-
-// Pin implements engine.Pinner.
-func (l *shardLog) Pin(f func()) (engine.Pinned, error) {
-	r := l.replica
-	r.run.Lock()
-	defer r.run.Unlock()
-	if r.detached {
-		return nil, fmt.Errorf("replicate: pin shard %d: %w", l.shard, bourse.ErrClosed)
-	}
-	f()
-	return r.bodies().pin(r.position.commands), nil
-}
-
 // pinnedBlocks holds the blocks of logBodies a second time, so that acks and snapshots do not free them.
 type pinnedBlocks struct {
 	index  uint64

@@ -17,12 +17,12 @@ const (
 	putBytes    = 1 << 20 // of packs that are written together
 )
 
-func (l *logBodies) capture(m *moment) {
+func (l *logBodies) capture(m *captured) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := l.list(true)
 	var thin []block
-	thorough := l.node.packsThoroughly(l.id.ShardID)
+	thorough := l.packing.packsThoroughly(l.id.ShardID)
 	for _, b := range l.blocks {
 		if b.live > 0 && (thorough || b.live < int(b.Note)) && b.Size >= leastPacked {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&mostRefs == 0 })
@@ -31,7 +31,7 @@ func (l *logBodies) capture(m *moment) {
 	}
 	l.saving = true
 	freed := l.freed.Load()
-	m.machine = l.node.withinFreeSpace(m.machine, func() {
+	m.machine = l.space.withinFreeSpace(m.machine, func() {
 		l.freed.Add(freed)
 		l.aborted.Store(true)
 	})
@@ -84,7 +84,7 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block, thorough bool) {
 			bytes = bytes + int64(len(pack))
 		}
 	}
-	if len(packs) > 0 && (!thorough || l.node.roomToPack(bytes)) && l.node.hasRoom(bytes) {
+	if len(packs) > 0 && (!thorough || l.packing.roomToPack(bytes)) && l.space.hasRoom(bytes) {
 		put, _ := l.store.Put(l.id.ShardID, packs...)
 		for i, at := range put {
 			packed[i].Pos = at.Pos
@@ -160,7 +160,7 @@ func (r *logRestorer) flush(least int) error {
 	if r.unput < least {
 		return nil
 	}
-	if !r.of.node.awaitRoom(int64(r.unput), r.stop) { // after an error the library would end the process, and again at each start
+	if !r.of.space.awaitRoom(int64(r.unput), r.stop) { // after an error the library would end the process, and again at each start
 		return sm.ErrSnapshotStopped
 	}
 	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)

@@ -1,7 +1,10 @@
 package replicate
 
 import (
+	"errors"
+	"fmt"
 	"hash/crc32"
+	"io"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
@@ -19,7 +22,7 @@ type bodies interface {
 	// applying is for one call of Apply. Keep accepts these entries, and commands that are kept already.
 	applying(entries []bourse.Entry) bourse.Bodies
 	// capture adds to m what a snapshot needs.
-	capture(m *moment)
+	capture(m *captured)
 	// pin keeps the commands that are kept now, without a copy.
 	pin(index uint64) engine.Pinned
 	// restoring begins to replace all commands. stop ends a wait for disk space.
@@ -38,4 +41,33 @@ type restorer interface {
 	restore(f func() error) error
 	// end gives back what was not kept.
 	end()
+}
+
+var (
+	errSnapshot = errors.New("corrupt snapshot")
+	errNoBodies = badSnapshot("it came without its commands")
+)
+
+func badSnapshot(format string, args ...any) error {
+	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, errSnapshot, fmt.Sprintf(format, args...))
+}
+
+// lacks returns the error for a command that a snapshot does not have; nil for 0.
+func lacks(ref bourse.Ref) error {
+	if ref == 0 {
+		return nil
+	}
+	return badSnapshot("command %d is missing, and the machine's state refers to it", ref)
+}
+
+// captured is the part of a snapshot that a store contributes or changes.
+type captured struct {
+	// machine writes the state of the machine. capture may wrap it, so that it gives up before the disk is full.
+	machine io.WriterTo
+
+	// kept has the commands, in the order of their refs, if the snapshot must contain them.
+	kept []kept
+
+	// refer is set if the snapshot only refers to the commands. It makes the log keep them for the snapshot, and must be called.
+	refer func(stop <-chan struct{})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,11 +21,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/storage"
 )
-
-// patience is how long these tests wait for what must happen.
-const patience = 5 * time.Minute
 
 // smallLog has sizes that make a test reach segment boundaries and checkpoints.
 var smallLog = raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
@@ -42,13 +41,14 @@ type cluster struct {
 	earlier []uint64 // the nodes with Dragonboat's transport, as in earlier releases; they need real time
 	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time too
 	log     func(i int, small *raftlog.Options)
-	prepare func(*Node) // is called before a node starts
-	hasty   bool        // start does not wait for the cluster to form
+	prepare func(*Config) // is called before a node starts, and may set its seams
+	hasty   bool          // start does not wait for the cluster to form
 
 	memoryLimit int64 // of the brokers of try
 
 	mu        sync.Mutex
 	instances []*instance
+	started   []*Node // all that have controls
 }
 
 // instance is one run of an application: a node and its broker.
@@ -64,6 +64,9 @@ func emptyCluster(tb testing.TB) *cluster {
 	tb.Cleanup(func() {
 		together(len(c.instances), func(i int) { c.instances[i].stop() })
 		c.closeNodes()
+		for _, n := range c.started {
+			controlled.Delete(n)
+		}
 	})
 	return c
 }
@@ -114,12 +117,20 @@ func (c *cluster) boot(cfg Config, log raftlog.Options) (*Node, error) {
 	if cfg.Logger == nil && os.Getenv("BOURSE_TEST_LOG") != "" {
 		cfg.Logger = slog.Default().With("at", cmp.Or(cfg.Listen, cfg.RaftAddress))
 	}
-	cfg.seams.Exit = func(err error) { c.tb.Errorf("the process would end: %v", err) }
-	return startWith(cfg, c.host, log, func(n *Node) {
-		if c.prepare != nil {
-			c.prepare(n)
-		}
-	})
+	controls := installControls(c.tb, &cfg.seams)
+	cfg.seams.Log = log
+	cfg.seams.HostConfig = func(hc *config.NodeHostConfig) { c.host(cfg.NodeID, hc) }
+	if c.prepare != nil {
+		c.prepare(&cfg)
+	}
+	n, err := Start(cfg)
+	if err == nil {
+		controlled.Store(n, controls)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.started = append(c.started, n)
+	}
+	return n, err
 }
 
 // start starts the fixed members that are down.
@@ -135,8 +146,8 @@ func (c *cluster) start() error {
 	if forms {
 		until(c.tb, "the cluster has formed", func() bool {
 			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-				return !n.running() && !slices.ContainsFunc(n.others(), func(id uint64) bool {
-					return n.transport.peers.view(id).contact == contactRefused // the test wants a stranger
+				return !n.host.running() && !slices.ContainsFunc(n.cluster.others(), func(id uint64) bool {
+					return n.peers.view(id).contact == contactRefused // the test wants a stranger
 				})
 			})
 		})
@@ -239,18 +250,18 @@ func (c *cluster) await(voters int, members ...*instance) {
 	if !poll(func() bool {
 		return !slices.ContainsFunc(members, func(in *instance) bool {
 			last = in.node.Report()
-			return last.Voters == 0 || len(last.Members) != len(members) || len(in.node.voters()) != voters ||
+			return last.Voters == 0 || len(last.Members) != len(members) || len(in.node.cluster.voters()) != voters ||
 				slices.ContainsFunc(last.Members, func(m engine.MemberStats) bool { return m.State != engine.MemberUp || m.Change != "" })
 		})
 	}) {
 		c.tb.Fatalf("not %d members with %d voters: %+v", len(members), voters, last)
 	}
 	n := members[0].node
-	for _, l := range n.openLogs() {
-		until(c.tb, fmt.Sprint("group ", l.shard, " has these members"), func() bool {
-			ctx, cancel := context.WithTimeout(c.tb.Context(), n.timeout())
+	for _, l := range n.groups.openLogs() {
+		until(c.tb, fmt.Sprint("group ", l.id(), " has these members"), func() bool {
+			ctx, cancel := context.WithTimeout(c.tb.Context(), n.cfg.timing().timeout())
 			defer cancel()
-			m, err := n.host.SyncGetShardMembership(ctx, l.shard)
+			m, err := n.host.nodeHost().SyncGetShardMembership(ctx, l.id())
 			return err == nil && len(m.Nodes) == voters && len(m.NonVotings) == len(members)-voters
 		})
 	}
@@ -297,16 +308,15 @@ func together(n int, f func(i int)) {
 	all.Wait()
 }
 
-func (c *cluster) host(cfg Config) config.NodeHostConfig {
-	h := cfg.nodeHost()
-	if slices.Contains(c.earlier, cfg.NodeID) {
+// host gives a node the transport or the log store of an earlier release, if the test asks for that.
+func (c *cluster) host(node uint64, h *config.NodeHostConfig) {
+	if slices.Contains(c.earlier, node) {
 		h.Expert.TransportFactory = nil
 	}
-	if slices.Contains(c.pebble, cfg.NodeID) {
+	if slices.Contains(c.pebble, node) {
 		host, err := os.Hostname()
-		benchMust(errors.Join(err, os.MkdirAll(filepath.Join(cfg.Dir, host, fmt.Sprintf("%020d", h.DeploymentID), "logdb-0"), 0o700)))
+		benchMust(errors.Join(err, os.MkdirAll(filepath.Join(h.NodeHostDir, host, fmt.Sprintf("%020d", h.DeploymentID), "logdb-0"), 0o700)))
 	}
-	return h
 }
 
 // tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high
@@ -314,50 +324,22 @@ func (c *cluster) host(cfg Config) config.NodeHostConfig {
 func (c *cluster) tellState() {
 	var b strings.Builder
 	for _, n := range c.nodes {
-		if n == nil || !n.running() || stopped(n.stop) {
+		if n == nil || !n.host.running() || n.stopper.isStopped() {
 			continue
 		}
 		space := n.space.now()
-		fmt.Fprintf(&b, "\nnode %d: disk %+v, dropping %v, problems %+v", n.cfg.NodeID, space.spaceReport, space.dropping,
-			n.transport.problems.all())
-		for _, l := range n.openLogs() {
-			leader, term, _, _ := n.leaderOf(l.shard)
-			before, last := n.storedAt(l.shard)
-			l.mu.Lock()
-			fmt.Fprintf(&b, "\n  shard %d: leader %d in term %d, log (%d, %d], applied %d, snapshot %d, stream begun %v, "+
-				"%d batches waiting, %d in flight, load %.1f", l.shard, leader, term, before, last, l.replica.index.Load(),
-				l.replica.snapped.Load(), l.begun, len(l.waiting), len(l.flight), l.gauge.load)
-			l.mu.Unlock()
+		fmt.Fprintf(&b, "\nnode %d: disk %+v, dropping %v, problems %+v", n.cfg.NodeID, n.space.report(), space.dropping,
+			n.problems.all())
+		for _, l := range n.groups.openLogs() {
+			fmt.Fprintf(&b, "\n  %v", l)
 		}
 	}
 	c.tb.Log(b.String())
 }
 
-// until waits for a condition that something else brings about.
-func until(tb testing.TB, what string, ok func() bool) {
-	tb.Helper()
-	if !poll(ok) {
-		tb.Fatalf("not within %v: %s", patience, what)
-	}
-}
-
-func poll(ok func() bool) bool {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); time.Now().Before(end); <-tick.C {
-		if ok() {
-			return true
-		}
-	}
-	return false
-}
-
 // accepting reports whether proposals are accepted at l.
 func accepting(l bourse.Log) bool {
-	s := l.(*shardLog)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.refusalLocked() == nil
+	return l.(*shardLog).refusal() == nil
 }
 
 // gather makes a node lead the shards from 1 to last.
@@ -382,7 +364,7 @@ func (c *cluster) gather(node, last uint64) {
 func snapshotGroup(n *Node, shard uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
+	_, err := n.host.nodeHost().SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
 	if errors.Is(err, dragonboat.ErrRejected) {
 		return nil
 	}
@@ -391,10 +373,59 @@ func snapshotGroup(n *Node, shard uint64) error {
 
 func snapshotAll(t *testing.T, b *brokers) {
 	for _, n := range b.nodes {
-		for _, l := range n.openLogs() {
-			if err := snapshotGroup(n, l.shard); err != nil {
+		for _, l := range n.groups.openLogs() {
+			if err := snapshotGroup(n, l.id()); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+}
+
+// seamsOf returns the seams that put a node on the network of a test.
+func seamsOf(tb testing.TB) seam.Seams {
+	w := networkOf(tb)
+	if w == nil {
+		return seam.Seams{}
+	}
+	return seam.Seams{Listen: w.listen, Dial: w.dial, Lookup: w.Lookup, Log: smallLog}
+}
+
+// patience is how long these tests wait for what must happen.
+const patience = kitPatience
+
+// Short names for the helpers that nearly every test uses.
+var (
+	simulate     = kitSimulate
+	simulateCase = kitSimulateCase
+	freeAddress  = kitFreeAddress
+	until        = kitUntil
+	poll         = kitPoll
+	passes       = kitPasses
+	benchMust    = kitMust
+	bodyOf       = kitBody
+)
+
+// secure gives all nodes certificates.
+func (c *cluster) secure(t *testing.T) {
+	authority := newCA(t)
+	for i := range c.cfgs {
+		c.cfgs[i].InsecureLoopback = false
+		c.cfgs[i].CAFile, c.cfgs[i].CertFile, c.cfgs[i].KeyFile = authority.issue(t)
+	}
+}
+
+// movedTo returns the Config of a node at another address. The other entries of Members stay.
+func movedTo(cfg Config, address string) Config {
+	cfg.RaftAddress = address
+	cfg.Members = maps.Clone(cfg.Members)
+	cfg.Members[cfg.NodeID] = address
+	return cfg
+}
+
+// storedRange returns the index before the first entry of a node's log of a group, and that of the last entry.
+func storedRange(n *Node, shard uint64) (before, last uint64) {
+	if l := n.groups.logOf(shard); l != nil {
+		return l.storedRange()
+	}
+	return 0, 0
 }

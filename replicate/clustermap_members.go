@@ -2,14 +2,12 @@ package replicate
 
 import (
 	"cmp"
-	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -19,10 +17,16 @@ type roll struct {
 	addresses map[uint64]string // of all members, and of this node even if it was removed
 	names     map[uint64]string // likewise, their library addresses
 	voters    map[uint64]string
+	peers     []uint64 // see peerIDs
 }
 
-func newRoll(cfg *Config, table *membership.Table) *roll {
-	r := &roll{table, map[uint64]string{}, map[uint64]string{cfg.NodeID: membership.NameOf(cfg.NodeID)}, map[uint64]string{}}
+func newRoll(self uint64, address string, table *membership.Table) *roll {
+	r := &roll{
+		Table:     table,
+		addresses: map[uint64]string{},
+		names:     map[uint64]string{self: membership.NameOf(self)},
+		voters:    map[uint64]string{},
+	}
 	for _, m := range table.Members {
 		r.addresses[m.Node] = m.Address
 		r.names[m.Node] = m.Name
@@ -30,78 +34,112 @@ func newRoll(cfg *Config, table *membership.Table) *roll {
 			r.voters[m.Node] = m.Address
 		}
 	}
-	r.addresses[cfg.NodeID] = cfg.RaftAddress
+	r.addresses[self] = address
+	if _, member := table.Member(self); member {
+		r.peers = without(r.addresses, self)
+	}
 	return r
 }
 
-// membersState is who the members are now.
-type membersState struct {
-	roll    atomic.Pointer[roll] // nil: they are those of Config.Members
-	remotes atomic.Pointer[map[uint64]*remote]
-
-	mu      sync.Mutex // held while they change, and guards linking and the file; before roster.mu
-	linking bool       // the transport is open, so each remote needs its goroutines
+// without returns the ids of the members except one, in ascending order.
+func without(members map[uint64]string, except uint64) []uint64 {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(id uint64) bool { return id == except })
 }
 
+// clusterMap is what one node currently knows about the members of its cluster, and about where the replicas of each Raft group are.
+// Its methods may be called concurrently, and none of them blocks.
+type clusterMap struct {
+	self       uint64
+	address    string
+	fixed      map[uint64]string // Config.Members
+	fixedPeers []uint64
+	peers      *peers
+
+	roll       atomic.Pointer[roll]              // nil while the members are fixed
+	seeker     atomic.Pointer[membership.Seeker] // nil once the node has the data of a cluster
+	fixedNames atomic.Pointer[map[uint64]string] // see libraryAddresses; nil until the node has chosen them
+
+	owner    owner    // set before Dragonboat starts, and read only after that
+	replicas sync.Map // by group: the id of this node's replica, if package layout has issued it
+
+	layout  atomic.Pointer[layout.Layout]       // as far as the metadata group is applied on this node
+	leaders atomic.Pointer[map[uint64]ledGroup] // by group, the last report of its leader; never modified
+
+	mu            sync.Mutex    // guards layoutChanged; leaf
+	layoutChanged chan struct{} // closed when the layout changes; nil while nobody waits
+}
+
+// newClusterMap returns the map of the node self, which the others reach at address. Its members are the fixed ones until a table is set.
+// The peer table says which members are up.
+func newClusterMap(self uint64, address string, fixed map[uint64]string, peerTable *peers) *clusterMap {
+	return &clusterMap{self: self, address: address, fixed: fixed, fixedPeers: without(fixed, self), peers: peerTable}
+}
+
+// storeTable makes a member table the current one.
+func (c *clusterMap) storeTable(table *membership.Table) {
+	c.roll.Store(newRoll(c.self, c.address, table))
+}
+
+// peerIDs returns the members with which this node keeps connections: all others, or none if the node was removed. The caller must not
+// change the slice.
+func (c *clusterMap) peerIDs() []uint64 {
+	if r := c.roll.Load(); r != nil {
+		return r.peers
+	}
+	return c.fixedPeers
+}
+
+// seeking returns what this node tells others while it looks for a cluster. It is nil once the node has the data of a cluster.
+func (c *clusterMap) seeking() *membership.Seeker { return c.seeker.Load() }
+
+// setSeeking sets the result of seeking.
+func (c *clusterMap) setSeeking(seeker *membership.Seeker) { c.seeker.Store(seeker) }
+
+// replaced reports whether the cluster has removed this node by itself, because it was away for Config.ReplaceAfter.
+func (c *clusterMap) replaced() bool { return membersFile{Node: c.self, Table: c.table()}.replaced() }
+
 // table returns the newest table that the node has heard of; nil: the members are fixed, or the node has not joined yet.
-func (t *transport) table() *membership.Table {
-	if t != nil {
-		if r := t.current.roll.Load(); r != nil {
-			return r.Table
-		}
+func (c *clusterMap) table() *membership.Table {
+	if r := c.roll.Load(); r != nil {
+		return r.Table
 	}
 	return nil
 }
 
 // members returns the addresses of all members, including this node. The caller must not change the map.
-func (t *transport) members() map[uint64]string {
-	if r := t.current.roll.Load(); r != nil {
+func (c *clusterMap) members() map[uint64]string {
+	if r := c.roll.Load(); r != nil {
 		return r.addresses
 	}
-	return t.cfg.Members
+	return c.fixed
 }
 
 // voters is members without the spares. A member that is being promoted or removed does not count.
-func (t *transport) voters() map[uint64]string {
-	if r := t.current.roll.Load(); r != nil {
+func (c *clusterMap) voters() map[uint64]string {
+	if r := c.roll.Load(); r != nil {
 		return r.voters
 	}
-	return t.cfg.Members
+	return c.fixed
 }
 
-func (n *Node) members() map[uint64]string {
-	if n.transport.table() != nil {
-		return n.transport.members()
-	}
-	return n.cfg.Members
-}
-
-func (n *Node) voters() map[uint64]string {
-	if n.transport.table() != nil {
-		return n.transport.voters()
-	}
-	return n.cfg.Members
-}
-
-func (n *Node) isVoter(node uint64) bool {
-	_, is := n.voters()[node]
+func (c *clusterMap) isVoter(node uint64) bool {
+	_, is := c.voters()[node]
 	return is
 }
 
 // others returns the other members in the order of their ids, starting after this one.
-func (n *Node) others() []uint64 {
-	ids := slices.Sorted(maps.Keys(n.members()))
-	i := slices.Index(ids, n.cfg.NodeID)
+func (c *clusterMap) others() []uint64 {
+	ids := slices.Sorted(maps.Keys(c.members()))
+	i := slices.Index(ids, c.self)
 	return append(slices.Clone(ids[i+1:]), ids[:i]...)
 }
 
 // otherVoters is others without the spares.
-func (n *Node) otherVoters() []uint64 {
-	return slices.DeleteFunc(n.others(), func(node uint64) bool { return !n.isVoter(node) })
+func (c *clusterMap) otherVoters() []uint64 {
+	return slices.DeleteFunc(c.others(), func(node uint64) bool { return !c.isVoter(node) })
 }
 
-func (n *Node) nodeOf(replica uint64) uint64      { return ownerOf(n.members(), replica) }
-func (t *transport) nodeOf(replica uint64) uint64 { return ownerOf(t.members(), replica) }
+func (c *clusterMap) nodeOf(replica uint64) uint64 { return ownerOf(c.members(), replica) }
 
 // ownerOf returns the NodeID of a replica; 0: it is of no member.
 func ownerOf(members map[uint64]string, replica uint64) uint64 {
@@ -116,141 +154,49 @@ func ownerOf(members map[uint64]string, replica uint64) uint64 {
 	return 0
 }
 
-// remotes returns the connection state of each other member. The caller must not change the map.
-func (t *transport) remotes() map[uint64]*remote {
-	if all := t.current.remotes.Load(); all != nil {
-		return *all
+// removed reports whether the cluster has removed this node.
+func (c *clusterMap) removed() bool {
+	table := c.table()
+	if table == nil {
+		return false
+	}
+	_, member := table.Member(c.self)
+	return !member
+}
+
+// addressOf returns where a member is dialed now.
+func (c *clusterMap) addressOf(node uint64) string {
+	return cmp.Or(c.peers.view(node).address, c.members()[node])
+}
+
+func sameIDs(a, b map[uint64]string) bool {
+	return maps.EqualFunc(a, b, func(_, _ string) bool { return true })
+}
+
+// libraryAddresses returns the address by which Dragonboat knows each member. Dragonboat panics if it sees two addresses for one replica,
+// so these never change for a directory with data. The caller must not change the map.
+func (c *clusterMap) libraryAddresses() map[uint64]string {
+	if r := c.roll.Load(); r != nil {
+		return r.names
+	}
+	if names := c.chosenAddresses(); names != nil {
+		return names
+	}
+	return c.members()
+}
+
+// chosenAddresses returns the argument of chooseAddresses, or nil before that call.
+func (c *clusterMap) chosenAddresses() map[uint64]string {
+	if names := c.fixedNames.Load(); names != nil {
+		return *names
 	}
 	return nil
 }
 
-// removed reports whether the cluster has removed this node.
-func (t *transport) removed() bool {
-	table := t.table()
-	if table == nil {
-		return false
-	}
-	_, member := table.Member(t.cfg.NodeID)
-	return !member
-}
+// chooseAddresses sets the addresses by which Dragonboat knows fixed members. The node calls it just before Dragonboat starts.
+func (c *clusterMap) chooseAddresses(names map[uint64]string) { c.fixedNames.Store(&names) }
 
-// relink makes the remotes those of the members. It returns the new ones and the former ones.
-func (t *transport) relink() (added, former []*remote) {
-	before, now := t.remotes(), map[uint64]*remote{}
-	for id, address := range t.members() {
-		if id == t.cfg.NodeID || t.removed() {
-			continue
-		}
-		now[id] = before[id]
-		if now[id] == nil {
-			r := &remote{node: id, poked: make(chan struct{}, 1), ties: map[*tie]struct{}{}}
-			r.over, r.end = context.WithCancel(t.over)
-			t.peers.update(id, func(v *peerView) { v.address = address })
-			now[id] = r
-			added = append(added, r)
-		}
-	}
-	t.current.remotes.Store(&now)
-	for id, r := range before {
-		if now[id] == nil {
-			former = append(former, r)
-		}
-	}
-	return added, former
-}
-
-// link starts to ping members, until they are removed or the transport closes.
-func (t *transport) link(all []*remote) {
-	for _, r := range all {
-		t.serving.Go(func() { t.keepContact(r) }) // Close waits for it
-		t.serving.Go(func() { t.search(r) })      // likewise
-	}
-}
-
-// adopt takes over a table of this node's cluster, if it is newer.
-func (t *transport) adopt(table *membership.Table) {
-	mine := t.table()
-	if table == nil || !t.cfg.joins() || mine != nil && (mine.Cluster != table.Cluster || mine.Version >= table.Version) {
-		return
-	}
-	if record, _ := t.standing(); mine == nil && (record.Blank() || record.Cluster != table.Cluster) {
-		return
-	}
-	if err := t.setTable(table, true); err != nil {
-		t.warn("the list of members cannot be saved", "err", err)
-	}
-}
-
-// setTable stores a table and makes it the current one. anyway says that a full disk must not keep the node from following it.
-func (t *transport) setTable(table *membership.Table, anyway bool) error {
-	t.current.mu.Lock()
-	defer t.current.mu.Unlock()
-	before := t.table()
-	if before != nil && (before.Version >= table.Version || t.removed()) || t.over.Err() != nil {
-		return nil
-	}
-	err := membersFile{Node: t.cfg.NodeID, Table: table}.write(t.cfg.Dir)
-	if err != nil && !anyway {
-		return err
-	}
-	var added, former []*remote
-	t.consult(func(rules *identity.Node) {
-		t.current.roll.Store(newRoll(&t.cfg, table))
-		t.tellMembers(rules)
-		added, former = t.relink()
-	})
-	for _, r := range former {
-		r.end()
-		r.mu.Lock()
-		r.cutLocked(nil, everyTie)
-		r.mu.Unlock()
-		t.peers.forget(r.node)
-	}
-	if t.current.linking {
-		t.link(added)
-	}
-	t.problems.concern(t.members())
-	t.logChanges(before, table)
-	t.greetNow()
-	t.roster.poke()
-	t.peers.announce()
-	return err
-}
-
-// tellMembers passes the current table to the rules of identity.
-func (t *transport) tellMembers(rules *identity.Node) {
-	if table := t.table(); table != nil {
-		var members []uint64
-		for _, m := range table.Members {
-			members = append(members, m.Node)
-		}
-		if table.Replicas != 0 && len(members) > MaxMembers {
-			rules.Narrow()
-		}
-		rules.SetMembers(members, slices.Collect(maps.Keys(t.voters())))
-	}
-}
-
-func (t *transport) logChanges(before, now *membership.Table) {
-	if before == nil {
-		return
-	}
-	log := t.cfg.Logger
-	for _, m := range now.Members {
-		if was, ok := before.Member(m.Node); !ok || stageOf(was) != stageOf(m) {
-			log.Info("the membership has changed", "node", m.Node, "address", m.Address, "stage", stageOf(m))
-		}
-	}
-	for _, m := range before.Members {
-		if _, ok := now.Member(m.Node); !ok {
-			log.Info("the membership has changed", "node", m.Node, "address", m.Address, "stage", "removed")
-		}
-	}
-	if before.Voters != now.Voters {
-		log.Info("the number of voters has changed", "from", before.Voters, "to", now.Voters)
-	}
-}
-
+// stageOf describes the role of a member, or the change of its role, in a few words.
 func stageOf(m membership.Member) string {
 	switch {
 	case m.Role == membership.Removing:
@@ -263,50 +209,4 @@ func stageOf(m membership.Member) string {
 		return "spare"
 	}
 	return "voter"
-}
-
-// otherTable compares the member tables of two nodes, one of which has one. It first takes over a newer table, so that this node knows
-// the members at least as well as the sender of a hello.
-func (t *transport) otherTable(h *hello) *refusal {
-	t.adopt(h.Table)
-	self, mine := t.cfg.NodeID, t.table()
-	fixed := func(node, other uint64) *refusal {
-		return &refusal{Kind: problemOtherMembers, Node: node, Text: fmt.Sprintf("node %d has Config.Members, but the cluster of node %d "+
-			"uses Config.Join. Start node %[1]d with Join and Expect instead of NodeID, RaftAddress and Members", node, other)}
-	}
-	switch _, member := t.members()[h.Node]; {
-	case !t.cfg.joins():
-		return fixed(self, h.Node)
-	case h.Expect == 0:
-		return fixed(h.Node, self)
-	case mine == nil, h.Table == nil && !member:
-		t.seeking.note(0, h.Address)
-		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("nodes %d and %d are not in one cluster yet", self, h.Node)}
-	case h.Table != nil && h.Table.Cluster != mine.Cluster:
-		return &refusal{Kind: problemOtherCluster, Text: twoClusters(t.cfg.RaftAddress, h.Address)}
-	case t.removed():
-		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d was removed from the cluster", self)}
-	case !member:
-		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d was removed from the cluster", h.Node)}
-	}
-	return nil
-}
-
-func twoClusters(one, other string) string {
-	return fmt.Sprintf("the nodes at %q and %q belong to different clusters of the same name, and exchange nothing. If Config.Join leads "+
-		"into a cluster by mistake, correct it. If one was restored or recovered from the other, stop the nodes of the old one. "+
-		"Otherwise drain the queues of one cluster, stop its nodes, and empty their directories", one, other)
-}
-
-// resume continues from what the directory says. It is called before prepare.
-func (t *transport) resume(file membersFile) {
-	if file.Table != nil {
-		t.current.roll.Store(newRoll(&t.cfg, file.Table))
-	}
-	t.seeking.promised = file.Promise
-}
-
-// addressOf returns where a member is dialed now.
-func (t *transport) addressOf(node uint64) string {
-	return cmp.Or(t.peers.view(node).address, t.members()[node])
 }

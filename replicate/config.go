@@ -3,7 +3,6 @@ package replicate
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,11 +12,19 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // MaxMembers is the maximum number of Config.Members, and of voters.
 const MaxMembers = 7
+
+// MaxCommandBytes is the maximum length of a command: 32 MiB.
+const MaxCommandBytes = maxCommandBytes
+
+// MaxNodes is the maximum number of nodes, voters and spares together, in a cluster that uses Config.Join. It is 14 while
+// every member stores every queue; see Config.Replicas.
+const MaxNodes = membership.MaxNodes
 
 // EveryNode in Config.Replicas makes every member store every queue. Such a cluster has at most 14 nodes.
 const EveryNode = -1
@@ -26,11 +33,9 @@ const EveryNode = -1
 const MaxGroups = 1024
 
 const (
-	defaultRTT    = 50 * time.Millisecond
-	defaultGroups = 32
-	// applyWorkers is the number of goroutines that apply entries. The library assigns a group to a worker by its number modulo this
-	// one. So the metadata group, whose commands take longest, has a worker to itself while no group has a higher number.
-	applyWorkers = defaultGroups + 2
+	defaultRTT          = 50 * time.Millisecond
+	defaultGroups       = 32
+	defaultReplaceAfter = 10 * time.Minute
 )
 
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
@@ -143,22 +148,6 @@ type Config struct {
 	seams seam.Seams // zero, except in tests
 }
 
-// Settings of the Raft library, which a test checks. Its own defaults are unlimited queues, no quorum check by the
-// leader, no PreVote, and 10 GB of files.
-const (
-	electionRTT  = 10
-	heartbeatRTT = 1
-	// sparseHeartbeatRTT is for placed clusters. Two of many nodes share so few groups that each heartbeat takes a write of its own.
-	sparseHeartbeatRTT = 3
-	maxInMemLog        = 64 << 20 // bytes of a group's log that are not applied yet
-	maxQueue           = 64 << 20 // bytes in the queue to, or from, another node
-	compactOverhead    = 1024     // log entries that a snapshot leaves, for slow followers, before there are keptLog bytes
-)
-
-func invalid(field, format string, args ...any) error {
-	return &bourse.InvalidError{Field: "Config." + field, Reason: fmt.Sprintf(format, args...)}
-}
-
 // complete returns a checked copy with the defaults filled in.
 func (c Config) complete() (Config, error) {
 	c.Members = maps.Clone(c.Members)
@@ -193,68 +182,40 @@ func (c Config) complete() (Config, error) {
 	if err := c.checkTLS(); err != nil {
 		return c, err
 	}
-	return c, c.checkDir()
+	return c, checkDir(c.Dir, c.Logger)
 }
 
-// secure reports whether the nodes use TLS.
-func (c Config) secure() bool { return !c.InsecureLoopback }
+// timing returns the timeouts that follow from RTT.
+func (c Config) timing() timings { return timings{RTT: c.RTT} }
 
-// election returns the minimum time without a leader before an election.
-func (c Config) election() time.Duration { return electionRTT * c.RTT }
+// tls returns the fields that say how the nodes authenticate each other.
+func (c Config) tls() tlsSettings {
+	return tlsSettings{
+		InsecureLoopback: c.InsecureLoopback, Secret: c.Secret, PreviousSecret: c.PreviousSecret,
+		CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, CertName: c.CertName,
+	}
+}
 
-// nodeHost returns the configuration of the node's Raft host.
+// nodeHost returns the configuration of the node's Raft host, without its transport.
 func (c Config) nodeHost() config.NodeHostConfig {
-	h := fnv.New64a()
-	h.Write([]byte(c.Cluster))
-	logDB := config.GetTinyMemLogDBConfig()
-	logDB.Shards = 1
-	if c.Secret != "" && c.CAFile == "" { // the library wants names with MutualTLS, though only its own transport opens the files
+	hc := hostConfig(c.Cluster, c.Dir, c.RaftAddress, c.RTT)
+	if c.Secret != "" && c.CAFile == "" { // Dragonboat wants names with MutualTLS, though only its own transport opens the files
 		c.CAFile = "unused"
 		c.CertFile = "unused"
 		c.KeyFile = "unused"
 	}
-	return config.NodeHostConfig{
-		DeploymentID:        max(h.Sum64(), 2), // 0 and 1 mean any
-		NodeHostDir:         c.Dir,
-		RTTMillisecond:      uint64(c.RTT / time.Millisecond),
-		RaftAddress:         c.RaftAddress,
-		MutualTLS:           c.secure(),
-		CAFile:              c.CAFile,
-		CertFile:            c.CertFile,
-		KeyFile:             c.KeyFile,
-		MaxSendQueueSize:    maxQueue,
-		MaxReceiveQueueSize: maxQueue,
-		Expert: config.ExpertConfig{
-			TransportFactory: &transport{cfg: c},
-			LogDB:            logDB,
-			// ExecShards must be a multiple of LogDB.Shards. Neither may ever change, since existing directories depend on them.
-			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: applyWorkers, SnapshotShards: 4, CloseShards: 2},
-		},
-	}
-}
-
-// replica returns the configuration of this node's replica of a group.
-func (c Config) replica(shard uint64) config.Config {
-	return config.Config{
-		ShardID:             shard,
-		ReplicaID:           c.NodeID,
-		CheckQuorum:         true,
-		PreVote:             true,
-		ElectionRTT:         electionRTT,
-		HeartbeatRTT:        heartbeatRTT,
-		OrderedConfigChange: true,
-		SnapshotEntries:     0, // off, since it counts entries and not bytes; shardLog.compact requests snapshots
-		CompactionOverhead:  compactOverhead,
-		MaxInMemLogSize:     maxInMemLog,
-		WaitReady:           true,
-	}
+	hc.MutualTLS = !c.InsecureLoopback
+	hc.CAFile = c.CAFile
+	hc.CertFile = c.CertFile
+	hc.KeyFile = c.KeyFile
+	return hc
 }
 
 // located returns a completed Config with the real path of its directory, which it claims. With Join it fills in NodeID, RaftAddress and
 // Members. After an error nothing is claimed.
 func (c Config) located() (_ Config, file membersFile, err error) {
 	if c.joins() {
-		c.RaftAddress, err = c.advertised()
+		c.RaftAddress, err = advertised(c.Advertise, c.Listen, c.Join)
 		if err != nil {
 			return c, file, err
 		}
@@ -267,11 +228,15 @@ func (c Config) located() (_ Config, file membersFile, err error) {
 	if !claimDir(dir) {
 		return c, file, bourse.ErrDirInUse
 	}
-	c, file, err = c.settled()
+	at, err := settled(locateEnv{Dir: dir, Joins: c.joins(), Address: c.RaftAddress, Logger: c.Logger})
+	if c.joins() {
+		c.NodeID = at.NodeID
+		c.Members = at.Members
+	}
 	if err != nil {
 		unclaimDir(dir)
 	}
-	return c, file, err
+	return c, at.File, err
 }
 
 func (c Config) nodeName() string {
@@ -279,4 +244,20 @@ func (c Config) nodeName() string {
 		return "a node"
 	}
 	return fmt.Sprint("node ", c.NodeID)
+}
+
+// joins reports whether the node finds its cluster by Join, and not by Members.
+func (c Config) joins() bool { return len(c.Join) > 0 || c.Expect != 0 }
+
+// formingReplicas returns the membership.Table.Replicas that the node asks of a new cluster.
+func (c Config) formingReplicas() int {
+	switch {
+	case c.Replicas != 0:
+		return max(c.Replicas, 0)
+	case c.Expect < 3:
+		return 0
+	case c.Expect < 5:
+		return 3
+	}
+	return 5
 }

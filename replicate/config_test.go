@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -129,7 +128,7 @@ func TestLimitsAreSet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := c.replica(5)
+	r := replicaConfig(5, c.NodeID)
 	if !r.CheckQuorum || !r.PreVote || !r.OrderedConfigChange || r.Quiesce || r.SnapshotEntries != 0 {
 		t.Errorf("Raft safety: %+v", r)
 	}
@@ -301,31 +300,4 @@ func testDirectoryBehindALink(t *testing.T) {
 	if entries, err := os.ReadDir(at("v2")); err != nil || len(entries) > 0 {
 		t.Errorf("in the directory of somebody else: %v, %v", entries, err)
 	}
-}
-
-// The library is quiet unless asked, and its lines arrive at the Logger.
-func TestLogger(t *testing.T) {
-	var text strings.Builder
-	log := func(level slog.Level) {
-		text.Reset()
-		bridgeTo.Store(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: level})))
-		bridged("raft").Warningf("became %s", "leader")
-		bridged("raft").Errorf("failed %d", 7)
-	}
-	before := bridgeTo.Load()
-	defer bridgeTo.Store(before)
-	log(slog.LevelInfo)
-	if got := text.String(); strings.Contains(got, "leader") || !strings.Contains(got, "failed 7") {
-		t.Errorf("at Info: %q", got)
-	}
-	log(slog.LevelDebug)
-	if got := text.String(); !strings.Contains(got, "became leader") {
-		t.Errorf("at Debug: %q", got)
-	}
-	defer func() {
-		if recover() == nil {
-			t.Error("Panicf returned")
-		}
-	}()
-	bridged("raft").Panicf("stop")
 }

@@ -1,18 +1,13 @@
 package replicate
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
-	"syscall"
 
 	"github.com/lni/vfs"
-
-	"github.com/boursemq/bourse/storage"
 )
 
 // The ballast is a file that holds blocks for the time when another program has filled the disk. The log has its prepared segments for
@@ -72,14 +67,6 @@ func withBallast(name string, bytes int, try func() error) error {
 	return err
 }
 
-func noSpace(err error) bool {
-	number, _ := errors.AsType[syscall.Errno](err)
-	if runtime.GOOS == "windows" && (number == 39 || number == 112 || number == 1295) {
-		return true // ERROR_HANDLE_DISK_FULL, ERROR_DISK_FULL, ERROR_DISK_QUOTA_EXCEEDED
-	}
-	return number == syscall.ENOSPC || number == syscall.EDQUOT
-}
-
 // ballastFS is a file system for the Raft library that releases ballast when the disk is full.
 type ballastFS struct{ vfs.FS }
 
@@ -122,42 +109,4 @@ func (f ballastedFile) Write(b []byte) (done int, _ error) {
 		return err
 	})
 	return done, err
-}
-
-// createFile is createOwned for the node's own small files, which must be written on a full disk too.
-func createFile(name string) (storage.File, error) {
-	f := smallFile{name: name}
-	if err := withBallast(name, 0, func() (err error) { f.File, err = createOwned(name); return err }); err != nil {
-		return nil, err
-	}
-	return f, nil
-}
-
-// writeFile writes b at the start of the file that open returns, and syncs it.
-func writeFile(open func(string) (storage.File, error), path string, b []byte) error {
-	f, err := open(path)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(b, 0)
-	return cmp.Or(err, f.Sync(), f.Close())
-}
-
-// replaceFile gives one of the node's small files the content b, atomically and durably.
-func replaceFile(path string, b []byte) error {
-	if err := writeFile(createFile, path+".tmp", b); err != nil {
-		return err
-	}
-	return cmp.Or(os.Rename(path+".tmp", path), syncDir(filepath.Dir(path)))
-}
-
-type smallFile struct {
-	storage.File
-	name string
-}
-
-// WriteAt implements storage.File.
-func (f smallFile) WriteAt(b []byte, at int64) (n int, _ error) {
-	err := withBallast(f.name, len(b), func() (err error) { n, err = f.File.WriteAt(b, at); return err })
-	return n, err
 }

@@ -3,15 +3,16 @@ package replicate
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"os"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
-
-	"github.com/lni/dragonboat/v4"
+	"syscall"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
 )
 
 // settingError says that Config does not fit a directory whose data is good. It matches ErrForeignDir, but lacks the text of that error,
@@ -24,24 +25,6 @@ func (settingError) Unwrap() error   { return bourse.ErrForeignDir }
 // errOtherClusterName cannot show the right name, since the directory has only a hash of it.
 const errOtherClusterName = settingError("Config.Cluster is not the name with which this directory was created. The data is unharmed, " +
 	"so do not empty the directory: set Cluster to the name that the other members have, or correct Dir if it is another cluster's")
-
-func (n *Node) otherMembers() error {
-	book := &n.transport.book
-	book.mu.Lock()
-	defer book.mu.Unlock()
-	return n.otherMembersThan(book.saved.Library)
-}
-
-// otherMembersThan takes the members that the cluster was formed with, or nil if they are not known.
-func (n *Node) otherMembersThan(names map[uint64]string) error {
-	formed := "other members"
-	if names != nil {
-		formed = fmt.Sprint("the ids ", slices.Sorted(maps.Keys(names)))
-	}
-	return settingError(fmt.Sprintf("Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
-		"unharmed, so do not empty the directory: set Members as it was. Members cannot be added or removed",
-		slices.Sorted(maps.Keys(n.cfg.Members)), formed))
-}
 
 // started converts an error or a panic of starting a NodeHost to an error of package bourse. The library does not
 // export the errors about its directory, so started recognises them by their text.
@@ -65,15 +48,56 @@ func started(err error) error {
 	return fmt.Errorf("%w: %w", bourse.ErrStorage, err)
 }
 
-// opened converts an error of starting a replica to an error of package bourse.
-func (n *Node) opened(err error) error {
+// errCorrupt says that the data of a node is corrupt or missing. Package replicate exports it as ErrDamaged.
+var errCorrupt = fmt.Errorf("%w: the data of this node is corrupt", bourse.ErrStorage)
+
+// withRemedy adds to an error about a corrupt directory what helps, which depends on how the node finds its cluster.
+func withRemedy(err error, joins bool) error {
 	switch {
-	case errors.Is(err, dragonboat.ErrClosed):
-		return bourse.ErrClosed
-	case errors.Is(err, dragonboat.ErrInvalidShardSettings):
-		return n.otherMembers()
-	case errors.Is(err, dragonboat.ErrReplicaRemoved):
-		return fmt.Errorf("%w: this node was removed from the shard", bourse.ErrForeignDir)
+	case !errors.Is(err, errCorrupt):
+		return err
+	case joins:
+		return fmt.Errorf("%w. Empty the directory, so that the node joins again; if too few other nodes have their data, see "+
+			"replicate.Recover", err)
 	}
-	return fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+	return fmt.Errorf("%w; see replicate.Replace", err)
 }
+
+// storeError converts an error of the log to one of package bourse.
+func storeError(err error) error {
+	kind := bourse.ErrStorage
+	switch _, damaged := errors.AsType[*storage.CorruptError](err); {
+	case err == nil:
+		return nil
+	case damaged:
+		kind = errCorrupt
+	case errors.Is(err, storage.ErrLocked):
+		kind = bourse.ErrDirInUse
+	case errors.Is(err, storage.ErrForeign):
+		kind = bourse.ErrForeignDir
+	}
+	return fmt.Errorf("%w: %w", kind, err)
+}
+
+func missingLog(dir string) error {
+	return storeError(&storage.CorruptError{File: filepath.Join(dir, logFolder), Wanted: "the log of the node", Found: "none"})
+}
+
+func unusable(dir, why string) error {
+	return fmt.Errorf("%w: %s cannot be used, since %s", errCorrupt, dir, why)
+}
+
+func noSpace(err error) bool {
+	number, _ := errors.AsType[syscall.Errno](err)
+	if runtime.GOOS == "windows" && (number == 39 || number == 112 || number == 1295) {
+		return true // ERROR_HANDLE_DISK_FULL, ERROR_DISK_FULL, ERROR_DISK_QUOTA_EXCEEDED
+	}
+	return number == syscall.ENOSPC || number == syscall.EDQUOT
+}
+
+// errNewer is for data that this release cannot read. It is no corruption, so the data is not passed over.
+var errNewer = fmt.Errorf("%w: it was written by a newer release; use that release", bourse.ErrForeignDir)
+
+// errRemoved is the error for the directory of a node that was removed from its cluster. Package replicate exports it as ErrRemoved.
+var errRemoved error = settingError("this node was removed from its cluster, which has all its messages. To run it again as a new " +
+	"node, empty its directory")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,15 +15,15 @@ import (
 
 // checkDir refuses a Dir that holds other data of bourse than that of one node. A node would start empty there, and the messages that the
 // operator expects would seem lost. It changes nothing, and leaves errors of the file system to the calls that follow.
-func (c Config) checkDir() error {
+func checkDir(configured string, log *slog.Logger) error {
 	refuse := func(format string, args ...any) error {
-		return fmt.Errorf("%w: %s %s", bourse.ErrForeignDir, c.Dir, fmt.Sprintf(format, args...))
+		return fmt.Errorf("%w: %s %s", bourse.ErrForeignDir, configured, fmt.Sprintf(format, args...))
 	}
 	const (
 		useImport  = "give the node an empty Dir elsewhere, and fill that with replicate.Import"
 		useRestore = "give the node an empty Dir elsewhere, and fill that with replicate.Restore"
 	)
-	dir, err := realPath(c.Dir)
+	dir, err := realPath(configured)
 	if err != nil {
 		return nil
 	}
@@ -35,7 +36,7 @@ func (c Config) checkDir() error {
 	case single != "" && !node:
 		return refuse("holds the data of a single process (the file %s): %s", single, useImport)
 	case single != "": // an earlier release has let the node start here
-		c.Logger.Warn("the directory also holds the data of a single process, whose messages the cluster does not deliver", "dir", c.Dir)
+		log.Warn("the directory also holds the data of a single process, whose messages the cluster does not deliver", "dir", configured)
 	}
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -50,7 +51,7 @@ func (c Config) checkDir() error {
 		}
 	}
 	if _, err := os.Lstat(filepath.Join(dir, importingFile)); err == nil { // last, since Import and Restore go on after this error
-		return fmt.Errorf("%w: %s %w", bourse.ErrForeignDir, c.Dir, errHalfFilled)
+		return fmt.Errorf("%w: %s %w", bourse.ErrForeignDir, configured, errHalfFilled)
 	}
 	return nil
 }

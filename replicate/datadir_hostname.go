@@ -3,7 +3,7 @@ package replicate
 import (
 	"bytes"
 	"cmp"
-	"crypto/md5" // the Raft library's checksum of its own file
+	"crypto/md5"
 	"errors"
 	"fmt"
 	"io"
@@ -96,7 +96,7 @@ func adoptionSteps(dir, host string) (steps []func() error, _ error) {
 		return nil, err
 	}
 	status, err := readLibraryFile(dir)
-	if err != nil && !errors.Is(err, ErrDamaged) { // see checkLibraryFiles
+	if err != nil && !errors.Is(err, errCorrupt) { // see checkLibraryFiles
 		return nil, err
 	}
 	for _, name := range empty {
@@ -212,31 +212,22 @@ func librarySum(b []byte) []byte {
 func renameHost(dir string, status pb.RaftDataStatus, host string) error {
 	path, temp, was := filepath.Join(dir, libraryFile), filepath.Join(dir, libraryFile+".tmp"), status.Hostname
 	status.Hostname = host
-	if writeLibraryFile(createFile, temp, &status) == nil {
+	if writeLibraryFile(temp, &status) == nil {
 		return cmp.Or(os.Rename(temp, path), syncDir(dir))
 	}
 	// A full disk must not keep the node from starting, and one write in place needs no space. The library ignores spaces behind the name,
 	// so the file need not shrink in a second step. Only a power cut could tear that write, and the checksum would show it.
 	_ = os.Remove(temp)
 	status.Hostname = fmt.Sprintf("%-*s", len(was), host)
-	return writeLibraryFile(openFile, path, &status)
+	return writeFile(openFile, path, encodeLibraryFile(&status))
 }
 
-func openFile(name string) (storage.File, error) {
-	return inDir(name, func(root storage.Root) (storage.File, error) { return root.Open(name) })
+// writeLibraryFile writes a file in the format of libraryFile.
+func writeLibraryFile(path string, status *pb.RaftDataStatus) error {
+	return writeFile(createFile, path, encodeLibraryFile(status))
 }
 
-func writeLibraryFile(open func(string) (storage.File, error), path string, status *pb.RaftDataStatus) error {
+func encodeLibraryFile(status *pb.RaftDataStatus) []byte {
 	b := pb.MustMarshal(status)
-	return writeFile(open, path, append(librarySum(b), b...))
-}
-
-// same reports whether two paths lead to one file.
-func same(a, b string) bool {
-	this, err := os.Stat(a)
-	if err != nil {
-		return false
-	}
-	other, err := os.Stat(b)
-	return err == nil && os.SameFile(this, other)
+	return append(librarySum(b), b...)
 }

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/storage"
@@ -27,7 +28,6 @@ import (
 //	sequence  8 bytes; the slot with the higher one counts
 //	record    JSON; in version 2 deflated, which a record needs from about 30 members on
 const (
-	identityFile  = "IDENTITY"
 	recordMagic   = "bourseI1"
 	deflatedMagic = "bourseI2"
 	slotHeader    = len(recordMagic) + 16
@@ -42,6 +42,12 @@ type recordFile struct {
 
 	deflater *flate.Writer // nil until it is needed
 }
+
+// newRecordFile returns the file of a directory. It touches nothing: read opens the file, and write creates it if necessary.
+func newRecordFile(dir string) *recordFile { return &recordFile{dir: dir} }
+
+// isOpen reports whether read or write has opened the file.
+func (f *recordFile) isOpen() bool { return f.file != nil }
 
 // read opens the file. found is false if there is none.
 func (f *recordFile) read() (r identity.Record, found bool, _ error) {
@@ -64,7 +70,7 @@ func (f *recordFile) read() (r identity.Record, found bool, _ error) {
 		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
 		switch {
 		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
-		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
+		case crc32.Checksum(head[4:16+length], castagnoliDir) != binary.LittleEndian.Uint32(head):
 		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
 			if seq > f.seq {
 				f.seq = seq
@@ -107,7 +113,7 @@ func (f *recordFile) write(r identity.Record) error {
 	}
 	seq := f.seq + 1
 	rest := append(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(nil, uint32(len(text))), seq), text...)
-	slot := append(binary.LittleEndian.AppendUint32([]byte(magic), crc32.Checksum(rest, castagnoli)), rest...)
+	slot := append(binary.LittleEndian.AppendUint32([]byte(magic), crc32.Checksum(rest, castagnoliDir)), rest...)
 	at := int64(seq%2) * slotBytes
 	if f.file == nil {
 		err = f.create(slot, at)
@@ -168,4 +174,38 @@ func (f *recordFile) close() {
 		_ = f.file.Close()
 		f.file = nil
 	}
+}
+
+var castagnoliDir = crc32.MakeTable(crc32.Castagnoli)
+
+// readIdentity is recordFile.read for a file that must not be opened for writing.
+func readIdentity(dir string) (r identity.Record, found bool, _ error) {
+	path := filepath.Join(dir, identityFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, false, nil
+	}
+	if err != nil {
+		return r, false, err
+	}
+	b = append(b, make([]byte, 2*slotBytes)...) // the checksums tell if it is too short
+	var newest []byte
+	var last uint64
+	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {
+		head := slot[len(recordMagic):]
+		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
+		switch {
+		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
+		case crc32.Checksum(head[4:16+length], castagnoliDir) != binary.LittleEndian.Uint32(head):
+		case !bytes.HasPrefix(slot, []byte(recordMagic)):
+			return r, true, errNewer
+		case seq > last:
+			last = seq
+			newest = head[16 : 16+length]
+		}
+	}
+	if json.Unmarshal(newest, &r) != nil {
+		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
+	}
+	return r, true, err
 }

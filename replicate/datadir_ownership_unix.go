@@ -24,7 +24,7 @@ type ownedFS struct{ vfs.FS }
 // osFile is what the files of storage.OS can do, since they embed an *os.File.
 type osFile interface {
 	vfs.File
-	descriptor
+	Fd() uintptr
 }
 
 func asOSFile(f storage.File, err error) (osFile, error) {

@@ -19,9 +19,8 @@ import (
 
 func (l *backlog) awaitFeatures(i int) {
 	until(l.T, "the features are stored", func() bool {
-		b, _ := os.ReadFile(filepath.Join(l.b.cfgs[i].Dir, featuresFile))
-		_, ok := checked(b)
-		return ok
+		stored, _ := readFeatures(l.b.cfgs[i].Dir)
+		return len(stored) > 0
 	})
 }
 
@@ -36,7 +35,7 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	c, exits := newCluster(t), make(chan error, 1)
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
 	log := filepath.Join(dir, logFolder)
-	c.prepare = func(n *Node) { n.entry.exit = func(err error) { exits <- err } }
+	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(err error) { exits <- err } }
 	l.add(0, 5)
 	l.stop(2)
 	oldIdentity, err := os.ReadFile(filepath.Join(dir, identityFile))
@@ -49,10 +48,7 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	} {
 		l.whole(2)
 		l.awaitFeatures(2)
-		c.nodes[2].transport.roster.storing.Lock()
-		err := change()
-		c.nodes[2].transport.roster.storing.Unlock()
-		l.ok(err)
+		l.ok(c.nodes[2].identity.withFile(func(*recordFile) error { return change() }))
 		until(t, "the process ends", func() bool { return len(exits) > 0 })
 		l.equal("true", strings.Contains((<-exits).Error(), "was deleted, moved or replaced"))
 		l.kill(2)
@@ -60,18 +56,6 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	}
 	l.whole(2)
 	l.equal("3", recordOf(c.nodes[2]).Generation)
-}
-
-func TestDirWatch(t *testing.T) {
-	l, dir := newCallers(t), t.TempDir()
-	path := filepath.Join(dir, "1"+segmentSuffix)
-	l.ok(errors.Join(os.WriteFile(path, nil, 0o600), os.WriteFile(path+".copy", nil, 0o600)))
-	var d dirWatch
-	l.equal("false false true", d.replaced(path), d.replaced(path), d.hasSegment(dir))
-	l.ok(os.Rename(path+".copy", path))
-	l.equal("true true", d.replaced(path), d.hasSegment(dir))
-	l.ok(os.Remove(path))
-	l.equal("true false", d.replaced(path), d.hasSegment(dir))
 }
 
 func TestRemainsOfDeletion(t *testing.T) { simulate(t, testRemainsOfDeletion) }
@@ -161,7 +145,7 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	l.cut()
 	l.add(2, 5)
 	until(t, "node 3 has exchanged messages with both", func() bool {
-		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
+		return c.nodes[2].identity.carries(1) && c.nodes[2].identity.carries(2)
 	})
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
@@ -179,7 +163,7 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	}
 	until(t, "node 3 shows the members that vote as up", func() bool {
 		m := c.nodes[2].Report().Members
-		return m[0].State == engine.MemberUp && m[1].State == engine.MemberUp && len(c.nodes[2].transport.problems.all()) == 1
+		return m[0].State == engine.MemberUp && m[1].State == engine.MemberUp && len(c.nodes[2].problems.all()) == 1
 	})
 
 	l.stop(2)

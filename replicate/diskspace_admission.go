@@ -3,7 +3,6 @@ package replicate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -22,7 +21,7 @@ func headroomOf(r spaceReport) int64 { return r.Headroom }
 
 // quorumOf returns how many bytes a majority of a group's voters has, by the measure of. While fewer are up, that is the least that these
 // have.
-func (n *Node) quorumOf(state *spaceState, shard uint64, of func(spaceReport) int64) int64 {
+func (s *space) quorumOf(state *spaceState, groupID uint64, of func(spaceReport) int64) int64 {
 	var all []int64
 	add := func(r spaceReport) {
 		if r.Degraded {
@@ -31,13 +30,13 @@ func (n *Node) quorumOf(state *spaceState, shard uint64, of func(spaceReport) in
 			all = append(all, of(r))
 		}
 	}
-	voters := n.votersIn(shard)
+	voters := s.env.Cluster.votersIn(groupID)
 	for node := range voters {
 		if r, up := state.peers[node]; up {
 			add(r)
 		}
 	}
-	if _, votes := voters[n.cfg.NodeID]; votes || all == nil {
+	if _, votes := voters[s.env.NodeID]; votes || all == nil {
 		add(state.spaceReport)
 	}
 	slices.Sort(all)
@@ -51,12 +50,11 @@ type refusals struct{ publishes, moves error }
 const ample = 1 << 30
 
 // limitProposals completes a state and makes it the current one. done is how many bytes of this node's proposals the state accounts for.
-func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDiskError) {
-	s := &n.space
-	lacking := func(shard uint64, of func(spaceReport) int64) error {
+func (s *space) limitProposals(state *spaceState, done int64, low *storage.LowDiskError) {
+	lacking := func(groupID uint64, of func(spaceReport) int64) error {
 		var full []uint64
-		for _, node := range n.others() {
-			if r, up := state.peers[node]; up && (r.Degraded || of(r) <= 0) && (shard == 1 || n.votesIn(shard, node)) {
+		for _, node := range s.env.Cluster.others() {
+			if r, up := state.peers[node]; up && (r.Degraded || of(r) <= 0) && (groupID == 1 || s.env.Cluster.votesIn(groupID, node)) {
 				full = append(full, node)
 			}
 		}
@@ -66,20 +64,20 @@ func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDis
 		own, all := of(state.spaceReport), int64(plenty)
 		switch {
 		case own <= 0 || state.Degraded:
-			return 0, fmt.Errorf("%w: node %d: %w", bourse.ErrDiskFull, n.cfg.NodeID, low)
-		case !n.placed():
-			all = n.quorumOf(state, 1, of)
+			return 0, fmt.Errorf("%w: node %d: %w", bourse.ErrDiskFull, s.env.NodeID, low)
+		case !s.env.Cluster.placed():
+			all = s.quorumOf(state, 1, of)
 			if all <= 0 {
 				return 0, lacking(1, of)
 			}
 		default:
-			all = n.leastQuorum(state, of, func(shard uint64) {
-				group := state.groups[shard]
-				*reason(&group) = lacking(shard, of)
-				state.groups[shard] = group
+			all = s.leastQuorum(state, of, func(groupID uint64) {
+				group := state.groups[groupID]
+				*reason(&group) = lacking(groupID, of)
+				state.groups[groupID] = group
 			})
 		}
-		return done + min(own, all)/int64(len(n.members())) + 1, nil
+		return done + min(own, all)/int64(len(s.env.Cluster.members())) + 1, nil
 	}
 	var publishes, moves int64
 	state.groups = map[uint64]refusals{}
@@ -92,7 +90,7 @@ func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDis
 }
 
 // leastQuorum returns at most the least quorumOf among the groups of a placed cluster that have space, and calls full for the others.
-func (n *Node) leastQuorum(state *spaceState, of func(spaceReport) int64, full func(shard uint64)) int64 {
+func (s *space) leastQuorum(state *spaceState, of func(spaceReport) int64, full func(groupID uint64)) int64 {
 	least := int64(plenty)
 	for _, r := range state.peers {
 		least = min(least, of(r))
@@ -104,102 +102,70 @@ func (n *Node) leastQuorum(state *spaceState, of func(spaceReport) int64, full f
 		return least
 	}
 	least = plenty
-	visit := func(shard uint64) {
-		if room := n.quorumOf(state, shard, of); room > 0 {
+	visit := func(groupID uint64) {
+		if room := s.quorumOf(state, groupID, of); room > 0 {
 			least = min(least, room)
 		} else {
-			full(shard)
+			full(groupID)
 		}
 	}
 	visit(1)
-	for _, g := range n.placing.layout.Load().All() {
+	for _, g := range s.env.Cluster.currentLayout().All() {
 		visit(g.ID)
 	}
 	return least
 }
 
-// admitStorableLocked is admitLocked with regard to disk space. The caller adds the size of p to space.spent.
-func (l *shardLog) admitStorableLocked(p bourse.Proposal) error {
-	var late <-chan time.Time
-	for s := &l.node.space; ; {
-		if err := l.admitLocked(p); err != nil {
-			return err
-		}
-		state := s.now()
-		group := state.groups[l.shard]
-		if l.stalled != nil && errors.Is(l.stalled, errStopped) {
-			group = refusals{l.stalled, l.stalled}
-		}
-		if s.spent.Load() < s.publishLimit.Load() && group.publishes == nil || s.segment == 0 {
-			return nil
-		}
-		if !addsData(p) {
-			return nil
-		}
-		refusal := cmp.Or(state.publishes, group.publishes)
-		if m, ok := p.(storage.Mover); ok && m.Moves() {
-			refusal = cmp.Or(state.moves, group.moves)
-			if s.spent.Load() < s.moveLimit.Load() && group.moves == nil {
-				return nil
-			}
-		}
-		if refusal != nil {
-			return refusal
-		}
-		l.mu.Unlock()
-		ctx := patienceOf(p)
-		if ctx == nil && late == nil { // without a majority the wait could last for ever
-			late = time.After(l.node.patience())
-		}
-		err := l.node.awaitShare(ctx, late)
-		l.mu.Lock()
-		if err != nil {
-			return err
-		}
-	}
-}
-
+// addsData reports whether a proposal makes the stored data grow.
 func addsData(p bourse.Proposal) bool {
 	f, ok := p.(storage.Freer)
 	return p.Durable() && (!ok || !f.Frees())
 }
 
-// awaitShare waits until there may be a new share of the headroom. ctx may be nil.
-func (n *Node) awaitShare(ctx context.Context, late <-chan time.Time) error {
+// admit decides whether a proposal may enter the log of a group now. It returns the error for a proposal that is refused. wait says that
+// this node has used up its share, so the caller should call awaitShare and ask again. If blocked is not nil, it is the error for all
+// proposals that add data to the group. After a success the caller must call spend.
+//
+// admit is called for every proposal, and takes no lock.
+func (s *space) admit(groupID uint64, p bourse.Proposal, blocked error) (wait bool, _ error) {
+	state := s.now()
+	group := state.groups[groupID]
+	if blocked != nil {
+		group = refusals{blocked, blocked}
+	}
+	if s.spent.Load() < s.publishLimit.Load() && group.publishes == nil || !addsData(p) {
+		return false, nil
+	}
+	refusal := cmp.Or(state.publishes, group.publishes)
+	if m, ok := p.(storage.Mover); ok && m.Moves() {
+		refusal = cmp.Or(state.moves, group.moves)
+		if s.spent.Load() < s.moveLimit.Load() && group.moves == nil {
+			return false, nil
+		}
+	}
+	return refusal == nil, refusal
+}
+
+// spend counts bytes that this node is about to propose.
+func (s *space) spend(bytes int) { s.spent.Add(int64(bytes)) }
+
+// overspent reports whether this node has used up its share even for the proposals that only move messages.
+func (s *space) overspent() bool { return s.spent.Load() >= s.moveLimit.Load() }
+
+// awaitShare waits until there may be a new share of the headroom. It fails when ctx ends or late fires. Each of the two may be nil.
+func (s *space) awaitShare(ctx context.Context, late <-chan time.Time) error {
 	var done <-chan struct{}
 	if ctx != nil {
 		done = ctx.Done()
 	}
 	select {
-	case <-n.space.nextMeasurement():
+	case <-s.nextMeasurement():
 		return nil
 	case <-done:
 		return ctx.Err()
 	case <-late:
-		return fmt.Errorf("%w: earlier proposals of node %d take the space that is left", bourse.ErrDiskFull, n.cfg.NodeID)
-	case <-n.stop:
+		return fmt.Errorf("%w: earlier proposals of node %d take the space that is left", bourse.ErrDiskFull, s.env.NodeID)
+	case <-s.env.Stopper.done():
 		return bourse.ErrClosed
 	}
-}
-
-// affordableLocked returns the batches in flight that may be sent again now. An attempt behind a lost batch takes disk space as well as its
-// repeat does, so on a bad network repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
-func (l *shardLog) affordableLocked() []*batch {
-	const (
-		cheap      = 256 << 10 // bytes that may always be sent again
-		mostCopies = 3         // older attempts are lost
-	)
-	s, bytes := &l.node.space, 0
-	for i, b := range l.flight {
-		bytes += len(b.payload)
-		if i > 0 && bytes > cheap && s.segment > 0 && s.spent.Load() >= s.moveLimit.Load() {
-			for _, later := range l.flight[i:] {
-				later.result = nil // so that it is sent when it is the first
-			}
-			return l.flight[:i]
-		}
-		b.copies = min(b.copies+1, mostCopies)
-		s.spent.Add(int64(len(b.payload)))
-	}
-	return l.flight
 }

@@ -3,6 +3,7 @@ package replicate
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -37,17 +37,6 @@ const (
 	resendRTT       = catchUpRTT         // between two attempts to send something to a degraded member
 )
 
-// spaceReport is the section of a hello that describes the disk.
-type spaceReport struct {
-	Free, Total int64 // bytes of the file system; 0, 0: unknown
-	Full        bool  // it has no room for new messages
-	Degraded    bool  // it stores no entries at all, or lacks a snapshot, and so does not count towards a majority
-
-	Room     int64    // bytes that the log can still take
-	Headroom int64    // bytes until it is full; may be negative
-	Lacking  []uint64 `json:",omitempty"` // the shards whose snapshots it had no space for
-}
-
 // spaceState is the result of a measurement. It is never modified.
 type spaceState struct {
 	spaceReport
@@ -62,15 +51,17 @@ type spaceState struct {
 	scarce           bool                // the log says so
 	snapshots        bool                // there is space to begin one
 
+	segment int64 // size of a file of the log
+
 	tight           bool  // the logs are large for the headroom
 	keep            int64 // bytes of garbage that a group may then keep in its log,
 	keepForFollower int64 // and for a follower that lags
 }
 
 // lacked reports whether another member had no space for a snapshot of a group.
-func (s *spaceState) lacked(shard uint64) bool {
+func (s *spaceState) lacked(groupID uint64) bool {
 	for _, r := range s.degraded {
-		if slices.Contains(r.Lacking, shard) {
+		if slices.Contains(r.Lacking, groupID) {
 			return true
 		}
 	}
@@ -80,24 +71,130 @@ func (s *spaceState) lacked(shard uint64) bool {
 // unmeasured is the state before the first measurement.
 var unmeasured = spaceState{snapshots: true}
 
-// space is what a node knows about its disk. The zero value limits nothing.
+// space watches the disk of a node, and decides what the node may store. Its methods may be called concurrently.
 type space struct {
-	segment int64         // size of a file of the log; 0: the disk is not watched; fixed, as are minFree and kick
-	minFree int64         // Config.MinFreeDisk
+	env     spaceEnv
+	segment int64         // size of a file of the log
+	minFree int64         // Config.MinFreeDisk, within its limits
 	kick    chan struct{} // makes watchSpace measure now; capacity 1
 
 	state                   atomic.Pointer[spaceState]
 	spent                   atomic.Int64 // bytes that this node has proposed
 	arrived                 atomic.Int64 // bytes of entries from other nodes since the last measurement
-	publishLimit, moveLimit atomic.Int64 // up to which spent such proposals are accepted
+	publishLimit, moveLimit atomic.Int64 // up to which value of spent such proposals are accepted
 
-	measuring sync.Mutex // held during a measurement; guards probe and heard; taken before Node.mu and shardLog.mu
-	probe     func(dir string) (free, total int64, err error)
+	measuring sync.Mutex // held during a measurement, and guards heard; taken before the locks of the groups
 	heard     map[uint64]heardReport
 
 	mu       sync.Mutex    // guards below; leaf
-	measured chan struct{} // closed after the next measurement; nil: nobody waits for that
+	measured chan struct{} // closed after the next measurement; nil while nobody waits for that
 	intake
+}
+
+// spaceEnv is what a space needs from its node.
+type spaceEnv struct {
+	NodeID       uint64
+	Dir          string
+	MinFreeDisk  int64 // from Config; 0 means the default
+	SegmentBytes int   // size of a file of the log; 0 means the default
+	Timing       timings
+	Logger       *slog.Logger
+
+	// Probe measures the volume of Dir. nil means storage.DiskSpace.
+	Probe func(dir string) (free, total int64, err error)
+
+	Cluster  *clusterMap
+	Peers    *peers
+	Problems *problems
+	Stopper  *stopper
+	Host     spaceHost
+
+	// Groups returns the groups of which the node has a replica, and Group one of them, or nil.
+	Groups func() []storedGroup
+	Group  func(groupID uint64) storedGroup
+
+	// RoomToReceive returns the room that another node needs for this node's snapshot of a group. ok is false if it has no replica.
+	RoomToReceive func(groupID, node uint64) (bytes int64, ok bool)
+
+	// Announce sends a hello to all members now.
+	Announce func()
+
+	// Low is called after each measurement that finds the node unfit to lead more groups.
+	Low func()
+
+	// Pressure is called after each measurement while this disk or another one is short of space. roomy is when this node last had
+	// space, or when a majority last had none.
+	Pressure func(state *spaceState, roomy, now time.Time)
+}
+
+// spaceHost is the part of a node's Raft host that says where its log is.
+type spaceHost interface {
+	running() bool
+	logStore() *raftlog.Store
+}
+
+// storedGroup is a Raft group of which the node has a replica.
+type storedGroup interface {
+	id() uint64
+	usage() usage
+
+	// appliedIndex returns the last Raft entry that the replica has applied.
+	appliedIndex() uint64
+
+	// isRestoring reports whether the replica is restoring a snapshot.
+	isRestoring() bool
+
+	// bodyBytes returns how much of the log holds messages.
+	bodyBytes() int64
+}
+
+// usage is the disk space that groups take, or are about to take.
+type usage struct {
+	pending   int64 // bytes that this node has proposed and not applied yet
+	logged    int64 // bytes that snapshots could free at most
+	snapshots int64 // bytes that the next snapshots take, as far as they are written at the same time
+}
+
+// newSpace returns a space that refuses nothing, but makes publishes wait for the first measurement.
+func newSpace(env spaceEnv) *space {
+	if env.Probe == nil {
+		env.Probe = storage.DiskSpace
+	}
+	s := &space{env: env, kick: make(chan struct{}, 1), heard: map[uint64]heardReport{}}
+	s.segment = int64(cmp.Or(env.SegmentBytes, storage.DefaultSegmentBytes))
+	s.minFree = min(max(cmp.Or(env.MinFreeDisk, defaultMinFree), s.segment), plenty)
+	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
+	return s
+}
+
+// limitLog returns the options of the node's log with its limits for disk space.
+func (s *space) limitLog(log raftlog.Options) raftlog.Options {
+	log.Storage.MinFree = s.minFree
+	log.MakeRoom = func() bool { return releaseBallast(s.env.Dir, 0) }
+	return log
+}
+
+// report returns the section of a hello that describes the disk.
+func (s *space) report() spaceReport { return s.now().spaceReport }
+
+// measureSoon asks for a measurement, and does not wait for it.
+func (s *space) measureSoon() { signal(s.kick) }
+
+// scarce reports whether publishes on this node are refused now.
+func (s *space) scarce() bool { return s.now().publishes != nil }
+
+// usageOf adds up the usage of groups.
+func usageOf(groups []storedGroup) (total usage) {
+	var largest int64
+	for _, g := range groups {
+		u := g.usage()
+		total.pending += u.pending
+		total.logged += u.logged
+		total.snapshots += u.snapshots
+		largest = max(largest, u.snapshots)
+	}
+	total.snapshots = min(total.snapshots, snapshotsAtOnce*largest)
+	return total
 }
 
 // heardReport is a hello, and how much the local log had written before that came.
@@ -120,50 +217,6 @@ func (s *space) exhausted() bool {
 	return state.dropping && state.Room < s.lastReserve()
 }
 
-func (n *Node) spaceReport() spaceReport { return n.space.now().spaceReport }
-
-// prepareSpace sets the limits before the node starts, and returns the options of the log with them.
-func (n *Node) prepareSpace(minFree int64, log raftlog.Options) raftlog.Options {
-	s := &n.space
-	s.segment = int64(cmp.Or(log.Storage.SegmentBytes, storage.DefaultSegmentBytes))
-	s.minFree = min(max(cmp.Or(minFree, defaultMinFree), s.segment), plenty)
-	s.kick = make(chan struct{}, 1)
-	s.probe = storage.DiskSpace
-	s.heard = map[uint64]heardReport{}
-	if n.cfg.seams.DiskSpace != nil {
-		s.probe = n.cfg.seams.DiskSpace
-	}
-	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
-	log.Storage.MinFree = s.minFree
-	log.MakeRoom = func() bool { return releaseBallast(n.cfg.Dir, 0) }
-	return log
-}
-
-// watchSpace follows the free space until Close.
-func (n *Node) watchSpace() {
-	s := &n.space
-	if s.segment == 0 {
-		return
-	}
-	w := spaceWatch{node: n, raised: map[uint64]time.Time{}, moved: map[uint64]time.Time{}}
-	for {
-		pause := n.cfg.RTT
-		if n.running() {
-			w.act(n.measureSpace(), time.Now())
-			pause *= spaceRTT
-		}
-		if !n.waits(n.cfg.RTT / 25) { // publishers that wait kick all the time
-			return
-		}
-		select {
-		case <-n.stop:
-			return
-		case <-s.kick:
-		case <-time.After(pause):
-		}
-	}
-}
-
 // nextMeasurement asks for a measurement, and returns a channel that is closed after it.
 func (s *space) nextMeasurement() <-chan struct{} {
 	s.mu.Lock()
@@ -183,42 +236,13 @@ func (s *space) arrive(bytes int) {
 	}
 }
 
-// usage is what the groups of a node hold.
-type usage struct {
-	pending   int64 // bytes that this node has proposed and not applied yet
-	logged    int64 // bytes that snapshots could free at most
-	snapshots int64 // bytes that the next snapshots take, as far as they are written at the same time
-}
-
-func (n *Node) usage(logs []*shardLog) (u usage) {
-	var largest int64
-	for _, l := range logs {
-		l.mu.Lock()
-		u.pending += int64(l.unsent + l.flying)
-		for _, b := range l.flight {
-			u.pending += int64(b.copies * len(b.payload))
-		}
-		l.mu.Unlock()
-		next := l.replica.saved.Load()
-		if b, ok := l.replica.bodies().(*logBodies); ok {
-			u.logged += b.store.LogBytes(b.id) + b.freed.Load()
-		} else {
-			next += l.replica.bytes.Load() // it has the bodies
-		}
-		u.snapshots = u.snapshots + next
-		largest = max(largest, next)
-	}
-	u.snapshots = min(u.snapshots, snapshotsAtOnce*largest)
-	return u
-}
-
-// diskSpace measures the disk of this node. total is 0 if the system does not report it.
-func (n *Node) diskSpace() (d storage.Space, total int64) {
-	free, total, err := n.space.probe(n.cfg.Dir)
+// measureDisk measures the disk of this node. total is 0 if the system does not report it.
+func (s *space) measureDisk() (d storage.Space, total int64) {
+	free, total, err := s.env.Probe(s.env.Dir)
 	d.Free = free
 	d.Idle = true
-	if n.store != nil {
-		d = n.store.Space()
+	if s.env.Host.logStore() != nil {
+		d = s.env.Host.logStore().Space()
 	} else if err != nil {
 		d.Free = -1
 	}
@@ -231,17 +255,16 @@ func (n *Node) diskSpace() (d storage.Space, total int64) {
 }
 
 // measureSpace renews the state and the limits. The node must be running.
-func (n *Node) measureSpace() *spaceState {
-	s := &n.space
+func (s *space) measureSpace() *spaceState {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
 	s.arrived.Store(0)
 	// In this order, so that a proposal which moves on meanwhile counts twice and never not at all.
-	spent, logs := s.spent.Load(), n.openLogs()
-	u := n.usage(logs)
-	d, total := n.diskSpace()
+	spent, logs := s.spent.Load(), s.env.Groups()
+	u := usageOf(logs)
+	d, total := s.measureDisk()
 
-	before, next := s.now(), &spaceState{scarce: d.Scarce}
+	before, next := s.now(), &spaceState{scarce: d.Scarce, segment: s.segment}
 	next.Total = total
 	if total > 0 {
 		next.Free = d.Free
@@ -249,22 +272,22 @@ func (n *Node) measureSpace() *spaceState {
 	needs := d.Checkpoint + u.snapshots
 	next.Room = d.Prepared + max(d.Free-needs, 0)/s.segment*s.segment
 	next.Headroom = d.Free - needs - s.minFree
-	if n.store != nil {
+	if s.env.Host.logStore() != nil {
 		next.Headroom += d.Prepared - 2*s.segment // the log always prepares two
 	} else {
 		next.Room = max(d.Free-needs, 0)
 	}
-	n.hearSpace(next, before, d.Written)
-	next.snapshots = n.store == nil || d.Free >= s.segment || d.Free+ballastSize(n.cfg.Dir) >= s.lastReserve()
+	s.hearSpace(next, before, d.Written)
+	next.snapshots = s.env.Host.logStore() == nil || d.Free >= s.segment || d.Free+ballastSize(s.env.Dir) >= s.lastReserve()
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settleLocked(next, d, logs, time.Now(), n.cfg.RTT)
+	s.settleLocked(next, d, logs, time.Now(), s.env.Timing.RTT)
 	next.Full = next.Headroom <= 0 || next.Degraded
-	next.tight = n.store != nil && next.Headroom < 2*u.logged
+	next.tight = s.env.Host.logStore() != nil && next.Headroom < 2*u.logged
 	next.keep = max(next.Headroom/8, s.segment/4) / int64(max(len(logs), 1))
 	next.keepForFollower = max(next.Headroom/2, s.segment/4)
-	n.limitProposals(next, spent-u.pending, &storage.LowDiskError{Dir: n.cfg.Dir, Free: d.Free, MinFree: s.minFree, Checkpoint: needs})
+	s.limitProposals(next, spent-u.pending, &storage.LowDiskError{Dir: s.env.Dir, Free: d.Free, MinFree: s.minFree, Checkpoint: needs})
 	if s.measured != nil {
 		close(s.measured)
 		s.measured = nil
@@ -274,13 +297,12 @@ func (n *Node) measureSpace() *spaceState {
 
 // hearSpace adds what the other members have reported. They store what this node stores, so a report is out of date by what the local log
 // has written since. A member of an earlier release reports nothing, and counts as having space.
-func (n *Node) hearSpace(next, before *spaceState, written int64) {
-	s := &n.space
+func (s *space) hearSpace(next, before *spaceState, written int64) {
 	next.peers = map[uint64]spaceReport{}
 	next.degraded = map[uint64]spaceReport{}
 	next.episode = before.episode
-	for _, node := range n.others() {
-		v := n.transport.peers.view(node)
+	for _, node := range s.env.Cluster.others() {
+		v := s.env.Peers.view(node)
 		if v.contact != contactUp || v.refusal != nil {
 			continue
 		}
@@ -304,8 +326,8 @@ func (n *Node) hearSpace(next, before *spaceState, written int64) {
 		}
 	}
 	s.heard[0] = heardReport{written: written}
-	spared := func(shard uint64) bool {
-		voters, reserves := n.votersIn(shard), 0
+	spared := func(groupID uint64) bool {
+		voters, reserves := s.env.Cluster.votersIn(groupID), 0
 		for node := range voters {
 			if r, up := next.peers[node]; up && !r.Degraded && r.Room >= 2*s.reserve() {
 				reserves++
@@ -315,131 +337,20 @@ func (n *Node) hearSpace(next, before *spaceState, written int64) {
 	}
 	next.spared = spared(1)
 	if next.Room < ample { // else nothing depends on it
-		for _, g := range n.placing.layout.Load().All() {
-			next.spared = next.spared && (!n.votesIn(g.ID, n.cfg.NodeID) || spared(g.ID))
+		for _, g := range s.env.Cluster.currentLayout().All() {
+			next.spared = next.spared && (!s.env.Cluster.votesIn(g.ID, s.env.NodeID) || spared(g.ID))
 		}
 	}
 }
 
-// spaceWatch acts on measurements. watchSpace owns it.
-type spaceWatch struct {
-	node   *Node
-	told   spaceReport          // to the others
-	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
-	moved  map[uint64]time.Time // when this node last tried to move the leader of each group
-	roomy  time.Time            // when this node last had space, or a majority had none
-	turn   int                  // counts offers of a group, so that the members get them in turn
-}
-
-func (w *spaceWatch) act(state *spaceState, now time.Time) {
-	n, s := w.node, &w.node.space
-	if state.Full != w.told.Full || state.Degraded != w.told.Degraded {
-		n.transport.greetNow()
-	}
-	if state.Degraded && !w.told.Degraded { // its problem is mostly raised already, and only gets another text
-		n.cfg.Logger.Warn("this node is degraded: it has too little disk space to keep up with the others", "free", state.Free)
-	}
-	w.told = state.spaceReport
-	w.report(state, now)
-	if !state.Full || n.quorumOf(state, 1, headroomOf) <= 0 || w.roomy.IsZero() {
-		w.roomy = now
-	}
-	if n.store != nil {
-		if state.Headroom < 4*s.segment || state.scarce { // so much garbage a busy log tolerates
-			n.store.Reclaim()
-		}
-		if state.Free > 2*s.ballast() || state.Total == 0 {
-			resizeBallast(n.cfg.Dir, func(int64) int64 { return s.ballast() })
-		}
-	}
-	if state.Headroom < s.segment || state.Degraded {
-		n.pause.Store(max(n.pause.Load(), 2)) // spread takes no group
-	}
-	if state.tight || len(state.degraded) > 0 || state.Full || len(w.raised) > 0 {
-		for _, l := range n.openLogs() {
-			w.moveLeader(l, state, now)
-			l.poke() // for compact
-		}
-	}
-}
-
-// moveLeader takes a group from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
-// handover, and earlier releases take nothing. Then the leader asks the library itself.
-func (w *spaceWatch) moveLeader(l *shardLog, state *spaceState, now time.Time) {
-	n := w.node
-	leader, term := l.ledBy()
-	gives := leader == n.cfg.NodeID && (state.dropping || now.Sub(w.roomy) > 4*n.attempt())
-	if !gives && (state.publishes != nil || !state.peers[leader].Full) || now.Sub(w.moved[l.shard]) < 2*n.attempt() {
-		return
-	}
-	var able []uint64
-	for node, r := range state.peers {
-		if !r.Degraded && n.votesIn(l.shard, node) && (state.dropping || r.Headroom >= n.space.segment) {
-			able = append(able, node)
-		}
-	}
-	if !gives && state.Headroom >= n.space.segment && l.mayLead(false) {
-		able = append(able, n.cfg.NodeID)
-	}
-	if len(able) == 0 {
-		return
-	}
-	slices.Sort(able)
-	if gives {
-		w.turn++
-		w.moved[l.shard] = now
-		_ = n.transfer(l.shard, able[w.turn%len(able)]) // it is repeated
-	} else if able[l.shard%uint64(len(able))] == n.cfg.NodeID && l.lag() <= mostLag {
-		w.moved[l.shard] = now
-		l.wanted.Store(term)
-	}
-}
-
-// report raises and clears the problems of all members.
-func (w *spaceWatch) report(state *spaceState, now time.Time) {
-	n := w.node
-	raise := func(node uint64, text string) {
-		w.raised[node] = now
-		n.transport.problems.raise(problemDiskFull, node, text)
-	}
-	all := maps.Clone(state.peers)
-	all[n.cfg.NodeID] = state.spaceReport
-	for node, r := range all {
-		switch {
-		case r.Degraded:
-			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, too little to keep up with the others, so it does not count "+
-				"towards a majority; enlarge its volume or drain the queues, and it catches up by itself", node, r.Free>>20))
-		case r.Full:
-			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, which is at the limit of Config.MinFreeDisk, so it refuses "+
-				"publishes; drain the queues, free space or enlarge its volume", node, r.Free>>20))
-		}
-	}
-	if state.publishes != nil && n.quorumOf(state, 1, headroomOf) <= 0 && len(all) > 1 {
-		raise(0, "all nodes refuse publishes, since the members that are up and have disk space are no majority; consumers still work, "+
-			"so drain the queues, free space, enlarge the volumes or start the missing members")
-	}
-	maps.DeleteFunc(w.raised, func(node uint64, at time.Time) bool {
-		over := now.Sub(at) > calmRTT*n.cfg.RTT
-		if over {
-			n.transport.problems.clear(problemDiskFull, node)
-		}
-		return over
-	})
-}
-
-var _ engine.Limited = (*Node)(nil)
-
-// Scarce reports whether publishes on this node get ErrDiskFull now.
-func (n *Node) Scarce() bool { return n.space.now().publishes != nil }
-
-// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
+// degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
 // of these have none that there is no majority. Else it returns nil.
-func (n *Node) Degraded() error {
-	switch state := n.space.now(); {
+func (s *space) degraded() error {
+	switch state := s.now(); {
 	case state.Degraded:
 		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
-			bourse.ErrDiskFull, n.cfg.NodeID, state.Free, n.cfg.Dir)
-	case len(state.degraded) > 0 && 2*n.storingVoters(state) <= len(n.voters()):
+			bourse.ErrDiskFull, s.env.NodeID, state.Free, s.env.Dir)
+	case len(state.degraded) > 0 && 2*s.storingVoters(state) <= len(s.env.Cluster.voters()):
 		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
 			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.degraded)))
 	}
@@ -447,9 +358,9 @@ func (n *Node) Degraded() error {
 }
 
 // storingVoters counts the voters that are up and not degraded, on a node that is not degraded itself.
-func (n *Node) storingVoters(state *spaceState) (count int) {
-	for node := range n.voters() {
-		if r, up := state.peers[node]; node == n.cfg.NodeID || up && !r.Degraded {
+func (s *space) storingVoters(state *spaceState) (count int) {
+	for node := range s.env.Cluster.voters() {
+		if r, up := state.peers[node]; node == s.env.NodeID || up && !r.Degraded {
 			count++
 		}
 	}

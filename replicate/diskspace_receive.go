@@ -1,15 +1,11 @@
 package replicate
 
 import (
-	"fmt"
-	"io"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
-	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse/storage"
 )
@@ -44,21 +40,21 @@ func (a arrival) needs() int64 { return a.received + 2*a.left + a.blocks }
 func entryCost(e *pb.Entry) int64 { return 2 * int64(len(e.Cmd)+entryBytes/2) }
 
 // settleLocked renews the credit from a measurement, and decides whether the node is degraded.
-func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLog, now time.Time, rtt time.Duration) {
+func (s *space) settleLocked(state *spaceState, d storage.Space, logs []storedGroup, now time.Time, rtt time.Duration) {
 	s.unwritten = max(s.unwritten-2*(d.Written-s.written), 0)
 	s.written = d.Written
 	if d.Idle {
 		s.unwritten /= 2 // the library discards entries that it has already
 	}
 	for _, l := range logs {
-		if a, ok := s.arriving[l.shard]; ok && l.replica.restoring.Load() {
-			s.arriving[l.shard] = arrival{received: a.received, at: now}
+		if a, ok := s.arriving[l.id()]; ok && l.isRestoring() {
+			s.arriving[l.id()] = arrival{received: a.received, at: now}
 		}
-		if index, ok := s.lacking[l.shard]; ok && index == l.replica.index.Load() {
-			state.Lacking = append(state.Lacking, l.shard)
+		if index, ok := s.lacking[l.id()]; ok && index == l.appliedIndex() {
+			state.Lacking = append(state.Lacking, l.id())
 		}
 	}
-	maps.DeleteFunc(s.lacking, func(shard, _ uint64) bool { return !slices.Contains(state.Lacking, shard) })
+	maps.DeleteFunc(s.lacking, func(groupID, _ uint64) bool { return !slices.Contains(state.Lacking, groupID) })
 	maps.DeleteFunc(s.arriving, func(_ uint64, a arrival) bool { return now.Sub(a.at) > resendRTT*rtt })
 
 	// If the majority depends on this node, publishes are refused by now. Its reserve is then for the acks that drain the cluster.
@@ -83,8 +79,8 @@ func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLo
 
 // promisedLocked returns the room that arriving snapshots still need, except that of one group.
 func (s *space) promisedLocked(except uint64) (bytes int64) {
-	for shard, a := range s.arriving {
-		if shard != except {
+	for groupID, a := range s.arriving {
+		if groupID != except {
 			bytes += a.needs()
 		}
 	}
@@ -109,9 +105,8 @@ func (s *space) take(entries []pb.Entry) int {
 }
 
 // withoutUnstorable drops the entries for which this node has no room. It also keeps a leader from sending to a degraded member in vain.
-func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
-	s := &n.space
-	if s.segment == 0 || !n.running() {
+func (s *space) withoutUnstorable(all []pb.Message) []pb.Message {
+	if !s.env.Host.running() {
 		return all
 	}
 	state, kept := s.now(), 0
@@ -127,7 +122,7 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 			}
 			fit := s.take(m.Entries)
 			if fit < len(m.Entries) {
-				state = n.measureSpace()
+				state = s.measureSpace()
 				fit += s.take(m.Entries[fit:])
 				if fit == 0 {
 					continue
@@ -139,7 +134,7 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 				continue
 			}
 		case pb.HeartbeatResp:
-			if len(state.degraded) > 0 && !n.worthSending(m, state) {
+			if len(state.degraded) > 0 && !s.worthSending(m, state) {
 				// see catchUps
 				m.Type = pb.ReplicateResp
 				m.LogIndex = 0
@@ -155,53 +150,35 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 }
 
 // worthSending reports whether the library may get the answer to a heartbeat, which makes it send what that follower lacks.
-func (n *Node) worthSending(m *pb.Message, state *spaceState) bool {
-	node := n.nodeOf(m.From)
+func (s *space) worthSending(m *pb.Message, state *spaceState) bool {
+	node := s.env.Cluster.nodeOf(m.From)
 	r, degraded := state.degraded[node]
 	lacks := slices.Contains(r.Lacking, m.ShardID)
 	if !degraded || m.Hint != 0 && !lacks { // a read waits for an answer with a hint
 		return true
 	}
-	s, key, now := &n.space, [2]uint64{m.ShardID, node}, time.Now()
+	key, now := [2]uint64{m.ShardID, node}, time.Now()
 	s.mu.Lock()
-	due := now.Sub(s.resent[key]) >= resendRTT*n.cfg.RTT
+	due := now.Sub(s.resent[key]) >= resendRTT*s.env.Timing.RTT
 	if due {
 		s.resent[key] = now
 	}
 	s.mu.Unlock()
-	if l := n.logOf(m.ShardID); due && lacks && l != nil {
-		return l.roomToReceive(node) <= r.Room
+	if due && lacks {
+		if bytes, ok := s.env.RoomToReceive(m.ShardID, node); ok {
+			return bytes <= r.Room
+		}
 	}
 	return due
 }
 
-// roomToReceive returns the room that another node needs for the snapshot of this replica.
-func (l *shardLog) roomToReceive(node uint64) int64 {
-	n, size := l.node, l.replica.saved.Load()
-	b, ok := l.replica.bodies().(*logBodies)
-	if !ok {
-		return size
-	}
-	if h := n.transport.peers.view(node).hello; h != nil && h.Transfer.Blocks && !n.transfers.off {
-		answer, _ := n.transfers.has.Load([2]uint64{l.shard, node})
-		has, known := answer.(uint64)
-		if !known {
-			has = math.MaxUint64 // an offer finds out
-		}
-		if bytes, refers := b.store.SnapshotBytes(b.id, has); refers {
-			return size + bytes
-		}
-	}
-	return size + 2*(b.size()+b.freed.Load())
-}
-
 // roomForChunk reports whether a chunk of a snapshot may be stored. There must be space for the rest of the snapshot too, and for a copy of
 // it in the log.
-func (n *Node) roomForChunk(c *pb.Chunk) bool {
+func (s *space) roomForChunk(c *pb.Chunk) bool {
 	// All chunks are full but the last of each file, and there are two files at most.
 	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
 	size := int64(len(c.Data))
-	return n.roomForSnapshot(c.ShardID, size+coming, func(before arrival) (a arrival, total int64) {
+	return s.roomForSnapshot(c.ShardID, size+coming, func(before arrival) (a arrival, total int64) {
 		a = (arrival{received: size, left: coming})
 		if c.ChunkId > 0 {
 			a.received += before.received
@@ -211,8 +188,8 @@ func (n *Node) roomForChunk(c *pb.Chunk) bool {
 }
 
 // roomForBlocks reports whether the blocks of a snapshot that are left may be stored, and its file behind them.
-func (n *Node) roomForBlocks(shard uint64, received, left, file int64) bool {
-	return n.roomForSnapshot(shard, file, func(arrival) (arrival, int64) {
+func (s *space) roomForBlocks(groupID uint64, received, left, file int64) bool {
+	return s.roomForSnapshot(groupID, file, func(arrival) (arrival, int64) {
 		return arrival{left: file, blocks: left}, received + left + file
 	})
 }
@@ -220,26 +197,23 @@ func (n *Node) roomForBlocks(shard uint64, received, left, file int64) bool {
 // roomForSnapshot reports whether a snapshot may go on that still writes so many bytes to files. next returns its state, and its whole
 // size. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns that its
 // messages are gone.
-func (n *Node) roomForSnapshot(shard uint64, files int64, next func(before arrival) (a arrival, total int64)) bool {
-	s := &n.space
-	if s.segment == 0 || !n.running() {
+func (s *space) roomForSnapshot(groupID uint64, files int64, next func(before arrival) (a arrival, total int64)) bool {
+	if !s.env.Host.running() {
 		return true
 	}
-	state, l := n.measureSpace(), n.logOf(shard)
+	state, l := s.measureSpace(), s.env.Group(groupID)
 	if state.Total == 0 {
 		return true
 	}
-	free, ballast, small := state.Free, ballastSize(n.cfg.Dir), s.segment/8
+	free, ballast, small := state.Free, ballastSize(s.env.Dir), s.segment/8
 	if l != nil {
-		if b, ok := l.replica.bodies().(*logBodies); ok {
-			small = max(small, b.size()/4)
-		}
+		small = max(small, l.bodyBytes()/4)
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a, total := next(s.arriving[shard])
-	others, floor := s.promisedLocked(shard), s.reserve()
+	a, total := next(s.arriving[groupID])
+	others, floor := s.promisedLocked(groupID), s.reserve()
 	a.at = time.Now()
 	if total <= small {
 		// The blocks of a transfer that breaks stay in the log as garbage, so as much must be left for a later, smaller snapshot.
@@ -247,77 +221,13 @@ func (n *Node) roomForSnapshot(shard uint64, files int64, next func(before arriv
 		free = free + ballast/2
 	}
 	if free < files || state.Room-floor-others-s.unwritten < a.needs() {
-		delete(s.arriving, shard)
+		delete(s.arriving, groupID)
 		if l != nil {
-			s.lacking[shard] = l.replica.index.Load()
+			s.lacking[groupID] = l.appliedIndex()
 		}
 		return false
 	}
-	s.arriving[shard] = a
-	delete(s.lacking, shard)
+	s.arriving[groupID] = a
+	delete(s.lacking, groupID)
 	return true
-}
-
-// hasRoom reports whether the log can take so many bytes besides its entries. n may be nil.
-func (n *Node) hasRoom(bytes int64) bool {
-	if n == nil || n.space.segment == 0 {
-		return true
-	}
-	d := n.store.Space()
-	return d.Free < 0 || d.Prepared+min(d.Free, plenty)/n.space.segment*n.space.segment >= 2*bytes+n.space.lastReserve()/2
-}
-
-// awaitRoom waits until hasRoom. It returns false if stop is closed first, or the node is.
-func (n *Node) awaitRoom(bytes int64, stop <-chan struct{}) bool {
-	for !n.hasRoom(bytes) {
-		if stopped(stop) || !n.waits(n.cfg.RTT) {
-			return false
-		}
-	}
-	return true
-}
-
-// withinFreeSpace returns a state that gives up its snapshot, and calls aborted, before a write would fail. n may be nil.
-func (n *Node) withinFreeSpace(state io.WriterTo, aborted func()) io.WriterTo {
-	if n == nil || n.space.segment == 0 {
-		return state
-	}
-	return &thriftyState{node: n, state: state, aborted: aborted}
-}
-
-type thriftyState struct {
-	node    *Node
-	state   io.WriterTo
-	aborted func()
-
-	to               io.Writer
-	written, checked int64
-	err              error
-}
-
-// WriteTo implements io.WriterTo.
-func (t *thriftyState) WriteTo(w io.Writer) (int64, error) {
-	t.to = w
-	n, err := t.state.WriteTo(t)
-	if t.err != nil {
-		t.aborted()
-		return n, t.err
-	}
-	return n, err
-}
-
-func (t *thriftyState) Write(b []byte) (int, error) {
-	const buffered = 2 << 20 // by the library, which writes that even if the snapshot is given up
-	t.written += int64(len(b))
-	if t.written-t.checked >= chunkBytes/4 {
-		t.checked = t.written
-		needs := snapshotsAtOnce*min(t.written, buffered) + int64(len(b))
-		if free := t.node.store.Space().Free; free >= 0 && free < needs-ballastSize(t.node.cfg.Dir) {
-			t.err = fmt.Errorf("%w: no disk space", sm.ErrSnapshotAborted)
-		}
-	}
-	if t.err != nil {
-		return 0, t.err
-	}
-	return t.to.Write(b)
 }

@@ -122,7 +122,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 			return nil
 		},
 		Follower: func(shard uint64) (bourse.Log, error) { return log(shard, 1), nil },
-		Held:     func(shard uint64) int { return log(shard, 0).replica.bodies().len() },
+		Held:     func(shard uint64) int { return log(shard, 0).getReplica().bodies().len() },
 		LateLead: true,
 		Patience: patience,
 	}

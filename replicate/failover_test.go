@@ -22,148 +22,6 @@ import (
 // tries ascend, what was confirmed is there once, what was refused is not there, and what
 // is unknown is there at most once.
 
-// stream proposes numbers and notes how each try ended.
-type stream struct {
-	tb      testing.TB
-	mu      sync.Mutex
-	changed *sync.Cond
-	tries   []*try
-	again   []uint32 // numbers that were refused
-	open    int
-	first   uint32 // its numbers are above this one
-}
-
-type try struct {
-	of     *stream
-	id     uint64 // try in the upper half, number in the lower
-	number uint32
-	extra  int // bytes beyond the usual size
-	dones  int
-	err    error
-}
-
-func newStream(tb testing.TB) *stream {
-	s := &stream{tb: tb}
-	s.changed = sync.NewCond(&s.mu)
-	return s
-}
-
-func (t *try) AppendTo(dst []byte) []byte {
-	return append(dst, enginetest.Command(t.id, 100+int(t.number%900)+t.extra, t.number%7 == 0)...)
-}
-
-func (t *try) Durable() bool { return true }
-
-func (t *try) Done(_ bourse.Answer, err error) {
-	s := t.of
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	t.dones++
-	t.err = err
-	s.open--
-	if err != nil && !errors.Is(err, bourse.ErrUnknownOutcome) {
-		s.again = append(s.again, t.number)
-	}
-	s.changed.Broadcast()
-}
-
-// run proposes the next n numbers, at most window at once, calling at with each number's
-// count before. It returns when all have ended.
-func (s *stream) run(n, window int, leader func() bourse.Log, at func(i int)) {
-	s.tb.Helper()
-	next, proposed, n := s.first+1, 0, int(s.first)+n
-	deadline := time.Now().Add(patience)
-	for {
-		s.mu.Lock()
-		for s.open >= window || s.open > 0 && len(s.again) == 0 && next > uint32(n) {
-			s.changed.Wait()
-		}
-		var number uint32
-		switch {
-		case len(s.again) > 0:
-			number = s.again[0]
-			s.again = s.again[1:]
-		case next <= uint32(n):
-			number = next
-			next++
-		default:
-			s.mu.Unlock()
-			return
-		}
-		t := &try{of: s, number: number, id: uint64(len(s.tries)+1)<<32 | uint64(number)}
-		s.tries = append(s.tries, t)
-		s.open++
-		s.mu.Unlock()
-		at(proposed)
-		proposed++
-		for {
-			l := leader()
-			if l != nil {
-				err := l.Propose(t)
-				if err == nil {
-					break
-				}
-				if !errors.Is(err, bourse.ErrNotLeader) && !errors.Is(err, bourse.ErrClosed) {
-					s.tb.Fatalf("Propose: %v", err)
-				}
-			}
-			if time.Now().After(deadline) {
-				s.tb.Fatalf("no leader within %v", patience)
-			}
-			poll(func() bool { return leader() != nil })
-		}
-	}
-}
-
-// check compares the machines with each other and with what the tries were told.
-func (s *stream) check(ms ...*enginetest.Machine) (confirmed, refused, unknown int) {
-	s.tb.Helper()
-	for _, m := range ms {
-		for _, p := range m.Problems() {
-			s.tb.Error(p)
-		}
-	}
-	for _, m := range ms[1:] {
-		if diff := m.Diff(ms[0]); diff != "" {
-			s.tb.Fatalf("replicas differ: %s", diff)
-		}
-		if m.Hash() != ms[0].Hash() {
-			s.tb.Fatalf("replicas differ in their hash")
-		}
-	}
-	there, byNumber, last := map[uint64]int{}, map[uint32]int{}, uint64(0)
-	for i, l := range ms[0].Lines() {
-		if l.ID>>32 <= last {
-			s.tb.Fatalf("command %d is try %d, after try %d", i+1, l.ID>>32, last)
-		}
-		last = l.ID >> 32
-		there[l.ID]++
-		byNumber[uint32(l.ID)]++
-	}
-	for _, t := range s.tries {
-		switch {
-		case t.dones != 1:
-			s.tb.Fatalf("try %d of number %d was done %d times", t.id>>32, t.number, t.dones)
-		case t.err == nil:
-			confirmed++
-			if there[t.id] != 1 || byNumber[t.number] != 1 {
-				s.tb.Fatalf("number %d was confirmed and is there %d times", t.number, byNumber[t.number])
-			}
-		case errors.Is(t.err, bourse.ErrUnknownOutcome):
-			unknown++
-			if byNumber[t.number] > 1 {
-				s.tb.Fatalf("number %d of unknown outcome is there %d times", t.number, byNumber[t.number])
-			}
-		default:
-			refused++
-			if there[t.id] != 0 {
-				s.tb.Fatalf("number %d was refused with %v and is there", t.number, t.err)
-			}
-		}
-	}
-	return confirmed, refused, unknown
-}
-
 // openAll opens shard 1 on the nodes that are up.
 func (c *cluster) openAll() (logs []bourse.Log, ms []*enginetest.Machine) {
 	c.tb.Helper()
@@ -210,7 +68,7 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 
 // crash stops a node without any order, as far as that can be done to a part of a process.
 func (c *cluster) crash(i int) {
-	c.nodes[i].host.Close()
+	c.nodes[i].host.nodeHost().Close()
 	_ = c.nodes[i].Close() // ends our side; the library complains of a second Close
 }
 
@@ -288,10 +146,7 @@ func testMajorityLost(t *testing.T) {
 		}
 	}
 	until(t, "the majority is missed", func() bool {
-		l := logs[left].(*shardLog)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return errors.Is(l.refusalLocked(), bourse.ErrNoQuorum)
+		return errors.Is(logs[left].(*shardLog).refusal(), bourse.ErrNoQuorum)
 	})
 	if err := c.start(); err != nil {
 		t.Fatal(err)
@@ -341,8 +196,8 @@ func testUnreliableProposals(t *testing.T) {
 	did := [5]int{}
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for _, n := range c.nodes {
-		propose := n.host.Propose
-		n.propose = func(cs *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
+		propose := n.host.nodeHost().Propose
+		interceptProposals(n, func(cs *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
 			mu.Lock()
 			what := rnd.IntN(20)
 			if what < len(did) {
@@ -374,7 +229,7 @@ func testUnreliableProposals(t *testing.T) {
 				})
 			}
 			return propose(cs, cmd, timeout)
-		}
+		})
 	}
 	logs, ms := c.openAll()
 	s := newStream(t)

@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,21 +15,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// # Features
-//
-// Each hello lists the features of its node, which are those of the linked broker. A feature starts in three steps:
-//
-//  1. The leader of the metadata group sees that all members are up and have it. It now requires the feature: it exchanges no Raft messages
-//     with a member that lacks it. It stores that, and then says so in its hellos.
-//  2. Each member that hears of it requires, stores and announces the feature too.
-//  3. When all members that the leader reaches have done so, its broker logs the command that starts the feature.
-//
-// So a node refuses a rolled-back member before its own log holds such a command, whether it has applied the command or not, and also after
-// a restart. A member that was down learns of the requirement from its first hello, before any Raft message.
-
 const (
-	featuresFile = "FEATURES" // the required features, one a line; see withChecksum
-	requiredMark = "!"        // in a hello, before the name of a required feature
 
 	// foundLimit is how long a new cluster waits for members that answer but cannot store their features.
 	foundLimit = 30 * time.Second
@@ -38,17 +23,54 @@ const (
 
 // features is what a node knows about the features of the members. The lists only grow, and each is a subset of the one before.
 type features struct {
-	told chan struct{} // fixed; capacity 1; sent when required has grown, received by watchFeatures
+	env  featureEnv
+	own  func() []string // the features of this node
+	told chan struct{}   // fixed; capacity 1; sent when required has grown, received by watchFeatures
 
 	mu       sync.Mutex // guards below; leaf
-	own      []string   // tests shorten it
 	required []string
 	stored   []string
 	agreed   []string            // see Agree
 	heard    map[uint64][]string // hello.Features of each member since the start; nil for one that sends no hello
 }
 
-var _ engine.Upgrader = (*Node)(nil)
+// featureEnv is what a features needs from its node.
+type featureEnv struct {
+	NodeID   uint64
+	Dir      string
+	Timing   timings
+	Logger   *slog.Logger
+	Cluster  *clusterMap
+	Peers    *peers
+	Problems *problems
+	Stopper  *stopper
+
+	// Announce sends a hello to all members now.
+	Announce func()
+
+	// Shared reports whether every node of the cluster takes calls already.
+	Shared func() bool
+
+	// Supported returns the features of this node. nil means engine.Features. Tests use it to pretend to be an earlier release.
+	Supported func() []engine.Feature
+}
+
+// newFeatures returns a negotiator that requires no feature until loadFeatures is called.
+func newFeatures(env featureEnv) *features {
+	all := namesOf(engine.Features())
+	f := &features{env: env, own: func() []string { return all }, told: make(chan struct{}, 1), heard: map[uint64][]string{}}
+	if env.Supported != nil {
+		f.own = func() []string { return namesOf(env.Supported()) }
+	}
+	return f
+}
+
+func namesOf(all []engine.Feature) (names []string) {
+	for _, feature := range all {
+		names = append(names, string(feature))
+	}
+	return names
+}
 
 // missing returns the elements of want that are not in have.
 func missing(want, have []string) (lacks []string) {
@@ -61,31 +83,19 @@ func missing(want, have []string) (lacks []string) {
 }
 
 // loadFeatures reads which features the cluster of this directory requires. It runs before the first connection.
-func (n *Node) loadFeatures() error {
-	f := &n.features
+func (f *features) loadFeatures() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.told = make(chan struct{}, 1)
-	f.heard = map[uint64][]string{}
-	f.own = nil
-	for _, feature := range engine.Features() {
-		f.own = append(f.own, string(feature))
-	}
-	path := filepath.Join(n.cfg.Dir, featuresFile)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	path := filepath.Join(f.env.Dir, featuresFile)
+	stored, err := readFeatures(f.env.Dir)
+	if errors.Is(err, errBadChecksum) { // the first hello of a member says the same, before any Raft message
+		f.env.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
 		return nil
 	}
 	if err != nil {
 		return storeError(err)
 	}
-	text, ok := checked(text)
-	if !ok { // the first hello of a member says the same, before any Raft message
-		n.cfg.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
-		return nil
-	}
-	stored := strings.Fields(string(text))
-	if unknown := missing(stored, f.own); unknown != nil {
+	if unknown := missing(stored, f.own()); unknown != nil {
 		return fmt.Errorf("%w: %s says that the cluster uses the features %.200q, which this release lacks: run the newer release again",
 			bourse.ErrForeignDir, path, strings.Join(unknown, ", "))
 	}
@@ -95,23 +105,21 @@ func (n *Node) loadFeatures() error {
 }
 
 // storeFeatures makes the required features durable, and then announces them.
-func (n *Node) storeFeatures() error {
-	f := &n.features
+func (f *features) storeFeatures() error {
 	f.mu.Lock()
 	required, news := slices.Clone(f.required), len(f.required) > len(f.stored)
 	f.mu.Unlock()
 	if !news {
 		return nil
 	}
-	text := withChecksum([]byte(strings.Join(required, "\n") + "\n"))
-	if err := replaceFile(filepath.Join(n.cfg.Dir, featuresFile), text); err != nil {
+	if err := writeFeatures(f.env.Dir, required); err != nil {
 		return err
 	}
 	f.mu.Lock()
 	f.stored = required
 	f.mu.Unlock()
-	n.cfg.Logger.Info("the cluster requires these features of its members from now on", "features", strings.Join(required, ", "))
-	n.transport.greetNow()
+	f.env.Logger.Info("the cluster requires these features of its members from now on", "features", strings.Join(required, ", "))
+	f.env.Announce()
 	return nil
 }
 
@@ -123,11 +131,10 @@ func (f *features) requireLocked(name string) {
 }
 
 // ownFeatures returns the features that this node announces.
-func (n *Node) ownFeatures() []string {
-	f := &n.features
+func (f *features) ownFeatures() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := slices.Clone(f.own)
+	all := slices.Clone(f.own())
 	for _, name := range f.stored {
 		all = append(all, requiredMark+name)
 	}
@@ -136,8 +143,8 @@ func (n *Node) ownFeatures() []string {
 
 // judgeFeatures refuses a member that lacks a feature which the cluster requires. h is nil if the member sends no hello. It must be asked
 // about every hello that is known to come from a member of this cluster, and about every connection without one.
-func (t *transport) judgeFeatures(node uint64, h *hello) *refusal {
-	if t.node == nil || h != nil && h.Features == nil { // Replace has no features, and sends no Raft messages
+func (f *features) judgeFeatures(node uint64, h *hello) *refusal {
+	if h != nil && h.Features == nil { // Replace has no features, and sends no Raft messages
 		return nil
 	}
 	var has, requires []string
@@ -149,12 +156,11 @@ func (t *transport) judgeFeatures(node uint64, h *hello) *refusal {
 			requires = append(requires, name)
 		}
 	}
-	f := &t.node.features
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.heard[node] = has
-	if lacks := missing(requires, f.own); lacks != nil {
-		return &refusal{Kind: problemOldRelease, Text: tooOld(t.cfg.NodeID, lacks), Node: t.cfg.NodeID}
+	if lacks := missing(requires, f.own()); lacks != nil {
+		return &refusal{Kind: problemOldRelease, Text: tooOld(f.env.NodeID, lacks), Node: f.env.NodeID}
 	}
 	for _, name := range requires {
 		f.requireLocked(name)
@@ -172,11 +178,7 @@ func tooOld(node uint64, lacks []string) string {
 
 // hasFeatures reports whether a member can read what the logs may hold. It does not block. The member may have connected before a
 // feature was required.
-func (t *transport) hasFeatures(node uint64) bool {
-	if t.node == nil {
-		return true
-	}
-	f := &t.node.features
+func (f *features) hasFeatures(node uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	has, heard := f.heard[node]
@@ -195,13 +197,12 @@ type announced struct {
 func (s announced) down() bool { return s.contact != contactNone && s.contact != contactUp }
 
 // withMembers calls do under the lock of the features, so that no member is admitted between a look and a requirement.
-func (n *Node) withMembers(do func(f *features, others []announced)) {
+func (f *features) withMembers(do func(others []announced)) {
 	var others []announced
-	for _, id := range slices.Sorted(slices.Values(n.others())) {
-		v := n.transport.peers.view(id)
+	for _, id := range slices.Sorted(slices.Values(f.env.Cluster.others())) {
+		v := f.env.Peers.view(id)
 		others = append(others, announced{node: id, contact: v.contact, heard: v.earlier})
 	}
-	f := &n.features
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range others {
@@ -210,13 +211,13 @@ func (n *Node) withMembers(do func(f *features, others []announced)) {
 			others[i].has = has
 		}
 	}
-	do(f, others)
+	do(others)
 }
 
-// Agree implements engine.Upgrader. Only brokers call it.
-func (n *Node) Agree() (agreed []engine.Feature) {
-	n.withMembers(func(f *features, others []announced) {
-		for _, name := range f.own {
+// Agree does what engine.Upgrader describes: it takes the steps that are possible now, and returns the features that may be started.
+func (f *features) Agree() (agreed []engine.Feature) {
+	f.withMembers(func(others []announced) {
+		for _, name := range f.own() {
 			// A member that is down may be in the middle of a rollback, whatever it has announced.
 			if !slices.ContainsFunc(others, func(s announced) bool { return s.contact != contactUp || !slices.Contains(s.has, name) }) {
 				f.requireLocked(name)
@@ -236,47 +237,47 @@ func (n *Node) Agree() (agreed []engine.Feature) {
 	return agreed
 }
 
-// Found implements engine.Upgrader. Only brokers call it.
-func (n *Node) Found(ctx context.Context) {
+// Found does what engine.Upgrader describes: it requires the features of a new cluster, without the members that have not started.
+func (f *features) Found(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, foundLimit)
 	defer cancel()
-	silent := time.Now().Add(n.timeout()) // a member that has neither answered nor refused by then counts as not started
+	silent := time.Now().Add(f.env.Timing.timeout()) // a member that has neither answered nor refused by then counts as not started
 	for {
-		changed, decided, required := n.transport.peers.changed(), false, 0
-		n.withMembers(func(f *features, others []announced) {
+		changed, decided, required := f.env.Peers.changed(), false, 0
+		f.withMembers(func(others []announced) {
 			decided = time.Now().After(silent) || !slices.ContainsFunc(others, func(s announced) bool { return !s.heard && !s.down() })
 			heard := slices.DeleteFunc(others, func(s announced) bool { return !s.heard })
-			for _, name := range f.own {
+			for _, name := range f.own() {
 				lacked := slices.ContainsFunc(heard, func(s announced) bool { return !slices.Contains(s.has, name) })
-				if decided && !lacked && 2*(len(heard)+1) > len(n.members()) {
+				if decided && !lacked && 2*(len(heard)+1) > len(f.env.Cluster.members()) {
 					f.requireLocked(name)
 				}
 			}
 			required = len(f.required)
 		})
-		if decided && len(n.Agree()) >= required {
+		if decided && len(f.Agree()) >= required {
 			return
 		}
 		select {
 		case <-changed:
-		case <-time.After(n.cfg.RTT): // for this node's own fsync
+		case <-time.After(f.env.Timing.RTT): // for this node's own fsync
 		case <-ctx.Done():
 			return
-		case <-n.stop:
+		case <-f.env.Stopper.done():
 			return
 		}
 	}
 }
 
-// Lacking implements engine.Upgrader. It returns the members that block a feature, and none once all members have supported it.
-func (n *Node) Lacking(feature engine.Feature) (members []uint64) {
+// Lacking returns the members that block a feature, and none once all members have supported it.
+func (f *features) Lacking(feature engine.Feature) (members []uint64) {
 	name := string(feature)
-	n.withMembers(func(f *features, others []announced) {
+	f.withMembers(func(others []announced) {
 		if slices.Contains(f.required, name) {
 			return
 		}
-		if !slices.Contains(f.own, name) {
-			members = append(members, n.cfg.NodeID)
+		if !slices.Contains(f.own(), name) {
+			members = append(members, f.env.NodeID)
 		}
 		for _, s := range others {
 			if s.down() || s.heard && !slices.Contains(s.has, name) {
@@ -288,34 +289,21 @@ func (n *Node) Lacking(feature engine.Feature) (members []uint64) {
 	return members
 }
 
-// Features returns the features that the cluster has started, as far as this node has applied its log. An upgrade is complete when they
-// equal engine.Features. The result is empty while no broker is open on the node.
-func (n *Node) Features() []engine.Feature {
-	first := n.logOf(1)
-	if first == nil {
-		return nil
-	}
-	if m, ok := first.replica.machine.(engine.Featured); ok {
-		return m.Features()
-	}
-	return nil
-}
-
 // watchFeatures stores the required features and reports the members that lack some, until Close.
-func (n *Node) watchFeatures() {
+func (f *features) watchFeatures() {
 	raised, failed := map[uint64]bool{}, false
 	for {
-		changed := n.transport.peers.changed()
-		err := n.storeFeatures()
+		changed := f.env.Peers.changed()
+		err := f.storeFeatures()
 		if err != nil && !failed {
-			n.cfg.Logger.Error("new features do not start until this node can store them", "err", err)
+			f.env.Logger.Error("new features do not start until this node can store them", "err", err)
 		}
 		failed = err != nil
-		for node, text := range n.oldMembers() {
+		for node, text := range f.oldMembers() {
 			if text != "" {
-				n.transport.problems.raise(problemOldRelease, node, text)
+				f.env.Problems.raise(problemOldRelease, node, text)
 			} else if raised[node] { // the transport raises this kind too, if it is this node that is refused
-				n.transport.problems.clear(problemOldRelease, node)
+				f.env.Problems.clear(problemOldRelease, node)
 			}
 			raised[node] = text != ""
 		}
@@ -325,19 +313,19 @@ func (n *Node) watchFeatures() {
 		}
 		select {
 		case <-changed:
-		case <-n.features.told:
+		case <-f.told:
 		case <-again:
-		case <-n.stop:
+		case <-f.env.Stopper.done():
 			return
 		}
 	}
 }
 
 // oldMembers returns the text of problemOldRelease for each other member; "": it has no such problem.
-func (n *Node) oldMembers() map[uint64]string {
+func (f *features) oldMembers() map[uint64]string {
 	texts := map[uint64]string{}
-	n.withMembers(func(f *features, others []announced) {
-		waiting := missing(f.own, f.required)
+	f.withMembers(func(others []announced) {
+		waiting := missing(f.own(), f.required)
 		for _, s := range others {
 			refused, held := missing(f.required, s.has), missing(waiting, s.has)
 			switch {
@@ -346,7 +334,7 @@ func (n *Node) oldMembers() map[uint64]string {
 			case s.heard && held != nil:
 				texts[s.node] = fmt.Sprintf("node %d runs an earlier release, so the cluster cannot start new features (%s). Upgrade it",
 					s.node, strings.Join(held, ", "))
-			case s.down() && waiting != nil && n.shared.Load(): // else this may be a new cluster, which does not wait for it
+			case s.down() && waiting != nil && f.env.Shared(): // else this may be a new cluster, which does not wait for it
 				texts[s.node] = fmt.Sprintf("node %d is down, so the cluster cannot start new features (%s). Start it with this release",
 					s.node, strings.Join(waiting, ", "))
 			default:

@@ -1,8 +1,8 @@
 package replicate
 
 import (
+	"maps"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -28,7 +28,10 @@ type catchUps struct {
 }
 
 // follower is a replica as the leader of one term sees it.
-type follower struct{ shard, node, term uint64 }
+type follower struct{ groupID, node, term uint64 }
+
+// newCatchUps returns a throttle that knows no follower yet.
+func newCatchUps(rtt time.Duration) *catchUps { return &catchUps{rtt: rtt} }
 
 const (
 	catchUpRTT   = 40      // after so long without an answer entries count as lost
@@ -124,14 +127,14 @@ func (c *catchUps) shipping(chunk *pb.Chunk, now time.Time) {
 }
 
 // needed returns the highest index up to which the log of a group may be cut, at least 1.
-func (c *catchUps) needed(shard uint64, now time.Time) uint64 {
+func (c *catchUps) needed(groupID uint64, now time.Time) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	index := uint64(math.MaxUint64)
 	for id, n := range c.needs {
 		if now.Sub(n.heard) > needRTT*c.rtt {
 			delete(c.needs, id)
-		} else if id.ShardID == shard {
+		} else if id.ShardID == groupID {
 			index = min(index, n.index)
 		}
 	}
@@ -139,12 +142,12 @@ func (c *catchUps) needed(shard uint64, now time.Time) uint64 {
 }
 
 // acked is raftlog.Options.Acked.
-func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
+func (c *catchUps) acked(groupID, low uint64) (follower, index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	since := time.Now().Add(-catchUpRTT * c.rtt)
 	for id, n := range c.needs {
-		if id.ShardID == shard && n.index < low && n.heard.After(since) && (follower == 0 || n.index > index) {
+		if id.ShardID == groupID && n.index < low && n.heard.After(since) && (follower == 0 || n.index > index) {
 			follower = id.ReplicaID
 			index = n.index
 		}
@@ -152,21 +155,9 @@ func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
 	return follower, index
 }
 
-// applied is raftlog.Options.Applied.
-func (n *Node) applied(shard uint64) uint64 {
-	if l := n.logOf(shard); l != nil && n.transport.attached.Load() { // catchUps hears nothing from the library's own transport
-		return l.replica.index.Load()
-	}
-	return 0
-}
-
-// withoutEarly drops the entries for replicas that restore a snapshot. The library would keep them in memory, and at 64 MiB make the leader
-// stop all proposals. They are sent again.
-func (n *Node) withoutEarly(all []pb.Message) []pb.Message {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return slices.DeleteFunc(all, func(m pb.Message) bool {
-		l := n.logs[m.ShardID]
-		return m.Type == pb.Replicate && l != nil && l.replica.restoring.Load()
-	})
+// forget stops keeping log for the replicas that match, until they are heard from again.
+func (c *catchUps) forget(match func(replicaID uint64) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.needs, func(id raftio.NodeInfo, _ need) bool { return match(id.ReplicaID) })
 }

@@ -15,68 +15,6 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// The results of replica.Update for a batch. Only verdictApplied changes the state.
-const (
-	verdictApplied = 1 + iota // the batch was the next one in its epoch
-	verdictRepeat             // it was applied before, from an earlier attempt
-	verdictGap                // a batch before it is missing
-	verdictStale              // its epoch is over
-)
-
-// position is how far the order of batches has come. It is part of the replicated state: after the same entry it is
-// equal on all replicas.
-//
-//  1. epoch never decreases. It is the term of the leader that opened it.
-//  2. Exactly the batches 1 to seq of the epoch are applied, each once and in order.
-//  3. Once an epoch is over, no batch of it is applied any more.
-//
-// The batches of epochs go through the log of the leader, so one epoch at a time is enough to recognise repeats, however
-// many nodes and leaders there were. What all nodes propose is in streams, one for each node.
-type position struct {
-	epoch    uint64
-	seq      uint64
-	commands uint64 // number of commands applied so far, which is the Index of the last one
-	streams  streams
-	members  *logged        // nil: the members are fixed or have not changed yet, or this is not the metadata group
-	layout   *layout.Layout // nil: the cluster is not placed or has no groups yet, or this is not the metadata group
-}
-
-// judge decides about a batch, and advances the position if the batch is accepted.
-func (p *position) judge(h header, payload []byte) uint64 {
-	switch h.kind {
-	case batchBegins:
-		return p.streams.begin(h, nodeOf(payload))
-	case batchForgets:
-		p.streams.forget(nodeOf(payload))
-		return verdictApplied
-	case batchStreamed:
-		verdict := p.streams.judge(h)
-		if verdict == verdictApplied {
-			p.commands += uint64(h.commands)
-		}
-		return verdict
-	}
-	switch {
-	case h.epoch < p.epoch || h.epoch == 0: // no term is 0
-		return verdictStale
-	case h.kind == batchOpens && h.epoch == p.epoch:
-		return verdictRepeat
-	case h.kind == batchOpens:
-		p.epoch = h.epoch
-		p.seq = 0
-		return verdictApplied
-	case h.epoch > p.epoch: // its opening is missing
-		return verdictGap
-	case h.seq <= p.seq:
-		return verdictRepeat
-	case h.seq > p.seq+1:
-		return verdictGap
-	}
-	p.seq++
-	p.commands += uint64(h.commands)
-	return verdictApplied
-}
-
 // observer learns what happens to batches on this replica. An epoch may be the number of a stream. All calls are made
 // with replica.run held.
 type observer interface {
@@ -90,36 +28,30 @@ type observer interface {
 	noted(n note)
 	// gap: a batch was refused because one before it is missing.
 	gap(epoch uint64, attempt uint32)
-	// skipped: a snapshot set the state to p, without the commands up to there being applied.
-	skipped(p position)
+	// skipped: a snapshot has replaced the state, without the commands up to there being applied. epoch is that of the snapshot.
+	skipped(epoch uint64)
 }
 
 // replica is the state machine of a Raft group on this node. It passes the commands to a bourse.Machine. Raft makes one
 // call at a time, except that SaveSnapshot runs beside the others.
 type replica struct {
-	shard   uint64
+	groupID uint64
 	seen    observer
-	store   atomic.Pointer[bodies]                      // a log has other bodies each time that it gets a replica
-	damaged func(error)                                 // is told of a damaged file of bodies
-	laidOut func(*layout.Layout)                        // is told of each new position.layout
-	hook    func(group, index uint64, m bourse.Machine) // seam.Hooks.Applied
-	lingers func() bool                                 // reports whether the machine may outlive the replica, and still read its bodies
-	closed  chan struct{}                               // closed by Close; replaced by renew
-	bytes   atomic.Int64                                // bytes of commands applied since the last snapshot
-	saved   atomic.Int64                                // bytes of that snapshot
+	env     replicaEnv
 
+	store  atomic.Pointer[bodies]           // a log has another store each time that it gets a replica
+	closed chan struct{}                    // closed by Close; replaced by renew
 	table  atomic.Pointer[membership.Table] // of position.members
-	tabled chan struct{}                    // is signalled when that changes; may be nil
 
-	restoring atomic.Bool // a snapshot is being restored
-	received  atomic.Bool // the last snapshot has a file of bodies, which the next one frees
+	bytes     atomic.Int64  // bytes of commands applied since the last snapshot
+	saved     atomic.Int64  // bytes of that snapshot
+	restoring atomic.Bool   // a snapshot is being restored
+	received  atomic.Bool   // the last snapshot has a file of bodies, which the next one frees
+	index     atomic.Uint64 // of the last entry that Update is done with
+	snapped   atomic.Uint64 // index when the last snapshot was taken or restored
+	commands  atomic.Uint64 // applied since the start
 
-	index    atomic.Uint64 // of the last entry that Update is done with
-	snapped  atomic.Uint64 // index when the last snapshot was taken or restored
-	commands atomic.Uint64 // applied since the start
-
-	// run is held during every call of the machine and of Proposal.Done, so that there is one at a time. It is taken
-	// before shardLog.mu.
+	// run is held during every call of the machine and of Proposal.Done, so that there is one at a time. See lock.
 	run      chansync.Mutex
 	machine  bourse.Machine
 	detached bool // the machine is not called any more
@@ -132,6 +64,24 @@ type replica struct {
 	// owned by Update
 	entries []bourse.Entry
 	spans   []span
+}
+
+// replicaEnv connects a replica to its node. Each function may be nil. They are called with the replica's lock held.
+type replicaEnv struct {
+	// Corrupt is told of a corrupt file of bodies.
+	Corrupt func(error)
+
+	// TableApplied is called when the metadata group has a new member table.
+	TableApplied func()
+
+	// LayoutApplied is called with each new layout of the metadata group.
+	LayoutApplied func(*layout.Layout)
+
+	// Applied is called when the machine has applied the commands up to an index.
+	Applied func(group, index uint64, m bourse.Machine)
+
+	// KeepsBodies reports whether the machine may outlive the replica, and still read its bodies. Close then leaves them open.
+	KeepsBodies func() bool
 }
 
 // mark is a place in the Raft log: so many bytes had been logged behind the entry at index.
@@ -180,21 +130,32 @@ const (
 
 var _ sm.IConcurrentStateMachine = (*replica)(nil)
 
-func newReplica(shard uint64, m bourse.Machine, seen observer) *replica {
-	r := &replica{
-		shard:   shard,
-		machine: m,
-		seen:    seen,
-		laidOut: func(*layout.Layout) {},
-		lingers: func() bool { return false },
-		damaged: func(error) {},
-		closed:  make(chan struct{}),
+// newReplica returns the state machine of a group. It keeps bodies in memory until setBodies is called. seen may be nil.
+func newReplica(groupID uint64, m bourse.Machine, seen observer, env replicaEnv) *replica {
+	if seen == nil {
+		seen = unobserved{}
 	}
-	r.setBodies(&memoryBodies{held: map[bourse.Ref]*body{}})
+	r := &replica{groupID: groupID, machine: m, seen: seen, env: env, closed: make(chan struct{})}
+	r.setBodies(newMemoryBodies())
 	return r
 }
 
-func (r *replica) bodies() bodies     { return *r.store.Load() }
+func (r *replica) tableApplied() {
+	if r.env.TableApplied != nil {
+		r.env.TableApplied()
+	}
+}
+
+func (r *replica) layoutApplied(l *layout.Layout) {
+	if r.env.LayoutApplied != nil {
+		r.env.LayoutApplied(l)
+	}
+}
+
+// bodies returns the store of the commands that the machine keeps.
+func (r *replica) bodies() bodies { return *r.store.Load() }
+
+// setBodies replaces that store. It must be called before Dragonboat starts the replica.
 func (r *replica) setBodies(b bodies) { r.store.Store(&b) }
 
 // Update applies committed entries. It never returns an error: a refused batch is a result.
@@ -259,8 +220,8 @@ func (r *replica) flush() {
 	}
 	if len(r.entries) > 0 {
 		r.machine.Apply(r.bodies().applying(r.entries), r.entries)
-		if r.hook != nil {
-			r.hook(r.shard, r.entries[len(r.entries)-1].Index, r.machine)
+		if r.env.Applied != nil {
+			r.env.Applied(r.groupID, r.entries[len(r.entries)-1].Index, r.machine)
 		}
 	}
 	n, from := 0, 0
@@ -280,11 +241,9 @@ func (r *replica) flush() {
 
 // moment is the state at one moment, to be written into a snapshot.
 type moment struct {
-	failed   error // why there is none; nil: there is
+	failed   error // why there is no state to write; nil if there is
 	position position
-	kept     []kept                     // in the order of their refs
-	refer    func(stop <-chan struct{}) // in their place: makes the log keep the commands; must be called
-	machine  io.WriterTo
+	captured
 }
 
 // PrepareSnapshot captures the state for SaveSnapshot. It returns no error, since the library cannot go on after one: SaveSnapshot does.
@@ -297,20 +256,20 @@ func (r *replica) PrepareSnapshot() (any, error) {
 	w, err := r.machine.Snapshot()
 	if err != nil {
 		// Only one error is wrapped. Not every version of the library's errors package unwraps two, and it would then end the process.
-		return moment{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.shard, err.Error())}, nil
+		return moment{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())}, nil
 	}
 	r.bytes.Store(0)
 	r.received.Store(false)
 	r.snapped.Store(r.index.Load())
-	m := moment{position: r.position, machine: w}
-	r.bodies().capture(&m)
+	m := moment{position: r.position, captured: captured{machine: w}}
+	r.bodies().capture(&m.captured)
 	return m, nil
 }
 
 // SaveSnapshot writes the state that PrepareSnapshot captured. It runs beside Update.
-func (r *replica) SaveSnapshot(captured any, w io.Writer, _ sm.ISnapshotFileCollection, stop <-chan struct{}) error {
-	m, ok := captured.(moment)
-	invariant.Check(ok, "a snapshot of %T", captured)
+func (r *replica) SaveSnapshot(prepared any, w io.Writer, _ sm.ISnapshotFileCollection, stop <-chan struct{}) error {
+	m, ok := prepared.(moment)
+	invariant.Check(ok, "a snapshot of %T", prepared)
 	if m.failed != nil {
 		return m.failed
 	}
@@ -350,14 +309,14 @@ func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	r.restoring.Store(true)
 	defer r.restoring.Store(false)
 	p, err := readSnapshot(from, files, r.machine, r.bodies(), stop)
-	if errors.Is(storeError(err), ErrDamaged) {
-		r.damaged(err)
+	if errors.Is(storeError(err), errCorrupt) && r.env.Corrupt != nil {
+		r.env.Corrupt(err)
 	}
 	if errors.Is(err, sm.ErrSnapshotStopped) {
 		return sm.ErrSnapshotStopped // the library compares it
 	}
 	if err != nil {
-		return fmt.Errorf("replicate: restore shard %d: %w", r.shard, err)
+		return fmt.Errorf("replicate: restore shard %d: %w", r.groupID, err)
 	}
 	r.bytes.Store(0)
 	r.received.Store(len(files) > 0)
@@ -365,12 +324,12 @@ func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	r.position = p
 	if p.members != nil {
 		r.table.Store(p.members.Table)
-		signal(r.tabled)
+		r.tableApplied()
 	}
 	if p.layout != nil {
-		r.laidOut(p.layout)
+		r.layoutApplied(p.layout)
 	}
-	r.seen.skipped(p)
+	r.seen.skipped(p.epoch)
 	return nil
 }
 
@@ -381,7 +340,7 @@ func (r *replica) Lookup(any) (any, error) { return nil, nil }
 func (r *replica) Close() error {
 	r.run.Lock()
 	defer r.run.Unlock()
-	if r.detached || !r.lingers() { // else deleteReplica closes them
+	if r.detached || r.env.KeepsBodies == nil || !r.env.KeepsBodies() { // otherwise whoever deletes the replica closes them
 		r.bodies().close()
 	}
 	close(r.closed)
@@ -394,3 +353,38 @@ func (r *replica) detach() {
 	r.detached = true
 	r.run.Unlock()
 }
+
+// wantsSnapshot reports whether a snapshot is worth its cost: so much was applied since the last one, or is freed by the next.
+func (r *replica) wantsSnapshot(least int64) bool {
+	b, ok := r.bodies().(*logBodies)
+	if !ok {
+		return r.bytes.Load() >= least
+	}
+	return r.received.Load() || r.bytes.Load()+b.freedBytes() >= max(least, 8*r.saved.Load())
+}
+
+// renew prepares r for another replica, after the library has closed the last one.
+func (r *replica) renew() {
+	r.run.Lock()
+	defer r.run.Unlock()
+	r.retired = false
+	r.closed = make(chan struct{})
+	r.logged = 0
+	r.marks = nil
+	r.setBodies(newMemoryBodies())
+	r.bytes.Store(0)
+	r.saved.Store(0)
+	r.index.Store(0)
+	r.snapped.Store(0)
+	r.received.Store(false)
+}
+
+// unobserved is the observer of a replica for which nobody waits.
+type unobserved struct{}
+
+func (unobserved) applied(uint64, uint64, []bourse.Entry) {}
+func (unobserved) opened(uint64)                          {}
+func (unobserved) began(uint64)                           {}
+func (unobserved) noted(note)                             {}
+func (unobserved) gap(uint64, uint32)                     {}
+func (unobserved) skipped(uint64)                         {}

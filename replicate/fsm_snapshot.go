@@ -24,7 +24,7 @@ import (
 //	24  8  commands applied
 //	32  8  number of kept commands
 //	40  4  CRC32C of all before it
-//	44     not in version 1: the streams, MaxMembers times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
+//	44     not in version 1: the streams, fixedStreams times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
 //	       in versions 4 and 5 instead: length, 4; CRC32C, 4; a wideState as JSON
 //	       each kept command: ref, 8; length, 4; CRC32C of ref, length and bytes, 4; bytes
 //	       the machine's snapshot in chunks: length, 4; CRC32C of number, 8, and bytes, 4; bytes
@@ -40,31 +40,14 @@ const (
 	snapshotWide       = "BOURSR\x00\x04"
 	snapshotWideRefers = "BOURSR\x00\x05"
 	snapshotHeader     = 44
-	snapshotStreams    = MaxMembers*24 + 4
+	snapshotStreams    = fixedStreams*24 + 4
 	chunkBytes         = 256 << 10
 )
-
-var (
-	errSnapshot = errors.New("corrupt snapshot")
-	errNoBodies = badSnapshot("it came without its commands")
-)
-
-func badSnapshot(format string, args ...any) error {
-	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, errSnapshot, fmt.Sprintf(format, args...))
-}
-
-// lacks returns the error for a command that a snapshot does not have; nil for 0.
-func lacks(ref bourse.Ref) error {
-	if ref == 0 {
-		return nil
-	}
-	return badSnapshot("command %d is missing, and the machine's state refers to it", ref)
-}
 
 func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	w := bufio.NewWriterSize(to, chunkBytes)
 	magic := snapshotMagic
-	wide := m.position.members != nil || m.position.layout != nil || m.position.streams[MaxMembers].node != 0
+	wide := m.position.members != nil || m.position.layout != nil || m.position.streams[fixedStreams].node != 0
 	switch {
 	case wide && m.refer != nil:
 		magic = snapshotWideRefers
@@ -79,7 +62,7 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	for _, v := range [...]uint64{m.position.epoch, m.position.seq, m.position.commands, uint64(len(m.kept))} {
 		b = binary.LittleEndian.AppendUint64(b, v)
 	}
-	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoliFSM))
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
@@ -98,7 +81,7 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 		}
 		b = binary.LittleEndian.AppendUint64(b[:0], uint64(k.ref))
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(k.data)))
-		b = binary.LittleEndian.AppendUint32(b, crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, k.data))
+		b = binary.LittleEndian.AppendUint32(b, crc32.Update(crc32.Checksum(b, castagnoliFSM), castagnoliFSM, k.data))
 		if _, err := w.Write(b); err != nil {
 			return err
 		}
@@ -118,22 +101,22 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 
 func (s *streams) appendTo(b []byte) []byte {
 	from := len(b)
-	for _, at := range s[:MaxMembers] {
+	for _, at := range s[:fixedStreams] {
 		b = binary.LittleEndian.AppendUint64(b, at.node)
 		b = binary.LittleEndian.AppendUint64(b, at.id)
 		b = binary.LittleEndian.AppendUint64(b, at.seq)
 	}
-	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b[from:], castagnoli))
+	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b[from:], castagnoliFSM))
 }
 
 // decode reads what appendTo wrote. It returns false if the checksum is wrong.
 func (s *streams) decode(b []byte) bool {
 	end := len(b) - 4
-	for i := range MaxMembers {
+	for i := range fixedStreams {
 		at := b[24*i:]
 		s[i] = nodeStream{binary.LittleEndian.Uint64(at), binary.LittleEndian.Uint64(at[8:]), binary.LittleEndian.Uint64(at[16:])}
 	}
-	return binary.LittleEndian.Uint32(b[end:]) == crc32.Checksum(b[:end], castagnoli)
+	return binary.LittleEndian.Uint32(b[end:]) == crc32.Checksum(b[:end], castagnoliFSM)
 }
 
 // wideState is the part of a position that the versions before 4 have no room for.
@@ -153,7 +136,7 @@ func (p *position) appendWide(b []byte) []byte {
 		}
 	}
 	text, _ := json.Marshal(w) // it has only strings and numbers
-	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, uint32(len(text))), crc32.Checksum(text, castagnoli))
+	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, uint32(len(text))), crc32.Checksum(text, castagnoliFSM))
 	return append(b, text...)
 }
 
@@ -167,7 +150,7 @@ func (p *position) readWide(r io.Reader) error {
 		return err
 	}
 	var w wideState
-	if crc32.Checksum(text, castagnoli) != binary.LittleEndian.Uint32(head[4:]) || json.Unmarshal(text, &w) != nil ||
+	if crc32.Checksum(text, castagnoliFSM) != binary.LittleEndian.Uint32(head[4:]) || json.Unmarshal(text, &w) != nil ||
 		len(w.Streams) > mostStreams || w.Members != nil && (w.Members.Table == nil || !w.Members.Table.Valid()) {
 		return errors.New("wrong checksum")
 	}
@@ -179,20 +162,11 @@ func (p *position) readWide(r io.Reader) error {
 	return nil
 }
 
-func stopped(stop <-chan struct{}) bool {
-	select {
-	case <-stop:
-		return true
-	default:
-		return false
-	}
-}
-
 // chunkSum returns the checksum of chunk number n. It covers the number, so swapped chunks are noticed.
 func chunkSum(n uint64, b []byte) uint32 {
 	var num [8]byte
 	binary.LittleEndian.PutUint64(num[:], n)
-	return crc32.Update(crc32.Checksum(num[:], castagnoli), castagnoli, b)
+	return crc32.Update(crc32.Checksum(num[:], castagnoliFSM), castagnoliFSM, b)
 }
 
 type chunkWriter struct {
@@ -258,7 +232,7 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 	if magic != snapshotMagic && magic != snapshotShared && magic != snapshotRefers && !wide {
 		return fail("it starts with %q", b[:8])
 	}
-	if got, want := crc32.Checksum(b[:40], castagnoli), binary.LittleEndian.Uint32(b[40:]); got != want {
+	if got, want := crc32.Checksum(b[:40], castagnoliFSM), binary.LittleEndian.Uint32(b[40:]); got != want {
 		return fail("checksum of the header is %08x, says %08x", got, want)
 	}
 	p := position{
@@ -315,14 +289,14 @@ func readKept(r io.Reader, n uint64, into restorer, stop <-chan struct{}) error 
 			return badSnapshot("kept command %d of %d: %v", i+1, n, err)
 		}
 		ref, size := bourse.Ref(binary.LittleEndian.Uint64(b[:])), binary.LittleEndian.Uint32(b[8:])
-		if size > MaxCommandBytes {
+		if size > maxCommandBytes {
 			return badSnapshot("kept command %d of %d has %d bytes", i+1, n, size)
 		}
 		data = slices.Grow(data[:0], int(size))[:size]
 		if _, err := io.ReadFull(r, data); err != nil {
 			return badSnapshot("kept command %d of %d: %v", i+1, n, err)
 		}
-		if crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, data) != binary.LittleEndian.Uint32(b[12:]) {
+		if crc32.Update(crc32.Checksum(b[:12], castagnoliFSM), castagnoliFSM, data) != binary.LittleEndian.Uint32(b[12:]) {
 			return badSnapshot("checksum of kept command %d of %d", i+1, n)
 		}
 		if err := into.add(ref, data); err != nil {
@@ -385,4 +359,14 @@ func (c *chunkReader) next() error {
 		return io.EOF
 	}
 	return nil
+}
+
+// fixedStreams is the number of streams for which the versions 2 and 3 have room.
+const fixedStreams = 7
+
+var castagnoliFSM = crc32.MakeTable(crc32.Castagnoli)
+
+// writeFirstSnapshot writes the snapshot of a group that has applied nothing yet, and whose bodies are in the log.
+func writeFirstSnapshot(to io.Writer, state io.WriterTo, stop <-chan struct{}) error {
+	return writeSnapshot(to, moment{captured: captured{machine: state, refer: func(<-chan struct{}) {}}}, stop)
 }

@@ -1,12 +1,12 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
+	"log/slog"
 	"maps"
-	"path/filepath"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,580 +16,280 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
-	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logging"
-	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each log that the broker opens.
-type Node struct {
-	cfg        Config
-	host       *dragonboat.NodeHost
-	transport  *transport
-	store      *raftlog.Store // nil: the directory has the log store of the library
-	self       owner
-	cache      blockCache
-	unverified bool // Start has not read all of the log
+// registry has the open logs of a node. Its methods may be called concurrently.
+type registry struct {
+	env   groupEnv
+	cache blockCache
 
-	stop chan struct{} // closed by Close, to end spread, scrub and running calls of Open
-	// These are host.Propose, leaderOf, transferTo, cfg.replica and storedAt. Tests replace them.
-	propose  func(*client.Session, []byte, time.Duration) (*dragonboat.RequestState, error)
-	leader   func(shard uint64) (leader, term uint64, known bool, err error)
-	transfer func(shard, to uint64) error
-	settings func(shard uint64) config.Config
-	stored   func(shard uint64) (before, last uint64)
+	shared  atomic.Bool // see share
+	leaving atomic.Bool // see leave
 
-	hosting  atomic.Bool // see running
-	entry    entry
-	space    space
-	failover failover
-	health   health
-	features features
-
-	changes   changes
-	departure departure
-	placing   placing
-	passages  passages
-
-	transfers  transfers
-	compaction compaction
-
-	sleep  suspends
-	shared atomic.Bool // by Share
-
-	leaveOnce sync.Once
-	leaving   atomic.Bool    // by HandOver
-	pause     atomic.Int64   // rounds until spread takes groups again
-	spreading sync.WaitGroup // spread and scrub
-
-	closeOnce chansync.Once
-	closeErr  error
-
-	mu         sync.Mutex // guards below; leaf
-	logs       map[uint64]*shardLog
-	guests     map[uint64]*shardLog  // open, and not in logs since they have no replica
-	dormant    map[uint64]*shardLog  // open before the Raft host ran, and not in logs yet
-	admissions map[uint64]*admission // by node, the last one
-	opens      sync.WaitGroup        // running calls of Open and admit; none starts once closed is true
-	closed     bool
+	mu      sync.Mutex           // guards below; leaf
+	logs    map[uint64]*shardLog // those that have a replica
+	guests  map[uint64]*shardLog // those that have none
+	dormant map[uint64]*shardLog // those that were opened before Dragonboat started, and are in neither of the other maps yet
 }
 
-var _ bourse.Engine = (*Node)(nil)
+// groupEnv is what the logs of a node need from it.
+type groupEnv struct {
+	NodeID uint64
+	Timing timings
+	Logger *slog.Logger
 
-// dirs are the directories that nodes of this process have open. If a directory were opened twice, the library might
-// panic or do worse.
-var dirs struct {
-	sync.Mutex
-	open map[string]bool
+	Host       groupHost
+	Cluster    *clusterMap
+	Space      *space
+	Proxies    *passages
+	Compaction *compaction
+	Stopper    *stopper
+	Events     groupEvents
+
+	// AdoptTable makes a member table the node's current one, if it is newer. The table may be nil.
+	AdoptTable func(*membership.Table)
+
+	// Draining reports whether the node is being removed. A replica then keeps voting after its log is closed.
+	Draining func() bool
+
+	// OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
+	OtherMembers func() error
+
+	// Corrupt is told of corrupt data, and Exit of an error after which the node cannot go on. Both usually end the process.
+	Corrupt func(error)
+	Exit    func(error)
+
+	// These two are for tests, and may be nil. ReplicaConfig changes the settings of a replica before it starts. Applied is called when
+	// the machine of a group has applied its commands up to an index.
+	ReplicaConfig func(*config.Config)
+	Applied       func(group, index uint64, m bourse.Machine)
 }
 
-// claimDir notes that a node opens dir. It returns false if a node of this process has it open already.
-func claimDir(dir string) bool {
-	dirs.Lock()
-	defer dirs.Unlock()
-	for open := range dirs.open {
-		if open == dir || same(open, dir) { // a directory can have two paths: because of a mount, or in a file system that ignores case
-			return false
-		}
-	}
-	if dirs.open == nil {
-		dirs.open = map[string]bool{}
-	}
-	dirs.open[dir] = true
-	return true
+// groupHost is what the logs need from Dragonboat. raftHost implements it, and describes the methods.
+type groupHost interface {
+	running() bool
+	started() <-chan struct{}
+	nodeHost() *dragonboat.NodeHost
+	logStore() *raftlog.Store
+	propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error)
+	readIndex(ctx context.Context, groupID uint64) error
+	leaderOf(groupID uint64) (leader, term uint64, known bool, err error)
+	transferTo(groupID, node uint64) error
 }
 
-// realPath returns dir without symbolic links, as far as it exists. The library opens files by their paths long after
-// the start. By then the working directory may have changed, and a link may lead elsewhere.
-func realPath(dir string) (string, error) {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return "", err
-	}
-	real, err := filepath.EvalSymlinks(dir)
-	if above := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && above != dir {
-		above, err = realPath(above)
-		return filepath.Join(above, filepath.Base(dir)), err
-	}
-	return real, err
+// groupEvents wakes the parts of the node that follow its groups. No method may block.
+type groupEvents interface {
+	// logOpened is called when a log has been opened.
+	logOpened()
+
+	// replicaChanged is called when a dormant log has woken up, and when this node has become the leader of a group of a placed cluster.
+	replicaChanged()
+
+	// leaderUpdated is called when Dragonboat reports a new term or leader of a group. known is false during an election.
+	leaderUpdated(groupID, term, leader uint64, known bool)
+
+	// tableApplied is called when the metadata group has applied a member table.
+	tableApplied()
+
+	// layoutChanged is called when the cluster map has a new layout.
+	layoutChanged()
 }
 
-func unclaimDir(dir string) {
-	dirs.Lock()
-	defer dirs.Unlock()
-	delete(dirs.open, dir)
+// newRegistry returns a registry without logs.
+func newRegistry(env groupEnv) *registry {
+	return &registry{env: env, logs: map[uint64]*shardLog{}, guests: map[uint64]*shardLog{}, dormant: map[uint64]*shardLog{}}
 }
 
-// Start starts or restarts this node. It waits at most one second for unresponsive members, and does not wait for a quorum.
-// If the host name in RaftAddress does not resolve to this machine yet, Start succeeds, and the node retries in the background.
-//
-// A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
-// rejoins the existing one automatically. Until then calls on its broker block, and its log and its problems give the reason.
-//
-// The directory of a node that was removed is refused with ErrRemoved.
-//
-// The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
-// ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
-// node that may not rejoin: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members.
-func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, cfg.seams.Log) }
-
-// startWith is Start with the settings of the Raft host that host returns, and with those of the log. Tests change the node in prepare.
-func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options, prepare ...func(*Node)) (*Node, error) {
-	if cfg.Groups == 0 {
-		prepare = append(slices.Clip(prepare), func(n *Node) { n.placing.moreGroups = true })
-	}
-	cfg, err := cfg.complete()
-	if err != nil {
-		return nil, fmt.Errorf("replicate: %w", err)
-	}
-	defer logging.Flush(cfg.Logger)
-	n, err := startNode(cfg, host, log, prepare)
-	if errors.Is(err, errReplaced) { // which the directory says by now
-		n, err = startNode(cfg, host, log, prepare)
-	}
-	return n, withRemedy(err, cfg.joins())
-}
-
-var errReplaced = fmt.Errorf("%w: the cluster has replaced this node, and it cannot note that in its directory", bourse.ErrStorage)
-
-func startNode(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options, prepare []func(*Node)) (*Node, error) {
-	cfg, file, err := cfg.located()
-	if err != nil {
-		return nil, fmt.Errorf("replicate: start %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
-	}
-	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}}
-	n.dormant = map[uint64]*shardLog{}
-	n.admissions = map[uint64]*admission{}
-	n.guests = map[uint64]*shardLog{}
-	n.placing.wake = make(chan struct{}, 1)
-	n.sleep.open()
-	log = n.prepareSpace(cfg.MinFreeDisk, log)
-	n.transport = &transport{cfg: cfg, node: n}
-	n.propose = n.proposeAtHost
-	n.leader = n.leaderOf
-	n.transfer = n.transferTo
-	n.settings = n.cfg.replica
-	n.stored = n.storedAt
-	n.entry.prepare(cfg, host(cfg), log)
-	n.changes.prepare(cfg)
-	n.departure.removed = make(chan struct{})
-	n.departure.done = make(chan struct{})
-	n.transport.resume(file)
-	installHooks(n)
-	for _, change := range prepare {
-		change(n)
-	}
-	if err := n.start(); err != nil {
-		n.release()
-		unclaimDir(cfg.Dir)
-		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
-	}
-	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures, n.watchRoster, n.watchMembers} {
-		n.spreading.Go(watch) // until Close, which waits for it
-	}
-	return n, nil
-}
-
-func (n *Node) start() error {
-	if err := n.checkRemoved(); err != nil {
-		return err
-	}
-	var c contents
-	defer c.close()
-	err := adoptDir(n.cfg.Dir)
-	if err == nil || errors.Is(err, ErrDamaged) {
-		if err := n.loadFeatures(); err != nil {
-			return err
-		}
-	}
-	if err == nil {
-		c, err = n.openContents()
-	}
-	if err != nil && !(errors.Is(err, ErrDamaged) && n.mendsDamage()) {
-		return err
-	}
-	return n.enter(&c, err)
-}
-
-// release gives up what the Raft host does not own.
-func (n *Node) release() {
-	_ = n.transport.Close()
-	n.transport.roster.file.close()
-	n.entry.blank.close()
-	n.entry.unlock()
-}
-
-// startHost starts the Raft library, which takes over the contents of the directory. After an error they are closed.
-func (n *Node) startHost(c contents) (err error) {
-	defer func() {
-		if err != nil {
-			c.close()
-		}
-	}()
-	hc := n.entry.host
-	n.store = c.store
-	n.self = c.self
-	n.unverified = c.unverified
-	if n.store != nil {
-		hc.Expert.LogDBFactory = n.store
-		if hc.Expert.FS == nil { // the library's own log store accepts only the default
-			hc.Expert.FS = libraryFiles
-		}
-	}
-	if hc.Expert.TransportFactory != nil { // tests have that of the library too
-		hc.Expert.TransportFactory = n.transport
-	}
-	if err := n.nameMembers(&hc); err != nil {
-		return err
-	}
-	n.entry.unlock() // the library takes the same lock
-	bridge(n.cfg.Logger)
-	defer func() {
-		if p := recover(); p != nil {
-			err = started(fmt.Errorf("raft library: %v", p))
-		}
-	}()
-	hc.RaftEventListener = listener{n}
-	host, err := dragonboat.NewNodeHost(hc)
-	if err != nil {
-		return started(err)
-	}
-	if host == nil { // the library recovers from some of its own panics, and then returns neither a host nor an error
-		return started(errors.New("raft library: the host did not start"))
-	}
-	n.host = host
-	n.hosting.Store(true)
-	close(n.entry.hosted)
-	if n.store != nil {
-		n.spreading.Go(n.scrub) // until Close, which waits for it
-	}
-	return nil
-}
-
-func (n *Node) proposeAtHost(s *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
-	if !n.running() || s == nil {
-		return nil, dragonboat.ErrShardNotReady
-	}
-	return n.host.Propose(s, cmd, timeout)
-}
-
-// running reports whether the Raft library has started. Until then host and store are not set; from then on they are fixed.
-func (n *Node) running() bool { return n.hosting.Load() }
-
-// logOf returns the open log of a group, or nil.
-func (n *Node) logOf(shard uint64) *shardLog {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.logs[shard]
-}
-
-// listener receives changes of leaders from the library, on a goroutine that all groups share.
-type listener struct{ n *Node }
-
-func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
-	log := l.n.logOf(info.ShardID)
-	if log == nil {
-		return
-	}
-	log.changes.Add(1)
-	log.mu.Lock()
-	log.hint = hint{info.Term, l.n.nodeOf(info.LeaderID)}
-	log.reign.end()
-	log.mu.Unlock()
-	log.poke()
-	if hook := l.n.cfg.seams.Elected; hook != nil && info.LeaderID != 0 {
-		hook(info.ShardID, info.Term, l.n.nodeOf(info.LeaderID))
-	}
-	if t := l.n.transport; t != nil { // tests have none
-		t.roster.poke()
-	}
-}
-
-// Placement implements bourse.Engine.
-func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
-
-// Open implements bourse.Engine. It starts this node's replica of the group numbered shard, and returns when m is restored from the
-// newest snapshot of the node. The log after the snapshot is applied once its commit index is
-// known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
-//
-// While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
-func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	l, err := n.open(ctx, shard, m)
-	if err != nil {
-		return nil, fmt.Errorf("replicate: open shard %d: %w", shard, err)
-	}
-	return l, nil
-}
-
-func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shardLog, error) {
+// open opens the log of a group, as replicate.Node.Open describes.
+func (r *registry) open(ctx context.Context, groupID uint64, m bourse.Machine) (*shardLog, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if shard == 0 {
+	if groupID == 0 {
 		return nil, &bourse.InvalidError{Field: "shard", Reason: "must not be 0"}
 	}
-	l, into := newShardLog(n, shard, m), n.logs
+	l, into := newShardLog(r, groupID, m), r.logs
 	stores, err := false, error(nil)
-	if !n.running() {
-		into = n.dormant
-		l.dormant = n.entry.hosted
+	if !r.env.Host.running() {
+		into = r.dormant
+		l.dormant = r.env.Host.started()
 	} else {
-		stores, err = n.prepareLog(l)
+		stores, err = r.prepareLog(l)
 		if err != nil {
 			return nil, err
 		} else if !stores {
-			into = n.guests
+			into = r.guests
 		}
 	}
 	l.tending.Lock()
 	defer l.tending.Unlock()
-	n.mu.Lock()
-	switch {
-	case n.closed:
-		n.mu.Unlock()
+	if !r.env.Stopper.BeginCall() {
 		return nil, bourse.ErrClosed
-	case n.logs[shard] != nil, n.guests[shard] != nil, n.dormant[shard] != nil:
-		n.mu.Unlock()
+	}
+	defer r.env.Stopper.EndCall()
+	r.mu.Lock()
+	if r.logs[groupID] != nil || r.guests[groupID] != nil || r.dormant[groupID] != nil {
+		r.mu.Unlock()
 		return nil, errors.New("it is already open")
 	}
-	into[shard] = l // before the start, so that listener misses no leader
-	n.opens.Add(1)
-	n.mu.Unlock()
-	defer n.opens.Done()
+	into[groupID] = l // before the start, so that LeaderUpdated misses no leader
+	r.mu.Unlock()
 	if stores {
-		if err := n.attach(ctx, l); err != nil {
+		if err := r.attach(ctx, l); err != nil {
 			l.replica.detach()
-			n.forget(l)
+			r.forget(l)
 			return nil, err
 		}
 	}
 	go l.run() // until Close, which waits for it
 	l.poke()
-	n.placing.due.Store(true)
-	signal(n.changes.wake) // a new group waits for its seats, or spares wait to be added to it
-	signal(n.placing.wake)
+	r.env.Events.logOpened()
 	return l, nil
 }
 
-// keepBodiesInLog must be called when the node is running, and before the log is in Node.logs.
-func (l *shardLog) keepBodiesInLog() {
-	if n := l.node; n.store != nil {
-		l.replica.setBodies(&logBodies{store: n.store, id: raftio.GetNodeInfo(l.shard, n.replicaID(l.shard)), cache: &n.cache, node: n})
-	}
-}
-
-// attach gives a log its replica.
-func (n *Node) attach(ctx context.Context, l *shardLog) error {
-	if err := n.startReplica(ctx, l); err != nil {
-		return err
-	}
-	if l.session == nil {
-		l.session = n.host.GetNoOPSession(l.shard)
-	}
-	if r, err := n.host.GetLogReader(l.shard); err == nil { // once, since it waits while other replicas start
-		n.mu.Lock()
-		l.reader = r
-		n.mu.Unlock()
-	}
-	return nil
-}
-
-// started reports whether the log has a replica that attach is done with.
-func (l *shardLog) started() bool {
-	l.node.mu.Lock()
-	defer l.node.mu.Unlock()
-	return l.reader != nil
-}
-
-// wakeUp starts the replica of a log that was opened before the Raft host ran. Its machine gets the directory's data, if any, as a
-// follower gets a leader's.
-func (l *shardLog) wakeUp() {
-	n := l.node
-	l.tending.Lock()
-	defer l.tending.Unlock()
-	stores, err := n.prepareLog(l)
-	if stores {
-		l.refile(n.dormant, n.logs)
-		err = n.attach(context.Background(), l)
-	} else {
-		l.refile(n.dormant, n.guests)
-	}
-	signal(n.placing.wake)
-	if err != nil && !errors.Is(err, bourse.ErrClosed) {
-		n.entry.exit(fmt.Errorf("replicate: open shard %d: %w", l.shard, err))
-	}
-	l.dormant = nil
-}
-
-// startReplica starts the Raft replica and waits until its snapshot is restored.
-func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
-	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
-	result, settings := make(chan error, 1), n.settings(l.shard)
-	if n.placed() {
-		settings.HeartbeatRTT = sparseHeartbeatRTT
-	}
-	members, join, nonVoting := n.beginning(l.shard)
-	settings.ReplicaID = n.replicaID(l.shard)
-	settings.IsNonVoting = nonVoting
-	for {
-		go func() { // ends when the replica is ready or stopped; waited for below
-			result <- n.host.StartConcurrentReplica(members, join, factory, settings)
-		}()
-		var err error
-		select {
-		case err = <-result:
-		case <-ctx.Done():
-			return n.abandon(l, result, ctx.Err())
-		case <-n.stop:
-			return n.abandon(l, result, bourse.ErrClosed)
-		}
-		if err == nil {
-			return nil
-		}
-		if !errors.Is(err, dragonboat.ErrShardAlreadyExist) {
-			return n.opened(err)
-		}
-		// The library has not finished closing the previous replica.
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-n.stop:
-			return bourse.ErrClosed
+func (r *registry) forget(l *shardLog) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, logs := range []map[uint64]*shardLog{r.logs, r.guests, r.dormant} {
+		if logs[l.groupID] == l {
+			delete(logs, l.groupID)
 		}
 	}
 }
 
-// abandon stops a replica that may still be starting.
-func (n *Node) abandon(l *shardLog, result <-chan error, why error) error {
-	for {
-		_ = n.host.StopShard(l.shard) // an error means that there is no replica yet
-		select {
-		case err := <-result:
-			if err == nil {
-				_ = n.host.StopShard(l.shard)
-				l.awaitClosed()
-			}
-			return why
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+// logOf returns the open log of a group, or nil.
+func (r *registry) logOf(groupID uint64) *shardLog {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.logs[groupID]
 }
 
-// stopped stops the replica of a log that has ended.
-func (n *Node) stopped(l *shardLog) error {
-	l.tending.Lock()
-	defer l.tending.Unlock()
-	n.mu.Lock()
-	guest := n.guests[l.shard] == l
-	mine := guest || n.logs[l.shard] == l || n.dormant[l.shard] == l
-	n.mu.Unlock()
-	if !mine {
-		return nil // closed before
+// anyLog is logOf for a log that may have no replica.
+func (r *registry) anyLog(groupID uint64) *shardLog {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if l := r.logs[groupID]; l != nil {
+		return l
 	}
-	if guest || l.session == nil || n.departure.draining.Load() { // it has no replica, or that votes until it is removed
-		n.forget(l)
-		return nil
-	}
-	err := n.host.StopShard(l.shard)
-	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
-		return fmt.Errorf("replicate: close shard %d: %w", l.shard, err)
-	}
-	l.awaitClosed()
-	n.forget(l)
-	return nil
+	return r.guests[groupID]
 }
 
-// awaitClosed waits until the library has closed the replica. It gives up after ten seconds, since by then the replica
-// must be stuck in a snapshot. A later Open waits for it again.
-func (l *shardLog) awaitClosed() {
-	select {
-	case <-l.replica.closed:
-	case <-time.After(10 * time.Second):
-	}
+// openLogs returns the logs by ascending group.
+func (r *registry) openLogs() []*shardLog {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.logs), func(a, b *shardLog) int { return cmp.Compare(a.groupID, b.groupID) })
 }
 
-func (n *Node) forget(l *shardLog) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, logs := range []map[uint64]*shardLog{n.logs, n.guests, n.dormant} {
-		if logs[l.shard] == l {
-			delete(logs, l.shard)
-		}
-	}
+// allLogs is openLogs with those that have no replica.
+func (r *registry) allLogs() []*shardLog {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.AppendSeq(slices.Collect(maps.Values(r.logs)), maps.Values(r.guests))
 }
 
-// Close implements bourse.Engine. It closes the logs, hands over the groups that this node leads, and releases
-// RaftAddress.
-func (n *Node) Close() error {
-	n.closeOnce.Do(func() { n.closeErr = n.close() })
-	return n.closeErr
-}
-
-func (n *Node) close() (err error) {
-	if n.departure.draining.Load() {
-		n.awaitRemoval()
+// leaderNode returns the node that leads an open group, as far as this node knows. It is 0 if this node knows none.
+func (r *registry) leaderNode(groupID uint64) uint64 {
+	if l := r.anyLog(groupID); l != nil && l.proxied() {
+		leader, _ := l.guest.leader()
+		return leader
 	}
-	n.mu.Lock()
-	n.closed = true
-	n.mu.Unlock()
-	close(n.stop)
-	n.opens.Wait()
-	n.HandOver()
-	n.spreading.Wait()
-	n.mu.Lock()
-	logs := slices.AppendSeq(slices.Collect(maps.Values(n.logs)), maps.Values(n.dormant))
-	logs = slices.AppendSeq(logs, maps.Values(n.guests))
-	n.mu.Unlock()
-	errs := make([]error, len(logs)+1)
-	var wg sync.WaitGroup
-	for i, l := range logs {
-		wg.Go(func() { errs[i] = l.Close() }) // ends with the log; waited for below
-	}
-	wg.Wait()
-	func() {
-		defer func() {
-			if p := recover(); p != nil {
-				errs[len(logs)] = fmt.Errorf("replicate: close: %w: %v", bourse.ErrStorage, p)
-			}
-		}()
-		if n.running() {
-			n.host.Close()
-		}
-	}()
-	n.release()
-	unclaimDir(n.cfg.Dir)
-	logging.Flush(n.cfg.Logger)
-	return errors.Join(errs...)
-}
-
-// Leader returns the NodeID of the node that leads an open group, as far as this node knows. 0: it knows none.
-func (n *Node) Leader(shard uint64) uint64 {
-	if l := n.anyLog(shard); l != nil && l.guest.on.Load() {
-		return l.guest.visit.Load().state().leader
-	}
-	leader, _, known, err := n.leaderOf(shard)
+	leader, _, known, err := r.env.Host.leaderOf(groupID)
 	if err != nil || !known {
 		return 0
 	}
 	return leader
 }
 
-// MoveLeader requests a transfer of the leadership of a Raft group (see QueueStats.Shard) to member. It must be called on the group's
-// current leader. The request may have no effect: check with Leader, and retry if necessary. Unless Config.KeepLeaders is set, leader
-// balancing may move the leadership again later.
-func (n *Node) MoveLeader(shard, member uint64) error {
-	if err := n.transferTo(shard, member); err != nil {
-		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)
+// needs returns what the queues ask of their groups, as far as the metadata group is applied here.
+func (r *registry) needs() []engine.Need {
+	if first := r.logOf(1); first != nil {
+		return first.replica.needs()
 	}
 	return nil
 }
 
-// timeout is how long an attempt to send a batch waits for a result.
-func (n *Node) timeout() time.Duration { return max(2*time.Second, 4*n.cfg.election()) }
+// proposeOnce reports whether an entry that belongs to no stream was applied.
+func (r *registry) proposeOnce(ctx context.Context, groupID uint64, payload []byte) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.env.Timing.timeout()/2)
+	defer cancel()
+	result, err := r.env.Host.nodeHost().SyncPropose(ctx, r.env.Host.nodeHost().GetNoOPSession(groupID), payload)
+	return err == nil && result.Value == verdictApplied
+}
 
-// patience is how long batches whose epoch is over wait for the next epoch.
-func (n *Node) patience() time.Duration { return max(2*time.Second, 10*n.cfg.election()) }
+// compactors returns the compactors of the groups of which this node has a replica.
+func (r *registry) compactors() (all []*compactor) {
+	for _, l := range r.openLogs() {
+		all = append(all, l.compactor)
+	}
+	return all
+}
+
+// share makes the logs accept proposals whether this node leads or not. All members must be able to read streams by then.
+func (r *registry) share() {
+	if r.shared.CompareAndSwap(false, true) {
+		r.pokeAll()
+	}
+}
+
+// isShared reports whether share has been called.
+func (r *registry) isShared() bool { return r.shared.Load() }
+
+// leave makes this node hand over each group that it leads, now and from now on. successors says which node should get which group.
+func (r *registry) leave(successors map[uint64]uint64) {
+	logs := r.openLogs()
+	for _, l := range logs {
+		l.handover.nameSuccessor(successors[l.groupID])
+	}
+	r.leaving.Store(true)
+	for _, l := range logs {
+		l.poke()
+	}
+}
+
+// isLeaving reports whether leave has been called.
+func (r *registry) isLeaving() bool { return r.leaving.Load() }
+
+// pokeAll makes each log check what there is to do.
+func (r *registry) pokeAll() {
+	for _, l := range r.allLogs() {
+		l.poke()
+	}
+}
+
+// LeaderUpdated implements raftio.IRaftEventListener. Dragonboat calls it on a goroutine that all groups share.
+func (r *registry) LeaderUpdated(info raftio.LeaderInfo) {
+	l := r.logOf(info.ShardID)
+	if l == nil {
+		return
+	}
+	leader := r.env.Cluster.nodeOf(info.LeaderID)
+	l.changes.Add(1)
+	l.mu.Lock()
+	l.hint = hint{term: info.Term, leader: leader}
+	l.reign.end()
+	l.mu.Unlock()
+	l.poke()
+	r.env.Events.leaderUpdated(info.ShardID, info.Term, leader, info.LeaderID != 0)
+}
+
+// layoutApplied is called with each new layout of the metadata group.
+func (r *registry) layoutApplied(l *layout.Layout) {
+	r.env.Cluster.setLayout(l)
+	r.env.Events.layoutChanged()
+}
+
+// progress returns the throughput of an open group in commands per second, and how many entries its replica has not applied yet.
+func (r *registry) progress(groupID uint64) (load float64, lag uint64) {
+	l := r.logOf(groupID)
+	if l == nil || l.proxied() {
+		return r.env.Cluster.ledGroup(groupID).Load, 0
+	}
+	return math.Round(100*l.load()) / 100, l.lag() // rounded, so that the load of an idle group comes to zero
+}

@@ -25,8 +25,8 @@ func (l *shardLog) repeatLocked(now time.Time) bool {
 		l.missing = false
 		l.resendAt = now
 	}
-	if l.resendAt.IsZero() && len(l.flight) > 0 && l.flight[0].result == nil && !l.guest.on.Load() {
-		l.resendAt = now.Add(l.node.cfg.RTT) // its attempt has ended, and it was not applied
+	if l.resendAt.IsZero() && len(l.flight) > 0 && l.flight[0].result == nil && !l.proxied() {
+		l.resendAt = now.Add(l.env.Timing.RTT) // its attempt has ended, and it was not applied
 	}
 	switch {
 	case l.resendAt.IsZero():
@@ -37,7 +37,7 @@ func (l *shardLog) repeatLocked(now time.Time) bool {
 		return !l.holding
 	case now.Before(l.resendAt):
 		return false
-	case !lost && len(l.flight) > 0 && l.epoch != 0 && l.node.space.exhausted():
+	case !lost && len(l.flight) > 0 && l.epoch != 0 && l.env.Space.exhausted():
 		return false // the log of a leader takes each attempt, and the library ends the process when that does not fit
 	}
 	l.streaming.changes = l.changes.Load()
@@ -69,4 +69,26 @@ func (l *shardLog) sendMarkerLocked(now time.Time) {
 	defer l.mu.Lock()
 	l.try(marker, now)
 	first.result = marker.result
+}
+
+// affordableLocked returns the batches in flight that may be sent again now. An attempt behind a lost batch takes disk space as well as its
+// repeat does, so on a bad network repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
+func (l *shardLog) affordableLocked() []*batch {
+	const (
+		cheap      = 256 << 10 // bytes that may always be sent again
+		mostCopies = 3         // older attempts are lost
+	)
+	bytes := 0
+	for i, b := range l.flight {
+		bytes += len(b.payload)
+		if i > 0 && bytes > cheap && l.env.Space.overspent() {
+			for _, later := range l.flight[i:] {
+				later.result = nil // so that it is sent when it is the first
+			}
+			return l.flight[:i]
+		}
+		b.copies = min(b.copies+1, mostCopies)
+		l.env.Space.spend(len(b.payload))
+	}
+	return l.flight
 }

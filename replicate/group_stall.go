@@ -27,8 +27,8 @@ type stall struct {
 // endStall ends proposals with ErrUnknownOutcome if none was applied for a lease, and disks or lost replicas are the cause. Their
 // batches stay, since later ones of the stream need them, and the acks among them free space.
 func (l *shardLog) endStall(now time.Time) {
-	full := l.node.Degraded()
-	if full == nil && !l.hasLeader && l.node.stalledAlone(l.shard) {
+	full := l.env.Space.degraded()
+	if full == nil && !l.hasLeader && l.env.Cluster.stalledAlone(l.groupID) {
 		full = errStopped
 	}
 	l.mu.Lock()
@@ -40,13 +40,13 @@ func (l *shardLog) endStall(now time.Time) {
 		l.stalled = nil
 	}
 	l.mu.Unlock()
-	if full == nil || oldest == nil || now.Sub(l.stall.since) < l.node.Lease() {
+	if full == nil || oldest == nil || now.Sub(l.stall.since) < l.env.Timing.lease() {
 		return
 	}
 	l.stall.since = now
 
-	l.replica.run.Lock()
-	defer l.replica.run.Unlock()
+	l.replica.lock()
+	defer l.replica.unlock()
 	var ended batch
 	l.mu.Lock()
 	for _, b := range slices.Concat(l.flight, l.waiting) {

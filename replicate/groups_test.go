@@ -30,7 +30,8 @@ type meddledNode struct {
 
 type meddledLog struct {
 	*shardLog
-	of *meddled
+	of   *meddled
+	node uint64
 }
 
 var errDropped = errors.New("dropped by the test")
@@ -40,7 +41,7 @@ func (n meddledNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (
 	if err != nil {
 		return nil, err
 	}
-	return meddledLog{l.(*shardLog), n.of}, nil
+	return meddledLog{l.(*shardLog), n.of, n.Node()}, nil
 }
 
 // encoded is a proposal whose command was looked at.
@@ -53,7 +54,7 @@ func (p encoded) AppendTo(dst []byte) []byte { return append(dst, p.cmd...) }
 
 func (l meddledLog) Propose(p bourse.Proposal) error {
 	cmd := p.AppendTo(nil)
-	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node.cfg.NodeID, cmd) {
+	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node, cmd) {
 		return errDropped
 	}
 	return l.shardLog.Propose(encoded{p, cmd})
@@ -152,19 +153,18 @@ func testFireArrivesOnce(t *testing.T) {
 // holdUp keeps the replica of a shard at a node from applying, while node 1 leads all groups. The node has heard of the leader by then,
 // and has caught up with it. Else its next publish would wait for the catalogue, as after any election.
 func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
-	b.gather(1, uint64(len(b.nodes[0].openLogs())))
-	l := b.nodes[i].logOf(shard)
+	b.gather(1, uint64(len(b.nodes[0].groups.openLogs())))
+	l := b.nodes[i].groups.logOf(shard)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	until(b.tb, "the node has caught up with the leader", func() bool {
-		leader, term, known, _ := b.nodes[i].leader(shard)
-		l.mu.Lock()
-		heard := known && l.hint == hint{term, leader}
-		l.mu.Unlock()
+		leader, term, known, _ := b.nodes[i].host.leaderOf(shard)
+		told, _ := controlsOf(b.nodes[i]).elected.Load(shard)
+		heard := known && told == [2]uint64{term, leader}
 		return heard && l.CatchUp(ctx) == nil && !l.Behind()
 	})
-	l.replica.run.Lock()
-	return sync.OnceFunc(l.replica.run.Unlock)
+	l.getReplica().lock()
+	return sync.OnceFunc(l.getReplica().unlock)
 }
 
 // briefly is for a call that must not succeed.
@@ -177,12 +177,7 @@ func (c *callers) briefly() context.Context {
 func TestNodeThatLagsSaysNothingStale(t *testing.T) { simulate(t, testNodeThatLagsSaysNothingStale) }
 
 func testNodeThatLagsSaysNothingStale(t *testing.T) {
-	var slept atomic.Int64
-	b := startBrokersWith(t, func(n *Node) {
-		if n.cfg.NodeID == 3 {
-			n.sleep.ask = func() time.Duration { return suspended() + time.Duration(slept.Load()) }
-		}
-	})
+	b := startBrokers(t)
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	c.declare(bourse.Exchange{Name: c.x, Kind: bourse.Fanout}, bourse.Queue{Name: c.r}, bourse.Queue{Name: c.q},
 		bourse.Binding{Exchange: c.x, Queue: c.r})
@@ -201,8 +196,8 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 	binding := bourse.Binding{Exchange: c.x, Queue: c.q}
 	c.is(b.at(0).Declare(c.briefly(), binding), context.DeadlineExceeded)
 	// The node's computer was suspended for a lease, so the others may not have waited for it.
-	slept.Store(int64(leastLease))
-	b.nodes[2].sleep.at(leastLease)
+	controlsOf(b.nodes[2]).slept.Store(int64(leastLease))
+	b.nodes[2].suspends.at(leastLease)
 	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 	goOn()
 	c.declare(binding)
@@ -300,9 +295,9 @@ func testManyQueuesShareGroups(t *testing.T) {
 	c.put(bourse.Message{Exchange: c.x}, "a")
 	c.find("0", "a")
 	for _, n := range b.nodes {
-		c.equal("4", len(n.openLogs()))
-		for _, l := range n.openLogs() {
-			c.equal("true", l.replica.bodies().len() <= 1)
+		c.equal("4", len(n.groups.openLogs()))
+		for _, l := range n.groups.openLogs() {
+			c.equal("true", l.getReplica().bodies().len() <= 1)
 		}
 	}
 	snapshotAll(t, b)

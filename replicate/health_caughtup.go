@@ -61,35 +61,35 @@ func (p *progress) ended(now time.Time, why string) {
 }
 
 // caughtUpFor is how long a complete round counts. It is longer than an election and a read that times out in it.
-func (n *Node) caughtUpFor() time.Duration { return 3 * n.timeout() }
+func (h *health) caughtUpFor() time.Duration { return 3 * h.env.Timing.timeout() }
 
 // readsAtOnce limits the groups that a round asks at the same time.
 const readsAtOnce = 16
 
 // catchUpCheck is the state of watchProgress.
 type catchUpCheck struct {
-	n        *Node
-	verified map[*shardLog]uint64 // shardLog.changes before the last read that succeeded
-	target   uint64               // the most that another member had stored in the last round
+	h        *health
+	verified map[checkedGroup]uint64 // shardLog.changes before the last read that succeeded
+	target   uint64                  // the most that another member had stored in the last round
 }
 
 // watchProgress runs rounds until ctx ends.
-func (n *Node) watchProgress(ctx context.Context) {
-	c, p := catchUpCheck{n: n}, &n.health.progress
+func (h *health) watchProgress(ctx context.Context) {
+	c, p := catchUpCheck{h: h}, &h.progress
 	for was := false; ; {
-		if is, _ := p.caughtUp(time.Now(), n.caughtUpFor()); was && !is {
+		if is, _ := p.caughtUp(time.Now(), h.caughtUpFor()); was && !is {
 			c.verified = nil
 			was = false
 		}
-		why, pause := c.round(ctx), n.cfg.election()
+		why, pause := c.round(ctx), h.env.Timing.election()
 		p.ended(time.Now(), why)
 		if why != "" {
-			pause = 2 * n.cfg.RTT
+			pause = 2 * h.env.Timing.RTT
 		} else if !was {
 			was = true
-			n.transport.greetNow()
+			h.env.Announce()
 		}
-		if !n.waits(pause) {
+		if !h.env.Stopper.waits(pause) {
 			return
 		}
 	}
@@ -97,20 +97,19 @@ func (n *Node) watchProgress(ctx context.Context) {
 
 // round returns why this node has not caught up, or "" if it has.
 func (c *catchUpCheck) round(ctx context.Context) (why string) {
-	n := c.n
-	if !n.running() || !n.transport.votes() {
+	if !c.h.env.Running() || !c.h.env.Identity.votes() {
 		return "it does not take part in the cluster yet"
 	}
 	// Neither a replica that is being filled nor a group without a majority keeps the node from serving the other queues.
-	logs := slices.DeleteFunc(n.openLogs(), func(l *shardLog) bool { return l.guest.on.Load() || n.stalled(l.shard) })
+	logs := slices.DeleteFunc(c.h.env.Groups(), func(l checkedGroup) bool { return l.proxied() || c.h.env.Cluster.stalled(l.id()) })
 	c.measure(logs)
-	if len(logs) == 0 || logs[0].shard != 1 {
+	if len(logs) == 0 || logs[0].id() != 1 {
 		return "no broker has opened it yet"
 	}
 	if c.verify(ctx, logs[:1]) > 0 { // first, since it says which other groups there are
 		return "it is behind in the metadata group"
 	}
-	if missing := n.unopened(logs[0]); missing > 0 {
+	if missing := c.h.unopened(logs[0]); missing > 0 {
 		return fmt.Sprintf("it has not opened %d of its Raft groups yet", missing)
 	}
 	if left := c.verify(ctx, logs[1:]); left > 0 {
@@ -120,20 +119,19 @@ func (c *catchUpCheck) round(ctx context.Context) (why string) {
 }
 
 // measure updates the figures, and forgets the reads that are in doubt.
-func (c *catchUpCheck) measure(logs []*shardLog) {
-	n := c.n
+func (c *catchUpCheck) measure(logs []checkedGroup) {
 	var stored, lag uint64
-	verified := make(map[*shardLog]uint64, len(logs))
+	verified := make(map[checkedGroup]uint64, len(logs))
 	for _, l := range logs {
-		before, last := n.storedAt(l.shard)
-		unapplied := last - min(last, max(before, l.replica.index.Load()))
-		if n.placed() && l.shard != 1 { // the members store different groups, so each is compared with its leader
-			unapplied += n.ledGroup(l.shard).Index - min(n.ledGroup(l.shard).Index, last)
+		before, last := l.storedRange()
+		unapplied := last - min(last, max(before, l.appliedIndex()))
+		if c.h.env.Cluster.placed() && l.id() != 1 { // the members store different groups, so each is compared with its leader
+			unapplied += c.h.env.Cluster.ledGroup(l.id()).Index - min(c.h.env.Cluster.ledGroup(l.id()).Index, last)
 			last = 0
 		}
 		stored = stored + last
 		lag = lag + unapplied
-		if at, ok := c.verified[l]; ok && at == l.changes.Load() && unapplied <= mostLag && !l.replica.restoring.Load() {
+		if at, ok := c.verified[l]; ok && at == l.leaderChanges() && unapplied <= mostLag && !l.isRestoring() {
 			verified[l] = at
 		}
 	}
@@ -143,12 +141,12 @@ func (c *catchUpCheck) measure(logs []*shardLog) {
 	}
 	c.verified = verified
 	c.target = 0
-	for _, id := range n.others() {
-		if v := n.transport.peers.view(id); v.exchanges() && v.hello != nil {
+	for _, id := range c.h.env.Cluster.others() {
+		if v := c.h.env.Peers.view(id); v.exchanges() && v.hello != nil {
 			c.target = max(c.target, v.hello.Progress.Stored)
 		}
 	}
-	p := &n.health.progress
+	p := &c.h.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stored = stored
@@ -156,13 +154,13 @@ func (c *catchUpCheck) measure(logs []*shardLog) {
 }
 
 // unopened counts the groups that the metadata group has, and that have no log here.
-func (n *Node) unopened(first *shardLog) (missing int) {
-	catalogue, ok := first.replica.machine.(engine.Catalogue)
+func (h *health) unopened(first checkedGroup) (missing int) {
+	catalogue, ok := first.stateMachine().(engine.Catalogue)
 	if !ok {
 		return 0
 	}
-	for _, shard := range catalogue.Shards() {
-		if n.anyLog(shard) == nil {
+	for _, groupID := range catalogue.Shards() {
+		if !h.env.IsOpen(groupID) {
 			missing++
 		}
 	}
@@ -170,8 +168,8 @@ func (n *Node) unopened(first *shardLog) (missing int) {
 }
 
 // verify asks the groups that are in doubt, and returns how many still are. It stops early if one does not answer.
-func (c *catchUpCheck) verify(ctx context.Context, logs []*shardLog) (left int) {
-	doubted := slices.DeleteFunc(slices.Clone(logs), func(l *shardLog) bool {
+func (c *catchUpCheck) verify(ctx context.Context, logs []checkedGroup) (left int) {
+	doubted := slices.DeleteFunc(slices.Clone(logs), func(l checkedGroup) bool {
 		_, verified := c.verified[l]
 		return verified
 	})
@@ -181,8 +179,8 @@ func (c *catchUpCheck) verify(ctx context.Context, logs []*shardLog) (left int) 
 		changes, read := make([]uint64, len(some)), make([]bool, len(some))
 		var reads sync.WaitGroup
 		for i, l := range some {
-			changes[i] = l.changes.Load()
-			reads.Go(func() { read[i] = c.n.reads(ctx, l) }) // ends by its timeout; waited for below
+			changes[i] = l.leaderChanges()
+			reads.Go(func() { read[i] = l.reads(ctx) }) // ends by its timeout; waited for below
 		}
 		reads.Wait()
 		for i, l := range some {
@@ -194,24 +192,4 @@ func (c *catchUpCheck) verify(ctx context.Context, logs []*shardLog) (left int) 
 		}
 	}
 	return left + len(doubted)
-}
-
-// reads reports whether the replica soon has applied all that is committed now.
-func (n *Node) reads(ctx context.Context, l *shardLog) bool {
-	if leader, _, known, _ := n.leaderOf(l.shard); !known || leader == 0 || l.replica.restoring.Load() {
-		return false
-	}
-	limit := n.timeout()
-	if l.guest.on.Load() { // a new replica loses a read that it begins while it replays the changes of its group
-		limit /= 8
-	}
-	for ; limit <= n.timeout() && ctx.Err() == nil; limit *= 2 {
-		try, cancel := context.WithTimeout(ctx, limit)
-		_, err := n.host.SyncRead(try, l.shard, nil)
-		cancel()
-		if err == nil {
-			return true
-		}
-	}
-	return false
 }

@@ -2,8 +2,6 @@ package replicate
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,101 +10,13 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// health is the state of watchHealth.
-type health struct {
-	progress progress
-}
-
 const (
 	// problemGrace is how long a state must last to be a problem, so that a lost ping or an election is none.
 	problemGrace = 3 * time.Second
-	// startGrace takes its place for a state that has lasted since the start, because members never start at the same moment.
-	startGrace = 30 * time.Second
 	// These limit the problems in a hello, and their texts as JSON.
 	maxToldProblems = 16
 	maxToldBytes    = helloMost / 4
 )
-
-// progressReport is the section of a hello that says how far a node has caught up, and what problems it has found.
-type progressReport struct {
-	Votes    bool              `json:",omitempty"`
-	CaughtUp bool              `json:",omitempty"` // in all groups
-	Leaving  bool              `json:",omitempty"`
-	Drained  bool              `json:",omitempty"` // it is being removed, and its broker has shut down
-	Changes  map[uint64]string `json:",omitempty"` // from the leader of the metadata group: engine.MemberStats.Change, by member
-	Stored   uint64            `json:",omitempty"` // the sum of the last indexes of the groups that all members have
-	Lag      uint64            `json:",omitempty"` // see engine.MemberStats
-	Reaches  []uint64          `json:",omitempty"` // the members with which it exchanges Raft messages
-	Problems []toldProblem     `json:",omitempty"`
-}
-
-// toldProblem is a problem in a hello.
-type toldProblem struct {
-	Kind problemKind
-	Node uint64
-	Text string
-}
-
-func (n *Node) progressReport() progressReport {
-	r := n.ownProgress(time.Now())
-	r.Problems = toTell(n.transport.problems.all())
-	return r
-}
-
-// toTell returns as many of the problems as fit a hello.
-func toTell(all []problem) (told []toldProblem) {
-	size := 0
-	for _, p := range all[:min(len(all), maxToldProblems)] {
-		text, _ := json.Marshal(p.text) // a string cannot fail
-		size += len(text)
-		if size > maxToldBytes {
-			break
-		}
-		told = append(told, toldProblem{p.kind, p.node, p.text})
-	}
-	return told
-}
-
-// ownProgress is progressReport without the problems.
-func (n *Node) ownProgress(now time.Time) progressReport {
-	r := progressReport{Votes: n.running() && n.transport.votes(), Leaving: n.leaving.Load() || stopped(n.stop)}
-	r.CaughtUp, _ = n.health.progress.caughtUp(now, n.caughtUpFor())
-	r.Drained = n.departure.drained.Load()
-	if changes := n.changes.progress.Load(); changes != nil {
-		r.Changes = *changes
-	}
-	r.Stored, r.Lag = n.health.progress.figures()
-	for _, id := range n.others() {
-		if n.transport.peers.view(id).exchanges() {
-			r.Reaches = append(r.Reaches, id)
-		}
-	}
-	return r
-}
-
-// watchHealth raises and clears the problems that follow from the state of the members, until Close.
-func (n *Node) watchHealth() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	n.spreading.Go(func() { n.watchProgress(ctx) }) // until Close, which waits for it
-	w := healthWatch{problems: &n.transport.problems, grace: max(problemGrace, 3*n.cfg.election())}
-	for n.waits(4 * n.cfg.RTT) {
-		now := time.Now()
-		var views []peerView
-		for _, id := range n.others() {
-			views = append(views, n.transport.peers.view(id))
-		}
-		if !slices.ContainsFunc(views, func(v peerView) bool { return v.contact != contactNone }) {
-			continue // it has no peers, or has not tried them yet
-		}
-		c := n.census(now)
-		if c.voters() < c.majority() {
-			n.health.progress.lose()
-		}
-		w.judge(c, views, now)
-		w.listen(c, views, now)
-	}
-}
 
 // healthWatch turns states that last into problems.
 type healthWatch struct {
@@ -150,19 +60,19 @@ func (w *healthWatch) set(key problemKey, raised bool, text func() string) {
 func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
 	found := w.problems.all()
 	for _, v := range views {
-		key := problemKey{problemUnreachable, v.node}
+		key := problemKey{kind: problemUnreachable, node: v.node}
 		explained := v.contact == contactRefused &&
 			slices.ContainsFunc(found, func(p problem) bool { return p.node == v.node && p.kind != problemUnreachable })
 		w.set(key, w.lasts(key, v.contact != contactUp, now) && !explained, func() string { return unreachableText(c.self, v) })
 	}
-	key, lacks := problemKey{problemNoMajority, c.self}, c.voters() < c.majority()
+	key, lacks := problemKey{kind: problemNoMajority, node: c.self}, c.voters() < c.majority()
 	stops := w.lasts(key, lacks, now)
 	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
-	key = problemKey{problemAtRisk, 0}
+	key = problemKey{kind: problemAtRisk, node: 0}
 	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
 	risks := w.lasts(key, c.seats() > 1 && c.up() <= c.majority() && !stops, now)
 	crowded := c.crowdedZone()
-	if zoned := w.lasts(problemKey{problemAtRisk, c.self}, crowded != "", now); zoned && !risks && !lacks {
+	if zoned := w.lasts(problemKey{kind: problemAtRisk, node: c.self}, crowded != "", now); zoned && !risks && !lacks {
 		w.problems.raise(key.kind, key.node, crowded)
 		return
 	}
@@ -233,7 +143,7 @@ func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 	since, lasting := map[problemKey]time.Time{}, map[problemKey]engine.Problem{}
 	own := map[problemKey]bool{}
 	for _, p := range w.problems.all() {
-		own[problemKey{p.kind, p.node}] = true
+		own[problemKey{kind: p.kind, node: p.node}] = true
 	}
 	for _, v := range views {
 		if v.hello == nil || v.earlier || v.contact != contactUp {
@@ -244,7 +154,7 @@ func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 			if c.count(func(m standing) bool { return m.Node == p.Node }) == 0 {
 				p.Node = 0
 			}
-			key := problemKey{p.Kind, p.Node}
+			key := problemKey{kind: p.Kind, node: p.Node}
 			if _, had := since[key]; had || own[key] || !p.Kind.wellFormed() {
 				continue
 			}

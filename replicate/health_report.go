@@ -3,210 +3,34 @@ package replicate
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
-var _ engine.Monitor = (*Node)(nil)
-
-// Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
-func (n *Node) Report() engine.Report {
-	c := n.census(time.Now())
-	r := engine.Report{Problems: n.transport.problems.withHeard(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
-	if seeker, _ := n.transport.seeking.state(); seeker != nil {
+// Report returns the state of the cluster as this node sees it. It does not wait for the network.
+func (h *health) Report() engine.Report {
+	c := h.census(time.Now())
+	r := engine.Report{Problems: h.env.Problems.withHeard(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
+	if h.env.Cluster.seeking() != nil {
 		r.NotReady = fmt.Sprintf("node %d is in no cluster yet", c.self) // the probe is public, and the problem has the addresses
-	} else if n.transport.removed() {
+	} else if h.env.Cluster.removed() {
 		r.NotReady = fmt.Sprintf("node %d was removed from the cluster", c.self)
 		r.NotSafeToStop = ""
 	}
-	if table := n.transport.table(); table != nil {
+	if table := h.env.Cluster.table(); table != nil {
 		r.Voters = table.Voters
-	} else if record, _ := n.transport.standing(); len(c.members) == 1 && !record.Blank() {
-		r.Voters = n.cfg.Expect // as its first table is about to say
+	} else if record, _ := h.env.Identity.standing(); len(c.members) == 1 && !record.Blank() {
+		r.Voters = h.env.Expect // as its first table is about to say
 	}
 	for _, m := range c.members {
 		r.Members = append(r.Members, m.MemberStats)
 	}
-	n.reportLayout(&r, c)
+	h.reportLayout(&r, c)
 	return r
-}
-
-// census is the state of all members at one moment, as one node sees it.
-type census struct {
-	self    uint64
-	joins   bool       // the members can change
-	behind  string     // why self has not caught up
-	members []standing // by ascending node
-}
-
-// standing is the state of one member.
-type standing struct {
-	engine.MemberStats
-	votes   bool     // it counts towards a majority, though perhaps only after it has caught up
-	spare   bool     // it is not one of the voters, or not any more
-	earlier bool     // it does not say whom it reaches
-	reaches []uint64 // the members with which it exchanges Raft messages
-
-	drained   bool // for membership.Status
-	announced string
-	expect    int
-	headroom  int64 // for placement.Node
-}
-
-// Limits for what a hello contributes to MemberStats.
-const (
-	maxAddressShown  = 300
-	maxFeaturesShown = 64
-	maxFeatureShown  = 64
-)
-
-func (n *Node) census(now time.Time) census {
-	c := census{self: n.cfg.NodeID, joins: n.cfg.joins()}
-	_, c.behind = n.health.progress.caughtUp(now, n.caughtUpFor())
-	table, changes := n.transport.table(), map[uint64]string{}
-	for _, id := range slices.Sorted(maps.Keys(n.members())) {
-		v := peerView{node: id, address: n.cfg.RaftAddress, contact: contactUp, heard: now}
-		if id == c.self {
-			v.hello = &hello{
-				Address: v.address, Expect: n.cfg.Expect, Features: n.ownFeatures(), Space: n.spaceReport(), Progress: n.ownProgress(now),
-				Zone: n.cfg.Zone,
-			}
-		} else {
-			v = n.transport.peers.view(id)
-			v.address = cmp.Or(v.address, n.members()[id])
-			if table != nil && v.contact == contactRefused && v.held() {
-				v.contact = contactGone // another node has its address
-			} else if !n.transport.votes() && v.held() && v.hello != nil && v.hello.Progress.Votes {
-				v.refusal = nil // it is this node that is kept out, so the member is as well as it says
-			} else if n.transport.votes() && v.refusal == nil && !n.transport.carries(id) {
-				v.refusal = &refusal{Kind: refusalHeld}
-			}
-		}
-		c.members = append(c.members, standingOf(v, now))
-		if v.exchanges() && v.hello != nil {
-			maps.Copy(changes, v.hello.Progress.Changes)
-		}
-	}
-	if table != nil {
-		for i := range c.members {
-			c.members[i].seat(table, changes[c.members[i].Node])
-		}
-	}
-	return c
-}
-
-// seat adds what the table says about a member. progress is from the leader of the metadata group, and may lag behind the table.
-func (s *standing) seat(table *membership.Table, progress string) {
-	m, _ := table.Member(s.Node)
-	s.Zone = cmp.Or(s.Zone, m.Zone)
-	s.spare = m.Role != membership.Voter
-	if s.spare {
-		s.Role = engine.RoleSpare
-	}
-	s.Change = printable(progress, maxProblemBytes)
-	if s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
-		s.Change = stageOf(m)
-	}
-}
-
-// exchanges reports whether Raft messages flow between this node and the member.
-func (v peerView) exchanges() bool { return v.contact == contactUp && v.refusal == nil }
-
-// held reports whether Raft messages wait until one of the two nodes may vote.
-func (v peerView) held() bool { return v.refusal != nil && v.refusal.Kind == refusalHeld }
-
-func standingOf(v peerView, now time.Time) standing {
-	s := standing{earlier: v.earlier, MemberStats: engine.MemberStats{
-		Node: v.node, Address: printable(v.address, maxAddressShown), LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1,
-		Role: engine.RoleVoter,
-	}}
-	if !v.heard.IsZero() {
-		s.LastContact = max(0, now.Sub(v.heard))
-	}
-	var h hello
-	if v.hello != nil && !v.earlier {
-		h = *v.hello
-		s.Lag = int64(min(h.Progress.Lag, math.MaxInt64))
-		s.reaches = h.Progress.Reaches
-	}
-	s.Zone = h.Zone
-	s.headroom = plenty
-	if h.Space.Total > 0 {
-		s.DiskFree = max(0, h.Space.Free)
-		s.DiskTotal = h.Space.Total
-		s.headroom = h.Space.Headroom
-	}
-	for _, feature := range h.Features[:min(len(h.Features), maxFeaturesShown)] {
-		if !strings.HasPrefix(feature, requiredMark) {
-			s.Features = append(s.Features, printable(feature, maxFeatureShown))
-		}
-	}
-	switch answers := v.contact == contactUp || v.contact == contactRefused; {
-	case !answers:
-		s.State = engine.MemberDown
-	case v.exchanges() && v.earlier:
-		s.State = engine.MemberUp
-		s.votes = true
-	case v.held(), v.exchanges() && !h.Progress.Votes:
-		s.State = engine.MemberJoining
-	case !v.exchanges():
-		s.State = engine.MemberRefused
-	case h.Space.Degraded:
-		s.State = engine.MemberDegraded
-	case h.Progress.Leaving:
-		s.State = engine.MemberLeaving
-		s.votes = true
-	case !h.Progress.CaughtUp:
-		s.State = engine.MemberCatchingUp
-		s.votes = true
-	default:
-		s.State = engine.MemberUp
-		s.votes = true
-	}
-	s.drained = h.Progress.Drained
-	s.announced = h.Address
-	s.expect = h.Expect
-	return s
-}
-
-// seats counts the voters, whether they are running or not.
-func (c census) seats() int { return c.count(func(m standing) bool { return !m.spare }) }
-
-func (c census) majority() int { return c.seats()/2 + 1 }
-
-func (c census) count(is func(standing) bool) (n int) {
-	for _, m := range c.members {
-		if is(m) {
-			n++
-		}
-	}
-	return n
-}
-
-func (c census) voters() int { return c.count(func(m standing) bool { return m.votes && !m.spare }) }
-
-func (c census) up() int {
-	return c.count(func(m standing) bool { return m.State == engine.MemberUp && !m.spare })
-}
-
-// notUp names the voters that are not up, except one, such as ": node 2 is down, node 3 is catching up".
-func (c census) notUp(except uint64) string {
-	var all []string
-	for _, m := range c.members {
-		if m.State != engine.MemberUp && m.Node != except && !m.spare {
-			all = append(all, fmt.Sprintf("node %d is %s", m.Node, strings.ReplaceAll(string(m.State), "_", " ")))
-		}
-	}
-	if len(all) == 0 {
-		return ""
-	}
-	return ": " + strings.Join(all, ", ")
 }
 
 func (c census) noMajority() string {
@@ -260,4 +84,44 @@ func (c census) whyNotSafe() string {
 		}
 	}
 	return fmt.Sprintf("the members other than node %d do not reach each other", c.self)
+}
+
+// reportLayout adds the layout to a report that has its members.
+func (h *health) reportLayout(r *engine.Report, c census) {
+	table, l := h.env.Cluster.table(), h.env.Cluster.currentLayout()
+	if !h.env.Cluster.placed() {
+		return
+	}
+	r.Replicas = table.Replicas
+	r.MovesPaused = l != nil && l.Paused
+	seats, up := map[uint64]int{}, map[uint64]bool{}
+	for _, m := range c.members {
+		up[m.Node] = m.State == engine.MemberUp
+	}
+	stops := 0
+	for _, g := range l.All() {
+		for _, s := range g.Seats {
+			if s.Live(table) {
+				seats[s.Node]++
+			}
+		}
+		if m := g.Move; m != nil {
+			move := placement.Move{Group: g.ID, From: m.From.Node, To: m.To.Node, Reason: m.Reason}
+			r.Moves = append(r.Moves, engine.Move{
+				Group: g.ID, From: move.From, To: move.To, Reason: string(m.Reason), Text: move.String(), Since: time.UnixMilli(m.Since),
+			})
+		}
+		// A group with one replica stops with its node whenever that is, so there is nothing to wait for.
+		if len(g.Seats) > 1 && slices.ContainsFunc(g.Seats, func(s layout.Seat) bool { return s.Node == c.self }) &&
+			g.HasMajority(table, h.env.Cluster.mayBeUp) && !g.HasMajority(table, func(node uint64) bool { return up[node] && node != c.self }) {
+			stops++
+		}
+	}
+	for i := range r.Members {
+		r.Members[i].Replicas = seats[r.Members[i].Node]
+	}
+	if stops > 0 && r.NotSafeToStop == "" {
+		r.NotSafeToStop = fmt.Sprintf("without node %d, %d Raft groups would have too few replicas that are up and have caught up",
+			c.self, stops)
+	}
 }

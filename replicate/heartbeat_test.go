@@ -23,18 +23,18 @@ func readAllTheTime(t *testing.T, members []*instance) {
 	})
 	read := func(n *Node, shard uint64) {
 		for ctx.Err() == nil {
-			try, cancel := context.WithTimeout(ctx, n.timeout())
+			try, cancel := context.WithTimeout(ctx, n.cfg.timing().timeout())
 			readers.Go(func() {
 				defer cancel()
-				_, _ = n.host.SyncRead(try, shard, nil)
+				_, _ = n.host.nodeHost().SyncRead(try, shard, nil)
 			})
-			_ = n.pauseFor(ctx, 20*time.Millisecond) // less than a round trip
+			_ = n.stopper.pauseFor(ctx, 20*time.Millisecond) // less than a round trip
 		}
 	}
 	for _, in := range members {
-		for _, l := range in.node.openLogs() {
-			if in.node.Leader(l.shard) == in.node.cfg.NodeID {
-				readers.Go(func() { read(in.node, l.shard) })
+		for _, l := range in.node.groups.openLogs() {
+			if in.node.Leader(l.id()) == in.node.cfg.NodeID {
+				readers.Go(func() { read(in.node, l.id()) })
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func testASpareCatchesUpBesideSteadyReads(t *testing.T) {
 	c.put(voters[0], "jobs", 3)
 
 	spare = c.run(spare.cfg)
-	until(t, "the spare knows all leaders and has caught up", func() bool { return spare.node.progressReport().CaughtUp })
+	until(t, "the spare knows all leaders and has caught up", func() bool { return spare.node.health.progressReport().CaughtUp })
 	c.take(spare, "jobs", 3)
 }
 
@@ -68,14 +68,16 @@ func testAMoveEndsBesideSteadyReads(t *testing.T) {
 	c := newJoinCluster(t, 5, 3)
 	c.base.Replicas = 3
 	c.base.KeepLeaders = true
-	var nodes sync.Map // by id
-	c.prepare = func(n *Node) {
-		nodes.Store(n.cfg.NodeID, n)
-		n.placing.stepping = func(step membership.Step) {
-			found, _ := nodes.Load(step.Node)
-			if target, ok := found.(*Node); ok && step.Action == membership.Add {
-				target.transport.attached.Store(false)
-				time.AfterFunc(n.cfg.election()/2, func() { target.transport.attached.Store(true) })
+	c.prepare = func(cfg *Config) {
+		cfg.seams.Moving = func(step membership.Step) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			for _, n := range c.started {
+				if n.cfg.NodeID == step.Node && step.Action == membership.Add {
+					target := controlsOf(n)
+					target.deaf.Store(true)
+					time.AfterFunc(n.cfg.timing().election()/2, func() { target.deaf.Store(false) })
+				}
 			}
 		}
 	}

@@ -26,7 +26,7 @@ func writtenOn(t *testing.T, dir, host string) {
 	status, err := readLibraryFile(dir)
 	l.equal(thisHost(t)+" <nil>", status.Hostname, err)
 	status.Hostname = host
-	l.ok(writeLibraryFile(createFile, filepath.Join(dir, libraryFile), &status))
+	l.ok(writeLibraryFile(filepath.Join(dir, libraryFile), &status))
 	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
 }
 
@@ -59,7 +59,7 @@ func TestNewHostNameAndPath(t *testing.T) {
 		_, ms = c.openAll()
 		for i, n := range c.nodes {
 			until(t, "the node has its data", func() bool { return ms[i].Hash() == want })
-			r, err := n.host.GetLogReader(1)
+			r, err := n.host.nodeHost().GetLogReader(1)
 			l.ok(err)
 			_, err = os.Stat(r.Snapshot().Filepath) // from where the library sends it to a lagging node
 			l.ok(err)
@@ -91,7 +91,7 @@ func opensWhole(t *testing.T, cfg Config) {
 	l.ok(err)
 	_, err = n.Open(t.Context(), 1, m)
 	l.ok(err)
-	r, err := n.host.GetLogReader(1)
+	r, err := n.host.nodeHost().GetLogReader(1)
 	l.ok(err)
 	l.equal("true true", m.Count() >= 5, exists(r.Snapshot().Filepath))
 	l.ok(n.Close())

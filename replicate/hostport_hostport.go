@@ -9,37 +9,6 @@ import (
 	"strings"
 )
 
-// checkAddresses validates the addresses of the members, and Listen.
-func (c Config) checkAddresses() error {
-	taken := map[string]uint64{}
-	for id, addr := range c.Members {
-		if id == 0 {
-			return invalid("Members", "has a member 0")
-		}
-		if err := checkAddress(addr); err != nil {
-			return invalid("Members", "address %q of member %d: %v", addr, id, err)
-		}
-		if other, ok := taken[canonicalAddress(addr)]; ok {
-			return invalid("Members", "%d and %d have the same address %q", min(id, other), max(id, other), addr)
-		}
-		taken[canonicalAddress(addr)] = id
-	}
-	if c.Listen == "" {
-		return nil
-	}
-	host, err := splitAddress(c.Listen)
-	if err == nil && host != "" {
-		err = checkHost(host)
-	}
-	if err != nil {
-		return invalid("Listen", "%q: %v", c.Listen, err)
-	}
-	if c.InsecureLoopback && !loopback(host) {
-		return invalid("Listen", "%q is not a loopback address, and InsecureLoopback is set; use 127.0.0.1, or set Secret", c.Listen)
-	}
-	return nil
-}
-
 // checkAddress validates an address that nodes dial.
 func checkAddress(addr string) error {
 	host, err := splitAddress(addr)
@@ -106,4 +75,14 @@ func canonicalAddress(addr string) string {
 func loopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") || err == nil && ip.IsLoopback()
+}
+
+func hostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address)
+	return host
+}
+
+func unspecified(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "" || err == nil && ip.IsUnspecified()
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
 )
 
 // Goal: a cluster that was filled by Import or Restore has what a single process has after a restart, whenever the call is interrupted.
@@ -246,18 +247,18 @@ func opensAlone(t *testing.T, dir string) bool {
 func TestImportSurvivesACrash(t *testing.T) {
 	t.Parallel()
 	dir, backup, want := busySource(t)
-	for name, call := range map[string]func(im *importer, dir string) error{
-		"Import":  (*importer).importDir,
-		"Restore": func(im *importer, _ string) error { return im.restore(bytes.NewReader(backup)) },
+	for name, call := range map[string]func(ctx context.Context, cfg Config, dir string) error{
+		"Import": Import,
+		"Restore": func(ctx context.Context, cfg Config, _ string) error {
+			return Restore(ctx, cfg, bytes.NewReader(backup))
+		},
 	} {
 		source, kept, crashes := copyOfDir(t, dir), t, map[string][2]string{}
 		var first Config
 		run := func(t *testing.T, cfg Config, source string, reached func(string)) {
-			prepare := func(im *importer) {
-				im.reached = reached
-				im.segmentBytes = 1 << 20
-			}
-			newCallers(t).ok(runImporter(ctxOf(t), cfg, prepare, func(im *importer) error { return call(im, source) }))
+			cfg.seams.Importing = reached
+			cfg.seams.Log.Storage.SegmentBytes = 1 << 20
+			newCallers(t).ok(call(ctxOf(t), cfg, source))
 		}
 		inBubble(t, func(t *testing.T) {
 			first = loneConfig(t)
@@ -345,13 +346,15 @@ func testImportRefusals(t *testing.T) {
 	says(Import(l.ctx, cfg, corrupt), bourse.ErrStorage, "bourse repair")
 	says(Restore(l.ctx, cfg, bytes.NewReader(backup[:len(backup)/2])), bourse.ErrStorage, "truncated")
 	for _, step := range []string{"begun", "copied"} {
-		says(runImporter(l.ctx, cfg, func(im *importer) {
-			im.reached = func(now string) {
-				if now == step {
-					im.free = func(string) (int64, error) { return defaultMinFree, nil }
-				}
+		filling, full := cfg, false
+		filling.seams.Importing = func(now string) { full = full || now == step }
+		filling.seams.FreeSpace = func(dir string) (int64, error) {
+			if full {
+				return defaultMinFree, nil
 			}
-		}, func(im *importer) error { return im.importDir(dir) }), bourse.ErrDiskFull, "make room")
+			return storage.OS.Free(dir)
+		}
+		says(Import(l.ctx, filling, dir), bourse.ErrDiskFull, "make room")
 	}
 	_, err := Start(cfg)
 	says(err, bourse.ErrForeignDir, "call it again")

@@ -24,7 +24,7 @@ func TestMoreThanExpectFormOneCluster(t *testing.T) { simulate(t, testMoreThanEx
 func testMoreThanExpectFormOneCluster(t *testing.T) {
 	c := newJoinCluster(t, 5, 3)
 	all := c.form()
-	spare := all[slices.IndexFunc(all, func(in *instance) bool { return !in.node.isVoter(in.node.Node()) })]
+	spare := all[slices.IndexFunc(all, func(in *instance) bool { return !in.node.cluster.isVoter(in.node.Node()) })]
 	c.put(spare, "jobs", 20) // a spare can create a Raft group, in which it is no founder
 	c.take(all[0], "jobs", 20)
 	c.await(3, all...)
@@ -69,8 +69,8 @@ func testGrowingAndShrinking(t *testing.T) {
 	if _, err := c.try(one.cfg); !errors.Is(err, ErrRemoved) {
 		t.Errorf("the start of a node that has left: %v", err)
 	}
-	for _, l := range three.node.openLogs() { // the restart below reads members and founders from snapshots
-		_, err := three.node.host.SyncRequestSnapshot(ctx, l.shard, dragonboat.SnapshotOption{})
+	for _, l := range three.node.groups.openLogs() { // the restart below reads members and founders from snapshots
+		_, err := three.node.host.nodeHost().SyncRequestSnapshot(ctx, l.id(), dragonboat.SnapshotOption{})
 		c.ok(err)
 	}
 	c.ok(two.node.Leave(ctx))
@@ -89,7 +89,7 @@ func testRemovingADeadNode(t *testing.T) {
 	c.put(all[0], "jobs", 30)
 	dead := all[2].node.Node()
 	all[2].stop()
-	until(t, "it is down", func() bool { return !all[0].node.sight()[dead].Up })
+	until(t, "it is down", func() bool { return !all[0].node.coordinator.sight()[dead].Up })
 	if err := all[0].node.Remove(ctx, all[1].node.Node()); !errors.Is(err, bourse.ErrUnsafeChange) ||
 		!strings.Contains(err.Error(), fmt.Sprint("down: node ", dead)) {
 		t.Fatalf("removing a running voter beside a dead one: %v", err)
@@ -125,7 +125,7 @@ func testLeaveGivesUpWithItsContext(t *testing.T) {
 	if err := all[0].node.Leave(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("Leave without a majority: %v", err)
 	}
-	until(t, "Close has stopped waiting", func() bool { return stopped(all[0].node.stop) })
+	until(t, "Close has stopped waiting", func() bool { return all[0].node.stopper.isStopped() })
 }
 
 func TestOneBackupMakesOneCluster(t *testing.T) { simulate(t, testOneBackupMakesOneCluster) }
@@ -146,10 +146,10 @@ func testOneBackupMakesOneCluster(t *testing.T) {
 	}
 
 	// Where the two cannot meet at the start, they report it later.
-	until(t, "the first has its table", func() bool { return first.node.transport.table() != nil })
+	until(t, "the first has its table", func() bool { return first.node.cluster.table() != nil })
 	first.stop()
 	second := c.run(cfgs[1])
-	until(t, "the second has its table", func() bool { return second.node.transport.table() != nil })
+	until(t, "the second has its table", func() bool { return second.node.cluster.table() != nil })
 	awaitProblem(t, c.run(cfgs[0]).node, problemOtherCluster, "different clusters")
 }
 
@@ -164,8 +164,8 @@ func testEmptyNodesAtFormerAddressesFindTheCluster(t *testing.T) {
 	c.await(1, first, second)
 	c.ok(first.node.Leave(ctxOf(t)))
 	third := c.run(c.config(c.base.Join[0]))
-	until(t, "it is in a cluster", func() bool { return third.node.transport.table() != nil })
-	if third.node.transport.table().Cluster != second.node.transport.table().Cluster {
+	until(t, "it is in a cluster", func() bool { return third.node.cluster.table() != nil })
+	if third.node.cluster.table().Cluster != second.node.cluster.table().Cluster {
 		t.Error("it has formed a second cluster")
 	}
 }
@@ -206,16 +206,16 @@ func testAbsenceCountsOnlyWithAMajority(t *testing.T) {
 	all := c.form()
 	n, absent := all[0].node, all[2].node.Node()
 	all[2].stop()
-	until(t, "its absence counts", func() bool { return n.sight()[absent].DownFor > 0 })
+	until(t, "its absence counts", func() bool { return n.coordinator.sight()[absent].DownFor > 0 })
 	all[1].stop()
-	until(t, "the majority is lost", func() bool { return !n.sight()[all[1].node.Node()].Up })
-	if counted := n.sight()[absent].DownFor; counted > 0 {
+	until(t, "the majority is lost", func() bool { return !n.coordinator.sight()[all[1].node.Node()].Up })
+	if counted := n.coordinator.sight()[absent].DownFor; counted > 0 {
 		t.Fatalf("%v of absence count without a majority", counted)
 	}
 	back := time.Now()
 	c.run(all[1].cfg)
-	until(t, "its absence counts again", func() bool { return n.sight()[absent].DownFor > 0 })
-	if counted := n.sight()[absent].DownFor; counted > time.Since(back) {
+	until(t, "its absence counts again", func() bool { return n.coordinator.sight()[absent].DownFor > 0 })
+	if counted := n.coordinator.sight()[absent].DownFor; counted > time.Since(back) {
 		t.Errorf("%v of absence count, which is more than the time since the majority is back", counted)
 	}
 }
@@ -232,18 +232,21 @@ func testANodeThatWasReplacedWhilePausedShutsDown(t *testing.T) {
 	paused := c.add(voter)
 	c.await(1, voter, paused)
 	id := paused.node.Node()
-	_, err := voter.node.changeTable(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
-		seen := voter.node.sight()
+	_, err := voter.node.tables.changeTable(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
+		seen := voter.node.coordinator.sight()
 		seen[id] = membership.Status{DownFor: time.Hour}
 		if _, member := table.Member(id); !member {
 			return table, nil
 		}
-		next := table.Next(seen, nil, voter.node.changes.patience).Next(seen, nil, voter.node.changes.patience)
+		cfg := voter.node.cfg
+		limits := membership.Patience{Absent: cfg.ReplaceAfter, Brief: 20 * cfg.timing().election()}
+		next := table.Next(seen, nil, limits).Next(seen, nil, limits)
 		next.Version = table.Version + 1 // it does not hear that its removal begins
 		return next, nil
 	})
 	c.ok(err)
-	until(t, "it has closed", func() bool { return stopped(paused.node.departure.done) })
+	until(t, "it closes by itself", paused.node.stopper.isStopped)
+	_ = paused.node.Close() // returns when that is complete
 	if !stopped(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live {
 		t.Fatalf("replaced: %v; %+v", paused.node.Replaced(), paused.broker.Health())
 	}
@@ -299,7 +302,7 @@ func testACorruptMemberCatchesUpBeforeItVotes(t *testing.T) {
 		t.Errorf("the remedy for a corrupt directory with Join: %v", err)
 	}
 	all[1] = c.run(all[1].cfg)
-	until(t, "it has new replicas", func() bool { m, _ := all[0].node.transport.table().Member(id); return m.Generation > 0 })
+	until(t, "it has new replicas", func() bool { m, _ := all[0].node.cluster.table().Member(id); return m.Generation > 0 })
 	c.await(3, all...)
 	c.take(all[1], "jobs", 10)
 }

@@ -72,8 +72,8 @@ func (p pebbleLogs) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
 }
 
 // GetBootstrapInfo implements storedLogs.
-func (p pebbleLogs) GetBootstrapInfo(shard, replica uint64) (b pb.Bootstrap, _ error) {
-	value, err := p.get(pebbleBootstrap, shard, replica)
+func (p pebbleLogs) GetBootstrapInfo(groupID, replica uint64) (b pb.Bootstrap, _ error) {
+	value, err := p.get(pebbleBootstrap, groupID, replica)
 	if err == nil {
 		err = b.Unmarshal(value)
 	}
@@ -81,13 +81,13 @@ func (p pebbleLogs) GetBootstrapInfo(shard, replica uint64) (b pb.Bootstrap, _ e
 }
 
 // GetSnapshot implements storedLogs. The stored path is that on the node's machine, of which the last four elements count.
-func (p pebbleLogs) GetSnapshot(shard, replica uint64) (s pb.Snapshot, err error) {
+func (p pebbleLogs) GetSnapshot(groupID, replica uint64) (s pb.Snapshot, err error) {
 	moved := func(path string) string {
 		parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' || r == '\\' })
 		return filepath.Join(p.home, filepath.Join(parts[max(len(parts)-4, 0):]...))
 	}
 	it := p.NewIter(&pebble.IterOptions{
-		LowerBound: pebbleKey(pebbleSnapshot, shard, replica), UpperBound: pebbleKey(pebbleSnapshot, shard, replica+1),
+		LowerBound: pebbleKey(pebbleSnapshot, groupID, replica), UpperBound: pebbleKey(pebbleSnapshot, groupID, replica+1),
 	})
 	if it.Last() {
 		err = s.Unmarshal(bytes.Clone(it.Value()))
@@ -100,12 +100,12 @@ func (p pebbleLogs) GetSnapshot(shard, replica uint64) (s pb.Snapshot, err error
 }
 
 // ReadRaftState implements storedLogs. FirstIndex is always the index behind the snapshot.
-func (p pebbleLogs) ReadRaftState(shard, replica, snapshot uint64) (s raftio.RaftState, _ error) {
-	state, err := p.get(pebbleState, shard, replica)
+func (p pebbleLogs) ReadRaftState(groupID, replica, snapshot uint64) (s raftio.RaftState, _ error) {
+	state, err := p.get(pebbleState, groupID, replica)
 	if err != nil {
 		return s, err
 	}
-	last, err := p.get(pebbleLastIndex, shard, replica)
+	last, err := p.get(pebbleLastIndex, groupID, replica)
 	s.FirstIndex = snapshot + 1
 	if len(last) == 8 {
 		s.EntryCount = max(binary.BigEndian.Uint64(last), snapshot) - snapshot
@@ -114,8 +114,8 @@ func (p pebbleLogs) ReadRaftState(shard, replica, snapshot uint64) (s raftio.Raf
 }
 
 // IterateEntries implements storedLogs. It returns at most one entry.
-func (p pebbleLogs) IterateEntries(dst []pb.Entry, size, shard, replica, low, _, _ uint64) ([]pb.Entry, uint64, error) {
-	value, err := p.get(pebbleEntry, shard, replica, low)
+func (p pebbleLogs) IterateEntries(dst []pb.Entry, size, groupID, replica, low, _, _ uint64) ([]pb.Entry, uint64, error) {
+	value, err := p.get(pebbleEntry, groupID, replica, low)
 	if value == nil || err != nil {
 		return dst, size, err
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -23,7 +25,7 @@ var snapshotKeys = pebble.IterOptions{LowerBound: []byte{5, 5}, UpperBound: []by
 // hasStalePaths reports whether the log store in a deployment's folder has paths that are not below home. If the store cannot be opened,
 // the library reports that.
 func hasStalePaths(deployment, home string) bool {
-	if !exists(deployment, libraryStoreFolder) {
+	if _, err := os.Stat(filepath.Join(deployment, libraryStoreFolder)); errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 	db, err := pebble.Open(filepath.Join(deployment, libraryStoreFolder), &pebble.Options{ReadOnly: true, Logger: quietPebble{}})

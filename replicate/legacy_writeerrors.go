@@ -2,8 +2,6 @@ package replicate
 
 import (
 	"fmt"
-	"path/filepath"
-	"strings"
 
 	"github.com/cockroachdb/pebble/vfs"
 )
@@ -15,44 +13,40 @@ import (
 //
 // The library accepts no other file system for this store. So disk takes the place of the default one, and leaves all
 // other directories as they are.
-type disk struct{ vfs.FS }
+type disk struct {
+	vfs.FS
+	guards func(name string) bool
+	exit   func(error)
+}
 
-func init() { vfs.Default = disk{vfs.Default} }
-
-// nodeDirOf returns the directory of the node that a file belongs to; empty: there is none.
-func nodeDirOf(name string) string {
-	dirs.Lock()
-	defer dirs.Unlock()
-	for dir := range dirs.open {
-		if strings.HasPrefix(name, dir+string(filepath.Separator)) {
-			return dir
-		}
-	}
-	return ""
+// exitOnWriteError returns a file system like base that calls exit when a write or an fsync fails on a file that guards selects.
+func exitOnWriteError(base vfs.FS, guards func(name string) bool, exit func(error)) vfs.FS {
+	return disk{FS: base, guards: guards, exit: exit}
 }
 
 // Create implements vfs.FS.
-func (d disk) Create(name string) (vfs.File, error) { return written(name)(d.FS.Create(name)) }
+func (d disk) Create(name string) (vfs.File, error) { return d.written(name)(d.FS.Create(name)) }
 
 // ReuseForWrite implements vfs.FS.
 func (d disk) ReuseForWrite(oldname, newname string) (vfs.File, error) {
-	return written(newname)(d.FS.ReuseForWrite(oldname, newname))
+	return d.written(newname)(d.FS.ReuseForWrite(oldname, newname))
 }
 
 // diskFile is a file that is written to.
 type diskFile struct {
 	vfs.File
 	name string
+	exit func(error)
 }
 
-func written(name string) func(vfs.File, error) (vfs.File, error) {
+func (d disk) written(name string) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
-		if err != nil || nodeDirOf(name) == "" {
+		if err != nil || !d.guards(name) {
 			return f, err
 		}
-		file := diskFile{f, name}
-		if d, ok := f.(descriptor); ok {
-			return describedFile{file, d}, nil
+		file := diskFile{File: f, name: name, exit: d.exit}
+		if fd, ok := f.(descriptor); ok {
+			return describedFile{file, fd}, nil
 		}
 		return file, nil
 	}
@@ -68,14 +62,8 @@ type describedFile struct {
 
 func (f diskFile) must(what string, err error) {
 	if err != nil {
-		end(fmt.Errorf("replicate: %s %s: %w: the process ends, since it is not known what the log holds now", what, f.name, err))
+		f.exit(fmt.Errorf("replicate: %s %s: %w: the process ends, since it is not known what the log holds now", what, f.name, err))
 	}
-}
-
-// end ends the process. The log store would recover from a panic on its own goroutine. Tests replace it.
-var end = func(err error) {
-	go panic(err)
-	select {}
 }
 
 // Write implements vfs.File.

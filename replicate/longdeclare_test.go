@@ -61,13 +61,11 @@ func (e mirroredCatalogue) Open(ctx context.Context, shard uint64, m bourse.Mach
 
 // catalogue calls look with the shard of the catalogue at a node, once that is current.
 func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
-	b.nodes[i].mu.Lock()
-	l := b.nodes[i].logs[1]
-	b.nodes[i].mu.Unlock()
+	l := b.nodes[i].groups.logOf(1)
 	c.ok(l.CatchUp(c.ctx))
-	l.replica.run.Lock()
-	defer l.replica.run.Unlock()
-	m := l.replica.machine
+	l.getReplica().lock()
+	defer l.getReplica().unlock()
+	m := l.stateMachine()
 	if outer, ok := m.(mirrored); ok {
 		m = outer.Machine
 	}

@@ -1,9 +1,7 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,65 +13,97 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// # Changing the members
+// changes is the coordinator. While its node leads the metadata group, it brings every Raft group in line with the member table, and then
+// commits the table's next version. It keeps no state that a successor would need, so a new leader just goes on. Two nodes that both
+// believe that they lead do no harm: the table changes by compare-and-swap, and so does the membership of a group.
 //
-// The leader of the metadata group brings every Raft group in line with the table, and then commits the table's next version. It keeps no
-// state of its own, so a new leader just goes on. Two nodes that both believe to lead do no harm: the table changes by compare-and-swap,
-// and so does the membership of a group.
-
-// changes is the state of watchMembers.
+// Its methods may be called concurrently.
 type changes struct {
-	wake     chan struct{}                     // fixed; capacity 1
+	env      changesEnv
+	patience membership.Patience
+	wake     chan struct{}                     // capacity 1
 	progress atomic.Pointer[map[uint64]string] // see progressReport.Changes; never modified
-
-	// Tests set these before the start.
-	patience  membership.Patience
-	promoting func(node uint64)       // is called just before a replica is promoted
-	proposing func(*membership.Table) // and before a table is proposed
 
 	mu    sync.Mutex           // guards since; leaf
 	since map[uint64]time.Time // when each member that does not answer was first seen so
 
-	settled  map[uint64]uint64 // owned by watchMembers: by group, the version of the table that it is in line with
-	planning planning          // likewise
+	settled map[uint64]uint64 // owned by watchMembers: by group, the version of the table that it is in line with
+}
+
+// changesEnv is what a coordinator needs from its node.
+type changesEnv struct {
+	// These are from the node's Config.
+	NodeID       uint64
+	Joins        bool
+	Expect       int
+	ReplaceAfter time.Duration
+	Timing       timings
+
+	Cluster  *clusterMap
+	Peers    *peers
+	Stopper  *stopper
+	Identity *roster
+	Host     *raftHost
+	Groups   *registry
+	Health   *health
+	Tables   *tables
+	Steps    *stepper
+	Planner  replicaPlanner
+
+	// EachRound is called at the start of each round, whether the node leads or not.
+	EachRound func()
+}
+
+// replicaPlanner decides where the replicas of a placed cluster are. The coordinator calls it on its own goroutine.
+type replicaPlanner interface {
+	// plan changes the layout if that is due.
+	plan(ctx context.Context, table *membership.Table, seen membership.Sight, patience membership.Patience)
+
+	// reset is called while the node does not lead the metadata group.
+	reset()
+}
+
+// newChanges returns the coordinator of a node.
+func newChanges(env changesEnv) *changes {
+	return &changes{
+		env:      env,
+		patience: membership.Patience{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.election()},
+		wake:     make(chan struct{}, 1),
+		since:    map[uint64]time.Time{},
+	}
+}
+
+// poke makes the coordinator begin a round now.
+func (c *changes) poke() { signal(c.wake) }
+
+// inProgress describes the changes that are under way, by member. It is nil unless this node is the coordinator.
+func (c *changes) inProgress() map[uint64]string {
+	if texts := c.progress.Load(); texts != nil {
+		return *texts
+	}
+	return nil
 }
 
 // changesAtOnce limits the groups that are changed at the same time.
 const changesAtOnce = 16
 
-func (c *changes) prepare(cfg Config) {
-	c.wake = make(chan struct{}, 1)
-	c.since = map[uint64]time.Time{}
-	c.patience = membership.Patience{Absent: max(cfg.ReplaceAfter, 0), Brief: 20 * cfg.election()}
-}
-
-// watchMembers follows the table until Close: it changes the Raft groups if this node leads, and drains this node when its turn has come.
-func (n *Node) watchMembers() {
-	if !n.cfg.joins() {
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	n.spreading.Go(func() { <-n.stop; cancel() })    // Close waits for it
-	n.spreading.Go(func() { n.watchJoin(ctx) })      // likewise
-	n.spreading.Go(func() { n.checkAdvertise(ctx) }) // likewise
-	n.spreading.Go(func() { n.watchSeats(ctx) })     // likewise
-	t, c := n.transport, &n.changes
+// watchMembers follows the table until ctx ends, and changes the Raft groups while this node leads the metadata group.
+func (c *changes) watchMembers(ctx context.Context) {
 	for ctx.Err() == nil {
-		changed, pause := t.peers.changed(), n.cfg.election()
-		first := n.logOf(1)
+		changed, pause := c.env.Peers.changed(), c.env.Timing.election()
+		first := c.env.Groups.logOf(1)
 		if first != nil {
-			t.adopt(first.replica.table.Load())
+			c.env.Tables.adopt(first.getReplica().memberTable())
 		}
-		seen := n.sight()
-		n.followOwnFate()
-		if first == nil || !n.shared.Load() || n.Leader(1) != n.cfg.NodeID || n.leaving.Load() {
+		seen := c.sight()
+		c.env.EachRound()
+		if first == nil || !c.env.Groups.isShared() || c.env.Groups.leaderNode(1) != c.env.NodeID || c.env.Groups.isLeaving() {
 			c.settled = nil
-			c.planning = planning{}
+			c.env.Planner.reset()
 			c.progress.Store(nil)
-		} else if n.reconcile(ctx, seen) {
+		} else if c.reconcile(ctx, seen) {
 			changed = nil
-			pause = n.cfg.RTT
+			pause = c.env.Timing.RTT
 		}
 		select {
 		case <-changed:
@@ -84,60 +114,31 @@ func (n *Node) watchMembers() {
 	}
 }
 
-// sight returns the status of all members.
-func (n *Node) sight() membership.Sight {
-	now, seen, c := time.Now(), membership.Sight{}, &n.changes
-	all := n.census(now)
-	defer n.countHolds(seen)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	counts := all.voters() >= all.majority()
-	if !counts { // after an outage the slowest machine gets the full time to come back
-		clear(c.since)
-	}
-	for _, m := range all.members {
-		s := membership.Status{
-			Up: m.votes, CaughtUp: m.State == engine.MemberUp, Drained: m.drained, Address: m.announced, Expect: m.expect, Zone: m.Zone,
-		}
-		// Something else that answers at its address is no sign of life.
-		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
-			delete(c.since, m.Node)
-		} else if since, down := c.since[m.Node]; down {
-			s.DownFor = now.Sub(since)
-		} else if counts {
-			c.since[m.Node] = now
-		}
-		seen[m.Node] = s
-	}
-	maps.DeleteFunc(c.since, func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member })
-	return seen
-}
-
 // reconcile does one round of the leader's work, and reports whether more is to be done.
-func (n *Node) reconcile(ctx context.Context, seen membership.Sight) (busy bool) {
-	table, first := n.transport.table(), n.logOf(1)
+func (c *changes) reconcile(ctx context.Context, seen membership.Sight) (busy bool) {
+	table, first := c.env.Cluster.table(), c.env.Groups.logOf(1)
 	if table == nil {
-		table, _ = n.firstTable(seen, 0)
+		table, _ = c.firstTable(seen, 0)
 		if table != nil {
-			n.proposeTable(ctx, table)
+			c.env.Tables.proposeTable(ctx, table)
 		}
 		return table != nil
 	}
 	if first == nil {
 		return false
 	}
-	if applied := first.replica.table.Load(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
+	if applied := first.getReplica().memberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
 		return true // it would not know all groups that exist under this table
 	}
 	groups := []uint64{}
 	if table.Replicas != 0 {
-		n.plan(ctx, table, seen)
-	} else if c, ok := first.replica.machine.(engine.Catalogue); ok {
-		groups = c.Shards()
+		c.env.Planner.plan(ctx, table, seen, c.patience)
+	} else if catalogue, ok := first.stateMachine().(engine.Catalogue); ok {
+		groups = catalogue.Shards()
 	}
-	left := n.alignGroups(ctx, table, groups, seen, true)
+	left := c.alignGroups(ctx, table, groups, seen, true)
 	// A member stays in the metadata group until it has left all others, since that group tells it which they are.
-	for node := range n.alignGroups(ctx, table, []uint64{1}, seen, !slices.ContainsFunc(table.Members, func(m membership.Member) bool {
+	for node := range c.alignGroups(ctx, table, []uint64{1}, seen, !slices.ContainsFunc(table.Members, func(m membership.Member) bool {
 		return m.Role == membership.Removing && !m.Paused && left[m.Node] > 0
 	})) {
 		left[node]++
@@ -150,9 +151,9 @@ func (n *Node) reconcile(ctx context.Context, seen membership.Sight) (busy bool)
 		}
 		busy = busy || unsettled[m.Node] && !m.Paused && (seen[m.Node].Up || m.Role == membership.Removing)
 	}
-	n.changes.progress.Store(&progress)
-	if next := table.Next(n.sight(), unsettled, n.changes.patience); next != table {
-		n.proposeTable(ctx, next)
+	c.progress.Store(&progress)
+	if next := table.Next(c.sight(), unsettled, c.patience); next != table {
+		c.env.Tables.proposeTable(ctx, next)
 		return true
 	}
 	return busy
@@ -160,42 +161,42 @@ func (n *Node) reconcile(ctx context.Context, seen membership.Sight) (busy bool)
 
 // firstTable returns the table for a cluster that began with fixed members, once all of them except one have Config.Join. Otherwise it
 // returns the members that are in the way.
-func (n *Node) firstTable(seen membership.Sight, except uint64) (_ *membership.Table, fixed []uint64) {
+func (c *changes) firstTable(seen membership.Sight, except uint64) (_ *membership.Table, fixed []uint64) {
 	addresses := map[uint64]string{}
-	for _, node := range slices.Sorted(maps.Keys(n.members())) {
-		addresses[node] = n.members()[node]
+	for _, node := range slices.Sorted(maps.Keys(c.env.Cluster.members())) {
+		addresses[node] = c.env.Cluster.members()[node]
 		if seen[node].Up && seen[node].Expect != 0 {
 			addresses[node] = seen[node].Address
 		} else if node != except || seen[node].Up {
 			fixed = append(fixed, node)
 		}
 	}
-	record, _ := n.transport.standing()
-	if fixed != nil || record.Cluster == 0 || !n.shared.Load() {
+	record, _ := c.env.Identity.standing()
+	if fixed != nil || record.Cluster == 0 || !c.env.Groups.isShared() {
 		return nil, fixed
 	}
-	return membership.First(record.Cluster, n.libraryAddresses(), addresses, n.cfg.Expect), nil
+	return membership.First(record.Cluster, c.env.Cluster.libraryAddresses(), addresses, c.env.Expect), nil
 }
 
 // alignGroups takes the possible steps in some groups. It returns for each member in how many of them something is left to do.
-func (n *Node) alignGroups(
+func (c *changes) alignGroups(
 	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Sight, removes bool,
 ) map[uint64]int {
-	c, left := &n.changes, map[uint64]int{}
+	left := map[uint64]int{}
 	if c.settled == nil {
 		c.settled = map[uint64]uint64{}
 	}
-	groups = slices.DeleteFunc(slices.Clone(groups), func(shard uint64) bool { return c.settled[shard] == table.Version })
+	groups = slices.DeleteFunc(slices.Clone(groups), func(groupID uint64) bool { return c.settled[groupID] == table.Version })
 	for some := range slices.Chunk(groups, changesAtOnce) {
 		unsettled := make([][]uint64, len(some))
 		var steps sync.WaitGroup
-		for i, shard := range some {
-			steps.Go(func() { unsettled[i] = n.align(ctx, table, shard, seen, removes) })
+		for i, groupID := range some {
+			steps.Go(func() { unsettled[i] = c.align(ctx, table, groupID, seen, removes) })
 		}
 		steps.Wait()
-		for i, shard := range some {
+		for i, groupID := range some {
 			if len(unsettled[i]) == 0 {
-				c.settled[shard] = table.Version
+				c.settled[groupID] = table.Version
 			}
 			for _, node := range slices.Compact(slices.Sorted(slices.Values(unsettled[i]))) {
 				left[node]++
@@ -206,69 +207,26 @@ func (n *Node) alignGroups(
 }
 
 // align takes steps in one group until none is possible, and returns the members for which something is left to do.
-func (n *Node) align(ctx context.Context, table *membership.Table, shard uint64, seen membership.Sight, removes bool) []uint64 {
-	ctx, cancel := context.WithTimeout(ctx, n.timeout())
+func (c *changes) align(ctx context.Context, table *membership.Table, groupID uint64, seen membership.Sight, removes bool) []uint64 {
+	ctx, cancel := context.WithTimeout(ctx, c.env.Timing.timeout())
 	defer cancel()
-	if l := n.logOf(shard); l != nil { // a request that went to an earlier leader is never answered
-		l.mu.Lock()
-		reign := l.reign.current()
-		l.mu.Unlock()
+	if l := c.env.Groups.logOf(groupID); l != nil { // a request that went to an earlier leader is never answered
+		reign := l.termContext()
 		defer context.AfterFunc(reign, cancel)()
 	}
 	for {
-		actual, err := n.host.SyncGetShardMembership(ctx, shard)
+		actual, err := c.env.Host.nodeHost().SyncGetShardMembership(ctx, groupID)
 		if err != nil {
 			return slices.Collect(maps.Keys(seen))
 		}
 		step, unsettled := table.Step(membership.Group{Voters: actual.Nodes, Spares: actual.NonVotings, Removed: actual.Removed}, seen)
 		if step.Action == membership.None {
-			return append(unsettled, n.forgetStreams(ctx, table, shard)...)
+			return append(unsettled, c.env.Steps.forgetStreams(ctx, table, groupID)...)
 		}
-		if step.Action == membership.Remove && !removes || n.take(ctx, shard, step, actual.ConfigChangeID) != nil {
+		if step.Action == membership.Remove && !removes || c.env.Steps.take(ctx, groupID, step, actual.ConfigChangeID) != nil {
 			return unsettled
 		}
 	}
-}
-
-// take makes one change in a group, unless its membership has changed since.
-func (n *Node) take(ctx context.Context, shard uint64, step membership.Step, since uint64) error {
-	switch step.Action {
-	case membership.Add:
-		return n.host.SyncRequestAddNonVoting(ctx, shard, step.Replica, step.Name, since)
-	case membership.Promote:
-		r, err := n.transport.call(ctx, n.transport.addressOf(step.Node), call{CatchUp: shard})
-		if err != nil || r.Node != step.Node {
-			return cmp.Or(err, fmt.Errorf("another node has the address of node %d", step.Node))
-		}
-		if hook := n.changes.promoting; hook != nil {
-			hook(step.Node)
-		}
-		return n.host.SyncRequestAddReplica(ctx, shard, step.Replica, step.Name, since)
-	case membership.Remove:
-		if n.Leader(shard) == step.Node { // its removal would leave the group without a leader until an election
-			return fmt.Errorf("node %d still leads", step.Node)
-		}
-	case membership.None, membership.Drop:
-	}
-	return n.host.SyncRequestDeleteReplica(ctx, shard, step.Replica, since)
-}
-
-// forgetStreams frees the places that former members have among the streams of a group. It returns those that still have one.
-func (n *Node) forgetStreams(ctx context.Context, table *membership.Table, shard uint64) (left []uint64) {
-	l := n.logOf(shard)
-	if l == nil {
-		return nil
-	}
-	l.replica.run.Lock()
-	all := l.replica.position.streams
-	l.replica.run.Unlock()
-	for _, s := range all {
-		_, gone := table.Former(s.node)
-		if gone && !n.proposeOnce(ctx, shard, binary.LittleEndian.AppendUint64(bareBatch(batchForgets), s.node)) {
-			left = append(left, s.node)
-		}
-	}
-	return left
 }
 
 // changeText is engine.MemberStats.Change for a member whose replicas are as they should be in so many groups of all.

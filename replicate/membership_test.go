@@ -32,7 +32,7 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 			}
 			l := newBacklog(t, c)
 			l.add(0, 5)
-			c.gather(1, uint64(len(c.nodes[0].openLogs())))
+			c.gather(1, uint64(len(c.nodes[0].groups.openLogs())))
 			l.stop(2)
 			l.ok(Replace(ctxOf(t), c.cfgs[2]))
 			power.Lock()

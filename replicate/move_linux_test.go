@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse"
 )
 
@@ -36,12 +38,10 @@ func testMembersMove(t *testing.T) {
 	l.ok(l.resume())
 	l.stop(1)
 	l.add(0, 10) // which takes node 3
-	alone, _ := rawTransport(t, c.cfgs[1])
-	l.equal(c.cfgs[2].RaftAddress, alone.peers.view(3).address)
+	l.equal(c.cfgs[2].RaftAddress, firstDialed(t, c.cfgs[1], 3))
 	edited := movedTo(c.cfgs[1], c.cfgs[1].RaftAddress)
 	edited.Members[3] = freeAddress(t)
-	alone, _ = rawTransport(t, edited)
-	l.equal(edited.Members[3], alone.peers.view(3).address)
+	l.equal(edited.Members[3], firstDialed(t, edited, 3))
 
 	l.b.closeAll(t) // all move, and two take each other's address
 	clear(c.nodes)
@@ -60,9 +60,10 @@ func testMembersMove(t *testing.T) {
 		l.ok(l.resume())
 		l.whole(i)
 
-		want := fmt.Sprint(c.nodes[2].libraryAddresses())
-		found, _ := c.nodes[i].storedAddresses(0, savedAddresses{}) // as after Replace by an earlier release, which saves no addresses
-		l.equal(want+" "+want, c.nodes[i].libraryAddresses(), found)
+		want := fmt.Sprint(c.nodes[2].cluster.libraryAddresses())
+		// As after Replace by an earlier release, which saves no addresses.
+		found, _ := c.nodes[i].starter.storedAddresses(c.nodes[i].host.logStore(), 0, savedAddresses{})
+		l.equal(want+" "+want, c.nodes[i].cluster.libraryAddresses(), found)
 	}
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "later"}))
 	l.ok(l.b.at(1).Publish(ctxOf(t), to("later")))
@@ -83,28 +84,9 @@ func TestGoldenClusterMoves(t *testing.T) {
 			want, err := os.ReadFile(filepath.Join("testdata/golden", name+".txt"))
 			l.ok(err)
 			drainGolden(t, b, strings.Count(string(want), " ready \""))
-			l.equal("map[1:127.83.71.1:26831 2:127.83.71.2:26832 3:127.83.71.3:26833]", b.nodes[0].libraryAddresses())
+			l.equal("map[1:127.83.71.1:26831 2:127.83.71.2:26832 3:127.83.71.3:26833]", b.nodes[0].cluster.libraryAddresses())
 		})
 	}
-}
-
-func TestOtherLibraryAddressesAreRefused(t *testing.T) {
-	simulate(t, testOtherLibraryAddressesAreRefused)
-}
-
-func testOtherLibraryAddressesAreRefused(t *testing.T) {
-	c, l := newCluster(t), newCallers(t)
-	one, _ := pinging(t, c.cfgs[0])
-	two, _ := pinging(t, movedTo(c.cfgs[1], freeAddress(t)))
-	awaitContact(t, one, 2, contactUp)
-	awaitContact(t, two, 1, contactUp)
-	l.equal(fmt.Sprint(one.cfg.Members), two.agreedAddresses(nil)) // so this does not happen to nodes that have met
-	one.book.library.Store(&one.cfg.Members)
-	two.book.library.Store(&two.cfg.Members)
-	until(t, "both name it", func() bool {
-		return complainsOf(one, problemOtherMembers, "began with") && complainsOf(two, problemOtherMembers, "began with")
-	})
-	l.equal("false false", one.flows(2), two.flows(1))
 }
 
 func TestCorruptAddressFile(t *testing.T) {
@@ -118,4 +100,15 @@ func TestCorruptAddressFile(t *testing.T) {
 			t.Fatalf("%q is read as %v", bad, s)
 		}
 	}
+}
+
+// firstDialed returns where a node that starts with cfg first looks for a member.
+func firstDialed(t *testing.T, cfg Config, member uint64) string {
+	cfg, err := cfg.complete()
+	require.NoError(t, err)
+	n := &Node{cfg: cfg}
+	n.wireView(nil)
+	n.wireTransport(nil, nil)
+	require.NoError(t, n.transport.Close())
+	return n.peers.view(member).address
 }

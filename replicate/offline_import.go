@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -27,113 +28,74 @@ import (
 // So there is no moment at which both the source and the node can run. A call that finds the source retired for this IMPORTING only has
 // step 4 left. Any other call starts over, since the source may have run in between.
 const (
-	importingFile  = "IMPORTING"
 	importedFile   = "IMPORTED"    // one line that identifies the import or the archive
 	importLock     = "import+lock" // the Raft library needs LOCK for itself
 	unpackedFolder = "import+backup"
 )
 
-// ErrNothingToImport says that the directory given to Import is missing or empty, or that another directory has imported it. A program
-// whose instances all call Import can ignore it, and go on to Start.
-var ErrNothingToImport = errors.New("there is nothing to import")
+// errNothingToImport is exported by package replicate as ErrNothingToImport.
+var errNothingToImport = errors.New("there is nothing to import")
 
-// Import moves the data of a stopped single process, whose bourse.Options.Dir was dir, into a new cluster of one node. It fills cfg.Dir,
-// which must be empty or not exist, and uses no network. Start with the same cfg then runs that node, and empty nodes can join it. If
-// cfg.Members is set, it must have one member.
-//
-// The cluster has all that the single process would have after a restart. Its queues are spread over cfg.Groups Raft groups. The disk of
-// cfg.Dir needs room for the backlog, with a copy of a message for each Raft group that holds it.
-//
-// Import retires dir, so that its jobs cannot run twice: NewBroker refuses it from then on. The data stays as it is. To roll back, stop the
-// cluster and rename the file FORMAT.imported in dir to FORMAT. Otherwise delete dir when it is no longer needed.
-//
-// After an error or a crash, call Import again; Start refuses a half-filled cfg.Dir. After a success further calls return nil and change
-// nothing, also if the node has run since or dir is gone. So a program can call Import before each Start.
-//
-// Errors: a *bourse.InvalidError; ErrNothingToImport; ErrDirInUse; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single
-// process of this or an earlier release; ErrDiskFull; ErrStorage, also for a corrupt dir; ctx.Err().
-func Import(ctx context.Context, cfg Config, dir string) error {
-	err := runImporter(ctx, cfg, nil, func(im *importer) error { return im.importDir(dir) })
-	if err != nil {
-		return fmt.Errorf("replicate: import %s into %s: %w", dir, cfg.Dir, err)
-	}
-	return nil
+// importTarget describes the only node of the new cluster that an import, a restore or a recovery creates.
+type importTarget struct {
+	Dir         string // without symbolic links
+	ClusterName string
+	NodeID      uint64
+	Address     string // by which Dragonboat knows the node
+	Groups      int    // how many Raft groups the queues are spread over
+	MinFreeDisk int64
+	Logger      *slog.Logger
+
+	// The rest is for tests, and may be zero.
+	SegmentBytes int                             // of the node's log
+	FreeSpace    func(dir string) (int64, error) // replaces the operating system's answer
+	Reached      func(step string)               // is called between the steps
 }
 
-// Restore is Import for an archive that Broker.Backup has written, in a single process or in a cluster. The new cluster has a new id, so
-// nodes of the old one cannot join it with their data. Nothing retires the origin of a backup: stop it first, or jobs run twice.
-//
-// Restore reads from to its end. It unpacks the archive inside cfg.Dir, so until it returns it needs room for the archive too.
-//
-// After an error or a crash, call Restore again; Start refuses a half-filled cfg.Dir. After a success a call with the same archive returns
-// nil and changes nothing, and one with another archive returns ErrForeignDir.
-//
-// The errors are those of Import and of bourse.Restore.
-func Restore(ctx context.Context, cfg Config, from io.Reader) error {
-	err := runImporter(ctx, cfg, nil, func(im *importer) error { return im.restore(from) })
-	if err != nil {
-		return fmt.Errorf("replicate: restore into %s: %w", cfg.Dir, err)
-	}
-	return nil
-}
-
-// importer is one call of Import or Restore.
+// importer is one import or restore.
 type importer struct {
-	ctx     context.Context
-	cfg     Config // complete
-	host    string
-	node    uint64
-	address string // by which the Raft library knows the node
-
-	// Tests change these.
-	reached      func(step string)
-	free         func(dir string) (int64, error)
-	segmentBytes int
+	ctx  context.Context
+	to   importTarget
+	host string // the name of this machine
 }
 
-// founder returns the id of the only member of the new cluster, and the address by which the Raft library knows it.
-func (c Config) founder() (node uint64, address string) {
-	if len(c.Members) == 0 { // Start with Join adopts the directory of a cluster of one
-		return 1, "node-1:1"
+func newImporter(ctx context.Context, to importTarget) (*importer, error) {
+	if to.FreeSpace == nil {
+		to.FreeSpace = storage.OS.Free
 	}
-	return c.NodeID, strings.ToLower(c.RaftAddress) // see agreedAddresses
+	if to.Reached == nil {
+		to.Reached = func(string) {}
+	}
+	host, err := os.Hostname()
+	return &importer{ctx: ctx, to: to, host: host}, storeError(err)
 }
 
-// runImporter checks cfg and calls run. Tests change the importer in prepare.
-func runImporter(ctx context.Context, cfg Config, prepare func(*importer), run func(*importer) error) (err error) {
-	if len(cfg.Members) > 1 {
-		return invalid("Members", "has %d members, but the new cluster begins with one node; use Config.Join, so that the others can "+
-			"join that node", len(cfg.Members))
-	}
-	im := &importer{ctx: ctx, reached: func(string) {}, free: storage.OS.Free}
-	im.node, im.address = cfg.founder()
-	im.cfg, err = cfg.complete()
-	if err != nil && !errors.Is(err, errHalfFilled) {
+// importInto fills a directory from that of a single process, as replicate.Import describes.
+func importInto(ctx context.Context, to importTarget, dir string) error {
+	im, err := newImporter(ctx, to)
+	if err != nil {
 		return err
 	}
-	defer logging.Flush(im.cfg.Logger)
-	im.cfg.Dir, err = realPath(cfg.Dir)
-	if err != nil {
-		return storeError(err)
-	}
-	im.host, err = os.Hostname()
-	if err != nil {
-		return storeError(err)
-	}
-	if prepare != nil {
-		prepare(im)
-	}
-	return run(im)
+	return im.importDir(dir)
 }
 
-func (im *importer) path(name string) string { return filepath.Join(im.cfg.Dir, name) }
+// restoreInto fills a directory from a backup, as replicate.Restore describes.
+func restoreInto(ctx context.Context, to importTarget, from io.Reader) error {
+	im, err := newImporter(ctx, to)
+	if err != nil {
+		return err
+	}
+	return im.restore(from)
+}
+
+func (im *importer) path(name string) string { return filepath.Join(im.to.Dir, name) }
 
 func (im *importer) importDir(dir string) error {
 	if dir == "" {
 		return &bourse.InvalidError{Field: "dir", Reason: "is empty"}
 	}
-	if same(dir, im.cfg.Dir) {
-		return invalid("Dir", "is the directory to import; give the node a directory of its own")
+	if same(dir, im.to.Dir) {
+		return engine.Invalid("Config.Dir", "is the directory to import; give the node a directory of its own")
 	}
 	if exists(im.path(importedFile)) {
 		if _, retired := retiredFor(dir); !retired && brokerFile(dir) != "" {
@@ -150,7 +112,7 @@ func (im *importer) importDir(dir string) error {
 	note, retired := retiredFor(dir)
 	if begun, _ := os.ReadFile(im.path(importingFile)); retired && (len(begun) == 0 || !strings.HasPrefix(note, string(begun))) {
 		return fmt.Errorf("%w: another directory has imported it. Start this node without data to join that cluster, or see the file %s",
-			ErrNothingToImport, filepath.Join(dir, importedFile))
+			errNothingToImport, filepath.Join(dir, importedFile))
 	}
 	return im.locked(func() error {
 		if retired {
@@ -186,7 +148,7 @@ func (im *importer) restore(from io.Reader) error {
 			if err != nil {
 				return err
 			}
-			im.reached("unpacked")
+			im.to.Reached("unpacked")
 			if err := im.fill(unpacked); err != nil {
 				return err
 			}
@@ -197,7 +159,7 @@ func (im *importer) restore(from io.Reader) error {
 
 // locked calls fill while nothing else uses Config.Dir, and takes step 4 if that succeeds.
 func (im *importer) locked(fill func() error) error {
-	dir := im.cfg.Dir
+	dir := im.to.Dir
 	if err := cmp.Or(im.ctx.Err(), im.refuseOtherData()); err != nil { // before anything is created
 		return err
 	}
@@ -220,12 +182,12 @@ func (im *importer) locked(fill func() error) error {
 	if err := fill(); err != nil {
 		return err
 	}
-	im.reached("committing")
+	im.to.Reached("committing")
 	return importError(cmp.Or(os.Rename(im.path(importingFile), im.path(importedFile)), syncDir(dir)))
 }
 
 func (im *importer) refuseOtherData() error {
-	dir := im.cfg.Dir
+	dir := im.to.Dir
 	folder, _, err := hostFolders(dir, im.host)
 	used := isNodeDir(dir) || exists(dir, identityFile) || folder != "" && hasFiles(im.path(folder))
 	if err == nil && used && !exists(dir, importingFile) {
@@ -240,7 +202,7 @@ func (im *importer) attempt(id string, fill func() error) error {
 	if err := im.mark(id); err != nil {
 		return importError(err)
 	}
-	im.reached("begun")
+	im.to.Reached("begun")
 	if err := im.clear(); err != nil {
 		return importError(err)
 	}
@@ -256,16 +218,16 @@ func (im *importer) mark(id string) error { return replaceFile(im.path(importing
 
 // clear deletes what step 2 writes.
 func (im *importer) clear() error {
-	folder, empty, err := hostFolders(im.cfg.Dir, im.host)
+	folder, empty, err := hostFolders(im.to.Dir, im.host)
 	ours := append(empty, folder, unpackedFolder, logFolder, libraryFile, identityFile, addressFile, featuresFile)
-	entries, unlisted := os.ReadDir(im.cfg.Dir)
+	entries, unlisted := os.ReadDir(im.to.Dir)
 	for _, e := range entries {
 		name := strings.TrimSuffix(e.Name(), ".tmp")
 		if err == nil && name != "" && (slices.Contains(ours, name) || strings.HasPrefix(name, "NODEHOST.")) {
 			err = os.RemoveAll(im.path(e.Name()))
 		}
 	}
-	return cmp.Or(err, unlisted, syncDir(im.cfg.Dir))
+	return cmp.Or(err, unlisted, syncDir(im.to.Dir))
 }
 
 // importError is storeError, and knows a full disk.
@@ -290,7 +252,7 @@ func (r *summingReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.from.Read(p)
 	r.size = r.size + int64(n)
-	r.sum = crc32.Update(r.sum, castagnoli, p[:n])
+	r.sum = crc32.Update(r.sum, castagnoliOffline, p[:n])
 	return n, err
 }
 
@@ -301,3 +263,5 @@ func (r *summingReader) finish() (string, error) {
 	}
 	return fmt.Sprintf("backup of %d bytes with CRC-32C %08x\n", r.size, r.sum), nil
 }
+
+var castagnoliOffline = crc32.MakeTable(crc32.Castagnoli)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -53,7 +52,7 @@ func (g *importedGroup) moved(ref bourse.Ref) bourse.Ref {
 
 // fill writes the data of the node, from the directory of a single process.
 func (im *importer) fill(source string) error {
-	from, err := split.Open(im.ctx, source, machine.Instant(time.Now().UnixNano()), im.cfg.Groups)
+	from, err := split.Open(im.ctx, source, machine.Instant(time.Now().UnixNano()), im.to.Groups)
 	if err != nil {
 		return err
 	}
@@ -61,9 +60,9 @@ func (im *importer) fill(source string) error {
 	if err := im.needRoom(from.Bytes()); err != nil {
 		return err
 	}
-	im.cfg.Logger.Info("importing", "dir", im.cfg.Dir, "bytes", from.Bytes(), "groups", len(from.Pieces))
-	store, err := openLog(im.cfg.Dir, raftlog.Options{
-		Root: im.path(im.host), Storage: storage.Options{CacheBytes: -1, SegmentBytes: im.segmentBytes, Logger: im.cfg.Logger},
+	im.to.Logger.Info("importing", "dir", im.to.Dir, "bytes", from.Bytes(), "groups", len(from.Pieces))
+	store, err := openLog(im.to.Dir, raftlog.Options{
+		Root: im.path(im.host), Storage: storage.Options{CacheBytes: -1, SegmentBytes: im.to.SegmentBytes, Logger: im.to.Logger},
 	})
 	if err != nil {
 		return importError(err)
@@ -76,8 +75,8 @@ func (im *importer) fill(source string) error {
 	if err := im.copyBodies(from, store, groups); err != nil {
 		return err
 	}
-	im.reached("copied")
-	if err := store.SetNode(owner{node: im.node}.encode()); err != nil {
+	im.to.Reached("copied")
+	if err := store.SetNode(owner{node: im.to.NodeID}.encode()); err != nil {
 		return importError(err)
 	}
 	if err := im.saveGroups(store, groups); err != nil {
@@ -88,8 +87,8 @@ func (im *importer) fill(source string) error {
 
 // needRoom fails unless so many bytes fit beside Config.MinFreeDisk. The Raft library would end the process on a full disk.
 func (im *importer) needRoom(bytes int64) error {
-	keep := max(cmp.Or(im.cfg.MinFreeDisk, defaultMinFree), storage.DefaultSegmentBytes)
-	if free, err := im.free(im.cfg.Dir); err == nil && free-keep < bytes {
+	keep := max(cmp.Or(im.to.MinFreeDisk, defaultMinFree), storage.DefaultSegmentBytes)
+	if free, err := im.to.FreeSpace(im.to.Dir); err == nil && free-keep < bytes {
 		return fmt.Errorf("%w: the node needs at least %d MiB more beside Config.MinFreeDisk (%d MiB), and %d MiB are free; make room "+
 			"or set Dir to a larger disk, and call again", bourse.ErrDiskFull, bytes>>20+1, keep>>20, free>>20)
 	}
@@ -109,16 +108,16 @@ func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups 
 			}
 			read = ref
 		}
-		if len(cmd) > MaxCommandBytes {
+		if len(cmd) > maxCommandBytes {
 			return &bourse.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("of a waiting message takes %d bytes, and the limit "+
-				"in a cluster is %d; consume or cancel that message in a single process first", len(cmd), MaxCommandBytes)}
+				"in a cluster is %d; consume or cancel that message in a single process first", len(cmd), maxCommandBytes)}
 		}
-		if n := len(g.open.table); n > 0 && (n == batchEntries || len(g.open.commands)+len(cmd) > batchBytes) {
+		if n := g.open.count(); n > 0 && (n == batchEntries || g.open.size()+len(cmd) > batchBytes) {
 			if err := im.putPack(store, g); err != nil {
 				return err
 			}
 		}
-		g.open.add(uint32(len(g.open.table)), cmd)
+		g.open.add(uint32(g.open.count()), cmd)
 		g.copied++
 		if g.copied == len(g.refs) || len(cmd) > batchBytes {
 			if err := im.putPack(store, g); err != nil {
@@ -134,7 +133,7 @@ func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups 
 }
 
 func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
-	n := len(g.open.table)
+	n := g.open.count()
 	pack := g.open.pack()
 	if err := cmp.Or(im.ctx.Err(), im.needRoom(int64(len(pack)))); err != nil {
 		return err
@@ -152,39 +151,30 @@ func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
 
 // saveGroups runs the Raft library without a network, to write the first snapshot of each group. That closes store.
 func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) (err error) {
-	hc := im.cfg.nodeHost()
-	hc.RaftAddress = im.address
-	hc.ListenAddress = ""
-	hc.MutualTLS = false
-	hc.CAFile = ""
-	hc.CertFile = ""
-	hc.KeyFile = ""
-	hc.RTTMillisecond = 2 // a replica takes a tick to start
-	hc.Expert.LogDBFactory = store
-	hc.Expert.FS = libraryFiles
+	const rtt = 2 * time.Millisecond // a replica takes a tick to start
+	hc := hostConfig(im.to.ClusterName, im.to.Dir, im.to.Address, rtt)
 	hc.Expert.TransportFactory = noNetwork{}
-	bridge(im.cfg.Logger)
 	defer func() {
 		if p := recover(); p != nil {
 			err = started(fmt.Errorf("raft library: %v", p))
 		}
 	}()
-	host, err := dragonboat.NewNodeHost(hc)
+	host, err := newNodeHost(hc, store, im.to.Logger)
 	if err != nil {
-		return started(err)
+		return err
 	}
 	defer host.Close()
 	for _, g := range groups {
 		if err := im.saveGroup(host, store, g); err != nil {
 			return err
 		}
-		im.reached("snapshot")
+		im.to.Reached("snapshot")
 	}
 	return nil
 }
 
 func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g *importedGroup) error {
-	id := raftio.GetNodeInfo(g.Group, im.node)
+	id := raftio.GetNodeInfo(g.Group, im.to.NodeID)
 	s := &firstState{state: g.View(g.moved), applied: make(chan struct{}), failed: make(chan error, 1)}
 	s.offer = func() { store.Offer(id, g.blocks) }
 	size, _ := s.state.WriteTo(io.Discard) // it cannot fail
@@ -194,12 +184,10 @@ func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g
 	if err := im.saveEntries(store, id, uint64(firstPack+len(g.blocks))); err != nil {
 		return importError(err)
 	}
-	settings := im.cfg.replica(g.Group)
-	// an election would add an entry
-	settings.ReplicaID = im.node
-	settings.ElectionRTT = 1 << 30
+	settings := replicaConfig(g.Group, im.to.NodeID)
+	settings.ElectionRTT = 1 << 30 // an election would add an entry
 	create := func(uint64, uint64) sm.IConcurrentStateMachine { return s }
-	if err := host.StartConcurrentReplica(map[uint64]string{im.node: im.address}, false, create, settings); err != nil {
+	if err := host.StartConcurrentReplica(map[uint64]string{im.to.NodeID: im.to.Address}, false, create, settings); err != nil {
 		return storeError(err)
 	}
 	select {
@@ -243,7 +231,7 @@ func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last u
 			e.Index = from + uint64(i)
 			switch e.Index {
 			case 1:
-				add := pb.ConfigChange{Type: pb.AddNode, ReplicaID: im.node, Address: im.address, Initialize: true}
+				add := pb.ConfigChange{Type: pb.AddNode, ReplicaID: im.to.NodeID, Address: im.to.Address, Initialize: true}
 				e.Cmd = pb.MustMarshal(&add)
 				e.Type = pb.ConfigChangeEntry
 			case last:
@@ -264,16 +252,16 @@ func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last u
 // writeIdentity makes the directory that of the only member of a new cluster. The groups follow the latest rules from the start, so no
 // leader will ever require their features: that is done here.
 func (im *importer) writeIdentity(metadata *machine.Machine) error {
-	var features strings.Builder
+	var required []string
 	for _, f := range metadata.Features() {
-		features.WriteString(string(f) + "\n")
+		required = append(required, string(f))
 	}
-	file := recordFile{dir: im.cfg.Dir}
+	file := newRecordFile(im.to.Dir)
 	defer file.close()
 	return cmp.Or(
-		replaceFile(im.path(featuresFile), withChecksum([]byte(features.String()))),
-		replaceFile(im.path(addressFile), savedAddresses{Library: map[uint64]string{im.node: im.address}}.encode()),
-		file.write(identity.First(im.node, false, true, newStreamID)),
+		writeFeatures(im.to.Dir, required),
+		savedAddresses{Library: map[uint64]string{im.to.NodeID: im.to.Address}}.write(im.to.Dir),
+		file.write(identity.First(im.to.NodeID, false, true, newStreamID)),
 	)
 }
 
@@ -292,7 +280,7 @@ func (s *firstState) Update(entries []sm.Entry) ([]sm.Entry, error) {
 
 func (s *firstState) SaveSnapshot(_ any, w io.Writer, _ sm.ISnapshotFileCollection, stop <-chan struct{}) error {
 	s.offer()
-	if err := writeSnapshot(w, moment{machine: s.state, refer: func(<-chan struct{}) {}}, stop); err != nil {
+	if err := writeFirstSnapshot(w, s.state, stop); err != nil {
 		s.failed <- err
 		return sm.ErrSnapshotAborted // at any other error the library ends the process
 	}

@@ -26,7 +26,7 @@ func lockSource(dir string) (io.Closer, error) {
 	entries, err := os.ReadDir(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: the directory does not exist", ErrNothingToImport)
+		return nil, fmt.Errorf("%w: the directory does not exist", errNothingToImport)
 	case isBackup(dir):
 		return nil, fmt.Errorf("%w: it is a backup; use replicate.Restore", bourse.ErrForeignDir)
 	case err != nil:
@@ -39,7 +39,7 @@ func lockSource(dir string) (io.Closer, error) {
 				return nil, fmt.Errorf("%w: the data of a single process is in its folder %q; import that", bourse.ErrForeignDir, e.Name())
 			}
 		}
-		return nil, fmt.Errorf("%w: the directory has no data of a single process", ErrNothingToImport)
+		return nil, fmt.Errorf("%w: the directory has no data of a single process", errNothingToImport)
 	}
 	path := filepath.Join(dir, logLockFile)
 	lock, err := inDir(path, func(root storage.Root) (io.Closer, error) { return root.Lock(path) })
@@ -64,14 +64,14 @@ func (im *importer) retire(dir, id string) error {
 	if err != nil {
 		return err
 	}
-	im.reached("filled")
-	if err := replaceFile(filepath.Join(dir, importedFile), fmt.Appendf(nil, retiredNote, id, im.cfg.Dir)); err != nil {
+	im.to.Reached("filled")
+	if err := replaceFile(filepath.Join(dir, importedFile), fmt.Appendf(nil, retiredNote, id, im.to.Dir)); err != nil {
 		return err
 	}
 	if err := replaceFile(filepath.Join(dir, originalFormat), original); err != nil {
 		return err
 	}
-	im.reached("noted")
+	im.to.Reached("noted")
 	return replaceFile(format, []byte(retiredFormat))
 }
 

@@ -18,7 +18,7 @@ import (
 
 // survey holds the stopped directories of one cluster, locked, with the best copy of each group in memory.
 type survey struct {
-	Recovery
+	recoveryReport
 	dirs   []*stoppedDir
 	groups []*survivingGroup // the metadata group first
 }
@@ -49,11 +49,11 @@ func (s *survey) close() {
 	}
 }
 
-// gather reads the directories and fills in the Recovery, after an error as far as it has come. The caller closes s in any case.
+// gather reads the directories and fills in the recoveryReport, after an error as far as it has come. The caller closes s in any case.
 func (s *survey) gather(ctx context.Context, paths []string) error {
 	defer func() {
 		for _, d := range s.dirs {
-			s.Directories = append(s.Directories, d.RecoveryDir)
+			s.Directories = append(s.Directories, d.dirReport)
 		}
 	}()
 	if len(paths) == 0 {
@@ -67,7 +67,7 @@ func (s *survey) gather(ctx context.Context, paths []string) error {
 		if slices.ContainsFunc(s.dirs, func(d *stoppedDir) bool { return same(d.real, real) }) {
 			continue
 		}
-		d := &stoppedDir{RecoveryDir: RecoveryDir{Path: path}, real: real}
+		d := &stoppedDir{dirReport: dirReport{Path: path}, real: real}
 		s.dirs = append(s.dirs, d)
 		if err := d.open(ctx); err != nil {
 			return inStoppedDir(path, err)
@@ -173,17 +173,17 @@ func (s *survey) chooseAll(ctx context.Context) error {
 		return s.nothing()
 	}
 	metadata := s.groups[0].state.m
-	shards := export.Groups(metadata)
+	groupIDs := export.Groups(metadata)
 	for d := range s.usable {
 		for _, id := range d.replicas { // groups that are newer than the metadata; deleted queues have left their logs too
 			if id.ShardID != metadataShard && !metadata.Topology.Deleted(machine.QueueID(id.ShardID-1)) { // see machine.OwnLog
-				shards = append(shards, id.ShardID)
+				groupIDs = append(groupIDs, id.ShardID)
 			}
 		}
 	}
-	slices.Sort(shards)
-	for _, shard := range slices.Compact(shards) {
-		if _, err := s.choose(ctx, shard, metadata); err != nil {
+	slices.Sort(groupIDs)
+	for _, groupID := range slices.Compact(groupIDs) {
+		if _, err := s.choose(ctx, groupID, metadata); err != nil {
 			return err
 		}
 	}
@@ -196,7 +196,7 @@ func (s *survey) nothing() error {
 	for _, d := range s.dirs {
 		cause := cmp.Or(d.Unusable, errors.New("it has no data"))
 		if len(d.Corruption) > 0 {
-			kind = ErrDamaged
+			kind = errCorrupt
 			cause = d.Corruption[0]
 		}
 		why = append(why, fmt.Sprintf("%s: %v", d.Path, cause))
@@ -206,14 +206,16 @@ func (s *survey) nothing() error {
 }
 
 // choose replays all copies of a group and keeps the most complete one. It reports whether there is one.
-func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Machine) (bool, error) {
-	first := func() *machine.Machine { return cmp.Or(export.NewMachine(shard, metadata), machine.NewGroupMachine()) }
+func (s *survey) choose(ctx context.Context, groupID uint64, metadata *machine.Machine) (bool, error) {
+	first := func() *machine.Machine {
+		return cmp.Or(export.NewMachine(groupID, metadata), machine.NewGroupMachine())
+	}
 	var best *groupCopy
 	var all []*groupCopy
 	unsound := slices.ContainsFunc(s.dirs, func(d *stoppedDir) bool { return d.unsound })
 	for d := range s.usable {
 		for _, id := range d.replicas {
-			if id.ShardID != shard {
+			if id.ShardID != groupID {
 				continue
 			}
 			c, err := d.replay(ctx, id, first)
@@ -237,7 +239,7 @@ func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Mac
 		}
 	}
 	if best == nil || best.index == 0 {
-		s.Groups = append(s.Groups, RecoveryGroup{Shard: shard})
+		s.Groups = append(s.Groups, groupReport{Shard: groupID})
 		return false, nil
 	}
 	g, present, commit := &survivingGroup{groupCopy: best}, map[uint64]bool{}, uint64(0)
@@ -252,8 +254,8 @@ func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Mac
 			c.release()
 		}
 	}
-	s.Groups = append(s.Groups, RecoveryGroup{
-		Shard: shard, From: best.dir.Path, Term: best.term, Index: best.index, Uncommitted: int(best.index - min(commit, best.index)),
+	s.Groups = append(s.Groups, groupReport{
+		Shard: groupID, From: best.dir.Path, Term: best.term, Index: best.index, Uncommitted: int(best.index - min(commit, best.index)),
 		Voters: len(best.voters), Present: len(present), LastActive: best.lastActive(),
 	})
 	s.groups = append(s.groups, g)
@@ -266,7 +268,10 @@ func (s *survey) seated(c *groupCopy) bool {
 	if len(s.groups) == 0 {
 		return true
 	}
-	g := s.groups[0].replica.position.layout.Group(c.id.ShardID)
+	metadata := s.groups[0].replica
+	metadata.lock()
+	g := metadata.layoutLocked().Group(c.id.ShardID)
+	metadata.unlock()
 	return g == nil || slices.ContainsFunc(g.Occupied(), func(seat layout.Seat) bool { return seat.Is(c.id.ReplicaID) })
 }
 
@@ -286,7 +291,7 @@ func (s *survey) count(ctx context.Context) error {
 			}
 			_, known := declared.QueueByID(q.Def.ID)
 			stats := q.Stats()
-			s.Queues = append(s.Queues, RecoveryQueue{
+			s.Queues = append(s.Queues, queueReport{
 				Name: q.Def.Name, Shard: g.id.ShardID, Messages: q.Size(), Unacked: stats.Unacked, Bytes: stats.Bytes,
 				Corrupt: corrupt[q.Def.Name], Undeclared: !known,
 			})
@@ -294,11 +299,11 @@ func (s *survey) count(ctx context.Context) error {
 	}
 	for def := range declared.Queues {
 		if !held[def.ID] {
-			shard := cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID))
-			s.Queues = append(s.Queues, RecoveryQueue{Name: def.Name, Shard: shard, Missing: true})
+			groupID := cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID))
+			s.Queues = append(s.Queues, queueReport{Name: def.Name, Shard: groupID, Missing: true})
 		}
 	}
-	slices.SortStableFunc(s.Queues, func(a, b RecoveryQueue) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(s.Queues, func(a, b queueReport) int { return cmp.Compare(a.Name, b.Name) })
 	return nil
 }
 

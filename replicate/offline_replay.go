@@ -76,16 +76,6 @@ func (*replayed) Lead(bool) {}
 // Snapshot implements bourse.Machine.
 func (r *replayed) Snapshot() (io.WriterTo, error) { return r.m.View(), nil }
 
-// unobserved is the observer of a replica for which nobody waits.
-type unobserved struct{}
-
-func (unobserved) applied(uint64, uint64, []bourse.Entry) {}
-func (unobserved) opened(uint64)                          {}
-func (unobserved) began(uint64)                           {}
-func (unobserved) noted(note)                             {}
-func (unobserved) gap(uint64, uint32)                     {}
-func (unobserved) skipped(position)                       {}
-
 // replay returns the copy of a group as far as it is intact; nil: nothing of it is. Corruption is noted in d, and is no error. first
 // returns the machine with which the log begins.
 func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func() *machine.Machine) (*groupCopy, error) {
@@ -133,9 +123,9 @@ func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func(
 
 func (d *stoppedDir) newCopy(id raftio.NodeInfo, m *machine.Machine) *groupCopy {
 	c := &groupCopy{dir: d, id: id, state: replayed{m: m}, voters: map[uint64]string{}}
-	c.replica = newReplica(id.ShardID, &c.state, unobserved{})
+	c.replica = newReplica(id.ShardID, &c.state, nil, replicaEnv{})
 	if d.store != nil {
-		c.replica.setBodies(&logBodies{store: d.store, id: id, cache: &d.cache})
+		c.replica.setBodies(newLogBodies(bodiesEnv{Log: d.store, Cache: &d.cache}, id))
 	}
 	return c
 }

@@ -4,17 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/lni/dragonboat/v4/raftio"
@@ -31,16 +27,16 @@ import (
 // storedLogs is the part of raftio.ILogDB that reads.
 type storedLogs interface {
 	ListNodeInfo() ([]raftio.NodeInfo, error)
-	GetBootstrapInfo(shard, replica uint64) (pb.Bootstrap, error)
-	GetSnapshot(shard, replica uint64) (pb.Snapshot, error)
-	ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState, error)
-	IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error)
+	GetBootstrapInfo(groupID, replica uint64) (pb.Bootstrap, error)
+	GetSnapshot(groupID, replica uint64) (pb.Snapshot, error)
+	ReadRaftState(groupID, replica, snapshot uint64) (raftio.RaftState, error)
+	IterateEntries(dst []pb.Entry, size, groupID, replica, low, high, limit uint64) ([]pb.Entry, uint64, error)
 }
 
 // stoppedDir is the directory of a stopped node, open for reading. It may be the last copy of the data, so nothing in it is written, not
 // even a lock file.
 type stoppedDir struct {
-	RecoveryDir
+	dirReport
 	real string      // Path without links
 	held []io.Closer // closed in reverse order
 
@@ -54,9 +50,6 @@ type stoppedDir struct {
 	replicas []raftio.NodeInfo
 	unsound  bool // a record of the log is corrupt, so bodies may be
 }
-
-// errNewer is for data that this release cannot read. It is no corruption, so the data is not passed over.
-var errNewer = fmt.Errorf("%w: it was written by a newer release; use that release", bourse.ErrForeignDir)
 
 // isCorruption reports whether err says something about the data. Other errors have a remedy, and passing over a directory because of one
 // would lose messages without need.
@@ -139,12 +132,10 @@ func (d *stoppedDir) open(ctx context.Context) error {
 
 // readLabels reads the small files that say whose data this is.
 func (d *stoppedDir) readLabels() error {
-	text, _ := os.ReadFile(filepath.Join(d.real, featuresFile)) // without it the replay meets the unknown command
-	if text, ok := checked(text); ok {
-		for name := range strings.FieldsSeq(string(text)) {
-			if !slices.Contains(engine.Features(), engine.Feature(name)) {
-				return fmt.Errorf("%w, which has the feature %.100q", errNewer, name)
-			}
+	required, _ := readFeatures(d.real) // without the file the replay meets the unknown command
+	for _, name := range required {
+		if !slices.Contains(engine.Features(), engine.Feature(name)) {
+			return fmt.Errorf("%w, which has the feature %.100q", errNewer, name)
 		}
 	}
 	if why, err := os.ReadFile(filepath.Join(d.real, damagedFile)); err == nil {
@@ -159,38 +150,6 @@ func (d *stoppedDir) readLabels() error {
 		d.Cluster = record.Cluster
 	}
 	return cmp.Or(d.note(err), d.note(checkLibraryFiles(d.real)))
-}
-
-// readIdentity is recordFile.read for a file that must not be opened for writing.
-func readIdentity(dir string) (r identity.Record, found bool, _ error) {
-	path := filepath.Join(dir, identityFile)
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return r, false, nil
-	}
-	if err != nil {
-		return r, false, err
-	}
-	b = append(b, make([]byte, 2*slotBytes)...) // the checksums tell if it is too short
-	var newest []byte
-	var last uint64
-	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {
-		head := slot[len(recordMagic):]
-		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
-		switch {
-		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
-		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
-		case !bytes.HasPrefix(slot, []byte(recordMagic)):
-			return r, true, errNewer
-		case seq > last:
-			last = seq
-			newest = head[16 : 16+length]
-		}
-	}
-	if json.Unmarshal(newest, &r) != nil {
-		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
-	}
-	return r, true, err
 }
 
 func (d *stoppedDir) openLogs() error {

@@ -32,7 +32,7 @@ type peerView struct {
 type peers struct {
 	mu      sync.Mutex // guards below; leaf
 	views   map[uint64]peerView
-	turning chan struct{}
+	changes chan struct{}
 }
 
 // view returns what is known about a member.
@@ -48,10 +48,10 @@ func (p *peers) view(node uint64) peerView {
 func (p *peers) changed() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.turning == nil {
-		p.turning = make(chan struct{})
+	if p.changes == nil {
+		p.changes = make(chan struct{})
 	}
-	return p.turning
+	return p.changes
 }
 
 // update changes the view of a member. change runs under the lock of the table.
@@ -92,8 +92,22 @@ func (p *peers) announce() {
 }
 
 func (p *peers) announceLocked() {
-	if p.turning != nil {
-		close(p.turning)
-		p.turning = nil
+	if p.changes != nil {
+		close(p.changes)
+		p.changes = nil
 	}
+}
+
+// exchanges reports whether Raft messages flow between this node and the member.
+func (v peerView) exchanges() bool { return v.contact == contactUp && v.refusal == nil }
+
+// held reports whether Raft messages wait until one of the two nodes may vote.
+func (v peerView) held() bool { return v.refusal != nil && v.refusal.Kind == refusalHeld }
+
+// accepted returns the hello of a member that is up and exchanges Raft messages with this node, or nil.
+func (v peerView) accepted() *hello {
+	if v.contact != contactUp || v.refusal != nil || v.earlier {
+		return nil
+	}
+	return v.hello
 }

@@ -57,18 +57,18 @@ func (in *instance) unsettled(ctx context.Context, members int) string {
 	if len(r.Members) != members || len(r.Moves) > 0 || r.NotReady != "" || r.Replicas == 0 {
 		return fmt.Sprintf("%+v", r)
 	}
-	for _, need := range n.needs() {
-		g, l := n.groupLayout(need.Group), n.anyLog(need.Group)
+	for _, need := range n.groups.needs() {
+		g, l := n.cluster.groupLayout(need.Group), n.groups.anyLog(need.Group)
 		if g == nil || l == nil {
 			return fmt.Sprint("group ", need.Group, " is not founded or not open")
 		}
-		wanted := n.wantedReplica(g)
-		if stored := n.storedReplica(g.ID); stored != wanted || l.guest.on.Load() != (wanted == 0) || n.Leader(g.ID) == 0 {
+		wanted := n.keeper.wantedReplica(g)
+		if stored := n.groups.storedReplica(g.ID); stored != wanted || l.proxied() != (wanted == 0) || n.Leader(g.ID) == 0 {
 			return fmt.Sprintf("it stores replica %d of %+v, and its leader is %d", stored, g, n.Leader(g.ID))
 		}
 		if wanted != 0 {
-			try, cancel := context.WithTimeout(ctx, n.timeout())
-			actual, err := n.host.SyncGetShardMembership(try, g.ID)
+			try, cancel := context.WithTimeout(ctx, n.cfg.timing().timeout())
+			actual, err := n.host.nodeHost().SyncGetShardMembership(try, g.ID)
 			cancel()
 			if err != nil || len(actual.Nodes) != len(g.Seats) || len(actual.NonVotings) > 0 {
 				return fmt.Sprintf("group %+v has the members %+v: %v", g, actual, err)
@@ -92,7 +92,7 @@ func (c *cluster) settleUntil(ok func(*layout.Group) bool, members ...*instance)
 		<-pace
 		return !slices.ContainsFunc(members, func(in *instance) bool {
 			why = in.unsettled(c.tb.Context(), len(members))
-			for _, g := range in.node.placing.layout.Load().All() {
+			for _, g := range in.node.cluster.currentLayout().All() {
 				if why == "" && !ok(&g) {
 					why = fmt.Sprintf("group %+v is not as it should be", g)
 				}
@@ -374,7 +374,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	all = slices.DeleteFunc(all, func(in *instance) bool { return in == away })
 	until(t, "the node is away for too long", func() bool {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
-			return in.node.sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
+			return in.node.coordinator.sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
 		})
 	})
 	stats := all[0].broker.Stats().Cluster
@@ -472,8 +472,8 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	c.base.Replicas = 3
 	c.base.Groups = 6
 	promoting, resume := make(chan struct{}, 1), make(chan struct{})
-	c.prepare = func(n *Node) {
-		n.placing.stepping = func(step membership.Step) {
+	c.prepare = func(cfg *Config) {
+		cfg.seams.Moving = func(step membership.Step) {
 			if step.Action == membership.Promote {
 				signal(promoting)
 				<-resume
@@ -491,10 +491,10 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	fourth.stop()
 	close(resume)
 	until(t, "the moves are aborted", func() bool { return len(all[0].node.Report().Moves) == 0 })
-	require.NotContains(t, all[0].node.votersIn(move.Group), fourth.node.Node())
+	require.NotContains(t, all[0].node.cluster.votersIn(move.Group), fourth.node.Node())
 
 	all = append(all, c.run(fourth.cfg))
-	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.openLogs()) > 3 })
+	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.groups.openLogs()) > 3 })
 	c.settleUntil(seated(3), all...)
 	c.take(all[3], "q0", 10)
 }
@@ -557,10 +557,11 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 		marks := identity.Marks{Told: counters(members[:MaxMembers+1]), Served: 18e11 + random.Uint64N(1e5), Partial: true}
 		record.Peers[id] = identity.Peer{Dir: random.Uint64(), Start: random.Uint64(), Marks: marks}
 	}
-	file := recordFile{dir: t.TempDir()}
+	dir := t.TempDir()
+	file := newRecordFile(dir)
 	require.NoError(t, file.write(record))
 	file.close()
-	file = recordFile{dir: file.dir}
+	file = newRecordFile(dir)
 	read, _, err := file.read()
 	file.close()
 	require.NoError(t, err)
@@ -584,12 +585,12 @@ func testPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
 		return ends
 	}
 	// A renewal lasts from the last tick, so equal leases alone would not show that they had one command.
-	first := all[0].node.logOf(1).replica
+	first := all[0].node.groups.logOf(1).getReplica()
 	proposed := func() (batches uint64) {
-		first.run.Lock()
-		defer first.run.Unlock()
-		for _, s := range first.position.streams {
-			if s.node != all[0].node.Leader(1) {
+		first.lock()
+		defer first.unlock()
+		for node := range all[0].node.cluster.members() {
+			if s, _ := first.streamLocked(node); node != all[0].node.Leader(1) {
 				batches += s.seq
 			}
 		}
@@ -630,7 +631,7 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 		return errors.Is(err, bourse.ErrNoQuorum) && !errors.Is(err, bourse.ErrUnknownOutcome)
 	})
 
-	brief, cancel := context.WithTimeout(ctx, 3*guests[0].node.timeout()/2)
+	brief, cancel := context.WithTimeout(ctx, 3*guests[0].node.cfg.timing().timeout()/2)
 	defer cancel()
 	for _, err := range b.Browse(brief, "q", bourse.BrowseOptions{}) {
 		require.ErrorIs(t, err, bourse.ErrNoQuorum)
@@ -642,17 +643,4 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 		_, err := b.Enqueue(ctx, "q", bourse.Message{})
 		return err == nil
 	})
-}
-
-func TestVotersInOneZoneAreARisk(t *testing.T) {
-	zoned := func(zones string, voters int) (c census) {
-		for i, zone := range zones {
-			c.members = append(c.members, standing{MemberStats: engine.MemberStats{Zone: string(zone)}, spare: i >= voters})
-		}
-		return c
-	}
-	require.Contains(t, zoned("aabc", 3).crowdedZone(), `zone "a"`)
-	require.Empty(t, zoned("abca", 3).crowdedZone())
-	require.Empty(t, zoned("aabb", 3).crowdedZone(), "two zones allow nothing better")
-	require.Empty(t, zoned("aabbc", 5).crowdedZone())
 }

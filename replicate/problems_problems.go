@@ -50,17 +50,21 @@ type problems struct {
 	heard   map[problemKey]engine.Problem // what other members report; it is not passed on, or it would never end
 }
 
+// problemKey identifies a problem.
 type problemKey struct {
 	kind problemKind
 	node uint64
 }
+
+// newProblems returns an empty list that logs to log.
+func newProblems(log *slog.Logger) *problems { return &problems{log: log} }
 
 // raise reports a problem until clear. Raising it again only replaces the text.
 func (p *problems) raise(kind problemKind, node uint64, text string) {
 	text = printable(text, maxProblemBytes) // it may quote a peer
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := problemKey{kind, node}
+	key := problemKey{kind: kind, node: node}
 	if p.formerLocked(node) {
 		return
 	}
@@ -77,7 +81,7 @@ func (p *problems) raise(kind problemKind, node uint64, text string) {
 func (p *problems) clear(kind problemKind, node uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := problemKey{kind, node}
+	key := problemKey{kind: kind, node: node}
 	if _, known := p.open[key]; known {
 		delete(p.open, key)
 		p.log.Info("a problem of the cluster is over", "kind", kind, "node", node)

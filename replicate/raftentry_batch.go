@@ -3,12 +3,8 @@ package replicate
 import (
 	"encoding/binary"
 	"fmt"
-	"time"
-
-	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // One Raft entry holds one batch:
@@ -39,68 +35,13 @@ const (
 )
 
 const (
-	// MaxCommandBytes is the maximum length of a command.
-	MaxCommandBytes = 32 << 20
+	// maxCommandBytes is the maximum length of a command.
+	maxCommandBytes = 32 << 20
 
-	batchBytes   = 64 << 10           // maximum size of a batch with several commands
-	batchRoom    = batchBytes + 4<<10 // so that the command which does not fit any more seldom needs a copy of all
-	batchEntries = 4096               // maximum number of commands in a batch
-	refBits      = 24                 // bits of a Ref for the offset in the Raft entry; the others are the index of the entry
+	batchBytes   = 64 << 10 // maximum size of a batch with several commands
+	batchEntries = 4096     // maximum number of commands in a batch
+	refBits      = 24       // bits of a Ref for the offset in the Raft entry; the others are the index of the entry
 )
-
-// batch is a batch of commands on its way into the log.
-type batch struct {
-	payload []byte
-	props   []bourse.Proposal // one for each command
-
-	urgent bool      // it has a command that cannot wait, see linger.go; guarded by shardLog.mu, like sendAt
-	sendAt time.Time // the end of its linger; zero: that has not begun
-
-	epoch, seq uint64 // set when first sent
-	copies     int    // further attempts that may be on their way into the log too; guarded by shardLog.mu
-
-	// owned by the log's goroutine
-	result *dragonboat.RequestState // the running attempt to send it; nil: there is none
-}
-
-func newBatch(room int) *batch {
-	return &batch{payload: wire.Unzeroed(batchHeader + room)[:batchHeader]}
-}
-
-// add appends p's command and returns its length.
-func (b *batch) add(p bourse.Proposal) int {
-	at := len(b.payload)
-	if at > batchBytes/16 && cap(b.payload) < batchRoom { // one copy in the place of ten
-		b.payload = append(wire.Unzeroed(batchRoom)[:0], b.payload...)
-	}
-	b.payload = p.AppendTo(append(b.payload, 0, 0, 0, 0))
-	n := len(b.payload) - at - lengthBytes
-	binary.LittleEndian.PutUint32(b.payload[at:], uint32(n))
-	b.props = append(b.props, p)
-	return n
-}
-
-// drop removes the last command, which has n bytes, and returns it.
-func (b *batch) drop(n int) (bourse.Proposal, []byte) {
-	last := len(b.props) - 1
-	p, end := b.props[last], len(b.payload)
-	b.props[last] = nil
-	b.props = b.props[:last]
-	b.payload = b.payload[:end-n-lengthBytes]
-	return p, b.payload[end-n : end]
-}
-
-// full reports whether the batch takes no further command.
-func (b *batch) full() bool { return len(b.payload) >= batchBytes || len(b.props) >= batchEntries }
-
-// seal fills in the header. epoch may be the number of a stream.
-func (b *batch) seal(epoch, seq uint64, attempt uint32) {
-	kind := byte(batchCommands)
-	if epoch&streamBit != 0 {
-		kind = batchStreamed
-	}
-	putHeader(b.payload, header{kind, epoch, seq, attempt, uint32(len(b.props))})
-}
 
 type header struct {
 	kind       byte
@@ -137,39 +78,6 @@ func beginning(stream, before, node uint64) []byte {
 	b := make([]byte, batchHeader, batchHeader+8)
 	putHeader(b, header{kind: batchBegins, epoch: stream, seq: before})
 	return binary.LittleEndian.AppendUint64(b, node)
-}
-
-// note is what nodes tell each other about a handover. In the log it is the opening of epoch 0, which every release passes over as stale.
-// The sequence is the term. Behind the header come the verb, 1, the call, 8, and the node, 8.
-type note struct {
-	verb byte
-	term uint64 // of the leader that is to go
-	call uint64 // a random number, which the answers repeat
-	node uint64 // in a call the successor, or 0 for any; in an answer its sender
-}
-
-const (
-	noteWants     = 1 // a call of the successor
-	noteOffers    = 2 // a call of the leader
-	noteWilling   = 3 // an answer of a node that would lead
-	noteUnwilling = 4 // an answer of any other
-
-	noteBytes = batchHeader + 17
-)
-
-func (n note) encode() []byte {
-	b := make([]byte, batchHeader, noteBytes)
-	putHeader(b, header{kind: batchOpens, seq: n.term})
-	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(append(b, n.verb), n.call), n.node)
-}
-
-// noteOf decodes the entry b with the header h, if it is a note.
-func noteOf(h header, b []byte) (note, bool) {
-	if h.kind != batchOpens || h.epoch != 0 || len(b) < noteBytes {
-		return note{}, false
-	}
-	b = b[batchHeader:]
-	return note{b[0], h.seq, binary.LittleEndian.Uint64(b[1:]), binary.LittleEndian.Uint64(b[9:])}, true
 }
 
 // nodeOf reads the NodeID behind the header of a batch that begins a stream.
@@ -221,9 +129,31 @@ func commands(dst []bourse.Entry, payload []byte, h header, index, first uint64)
 	return dst
 }
 
-// take is add for a command that is already encoded.
-func (b *batch) take(p bourse.Proposal, cmd []byte) {
-	b.payload = binary.LittleEndian.AppendUint32(b.payload, uint32(len(cmd)))
-	b.payload = append(b.payload, cmd...)
-	b.props = append(b.props, p)
+// streamBit is set in the numbers of streams, and not in those of epochs.
+const streamBit = 1 << 63
+
+func refAt(index uint64, offset uint32) bourse.Ref {
+	return bourse.Ref(index<<refBits | uint64(offset))
 }
+
+func splitRef(ref bourse.Ref) (index uint64, offset uint32) {
+	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
+}
+
+// relayable reports whether an entry is one that a guest proposes. Any other could end the process of every replica.
+func relayable(entry []byte) bool {
+	return len(entry) >= batchHeader && entry[0] == batchVersion &&
+		(entry[1] == batchStreamed || entry[1] == batchBegins && len(entry) == batchHeader+8)
+}
+
+// forgetting encodes the entry that ends the stream of a removed node.
+func forgetting(node uint64) []byte {
+	return binary.LittleEndian.AppendUint64(bareBatch(batchForgets), node)
+}
+
+// entryBytes is what an entry counts at least when logs are measured, since each entry takes memory.
+const entryBytes = 256
+
+// flightBatches is the maximum number of batches of one stream or epoch that are proposed and not applied yet. It is part of the protocol:
+// replicas keep the answers to that many batches for the nodes that have no replica.
+const flightBatches = 32

@@ -12,15 +12,15 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// The leader of a group carries out its moves, since only a replica can change the members of a group.
-
-// mover is the state of that.
+// mover carries out the moves of one group while this node leads it, since only a replica can change the members of a group.
 type mover struct {
+	env *keeperEnv
+	log *shardLog
+
 	aligned atomic.Pointer[alignment] // at which nothing was left to do
-	yieldTo atomic.Uint64             // the node that should lead, since this one is to be removed; taken by run
 	ceiling atomic.Uint64             // see withoutOwnRemoval; 0: none
 
-	// guarded by shardLog.tending
+	// guarded by the lock of shardLog.tryTend
 	yields  int
 	yieldAt time.Time // no further attempt to hand over before
 }
@@ -29,105 +29,101 @@ type mover struct {
 type alignment struct{ group, table uint64 }
 
 // hasSteps reports whether this node leads the group, and has not yet found it in line with the layout.
-func (l *shardLog) hasSteps(g *layout.Group) bool {
-	at := l.mover.aligned.Load()
-	leader, _ := l.ledBy()
-	return leader == l.node.cfg.NodeID && (at == nil || *at != alignment{g.Version, l.node.transport.table().Version})
+func (m *mover) hasSteps(g *layout.Group) bool {
+	at := m.aligned.Load()
+	leader, _ := m.log.ledBy()
+	return leader == m.env.NodeID && (at == nil || *at != alignment{g.Version, m.env.Cluster.table().Version})
 }
 
 // takeStep takes the steps that are possible now. It pauses if one has to wait.
-func (l *shardLog) takeStep(ctx context.Context, g *layout.Group) {
-	n := l.node
-	table := n.transport.table()
-	try, cancel := context.WithTimeout(ctx, 2*n.timeout())
+func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
+	table := m.env.Cluster.table()
+	try, cancel := context.WithTimeout(ctx, 2*m.env.Timing.timeout())
 	defer cancel()
-	l.mu.Lock()
-	reign := l.reign.current()
-	l.mu.Unlock()
-	defer context.AfterFunc(reign, cancel)() // a request that went to an earlier leader is never answered
+	defer context.AfterFunc(m.log.termContext(), cancel)() // a request that went to an earlier leader is never answered
 	for more := true; more; {
-		actual, err := n.host.SyncGetShardMembership(try, l.shard)
+		actual, err := m.env.Host.nodeHost().SyncGetShardMembership(try, m.log.id())
 		if err != nil {
 			break
 		}
 		members := membership.Group{Voters: actual.Nodes, Spares: actual.NonVotings, Removed: actual.Removed}
-		switch step, outcome := g.Step(members, table, n.mayBeUp); {
+		switch step, outcome := g.Step(members, table, m.env.Cluster.mayBeUp); {
 		case outcome != layout.Open:
 			ended := g.Ended(outcome == layout.Complete, time.Now().UnixMilli())
-			if n.proposeLayout(ctx, layout.Change{Groups: []layout.Group{ended}}) {
+			if proposeLayout(ctx, m.env.Groups, layout.Change{Groups: []layout.Group{ended}}) {
 				return
 			}
 			more = false
 		case step.Action == membership.None:
 			more = false
-			if g.Move == nil && n.forgetStreams(try, table, l.shard) == nil {
-				l.mover.yields = 0
-				l.mover.aligned.Store(&alignment{g.Version, table.Version})
+			if g.Move == nil && m.env.Steps.forgetStreams(try, table, m.log.id()) == nil {
+				m.yields = 0
+				m.aligned.Store(&alignment{g.Version, table.Version})
 				return
 			}
-		case step.Action == membership.Remove && step.Node == n.cfg.NodeID:
-			l.yield(g.Occupied())
+		case step.Action == membership.Remove && step.Node == m.env.NodeID:
+			m.yield(g.Occupied())
 			more = false
-		case step.Action == membership.Promote && g.Move.From.Node == n.cfg.NodeID && l.yield(g.Seats):
+		case step.Action == membership.Promote && g.Move.From.Node == m.env.NodeID && m.yield(g.Seats):
 			// A leader goes before the promotion if it can. The group then has an even number of voters for two commits only.
 			more = false
 		default:
-			if hook := n.placing.stepping; hook != nil {
+			if hook := m.env.Moving; hook != nil {
 				hook(step)
 			}
-			more = n.take(try, l.shard, step, actual.ConfigChangeID) == nil
+			more = m.env.Steps.take(try, m.log.id(), step, actual.ConfigChangeID) == nil
 		}
 	}
-	_ = n.pauseFor(ctx, 2*n.cfg.RTT)
+	_ = m.env.Stopper.pauseFor(ctx, 2*m.env.Timing.RTT)
 }
 
 // yield hands the lead to another of some voters, the last one first, since the removal of a leader would cost an election. It returns
 // false if none is up.
-func (l *shardLog) yield(voters []layout.Seat) bool {
-	n, m, now := l.node, &l.mover, time.Now()
-	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Seat) bool { return s.Node == n.cfg.NodeID || !n.mayBeUp(s.Node) })
+func (m *mover) yield(voters []layout.Seat) bool {
+	now := time.Now()
+	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Seat) bool { return s.Node == m.env.NodeID || !m.env.Cluster.mayBeUp(s.Node) })
 	if now.Before(m.yieldAt) || len(others) == 0 {
 		return len(others) > 0
 	}
 	to := others[len(others)-1-m.yields/2%len(others)].Node
 	m.yields++
 	if m.yields%2 == 1 {
-		m.yieldTo.Store(to)
-		l.poke()
+		m.log.yieldTo(to)
 	} else {
-		_ = n.transfer(l.shard, to) // for a group that takes no notes; it is repeated
+		_ = m.log.transferTo(to) // for a group that takes no notes; it is repeated
 	}
-	m.yieldAt = now.Add(n.attempt())
+	m.yieldAt = now.Add(m.env.Timing.attempt())
 	return true
 }
 
 // withoutOwnRemoval is withoutCommits for a group that goes down to one replica. This node's replica applies what comes before its removal,
 // and runs until the layout says that the move is complete.
-func (n *Node) withoutOwnRemoval(all []pb.Message) []pb.Message {
-	current := n.placing.layout.Load()
+func (k *keeper) withoutOwnRemoval(all []pb.Message) []pb.Message {
+	current := k.env.Cluster.currentLayout()
 	for i := range all {
 		m := &all[i]
 		if current == nil || m.Type != pb.Replicate && m.Type != pb.Heartbeat {
 			continue
 		}
 		g := current.Group(m.ShardID)
-		if g == nil || g.Move == nil || g.Move.From.Node != n.cfg.NodeID || len(g.Occupied()) != 2 {
+		if g == nil || g.Move == nil || g.Move.From.Node != k.env.NodeID || len(g.Occupied()) != 2 {
 			continue
 		}
-		l := n.logOf(m.ShardID)
+		l := k.env.Groups.logOf(m.ShardID)
 		if l == nil {
 			continue
 		}
+		mv := k.moverOf(l)
 		for _, e := range m.Entries {
 			var change pb.ConfigChange
 			changes := e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil
 			if changes && change.Type == pb.RemoveNode && change.ReplicaID == m.To {
-				l.mover.ceiling.Store(e.Index - 1)
-			} else if e.Index == l.mover.ceiling.Load()+1 { // another leader has overwritten the removal
-				l.mover.ceiling.Store(0)
+				mv.ceiling.Store(e.Index - 1)
+			} else if e.Index == mv.ceiling.Load()+1 { // another leader has overwritten the removal
+				mv.ceiling.Store(0)
 			}
 		}
-		if ceiling := l.mover.ceiling.Load(); ceiling != 0 {
+		if ceiling := mv.ceiling.Load(); ceiling != 0 {
 			m.Commit = min(m.Commit, ceiling)
 		}
 	}

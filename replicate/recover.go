@@ -2,17 +2,14 @@ package replicate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/offline/export"
 )
 
 // ErrNotConfirmed says that the function given to Recover has declined the plan. Nothing was written.
-var ErrNotConfirmed = errors.New("the recovery was not confirmed")
+var ErrNotConfirmed = errNotConfirmed
 
 // Check verifies the directory of a stopped node: the checksums of its log and snapshots, and that every Raft group replays. It changes
 // nothing, uses no network, and works under any host name and path. No node can start in the directory meanwhile.
@@ -20,16 +17,15 @@ var ErrNotConfirmed = errors.New("the recovery was not confirmed")
 // If anything is corrupt, the error matches ErrDamaged, and the Recovery has all findings and what is intact. For the other errors and for
 // the memory that it needs, see PlanRecovery.
 func Check(ctx context.Context, dir string) (Recovery, error) {
-	var s survey
-	defer s.close()
-	err := s.gather(ctx, []string{dir})
-	if err == nil && s.Corrupt() {
-		err = fmt.Errorf("%s: %w: %w", dir, ErrDamaged, s.Directories[0].Corruption[0])
+	report, err := planRecovery(ctx, []string{dir})
+	r := recoveryOf(report)
+	if err == nil && r.Corrupt() {
+		err = fmt.Errorf("%s: %w: %w", dir, ErrDamaged, r.Directories[0].Corruption[0])
 	}
 	if err != nil {
 		err = withRemedy(fmt.Errorf("replicate: check: %w", err), exists(dir, membersName))
 	}
-	return s.Recovery, err
+	return r, err
 }
 
 // PlanRecovery reads the directories of stopped nodes of one cluster as Check does, and says what survives in them and what may be lost.
@@ -43,29 +39,22 @@ func Check(ctx context.Context, dir string) (Recovery, error) {
 // different clusters or of a newer release, or if all are empty; ErrDamaged if none has a readable copy of the declarations; and otherwise
 // ErrStorage or the error of ctx. The Recovery then has the directories that were read so far.
 func PlanRecovery(ctx context.Context, dirs ...string) (Recovery, error) {
-	var s survey
-	defer s.close()
-	err := s.gather(ctx, dirs)
+	report, err := planRecovery(ctx, dirs)
 	if err != nil {
 		err = fmt.Errorf("replicate: plan a recovery: %w", err)
 	}
-	return s.Recovery, err
+	return recoveryOf(report), err
 }
 
 // Export writes what survives in the directories of stopped nodes as a backup, which bourse.Restore and Restore read. It reads them as
 // PlanRecovery does, and returns the same report and errors, or the error of to. Messages that no directory can read are left out; see
 // Recovery.Corrupt. After an error the archive is incomplete.
 func Export(ctx context.Context, to io.Writer, dirs ...string) (Recovery, error) {
-	var s survey
-	defer s.close()
-	err := s.gather(ctx, dirs)
-	if err == nil {
-		err = s.write(ctx, to)
-	}
+	report, err := exportDirs(ctx, to, dirs)
 	if err != nil {
 		err = fmt.Errorf("replicate: export: %w", err)
 	}
-	return s.Recovery, err
+	return recoveryOf(report), err
 }
 
 // Recover makes a new cluster of one node from the directories that survive of a cluster whose majority is lost for good. It reads them as
@@ -80,63 +69,23 @@ func Export(ctx context.Context, to io.Writer, dirs ...string) (Recovery, error)
 //
 // The errors are ErrNotConfirmed, and those of PlanRecovery and Restore.
 func Recover(ctx context.Context, cfg Config, dirs []string, confirm func(Recovery) bool) (Recovery, error) {
-	var s survey
-	defer s.close()
-	if err := s.recoverInto(ctx, cfg, dirs, confirm); err != nil {
-		return s.Recovery, fmt.Errorf("replicate: recover into %s: %w", cfg.Dir, err)
+	report, err := recoverWith(ctx, cfg, dirs, confirm)
+	if err != nil {
+		err = fmt.Errorf("replicate: recover into %s: %w", cfg.Dir, err)
 	}
-	return s.Recovery, nil
+	return recoveryOf(report), err
 }
 
-func (s *survey) recoverInto(ctx context.Context, cfg Config, dirs []string, confirm func(Recovery) bool) error {
+func recoverWith(ctx context.Context, cfg Config, dirs []string, confirm func(Recovery) bool) (report recoveryReport, _ error) {
 	if confirm == nil {
-		return &bourse.InvalidError{Field: "confirm", Reason: "is nil"}
+		return report, &bourse.InvalidError{Field: "confirm", Reason: "is nil"}
 	}
 	if err := outsideOf(cfg.Dir, dirs); err != nil {
-		return err
+		return report, err
 	}
-	return runImporter(ctx, cfg, nil, func(im *importer) error { // which checks cfg before the long part
-		if err := s.gather(ctx, dirs); err != nil {
-			return err
-		}
-		if !confirm(s.Recovery) {
-			return ErrNotConfirmed
-		}
-		from, to := io.Pipe()
-		written := make(chan error, 1)
-		go func() { // ends with the archive, or when from is closed; waited for below
-			err := s.write(ctx, to)
-			_ = to.CloseWithError(err)
-			written <- err
-		}()
-		err := im.restore(from)
-		_ = from.Close()
-		if cause := <-written; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
-			return cause // restore has only seen the archive end
-		}
+	err := withTarget(cfg, func(to importTarget) (err error) { // cfg is checked before the directories are read, which takes long
+		report, err = recoverInto(ctx, to, dirs, func(plan recoveryReport) bool { return confirm(recoveryOf(plan)) })
 		return err
 	})
-}
-
-// outsideOf refuses a Config.Dir in one of the surviving directories, which would change that directory.
-func outsideOf(target string, dirs []string) error {
-	path, err := realPath(target)
-	for below := ""; err == nil && target != "" && path != below; below, path = path, filepath.Dir(path) {
-		for _, dir := range dirs {
-			if same(dir, path) {
-				return invalid("Dir", "is in the surviving directory %s; give the new node an empty directory of its own", dir)
-			}
-		}
-	}
-	return nil
-}
-
-// write writes the archive. It uses up the machines.
-func (s *survey) write(ctx context.Context, to io.Writer) error {
-	var groups []export.Group
-	for _, g := range s.groups {
-		groups = append(groups, export.Group{Number: g.id.ShardID, Machine: g.state.m, Read: g.read})
-	}
-	_, err := export.Write(ctx, to, groups)
-	return err
+	return report, err
 }

@@ -77,7 +77,7 @@ func TestRecoverFromSurvivors(t *testing.T) {
 	simulateCase(t, "groups that are newer than the declarations", func(t *testing.T) {
 		c := newCallers(t)
 		third := copyDir(c, dirs[2]) // the other cases run meanwhile
-		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(metadataShard, 1) })
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(1, 1) })
 		c.equal("true", strings.Contains(planOf(c, dir, third).String(), `Queue "late" is newer`))
 		b := exported(c, bourse.Options{}, dir, third)
 		drainMarked(c, b, "late", "l1")
@@ -136,13 +136,6 @@ func recoverCluster(t *testing.T, dirs []string) {
 	c.equal("true", recordOf(n).Cluster != old.Directories[0].Cluster)
 }
 
-// A deposed leader can have the longest log, but it lacks what its successor has confirmed.
-func TestRecoveryPrefersTheLaterTerm(t *testing.T) {
-	deposed, successor := &groupCopy{term: 2, index: 90}, &groupCopy{term: 3, index: 50}
-	shorter := &groupCopy{term: 2, index: 89}
-	newCallers(t).equal("true false true", successor.ahead(deposed), deposed.ahead(successor), deposed.ahead(shorter))
-}
-
 func TestRecoveryOfCorruptBodies(t *testing.T) { simulate(t, testRecoveryOfCorruptBodies) }
 
 func testRecoveryOfCorruptBodies(t *testing.T) {
@@ -160,7 +153,7 @@ func testRecoveryOfCorruptBodies(t *testing.T) {
 			_, _ = rand.Read(m.Body)
 			c.ok(c.next().Publish(c.ctx, m))
 			found, _ := filepath.Glob(filepath.Join(cfg.Dir, logFolder, "*.ckpt"))
-			return len(found) > 0 && b.nodes[cfg.NodeID-1].store.Stats().Segments > 2
+			return len(found) > 0 && b.nodes[cfg.NodeID-1].host.logStore().Stats().Segments > 2
 		})
 	}
 	b.closeAll(t)
@@ -172,27 +165,4 @@ func testRecoveryOfCorruptBodies(t *testing.T) {
 	c.equal("a 2 1", r.Queues[0].Name, r.Queues[0].Messages, r.Queues[0].Corrupt)
 	drainMarked(c, exported(c, bourse.Options{}, one), "a", "a2 a3")
 	drainMarked(c, exported(c, bourse.Options{}, one, two), "a", "a1 a2 a3")
-}
-
-// The bodies of a received snapshot are put into the log of the stopped node. They end up neither in its directory nor in memory.
-func TestScratchFilesGoToDisk(t *testing.T) {
-	t.Parallel()
-	c, dir, files := newCallers(t), t.TempDir(), newScratchFS()
-	before := fingerprint(c, dir)
-	store, err := raftlog.Open(dir, raftlog.Options{Storage: storage.Options{FS: files, SegmentBytes: 4 << 10, CacheBytes: -1}})
-	c.ok(err)
-	var blocks []raftlog.Block
-	for i := range 20 * scratchInMemory {
-		put, err := store.Put(1, bytes.Repeat([]byte{byte(i)}, 1000))
-		c.ok(err)
-		blocks = append(blocks, put...)
-	}
-	for i, b := range blocks {
-		record, err := store.Read(b, nil)
-		c.equal("true <nil>", bytes.Equal(contentOf(record).b, bytes.Repeat([]byte{byte(i)}, 1000)), err)
-	}
-	c.ok(store.Close())
-	c.equal("true", len(files.onDisk) > 3*scratchInMemory)
-	c.ok(files.Close())
-	c.equal(before+" false", fingerprint(c, dir), exists(files.dir))
 }

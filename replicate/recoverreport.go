@@ -57,60 +57,24 @@ type RecoveryQueue struct {
 	Undeclared bool   // it is newer than the surviving declarations; it continues without bindings
 }
 
-func (g RecoveryGroup) hasMajority() bool { return g.Present > g.Voters/2 }
+// recoveryOf converts a report to the public types.
+func recoveryOf(report recoveryReport) Recovery {
+	r := Recovery{Majority: report.Majority, Risks: report.Risks}
+	for _, d := range report.Directories {
+		r.Directories = append(r.Directories, RecoveryDir(d))
+	}
+	for _, g := range report.Groups {
+		r.Groups = append(r.Groups, RecoveryGroup(g))
+	}
+	for _, q := range report.Queues {
+		r.Queues = append(r.Queues, RecoveryQueue(q))
+	}
+	return r
+}
 
 // Corrupt reports whether corruption was found in any directory, even if the others make up for it.
 func (r Recovery) Corrupt() bool {
 	return slices.ContainsFunc(r.Directories, func(d RecoveryDir) bool { return len(d.Corruption) > 0 })
-}
-
-// assess sets Majority and Risks.
-func (r *Recovery) assess() {
-	risk := func(format string, args ...any) { r.Risks = append(r.Risks, fmt.Sprintf(format, args...)) }
-	var short []RecoveryGroup
-	uncommitted, unacked := 0, 0
-	for _, g := range r.Groups {
-		uncommitted += g.Uncommitted
-		if !g.hasMajority() {
-			short = append(short, g)
-		}
-	}
-	r.Majority = len(short) == 0
-	if !r.Majority {
-		risk("%d of %d Raft groups have no intact copies from a majority of their voters. Confirmed messages that only the other nodes "+
-			"stored are lost, and messages whose acks only they stored are delivered again. This affects at least everything after the "+
-			"last command of each queue. A dead letter that moved between two groups at that time can be missing or doubled.",
-			len(short), len(r.Groups))
-		if short[0].Shard == metadataShard {
-			risk("Declarations and deletions after %s may be missing, and schedules may run again.", timeText(short[0].LastActive))
-		}
-	}
-	for _, q := range r.Queues {
-		unacked += q.Unacked
-		if q.Corrupt > 0 {
-			risk("Queue %q loses %d messages that are corrupt in every directory.", q.Name, q.Corrupt)
-		}
-		if q.Missing {
-			risk("Queue %q is in no surviving copy of group %d, and continues empty.", q.Name, q.Shard)
-		}
-		if q.Undeclared {
-			risk("Queue %q is newer than the surviving declarations. It keeps its messages; declare its bindings again.", q.Name)
-		}
-	}
-	if unacked > 0 {
-		risk("%d unacked messages are delivered again, and each counts one failure.", unacked)
-	}
-	if uncommitted > 0 {
-		risk("%d log entries are kept although they are not known to be committed. A call whose outcome was unknown may take effect.",
-			uncommitted)
-	}
-}
-
-func timeText(t time.Time) string {
-	if t.IsZero() {
-		return "unknown"
-	}
-	return t.UTC().Format(time.RFC3339)
 }
 
 // listedCorruption is how many findings of one directory Contents prints.

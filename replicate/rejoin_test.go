@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,8 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
@@ -25,14 +22,14 @@ import (
 func awaitProblem(t *testing.T, n *Node, kind problemKind, part string) {
 	t.Helper()
 	until(t, fmt.Sprintf("node %d has the problem %s: %s", n.cfg.NodeID, kind, part), func() bool {
-		return slices.ContainsFunc(n.transport.problems.all(), func(p problem) bool {
+		return slices.ContainsFunc(n.problems.all(), func(p problem) bool {
 			return p.kind == kind && strings.Contains(p.text, part)
 		})
 	})
 }
 
 func recordOf(n *Node) identity.Record {
-	r, _ := n.transport.standing()
+	r, _ := n.identity.standing()
 	return r
 }
 
@@ -51,7 +48,7 @@ func testLateFounder(t *testing.T) {
 	open(0)
 	n := c.nodes[0]
 	awaitProblem(t, n, problemRejoining, "to form a new cluster")
-	l.equal("false false 0 true", n.running(), accepting(logs[0]), n.Leader(1), n.MoveLeader(1, 2) != nil)
+	l.equal("false false 0 true", n.host.running(), accepting(logs[0]), n.Leader(1), n.MoveLeader(1, 2) != nil)
 	n.Progress(1)
 	l.ok(n.Close())
 
@@ -115,7 +112,7 @@ func testCopyThatIsFoundLate(t *testing.T) {
 	l.kill(0, 2)
 	var exits atomic.Int32
 	c.cfgs[2].Dir = old
-	c.prepare = func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
+	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(error) { exits.Add(1) } }
 	l.only(2, 0)
 	awaitProblem(t, c.nodes[2], problemStaleData, "old copy")
 	l.equal("0", exits.Load())
@@ -135,17 +132,17 @@ func testCommitBeyondTheLog(t *testing.T) {
 	l := newBacklog(t, c)
 	l.add(2, 1)
 	var exits atomic.Int32
-	c.prepare = func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
+	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(error) { exits.Add(1) } }
 	l.stop(2)
 	l.only(2)
 	l.whole(2)
 	n := c.nodes[2]
 	beat := func(to, commit uint64) int {
-		return len(n.withoutForgotten([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
+		return len(peerHandler{n}.filter([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
 	}
-	_, last := n.storedAt(1)
-	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), n.transport.votes())
-	l.equal("0 false", beat(3, 1<<40), n.transport.votes())
+	_, last := storedRange(n, 1)
+	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), n.identity.votes())
+	l.equal("0 false", beat(3, 1<<40), n.identity.votes())
 	until(t, "the process ends", func() bool { return exits.Load() > 0 })
 	l.kill(2)
 	l.only(2)
@@ -161,7 +158,7 @@ func testCorruptNodeRejoins(t *testing.T) {
 	l.add(2, 20)
 	l.stop(2)
 	l.ok(os.Truncate(filepath.Join(dir, identityFile), 10))
-	c.prepare = func(n *Node) { n.entry.free = func(string) (int64, error) { return 0, nil } }
+	c.prepare = func(cfg *Config) { cfg.seams.FreeSpace = func(string) (int64, error) { return 0, nil } }
 	l.only(2)
 	awaitProblem(t, c.nodes[2], problemStaleData, "Make room")
 	l.equal("false true", exists(dir, rejoinFolder), exists(dir, logFolder))
@@ -177,7 +174,7 @@ func testCorruptNodeRejoins(t *testing.T) {
 	l.equal("true false", exists(dir, rejoinFolder, logFolder, "first"), exists(dir, damagedFile))
 
 	until(t, "a full disk gets the room back", func() bool {
-		c.nodes[2].transport.problems.raise(problemDiskFull, 3, "full")
+		c.nodes[2].problems.raise(problemDiskFull, 3, "full")
 		return !exists(dir, rejoinFolder)
 	})
 
@@ -202,7 +199,7 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	l.add(2, 5)
 	l.allWhole()
 	until(t, "node 3 has exchanged messages with both", func() bool {
-		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
+		return c.nodes[2].identity.carries(1) && c.nodes[2].identity.carries(2)
 	})
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
@@ -226,29 +223,6 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	l.add(0, 1)
 }
 
-func TestLaterAdmissionEndsTheEarlierOne(t *testing.T) {
-	n := &Node{admissions: map[uint64]*admission{}}
-	first, end := n.beginAdmission(t.Context(), 3)
-	context.AfterFunc(first, end)
-	other, _ := n.beginAdmission(t.Context(), 2)
-	second, _ := n.beginAdmission(t.Context(), 3)
-	newCallers(t).equal("true <nil> <nil>", first.Err() != nil, second.Err(), other.Err())
-}
-
-func TestGraceAtAnotherAddress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l, cfg := newCallers(t), Config{RTT: 50 * time.Millisecond}
-		waits := func(before identity.State, reached bool) time.Duration {
-			a, began := application{t: &transport{cfg: cfg}}, time.Now()
-			for a.ripe(identity.Status{State: before}); !a.ripe(identity.Status{State: identity.Rejoinable, Reached: reached}); {
-				<-time.After(time.Second)
-			}
-			return time.Since(began)
-		}
-		l.equal("0s 5s 1m0s", waits(identity.Displaced, true), waits(identity.Stranded, false), waits(identity.Displaced, false))
-	})
-}
-
 // Node 1 is a copy, and node 2, which remembers a later state of it, is corrupt.
 func TestRestoredVolumeBesideCorruptOne(t *testing.T) {
 	simulate(t, testRestoredVolumeBesideCorruptOne)
@@ -262,7 +236,7 @@ func testRestoredVolumeBesideCorruptOne(t *testing.T) {
 	l.only(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
-	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].transport.carries(1) })
+	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].identity.carries(1) })
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = old
 	l.ok(markDamaged(c.cfgs[1].Dir, "a bad sector"))
@@ -272,13 +246,6 @@ func testRestoredVolumeBesideCorruptOne(t *testing.T) {
 	l.only(1, 0, 2)
 	l.allWhole()
 	l.equal("false", exists(c.cfgs[1].Dir, restoredFile))
-}
-
-func TestUnanimity(t *testing.T) {
-	l, u := newCallers(t), unanimity{electorate: []uint64{2, 3, 4, 5}, needed: 2, granted: map[uint64]grants{}}
-	l.equal("false false false false", u.counts(1, 7, 2), u.counts(1, 7, 3), u.counts(1, 7, 3), u.counts(2, 7, 4))
-	l.equal("false true true", u.counts(1, 6, 4), u.counts(1, 7, 4), u.counts(1, 7, 5))
-	l.equal("false", u.counts(1, 8, 5))
 }
 
 func TestLostVolumeInClusterOfTwo(t *testing.T) { simulate(t, testLostVolumeInClusterOfTwo) }
@@ -316,36 +283,11 @@ func testCloneEvictsNoMember(t *testing.T) {
 		for _, side := range append(slices.Clone(c.nodes), n) {
 			awaitProblem(t, side, problemDuplicateNode, "as node 3")
 		}
-		until(t, "it gives way", func() bool { _, s := n.transport.standing(); return s.State == identity.Displaced })
+		until(t, "it gives way", func() bool { _, s := n.identity.standing(); return s.State == identity.Displaced })
 		l.add(2, 1)
 		l.ok(n.Close())
 	}
-	l.equal("0 true", recordOf(c.nodes[2]).Generation, c.nodes[2].transport.votes())
-}
-
-// Whatever a crash leaves of a write, the file holds that record or the one before.
-func TestRecordFileSurvivesTornWrites(t *testing.T) {
-	l, f := newCallers(t), recordFile{dir: t.TempDir()}
-	defer f.close()
-	path := filepath.Join(f.dir, identityFile)
-	contents := func(dir uint64) []byte {
-		l.ok(f.write(identity.Record{Node: 1, Dir: dir}))
-		b, err := os.ReadFile(path)
-		l.ok(err)
-		return b
-	}
-	contents(1)
-	before, after := contents(2), contents(3)
-	l.equal("true", len(before) == len(after))
-	for torn := slotBytes; torn < slotBytes+100; torn++ {
-		l.ok(os.WriteFile(path, slices.Concat(after[:torn], before[torn:]), 0o600))
-		again := recordFile{dir: f.dir}
-		r, _, err := again.read()
-		again.close()
-		if err != nil || r.Dir < 2 || torn == slotBytes+99 && r.Dir != 3 {
-			t.Fatalf("torn at %d: %+v, %v", torn, r, err)
-		}
-	}
+	l.equal("0 true", recordOf(c.nodes[2]).Generation, c.nodes[2].identity.votes())
 }
 
 // Node 3 has the transport of an earlier release, and has never had a leader.

@@ -39,8 +39,6 @@ func newBacklog(t *testing.T, c *cluster) *backlog {
 	return l
 }
 
-func bodyOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "body %d;", i), 1+i%150) }
-
 func (l *backlog) add(node, n int) {
 	l.Helper()
 	var batch []bourse.Message
@@ -87,11 +85,11 @@ func (l *backlog) cut() {
 		if n == nil {
 			continue
 		}
-		for _, log := range n.openLogs() {
+		for _, log := range n.groups.openLogs() {
 			l.ok(log.CatchUp(ctxOf(l.T))) // or a follower would keep the last entries
 			until(l, "a snapshot is taken", func() bool {
 				log.say(note{})
-				_, err := n.host.SyncRequestSnapshot(ctxOf(l.T), log.shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+				_, err := n.host.nodeHost().SyncRequestSnapshot(ctxOf(l.T), log.id(), dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 				return err == nil
 			})
 		}
@@ -105,7 +103,7 @@ func TestReplaceAllNodes(t *testing.T) {
 	c.pebble = []uint64{1, 2, 3}
 	c.secure(t)
 	l := newBacklog(t, c)
-	l.equal("true", c.nodes[0].store == nil)
+	l.equal("true", c.nodes[0].host.logStore() == nil)
 	c.pebble = nil
 	l.add(0, 2000)
 	l.is(Replace(l.ctx, c.cfgs[0]), bourse.ErrDirInUse)
@@ -121,7 +119,7 @@ func TestReplaceAllNodes(t *testing.T) {
 		l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		l.ok(l.resume())
 		l.whole(i)
-		l.equal("true", c.nodes[i].store != nil && c.nodes[i].replicaID(1) != uint64(i+1))
+		l.equal("true", c.nodes[i].host.logStore() != nil && c.nodes[i].cluster.replicaID(1) != uint64(i+1))
 		l.add(i, 10)
 		l.ok(l.b.at(i).Declare(ctxOf(t), bourse.Queue{Name: fmt.Sprint("group", round)}))
 	}

@@ -3,6 +3,10 @@ package replicate
 import (
 	"maps"
 	"slices"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
@@ -19,27 +23,37 @@ func init() {
 	}
 }
 
-func installHooks(n *Node) {
-	hooks := n.cfg.seams.Hooks
-	n.changes.proposing = hooks.Proposing
-	n.changes.promoting = hooks.Promoting
-	n.placing.distort = hooks.Planning
-	n.placing.stepping = hooks.Moving
-}
-
 func inspect(n *Node) seam.State {
-	s := seam.State{Table: n.transport.table()}
-	if !n.running() {
+	s := seam.State{Table: n.cluster.table()}
+	if !n.host.running() {
 		return s
 	}
-	s.Replica = n.replicaID(1)
-	if n.store != nil {
-		s.LogBytes = int64(n.store.Stats().Written)
+	s.Replica = n.cluster.replicaID(1)
+	if store := n.host.logStore(); store != nil {
+		s.LogBytes = int64(store.Stats().Written)
 	}
-	s.Groups = []seam.Group{{ID: 1, Voters: slices.Sorted(maps.Keys(n.voters())), Intact: true}}
-	for _, g := range n.placing.layout.Load().All() {
-		voters := slices.Sorted(maps.Keys(n.votersIn(g.ID)))
+	s.Groups = []seam.Group{{ID: 1, Voters: slices.Sorted(maps.Keys(n.cluster.voters())), Intact: true}}
+	for _, g := range n.cluster.currentLayout().All() {
+		voters := slices.Sorted(maps.Keys(n.cluster.votersIn(g.ID)))
 		s.Groups = append(s.Groups, seam.Group{ID: g.ID, Voters: voters, Intact: s.Table != nil && g.Assured(s.Table) == len(voters)})
 	}
 	return s
+}
+
+// hostWithSeams returns the Raft host as the logs of the groups use it.
+func (n *Node) hostWithSeams() groupHost {
+	if n.cfg.seams.Propose == nil {
+		return n.host
+	}
+	return interceptedHost{raftHost: n.host, intercept: n.cfg.seams.Propose(n.host.propose)}
+}
+
+// interceptedHost passes the proposals of the logs through a test.
+type interceptedHost struct {
+	*raftHost
+	intercept seam.ProposeFunc
+}
+
+func (h interceptedHost) propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
+	return h.intercept(s, entry, timeout)
 }

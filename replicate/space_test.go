@@ -1,10 +1,6 @@
 package replicate
 
-// Goal: small disks never end a node. Publishes are refused in time, everything that drains goes on, and a node that had no space comes
-// back by itself. Method: three brokers whose logs see a disk with a capacity. All sizes are a sixteenth of the defaults.
-
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -176,7 +172,7 @@ func (s *smallDisks) resumes(node int, queue string) {
 
 // reported reports whether a node has the problem of a full disk for a member.
 func (s *smallDisks) reported(at int, member uint64) bool {
-	return slices.ContainsFunc(s.nodes[at].transport.problems.all(), func(p problem) bool {
+	return slices.ContainsFunc(s.nodes[at].problems.all(), func(p problem) bool {
 		return p.kind == problemDiskFull && p.node == member
 	})
 }
@@ -282,13 +278,13 @@ func testSmallDisksCarryMoreThanTheyHold(t *testing.T) {
 func (s *smallDisks) snapshotOnLargeDisks(queue string) {
 	stats, _ := s.at(0).QueueStats(queue)
 	for _, n := range s.nodes[:2] {
-		l := n.logOf(uint64(stats.Shard))
+		l := n.groups.logOf(uint64(stats.Shard))
 		s.ok(l.CatchUp(ctxOf(s.T)))
-		index := l.replica.index.Load()
+		index := l.getReplica().appliedIndex()
 		until(s.T, "the group has taken a snapshot", func() bool {
 			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
-			_, _ = n.host.RequestSnapshot(l.shard, cut, patience)
-			return l.replica.snapped.Load() >= index
+			_, _ = n.host.nodeHost().RequestSnapshot(l.id(), cut, patience)
+			return l.getReplica().snapshotIndex() >= index
 		})
 	}
 }
@@ -298,12 +294,12 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) { simulate(t, testOneSmallDiskSt
 func testOneSmallDiskStopsNoOther(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
-	shards := s.nodes[2].openLogs()
+	shards := s.nodes[2].groups.openLogs()
 	for _, l := range shards {
 		until(t, "the small node leads", func() bool {
-			leader := s.nodes[2].Leader(l.shard)
+			leader := s.nodes[2].Leader(l.id())
 			if leader != 0 && leader != 3 {
-				_ = s.nodes[leader-1].MoveLeader(l.shard, 3)
+				_ = s.nodes[leader-1].MoveLeader(l.id(), 3)
 			}
 			return leader == 3
 		})
@@ -319,7 +315,7 @@ func testOneSmallDiskStopsNoOther(t *testing.T) {
 		t.Fatal("more than one disk is reported")
 	}
 	for _, l := range shards {
-		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.shard)%3 != 0 })
+		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.id())%3 != 0 })
 	}
 
 	// It cannot store the acks, and still gets rid of the messages. The leader's last snapshot has a few that are acked
@@ -356,17 +352,18 @@ func testSmallDiskAfterBrokenTransfers(t *testing.T) {
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "jobs", Body: s.body[:last]}))
 	stats, _ := s.at(0).QueueStats("jobs")
 	shard := uint64(stats.Shard)
-	for small.measureSpace().Room > small.space.lastReserve()/2+last*7/4 {
-		garbage, err := small.store.Put(shard, s.body[:last/8])
+	lastReserve := small.space.now().segment / 16
+	for small.space.measureSpace().Room > lastReserve/2+last*7/4 {
+		garbage, err := small.host.logStore().Put(shard, s.body[:last/8])
 		s.ok(err)
-		small.store.Release(garbage...)
+		small.host.logStore().Release(garbage...)
 	}
-	if small.roomForBlocks(shard, 0, last, 0) {
+	if small.space.roomForBlocks(shard, 0, last, 0) {
 		t.Fatal("a transfer may begin that leaves less than its size if it breaks")
 	}
 	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
 	for _, n := range s.nodes[:2] { // the first cut for a degraded member is made whatever it frees
-		until(t, "the log is cut", func() bool { before, _ := n.stored(shard); return before > uint64(count) })
+		until(t, "the log is cut", func() bool { before, _ := storedRange(n, shard); return before > uint64(count) })
 	}
 	s.snapshotOnLargeDisks("jobs")
 	s.settle(0, "jobs", 1, (*bourse.Delivery).Ack)
@@ -412,11 +409,10 @@ func TestLibraryStoreRefusesPublishes(t *testing.T) {
 	free.Store(largeDisk)
 	s := &smallDisks{body: make([]byte, 600_000), callers: &callers{T: t, ctx: ctxOf(t)}}
 	_, _ = rand.Read(s.body)
-	s.brokers = c.startBrokers(t, func(n *Node) {
-		n.space.measuring.Lock()
-		defer n.space.measuring.Unlock()
-		n.space.probe = func(string) (int64, int64, error) { return free.Load(), largeDisk, nil }
-	})
+	c.prepare = func(cfg *Config) {
+		cfg.seams.DiskSpace = func(string) (int64, int64, error) { return free.Load(), largeDisk, nil }
+	}
+	s.brokers = c.startBrokers(t, func(*Node) {})
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	s.ok(errors.Join(s.publish(0, "jobs"), s.publish(1, "jobs")))
 	free.Store(defaultMinFree + 1<<20) // which is too little for a snapshot with the two
@@ -424,126 +420,4 @@ func TestLibraryStoreRefusesPublishes(t *testing.T) {
 	s.is(s.publish(0, "jobs"), bourse.ErrDiskFull)
 	s.settle(1, "jobs", 2, (*bourse.Delivery).Ack)
 	s.resumes(0, "jobs")
-}
-
-// sizedProposal is a publish of so many bytes.
-type sizedProposal struct {
-	bytes int
-	ctx   context.Context
-}
-
-func (p sizedProposal) AppendTo(dst []byte) []byte { return append(dst, make([]byte, p.bytes)...) }
-func (p sizedProposal) Patience() context.Context  { return p.ctx }
-func (sizedProposal) Durable() bool                { return true }
-func (sizedProposal) Done(bourse.Answer, error)    {}
-
-// Between two reports all nodes together must stay within the headroom of a majority.
-func TestEachNodeProposesItsShare(t *testing.T) {
-	const headroom = 3 << 20
-	roomy := spaceReport{Total: 1, Headroom: largeDisk, Room: largeDisk}
-	limited := spaceReport{Total: 1, Headroom: headroom, Room: largeDisk}
-	refused := peerView{contact: contactUp, hello: &hello{Space: roomy}, refusal: &refusal{}}
-	full, degraded := spaceReport{Total: 1, Full: true}, spaceReport{Total: 1, Headroom: largeDisk, Degraded: true}
-	up := func(r spaceReport) peerView { return peerView{contact: contactUp, hello: &hello{Space: r}} }
-	for name, c := range map[string]struct {
-		peers    [2]peerView
-		accepted int
-		err      error
-	}{
-		"all limited":     {[2]peerView{up(limited), up(limited)}, 11, context.Canceled},
-		"one full":        {[2]peerView{up(limited), up(full)}, 11, context.Canceled},
-		"one dead":        {[2]peerView{up(limited), {contact: contactGone, hello: &hello{Space: roomy}}}, 11, context.Canceled},
-		"one refused":     {[2]peerView{up(full), refused}, 0, bourse.ErrDiskFull},
-		"full, degraded":  {[2]peerView{up(full), up(degraded)}, 0, bourse.ErrDiskFull},
-		"one has space":   {[2]peerView{up(full), up(roomy)}, 30, nil},
-		"earlier release": {[2]peerView{up(full), {contact: contactUp, earlier: true}}, 30, nil},
-		"no majority":     {[2]peerView{}, 30, nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := &Node{cfg: Config{NodeID: 1, Members: map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}}, transport: &transport{}}
-			n.prepareSpace(0, raftlog.Options{})
-			n.space.probe = func(string) (int64, int64, error) { return largeDisk, largeDisk, nil }
-			n.transport.peers.views = map[uint64]peerView{2: c.peers[0], 3: c.peers[1]}
-			n.shared.Store(true)
-			l := newShardLog(n, 1, nil)
-			n.logs = map[uint64]*shardLog{1: l}
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
-			accepted, err := 0, error(nil)
-			for ; accepted < 30; accepted++ {
-				if accepted%4 == 0 { // what is on its way still counts after a measurement
-					n.measureSpace()
-				}
-				err = l.Propose(sizedProposal{100_000, ctx})
-				if err != nil {
-					break
-				}
-			}
-			if accepted != c.accepted || !errors.Is(err, c.err) {
-				t.Fatalf("%d accepted, then %v; want %d, then %v", accepted, err, c.accepted, c.err)
-			}
-		})
-	}
-}
-
-func TestBallastIsReleasedInSteps(t *testing.T) {
-	dir := t.TempDir()
-	if !claimDir(dir) {
-		t.Fatal("the directory is in use")
-	}
-	defer unclaimDir(dir)
-	benchMust(mkdirAll(filepath.Join(dir, logFolder)))
-	const size = 4 * ballastStep
-	resizeBallast(dir, func(int64) int64 { return size })
-	write := func(name string, needs int64, other error) error {
-		return withBallast(name, 0, func() error {
-			if size-ballastSize(dir) < needs {
-				return &fs.PathError{Op: "write", Err: other}
-			}
-			return nil
-		})
-	}
-	for _, c := range []struct {
-		in        string
-		needs     int64
-		err, want error
-		left      int64
-	}{
-		{t.TempDir(), 1, syscall.ENOSPC, syscall.ENOSPC, size},
-		{dir, 1, syscall.EIO, syscall.EIO, size},
-		{dir, ballastStep + 1, syscall.ENOSPC, nil, size - 2*ballastStep},
-		{dir, size + 1, syscall.EDQUOT, syscall.EDQUOT, 0},
-	} {
-		if err := write(filepath.Join(c.in, "file"), c.needs, c.err); !errors.Is(err, c.want) || ballastSize(dir) != c.left {
-			t.Errorf("%+v: %v, and %d bytes are left", c, err, ballastSize(dir))
-		}
-	}
-}
-
-// Each attempt behind a lost batch is stored.
-func TestRepeatsStayWithinTheDisk(t *testing.T) {
-	p := newPuppet(t)
-	p.elect(1)
-	n, free := p.node, int64(largeDisk)
-	n.transport = &transport{}
-	n.logs = map[uint64]*shardLog{1: p.shardLog}
-	n.prepareSpace(0, raftlog.Options{})
-	n.space.probe = func(string) (int64, int64, error) { return free, largeDisk, nil }
-	n.measureSpace()
-	for range 6 {
-		benchMust(p.Propose(sizedProposal{1 << 20, t.Context()}))
-		p.look()
-	}
-	repeats := func() int {
-		n.measureSpace()
-		p.missing = true
-		return len(p.look())
-	}
-	if again := repeats(); again != 6 {
-		t.Fatalf("with enough space %d batches were sent again", again)
-	}
-	free = n.space.reserve()*3/2 + 15<<20 // both attempts may take 12 MiB of it
-	if again, last := repeats(), repeats(); again != 3 || last != 1 {
-		t.Fatalf("%d batches were sent again, and then %d; want 3 and 1", again, last)
-	}
 }

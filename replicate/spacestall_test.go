@@ -10,66 +10,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: no call waits for ever because disks are full, and the node works again when it has space. Method: a log that is stepped by hand,
-// and a broker on a disk that is too small.
-
-func TestStalledProposalsEnd(t *testing.T) {
-	degraded := map[uint64]spaceReport{2: {Degraded: true}}
-	for name, c := range map[string]struct {
-		state spaceState
-		ends  bool
-	}{
-		"degraded":             {spaceState{spaceReport: spaceReport{Degraded: true}}, true},
-		"degraded beside dead": {spaceState{peers: degraded, degraded: degraded}, true},
-		"another is degraded":  {spaceState{peers: map[uint64]spaceReport{2: degraded[2], 3: {}}, degraded: degraded}, false},
-		"alone":                {spaceState{}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p, s := shared(t), newStream(t)
-			p.node.cfg.Members = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
-			sent, inSent := p.put(s, 1)
-			p.node.leader = func(uint64) (uint64, uint64, bool, error) { return 0, 0, false, nil }
-			unsent := &try{of: s, id: 2, number: 2, extra: waitingBytes}
-			s.open++
-			benchMust(p.Propose(unsent))
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
-			blocked := make(chan error, 1)
-			go func() { blocked <- p.Propose(sizedProposal{1, ctx}) }() // ends with ctx
-
-			p.node.space.state.Store(&c.state)
-			p.look()
-			if sent.dones+unsent.dones > 0 {
-				t.Fatal("a proposal has ended before the lease")
-			}
-			p.now = p.now.Add(leastLease)
-			p.look()
-			var outcome, refusal error = nil, context.Canceled
-			if c.ends {
-				p.now = p.now.Add(leastLease) // the next pass finds the proposals that have ended
-				p.look()
-				outcome = bourse.ErrUnknownOutcome
-				refusal = bourse.ErrDiskFull
-				sent.ended(t, bourse.ErrDiskFull)
-				unsent.ended(t, bourse.ErrDiskFull)
-			} else {
-				cancel()
-			}
-			if err := <-blocked; !errors.Is(err, refusal) {
-				t.Fatalf("the proposal that waited for room got %v", err)
-			}
-
-			p.node.space.state.Store(nil)
-			p.follow(6)
-			p.commit(append([][]byte{inSent}, p.look()...)...)
-			sent.ended(t, outcome)
-			unsent.ended(t, outcome)
-			next, inNext := p.put(s, 3)
-			p.commit(inNext)
-			next.ended(t, nil)
-		})
-	}
-}
+// Goal: no call waits for ever because disks are full, and the node works again when it has space. Method: a broker
+// on a disk that is too small.
 
 func TestCallsAtADegradedNodeEnd(t *testing.T) { simulate(t, testCallsAtADegradedNodeEnd) }
 

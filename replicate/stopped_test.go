@@ -156,7 +156,7 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"refusals": func(c *callers) {
 			other, single := copyDir(c, dirs[1]), dataDir(c.T)
-			file := recordFile{dir: other}
+			file := newRecordFile(other)
 			record, _, err := file.read()
 			c.ok(err)
 			record.Cluster++
@@ -164,7 +164,7 @@ func TestStoppedDirectories(t *testing.T) {
 			file.close()
 			c.ok(os.WriteFile(filepath.Join(single, "FORMAT"), nil, 0o600))
 			newer := copyDir(c, dirs[1])
-			c.ok(os.WriteFile(filepath.Join(newer, featuresFile), withChecksum([]byte("of_the_future")), 0o600))
+			c.ok(writeFeatures(newer, []string{"of_the_future"}))
 			for dir, want := range map[string]error{
 				other: bourse.ErrForeignDir, single: bourse.ErrForeignDir, newer: errNewer, filepath.Join(single, "typo"): fs.ErrNotExist,
 			} {
@@ -178,7 +178,7 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"an old copy is no voter": func(c *callers) {
 			old := copyDir(c, dirs[1])
-			file := recordFile{dir: old}
+			file := newRecordFile(old)
 			record, _, err := file.read()
 			c.ok(err)
 			record.Marks.Told = nil

@@ -157,7 +157,7 @@ func testTimeAfterAReelection(t *testing.T) {
 func firstStepsDown(n *Node) {
 	firstLeads(n)
 	if n.cfg.NodeID == 1 {
-		n.settings = n.cfg.replica
+		control(n, func(c *controls) { c.replicaConfig = func(*config.Config) {} })
 	}
 }
 
@@ -172,13 +172,13 @@ func sessionOf(b *bourse.Broker, node uint64) uint64 {
 
 // firstLeads keeps all nodes but the first from standing for election. It is for tests in which a handover would come too late.
 func firstLeads(n *Node) {
-	n.failover.off.Store(true)
-	n.settings = func(shard uint64) config.Config {
-		c := n.cfg.replica(shard)
-		c.CheckQuorum = false
-		if n.cfg.NodeID != 1 {
-			c.ElectionRTT = 1 << 20
+	controlsOf(n).noFailover.Store(true)
+	control(n, func(c *controls) {
+		c.replicaConfig = func(settings *config.Config) {
+			settings.CheckQuorum = false
+			if n.cfg.NodeID != 1 {
+				settings.ElectionRTT = 1 << 20
+			}
 		}
-		return c
-	}
+	})
 }

@@ -9,19 +9,24 @@ import (
 // other nodes. The clock that goes on costs a system call. So it is read only when the wall clock has jumped, as it does after a suspend.
 type suspends struct {
 	start time.Time
-	ask   func() time.Duration // suspended; tests replace it
+	ask   func() time.Duration
 	last  atomic.Pointer[reading]
 }
 
 // reading is what ask returned when the wall clock was so far ahead of the monotonic one.
 type reading struct{ ahead, slept time.Duration }
 
-func (s *suspends) open() {
-	s.start = time.Now()
-	s.ask = suspended
-	s.last.Store(&reading{0, s.ask()})
+// newSuspends returns a meter that gets the total time of suspension from ask. If ask is nil, the meter asks the operating system.
+func newSuspends(ask func() time.Duration) *suspends {
+	if ask == nil {
+		ask = suspended
+	}
+	s := &suspends{start: time.Now(), ask: ask}
+	s.last.Store(&reading{0, ask()})
+	return s
 }
 
+// at returns the total time of suspension, given how far the wall clock is ahead of the monotonic clock.
 func (s *suspends) at(ahead time.Duration) time.Duration {
 	r := s.last.Load()
 	if (ahead - r.ahead).Abs() > 100*time.Millisecond {
@@ -31,8 +36,8 @@ func (s *suspends) at(ahead time.Duration) time.Duration {
 	return r.slept
 }
 
-// Slept returns the total time that the machine has been suspended since it booted. It is always 0 on systems other than Linux.
-func (n *Node) Slept() time.Duration {
-	now, start := time.Now(), n.sleep.start
-	return n.sleep.at(time.Duration(now.UnixNano()-start.UnixNano()) - now.Sub(start))
+// total returns how long the machine has been suspended since it booted. It is always 0 on systems other than Linux.
+func (s *suspends) total() time.Duration {
+	now := time.Now()
+	return s.at(time.Duration(now.UnixNano()-s.start.UnixNano()) - now.Sub(s.start))
 }

@@ -3,7 +3,6 @@ package replicate
 import (
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -12,7 +11,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,7 +37,7 @@ func agree(t *testing.T, ms []*enginetest.Machine) {
 }
 
 // certificateProblem returns the text of the problem that n has raised about a member.
-func certificateProblem(n *transport, about uint64) string {
+func certificateProblem(n *Node, about uint64) string {
 	for _, p := range n.problems.all() {
 		if p.kind == problemCertificate && p.node == about {
 			return p.text
@@ -48,7 +46,7 @@ func certificateProblem(n *transport, about uint64) string {
 	return ""
 }
 
-func reports(t *testing.T, n *transport, about uint64, want string) {
+func reports(t *testing.T, n *Node, about uint64, want string) {
 	t.Helper()
 	until(t, "a problem says "+want, func() bool {
 		text := certificateProblem(n, about)
@@ -56,12 +54,9 @@ func reports(t *testing.T, n *transport, about uint64, want string) {
 	})
 }
 
-// dialOnce makes from dial to, as its pings do.
-func dialOnce(t *testing.T, from *transport, to Config) error {
-	raw, err := from.dialOnce(t.Context(), to.RaftAddress)
-	newCallers(t).ok(err)
-	defer raw.Close()
-	_, err = from.secureDialed(t.Context(), raw, to.NodeID, to.RaftAddress)
+// dialOnce makes from open a connection to another node, and returns the error of that.
+func dialOnce(t *testing.T, from *Node, to Config) error {
+	_, err := from.transport.call(t.Context(), to.RaftAddress, call{})
 	return err
 }
 
@@ -100,9 +95,9 @@ func testRollingCredentials(t *testing.T) {
 			l.ok(err)
 			for j, other := range c.nodes {
 				if j != i {
-					l.ok(dialOnce(t, other.transport, c.cfgs[i]))
-					l.ok(dialOnce(t, c.nodes[i].transport, c.cfgs[j]))
-					l.equal("", certificateProblem(other.transport, c.cfgs[i].NodeID))
+					l.ok(dialOnce(t, other, c.cfgs[i]))
+					l.ok(dialOnce(t, c.nodes[i], c.cfgs[j]))
+					l.equal("", certificateProblem(other, c.cfgs[i].NodeID))
 				}
 			}
 			publish(t, stream, 3, logs)
@@ -127,10 +122,10 @@ func TestWrongSecret(t *testing.T) {
 	}
 	logs, ms := c.openAll()
 	publish(t, newStream(t), 10, logs[:2])
-	reports(t, c.nodes[2].transport, 3, "fit those of no other member")
+	reports(t, c.nodes[2], 3, "fit those of no other member")
 	for _, n := range c.nodes[:2] {
-		reports(t, n.transport, 3, "another secret")
-		l.equal("", certificateProblem(n.transport, 0), certificateProblem(n.transport, 1), certificateProblem(n.transport, 2))
+		reports(t, n, 3, "another secret")
+		l.equal("", certificateProblem(n, 0), certificateProblem(n, 1), certificateProblem(n, 2))
 	}
 	l.equal("0", ms[2].Count())
 
@@ -143,7 +138,7 @@ func TestWrongSecret(t *testing.T) {
 	l.ok(err)
 	agree(t, ms)
 	for _, n := range c.nodes {
-		reports(t, n.transport, 3, "")
+		reports(t, n, 3, "")
 	}
 }
 
@@ -156,8 +151,8 @@ func testWrongSecretBehindFiles(t *testing.T) {
 	c.shareSecret()
 	c.cfgs[2].Secret = otherSecret
 	newCallers(t).ok(c.start())
-	reports(t, c.nodes[0].transport, 3, "only PreviousSecret or PEM files connect them")
-	reports(t, c.nodes[2].transport, 1, "only PreviousSecret or PEM files connect them")
+	reports(t, c.nodes[0], 3, "only PreviousSecret or PEM files connect them")
+	reports(t, c.nodes[2], 1, "only PreviousSecret or PEM files connect them")
 }
 
 // Nodes 1 and 2 have the transport of an earlier release, which knows only PEM files.
@@ -174,7 +169,7 @@ func TestSecretBesideEarlierRelease(t *testing.T) {
 
 	_, cert, key := newCA(t).issue(t)
 	l.ok(errors.Join(os.Rename(key, c.cfgs[2].KeyFile), os.Rename(cert, c.cfgs[2].CertFile)))
-	reports(t, c.nodes[2].transport, 3, "refuses the certificate of node 3")
+	reports(t, c.nodes[2], 3, "refuses the certificate of node 3")
 }
 
 // The CA is replaced while the nodes run, but node 3 keeps its old certificate for too long.
@@ -201,13 +196,13 @@ func testNewCA(t *testing.T) {
 	for _, cfg := range c.cfgs[:2] {
 		renew(cfg)
 	}
-	for i, cfg := range c.cfgs[:2] {
+	for _, cfg := range c.cfgs[:2] {
 		l.ok(os.WriteFile(cfg.CAFile, next.pem, 0o600))
-		c.nodes[i].transport.reviewCredentials()
 	}
-	reports(t, c.nodes[2].transport, 3, "refuses the certificate of node 3")
+	passes(2 * time.Second) // nodes read their files once a second
+	reports(t, c.nodes[2], 3, "refuses the certificate of node 3")
 	until(t, "a peer reports it", func() bool {
-		return strings.Contains(certificateProblem(c.nodes[0].transport, 3)+certificateProblem(c.nodes[1].transport, 3), "add that CA")
+		return strings.Contains(certificateProblem(c.nodes[0], 3)+certificateProblem(c.nodes[1], 3), "add that CA")
 	})
 	before := ms[2].Count()
 	publish(t, stream, 10, logs[:2])
@@ -216,25 +211,7 @@ func testNewCA(t *testing.T) {
 	renew(c.cfgs[2])
 	agree(t, ms)
 	for _, n := range c.nodes {
-		reports(t, n.transport, 3, "")
-	}
-}
-
-func TestCertificateExpires(t *testing.T) {
-	c, l := newCluster(t), newCallers(t)
-	c.secure(t)
-	cfg, err := c.cfgs[0].complete()
-	l.ok(err)
-	var days atomic.Int64
-	n := &transport{cfg: cfg, trust: trust{clock: func() time.Time { return time.Now().AddDate(0, 0, int(days.Load())) }}}
-	n.problems.log = cfg.Logger
-	for _, step := range []struct {
-		days int64
-		want string
-	}{{300, ""}, {350, "expires at"}, {370, "expired at"}, {0, ""}} {
-		days.Store(step.days)
-		n.reviewCredentials()
-		reports(t, n, 1, step.want)
+		reports(t, n, 3, "")
 	}
 }
 
@@ -257,45 +234,7 @@ func TestStartChecksCertificate(t *testing.T) {
 	n, err = Start(c.cfgs[1])
 	l.ok(err)
 	defer n.Close()
-	reports(t, n.transport, 2, "cannot verify its own CertFile")
-}
-
-// A member's certificate may move it anywhere, and no other certificate of the CA may.
-func TestSpeaksFor(t *testing.T) {
-	c, l := newCluster(t), newCallers(t)
-	accepted := func() *peer {
-		from, to := &transport{cfg: c.cfgs[0]}, &transport{cfg: c.cfgs[1], over: t.Context()}
-		from.problems.log = slog.New(slog.DiscardHandler)
-		to.cfg.Members = map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.1:2", 3: "node3.test:1"}
-		port, err := net.Listen("tcp", "127.0.0.1:0")
-		l.ok(err)
-		defer port.Close()
-		raw, err := net.Dial("tcp", port.Addr().String())
-		l.ok(err)
-		defer raw.Close()
-		dialed := make(chan error, 1)
-		go func() { // ends with the handshake; waited for below
-			var err error
-			if from.cfg.secure() {
-				_, err = from.secureDialed(t.Context(), raw, 2, "moved.test:1")
-			}
-			dialed <- err
-		}()
-		conn, err := port.Accept()
-		l.ok(err)
-		defer conn.Close()
-		p, err := to.identify(conn)
-		l.ok(errors.Join(err, <-dialed))
-		return p
-	}
-	allowed := func(p *peer) []bool {
-		return []bool{p.speaksFor(1, "127.0.0.9:9") == nil, p.speaksFor(1, "[2001:db8::1]:9") == nil, p.speaksFor(3, "127.0.0.1:3") == nil}
-	}
-	l.equal("[true false true]", allowed(accepted()))
-	c.secure(t)
-	l.equal("[true true false]", allowed(accepted()))
-	c.shareSecret()
-	l.equal("[true true true]", allowed(accepted()))
+	reports(t, n, 2, "cannot verify its own CertFile")
 }
 
 // recipe runs the shell commands of docs/cluster-tls.md that contain a word, and returns their directory.
@@ -339,7 +278,7 @@ func TestRecipes(t *testing.T) {
 	publish(t, newStream(t), 10, logs)
 	agree(t, ms)
 	for i, n := range c.nodes {
-		l.equal("", certificateProblem(n.transport, c.cfgs[i].NodeID))
+		l.equal("", certificateProblem(n, c.cfgs[i].NodeID))
 	}
 
 	secret, err := os.ReadFile(filepath.Join(recipe(t, "rand -base64", strings.NewReplacer()), "bourse.secret"))

@@ -11,10 +11,22 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
+// receiver takes the snapshots that arrive on one connection. Only the goroutine of that connection uses it.
+type receiver struct {
+	t       *transfers
+	conn    *inbound
+	receipt *receipt // the snapshot that is arriving block by block, or nil
+}
+
+// receiveSnapshots returns the receiver for one connection.
+func (t *transfers) receiveSnapshots(from *inbound) snapshotReceiver {
+	return &receiver{t: t, conn: from}
+}
+
 // receipt is a snapshot that arrives block by block, see blocktransfer.go. It belongs to its connection.
 type receipt struct {
 	offer
-	log     *shardLog
+	replica *replica
 	bodies  *logBodies
 	endTurn func()
 
@@ -26,39 +38,37 @@ type receipt struct {
 }
 
 // offered answers a frameOffer. It waits while another snapshot of the group is under way, which mostly leaves little for this one.
-func (c *inbound) offered(body []byte) error {
+func (c *receiver) offered(body []byte) error {
 	o, ok := decodeOffer(body)
-	n := c.t.node
-	if !ok || c.hello == nil || c.receipt != nil || n == nil || !n.transferReport().Blocks {
+	if !ok || c.receipt != nil || !c.t.report().Blocks {
 		return errBadFrame
 	}
-	if err := c.sentBy(o.from, 0); err != nil {
+	if err := c.conn.sentBy(o.from, 0); err != nil {
 		return err
 	}
-	r := &receipt{offer: o, log: n.logOf(o.shard)}
-	if r.log == nil || !c.flows() {
+	l := c.t.env.Groups.logOf(o.groupID)
+	if l == nil || !c.conn.flows() {
 		return errTurnedAway
 	}
-	r.bodies, ok = r.log.replica.bodies().(*logBodies)
-	if !ok || r.bodies.id.ReplicaID != o.to {
+	r := &receipt{offer: o, replica: l.getReplica()}
+	r.bodies, ok = r.replica.logBodies()
+	if !ok || r.bodies.replicaInfo().ReplicaID != o.to {
 		return errTurnedAway
 	}
-	r.endTurn = n.transfers.receiving.take(c.tie.ctx, o.shard)
+	r.endTurn = c.t.receiving.take(c.conn.Context(), o.groupID)
 	if r.endTurn == nil {
 		return errTurnedAway
 	}
 	c.receipt = r
-	if _, whole := n.transfers.whole.Load(o.shard); !whole {
-		r.own, r.has = n.store.HoldCommitted(r.bodies.id)
+	if _, whole := c.t.whole.Load(o.groupID); !whole {
+		r.own, r.has = c.t.env.Host.logStore().HoldCommitted(r.bodies.replicaInfo())
 	}
-	answer := c.t.settings()
-	answer.Transfer = transferReport{Blocks: true, Has: r.has}
-	return write(c.conn, c.in.encodeBytes(frameHello, answer.encode(), nil))
+	return c.conn.answerOffer(r.has)
 }
 
 // takeBlocks handles a frameBlocks.
-func (c *inbound) takeBlocks(body []byte) error {
-	r, n, in := c.receipt, c.t.node, wire.NewReader(body)
+func (c *receiver) takeBlocks(body []byte) error {
+	r, in := c.receipt, wire.NewReader(body)
 	if r == nil {
 		return errBadFrame
 	}
@@ -68,15 +78,15 @@ func (c *inbound) takeBlocks(body []byte) error {
 	var bytes int64
 	for in.Len() > 0 {
 		index, size, note := in.Uvarint(), in.Uvarint(), in.Uvarint()
-		if index <= r.last || index > r.index || size > 2*MaxCommandBytes || note > math.MaxInt32 {
+		if index <= r.last || index > r.index || size > 2*maxCommandBytes || note > math.MaxInt32 {
 			return errBadFrame
 		}
 		r.last = index
 		b := raftlog.Block{Index: index, Size: uint32(size), Note: uint32(note)}
 		if index <= r.has {
 			if !r.reuse(b) {
-				n.transfers.whole.Store(r.shard, true)
-				c.t.warn("a snapshot refers to a freed entry, so all bodies are requested", "shard", r.shard, "index", index)
+				c.t.whole.Store(r.groupID, true)
+				c.t.env.Warn("a snapshot refers to a freed entry, so all bodies are requested", "shard", r.groupID, "index", index)
 				return errTurnedAway
 			}
 			continue
@@ -95,12 +105,12 @@ func (c *inbound) takeBlocks(body []byte) error {
 	if len(packs) == 0 {
 		return nil
 	}
-	if !c.flows() || !n.roomForBlocks(r.shard, r.received, max(left, bytes), int64(min(r.fileBytes, plenty))) {
+	if !c.conn.flows() || !c.t.env.Space.roomForBlocks(r.groupID, r.received, max(left, bytes), int64(min(r.fileBytes, plenty))) {
 		return errTurnedAway
 	}
-	put, err := n.store.Put(r.shard, packs...)
+	put, err := c.t.env.Host.logStore().Put(r.groupID, packs...)
 	if err != nil {
-		c.t.warn("the bodies of a snapshot cannot be stored; the leader sends them again", "shard", r.shard, "err", err)
+		c.t.env.Warn("the bodies of a snapshot cannot be stored; the leader sends them again", "shard", r.groupID, "err", err)
 		return errTurnedAway
 	}
 	for i := range put {
@@ -128,60 +138,75 @@ func (r *receipt) reuse(theirs raftlog.Block) bool {
 	return true
 }
 
-// passChunk gives a chunk to the library, and reports whether that has taken it.
+// takeChunk implements snapshotReceiver.
+func (c *receiver) takeChunk(chunk pb.Chunk) error {
+	if !c.t.env.Space.roomForChunk(&chunk) {
+		return errTurnedAway
+	}
+	if !c.passOn(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
+		c.t.env.Warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.conn.node(), "shard", chunk.ShardID)
+		return errTurnedAway
+	}
+	return nil
+}
+
+// passOn gives a chunk to the library, and reports whether that has taken it.
 //
 // A restore uses the blocks of the newest snapshot in the log. So no further snapshot of the group is completed until it holds them.
-func (c *inbound) passChunk(chunk pb.Chunk) bool {
-	r, n := c.receipt, c.t.node
-	if n == nil || !chunk.IsLastChunk() {
-		return c.t.chunks(chunk)
+func (c *receiver) passOn(chunk pb.Chunk) bool {
+	r := c.receipt
+	if !chunk.IsLastChunk() {
+		return c.conn.passChunk(chunk)
 	}
 	if r == nil {
-		end := n.transfers.receiving.take(c.tie.ctx, chunk.ShardID)
+		end := c.t.receiving.take(c.conn.Context(), chunk.ShardID)
 		if end == nil {
 			return false
 		}
 		defer end()
-		return c.t.chunks(chunk)
+		return c.conn.passChunk(chunk)
 	}
 	defer c.endReceipt()
-	same := chunk.ShardID == r.shard && chunk.ReplicaID == r.to && chunk.Index == r.index
+	same := chunk.ShardID == r.groupID && chunk.ReplicaID == r.to && chunk.Index == r.index
 	if !same || r.has < r.index && uint64(len(r.blocks)) != r.offer.blocks {
 		return false
 	}
-	n.store.Expect(r.bodies.id, r.index, r.blocks)
-	taken := c.t.chunks(chunk)
-	if taken && !r.settles(c.t) {
+	c.t.env.Host.logStore().Expect(r.bodies.replicaInfo(), r.index, r.blocks)
+	taken := c.conn.passChunk(chunk)
+	if taken && !c.settles(r) {
 		// the library may still save it, so they stay held until the log is closed
 		r.own = nil
 		r.put = nil
 		return true
 	}
-	n.store.Unexpect(r.bodies.id)
-	n.transfers.whole.Delete(r.shard)
+	c.t.env.Host.logStore().Unexpect(r.bodies.replicaInfo())
+	c.t.whole.Delete(r.groupID)
 	return taken
 }
 
 // settles waits until the library has begun to restore the snapshot, or never will. It returns false if the node closes first.
-func (r *receipt) settles(t *transport) bool {
-	for r.bodies.store.Expects(r.bodies.id) && r.log.replica.index.Load() <= r.index {
+func (c *receiver) settles(r *receipt) bool {
+	for c.t.env.Host.logStore().Expects(r.bodies.replicaInfo()) && r.replica.appliedIndex() <= r.index {
 		select {
-		case <-r.log.replica.closed:
+		case <-r.replica.closing():
 			return true
-		case <-t.over.Done():
+		case <-c.conn.closing():
 			return false
-		case <-time.After(t.rtt() / 5):
+		case <-time.After(c.t.env.Timing.RTT / 5):
 		}
 	}
 	return true
 }
 
+// Close implements snapshotReceiver.
+func (c *receiver) Close() { c.endReceipt() }
+
 // endReceipt gives back what the connection holds. The blocks of a snapshot that was saved have other references by now.
-func (c *inbound) endReceipt() {
+func (c *receiver) endReceipt() {
 	if r := c.receipt; r != nil {
 		c.receipt = nil
-		r.bodies.store.Release(r.own...)
-		r.bodies.store.Release(r.put...)
+		c.t.env.Host.logStore().Release(r.own...)
+		c.t.env.Host.logStore().Release(r.put...)
 		r.endTurn()
 	}
 }

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -15,9 +14,9 @@ import (
 // shipment sends a snapshot to another node. If that only refers to its bodies, they come from the log: ahead of it as far as
 // the node lacks them, see blocktransfer.go, or for an earlier release all of them, as a further file.
 type shipment struct {
-	*line
-	t      *transport
-	to     uint64
+	t      *transfers
+	conn   *snapshotConn
+	store  *raftlog.Store  // nil if the directory has a Pebble store
 	blocks []raftlog.Block // held until Close
 	file   pb.SnapshotFile // of the bodies; without a size if there is none
 }
@@ -25,36 +24,20 @@ type shipment struct {
 // syncChunks is after how many chunks the receiver syncs. A sync of gigabytes would hold up its log.
 const syncChunks = 4
 
-// chunkPatience is how long the receiver's disk may take for a chunk. A receiver that is dead is found much sooner, by the pings.
-const chunkPatience = 2 * time.Minute
-
-var errNoFlow = errors.New("the node is unreachable, or takes no part in Raft now")
-
-// GetSnapshotConnection implements raftio.ITransport.
-func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (raftio.ISnapshotConnection, error) {
-	r, err := t.remoteAt(t.libraryOrMembers(), address)
-	if err != nil {
-		return nil, err
-	}
-	if !t.flows(r.node) || t.peers.view(r.node).contact == contactSilent {
-		return nil, errNoFlow
-	}
-	l, err := t.dial(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	return &shipment{line: l, t: t, to: r.node}, nil
+// sendSnapshot returns what sends one snapshot over conn, and then closes conn.
+func (t *transfers) sendSnapshot(conn *snapshotConn) raftio.ISnapshotConnection {
+	return &shipment{t: t, conn: conn, store: t.env.Host.logStore()}
 }
 
 // SendChunk implements raftio.ISnapshotConnection.
 func (s *shipment) SendChunk(chunk pb.Chunk) error {
-	if store := s.t.node.store; chunk.ChunkId == 0 && store != nil {
-		blocks, index, refers := store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
+	if chunk.ChunkId == 0 && s.store != nil {
+		blocks, index, refers := s.store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
 		s.blocks = blocks
 		if index != chunk.Index {
 			return errors.New("there is a newer snapshot") // the library tries again
 		}
-		if refers && s.answer != nil && s.answer.Transfer.Blocks && !s.t.node.transfers.off {
+		if refers && s.conn.takesBlocks() && !s.t.env.NoBlocks {
 			if err := s.sendBlocks(&chunk); err != nil {
 				return err
 			}
@@ -72,29 +55,22 @@ func (s *shipment) SendChunk(chunk pb.Chunk) error {
 }
 
 func (s *shipment) send(chunk *pb.Chunk) error {
-	if !s.t.flows(s.to) {
+	if !s.conn.flows() {
 		return errNoFlow
 	}
-	s.t.catchUps.shipping(chunk, time.Now())
-	return writeWithin(s.conn, s.out.encode(frameChunk, chunk, chunk.Size()), chunkPatience)
+	s.t.env.Followers.shipping(chunk, time.Now())
+	return s.conn.writeChunk(chunk)
 }
 
 // sendBlocks offers the snapshot whose first chunk is c, and sends the blocks that the node lacks.
 func (s *shipment) sendBlocks(c *pb.Chunk) error {
-	n := s.t.node
-	s.t.catchUps.shipping(c, time.Now())
+	s.t.env.Followers.shipping(c, time.Now())
 	o := offer{c.ShardID, c.From, c.ReplicaID, c.Index, uint64(len(s.blocks)), c.FileSize}
-	if err := write(s.conn, s.out.encodeBytes(frameOffer, o.encode(), nil)); err != nil {
+	has, err := s.conn.offer(o.encode())
+	if err != nil {
 		return err
 	}
-	var has uint64
-	select {
-	case h := <-s.answers:
-		has = h.Transfer.Has
-	case <-s.ended: // also if the node falls silent
-		return s.why
-	}
-	n.transfers.has.Store([2]uint64{c.ShardID, s.to}, has)
+	s.t.has.Store([2]uint64{c.ShardID, s.conn.node()}, has)
 	if has >= c.Index {
 		return nil // it has caught up in another way, and will ignore the snapshot
 	}
@@ -104,32 +80,32 @@ func (s *shipment) sendBlocks(c *pb.Chunk) error {
 			left += uint64(b.Size)
 		}
 	}
-	begun := n.store.Stats().Written
+	begun := s.store.Stats().Written
 	for rest := s.blocks; len(rest) > 0; {
-		s.t.catchUps.shipping(c, time.Now())
+		s.t.env.Followers.shipping(c, time.Now())
 		blocks, bytes, err := s.sendPiece(rest, has, left)
 		if err != nil {
 			return err
 		}
 		rest = rest[blocks:]
 		left = left - uint64(bytes)
-		n.transfers.mu.Lock()
-		n.transfers.pace.store = n.store
-		n.transfers.pace.begun = begun
-		n.transfers.pace.after(bytes)
-		n.transfers.mu.Unlock()
+		s.t.mu.Lock()
+		s.t.pace.store = s.store
+		s.t.pace.begun = begun
+		s.t.pace.after(bytes)
+		s.t.mu.Unlock()
 	}
 	return nil
 }
 
 // sendPiece sends one frameBlocks with the first of rest. It returns how many these are, and the size of their records.
 func (s *shipment) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, bytes int, err error) {
-	end := s.t.node.transfers.sending.take(s.tie.ctx, s.to)
+	end := s.t.sending.take(s.conn.Context(), s.conn.node())
 	if end == nil {
 		return 0, 0, errNoFlow
 	}
 	defer end()
-	if !s.t.flows(s.to) {
+	if !s.conn.flows() {
 		return 0, 0, errNoFlow
 	}
 	frame := wire.AppendUvarint(make([]byte, frameHeader, blocksPiece+2*batchBytes), left)
@@ -137,15 +113,14 @@ func (s *shipment) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, by
 		b := rest[blocks]
 		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.Note))
 		if b.Index > has {
-			frame, err = s.t.node.store.Read(b, frame)
+			frame, err = s.store.Read(b, frame)
 			if err != nil {
 				return 0, 0, err
 			}
 			bytes += int(b.Size)
 		}
 	}
-	out := frames{summed: s.out.summed} // s.out would keep the buffer
-	return blocks, bytes, writeWithin(s.conn, out.seal(frameBlocks, frame), chunkPatience)
+	return blocks, bytes, s.conn.writeBlocks(frame)
 }
 
 // sendBodies sends the chunks behind c.
@@ -155,10 +130,10 @@ func (s *shipment) sendBodies(c pb.Chunk) (err error) {
 	c.Filepath = s.file.Filepath
 	c.FileSize = s.file.FileSize
 	b, left := []byte(bodiesMagic), s.blocks
-	pace := backseat{store: s.t.node.store, begun: s.t.node.store.Stats().Written}
+	pace := backseat{store: s.store, begun: s.store.Stats().Written}
 	for c.FileChunkId = 0; !c.IsLastChunk(); c.FileChunkId++ {
 		for ; len(b) < framePiece && len(left) > 0; left = left[1:] {
-			b, err = appendBlock(b, s.t.node.store, left[0])
+			b, err = appendBlock(b, s.store, left[0])
 			if err != nil {
 				return err
 			}
@@ -179,42 +154,7 @@ func (s *shipment) sendBodies(c pb.Chunk) (err error) {
 // Close implements raftio.ISnapshotConnection. It waits until the other side has read all chunks.
 func (s *shipment) Close() {
 	if len(s.blocks) > 0 {
-		s.t.node.store.Release(s.blocks...)
+		s.store.Release(s.blocks...)
 	}
-	if writeWithin(s.conn, farewell, chunkPatience) == nil {
-		select {
-		case <-s.ended:
-		case <-time.After(chunkPatience):
-		}
-	}
-	s.hangUp()
-}
-
-// backseat keeps the bodies of a snapshot from taking the disk and the network from a busy log. It leaves them to the log for half of the
-// time. A fixed rate would be too much for slow hardware, and would make a large backlog take minutes on fast hardware.
-type backseat struct {
-	store   *raftlog.Store
-	since   time.Time
-	written int64 // by the log until then
-	bytes   int64 // that were copied since
-	begun   int64 // written at first
-}
-
-const (
-	backseatStep = 4 << 20
-	backseatTime = 100 * time.Millisecond // of a step with its pause, at most; it pauses if the log writes a sixteenth as much
-)
-
-func (b *backseat) after(bytes int) {
-	b.bytes += int64(bytes)
-	if b.bytes < backseatStep {
-		return
-	}
-	if now := b.store.Stats().Written; now-b.written > b.bytes/16 && now-b.begun < mostLog/4 { // beyond that it has to hurry
-		took := time.Since(b.since)
-		<-time.After(min(took, backseatTime-took))
-	}
-	b.written = b.store.Stats().Written
-	b.since = time.Now()
-	b.bytes = 0
+	s.conn.Close()
 }

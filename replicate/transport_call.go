@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -40,9 +39,9 @@ func (t *transport) call(ctx context.Context, address string, c call) (r reply, 
 		return r, err
 	}
 	defer l.drop()
-	c.Cluster = t.cfg.Cluster
-	c.Node = t.cfg.NodeID
-	c.Address = t.cfg.RaftAddress
+	c.Cluster = t.env.ClusterName
+	c.Node = t.env.NodeID
+	c.Address = t.env.Address
 	request, _ := json.Marshal(c) // it has only strings and numbers
 	kind, body := uint16(frameWorking), []byte(nil)
 	err = l.guard(func() (err error) {
@@ -60,8 +59,8 @@ func (t *transport) call(ctx context.Context, address string, c call) (r reply, 
 		return r, err
 	case kind != frameCall || json.Unmarshal(body, &r) != nil || !r.wellFormed():
 		return reply{}, errors.New("what answers there is no node")
-	case r.Cluster != string([]rune(t.cfg.Cluster)):
-		return reply{}, fmt.Errorf("it has Config.Cluster %.100q, and this node has %.100q", r.Cluster, t.cfg.Cluster)
+	case r.Cluster != string([]rune(t.env.ClusterName)):
+		return reply{}, fmt.Errorf("it has Config.Cluster %.100q, and this node has %.100q", r.Cluster, t.env.ClusterName)
 	case r.Failure != "":
 		return r, errors.New(printable(r.Failure, maxProblemBytes))
 	}
@@ -70,8 +69,8 @@ func (t *transport) call(ctx context.Context, address string, c call) (r reply, 
 
 func (r *reply) wellFormed() bool {
 	if s := r.Seeker; s != nil {
-		if s.Node != r.Node || s.Address != r.Address || s.Expect < 1 || s.Expect > MaxMembers ||
-			s.Replicas != 0 && !slices.Contains(replicaCounts, s.Replicas) || checkZone(s.Zone) != nil {
+		if s.Node != r.Node || s.Address != r.Address || s.Expect < 1 || s.Expect > membership.MaxVoters ||
+			s.Replicas != 0 && !validReplicas(s.Replicas) || !validZone(s.Zone) {
 			return false
 		}
 	}
@@ -82,20 +81,23 @@ func (r *reply) wellFormed() bool {
 func (c *inbound) called(body []byte) error {
 	t := c.t
 	var request call
-	if len(body) > helloMost || json.Unmarshal(body, &request) != nil || t.node == nil || c.from != nil {
+	if len(body) > helloMost || json.Unmarshal(body, &request) != nil || t.env.Handler == nil || c.from != nil {
 		return errBadFrame
 	}
-	r := reply{Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Address: t.cfg.RaftAddress}
-	if request.Cluster == string([]rune(t.cfg.Cluster)) && t.cfg.joins() && t.mayDial(request.Address) {
-		t.seeking.note(request.Node, request.Address)
+	r := reply{Cluster: t.env.ClusterName, Node: t.env.NodeID, Address: t.env.Address}
+	if request.Cluster == string([]rune(t.env.ClusterName)) && t.env.Joins && t.mayDial(request.Address) {
+		t.noteSighting(request.Node, request.Address)
 		c.working(func() {
-			if err := t.node.serveCall(request); err != nil {
+			ctx, cancel := context.WithTimeout(t.over, 2*t.env.Timing.timeout())
+			defer cancel()
+			if err := t.env.Handler.serveCall(ctx, request); err != nil {
 				r.Failure = err.Error()
 			}
 		})
 		// In this order, since a node gets its table before it stops being a seeker.
-		r.Seeker, r.Found = t.seeking.state()
-		r.Table = t.table()
+		r.Found = t.sighted(func(node uint64) bool { return node != 0 }) // hearsay is not passed on, or it would never end
+		r.Seeker = t.env.Cluster.seeking()
+		r.Table = t.env.Cluster.table()
 		if r.Table != nil {
 			r.Seeker = nil
 			r.Found = nil
@@ -103,42 +105,4 @@ func (c *inbound) called(body []byte) error {
 	}
 	answer, _ := json.Marshal(r) // it has only strings and numbers
 	return cmp.Or(write(c.conn, c.in.encodeBytes(frameCall, answer, nil)), errTurnedAway)
-}
-
-func (n *Node) serveCall(c call) error {
-	ctx, cancel := context.WithTimeout(n.transport.over, 2*n.timeout())
-	defer cancel()
-	switch {
-	case c.Apply != 0:
-		return n.admitNew(ctx, c)
-	case c.CatchUp != 0:
-		if l := n.logOf(c.CatchUp); l == nil || !n.running() || !n.reads(ctx, l) {
-			return errors.New("it has not caught up")
-		} else if l.guest.on.Load() { // as a voter it may have to lead at once
-			for l.settle(); l.guest.on.Load(); {
-				if err := n.pauseFor(ctx, n.cfg.RTT/10); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// admitNew makes an empty node a spare.
-func (n *Node) admitNew(ctx context.Context, c call) error {
-	t := n.transport
-	if table := t.table(); table == nil || table.Cluster != c.Apply || c.Node == 0 || c.Node >= 1<<32 {
-		return errors.New("it is in another cluster now")
-	}
-	r, err := t.call(ctx, c.Address, call{})
-	if err == nil && r.Node != c.Node {
-		err = fmt.Errorf("node %d answers there", r.Node)
-	}
-	if err != nil {
-		return fmt.Errorf("it cannot reach the new node at %q (%w). Set Config.Advertise to the address at which the others reach the "+
-			"new node", c.Address, err)
-	}
-	_, err = n.changeTable(ctx, func(table *membership.Table) (*membership.Table, error) { return table.Admit(c.Node, c.Address) })
-	return err
 }

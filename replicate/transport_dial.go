@@ -25,7 +25,10 @@ const (
 	silenceTicks = 12
 )
 
-var errSilent = fmt.Errorf("no answer for %v", silenceTicks*silenceTick)
+// silenceLimit is how long a node may owe an answer before it counts as silent.
+const silenceLimit = silenceTicks * silenceTick
+
+var errSilent = fmt.Errorf("no answer for %v", silenceLimit)
 
 // line is a connection that this node has opened. One goroutine uses it, apart from the reader that watch starts.
 type line struct {
@@ -78,8 +81,8 @@ func (t *transport) dialTCP(ctx context.Context, address string) (net.Conn, erro
 }
 
 func (t *transport) dialOnce(ctx context.Context, address string) (net.Conn, error) {
-	if t.cfg.seams.Dial != nil {
-		return t.cfg.seams.Dial(ctx, address)
+	if t.env.Network.Dial != nil {
+		return t.env.Network.Dial(ctx, address)
 	}
 	// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
 	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
@@ -102,7 +105,7 @@ func hungUp(err error) bool {
 
 // bareLine opens a connection on which nothing was said yet. It ends with the tie.
 func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, error) {
-	if t.cfg.joins() && !t.mayDial(address) {
+	if t.env.Joins && !t.mayDial(address) {
 		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
 	}
 	raw, err := t.dialTCP(tie.ctx, address)
@@ -112,10 +115,10 @@ func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, erro
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // what a dropped line has not sent is out of date
 	}
-	summed := !t.cfg.secure()
+	summed := !t.env.TLS.secure()
 	l := &line{conn: raw, out: frames{summed: summed}, in: frames{summed: summed, most: helloMost}, tie: tie, address: address}
 	l.drop = closeWith(tie.ctx, raw)
-	if !t.cfg.secure() {
+	if !t.env.TLS.secure() {
 		return l, nil
 	}
 	err = l.guard(func() (err error) {
@@ -131,10 +134,14 @@ func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, erro
 
 // tlsError returns an unfitError if TLS has failed for another cause than the network, and else err.
 func (t *transport) tlsError(node uint64, address string, err error) error {
+	name := "a node"
+	if node != 0 {
+		name = fmt.Sprint("node ", node)
+	}
 	why := &refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to %s at %q fails: %v",
-		t.cfg.NodeID, Config{NodeID: node}.nodeName(), address, err)}
+		t.env.NodeID, name, address, err)}
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.cfg.joins()] +
+		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
 			", or set InsecureLoopback on all nodes or on none"
 		return unfitError{why}
 	}
@@ -179,7 +186,7 @@ func (t *transport) greetedLine(r *remote, address string, tie *tie) (*line, err
 		err = t.tlsError(r.node, address, err)
 	case errors.Is(err, errBadFrame):
 		err = unfitError{&refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("what answers at %q, the address of node %d, is no node, "+
-			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.cfg.NodeID)}}
+			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.env.NodeID)}}
 	}
 	l.drop()
 	return nil, err
@@ -197,7 +204,7 @@ func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
 	case h.To == 0 && h.Refusal != nil:
 		why = h.Refusal
 	case why == nil && h.Node != r.node:
-		why = misdirected(t.cfg.NodeID, r.node, h.Node, h.Address)
+		why = misdirected(t.env.NodeID, r.node, h.Node, h.Address)
 	}
 	if why != nil {
 		return nil, unfitError{why}
@@ -211,12 +218,12 @@ func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
 
 // connect opens a line to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
 func (t *transport) connect(ctx context.Context, address string) (*line, error) {
-	r, err := t.remoteAt(t.members(), address)
+	r, err := t.remoteAt(t.env.Cluster.members(), address)
 	if err != nil {
 		return nil, err
 	}
 	tie := newTie(ctx)
-	l, err := t.greetedLine(r, t.peers.view(r.node).address, tie)
+	l, err := t.greetedLine(r, t.env.Peers.view(r.node).address, tie)
 	if err != nil {
 		tie.release()
 		return nil, err

@@ -27,16 +27,16 @@ const (
 )
 
 type echo struct {
-	shard, follower uint64
-	header          [1 + batchHeader]byte // behind a byte of the library
+	groupID, follower uint64
+	header            [1 + batchHeader]byte // behind a byte of the library
 }
 
 // echoOf returns the name of an entry of at least so many bytes, if it has a batch of a stream.
-func echoOf(shard, follower uint64, e *pb.Entry, least int) (name echo, ok bool) {
+func echoOf(groupID, follower uint64, e *pb.Entry, least int) (name echo, ok bool) {
 	if len(e.Cmd) < max(least, len(name.header)) || e.Type == pb.ConfigChangeEntry || e.Cmd[2] != batchStreamed {
 		return name, false
 	}
-	return echo{shard, follower, [len(name.header)]byte(e.Cmd)}, true
+	return echo{groupID, follower, [len(name.header)]byte(e.Cmd)}, true
 }
 
 // recent forgets what is not taken soon.

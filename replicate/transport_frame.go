@@ -140,3 +140,9 @@ func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
 	}
 	return nil
 }
+
+// writeUnbuffered sends a frame whose first frameHeader bytes are room for its header. It keeps no reference to the frame.
+func writeUnbuffered(conn net.Conn, summed bool, kind uint16, frame []byte, limit time.Duration) error {
+	out := frames{summed: summed}
+	return writeWithin(conn, out.seal(kind, frame), limit)
+}

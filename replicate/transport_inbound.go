@@ -8,22 +8,25 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
 // inbound is a connection that another node has opened. One goroutine uses it.
 type inbound struct {
 	*peer
-	t       *transport
-	reader  *bufio.Reader
-	tie     *tie
-	from    *remote  // nil until the first frame
-	hello   *hello   // the latest; nil: the node runs an earlier release
-	refusal *refusal // this node's verdict on that
-	receipt *receipt // the snapshot that is arriving block by block; nil: none
-	guests  *guests  // nil: the connection is no passage
+	t         *transport
+	reader    *bufio.Reader
+	tie       *tie
+	from      *remote          // nil until the first frame
+	hello     *hello           // the latest; nil: the node runs an earlier release
+	refusal   *refusal         // this node's verdict on that
+	snapshots snapshotReceiver // nil if the transport has no handler
+	tunnel    tunnelEnd        // nil unless the connection is a tunnel
+	writing   sync.WaitGroup   // the writer of the tunnel
 }
 
 // errTurnedAway ends a connection for a cause that was reported as a problem, or that is none.
@@ -36,8 +39,11 @@ var tlsRecord = []byte{0x16, 0x03}
 func (t *transport) serve(raw net.Conn) {
 	c := &inbound{t: t, tie: newTie(t.over)}
 	defer c.tie.release()
-	defer c.endReceipt()
-	defer c.endVisits()
+	if t.env.Handler != nil {
+		c.snapshots = t.env.Handler.receiveSnapshots(c)
+		defer c.snapshots.Close()
+	}
+	defer c.closeTunnel()
 	defer closeWith(c.tie.ctx, raw)()
 	var err error
 	c.peer, err = t.identify(raw)
@@ -59,7 +65,7 @@ func (t *transport) serve(raw net.Conn) {
 	switch {
 	case errors.Is(err, errBadFrame) && c.from == nil && bytes.HasPrefix(c.in.head[:], tlsRecord):
 		t.complain(&refusal{Kind: problemCertificate, Text: fmt.Sprintf("a process connects to node %d with TLS, but that node has "+
-			"Config.InsecureLoopback. Set it on all nodes or on none", t.cfg.NodeID)}, 0)
+			"Config.InsecureLoopback. Set it on all nodes or on none", t.env.NodeID)}, 0)
 		_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil)) // so that the other side can name the cause too
 	case errors.Is(err, errFarewell):
 		_ = write(c.conn, farewell)
@@ -94,11 +100,15 @@ func (c *inbound) next() error {
 		}
 		return c.deliverChunk(chunk)
 	case frameOffer:
-		return c.offered(body)
+		if c.hello != nil && c.snapshots != nil {
+			return c.snapshots.offered(body)
+		}
 	case frameBlocks:
-		return c.takeBlocks(body)
+		if c.snapshots != nil {
+			return c.snapshots.takeBlocks(body)
+		}
 	case frameVisit:
-		return c.visited(body)
+		return c.tunneled(body)
 	case frameCall:
 		return c.called(body)
 	case frameHello:
@@ -126,7 +136,7 @@ func (c *inbound) greeted(text []byte) error {
 	}
 	h.Refusal = nil
 	if why := c.mismatch(h); why != nil {
-		if t.remotes()[h.Node] != nil && t.peers.view(h.Node).address == h.Address {
+		if t.remotes()[h.Node] != nil && t.env.Peers.view(h.Node).address == h.Address {
 			t.complain(why, h.Node)
 		} else {
 			t.complain(why, 0)
@@ -162,14 +172,14 @@ func (c *inbound) mismatch(h *hello) *refusal {
 	if why := c.t.mismatch(h); why != nil {
 		return why
 	}
-	if h.To != c.t.cfg.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
-		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d has the address of node %d now", c.t.cfg.NodeID, h.To)}
+	if h.To != c.t.env.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
+		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d has the address of node %d now", c.t.env.NodeID, h.To)}
 	}
-	if h.To != c.t.cfg.NodeID {
-		return misdirected(h.Node, h.To, c.t.cfg.NodeID, c.t.cfg.RaftAddress)
+	if h.To != c.t.env.NodeID {
+		return misdirected(h.Node, h.To, c.t.env.NodeID, c.t.env.Address)
 	}
 	if err := c.speaksFor(h.Node, h.Address); err != nil {
-		return &refusal{Kind: problemCertificate, Text: fmt.Sprintf("node %d refuses node %d: %v", c.t.cfg.NodeID, h.Node, err)}
+		return &refusal{Kind: problemCertificate, Text: fmt.Sprintf("node %d refuses node %d: %v", c.t.env.NodeID, h.Node, err)}
 	}
 	return nil
 }
@@ -196,7 +206,7 @@ func (c *inbound) working(f func()) {
 // sentBy checks that a replica is of the node on the other end. On a connection without a hello, the first replica names that node.
 func (c *inbound) sentBy(replica, deployment uint64) error {
 	t := c.t
-	node := t.nodeOf(replica)
+	node := t.env.Cluster.nodeOf(replica)
 	if c.from != nil {
 		if node != c.from.node {
 			return errBadFrame
@@ -230,8 +240,8 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 	if len(batch.Requests) == 0 {
 		return nil
 	}
-	if c.hello == nil && batch.DeploymentId == t.host.DeploymentID {
-		if why := t.movedEarlier(t.nodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
+	if c.hello == nil && batch.DeploymentId == t.env.DeploymentID {
+		if why := t.movedEarlier(t.env.Cluster.nodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
 			t.complain(why, 0)
 			return errTurnedAway
 		}
@@ -243,31 +253,24 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 	}
 	if !c.flows() {
 		if c.hello == nil {
-			t.overhear(c.from.node, batch.Requests)
+			t.env.Gate.overhear(c.from.node, batch.Requests)
 		}
 		return nil
 	}
-	batch.SourceAddress = t.libraryOrMembers()[c.from.node]
-	batch.Requests = t.catchUps.received(t.echoes.received(batch.Requests), time.Now())
-	if t.node != nil {
-		batch.Requests = t.node.withoutOwnRemoval(t.node.withoutCommits(batch.Requests))
-		batch.Requests = t.node.withoutUnstorable(t.node.withoutForgotten(t.node.withoutEarly(batch.Requests)))
+	batch.SourceAddress = t.env.Cluster.libraryAddresses()[c.from.node]
+	batch.Requests = t.env.Followers.received(t.echoes.received(batch.Requests), time.Now())
+	if t.env.Handler != nil {
+		batch.Requests = t.env.Handler.filter(batch.Requests)
 	}
 	t.messages(batch)
 	return nil
 }
 
-// deliverChunk ends the connection if it cannot pass a chunk on, since the rest of the snapshot is of no use then.
-func (c *inbound) deliverChunk(chunk pb.Chunk) error {
-	if err := c.sentBy(chunk.From, chunk.DeploymentId); err != nil {
-		return err
+// deliverHeartbeats passes the heartbeats of a hello to this node's replicas.
+func (c *inbound) deliverHeartbeats(all []heartbeat) error {
+	if c.t.env.Handler == nil {
+		return nil
 	}
-	if n := c.t.node; !c.flows() || n != nil && !n.roomForChunk(&chunk) {
-		return errTurnedAway
-	}
-	if !c.passChunk(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
-		c.t.warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.from.node, "shard", chunk.ShardID)
-		return errTurnedAway
-	}
-	return nil
+	messages := c.t.env.Handler.heartbeats(c.from.node, all)
+	return c.deliver(pb.MessageBatch{DeploymentId: c.t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: messages})
 }

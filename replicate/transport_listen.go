@@ -21,9 +21,10 @@ const relistenPause = 500 * time.Millisecond
 type sockets struct {
 	reached atomic.Bool // a member has sent a frame since followName last looked
 
-	mu     sync.Mutex // guards below, and transport.listeners; leaf
-	bound  []string   // the hosts that the node listens on; "" is all interfaces
-	closed bool
+	mu        sync.Mutex // guards below; leaf
+	listeners []net.Listener
+	bound     []string // the hosts that the node listens on; "" is all interfaces
+	closed    bool
 }
 
 // absentError says that the node's own name does not resolve, or to no address of this machine.
@@ -34,25 +35,25 @@ func (e absentError) Unwrap() error { return e.error }
 // listen accepts connections on Listen, or else on the addresses of the host in RaftAddress. If that is a name which does not lead to
 // this machine yet, the node waits for it in the background: a scheduler may publish the name only after the start.
 func (t *transport) listen() error {
-	if t.cfg.secure() {
+	if t.env.TLS.secure() {
 		if err := t.checkCredentials(); err != nil {
 			return err
 		}
 		t.serving.Go(t.watchCredentials) // until Close, which waits for it
 	}
-	host, port, err := net.SplitHostPort(cmp.Or(t.cfg.Listen, t.cfg.RaftAddress))
+	host, port, err := net.SplitHostPort(cmp.Or(t.env.Listen, t.env.Address))
 	if err != nil {
 		return err
 	}
 	if host == "" || isIP(host) {
 		err = t.listenOn(host, port)
-		if notLocal(err) && t.cfg.Listen == "" {
+		if notLocal(err) && t.env.Listen == "" {
 			err = fmt.Errorf("%w; if the other nodes reach this one through NAT or a proxy, set Config.Listen", err)
 		}
 		return err
 	}
 	err = t.listenByName(host, port)
-	if _, absent := errors.AsType[absentError](err); err != nil && (!absent || t.node == nil) {
+	if _, absent := errors.AsType[absentError](err); err != nil && (!absent || t.env.Handler == nil) {
 		return err
 	}
 	if err != nil {
@@ -63,13 +64,13 @@ func (t *transport) listen() error {
 }
 
 func (t *transport) raiseNotListening(host string, err error) {
-	t.problems.raise(problemUnreachable, t.cfg.NodeID, fmt.Sprintf("node %d does not listen yet, and waits for its name %q to resolve "+
-		"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.cfg.NodeID, host, err))
+	t.env.Problems.raise(problemUnreachable, t.env.NodeID, fmt.Sprintf("node %d does not listen yet, and waits for its name %q to resolve "+
+		"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.env.NodeID, host, err))
 }
 
 // followName listens on the addresses that the node's name gets later: its first one, or a new one after the machine has moved.
 func (t *transport) followName(host, port string, listens bool) {
-	for !listens || (len(t.remotes()) > 0 || t.cfg.joins()) && !loopback(host) {
+	for !listens || (len(t.remotes()) > 0 || t.env.Joins) && !loopback(host) {
 		select {
 		case <-time.After(relistenPause):
 		case <-t.over.Done():
@@ -84,18 +85,9 @@ func (t *transport) followName(host, port string, listens bool) {
 			t.raiseNotListening(host, err)
 		default:
 			listens = true
-			t.problems.clear(problemUnreachable, t.cfg.NodeID)
+			t.env.Problems.clear(problemUnreachable, t.env.NodeID)
 		}
 	}
-}
-
-func (t *transport) resolve(host string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(t.over, dialLimit)
-	defer cancel()
-	if t.cfg.seams.Lookup != nil {
-		return t.cfg.seams.Lookup(host)
-	}
-	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
 // listenByName listens on those addresses of a name that this machine has.
@@ -108,7 +100,7 @@ func (t *transport) listenByName(host, port string) error {
 		return absentError{&net.OpError{Op: "listen", Net: "tcp", Err: err}}
 	}
 	if len(t.boundHosts()) == 0 && t.hiddenByHostsFile(host, ips) {
-		t.cfg.Logger.Info("the node listens on all interfaces, since here its name resolves only to loopback; Config.Listen overrides that",
+		t.env.Logger.Info("the node listens on all interfaces, since here its name resolves only to loopback; Config.Listen overrides that",
 			"name", host, "addresses", fmt.Sprint(ips))
 		return t.listenOn("", port)
 	}
@@ -136,11 +128,11 @@ func (t *transport) hiddenByHostsFile(host string, ips []netip.Addr) bool {
 	local := func(ips []netip.Addr) bool {
 		return !slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !ip.IsLoopback() })
 	}
-	if t.cfg.Listen != "" || !t.cfg.secure() || loopback(host) || !local(ips) {
+	if t.env.Listen != "" || !t.env.TLS.secure() || loopback(host) || !local(ips) {
 		return false
 	}
 	for id := range t.remotes() {
-		if other := hostOf(t.members()[id]); !loopback(other) {
+		if other := hostOf(t.env.Cluster.members()[id]); !loopback(other) {
 			if isIP(other) {
 				return true
 			}
@@ -175,14 +167,14 @@ func (t *transport) listenOn(ip, port string) error {
 		return nil
 	}
 	listen := net.Listen
-	if t.cfg.seams.Listen != nil {
-		listen = t.cfg.seams.Listen
+	if t.env.Network.Listen != nil {
+		listen = t.env.Network.Listen
 	}
 	l, err := listen("tcp", net.JoinHostPort(ip, port))
 	if err != nil {
 		return err
 	}
-	t.listeners = append(t.listeners, l)
+	t.sockets.listeners = append(t.sockets.listeners, l)
 	t.sockets.bound = append(t.sockets.bound, ip)
 	t.serving.Go(func() { t.accept(l) }) // until Close, which waits for it
 	return nil
@@ -192,7 +184,7 @@ func (t *transport) stopListening() {
 	t.sockets.mu.Lock()
 	defer t.sockets.mu.Unlock()
 	t.sockets.closed = true
-	for _, l := range t.listeners {
+	for _, l := range t.sockets.listeners {
 		_ = l.Close()
 	}
 }
@@ -209,9 +201,18 @@ func (t *transport) accept(l net.Listener) {
 			return
 		}
 		select { // the process may be out of descriptors
-		case <-time.After(t.rtt()):
+		case <-time.After(t.env.Timing.RTT):
 			t.warn("no connection can be accepted", "err", err)
 		case <-t.over.Done():
 		}
 	}
+}
+
+func (t *transport) resolve(host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(t.over, dialLimit)
+	defer cancel()
+	if t.env.Network.Lookup != nil {
+		return t.env.Network.Lookup(host)
+	}
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }

@@ -22,7 +22,9 @@ const (
 	quickPings, quickPause = 16, 5 * time.Millisecond
 )
 
-func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), pingLeast), pingMost) }
+func (t *transport) pingEvery() time.Duration {
+	return min(max(pingRTT*t.env.Timing.RTT, pingLeast), pingMost)
+}
 
 // pingPauses returns the time between two pings of a member that answers, and between two of them that are hellos. The others are empty.
 //
@@ -30,7 +32,7 @@ func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), 
 // have news, see announceNews. That keeps the cost for a node at about that in a cluster of three.
 func (t *transport) pingPauses() (pings, hellos time.Duration) {
 	pings = max(t.pingEvery(), pingIdle)
-	table := t.table()
+	table := t.env.Cluster.table()
 	if table == nil || table.Replicas == 0 {
 		return pings, pings
 	}
@@ -101,7 +103,7 @@ func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ 
 		case empty:
 			_, err = l.exchange(framePing, nil)
 			if err == nil {
-				t.peers.touch(r.node)
+				t.env.Peers.touch(r.node)
 			}
 		default:
 			err = t.ping(r, l)
@@ -168,7 +170,7 @@ func (t *transport) pingEarlier(r *remote, old *line) (*line, error) {
 func (t *transport) search(r *remote) {
 	for {
 		pings, _ := t.pingPauses()
-		if pings <= pingIdle || t.peers.view(r.node).contact != contactUp {
+		if pings <= pingIdle || t.env.Peers.view(r.node).contact != contactUp {
 			pings = t.pingEvery()
 		}
 		select {
@@ -176,7 +178,7 @@ func (t *transport) search(r *remote) {
 		case <-r.over.Done():
 			return
 		}
-		if t.peers.view(r.node).contact == contactUp {
+		if t.env.Peers.view(r.node).contact == contactUp {
 			continue
 		}
 		var attempts sync.WaitGroup
@@ -209,7 +211,7 @@ func (t *transport) unreached(r *remote, attempt *tie, err error) bool {
 	case portClosed(err):
 		now = contactGone
 	}
-	if t.peers.view(r.node).contact != now {
+	if t.env.Peers.view(r.node).contact != now {
 		// A closed port ends attempts by itself, and the next one may reach a process that has started meanwhile.
 		r.cutLocked(attempt, func(c *tie) bool { return !c.pending || now != contactGone })
 	}

@@ -10,12 +10,11 @@ import (
 
 // remote is the state of the connections with one member. What others may know of it is in peers.
 type remote struct {
-	node     uint64
-	over     context.Context // ends when the member is removed, or the transport closes
-	end      context.CancelFunc
-	carrying atomic.Bool   // what the rules of identity last said
-	poked    chan struct{} // makes keepContact ping or dial now
-	returns  atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of links
+	node    uint64
+	over    context.Context // ends when the member is removed, or the transport closes
+	end     context.CancelFunc
+	poked   chan struct{} // makes keepContact ping or dial now
+	returns atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of links
 
 	greeting sync.Mutex // guards greeted, and is held while a hello is put together, so that a higher Seq means newer contents
 	greeted  uint64
@@ -64,7 +63,7 @@ func (t *transport) bind(r *remote, c *tie) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.bindLocked(c)
-	return t.peers.view(r.node).address
+	return t.env.Peers.view(r.node).address
 }
 
 func (r *remote) bindLocked(c *tie) {
@@ -92,10 +91,10 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	}
 	r.judging.Lock()
 	defer r.judging.Unlock()
-	if last := t.peers.view(r.node).hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
+	if last := t.env.Peers.view(r.node).hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
 		h = last // it has overtaken h on another connection
 	}
-	mine := cmp.Or(t.judge(h, dialed == t.peers.view(r.node).address), t.otherLibrary(h))
+	mine := cmp.Or(t.env.Gate.judge(h, dialed == t.env.Peers.view(r.node).address), t.otherLibrary(h))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,13 +102,13 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 		return mine
 	}
 	t.complain(cmp.Or(mine, theirs), r.node)
-	v := t.peers.view(r.node)
+	v := t.env.Peers.view(r.node)
 	restarted, answers := v.hello == nil || v.hello.Start != h.Start, dialed == v.address
 	if mine != nil && restarted && !answers && v.contact == contactUp {
 		return mine // a second process, while the member answers
 	}
-	if t.node != nil && h.Space.Full && (restarted || !v.hello.Space.Full) {
-		defer signal(t.node.space.kick) // once the hello is stored, so that publishes are refused at once
+	if t.env.Handler != nil && h.Space.Full && (restarted || !v.hello.Space.Full) {
+		defer t.env.Handler.peerDiskFull() // once the hello is stored, so that publishes are refused at once
 	}
 	via.start = h.Start
 	via.pending = false
@@ -162,7 +161,7 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 	r.judging.Lock()
 	defer r.judging.Unlock()
-	mine := t.judgeEarlier(r.node)
+	mine := t.env.Gate.judgeEarlier(r.node)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -172,8 +171,8 @@ func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 	if mine == nil {
 		r.bindLocked(via)
 	}
-	address := t.peers.view(r.node).address
-	if via.ctx.Err() == nil && (dialed == address || dialed == t.members()[r.node] && mine == nil) {
+	address := t.env.Peers.view(r.node).address
+	if via.ctx.Err() == nil && (dialed == address || dialed == t.env.Cluster.members()[r.node] && mine == nil) {
 		if dialed != address {
 			t.noteMove(r.node, address, dialed)
 			r.cutLocked(via, everyTie)
@@ -201,7 +200,7 @@ func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 // showLocked changes the view of a member, and enters the current refusal there.
 func (t *transport) showLocked(r *remote, change func(*peerView)) {
 	var was, is peerView
-	t.peers.update(r.node, func(v *peerView) {
+	t.env.Peers.update(r.node, func(v *peerView) {
 		was = *v
 		change(v)
 		v.refusal = cmp.Or(r.unfit, r.mine, r.theirs)
@@ -217,13 +216,13 @@ func (t *transport) showLocked(r *remote, change func(*peerView)) {
 
 // retry pings a member that has opened a connection, if the view of it may be out of date.
 func (t *transport) retry(r *remote) {
-	if v := t.peers.view(r.node); v.contact != contactUp || v.refusal != nil {
+	if v := t.env.Peers.view(r.node); v.contact != contactUp || v.refusal != nil {
 		r.poke()
 	}
 }
 
 // flows reports whether Raft messages may flow to and from a member now.
 func (t *transport) flows(node uint64) bool {
-	v := t.peers.view(node)
-	return v.refusal == nil && t.otherLibrary(v.hello) == nil && t.carries(node) // the hello may be from before nameMembers
+	v := t.env.Peers.view(node)
+	return v.refusal == nil && t.otherLibrary(v.hello) == nil && t.env.Gate.carries(node) // the hello may be from before nameMembers
 }

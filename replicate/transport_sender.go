@@ -27,7 +27,7 @@ type link struct {
 
 // GetConnection implements raftio.ITransport.
 func (t *transport) GetConnection(ctx context.Context, address string) (raftio.IConnection, error) {
-	r, err := t.remoteAt(t.libraryOrMembers(), address)
+	r, err := t.remoteAt(t.env.Cluster.libraryAddresses(), address)
 	if err != nil {
 		return nil, err
 	}
@@ -60,9 +60,9 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 		err = k.redial()
 	}
 	if k.line != nil && k.t.flows(k.to.node) { // the hello may have changed that
-		k.t.catchUps.sent(batch.Requests, time.Now())
+		k.t.env.Followers.sent(batch.Requests, time.Now())
 		kind := k.t.echoes.sent(batch.Requests)
-		batch.SourceAddress = k.t.libraryOrMembers()[k.t.cfg.NodeID] // which an earlier release compares with its Members
+		batch.SourceAddress = k.t.env.Cluster.libraryAddresses()[k.t.env.NodeID] // which an earlier release compares with its Members
 		err = write(k.line.conn, k.line.out.encode(kind, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {
@@ -78,12 +78,12 @@ func (k *link) redial() (err error) {
 		k.dials = 0
 		k.dialAt = time.Time{}
 	}
-	if time.Now().Before(k.dialAt) || k.t.peers.view(k.to.node).contact == contactSilent {
+	if time.Now().Before(k.dialAt) || k.t.env.Peers.view(k.to.node).contact == contactSilent {
 		return nil
 	}
 	k.line, err = k.t.dial(k.ctx, k.to)
 	k.dials = min(k.dials+1, mostDialRTT)
-	k.dialAt = time.Now().Add(time.Duration(k.dials) * k.t.rtt())
+	k.dialAt = time.Now().Add(time.Duration(k.dials) * k.t.env.Timing.RTT)
 	return err
 }
 
@@ -91,7 +91,7 @@ func (k *link) lost(why error) {
 	k.Close()
 	if now := time.Now(); k.ctx.Err() == nil && !now.Before(k.warnAt) {
 		k.warnAt = now.Add(warnPause)
-		k.t.cfg.Logger.Warn("the connection to another node has failed", "address", k.t.peers.view(k.to.node).address, "err", why)
+		k.t.env.Logger.Warn("the connection to another node has failed", "address", k.t.env.Peers.view(k.to.node).address, "err", why)
 	}
 }
 

@@ -9,109 +9,66 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
-// checkTLS makes sure that no Raft port is open to others, and that the credentials can work. Without mutual TLS any program that reaches
-// the port can stop the process, and read and write the log.
-func (c Config) checkTLS() error {
-	type setting struct{ field, value string }
-	secrets := []setting{{"Secret", c.Secret}, {"PreviousSecret", c.PreviousSecret}}
-	files := []setting{{"CAFile", c.CAFile}, {"CertFile", c.CertFile}, {"KeyFile", c.KeyFile}}
-	if c.InsecureLoopback {
-		for _, s := range slices.Concat(secrets, files) {
-			if s.value != "" {
-				return invalid(s.field, "must be empty if InsecureLoopback is set")
-			}
-		}
-		for id, addr := range c.Members {
-			if !loopback(hostOf(addr)) {
-				return invalid("InsecureLoopback", "member %d has %q, which is not a loopback address", id, addr)
-			}
-		}
-		return nil
-	}
-	for _, s := range secrets {
-		if err := mtls.CheckSecret(s.value); err != nil && s.value != "" {
-			return invalid(s.field, "%v", err)
-		}
-	}
-	if err := c.checkMistakes(); err != nil {
-		return err
-	}
-	switch noFiles := c.CAFile+c.CertFile+c.KeyFile == ""; {
-	case c.Secret == "" && c.PreviousSecret != "":
-		return invalid("Secret", "is empty, but PreviousSecret is set")
-	case noFiles && c.Secret == "":
-		return invalid("CAFile", "is empty, and so is Secret; nodes use mutual TLS, so set Secret, or CAFile, CertFile and KeyFile")
-	case noFiles:
-		return nil
-	}
-	for _, f := range files {
-		if f.value == "" {
-			return invalid(f.field, "is empty; set all of CAFile, CertFile and KeyFile, or none of them and Secret")
-		}
-		if _, err := os.Stat(f.value); err != nil {
-			return invalid(f.field, "%v", err)
-		}
-	}
-	credentials, err := c.credentials(time.Now)
-	if err == nil && (len(c.Members) > 1 || c.joins()) { // a single node shows its certificate to nobody
-		err = fileError(credentials.Check())
+func fileError(err error) error {
+	if bad, ok := errors.AsType[*mtls.FileError](err); ok {
+		return engine.Invalid("Config."+bad.Field, "%v", bad.Err)
 	}
 	return err
 }
 
-// checkMistakes refuses a secret that is probably not the intended one, unless the node has run before. A previous secret is never
-// refused, since a rotation is the way out.
-func (c Config) checkMistakes() error {
-	mistake := credential.ClusterMistake(c.Secret)
-	if mistake != nil && !isNodeDir(c.Dir) && !exists(c.Dir, rejoinFolder) {
-		return invalid("Secret", "%s", credential.Refusal(mistake))
-	}
-	credential.Warn(c.Logger, "Config.Secret", mistake)
-	credential.Warn(c.Logger, "Config.PreviousSecret", credential.ClusterMistake(c.PreviousSecret))
-	return nil
+// tlsSettings has the fields of the node's Config that say how nodes authenticate each other.
+type tlsSettings struct {
+	InsecureLoopback          bool
+	Secret, PreviousSecret    string
+	CAFile, CertFile, KeyFile string
+	CertName                  string
+
+	// Now is the clock against which certificates are checked. nil means time.Now.
+	Now func() time.Time
 }
+
+// secure reports whether the nodes use TLS.
+func (s tlsSettings) secure() bool { return !s.InsecureLoopback }
 
 // certHost returns the name that the certificate of the member with an address must have.
-func (c Config) certHost(address string) string { return cmp.Or(c.CertName, hostOf(address)) }
+func (s tlsSettings) certHost(address string) string { return cmp.Or(s.CertName, hostOf(address)) }
 
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address)
-	return host
-}
-
-func (c Config) credentials(now func() time.Time) (*mtls.Credentials, error) {
-	first, _ := readLibraryFile(c.Dir) // has the address of the first start; Start reports an error later
-	if c.CertName != "" {
+// credentials loads the credentials of the node that has a directory and an address.
+func (s tlsSettings) credentials(dir, address string) (*mtls.Credentials, error) {
+	first, _ := readLibraryFile(dir) // it has the address of the first start; Start reports an error later
+	if s.CertName != "" {
 		first.Address = ""
 	}
+	if s.Now == nil {
+		s.Now = time.Now
+	}
 	credentials, err := mtls.New(mtls.Options{
-		Secrets: slices.DeleteFunc([]string{c.Secret, c.PreviousSecret}, func(s string) bool { return s == "" }),
-		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Now: now,
-		Host: c.certHost(c.Members[c.NodeID]), FormerHost: hostOf(first.Address),
+		Secrets: slices.DeleteFunc([]string{s.Secret, s.PreviousSecret}, func(s string) bool { return s == "" }),
+		CAFile:  s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, Now: s.Now,
+		Host: s.certHost(address), FormerHost: hostOf(first.Address),
 	})
 	return credentials, fileError(err)
 }
 
-func fileError(err error) error {
-	if bad, ok := errors.AsType[*mtls.FileError](err); ok {
-		return invalid(bad.Field, "%v", bad.Err)
+// check returns a *bourse.InvalidError if the PEM files cannot be loaded. If the node has peers, its certificate must be usable too.
+func (s tlsSettings) check(dir, address string, hasPeers bool) error {
+	credentials, err := s.credentials(dir, address)
+	if err == nil && hasPeers {
+		err = fileError(credentials.Check())
 	}
 	return err
 }
 
 // trust is the TLS state of a transport.
 type trust struct {
-	clock func() time.Time // nil: time.Now; tests set it before the start
-
 	once        sync.Once // sets the next two
 	credentials *mtls.Credentials
 	err         error
@@ -125,15 +82,8 @@ type trust struct {
 	accepted bool                // a member has accepted this node since own.Untrusted last changed
 }
 
-func (r *trust) now() time.Time {
-	if r.clock != nil {
-		return r.clock()
-	}
-	return time.Now()
-}
-
 func (t *transport) credentials() (*mtls.Credentials, error) {
-	t.trust.once.Do(func() { t.trust.credentials, t.trust.err = t.cfg.credentials(t.trust.now) })
+	t.trust.once.Do(func() { t.trust.credentials, t.trust.err = t.env.TLS.credentials(t.env.Dir, t.env.Address) })
 	return t.trust.credentials, t.trust.err
 }
 
@@ -153,14 +103,14 @@ func (t *transport) secureDialed(ctx context.Context, raw net.Conn, node uint64,
 	if err != nil {
 		return nil, err
 	}
-	for id, configured := range t.members() {
+	for id, configured := range t.env.Cluster.members() {
 		if node == 0 && configured == address {
 			node = id
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, netPatience)
 	defer cancel()
-	conn, err := credentials.Client(ctx, raw, t.cfg.certHost(cmp.Or(t.members()[node], address)))
+	conn, err := credentials.Client(ctx, raw, t.env.TLS.certHost(cmp.Or(t.env.Cluster.members()[node], address)))
 	if refusal, ok := errors.AsType[*mtls.Refusal](err); ok {
 		t.noteHandshake(node, refusal, nil)
 	}
@@ -189,16 +139,16 @@ func (p *peer) is(node uint64) bool { return p.any && node != 0 || slices.Contai
 // identify finds the members that a connection may speak for: those whose hosts its certificate names. With a secret or without TLS it
 // may be any. The error matches io.EOF if no handshake began, so that probes and port scans are not logged.
 func (t *transport) identify(raw net.Conn) (*peer, error) {
-	p := &peer{conn: raw, in: frames{summed: !t.cfg.secure()}, plain: !t.cfg.secure()}
+	p := &peer{conn: raw, in: frames{summed: !t.env.TLS.secure()}, plain: !t.env.TLS.secure()}
 	var conn *mtls.Conn
-	if t.cfg.secure() {
+	if t.env.TLS.secure() {
 		credentials, err := t.credentials()
 		if err != nil {
 			return nil, err
 		}
 		var hosts []string
-		for _, address := range t.members() {
-			hosts = append(hosts, t.cfg.certHost(address))
+		for _, address := range t.env.Cluster.members() {
+			hosts = append(hosts, t.env.TLS.certHost(address))
 		}
 		ctx, cancel := context.WithTimeout(t.over, netPatience)
 		defer cancel()
@@ -208,8 +158,8 @@ func (t *transport) identify(raw net.Conn) (*peer, error) {
 		}
 		p.conn = conn
 	}
-	p.any = t.cfg.joins()
-	for id, address := range t.members() {
+	p.any = t.env.Joins
+	for id, address := range t.env.Cluster.members() {
 		if conn == nil || conn.CheckHost(hostOf(address)) == nil {
 			p.nodes = append(p.nodes, id)
 		}
@@ -240,31 +190,4 @@ func (p *peer) speaksFor(node uint64, address string) error {
 		return fmt.Errorf("node %d is at %q, and Config.InsecureLoopback allows only loopback addresses", node, address)
 	}
 	return nil
-}
-
-const (
-	mostStrangers = 128 // connections before their handshake is done
-	mostPeers     = 512 // and after it
-)
-
-// crowd bounds a number of connections. The oldest gives way, so that silent ones keep no member out.
-type crowd struct {
-	mu  sync.Mutex // guards below; leaf
-	all []net.Conn
-}
-
-func (c *crowd) enter(conn net.Conn, most int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.all = append(c.all, conn)
-	if len(c.all) > most {
-		_ = c.all[0].Close()
-		c.all = slices.Delete(c.all, 0, 1)
-	}
-}
-
-func (c *crowd) leave(conn net.Conn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.all = slices.DeleteFunc(c.all, func(x net.Conn) bool { return x == conn })
 }

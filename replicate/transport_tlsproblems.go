@@ -45,7 +45,7 @@ func (t *transport) reviewCredentials() {
 	t.trust.reviewing.Lock()
 	defer t.trust.reviewing.Unlock()
 	for _, why := range credentials.Reverify() {
-		t.cfg.Logger.Warn("a connection is closed, since its certificate is no longer valid", "err", why)
+		t.env.Logger.Warn("a connection is closed, since its certificate is no longer valid", "err", why)
 	}
 	own, r := credentials.Report(), &t.trust
 	r.mu.Lock()
@@ -55,7 +55,7 @@ func (t *transport) reviewCredentials() {
 	}
 	r.own = own
 	for node := range r.faults {
-		if contact := t.peers.view(node).contact; contact == contactGone || contact == contactSilent {
+		if contact := t.env.Peers.view(node).contact; contact == contactGone || contact == contactSilent {
 			delete(r.faults, node)
 		}
 	}
@@ -78,29 +78,29 @@ func (t *transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning er
 func (t *transport) reportTLSLocked() {
 	var raised []uint64
 	defer func() { t.trust.raised = raised }()
-	for node := range t.members() {
+	for node := range t.env.Cluster.members() {
 		var text string
 		const unfit = "the credentials of node %d do not fit those of node %d: %v"
 		switch fault := t.trust.faults[node]; {
-		case node == t.cfg.NodeID:
+		case node == t.env.NodeID:
 			text = t.ownTLSProblemLocked()
 		case fault.refusal != nil && !fault.refusal.Ours:
-			text = fmt.Sprintf(unfit, node, t.cfg.NodeID, fault.refusal)
+			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.refusal)
 		case fault.warning != nil:
-			text = fmt.Sprintf(unfit, node, t.cfg.NodeID, fault.warning)
+			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.warning)
 		}
 		if text != "" {
-			t.problems.raise(problemCertificate, node, text)
+			t.env.Problems.raise(problemCertificate, node, text)
 			raised = append(raised, node)
 		} else if slices.Contains(t.trust.raised, node) { // complain raises this kind too
-			t.problems.clear(problemCertificate, node)
+			t.env.Problems.clear(problemCertificate, node)
 		}
 	}
 }
 
 // ownTLSProblemLocked returns the most urgent problem of the node's own credentials, or "".
 func (t *transport) ownTLSProblemLocked() string {
-	r, self, others := &t.trust, t.cfg.NodeID, len(t.members())-1
+	r, self, others := &t.trust, t.env.NodeID, len(t.env.Cluster.members())-1
 	var refuser uint64
 	failing := 0
 	for node, fault := range r.faults {

@@ -11,48 +11,52 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
-// transport carries hellos and Raft messages between the nodes. It uses the frames of the library's own transport, see frame.go, so nodes
-// with either one form a cluster.
+// transport carries hellos and Raft messages between the nodes. It uses the frames of Dragonboat's own transport, see frame.go, so nodes
+// with either transport form a cluster.
 //
-// The library's transport learns that a node has restarted only when a write to the old connection fails. Two followers do not write to
-// each other until there is an election. So the vote is the message that gets lost, and after it the library sends nothing to that node
-// for about half a second. Here a connection is watched, and one that has ended is replaced before the next message.
+// Dragonboat's transport learns that a node has restarted only when a write to the old connection fails. Two followers do not write to
+// each other until there is an election. So the vote is the message that gets lost, and after it Dragonboat sends nothing to that node
+// for about half a second. This transport watches each connection, and replaces one that has ended before the next message.
 type transport struct {
-	cfg  Config // fixed, as are node and the fields that prepare sets
-	node *Node  // nil during Replace
-
-	prepared, opened sync.Once
-	closed           chansync.Once
-	openErr          error
-
-	host  config.NodeHostConfig // set by prepare, like the next three
-	start uint64                // hello.Start
-	over  context.Context       // ends with Close, and all connections with it
+	env   transportEnv
+	start uint64          // hello.Start
+	over  context.Context // ends with Close, and all connections with it
 	end   context.CancelFunc
 
-	messages raftio.MessageHandler // set by Create; others than the library use them only once attached is true
+	opened  sync.Once
+	openErr error
+	closed  chansync.Once
+
+	// Create sets the two handlers. Anyone but Dragonboat uses them only once attached is true.
+	messages raftio.MessageHandler
 	chunks   raftio.ChunkHandler
 	attached atomic.Bool
 
-	listeners        []net.Listener            // see sockets
-	serving          sync.WaitGroup            // all goroutines of the transport
-	warned           atomic.Pointer[time.Time] // by warn
-	current          membersState
-	seeking          seeking
+	serving sync.WaitGroup            // all goroutines of the transport
+	warned  atomic.Pointer[time.Time] // when warn has last logged
+
+	current          remoteSet
+	sightings        sightings
 	sockets          sockets
 	book             addressBook
-	strangers, known crowd
+	strangers, known crowd // incoming connections before their handshake is done, and after it
 	trust            trust
-	peers            peers
-	problems         problems
 	complaints       complaints
-	roster           roster
-	catchUps         catchUps
 	echoes           echoes
+}
+
+// newTransport returns a transport that neither listens nor dials yet. The caller must call Close.
+func newTransport(env transportEnv) *transport {
+	t := &transport{env: env, start: newStreamID() | 1}
+	t.over, t.end = context.WithCancel(context.Background())
+	t.relink()
+	t.loadAddresses()
+	return t
 }
 
 const (
@@ -61,23 +65,9 @@ const (
 	warnPause   = 10 * time.Second // between two log records about one link
 )
 
-// prepare sets the fields that follow from cfg. open, Create and Close call it; only the first call has an effect.
-func (t *transport) prepare() {
-	t.prepared.Do(func() {
-		t.host = t.cfg.nodeHost()
-		t.start = newStreamID() | 1
-		t.catchUps.rtt = t.rtt()
-		t.problems.log = t.cfg.Logger
-		t.over, t.end = context.WithCancel(context.Background())
-		t.relink()
-		t.loadAddresses()
-	})
-}
-
 // open makes the node listen, ping the other members and answer them. It needs no Raft host: until Start, Raft messages are dropped. Later
-// calls return the result of the first. The caller calls Close, also after an error.
+// calls return the result of the first.
 func (t *transport) open() error {
-	t.prepare()
 	t.opened.Do(func() {
 		t.openErr = t.listen()
 		if t.openErr != nil {
@@ -95,7 +85,6 @@ func (t *transport) open() error {
 
 // Create implements config.TransportFactory.
 func (t *transport) Create(_ config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
-	t.prepare()
 	t.messages = messages
 	t.chunks = chunks
 	return t
@@ -107,17 +96,22 @@ func (t *transport) Validate(address string) bool { return address != "" }
 // Name implements raftio.ITransport.
 func (t *transport) Name() string { return "bourse" }
 
-func (t *transport) rtt() time.Duration { return t.cfg.RTT }
-
 // Start implements raftio.ITransport. From now on Raft messages go to the handlers of Create. After an error the library calls Close.
 func (t *transport) Start() error {
 	t.attached.Store(true)
 	return t.open()
 }
 
+// isAttached reports whether Dragonboat sends and receives through this transport.
+func (t *transport) isAttached() bool { return t.attached.Load() }
+
+// inject passes Raft messages to Dragonboat as if another node had sent them. The transport must be attached.
+func (t *transport) inject(all []pb.Message) {
+	t.messages(pb.MessageBatch{DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
+}
+
 // Close implements raftio.ITransport. It may be called more than once, but not during open.
 func (t *transport) Close() error {
-	t.prepare()
 	t.closed.Do(func() {
 		t.stopListening()   // first, so that a member whose connection ends finds the port closed
 		t.current.mu.Lock() // so that no member is linked after the wait has begun
@@ -132,7 +126,7 @@ func (t *transport) Close() error {
 func (t *transport) warn(text string, args ...any) {
 	now, last := time.Now(), t.warned.Load()
 	if (last == nil || now.Sub(*last) >= warnPause) && t.warned.CompareAndSwap(last, &now) {
-		t.cfg.Logger.Warn(text, args...)
+		t.env.Logger.Warn(text, args...)
 	}
 }
 

@@ -2,8 +2,6 @@ package replicate
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -20,19 +18,13 @@ import (
 
 // pretend makes a node announce only these features.
 func (n *Node) pretend(features ...engine.Feature) {
-	f := &n.features
-	f.mu.Lock()
-	f.own = nil
-	for _, feature := range features {
-		f.own = append(f.own, string(feature))
-	}
-	f.mu.Unlock()
-	n.transport.greetNow()
+	control(n, func(c *controls) { c.features = features })
+	n.announce()
 }
 
 // oldReleaseText returns the text of problemOldRelease about a member; "": there is none.
 func (n *Node) oldReleaseText(member uint64) string {
-	for _, p := range n.transport.problems.all() {
+	for _, p := range n.problems.all() {
 		if p.kind == problemOldRelease && p.node == member {
 			return p.text
 		}
@@ -207,22 +199,22 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 	c.ok(err)
 	cl.nodes[1] = n
 	for _, h := range []*hello{nil, {Node: 3, Features: []string{"any_node"}}} {
-		if r := n.transport.judgeFeatures(3, h); r == nil || !strings.Contains(r.Text, "node 3 is refused") || n.transport.hasFeatures(3) {
+		if r := n.features.judgeFeatures(3, h); r == nil || !strings.Contains(r.Text, "node 3 is refused") || n.features.hasFeatures(3) {
 			t.Errorf("a member with the hello %+v gets %+v", h, r)
 		}
 	}
 	later := &hello{Node: 3, Features: []string{
 		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "flow_checks", "later",
 	}}
-	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
+	c.equal("<nil> true", n.features.judgeFeatures(3, later), n.features.hasFeatures(3))
 
 	// This release is the earlier one.
 	later.Features = append(later.Features, requiredMark+"later")
-	if r := n.transport.judgeFeatures(3, later); r == nil || !strings.Contains(r.Text, "node 2 is refused") {
+	if r := n.features.judgeFeatures(3, later); r == nil || !strings.Contains(r.Text, "node 2 is refused") {
 		t.Errorf("a member that requires a later feature gets %+v", r)
 	}
 	c.ok(n.Close())
-	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), withChecksum([]byte("any_node\njob_rules\nclients\nlater\n")), 0o600))
+	c.ok(writeFeatures(cfg.Dir, []string{"any_node", "job_rules", "clients", "later"}))
 	_, err = Start(cfg)
 	c.is(err, bourse.ErrForeignDir)
 	c.equal("true", strings.Contains(err.Error(), `"later"`))

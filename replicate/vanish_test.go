@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"io"
 	"net"
 	"sync"
@@ -20,10 +21,10 @@ func (p vanishingPort) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	inside, proxy := net.Pipe()
-	drop := closeWith(p.t.Context(), outside)
+	context.AfterFunc(p.t.Context(), func() { _ = outside.Close() })
 	p.copying.Go(func() { _, _ = io.Copy(outside, proxy) })
 	p.copying.Go(func() {
-		defer drop()
+		defer outside.Close()
 		defer proxy.Close()
 		_, _ = io.Copy(proxy, outside)
 		_, _ = io.Copy(io.Discard, outside)
@@ -36,23 +37,22 @@ func (p vanishingPort) Accept() (net.Conn, error) {
 func TestMajorityAfterVanishedMachine(t *testing.T) { simulate(t, testMajorityAfterVanishedMachine) }
 
 func testMajorityAfterVanishedMachine(t *testing.T) {
-	c, check := newCluster(t), newCallers(t)
+	c := newCluster(t)
 	copying := new(sync.WaitGroup)
 	t.Cleanup(copying.Wait)
-	// so that node 3 starts alone
-	c.nodes[0] = new(Node)
-	c.nodes[1] = new(Node)
-	err := c.start()
-	c.nodes[0] = nil
-	c.nodes[1] = nil
-	check.ok(err)
-	tr := c.nodes[2].transport
-	check.ok(tr.listeners[0].Close())
-	port, err := networkOf(t).listen("tcp", c.cfgs[2].RaftAddress)
-	check.ok(err)
-	tr.listeners[0] = port
-	tr.serving.Go(func() { tr.accept(vanishingPort{port, t, copying}) })
-
+	var vanishes sync.Once // only in the first run of node 3
+	c.prepare = func(cfg *Config) {
+		if cfg.NodeID != 3 {
+			return
+		}
+		vanishes.Do(func() {
+			listen := cfg.seams.Listen
+			cfg.seams.Listen = func(network, address string) (net.Listener, error) {
+				port, err := listen(network, address)
+				return vanishingPort{port, t, copying}, err
+			}
+		})
+	}
 	l := newBacklog(t, c)
 	c.gather(1, 2)
 	l.add(0, 10)

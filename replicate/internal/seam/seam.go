@@ -6,8 +6,14 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -25,10 +31,51 @@ type Seams struct {
 	// DiskSpace measures the volume of the node's directory.
 	DiskSpace func(dir string) (free, total int64, err error)
 
+	// FreeSpace is the volume's answer when a node checks whether it has room to rejoin, or to import.
+	FreeSpace func(dir string) (int64, error)
+
+	// Suspended returns the total time for which the machine was suspended.
+	Suspended func() time.Duration
+
 	// Exit is called where the node would end its process, because it has found its data corrupt or stale.
 	Exit func(error)
 
+	Raft
+	Behaviour
 	Hooks
+}
+
+// Raft changes how a node uses Dragonboat. Each function may be nil.
+type Raft struct {
+	// HostConfig may change the settings of the node's NodeHost. Without a TransportFactory the node stands in for an earlier release.
+	HostConfig func(*config.NodeHostConfig)
+
+	// ReplicaConfig may change the settings of each replica before it starts.
+	ReplicaConfig func(*config.Config)
+
+	// Propose wraps the function through which the logs of the groups pass entries to Dragonboat.
+	Propose func(next ProposeFunc) ProposeFunc
+}
+
+// ProposeFunc is like NodeHost.Propose.
+type ProposeFunc func(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error)
+
+// Behaviour turns parts of a node off. The functions are asked again and again, so a test can change their answers. Each may be nil.
+type Behaviour struct {
+	// Features returns the features that the node announces, in place of engine.Features.
+	Features func() []engine.Feature
+
+	// NoFailover reports whether the node must start no election when the process of a leader has ended.
+	NoFailover func() bool
+
+	// NoBalancing reports whether the node must behave as if Config.KeepLeaders were set.
+	NoBalancing func() bool
+
+	// Deaf reports whether the node must drop all incoming Raft messages.
+	Deaf func() bool
+
+	// NoBlocks turns incremental catch-up off, as in an earlier release.
+	NoBlocks bool
 }
 
 // Hooks let a test watch a node. They run on the node's own goroutines, so they must not block. Each may be nil.
@@ -45,6 +92,9 @@ type Hooks struct {
 	Planning func(*layout.Sight)
 	// Moving is called before each step in the move of a replica.
 	Moving func(membership.Step)
+
+	// Importing is called between the steps of Import, Restore and Recover.
+	Importing func(step string)
 }
 
 // State is what a test can learn about a node beyond its public methods.

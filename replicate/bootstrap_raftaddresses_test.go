@@ -1,0 +1,24 @@
+package replicate
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Empty nodes that have met must give Dragonboat the same addresses, although their Config.Members may differ.
+func TestEmptyNodesAgreeOnAddresses(t *testing.T) {
+	first := map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
+	moved := map[uint64]string{1: "a:1", 2: "elsewhere:1", 3: "c:1"}
+	table := new(peers)
+	e := newEntry(entryEnv{NodeID: 2, Cluster: newClusterMap(2, moved[2], moved, table), Peers: table})
+	require.Equal(t, moved, e.agreedAddresses(nil), "before it has met anyone")
+
+	table.update(1, func(v *peerView) { v.hello = &hello{Members: first} })
+	require.Equal(t, first, e.agreedAddresses(nil), "the members of the lowest node")
+
+	running := map[uint64]string{1: "x:1", 2: "y:1", 3: "z:1"}
+	table.update(3, func(v *peerView) { v.hello = &hello{Members: first, Library: running} })
+	require.Equal(t, running, e.agreedAddresses(nil), "the addresses of a member whose Dragonboat runs")
+	require.Equal(t, first, e.agreedAddresses(first), "the addresses of the member that has admitted it")
+}

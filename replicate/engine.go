@@ -1,0 +1,98 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/placement"
+)
+
+// The methods through which a broker uses a node.
+
+// Placement implements bourse.Engine.
+func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
+
+// Open implements bourse.Engine. It starts this node's replica of the group numbered shard, and returns when m is restored from the
+// newest snapshot of the node. The log after the snapshot is applied once its commit index is
+// known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
+//
+// While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
+func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	l, err := n.groups.open(ctx, shard, m)
+	if err != nil {
+		return nil, fmt.Errorf("replicate: open shard %d: %w", shard, err)
+	}
+	return l, nil
+}
+
+// Node returns NodeID.
+func (n *Node) Node() uint64 { return n.cfg.NodeID }
+
+// Upgraded returns Config.Upgraded.
+func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
+
+// Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
+func (n *Node) Lease() time.Duration { return n.cfg.timing().lease() }
+
+// Slept returns the total time that the machine has been suspended since it booted. It is always 0 on systems other than Linux.
+func (n *Node) Slept() time.Duration { return n.suspends.total() }
+
+// Groups returns Config.Groups, or its default for the present cluster.
+func (n *Node) Groups() int {
+	if n.moreGroups && n.cluster.placed() {
+		return placement.DefaultGroups(len(n.cluster.members()))
+	}
+	return n.cfg.Groups
+}
+
+// Share makes the logs of this node accept proposals whether it leads or not. Brokers call it once they know that all members can read
+// them.
+func (n *Node) Share() { n.groups.share() }
+
+// Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
+func (n *Node) Report() engine.Report { return n.health.Report() }
+
+// Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
+// number of log entries that are stored but not yet applied.
+func (n *Node) Progress(shard uint64) (load float64, lag uint64) { return n.groups.progress(shard) }
+
+// Agree implements engine.Upgrader. Only brokers call it.
+func (n *Node) Agree() (agreed []engine.Feature) { return n.features.Agree() }
+
+// Found implements engine.Upgrader. Only brokers call it.
+func (n *Node) Found(ctx context.Context) { n.features.Found(ctx) }
+
+// Lacking implements engine.Upgrader. It returns the members that block a feature, and none once all members have supported it.
+func (n *Node) Lacking(feature engine.Feature) (members []uint64) { return n.features.Lacking(feature) }
+
+// Features returns the features that the cluster has started, as far as this node has applied its log. An upgrade is complete when they
+// equal engine.Features. The result is empty while no broker is open on the node.
+func (n *Node) Features() []engine.Feature {
+	first := n.groups.logOf(1)
+	if first == nil {
+		return nil
+	}
+	if m, ok := first.stateMachine().(engine.Featured); ok {
+		return m.Features()
+	}
+	return nil
+}
+
+// Scarce reports whether publishes on this node get ErrDiskFull now.
+func (n *Node) Scarce() bool { return n.space.scarce() }
+
+// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
+// of the others have none that there is no majority. Otherwise it returns nil.
+func (n *Node) Degraded() error { return n.space.degraded() }
+
+// Compact shrinks this node's directory to about the size of its contents; Broker.Compact calls it. It takes a snapshot of each group,
+// copies waiting messages out of log entries and segments that are at least one eighth garbage, and frees the rest. Other nodes are not
+// affected. Log stays if a follower that is catching up still needs it, or if the group has no leader and is unchanged since its last
+// snapshot.
+//
+// Compact blocks until it is done, while the node keeps working. An error leaves the directory intact, and keeps the progress so far.
+// Errors: ErrDiskFull, ErrClosed, ErrStorage, a *storage.CorruptError for data that cannot be copied, or ctx.Err().
+func (n *Node) Compact(ctx context.Context) error { return n.compaction.Compact(ctx) }

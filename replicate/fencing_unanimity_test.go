@@ -1,0 +1,10 @@
+package replicate
+
+import "testing"
+
+func TestUnanimity(t *testing.T) {
+	l, u := newChecker(t), unanimity{electorate: []uint64{2, 3, 4, 5}, needed: 2, granted: map[uint64]grants{}}
+	l.equal("false false false false", u.counts(1, 7, 2), u.counts(1, 7, 3), u.counts(1, 7, 3), u.counts(2, 7, 4))
+	l.equal("false true true", u.counts(1, 6, 4), u.counts(1, 7, 4), u.counts(1, 7, 5))
+	l.equal("false", u.counts(1, 8, 5))
+}

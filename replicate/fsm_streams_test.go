@@ -1,0 +1,80 @@
+package replicate
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: the batches of each stream are applied once and in order, whatever arrives. Method: entries are fed to a replica by hand.
+
+func TestStreams(t *testing.T) {
+	f := newFeed(t)
+	step := func(what string, want []uint64, payloads ...[]byte) {
+		t.Helper()
+		if got := f.update(payloads...); !slices.Equal(got, want) {
+			t.Fatalf("%s: verdicts %v, want %v", what, got, want)
+		}
+	}
+	const applied, repeat, gap, stale = verdictApplied, verdictRepeat, verdictGap, verdictStale
+	const a, b, c, other = streamBit | 10, streamBit | 11, streamBit | 12, streamBit | 20
+	step("nothing before the beginning", []uint64{stale}, sealed(a, 1, 99))
+	step("two nodes begin, one of them twice", []uint64{applied, applied, repeat},
+		beginning(a, 0, 1), beginning(other, 0, 2), beginning(a, 0, 1))
+	step("each in its own order", []uint64{applied, applied, applied}, sealed(a, 1, 1, 2), sealed(other, 1, 3), sealed(a, 2, 4))
+	step("repeats and a gap", []uint64{repeat, gap, applied, applied},
+		sealed(a, 1, 1, 2), sealed(a, 4, 98), sealed(a, 3, 5), sealed(a, 4, 6))
+	step("a leader comes, which ends no stream", []uint64{applied, applied}, opening(7), sealed(other, 2, 7))
+	step("what an earlier process has sent comes late", []uint64{stale, applied, stale, stale, applied},
+		beginning(c, b, 1), beginning(b, a, 1), beginning(a, 0, 1), sealed(a, 5, 97), sealed(b, 1, 8))
+	step("the stream that was sent too early, again", []uint64{applied, stale, applied},
+		beginning(c, b, 1), sealed(b, 2, 96), sealed(c, 1, 9))
+	if want := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9}; !slices.Equal(f.ids(), want) {
+		t.Fatalf("applied %v, want %v", f.ids(), want)
+	}
+	f.bodiesRead()
+
+	g := newFeed(t)
+	if err := g.RecoverFromSnapshot(bytes.NewReader(f.snapshotNow()), nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	if g.position != f.position {
+		t.Fatalf("restored as %+v, was %+v", g.position, f.position)
+	}
+	g.index = f.index
+	if got := g.update(sealed(c, 1, 9), sealed(c, 2, 10), sealed(other, 3, 11)); !slices.Equal(got, []uint64{repeat, applied, applied}) {
+		t.Fatalf("after a snapshot: verdicts %v", got)
+	}
+	// A flipped bit in the list of streams is noticed.
+	damaged := f.snapshotNow()
+	damaged[snapshotHeader+20] ^= 1
+	if err := newFeed(t).RecoverFromSnapshot(bytes.NewReader(damaged), nil, nil); !errors.Is(err, bourse.ErrStorage) {
+		t.Fatalf("damaged: %v", err)
+	}
+	// There is room for as many nodes as a cluster can have.
+	for node := uint64(3); node <= mostStreams; node++ {
+		step("more nodes", []uint64{applied}, beginning(streamBit|100+node, 0, node))
+	}
+	step("one node too many", []uint64{stale}, beginning(streamBit|200, 0, mostStreams+1))
+	step("a removed node makes room", []uint64{applied, applied, stale},
+		binary.LittleEndian.AppendUint64(bareBatch(batchForgets), 3), beginning(streamBit|200, 0, mostStreams+1),
+		beginning(streamBit|201, 0, 3))
+}
+
+// snapshotNow returns a snapshot of the state.
+func (f *feed) snapshotNow() []byte {
+	f.t.Helper()
+	captured, err := f.PrepareSnapshot()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	var buf bytes.Buffer
+	if err := f.SaveSnapshot(captured, &buf, nil, nil); err != nil {
+		f.t.Fatal(err)
+	}
+	return buf.Bytes()
+}

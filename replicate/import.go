@@ -1,0 +1,93 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/logging"
+)
+
+// ErrNothingToImport says that the directory given to Import is missing or empty, or that another directory has imported it. A program
+// whose instances all call Import can ignore it, and go on to Start.
+var ErrNothingToImport = errNothingToImport
+
+// Import moves the data of a stopped single process, whose bourse.Options.Dir was dir, into a new cluster of one node. It fills cfg.Dir,
+// which must be empty or not exist, and uses no network. Start with the same cfg then runs that node, and empty nodes can join it. If
+// cfg.Members is set, it must have one member.
+//
+// The cluster has all that the single process would have after a restart. Its queues are spread over cfg.Groups Raft groups. The disk of
+// cfg.Dir needs room for the backlog, with a copy of a message for each Raft group that holds it.
+//
+// Import retires dir, so that its jobs cannot run twice: NewBroker refuses it from then on. The data stays as it is. To roll back, stop the
+// cluster and rename the file FORMAT.imported in dir to FORMAT. Otherwise delete dir when it is no longer needed.
+//
+// After an error or a crash, call Import again; Start refuses a half-filled cfg.Dir. After a success further calls return nil and change
+// nothing, also if the node has run since or dir is gone. So a program can call Import before each Start.
+//
+// Errors: a *bourse.InvalidError; ErrNothingToImport; ErrDirInUse; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single
+// process of this or an earlier release; ErrDiskFull; ErrStorage, also for a corrupt dir; ctx.Err().
+func Import(ctx context.Context, cfg Config, dir string) error {
+	err := withTarget(cfg, func(to importTarget) error { return importInto(ctx, to, dir) })
+	if err != nil {
+		return fmt.Errorf("replicate: import %s into %s: %w", dir, cfg.Dir, err)
+	}
+	return nil
+}
+
+// Restore is Import for an archive that Broker.Backup has written, in a single process or in a cluster. The new cluster has a new id, so
+// nodes of the old one cannot join it with their data. Nothing retires the origin of a backup: stop it first, or jobs run twice.
+//
+// Restore reads from to its end. It unpacks the archive inside cfg.Dir, so until it returns it needs room for the archive too.
+//
+// After an error or a crash, call Restore again; Start refuses a half-filled cfg.Dir. After a success a call with the same archive returns
+// nil and changes nothing, and one with another archive returns ErrForeignDir.
+//
+// The errors are those of Import and of bourse.Restore.
+func Restore(ctx context.Context, cfg Config, from io.Reader) error {
+	err := withTarget(cfg, func(to importTarget) error { return restoreInto(ctx, to, from) })
+	if err != nil {
+		return fmt.Errorf("replicate: restore into %s: %w", cfg.Dir, err)
+	}
+	return nil
+}
+
+// founder returns the id of the only member of the new cluster, and the address by which the Raft library knows it.
+func (c Config) founder() (node uint64, address string) {
+	if len(c.Members) == 0 { // Start with Join adopts the directory of a cluster of one
+		return 1, "node-1:1"
+	}
+	return c.NodeID, strings.ToLower(c.RaftAddress) // see agreedAddresses
+}
+
+// withTarget checks cfg, and calls fill with the directory that it names.
+func withTarget(cfg Config, fill func(importTarget) error) error {
+	if len(cfg.Members) > 1 {
+		return invalid("Members", "has %d members, but the new cluster begins with one node; use Config.Join, so that the others can "+
+			"join that node", len(cfg.Members))
+	}
+	node, address := cfg.founder()
+	cfg, err := cfg.complete()
+	if err != nil && !errors.Is(err, errHalfFilled) {
+		return err
+	}
+	defer logging.Flush(cfg.Logger)
+	dir, err := realPath(cfg.Dir)
+	if err != nil {
+		return storeError(err)
+	}
+	return fill(importTarget{
+		Dir:          dir,
+		ClusterName:  cfg.Cluster,
+		NodeID:       node,
+		Address:      address,
+		Groups:       cfg.Groups,
+		MinFreeDisk:  cfg.MinFreeDisk,
+		Logger:       cfg.Logger,
+		SegmentBytes: cfg.seams.Log.Storage.SegmentBytes,
+		FreeSpace:    cfg.seams.FreeSpace,
+		Reached:      cfg.seams.Importing,
+	})
+}

@@ -1,0 +1,36 @@
+package replicate
+
+import "context"
+
+// Leave removes this node from the cluster for good, and returns when it is out and closed. To restart a node, use Broker.Shutdown instead.
+//
+// If the node votes and a spare is running, the spare first catches up and takes its place; the broker keeps working meanwhile. Then the
+// node shuts its broker down as Broker.Shutdown does with ctx, so do not call Leave from a handler. Then delete its directory.
+//
+// Errors are those of Remove. If ctx ends after the request was accepted, the error says what the removal waits for, and the removal
+// continues, even if the process stops.
+func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) }
+
+// Remove starts to remove a member for good, whether it is running or dead. It returns nil once the request is durable, and
+// Stats().Cluster.Members shows the progress. A running member shuts its broker down when its turn has come, see Leave.
+//
+// Errors: bourse.ErrUnsafeChange if too few running voters would be left, bourse.ErrNotFound for an unknown node, bourse.ErrNoQuorum if ctx
+// ends without a majority, bourse.ErrClosed, or a *bourse.InvalidError if the cluster has fixed members or the node has no broker.
+func (n *Node) Remove(ctx context.Context, node uint64) error { return n.coordinator.Remove(ctx, node) }
+
+// SetVoters sets how many members vote: 1, 3, 5 or 7. Spares are promoted, one at a time, as soon as they have caught up. A lower number
+// demotes nobody: voters that leave are then not replaced. Errors are those of Remove.
+func (n *Node) SetVoters(ctx context.Context, voters int) error {
+	return n.coordinator.SetVoters(ctx, voters)
+}
+
+// Removed returns a channel that is closed when this node learns that it was removed from the cluster: by Leave, by an operator, or after
+// Config.ReplaceAfter. Its broker is closed then, or is about to be.
+func (n *Node) Removed() <-chan struct{} { return n.departure.Removed() }
+
+// Replaced reports whether the cluster has removed this node by itself, because the node was paused or cut off for Config.ReplaceAfter.
+// After Close, Start with the same Config joins the cluster as a new node. After any other removal, Start returns ErrRemoved.
+func (n *Node) Replaced() bool { return n.cluster.replaced() }
+
+// OnRemoval implements engine.Resizer. Only brokers call it.
+func (n *Node) OnRemoval(shutdown func(context.Context) error) { n.departure.OnRemoval(shutdown) }

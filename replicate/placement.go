@@ -1,0 +1,24 @@
+package replicate
+
+import "context"
+
+// Replicas implements engine.Placer. Only brokers call it.
+func (n *Node) Replicas() (usual, most int) { return n.placer.Replicas() }
+
+// Hosts implements engine.Placer. Programs use QueueStats.Nodes.
+func (n *Node) Hosts(shard uint64) (nodes []uint64, stalled bool) { return n.placer.Hosts(shard) }
+
+// AwaitHosts implements engine.Placer. Only brokers call it.
+func (n *Node) AwaitHosts(ctx context.Context, shard uint64, hosts int) error {
+	return n.placer.AwaitHosts(ctx, shard, hosts)
+}
+
+// Rebalance implements engine.Placer. Programs use Broker.Rebalance, which first makes sure that all members support it.
+func (n *Node) Rebalance(ctx context.Context, replicas int) error {
+	return n.placer.Rebalance(ctx, replicas)
+}
+
+// PauseMoves implements engine.Placer. Programs use Broker.PauseMoves.
+func (n *Node) PauseMoves(ctx context.Context, paused bool) error {
+	return n.placer.PauseMoves(ctx, paused)
+}
