@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a node takes addresses as people write them. Method: Configs, and a cluster on IPv6.
@@ -44,5 +45,5 @@ func TestIPv6(t *testing.T) {
 	_ = port.Close()
 	newCallers(t).ok(c.start())
 	logs, _ := c.openAll()
-	publish(t, newStream(t), 3, logs)
+	publish(t, testkit.NewStream(t), 3, logs)
 }

@@ -37,7 +37,7 @@ func (b *brokers) drop(i int) (gone func()) {
 	broker := b.all[i]
 	b.all[i] = nil
 	b.mu.Unlock()
-	b.nodes[i].host.nodeHost().Close()
+	b.nodes[i].host.NodeHost().Close()
 	var closing sync.WaitGroup
 	closing.Go(func() { _ = broker.Close() })
 	return closing.Wait
@@ -346,7 +346,7 @@ func TestSessionLost(t *testing.T) { simulate(t, testSessionLost) }
 func testSessionLost(t *testing.T) {
 	var deaf atomic.Bool
 	b := startBrokersWith(t, func(n *Node) {
-		propose := n.host.nodeHost().Propose
+		propose := n.host.NodeHost().Propose
 		interceptProposals(n, func(cs *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
 			if n.cfg.NodeID == 1 && cs.ShardID == 1 && deaf.Load() {
 				return nil, dragonboat.ErrSystemBusy

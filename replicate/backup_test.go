@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a backup through any node opens as a single process, with each message once. Method: three brokers; restore, and look.
@@ -46,7 +47,7 @@ func (c *callers) idsIn(queue string) (ids []string) {
 func TestBackupHasEverything(t *testing.T) {
 	t.Parallel()
 	for name, pebble := range map[string][]uint64{"bodies in the log": nil, "bodies in memory": {1, 2, 3}} {
-		runCase(t, name, pebble != nil, func(t *testing.T) {
+		testkit.RunCase(t, name, pebble != nil, func(t *testing.T) {
 			nodes := newCluster(t)
 			nodes.pebble = pebble
 			c := newCallers(t, nodes.startBrokers(t, func(*Node) {}).all...)

@@ -11,6 +11,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: leaders end up spread by number and by load, and a node that shuts down hands its groups over first. Method: three brokers.
@@ -52,7 +54,7 @@ func testLeadersSpread(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "they do again, one in a new session", func() bool { return even() && stats.Nodes[2].Session > before })
-	if stats.Node != 1 || stats.Leaderless != 0 || stats.Nodes[0].Lease <= 0 || stats.Nodes[0].Lease > 2*leastLease {
+	if stats.Node != 1 || stats.Leaderless != 0 || stats.Nodes[0].Lease <= 0 || stats.Nodes[0].Lease > 2*timing.MinLease {
 		t.Errorf("%+v", stats)
 	}
 	until(t, "c is the busiest queue, and then a", func() bool {
@@ -77,8 +79,8 @@ func testProgressKeepsNoSnapshot(t *testing.T) {
 	n := c.nodes[0]
 	for range 3 {
 		until(t, "another snapshot", func() bool {
-			publish(t, newStream(t), 1, logs)
-			_, err := n.host.nodeHost().SyncRequestSnapshot(ctxOf(t), 1, dragonboat.DefaultSnapshotOption)
+			publish(t, testkit.NewStream(t), 1, logs)
+			_, err := n.host.NodeHost().SyncRequestSnapshot(ctxOf(t), 1, dragonboat.DefaultSnapshotOption)
 			return err == nil
 		})
 		n.Progress(1)

@@ -15,6 +15,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -46,11 +47,11 @@ type side struct {
 
 // rawSide makes a proposal of each message and of each ack. What the library drops at a change of the leader is proposed again.
 func rawSide(from, at *Node, queue, messages int, body []byte) side {
-	session, stored := from.host.nodeHost().GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
+	session, stored := from.host.NodeHost().GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
 	propose := func(n *Node, cmd []byte) func() {
-		rs, err := n.host.nodeHost().Propose(session, cmd, n.cfg.timing().timeout())
+		rs, err := n.host.NodeHost().Propose(session, cmd, n.cfg.timing().Request())
 		return func() {
-			for ; ; rs, err = n.host.nodeHost().Propose(session, cmd, n.cfg.timing().timeout()) {
+			for ; ; rs, err = n.host.NodeHost().Propose(session, cmd, n.cfg.timing().Request()) {
 				if dragonboat.IsTempError(err) {
 					continue
 				}
@@ -153,9 +154,9 @@ func startLibrary(b *testing.B, w scenario, body []byte) []way {
 	c := startOnDisk(b)
 	together(3*w.queues, func(i int) {
 		n := c.nodes[i%3]
-		settings := replicaConfig(rawShard+uint64(i/3), n.cfg.NodeID)
+		settings := rafthost.ReplicaConfig(rawShard+uint64(i/3), n.cfg.NodeID)
 		settings.SnapshotEntries = uint64(n.cfg.SnapshotBytes) / uint64(len(body))
-		benchMust(n.host.nodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
+		benchMust(n.host.NodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
 	})
 	return []way{
 		{"raw-leader", func(q int) side { return rawSide(c.nodes[0], c.nodes[0], q, w.n, body) }, func() {}},

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/transfer"
 )
 
 // Goal: a node that was away gets the bodies that it lacks and no others, and ends with the same messages, also if transfers break off and
@@ -17,7 +18,7 @@ import (
 // meter counts what is written to one node. While breaks is positive, a connection that has carried breakAfter bytes ends.
 type meter struct{ bytes, breaks atomic.Int64 }
 
-const breakAfter = blocksPiece * 3 / 2
+const breakAfter = transfer.BlocksFrameBytes * 3 / 2
 
 type meteredConn struct {
 	net.Conn
@@ -125,7 +126,7 @@ func testCatchUpAfterBrokenTransfers(t *testing.T) {
 	for i, n := range l.b.nodes {
 		until(t, fmt.Sprint("node ", i+1, " keeps no bodies"), func() bool {
 			l.ok(n.Compact(l.ctx))
-			return n.host.logStore().Stats().LiveBytes < 16<<10
+			return n.host.LogStore().Stats().LiveBytes < 16<<10
 		})
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/compaction"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -27,15 +29,15 @@ func testBodiesStayInTheLogUntilFreed(t *testing.T) {
 	}
 	for i, n := range b.nodes {
 		l.whole(i)
-		for _, log := range n.groups.openLogs() {
-			l.equal("true", log.getReplica().snapshotBytes() < size/20)
+		for _, log := range n.groups.AllHosted() {
+			l.equal("true", log.Replica().SnapshotBytes() < size/20)
 		}
-		l.equal("true", n.host.logStore().Stats().LiveBytes > size)
+		l.equal("true", n.host.LogStore().Stats().LiveBytes > size)
 	}
 	_, err := l.next().Purge(l.ctx, l.q)
 	l.ok(err)
 	for _, n := range b.nodes {
-		until(t, "the space is given back", func() bool { return n.host.logStore().Stats().LiveBytes < 2*idleLog })
+		until(t, "the space is given back", func() bool { return n.host.LogStore().Stats().LiveBytes < 2*compaction.IdleLogBytes })
 	}
 }
 
@@ -53,17 +55,17 @@ func testDamageWhileRunning(t *testing.T) {
 		control(n, func(c *controls) { c.exit = func(err error) { ended = err } })
 		var blocks []raftlog.Block
 		for range 4 {
-			put, err := n.host.logStore().Put(1, bytes.Repeat([]byte("x"), 300<<10))
+			put, err := n.host.LogStore().Put(1, bytes.Repeat([]byte("x"), 300<<10))
 			blocks = append(blocks, put...)
 			l.ok(err)
 		}
-		f, err := os.OpenFile(filepath.Join(n.cfg.Dir, logFolder, "0000000000000001.log"), os.O_WRONLY, 0)
+		f, err := os.OpenFile(filepath.Join(n.cfg.Dir, datadir.LogFolder, "0000000000000001.log"), os.O_WRONLY, 0)
 		l.ok(err)
 		_, err = f.WriteAt([]byte("y"), 10_000)
 		l.ok(errors.Join(err, f.Close()))
-		_, err = n.host.logStore().Read(blocks[0], nil)
-		l.is(storeError(err), ErrDamaged)
+		_, err = n.host.LogStore().Read(blocks[0], nil)
+		l.is(datadir.StoreError(err), ErrDamaged)
 		l.is(ended, want)
-		l.equal("true", exists(n.cfg.Dir, damagedFile) == (want != nil))
+		l.equal("true", datadir.Exists(n.cfg.Dir, datadir.DamagedFile) == (want != nil))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: the broker itself works on Raft, one group per queue and one for the catalogue, and the loss of a leader in the
@@ -408,7 +409,7 @@ func testBrokerQueueExpires(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
-	def := bourse.Queue{Name: "q", Expires: 2 * leastLease}
+	def := bourse.Queue{Name: "q", Expires: 2 * timing.MinLease}
 	const queue = 3 // the shard: the catalogue and the parking queue come before
 	if err := b.at(0).Declare(ctx, def); err != nil {
 		t.Fatal(err)

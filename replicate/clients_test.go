@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a client of a cluster behaves like one of its nodes. Method: each node has a server, and the cases of TestJobs and TestSemantics
@@ -25,7 +26,7 @@ func serveAt(t *testing.T, b *bourse.Broker) string {
 	c, address := newCallers(t), freeAddress(t)
 	server, err := serving.NewServer(b, serving.ServerOptions{Secret: remotetest.Secret})
 	c.ok(err)
-	port, err := networkOf(t).listen("tcp", address)
+	port, err := testkit.NetworkOf(t).Listen("tcp", address)
 	c.ok(err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(port) }() // ends with Shutdown; the cleanup waits for it
@@ -36,10 +37,10 @@ func serveAt(t *testing.T, b *bourse.Broker) string {
 // clientOf returns a client that chooses one of the servers at random.
 func clientOf(t *testing.T, addresses ...string) *bourse.Broker {
 	t.Helper()
-	c, network := newCallers(t), networkOf(t)
+	c, network := newCallers(t), testkit.NetworkOf(t)
 	client, err := serving.Dial(t.Context(), strings.Join(addresses, ","), serving.Options{
 		Token:  remotetest.Token(t, "test"),
-		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) { return network.dial(ctx, address) },
+		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) { return network.Dial(ctx, address) },
 	})
 	c.ok(err)
 	t.Cleanup(func() { c.ok(client.Close()) })

@@ -20,8 +20,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/seam"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -146,8 +150,8 @@ func (c *cluster) start() error {
 	if forms {
 		until(c.tb, "the cluster has formed", func() bool {
 			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-				return !n.host.running() && !slices.ContainsFunc(n.cluster.others(), func(id uint64) bool {
-					return n.peers.view(id).contact == contactRefused // the test wants a stranger
+				return !n.host.Running() && !slices.ContainsFunc(n.cluster.Others(), func(id uint64) bool {
+					return n.peers.View(id).Contact == peers.Refused // the test wants a stranger
 				})
 			})
 		})
@@ -161,8 +165,8 @@ func (c *cluster) startNode(i int) (err error) {
 	if c.log != nil {
 		c.log(i, &log)
 	}
-	if cfg := c.cfgs[i]; len(c.earlier)+len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !exists(cfg.Dir) {
-		benchMust(beginLog(cfg.Dir, owner{node: cfg.NodeID}, log)) // an earlier release has founded the cluster
+	if cfg := c.cfgs[i]; len(c.earlier)+len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !datadir.Exists(cfg.Dir) {
+		benchMust(datadir.BeginLog(cfg.Dir, datadir.Owner{Node: cfg.NodeID}, log)) // an earlier release has founded the cluster
 	}
 	c.nodes[i], err = c.boot(c.cfgs[i], log)
 	return err
@@ -250,18 +254,18 @@ func (c *cluster) await(voters int, members ...*instance) {
 	if !poll(func() bool {
 		return !slices.ContainsFunc(members, func(in *instance) bool {
 			last = in.node.Report()
-			return last.Voters == 0 || len(last.Members) != len(members) || len(in.node.cluster.voters()) != voters ||
+			return last.Voters == 0 || len(last.Members) != len(members) || len(in.node.cluster.Voters()) != voters ||
 				slices.ContainsFunc(last.Members, func(m engine.MemberStats) bool { return m.State != engine.MemberUp || m.Change != "" })
 		})
 	}) {
 		c.tb.Fatalf("not %d members with %d voters: %+v", len(members), voters, last)
 	}
 	n := members[0].node
-	for _, l := range n.groups.openLogs() {
-		until(c.tb, fmt.Sprint("group ", l.id(), " has these members"), func() bool {
-			ctx, cancel := context.WithTimeout(c.tb.Context(), n.cfg.timing().timeout())
+	for _, l := range n.groups.AllHosted() {
+		until(c.tb, fmt.Sprint("group ", l.ID(), " has these members"), func() bool {
+			ctx, cancel := context.WithTimeout(c.tb.Context(), n.cfg.timing().Request())
 			defer cancel()
-			m, err := n.host.nodeHost().SyncGetShardMembership(ctx, l.id())
+			m, err := n.host.NodeHost().SyncGetShardMembership(ctx, l.ID())
 			return err == nil && len(m.Nodes) == voters && len(m.NonVotings) == len(members)-voters
 		})
 	}
@@ -324,13 +328,13 @@ func (c *cluster) host(node uint64, h *config.NodeHostConfig) {
 func (c *cluster) tellState() {
 	var b strings.Builder
 	for _, n := range c.nodes {
-		if n == nil || !n.host.running() || n.stopper.isStopped() {
+		if n == nil || !n.host.Running() || n.stopper.Stopped() {
 			continue
 		}
-		space := n.space.now()
-		fmt.Fprintf(&b, "\nnode %d: disk %+v, dropping %v, problems %+v", n.cfg.NodeID, n.space.report(), space.dropping,
-			n.problems.all())
-		for _, l := range n.groups.openLogs() {
+		space := n.space.State()
+		fmt.Fprintf(&b, "\nnode %d: disk %+v, dropping %v, problems %+v", n.cfg.NodeID, n.space.Report(), space.Dropping,
+			n.problems.All())
+		for _, l := range n.groups.AllHosted() {
 			fmt.Fprintf(&b, "\n  %v", l)
 		}
 	}
@@ -339,7 +343,7 @@ func (c *cluster) tellState() {
 
 // accepting reports whether proposals are accepted at l.
 func accepting(l bourse.Log) bool {
-	return l.(*shardLog).refusal() == nil
+	return l.(*group.Log).Refusal() == nil
 }
 
 // gather makes a node lead the shards from 1 to last.
@@ -364,7 +368,7 @@ func (c *cluster) gather(node, last uint64) {
 func snapshotGroup(n *Node, shard uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	_, err := n.host.nodeHost().SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
+	_, err := n.host.NodeHost().SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
 	if errors.Is(err, dragonboat.ErrRejected) {
 		return nil
 	}
@@ -373,8 +377,8 @@ func snapshotGroup(n *Node, shard uint64) error {
 
 func snapshotAll(t *testing.T, b *brokers) {
 	for _, n := range b.nodes {
-		for _, l := range n.groups.openLogs() {
-			if err := snapshotGroup(n, l.id()); err != nil {
+		for _, l := range n.groups.AllHosted() {
+			if err := snapshotGroup(n, l.ID()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -383,34 +387,34 @@ func snapshotAll(t *testing.T, b *brokers) {
 
 // seamsOf returns the seams that put a node on the network of a test.
 func seamsOf(tb testing.TB) seam.Seams {
-	w := networkOf(tb)
+	w := testkit.NetworkOf(tb)
 	if w == nil {
 		return seam.Seams{}
 	}
-	return seam.Seams{Listen: w.listen, Dial: w.dial, Lookup: w.Lookup, Log: smallLog}
+	return seam.Seams{Listen: w.Listen, Dial: w.Dial, Lookup: w.Lookup, Log: smallLog}
 }
 
 // patience is how long these tests wait for what must happen.
-const patience = kitPatience
+const patience = testkit.Timeout
 
 // Short names for the helpers that nearly every test uses.
 var (
-	simulate     = kitSimulate
-	simulateCase = kitSimulateCase
-	freeAddress  = kitFreeAddress
-	until        = kitUntil
-	poll         = kitPoll
-	passes       = kitPasses
-	benchMust    = kitMust
-	bodyOf       = kitBody
+	simulate     = testkit.Simulate
+	simulateCase = testkit.SimulateCase
+	freeAddress  = testkit.FreeAddress
+	until        = testkit.Until
+	poll         = testkit.Poll
+	passes       = testkit.Passes
+	benchMust    = testkit.Must
+	bodyOf       = testkit.Body
 )
 
 // secure gives all nodes certificates.
 func (c *cluster) secure(t *testing.T) {
-	authority := newCA(t)
+	authority := testkit.NewCA(t)
 	for i := range c.cfgs {
 		c.cfgs[i].InsecureLoopback = false
-		c.cfgs[i].CAFile, c.cfgs[i].CertFile, c.cfgs[i].KeyFile = authority.issue(t)
+		c.cfgs[i].CAFile, c.cfgs[i].CertFile, c.cfgs[i].KeyFile = authority.Issue(t)
 	}
 }
 
@@ -424,8 +428,8 @@ func movedTo(cfg Config, address string) Config {
 
 // storedRange returns the index before the first entry of a node's log of a group, and that of the last entry.
 func storedRange(n *Node, shard uint64) (before, last uint64) {
-	if l := n.groups.logOf(shard); l != nil {
-		return l.storedRange()
+	if l := n.groups.Hosted(shard); l != nil {
+		return l.StoredRange()
 	}
 	return 0, 0
 }

@@ -12,15 +12,22 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/bootstrap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/seam"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // MaxMembers is the maximum number of Config.Members, and of voters.
 const MaxMembers = 7
 
 // MaxCommandBytes is the maximum length of a command: 32 MiB.
-const MaxCommandBytes = maxCommandBytes
+const MaxCommandBytes = raftentry.MaxCommandBytes
 
 // MaxNodes is the maximum number of nodes, voters and spares together, in a cluster that uses Config.Join. It is 14 while
 // every member stores every queue; see Config.Replicas.
@@ -182,15 +189,15 @@ func (c Config) complete() (Config, error) {
 	if err := c.checkTLS(); err != nil {
 		return c, err
 	}
-	return c, checkDir(c.Dir, c.Logger)
+	return c, datadir.CheckForeign(c.Dir, c.Logger)
 }
 
 // timing returns the timeouts that follow from RTT.
-func (c Config) timing() timings { return timings{RTT: c.RTT} }
+func (c Config) timing() timing.Timeouts { return timing.Timeouts{RTT: c.RTT} }
 
 // tls returns the fields that say how the nodes authenticate each other.
-func (c Config) tls() tlsSettings {
-	return tlsSettings{
+func (c Config) tls() transport.TLS {
+	return transport.TLS{
 		InsecureLoopback: c.InsecureLoopback, Secret: c.Secret, PreviousSecret: c.PreviousSecret,
 		CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, CertName: c.CertName,
 	}
@@ -198,7 +205,7 @@ func (c Config) tls() tlsSettings {
 
 // nodeHost returns the configuration of the node's Raft host, without its transport.
 func (c Config) nodeHost() config.NodeHostConfig {
-	hc := hostConfig(c.Cluster, c.Dir, c.RaftAddress, c.RTT)
+	hc := rafthost.HostConfig(c.Cluster, c.Dir, c.RaftAddress, c.RTT)
 	if c.Secret != "" && c.CAFile == "" { // Dragonboat wants names with MutualTLS, though only its own transport opens the files
 		c.CAFile = "unused"
 		c.CertFile = "unused"
@@ -213,28 +220,28 @@ func (c Config) nodeHost() config.NodeHostConfig {
 
 // located returns a completed Config with the real path of its directory, which it claims. With Join it fills in NodeID, RaftAddress and
 // Members. After an error nothing is claimed.
-func (c Config) located() (_ Config, file membersFile, err error) {
+func (c Config) located() (_ Config, file datadir.Members, err error) {
 	if c.joins() {
-		c.RaftAddress, err = advertised(c.Advertise, c.Listen, c.Join)
+		c.RaftAddress, err = hostport.Advertised(c.Advertise, c.Listen, c.Join)
 		if err != nil {
 			return c, file, err
 		}
 	}
-	dir, err := realPath(c.Dir)
+	dir, err := datadir.RealPath(c.Dir)
 	if err != nil {
-		return c, file, storeError(err)
+		return c, file, datadir.StoreError(err)
 	}
 	c.Dir = dir
-	if !claimDir(dir) {
+	if !datadir.Claim(dir) {
 		return c, file, bourse.ErrDirInUse
 	}
-	at, err := settled(locateEnv{Dir: dir, Joins: c.joins(), Address: c.RaftAddress, Logger: c.Logger})
+	at, err := bootstrap.Locate(bootstrap.LocateEnv{Dir: dir, Joins: c.joins(), Address: c.RaftAddress, Logger: c.Logger})
 	if c.joins() {
 		c.NodeID = at.NodeID
 		c.Members = at.Members
 	}
 	if err != nil {
-		unclaimDir(dir)
+		datadir.Unclaim(dir)
 	}
 	return c, at.File, err
 }

@@ -16,6 +16,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
 )
 
 // Goal: a Config that cannot work, or that would open a port to strangers, is refused by
@@ -128,14 +131,14 @@ func TestLimitsAreSet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := replicaConfig(5, c.NodeID)
+	r := rafthost.ReplicaConfig(5, c.NodeID)
 	if !r.CheckQuorum || !r.PreVote || !r.OrderedConfigChange || r.Quiesce || r.SnapshotEntries != 0 {
 		t.Errorf("Raft safety: %+v", r)
 	}
 	if r.ShardID != 5 || r.ReplicaID != 2 || r.ElectionRTT != 10 || r.HeartbeatRTT != 1 {
 		t.Errorf("identity and clocks: %+v", r)
 	}
-	if r.MaxInMemLogSize != 64<<20 || MaxCommandBytes+flightBytes >= r.MaxInMemLogSize {
+	if r.MaxInMemLogSize != 64<<20 || MaxCommandBytes+group.MaxInFlightBytes >= r.MaxInMemLogSize {
 		t.Errorf("MaxInMemLogSize is %d", r.MaxInMemLogSize)
 	}
 	if r.EntryCompressionType != 0 || r.CompactionOverhead == 0 {
@@ -151,7 +154,7 @@ func TestLimitsAreSet(t *testing.T) {
 	if l := h.Expert.LogDB; l.Shards != 1 || l.KVWriteBufferSize > 4<<20 || h.Expert.Engine.ExecShards%l.Shards != 0 {
 		t.Errorf("LogDB: %+v, engine %+v", l, h.Expert.Engine)
 	}
-	bridge(c.Logger)
+	rafthost.BridgeLogger(c.Logger)
 	if err := h.Validate(); err != nil {
 		t.Error(err)
 	}
@@ -207,7 +210,7 @@ func TestDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := adoptDir(cfg.Dir); err != nil {
+	if err := datadir.Adopt(cfg.Dir); err != nil {
 		t.Errorf("on a volume of its own: %v", err)
 	}
 	if err := os.CopyFS(filepath.Join(cfg.Dir, "photos"), fstest.MapFS{"a.jpg": {}}); err != nil {
@@ -257,7 +260,7 @@ func TestDirectoryOfAnotherProcess(t *testing.T) {
 	if _, err := Start(cfg); !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("start in the directory of another process: %v", err)
 	}
-	err := adoptDirAs(cfg.Dir, "new-pod", func(func() error) error { return errors.New("the directory is changed") })
+	err := datadir.AdoptAs(cfg.Dir, "new-pod", func(func() error) error { return errors.New("the directory is changed") })
 	if !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("the same on another host: %v", err)
 	}
@@ -288,7 +291,7 @@ func testDirectoryBehindALink(t *testing.T) {
 	if _, err := Start(other); !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("a second start by another path: %v", err)
 	}
-	if claimDir(at("current/data")) {
+	if datadir.Claim(at("current/data")) {
 		t.Error("a second claim by a path that is not resolved, as behind a mount")
 	}
 	if err := errors.Join(os.Symlink("v2", at("next")), os.Rename(at("next"), at("current"))); err != nil {

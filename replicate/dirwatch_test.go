@@ -13,13 +13,16 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
 // Goal: whatever is deleted from a directory, and whenever, the node notices it and heals, or names the true cause and a safe remedy.
 
 func (l *backlog) awaitFeatures(i int) {
 	until(l.T, "the features are stored", func() bool {
-		stored, _ := readFeatures(l.b.cfgs[i].Dir)
+		stored, _ := datadir.ReadFeatures(l.b.cfgs[i].Dir)
 		return len(stored) > 0
 	})
 }
@@ -34,21 +37,21 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	}
 	c, exits := newCluster(t), make(chan error, 1)
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
-	log := filepath.Join(dir, logFolder)
+	log := filepath.Join(dir, datadir.LogFolder)
 	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(err error) { exits <- err } }
 	l.add(0, 5)
 	l.stop(2)
-	oldIdentity, err := os.ReadFile(filepath.Join(dir, identityFile))
+	oldIdentity, err := os.ReadFile(filepath.Join(dir, datadir.IdentityFile))
 	l.ok(err)
 	l.only(2)
 	for _, change := range []func() error{
-		func() error { return os.WriteFile(filepath.Join(dir, identityFile), oldIdentity, 0o600) },
-		func() error { return os.Remove(filepath.Join(dir, identityFile)) },
-		func() error { return os.Remove(filepath.Join(log, logFormatFile)) },
+		func() error { return os.WriteFile(filepath.Join(dir, datadir.IdentityFile), oldIdentity, 0o600) },
+		func() error { return os.Remove(filepath.Join(dir, datadir.IdentityFile)) },
+		func() error { return os.Remove(filepath.Join(log, datadir.LogFormatFile)) },
 	} {
 		l.whole(2)
 		l.awaitFeatures(2)
-		l.ok(c.nodes[2].identity.withFile(func(*recordFile) error { return change() }))
+		l.ok(c.nodes[2].identity.WithFile(func(*datadir.IdentityStore) error { return change() }))
 		until(t, "the process ends", func() bool { return len(exits) > 0 })
 		l.equal("true", strings.Contains((<-exits).Error(), "was deleted, moved or replaced"))
 		l.kill(2)
@@ -69,7 +72,7 @@ func testRemainsOfDeletion(t *testing.T) {
 		"0000000000000007.log somebody.txt": bourse.ErrForeignDir,
 	} {
 		l, cfg := newCallers(t), newCluster(t).cfgs[0]
-		log := filepath.Join(cfg.Dir, logFolder)
+		log := filepath.Join(cfg.Dir, datadir.LogFolder)
 		l.ok(os.MkdirAll(log, 0o700))
 		for name := range strings.FieldsSeq(files) {
 			l.ok(os.WriteFile(filepath.Join(log, name), nil, 0o600))
@@ -86,7 +89,7 @@ func testRemainsOfDeletion(t *testing.T) {
 				l.ok(n.Close())
 			}
 		}
-		l.equal("true", exists(log, "somebody.txt") == strings.Contains(files, "somebody"))
+		l.equal("true", datadir.Exists(log, "somebody.txt") == strings.Contains(files, "somebody"))
 	}
 }
 
@@ -121,7 +124,7 @@ func testWrongSettingsAndCorruptFeatures(t *testing.T) {
 	l.ok(n.Close())
 	names(err, "Config.Members has the ids [1 2 3 4], but the cluster in this directory was formed with the ids [1 2 3]")
 
-	path := filepath.Join(good.Dir, featuresFile)
+	path := filepath.Join(good.Dir, datadir.FeaturesFile)
 	text, err := os.ReadFile(path)
 	l.ok(err)
 	l.ok(os.WriteFile(path, bytes.Replace(text, []byte("job"), []byte("kob"), 1), 0o600))
@@ -145,7 +148,7 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	l.cut()
 	l.add(2, 5)
 	until(t, "node 3 has exchanged messages with both", func() bool {
-		return c.nodes[2].identity.carries(1) && c.nodes[2].identity.carries(2)
+		return c.nodes[2].identity.Carries(1) && c.nodes[2].identity.Carries(2)
 	})
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
@@ -158,12 +161,12 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	})
 	l.only(2)
 	for _, n := range c.nodes {
-		awaitProblem(t, n, problemStaleData, "only copy of confirmed messages")
-		awaitProblem(t, n, problemStaleData, choiceText)
+		awaitProblem(t, n, problems.StaleData, "only copy of confirmed messages")
+		awaitProblem(t, n, problems.StaleData, fencing.ConflictRemedy)
 	}
 	until(t, "node 3 shows the members that vote as up", func() bool {
 		m := c.nodes[2].Report().Members
-		return m[0].State == engine.MemberUp && m[1].State == engine.MemberUp && len(c.nodes[2].problems.all()) == 1
+		return m[0].State == engine.MemberUp && m[1].State == engine.MemberUp && len(c.nodes[2].problems.All()) == 1
 	})
 
 	l.stop(2)
@@ -171,10 +174,10 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	c.cfgs[0].Dir = dataDir(t)
 	c.cfgs[1].Dir = dataDir(t)
 	for _, cfg := range c.cfgs {
-		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
 	l.only(2, 0)
-	awaitProblem(t, c.nodes[2], problemStaleData, "only copy") // node 2 might still have the other history
+	awaitProblem(t, c.nodes[2], problems.StaleData, "only copy") // node 2 might still have the other history
 	l.only(1)
 	l.allWhole()
 	l.add(2, 1)

@@ -6,85 +6,88 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // peerHandler passes what other nodes send to the part that handles it. It implements the interface handler.
 type peerHandler struct{ n *Node }
 
-func (p peerHandler) describe(h *hello, to uint64) {
+func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	n := p.n
-	h.Features = n.features.ownFeatures()
-	h.Space = n.space.report()
-	h.Loss = n.failover.lossReport()
-	h.Progress = n.health.progressReport()
-	h.Transfer = n.transfers.report()
-	h.Leads = n.reporter.ledGroups()
-	h.Beats = n.groups.heartbeatsFor(to)
+	h.Features = n.features.Announced()
+	h.Space = n.space.Report()
+	h.Loss = n.failover.LossReport()
+	h.Progress = n.health.ProgressReport()
+	h.Transfer = n.transfers.Report()
+	h.Leads = n.reporter.LedGroups()
+	h.Beats = n.groups.HeartbeatsFor(to)
 }
 
-func (p peerHandler) filter(all []pb.Message) []pb.Message {
+func (p peerHandler) Filter(all []pb.Message) []pb.Message {
 	n := p.n
 	if deaf := n.cfg.seams.Deaf; deaf != nil && deaf() {
 		return nil
 	}
-	all = n.departure.withoutCommits(all)
-	all = n.keeper.withoutOwnRemoval(all)
-	all = n.groups.withoutEarly(all)
-	all = n.identity.withoutForgotten(all, n.groups.checkCommit)
-	return n.space.withoutUnstorable(all)
+	all = n.departure.HideCommits(all)
+	all = n.reconciler.HideOwnRemoval(all)
+	all = n.groups.DropWhileRestoring(all)
+	all = n.identity.Filter(all, n.groups.CheckCommit)
+	return n.space.DropUnstorable(all)
 }
 
-func (p peerHandler) adopt(table *membership.Table) { p.n.tables.adopt(table) }
+func (p peerHandler) Adopt(table *membership.Table) { p.n.tables.Adopt(table) }
 
-func (p peerHandler) peerDiskFull() { p.n.space.measureSoon() }
+func (p peerHandler) PeerDiskFull() { p.n.space.MeasureSoon() }
 
-func (p peerHandler) heartbeats(from uint64, all []heartbeat) []pb.Message {
-	return p.n.groups.heartbeats(from, all)
+func (p peerHandler) Heartbeats(from uint64, all []peers.Heartbeat) []pb.Message {
+	return p.n.groups.Heartbeats(from, all)
 }
 
-func (p peerHandler) sendSnapshot(conn *snapshotConn) raftio.ISnapshotConnection {
-	return p.n.transfers.sendSnapshot(conn)
+func (p peerHandler) SendSnapshot(conn *transport.SnapshotConn) raftio.ISnapshotConnection {
+	return p.n.transfers.SendSnapshot(conn)
 }
 
-func (p peerHandler) receiveSnapshots(from *inbound) snapshotReceiver {
-	return p.n.transfers.receiveSnapshots(from)
+func (p peerHandler) ReceiveSnapshots(from *transport.Inbound) transport.SnapshotReceiver {
+	return p.n.transfers.ReceiveSnapshots(from)
 }
 
-func (p peerHandler) serveTunnel(ctx context.Context, from uint64) tunnelEnd {
-	return p.n.proxies.serveTunnel(ctx, from)
+func (p peerHandler) ServeTunnel(ctx context.Context, from uint64) transport.TunnelEnd {
+	return p.n.proxies.ServeTunnel(ctx, from)
 }
 
-func (p peerHandler) serveCall(ctx context.Context, c call) error {
-	return p.n.admitter.serveCall(ctx, c)
+func (p peerHandler) ServeCall(ctx context.Context, c transport.Call) error {
+	return p.n.admitter.ServeCall(ctx, c)
 }
 
-func (p peerHandler) admit(ctx context.Context, applicant *owner) error {
-	return p.n.admitter.admit(ctx, applicant)
+func (p peerHandler) Admit(ctx context.Context, applicant *datadir.Owner) error {
+	return p.n.admitter.Admit(ctx, applicant)
 }
 
-// groupListener wakes the parts that follow the node's Raft groups. It implements the interface groupEvents.
+// groupListener wakes the parts that follow the node's Raft groups. It implements the interface group.Events.
 type groupListener struct{ n *Node }
 
-func (g groupListener) logOpened() {
-	g.n.planner.planSoon()
-	g.n.coordinator.poke() // a new group waits for its replicas, or spares wait to be added to it
-	g.n.keeper.poke()
+func (g groupListener) LogOpened() {
+	g.n.planner.PlanSoon()
+	g.n.coordinator.Poke() // a new group waits for its replicas, or spares wait to be added to it
+	g.n.reconciler.Poke()
 }
 
-func (g groupListener) replicaChanged() { g.n.keeper.poke() }
+func (g groupListener) ReplicaChanged() { g.n.reconciler.Poke() }
 
-func (g groupListener) leaderUpdated(shard, term, leader uint64, known bool) {
+func (g groupListener) LeaderUpdated(shard, term, leader uint64, known bool) {
 	if hook := g.n.cfg.seams.Elected; hook != nil && known {
 		hook(shard, term, leader)
 	}
-	g.n.identity.poke()
+	g.n.identity.Poke()
 }
 
-func (g groupListener) tableApplied() { g.n.coordinator.poke() }
+func (g groupListener) TableApplied() { g.n.coordinator.Poke() }
 
-func (g groupListener) layoutChanged() {
-	g.n.planner.planSoon()
-	g.n.keeper.poke()
-	g.n.coordinator.poke()
+func (g groupListener) LayoutChanged() {
+	g.n.planner.PlanSoon()
+	g.n.reconciler.Poke()
+	g.n.coordinator.Poke()
 }

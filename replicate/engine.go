@@ -21,7 +21,7 @@ func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
 //
 // While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
 func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	l, err := n.groups.open(ctx, shard, m)
+	l, err := n.groups.Open(ctx, shard, m)
 	if err != nil {
 		return nil, fmt.Errorf("replicate: open shard %d: %w", shard, err)
 	}
@@ -35,29 +35,29 @@ func (n *Node) Node() uint64 { return n.cfg.NodeID }
 func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
 
 // Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
-func (n *Node) Lease() time.Duration { return n.cfg.timing().lease() }
+func (n *Node) Lease() time.Duration { return n.cfg.timing().Lease() }
 
 // Slept returns the total time that the machine has been suspended since it booted. It is always 0 on systems other than Linux.
-func (n *Node) Slept() time.Duration { return n.suspends.total() }
+func (n *Node) Slept() time.Duration { return n.suspends.Total() }
 
 // Groups returns Config.Groups, or its default for the present cluster.
 func (n *Node) Groups() int {
-	if n.moreGroups && n.cluster.placed() {
-		return placement.DefaultGroups(len(n.cluster.members()))
+	if n.moreGroups && n.cluster.Placed() {
+		return placement.DefaultGroups(len(n.cluster.Members()))
 	}
 	return n.cfg.Groups
 }
 
 // Share makes the logs of this node accept proposals whether it leads or not. Brokers call it once they know that all members can read
 // them.
-func (n *Node) Share() { n.groups.share() }
+func (n *Node) Share() { n.groups.Share() }
 
 // Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
 func (n *Node) Report() engine.Report { return n.health.Report() }
 
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.
-func (n *Node) Progress(shard uint64) (load float64, lag uint64) { return n.groups.progress(shard) }
+func (n *Node) Progress(shard uint64) (load float64, lag uint64) { return n.groups.Progress(shard) }
 
 // Agree implements engine.Upgrader. Only brokers call it.
 func (n *Node) Agree() (agreed []engine.Feature) { return n.features.Agree() }
@@ -71,22 +71,22 @@ func (n *Node) Lacking(feature engine.Feature) (members []uint64) { return n.fea
 // Features returns the features that the cluster has started, as far as this node has applied its log. An upgrade is complete when they
 // equal engine.Features. The result is empty while no broker is open on the node.
 func (n *Node) Features() []engine.Feature {
-	first := n.groups.logOf(1)
+	first := n.groups.Hosted(1)
 	if first == nil {
 		return nil
 	}
-	if m, ok := first.stateMachine().(engine.Featured); ok {
+	if m, ok := first.Machine().(engine.Featured); ok {
 		return m.Features()
 	}
 	return nil
 }
 
 // Scarce reports whether publishes on this node get ErrDiskFull now.
-func (n *Node) Scarce() bool { return n.space.scarce() }
+func (n *Node) Scarce() bool { return n.space.Scarce() }
 
 // Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
 // of the others have none that there is no majority. Otherwise it returns nil.
-func (n *Node) Degraded() error { return n.space.degraded() }
+func (n *Node) Degraded() error { return n.space.Degraded() }
 
 // Compact shrinks this node's directory to about the size of its contents; Broker.Compact calls it. It takes a snapshot of each group,
 // copies waiting messages out of log entries and segments that are at least one eighth garbage, and frees the rest. Other nodes are not

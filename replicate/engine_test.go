@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
 // lead makes node i lead the shard; the logs are those of the nodes.
@@ -102,10 +103,10 @@ func TestEngine(t *testing.T) {
 
 func engineHarness(c *cluster) enginetest.Harness {
 	var e *asEngine
-	log := func(shard uint64, i int) *shardLog {
+	log := func(shard uint64, i int) *group.Log {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		return e.logs[shard][i].(*shardLog)
+		return e.logs[shard][i].(*group.Log)
 	}
 	return enginetest.Harness{
 		Open: func() (bourse.Engine, error) {
@@ -122,7 +123,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 			return nil
 		},
 		Follower: func(shard uint64) (bourse.Log, error) { return log(shard, 1), nil },
-		Held:     func(shard uint64) int { return log(shard, 0).getReplica().bodies().len() },
+		Held:     func(shard uint64) int { return log(shard, 0).Replica().Bodies().Len() },
 		LateLead: true,
 		Patience: patience,
 	}

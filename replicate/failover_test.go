@@ -13,6 +13,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: whatever happens to leaders and to single proposals, a stream of commands is
@@ -68,7 +70,7 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 
 // crash stops a node without any order, as far as that can be done to a part of a process.
 func (c *cluster) crash(i int) {
-	c.nodes[i].host.nodeHost().Close()
+	c.nodes[i].host.NodeHost().Close()
 	_ = c.nodes[i].Close() // ends our side; the library complains of a second Close
 }
 
@@ -82,10 +84,10 @@ func TestLeaderClosedMidStream(t *testing.T) {
 			}
 			logs, ms := c.openAll()
 			const n = 3000
-			s := newStream(t)
+			s := testkit.NewStream(t)
 			down := -1
 			closed := make(chan error, 1)
-			s.run(n, 200, func() bourse.Log { return leading(logs) }, func(i int) {
+			s.Run(n, 200, func() bourse.Log { return leading(logs) }, func(i int) {
 				if i != n/2 {
 					return
 				}
@@ -109,7 +111,7 @@ func TestLeaderClosedMidStream(t *testing.T) {
 				}
 			}
 			until(t, "the survivors agree", func() bool { return up[0].Count() == up[1].Count() })
-			confirmed, refused, unknown := s.check(up...)
+			confirmed, refused, unknown := s.Check(up...)
 			t.Logf("%d confirmed, %d refused and proposed again, %d unknown", confirmed, refused, unknown)
 			if how == "closed" && unknown > 0 {
 				t.Errorf("%d outcomes are unknown after an orderly close", unknown)
@@ -124,7 +126,7 @@ func TestLeaderClosedMidStream(t *testing.T) {
 				t.Fatal(err)
 			}
 			until(t, "the restarted node has caught up", func() bool { return m.Hash() == up[0].Hash() })
-			s.check(append(up, m)...)
+			s.Check(append(up, m)...)
 		})
 	}
 }
@@ -146,7 +148,7 @@ func testMajorityLost(t *testing.T) {
 		}
 	}
 	until(t, "the majority is missed", func() bool {
-		return errors.Is(logs[left].(*shardLog).refusal(), bourse.ErrNoQuorum)
+		return errors.Is(logs[left].(*group.Log).Refusal(), bourse.ErrNoQuorum)
 	})
 	if err := c.start(); err != nil {
 		t.Fatal(err)
@@ -168,15 +170,15 @@ func testLeaderMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	logs, ms := c.openAll()
-	s := newStream(t)
-	s.run(4000, 200, func() bourse.Log { return leading(logs) }, func(i int) {
+	s := testkit.NewStream(t)
+	s.Run(4000, 200, func() bourse.Log { return leading(logs) }, func(i int) {
 		if l := leading(logs); i%300 == 299 && l != nil {
 			from := indexOf(logs, l)
 			_ = c.nodes[from].MoveLeader(1, c.cfgs[(from+1)%3].NodeID)
 		}
 	})
 	until(t, "the nodes agree", func() bool { return ms[0].Count() == ms[1].Count() && ms[1].Count() == ms[2].Count() })
-	confirmed, refused, unknown := s.check(ms...)
+	confirmed, refused, unknown := s.Check(ms...)
 	t.Logf("%d confirmed, %d refused and proposed again, %d unknown", confirmed, refused, unknown)
 	if unknown > 0 {
 		t.Errorf("%d outcomes are unknown, and no node was ever cut off", unknown)
@@ -196,7 +198,7 @@ func testUnreliableProposals(t *testing.T) {
 	did := [5]int{}
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for _, n := range c.nodes {
-		propose := n.host.nodeHost().Propose
+		propose := n.host.NodeHost().Propose
 		interceptProposals(n, func(cs *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
 			mu.Lock()
 			what := rnd.IntN(20)
@@ -232,15 +234,15 @@ func testUnreliableProposals(t *testing.T) {
 		})
 	}
 	logs, ms := c.openAll()
-	s := newStream(t)
-	s.run(4000, 40, func() bourse.Log { return leading(logs) }, func(i int) {
+	s := testkit.NewStream(t)
+	s.Run(4000, 40, func() bourse.Log { return leading(logs) }, func(i int) {
 		if l := leading(logs); i == 2000 && l != nil {
 			from := indexOf(logs, l)
 			_ = c.nodes[from].MoveLeader(1, c.cfgs[(from+1)%3].NodeID)
 		}
 	})
 	until(t, "the nodes agree", func() bool { return ms[0].Count() == ms[1].Count() && ms[1].Count() == ms[2].Count() })
-	confirmed, refused, unknown := s.check(ms...)
+	confirmed, refused, unknown := s.Check(ms...)
 	mu.Lock()
 	defer mu.Unlock()
 	t.Logf("%d confirmed, %d refused and proposed again, %d unknown; lost, unanswered, doubled, busy, late: %v",

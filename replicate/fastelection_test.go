@@ -33,8 +33,8 @@ func TestElectionWithoutTimers(t *testing.T) {
 			}
 			until(t, "Raft messages flow between all nodes", func() bool { // without timers a lost request for a vote is never repeated
 				return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-					return slices.ContainsFunc(n.cluster.others(), func(id uint64) bool {
-						return n.peers.view(id).accepted() == nil || !n.transport.flows(id)
+					return slices.ContainsFunc(n.cluster.Others(), func(id uint64) bool {
+						return n.peers.View(id).AcceptedHello() == nil || !n.transport.Flows(id)
 					})
 				})
 			})
@@ -45,13 +45,13 @@ func TestElectionWithoutTimers(t *testing.T) {
 					until(t, fmt.Sprint("a leader has opened its epoch in term ", term), func() bool {
 						nudge(shard)
 						return !slices.ContainsFunc(nodes, func(n *Node) bool {
-							l := n.groups.openLogs()[shard-1]
-							l.getReplica().lock()
-							defer l.getReplica().unlock()
-							return l.getReplica().epochLocked() < term
+							l := n.groups.AllHosted()[shard-1]
+							l.Replica().Lock()
+							defer l.Replica().Unlock()
+							return l.Replica().EpochLocked() < term
 						})
 					})
-					leader, now := nodes[0].groups.openLogs()[shard-1].ledBy()
+					leader, now := nodes[0].groups.AllHosted()[shard-1].LedBy()
 					count[leader]++
 					if now != term {
 						t.Errorf("shard %d is in term %d, want %d", shard, now, term)
@@ -59,7 +59,7 @@ func TestElectionWithoutTimers(t *testing.T) {
 				}
 				return count
 			}
-			leaders(c.nodes, 2, func(shard uint64) { c.nodes[0].failover.campaign(shard, 2, 1) })
+			leaders(c.nodes, 2, func(shard uint64) { c.nodes[0].failover.Campaign(shard, 2, 1) })
 			c.crash(0)
 			defer together(int(size)-1, func(i int) { c.crash(1 + i) }) // Close would try to hand over for 20 RTT
 			if count := leaders(c.nodes[1:], 3, func(uint64) {}); size == 3 && !maps.Equal(count, map[uint64]int{2: 2, 3: 2}) {

@@ -87,7 +87,7 @@ func testFlowsFromSnapshot(t *testing.T) {
 	for _, n := range b.nodes[:2] {
 		until(t, "the log is compacted", func() bool {
 			command()
-			index, err := n.host.nodeHost().SyncRequestSnapshot(c.ctx, parking, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, parking, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 			command()
 			before, _ := storedRange(n, parking)
 			return err == nil && before+1 >= index

@@ -1,9 +1,5 @@
 package replicate
 
-// Goal: a backlog or another program fills real volumes under real processes, none of these ends, the cluster can be drained, and
-// publishing resumes. Method: each node is this test binary with a tmpfs of its own. It answers each line on its standard input with one
-// line. Only root can mount.
-
 import (
 	"bufio"
 	"context"
@@ -24,6 +20,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 const (
@@ -334,18 +331,18 @@ func TestFilesAreWrittenOnAFullVolume(t *testing.T) {
 		t.Skip("no volume can be mounted:", err)
 	}
 	defer func() { benchMust(syscall.Unmount(n.volume, syscall.MNT_DETACH)) }()
-	if !claimDir(n.volume) {
+	if !datadir.Claim(n.volume) {
 		t.Fatal("the directory is in use")
 	}
-	defer unclaimDir(n.volume)
-	benchMust(mkdirAll(filepath.Join(n.volume, logFolder)))
-	resizeBallast(n.volume, func(int64) int64 { return 2 << 20 })
+	defer datadir.Unclaim(n.volume)
+	benchMust(datadir.MkdirAll(filepath.Join(n.volume, datadir.LogFolder)))
+	datadir.ResizeBallast(n.volume, func(int64) int64 { return 2 << 20 })
 	n.occupy()
-	if err := markDamaged(n.volume, "a reason"); err != nil {
+	if err := datadir.MarkDamaged(n.volume, "a reason"); err != nil {
 		t.Errorf("a file of the node: %v", err)
 	}
 	n.occupy()
-	f, err := libraryFiles.Create(filepath.Join(n.volume, "snapshot"))
+	f, err := datadir.DragonboatFS.Create(filepath.Join(n.volume, "snapshot"))
 	benchMust(err)
 	defer f.Close()
 	if _, err := f.Write(make([]byte, 1<<20)); err != nil {

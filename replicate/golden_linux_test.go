@@ -5,7 +5,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"crypto/md5" // the Raft library's checksum of its own file
+	"crypto/md5"
 	"errors"
 	"flag"
 	"fmt"
@@ -23,6 +23,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: the directories of a cluster that a release has written are opened by every later release, whole. Method: an archive in
@@ -58,7 +59,7 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 		cfg.Dir = filepath.Join(dir, fmt.Sprint(cfg.NodeID))
 		cfg.Groups = 3
 		cfg.KeepLeaders = false
-		if networkOf(t) == nil {
+		if testkit.NetworkOf(t) == nil {
 			cfg.RTT = 100 * time.Millisecond // by the old rules an election would fail the calls under way
 		}
 	}

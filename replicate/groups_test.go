@@ -11,6 +11,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: what concerns several Raft groups, or all nodes, happens once and is seen everywhere. Method: three brokers, whose commands a test
@@ -29,7 +31,7 @@ type meddledNode struct {
 }
 
 type meddledLog struct {
-	*shardLog
+	*group.Log
 	of   *meddled
 	node uint64
 }
@@ -41,7 +43,7 @@ func (n meddledNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (
 	if err != nil {
 		return nil, err
 	}
-	return meddledLog{l.(*shardLog), n.of, n.Node()}, nil
+	return meddledLog{l.(*group.Log), n.of, n.Node()}, nil
 }
 
 // encoded is a proposal whose command was looked at.
@@ -57,7 +59,7 @@ func (l meddledLog) Propose(p bourse.Proposal) error {
 	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node, cmd) {
 		return errDropped
 	}
-	return l.shardLog.Propose(encoded{p, cmd})
+	return l.Log.Propose(encoded{p, cmd})
 }
 
 func startMeddled(t *testing.T) (*meddled, *callers) {
@@ -153,18 +155,18 @@ func testFireArrivesOnce(t *testing.T) {
 // holdUp keeps the replica of a shard at a node from applying, while node 1 leads all groups. The node has heard of the leader by then,
 // and has caught up with it. Else its next publish would wait for the catalogue, as after any election.
 func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
-	b.gather(1, uint64(len(b.nodes[0].groups.openLogs())))
-	l := b.nodes[i].groups.logOf(shard)
+	b.gather(1, uint64(len(b.nodes[0].groups.AllHosted())))
+	l := b.nodes[i].groups.Hosted(shard)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	until(b.tb, "the node has caught up with the leader", func() bool {
-		leader, term, known, _ := b.nodes[i].host.leaderOf(shard)
+		leader, term, known, _ := b.nodes[i].host.LeaderOf(shard)
 		told, _ := controlsOf(b.nodes[i]).elected.Load(shard)
 		heard := known && told == [2]uint64{term, leader}
 		return heard && l.CatchUp(ctx) == nil && !l.Behind()
 	})
-	l.getReplica().lock()
-	return sync.OnceFunc(l.getReplica().unlock)
+	l.Replica().Lock()
+	return sync.OnceFunc(l.Replica().Unlock)
 }
 
 // briefly is for a call that must not succeed.
@@ -196,8 +198,8 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 	binding := bourse.Binding{Exchange: c.x, Queue: c.q}
 	c.is(b.at(0).Declare(c.briefly(), binding), context.DeadlineExceeded)
 	// The node's computer was suspended for a lease, so the others may not have waited for it.
-	controlsOf(b.nodes[2]).slept.Store(int64(leastLease))
-	b.nodes[2].suspends.at(leastLease)
+	controlsOf(b.nodes[2]).slept.Store(int64(timing.MinLease))
+	b.nodes[2].suspends.At(timing.MinLease)
 	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 	goOn()
 	c.declare(binding)
@@ -295,9 +297,9 @@ func testManyQueuesShareGroups(t *testing.T) {
 	c.put(bourse.Message{Exchange: c.x}, "a")
 	c.find("0", "a")
 	for _, n := range b.nodes {
-		c.equal("4", len(n.groups.openLogs()))
-		for _, l := range n.groups.openLogs() {
-			c.equal("true", l.getReplica().bodies().len() <= 1)
+		c.equal("4", len(n.groups.AllHosted()))
+		for _, l := range n.groups.AllHosted() {
+			c.equal("true", l.Replica().Bodies().Len() <= 1)
 		}
 	}
 	snapshotAll(t, b)

@@ -10,6 +10,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 func TestHealthOfNodes(t *testing.T) { simulate(t, testHealthOfNodes) }
@@ -18,7 +22,7 @@ func testHealthOfNodes(t *testing.T) {
 	b := startBrokers(t)
 	sees := func(i int, problems string) {
 		t.Helper()
-		until(t, problems, func() bool { return problemWords(b.at(i).Stats().Cluster.Problems) == problems })
+		until(t, problems, func() bool { return testkit.ProblemWords(b.at(i).Stats().Cluster.Problems) == problems })
 	}
 	well := func() {
 		t.Helper()
@@ -28,15 +32,15 @@ func testHealthOfNodes(t *testing.T) {
 		}
 	}
 	well()
-	b.nodes[1].problems.raise(problemCertificate, 2, "only node 2 knows")
+	b.nodes[1].problems.Raise(problems.Certificate, 2, "only node 2 knows")
 	sees(0, "certificate:2")
-	b.nodes[1].problems.clear(problemCertificate, 2)
+	b.nodes[1].problems.Clear(problems.Certificate, 2)
 
 	b.close(t, 2)
 	sees(0, "at_risk:0 unreachable:3")
 	until(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
 	if m := b.at(0).Stats().Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
-		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 || strings.Contains(fmt.Sprint(m[0].Features), requiredMark) {
+		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 || strings.Contains(fmt.Sprint(m[0].Features), peers.RequiredMark) {
 		t.Errorf("the members are %+v", m)
 	}
 	until(t, "it is ready", func() bool { return b.at(0).Health().Ready })
@@ -101,18 +105,18 @@ func testStuckReplicaIsNotReady(t *testing.T) {
 	}
 	q, _ := b.at(0).QueueStats("q")
 	b.gather(1, q.Shard)
-	until(t, "all have caught up", func() bool { return b.at(0).Health().SafeToStop && len(b.nodes[2].groups.openLogs()) == int(q.Shard) })
+	until(t, "all have caught up", func() bool { return b.at(0).Health().SafeToStop && len(b.nodes[2].groups.AllHosted()) == int(q.Shard) })
 	until(t, "node 3 knows the leader", func() bool { return b.nodes[2].Leader(q.Shard) == 1 })
 	for range 2 { // so that a whole round has passed since, and left no other doubt
 		since := time.Now()
-		counts := 3 * b.cfgs[2].timing().timeout() // for so long after its end
-		until(t, "a round ends", func() bool { return b.nodes[2].health.caughtUp(since.Add(counts)) })
+		counts := 3 * b.cfgs[2].timing().Request() // for so long after its end
+		until(t, "a round ends", func() bool { return b.nodes[2].health.CaughtUp(since.Add(counts)) })
 	}
-	stuck := b.nodes[2].groups.openLogs()[q.Shard-1].getReplica()
-	stuck.lock()
-	release := sync.OnceFunc(stuck.unlock)
+	stuck := b.nodes[2].groups.AllHosted()[q.Shard-1].Replica()
+	stuck.Lock()
+	release := sync.OnceFunc(stuck.Unlock)
 	defer release()
-	for range 2 * mostLag {
+	for range 2 * group.MaxLag {
 		if _, err := b.at(0).Enqueue(ctx, "q", bourse.Message{}); err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +124,7 @@ func testStuckReplicaIsNotReady(t *testing.T) {
 	until(t, "node 3 is not ready", func() bool { return strings.Contains(b.at(2).Health().WhyNotReady, "it is behind in") })
 	until(t, "node 1 knows", func() bool {
 		m := b.at(0).Stats().Cluster.Members[2]
-		return m.State == engine.MemberCatchingUp && m.Lag > mostLag && !b.at(0).Health().SafeToStop
+		return m.State == engine.MemberCatchingUp && m.Lag > group.MaxLag && !b.at(0).Health().SafeToStop
 	})
 	release()
 	until(t, "it has caught up", func() bool { return b.at(2).Health().Ready && b.at(0).Health().SafeToStop })

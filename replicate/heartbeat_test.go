@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // readAllTheTime keeps a linearizable read pending in every group that a node leads, until the end of the test.
@@ -23,18 +24,18 @@ func readAllTheTime(t *testing.T, members []*instance) {
 	})
 	read := func(n *Node, shard uint64) {
 		for ctx.Err() == nil {
-			try, cancel := context.WithTimeout(ctx, n.cfg.timing().timeout())
+			try, cancel := context.WithTimeout(ctx, n.cfg.timing().Request())
 			readers.Go(func() {
 				defer cancel()
-				_, _ = n.host.nodeHost().SyncRead(try, shard, nil)
+				_, _ = n.host.NodeHost().SyncRead(try, shard, nil)
 			})
-			_ = n.stopper.pauseFor(ctx, 20*time.Millisecond) // less than a round trip
+			_ = n.stopper.SleepContext(ctx, 20*time.Millisecond) // less than a round trip
 		}
 	}
 	for _, in := range members {
-		for _, l := range in.node.groups.openLogs() {
-			if in.node.Leader(l.id()) == in.node.cfg.NodeID {
-				readers.Go(func() { read(in.node, l.id()) })
+		for _, l := range in.node.groups.AllHosted() {
+			if in.node.Leader(l.ID()) == in.node.cfg.NodeID {
+				readers.Go(func() { read(in.node, l.ID()) })
 			}
 		}
 	}
@@ -52,12 +53,12 @@ func testASpareCatchesUpBesideSteadyReads(t *testing.T) {
 	spare := c.add(voters...)
 	c.await(3, append(voters, spare)...)
 	spare.stop()
-	networkOf(t).slowDown()
+	testkit.NetworkOf(t).SlowDown()
 	readAllTheTime(t, voters)
 	c.put(voters[0], "jobs", 3)
 
 	spare = c.run(spare.cfg)
-	until(t, "the spare knows all leaders and has caught up", func() bool { return spare.node.health.progressReport().CaughtUp })
+	until(t, "the spare knows all leaders and has caught up", func() bool { return spare.node.health.ProgressReport().CaughtUp })
 	c.take(spare, "jobs", 3)
 }
 
@@ -76,7 +77,7 @@ func testAMoveEndsBesideSteadyReads(t *testing.T) {
 				if n.cfg.NodeID == step.Node && step.Action == membership.Add {
 					target := controlsOf(n)
 					target.deaf.Store(true)
-					time.AfterFunc(n.cfg.timing().election()/2, func() { target.deaf.Store(false) })
+					time.AfterFunc(n.cfg.timing().Election()/2, func() { target.deaf.Store(false) })
 				}
 			}
 		}
@@ -84,7 +85,7 @@ func testAMoveEndsBesideSteadyReads(t *testing.T) {
 	all := c.launch()
 	c.declareAll(all[0], 3, "jobs")
 	c.settle(all...)
-	networkOf(t).slowDown()
+	testkit.NetworkOf(t).SlowDown()
 	readAllTheTime(t, all)
 	c.ok(all[0].broker.Update(ctxOf(t), bourse.Queue{Name: "jobs", Replicas: 5}))
 	require.Len(t, c.nodesOf(all[0], "jobs"), 5)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a directory opens under any host name and at any path, with all its data, and only for its own node. Method: the tests change a
@@ -23,10 +25,10 @@ func thisHost(t *testing.T) string {
 // writtenOn makes a directory of this host look as if another one had written it.
 func writtenOn(t *testing.T, dir, host string) {
 	l := newCallers(t)
-	status, err := readLibraryFile(dir)
+	status, err := datadir.ReadDragonboatFile(dir)
 	l.equal(thisHost(t)+" <nil>", status.Hostname, err)
 	status.Hostname = host
-	l.ok(writeLibraryFile(filepath.Join(dir, libraryFile), &status))
+	l.ok(datadir.WriteDragonboatFile(filepath.Join(dir, datadir.DragonboatFile), &status))
 	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
 }
 
@@ -37,7 +39,7 @@ func TestNewHostNameAndPath(t *testing.T) {
 	c.pebble = []uint64{1}
 	l.ok(c.start())
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 50, logs)
+	publish(t, testkit.NewStream(t), 50, logs)
 	until(t, "all nodes agree", func() bool { return ms[0].Hash() == ms[1].Hash() && ms[1].Hash() == ms[2].Hash() })
 	snapshotAll(t, &brokers{cluster: c})
 	want := ms[0].Hash()
@@ -59,7 +61,7 @@ func TestNewHostNameAndPath(t *testing.T) {
 		_, ms = c.openAll()
 		for i, n := range c.nodes {
 			until(t, "the node has its data", func() bool { return ms[i].Hash() == want })
-			r, err := n.host.nodeHost().GetLogReader(1)
+			r, err := n.host.NodeHost().GetLogReader(1)
 			l.ok(err)
 			_, err = os.Stat(r.Snapshot().Filepath) // from where the library sends it to a lagging node
 			l.ok(err)
@@ -77,7 +79,7 @@ func usedNode(t *testing.T, pebble bool) Config {
 	l.ok(c.start())
 	log, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine())
 	l.ok(err)
-	publish(t, newStream(t), 5, []bourse.Log{log})
+	publish(t, testkit.NewStream(t), 5, []bourse.Log{log})
 	snapshotAll(t, &brokers{cluster: c})
 	c.closeNodes()
 	return c.cfgs[0]
@@ -91,9 +93,9 @@ func opensWhole(t *testing.T, cfg Config) {
 	l.ok(err)
 	_, err = n.Open(t.Context(), 1, m)
 	l.ok(err)
-	r, err := n.host.nodeHost().GetLogReader(1)
+	r, err := n.host.NodeHost().GetLogReader(1)
 	l.ok(err)
-	l.equal("true true", m.Count() >= 5, exists(r.Snapshot().Filepath))
+	l.equal("true true", m.Count() >= 5, datadir.Exists(r.Snapshot().Filepath))
 	l.ok(n.Close())
 }
 
@@ -105,10 +107,10 @@ func TestAdoptionInterrupted(t *testing.T) {
 		cfg := usedNode(t, pebble)
 		for last := range steps + 1 {
 			writtenOn(t, cfg.Dir, "first")
-			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700))    // of a start that the library refused
-			l.ok(os.WriteFile(filepath.Join(cfg.Dir, libraryFile+".tmp"), []byte("half"), 0o600)) // of a kill within a step
+			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700))               // of a start that the library refused
+			l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.DragonboatFile+".tmp"), []byte("half"), 0o600)) // of a kill within a step
 			done := 0
-			err := adoptDirAs(cfg.Dir, "second", func(step func() error) error {
+			err := datadir.AdoptAs(cfg.Dir, "second", func(step func() error) error {
 				done++
 				if done > last {
 					return killed
@@ -129,9 +131,9 @@ func TestAdoptionWithoutSpace(t *testing.T) { simulate(t, testAdoptionWithoutSpa
 func testAdoptionWithoutSpace(t *testing.T) {
 	cfg, l := usedNode(t, false), newCallers(t)
 	writtenOn(t, cfg.Dir, thisHost(t)+"-with-a-longer-name")
-	l.ok(os.MkdirAll(filepath.Join(cfg.Dir, libraryFile+".tmp", "folder"), 0o700))
+	l.ok(os.MkdirAll(filepath.Join(cfg.Dir, datadir.DragonboatFile+".tmp", "folder"), 0o700))
 	opensWhole(t, cfg)
-	steps, err := adoptionSteps(cfg.Dir, thisHost(t))
+	steps, err := datadir.AdoptionSteps(cfg.Dir, thisHost(t))
 	l.equal("0 <nil>", len(steps), err)
 }
 
@@ -140,15 +142,15 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 	l := newCallers(t)
 	for _, pebble := range []bool{false, true} {
 		cfg := usedNode(t, pebble)
-		before, err := readLibraryFile(cfg.Dir)
+		before, err := datadir.ReadDragonboatFile(cfg.Dir)
 		l.ok(err)
 		other := cfg
 		other.Cluster = "another"
 		writtenOn(t, cfg.Dir, "first")
 		_, err = Start(other)
 		l.is(err, bourse.ErrForeignDir)
-		if after, err := readLibraryFile(cfg.Dir); after != before || err != nil {
-			t.Errorf("%s was %+v, and is %+v, %v", libraryFile, before, after, err)
+		if after, err := datadir.ReadDragonboatFile(cfg.Dir); after != before || err != nil {
+			t.Errorf("%s was %+v, and is %+v, %v", datadir.DragonboatFile, before, after, err)
 		}
 		opensWhole(t, cfg)
 
@@ -156,7 +158,7 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 		_, err = Start(cfg)
 		l.is(err, bourse.ErrForeignDir)
 		l.ok(os.RemoveAll(filepath.Join(cfg.Dir, "copy")))
-		for _, name := range []string{"NODEHOST.ID", libraryFile} {
+		for _, name := range []string{"NODEHOST.ID", datadir.DragonboatFile} {
 			l.ok(os.WriteFile(filepath.Join(cfg.Dir, name), []byte("not what the library wrote"), 0o600))
 			_, err = Start(cfg) // a larger cluster would rejoin
 			l.is(err, ErrDamaged)
@@ -173,7 +175,7 @@ func testCorruptLibraryFileRejoins(t *testing.T) {
 	l.ok(b.at(0).Publish(l.ctx, bourse.Message{RoutingKey: l.q}))
 	b.close(t, 2)
 	b.nodes[2] = nil
-	l.ok(os.WriteFile(filepath.Join(b.cfgs[2].Dir, libraryFile), nil, 0o600))
+	l.ok(os.WriteFile(filepath.Join(b.cfgs[2].Dir, datadir.DragonboatFile), nil, 0o600))
 	l.ok(b.start())
 	var err error
 	b.all[2], err = bourse.NewBroker(l.ctx, bourse.Options{Engine: b.nodes[2]})

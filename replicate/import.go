@@ -8,11 +8,13 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/offline"
 )
 
 // ErrNothingToImport says that the directory given to Import is missing or empty, or that another directory has imported it. A program
 // whose instances all call Import can ignore it, and go on to Start.
-var ErrNothingToImport = errNothingToImport
+var ErrNothingToImport = offline.ErrNothingToImport
 
 // Import moves the data of a stopped single process, whose bourse.Options.Dir was dir, into a new cluster of one node. It fills cfg.Dir,
 // which must be empty or not exist, and uses no network. Start with the same cfg then runs that node, and empty nodes can join it. If
@@ -30,7 +32,7 @@ var ErrNothingToImport = errNothingToImport
 // Errors: a *bourse.InvalidError; ErrNothingToImport; ErrDirInUse; ErrForeignDir if cfg.Dir holds other data, or dir is not from a single
 // process of this or an earlier release; ErrDiskFull; ErrStorage, also for a corrupt dir; ctx.Err().
 func Import(ctx context.Context, cfg Config, dir string) error {
-	err := withTarget(cfg, func(to importTarget) error { return importInto(ctx, to, dir) })
+	err := withTarget(cfg, func(to offline.Target) error { return offline.Import(ctx, to, dir) })
 	if err != nil {
 		return fmt.Errorf("replicate: import %s into %s: %w", dir, cfg.Dir, err)
 	}
@@ -47,7 +49,7 @@ func Import(ctx context.Context, cfg Config, dir string) error {
 //
 // The errors are those of Import and of bourse.Restore.
 func Restore(ctx context.Context, cfg Config, from io.Reader) error {
-	err := withTarget(cfg, func(to importTarget) error { return restoreInto(ctx, to, from) })
+	err := withTarget(cfg, func(to offline.Target) error { return offline.Restore(ctx, to, from) })
 	if err != nil {
 		return fmt.Errorf("replicate: restore into %s: %w", cfg.Dir, err)
 	}
@@ -63,22 +65,22 @@ func (c Config) founder() (node uint64, address string) {
 }
 
 // withTarget checks cfg, and calls fill with the directory that it names.
-func withTarget(cfg Config, fill func(importTarget) error) error {
+func withTarget(cfg Config, fill func(offline.Target) error) error {
 	if len(cfg.Members) > 1 {
 		return invalid("Members", "has %d members, but the new cluster begins with one node; use Config.Join, so that the others can "+
 			"join that node", len(cfg.Members))
 	}
 	node, address := cfg.founder()
 	cfg, err := cfg.complete()
-	if err != nil && !errors.Is(err, errHalfFilled) {
+	if err != nil && !errors.Is(err, datadir.ErrHalfFilled) {
 		return err
 	}
 	defer logging.Flush(cfg.Logger)
-	dir, err := realPath(cfg.Dir)
+	dir, err := datadir.RealPath(cfg.Dir)
 	if err != nil {
-		return storeError(err)
+		return datadir.StoreError(err)
 	}
-	return fill(importTarget{
+	return fill(offline.Target{
 		Dir:          dir,
 		ClusterName:  cfg.Cluster,
 		NodeID:       node,

@@ -17,6 +17,10 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/offline"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -59,7 +63,7 @@ func openImported(t *testing.T, cfg Config) *bourse.Broker {
 // busySource returns the directory of a single process that was killed, a backup of the same state, and its holdings after a restart.
 func busySource(t *testing.T) (dir string, backup []byte, want string) {
 	dir = filepath.Join(dataDir(t), "killed")
-	inBubble(t, func(t *testing.T) {
+	testkit.InBubble(t, func(t *testing.T) {
 		var killed string
 		killed, backup = runBusySource(t)
 		newCallers(t).ok(os.CopyFS(dir, os.DirFS(killed)))
@@ -182,7 +186,7 @@ func TestImportBringsEverything(t *testing.T) {
 		simulateCase(t, name, func(t *testing.T) {
 			l, cfg := newCallers(t), loneConfig(t)
 			l.ok(fill(l.ctx, cfg))
-			l.equal("true", exists(cfg.Dir, featuresFile))
+			l.equal("true", datadir.Exists(cfg.Dir, datadir.FeaturesFile))
 			b := openImported(t, cfg)
 			sameHoldings(t, want, holdings(t, b, true))
 			left, _ := b.QueueStats("left")
@@ -260,7 +264,7 @@ func TestImportSurvivesACrash(t *testing.T) {
 			cfg.seams.Log.Storage.SegmentBytes = 1 << 20
 			newCallers(t).ok(call(ctxOf(t), cfg, source))
 		}
-		inBubble(t, func(t *testing.T) {
+		testkit.InBubble(t, func(t *testing.T) {
 			first = loneConfig(t)
 			run(t, first, source, func(step string) {
 				for _, taken := crashes[step]; !taken; _, taken = crashes[step] {
@@ -278,11 +282,11 @@ func TestImportSurvivesACrash(t *testing.T) {
 				cfg.Dir = dirs[0]
 				cfg.Cluster = first.Cluster
 				_, err := Start(cfg)
-				l.is(err, errHalfFilled)
+				l.is(err, datadir.ErrHalfFilled)
 				l.is(err, bourse.ErrForeignDir)
 				l.equal("true", opensAlone(t, dirs[1]) == (name == "Restore" || step != "committing"))
 				run(t, cfg, dirs[1], func(string) {})
-				l.equal("true false", opensAlone(t, dirs[1]) == (name == "Restore"), exists(cfg.Dir, unpackedFolder))
+				l.equal("true false", opensAlone(t, dirs[1]) == (name == "Restore"), datadir.Exists(cfg.Dir, offline.UnpackedFolder))
 				sameHoldings(t, want, holdings(t, openImported(t, cfg), true))
 			})
 		}
@@ -335,7 +339,7 @@ func testImportRefusals(t *testing.T) {
 	says(Import(l.ctx, cfg, dir), bourse.ErrDirInUse, "stop the single process")
 	l.ok(running.Publish(l.ctx, bourse.Message{RoutingKey: "jobs", Body: []byte("intact")}))
 	l.ok(running.Close())
-	l.equal("false true", exists(cfg.Dir), before == tree(t, used.Dir))
+	l.equal("false true", datadir.Exists(cfg.Dir), before == tree(t, used.Dir))
 
 	corrupt := copyOfDir(t, dir)
 	segments, _ := filepath.Glob(filepath.Join(corrupt, "*.log"))
@@ -350,7 +354,7 @@ func testImportRefusals(t *testing.T) {
 		filling.seams.Importing = func(now string) { full = full || now == step }
 		filling.seams.FreeSpace = func(dir string) (int64, error) {
 			if full {
-				return defaultMinFree, nil
+				return diskspace.DefaultMinFree, nil
 			}
 			return storage.OS.Free(dir)
 		}
@@ -358,7 +362,7 @@ func testImportRefusals(t *testing.T) {
 	}
 	_, err := Start(cfg)
 	says(err, bourse.ErrForeignDir, "call it again")
-	l.equal("false true", exists(cfg.Dir, logFolder), opensAlone(t, dir))
+	l.equal("false true", datadir.Exists(cfg.Dir, datadir.LogFolder), opensAlone(t, dir))
 	l.ok(Restore(l.ctx, cfg, bytes.NewReader(backup)))
 	says(Restore(l.ctx, cfg, bytes.NewReader(backup[512:])), bourse.ErrForeignDir, "another source")
 }

@@ -101,7 +101,7 @@ func testJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 	for _, n := range b.nodes[:2] {
 		until(t, "the log is compacted", func() bool {
 			c.ok(b.at(int(n.cfg.NodeID)-1).Resume(c.ctx, c.q))
-			index, err := n.host.nodeHost().SyncRequestSnapshot(c.ctx, shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 			c.ok(b.at(0).Resume(c.ctx, c.q))
 			before, _ := storedRange(n, shard)
 			return err == nil && before+1 >= index

@@ -13,7 +13,11 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: nodes with Config.Join form one cluster, and it keeps its messages while members come and go. Method: instances of an application
@@ -24,7 +28,7 @@ func TestMoreThanExpectFormOneCluster(t *testing.T) { simulate(t, testMoreThanEx
 func testMoreThanExpectFormOneCluster(t *testing.T) {
 	c := newJoinCluster(t, 5, 3)
 	all := c.form()
-	spare := all[slices.IndexFunc(all, func(in *instance) bool { return !in.node.cluster.isVoter(in.node.Node()) })]
+	spare := all[slices.IndexFunc(all, func(in *instance) bool { return !in.node.cluster.IsVoter(in.node.Node()) })]
 	c.put(spare, "jobs", 20) // a spare can create a Raft group, in which it is no founder
 	c.take(all[0], "jobs", 20)
 	c.await(3, all...)
@@ -37,7 +41,7 @@ func TestFormingWaitsForEveryJoinAddress(t *testing.T) {
 func testFormingWaitsForEveryJoinAddress(t *testing.T) {
 	c := newJoinCluster(t, 3, 2)
 	a, b := c.run(c.config(c.base.Join[0])), c.run(c.config(c.base.Join[1]))
-	awaitProblem(t, a.node, problemJoining, c.base.Join[2]+" does not answer")
+	awaitProblem(t, a.node, problems.Joining, c.base.Join[2]+" does not answer")
 	b.stop()
 	b = c.run(b.cfg)
 	c.await(2, a, b, c.run(c.config(c.base.Join[2])))
@@ -69,8 +73,8 @@ func testGrowingAndShrinking(t *testing.T) {
 	if _, err := c.try(one.cfg); !errors.Is(err, ErrRemoved) {
 		t.Errorf("the start of a node that has left: %v", err)
 	}
-	for _, l := range three.node.groups.openLogs() { // the restart below reads members and founders from snapshots
-		_, err := three.node.host.nodeHost().SyncRequestSnapshot(ctx, l.id(), dragonboat.SnapshotOption{})
+	for _, l := range three.node.groups.AllHosted() { // the restart below reads members and founders from snapshots
+		_, err := three.node.host.NodeHost().SyncRequestSnapshot(ctx, l.ID(), dragonboat.SnapshotOption{})
 		c.ok(err)
 	}
 	c.ok(two.node.Leave(ctx))
@@ -89,7 +93,7 @@ func testRemovingADeadNode(t *testing.T) {
 	c.put(all[0], "jobs", 30)
 	dead := all[2].node.Node()
 	all[2].stop()
-	until(t, "it is down", func() bool { return !all[0].node.coordinator.sight()[dead].Up })
+	until(t, "it is down", func() bool { return !all[0].node.coordinator.Sight()[dead].Up })
 	if err := all[0].node.Remove(ctx, all[1].node.Node()); !errors.Is(err, bourse.ErrUnsafeChange) ||
 		!strings.Contains(err.Error(), fmt.Sprint("down: node ", dead)) {
 		t.Fatalf("removing a running voter beside a dead one: %v", err)
@@ -125,7 +129,7 @@ func testLeaveGivesUpWithItsContext(t *testing.T) {
 	if err := all[0].node.Leave(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("Leave without a majority: %v", err)
 	}
-	until(t, "Close has stopped waiting", func() bool { return all[0].node.stopper.isStopped() })
+	until(t, "Close has stopped waiting", func() bool { return all[0].node.stopper.Stopped() })
 }
 
 func TestOneBackupMakesOneCluster(t *testing.T) { simulate(t, testOneBackupMakesOneCluster) }
@@ -146,11 +150,11 @@ func testOneBackupMakesOneCluster(t *testing.T) {
 	}
 
 	// Where the two cannot meet at the start, they report it later.
-	until(t, "the first has its table", func() bool { return first.node.cluster.table() != nil })
+	until(t, "the first has its table", func() bool { return first.node.cluster.Table() != nil })
 	first.stop()
 	second := c.run(cfgs[1])
-	until(t, "the second has its table", func() bool { return second.node.cluster.table() != nil })
-	awaitProblem(t, c.run(cfgs[0]).node, problemOtherCluster, "different clusters")
+	until(t, "the second has its table", func() bool { return second.node.cluster.Table() != nil })
+	awaitProblem(t, c.run(cfgs[0]).node, problems.OtherCluster, "different clusters")
 }
 
 func TestEmptyNodesAtFormerAddressesFindTheCluster(t *testing.T) {
@@ -164,8 +168,8 @@ func testEmptyNodesAtFormerAddressesFindTheCluster(t *testing.T) {
 	c.await(1, first, second)
 	c.ok(first.node.Leave(ctxOf(t)))
 	third := c.run(c.config(c.base.Join[0]))
-	until(t, "it is in a cluster", func() bool { return third.node.cluster.table() != nil })
-	if third.node.cluster.table().Cluster != second.node.cluster.table().Cluster {
+	until(t, "it is in a cluster", func() bool { return third.node.cluster.Table() != nil })
+	if third.node.cluster.Table().Cluster != second.node.cluster.Table().Cluster {
 		t.Error("it has formed a second cluster")
 	}
 }
@@ -178,7 +182,7 @@ func testNoClusterFormsWithAWrongAdvertise(t *testing.T) {
 	c := newJoinCluster(t, 2, 2)
 	c.base.Advertise = c.base.Join[0]
 	first, second := c.run(c.config(c.base.Join[0])), c.run(c.config(c.base.Join[1]))
-	awaitProblem(t, first.node, problemJoining, "Config.Advertise must be")
+	awaitProblem(t, first.node, problems.Joining, "Config.Advertise must be")
 	second.stop()
 	second.cfg.Advertise = ""
 	c.await(2, first, c.run(second.cfg))
@@ -190,11 +194,11 @@ func testAMemberWarnsOfAWrongAdvertise(t *testing.T) {
 	c := newJoinCluster(t, 1, 1)
 	in := c.form()[0]
 	in.stop()
-	var log wireLog
+	var log testkit.Log
 	in.cfg.Advertise = freeAddress(t)
-	in.cfg.Logger = log.logger()
+	in.cfg.Logger = log.Logger()
 	c.run(in.cfg)
-	until(t, "it warns", func() bool { return log.has("does not reach itself at Config.Advertise") })
+	until(t, "it warns", func() bool { return log.Has("does not reach itself at Config.Advertise") })
 }
 
 func TestAbsenceCountsOnlyWithAMajority(t *testing.T) {
@@ -206,16 +210,16 @@ func testAbsenceCountsOnlyWithAMajority(t *testing.T) {
 	all := c.form()
 	n, absent := all[0].node, all[2].node.Node()
 	all[2].stop()
-	until(t, "its absence counts", func() bool { return n.coordinator.sight()[absent].DownFor > 0 })
+	until(t, "its absence counts", func() bool { return n.coordinator.Sight()[absent].DownFor > 0 })
 	all[1].stop()
-	until(t, "the majority is lost", func() bool { return !n.coordinator.sight()[all[1].node.Node()].Up })
-	if counted := n.coordinator.sight()[absent].DownFor; counted > 0 {
+	until(t, "the majority is lost", func() bool { return !n.coordinator.Sight()[all[1].node.Node()].Up })
+	if counted := n.coordinator.Sight()[absent].DownFor; counted > 0 {
 		t.Fatalf("%v of absence count without a majority", counted)
 	}
 	back := time.Now()
 	c.run(all[1].cfg)
-	until(t, "its absence counts again", func() bool { return n.coordinator.sight()[absent].DownFor > 0 })
-	if counted := n.coordinator.sight()[absent].DownFor; counted > time.Since(back) {
+	until(t, "its absence counts again", func() bool { return n.coordinator.Sight()[absent].DownFor > 0 })
+	if counted := n.coordinator.Sight()[absent].DownFor; counted > time.Since(back) {
 		t.Errorf("%v of absence count, which is more than the time since the majority is back", counted)
 	}
 }
@@ -232,25 +236,25 @@ func testANodeThatWasReplacedWhilePausedShutsDown(t *testing.T) {
 	paused := c.add(voter)
 	c.await(1, voter, paused)
 	id := paused.node.Node()
-	_, err := voter.node.tables.changeTable(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
-		seen := voter.node.coordinator.sight()
+	_, err := voter.node.tables.Change(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
+		seen := voter.node.coordinator.Sight()
 		seen[id] = membership.Status{DownFor: time.Hour}
 		if _, member := table.Member(id); !member {
 			return table, nil
 		}
 		cfg := voter.node.cfg
-		limits := membership.Patience{Absent: cfg.ReplaceAfter, Brief: 20 * cfg.timing().election()}
+		limits := membership.Patience{Absent: cfg.ReplaceAfter, Brief: 20 * cfg.timing().Election()}
 		next := table.Next(seen, nil, limits).Next(seen, nil, limits)
 		next.Version = table.Version + 1 // it does not hear that its removal begins
 		return next, nil
 	})
 	c.ok(err)
-	until(t, "it closes by itself", paused.node.stopper.isStopped)
+	until(t, "it closes by itself", paused.node.stopper.Stopped)
 	_ = paused.node.Close() // returns when that is complete
-	if !stopped(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live {
+	if !chansync.IsClosed(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live {
 		t.Fatalf("replaced: %v; %+v", paused.node.Replaced(), paused.broker.Health())
 	}
-	awaitProblem(t, paused.node, problemRemoved, "the cluster has replaced it")
+	awaitProblem(t, paused.node, problems.Removed, "the cluster has replaced it")
 	back := c.run(paused.cfg)
 	c.await(1, voter, back)
 	c.take(back, "jobs", 1)
@@ -267,7 +271,7 @@ func testASpareSucceedsAnAbsentVoter(t *testing.T) {
 	spare := c.add(all[0])
 	c.await(3, all[0], all[1], spare)
 	back := c.run(all[2].cfg)
-	if back.node.Node() == all[2].node.Node() || !exists(back.cfg.Dir, rejoinFolder, identityFile) {
+	if back.node.Node() == all[2].node.Node() || !datadir.Exists(back.cfg.Dir, datadir.RejoinFolder, datadir.IdentityFile) {
 		t.Errorf("it came back as node %d, or without keeping its data aside", back.node.Node())
 	}
 	c.await(3, all[0], all[1], spare, back)
@@ -296,13 +300,13 @@ func testACorruptMemberCatchesUpBeforeItVotes(t *testing.T) {
 	c.put(all[0], "jobs", 10)
 	id := all[1].node.Node()
 	all[1].stop()
-	c.ok(markDamaged(all[1].cfg.Dir, "a test"))
+	c.ok(datadir.MarkDamaged(all[1].cfg.Dir, "a test"))
 	if _, err := Check(ctxOf(t), all[1].cfg.Dir); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "Empty the directory") ||
 		strings.Contains(err.Error(), "replicate.Replace") {
 		t.Errorf("the remedy for a corrupt directory with Join: %v", err)
 	}
 	all[1] = c.run(all[1].cfg)
-	until(t, "it has new replicas", func() bool { m, _ := all[0].node.cluster.table().Member(id); return m.Generation > 0 })
+	until(t, "it has new replicas", func() bool { m, _ := all[0].node.cluster.Table().Member(id); return m.Generation > 0 })
 	c.await(3, all...)
 	c.take(all[1], "jobs", 10)
 }
@@ -344,7 +348,7 @@ func testMovingFromMembersToJoin(t *testing.T) {
 	}
 	c.put(all[0], "jobs", 10)
 	early := c.add(all...)
-	awaitProblem(t, early.node, problemJoining, "fixed members")
+	awaitProblem(t, early.node, problems.Joining, "fixed members")
 	for i, in := range all {
 		until(t, "it is safe to stop", func() bool { return in.node.Report().NotSafeToStop == "" && in.node.Report().NotReady == "" })
 		if _, ok := errors.AsType[*bourse.InvalidError](all[0].node.SetVoters(ctx, 5)); !ok {

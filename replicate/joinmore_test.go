@@ -14,6 +14,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // Goal: Join works together with Import, Restore, Recover and PEM files, and refuses settings that cannot work. Method: see join_test.go.
@@ -100,9 +103,9 @@ func testRecoverAfterTheVotersHaveChanged(t *testing.T) {
 }
 
 // withNames returns cfg with PEM files whose certificate has these DNS names, and no IP address.
-func withNames(c *cluster, authority *ca, cfg Config, names ...string) Config {
+func withNames(c *cluster, authority *testkit.CA, cfg Config, names ...string) Config {
 	c.tb.Helper()
-	cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.issue(c.tb)
+	cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.Issue(c.tb)
 	text, err := os.ReadFile(cfg.CertFile)
 	c.ok(err)
 	block, _ := pem.Decode(text)
@@ -110,7 +113,7 @@ func withNames(c *cluster, authority *ca, cfg Config, names ...string) Config {
 	c.ok(err)
 	cert.DNSNames = names
 	cert.IPAddresses = nil
-	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, authority.cert, cert.PublicKey, authority.key)
+	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, authority.Cert, cert.PublicKey, authority.Key)
 	c.ok(err)
 	c.ok(os.WriteFile(cfg.CertFile, pem.EncodeToMemory(block), 0o600))
 	return cfg
@@ -120,7 +123,7 @@ func TestJoiningNeedsCertName(t *testing.T) { simulate(t, testJoiningNeedsCertNa
 
 func testJoiningNeedsCertName(t *testing.T) {
 	const nodes, web = "nodes.test", "web.test"
-	c, authority := newJoinCluster(t, 1, 1), newCA(t)
+	c, authority := newJoinCluster(t, 1, 1), testkit.NewCA(t)
 	c.base.InsecureLoopback = false
 	c.base.CertName = nodes
 	first := c.run(withNames(c, authority, c.config(c.base.Join[0]), nodes, web))
@@ -133,12 +136,12 @@ func testJoiningNeedsCertName(t *testing.T) {
 	}
 	cfg.CertName = web // it accepts the member's certificate, so it is the member that has to refuse
 	stranger := c.run(cfg)
-	awaitProblem(t, stranger.node, problemJoining, "certificate")
+	awaitProblem(t, stranger.node, problems.Joining, "certificate")
 
 	second := c.run(withNames(c, authority, c.config(""), nodes))
 	c.await(1, first, second)
 	c.take(second, "jobs", 10)
-	if table := stranger.node.cluster.table(); table != nil {
+	if table := stranger.node.cluster.Table(); table != nil {
 		t.Errorf("a node without CertName in its certificate knows the members: %+v", table)
 	}
 }
@@ -161,7 +164,7 @@ func TestJoinConfigRefused(t *testing.T) {
 		"Expect, negative":        func(c *Config) { c.Expect = -1 },
 		"Expect, too many":        func(c *Config) { c.Expect = MaxMembers + 1 },
 		"Join, none":              func(c *Config) { c.Join = nil },
-		"Join, too many":          func(c *Config) { c.Join = slices.Repeat(c.Join, mostJoinAddresses+1) },
+		"Join, too many":          func(c *Config) { c.Join = slices.Repeat(c.Join, transport.MaxJoinAddresses+1) },
 		"Join, no port":           func(c *Config) { c.Join = []string{"127.0.0.1"} },
 		"Join, no host":           func(c *Config) { c.Join = []string{":7002"} },
 		"Join, unspecified":       func(c *Config) { c.Join = []string{"0.0.0.0:7002"} },

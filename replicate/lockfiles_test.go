@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -19,12 +20,12 @@ func TestDeletedLockFiles(t *testing.T) { simulate(t, testDeletedLockFiles) }
 
 func testDeletedLockFiles(t *testing.T) {
 	cfg := usedNode(t, false)
-	logLock := filepath.Join(cfg.Dir, logFolder, logLockFile)
+	logLock := filepath.Join(cfg.Dir, datadir.LogFolder, datadir.LogLockFile)
 	running, err := storage.OS.Lock(logLock)
 	require.NoError(t, err)
 	remove := func() {
 		require.NoError(t, os.RemoveAll(logLock))
-		require.NoError(t, os.RemoveAll(filepath.Join(cfg.Dir, libraryLock)))
+		require.NoError(t, os.RemoveAll(filepath.Join(cfg.Dir, datadir.DragonboatLock)))
 	}
 	remove()
 	_, err = Start(cfg)
@@ -32,7 +33,7 @@ func testDeletedLockFiles(t *testing.T) {
 	remove()
 	_, err = Check(t.Context(), cfg.Dir)
 	require.ErrorIs(t, err, bourse.ErrDirInUse)
-	require.ErrorIs(t, discard(cfg.Dir), bourse.ErrDirInUse)
+	require.ErrorIs(t, datadir.Discard(cfg.Dir), bourse.ErrDirInUse)
 	three := cfg
 	three.Members = map[uint64]string{1: cfg.RaftAddress, 2: "127.0.0.1:2", 3: "127.0.0.1:3"}
 	require.ErrorIs(t, Replace(ctxOf(t), three), bourse.ErrDirInUse)

@@ -61,11 +61,11 @@ func (e mirroredCatalogue) Open(ctx context.Context, shard uint64, m bourse.Mach
 
 // catalogue calls look with the shard of the catalogue at a node, once that is current.
 func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
-	l := b.nodes[i].groups.logOf(1)
+	l := b.nodes[i].groups.Hosted(1)
 	c.ok(l.CatchUp(c.ctx))
-	l.getReplica().lock()
-	defer l.getReplica().unlock()
-	m := l.stateMachine()
+	l.Replica().Lock()
+	defer l.Replica().Unlock()
+	m := l.Machine()
 	if outer, ok := m.(mirrored); ok {
 		m = outer.Machine
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 // Goal: what schedulers and operators do to one volume or one node id loses no confirmed message, and needs no call. Method: three
@@ -117,7 +118,7 @@ func testRestoredVolume(t *testing.T) {
 		l.ok(err)
 		aside := 0
 		for _, e := range entries {
-			if strings.HasPrefix(e.Name(), replacedFolder) {
+			if strings.HasPrefix(e.Name(), datadir.ReplacedFolder) {
 				aside++
 			}
 		}

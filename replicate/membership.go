@@ -30,7 +30,7 @@ func (n *Node) Removed() <-chan struct{} { return n.departure.Removed() }
 
 // Replaced reports whether the cluster has removed this node by itself, because the node was paused or cut off for Config.ReplaceAfter.
 // After Close, Start with the same Config joins the cluster as a new node. After any other removal, Start returns ErrRemoved.
-func (n *Node) Replaced() bool { return n.cluster.replaced() }
+func (n *Node) Replaced() bool { return n.cluster.Replaced() }
 
 // OnRemoval implements engine.Resizer. Only brokers call it.
 func (n *Node) OnRemoval(shutdown func(context.Context) error) { n.departure.OnRemoval(shutdown) }

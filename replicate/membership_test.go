@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -22,7 +23,7 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 			disks := []*storage.MemFS{{}, {}}
 			c.log = func(i int, o *raftlog.Options) {
 				if i < len(disks) {
-					benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, logFolder), 0o700))
+					benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, datadir.LogFolder), 0o700))
 					o.Storage.FS = &storage.FaultFS{FS: disks[i], Rule: func(string, string, int) error {
 						power.RLock()
 						defer power.RUnlock()
@@ -32,7 +33,7 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 			}
 			l := newBacklog(t, c)
 			l.add(0, 5)
-			c.gather(1, uint64(len(c.nodes[0].groups.openLogs())))
+			c.gather(1, uint64(len(c.nodes[0].groups.AllHosted())))
 			l.stop(2)
 			l.ok(Replace(ctxOf(t), c.cfgs[2]))
 			power.Lock()

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: members come back at new addresses, one or all, with data of any release or with none, and the Raft library never sees a replica
@@ -60,10 +62,10 @@ func testMembersMove(t *testing.T) {
 		l.ok(l.resume())
 		l.whole(i)
 
-		want := fmt.Sprint(c.nodes[2].cluster.libraryAddresses())
+		want := fmt.Sprint(c.nodes[2].cluster.RaftAddresses())
 		// As after Replace by an earlier release, which saves no addresses.
-		found, _ := c.nodes[i].starter.storedAddresses(c.nodes[i].host.logStore(), 0, savedAddresses{})
-		l.equal(want+" "+want, c.nodes[i].cluster.libraryAddresses(), found)
+		found, _ := c.nodes[i].starter.StoredAddresses(c.nodes[i].host.LogStore(), 0, datadir.Addresses{})
+		l.equal(want+" "+want, c.nodes[i].cluster.RaftAddresses(), found)
 	}
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "later"}))
 	l.ok(l.b.at(1).Publish(ctxOf(t), to("later")))
@@ -72,7 +74,7 @@ func testMembersMove(t *testing.T) {
 func TestGoldenClusterMoves(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"killed", "log"} { // with Pebble, and with this package's log store
-		runCase(t, name, name == "killed", func(t *testing.T) {
+		testkit.RunCase(t, name, name == "killed", func(t *testing.T) {
 			dir, l := dataDir(t), newCallers(t)
 			unpackGolden(t, name, dir)
 			b := goldenClusterAt(t, dir, laterClock{goldenLater, time.Now()},
@@ -84,19 +86,19 @@ func TestGoldenClusterMoves(t *testing.T) {
 			want, err := os.ReadFile(filepath.Join("testdata/golden", name+".txt"))
 			l.ok(err)
 			drainGolden(t, b, strings.Count(string(want), " ready \""))
-			l.equal("map[1:127.83.71.1:26831 2:127.83.71.2:26832 3:127.83.71.3:26833]", b.nodes[0].cluster.libraryAddresses())
+			l.equal("map[1:127.83.71.1:26831 2:127.83.71.2:26832 3:127.83.71.3:26833]", b.nodes[0].cluster.RaftAddresses())
 		})
 	}
 }
 
 func TestCorruptAddressFile(t *testing.T) {
 	dir, l := t.TempDir(), newCallers(t)
-	good := savedAddresses{Library: map[uint64]string{1: "a:1"}}.encode()
+	good := datadir.Addresses{Library: map[uint64]string{1: "a:1"}}.Encode()
 	for i := range good {
 		bad := append([]byte(nil), good...)
 		bad[i] ^= 1
-		l.ok(os.WriteFile(filepath.Join(dir, addressFile), bad, 0o600))
-		if s, err := readAddresses(dir); err == nil || s.Library != nil {
+		l.ok(os.WriteFile(filepath.Join(dir, datadir.AddressesFile), bad, 0o600))
+		if s, err := datadir.ReadAddresses(dir); err == nil || s.Library != nil {
 			t.Fatalf("%q is read as %v", bad, s)
 		}
 	}
@@ -110,5 +112,5 @@ func firstDialed(t *testing.T, cfg Config, member uint64) string {
 	n.wireView(nil)
 	n.wireTransport(nil, nil)
 	require.NoError(t, n.transport.Close())
-	return n.peers.view(member).address
+	return n.peers.View(member).Address
 }

@@ -7,7 +7,29 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/compaction"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/discovery"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/features"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/leaders"
+	"github.com/boursemq/bourse/replicate/internal/members"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/proxy"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/rebalance"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/replicate/internal/transfer"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each log that the broker opens.
@@ -16,35 +38,35 @@ type Node struct {
 	moreGroups bool // Config.Groups was not set, so the number of groups grows with the cluster
 
 	// The parts of the node. newNode creates and connects them, and DESIGN.md says what each does.
-	stopper     *stopper
-	suspends    *suspends
-	problems    *problems
-	peers       *peers
-	cluster     *clusterMap
-	followers   *catchUps
-	host        *raftHost
-	features    *features
-	identity    *roster
-	transport   *transport
-	space       *space
-	proxies     *passages
-	compaction  *compaction
-	groups      *registry
-	transfers   *transfers
-	health      *health
-	failover    *failover
-	balancer    *balancer
-	tables      *tables
-	admitter    *admitter
-	steps       *stepper
-	coordinator *changes
-	departure   *departure
-	finder      *finder
-	planner     *planning
-	reporter    *reporter
-	keeper      *keeper
-	placer      *placing
-	starter     *entry
+	stopper     *stopper.Stopper
+	suspends    *timing.SuspendMeter
+	problems    *problems.List
+	peers       *peers.Table
+	cluster     *clustermap.Map
+	followers   *flowcontrol.Throttle
+	host        *rafthost.Host
+	features    *features.Negotiator
+	identity    *fencing.Tracker
+	transport   *transport.Transport
+	space       *diskspace.Monitor
+	proxies     *proxy.Pool
+	compaction  *compaction.Compactor
+	groups      *group.Registry
+	transfers   *transfer.Service
+	health      *health.Monitor
+	failover    *leaders.Failover
+	balancer    *leaders.Balancer
+	tables      *members.Tables
+	admitter    *members.Admitter
+	steps       *members.Stepper
+	coordinator *members.Coordinator
+	departure   *members.Departure
+	finder      *discovery.Finder
+	planner     *rebalance.Planner
+	reporter    *rebalance.Reporter
+	reconciler  *rebalance.Reconciler
+	placer      *rebalance.Placer
+	starter     *bootstrap.Starter
 
 	closeOnce chansync.Once
 	closeErr  error
@@ -78,10 +100,10 @@ func Start(cfg Config) (*Node, error) {
 	}
 	defer logging.Flush(cfg.Logger)
 	n, err := startNode(cfg, moreGroups)
-	if errors.Is(err, errReplaced) { // the directory says so by now, so the second attempt starts a new node
+	if errors.Is(err, bootstrap.ErrReplaced) { // the directory says so by now, so the second attempt starts a new node
 		n, err = startNode(cfg, moreGroups)
 	}
-	return n, withRemedy(err, cfg.joins())
+	return n, datadir.WithRemedy(err, cfg.joins())
 }
 
 func startNode(cfg Config, moreGroups bool) (*Node, error) {
@@ -91,9 +113,9 @@ func startNode(cfg Config, moreGroups bool) (*Node, error) {
 	}
 	n := newNode(cfg, file)
 	n.moreGroups = moreGroups
-	if err := n.starter.start(); err != nil {
-		n.starter.release()
-		unclaimDir(cfg.Dir)
+	if err := n.starter.Start(); err != nil {
+		n.starter.Release()
+		datadir.Unclaim(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
 	n.run()
@@ -102,18 +124,18 @@ func startNode(cfg Config, moreGroups bool) (*Node, error) {
 
 // run starts the background goroutines of the parts. They end with Close, which waits for them.
 func (n *Node) run() {
-	n.stopper.Go(n.balancer.spread)
-	n.stopper.Go(n.space.watchSpace)
-	n.stopper.Go(n.failover.watchLeaders)
-	n.stopper.Go(n.health.watchHealth)
-	n.stopper.Go(n.features.watchFeatures)
-	n.stopper.Go(n.starter.watchRoster)
+	n.stopper.Go(n.balancer.Run)
+	n.stopper.Go(n.space.Run)
+	n.stopper.Go(n.failover.Run)
+	n.stopper.Go(n.health.Run)
+	n.stopper.Go(n.features.Run)
+	n.stopper.Go(n.starter.Run)
 	if n.cfg.joins() {
 		ctx := n.stopper.Context()
-		n.stopper.Go(func() { n.finder.watchJoin(ctx) })
-		n.stopper.Go(func() { n.finder.checkAdvertise(ctx) })
-		n.stopper.Go(func() { n.keeper.watchSeats(ctx) })
-		n.stopper.Go(func() { n.coordinator.watchMembers(ctx) })
+		n.stopper.Go(func() { n.finder.Watch(ctx) })
+		n.stopper.Go(func() { n.finder.CheckAdvertise(ctx) })
+		n.stopper.Go(func() { n.reconciler.Run(ctx) })
+		n.stopper.Go(func() { n.coordinator.Run(ctx) })
 	}
 }
 
@@ -125,14 +147,14 @@ func (n *Node) Close() error {
 }
 
 func (n *Node) close() error {
-	n.departure.awaitRemoval()
+	n.departure.AwaitRemoval()
 	n.stopper.Stop()
-	n.balancer.handOver()
+	n.balancer.HandOver()
 	n.stopper.Wait()
 	logsErr := n.groups.Close()
 	hostErr := n.host.Close()
-	n.starter.release()
-	unclaimDir(n.cfg.Dir)
+	n.starter.Release()
+	datadir.Unclaim(n.cfg.Dir)
 	logging.Flush(n.cfg.Logger)
 	return errors.Join(logsErr, hostErr)
 }

@@ -1,8 +1,5 @@
 package replicate
 
-// Goal: all that root creates in the directory of a node follows the directory's owner and group access. Method: root runs a cluster in
-// directories of another user, takes snapshots and replaces a node.
-
 import (
 	"errors"
 	"io/fs"
@@ -11,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 const serviceUser, sharedGroup = 54321, 54322
@@ -37,11 +36,11 @@ func testNodeFilesFollowTheDirectory(t *testing.T) {
 	l.add(0, 10)
 	l.cut()
 	l.stop(1)
-	l.ok(os.Remove(filepath.Join(c.cfgs[1].Dir, libraryLock)))
+	l.ok(os.Remove(filepath.Join(c.cfgs[1].Dir, datadir.DragonboatLock)))
 	l.ok(Replace(l.ctx, c.cfgs[1]))
 	l.ok(l.resume())
 	l.add(1, 10)
-	l.ok(markDamaged(c.cfgs[1].Dir, "a test"))
+	l.ok(datadir.MarkDamaged(c.cfgs[1].Dir, "a test"))
 	for i, m := range modes {
 		snapshots := 0
 		l.ok(filepath.WalkDir(c.cfgs[i].Dir, func(path string, entry fs.DirEntry, err error) error {
@@ -73,7 +72,7 @@ func TestRootFollowsNoLinkOfANode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{host, logFolder, libraryLock} {
+	for _, name := range []string{host, datadir.LogFolder, datadir.DragonboatLock} {
 		cfg, other := good(t), t.TempDir()
 		giveAway(t, cfg.Dir, 0o700)
 		if err := os.Symlink(other, filepath.Join(cfg.Dir, name)); err != nil {

@@ -17,9 +17,16 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/jobtest"
+	"github.com/boursemq/bourse/replicate/internal/bootstrap"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: a cluster that stores each queue on some of its nodes serves every call on every node, and heals and balances by itself. Method:
@@ -57,18 +64,18 @@ func (in *instance) unsettled(ctx context.Context, members int) string {
 	if len(r.Members) != members || len(r.Moves) > 0 || r.NotReady != "" || r.Replicas == 0 {
 		return fmt.Sprintf("%+v", r)
 	}
-	for _, need := range n.groups.needs() {
-		g, l := n.cluster.groupLayout(need.Group), n.groups.anyLog(need.Group)
+	for _, need := range n.groups.Needs() {
+		g, l := n.cluster.GroupLayout(need.Group), n.groups.Find(need.Group)
 		if g == nil || l == nil {
 			return fmt.Sprint("group ", need.Group, " is not founded or not open")
 		}
-		wanted := n.keeper.wantedReplica(g)
-		if stored := n.groups.storedReplica(g.ID); stored != wanted || l.proxied() != (wanted == 0) || n.Leader(g.ID) == 0 {
+		wanted := n.reconciler.WantedReplica(g)
+		if stored := n.groups.StoredReplicaID(g.ID); stored != wanted || l.Proxied() != (wanted == 0) || n.Leader(g.ID) == 0 {
 			return fmt.Sprintf("it stores replica %d of %+v, and its leader is %d", stored, g, n.Leader(g.ID))
 		}
 		if wanted != 0 {
-			try, cancel := context.WithTimeout(ctx, n.cfg.timing().timeout())
-			actual, err := n.host.nodeHost().SyncGetShardMembership(try, g.ID)
+			try, cancel := context.WithTimeout(ctx, n.cfg.timing().Request())
+			actual, err := n.host.NodeHost().SyncGetShardMembership(try, g.ID)
 			cancel()
 			if err != nil || len(actual.Nodes) != len(g.Seats) || len(actual.NonVotings) > 0 {
 				return fmt.Sprintf("group %+v has the members %+v: %v", g, actual, err)
@@ -92,7 +99,7 @@ func (c *cluster) settleUntil(ok func(*layout.Group) bool, members ...*instance)
 		<-pace
 		return !slices.ContainsFunc(members, func(in *instance) bool {
 			why = in.unsettled(c.tb.Context(), len(members))
-			for _, g := range in.node.cluster.currentLayout().All() {
+			for _, g := range in.node.cluster.Layout().All() {
 				if why == "" && !ok(&g) {
 					why = fmt.Sprintf("group %+v is not as it should be", g)
 				}
@@ -173,7 +180,7 @@ func (c *cluster) declareAll(in *instance, replicas int, queues ...string) {
 // fails the test unless every number has come once, in order and in its first delivery.
 func (c *cluster) relay(all []*instance, queues ...string) (stop func()) {
 	c.tb.Helper()
-	networkOf(c.tb).slowDown()
+	testkit.NetworkOf(c.tb).SlowDown()
 	var running sync.WaitGroup
 	var stopping atomic.Bool
 	ctx := ctxOf(c.tb)
@@ -374,7 +381,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	all = slices.DeleteFunc(all, func(in *instance) bool { return in == away })
 	until(t, "the node is away for too long", func() bool {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
-			return in.node.coordinator.sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
+			return in.node.coordinator.Sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
 		})
 	})
 	stats := all[0].broker.Stats().Cluster
@@ -475,7 +482,7 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	c.prepare = func(cfg *Config) {
 		cfg.seams.Moving = func(step membership.Step) {
 			if step.Action == membership.Promote {
-				signal(promoting)
+				chansync.Signal(promoting)
 				<-resume
 			}
 		}
@@ -491,10 +498,10 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	fourth.stop()
 	close(resume)
 	until(t, "the moves are aborted", func() bool { return len(all[0].node.Report().Moves) == 0 })
-	require.NotContains(t, all[0].node.cluster.votersIn(move.Group), fourth.node.Node())
+	require.NotContains(t, all[0].node.cluster.VotersIn(move.Group), fourth.node.Node())
 
 	all = append(all, c.run(fourth.cfg))
-	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.groups.openLogs()) > 3 })
+	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.groups.AllHosted()) > 3 })
 	c.settleUntil(seated(3), all...)
 	c.take(all[3], "q0", 10)
 }
@@ -537,7 +544,7 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 	table := &membership.Table{Cluster: random.Uint64(), Version: 1000, Voters: MaxMembers, Replicas: 3}
 	var members []uint64
 	for range MaxNodes {
-		members = append(members, newNodeID())
+		members = append(members, bootstrap.NewNodeID())
 	}
 	slices.Sort(members)
 	counters := func(ids []uint64) map[uint64]uint64 {
@@ -548,7 +555,7 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 		return told
 	}
 	record := identity.Record{Node: members[0], Marks: identity.Marks{Told: counters(members)}, Peers: map[uint64]identity.Peer{}}
-	h := hello{Table: table, Members: map[uint64]string{}, Leads: make([]ledGroup, 24)}
+	h := peers.Hello{Table: table, Members: map[uint64]string{}, Leads: make([]peers.LedGroup, 24)}
 	for i, id := range members {
 		address := fmt.Sprintf("instance-%d.application.namespace.svc.cluster.local:7000", i)
 		h.Members[id] = address
@@ -558,16 +565,16 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 		record.Peers[id] = identity.Peer{Dir: random.Uint64(), Start: random.Uint64(), Marks: marks}
 	}
 	dir := t.TempDir()
-	file := newRecordFile(dir)
-	require.NoError(t, file.write(record))
-	file.close()
-	file = newRecordFile(dir)
-	read, _, err := file.read()
-	file.close()
+	file := datadir.NewIdentityStore(dir)
+	require.NoError(t, file.Write(record))
+	file.Close()
+	file = datadir.NewIdentityStore(dir)
+	read, _, err := file.Read()
+	file.Close()
 	require.NoError(t, err)
 	require.Equal(t, record, read)
 	h.Claim = identity.Claim{Record: record, Began: counters(members), Reaches: counters(members)}
-	require.Less(t, len(h.encode()), helloMost-maxToldBytes)
+	require.Less(t, len(h.Encode()), peers.MaxHelloBytes-health.MaxReportedBytes)
 }
 
 func TestPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
@@ -585,21 +592,21 @@ func testPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
 		return ends
 	}
 	// A renewal lasts from the last tick, so equal leases alone would not show that they had one command.
-	first := all[0].node.groups.logOf(1).getReplica()
+	first := all[0].node.groups.Hosted(1).Replica()
 	proposed := func() (batches uint64) {
-		first.lock()
-		defer first.unlock()
-		for node := range all[0].node.cluster.members() {
-			if s, _ := first.streamLocked(node); node != all[0].node.Leader(1) {
-				batches += s.seq
+		first.Lock()
+		defer first.Unlock()
+		for node := range all[0].node.cluster.Members() {
+			if s, _ := first.StreamLocked(node); node != all[0].node.Leader(1) {
+				batches += s.Seq
 			}
 		}
 		return batches
 	}
 	until(t, "all leases are renewed without a command of another node than the leader", func() bool {
-		before, least := proposed(), slices.Min(append(leases(), leastLease))
+		before, least := proposed(), slices.Min(append(leases(), timing.MinLease))
 		until(t, "the leases are renewed", func() bool {
-			now := slices.Min(append(leases(), leastLease))
+			now := slices.Min(append(leases(), timing.MinLease))
 			least = min(least, now)
 			return now > least+time.Second
 		})
@@ -631,7 +638,7 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 		return errors.Is(err, bourse.ErrNoQuorum) && !errors.Is(err, bourse.ErrUnknownOutcome)
 	})
 
-	brief, cancel := context.WithTimeout(ctx, 3*guests[0].node.cfg.timing().timeout()/2)
+	brief, cancel := context.WithTimeout(ctx, 3*guests[0].node.cfg.timing().Request()/2)
 	defer cancel()
 	for _, err := range b.Browse(brief, "q", bourse.BrowseOptions{}) {
 		require.ErrorIs(t, err, bourse.ErrNoQuorum)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -22,7 +23,7 @@ func testPowerCutOfAllNodes(t *testing.T) {
 	var power sync.RWMutex
 	disks := []*storage.MemFS{{}, {}, {}}
 	c.log = func(i int, o *raftlog.Options) {
-		benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, logFolder), 0o700))
+		benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, datadir.LogFolder), 0o700))
 		o.Storage.SegmentBytes = 64 << 10
 		o.CheckpointBytes = 128 << 10
 		o.Storage.FS = &storage.FaultFS{FS: disks[i], Rule: func(string, string, int) error {

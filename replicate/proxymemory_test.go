@@ -1,8 +1,5 @@
 package replicate
 
-// Goal: consumers at a guest that do not read take a bounded amount of its memory, and get their messages later. Method: the heap of a
-// simulated cluster, before and after they subscribe.
-
 import (
 	"bytes"
 	"testing"
@@ -12,10 +9,13 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // It does not run in parallel with other tests, since they share the heap.
-func TestGuestsBoundWhatTheyReadAhead(t *testing.T) { inBubble(t, testGuestsBoundWhatTheyReadAhead) }
+func TestGuestsBoundWhatTheyReadAhead(t *testing.T) {
+	testkit.InBubble(t, testGuestsBoundWhatTheyReadAhead)
+}
 
 func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
 	const consumers, size = 16, 1 << 20

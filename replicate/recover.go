@@ -6,10 +6,12 @@ import (
 	"io"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/offline"
 )
 
 // ErrNotConfirmed says that the function given to Recover has declined the plan. Nothing was written.
-var ErrNotConfirmed = errNotConfirmed
+var ErrNotConfirmed = offline.ErrNotConfirmed
 
 // Check verifies the directory of a stopped node: the checksums of its log and snapshots, and that every Raft group replays. It changes
 // nothing, uses no network, and works under any host name and path. No node can start in the directory meanwhile.
@@ -17,13 +19,13 @@ var ErrNotConfirmed = errNotConfirmed
 // If anything is corrupt, the error matches ErrDamaged, and the Recovery has all findings and what is intact. For the other errors and for
 // the memory that it needs, see PlanRecovery.
 func Check(ctx context.Context, dir string) (Recovery, error) {
-	report, err := planRecovery(ctx, []string{dir})
+	report, err := offline.Plan(ctx, []string{dir})
 	r := recoveryOf(report)
 	if err == nil && r.Corrupt() {
 		err = fmt.Errorf("%s: %w: %w", dir, ErrDamaged, r.Directories[0].Corruption[0])
 	}
 	if err != nil {
-		err = withRemedy(fmt.Errorf("replicate: check: %w", err), exists(dir, membersName))
+		err = datadir.WithRemedy(fmt.Errorf("replicate: check: %w", err), datadir.Exists(dir, datadir.MembersFile))
 	}
 	return r, err
 }
@@ -39,7 +41,7 @@ func Check(ctx context.Context, dir string) (Recovery, error) {
 // different clusters or of a newer release, or if all are empty; ErrDamaged if none has a readable copy of the declarations; and otherwise
 // ErrStorage or the error of ctx. The Recovery then has the directories that were read so far.
 func PlanRecovery(ctx context.Context, dirs ...string) (Recovery, error) {
-	report, err := planRecovery(ctx, dirs)
+	report, err := offline.Plan(ctx, dirs)
 	if err != nil {
 		err = fmt.Errorf("replicate: plan a recovery: %w", err)
 	}
@@ -50,7 +52,7 @@ func PlanRecovery(ctx context.Context, dirs ...string) (Recovery, error) {
 // PlanRecovery does, and returns the same report and errors, or the error of to. Messages that no directory can read are left out; see
 // Recovery.Corrupt. After an error the archive is incomplete.
 func Export(ctx context.Context, to io.Writer, dirs ...string) (Recovery, error) {
-	report, err := exportDirs(ctx, to, dirs)
+	report, err := offline.Export(ctx, to, dirs)
 	if err != nil {
 		err = fmt.Errorf("replicate: export: %w", err)
 	}
@@ -76,15 +78,15 @@ func Recover(ctx context.Context, cfg Config, dirs []string, confirm func(Recove
 	return recoveryOf(report), err
 }
 
-func recoverWith(ctx context.Context, cfg Config, dirs []string, confirm func(Recovery) bool) (report recoveryReport, _ error) {
+func recoverWith(ctx context.Context, cfg Config, dirs []string, confirm func(Recovery) bool) (report offline.Report, _ error) {
 	if confirm == nil {
 		return report, &bourse.InvalidError{Field: "confirm", Reason: "is nil"}
 	}
-	if err := outsideOf(cfg.Dir, dirs); err != nil {
+	if err := offline.CheckOutside(cfg.Dir, dirs); err != nil {
 		return report, err
 	}
-	err := withTarget(cfg, func(to importTarget) (err error) { // cfg is checked before the directories are read, which takes long
-		report, err = recoverInto(ctx, to, dirs, func(plan recoveryReport) bool { return confirm(recoveryOf(plan)) })
+	err := withTarget(cfg, func(to offline.Target) (err error) { // cfg is checked before the directories are read, which takes long
+		report, err = offline.Recover(ctx, to, dirs, func(plan offline.Report) bool { return confirm(recoveryOf(plan)) })
 		return err
 	})
 	return report, err

@@ -13,7 +13,10 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/offline"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -47,7 +50,7 @@ func drainMarked(c *callers, b *bourse.Broker, queue, ids string) {
 // editedCopy copies a directory, and changes the log of the copy.
 func editedCopy(c *callers, from string, edit func(*raftlog.Store) error) string {
 	dir := copyDir(c, from)
-	store, err := raftlog.Open(filepath.Join(dir, logFolder), raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}})
+	store, err := raftlog.Open(filepath.Join(dir, datadir.LogFolder), raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}})
 	c.ok(err)
 	c.ok(edit(store))
 	c.ok(store.Close())
@@ -57,7 +60,7 @@ func editedCopy(c *callers, from string, edit func(*raftlog.Store) error) string
 func TestRecoverFromSurvivors(t *testing.T) {
 	t.Parallel()
 	dirs := stoppedCluster(t)
-	inBubble(t, func(t *testing.T) { recoverCluster(t, dirs) })
+	testkit.InBubble(t, func(t *testing.T) { recoverCluster(t, dirs) })
 
 	group := map[string]uint64{}
 	for _, q := range planOf(newCallers(t), dirs...).Queues {
@@ -104,7 +107,7 @@ func recoverCluster(t *testing.T, dirs []string) {
 
 	_, err := Recover(c.ctx, cfg, from, func(r Recovery) bool { c.equal("a:4 b:2 late:1", backlogOf(r)); return false })
 	c.is(err, ErrNotConfirmed)
-	c.equal("false", exists(cfg.Dir))
+	c.equal("false", datadir.Exists(cfg.Dir))
 	inside := cfg
 	inside.Dir = filepath.Join(dirs[0], "new")
 	_, err = Recover(c.ctx, inside, from, yes)
@@ -113,8 +116,8 @@ func recoverCluster(t *testing.T, dirs []string) {
 	ending, cancel := context.WithCancel(c.ctx)
 	_, err = Recover(ending, cfg, from, func(Recovery) bool { cancel(); return true })
 	c.is(err, context.Canceled)
-	c.ok(os.MkdirAll(filepath.Join(cfg.Dir, unpackedFolder), 0o700)) // as after a crash
-	c.ok(os.WriteFile(filepath.Join(cfg.Dir, importingFile), nil, 0o600))
+	c.ok(os.MkdirAll(filepath.Join(cfg.Dir, offline.UnpackedFolder), 0o700)) // as after a crash
+	c.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.ImportingFile), nil, 0o600))
 	var old Recovery
 	for range 2 {
 		old, err = Recover(c.ctx, cfg, from, yes)
@@ -152,14 +155,14 @@ func testRecoveryOfCorruptBodies(t *testing.T) {
 			m := bourse.Message{RoutingKey: "filler", Body: make([]byte, 256<<10)}
 			_, _ = rand.Read(m.Body)
 			c.ok(c.next().Publish(c.ctx, m))
-			found, _ := filepath.Glob(filepath.Join(cfg.Dir, logFolder, "*.ckpt"))
-			return len(found) > 0 && b.nodes[cfg.NodeID-1].host.logStore().Stats().Segments > 2
+			found, _ := filepath.Glob(filepath.Join(cfg.Dir, datadir.LogFolder, "*.ckpt"))
+			return len(found) > 0 && b.nodes[cfg.NodeID-1].host.LogStore().Stats().Segments > 2
 		})
 	}
 	b.closeAll(t)
 	one, two := b.cfgs[0].Dir, b.cfgs[1].Dir
-	spoil(c, one, logFolder, markedBody("a1"))
-	spoil(c, two, logFolder, markedBody("a2"))
+	spoil(c, one, datadir.LogFolder, markedBody("a1"))
+	spoil(c, two, datadir.LogFolder, markedBody("a2"))
 	r, err := Check(c.ctx, one)
 	c.is(err, ErrDamaged)
 	c.equal("a 2 1", r.Queues[0].Name, r.Queues[0].Messages, r.Queues[0].Corrupt)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/offline"
 )
 
 // Recovery says what the directories of stopped nodes hold, and what may be lost if a cluster continues from them alone.
@@ -58,7 +60,7 @@ type RecoveryQueue struct {
 }
 
 // recoveryOf converts a report to the public types.
-func recoveryOf(report recoveryReport) Recovery {
+func recoveryOf(report offline.Report) Recovery {
 	r := Recovery{Majority: report.Majority, Risks: report.Risks}
 	for _, d := range report.Directories {
 		r.Directories = append(r.Directories, RecoveryDir(d))
@@ -91,7 +93,7 @@ func (r Recovery) Contents() string {
 			if d.Cluster != 0 {
 				fmt.Fprintf(&out, " of cluster %016x", d.Cluster)
 			}
-			fmt.Fprintf(&out, ", %d Raft groups, last command %s", d.Groups, timeText(d.LastActive))
+			fmt.Fprintf(&out, ", %d Raft groups, last command %s", d.Groups, offline.TimeText(d.LastActive))
 			if d.Outdated {
 				out.WriteString(", an old copy")
 			}
@@ -119,7 +121,7 @@ func (r Recovery) Contents() string {
 			name = q.Name
 		}
 		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d of %d\t%s\t%s\n", name, q.Messages, q.Unacked, q.Corrupt, q.Shard, g.Present, g.Voters,
-			timeText(g.LastActive), g.From)
+			offline.TimeText(g.LastActive), g.From)
 		sum.Messages = sum.Messages + q.Messages
 		sum.Bytes = sum.Bytes + q.Bytes
 		sum.Corrupt = sum.Corrupt + q.Corrupt

@@ -9,12 +9,13 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // publish streams n numbers through whoever leads and returns when all are confirmed.
-func publish(t *testing.T, s *stream, n int, logs []bourse.Log) {
+func publish(t *testing.T, s *testkit.Stream, n int, logs []bourse.Log) {
 	t.Helper()
-	s.run(n, 200, func() bourse.Log { return leading(logs) }, func(int) {})
+	s.Run(n, 200, func() bourse.Log { return leading(logs) }, func(int) {})
 }
 
 // Goal: a replica that missed so much that the log behind it is gone gets a snapshot from
@@ -24,7 +25,7 @@ func TestLaggingReplica(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
 		for _, how := range []string{"plain", "TLS"} {
-			runCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
+			testkit.RunCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
 				c := newCluster(t)
 				c.earlier = earlier
 				c.pebble = earlier
@@ -42,24 +43,24 @@ func laggingReplica(t *testing.T, c *cluster) {
 		t.Fatal(err)
 	}
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 300, logs)
+	publish(t, testkit.NewStream(t), 300, logs)
 	if err := c.nodes[2].Close(); err != nil {
 		t.Fatal(err)
 	}
 	c.nodes[2] = nil
-	missed := newStream(t)
-	missed.tries = make([]*try, 1000) // other ids than before
+	missed := testkit.NewStream(t)
+	missed.Tries = make([]*testkit.Try, 1000) // other ids than before
 	publish(t, missed, 1000, logs[:2])
 	until(t, "the survivors agree", func() bool { return ms[0].Hash() == ms[1].Hash() })
 	for _, n := range c.nodes[:2] {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		_, err := n.host.nodeHost().SyncRequestSnapshot(ctx, 1, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+		_, err := n.host.NodeHost().SyncRequestSnapshot(ctx, 1, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 		cancel()
 		if err != nil {
 			t.Fatal(err)
 		}
 		until(t, "the log is cut off", func() bool {
-			r, err := n.host.nodeHost().GetLogReader(1)
+			r, err := n.host.NodeHost().GetLogReader(1)
 			if err != nil {
 				return false
 			}
@@ -113,10 +114,10 @@ func testSnapshotsByBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 4000, logs) // 2.2 MB
+	publish(t, testkit.NewStream(t), 4000, logs) // 2.2 MB
 	for i, n := range c.nodes {
 		until(t, "a snapshot on every node", func() bool {
-			r, err := n.host.nodeHost().GetLogReader(1)
+			r, err := n.host.NodeHost().GetLogReader(1)
 			return err == nil && r.Snapshot().Index > 0
 		})
 		if ms[i].Count() == 0 {
@@ -131,20 +132,20 @@ func TestMutualTLS(t *testing.T) { simulate(t, testMutualTLS) }
 
 func testMutualTLS(t *testing.T) {
 	c := newCluster(t)
-	ours, strange := newCA(t), newCA(t)
+	ours, strange := testkit.NewCA(t), testkit.NewCA(t)
 	for i := range c.cfgs {
 		ca := ours
 		if i == 2 {
 			ca = strange
 		}
 		c.cfgs[i].InsecureLoopback = false
-		c.cfgs[i].CAFile, c.cfgs[i].CertFile, c.cfgs[i].KeyFile = ca.issue(t)
+		c.cfgs[i].CAFile, c.cfgs[i].CertFile, c.cfgs[i].KeyFile = ca.Issue(t)
 	}
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 100, logs[:2])
+	publish(t, testkit.NewStream(t), 100, logs[:2])
 	until(t, "the two agree", func() bool { return ms[0].Hash() == ms[1].Hash() })
 	if n := ms[2].Count(); n != 0 {
 		t.Errorf("the stranger has %d commands", n)

@@ -14,22 +14,25 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: the rules of package identity reach the directory, the Raft library and the operator. The rules themselves are tested there.
 
-func awaitProblem(t *testing.T, n *Node, kind problemKind, part string) {
+func awaitProblem(t *testing.T, n *Node, kind problems.Kind, part string) {
 	t.Helper()
 	until(t, fmt.Sprintf("node %d has the problem %s: %s", n.cfg.NodeID, kind, part), func() bool {
-		return slices.ContainsFunc(n.problems.all(), func(p problem) bool {
-			return p.kind == kind && strings.Contains(p.text, part)
+		return slices.ContainsFunc(n.problems.All(), func(p problems.Problem) bool {
+			return p.Kind == kind && strings.Contains(p.Text, part)
 		})
 	})
 }
 
 func recordOf(n *Node) identity.Record {
-	r, _ := n.identity.standing()
+	r, _ := n.identity.State()
 	return r
 }
 
@@ -47,14 +50,14 @@ func testLateFounder(t *testing.T) {
 	}
 	open(0)
 	n := c.nodes[0]
-	awaitProblem(t, n, problemRejoining, "to form a new cluster")
-	l.equal("false false 0 true", n.host.running(), accepting(logs[0]), n.Leader(1), n.MoveLeader(1, 2) != nil)
+	awaitProblem(t, n, problems.Rejoining, "to form a new cluster")
+	l.equal("false false 0 true", n.host.Running(), accepting(logs[0]), n.Leader(1), n.MoveLeader(1, 2) != nil)
 	n.Progress(1)
 	l.ok(n.Close())
 
 	open(0)
 	open(1)
-	publish(t, newStream(t), 10, logs[:2])
+	publish(t, testkit.NewStream(t), 10, logs[:2])
 	l.ok(c.nodes[1].Close())
 	open(2) // beside a bare majority, and without a broker that could admit it
 	until(t, "the late founder has caught up", func() bool { return ms[2].Count() > 0 && ms[2].Hash() == ms[0].Hash() })
@@ -88,7 +91,7 @@ func testEmptyMajorityAndSurvivor(t *testing.T) {
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "new"}))
 	l.only(2)
 	for _, n := range c.nodes {
-		awaitProblem(t, n, problemOtherCluster, "different clusters")
+		awaitProblem(t, n, problems.OtherCluster, "different clusters")
 	}
 	l.equal("0", c.nodes[2].Leader(1))
 	l.kill(0, 1)
@@ -114,7 +117,7 @@ func testCopyThatIsFoundLate(t *testing.T) {
 	c.cfgs[2].Dir = old
 	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(error) { exits.Add(1) } }
 	l.only(2, 0)
-	awaitProblem(t, c.nodes[2], problemStaleData, "old copy")
+	awaitProblem(t, c.nodes[2], problems.StaleData, "old copy")
 	l.equal("0", exits.Load())
 	l.only(1)
 	until(t, "the process ends", func() bool { return exits.Load() > 0 })
@@ -138,11 +141,11 @@ func testCommitBeyondTheLog(t *testing.T) {
 	l.whole(2)
 	n := c.nodes[2]
 	beat := func(to, commit uint64) int {
-		return len(peerHandler{n}.filter([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
+		return len(peerHandler{n}.Filter([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
 	}
 	_, last := storedRange(n, 1)
-	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), n.identity.votes())
-	l.equal("0 false", beat(3, 1<<40), n.identity.votes())
+	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), n.identity.Votes())
+	l.equal("0 false", beat(3, 1<<40), n.identity.Votes())
 	until(t, "the process ends", func() bool { return exits.Load() > 0 })
 	l.kill(2)
 	l.only(2)
@@ -157,34 +160,34 @@ func testCorruptNodeRejoins(t *testing.T) {
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
 	l.add(2, 20)
 	l.stop(2)
-	l.ok(os.Truncate(filepath.Join(dir, identityFile), 10))
+	l.ok(os.Truncate(filepath.Join(dir, datadir.IdentityFile), 10))
 	c.prepare = func(cfg *Config) { cfg.seams.FreeSpace = func(string) (int64, error) { return 0, nil } }
 	l.only(2)
-	awaitProblem(t, c.nodes[2], problemStaleData, "Make room")
-	l.equal("false true", exists(dir, rejoinFolder), exists(dir, logFolder))
+	awaitProblem(t, c.nodes[2], problems.StaleData, "Make room")
+	l.equal("false true", datadir.Exists(dir, datadir.RejoinFolder), datadir.Exists(dir, datadir.LogFolder))
 	l.stop(2)
 	c.prepare = nil
 	l.only(2)
 	l.whole(2)
 
 	l.stop(2) // as if it had been killed while it moved its data aside
-	l.ok(errors.Join(markDamaged(dir, interrupted), os.WriteFile(filepath.Join(dir, rejoinFolder, logFolder, "first"), nil, 0o600)))
+	l.ok(errors.Join(datadir.MarkDamaged(dir, datadir.InterruptedNote), os.WriteFile(filepath.Join(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), nil, 0o600)))
 	l.only(2)
 	l.whole(2)
-	l.equal("true false", exists(dir, rejoinFolder, logFolder, "first"), exists(dir, damagedFile))
+	l.equal("true false", datadir.Exists(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), datadir.Exists(dir, datadir.DamagedFile))
 
 	until(t, "a full disk gets the room back", func() bool {
-		c.nodes[2].problems.raise(problemDiskFull, 3, "full")
-		return !exists(dir, rejoinFolder)
+		c.nodes[2].problems.Raise(problems.DiskFull, 3, "full")
+		return !datadir.Exists(dir, datadir.RejoinFolder)
 	})
 
 	l.stop(2)
-	l.ok(os.RemoveAll(filepath.Join(dir, logFolder)))
+	l.ok(os.RemoveAll(filepath.Join(dir, datadir.LogFolder)))
 	c.cfgs[2].NoRejoin = true
 	l.is(c.startNode(2), ErrDamaged)
 	c.cfgs[2].Dir = dataDir(t)
 	l.only(2)
-	awaitProblem(t, c.nodes[2], problemStaleData, "replicate.Replace")
+	awaitProblem(t, c.nodes[2], problems.StaleData, "replicate.Replace")
 }
 
 // Nodes 1 and 2 are copies, and could elect without node 3, which alone has the last messages.
@@ -199,20 +202,20 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	l.add(2, 5)
 	l.allWhole()
 	until(t, "node 3 has exchanged messages with both", func() bool {
-		return c.nodes[2].identity.carries(1) && c.nodes[2].identity.carries(2)
+		return c.nodes[2].identity.Carries(1) && c.nodes[2].identity.Carries(2)
 	})
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
 	c.cfgs[1].Dir = second
 	l.only(2, 0, 1)
 	for i := range 2 {
-		awaitProblem(t, c.nodes[i], problemStaleData, "create the file "+restoredFile)
+		awaitProblem(t, c.nodes[i], problems.StaleData, "create the file "+datadir.RestoredFile)
 		l.stop(i)
-		l.equal("false", exists(c.cfgs[i].Dir, rejoinFolder))
+		l.equal("false", datadir.Exists(c.cfgs[i].Dir, datadir.RejoinFolder))
 	}
 	l.kill(2)
 	for _, cfg := range c.cfgs {
-		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
 	l.only(0, 1, 2)
 	l.allWhole()
@@ -236,16 +239,16 @@ func testRestoredVolumeBesideCorruptOne(t *testing.T) {
 	l.only(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
-	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].identity.carries(1) })
+	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].identity.Carries(1) })
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = old
-	l.ok(markDamaged(c.cfgs[1].Dir, "a bad sector"))
+	l.ok(datadir.MarkDamaged(c.cfgs[1].Dir, "a bad sector"))
 	for _, cfg := range c.cfgs {
-		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
 	l.only(1, 0, 2)
 	l.allWhole()
-	l.equal("false", exists(c.cfgs[1].Dir, restoredFile))
+	l.equal("false", datadir.Exists(c.cfgs[1].Dir, datadir.RestoredFile))
 }
 
 func TestLostVolumeInClusterOfTwo(t *testing.T) { simulate(t, testLostVolumeInClusterOfTwo) }
@@ -257,11 +260,11 @@ func testLostVolumeInClusterOfTwo(t *testing.T) {
 	l.kill(1)
 	c.cfgs[1].Dir = dataDir(t)
 	l.only(1)
-	awaitProblem(t, c.nodes[1], problemRejoining, "create the file "+restoredFile)
+	awaitProblem(t, c.nodes[1], problems.Rejoining, "create the file "+datadir.RestoredFile)
 	l.stop(1)
 	l.kill(0)
 	for _, cfg := range c.cfgs {
-		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
 	l.only(0, 1)
 	l.allWhole()
@@ -281,13 +284,13 @@ func testCloneEvictsNoMember(t *testing.T) {
 		n, err := Start(cfg)
 		l.ok(err)
 		for _, side := range append(slices.Clone(c.nodes), n) {
-			awaitProblem(t, side, problemDuplicateNode, "as node 3")
+			awaitProblem(t, side, problems.DuplicateNode, "as node 3")
 		}
-		until(t, "it gives way", func() bool { _, s := n.identity.standing(); return s.State == identity.Displaced })
+		until(t, "it gives way", func() bool { _, s := n.identity.State(); return s.State == identity.Displaced })
 		l.add(2, 1)
 		l.ok(n.Close())
 	}
-	l.equal("0 true", recordOf(c.nodes[2]).Generation, c.nodes[2].identity.votes())
+	l.equal("0 true", recordOf(c.nodes[2]).Generation, c.nodes[2].identity.Votes())
 }
 
 // Node 3 has the transport of an earlier release, and has never had a leader.
@@ -301,6 +304,6 @@ func TestFoundingBesideEarlierRelease(t *testing.T) {
 	c.hasty = true
 	benchMust(c.start())
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 10, logs)
+	publish(t, testkit.NewStream(t), 10, logs)
 	agree(t, ms)
 }

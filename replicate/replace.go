@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/bootstrap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 // Replace prepares cfg.Dir for a new node that takes the place of the member cfg.NodeID. After the next Start, that node copies all data
@@ -33,19 +35,19 @@ func replace(ctx context.Context, cfg Config) error {
 	if cfg.joins() {
 		return invalid("Join", "needs no Replace: stop the node and empty its Dir, so that it joins as a new node")
 	}
-	if err := checkReplace(cfg.NodeID, cfg.Members); err != nil {
+	if err := bootstrap.CheckReplace(cfg.NodeID, cfg.Members); err != nil {
 		return err
 	}
 	cfg, _, err = cfg.located()
 	if err != nil {
 		return err
 	}
-	defer unclaimDir(cfg.Dir)
+	defer datadir.Unclaim(cfg.Dir)
 	n := &Node{cfg: cfg} // it only talks to the other members, so it needs no further parts
 	n.wireView(nil)
 	n.wireTransport(nil, nil)
-	env := rejoinEnv{
+	env := bootstrap.RejoinEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Transport: n.transport, Identity: n.identity,
 	}
-	return replaceNode(ctx, env, cfg.Dir, cfg.seams.Log)
+	return bootstrap.Replace(ctx, env, cfg.Dir, cfg.seams.Log)
 }

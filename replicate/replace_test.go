@@ -16,6 +16,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -85,11 +87,11 @@ func (l *backlog) cut() {
 		if n == nil {
 			continue
 		}
-		for _, log := range n.groups.openLogs() {
+		for _, log := range n.groups.AllHosted() {
 			l.ok(log.CatchUp(ctxOf(l.T))) // or a follower would keep the last entries
 			until(l, "a snapshot is taken", func() bool {
-				log.say(note{})
-				_, err := n.host.nodeHost().SyncRequestSnapshot(ctxOf(l.T), log.id(), dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+				log.ProposeNote(raftentry.Note{})
+				_, err := n.host.NodeHost().SyncRequestSnapshot(ctxOf(l.T), log.ID(), dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 				return err == nil
 			})
 		}
@@ -103,7 +105,7 @@ func TestReplaceAllNodes(t *testing.T) {
 	c.pebble = []uint64{1, 2, 3}
 	c.secure(t)
 	l := newBacklog(t, c)
-	l.equal("true", c.nodes[0].host.logStore() == nil)
+	l.equal("true", c.nodes[0].host.LogStore() == nil)
 	c.pebble = nil
 	l.add(0, 2000)
 	l.is(Replace(l.ctx, c.cfgs[0]), bourse.ErrDirInUse)
@@ -119,7 +121,7 @@ func TestReplaceAllNodes(t *testing.T) {
 		l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		l.ok(l.resume())
 		l.whole(i)
-		l.equal("true", c.nodes[i].host.logStore() != nil && c.nodes[i].cluster.replicaID(1) != uint64(i+1))
+		l.equal("true", c.nodes[i].host.LogStore() != nil && c.nodes[i].cluster.ReplicaID(1) != uint64(i+1))
 		l.add(i, 10)
 		l.ok(l.b.at(i).Declare(ctxOf(t), bourse.Queue{Name: fmt.Sprint("group", round)}))
 	}
@@ -148,7 +150,7 @@ func testReplaceWithoutMajority(t *testing.T) {
 	n, err := Start(cfg)
 	l.ok(err)
 	l.ok(n.Close())
-	l.ok(os.RemoveAll(filepath.Join(cfg.Dir, logFolder)))
+	l.ok(os.RemoveAll(filepath.Join(cfg.Dir, datadir.LogFolder)))
 	_, err = Start(cfg)
 	l.is(err, ErrDamaged)
 	delete(cfg.Members, 3)
@@ -207,7 +209,7 @@ func testDamagedNode(t *testing.T) {
 			told++
 			l.add((i+1)%3, 1)
 			l.ok(Replace(ctxOf(t), c.cfgs[i]))
-			aside, _ := filepath.Glob(filepath.Join(c.cfgs[i].Dir, replacedFolder+"*"))
+			aside, _ := filepath.Glob(filepath.Join(c.cfgs[i].Dir, datadir.ReplacedFolder+"*"))
 			l.ok(errors.Join(os.RemoveAll(aside[0]), l.resume()))
 		}
 		l.whole(i)

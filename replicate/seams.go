@@ -8,6 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
@@ -24,36 +26,36 @@ func init() {
 }
 
 func inspect(n *Node) seam.State {
-	s := seam.State{Table: n.cluster.table()}
-	if !n.host.running() {
+	s := seam.State{Table: n.cluster.Table()}
+	if !n.host.Running() {
 		return s
 	}
-	s.Replica = n.cluster.replicaID(1)
-	if store := n.host.logStore(); store != nil {
+	s.Replica = n.cluster.ReplicaID(1)
+	if store := n.host.LogStore(); store != nil {
 		s.LogBytes = int64(store.Stats().Written)
 	}
-	s.Groups = []seam.Group{{ID: 1, Voters: slices.Sorted(maps.Keys(n.cluster.voters())), Intact: true}}
-	for _, g := range n.cluster.currentLayout().All() {
-		voters := slices.Sorted(maps.Keys(n.cluster.votersIn(g.ID)))
+	s.Groups = []seam.Group{{ID: 1, Voters: slices.Sorted(maps.Keys(n.cluster.Voters())), Intact: true}}
+	for _, g := range n.cluster.Layout().All() {
+		voters := slices.Sorted(maps.Keys(n.cluster.VotersIn(g.ID)))
 		s.Groups = append(s.Groups, seam.Group{ID: g.ID, Voters: voters, Intact: s.Table != nil && g.Assured(s.Table) == len(voters)})
 	}
 	return s
 }
 
 // hostWithSeams returns the Raft host as the logs of the groups use it.
-func (n *Node) hostWithSeams() groupHost {
+func (n *Node) hostWithSeams() group.Host {
 	if n.cfg.seams.Propose == nil {
 		return n.host
 	}
-	return interceptedHost{raftHost: n.host, intercept: n.cfg.seams.Propose(n.host.propose)}
+	return interceptedHost{Host: n.host, intercept: n.cfg.seams.Propose(n.host.Propose)}
 }
 
 // interceptedHost passes the proposals of the logs through a test.
 type interceptedHost struct {
-	*raftHost
+	*rafthost.Host
 	intercept seam.ProposeFunc
 }
 
-func (h interceptedHost) propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
+func (h interceptedHost) Propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
 	return h.intercept(s, entry, timeout)
 }

@@ -1,7 +1,5 @@
 package replicate
 
-// Goal: a text that is a secret only by mistake is refused for a new directory, and only logged for one that exists.
-
 import (
 	"log/slog"
 	"os"
@@ -14,6 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
 	serving "github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 func TestAMistakenSecret(t *testing.T) {
@@ -46,7 +45,7 @@ func TestAMistakenSecret(t *testing.T) {
 		cfg.PreviousSecret = secret
 		warns()
 
-		require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, logFolder), 0o700))
+		require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, datadir.LogFolder), 0o700))
 		cfg.Secret = secret
 		cfg.PreviousSecret = ""
 		warns()

@@ -29,7 +29,7 @@ func testCompactShrinksTheDirectory(t *testing.T) {
 	l.ok(err)
 	waiting := bodyBytes(0, l.n)
 	for _, n := range c.nodes {
-		for _, log := range n.groups.openLogs() {
+		for _, log := range n.groups.AllHosted() {
 			l.ok(log.CatchUp(l.ctx))
 		}
 	}

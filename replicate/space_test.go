@@ -17,7 +17,11 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -48,7 +52,7 @@ func (c *cappedFS) Free(string) (int64, error) {
 
 // used returns the size of all files. Nodes ask many times a second, so a walk of all folders is repeated only now and then, or if exact.
 func (c *cappedFS) used(exact bool) int64 {
-	log := filepath.Join(c.dir, logFolder)
+	log := filepath.Join(c.dir, datadir.LogFolder)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if exact || time.Since(c.counted) > time.Second {
@@ -127,8 +131,8 @@ func (s *smallDisks) fill(queue string, nodes ...int) int {
 	s.Helper()
 	// Nodes measure their disks ten times a second, and MinFreeDisk must cover what is written meanwhile. So a load that takes no time
 	// would overrun any limit.
-	network := networkOf(s.T)
-	network.slowDown()
+	network := testkit.NetworkOf(s.T)
+	network.SlowDown()
 	defer network.Heal()
 	var confirmed atomic.Int64
 	errs := make([]error, 16*len(nodes))
@@ -172,8 +176,8 @@ func (s *smallDisks) resumes(node int, queue string) {
 
 // reported reports whether a node has the problem of a full disk for a member.
 func (s *smallDisks) reported(at int, member uint64) bool {
-	return slices.ContainsFunc(s.nodes[at].problems.all(), func(p problem) bool {
-		return p.kind == problemDiskFull && p.node == member
+	return slices.ContainsFunc(s.nodes[at].problems.All(), func(p problems.Problem) bool {
+		return p.Kind == problems.DiskFull && p.Node == member
 	})
 }
 
@@ -181,7 +185,7 @@ func (s *smallDisks) reported(at int, member uint64) bool {
 func (s *smallDisks) shrink(left int64) {
 	for i, d := range s.disks {
 		d.capacity.Store(d.used(true) + left)
-		until(s.T, "the disk is seen to be full", func() bool { return s.nodes[i].space.now().Full })
+		until(s.T, "the disk is seen to be full", func() bool { return s.nodes[i].space.State().Full })
 	}
 }
 
@@ -278,13 +282,13 @@ func testSmallDisksCarryMoreThanTheyHold(t *testing.T) {
 func (s *smallDisks) snapshotOnLargeDisks(queue string) {
 	stats, _ := s.at(0).QueueStats(queue)
 	for _, n := range s.nodes[:2] {
-		l := n.groups.logOf(uint64(stats.Shard))
+		l := n.groups.Hosted(uint64(stats.Shard))
 		s.ok(l.CatchUp(ctxOf(s.T)))
-		index := l.getReplica().appliedIndex()
+		index := l.Replica().AppliedIndex()
 		until(s.T, "the group has taken a snapshot", func() bool {
 			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
-			_, _ = n.host.nodeHost().RequestSnapshot(l.id(), cut, patience)
-			return l.getReplica().snapshotIndex() >= index
+			_, _ = n.host.NodeHost().RequestSnapshot(l.ID(), cut, patience)
+			return l.Replica().SnapshotIndex() >= index
 		})
 	}
 }
@@ -294,12 +298,12 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) { simulate(t, testOneSmallDiskSt
 func testOneSmallDiskStopsNoOther(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
-	shards := s.nodes[2].groups.openLogs()
+	shards := s.nodes[2].groups.AllHosted()
 	for _, l := range shards {
 		until(t, "the small node leads", func() bool {
-			leader := s.nodes[2].Leader(l.id())
+			leader := s.nodes[2].Leader(l.ID())
 			if leader != 0 && leader != 3 {
-				_ = s.nodes[leader-1].MoveLeader(l.id(), 3)
+				_ = s.nodes[leader-1].MoveLeader(l.ID(), 3)
 			}
 			return leader == 3
 		})
@@ -315,7 +319,7 @@ func testOneSmallDiskStopsNoOther(t *testing.T) {
 		t.Fatal("more than one disk is reported")
 	}
 	for _, l := range shards {
-		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.id())%3 != 0 })
+		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.ID())%3 != 0 })
 	}
 
 	// It cannot store the acks, and still gets rid of the messages. The leader's last snapshot has a few that are acked
@@ -345,20 +349,20 @@ func testSmallDiskAfterBrokenTransfers(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	small, count := s.nodes[2], 0
-	for ; !small.space.now().dropping; count++ {
+	for ; !small.space.State().Dropping; count++ {
 		s.ok(s.publish(0, "jobs"))
 	}
 	const last = 50_000
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "jobs", Body: s.body[:last]}))
 	stats, _ := s.at(0).QueueStats("jobs")
 	shard := uint64(stats.Shard)
-	lastReserve := small.space.now().segment / 16
-	for small.space.measureSpace().Room > lastReserve/2+last*7/4 {
-		garbage, err := small.host.logStore().Put(shard, s.body[:last/8])
+	lastReserve := small.space.State().SegmentBytes / 16
+	for small.space.Measure().Room > lastReserve/2+last*7/4 {
+		garbage, err := small.host.LogStore().Put(shard, s.body[:last/8])
 		s.ok(err)
-		small.host.logStore().Release(garbage...)
+		small.host.LogStore().Release(garbage...)
 	}
-	if small.space.roomForBlocks(shard, 0, last, 0) {
+	if small.space.RoomForBlocks(shard, 0, last, 0) {
 		t.Fatal("a transfer may begin that leaves less than its size if it breaks")
 	}
 	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
@@ -376,7 +380,7 @@ func testOneSmallDiskBesideADeadNode(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	s.close(t, 1)
-	until(t, "the node is known to be down", func() bool { return len(s.nodes[0].space.now().peers) == 1 })
+	until(t, "the node is known to be down", func() bool { return len(s.nodes[0].space.State().Peers) == 1 })
 	confirmed := s.fill("jobs", 0)
 	if confirmed < 30 || confirmed > 110 || s.nodes[2].Degraded() != nil {
 		t.Fatalf("%d messages fit, and the small node says: %v", confirmed, s.nodes[2].Degraded())
@@ -415,7 +419,7 @@ func TestLibraryStoreRefusesPublishes(t *testing.T) {
 	s.brokers = c.startBrokers(t, func(*Node) {})
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	s.ok(errors.Join(s.publish(0, "jobs"), s.publish(1, "jobs")))
-	free.Store(defaultMinFree + 1<<20) // which is too little for a snapshot with the two
+	free.Store(diskspace.DefaultMinFree + 1<<20) // which is too little for a snapshot with the two
 	until(t, "the disk is seen to be full", s.nodes[0].Scarce)
 	s.is(s.publish(0, "jobs"), bourse.ErrDiskFull)
 	s.settle(1, "jobs", 2, (*bourse.Delivery).Ack)

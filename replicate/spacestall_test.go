@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
 // Goal: no call waits for ever because disks are full, and the node works again when it has space. Method: a broker
@@ -27,13 +28,13 @@ func testCallsAtADegradedNodeEnd(t *testing.T) {
 		return nil
 	}, bourse.WorkOptions{})
 	s.ok(err)
-	for !s.nodes[2].space.now().dropping {
+	for !s.nodes[2].space.State().Dropping {
 		s.ok(s.publish(0, "jobs"))
 	}
 	for range smallDisk / len(s.body) / 4 { // so that it stays degraded
 		s.ok(s.publish(0, "jobs"))
 	}
-	until(t, "the session is lost", func() bool { return stopped(idle.Done()) })
+	until(t, "the session is lost", func() bool { return chansync.IsClosed(idle.Done()) })
 	var calls sync.WaitGroup
 	var left atomic.Int64
 	for name, call := range map[string]func() error{
@@ -55,7 +56,7 @@ func testCallsAtADegradedNodeEnd(t *testing.T) {
 
 	s.disks[2].capacity.Store(largeDisk)
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "work"}))
-	until(t, "the worker has begun again", func() bool { return handled.Load() || stopped(worker.Done()) })
+	until(t, "the worker has begun again", func() bool { return handled.Load() || chansync.IsClosed(worker.Done()) })
 	if !handled.Load() {
 		t.Fatal("the worker has ended:", worker.Err())
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: the directories of stopped nodes are read without a change, and the report says truly what survives. Method: three brokers fill
@@ -58,7 +60,7 @@ func putMarked(c *callers, queue, ids string) {
 // late:1. All have snapshots, and entries behind them.
 func stoppedCluster(t *testing.T) []string {
 	dirs := []string{dataDir(t), dataDir(t), dataDir(t)}
-	inBubble(t, func(t *testing.T) { runAndStop(t, dirs) })
+	testkit.InBubble(t, func(t *testing.T) { runAndStop(t, dirs) })
 	if t.Failed() {
 		t.FailNow()
 	}
@@ -141,7 +143,7 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"an empty and a corrupt directory are passed over": func(c *callers) {
 			broken := copyDir(c, dirs[1])
-			spoil(c, broken, logFolder, markedBody("a1"))
+			spoil(c, broken, datadir.LogFolder, markedBody("a1"))
 			r := planOf(c, dataDir(c.T), broken, dirs[0])
 			c.equal(late+" false true it has no data", backlogOf(r), r.Majority, r.Corrupt(), r.Directories[0].Unusable)
 			_, err := Check(c.ctx, broken)
@@ -156,17 +158,17 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"refusals": func(c *callers) {
 			other, single := copyDir(c, dirs[1]), dataDir(c.T)
-			file := newRecordFile(other)
-			record, _, err := file.read()
+			file := datadir.NewIdentityStore(other)
+			record, _, err := file.Read()
 			c.ok(err)
 			record.Cluster++
-			c.ok(file.write(record))
-			file.close()
+			c.ok(file.Write(record))
+			file.Close()
 			c.ok(os.WriteFile(filepath.Join(single, "FORMAT"), nil, 0o600))
 			newer := copyDir(c, dirs[1])
-			c.ok(writeFeatures(newer, []string{"of_the_future"}))
+			c.ok(datadir.WriteFeatures(newer, []string{"of_the_future"}))
 			for dir, want := range map[string]error{
-				other: bourse.ErrForeignDir, single: bourse.ErrForeignDir, newer: errNewer, filepath.Join(single, "typo"): fs.ErrNotExist,
+				other: bourse.ErrForeignDir, single: bourse.ErrForeignDir, newer: datadir.ErrNewerRelease, filepath.Join(single, "typo"): fs.ErrNotExist,
 			} {
 				_, err := PlanRecovery(c.ctx, dirs[0], dir)
 				c.is(err, want)
@@ -178,12 +180,12 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"an old copy is no voter": func(c *callers) {
 			old := copyDir(c, dirs[1])
-			file := newRecordFile(old)
-			record, _, err := file.read()
+			file := datadir.NewIdentityStore(old)
+			record, _, err := file.Read()
 			c.ok(err)
 			record.Marks.Told = nil
-			c.ok(file.write(record))
-			file.close()
+			c.ok(file.Write(record))
+			file.Close()
 			r := planOf(c, dirs[0], old)
 			c.equal("false false true", r.Majority, r.Directories[0].Outdated, r.Directories[1].Outdated)
 		},

@@ -13,30 +13,31 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: where all nodes propose, each command that was accepted is applied once, in the order of its node, and its proposer hears so,
 // whoever leads and whatever is lost. Method: three nodes that all propose while the leader moves, is closed, or proposals go astray.
 
 // streamsOfAll has every node propose n numbers, each its own ones, and calls at with the count of the first.
-func streamsOfAll(c *cluster, logs []bourse.Log, n int, at func(i int)) []*stream {
-	all := make([]*stream, len(logs))
+func streamsOfAll(c *cluster, logs []bourse.Log, n int, at func(i int)) []*testkit.Stream {
+	all := make([]*testkit.Stream, len(logs))
 	var running sync.WaitGroup
 	for i, l := range logs {
-		all[i] = newStream(c.tb)
-		all[i].first = uint32(i * n)
+		all[i] = testkit.NewStream(c.tb)
+		all[i].First = uint32(i * n)
 		disturb := func(int) {}
 		if i == 0 {
 			disturb = at
 		}
-		running.Go(func() { all[i].run(n, 100, func() bourse.Log { return l }, disturb) })
+		running.Go(func() { all[i].Run(n, 100, func() bourse.Log { return l }, disturb) })
 	}
 	running.Wait()
 	return all
 }
 
 // checkAll compares the machines with each other and with what the tries of each node were told. Nothing may be refused.
-func checkAll(t *testing.T, streams []*stream, ms ...*enginetest.Machine) {
+func checkAll(t *testing.T, streams []*testkit.Stream, ms ...*enginetest.Machine) {
 	t.Helper()
 	for _, m := range ms {
 		for _, p := range m.Problems() {
@@ -51,17 +52,17 @@ func checkAll(t *testing.T, streams []*stream, ms ...*enginetest.Machine) {
 	for _, l := range ms[0].Lines() {
 		number := uint32(l.ID)
 		there[number]++
-		of := slices.IndexFunc(streams, func(s *stream) bool { return number > s.first && number <= s.first+uint32(len(s.tries)) })
+		of := slices.IndexFunc(streams, func(s *testkit.Stream) bool { return number > s.First && number <= s.First+uint32(len(s.Tries)) })
 		if of < 0 || l.ID>>32 <= last[of] {
 			t.Fatalf("number %d is out of order", number)
 		}
 		last[of] = l.ID >> 32
 	}
 	for i, s := range streams {
-		for _, x := range s.tries {
-			if x.dones != 1 || x.err != nil || there[x.number] != 1 {
+		for _, x := range s.Tries {
+			if x.Dones != 1 || x.Err != nil || there[x.Number] != 1 {
 				t.Fatalf("node %d: number %d was done %d times with %v, and is there %d times",
-					i+1, x.number, x.dones, x.err, there[x.number])
+					i+1, x.Number, x.Dones, x.Err, there[x.Number])
 			}
 		}
 	}
@@ -110,7 +111,7 @@ func testAllProposeUnreliably(t *testing.T) {
 	var mu sync.Mutex
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for _, n := range c.nodes {
-		propose := n.host.nodeHost().Propose
+		propose := n.host.NodeHost().Propose
 		interceptProposals(n, func(cs *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
 			mu.Lock()
 			what := rnd.IntN(20)
@@ -174,9 +175,9 @@ func testAllProposeLeaderCrashes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	more := newStream(t)
-	more.first = 1 << 20
-	more.run(100, 10, func() bourse.Log { return l }, func(int) {})
+	more := testkit.NewStream(t)
+	more.First = 1 << 20
+	more.Run(100, 10, func() bourse.Log { return l }, func(int) {})
 	until(t, "all agree", func() bool { return m.Count() == rest[0].Count() && rest[0].Count() == rest[1].Count() })
 	checkAll(t, append(streams, more), append(rest, m)...)
 	if n := m.Count(); n != 4100 {

@@ -9,6 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: the clock of a node that starts moves the time of the cluster only if all nodes were down. Method: only node 1 stands for
@@ -22,7 +24,7 @@ func TestTimeAfterARestart(t *testing.T) {
 		expired    bool
 	}{
 		{"another node renews", 1, 1, 0, false},
-		{"another node joins again", 2, 2, leastLease, false},
+		{"another node joins again", 2, 2, timing.MinLease, false},
 		{"all were down", 3, 3, 0, true},
 		{"one stays away", 3, 2, 0, true},
 	} {
@@ -143,9 +145,9 @@ func testTimeAfterAReelection(t *testing.T) {
 		passes(calm) // so that the leader forgets the times that it has seen as a follower
 		nextTick := time.Now().Truncate(time.Second).Add(time.Second)
 		passes(time.Until(nextTick) - 10*time.Millisecond)
-		networkOf(t).Cut(localhost, localhost)
+		testkit.NetworkOf(t).Cut(testkit.Localhost, testkit.Localhost)
 		passes(outage)
-		networkOf(t).Heal()
+		testkit.NetworkOf(t).Heal()
 	}
 	passes(time.Until(due) + time.Second/2)
 	if _, err := b.at(0).Get(ctx, "q"); err != nil {

@@ -16,6 +16,11 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // Goal: the procedures of docs/cluster-tls.md work, and credentials that cannot work are reported on both sides. Method: three nodes in
@@ -38,9 +43,9 @@ func agree(t *testing.T, ms []*enginetest.Machine) {
 
 // certificateProblem returns the text of the problem that n has raised about a member.
 func certificateProblem(n *Node, about uint64) string {
-	for _, p := range n.problems.all() {
-		if p.kind == problemCertificate && p.node == about {
-			return p.text
+	for _, p := range n.problems.All() {
+		if p.Kind == problems.Certificate && p.Node == about {
+			return p.Text
 		}
 	}
 	return ""
@@ -56,7 +61,7 @@ func reports(t *testing.T, n *Node, about uint64, want string) {
 
 // dialOnce makes from open a connection to another node, and returns the error of that.
 func dialOnce(t *testing.T, from *Node, to Config) error {
-	_, err := from.transport.call(t.Context(), to.RaftAddress, call{})
+	_, err := from.transport.Call(t.Context(), to.RaftAddress, transport.Call{})
 	return err
 }
 
@@ -69,7 +74,7 @@ func testRollingCredentials(t *testing.T) {
 	files := slices.Clone(c.cfgs)
 	l.ok(c.start())
 	logs, ms := c.openAll()
-	stream := newStream(t)
+	stream := testkit.NewStream(t)
 	for _, step := range []func(cfg *Config, pem Config){
 		func(cfg *Config, _ Config) { cfg.Secret = testSecret + strings.Repeat("\n", int(cfg.NodeID-1)) },
 		func(cfg *Config, _ Config) {
@@ -121,7 +126,7 @@ func TestWrongSecret(t *testing.T) {
 		_ = conn.Close()
 	}
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 10, logs[:2])
+	publish(t, testkit.NewStream(t), 10, logs[:2])
 	reports(t, c.nodes[2], 3, "fit those of no other member")
 	for _, n := range c.nodes[:2] {
 		reports(t, n, 3, "another secret")
@@ -164,10 +169,10 @@ func TestSecretBesideEarlierRelease(t *testing.T) {
 	c.cfgs[2].Secret = testSecret
 	l.ok(c.start())
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 10, logs)
+	publish(t, testkit.NewStream(t), 10, logs)
 	agree(t, ms)
 
-	_, cert, key := newCA(t).issue(t)
+	_, cert, key := testkit.NewCA(t).Issue(t)
 	l.ok(errors.Join(os.Rename(key, c.cfgs[2].KeyFile), os.Rename(cert, c.cfgs[2].CertFile)))
 	reports(t, c.nodes[2], 3, "refuses the certificate of node 3")
 }
@@ -180,24 +185,24 @@ func testNewCA(t *testing.T) {
 	c.secure(t)
 	l.ok(c.start())
 	logs, ms := c.openAll()
-	stream, next := newStream(t), newCA(t)
+	stream, next := testkit.NewStream(t), testkit.NewCA(t)
 	publish(t, stream, 10, logs)
 	agree(t, ms)
 	renew := func(cfg Config) {
-		_, cert, key := next.issue(t)
+		_, cert, key := next.Issue(t)
 		l.ok(os.Rename(cert, cfg.CertFile))
 		l.ok(os.Rename(key, cfg.KeyFile))
 	}
 	for _, cfg := range c.cfgs {
 		old, err := os.ReadFile(cfg.CAFile)
 		l.ok(err)
-		l.ok(os.WriteFile(cfg.CAFile, append(old, next.pem...), 0o600))
+		l.ok(os.WriteFile(cfg.CAFile, append(old, next.PEM...), 0o600))
 	}
 	for _, cfg := range c.cfgs[:2] {
 		renew(cfg)
 	}
 	for _, cfg := range c.cfgs[:2] {
-		l.ok(os.WriteFile(cfg.CAFile, next.pem, 0o600))
+		l.ok(os.WriteFile(cfg.CAFile, next.PEM, 0o600))
 	}
 	passes(2 * time.Second) // nodes read their files once a second
 	reports(t, c.nodes[2], 3, "refuses the certificate of node 3")
@@ -223,14 +228,14 @@ func TestStartChecksCertificate(t *testing.T) {
 	cfg.Members = map[uint64]string{1: cfg.RaftAddress, 2: c.cfgs[1].RaftAddress}
 	_, err := Start(cfg)
 	l.is(err, bourse.ErrInvalid)
-	l.equal("true false", strings.Contains(err.Error(), "subjectAltName=DNS:localhost"), exists(cfg.Dir))
+	l.equal("true false", strings.Contains(err.Error(), "subjectAltName=DNS:localhost"), datadir.Exists(cfg.Dir))
 
 	delete(cfg.Members, 2) // a single node has always started with any certificate
 	n, err := Start(cfg)
 	l.ok(err)
 	l.ok(n.Close())
 
-	c.cfgs[1].CAFile, _, _ = newCA(t).issue(t) // the others' CAFile may have its CA, so this is only reported
+	c.cfgs[1].CAFile, _, _ = testkit.NewCA(t).Issue(t) // the others' CAFile may have its CA, so this is only reported
 	n, err = Start(c.cfgs[1])
 	l.ok(err)
 	defer n.Close()
@@ -268,14 +273,14 @@ func TestRecipes(t *testing.T) {
 		cfg := &c.cfgs[i]
 		cfg.InsecureLoopback = false
 		cfg.RaftAddress = members[cfg.NodeID]
-		own := filepath.Join(dir, hostOf(cfg.RaftAddress))
+		own := filepath.Join(dir, hostport.Host(cfg.RaftAddress))
 		cfg.CAFile = filepath.Join(dir, "ca.pem")
 		cfg.CertFile = own + ".pem"
 		cfg.KeyFile = own + ".key"
 	}
 	l.ok(c.start())
 	logs, ms := c.openAll()
-	publish(t, newStream(t), 10, logs)
+	publish(t, testkit.NewStream(t), 10, logs)
 	agree(t, ms)
 	for i, n := range c.nodes {
 		l.equal("", certificateProblem(n, c.cfgs[i].NodeID))

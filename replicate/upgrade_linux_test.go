@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a cluster of an earlier release upgrades node by node under load, can go back until the last node is upgraded, and loses nothing.
@@ -228,13 +230,13 @@ func TestClusterUpgrade(t *testing.T) {
 	}
 	before, now := buildReleases(t)
 	u := &upgrading{T: t, cfgs: newCluster(t).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
-	authority := newCA(t)
+	authority := testkit.NewCA(t)
 	for i := range u.cfgs {
 		cfg := &u.cfgs[i]
 		cfg.InsecureLoopback = false
 		cfg.KeepLeaders = false
 		cfg.SnapshotBytes = 1 << 20
-		cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.issue(t)
+		cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.Issue(t)
 		u.start(i+1, before)
 	}
 	u.serve(1, 2, 3)

@@ -11,6 +11,9 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
 // Goal: a feature starts when all members have it, and never reaches a member without it. Method: nodes in this process announce fewer
@@ -22,11 +25,11 @@ func (n *Node) pretend(features ...engine.Feature) {
 	n.announce()
 }
 
-// oldReleaseText returns the text of problemOldRelease about a member; "": there is none.
+// oldReleaseText returns the text of problems.OldRelease about a member; "": there is none.
 func (n *Node) oldReleaseText(member uint64) string {
-	for _, p := range n.problems.all() {
-		if p.kind == problemOldRelease && p.node == member {
-			return p.text
+	for _, p := range n.problems.All() {
+		if p.Kind == problems.OldRelease && p.Node == member {
+			return p.Text
 		}
 	}
 	return ""
@@ -198,23 +201,23 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 	n, err := Start(cfg)
 	c.ok(err)
 	cl.nodes[1] = n
-	for _, h := range []*hello{nil, {Node: 3, Features: []string{"any_node"}}} {
-		if r := n.features.judgeFeatures(3, h); r == nil || !strings.Contains(r.Text, "node 3 is refused") || n.features.hasFeatures(3) {
+	for _, h := range []*peers.Hello{nil, {Node: 3, Features: []string{"any_node"}}} {
+		if r := n.features.JudgeFeatures(3, h); r == nil || !strings.Contains(r.Text, "node 3 is refused") || n.features.HasFeatures(3) {
 			t.Errorf("a member with the hello %+v gets %+v", h, r)
 		}
 	}
-	later := &hello{Node: 3, Features: []string{
+	later := &peers.Hello{Node: 3, Features: []string{
 		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "flow_checks", "later",
 	}}
-	c.equal("<nil> true", n.features.judgeFeatures(3, later), n.features.hasFeatures(3))
+	c.equal("<nil> true", n.features.JudgeFeatures(3, later), n.features.HasFeatures(3))
 
 	// This release is the earlier one.
-	later.Features = append(later.Features, requiredMark+"later")
-	if r := n.features.judgeFeatures(3, later); r == nil || !strings.Contains(r.Text, "node 2 is refused") {
+	later.Features = append(later.Features, peers.RequiredMark+"later")
+	if r := n.features.JudgeFeatures(3, later); r == nil || !strings.Contains(r.Text, "node 2 is refused") {
 		t.Errorf("a member that requires a later feature gets %+v", r)
 	}
 	c.ok(n.Close())
-	c.ok(writeFeatures(cfg.Dir, []string{"any_node", "job_rules", "clients", "later"}))
+	c.ok(datadir.WriteFeatures(cfg.Dir, []string{"any_node", "job_rules", "clients", "later"}))
 	_, err = Start(cfg)
 	c.is(err, bourse.ErrForeignDir)
 	c.equal("true", strings.Contains(err.Error(), `"later"`))

@@ -7,7 +7,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/mtls"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // checkFixed validates the fields of a cluster with Members.
@@ -54,8 +59,8 @@ func (c Config) checkJoin() error {
 		return invalid("Expect", "%d is not between 1 and %d; it is the number of voters, usually 3", c.Expect, MaxMembers)
 	case len(c.Join) == 0 && c.Expect > 1:
 		return invalid("Join", "is empty; name the instances, or a DNS name that stands for them")
-	case len(c.Join) > mostJoinAddresses:
-		return invalid("Join", "has %d addresses, the limit is %d", len(c.Join), mostJoinAddresses)
+	case len(c.Join) > transport.MaxJoinAddresses:
+		return invalid("Join", "has %d addresses, the limit is %d", len(c.Join), transport.MaxJoinAddresses)
 	case c.Listen == "" && c.Advertise == "":
 		return invalid("Listen", `is empty; set it to an address such as ":7000"`)
 	case c.CAFile != "" && c.CertName == "":
@@ -63,14 +68,14 @@ func (c Config) checkJoin() error {
 			"since otherwise any certificate of the CA could join")
 	case c.CAFile == "" && c.CertName != "":
 		return invalid("CertName", "works only with CAFile, CertFile and KeyFile")
-	case c.CertName != "" && checkHost(c.CertName) != nil:
-		return invalid("CertName", "%v", checkHost(c.CertName))
-	case c.Replicas != 0 && c.Replicas != EveryNode && !validReplicas(c.Replicas):
+	case c.CertName != "" && hostport.CheckHost(c.CertName) != nil:
+		return invalid("CertName", "%v", hostport.CheckHost(c.CertName))
+	case c.Replicas != 0 && c.Replicas != EveryNode && !clustermap.ValidReplicas(c.Replicas):
 		return invalid("Replicas", "%d is not 1, 3, 5 or EveryNode, which is -1", c.Replicas)
-	case !validZone(c.Zone):
-		return invalid("Zone", "%.80q is not up to %d printable ASCII characters without spaces", c.Zone, mostZoneBytes)
-	case c.ReplaceAfter > 0 && c.ReplaceAfter < 10*c.timing().election():
-		return invalid("ReplaceAfter", "%v is less than %v, which a restart may take", c.ReplaceAfter, 10*c.timing().election())
+	case !peers.ValidZone(c.Zone):
+		return invalid("Zone", "%.80q is not up to %d printable ASCII characters without spaces", c.Zone, peers.MaxZoneBytes)
+	case c.ReplaceAfter > 0 && c.ReplaceAfter < 10*c.timing().Election():
+		return invalid("ReplaceAfter", "%v is less than %v, which a restart may take", c.ReplaceAfter, 10*c.timing().Election())
 	}
 	for _, address := range c.Join {
 		if err := c.checkDialed("Join", address); err != nil {
@@ -84,12 +89,12 @@ func (c Config) checkJoin() error {
 }
 
 func (c Config) checkDialed(field, address string) error {
-	switch err := checkAddress(address); {
+	switch err := hostport.Check(address); {
 	case err != nil:
 		return invalid(field, "%q: %v", address, err)
-	case unspecified(hostOf(address)):
+	case hostport.IsUnspecified(hostport.Host(address)):
 		return invalid(field, "%q is no address that other nodes can dial", address)
-	case c.InsecureLoopback && !loopback(hostOf(address)):
+	case c.InsecureLoopback && !hostport.IsLoopback(hostport.Host(address)):
 		return invalid(field, "%q is not a loopback address, and InsecureLoopback is set; use 127.0.0.1, or set Secret", address)
 	}
 	return nil
@@ -106,25 +111,25 @@ func (c Config) checkAddresses() error {
 		if id == 0 {
 			return invalid("Members", "has a member 0")
 		}
-		if err := checkAddress(addr); err != nil {
+		if err := hostport.Check(addr); err != nil {
 			return invalid("Members", "address %q of member %d: %v", addr, id, err)
 		}
-		if other, ok := taken[canonicalAddress(addr)]; ok {
+		if other, ok := taken[hostport.Canonical(addr)]; ok {
 			return invalid("Members", "%d and %d have the same address %q", min(id, other), max(id, other), addr)
 		}
-		taken[canonicalAddress(addr)] = id
+		taken[hostport.Canonical(addr)] = id
 	}
 	if c.Listen == "" {
 		return nil
 	}
-	host, err := splitAddress(c.Listen)
+	host, err := hostport.Split(c.Listen)
 	if err == nil && host != "" {
-		err = checkHost(host)
+		err = hostport.CheckHost(host)
 	}
 	if err != nil {
 		return invalid("Listen", "%q: %v", c.Listen, err)
 	}
-	if c.InsecureLoopback && !loopback(host) {
+	if c.InsecureLoopback && !hostport.IsLoopback(host) {
 		return invalid("Listen", "%q is not a loopback address, and InsecureLoopback is set; use 127.0.0.1, or set Secret", c.Listen)
 	}
 	return nil
@@ -143,7 +148,7 @@ func (c Config) checkTLS() error {
 			}
 		}
 		for id, addr := range c.Members {
-			if !loopback(hostOf(addr)) {
+			if !hostport.IsLoopback(hostport.Host(addr)) {
 				return invalid("InsecureLoopback", "member %d has %q, which is not a loopback address", id, addr)
 			}
 		}
@@ -174,14 +179,14 @@ func (c Config) checkTLS() error {
 		}
 	}
 	hasPeers := len(c.Members) > 1 || c.joins() // a single node shows its certificate to nobody
-	return c.tls().check(c.Dir, c.Members[c.NodeID], hasPeers)
+	return c.tls().Check(c.Dir, c.Members[c.NodeID], hasPeers)
 }
 
 // checkMistakes refuses a secret that is probably not the intended one, unless the node has run before. A previous secret is never
 // refused, since a rotation is the way out.
 func (c Config) checkMistakes() error {
 	mistake := credential.ClusterMistake(c.Secret)
-	if mistake != nil && !isNodeDir(c.Dir) && !exists(c.Dir, rejoinFolder) {
+	if mistake != nil && !datadir.IsNodeDir(c.Dir) && !datadir.Exists(c.Dir, datadir.RejoinFolder) {
 		return invalid("Secret", "%s", credential.Refusal(mistake))
 	}
 	credential.Warn(c.Logger, "Config.Secret", mistake)

@@ -5,15 +5,38 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/replicate/internal/bootstrap"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/compaction"
+	"github.com/boursemq/bourse/replicate/internal/crash"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/discovery"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/features"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/leaders"
+	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/proxy"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/rebalance"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/replicate/internal/transfer"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // This file creates the parts of a node, from the bottom up, and gives each what it needs. Where a part has to call one above it, it gets
 // a function that finds that part when it is called. So no part imports one above it, and none knows Node.
 
 // newNode returns a node that has neither touched its directory nor started a goroutine. file is what its directory says about its cluster.
-func newNode(cfg Config, file membersFile) *Node {
-	n := &Node{cfg: cfg, stopper: newStopper(), suspends: newSuspends(cfg.seams.Suspended)}
+func newNode(cfg Config, file datadir.Members) *Node {
+	n := &Node{cfg: cfg, stopper: stopper.New(), suspends: timing.NewSuspendMeter(cfg.seams.Suspended)}
 	n.wireView(file.Table)
 	n.wireFeatures()
 	n.wireTransport(n.features, peerHandler{n})
@@ -30,124 +53,124 @@ func newNode(cfg Config, file membersFile) *Node {
 // wireView creates the parts that hold what the node knows about its cluster. table is nil if the directory has none.
 func (n *Node) wireView(table *membership.Table) {
 	cfg := &n.cfg
-	n.problems = newProblems(cfg.Logger)
-	n.peers = new(peers)
-	n.followers = newCatchUps(cfg.RTT)
-	n.cluster = newClusterMap(cfg.NodeID, cfg.RaftAddress, cfg.Members, n.peers)
+	n.problems = problems.NewList(cfg.Logger)
+	n.peers = new(peers.Table)
+	n.followers = flowcontrol.New(cfg.RTT)
+	n.cluster = clustermap.New(cfg.NodeID, cfg.RaftAddress, cfg.Members, n.peers)
 	if table != nil {
-		n.cluster.storeTable(table)
+		n.cluster.SetTable(table)
 	}
 }
 
 func (n *Node) wireFeatures() {
 	cfg := &n.cfg
-	n.features = newFeatures(featureEnv{
+	n.features = features.New(features.Env{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper,
 		Announce:  n.announce,
-		Shared:    func() bool { return n.groups.isShared() },
+		Shared:    func() bool { return n.groups.IsShared() },
 		Supported: cfg.seams.Features,
 	})
 }
 
 // wireTransport creates the transport and its gate. Both arguments are nil during Replace.
-func (n *Node) wireTransport(gate featureGate, h handler) {
+func (n *Node) wireTransport(gate fencing.FeatureGate, h transport.Handler) {
 	cfg := &n.cfg
-	n.identity = newRoster(rosterEnv{
+	n.identity = fencing.New(fencing.Env{
 		NodeID: cfg.NodeID, ClusterName: cfg.Cluster, Joins: cfg.joins(), Dir: cfg.Dir,
 		Cluster: n.cluster, Peers: n.peers, Features: gate,
 		Announce: n.announce,
 	})
-	n.transport = newTransport(transportEnv{
+	n.transport = transport.New(transport.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Listen: cfg.Listen, ClusterName: cfg.Cluster, Joins: cfg.joins(),
 		Expect: cfg.Expect, Zone: cfg.Zone, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger, TLS: cfg.tls(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Followers: n.followers, Gate: n.identity, Handler: h,
-		DeploymentID: deploymentID(cfg.Cluster),
-		Network:      sockets2{Listen: cfg.seams.Listen, Dial: cfg.seams.Dial, Lookup: cfg.seams.Lookup},
+		DeploymentID: rafthost.DeploymentID(cfg.Cluster),
+		Network:      transport.Network{Listen: cfg.seams.Listen, Dial: cfg.seams.Dial, Lookup: cfg.seams.Lookup},
 	})
 }
 
 func (n *Node) wireSpace() {
 	cfg := &n.cfg
-	n.host = newRaftHost(cfg.NodeID, n.cluster)
-	n.space = newSpace(spaceEnv{
+	n.host = rafthost.New(cfg.NodeID, n.cluster)
+	n.space = diskspace.New(diskspace.Env{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, MinFreeDisk: cfg.MinFreeDisk, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Host: n.host,
 		SegmentBytes:  cfg.seams.Log.Storage.SegmentBytes,
 		Probe:         cfg.seams.DiskSpace,
-		Groups:        replicasAs[storedGroup](n),
-		Group:         replicaAs[storedGroup](n),
-		RoomToReceive: func(shard, node uint64) (int64, bool) { return n.transfers.roomToReceive(shard, node) },
+		Groups:        replicasAs[diskspace.Group](n),
+		Group:         replicaAs[diskspace.Group](n),
+		RoomToReceive: func(shard, node uint64) (int64, bool) { return n.transfers.RoomToReceive(shard, node) },
 		Announce:      n.announce,
-		Low:           func() { n.balancer.holdOff() },
-		Pressure:      func(state *spaceState, roomy, now time.Time) { n.balancer.relieve(state, roomy, now) },
+		Low:           func() { n.balancer.HoldOff() },
+		Pressure:      func(state *diskspace.State, roomy, now time.Time) { n.balancer.Relieve(state, roomy, now) },
 	})
 }
 
 func (n *Node) wireGroups() {
 	cfg := &n.cfg
-	n.proxies = newPassages(proxyEnv{
+	n.proxies = proxy.NewPool(proxy.Env{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper,
-		OpenTunnel:   n.transport.openTunnel,
-		Client:       func(shard uint64) *guest { return n.groups.client(shard) },
-		Server:       func(shard uint64) *hosting { return n.groups.server(shard) },
-		Disconnected: func() { n.groups.pokeAll() },
+		OpenTunnel:   n.transport.OpenTunnel,
+		Client:       func(shard uint64) *proxy.Client { return n.groups.ProxyClient(shard) },
+		Server:       func(shard uint64) *proxy.Server { return n.groups.ProxyServer(shard) },
+		Disconnected: func() { n.groups.PokeAll() },
 	})
-	n.compaction = newCompaction(compactionEnv{
+	n.compaction = compaction.New(compaction.Env{
 		Dir: cfg.Dir, SnapshotBytes: cfg.SnapshotBytes, Timing: cfg.timing(),
 		Cluster: n.cluster, Followers: n.followers, Space: n.space, Host: n.host, Stopper: n.stopper,
-		Groups: func() []*compactor { return n.groups.compactors() },
+		Groups: func() []*compaction.Policy { return n.groups.CompactionPolicies() },
 	})
-	n.groups = newRegistry(groupEnv{
+	n.groups = group.NewRegistry(group.Env{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Logger: cfg.Logger,
 		Host: n.hostWithSeams(), Cluster: n.cluster, Space: n.space, Proxies: n.proxies, Compaction: n.compaction, Stopper: n.stopper,
 		Events:        groupListener{n},
-		AdoptTable:    func(table *membership.Table) { n.tables.adopt(table) },
-		Draining:      func() bool { return n.departure.isDraining() },
-		OtherMembers:  func() error { return n.starter.otherMembers() },
-		Corrupt:       func(err error) { n.starter.damaged(err) },
+		AdoptTable:    func(table *membership.Table) { n.tables.Adopt(table) },
+		Draining:      func() bool { return n.departure.IsDraining() },
+		OtherMembers:  func() error { return n.starter.OtherMembers() },
+		Corrupt:       func(err error) { n.starter.HandleCorruption(err) },
 		Exit:          n.exit,
 		ReplicaConfig: cfg.seams.ReplicaConfig,
 		Applied:       cfg.seams.Applied,
 	})
-	n.transfers = newTransfers(transferEnv{
+	n.transfers = transfer.New(transfer.Env{
 		Timing: cfg.timing(), Peers: n.peers, Followers: n.followers, Host: n.host, Space: n.space, Groups: n.groups,
-		Warn:     n.transport.warn,
+		Warn:     n.transport.Warn,
 		NoBlocks: cfg.seams.NoBlocks,
 	})
 }
 
 func (n *Node) wireHealth() {
 	cfg := &n.cfg
-	n.health = newHealth(healthEnv{
+	n.health = health.New(health.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Zone: cfg.Zone, Joins: cfg.joins(), Expect: cfg.Expect, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Identity: n.identity,
-		Groups:   replicasAs[checkedGroup](n),
-		IsOpen:   func(shard uint64) bool { return n.groups.anyLog(shard) != nil },
-		Running:  n.host.running,
-		Leaving:  n.groups.isLeaving,
-		Drained:  func() bool { return n.departure.isDrained() },
-		Features: n.features.ownFeatures,
-		Space:    n.space.report,
-		Changes:  func() map[uint64]string { return n.coordinator.inProgress() },
+		Groups:   replicasAs[health.Group](n),
+		IsOpen:   func(shard uint64) bool { return n.groups.Find(shard) != nil },
+		Running:  n.host.Running,
+		Leaving:  n.groups.IsLeaving,
+		Drained:  func() bool { return n.departure.IsDrained() },
+		Features: n.features.Announced,
+		Space:    n.space.Report,
+		Changes:  func() map[uint64]string { return n.coordinator.InProgress() },
 		Announce: n.announce,
 	})
 }
 
 func (n *Node) wireLeaders() {
 	cfg := &n.cfg
-	n.failover = newFailover(failoverEnv{
+	n.failover = leaders.NewFailover(leaders.FailoverEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Host: n.host,
-		Groups:   replicasAs[failoverGroup](n),
-		Group:    replicaAs[failoverGroup](n),
-		Space:    n.space.report,
-		Leaving:  n.groups.isLeaving,
-		Inject:   func(all []pb.Message) { n.transport.inject(n.space.withoutUnstorable(all)) },
+		Groups:   replicasAs[leaders.FailoverGroup](n),
+		Group:    replicaAs[leaders.FailoverGroup](n),
+		Space:    n.space.Report,
+		Leaving:  n.groups.IsLeaving,
+		Inject:   func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
 		Announce: n.announce,
 		Disabled: cfg.seams.NoFailover,
 	})
-	n.balancer = newBalancer(balancerEnv{
+	n.balancer = leaders.NewBalancer(leaders.BalancerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Groups: n.groups, Stopper: n.stopper,
 		KeepLeaders: func() bool { return cfg.KeepLeaders || cfg.seams.NoBalancing != nil && cfg.seams.NoBalancing() },
 	})
@@ -155,61 +178,61 @@ func (n *Node) wireLeaders() {
 
 func (n *Node) wireMembers() {
 	cfg := &n.cfg
-	n.tables = newTables(tablesEnv{
+	n.tables = members.NewTables(members.TablesEnv{
 		NodeID: cfg.NodeID, Joins: cfg.joins(), Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Transport: n.transport, Identity: n.identity,
 		Host: n.host, Groups: n.groups,
 		Proposing: cfg.seams.Proposing,
 	})
-	n.finder = newFinder(finderEnv{
+	n.finder = discovery.New(discovery.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Advertise: cfg.Advertise, Join: cfg.Join, Dir: cfg.Dir, Timing: cfg.timing(),
 		Logger: cfg.Logger, Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Transport: n.transport, Tables: n.tables,
 	})
-	n.admitter = newAdmitter(admitterEnv{
+	n.admitter = members.NewAdmitter(members.AdmitterEnv{
 		Timing: cfg.timing(), Logger: cfg.Logger, Cluster: n.cluster, Stopper: n.stopper, Transport: n.transport, Identity: n.identity,
 		Host: n.host, Groups: n.groups, Tables: n.tables,
 	})
-	n.steps = newStepper(stepperEnv{
+	n.steps = members.NewStepper(members.StepperEnv{
 		Cluster: n.cluster, Transport: n.transport, Host: n.host, Groups: n.groups,
 		Promoting: cfg.seams.Promoting,
 	})
-	n.planner = newPlanning(planningEnv{
+	n.planner = rebalance.NewPlanner(rebalance.PlannerEnv{
 		Timing: cfg.timing(), Logger: cfg.Logger, Cluster: n.cluster, Groups: n.groups, Health: n.health,
-		Warn:    n.transport.warn,
+		Warn:    n.transport.Warn,
 		Distort: cfg.seams.Planning,
 	})
-	n.coordinator = newChanges(changesEnv{
+	n.coordinator = members.NewCoordinator(members.CoordinatorEnv{
 		NodeID: cfg.NodeID, Joins: cfg.joins(), Expect: cfg.Expect, ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups, Health: n.health,
 		Tables: n.tables, Steps: n.steps, Planner: n.planner,
-		EachRound: func() { n.departure.followOwnFate() },
+		EachRound: func() { n.departure.FollowTable() },
 	})
-	n.departure = newDeparture(departureEnv{
+	n.departure = members.NewDeparture(members.DepartureEnv{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Problems: n.problems, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups,
 		Health: n.health, Coordinator: n.coordinator,
 		Announce: n.announce,
-		HandOver: n.balancer.handOver,
+		HandOver: n.balancer.HandOver,
 		Close:    n.Close,
 	})
 }
 
 func (n *Node) wirePlacement() {
 	cfg := &n.cfg
-	n.reporter = newReporter(reporterEnv{
+	n.reporter = rebalance.NewReporter(rebalance.ReporterEnv{
 		NodeID: cfg.NodeID, Cluster: n.cluster, Peers: n.peers, Groups: n.groups,
-		Progress: n.health.progressReport,
-		Space:    n.space.report,
-		Features: n.features.ownFeatures,
+		Progress: n.health.ProgressReport,
+		Space:    n.space.Report,
+		Features: n.features.Announced,
 		Announce: n.announce,
 	})
-	n.keeper = newKeeper(keeperEnv{
+	n.reconciler = rebalance.NewReconciler(rebalance.ReconcilerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(),
 		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Steps: n.steps, Reporter: n.reporter,
 		Exit:   n.exit,
 		Moving: cfg.seams.Moving,
 	})
-	n.placer = newPlacing(placingEnv{
+	n.placer = rebalance.NewPlacer(rebalance.PlacerEnv{
 		Timing: cfg.timing(), Cluster: n.cluster, Stopper: n.stopper, Groups: n.groups, Tables: n.tables, Coordinator: n.coordinator,
 		Planner: n.planner,
 	})
@@ -224,7 +247,7 @@ func (n *Node) wireStarter(promise *membership.Proposal) {
 	if cfg.seams.HostConfig != nil {
 		cfg.seams.HostConfig(&hc)
 	}
-	n.starter = newEntry(entryEnv{
+	n.starter = bootstrap.New(bootstrap.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Dir: cfg.Dir, Members: cfg.Members, Joins: cfg.joins(), Expect: cfg.Expect,
 		Replicas: cfg.formingReplicas(), Zone: cfg.Zone, NoRejoin: cfg.NoRejoin, KeepDamaged: cfg.KeepDamaged,
 		CacheBytes: cfg.CacheBytes, Timing: cfg.timing(), Logger: cfg.Logger,
@@ -232,15 +255,15 @@ func (n *Node) wireStarter(promise *membership.Proposal) {
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,
 		Promise:    promise,
 		HostConfig: hc,
-		Log:        n.space.limitLog(cfg.seams.Log),
-		Admits:     n.admitter.admits,
+		Log:        n.space.LimitLog(cfg.seams.Log),
+		Admits:     n.admitter.Admits,
 		FreeSpace:  cfg.seams.FreeSpace,
 		Exit:       n.exit,
 	})
 }
 
 // announce sends a hello to all members now.
-func (n *Node) announce() { n.transport.greetNow() }
+func (n *Node) announce() { n.transport.SendHellos() }
 
 // exit ends the process, because the node cannot go on.
 func (n *Node) exit(err error) {
@@ -248,20 +271,20 @@ func (n *Node) exit(err error) {
 		n.cfg.seams.Exit(err)
 		return
 	}
-	end(err)
+	crash.Exit(err)
 }
 
 // A part that needs little from a group takes it as an interface. The next two functions rely on these assertions.
 var (
-	_ storedGroup   = (*shardLog)(nil)
-	_ checkedGroup  = (*shardLog)(nil)
-	_ failoverGroup = (*shardLog)(nil)
+	_ diskspace.Group       = (*group.Log)(nil)
+	_ health.Group          = (*group.Log)(nil)
+	_ leaders.FailoverGroup = (*group.Log)(nil)
 )
 
 // replicasAs returns a function that lists the groups of which the node has a replica.
 func replicasAs[Group any](n *Node) func() []Group {
 	return func() []Group {
-		logs := n.groups.openLogs()
+		logs := n.groups.AllHosted()
 		all := make([]Group, len(logs))
 		for i, l := range logs {
 			all[i], _ = any(l).(Group)
@@ -273,7 +296,7 @@ func replicasAs[Group any](n *Node) func() []Group {
 // replicaAs returns a function that finds one of those groups. Its result is nil if the node has no replica of the group.
 func replicaAs[Group any](n *Node) func(shard uint64) Group {
 	return func(shard uint64) (g Group) {
-		if l := n.groups.logOf(shard); l != nil {
+		if l := n.groups.Hosted(shard); l != nil {
 			g, _ = any(l).(Group)
 		}
 		return g

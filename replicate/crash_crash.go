@@ -1,8 +1,0 @@
-package replicate
-
-// end ends the process with a panic, and does not return. It panics on a new goroutine, because Dragonboat and Pebble recover from
-// panics on their own goroutines.
-func end(err error) {
-	go panic(err)
-	select {}
-}

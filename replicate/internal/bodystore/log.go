@@ -1,0 +1,394 @@
+package bodystore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/replicate/internal/crash"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// InLog are bodies that stay where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
+type InLog struct {
+	store   *raftlog.Store // fixed, as all above mu
+	id      raftio.NodeInfo
+	cache   *Cache
+	space   DiskBudget
+	packing PackPolicy
+
+	freed   atomic.Int64 // bytes of blocks that only the last snapshot still needs
+	aborted atomic.Bool  // a snapshot was given up for want of disk space; taken by compact
+
+	mu sync.Mutex // guards below; taken before the locks of store
+	blockTable
+	captured uint64          // the last entry with a block in the last snapshot
+	saving   bool            // from capture until the end of save
+	late     []raftlog.Block // what is released then
+}
+
+// Env is what the stores of all groups of a node share.
+type Env struct {
+	Log   *raftlog.Store
+	Cache *Cache
+
+	// Space and Packing may be nil. Disk space is then not watched, and blocks are packed only if more than half is garbage.
+	Space   DiskBudget
+	Packing PackPolicy
+}
+
+// DiskBudget keeps snapshots and packs from filling the disk.
+type DiskBudget interface {
+	// HasRoom reports whether the log can take so many bytes besides its entries.
+	HasRoom(bytes int64) bool
+
+	// AwaitRoom waits until HasRoom is true. It returns false if stop is closed first, or the node is.
+	AwaitRoom(bytes int64, stop <-chan struct{}) bool
+
+	// WithinFreeSpace returns a state that gives up its snapshot, and calls aborted, before a write would fail.
+	WithinFreeSpace(state io.WriterTo, aborted func()) io.WriterTo
+}
+
+// PackPolicy says when a snapshot should free as much of the log as it can.
+type PackPolicy interface {
+	// PacksThoroughly reports whether the snapshots of a group should pack all blocks that are at least one eighth garbage.
+	PacksThoroughly(groupID uint64) bool
+
+	// RoomToPack reports whether such a snapshot may write so many bytes.
+	RoomToPack(bytes int64) bool
+}
+
+// unlimited is the DiskBudget and the PackPolicy of a store that has none.
+type unlimited struct{}
+
+func (unlimited) HasRoom(int64) bool                                      { return true }
+func (unlimited) AwaitRoom(int64, <-chan struct{}) bool                   { return true }
+func (unlimited) WithinFreeSpace(state io.WriterTo, _ func()) io.WriterTo { return state }
+func (unlimited) PacksThoroughly(uint64) bool                             { return false }
+func (unlimited) RoomToPack(int64) bool                                   { return true }
+
+// NewInLog returns an empty store for a replica.
+func NewInLog(env Env, id raftio.NodeInfo) *InLog {
+	return &InLog{
+		store:   env.Log,
+		id:      id,
+		cache:   env.Cache,
+		space:   cmp.Or[DiskBudget](env.Space, unlimited{}),
+		packing: cmp.Or[PackPolicy](env.Packing, unlimited{}),
+	}
+}
+
+// ReplicaInfo identifies the replica whose bodies these are.
+func (l *InLog) ReplicaInfo() raftio.NodeInfo { return l.id }
+
+// LogBytes returns the size of the replica's Raft log.
+func (l *InLog) LogBytes() int64 { return l.store.LogBytes(l.id) }
+
+// FreedBytes returns the size of the blocks that only the last snapshot still needs. The next snapshot frees them.
+func (l *InLog) FreedBytes() int64 { return l.freed.Load() }
+
+// TakeAborted reports whether a snapshot was given up for lack of disk space since the last call.
+func (l *InLog) TakeAborted() bool { return l.aborted.Swap(false) }
+
+// blockTable counts the references to commands.
+type blockTable struct {
+	blocks   []block // by index; some may be dead
+	hint     int     // where the last one was found
+	dead     int
+	bytes    int64              // of the others
+	commands int                // with references
+	many     map[bourse.Ref]int // references beyond maxRefs
+}
+
+// block is held in the log while live is above 0. If live falls below Note, a snapshot looks whether the block is mostly garbage.
+type block struct {
+	raftlog.Block
+	refs []uint32 // for each command that was kept, ascending: its offset, and in the lowest byte its references
+	live int      // how many have references
+}
+
+const maxRefs = 255
+
+// find returns the block of an entry, or nil.
+func (t *blockTable) find(index uint64) *block {
+	if t.hint >= len(t.blocks) || t.blocks[t.hint].Index != index {
+		t.hint = sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Index >= index })
+		if t.hint == len(t.blocks) || t.blocks[t.hint].Index != index {
+			return nil
+		}
+	}
+	return &t.blocks[t.hint]
+}
+
+func (b *block) find(offset uint32) (int, bool) {
+	i, _ := slices.BinarySearch(b.refs, offset<<8)
+	return i, i < len(b.refs) && b.refs[i]>>8 == offset
+}
+
+// kept returns the block of a command with references, and its place there; else nil.
+func (t *blockTable) kept(ref bourse.Ref) (*block, int) {
+	index, offset := raftentry.SplitRef(ref)
+	if b := t.find(index); b != nil {
+		if i, ok := b.find(offset); ok && b.refs[i]&maxRefs > 0 {
+			return b, i
+		}
+	}
+	return nil, 0
+}
+
+func (t *blockTable) keep(b *block, ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of no references")
+	_, offset := raftentry.SplitRef(ref)
+	i, ok := b.find(offset)
+	if !ok {
+		b.refs = slices.Insert(b.refs, i, offset<<8)
+	}
+	had := int(b.refs[i] & maxRefs)
+	if had == 0 {
+		t.commands++
+		b.live++
+		if b.live == 1 {
+			t.dead = t.dead - 1
+			t.bytes = t.bytes + int64(b.Size)
+		}
+	}
+	b.refs[i] = offset<<8 | uint32(min(had+n, maxRefs))
+	if had+n > maxRefs {
+		if t.many == nil {
+			t.many = map[bourse.Ref]int{}
+		}
+		t.many[ref] += had + n - maxRefs
+	}
+}
+
+// free returns the block of the command if that is dead now.
+func (t *blockTable) free(ref bourse.Ref) *block {
+	b, i := t.kept(ref)
+	invariant.Check(b != nil, "Free of a command that is not held")
+	if t.many[ref] > 0 {
+		t.many[ref]--
+		if t.many[ref] == 0 {
+			delete(t.many, ref)
+		}
+		return nil
+	}
+	b.refs[i]--
+	if b.refs[i]&maxRefs > 0 {
+		return nil
+	}
+	t.commands--
+	b.live--
+	if b.live > 0 {
+		return nil
+	}
+	t.dead = t.dead + 1
+	t.bytes = t.bytes - int64(b.Size)
+	b.refs = nil
+	return b
+}
+
+// list returns the blocks that are alive, or the others.
+func (t *blockTable) list(alive bool) (all []raftlog.Block) {
+	for i := range t.blocks {
+		if b := &t.blocks[i]; b.live > 0 == alive {
+			all = append(all, b.Block)
+		}
+	}
+	return all
+}
+
+func (t *blockTable) prune() {
+	t.blocks = slices.Clone(slices.DeleteFunc(t.blocks, func(b block) bool { return b.live == 0 }))
+	t.dead = 0
+}
+
+func (l *InLog) Len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.commands
+}
+
+// Memory implements engine.Weighed.
+func (l *InLog) Memory() int64 {
+	const blockBytes = 96 // here, and in the last snapshot
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return int64(len(l.blocks)-l.dead) * blockBytes
+}
+
+// Size returns the bytes of the blocks that hold kept commands.
+func (l *InLog) Size() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
+// Garbage finds the lowest index at which the log can be cut so that at most keep bytes of garbage stay, and what that frees. Garbage
+// are the entries up to applied without a kept command. The index is at most limit.
+func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	blocks := l.blocks
+	for index, size := range l.store.Backward(l.id, applied) {
+		for len(blocks) > 0 && blocks[len(blocks)-1].Index > index {
+			blocks = blocks[:len(blocks)-1]
+		}
+		if n := len(blocks); n > 0 && blocks[n-1].Index == index && blocks[n-1].live > 0 && blocks[n-1].Size > size/2 {
+			continue
+		}
+		keep -= int64(size)
+		if keep < 0 && index <= limit {
+			cut = max(cut, index)
+			frees = frees + int64(size)
+		}
+	}
+	return cut, frees
+}
+
+func (l *InLog) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	_, offset := raftentry.SplitRef(ref)
+	for tried := storage.Position(0); ; {
+		l.mu.Lock()
+		var at raftlog.Block
+		if b, _ := l.kept(ref); b != nil {
+			at = b.Block
+		}
+		l.mu.Unlock()
+		if at.Pos == 0 {
+			return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+		}
+		out, err := l.cache.read(l.store, at, offset, dst)
+		if err == nil {
+			return out, nil
+		}
+		if !errors.Is(err, storage.ErrGone) || at.Pos == tried {
+			return dst, fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+		}
+		tried = at.Pos // it was freed or packed meanwhile
+	}
+}
+
+func (l *InLog) releaseLocked(blocks ...raftlog.Block) {
+	if l.saving {
+		l.late = append(l.late, blocks...)
+	} else {
+		l.store.Release(blocks...)
+	}
+}
+
+func (l *InLog) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked(l.list(true)...)
+	l.blockTable = blockTable{}
+	l.store.Offer(l.id, nil) // in the place of one whose snapshot was given up
+}
+
+func (l *InLog) Applying(entries []bourse.Entry) bourse.Bodies { return &logApplying{l, entries} }
+
+type logApplying struct {
+	*InLog
+	entries []bourse.Entry // in the order of their refs
+}
+
+func (a *logApplying) Keep(ref bourse.Ref, n int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	index, _ := raftentry.SplitRef(ref)
+	b := a.find(index)
+	if b == nil {
+		a.blocks = slices.Insert(a.blocks, a.hint, block{})
+		a.dead = a.dead + 1
+		b = &a.blocks[a.hint]
+	}
+	if b.live == 0 {
+		b.Block = a.hold(index)
+		b.refs = make([]uint32, 0, min(b.Note, 64))
+	}
+	a.keep(b, ref, n)
+}
+
+// hold returns the block of an entry that is being applied.
+func (a *logApplying) hold(index uint64) raftlog.Block {
+	first := func(index uint64) int {
+		return sort.Search(len(a.entries), func(i int) bool { return a.entries[i].Ref >= raftentry.RefAt(index, 0) })
+	}
+	commands := a.entries[first(index):first(index+1)]
+	invariant.Check(len(commands) > 0, "Keep of a command that is neither applied now nor held")
+	b, ok := a.store.Hold(a.id, index)
+	if !ok { // a snapshot from another node has replaced the log, and is applied next
+		var p Packer
+		for _, e := range commands {
+			_, offset := raftentry.SplitRef(e.Ref)
+			p.Add(offset, e.Cmd)
+		}
+		put, err := a.store.Put(a.id.ShardID, p.Pack())
+		if err != nil {
+			crash.Exit(fmt.Errorf("replicate: shard %d: %w", a.id.ShardID, err))
+		}
+		b = put[0]
+	}
+	b.Index = index
+	b.Note = uint32(len(commands))
+	return b
+}
+
+func (a *logApplying) Free(ref bourse.Ref) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	b := a.free(ref)
+	if b == nil {
+		return
+	}
+	a.releaseLocked(b.Block)
+	if b.Index <= a.captured {
+		a.freed.Add(int64(b.Size))
+	}
+	if a.dead > 64+len(a.blocks)/2 {
+		a.prune()
+	}
+}
+
+// Cache has the blocks that a node has read last, since the next read is mostly of the same. It takes up to 16 MiB.
+type Cache [256]struct {
+	mu      sync.Mutex // guards below; held while the block is read
+	pos     storage.Position
+	record  []byte
+	content content
+}
+
+func (c *Cache) read(store *raftlog.Store, b raftlog.Block, offset uint32, dst []byte) (_ []byte, err error) {
+	if b.Size > 2*raftentry.MaxBatchBytes { // it has one command
+		all, err := store.Read(b, dst)
+		if err != nil {
+			return dst, err
+		}
+		return append(all[:len(dst)], contentOf(all[len(dst):]).command(offset)...), nil
+	}
+	at := &c[uint64(b.Pos)*0x9E3779B97F4A7C15>>56]
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	if at.pos != b.Pos {
+		at.pos = 0
+		at.record, err = store.Read(b, at.record[:0])
+		if err != nil {
+			return dst, err
+		}
+		at.content = contentOf(at.record)
+		at.pos = b.Pos
+	}
+	return append(dst, at.content.command(offset)...), nil
+}
+
+func ByIndex(b raftlog.Block, index uint64) int { return cmp.Compare(b.Index, index) }

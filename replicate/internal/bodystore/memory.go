@@ -1,0 +1,149 @@
+package bodystore
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// body is a command that the machine keeps.
+type body struct {
+	data []byte // never changes
+	sum  uint32 // CRC32C of data
+	refs int    // guarded by InMemory.mu
+}
+
+// InMemory are bodies in memory. They are copies, since Raft reuses its own after Apply.
+type InMemory struct {
+	mu   sync.RWMutex
+	held map[bourse.Ref]*body
+}
+
+// NewInMemory returns an empty store.
+func NewInMemory() *InMemory { return &InMemory{held: map[bourse.Ref]*body{}} }
+
+func (b *InMemory) Len() int {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return len(b.held)
+}
+
+// Read appends the command at ref to dst.
+func (b *InMemory) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	b.mu.RLock()
+	x := b.held[ref]
+	b.mu.RUnlock()
+	if x == nil {
+		return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+	}
+	if got := crc32.Checksum(x.data, castagnoli); got != x.sum {
+		return dst, fmt.Errorf("%w: command %d of %d bytes has checksum %08x, was %08x", bourse.ErrStorage, ref, len(x.data), got, x.sum)
+	}
+	return append(dst, x.data...), nil
+}
+
+// Command is a kept command in a snapshot.
+type Command struct {
+	Ref  bourse.Ref
+	Data []byte
+}
+
+func (b *InMemory) Capture(m *Captured) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	all := make([]Command, 0, len(b.held))
+	for ref, x := range b.held {
+		all = append(all, Command{Ref: ref, Data: x.data})
+	}
+	slices.SortFunc(all, func(x, y Command) int { return cmp.Compare(x.Ref, y.Ref) })
+	m.Kept = all
+}
+
+func (b *InMemory) Close() {}
+
+func (b *InMemory) Applying(entries []bourse.Entry) bourse.Bodies { return memoryApplying{b, entries} }
+
+func (b *InMemory) Restoring(<-chan struct{}) Restorer {
+	return &memoryRestorer{of: b, found: map[bourse.Ref]*body{}, held: map[bourse.Ref]*body{}}
+}
+
+// memoryApplying is the bourse.Bodies for one call of Apply. Keep accepts the commands that are being applied and those that
+// are already kept.
+type memoryApplying struct {
+	*InMemory
+	entries []bourse.Entry // in the order of their refs
+}
+
+func (a memoryApplying) Keep(ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of %d references", n)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if x := a.held[ref]; x != nil {
+		x.refs += n
+		return
+	}
+	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e bourse.Entry, ref bourse.Ref) int { return cmp.Compare(e.Ref, ref) })
+	invariant.Check(ok, "Keep of command %d, which is neither applied now nor held", ref)
+	data := append([]byte(nil), a.entries[i].Cmd...)
+	a.held[ref] = &body{data: data, sum: crc32.Checksum(data, castagnoli), refs: n}
+}
+
+func (a memoryApplying) Free(ref bourse.Ref) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	freeBody(a.held, ref)
+}
+
+func freeBody(held map[bourse.Ref]*body, ref bourse.Ref) {
+	x := held[ref]
+	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
+	x.refs--
+	if x.refs == 0 {
+		delete(held, ref)
+	}
+}
+
+// memoryRestorer is the restorer of InMemory.
+type memoryRestorer struct {
+	of    *InMemory
+	found map[bourse.Ref]*body
+	held  map[bourse.Ref]*body
+	lost  bourse.Ref // the first command that Keep did not find; 0: none
+}
+
+func (r *memoryRestorer) Keep(ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of %d references", n)
+	x := r.found[ref]
+	if x == nil {
+		r.lost = cmp.Or(r.lost, ref)
+		return
+	}
+	r.held[ref] = x
+	x.refs += n
+}
+
+func (r *memoryRestorer) Free(ref bourse.Ref) { freeBody(r.held, ref) }
+
+func (r *memoryRestorer) Add(ref bourse.Ref, cmd []byte) error {
+	r.found[ref] = &body{data: slices.Clone(cmd), sum: crc32.Checksum(cmd, castagnoli)}
+	return nil
+}
+
+func (r *memoryRestorer) AddOwn() error { return errNoBodies }
+func (r *memoryRestorer) End()          {}
+
+func (r *memoryRestorer) Restore(f func() error) error {
+	r.of.mu.Lock()
+	defer r.of.mu.Unlock()
+	err := f()
+	err = cmp.Or(err, missingCommand(r.lost))
+	if err == nil {
+		r.of.held = r.held
+	}
+	return err
+}

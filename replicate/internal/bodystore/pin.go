@@ -1,0 +1,71 @@
+package bodystore
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+// pinnedBlocks holds the blocks of logBodies a second time, so that acks and snapshots do not free them.
+type pinnedBlocks struct {
+	index  uint64
+	store  *raftlog.Store
+	blocks []raftlog.Block // by index
+
+	at     int // the block that record holds; -1: none. A backup reads each block once, so it leaves Cache to the consumers
+	record []byte
+}
+
+func (l *InLog) Pin(index uint64) engine.Pinned {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := &pinnedBlocks{index: index, store: l.store, blocks: l.list(true), at: -1}
+	l.store.HoldAgain(p.blocks)
+	return p
+}
+
+func (p *pinnedBlocks) Index() uint64 { return p.index }
+
+func (p *pinnedBlocks) Read(ref bourse.Ref, dst []byte) (_ []byte, err error) {
+	index, offset := raftentry.SplitRef(ref)
+	if p.at < 0 || p.blocks[p.at].Index != index {
+		i, ok := slices.BinarySearchFunc(p.blocks, index, ByIndex)
+		if !ok {
+			return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+		}
+		p.at = -1
+		p.record, err = p.store.Read(p.blocks[i], p.record[:0])
+		if err != nil {
+			return dst, fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+		}
+		p.at = i
+	}
+	return append(dst, contentOf(p.record).command(offset)...), nil
+}
+
+func (p *pinnedBlocks) Release() { p.store.Release(p.blocks...) }
+
+// pinnedMemory shares the commands of InMemory, which never change.
+type pinnedMemory struct {
+	index  uint64
+	bodies InMemory
+}
+
+func (b *InMemory) Pin(index uint64) engine.Pinned {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return &pinnedMemory{index: index, bodies: InMemory{held: maps.Clone(b.held)}}
+}
+
+func (p *pinnedMemory) Index() uint64 { return p.index }
+
+func (p *pinnedMemory) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	return p.bodies.Read(ref, dst)
+}
+
+func (*pinnedMemory) Release() {}

@@ -1,0 +1,73 @@
+package bodystore
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Store are the commands that the machine of a group keeps: in the log, see bodylog.go, or in memory if the directory has the log store
+// of the Raft library. len and read may be called at any time, and the others under fsm.Replica.mu.
+type Store interface {
+	// Len returns the number of kept commands.
+	Len() int
+	// Read appends the command at ref to dst.
+	Read(ref bourse.Ref, dst []byte) ([]byte, error)
+	// Applying is for one call of Apply. Keep accepts these entries, and commands that are kept already.
+	Applying(entries []bourse.Entry) bourse.Bodies
+	// Capture adds to m what a snapshot needs.
+	Capture(m *Captured)
+	// Pin keeps the commands that are kept now, without a copy.
+	Pin(index uint64) engine.Pinned
+	// Restoring begins to replace all commands. stop ends a wait for disk space.
+	Restoring(stop <-chan struct{}) Restorer
+	Close()
+}
+
+// Restorer collects the commands of a snapshot. Keep accepts only those.
+type Restorer interface {
+	bourse.Bodies
+	// Add copies a command. They come in the order of their refs.
+	Add(ref bourse.Ref, cmd []byte) error
+	// AddOwn takes the commands that the last snapshot of this node refers to.
+	AddOwn() error
+	// Restore calls f, which calls Keep. If that succeeds the commands are replaced. Reads wait, since the machine may wake consumers.
+	Restore(f func() error) error
+	// End gives back what was not kept.
+	End()
+}
+
+var (
+	ErrSnapshot = errors.New("corrupt snapshot")
+	errNoBodies = BadSnapshot("it came without its commands")
+)
+
+func BadSnapshot(format string, args ...any) error {
+	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, ErrSnapshot, fmt.Sprintf(format, args...))
+}
+
+// missingCommand returns the error for a command that a snapshot does not have; nil for 0.
+func missingCommand(ref bourse.Ref) error {
+	if ref == 0 {
+		return nil
+	}
+	return BadSnapshot("command %d is missing, and the machine's state refers to it", ref)
+}
+
+// Captured is the part of a snapshot that a store contributes or changes.
+type Captured struct {
+	// Machine writes the state of the machine. capture may wrap it, so that it gives up before the disk is full.
+	Machine io.WriterTo
+
+	// Kept has the commands, in the order of their refs, if the snapshot must contain them.
+	Kept []Command
+
+	// Refer is set if the snapshot only refers to the commands. It makes the log keep them for the snapshot, and must be called.
+	Refer func(stop <-chan struct{})
+}

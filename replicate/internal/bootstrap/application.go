@@ -1,0 +1,148 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/randid"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// applicant asks the other members to admit a new replica of this node. One goroutine uses it.
+type applicant struct {
+	env RejoinEnv
+	// replica is the id that is asked for. It is never stored before it is admitted: a copy of the directory would ask for it again.
+	replica  uint64
+	since    time.Time // when the node became Rejoinable
+	rivalled bool      // it has run beside another process with its node id
+	retryAt  time.Time
+	failed   map[uint64]error
+}
+
+// RejoinEnv is what a process needs in order to ask for admission.
+type RejoinEnv struct {
+	NodeID    uint64
+	Joins     bool // the node finds its cluster by Config.Join
+	Timing    timing.Timeouts
+	Cluster   *clustermap.Map
+	Peers     *peers.Table
+	Transport *transport.Transport
+	Identity  *fencing.Tracker
+}
+
+func (e *Starter) newApplicant() applicant {
+	return applicant{env: RejoinEnv{
+		NodeID: e.env.NodeID, Joins: e.env.Joins, Timing: e.env.Timing,
+		Cluster: e.env.Cluster, Peers: e.env.Peers, Transport: e.env.Transport, Identity: e.env.Identity,
+	}}
+}
+
+// moveGrace is how long a member must have been unreachable before a process at another address takes its place. It may just be restarting.
+// A process that has run beside the member is more likely a mistake than its successor, and waits for much longer.
+func (a *applicant) moveGrace() time.Duration {
+	if a.rivalled {
+		return 120 * a.env.Timing.Election()
+	}
+	return 10 * a.env.Timing.Election()
+}
+
+// mayAsk reports whether the members may be asked now.
+func (a *applicant) mayAsk(s identity.Status) bool {
+	now := time.Now()
+	if s.State != identity.Rejoinable {
+		a.since = time.Time{}
+		a.rivalled = a.rivalled || s.State == identity.Displaced
+		return false
+	}
+	a.since = cmp.Or(a.since, now)
+	return !now.Before(a.retryAt) && (s.Reached || now.Sub(a.since) >= a.moveGrace())
+}
+
+// try returns the owner of the new log and the record of the new directory, if the node was admitted.
+//
+// One member admits it. The others are asked too, since each answers only when it has applied the change: otherwise it could not elect
+// with this node if the first one died now. The last request must succeed, since only it covers all groups that an earlier one has changed.
+func (a *applicant) try(ctx context.Context, s identity.Status) (self datadir.Owner, record identity.Record, admitted bool) {
+	if !a.mayAsk(s) {
+		return self, record, false
+	}
+	a.env.Identity.Consult(func(rules *identity.Node) { record = rules.Admitted() })
+	a.replica = cmp.Or(a.replica, a.env.NodeID^randid.New()>>32<<32)
+	a.failed = map[uint64]error{}
+	ask := func(id uint64) {
+		var err error
+		self, err = a.env.Transport.RequestReadmission(ctx, a.env.Cluster.Members()[id], datadir.Owner{Node: a.env.NodeID, Replica: a.replica})
+		admitted = err == nil
+		if !admitted && ctx.Err() == nil {
+			a.failed[id] = err
+		}
+	}
+	var willing uint64
+	for _, id := range s.Voters {
+		ask(id)
+		if admitted {
+			willing = id
+		}
+	}
+	if !admitted && willing != 0 {
+		ask(willing)
+	}
+	for _, err := range a.failed {
+		if err.Error() == transport.ErrOvertaken.Error() {
+			a.replica = 0
+		}
+	}
+	a.retryAt = time.Now().Add(a.env.Timing.Election())
+	return self, record, admitted
+}
+
+// obstacle says what a node that has to rejoin is waiting for.
+func (a *applicant) obstacle(r identity.Record, s identity.Status) string {
+	voters := len(a.env.Cluster.Voters())
+	majority, recoverText := voters/2+1, recoverText
+	if a.env.Joins {
+		recoverText = "If the data of a majority is permanently lost, see replicate.Recover"
+		s.Unrecoverable = false
+	}
+	var refused string
+	for _, id := range a.env.Cluster.PeerIDs() {
+		if v := a.env.Peers.View(id); v.Contact == peers.Refused && v.Refusal != nil {
+			refused = "; " + v.Refusal.Text
+		}
+	}
+	switch {
+	case s.State == identity.Displaced:
+		return fmt.Sprintf("node %d reaches another process that runs as node %d. Stop that one first, or correct NodeID and Members",
+			s.Witness, r.Node)
+	case s.State == identity.Gathering:
+		return fmt.Sprintf("it needs %d of the %d members to form a new cluster, or the others to admit it. Start them%s",
+			majority, voters, refused)
+	case s.State == identity.Stranded && s.Unrecoverable:
+		return "too few members have data to admit it. Put the original volumes back, or copies from after their last rejoin; without " +
+			"them this state has no remedy yet. " + noRecoveryText
+	case s.State == identity.Stranded && voters < 3:
+		return "one member of two cannot admit the other. Put the right volume back. " + recoverText
+	case s.State == identity.Stranded && len(s.Voters) < majority:
+		return fmt.Sprintf("it takes %d other members with good data to admit it, and it reaches %d%s. Start the missing members, or put "+
+			"their original volumes back. %s", majority, len(s.Voters), refused, recoverText)
+	case s.State == identity.Stranded:
+		return "no member can admit it: their brokers are not open, the cluster has not started the feature any_node yet, or they " +
+			"run an earlier release and know another address for it"
+	case len(a.failed) > 0:
+		return fmt.Sprintf("last answers by node: %v", a.failed)
+	case s.State == identity.Rejoinable && !s.Reached:
+		return fmt.Sprintf("the others know another address for it, and it takes that place when nothing has answered there for %v",
+			a.moveGrace())
+	case s.State == identity.Rejoinable:
+		return "it asks the others to admit it"
+	}
+	return fmt.Sprintf("not all members have answered, or they still try to reach another process as node %d%s", r.Node, refused)
+}

@@ -1,0 +1,65 @@
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// findCluster forms a cluster or joins one. It returns when the directory is that of a member, or ctx has ended.
+func (w *watcher) findCluster(ctx context.Context) {
+	defer w.env.Problems.Clear(problems.Joining, w.env.NodeID)
+	for said := ""; ctx.Err() == nil; {
+		waits, err := "", w.checkFiles()
+		if err != nil {
+			w.exit(err)
+			return
+		}
+		if w.env.Cluster.Table() == nil {
+			waits, err = w.env.Finder.FormOrJoin(ctx, w.began)
+		}
+		if err == nil && w.env.Cluster.Table() != nil {
+			err = w.becomeMember()
+			if err == nil {
+				return
+			}
+		}
+		if err != nil {
+			waits = fmt.Sprintf("it cannot write to its directory: %v", err)
+		}
+		if waits == "" {
+			w.env.Stopper.Sleep(w.env.Timing.RTT)
+			continue
+		}
+		text := fmt.Sprintf("node %d at %s is in no cluster yet: %s", w.env.NodeID, w.env.Address, waits)
+		if time.Since(w.began) >= w.env.Timing.Forming() {
+			w.env.Problems.Raise(problems.Joining, w.env.NodeID, text)
+		} else if said == "" {
+			said = waits
+			w.env.Logger.Info("this node has no data, and looks for its cluster", "waits", waits)
+		}
+		w.env.Stopper.Sleep(w.env.Transport.PingEvery())
+	}
+}
+
+// becomeMember makes an empty directory that of the member which its table names.
+func (w *watcher) becomeMember() error {
+	table := w.env.Cluster.Table()
+	m, ok := table.Member(w.env.NodeID)
+	if !ok { // Run reports that
+		return nil
+	}
+	_, err := w.env.Identity.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
+		return identity.Record{Node: m.Node, Dir: rules.Record().Dir, Phase: identity.Member, Cluster: table.Cluster}, true
+	}, func(identity.Record) error { // the log comes first, since a member without one counts as corrupt
+		return w.e.blank.Assign(datadir.OwnerIn(m))
+	})
+	if err == nil {
+		w.env.Cluster.SetSeeker(nil)
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+package bootstrap
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"path/filepath"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/randid"
+)
+
+// NewNodeID returns an id of nine digits. Its upper half stays free for the generation of the node's replicas.
+func NewNodeID() uint64 { return 1e8 + randid.New()%9e8 }
+
+// LocateEnv is what settled needs from a node's Config.
+type LocateEnv struct {
+	Dir     string
+	Joins   bool // the node finds its cluster by Config.Join
+	Address string
+	Logger  *slog.Logger
+}
+
+// Location is what a directory says about its node. With Config.Members all of it is zero.
+type Location struct {
+	NodeID  uint64
+	Members map[uint64]string // this node, and the others if the directory was last used with Config.Members
+	File    datadir.Members
+}
+
+// Locate finds the id of a node that uses Config.Join, or draws one for an empty directory. It also refuses a directory that does not fit
+// the way in which the node is to find its cluster. The caller has claimed the directory.
+func Locate(env LocateEnv) (at Location, _ error) {
+	file, err := datadir.ReadMembers(env.Dir)
+	switch {
+	case !env.Joins && file.Table != nil:
+		return at, datadir.SettingError("the cluster in this directory uses Config.Join. The data is unharmed, so do not empty the " +
+			"directory: set Join and Expect instead of NodeID, RaftAddress and Members")
+	case !env.Joins:
+		return at, nil
+	case err != nil:
+		return at, err
+	case file.Replaced():
+		if err := datadir.Discard(env.Dir); err != nil {
+			return at, err
+		}
+		env.Logger.Warn("the cluster has replaced this node while it was away, so it joins as a new one", "node", file.Node,
+			"data", filepath.Join(env.Dir, datadir.RejoinFolder))
+		file = datadir.Members{}
+	case datadir.Exists(env.Dir, datadir.RestoredFile):
+		return at, datadir.SettingError("the file " + datadir.RestoredFile + " works only with Config.Members. Delete it; if the majority is lost, " +
+			"see replicate.Recover")
+	}
+	records := datadir.NewIdentityStore(env.Dir)
+	record, _, _ := records.Read() // Start reads it again, and reports errors
+	records.Close()
+	used := datadir.Exists(env.Dir, datadir.DragonboatFile) || record.Node != 0 && !record.Blank()
+	at.NodeID = record.Node
+	if used {
+		at.NodeID = cmp.Or(record.Node, file.Node)
+	}
+	if file.Node != at.NodeID {
+		file = datadir.Members{}
+	}
+	at.Members = map[uint64]string{}
+	if used && file.Table == nil {
+		at.Members = formerMembers(env.Dir, record)
+		if at.Members == nil {
+			return at, datadir.Unusable(env.Dir, "it has data but no list of members (if its cluster has fixed members, first start the node "+
+				"once with this release and Config.Members; the data is then unharmed)")
+		}
+	}
+	at.NodeID = cmp.Or(at.NodeID, NewNodeID())
+	at.Members[at.NodeID] = env.Address
+	at.File = file
+	return at, nil
+}
+
+// formerMembers returns the members of a directory that was last used with Config.Members, or nil.
+func formerMembers(dir string, record identity.Record) map[uint64]string {
+	saved, _ := datadir.ReadAddresses(dir)
+	members := maps.Clone(saved.Library)
+	if members[record.Node] == "" {
+		return nil
+	}
+	for id, moved := range saved.Moved {
+		if members[id] != "" {
+			members[id] = moved.Address
+		}
+	}
+	return members
+}

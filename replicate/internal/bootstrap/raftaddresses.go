@@ -1,0 +1,184 @@
+package bootstrap
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/legacy"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+// The Raft library writes the addresses of the members into logs and snapshots, and panics when it sees a replica under two addresses. So
+// for the library each member keeps the address that it had when the cluster was formed, and the transport dials the present one. These
+// library addresses must be the same on all nodes: a node without data takes them from the others, and nodes that differ in them exchange
+// no Raft messages. They are real addresses and not just names, because earlier releases dial them.
+
+// chooseRaftAddresses tells the Raft library by which addresses it knows the members. The node's log is open, and the library is not running.
+func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Contents) error {
+	if e.env.Cluster.Table() != nil {
+		return e.useTableAddresses(hc, e.env.Cluster.RaftAddresses())
+	}
+	saved := e.env.Transport.SavedAddresses()
+	names, begun := e.StoredAddresses(c.Store, hc.DeploymentID, saved)
+	// Dragonboat compares the settings with what it has stored. For a replaced node it has no members, and at first no cluster name.
+	replaced := len(c.Owner.Joined) > 0
+	if replaced && !begun && saved.Offered != nil {
+		if saved.Cluster != 0 && saved.Cluster != hc.DeploymentID {
+			return datadir.ErrOtherClusterName
+		}
+		names = saved.Offered
+	}
+	if names == nil {
+		names = e.agreedAddresses(saved.Offered)
+	}
+	if replaced && !clustermap.SameIDs(names, e.env.Cluster.Members()) {
+		return e.otherMembersThan(names)
+	}
+	if clustermap.SameIDs(names, e.env.Cluster.Members()) {
+		err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
+			s.Library = names
+			if begun {
+				s.Offered = nil
+			}
+		})
+		if err != nil { // a full disk must not keep the node from starting
+			e.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
+		}
+	} else { // Open will fail, and until then the hellos tell the other members
+		e.env.Logger.Error("Config.Members has other ids than the cluster in this directory was formed with", "formed", names)
+		names = e.env.Cluster.Members()
+	}
+	hc.RaftAddress = names[e.env.NodeID]
+	// The library compares this address with the one in its file. Only in its own log store does nothing else tell whose data that is.
+	if status, err := datadir.ReadDragonboatFile(e.env.Dir); err == nil && status.Address != "" && (c.Store != nil || !begun) {
+		hc.RaftAddress = status.Address
+	}
+	e.env.Cluster.SetRaftAddresses(names)
+	e.env.Transport.SendHellos()
+	return nil
+}
+
+// agreedAddresses returns the library addresses for a directory that has none: those of the member that has admitted the node, else those
+// of most other members. In a new cluster they are the Members of the lowest node that was heard.
+func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
+	if clustermap.SameIDs(offered, e.env.Cluster.Members()) {
+		return offered
+	}
+	var most map[uint64]string
+	votes, lowest, members := map[string]int{}, e.env.NodeID, e.env.Cluster.Members()
+	for _, id := range e.env.Cluster.PeerIDs() {
+		v := e.env.Peers.View(id)
+		if v.Hello == nil || v.Refusal != nil && v.Refusal.Kind == problems.OtherCluster {
+			continue
+		}
+		if names := v.Hello.Library; names != nil {
+			votes[fmt.Sprint(names)]++
+			if votes[fmt.Sprint(names)] > votes[fmt.Sprint(most)] {
+				most = names
+			}
+		} else if id < lowest {
+			lowest = id
+			members = v.Hello.Members
+		}
+	}
+	if most != nil {
+		return most
+	}
+	names := map[uint64]string{}
+	for id, address := range members {
+		names[id] = strings.ToLower(address) // the library does that in some places only, and then panics at the difference
+	}
+	return names
+}
+
+// StoredAddresses returns the library addresses in the node's data, or else the saved ones. begun says that the node has a replica.
+func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved datadir.Addresses) (names map[uint64]string, begun bool) {
+	if store == nil {
+		names = legacy.FoundingMembers(e.env.Dir, deployment)
+		return names, names != nil
+	}
+	replicas, _ := store.ListNodeInfo() // it never fails
+	for _, id := range replicas {
+		if b, err := store.GetBootstrapInfo(id.ShardID, id.ReplicaID); err == nil && len(b.Addresses) > 0 {
+			return b.Addresses, true
+		}
+	}
+	if len(replicas) == 0 {
+		return nil, false
+	}
+	if clustermap.SameIDs(saved.Library, e.env.Cluster.Members()) {
+		return saved.Library, true
+	}
+	// Earlier releases saved the Members of a replaced node unchecked, so its log and the member that admitted it count for more.
+	for _, id := range replicas {
+		if names := joinedAddresses(e.env.Members, store, id); names != nil {
+			return names, true
+		}
+	}
+	if saved.Offered != nil {
+		return saved.Offered, true
+	}
+	return saved.Library, true
+}
+
+// joinedAddresses finds the addresses of all members in the snapshot or the first entries of a replica that Replace has added; nil: it
+// has not got them yet.
+func joinedAddresses(members map[uint64]string, store *raftlog.Store, id raftio.NodeInfo) map[uint64]string {
+	names := map[uint64]string{}
+	if s, err := store.GetSnapshot(id.ShardID, id.ReplicaID); err == nil {
+		for replica, address := range s.Membership.Addresses {
+			names[clustermap.NodeOf(members, replica)] = address
+		}
+	}
+	entries, _, _ := store.IterateEntries(nil, 0, id.ShardID, id.ReplicaID, 1, uint64(len(members))+1, math.MaxUint64)
+	for _, e := range entries {
+		if change := new(pb.ConfigChange); e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil && change.Initialize {
+			names[change.ReplicaID] = change.Address
+		}
+	}
+	if !clustermap.SameIDs(names, members) {
+		return nil
+	}
+	return names
+}
+
+// useTableAddresses is chooseRaftAddresses for a node whose table has the names.
+func (e *Starter) useTableAddresses(hc *config.NodeHostConfig, names map[uint64]string) error {
+	if err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
+		s.Library = nil
+		s.Offered = nil
+	}); err != nil {
+		e.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
+	}
+	status, _ := datadir.ReadDragonboatFile(e.env.Dir) // the library reports what is wrong with it
+	hc.RaftAddress = cmp.Or(status.Address, names[e.env.NodeID])
+	e.env.Cluster.SetRaftAddresses(names)
+	return nil
+}
+
+// OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
+func (e *Starter) OtherMembers() error {
+	return e.otherMembersThan(e.env.Transport.SavedAddresses().Library)
+}
+
+// otherMembersThan takes the members that the cluster was formed with, or nil if they are not known.
+func (e *Starter) otherMembersThan(names map[uint64]string) error {
+	formed := "other members"
+	if names != nil {
+		formed = fmt.Sprint("the ids ", slices.Sorted(maps.Keys(names)))
+	}
+	return datadir.SettingError(fmt.Sprintf("Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
+		"unharmed, so do not empty the directory: set Members as it was. Members cannot be added or removed",
+		slices.Sorted(maps.Keys(e.env.Members)), formed))
+}

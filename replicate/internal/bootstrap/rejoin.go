@@ -1,0 +1,89 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// A node that has lost data must not vote under its old replica id, since it has forgotten what it promised. So another member removes that
+// id from each Raft group and adds a new one, which has the lower half of the NodeID and a random upper half. NodeID and address stay.
+//
+// The metadata group comes first. From then on the old node hears of no new group, even if it is alive. So in later groups the new node can
+// have the plain NodeID, and all nodes begin a group with the same members without having to agree on them.
+
+// rejoinObstacle returns why the node does not rejoin although the others could admit it, with the remedy; "": nothing is in the way.
+func (w *watcher) rejoinObstacle(r identity.Record) string {
+	dir := w.env.Dir
+	if w.env.NoRejoin {
+		return "Config.NoRejoin keeps it from rejoining. Stop it, call replicate.Replace, and start it again"
+	}
+	if err := CheckReplace(w.env.NodeID, w.env.Members); err != nil && w.env.Cluster.Table() == nil {
+		return fmt.Sprintf("It cannot rejoin: %v", err)
+	}
+	if r.Blank() {
+		return ""
+	}
+	// The new copy will take about as much as the old one.
+	names, err := datadir.NodeData(dir)
+	free, unknown := w.env.FreeSpace(dir)
+	if need := datadir.SizeOf(dir, names...); err == nil && unknown == nil && !datadir.RenewInterrupted(dir) && free+datadir.SizeOf(dir, datadir.RejoinFolder) < need {
+		return fmt.Sprintf("To rejoin it needs room for its old data and a new copy: %d MiB more, and %d MiB are free. Make room, or "+
+			"stop the node and empty %s", need>>20+1, free>>20, dir)
+	}
+	return ""
+}
+
+// makeRoom deletes the data from before the last rejoin if it keeps the node from storing messages. The members that admitted the node had
+// all that was confirmed.
+func (w *watcher) makeRoom() {
+	full := slices.ContainsFunc(w.env.Problems.All(), func(p problems.Problem) bool {
+		return p.Kind == problems.DiskFull && p.Node == w.env.NodeID
+	})
+	if path := filepath.Join(w.env.Dir, datadir.RejoinFolder); full && datadir.Exists(path) && os.RemoveAll(path) == nil {
+		w.env.Logger.Warn("the disk is full, so the data from before this node rejoined was deleted", "dir", path)
+	}
+}
+
+// rejoin has the node admitted, if that is possible now, and gives it a new directory.
+func (w *watcher) rejoin(ctx context.Context, s identity.Status, blank bool) {
+	self, record, admitted := w.applicant.try(ctx, s)
+	if !admitted {
+		return
+	}
+	// After an error the replica has not voted, so the node asks for it again.
+	w.failed = w.env.Identity.WithFile(func(file *datadir.IdentityStore) error {
+		if err := w.renew(self, blank, func() error { return file.Write(record) }); err != nil {
+			return err
+		}
+		w.e.corrupt = nil
+		w.applicant = w.e.newApplicant()
+		w.env.Logger.Info("this node was admitted again, and gets its data from the others", "replica", self.Replica)
+		w.env.Identity.Consult(func(rules *identity.Node) { rules.Stored(record) })
+		return nil
+	})
+}
+
+// renew gives the directory an empty log for a new replica, and then calls commit. blank says that the directory has no data to move aside.
+func (w *watcher) renew(self datadir.Owner, blank bool, commit func() error) error {
+	if blank {
+		if err := w.e.blank.Assign(self); err != nil {
+			return err
+		}
+		return commit()
+	}
+	dir := w.env.Dir
+	if !datadir.RenewInterrupted(dir) { // only the data from before the last rejoin is kept
+		if err := cmp.Or(os.RemoveAll(filepath.Join(dir, datadir.RejoinFolder)), datadir.SyncDir(dir)); err != nil {
+			return err
+		}
+	}
+	return datadir.Renew(dir, datadir.RejoinFolder, self, w.env.Log, commit)
+}

@@ -1,0 +1,185 @@
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// tickInterval is how often the counters of a directory advance. A copy of a running node is known to be old after two ticks.
+const tickInterval = 500 * time.Millisecond
+
+// watcher is the state of Run.
+type watcher struct {
+	e         *Starter
+	env       *Env
+	applicant applicant
+	began     time.Time
+	state     identity.State
+	phase     identity.Phase
+	since     time.Time // when state or phase last changed
+	failed    error     // why the record cannot be stored, or the node cannot rejoin; nil: no such thing has happened since
+	raised    map[problems.Key]bool
+	files     datadir.Watch
+}
+
+// Run stores what the rules decide, forms or rejoins the cluster, and reports what is in the way, until Close.
+func (e *Starter) Run() {
+	if !e.env.Identity.HasBegun() {
+		return
+	}
+	ctx := e.env.Stopper.Context()
+	w := watcher{e: e, env: &e.env, applicant: e.newApplicant(), began: time.Now(), since: time.Now()}
+	if e.env.Cluster.Seeker() != nil {
+		w.findCluster(ctx)
+	}
+	ticks := time.NewTicker(tickInterval)
+	defer ticks.Stop()
+	for tick := false; ; {
+		changed := e.env.Peers.Changed()
+		w.step(ctx, tick)
+		select {
+		case <-ticks.C:
+			tick = true
+			continue
+		case <-changed:
+		case <-e.env.Identity.Wakeups():
+		case <-e.env.Stopper.Done():
+			return
+		}
+		tick = false
+	}
+}
+
+func (w *watcher) step(ctx context.Context, tick bool) {
+	if w.env.Cluster.Seeker() != nil || w.env.Cluster.Removed() {
+		return
+	}
+	if tick || !w.files.KnowsAll() { // step runs at each hello, and once both files are known a check at each tick is enough
+		if err := w.checkFiles(); err != nil {
+			w.exit(err)
+			return
+		}
+	}
+	if tick || w.failed == nil {
+		w.store(tick)
+	}
+	record, status := w.env.Identity.State()
+	if status.State != w.state || record.Phase != w.phase {
+		w.state = status.State
+		w.phase = record.Phase
+		w.since = time.Now()
+		w.announce(record, status)
+	}
+	if record.Phase == identity.Member && status.State == identity.Voting && !w.env.Host.Running() && !w.e.exited {
+		w.startDragonboat()
+	}
+	if tick && status.State == identity.Voting {
+		w.makeRoom()
+	}
+	blocked := ""
+	if status.State == identity.Rejoinable {
+		blocked = w.rejoinObstacle(record)
+	}
+	w.report(record, status, blocked)
+	switch {
+	case blocked != "":
+	case !w.env.Host.Running():
+		w.rejoin(ctx, status, record.Blank())
+	case w.applicant.mayAsk(status):
+		w.exit(fmt.Errorf("replicate: %s. The process ends once, since its broker has loaded that data. Start it again: "+
+			"the node then rejoins by itself", w.loss(record)))
+	}
+}
+
+// checkFiles returns an error if a file that the node has open was deleted or replaced. Writes and fsyncs to such a file succeed, so the
+// node would go on confirming messages of which it has no copy.
+func (w *watcher) checkFiles() error {
+	var open datadir.WatchedFiles
+	_ = w.env.Identity.WithFile(func(file *datadir.IdentityStore) error {
+		open.Identity = file.IsOpen()
+		open.Overwritten = file.Overwritten()
+		return nil
+	})
+	onDisk := w.env.Log.Storage.FS == nil // tests of power cuts keep the log in a file system of their own
+	open.Log = onDisk && (w.e.blank.Store != nil || w.env.Host.Running() && w.env.Host.LogStore() != nil)
+	gone := w.files.Lost(w.env.Dir, open)
+	if gone == "" {
+		return nil
+	}
+	return fmt.Errorf("replicate: %s of node %d in %s was deleted, moved or replaced while the node ran. The process ends once, since "+
+		"its writes are no longer durable. Start it again: if data is missing, the node then rejoins by itself",
+		gone, w.env.NodeID, w.env.Dir)
+}
+
+// store stores records until none is due.
+func (w *watcher) store(tick bool) {
+	now := time.Now()
+	serving := slices.ContainsFunc(w.env.Groups.AllHosted(), func(l *group.Log) bool {
+		_, _, known, err := w.env.Host.LeaderOf(l.ID())
+		return known && err == nil
+	})
+	recovered := w.env.Identity.Recovering() && w.env.Health.CaughtUp(now)
+	for more := true; more; tick = false {
+		var blank bool
+		var err error
+		more, err = w.env.Identity.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
+			r, f := rules.Record(), &rules.Facts
+			f.Serving = serving
+			f.Admits = w.env.Admits()
+			f.Probed = f.Probed || now.Sub(w.began) >= timing.ProbeTimeout
+			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= w.env.Timing.Forming()
+			blank = r.Blank()
+			if recovered {
+				rules.Recovered()
+			}
+			return rules.Next(tick, uint64(now.UnixMilli()))
+		}, func(next identity.Record) error {
+			if blank && next.Phase == identity.Member { // the log comes first, since a member without one counts as corrupt
+				return w.e.blank.Assign(datadir.Owner{Node: next.Node})
+			}
+			return nil
+		})
+		if err != nil && w.failed == nil {
+			w.env.Logger.Error("the identity of this node cannot be stored", "err", err)
+		}
+		if more || err != nil {
+			w.failed = err
+		}
+	}
+}
+
+// startDragonboat starts the Raft library in a directory that has just become that of a member, or has become it again.
+func (w *watcher) startDragonboat() {
+	var err error
+	c := w.e.blank.Take()
+	if c.Store == nil {
+		c, err = w.e.openContents()
+	}
+	if err != nil {
+		c.Close()
+	} else {
+		err = w.e.startHost(c)
+	}
+	if err != nil {
+		w.exit(fmt.Errorf("replicate: start node %d in %s: %w", w.env.NodeID, w.env.Dir, err))
+	}
+}
+
+// exit ends the process.
+func (w *watcher) exit(why error) {
+	if !w.e.exited {
+		w.e.exited = true
+		w.env.Logger.Error("the process ends", "err", why)
+		logging.Flush(w.env.Logger)
+		w.env.Exit(why)
+	}
+}

@@ -1,0 +1,214 @@
+package clustermap
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+)
+
+// memberView is a membership.Table in the shapes that its readers need. It is never modified.
+type memberView struct {
+	*membership.Table
+	addresses map[uint64]string // of all members, and of this node even if it was removed
+	names     map[uint64]string // likewise, their library addresses
+	voters    map[uint64]string
+	peers     []uint64 // see PeerIDs
+}
+
+func newMemberView(self uint64, address string, table *membership.Table) *memberView {
+	r := &memberView{
+		Table:     table,
+		addresses: map[uint64]string{},
+		names:     map[uint64]string{self: membership.NameOf(self)},
+		voters:    map[uint64]string{},
+	}
+	for _, m := range table.Members {
+		r.addresses[m.Node] = m.Address
+		r.names[m.Node] = m.Name
+		if m.Role == membership.Voter {
+			r.voters[m.Node] = m.Address
+		}
+	}
+	r.addresses[self] = address
+	if _, member := table.Member(self); member {
+		r.peers = without(r.addresses, self)
+	}
+	return r
+}
+
+// without returns the ids of the members except one, in ascending order.
+func without(members map[uint64]string, except uint64) []uint64 {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(id uint64) bool { return id == except })
+}
+
+// Map is what one node currently knows about the members of its cluster, and about where the replicas of each Raft group are.
+// Its methods may be called concurrently, and none of them blocks.
+type Map struct {
+	self       uint64
+	address    string
+	fixed      map[uint64]string // Config.Members
+	fixedPeers []uint64
+	peers      *peers.Table
+
+	view       atomic.Pointer[memberView]        // nil while the members are fixed
+	seeker     atomic.Pointer[membership.Seeker] // nil once the node has the data of a cluster
+	fixedNames atomic.Pointer[map[uint64]string] // see RaftAddresses; nil until the node has chosen them
+
+	owner    datadir.Owner // set before Dragonboat starts, and read only after that
+	replicas sync.Map      // by group: the id of this node's replica, if package layout has issued it
+
+	layout  atomic.Pointer[layout.Layout]             // as far as the metadata group is applied on this node
+	leaders atomic.Pointer[map[uint64]peers.LedGroup] // by group, the last report of its leader; never modified
+
+	mu         sync.Mutex    // guards layoutChanged; leaf
+	nextLayout chan struct{} // closed when the layout changes; nil while nobody waits
+}
+
+// New returns the map of the node self, which the others reach at address. Its members are the fixed ones until a table is set.
+// The peer table says which members are up.
+func New(self uint64, address string, fixed map[uint64]string, peerTable *peers.Table) *Map {
+	return &Map{self: self, address: address, fixed: fixed, fixedPeers: without(fixed, self), peers: peerTable}
+}
+
+// SetTable makes a member table the current one.
+func (c *Map) SetTable(table *membership.Table) {
+	c.view.Store(newMemberView(c.self, c.address, table))
+}
+
+// PeerIDs returns the members with which this node keeps connections: all others, or none if the node was removed. The caller must not
+// change the slice.
+func (c *Map) PeerIDs() []uint64 {
+	if r := c.view.Load(); r != nil {
+		return r.peers
+	}
+	return c.fixedPeers
+}
+
+// Seeker returns what this node tells others while it looks for a cluster. It is nil once the node has the data of a cluster.
+func (c *Map) Seeker() *membership.Seeker { return c.seeker.Load() }
+
+// SetSeeker sets the result of seeking.
+func (c *Map) SetSeeker(seeker *membership.Seeker) { c.seeker.Store(seeker) }
+
+// Replaced reports whether the cluster has removed this node by itself, because it was away for Config.ReplaceAfter.
+func (c *Map) Replaced() bool { return datadir.Members{Node: c.self, Table: c.Table()}.Replaced() }
+
+// Table returns the newest table that the node has heard of; nil: the members are fixed, or the node has not joined yet.
+func (c *Map) Table() *membership.Table {
+	if r := c.view.Load(); r != nil {
+		return r.Table
+	}
+	return nil
+}
+
+// Members returns the addresses of all members, including this node. The caller must not change the map.
+func (c *Map) Members() map[uint64]string {
+	if r := c.view.Load(); r != nil {
+		return r.addresses
+	}
+	return c.fixed
+}
+
+// Voters is members without the spares. A member that is being promoted or removed does not count.
+func (c *Map) Voters() map[uint64]string {
+	if r := c.view.Load(); r != nil {
+		return r.voters
+	}
+	return c.fixed
+}
+
+func (c *Map) IsVoter(node uint64) bool {
+	_, is := c.Voters()[node]
+	return is
+}
+
+// Others returns the other members in the order of their ids, starting after this one.
+func (c *Map) Others() []uint64 {
+	ids := slices.Sorted(maps.Keys(c.Members()))
+	i := slices.Index(ids, c.self)
+	return append(slices.Clone(ids[i+1:]), ids[:i]...)
+}
+
+// OtherVoters is others without the spares.
+func (c *Map) OtherVoters() []uint64 {
+	return slices.DeleteFunc(c.Others(), func(node uint64) bool { return !c.IsVoter(node) })
+}
+
+func (c *Map) NodeOf(replica uint64) uint64 { return NodeOf(c.Members(), replica) }
+
+// NodeOf returns the NodeID of a replica; 0: it is of no member.
+func NodeOf(members map[uint64]string, replica uint64) uint64 {
+	if _, ok := members[replica]; ok || replica == 0 {
+		return replica
+	}
+	for id := range members {
+		if uint32(id) == uint32(replica) {
+			return id
+		}
+	}
+	return 0
+}
+
+// Removed reports whether the cluster has removed this node.
+func (c *Map) Removed() bool {
+	table := c.Table()
+	if table == nil {
+		return false
+	}
+	_, member := table.Member(c.self)
+	return !member
+}
+
+// AddressOf returns where a member is dialed now.
+func (c *Map) AddressOf(node uint64) string {
+	return cmp.Or(c.peers.View(node).Address, c.Members()[node])
+}
+
+func SameIDs(a, b map[uint64]string) bool {
+	return maps.EqualFunc(a, b, func(_, _ string) bool { return true })
+}
+
+// RaftAddresses returns the address by which Dragonboat knows each member. Dragonboat panics if it sees two addresses for one replica,
+// so these never change for a directory with data. The caller must not change the map.
+func (c *Map) RaftAddresses() map[uint64]string {
+	if r := c.view.Load(); r != nil {
+		return r.names
+	}
+	if names := c.ChosenRaftAddresses(); names != nil {
+		return names
+	}
+	return c.Members()
+}
+
+// ChosenRaftAddresses returns the argument of SetRaftAddresses, or nil before that call.
+func (c *Map) ChosenRaftAddresses() map[uint64]string {
+	if names := c.fixedNames.Load(); names != nil {
+		return *names
+	}
+	return nil
+}
+
+// SetRaftAddresses sets the addresses by which Dragonboat knows fixed members. The node calls it just before Dragonboat starts.
+func (c *Map) SetRaftAddresses(names map[uint64]string) { c.fixedNames.Store(&names) }
+
+// StageOf describes the role of a member, or the change of its role, in a few words.
+func StageOf(m membership.Member) string {
+	switch {
+	case m.Role == membership.Removing:
+		return "being removed"
+	case m.Role == membership.Promoting:
+		return "being promoted"
+	case m.Leaving:
+		return "leaving"
+	case m.Role == membership.Spare:
+		return "spare"
+	}
+	return "voter"
+}

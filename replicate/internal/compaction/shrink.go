@@ -1,0 +1,183 @@
+package compaction
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Compactor shrinks the directory of a node on request, and creates the compactors of its groups.
+type Compactor struct {
+	env Env
+
+	turn    chansync.KeyedMutex // lets one call of Compact run at a time
+	groupID atomic.Uint64       // the group whose snapshots pack thoroughly; 0 if none
+	cramped atomic.Bool         // such a snapshot has left blocks as they are for lack of disk space
+}
+
+// Env is what compaction needs from its node.
+type Env struct {
+	Dir           string
+	SnapshotBytes int64 // from Config
+	Timing        timing.Timeouts
+	Cluster       *clustermap.Map
+	Followers     *flowcontrol.Throttle
+	Space         *diskspace.Monitor
+	Host          *rafthost.Host
+	Stopper       *stopper.Stopper
+
+	// Groups returns the compactors of the groups of which the node has a replica.
+	Groups func() []*Policy
+}
+
+// New returns the compaction of a node.
+func New(env Env) *Compactor { return &Compactor{env: env} }
+
+// Compact does what replicate.Node.Compact describes.
+func (c *Compactor) Compact(ctx context.Context) error {
+	if !c.env.Stopper.BeginCall() {
+		return bourse.ErrClosed
+	}
+	defer c.env.Stopper.EndCall()
+	running, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.env.Stopper.Context(), cancel)()
+	switch err := c.shrink(running); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case running.Err() != nil, errors.Is(err, storage.ErrClosed):
+		return bourse.ErrClosed
+	case errors.Is(err, storage.ErrDiskFull):
+		return fmt.Errorf("%w: %w", bourse.ErrDiskFull, err)
+	default:
+		return datadir.StoreError(err)
+	}
+}
+
+func (c *Compactor) shrink(ctx context.Context) error {
+	end := c.turn.Lock(ctx, 0)
+	if end == nil {
+		return ctx.Err()
+	}
+	defer end()
+	select {
+	case <-c.env.Host.Started():
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer c.groupID.Store(0)
+	c.cramped.Store(false)
+	for _, g := range c.env.Groups() {
+		c.groupID.Store(g.groupID)
+		if err := g.shrink(ctx); errors.Is(err, storage.ErrDiskFull) {
+			c.cramped.Store(true) // the other groups may free space
+		} else if err != nil {
+			return err
+		}
+	}
+	if c.env.Host.LogStore() != nil { // the library's log store frees what was cut by itself
+		if err := c.env.Host.LogStore().Shrink(ctx); err != nil {
+			return err
+		}
+	}
+	if c.cramped.Load() {
+		return fmt.Errorf("no space for snapshots or copies in %s: %w", c.env.Dir, storage.ErrDiskFull)
+	}
+	return nil
+}
+
+// shrink takes a snapshot, and returns when the log is cut.
+func (c *Policy) shrink(ctx context.Context) error {
+	for !chansync.IsClosed(c.replica.Closed()) {
+		space, index := c.env.Space.State(), c.replica.AppliedIndex()
+		if !space.CanSnapshot {
+			return storage.ErrDiskFull
+		}
+		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true}
+		if needed := c.needed(space, time.Now()); needed < index {
+			option.CompactionIndex = needed
+		} else if needed < index+rafthost.CompactionOverhead && index > 1 { // the snapshot may be of a later entry than a follower has
+			option.CompactionIndex = index - 1
+		}
+		attempt, cancel := context.WithTimeout(ctx, time.Hour) // the library wants a deadline
+		at, err := c.env.Host.NodeHost().SyncRequestSnapshot(attempt, c.groupID, option)
+		cancel()
+		leader, _ := c.log.LedBy()
+		switch {
+		case err == nil:
+			if option.CompactionIndex > 0 {
+				at = min(option.CompactionIndex, at-1)
+			}
+			if c.awaitCut(ctx, at) {
+				return nil
+			}
+		case errors.Is(err, dragonboat.ErrAborted) && space.Full:
+			return storage.ErrDiskFull
+		case errors.Is(err, dragonboat.ErrAborted) && !chansync.IsClosed(c.replica.Closed()):
+			return fmt.Errorf("snapshot of shard %d: %w", c.groupID, err)
+		case !errors.Is(err, dragonboat.ErrRejected), c.replica.IsRestoring(): // busy, or not ready
+		case leader == 0 || space.Degraded:
+			if index == c.replica.SnapshotIndex() {
+				return nil
+			}
+		default: // the library takes no second snapshot at one entry. A note means nothing.
+			_, _ = c.env.Host.Propose(c.env.Host.NodeHost().GetNoOPSession(c.groupID), raftentry.Note{}.Encode(), c.env.Timing.Request()) // it is repeated
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(c.env.Timing.RTT):
+		}
+	}
+	return nil
+}
+
+// awaitCut reports whether the log is cut up to an entry soon. It is not if compact has asked for less meanwhile.
+func (c *Policy) awaitCut(ctx context.Context, to uint64) bool {
+	for range 5 * flowcontrol.ResendRTT {
+		before, _ := c.log.StoredRange()
+		if b, ok := c.replica.BodiesInLog(); ok {
+			before = min(before, c.env.Host.LogStore().CutTo(b.ReplicaInfo())) // the library tells the store last
+		}
+		if before >= to {
+			return true
+		}
+		if ctx.Err() != nil || !c.env.Stopper.Sleep(c.env.Timing.RTT/5) {
+			break
+		}
+	}
+	return false
+}
+
+// PacksThoroughly reports whether Compact is working on a group.
+func (c *Compactor) PacksThoroughly(groupID uint64) bool {
+	return c.groupID.Load() == groupID
+}
+
+// RoomToPack reports whether Compact may write so many bytes. The blocks that they replace are freed only after the snapshot, so it must
+// not take the space of publishes.
+func (c *Compactor) RoomToPack(bytes int64) bool {
+	if c.env.Space.Measure().Headroom > bytes {
+		return true
+	}
+	c.cramped.Store(true)
+	return false
+}

@@ -1,0 +1,75 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/vfs"
+
+	"github.com/boursemq/bourse/replicate/internal/crash"
+	"github.com/boursemq/bourse/replicate/internal/legacy"
+)
+
+// nodeDirOf returns the directory of the node that a file belongs to; empty: there is none.
+func nodeDirOf(name string) string {
+	dirs.Lock()
+	defer dirs.Unlock()
+	for dir := range dirs.open {
+		if strings.HasPrefix(name, dir+string(filepath.Separator)) {
+			return dir
+		}
+	}
+	return ""
+}
+
+// dirs are the directories that nodes of this process have open. If a directory were opened twice, the library might
+// panic or do worse.
+var dirs struct {
+	sync.Mutex
+	open map[string]bool
+}
+
+// Claim notes that a node opens dir. It returns false if a node of this process has it open already.
+func Claim(dir string) bool {
+	dirs.Lock()
+	defer dirs.Unlock()
+	for open := range dirs.open {
+		if open == dir || SameFile(open, dir) { // a directory can have two paths: because of a mount, or in a file system that ignores case
+			return false
+		}
+	}
+	if dirs.open == nil {
+		dirs.open = map[string]bool{}
+	}
+	dirs.open[dir] = true
+	return true
+}
+
+// RealPath returns dir without symbolic links, as far as it exists. The library opens files by their paths long after
+// the start. By then the working directory may have changed, and a link may lead elsewhere.
+func RealPath(dir string) (string, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return "", err
+	}
+	real, err := filepath.EvalSymlinks(dir)
+	if above := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && above != dir {
+		above, err = RealPath(above)
+		return filepath.Join(above, filepath.Base(dir)), err
+	}
+	return real, err
+}
+
+func Unclaim(dir string) {
+	dirs.Lock()
+	defer dirs.Unlock()
+	delete(dirs.open, dir)
+}
+
+// Dragonboat accepts only the default file system for its Pebble store, so the default is replaced for the whole process.
+func init() {
+	vfs.Default = legacy.ExitOnWriteError(vfs.Default, func(name string) bool { return nodeDirOf(name) != "" }, crash.Exit)
+}

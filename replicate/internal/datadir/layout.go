@@ -1,0 +1,55 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// The entries in the directory of a node. In addition, a folder with the name of the host holds the snapshots, and in a directory of an
+// earlier release also Dragonboat's Pebble store. A plus in a name keeps it apart from every host name.
+const (
+	LogFolder      = "raft+log"                // the write-ahead log of all groups
+	ReplacedFolder = "replaced+"               // followed by a number: the data that a call of Replace has found
+	RejoinFolder   = ReplacedFolder + "rejoin" // the data from before the node last rejoined by itself
+
+	IdentityFile  = "IDENTITY"          // see IdentityStore
+	MembersFile   = "MEMBERS"           // see Members; only nodes with Config.Join have it
+	AddressesFile = "members+addresses" // see savedAddresses
+	FeaturesFile  = "FEATURES"          // the features that the cluster requires
+	DamagedFile   = "DAMAGED"           // says why the data must not vote
+	RestoredFile  = "RESTORED"          // created by an operator, to accept restored copies
+	ImportingFile = "IMPORTING"         // exists until Import or Restore has finished
+
+	DragonboatFile = "dragonboat.ds" // binds the directory to a host name and a cluster
+	DragonboatLock = "LOCK"          // Dragonboat's lock file
+)
+
+// The files that package storage keeps in LogFolder.
+const (
+	LogFormatFile = "FORMAT"
+	LogLockFile   = "LOCK"
+	segmentSuffix = ".log"
+)
+
+func Exists(path ...string) bool {
+	_, err := os.Stat(filepath.Join(path...))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// HasPebbleStore reports whether an earlier release has made the directory.
+func HasPebbleStore(dir string) bool {
+	found, _ := fs.Glob(os.DirFS(dir), "*/[0-9]*/logdb-0") // the pattern is valid
+	return len(found) > 0 && !Exists(dir, LogFolder)
+}
+
+// SameFile reports whether two paths lead to one file.
+func SameFile(a, b string) bool {
+	this, err := os.Stat(a)
+	if err != nil {
+		return false
+	}
+	other, err := os.Stat(b)
+	return err == nil && os.SameFile(this, other)
+}

@@ -1,0 +1,40 @@
+package datadir
+
+import (
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+)
+
+// Owner is whose a log is.
+type Owner struct {
+	Node    uint64
+	Replica uint64   // its id in the groups of joined; in all others that is node
+	Joined  []uint64 // the groups that existed when the node was last replaced, or AllGroups
+}
+
+// AllGroups in Owner.Joined marks a node that a member table has admitted. No group has that number.
+const AllGroups = 0
+
+func (i Owner) Encode() []byte {
+	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.Node), i.Replica), uint64(len(i.Joined)))
+	for _, groupID := range i.Joined {
+		b = wire.AppendUvarint(b, groupID)
+	}
+	return b
+}
+
+func DecodeOwner(r *wire.Reader) Owner {
+	i := Owner{Node: r.Uvarint(), Replica: r.Uvarint()}
+	for range r.Count(1) {
+		i.Joined = append(i.Joined, r.Uvarint())
+	}
+	return i
+}
+
+// OwnerIn returns the owner of the log of a member.
+func OwnerIn(m membership.Member) Owner {
+	if m.Generation == 0 {
+		return Owner{Node: m.Node}
+	}
+	return Owner{Node: m.Node, Replica: m.Replica(), Joined: []uint64{AllGroups}}
+}

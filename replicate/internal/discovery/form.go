@@ -1,0 +1,109 @@
+package discovery
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/randid"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// FormOrJoin calls the other nodes and acts on their replies. It returns what the node waits for; "" means progress.
+// began is when the node began to look for its cluster.
+func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string, _ error) {
+	seeker := f.env.Cluster.Seeker()
+	var bound []string
+	if p := seeker.Promise; p != nil && f.env.Transport.MayDial(p.Nodes[p.Proposer]) {
+		bound = append(bound, p.Nodes[p.Proposer])
+	}
+	s := f.survey(ctx, bound...)
+	var others []membership.Seeker
+	var members []transport.Reply
+	for _, r := range s.replies {
+		switch {
+		case r.Seeker != nil:
+			others = append(others, *r.Seeker)
+		case r.Table != nil && len(members) > 0 && members[0].Table.Cluster != r.Table.Cluster:
+			return transport.TwoClusters(members[0].Address, r.Address), nil
+		case r.Table != nil:
+			members = append(members, r)
+		default:
+			waits = fmt.Sprintf("the cluster at %q has fixed members. It takes new nodes once all its members run with Config.Join",
+				r.Address)
+		}
+	}
+	if len(members) > 0 && s.twice == "" {
+		return f.requestAdmission(ctx, members)
+	}
+	waits = cmp.Or(s.twice, waits)
+	if waits != "" || ctx.Err() != nil {
+		return waits, nil
+	}
+	for _, o := range others {
+		if s.reached[o.Address] != o.Node {
+			return fmt.Sprintf("it does not reach node %d at %q, which that node advertises. Config.Advertise must be the address of "+
+				"each node itself", o.Node, o.Address), nil
+		}
+	}
+	// Members of an earlier cluster get a moment to call, since Join may no longer name any of them.
+	settled := time.Since(began) >= 4*f.env.Timing.Election() || len(f.env.Join) == 0 && time.Since(began) >= 2*f.env.Transport.PingEvery()
+	promise, formed := seeker.Form(others, len(s.missing) == 0 && settled, randid.New)
+	if formed != nil {
+		f.env.Logger.Info("a new cluster has formed", "voters", len(formed.Members))
+		return "", f.env.Tables.Install(formed)
+	}
+	if promise != seeker.Promise {
+		if err := (datadir.Members{Node: seeker.Node, Promise: promise}).Write(f.env.Dir); err != nil {
+			return "", err
+		}
+		next := *seeker
+		next.Promise = promise
+		f.env.Cluster.SetSeeker(&next)
+		return "", nil
+	}
+	return formingObstacle(*seeker, others, s.missing), nil
+}
+
+func formingObstacle(s membership.Seeker, others []membership.Seeker, missing []string) string {
+	p, expect := s.Promise, s.Expect
+	for _, o := range others {
+		expect = max(expect, o.Expect)
+	}
+	switch {
+	case p != nil && p.Proposer != s.Node && !slices.ContainsFunc(others, func(o membership.Seeker) bool { return o.Node == p.Proposer }):
+		return fmt.Sprintf("node %d at %q was forming one with it, and does not answer. Start that node; if its directory is lost, empty "+
+			"the directories of the waiting nodes, which hold no messages", p.Proposer, p.Nodes[p.Proposer])
+	case len(missing) > 0:
+		return fmt.Sprintf("a new one forms only when every address in Config.Join answers, since any of them may have the data of an "+
+			"existing one, and %s. Start the missing instances, or correct the Config", strings.Join(missing, ", and "))
+	case len(others)+1 < expect:
+		return fmt.Sprintf("%d of the %d nodes that Config.Expect asks for have met. Start more", len(others)+1, expect)
+	}
+	return "the nodes are agreeing to form one. If this lasts, check that each reaches all others at their Config.Advertise"
+}
+
+// requestAdmission asks members to admit this node, unless one of them knows that it is in.
+func (f *Finder) requestAdmission(ctx context.Context, members []transport.Reply) (waits string, _ error) {
+	slices.SortStableFunc(members, func(a, b transport.Reply) int { return cmp.Compare(b.Table.Version, a.Table.Version) })
+	for _, r := range members {
+		var err error
+		if _, in := r.Table.Member(f.env.NodeID); !in {
+			address := r.Address
+			r, err = f.env.Transport.Call(ctx, address, transport.Call{Apply: r.Table.Cluster})
+			if err != nil || r.Table == nil {
+				waits = cmp.Or(waits, fmt.Sprintf("the member at %q does not admit it: %v", address, err))
+				continue
+			}
+		}
+		if m, in := r.Table.Member(f.env.NodeID); in && m.Name == membership.NameOf(m.Node) {
+			return "", f.env.Tables.Install(r.Table)
+		}
+	}
+	return cmp.Or(waits, "a member has the same id. Empty the directory of this node"), nil
+}

@@ -1,0 +1,130 @@
+package discovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// surveyResult is the result of calling all nodes that can be found.
+type surveyResult struct {
+	replies []transport.Reply // of other nodes, one of each
+	missing []string          // why a Join address has not answered
+	reached map[string]uint64 // who has answered at each address
+	twice   string            // why not, if two processes have answered with one id
+}
+
+// survey calls the Join addresses, and those at which nodes were met.
+func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult) {
+	ctx, cancel := context.WithTimeout(ctx, transport.SilenceTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	results := map[string]func() error{}
+	s.reached = map[string]uint64{}
+	ask := func(address string) error {
+		r, err := f.env.Transport.Call(ctx, address, transport.Call{})
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		s.reached[address] = r.Node
+		f.add(&s, r)
+		return nil
+	}
+	try := func(address string) func() error {
+		mu.Lock()
+		defer mu.Unlock()
+		if results[address] == nil {
+			var once chansync.Once
+			var err error
+			results[address] = func() error {
+				once.Do(func() { err = ask(address) })
+				return err
+			}
+		}
+		return results[address]
+	}
+	missing := make([]error, len(f.env.Join))
+	var calls sync.WaitGroup
+	for i, entry := range f.env.Join {
+		calls.Go(func() { missing[i] = f.callAll(entry, try) })
+	}
+	for _, address := range append(f.env.Transport.Sighted(func(uint64) bool { return true }), further...) {
+		calls.Go(func() { _ = try(address)() }) // only the Join addresses have to answer
+	}
+	calls.Wait()
+	for _, err := range missing {
+		if err != nil {
+			s.missing = append(s.missing, err.Error())
+		}
+	}
+	slices.SortFunc(s.replies, func(a, b transport.Reply) int { return cmp.Compare(a.Node, b.Node) })
+	return s
+}
+
+// add enters a reply into s.
+func (f *Finder) add(s *surveyResult, r transport.Reply) {
+	same := slices.IndexFunc(s.replies, func(o transport.Reply) bool { return o.Node == r.Node })
+	seeker := f.env.Cluster.Seeker()
+	switch self := r.Node == f.env.NodeID; {
+	case r.Seeker == nil && r.Address != f.env.Address && (self && seeker == nil || same >= 0 && s.replies[same].Address != r.Address):
+		s.replies = append(s.replies, r) // the first nodes of all restored clusters have the same id
+	case self && r.Address != f.env.Address, same >= 0 && s.replies[same].Address != r.Address:
+		s.twice = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
+			r.Address, r.Node)
+	case self:
+	case same < 0:
+		s.replies = append(s.replies, r)
+	case r.Seeker == nil:
+		s.replies[same] = r
+	}
+	if r.Node != f.env.NodeID {
+		f.env.Transport.NoteSighting(r.Node, r.Address)
+	}
+	for _, address := range r.Found[:min(len(r.Found), transport.MaxSightings)] {
+		if f.env.Transport.MayDial(address) {
+			f.env.Transport.NoteSighting(0, address)
+		}
+	}
+}
+
+// callAll calls every address that an entry of Join stands for. It is enough if all IPv4 or all IPv6 addresses answer, since a name may
+// have both for a node that listens on one.
+func (f *Finder) callAll(entry string, try func(address string) func() error) error {
+	host, port, _ := net.SplitHostPort(entry)
+	families := map[bool][]string{true: {entry}}
+	if !hostport.IsIP(host) {
+		ips, err := f.env.Transport.Resolve(host)
+		clear(families)
+		if len(ips) == 0 {
+			return fmt.Errorf("%s does not resolve (%w)", entry, cmp.Or(err, errors.New("no address")))
+		}
+		for _, ip := range ips[:min(len(ips), transport.MaxSightings)] {
+			ip = ip.Unmap()
+			families[ip.Is4()] = append(families[ip.Is4()], net.JoinHostPort(ip.String(), port))
+		}
+	}
+	var calls sync.WaitGroup
+	for _, address := range slices.Concat(families[true], families[false]) {
+		calls.Go(func() { _ = try(address)() }) // the result is read below
+	}
+	calls.Wait()
+	var failure error
+	for _, family := range [][]string{families[false], families[true]} {
+		if i := slices.IndexFunc(family, func(address string) bool { return try(address)() != nil }); i >= 0 {
+			failure = fmt.Errorf("%s does not answer as a node of this cluster (%w)", family[i], try(family[i])())
+		} else if len(family) > 0 {
+			return nil
+		}
+	}
+	return failure
+}

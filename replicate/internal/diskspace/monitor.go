@@ -1,0 +1,376 @@
+package diskspace
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+	"github.com/boursemq/bourse/storage"
+)
+
+// # Disk space
+//
+// A replica cannot skip an entry, so one that has no space for a publish cannot take the acks behind it either. Therefore publishes are
+// refused before they enter the log. A node has two limits:
+//
+//   - Full: less than Config.MinFreeDisk is free. The node refuses its own callers' publishes, and others take over the groups that it
+//     leads. If the members that are up and not full are no majority, all nodes refuse publishes. See spaceadmit.go.
+//   - Degraded: the log is down to its reserve of one segment. That happens to a small disk while the others go on. The node drops
+//     incoming entries until it has space again, which a small snapshot can bring about. See spacereceive.go.
+//
+// Long before that, groups stop keeping log that they do not need. See cutForSpace.
+
+const (
+	DefaultMinFree  = 64 << 20
+	snapshotsAtOnce = 4                     // the library's workers for them
+	Unlimited       = math.MaxInt64 / 16    // the space of a disk about which nothing is known
+	spaceRTT        = 2                     // between two measurements
+	calmRTT         = 20                    // for so long a disk must have space before its problem is over
+	resendRTT       = flowcontrol.ResendRTT // between two attempts to send something to a degraded member
+)
+
+// State is the result of a measurement. It is never modified.
+type State struct {
+	peers.SpaceReport
+	Peers         map[uint64]peers.SpaceReport // the other members that are up; Room and Headroom are less what was written since the report
+	DegradedPeers map[uint64]peers.SpaceReport // some of these
+	Episode       int                          // grows when a further member is degraded
+
+	PublishErr, moveErr error               // why such proposals are refused; nil: they are not
+	groups              map[uint64]refusals // likewise for single groups of a placed cluster, whose hosts lack space
+	spared              bool                // the others are a majority that has its reserve
+	Dropping            bool                // incoming entries are dropped
+	scarce              bool                // the log says so
+	CanSnapshot         bool                // there is space to begin one
+
+	SegmentBytes int64 // size of a file of the log
+
+	Tight           bool  // the logs are large for the headroom
+	Keep            int64 // bytes of garbage that a group may then keep in its log,
+	KeepForFollower int64 // and for a follower that lags
+}
+
+// Lacked reports whether another member had no space for a snapshot of a group.
+func (s *State) Lacked(groupID uint64) bool {
+	for _, r := range s.DegradedPeers {
+		if slices.Contains(r.Lacking, groupID) {
+			return true
+		}
+	}
+	return false
+}
+
+// unmeasured is the state before the first measurement.
+var unmeasured = State{CanSnapshot: true}
+
+// Monitor watches the disk of a node, and decides what the node may store. Its methods may be called concurrently.
+type Monitor struct {
+	env     Env
+	segment int64         // size of a file of the log
+	minFree int64         // Config.MinFreeDisk, within its limits
+	kick    chan struct{} // makes Run measure now; capacity 1
+
+	state                   atomic.Pointer[State]
+	spent                   atomic.Int64 // bytes that this node has proposed
+	arrived                 atomic.Int64 // bytes of entries from other nodes since the last measurement
+	publishLimit, moveLimit atomic.Int64 // up to which value of spent such proposals are accepted
+
+	measuring sync.Mutex // held during a measurement, and guards heard; taken before the locks of the groups
+	heard     map[uint64]heardReport
+
+	mu       sync.Mutex    // guards below; leaf
+	measured chan struct{} // closed after the next measurement; nil while nobody waits for that
+	intake
+}
+
+// Env is what a space needs from its node.
+type Env struct {
+	NodeID       uint64
+	Dir          string
+	MinFreeDisk  int64 // from Config; 0 means the default
+	SegmentBytes int   // size of a file of the log; 0 means the default
+	Timing       timing.Timeouts
+	Logger       *slog.Logger
+
+	// Probe measures the volume of Dir. nil means storage.DiskSpace.
+	Probe func(dir string) (free, total int64, err error)
+
+	Cluster  *clustermap.Map
+	Peers    *peers.Table
+	Problems *problems.List
+	Stopper  *stopper.Stopper
+	Host     Host
+
+	// Groups returns the groups of which the node has a replica, and Group one of them, or nil.
+	Groups func() []Group
+	Group  func(groupID uint64) Group
+
+	// RoomToReceive returns the room that another node needs for this node's snapshot of a group. ok is false if it has no replica.
+	RoomToReceive func(groupID, node uint64) (bytes int64, ok bool)
+
+	// Announce sends a hello to all members now.
+	Announce func()
+
+	// Low is called after each measurement that finds the node unfit to lead more groups.
+	Low func()
+
+	// Pressure is called after each measurement while this disk or another one is short of space. roomy is when this node last had
+	// space, or when a majority last had none.
+	Pressure func(state *State, roomy, now time.Time)
+}
+
+// Host is the part of a node's Raft host that says where its log is.
+type Host interface {
+	Running() bool
+	LogStore() *raftlog.Store
+}
+
+// Group is a Raft group of which the node has a replica.
+type Group interface {
+	ID() uint64
+	Usage() Usage
+
+	// AppliedIndex returns the last Raft entry that the replica has applied.
+	AppliedIndex() uint64
+
+	// IsRestoring reports whether the replica is restoring a snapshot.
+	IsRestoring() bool
+
+	// BodyBytes returns how much of the log holds messages.
+	BodyBytes() int64
+}
+
+// Usage is the disk space that groups take, or are about to take.
+type Usage struct {
+	Pending   int64 // bytes that this node has proposed and not applied yet
+	Logged    int64 // bytes that snapshots could free at most
+	Snapshots int64 // bytes that the next snapshots take, as far as they are written at the same time
+}
+
+// New returns a space that refuses nothing, but makes publishes wait for the first measurement.
+func New(env Env) *Monitor {
+	if env.Probe == nil {
+		env.Probe = storage.DiskSpace
+	}
+	s := &Monitor{env: env, kick: make(chan struct{}, 1), heard: map[uint64]heardReport{}}
+	s.segment = int64(cmp.Or(env.SegmentBytes, storage.DefaultSegmentBytes))
+	s.minFree = min(max(cmp.Or(env.MinFreeDisk, DefaultMinFree), s.segment), Unlimited)
+	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
+	return s
+}
+
+// LimitLog returns the options of the node's log with its limits for disk space.
+func (s *Monitor) LimitLog(log raftlog.Options) raftlog.Options {
+	log.Storage.MinFree = s.minFree
+	log.MakeRoom = func() bool { return datadir.ReleaseBallast(s.env.Dir, 0) }
+	return log
+}
+
+// Report returns the section of a hello that describes the disk.
+func (s *Monitor) Report() peers.SpaceReport { return s.State().SpaceReport }
+
+// MeasureSoon asks for a measurement, and does not wait for it.
+func (s *Monitor) MeasureSoon() { chansync.Signal(s.kick) }
+
+// Scarce reports whether publishes on this node are refused now.
+func (s *Monitor) Scarce() bool { return s.State().PublishErr != nil }
+
+// usageOf adds up the usage of groups.
+func usageOf(groups []Group) (total Usage) {
+	var largest int64
+	for _, g := range groups {
+		u := g.Usage()
+		total.Pending += u.Pending
+		total.Logged += u.Logged
+		total.Snapshots += u.Snapshots
+		largest = max(largest, u.Snapshots)
+	}
+	total.Snapshots = min(total.Snapshots, snapshotsAtOnce*largest)
+	return total
+}
+
+// heardReport is a hello, and how much the local log had written before that came.
+type heardReport struct {
+	hello   *peers.Hello
+	written int64
+}
+
+// State returns the last measurement.
+func (s *Monitor) State() *State { return cmp.Or(s.state.Load(), &unmeasured) }
+
+// reserve is the room that a node keeps while the others can do without it. Its last reserve is for votes and the records of snapshots.
+func (s *Monitor) reserve() int64     { return s.segment }
+func (s *Monitor) lastReserve() int64 { return s.segment / 16 }
+func (s *Monitor) ballast() int64     { return s.segment / 2 }
+
+// Exhausted reports whether the log is down to its last reserve.
+func (s *Monitor) Exhausted() bool {
+	state := s.State()
+	return state.Dropping && state.Room < s.lastReserve()
+}
+
+// nextMeasurement asks for a measurement, and returns a channel that is closed after it.
+func (s *Monitor) nextMeasurement() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.measured == nil {
+		s.measured = make(chan struct{})
+	}
+	chansync.Signal(s.kick)
+	return s.measured
+}
+
+// NoteIncoming counts entries of other nodes, and measures early if they take much of the headroom. A guest stores none of its entries, so only
+// this node's report can stop it before the reserve is gone.
+func (s *Monitor) NoteIncoming(bytes int) {
+	if s.arrived.Add(int64(bytes)) > max(s.State().Headroom/4, s.segment/16) {
+		chansync.Signal(s.kick)
+	}
+}
+
+// measureDisk measures the disk of this node. total is 0 if the system does not report it.
+func (s *Monitor) measureDisk() (d storage.Space, total int64) {
+	free, total, err := s.env.Probe(s.env.Dir)
+	d.Free = free
+	d.Idle = true
+	if s.env.Host.LogStore() != nil {
+		d = s.env.Host.LogStore().Space()
+	} else if err != nil {
+		d.Free = -1
+	}
+	if d.Free < 0 {
+		d.Free = Unlimited
+		return d, 0
+	}
+	d.Free = min(d.Free, Unlimited)
+	return d, max(total, d.Free, 1)
+}
+
+// Measure renews the state and the limits. The node must be running.
+func (s *Monitor) Measure() *State {
+	s.measuring.Lock()
+	defer s.measuring.Unlock()
+	s.arrived.Store(0)
+	// In this order, so that a proposal which moves on meanwhile counts twice and never not at all.
+	spent, logs := s.spent.Load(), s.env.Groups()
+	u := usageOf(logs)
+	d, total := s.measureDisk()
+
+	before, next := s.State(), &State{scarce: d.Scarce, SegmentBytes: s.segment}
+	next.Total = total
+	if total > 0 {
+		next.Free = d.Free
+	}
+	needs := d.Checkpoint + u.Snapshots
+	next.Room = d.Prepared + max(d.Free-needs, 0)/s.segment*s.segment
+	next.Headroom = d.Free - needs - s.minFree
+	if s.env.Host.LogStore() != nil {
+		next.Headroom += d.Prepared - 2*s.segment // the log always prepares two
+	} else {
+		next.Room = max(d.Free-needs, 0)
+	}
+	s.hearSpace(next, before, d.Written)
+	next.CanSnapshot = s.env.Host.LogStore() == nil || d.Free >= s.segment || d.Free+datadir.BallastSize(s.env.Dir) >= s.lastReserve()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.settleLocked(next, d, logs, time.Now(), s.env.Timing.RTT)
+	next.Full = next.Headroom <= 0 || next.Degraded
+	next.Tight = s.env.Host.LogStore() != nil && next.Headroom < 2*u.Logged
+	next.Keep = max(next.Headroom/8, s.segment/4) / int64(max(len(logs), 1))
+	next.KeepForFollower = max(next.Headroom/2, s.segment/4)
+	s.limitProposals(next, spent-u.Pending, &storage.LowDiskError{Dir: s.env.Dir, Free: d.Free, MinFree: s.minFree, Checkpoint: needs})
+	if s.measured != nil {
+		close(s.measured)
+		s.measured = nil
+	}
+	return next
+}
+
+// hearSpace adds what the other members have reported. They store what this node stores, so a report is out of date by what the local log
+// has written since. A member of an earlier release reports nothing, and counts as having space.
+func (s *Monitor) hearSpace(next, before *State, written int64) {
+	next.Peers = map[uint64]peers.SpaceReport{}
+	next.DegradedPeers = map[uint64]peers.SpaceReport{}
+	next.Episode = before.Episode
+	for _, node := range s.env.Cluster.Others() {
+		v := s.env.Peers.View(node)
+		if v.Contact != peers.Up || v.Refusal != nil {
+			continue
+		}
+		r := peers.SpaceReport{Room: Unlimited, Headroom: Unlimited}
+		if v.Hello != nil && !v.EarlierRelease && v.Hello.Space.Total > 0 {
+			if s.heard[node].hello != v.Hello {
+				s.heard[node] = heardReport{v.Hello, s.heard[0].written}
+			}
+			r = v.Hello.Space
+			if since := written - s.heard[node].written; !r.Degraded {
+				r.Room = r.Room - since
+				r.Headroom = r.Headroom - since
+			}
+		}
+		next.Peers[node] = r
+		if r.Degraded {
+			if _, known := before.DegradedPeers[node]; !known {
+				next.Episode++
+			}
+			next.DegradedPeers[node] = r
+		}
+	}
+	s.heard[0] = heardReport{written: written}
+	spared := func(groupID uint64) bool {
+		voters, reserves := s.env.Cluster.VotersIn(groupID), 0
+		for node := range voters {
+			if r, up := next.Peers[node]; up && !r.Degraded && r.Room >= 2*s.reserve() {
+				reserves++
+			}
+		}
+		return reserves > len(voters)/2
+	}
+	next.spared = spared(1)
+	if next.Room < ample { // else nothing depends on it
+		for _, g := range s.env.Cluster.Layout().All() {
+			next.spared = next.spared && (!s.env.Cluster.VotesIn(g.ID, s.env.NodeID) || spared(g.ID))
+		}
+	}
+}
+
+// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
+// of these have none that there is no majority. Else it returns nil.
+func (s *Monitor) Degraded() error {
+	switch state := s.State(); {
+	case state.Degraded:
+		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
+			bourse.ErrDiskFull, s.env.NodeID, state.Free, s.env.Dir)
+	case len(state.DegradedPeers) > 0 && 2*s.storingVoters(state) <= len(s.env.Cluster.Voters()):
+		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
+			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.DegradedPeers)))
+	}
+	return nil
+}
+
+// storingVoters counts the voters that are up and not degraded, on a node that is not degraded itself.
+func (s *Monitor) storingVoters(state *State) (count int) {
+	for node := range s.env.Cluster.Voters() {
+		if r, up := state.Peers[node]; node == s.env.NodeID || up && !r.Degraded {
+			count++
+		}
+	}
+	return count
+}

@@ -1,0 +1,101 @@
+package diskspace
+
+import (
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// watcher acts on measurements. Run owns it.
+type watcher struct {
+	space  *Monitor
+	told   peers.SpaceReport    // to the others
+	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
+	roomy  time.Time            // when this node last had space, or a majority had none
+}
+
+func (w *watcher) act(state *State, now time.Time) {
+	s := w.space
+	if state.Full != w.told.Full || state.Degraded != w.told.Degraded {
+		s.env.Announce()
+	}
+	if state.Degraded && !w.told.Degraded { // its problem is mostly raised already, and only gets another text
+		s.env.Logger.Warn("this node is degraded: it has too little disk space to keep up with the others", "free", state.Free)
+	}
+	w.told = state.SpaceReport
+	w.report(state, now)
+	if !state.Full || s.quorumOf(state, 1, headroomOf) <= 0 || w.roomy.IsZero() {
+		w.roomy = now
+	}
+	if s.env.Host.LogStore() != nil {
+		if state.Headroom < 4*s.segment || state.scarce { // so much garbage a busy log tolerates
+			s.env.Host.LogStore().Reclaim()
+		}
+		if state.Free > 2*s.ballast() || state.Total == 0 {
+			datadir.ResizeBallast(s.env.Dir, func(int64) int64 { return s.ballast() })
+		}
+	}
+	if state.Headroom < s.segment || state.Degraded {
+		s.env.Low()
+	}
+	if state.Tight || len(state.DegradedPeers) > 0 || state.Full || len(w.raised) > 0 {
+		s.env.Pressure(state, w.roomy, now)
+	}
+}
+
+// report raises and clears the problems of all members.
+func (w *watcher) report(state *State, now time.Time) {
+	s := w.space
+	raise := func(node uint64, text string) {
+		w.raised[node] = now
+		s.env.Problems.Raise(problems.DiskFull, node, text)
+	}
+	all := maps.Clone(state.Peers)
+	all[s.env.NodeID] = state.SpaceReport
+	for node, r := range all {
+		switch {
+		case r.Degraded:
+			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, too little to keep up with the others, so it does not count "+
+				"towards a majority; enlarge its volume or drain the queues, and it catches up by itself", node, r.Free>>20))
+		case r.Full:
+			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, which is at the limit of Config.MinFreeDisk, so it refuses "+
+				"publishes; drain the queues, free space or enlarge its volume", node, r.Free>>20))
+		}
+	}
+	if state.PublishErr != nil && s.quorumOf(state, 1, headroomOf) <= 0 && len(all) > 1 {
+		raise(0, "all nodes refuse publishes, since the members that are up and have disk space are no majority; consumers still work, "+
+			"so drain the queues, free space, enlarge the volumes or start the missing members")
+	}
+	maps.DeleteFunc(w.raised, func(node uint64, at time.Time) bool {
+		over := now.Sub(at) > calmRTT*s.env.Timing.RTT
+		if over {
+			s.env.Problems.Clear(problems.DiskFull, node)
+		}
+		return over
+	})
+}
+
+// Run follows the free space until Close.
+func (s *Monitor) Run() {
+	w := watcher{space: s, raised: map[uint64]time.Time{}}
+	for {
+		pause := s.env.Timing.RTT
+		if s.env.Host.Running() {
+			w.act(s.Measure(), time.Now())
+			pause *= spaceRTT
+		}
+		if !s.env.Stopper.Sleep(s.env.Timing.RTT / 25) { // publishers that wait kick all the time
+			return
+		}
+		select {
+		case <-s.env.Stopper.Done():
+			return
+		case <-s.kick:
+		case <-time.After(pause):
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package flowcontrol
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+)
+
+// Goal: of the answers to heartbeats, those reach the leader that it needs to repeat lost entries, and no more. Method: scripts, in which
+// "passes" and "muted" are answers with their outcome.
+func TestCatchUpsSendOnce(t *testing.T) {
+	const rtt = 50 * time.Millisecond
+	for _, script := range []string{
+		"passes tick passes muted muted",
+		"refused muted tick muted accepted passes",
+		"refused muted lost passes muted",
+		"large muted tick muted accepted passes",
+		"small passes",
+		"refused read muted",
+		"refused elected passes",
+		"refused hour elected passes",
+	} {
+		now, term := time.Unix(1000, 0), uint64(1)
+		c := Throttle{rtt: rtt}
+		receive := func(m pb.Message) pb.Message {
+			m.ShardID = 5
+			m.From = 2
+			m.Term = term
+			all := []pb.Message{m}
+			c.Received(all, now)
+			return all[0]
+		}
+		for i, step := range strings.Fields(script) {
+			switch step {
+			case "passes", "muted", "read":
+				m := receive(pb.Message{Type: pb.HeartbeatResp, Hint: map[string]uint64{"read": 7}[step]})
+				if muted := m.Type == pb.ReplicateResp; muted != (step == "muted") || m.LogIndex != 0 || m.Reject {
+					t.Errorf("%s: at step %d the leader gets %v, index %d", script, i+1, m.Type, m.LogIndex)
+				}
+			case "refused", "accepted":
+				receive(pb.Message{Type: pb.ReplicateResp, Reject: step == "refused", LogIndex: 9})
+			case "large", "small":
+				entries := []pb.Entry{{Cmd: make([]byte, map[string]int{"large": cheapResendBytes}[step])}}
+				c.Sent([]pb.Message{{Type: pb.Replicate, ShardID: 5, To: 2, Term: term, Entries: entries}}, now)
+			case "elected":
+				term++
+			default:
+				now = now.Add(map[string]time.Duration{"tick": rtt, "lost": ResendRTT * rtt, "hour": time.Hour}[step])
+			}
+		}
+		if strings.Contains(script, "hour") && len(c.quiet) != 1 {
+			t.Errorf("%s: %d followers are remembered", script, len(c.quiet))
+		}
+	}
+}
+
+func TestLogStaysForThoseWhoCatchUp(t *testing.T) {
+	c, now, l := &Throttle{rtt: time.Second}, time.Now(), testkit.Check(t)
+	c.SendingSnapshot(&pb.Chunk{ShardID: 1, ReplicaID: 2, Index: 50}, now)
+	c.Received([]pb.Message{{Type: pb.ReplicateResp, ShardID: 1, From: 3, LogIndex: 900}}, now)
+	l.Equal("50 true", c.Needed(1, now), c.Needed(2, now) > 900)
+	now = now.Add(needRTT*c.rtt + 1)
+	c.Received([]pb.Message{{Type: pb.HeartbeatResp, ShardID: 1, From: 3}}, now)
+	l.Equal("900", c.Needed(1, now))
+}

@@ -1,0 +1,32 @@
+package fsm
+
+import (
+	"encoding/json"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+)
+
+// changeLayout applies a raftentry.KindLayout. The machine has applied all commands before it.
+func (r *Replica) changeLayout(payload []byte) (verdict uint64) {
+	var change layout.Change
+	if json.Unmarshal(payload[raftentry.HeaderBytes:], &change) != nil {
+		return resultStale
+	}
+	next := r.position.layout.After(change, func() []engine.Need { return needsOf(r.machine) })
+	if next == nil {
+		return resultStale
+	}
+	r.position.layout = next
+	r.layoutApplied(next)
+	return ResultApplied
+}
+
+func needsOf(m bourse.Machine) []engine.Need {
+	if needer, ok := m.(engine.Needer); ok {
+		return needer.Needs()
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package fsm
+
+import (
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+)
+
+// The results of Replica.Update for a batch. Only ResultApplied changes the state.
+const (
+	ResultApplied   = 1 + iota // the batch was the next one in its epoch
+	resultDuplicate            // it was applied before, from an earlier attempt
+	resultGap                  // a batch before it is missing
+	resultStale                // its epoch is over
+)
+
+// position is how far the order of batches has come. It is part of the replicated state: after the same entry it is
+// equal on all replicas.
+//
+//  1. epoch never decreases. It is the term of the leader that opened it.
+//  2. Exactly the batches 1 to seq of the epoch are applied, each once and in order.
+//  3. Once an epoch is over, no batch of it is applied any more.
+//
+// The batches of epochs go through the log of the leader, so one epoch at a time is enough to recognise repeats, however
+// many nodes and leaders there were. What all nodes propose is in streams, one for each node.
+type position struct {
+	epoch    uint64
+	seq      uint64
+	commands uint64 // number of commands applied so far, which is the Index of the last one
+	streams  streams
+	members  *memberState   // nil: the members are fixed or have not changed yet, or this is not the metadata group
+	layout   *layout.Layout // nil: the cluster is not placed or has no groups yet, or this is not the metadata group
+}
+
+// judge decides about a batch, and advances the position if the batch is accepted.
+func (p *position) judge(h raftentry.Header, payload []byte) uint64 {
+	switch h.Kind {
+	case raftentry.KindBeginStream:
+		return p.streams.begin(h, raftentry.NodeOf(payload))
+	case raftentry.KindForgetStream:
+		p.streams.forget(raftentry.NodeOf(payload))
+		return ResultApplied
+	case raftentry.KindStreamed:
+		verdict := p.streams.judge(h)
+		if verdict == ResultApplied {
+			p.commands += uint64(h.Commands)
+		}
+		return verdict
+	}
+	switch {
+	case h.Epoch < p.epoch || h.Epoch == 0: // no term is 0
+		return resultStale
+	case h.Kind == raftentry.KindOpenEpoch && h.Epoch == p.epoch:
+		return resultDuplicate
+	case h.Kind == raftentry.KindOpenEpoch:
+		p.epoch = h.Epoch
+		p.seq = 0
+		return ResultApplied
+	case h.Epoch > p.epoch: // its opening is missing
+		return resultGap
+	case h.Seq <= p.seq:
+		return resultDuplicate
+	case h.Seq > p.seq+1:
+		return resultGap
+	}
+	p.seq++
+	p.commands += uint64(h.Commands)
+	return ResultApplied
+}

@@ -1,0 +1,123 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+)
+
+// stepClose closes the log in good order once closing is set. It waits for accepted proposals and then hands over the
+// leadership. It returns true when all is done.
+func (l *Log) stepClose(term uint64, now time.Time) bool {
+	l.mu.Lock()
+	closing, pending, cutOff := l.closing, len(l.waiting)+len(l.flight), l.cutOff
+	l.mu.Unlock()
+	if !closing {
+		return false
+	}
+	if l.closeBy.IsZero() {
+		l.closeBy = now.Add(l.env.Timing.Leaderless())
+	}
+	if pending > 0 {
+		// The time without a leader counts as waited. A broker closes the metadata group after the others, and would wait twice.
+		if now.Before(l.closeBy) && !cutOff {
+			return false
+		}
+		l.giveUp()
+	}
+	if l.handoverDelaysClose(term != 0, now) {
+		return false
+	}
+	l.client.EndSession()
+	l.replica.Lock()
+	defer l.replica.Unlock()
+	l.server.EndSessions()
+	l.mu.Lock()
+	l.epoch = 0
+	unsent, lost := l.takeWaitingLocked(), l.takeFlightLocked()
+	l.mu.Unlock()
+	if l.led {
+		l.led = false
+		l.replica.Machine().Lead(false)
+	}
+	l.fail(lost, bourse.ErrUnknownOutcome)
+	l.fail(unsent, bourse.ErrClosed)
+	l.replica.DetachLocked()
+	return true
+}
+
+// Close implements bourse.Log. It waits for the accepted proposals, and a little for another node to take over. If the
+// others are gone it returns after a few seconds at most.
+func (l *Log) Close() error {
+	l.mu.Lock()
+	l.closing = true
+	l.room.Broadcast()
+	l.mu.Unlock()
+	l.Poke()
+	for tick := time.Tick(l.env.Timing.RTT); !chansync.IsClosed(l.ended); {
+		select {
+		case <-l.ended:
+		case <-tick:
+			if l.replica.IsRestoring() {
+				_ = l.env.Host.NodeHost().StopShard(l.groupID) // which ends that; it may take minutes
+			}
+		}
+	}
+	return l.groups.stopReplica(l)
+}
+
+// stopReplica stops the replica of a log that has ended.
+func (r *Registry) stopReplica(l *Log) error {
+	l.replicaMu.Lock()
+	defer l.replicaMu.Unlock()
+	r.mu.Lock()
+	guest := r.proxied[l.groupID] == l
+	mine := guest || r.hosted[l.groupID] == l || r.dormant[l.groupID] == l
+	r.mu.Unlock()
+	if !mine {
+		return nil // closed before
+	}
+	if guest || l.session == nil || r.env.Draining() { // it has no replica, or that votes until it is removed
+		r.forget(l)
+		return nil
+	}
+	err := r.env.Host.NodeHost().StopShard(l.groupID)
+	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
+		return fmt.Errorf("replicate: close shard %d: %w", l.groupID, err)
+	}
+	l.awaitClosed()
+	r.forget(l)
+	return nil
+}
+
+// awaitClosed waits until the library has closed the replica. It gives up after ten seconds, since by then the replica
+// must be stuck in a snapshot. A later Open waits for it again.
+func (l *Log) awaitClosed() {
+	select {
+	case <-l.replica.Closed():
+	case <-time.After(10 * time.Second):
+	}
+}
+
+// Close closes all logs at the same time. The stopper must have been stopped, so that no log is opened any more.
+func (r *Registry) Close() error {
+	r.mu.Lock()
+	logs := slices.AppendSeq(slices.Collect(maps.Values(r.hosted)), maps.Values(r.dormant))
+	logs = slices.AppendSeq(logs, maps.Values(r.proxied))
+	r.mu.Unlock()
+	errs := make([]error, len(logs))
+	var wg sync.WaitGroup
+	for i, l := range logs {
+		wg.Go(func() { errs[i] = l.Close() }) // ends with the log; waited for below
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

@@ -1,0 +1,61 @@
+package group
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// A Raft entry costs three nodes nine messages and three fsyncs, whether it has one command or hundreds. Two rules make entries fewer:
+//
+//   - Under load the log yields before it sends, so that the callers which its last batch has woken get into one batch. Otherwise the
+//     first of them would leave alone, and 64 handlers would soon travel in a dozen batches that queue behind each other's fsyncs.
+//   - A batch lingers if nothing waits for any of its commands, which the broker says of acks on a quiet queue. Otherwise every message
+//     would take two entries, and a publish would wait for the fsync of the previous ack.
+//
+// Both only delay a batch. They change neither the order of commands nor what is fsynced before a command is applied.
+
+// maxLinger is how long a batch lingers at most.
+const maxLinger = 10 * time.Millisecond
+
+// canWait reports whether p may linger, see bourse.Proposal.
+func canWait(p bourse.Proposal) bool {
+	unhurried, ok := p.(interface{ CanWait() bool })
+	return ok && unhurried.CanWait()
+}
+
+// noteUrgencyLocked is called when p has joined the last batch. It reports whether run has to look at that batch.
+func (l *Log) noteUrgencyLocked(p bourse.Proposal) bool {
+	b := l.waiting[len(l.waiting)-1]
+	b.urgent = b.urgent || !canWait(p)
+	return b.urgent || b.sendAt.IsZero() || b.full()
+}
+
+// hurry ends the linger of the waiting batch. A caller that catches up is about to read, and expects its earlier acks to have had effect.
+func (l *Log) hurry() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.waiting) > 0 && !l.waiting[0].urgent {
+		l.waiting[0].urgent = true
+		l.Poke()
+	}
+}
+
+// lingerLocked returns how much longer the first waiting batch stays open; 0: it is due.
+func (l *Log) lingerLocked(now time.Time) time.Duration {
+	b := l.waiting[0]
+	if b.urgent || b.full() || len(l.waiting) > 1 || l.closing {
+		return 0
+	}
+	if b.sendAt.IsZero() {
+		b.sendAt = now.Add(maxLinger)
+	}
+	return max(b.sendAt.Sub(now), 0)
+}
+
+// moreLikely reports whether more commands are likely to join the batch that is about to be sent. A lone caller never waits for that.
+func (l *Log) moreLikely() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.waiting) == 1 && l.waiting[0].urgent && !l.waiting[0].full() && (len(l.flight) > 0 || l.lastSent > 1)
+}

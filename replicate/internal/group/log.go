@@ -1,0 +1,261 @@
+package group
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/compaction"
+	"github.com/boursemq/bourse/replicate/internal/fsm"
+	"github.com/boursemq/bourse/replicate/internal/handover"
+	"github.com/boursemq/bourse/replicate/internal/proxy"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+)
+
+const (
+	MaxInFlightBytes = 8 << 20 // maximum bytes of these batches; a single batch may be larger
+	waitingBytes     = 4 << 20 // so many bytes not proposed yet make Propose wait
+)
+
+// Log is one Raft group as this node uses it, and implements bourse.Log. It puts proposals into batches, sends these to the Raft group while this node leads it,
+// and follows their outcome.
+//
+// The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
+// proposal, which may be lost or may say that the outcome is unknown. So Done is called once, in log order and right
+// after Apply, whichever of several attempts has succeeded.
+//
+// # Epochs
+//
+// A node that becomes leader in a term proposes an opening with that term as its epoch. When its own replica applies
+// the opening, the replica has everything that earlier leaders committed. Then the node calls Lead(true), and proposals
+// are accepted as batches 1, 2, 3 of the epoch. fsm.position.judge refuses repeats and everything behind a gap. This solves
+// three problems:
+//
+//   - A batch in the middle is lost. 1. Batches 5, 6 and 7 are sent. 2. The library drops 5. 3. Batches 6 and 7 reach
+//     the log and are refused, because 5 is missing. 4. All three are sent again, in order.
+//   - The outcome of an attempt is unknown. The batch is sent again with the same number. If both attempts arrive, the
+//     second is refused as a repeat.
+//   - There are two leaders. 1. A leads in term 5 and is cut off with batches on their way. 2. B is elected in term 6
+//     and opens epoch 6. 3. A is connected again, and its batches of epoch 5 are forwarded and arrive. They are stale,
+//     whatever their numbers. 4. A's replica applies the opening of epoch 6. From then on it is certain that the
+//     batches that A has not seen applied never will be. So their proposals end with ErrNotLeader and not with
+//     ErrUnknownOutcome. Batches of A that arrive between the election of B and its opening are in order and valid.
+//
+// The epoch needs neither a clock nor a counter on disk: Raft has at most one leader in a term, and no node becomes
+// leader twice in the same term.
+//
+// Where all nodes propose, see stream.go, an epoch only says who leads.
+type Log struct {
+	env     *Env
+	groups  *Registry
+	groupID uint64
+	session *client.Session // tells Dragonboat that proposals do not use its sessions; nil while the log is dormant
+	wake    chan struct{}   // sent by poke, received by run, never closed; capacity 1
+	ended   chan struct{}   // closed by run when it ends
+
+	// The parts that have a state of their own.
+	replica    *fsm.Replica
+	client     *proxy.Client
+	server     *proxy.Server
+	handover   *handover.Handover
+	compaction *compaction.Policy
+
+	// owned by run
+	dormant    <-chan struct{}          // closed when the replica can start; nil once it has started
+	opening    *dragonboat.RequestState // the running attempt to open an epoch, or nil
+	openAt     time.Time                // no further attempt before
+	resendAt   time.Time                // when to send all batches in flight again; zero if there is no need
+	orphaned   time.Time                // since when batches are in flight although this node does not lead; zero if none are
+	alone      time.Time                // since when this node knows no leader; zero if it knows one
+	closeBy    time.Time                // when Close stops waiting for batches
+	hasLeader  bool                     // Dragonboat, or the host of a proxied log, knows who leads
+	leaderless bool                     // Dragonboat runs the replica, and does not know who leads
+	term       uint64                   // the term that it knows
+	holding    bool                     // new batches wait until those in flight are applied or all sent again
+	lastSent   int                      // commands in the last new batch
+	stall      stall                    // of the log, see endStall
+	proxyWait  stall                    // of a proxied log, see stay
+	streaming  streaming
+
+	// replicaMu is held while the log gets or loses a replica, and during the steps of a move. It is taken before all other locks.
+	replicaMu chansync.Mutex
+
+	reader  atomic.Pointer[logReader] // nil until the replica has started
+	led     bool                      // the machine was told Lead(true); guarded by the replica's lock
+	changes atomic.Uint64             // counts the changes of the leader that Dragonboat's listener has reported
+	caught  atomic.Uint64             // one more than changes was before the last CatchUp that succeeded; 0 if none has
+
+	mu        sync.Mutex // guards below; taken after the replica's lock
+	room      sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
+	hint      hint
+	termScope termScope
+	gauge     gauge
+	notes     []raftentry.Note // applied, and not seen by run yet
+	epoch     uint64           // the epoch in which proposals are accepted; 0 if this node does not lead
+	asked     uint64           // the epoch that this node last tried to open
+	own       uint64           // the epoch that this node last opened
+	seq       uint64           // number of the last batch sent
+	attempt   uint32           // only run changes it
+	missing   bool             // a batch in flight was refused because one before it is missing
+	waiting   []*batch         // batches not sent yet
+	unsent    int              // bytes in waiting
+	flight    []*batch         // batches sent and not applied yet, in the order of seq
+	flying    int              // bytes in flight
+	stream    uint64           // the number of this node's stream; 0 while it proposes only as the leader
+	begun     bool             // the stream has begun
+	closing   bool             // once true, no proposal is accepted
+	cutOff    bool             // no leader was known for longer than elections take, so this node reaches no majority
+
+	// stalled is the error for proposals that would wait for room while the log cannot make progress. It is nil otherwise.
+	stalled error
+}
+
+var (
+	_ engine.Asker  = (*Log)(nil)
+	_ engine.Pinner = (*Log)(nil)
+)
+
+// logReader is the part of dragonboat.ReadonlyLogReader that a log uses. It must not ask for the snapshot: that takes a reference, which
+// keeps the snapshot's files for ever.
+type logReader interface {
+	GetRange() (first, last uint64)
+	Term(index uint64) (uint64, error)
+}
+
+// hint is what Dragonboat's listener last said about the leader.
+type hint struct{ term, leader uint64 }
+
+func newLog(groups *Registry, groupID uint64, m bourse.Machine) *Log {
+	env := &groups.env
+	l := &Log{env: env, groups: groups, groupID: groupID, wake: make(chan struct{}, 1), ended: make(chan struct{})}
+	l.room.L = &l.mu
+	l.replica = fsm.New(groupID, m, l, fsm.Env{
+		Corrupt:       env.Corrupt,
+		TableApplied:  env.Events.TableApplied,
+		LayoutApplied: groups.layoutApplied,
+		Applied:       env.Applied,
+		KeepsBodies:   env.Cluster.Placed,
+	})
+	l.client = env.Proxies.NewClient(groupID, l)
+	l.server = env.Proxies.NewServer(groupID, l.replica, l)
+	l.handover = handover.New(env.NodeID, env.Timing, l)
+	l.compaction = env.Compaction.NewPolicy(groupID, l.replica, l)
+	return l
+}
+
+// Poke makes run check what there is to do.
+func (l *Log) Poke() { chansync.Signal(l.wake) }
+
+// run drives the log until Close.
+func (l *Log) run() {
+	defer close(l.ended)
+	timer, yielder := time.NewTimer(time.Hour), clock.NewYielder()
+	defer timer.Stop()
+	for {
+		again, more := l.step(time.Now())
+		if !more {
+			return
+		}
+		timer.Reset(again)
+		var first, open, begin chan dragonboat.RequestResult
+		b := l.firstInFlight()
+		if b != nil && b.result != nil {
+			first = b.result.AppliedC()
+		}
+		if l.opening != nil {
+			open = l.opening.AppliedC()
+		}
+		if l.streaming.beginning != nil {
+			begin = l.streaming.beginning.AppliedC()
+		}
+		select {
+		case <-l.dormant:
+			l.wakeUp()
+		case <-l.wake:
+			if l.moreLikely() {
+				yielder.Gather()
+			}
+		case <-timer.C:
+		case <-first:
+			// The answer itself does not matter. If the batch was applied it is not in flight any more. Otherwise send
+			// finds it without a running attempt.
+			b.result = nil
+		case <-open:
+			l.opening = nil
+			l.openAt = time.Now().Add(l.env.Timing.RTT) // for another attempt, if it was not applied
+		case <-begin:
+			l.streaming.beginning = nil
+			l.streaming.beginAt = time.Now().Add(l.env.Timing.RTT) // likewise
+		}
+	}
+}
+
+func (l *Log) firstInFlight() *batch {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.flight) == 0 {
+		return nil
+	}
+	return l.flight[0]
+}
+
+// step does what can be done now. It returns after what time it must be called again at the latest. more is false once
+// the log is closed.
+func (l *Log) step(now time.Time) (again time.Duration, more bool) {
+	l.chooseStream()
+	term, sure := l.leads()
+	guest, soon, held := l.Proxied(), time.Duration(0), false
+	if guest {
+		guest, soon = l.stepProxied(term != 0, now)
+	}
+	l.noteAlone(now)
+	if !guest {
+		l.lead(term, now)
+	}
+	l.beginStream(now)
+	if !guest {
+		held = l.stepHandover(term != 0, now)
+	}
+	if !guest && l.env.Cluster.Placed() {
+		if elected := l.server.Step(held); elected {
+			l.env.Events.ReplicaChanged()
+		}
+	}
+	if !held {
+		if linger := l.send(now); linger > 0 && (soon == 0 || linger < soon) {
+			soon = linger
+		}
+	}
+	l.expire(now)
+	l.endStall(now)
+	again = time.Hour
+	if !guest || l.started() {
+		again = l.compaction.Step(now)
+	}
+	if done := l.stepClose(term, now); done {
+		return 0, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || l.opening == nil && term != 0 && l.epoch != term ||
+		l.stream != 0 && !l.begun && l.hasLeader || l.handover.Calling(l.statusLocked(term != 0), now) || term != 0 && l.groups.IsLeaving()
+	switch {
+	case held, !sure: // nothing wakes run when the library has caught up with its listener
+		again = l.env.Timing.RTT / 10
+	case busy:
+		again = l.env.Timing.RTT
+	case !l.alone.IsZero() && !l.cutOff:
+		again = l.env.Timing.Leaderless() - now.Sub(l.alone) + l.env.Timing.RTT
+	}
+	if soon > 0 {
+		again = min(again, soon)
+	}
+	return again, true
+}

@@ -1,0 +1,146 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+)
+
+// Propose implements bourse.Log.
+func (l *Log) Propose(p bourse.Proposal) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.admitStorableLocked(p); err != nil {
+		return fmt.Errorf("replicate: propose to shard %d: %w", l.groupID, err)
+	}
+	b := l.lastLocked()
+	before := len(b.payload)
+	n := b.add(p)
+	switch {
+	case n > raftentry.MaxCommandBytes:
+		b.drop(n)
+		if len(b.props) == 0 {
+			l.waiting = l.waiting[:len(l.waiting)-1]
+		}
+		return &bourse.InvalidError{Field: "command", Reason: fmt.Sprintf("%d bytes, the limit is %d", n, raftentry.MaxCommandBytes)}
+	case len(b.payload) > raftentry.MaxBatchBytes && len(b.props) > 1:
+		_, cmd := b.drop(n)
+		alone := newBatch(max(raftentry.LengthBytes+n, batchRoom)) // more are likely to follow
+		alone.take(p, cmd)
+		l.waiting = append(l.waiting, alone)
+		l.unsent += raftentry.LengthBytes + n
+	default:
+		l.unsent += len(b.payload) - before
+	}
+	l.env.Space.Spend(raftentry.LengthBytes + n)
+	if l.noteUrgencyLocked(p) {
+		l.Poke()
+	}
+	return nil
+}
+
+// admitStorableLocked is admitLocked with regard to disk space too.
+func (l *Log) admitStorableLocked(p bourse.Proposal) error {
+	var late <-chan time.Time
+	for {
+		if err := l.admitLocked(p); err != nil {
+			return err
+		}
+		var blocked error
+		if l.stalled != nil && errors.Is(l.stalled, errStopped) {
+			blocked = l.stalled
+		}
+		if wait, err := l.env.Space.Admit(l.groupID, p, blocked); !wait {
+			return err
+		}
+		l.mu.Unlock()
+		ctx := contextOf(p)
+		if ctx == nil && late == nil { // without a majority the wait could last for ever
+			late = time.After(l.env.Timing.Leaderless())
+		}
+		err := l.env.Space.AwaitShare(ctx, late)
+		l.mu.Lock()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// admitLocked waits until there is room for p. It returns an error if p is not accepted.
+func (l *Log) admitLocked(p bourse.Proposal) error {
+	if err := l.refusalLocked(); err != nil || l.unsent < waitingBytes {
+		return err
+	}
+	l.mu.Unlock()
+	ctx := contextOf(p)
+	if ctx == nil && l.groups.IsShared() { // without a majority the wait could last for ever; what has no limit of its own is small
+		l.mu.Lock()
+		return l.refusalLocked()
+	}
+	stop := func() bool { return true }
+	if ctx != nil {
+		stop = context.AfterFunc(ctx, func() {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.room.Broadcast()
+		})
+	}
+	defer stop()
+	l.mu.Lock()
+	for {
+		if err := l.refusalLocked(); err != nil || l.unsent < waitingBytes {
+			return err
+		}
+		if ctx != nil && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if l.stalled != nil {
+			return l.stalled
+		}
+		l.room.Wait()
+	}
+}
+
+// Refusal returns why the log takes no proposal now, disk space aside. It is nil if the log takes them.
+func (l *Log) Refusal() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.refusalLocked()
+}
+
+// refusalLocked returns why no proposal is accepted now, or nil.
+func (l *Log) refusalLocked() error {
+	switch {
+	case l.closing:
+		return bourse.ErrClosed
+	case l.stream != 0 || l.groups.IsShared():
+		return nil
+	case l.epoch == 0 && l.cutOff:
+		return fmt.Errorf("%w: %w", bourse.ErrNotLeader, bourse.ErrNoQuorum)
+	case l.epoch == 0:
+		return bourse.ErrNotLeader
+	}
+	return nil
+}
+
+// lastLocked returns the batch that takes the next command.
+func (l *Log) lastLocked() *batch {
+	if n := len(l.waiting); n > 0 && !l.waiting[n-1].full() {
+		return l.waiting[n-1]
+	}
+	b := newBatch(2 << 10)
+	l.waiting = append(l.waiting, b)
+	return b
+}
+
+// contextOf returns the context that limits how long Propose may wait for room for p; nil: none does.
+func contextOf(p bourse.Proposal) context.Context {
+	if i, ok := p.(interface{ Patience() context.Context }); ok {
+		return i.Patience()
+	}
+	return nil
+}

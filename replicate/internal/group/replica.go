@@ -1,0 +1,290 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/raftio"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/bodystore"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+)
+
+// A node of a placed cluster starts and deletes its replicas as the layout says. A log stays open through that, and is in one of three
+// states: a guest without a replica, a guest whose replica is catching up, or a host.
+//
+// A node that restarts replays the metadata group, and so passes through old layouts. Until it has caught up there once, it runs the
+// replicas that its directory has and no others.
+
+// prepareLog decides how a log of a running node begins, before it is in any map. It reports whether the log gets a replica.
+func (r *Registry) prepareLog(l *Log) (stores bool, _ error) {
+	r.loggedFounders(l.groupID) // so that the table is no older than the command that has created the group
+	if l.groupID != 1 && r.env.Cluster.Placed() {
+		id := r.StoredReplicaID(l.groupID)
+		if id == 0 {
+			l.session = r.env.Host.NodeHost().GetNoOPSession(l.groupID)
+			return false, l.dropReplica()
+		}
+		r.env.Cluster.SetReplicaID(l.groupID, id)
+	}
+	l.keepBodiesInLog()
+	return true, nil
+}
+
+// StoredReplicaID returns the id of the replica of a group that the directory has, or 0. There is never more than one.
+func (r *Registry) StoredReplicaID(groupID uint64) uint64 {
+	if info := r.env.Host.NodeHost().GetNodeHostInfo(dragonboat.DefaultNodeHostInfoOption); info != nil {
+		for _, id := range info.LogInfo {
+			if id.ShardID == groupID {
+				return id.ReplicaID
+			}
+		}
+	}
+	return 0
+}
+
+// ReplicaID returns the id of the log's replica, or 0.
+func (l *Log) ReplicaID() uint64 {
+	if l.groups.Hosted(l.groupID) != l {
+		return 0
+	}
+	return l.env.Cluster.ReplicaID(l.groupID)
+}
+
+// moveBetween moves a log between Node.logs and Node.guests.
+func (l *Log) moveBetween(from, to map[uint64]*Log) {
+	l.groups.mu.Lock()
+	defer l.groups.mu.Unlock()
+	l.reader.Store(nil)
+	delete(from, l.groupID)
+	to[l.groupID] = l
+}
+
+// CreateReplica gives a guest an empty replica.
+func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
+	l.env.Cluster.SetReplicaID(l.groupID, id)
+	l.replica.Renew()
+	l.keepBodiesInLog()
+	l.mu.Lock()
+	l.hint = hint{}
+	l.asked = 0
+	l.own = 0
+	l.gauge.counts = false
+	l.mu.Unlock()
+	l.moveBetween(l.groups.proxied, l.groups.hosted)
+	if layout.IssuedAt(l.env.NodeID, id) <= 1 && !l.client.HasSeenCommands() {
+		l.RequestTakeover() // the group is new, so no other node is ahead
+	}
+	return l.groups.attach(ctx, l)
+}
+
+// DeleteReplica makes a log a guest, and deletes the data of a replica that its group has removed.
+func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
+	_ = l.env.Host.NodeHost().StopShard(l.groupID) // it has stopped by itself if it has applied its removal
+	if err := l.dropReplica(); err != nil {
+		return err
+	}
+	l.moveBetween(l.groups.hosted, l.groups.proxied)
+	select {
+	case <-l.replica.Closed():
+	case <-ctx.Done():
+		return ctx.Err() // the next start deletes it
+	}
+	l.replica.Bodies().Close()
+	for {
+		err := l.env.Host.NodeHost().RemoveData(l.groupID, id)
+		if !errors.Is(err, dragonboat.ErrShardNotStopped) {
+			l.env.Logger.Debug("a replica was deleted", "shard", l.groupID)
+			return err
+		}
+		if err := l.env.Stopper.SleepContext(ctx, l.env.Timing.RTT/5); err != nil {
+			return err
+		}
+	}
+}
+
+// dropReplica makes a log a guest whose machine is empty, and gets no entries.
+func (l *Log) dropReplica() error {
+	r := l.replica
+	if l.Sharer() == nil {
+		return errors.New("it is stored on other nodes, and its machine is no engine.Sharer")
+	}
+	r.Lock()
+	defer r.Unlock()
+	r.RetireLocked()
+	if r.DetachedLocked() {
+		return bourse.ErrClosed
+	}
+	l.stepDown()
+	l.server.EndSessions()
+	l.client.Activate(r.CommandsLocked())
+	r.ResetLocked()
+	l.server.ForgetAnswers()
+	l.Poke()
+	return nil
+}
+
+// founding returns how the node's replica of a group starts: with the group's first members, or by joining it. A founder that has started
+// before needs no members.
+//
+// A replica that was added as a non-voting one always starts as such. The library promotes it when it applies that change again.
+func (r *Registry) founding(groupID uint64) (members map[uint64]string, join, nonVoting bool) {
+	replica := r.env.Cluster.ReplicaID(groupID)
+	switch issued, g := layout.IssuedAt(r.env.NodeID, replica), r.env.Cluster.GroupLayout(groupID); {
+	case !r.env.Cluster.Placed():
+	case issued > 1:
+		return nil, true, true
+	case issued == 1 && g != nil:
+		return g.Founders, false, false
+	case issued == 1:
+		return nil, false, false
+	}
+	if table := r.env.Cluster.Table(); table == nil {
+		members = r.env.Cluster.RaftAddresses()
+	} else {
+		members = r.loggedFounders(groupID)
+		if members == nil {
+			members = table.Origin
+		}
+	}
+	if _, founder := members[replica]; founder {
+		return members, false, false
+	}
+	return nil, true, !r.env.Cluster.AddedAsVoter(groupID)
+}
+
+func (r *Registry) loggedFounders(groupID uint64) map[uint64]string {
+	first := r.Hosted(1)
+	if first == nil || groupID == 1 {
+		return nil
+	}
+	first.replica.Lock()
+	defer first.replica.Unlock()
+	r.env.AdoptTable(first.replica.MemberTable())
+	return first.replica.FoundersLocked(groupID)
+}
+
+// keepBodiesInLog must be called when the node is running, and before the log is in Registry.hosted.
+func (l *Log) keepBodiesInLog() {
+	if store := l.env.Host.LogStore(); store != nil {
+		env := bodystore.Env{Log: store, Cache: &l.groups.cache, Space: l.env.Space, Packing: l.env.Compaction}
+		l.replica.SetBodies(bodystore.NewInLog(env, raftio.GetNodeInfo(l.groupID, l.env.Cluster.ReplicaID(l.groupID))))
+	}
+}
+
+// attach gives a log its replica.
+func (r *Registry) attach(ctx context.Context, l *Log) error {
+	if err := r.startReplica(ctx, l); err != nil {
+		return err
+	}
+	if l.session == nil {
+		l.session = r.env.Host.NodeHost().GetNoOPSession(l.groupID)
+	}
+	if found, err := r.env.Host.NodeHost().GetLogReader(l.groupID); err == nil { // once, since it waits while other replicas start
+		reader := logReader(found)
+		l.reader.Store(&reader)
+	}
+	return nil
+}
+
+// wakeUp starts the replica of a log that was opened before the Raft host ran. Its machine gets the directory's data, if any, as a
+// follower gets a leader's.
+func (l *Log) wakeUp() {
+	l.replicaMu.Lock()
+	defer l.replicaMu.Unlock()
+	stores, err := l.groups.prepareLog(l)
+	if stores {
+		l.moveBetween(l.groups.dormant, l.groups.hosted)
+		err = l.groups.attach(context.Background(), l)
+	} else {
+		l.moveBetween(l.groups.dormant, l.groups.proxied)
+	}
+	l.env.Events.ReplicaChanged()
+	if err != nil && !errors.Is(err, bourse.ErrClosed) {
+		l.env.Exit(fmt.Errorf("replicate: open shard %d: %w", l.groupID, err))
+	}
+	l.dormant = nil
+}
+
+// startReplica starts the Raft replica and waits until its snapshot is restored.
+func (r *Registry) startReplica(ctx context.Context, l *Log) error {
+	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
+	result, settings := make(chan error, 1), rafthost.ReplicaConfig(l.groupID, r.env.Cluster.ReplicaID(l.groupID))
+	if r.env.ReplicaConfig != nil {
+		r.env.ReplicaConfig(&settings)
+	}
+	if r.env.Cluster.Placed() {
+		settings.HeartbeatRTT = rafthost.SparseHeartbeatRTT
+	}
+	members, join, nonVoting := r.founding(l.groupID)
+	settings.IsNonVoting = nonVoting
+	for {
+		go func() { // ends when the replica is ready or stopped; waited for below
+			result <- r.env.Host.NodeHost().StartConcurrentReplica(members, join, factory, settings)
+		}()
+		var err error
+		select {
+		case err = <-result:
+		case <-ctx.Done():
+			return r.abandon(l, result, ctx.Err())
+		case <-r.env.Stopper.Done():
+			return r.abandon(l, result, bourse.ErrClosed)
+		}
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, dragonboat.ErrShardAlreadyExist) {
+			return r.replicaError(err)
+		}
+		// The library has not finished closing the previous replica.
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.env.Stopper.Done():
+			return bourse.ErrClosed
+		}
+	}
+}
+
+// abandon stops a replica that may still be starting.
+func (r *Registry) abandon(l *Log, result <-chan error, why error) error {
+	for {
+		_ = r.env.Host.NodeHost().StopShard(l.groupID) // an error means that there is no replica yet
+		select {
+		case err := <-result:
+			if err == nil {
+				_ = r.env.Host.NodeHost().StopShard(l.groupID)
+				l.awaitClosed()
+			}
+			return why
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+// replicaError converts an error of starting a replica to an error of package bourse.
+func (r *Registry) replicaError(err error) error {
+	switch {
+	case errors.Is(err, dragonboat.ErrClosed):
+		return bourse.ErrClosed
+	case errors.Is(err, dragonboat.ErrInvalidShardSettings):
+		return r.env.OtherMembers()
+	case errors.Is(err, dragonboat.ErrReplicaRemoved):
+		return fmt.Errorf("%w: this node was removed from the shard", bourse.ErrForeignDir)
+	}
+	return fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+}
+
+// TryLockReplica takes the lock that lets one goroutine at a time add, delete or move the replica of the log. It returns false if the lock is
+// held. Otherwise some goroutine must call UnlockReplica.
+func (l *Log) TryLockReplica() bool { return l.replicaMu.TryLock() }
+
+// UnlockReplica releases the lock of TryLockReplica.
+func (l *Log) UnlockReplica() { l.replicaMu.Unlock() }

@@ -1,0 +1,196 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/group"
+)
+
+// # Catching up
+//
+// A replica cannot tell from its own log that it is behind. So a node asks: a read index that succeeds shows that the group has a majority,
+// and that this replica has applied all that was committed before. That also works with members of earlier releases. Each read makes the
+// leader send to followers that are behind, see flowcontrol.Throttle, so a node asks only where it has a reason to doubt:
+//
+//   - the group is new here, its leader has changed, or many of its entries wait to be applied;
+//   - for all groups: the node has lost its majority, was paused, or has stored less than another member had a round ago.
+//
+// A node has caught up while its last complete round is recent. So an election or a new group does not make it flap.
+
+// progress is how far this node has caught up. Its methods may be called concurrently.
+type progress struct {
+	mu       sync.Mutex // guards below; leaf
+	complete time.Time  // the end of the last round in which all groups had caught up; zero: none since the start or since lose
+	why      string     // why the last round was not complete
+	stored   uint64     // the sum of the last indexes of all groups
+	lag      uint64
+}
+
+// caughtUp reports whether a complete round has ended within the given time, and otherwise why not.
+func (p *progress) caughtUp(now time.Time, within time.Duration) (ok bool, why string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.complete.IsZero() && now.Sub(p.complete) < within, p.why
+}
+
+func (p *progress) figures() (stored, lag uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stored, p.lag
+}
+
+// lose is called when this node reaches no majority, and so may miss entries.
+func (p *progress) lose() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.complete = time.Time{}
+}
+
+// ended notes the result of a round. why is empty if it was complete.
+func (p *progress) ended(now time.Time, why string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.why = why
+	if why == "" {
+		p.complete = now
+	}
+}
+
+// caughtUpFor is how long a complete round counts. It is longer than an election and a read that times out in it.
+func (h *Monitor) caughtUpFor() time.Duration { return 3 * h.env.Timing.Request() }
+
+// readsAtOnce limits the groups that a round asks at the same time.
+const readsAtOnce = 16
+
+// catchUpCheck is the state of watchProgress.
+type catchUpCheck struct {
+	h        *Monitor
+	verified map[Group]uint64 // group.Log.changes before the last read that succeeded
+	target   uint64           // the most that another member had stored in the last round
+}
+
+// watchProgress runs rounds until ctx ends.
+func (h *Monitor) watchProgress(ctx context.Context) {
+	c, p := catchUpCheck{h: h}, &h.progress
+	for was := false; ; {
+		if is, _ := p.caughtUp(time.Now(), h.caughtUpFor()); was && !is {
+			c.verified = nil
+			was = false
+		}
+		why, pause := c.round(ctx), h.env.Timing.Election()
+		p.ended(time.Now(), why)
+		if why != "" {
+			pause = 2 * h.env.Timing.RTT
+		} else if !was {
+			was = true
+			h.env.Announce()
+		}
+		if !h.env.Stopper.Sleep(pause) {
+			return
+		}
+	}
+}
+
+// round returns why this node has not caught up, or "" if it has.
+func (c *catchUpCheck) round(ctx context.Context) (why string) {
+	if !c.h.env.Running() || !c.h.env.Identity.Votes() {
+		return "it does not take part in the cluster yet"
+	}
+	// Neither a replica that is being filled nor a group without a majority keeps the node from serving the other queues.
+	logs := slices.DeleteFunc(c.h.env.Groups(), func(l Group) bool { return l.Proxied() || c.h.env.Cluster.Stalled(l.ID()) })
+	c.measure(logs)
+	if len(logs) == 0 || logs[0].ID() != 1 {
+		return "no broker has opened it yet"
+	}
+	if c.verify(ctx, logs[:1]) > 0 { // first, since it says which other groups there are
+		return "it is behind in the metadata group"
+	}
+	if missing := c.h.unopened(logs[0]); missing > 0 {
+		return fmt.Sprintf("it has not opened %d of its Raft groups yet", missing)
+	}
+	if left := c.verify(ctx, logs[1:]); left > 0 {
+		return fmt.Sprintf("it is behind in %d of %d Raft groups", left, len(logs))
+	}
+	return ""
+}
+
+// measure updates the figures, and forgets the reads that are in doubt.
+func (c *catchUpCheck) measure(logs []Group) {
+	var stored, lag uint64
+	verified := make(map[Group]uint64, len(logs))
+	for _, l := range logs {
+		before, last := l.StoredRange()
+		unapplied := last - min(last, max(before, l.AppliedIndex()))
+		if c.h.env.Cluster.Placed() && l.ID() != 1 { // the members store different groups, so each is compared with its leader
+			unapplied += c.h.env.Cluster.LedGroup(l.ID()).Index - min(c.h.env.Cluster.LedGroup(l.ID()).Index, last)
+			last = 0
+		}
+		stored = stored + last
+		lag = lag + unapplied
+		if at, ok := c.verified[l]; ok && at == l.LeaderChanges() && unapplied <= group.MaxLag && !l.IsRestoring() {
+			verified[l] = at
+		}
+	}
+	if stored < c.target {
+		lag += c.target - stored
+		clear(verified)
+	}
+	c.verified = verified
+	c.target = 0
+	for _, id := range c.h.env.Cluster.Others() {
+		if v := c.h.env.Peers.View(id); v.Exchanges() && v.Hello != nil {
+			c.target = max(c.target, v.Hello.Progress.Stored)
+		}
+	}
+	p := &c.h.progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stored = stored
+	p.lag = lag
+}
+
+// unopened counts the groups that the metadata group has, and that have no log here.
+func (h *Monitor) unopened(first Group) (missing int) {
+	catalogue, ok := first.Machine().(engine.Catalogue)
+	if !ok {
+		return 0
+	}
+	for _, groupID := range catalogue.Shards() {
+		if !h.env.IsOpen(groupID) {
+			missing++
+		}
+	}
+	return missing
+}
+
+// verify asks the groups that are in doubt, and returns how many still are. It stops early if one does not answer.
+func (c *catchUpCheck) verify(ctx context.Context, logs []Group) (left int) {
+	doubted := slices.DeleteFunc(slices.Clone(logs), func(l Group) bool {
+		_, verified := c.verified[l]
+		return verified
+	})
+	for len(doubted) > 0 && left == 0 {
+		some := doubted[:min(len(doubted), readsAtOnce)]
+		doubted = doubted[len(some):]
+		changes, read := make([]uint64, len(some)), make([]bool, len(some))
+		var reads sync.WaitGroup
+		for i, l := range some {
+			changes[i] = l.LeaderChanges()
+			reads.Go(func() { read[i] = l.VerifyCaughtUp(ctx) }) // ends by its timeout; waited for below
+		}
+		reads.Wait()
+		for i, l := range some {
+			if read[i] {
+				c.verified[l] = changes[i]
+			} else {
+				left++
+			}
+		}
+	}
+	return left + len(doubted)
+}

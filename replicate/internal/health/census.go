@@ -1,0 +1,191 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// census is the state of all members at one moment, as one node sees it.
+type census struct {
+	self    uint64
+	joins   bool     // the members can change
+	behind  string   // why self has not caught up
+	members []Member // by ascending node
+}
+
+// Member is the state of one member.
+type Member struct {
+	engine.MemberStats
+	Votes   bool     // it counts towards a majority, though perhaps only after it has caught up
+	spare   bool     // it is not one of the voters, or not any more
+	earlier bool     // it does not say whom it reaches
+	reaches []uint64 // the members with which it exchanges Raft messages
+
+	Drained          bool // for membership.Status
+	AnnouncedAddress string
+	Expect           int
+	Headroom         int64 // for placement.Node
+}
+
+// Limits for what a hello contributes to MemberStats.
+const (
+	maxAddressShown  = 300
+	maxFeaturesShown = 64
+	maxFeatureShown  = 64
+)
+
+// Census returns the state of all members.
+func (h *Monitor) Census(now time.Time) census {
+	c := census{self: h.env.NodeID, joins: h.env.Joins}
+	_, c.behind = h.progress.caughtUp(now, h.caughtUpFor())
+	table, changes := h.env.Cluster.Table(), map[uint64]string{}
+	for _, id := range slices.Sorted(maps.Keys(h.env.Cluster.Members())) {
+		v := peers.View{Node: id, Address: h.env.Address, Contact: peers.Up, Heard: now}
+		if id == c.self {
+			v.Hello = &peers.Hello{
+				Address: v.Address, Expect: h.env.Expect, Features: h.env.Features(), Space: h.env.Space(), Progress: h.ownProgress(now),
+				Zone: h.env.Zone,
+			}
+		} else {
+			v = h.env.Peers.View(id)
+			v.Address = cmp.Or(v.Address, h.env.Cluster.Members()[id])
+			if table != nil && v.Contact == peers.Refused && v.IsHeld() {
+				v.Contact = peers.Gone // another node has its address
+			} else if !h.env.Identity.Votes() && v.IsHeld() && v.Hello != nil && v.Hello.Progress.Votes {
+				v.Refusal = nil // it is this node that is kept out, so the member is as well as it says
+			} else if h.env.Identity.Votes() && v.Refusal == nil && !h.env.Identity.Carries(id) {
+				v.Refusal = &peers.Refusal{Kind: peers.Held}
+			}
+		}
+		c.members = append(c.members, memberOf(v, now))
+		if v.Exchanges() && v.Hello != nil {
+			maps.Copy(changes, v.Hello.Progress.Changes)
+		}
+	}
+	if table != nil {
+		for i := range c.members {
+			c.members[i].applyTable(table, changes[c.members[i].Node])
+		}
+	}
+	return c
+}
+
+// applyTable adds what the table says about a member. progress is from the leader of the metadata group, and may lag behind the table.
+func (s *Member) applyTable(table *membership.Table, progress string) {
+	m, _ := table.Member(s.Node)
+	s.Zone = cmp.Or(s.Zone, m.Zone)
+	s.spare = m.Role != membership.Voter
+	if s.spare {
+		s.Role = engine.RoleSpare
+	}
+	s.Change = problems.Printable(progress, problems.MaxTextBytes)
+	if s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
+		s.Change = clustermap.StageOf(m)
+	}
+}
+
+func memberOf(v peers.View, now time.Time) Member {
+	s := Member{earlier: v.EarlierRelease, MemberStats: engine.MemberStats{
+		Node: v.Node, Address: problems.Printable(v.Address, maxAddressShown), LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1,
+		Role: engine.RoleVoter,
+	}}
+	if !v.Heard.IsZero() {
+		s.LastContact = max(0, now.Sub(v.Heard))
+	}
+	var h peers.Hello
+	if v.Hello != nil && !v.EarlierRelease {
+		h = *v.Hello
+		s.Lag = int64(min(h.Progress.Lag, math.MaxInt64))
+		s.reaches = h.Progress.Reaches
+	}
+	s.Zone = h.Zone
+	s.Headroom = diskspace.Unlimited
+	if h.Space.Total > 0 {
+		s.DiskFree = max(0, h.Space.Free)
+		s.DiskTotal = h.Space.Total
+		s.Headroom = h.Space.Headroom
+	}
+	for _, feature := range h.Features[:min(len(h.Features), maxFeaturesShown)] {
+		if !strings.HasPrefix(feature, peers.RequiredMark) {
+			s.Features = append(s.Features, problems.Printable(feature, maxFeatureShown))
+		}
+	}
+	switch answers := v.Contact == peers.Up || v.Contact == peers.Refused; {
+	case !answers:
+		s.State = engine.MemberDown
+	case v.Exchanges() && v.EarlierRelease:
+		s.State = engine.MemberUp
+		s.Votes = true
+	case v.IsHeld(), v.Exchanges() && !h.Progress.Votes:
+		s.State = engine.MemberJoining
+	case !v.Exchanges():
+		s.State = engine.MemberRefused
+	case h.Space.Degraded:
+		s.State = engine.MemberDegraded
+	case h.Progress.Leaving:
+		s.State = engine.MemberLeaving
+		s.Votes = true
+	case !h.Progress.CaughtUp:
+		s.State = engine.MemberCatchingUp
+		s.Votes = true
+	default:
+		s.State = engine.MemberUp
+		s.Votes = true
+	}
+	s.Drained = h.Progress.Drained
+	s.AnnouncedAddress = h.Address
+	s.Expect = h.Expect
+	return s
+}
+
+// voterCount counts the voters, whether they are running or not.
+func (c census) voterCount() int { return c.count(func(m Member) bool { return !m.spare }) }
+
+func (c census) majority() int { return c.voterCount()/2 + 1 }
+
+// HasMajority reports whether the node reaches a majority of the voters.
+func (c census) HasMajority() bool { return c.votingCount() >= c.majority() }
+
+// All returns the members in the order of their ids.
+func (c census) All() []Member { return c.members }
+
+func (c census) count(is func(Member) bool) (n int) {
+	for _, m := range c.members {
+		if is(m) {
+			n++
+		}
+	}
+	return n
+}
+
+func (c census) votingCount() int { return c.count(func(m Member) bool { return m.Votes && !m.spare }) }
+
+func (c census) up() int {
+	return c.count(func(m Member) bool { return m.State == engine.MemberUp && !m.spare })
+}
+
+// notUp names the voters that are not up, except one, such as ": node 2 is down, node 3 is catching up".
+func (c census) notUp(except uint64) string {
+	var all []string
+	for _, m := range c.members {
+		if m.State != engine.MemberUp && m.Node != except && !m.spare {
+			all = append(all, fmt.Sprintf("node %d is %s", m.Node, strings.ReplaceAll(string(m.State), "_", " ")))
+		}
+	}
+	if len(all) == 0 {
+		return ""
+	}
+	return ": " + strings.Join(all, ", ")
+}

@@ -1,0 +1,141 @@
+package health
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Monitor finds out whether a node has caught up, and which problems its cluster has. Its methods may be called concurrently.
+type Monitor struct {
+	env      Env
+	progress progress
+}
+
+// Env is what a health needs from its node.
+type Env struct {
+	// These are from the node's Config.
+	NodeID  uint64
+	Address string
+	Zone    string
+	Joins   bool
+	Expect  int
+	Timing  timing.Timeouts
+
+	Cluster  *clustermap.Map
+	Peers    *peers.Table
+	Problems *problems.List
+	Stopper  *stopper.Stopper
+	Identity Identity
+
+	// Groups returns the groups of which the node has a replica, in ascending order.
+	Groups func() []Group
+
+	// IsOpen reports whether the node has a log of a group, with or without a replica.
+	IsOpen func(groupID uint64) bool
+
+	Running  func() bool              // Dragonboat has started
+	Leaving  func() bool              // the node is giving up its leaderships
+	Drained  func() bool              // it is being removed, and its broker has shut down
+	Features func() []string          // as in its hellos
+	Space    func() peers.SpaceReport // likewise
+	Changes  func() map[uint64]string // see peers.ProgressReport.Changes
+
+	// Announce sends a hello to all members now.
+	Announce func()
+}
+
+// Identity says whose data may vote. roster implements it, and describes the methods.
+type Identity interface {
+	Votes() bool
+	Carries(node uint64) bool
+	State() (identity.Record, identity.Status)
+}
+
+// Group is a Raft group of which the node has a replica. group.Log implements it, and describes the methods.
+type Group interface {
+	ID() uint64
+	Machine() bourse.Machine
+	Proxied() bool
+	StoredRange() (before, last uint64)
+	AppliedIndex() uint64
+	IsRestoring() bool
+	LeaderChanges() uint64
+	VerifyCaughtUp(ctx context.Context) bool
+}
+
+// New returns a monitor whose node has not caught up yet.
+func New(env Env) *Monitor { return &Monitor{env: env} }
+
+// CaughtUp reports whether the node has lately had all that was committed in its groups.
+func (h *Monitor) CaughtUp(now time.Time) bool {
+	ok, _ := h.progress.caughtUp(now, h.caughtUpFor())
+	return ok
+}
+
+// peers.ProgressReport returns the section of a hello that says how far the node has caught up, and which problems it has found.
+func (h *Monitor) ProgressReport() peers.ProgressReport {
+	r := h.ownProgress(time.Now())
+	r.Problems = toReport(h.env.Problems.All())
+	return r
+}
+
+// toReport returns as many of the problems as fit a hello.
+func toReport(all []problems.Problem) (told []peers.ReportedProblem) {
+	size := 0
+	for _, p := range all[:min(len(all), maxReportedProblems)] {
+		text, _ := json.Marshal(p.Text) // a string cannot fail
+		size += len(text)
+		if size > MaxReportedBytes {
+			break
+		}
+		told = append(told, peers.ReportedProblem{Kind: p.Kind, Node: p.Node, Text: p.Text})
+	}
+	return told
+}
+
+// ownProgress is peers.ProgressReport without the problems.
+func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
+	r := peers.ProgressReport{Votes: h.env.Running() && h.env.Identity.Votes(), Leaving: h.env.Leaving() || h.env.Stopper.Stopped()}
+	r.CaughtUp = h.CaughtUp(now)
+	r.Drained = h.env.Drained()
+	r.Changes = h.env.Changes()
+	r.Stored, r.Lag = h.progress.figures()
+	for _, id := range h.env.Cluster.Others() {
+		if h.env.Peers.View(id).Exchanges() {
+			r.Reaches = append(r.Reaches, id)
+		}
+	}
+	return r
+}
+
+// Run raises and clears the problems that follow from the state of the members, until Close.
+func (h *Monitor) Run() {
+	h.env.Stopper.Go(func() { h.watchProgress(h.env.Stopper.Context()) }) // until Close, which waits for it
+	w := problemWatch{problems: h.env.Problems, grace: max(problemGrace, 3*h.env.Timing.Election())}
+	for h.env.Stopper.Sleep(4 * h.env.Timing.RTT) {
+		now := time.Now()
+		var views []peers.View
+		for _, id := range h.env.Cluster.Others() {
+			views = append(views, h.env.Peers.View(id))
+		}
+		if !slices.ContainsFunc(views, func(v peers.View) bool { return v.Contact != peers.Untried }) {
+			continue // it has no peers, or has not tried them yet
+		}
+		c := h.Census(now)
+		if !c.HasMajority() {
+			h.progress.lose()
+		}
+		w.judge(c, views, now)
+		w.adoptReported(c, views, now)
+	}
+}

@@ -1,0 +1,173 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+const (
+	// problemGrace is how long a state must last to be a problem, so that a lost ping or an election is none.
+	problemGrace = 3 * time.Second
+	// These limit the problems in a hello, and their texts as JSON.
+	maxReportedProblems = 16
+	MaxReportedBytes    = peers.MaxHelloBytes / 4
+)
+
+// problemWatch turns states that last into problems.
+type problemWatch struct {
+	problems *problems.List
+	grace    time.Duration
+
+	own   map[problems.Key]streak
+	heard map[problems.Key]time.Time // since when another member reports it
+}
+
+// streak follows one state.
+type streak struct {
+	since time.Time // zero: it does not hold
+	ended bool      // there was a moment since the start when it did not hold
+}
+
+// lasts notes whether a state holds now, and reports whether it has held for long enough to be a problem.
+func (w *problemWatch) lasts(key problems.Key, holds bool, now time.Time) bool {
+	if w.own == nil {
+		w.own = map[problems.Key]streak{}
+	}
+	s := w.own[key]
+	if !holds {
+		s = streak{ended: true}
+	} else if s.since.IsZero() {
+		s.since = now
+	}
+	w.own[key] = s
+	return holds && (s.ended && now.Sub(s.since) >= w.grace || now.Sub(s.since) >= timing.StartGrace)
+}
+
+func (w *problemWatch) set(key problems.Key, raised bool, text func() string) {
+	if raised {
+		w.problems.Raise(key.Kind, key.Node, text())
+	} else {
+		w.problems.Clear(key.Kind, key.Node)
+	}
+}
+
+// judge raises and clears unreachable, no_majority and at_risk. views are those of the other members.
+func (w *problemWatch) judge(c census, views []peers.View, now time.Time) {
+	found := w.problems.All()
+	for _, v := range views {
+		key := problems.Key{Kind: problems.Unreachable, Node: v.Node}
+		explained := v.Contact == peers.Refused &&
+			slices.ContainsFunc(found, func(p problems.Problem) bool { return p.Node == v.Node && p.Kind != problems.Unreachable })
+		w.set(key, w.lasts(key, v.Contact != peers.Up, now) && !explained, func() string { return unreachableText(c.self, v) })
+	}
+	key, lacks := problems.Key{Kind: problems.NoMajority, Node: c.self}, c.votingCount() < c.majority()
+	stops := w.lasts(key, lacks, now)
+	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
+	key = problems.Key{Kind: problems.AtRisk, Node: 0}
+	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
+	risks := w.lasts(key, c.voterCount() > 1 && c.up() <= c.majority() && !stops, now)
+	crowded := c.crowdedZone()
+	if zoned := w.lasts(problems.Key{Kind: problems.AtRisk, Node: c.self}, crowded != "", now); zoned && !risks && !lacks {
+		w.problems.Raise(key.Kind, key.Node, crowded)
+		return
+	}
+	w.set(key, risks && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
+}
+
+// crowdedZone describes a zone whose loss would stop the cluster, although there are zones enough to survive it; "": there is none.
+func (c census) crowdedZone() string {
+	voters := map[string]int{}
+	for _, m := range c.members {
+		if m.Zone != "" {
+			voters[m.Zone] = c.count(func(o Member) bool { return o.Zone == m.Zone && !o.spare })
+		}
+	}
+	for _, zone := range slices.Sorted(maps.Keys(voters)) {
+		if len(voters) >= 3 && voters[zone] > 1 && c.voterCount()-voters[zone] < c.majority() {
+			return fmt.Sprintf("the loss of zone %q stops the cluster: it has %d of the %d voters. Let one of them leave, so that a spare "+
+				"of another zone takes its place, and then add it again", zone, voters[zone], c.voterCount())
+		}
+	}
+	return ""
+}
+
+// majorityRemedy says how to get a majority back. Members that answer need neither a start nor a network.
+func (c census) majorityRemedy() string {
+	down := c.count(func(m Member) bool { return m.State == engine.MemberDown })
+	switch {
+	case c.joins:
+		return "Start the missing members with their volumes, or repair the network. If the data of a majority is lost for good, " +
+			"use replicate.Recover, or bourse-node recover (to get it: git clone https://github.com/boursemq/bourse && " +
+			"go install -C bourse/replicate ./cmd/bourse-node)"
+	case down == 0:
+		return "All members answer; the other problems say why too few of them vote"
+	case c.votingCount()+down < c.voterCount():
+		return "Start the missing members, or repair the network; the other problems say why some that answer do not vote"
+	}
+	return "Start the missing members, or repair the network"
+}
+
+func isAtRisk(p problems.Problem) bool { return p.Kind == problems.AtRisk }
+
+func (c census) atRisk() string {
+	if c.voterCount() == 2 {
+		return "one more failure stops the cluster: a cluster of two needs both members. Run three to survive a failure"
+	}
+	return fmt.Sprintf("one more failure stops the cluster: %d of %d members are up, and a majority is %d%s. "+
+		"Stop no other node until they are back", c.up(), c.voterCount(), c.majority(), c.notUp(0))
+}
+
+func unreachableText(self uint64, v peers.View) string {
+	cause := "it does not answer. Check its machine, its name in DNS, and the network between the two"
+	if v.Contact == peers.Gone {
+		cause = "its port refuses connections. Start its process, or check the address on which it listens"
+	} else if v.Contact == peers.Refused && v.IsHeld() {
+		cause = "another node answers there. Start the member with its volume, or remove it"
+	} else if v.Contact == peers.Refused {
+		cause = "something answers there, but the handshake fails. Compare the Config of both nodes, and read the log of the other"
+	}
+	if v.Failure != nil {
+		cause += fmt.Sprintf(" (%v)", v.Failure)
+	}
+	return fmt.Sprintf("node %d cannot reach node %d at %s: %s", self, v.Node, v.Address, cause)
+}
+
+// adoptReported takes over the problems that other members report. They too must last, since the first hello after a restart or a partition
+// still tells of that. The time counts from when this node no longer has the problem itself.
+func (w *problemWatch) adoptReported(c census, views []peers.View, now time.Time) {
+	since, lasting := map[problems.Key]time.Time{}, map[problems.Key]engine.Problem{}
+	own := map[problems.Key]bool{}
+	for _, p := range w.problems.All() {
+		own[problems.Key{Kind: p.Kind, Node: p.Node}] = true
+	}
+	for _, v := range views {
+		if v.Hello == nil || v.EarlierRelease || v.Contact != peers.Up {
+			continue
+		}
+		told := v.Hello.Progress.Problems
+		for _, p := range told[:min(len(told), maxReportedProblems)] {
+			if c.count(func(m Member) bool { return m.Node == p.Node }) == 0 {
+				p.Node = 0
+			}
+			key := problems.Key{Kind: p.Kind, Node: p.Node}
+			if _, had := since[key]; had || own[key] || !p.Kind.Valid() {
+				continue
+			}
+			since[key] = cmp.Or(w.heard[key], now)
+			if now.Sub(since[key]) >= w.grace {
+				text := problems.Printable(p.Text, problems.MaxTextBytes)
+				lasting[key] = engine.Problem{Kind: string(p.Kind), Node: p.Node, Reporter: v.Node, Text: text}
+			}
+		}
+	}
+	w.heard = since
+	w.problems.SetReported(lasting)
+}

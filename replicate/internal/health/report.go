@@ -1,0 +1,127 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/placement"
+)
+
+// Report returns the state of the cluster as this node sees it. It does not wait for the network.
+func (h *Monitor) Report() engine.Report {
+	c := h.Census(time.Now())
+	r := engine.Report{Problems: h.env.Problems.WithReported(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
+	if h.env.Cluster.Seeker() != nil {
+		r.NotReady = fmt.Sprintf("node %d is in no cluster yet", c.self) // the probe is public, and the problem has the addresses
+	} else if h.env.Cluster.Removed() {
+		r.NotReady = fmt.Sprintf("node %d was removed from the cluster", c.self)
+		r.NotSafeToStop = ""
+	}
+	if table := h.env.Cluster.Table(); table != nil {
+		r.Voters = table.Voters
+	} else if record, _ := h.env.Identity.State(); len(c.members) == 1 && !record.Blank() {
+		r.Voters = h.env.Expect // as its first table is about to say
+	}
+	for _, m := range c.members {
+		r.Members = append(r.Members, m.MemberStats)
+	}
+	h.reportLayout(&r, c)
+	return r
+}
+
+func (c census) noMajority() string {
+	who := fmt.Sprintf("node %d", c.self)
+	if c.count(func(m Member) bool { return m.Node == c.self && !m.Votes }) > 0 {
+		who += ", which does not vote itself,"
+	}
+	return fmt.Sprintf("%s reaches %d of %d voting members and needs %d%s",
+		who, c.votingCount(), c.voterCount(), c.majority(), c.notUp(c.self))
+}
+
+func (c census) whyNotReady() string {
+	own := c.members[slices.IndexFunc(c.members, func(m Member) bool { return m.Node == c.self })]
+	switch {
+	case own.State == engine.MemberJoining:
+		return fmt.Sprintf("node %d does not vote yet, since it waits to form the cluster or to rejoin it%s", c.self, c.notUp(c.self))
+	case own.State == engine.MemberDegraded:
+		return fmt.Sprintf("the disk of node %d is too full to store entries", c.self)
+	case own.State == engine.MemberLeaving:
+		return fmt.Sprintf("node %d is shutting down", c.self)
+	case c.votingCount() < c.majority():
+		return c.noMajority()
+	case own.State != engine.MemberUp:
+		return fmt.Sprintf("node %d has not caught up: %s", c.self, cmp.Or(c.behind, "it was out of touch"))
+	}
+	return ""
+}
+
+// whyNotSafe looks for another member that could lead without this node: one that is up, and reaches enough others that are.
+func (c census) whyNotSafe() string {
+	spare := c.count(func(m Member) bool { return m.Node == c.self && m.spare }) > 0
+	if len(c.members) == 1 || spare { // there is nothing to wait for, as in a single process
+		return ""
+	}
+	if c.voterCount() == 1 {
+		return fmt.Sprintf("node %d is the only voter, and the spares stop without it", c.self)
+	}
+	if c.voterCount() == 2 {
+		return "a cluster of two members stops when either of them does"
+	}
+	stays := func(m Member) bool { return m.Node != c.self && m.State == engine.MemberUp && !m.spare }
+	if left := c.count(stays); left < c.majority() {
+		return fmt.Sprintf("without node %d only %d of %d members would be up, and a majority is %d%s",
+			c.self, left, c.voterCount(), c.majority(), c.notUp(c.self))
+	}
+	reaches := func(a, b Member) bool { return a.earlier || slices.Contains(a.reaches, b.Node) }
+	for _, m := range c.members {
+		followers := c.count(func(f Member) bool { return stays(f) && f.Node != m.Node && reaches(m, f) && reaches(f, m) })
+		if stays(m) && 1+followers >= c.majority() {
+			return ""
+		}
+	}
+	return fmt.Sprintf("the members other than node %d do not reach each other", c.self)
+}
+
+// reportLayout adds the layout to a report that has its members.
+func (h *Monitor) reportLayout(r *engine.Report, c census) {
+	table, l := h.env.Cluster.Table(), h.env.Cluster.Layout()
+	if !h.env.Cluster.Placed() {
+		return
+	}
+	r.Replicas = table.Replicas
+	r.MovesPaused = l != nil && l.Paused
+	seats, up := map[uint64]int{}, map[uint64]bool{}
+	for _, m := range c.members {
+		up[m.Node] = m.State == engine.MemberUp
+	}
+	stops := 0
+	for _, g := range l.All() {
+		for _, s := range g.Seats {
+			if s.Live(table) {
+				seats[s.Node]++
+			}
+		}
+		if m := g.Move; m != nil {
+			move := placement.Move{Group: g.ID, From: m.From.Node, To: m.To.Node, Reason: m.Reason}
+			r.Moves = append(r.Moves, engine.Move{
+				Group: g.ID, From: move.From, To: move.To, Reason: string(m.Reason), Text: move.String(), Since: time.UnixMilli(m.Since),
+			})
+		}
+		// A group with one replica stops with its node whenever that is, so there is nothing to wait for.
+		if len(g.Seats) > 1 && slices.ContainsFunc(g.Seats, func(s layout.Seat) bool { return s.Node == c.self }) &&
+			g.HasMajority(table, h.env.Cluster.MayBeUp) && !g.HasMajority(table, func(node uint64) bool { return up[node] && node != c.self }) {
+			stops++
+		}
+	}
+	for i := range r.Members {
+		r.Members[i].Replicas = seats[r.Members[i].Node]
+	}
+	if stops > 0 && r.NotSafeToStop == "" {
+		r.NotSafeToStop = fmt.Sprintf("without node %d, %d Raft groups would have too few replicas that are up and have caught up",
+			c.self, stops)
+	}
+}

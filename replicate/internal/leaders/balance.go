@@ -1,0 +1,143 @@
+package leaders
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+const (
+	roundElections = 2   // a round takes so many of the shortest elections: a second by default
+	minPause       = 5   // rounds for which a node takes nothing after the first attempt that has failed
+	maxPause       = 600 // rounds for which a node takes nothing after attempts that have failed
+	takenInRound   = 8   // groups that a node takes in one round at most
+)
+
+// Balancer moves the leadership of groups to and from its node. Its methods may be called concurrently, except where they say otherwise.
+type Balancer struct {
+	env       BalancerEnv
+	pause     atomic.Int64 // rounds until the node takes groups again
+	leaveOnce sync.Once
+
+	// owned by the caller of relieve
+	moved map[uint64]time.Time // when this node last tried to move the leader of each group
+	turn  int                  // counts offers of a group, so that the members get them in turn
+}
+
+// BalancerEnv is what a balancer needs from its node.
+type BalancerEnv struct {
+	NodeID  uint64
+	Timing  timing.Timeouts
+	Cluster *clustermap.Map
+	Groups  *group.Registry
+	Stopper *stopper.Stopper
+
+	// KeepLeaders reports whether the node must take no group for the sake of balance.
+	KeepLeaders func() bool
+}
+
+// NewBalancer returns the balancer of a node.
+func NewBalancer(env BalancerEnv) *Balancer {
+	return &Balancer{env: env, moved: map[uint64]time.Time{}}
+}
+
+// HandOver starts to transfer all leaderships of this node to others, and returns immediately. Only the first call has an effect.
+func (b *Balancer) HandOver() {
+	b.leaveOnce.Do(func() {
+		b.env.Groups.Leave(successors(b.env.NodeID, b.env.Cluster.OtherVotersIn, b.survey(b.env.Groups.AllHosted())))
+	})
+}
+
+// survey returns the state of each log, followed by that of the groups which only other nodes store.
+func (b *Balancer) survey(logs []*group.Log) []group.View {
+	seats := make([]group.View, len(logs))
+	for i, l := range logs {
+		seats[i] = l.View()
+	}
+	for _, g := range b.env.Cluster.Layout().All() {
+		if led := b.env.Cluster.LedGroup(g.ID); led.Leader != 0 && b.env.Groups.Hosted(g.ID) == nil {
+			seats = append(seats, group.View{GroupID: g.ID, Leader: led.Leader, Load: led.Load, Stays: true})
+		}
+	}
+	return seats
+}
+
+// measure ends a round for all groups.
+func (b *Balancer) measure(round time.Duration) {
+	b.pause.Add(-1)
+	for _, l := range b.env.Groups.AllHosted() {
+		l.Measure(round)
+	}
+}
+
+// Run measures and takes groups over, round after round, until Close.
+func (b *Balancer) Run() {
+	pause := 0 // in rounds
+	for last := time.Now(); b.env.Stopper.Sleep(roundElections * b.env.Timing.Election()); {
+		now := time.Now()
+		b.measure(now.Sub(last))
+		last = now
+		switch {
+		case b.env.KeepLeaders(), b.pause.Load() > 0:
+		case b.takeShare():
+			pause /= 2
+		default:
+			pause = min(max(2*pause, minPause), maxPause)
+			b.pause.Store(int64(pause) + 1)
+		}
+	}
+}
+
+// takeShare takes over groups, one after the other. It returns false if one was held up in vain.
+func (b *Balancer) takeShare() bool {
+	for range takenInRound {
+		l, term := b.nextToTake()
+		if l == nil || !l.KeepsUp() {
+			break
+		}
+		l.WantLead(term)
+		moved := false
+		for end := time.Now().Add(b.env.Timing.Transfer()); !moved && time.Now().Before(end) && b.env.Stopper.Sleep(b.env.Timing.RTT); {
+			_, now := l.LedBy()
+			moved = now > term
+		}
+		if !moved {
+			l.HoldLeader() // so that other groups are tried first
+			return false
+		}
+	}
+	return true
+}
+
+// nextToTake returns the log that this node should lead, and the term of the present leader; nil: there is none.
+func (b *Balancer) nextToTake() (*group.Log, uint64) {
+	logs := slices.DeleteFunc(b.env.Groups.AllHosted(), func(l *group.Log) bool { return l.Proxied() || b.env.Cluster.Stalled(l.ID()) })
+	var sets [][]uint64
+	if len(logs) > 0 && logs[0].ID() == 1 {
+		if catalogue, ok := logs[0].Machine().(antiAffinity); ok {
+			sets = catalogue.Apart()
+		}
+	}
+	for seats := b.survey(logs); !b.env.Groups.IsLeaving(); {
+		groupID := choose(b.env.NodeID, seats, sets...)
+		i := slices.IndexFunc(seats, func(s group.View) bool { return s.GroupID == groupID })
+		if i < 0 {
+			break
+		}
+		if leader, term := logs[i].LedBy(); leader == seats[i].Leader {
+			return logs[i], term
+		}
+		seats[i].Stays = true
+	}
+	return nil, 0
+}
+
+// antiAffinity is what the machine of the metadata group may have: sets of groups that should be led by different nodes. Those are the Raft groups
+// of a queue with Shards.
+type antiAffinity interface{ Apart() [][]uint64 }

@@ -1,0 +1,217 @@
+package leaders
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Failover starts elections as soon as the process of a leader has ended. Anyone may call peers.LossReport and campaign.
+type Failover struct {
+	env    FailoverEnv
+	report atomic.Pointer[peers.LossReport] // never modified; nil means empty
+
+	// owned by Run
+	starts  map[uint64]uint64  // the last accepted peers.Hello.Start, by node
+	orphans map[uint64]*orphan // by group
+}
+
+// FailoverEnv is what a failover needs from its node.
+type FailoverEnv struct {
+	NodeID  uint64
+	Timing  timing.Timeouts
+	Logger  *slog.Logger
+	Cluster *clustermap.Map
+	Peers   *peers.Table
+	Stopper *stopper.Stopper
+	Host    FailoverHost
+
+	// Groups returns the groups of which the node has a replica, and Group one of them, or nil.
+	Groups func() []FailoverGroup
+	Group  func(groupID uint64) FailoverGroup
+
+	Space   func() peers.SpaceReport // the node's own disk
+	Leaving func() bool              // the node is giving up its leaderships
+
+	// Inject passes messages to the node's replicas as if another node had sent them.
+	Inject func([]pb.Message)
+
+	// Announce sends a hello to all members now.
+	Announce func()
+
+	// Disabled lets a test choose the candidates itself, for as long as it returns true. It may be nil.
+	Disabled func() bool
+}
+
+// FailoverHost is what a failover needs from Dragonboat. rafthost.Host implements it, and describes the methods.
+type FailoverHost interface {
+	Running() bool
+	LogStore() *raftlog.Store
+	LeaderOf(groupID uint64) (leader, term uint64, known bool, err error)
+}
+
+// FailoverGroup is a Raft group of which the node has a replica. group.Log implements it, and describes the methods.
+type FailoverGroup interface {
+	ID() uint64
+	LedBy() (leader, term uint64)
+	LastEntry() (term, index uint64)
+	AppliedIndex() uint64
+	Lag() uint64
+	IsRestoring() bool
+}
+
+// NewFailover returns a failover that has lost no leader.
+func NewFailover(env FailoverEnv) *Failover {
+	return &Failover{env: env, starts: map[uint64]uint64{}, orphans: map[uint64]*orphan{}}
+}
+
+// peers.LossReport returns the section of a hello that lists the groups whose leader this node has lost.
+func (f *Failover) LossReport() peers.LossReport {
+	if r := f.report.Load(); r != nil {
+		return *r
+	}
+	return peers.LossReport{}
+}
+
+// Run starts elections for the groups whose leader's process is gone, until Close.
+func (f *Failover) Run() {
+	defer f.reportLosses(nil) // the others must not wait for this node to campaign
+	for {
+		changed := f.env.Peers.Changed()
+		var poll <-chan time.Time
+		if again := f.failOver(time.Now()); again > 0 {
+			poll = time.After(again)
+		}
+		select {
+		case <-changed:
+		case <-poll:
+		case <-f.env.Stopper.Done():
+			return
+		}
+	}
+}
+
+// failOver does what can be done now. It returns when to look again; 0: at the next hello or change of a contact.
+func (f *Failover) failOver(now time.Time) (again time.Duration) {
+	if !f.env.Host.Running() || !f.env.Cluster.IsVoter(f.env.NodeID) && !f.env.Cluster.Placed() {
+		return 0
+	}
+	if f.env.Disabled != nil && f.env.Disabled() {
+		return 0
+	}
+	views := map[uint64]peers.View{}
+	for _, node := range f.env.Cluster.Others() {
+		if f.env.Cluster.IsVoter(node) || f.env.Cluster.Placed() {
+			views[node] = f.env.Peers.View(node)
+		}
+	}
+	maps.DeleteFunc(f.orphans, func(groupID uint64, o *orphan) bool {
+		_, term, known, err := f.env.Host.LeaderOf(groupID)
+		return err != nil || known && term > o.Term || o.leaderLives(views[o.leader])
+	})
+	for _, v := range views {
+		if start, lost := f.lost(v); lost {
+			f.adoptOrphans(v.Node, start)
+		}
+	}
+	var groups []peers.LostGroup
+	agreed := map[uint64]int{} // just now, by leader
+	for _, groupID := range slices.Sorted(maps.Keys(f.orphans))[:min(len(f.orphans), peers.MaxReportedGroups)] {
+		o := f.orphans[groupID]
+		if o.place(f.env.NodeID, f.env.Timing.RTT, f.env.Cluster.VotersIn(groupID), views, now) {
+			agreed[o.leader]++
+		}
+		if !o.agreed.IsZero() {
+			if b := f.ballot(groupID); o.campaigns(b, f.env.Timing.RTT, now) {
+				f.Campaign(groupID, o.leader, b.term)
+			}
+			pause := max(f.env.Timing.RTT/pollsPerRTT, now.Sub(o.agreed)/8)
+			again = min(cmp.Or(again, pause), pause)
+		}
+		groups = append(groups, o.LostGroup)
+	}
+	f.reportLosses(groups)
+	for node, count := range agreed {
+		f.env.Logger.Warn(electsAtOnce, "node", node, "groups", count)
+	}
+	return again
+}
+
+func (f *Failover) reportLosses(groups []peers.LostGroup) {
+	if !slices.Equal(groups, f.LossReport().Groups) {
+		f.report.Store(&peers.LossReport{Groups: groups})
+		f.env.Announce()
+	}
+}
+
+// lost reports whether a process of a member has ended, and returns its peers.Hello.Start. A restart is reported once. A refused hello proves
+// nothing, since it may come from a clone.
+func (f *Failover) lost(v peers.View) (start uint64, lost bool) {
+	start = f.starts[v.Node]
+	if h := v.AcceptedHello(); h != nil {
+		f.starts[v.Node] = h.Start
+		return start, start != 0 && start != h.Start
+	}
+	return start, v.Contact == peers.Gone
+}
+
+// adoptOrphans notes the groups that a lost process has led.
+func (f *Failover) adoptOrphans(node, start uint64) {
+	disk := f.env.Space()
+	unfit := f.env.Leaving() || disk.Full || disk.Degraded
+	for _, l := range f.env.Groups() {
+		leader, term := l.LedBy()
+		if leader != node || f.orphans[l.ID()] != nil || !f.env.Cluster.VotesIn(l.ID(), f.env.NodeID) {
+			continue
+		}
+		g := peers.LostGroup{Shard: l.ID(), Term: term, Passes: unfit || l.Lag() > group.MaxLag || l.IsRestoring()}
+		g.LastTerm, g.LastIndex = l.LastEntry()
+		f.orphans[l.ID()] = &orphan{LostGroup: g, leader: node, start: start, rank: -1}
+	}
+}
+
+// ballot returns the state of a replica. The library's own log store does not show the vote and the commit index.
+func (f *Failover) ballot(groupID uint64) ballot {
+	var stored raftio.RaftState
+	if f.env.Host.LogStore() != nil {
+		stored, _ = f.env.Host.LogStore().ReadRaftState(groupID, f.env.Cluster.ReplicaID(groupID), 0) // an error means that nothing is stored
+	}
+	_, term, known, err := f.env.Host.LeaderOf(groupID) // second, since the library shows a new leader before it stores the term
+	l := f.env.Group(groupID)
+	if err != nil || l == nil {
+		return ballot{}
+	}
+	return ballot{
+		term: term, refused: !known && stored.State.Term == term && stored.State.Vote == 0,
+		unapplied: stored.State.Commit > l.AppliedIndex(),
+	}
+}
+
+// Campaign makes the replica start an election, if it is still a follower in that term and has applied all committed entries. from is
+// another member, which stands in as the sender.
+func (f *Failover) Campaign(groupID, from, term uint64) {
+	if term == 0 { // the library would take the message in any term
+		return
+	}
+	f.env.Inject([]pb.Message{{Type: pb.TimeoutNow, ShardID: groupID, From: from, To: f.env.Cluster.ReplicaID(groupID), Term: term}})
+}
+
+const (
+	pollsPerRTT = 25 // while an election is under way
+	passRTT     = 2  // how long the first survivor may apply entries before it lets the next one campaign
+
+	electsAtOnce = "the process of a node has ended; its groups elect new leaders at once"
+)

@@ -1,0 +1,261 @@
+package members
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Coordinator is the coordinator. While its node leads the metadata group, it brings every Raft group in line with the member table, and then
+// commits the table's next version. It keeps no state that a successor would need, so a new leader just goes on. Two nodes that both
+// believe that they lead do no harm: the table changes by compare-and-swap, and so does the membership of a group.
+//
+// Its methods may be called concurrently.
+type Coordinator struct {
+	env      CoordinatorEnv
+	timeouts membership.Patience
+	wake     chan struct{}                     // capacity 1
+	progress atomic.Pointer[map[uint64]string] // see peers.ProgressReport.Changes; never modified
+
+	mu    sync.Mutex           // guards since; leaf
+	since map[uint64]time.Time // when each member that does not answer was first seen so
+
+	settled map[uint64]uint64 // owned by Run: by group, the version of the table that it is in line with
+}
+
+// CoordinatorEnv is what a coordinator needs from its node.
+type CoordinatorEnv struct {
+	// These are from the node's Config.
+	NodeID       uint64
+	Joins        bool
+	Expect       int
+	ReplaceAfter time.Duration
+	Timing       timing.Timeouts
+
+	Cluster  *clustermap.Map
+	Peers    *peers.Table
+	Stopper  *stopper.Stopper
+	Identity *fencing.Tracker
+	Host     *rafthost.Host
+	Groups   *group.Registry
+	Health   *health.Monitor
+	Tables   *Tables
+	Steps    *Stepper
+	Planner  Planner
+
+	// EachRound is called at the start of each round, whether the node leads or not.
+	EachRound func()
+}
+
+// Planner decides where the replicas of a placed cluster are. The coordinator calls it on its own goroutine.
+type Planner interface {
+	// Plan changes the layout if that is due.
+	Plan(ctx context.Context, table *membership.Table, seen membership.Sight, patience membership.Patience)
+
+	// Reset is called while the node does not lead the metadata group.
+	Reset()
+}
+
+// NewCoordinator returns the coordinator of a node.
+func NewCoordinator(env CoordinatorEnv) *Coordinator {
+	return &Coordinator{
+		env:      env,
+		timeouts: membership.Patience{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()},
+		wake:     make(chan struct{}, 1),
+		since:    map[uint64]time.Time{},
+	}
+}
+
+// Poke makes the coordinator begin a round now.
+func (c *Coordinator) Poke() { chansync.Signal(c.wake) }
+
+// InProgress describes the changes that are under way, by member. It is nil unless this node is the coordinator.
+func (c *Coordinator) InProgress() map[uint64]string {
+	if texts := c.progress.Load(); texts != nil {
+		return *texts
+	}
+	return nil
+}
+
+// changesAtOnce limits the groups that are changed at the same time.
+const changesAtOnce = 16
+
+// Run follows the table until ctx ends, and changes the Raft groups while this node leads the metadata group.
+func (c *Coordinator) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed, pause := c.env.Peers.Changed(), c.env.Timing.Election()
+		first := c.env.Groups.Hosted(1)
+		if first != nil {
+			c.env.Tables.Adopt(first.Replica().MemberTable())
+		}
+		seen := c.Sight()
+		c.env.EachRound()
+		if first == nil || !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || c.env.Groups.IsLeaving() {
+			c.settled = nil
+			c.env.Planner.Reset()
+			c.progress.Store(nil)
+		} else if c.reconcile(ctx, seen) {
+			changed = nil
+			pause = c.env.Timing.RTT
+		}
+		select {
+		case <-changed:
+		case <-c.wake:
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// reconcile does one round of the leader's work, and reports whether more is to be done.
+func (c *Coordinator) reconcile(ctx context.Context, seen membership.Sight) (busy bool) {
+	table, first := c.env.Cluster.Table(), c.env.Groups.Hosted(1)
+	if table == nil {
+		table, _ = c.firstTable(seen, 0)
+		if table != nil {
+			c.env.Tables.propose(ctx, table)
+		}
+		return table != nil
+	}
+	if first == nil {
+		return false
+	}
+	if applied := first.Replica().MemberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
+		return true // it would not know all groups that exist under this table
+	}
+	groups := []uint64{}
+	if table.Replicas != 0 {
+		c.env.Planner.Plan(ctx, table, seen, c.timeouts)
+	} else if catalogue, ok := first.Machine().(engine.Catalogue); ok {
+		groups = catalogue.Shards()
+	}
+	left := c.alignGroups(ctx, table, groups, seen, true)
+	// A member stays in the metadata group until it has left all others, since that group tells it which they are.
+	for node := range c.alignGroups(ctx, table, []uint64{1}, seen, !slices.ContainsFunc(table.Members, func(m membership.Member) bool {
+		return m.Role == membership.Removing && !m.Paused && left[m.Node] > 0
+	})) {
+		left[node]++
+	}
+	unsettled, progress := map[uint64]bool{}, map[uint64]string{}
+	for _, m := range table.Members {
+		unsettled[m.Node] = left[m.Node] > 0
+		if text := changeText(table, m, seen, len(groups)+1-left[m.Node], len(groups)+1); text != "" {
+			progress[m.Node] = text
+		}
+		busy = busy || unsettled[m.Node] && !m.Paused && (seen[m.Node].Up || m.Role == membership.Removing)
+	}
+	c.progress.Store(&progress)
+	if next := table.Next(c.Sight(), unsettled, c.timeouts); next != table {
+		c.env.Tables.propose(ctx, next)
+		return true
+	}
+	return busy
+}
+
+// firstTable returns the table for a cluster that began with fixed members, once all of them except one have Config.Join. Otherwise it
+// returns the members that are in the way.
+func (c *Coordinator) firstTable(seen membership.Sight, except uint64) (_ *membership.Table, fixed []uint64) {
+	addresses := map[uint64]string{}
+	for _, node := range slices.Sorted(maps.Keys(c.env.Cluster.Members())) {
+		addresses[node] = c.env.Cluster.Members()[node]
+		if seen[node].Up && seen[node].Expect != 0 {
+			addresses[node] = seen[node].Address
+		} else if node != except || seen[node].Up {
+			fixed = append(fixed, node)
+		}
+	}
+	record, _ := c.env.Identity.State()
+	if fixed != nil || record.Cluster == 0 || !c.env.Groups.IsShared() {
+		return nil, fixed
+	}
+	return membership.First(record.Cluster, c.env.Cluster.RaftAddresses(), addresses, c.env.Expect), nil
+}
+
+// alignGroups takes the possible steps in some groups. It returns for each member in how many of them something is left to do.
+func (c *Coordinator) alignGroups(
+	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Sight, removes bool,
+) map[uint64]int {
+	left := map[uint64]int{}
+	if c.settled == nil {
+		c.settled = map[uint64]uint64{}
+	}
+	groups = slices.DeleteFunc(slices.Clone(groups), func(groupID uint64) bool { return c.settled[groupID] == table.Version })
+	for some := range slices.Chunk(groups, changesAtOnce) {
+		unsettled := make([][]uint64, len(some))
+		var steps sync.WaitGroup
+		for i, groupID := range some {
+			steps.Go(func() { unsettled[i] = c.align(ctx, table, groupID, seen, removes) })
+		}
+		steps.Wait()
+		for i, groupID := range some {
+			if len(unsettled[i]) == 0 {
+				c.settled[groupID] = table.Version
+			}
+			for _, node := range slices.Compact(slices.Sorted(slices.Values(unsettled[i]))) {
+				left[node]++
+			}
+		}
+	}
+	return left
+}
+
+// align takes steps in one group until none is possible, and returns the members for which something is left to do.
+func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupID uint64, seen membership.Sight, removes bool) []uint64 {
+	ctx, cancel := context.WithTimeout(ctx, c.env.Timing.Request())
+	defer cancel()
+	if l := c.env.Groups.Hosted(groupID); l != nil { // a request that went to an earlier leader is never answered
+		reign := l.TermContext()
+		defer context.AfterFunc(reign, cancel)()
+	}
+	for {
+		actual, err := c.env.Host.NodeHost().SyncGetShardMembership(ctx, groupID)
+		if err != nil {
+			return slices.Collect(maps.Keys(seen))
+		}
+		step, unsettled := table.Step(membership.Group{Voters: actual.Nodes, Spares: actual.NonVotings, Removed: actual.Removed}, seen)
+		if step.Action == membership.None {
+			return append(unsettled, c.env.Steps.ForgetStreams(ctx, table, groupID)...)
+		}
+		if step.Action == membership.Remove && !removes || c.env.Steps.Take(ctx, groupID, step, actual.ConfigChangeID) != nil {
+			return unsettled
+		}
+	}
+}
+
+// changeText is engine.MemberStats.Change for a member whose replicas are as they should be in so many groups of all.
+func changeText(table *membership.Table, m membership.Member, seen membership.Sight, done, all int) string {
+	groups := fmt.Sprintf("%d of %d Raft groups done", done, all)
+	switch s := seen[m.Node]; {
+	case m.Role == membership.Promoting:
+		return "being promoted: " + groups
+	case m.Role == membership.Removing && !m.Paused && s.Up && !s.Drained:
+		return "being removed: its broker is shutting down"
+	case m.Role == membership.Removing && !m.Paused:
+		return "being removed: " + groups
+	case m.Leaving && table.Obstacle(m, seen) != "":
+		return "waiting to be removed: " + table.Obstacle(m, seen)
+	case m.Leaving:
+		return "waiting to be removed"
+	case m.Role == membership.Spare && done < all:
+		return "joining: " + groups
+	case m.Role == membership.Spare && s.Up && len(table.Founders()) < table.Voters:
+		return "catching up to become a voter"
+	}
+	return ""
+}

@@ -1,0 +1,244 @@
+package members
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/health"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// drainTimeout is how long handlers may run on when another node removes this one.
+const drainTimeout = 30 * time.Second
+
+// Departure is the state of this node's own removal. The node shuts its broker down, but its replicas keep voting until they are removed.
+type Departure struct {
+	env     DepartureEnv
+	removed chan struct{} // fixed; closed when the node knows that it is out
+	done    chan struct{} // fixed; closed when the drain has closed the node
+
+	draining atomic.Bool
+	drained  atomic.Bool
+	overdue  atomic.Bool // a call of Leave has timed out during the drain, so Close does not wait
+
+	mu       sync.Mutex // guards below; leaf
+	shutdown func(context.Context) error
+	waiting  context.Context // of a running call of Leave; nil: there is none
+}
+
+// DepartureEnv is what a departure needs from its node.
+type DepartureEnv struct {
+	NodeID      uint64
+	Dir         string
+	Timing      timing.Timeouts
+	Logger      *slog.Logger
+	Cluster     *clustermap.Map
+	Problems    *problems.List
+	Stopper     *stopper.Stopper
+	Identity    *fencing.Tracker
+	Host        *rafthost.Host
+	Groups      *group.Registry
+	Health      *health.Monitor
+	Coordinator *Coordinator
+
+	// Announce sends a hello to all members now.
+	Announce func()
+
+	// HandOver starts to transfer the node's leaderships to other nodes.
+	HandOver func()
+
+	// Close closes the node. It calls AwaitRemoval first.
+	Close func() error
+}
+
+// NewDeparture returns the state of a node that is not being removed.
+func NewDeparture(env DepartureEnv) *Departure {
+	return &Departure{env: env, removed: make(chan struct{}), done: make(chan struct{})}
+}
+
+// IsDraining reports whether the node has begun to shut its broker down because it is being removed.
+func (d *Departure) IsDraining() bool { return d.draining.Load() }
+
+// IsDrained reports whether that shutdown is complete.
+func (d *Departure) IsDrained() bool { return d.drained.Load() }
+
+// OnRemoval sets the function that shuts the broker down when the node is being removed.
+func (d *Departure) OnRemoval(shutdown func(context.Context) error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.shutdown = shutdown
+}
+
+// Removed returns a channel that is closed when this node learns that it was removed from the cluster.
+func (d *Departure) Removed() <-chan struct{} { return d.removed }
+
+// Leave removes this node from the cluster, as replicate.Node.Leave describes.
+func (d *Departure) Leave(ctx context.Context) error {
+	d.mu.Lock()
+	d.waiting = ctx
+	d.mu.Unlock()
+	defer func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.waiting = nil
+	}()
+	if !d.draining.Load() {
+		if err := d.env.Coordinator.Remove(ctx, d.env.NodeID); err != nil && !d.draining.Load() {
+			return fmt.Errorf("replicate: leave as node %d: %w", d.env.NodeID, err)
+		}
+	}
+	for stop := d.env.Stopper.Done(); ; stop = nil {
+		select {
+		case <-stop:
+			if d.draining.Load() {
+				continue
+			}
+		case <-d.done:
+			if chansync.IsClosed(d.removed) {
+				return nil
+			}
+		case <-ctx.Done():
+			d.overdue.Store(d.draining.Load())
+			return fmt.Errorf("replicate: node %d has not left yet, and its removal continues (%s): %w",
+				d.env.NodeID, d.ownChange(), ctx.Err())
+		}
+		return fmt.Errorf("replicate: node %d has not left yet, and the others continue its removal: %w", d.env.NodeID, bourse.ErrClosed)
+	}
+}
+
+func (d *Departure) ownChange() string {
+	members := d.env.Health.Report().Members
+	return members[slices.IndexFunc(members, func(m engine.MemberStats) bool { return m.Node == d.env.NodeID })].Change
+}
+
+// FollowTable acts on what the table says about this node.
+func (d *Departure) FollowTable() {
+	table := d.env.Cluster.Table()
+	if table == nil {
+		return
+	}
+	m, member := table.Member(d.env.NodeID)
+	if !member && !chansync.IsClosed(d.removed) {
+		text := fmt.Sprintf("node %d was removed from the cluster, and takes no calls. Stop it; to run it as a new node, empty %s",
+			d.env.NodeID, d.env.Dir)
+		if d.env.Cluster.Replaced() {
+			text = fmt.Sprintf("node %d was away for so long that the cluster has replaced it, and takes no calls. Start it again: "+
+				"it then joins as a new node", d.env.NodeID)
+		}
+		if d.draining.Load() && !d.env.Cluster.Replaced() {
+			d.env.Logger.Info("this node has left the cluster")
+		} else {
+			d.env.Problems.Raise(problems.Removed, d.env.NodeID, text)
+		}
+		close(d.removed)
+	}
+	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.ReplicaID(1)) < m.Generation { // a request that was given up has taken effect after all
+		d.env.Identity.Consult(func(rules *identity.Node) { rules.Forget(0) })
+	}
+	if (!member || m.Role == membership.Removing) && !d.env.Stopper.Stopped() && d.draining.CompareAndSwap(false, true) {
+		go d.drain() // it ends by closing the node, so Close cannot wait for it
+	}
+}
+
+// drain shuts the broker down, which closes the node.
+func (d *Departure) drain() {
+	defer close(d.done)
+	// After a restart the replicas may be needed to remove themselves, so the broker gets a moment to open them.
+	for limit := time.Now().Add(2 * d.env.Timing.Request()); time.Now().Before(limit) && !d.mayDrain() && d.env.Stopper.Sleep(d.env.Timing.RTT); {
+		continue
+	}
+	d.mu.Lock()
+	shutdown, ctx := d.shutdown, d.waiting
+	d.mu.Unlock()
+	if ctx == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.Background(), drainTimeout)
+		defer cancel()
+	}
+	if shutdown != nil {
+		d.env.Logger.Info("this node is being removed from the cluster, and shuts its broker down")
+		if err := shutdown(ctx); err != nil {
+			d.env.Logger.Warn("the broker of a removed node has not shut down cleanly", "err", err)
+		}
+	}
+	_ = d.env.Close() // the broker has reported the error
+}
+
+func (d *Departure) mayDrain() bool {
+	d.mu.Lock()
+	opened := d.shutdown != nil
+	d.mu.Unlock()
+	caughtUp := d.env.Health.CaughtUp(time.Now())
+	return opened && (caughtUp || d.env.Cluster.Removed())
+}
+
+// AwaitRemoval keeps the replicas of a node that is being removed running, until the node is out. It gives up when Leave does, or without
+// Leave after a minute; the others then remove the node as a dead one. For any other node it returns at once.
+func (d *Departure) AwaitRemoval() {
+	if !d.draining.Load() {
+		return
+	}
+	d.env.HandOver()
+	d.drained.Store(true)
+	d.env.Announce()
+	for began, turn := time.Now(), 0; !chansync.IsClosed(d.removed); turn++ {
+		d.mu.Lock()
+		waiting := d.waiting != nil
+		d.mu.Unlock()
+		if !waiting && (d.overdue.Load() || time.Since(began) > 12*d.env.Timing.Leaderless()) {
+			return
+		}
+		d.giveUpLeads(turn)
+		select {
+		case <-d.removed:
+		case <-time.After(d.env.Timing.Transfer() / 2):
+		}
+	}
+}
+
+// giveUpLeads passes on what a replica without a broker still leads or has won. The voters are tried in turn, since one may be down.
+func (d *Departure) giveUpLeads(turn int) {
+	others := d.env.Cluster.OtherVoters()
+	if !d.env.Host.Running() || len(others) == 0 {
+		return
+	}
+	if info := d.env.Host.NodeHost().GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info != nil {
+		for _, s := range info.ShardInfoList {
+			if d.env.Groups.Leader(s.ShardID) == d.env.NodeID {
+				_ = d.env.Host.TransferTo(s.ShardID, others[turn/2%len(others)]) // it is repeated
+			}
+		}
+	}
+}
+
+// HideCommits keeps the second of two voters from applying its own removal, which would stop its replica. If the other voter crashed
+// before it had stored that the removal is committed, it would need this one's vote for ever.
+func (d *Departure) HideCommits(all []pb.Message) []pb.Message {
+	if d.drained.Load() && len(d.env.Cluster.OtherVoters()) == 1 {
+		for i := range all {
+			if m := &all[i]; m.Type == pb.Replicate || m.Type == pb.Heartbeat {
+				m.Commit = 0
+			}
+		}
+	}
+	return all
+}

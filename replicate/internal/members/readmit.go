@@ -1,0 +1,141 @@
+package members
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// admission is a running call of admit.
+type admission struct {
+	cancel context.CancelFunc
+	ended  chan struct{}
+}
+
+// beginAdmission ends an earlier admission of the node. Its applicant may have vanished without closing the connection, and it would put
+// that replica in the place of the new one.
+func (a *Admitter) beginAdmission(ctx context.Context, node uint64) (_ context.Context, end func()) {
+	this := &admission{ended: make(chan struct{})}
+	ctx, this.cancel = context.WithCancel(ctx)
+	a.mu.Lock()
+	earlier := a.admissions[node]
+	a.admissions[node] = this
+	a.mu.Unlock()
+	if earlier != nil {
+		earlier.cancel()
+		<-earlier.ended
+	}
+	return ctx, func() {
+		this.cancel()
+		close(this.ended)
+	}
+}
+
+// Admit puts a new replica of a node in the place of the old one, in all groups. It sets other.joined.
+func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
+	first := a.env.Groups.Hosted(1)
+	if first == nil || !a.Admits() || !a.env.Stopper.BeginCall() {
+		return errors.New("its broker is not open, or the cluster has not started the feature any_node yet")
+	}
+	defer a.env.Stopper.EndCall()
+	ctx, end := a.beginAdmission(ctx, other.Node)
+	defer end()
+	if err := a.env.Identity.CheckVacant(other.Node); err != nil {
+		return err
+	}
+	if a.env.Cluster.Table() != nil {
+		return a.renewMember(ctx, other)
+	}
+	if err := a.swap(ctx, 1, other); err != nil {
+		return err
+	}
+	if c, ok := first.Machine().(engine.Catalogue); ok {
+		other.Joined = c.Shards()
+	}
+	for _, l := range a.env.Groups.AllHosted() {
+		other.Joined = append(other.Joined, l.ID())
+	}
+	slices.Sort(other.Joined)
+	other.Joined = slices.Compact(other.Joined)
+	errs := make([]error, len(other.Joined))
+	var swaps sync.WaitGroup
+	for i, groupID := range other.Joined {
+		swaps.Go(func() { errs[i] = a.swap(ctx, groupID, other) })
+	}
+	swaps.Wait()
+	err := cmp.Or(errs...)
+	if err == nil {
+		a.env.Logger.Info("a node was replaced", "node", other.Node, "replica", other.Replica)
+	}
+	return err
+}
+
+// renewMember is admit in a cluster with a member table. The leader of the metadata group then changes the Raft groups.
+func (a *Admitter) renewMember(ctx context.Context, other *datadir.Owner) error {
+	table, err := a.env.Tables.Change(ctx, func(table *membership.Table) (*membership.Table, error) {
+		a.env.Identity.Retire(other.Node) // a majority is there, so the change begins
+		return table.Renew(other.Node, other.Replica)
+	})
+	if err == nil {
+		m, _ := table.Member(other.Node)
+		*other = datadir.OwnerIn(m)
+	}
+	return err
+}
+
+// swap is admit for one group. When it returns nil, the replica here has applied all up to the change.
+func (a *Admitter) swap(ctx context.Context, groupID uint64, other *datadir.Owner) error {
+	for {
+		done, err := a.swapStep(ctx, groupID, other)
+		if done {
+			return nil
+		}
+		if err == nil {
+			continue
+		}
+		if errors.Is(err, transport.ErrOvertaken) {
+			return err
+		}
+		select {
+		case <-time.After(a.env.Timing.RTT):
+		case <-a.env.Stopper.Done():
+			return bourse.ErrClosed
+		case <-ctx.Done():
+			return fmt.Errorf("shard %d: %w", groupID, err)
+		}
+	}
+}
+
+func (a *Admitter) swapStep(ctx context.Context, groupID uint64, other *datadir.Owner) (done bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, a.env.Timing.Request())
+	defer cancel()
+	m, err := a.env.Host.NodeHost().SyncGetShardMembership(ctx, groupID)
+	err = cmp.Or(err, ctx.Err())
+	if err != nil {
+		return false, err
+	}
+	if _, removed := m.Removed[other.Replica]; removed {
+		return false, transport.ErrOvertaken
+	}
+	if groupID == 1 { // a majority is there, so the change begins
+		a.env.Identity.Retire(other.Node)
+	}
+	for id := range m.Nodes {
+		if id == other.Replica {
+			return true, nil
+		} else if a.env.Cluster.NodeOf(id) == other.Node {
+			return false, a.env.Host.NodeHost().SyncRequestDeleteReplica(ctx, groupID, id, m.ConfigChangeID)
+		}
+	}
+	return false, a.env.Host.NodeHost().SyncRequestAddReplica(ctx, groupID, other.Replica, a.env.Cluster.RaftAddresses()[other.Node], m.ConfigChangeID)
+}

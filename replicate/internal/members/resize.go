@@ -1,0 +1,93 @@
+package members
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+)
+
+// Remove starts to remove a member, as replicate.Node.Remove describes.
+func (c *Coordinator) Remove(ctx context.Context, node uint64) error {
+	err := c.Resize(ctx, node, func(table *membership.Table) (*membership.Table, error) {
+		if _, gone := table.Former(node); gone {
+			return table, nil
+		}
+		if err := c.checkEnoughStay(table, node); err != nil {
+			return nil, err
+		}
+		return table.Remove(node, c.Sight())
+	})
+	switch {
+	case errors.Is(err, membership.ErrUnsafe):
+		return fmt.Errorf("%w: %w", bourse.ErrUnsafeChange, err)
+	case errors.Is(err, membership.ErrUnknown):
+		return fmt.Errorf("%w: the cluster has no member %d", bourse.ErrNotFound, node)
+	}
+	return err
+}
+
+// SetVoters sets how many members vote, as replicate.Node.SetVoters describes.
+func (c *Coordinator) SetVoters(ctx context.Context, voters int) error {
+	if voters < 1 || voters > membership.MaxVoters || voters%2 == 0 {
+		return engine.Invalid("voters", "%d is not 1, 3, 5 or 7; an even number tolerates no more failures than the one below", voters)
+	}
+	return c.Resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithVoters(voters), nil })
+}
+
+// Resize is Change for an operator. A cluster that is moving to Join need not wait for the member that is to be removed.
+func (c *Coordinator) Resize(ctx context.Context, removes uint64, change func(*membership.Table) (*membership.Table, error)) error {
+	const move = "the members of this cluster are fixed. Restart every node with Config.Join and Config.Expect instead of Members"
+	if !c.env.Joins {
+		return engine.Invalid("Config.Members", move)
+	}
+	for c.env.Cluster.Seeker() != nil || !c.env.Groups.IsShared() {
+		select {
+		case <-time.After(c.env.Timing.RTT):
+		case <-c.env.Stopper.Done():
+			return bourse.ErrClosed
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w: %s", bourse.ErrNoQuorum, ctx.Err(), c.env.Health.Report().NotReady)
+		}
+	}
+	var fixed []uint64
+	_, err := c.env.Tables.Change(ctx, func(table *membership.Table) (first *membership.Table, _ error) {
+		if table != nil {
+			return table, nil
+		}
+		first, fixed = c.firstTable(c.Sight(), removes)
+		if first == nil {
+			return nil, engine.Invalid("Config.Members", "%s; not done or not running: nodes %v", move, fixed)
+		}
+		return first, nil
+	})
+	if err == nil {
+		_, err = c.env.Tables.Change(ctx, change)
+	}
+	if errors.Is(err, ErrNoBroker) {
+		return bourse.ErrClosed
+	}
+	return err
+}
+
+// checkEnoughStay refuses to remove a node if a queue would have fewer replicas than it asks for.
+func (c *Coordinator) checkEnoughStay(table *membership.Table, leaves uint64) error {
+	staying, asked := 0, 0
+	for _, m := range table.Members {
+		if m.Node != leaves && !m.Leaving && (table.Replicas != 0 || m.Role != membership.Removing) {
+			staying++
+		}
+	}
+	for _, need := range c.env.Groups.Needs() {
+		asked = max(asked, need.Replicas)
+	}
+	if _, member := table.Member(leaves); member && staying < asked {
+		return fmt.Errorf("%w: a queue asks for %d replicas, and without node %d only %d nodes would be left. Add a node first, or lower "+
+			"Queue.Replicas", bourse.ErrUnsafeChange, asked, leaves, staying)
+	}
+	return nil
+}

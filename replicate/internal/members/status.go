@@ -1,0 +1,53 @@
+package members
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+)
+
+// Sight returns the status of all members.
+func (c *Coordinator) Sight() membership.Sight {
+	now, seen := time.Now(), membership.Sight{}
+	all := c.env.Health.Census(now)
+	defer c.countHolds(seen)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	counts := all.HasMajority()
+	if !counts { // after an outage the slowest machine gets the full time to come back
+		clear(c.since)
+	}
+	for _, m := range all.All() {
+		s := membership.Status{
+			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect, Zone: m.Zone,
+		}
+		// Something else that answers at its address is no sign of life.
+		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
+			delete(c.since, m.Node)
+		} else if since, down := c.since[m.Node]; down {
+			s.DownFor = now.Sub(since)
+		} else if counts {
+			c.since[m.Node] = now
+		}
+		seen[m.Node] = s
+	}
+	maps.DeleteFunc(c.since, func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member })
+	return seen
+}
+
+// countHolds sets Status.Holds of the members that could be removed. The others are not counted, since that reads all queues.
+func (c *Coordinator) countHolds(seen membership.Sight) {
+	table := c.env.Cluster.Table()
+	if !c.env.Cluster.Placed() || !slices.ContainsFunc(table.Members, func(m membership.Member) bool { return m.Leaving || !seen[m.Node].Up }) {
+		return
+	}
+	for node, holds := range c.env.Cluster.Layout().Holds(table, c.env.Groups.Needs(), func(node uint64) bool { return seen[node].Up }) {
+		if s, ok := seen[node]; ok {
+			s.Holds = holds
+			seen[node] = s
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package peers
+
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// Hello is what a node tells another about itself: as the first frame of each connection, in the answer to that, and then several times
+// a second as a ping. It is encoded as JSON, so a release ignores the fields that it does not know.
+type Hello struct {
+	Cluster string            // Config.Cluster
+	Node    uint64            // Config.NodeID
+	Members map[uint64]string // Config.Members
+	Address string            // where the other members reach this node now
+	Start   uint64            // random, and different for each start of the node
+	To      uint64            // the member that it is meant for; 0 in the answer to a process that is no member
+	Seq     uint64            // grows with each hello of one start for that member
+	Moved   map[uint64]string `json:",omitempty"` // where it dials members, if not as Members says
+	Library map[uint64]string `json:",omitempty"` // see RaftAddresses; nil until its Raft host starts
+
+	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
+	Table  *membership.Table `json:",omitempty"` // the newest that it has heard of
+
+	Claim    identity.Claim
+	Features []string `json:",omitempty"`
+	Space    SpaceReport
+	Loss     LossReport
+	Progress ProgressReport
+	Transfer TransferReport `json:",omitzero"`
+	Zone     string         `json:",omitempty"` // Config.Zone
+	Leads    []LedGroup     `json:",omitempty"`
+	Beats    []Heartbeat    `json:",omitempty"`
+
+	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
+}
+
+// Refusal says why two nodes exchange no Raft messages. Both report it as a problem.
+type Refusal struct {
+	Kind problems.Kind
+	Text string // the cause and the remedy; it names nodes by their ids, so that it is right on both sides
+	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
+
+	Raised bool `json:"-"` // whoever has found the cause reports the problem too
+}
+
+// Held is the kind of a refusal that is no problem by itself: it is brief, or the roster reports its cause.
+const Held problems.Kind = "held"
+
+func (h *Hello) Encode() []byte {
+	b, err := json.Marshal(h)
+	if err != nil {
+		panic(err) // a field has a type that JSON cannot hold
+	}
+	return b
+}
+
+// SpaceReport is the section of a hello that describes the disk.
+type SpaceReport struct {
+	Free, Total int64 // bytes of the file system; 0, 0: unknown
+	Full        bool  // it has no room for new messages
+	Degraded    bool  // it stores no entries at all, or lacks a snapshot, and so does not count towards a majority
+
+	Room     int64    // bytes that the log can still take
+	Headroom int64    // bytes until it is full; may be negative
+	Lacking  []uint64 `json:",omitempty"` // the shards whose snapshots it had no space for
+}
+
+// LossReport is the section of a hello that lists the groups whose leader a node has lost.
+type LossReport struct {
+	Groups []LostGroup `json:",omitempty"` // by ascending shard
+}
+
+// LostGroup is one node's report on one group. Only Passes ever changes, so that all nodes arrive at the same ranking. The names are
+// short since a hello may list hundreds of them.
+type LostGroup struct {
+	Shard     uint64 `json:"s"`
+	Term      uint64 `json:"t"` // of the lost leader
+	LastTerm  uint64 `json:"e"` // of the last entry in the log
+	LastIndex uint64 `json:"i"`
+	Passes    bool   `json:"p,omitempty"` // the node lags, has a full disk or is shutting down, so another should lead
+}
+
+// ProgressReport is the section of a hello that says how far a node has caught up, and what problems it has found.
+type ProgressReport struct {
+	Votes    bool              `json:",omitempty"`
+	CaughtUp bool              `json:",omitempty"` // in all groups
+	Leaving  bool              `json:",omitempty"`
+	Drained  bool              `json:",omitempty"` // it is being removed, and its broker has shut down
+	Changes  map[uint64]string `json:",omitempty"` // from the leader of the metadata group: engine.MemberStats.Change, by member
+	Stored   uint64            `json:",omitempty"` // the sum of the last indexes of the groups that all members have
+	Lag      uint64            `json:",omitempty"` // see engine.MemberStats
+	Reaches  []uint64          `json:",omitempty"` // the members with which it exchanges Raft messages
+	Problems []ReportedProblem `json:",omitempty"`
+}
+
+// ReportedProblem is a problem in a hello.
+type ReportedProblem struct {
+	Kind problems.Kind
+	Node uint64
+	Text string
+}
+
+// TransferReport is the section of a hello about snapshots.
+type TransferReport struct {
+	Blocks bool   `json:",omitempty"` // it takes frameOffer
+	Has    uint64 `json:",omitempty"` // in the answer to that: the entry up to which it needs no records
+}
+
+// LedGroup is what a leader says about its group. The names are short since a hello may list hundreds of them.
+type LedGroup struct {
+	Shard uint64  `json:"s"`
+	Term  uint64  `json:"t"`
+	Index uint64  `json:"i,omitempty"` // of its last entry
+	Load  float64 `json:"l,omitempty"` // commands a second
+	Bytes int64   `json:"b,omitempty"` // of the messages and the last snapshot
+
+	Leader uint64 `json:"-"` // the leader; the receiver of the hello sets it
+}
+
+// Heartbeat says that a replica leads a group in a term. The names are short since a hello may list many of them.
+type Heartbeat struct {
+	Shard  uint64 `json:"s"`
+	Term   uint64 `json:"t"`
+	Leader uint64 `json:"l"` // its replica id
+}
+
+const (
+	// MaxHelloBytes is the maximum size of an encoded hello.
+	MaxHelloBytes = 64 << 10
+
+	// MaxZoneBytes is the maximum length of Config.Zone.
+	MaxZoneBytes = 64
+
+	// RequiredMark precedes the name of a feature in Hello.Features if the sender requires that feature of all members.
+	RequiredMark = "!"
+)
+
+// ValidZone reports whether a text can be the zone of a node.
+func ValidZone(zone string) bool {
+	return len(zone) <= MaxZoneBytes && !strings.ContainsFunc(zone, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+// MaxReportedGroups is the maximum number of groups in each list of a hello, which keeps the hello below MaxHelloBytes.
+const MaxReportedGroups = 256

@@ -1,0 +1,167 @@
+package problems
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Kind names a state of the cluster that an operator should know of. The names are the labels of a metric, and
+// engine.ProblemKinds lists them.
+type Kind string
+
+const (
+	Unreachable   Kind = "unreachable"    // a member does not answer
+	Certificate   Kind = "certificate"    // a certificate or a secret cannot work
+	OtherCluster  Kind = "other_cluster"  // another Config.Cluster, or another cluster of the same name
+	OtherMembers  Kind = "other_members"  // another Config.Members
+	DuplicateNode Kind = "duplicate_node" // two processes have one NodeID
+	Rejoining     Kind = "rejoining"      // a member has lost its data, and does not vote until it is admitted again
+	StaleData     Kind = "stale_data"     // a member has old or corrupt data, and cannot rejoin by itself
+	DiskFull      Kind = "disk_full"      // a member has no room for new messages
+	OldRelease    Kind = "old_release"    // a member lacks features that the others have
+	Joining       Kind = "joining"        // this node has waited long to form a cluster or to join one
+	Removed       Kind = "removed"        // this node was removed from its cluster
+	AtRisk        Kind = "at_risk"        // one more failure stops the cluster
+	NoMajority    Kind = "no_majority"    // this node reaches no majority
+)
+
+// Problem is one such state.
+type Problem struct {
+	Kind Kind
+	Node uint64 // the member that it concerns; 0: the whole cluster, or a process that is no member
+	Text string // the cause and the remedy
+}
+
+// List are the current problems of a node. It logs when one begins and ends. Its methods may be called concurrently.
+type List struct {
+	log *slog.Logger // fixed; detached, so it never blocks
+
+	mu       sync.Mutex // guards below; leaf
+	open     map[Key]Problem
+	members  map[uint64]string      // see concern; nil: they are fixed
+	reported map[Key]engine.Problem // what other members report; it is not passed on, or it would never end
+}
+
+// Key identifies a problem.
+type Key struct {
+	Kind Kind
+	Node uint64
+}
+
+// NewList returns an empty list that logs to log.
+func NewList(log *slog.Logger) *List { return &List{log: log} }
+
+// Raise reports a problem until clear. Raising it again only replaces the text.
+func (p *List) Raise(kind Kind, node uint64, text string) {
+	text = Printable(text, MaxTextBytes) // it may quote a peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := Key{Kind: kind, Node: node}
+	if p.formerLocked(node) {
+		return
+	}
+	if _, known := p.open[key]; !known {
+		p.log.Warn("the cluster has a problem", "kind", kind, "node", node, "problem", text)
+	}
+	if p.open == nil {
+		p.open = map[Key]Problem{}
+	}
+	p.open[key] = Problem{kind, node, text}
+}
+
+// Clear ends a problem, if it was raised.
+func (p *List) Clear(kind Kind, node uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := Key{Kind: kind, Node: node}
+	if _, known := p.open[key]; known {
+		delete(p.open, key)
+		p.log.Info("a problem of the cluster is over", "kind", kind, "node", node)
+	}
+}
+
+// All returns the problems that this node has found, ordered by node and kind.
+func (p *List) All() []Problem {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.SortedFunc(maps.Values(p.open), func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Kind, b.Kind))
+	})
+}
+
+// SetReported replaces the problems that other members report.
+func (p *List) SetReported(reported map[Key]engine.Problem) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, r := range reported {
+		if _, known := p.reported[key]; !known {
+			p.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
+		}
+	}
+	for key, r := range p.reported {
+		if _, still := reported[key]; !still {
+			p.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter)
+		}
+	}
+	p.reported = reported
+}
+
+// WithReported returns the problems of this node, which is self, and those that only others report, ordered by node and kind.
+func (p *List) WithReported(self uint64) []engine.Problem {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	both := map[Key]engine.Problem{}
+	maps.Copy(both, p.reported)
+	for key, own := range p.open {
+		both[key] = engine.Problem{Kind: string(own.Kind), Node: own.Node, Reporter: self, Text: own.Text}
+	}
+	return slices.SortedFunc(maps.Values(both), func(a, b engine.Problem) int {
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Kind, b.Kind))
+	})
+}
+
+const (
+	MaxTextBytes = 1000
+	maxKindBytes = 32
+)
+
+// Valid reports whether a kind from a peer can be a label of a metric. A later release may have kinds that this one lacks.
+func (k Kind) Valid() bool {
+	return k != "" && len(k) <= maxKindBytes && strings.Trim(string(k), "abcdefghijklmnopqrstuvwxyz_") == ""
+}
+
+// Printable returns text as one line of at most limit bytes that cannot control a terminal.
+func Printable(text string, limit int) string {
+	const cut = "…"
+	var out []byte
+	for _, r := range text {
+		if !unicode.IsPrint(r) {
+			r = ' '
+		}
+		out = utf8.AppendRune(out, r)
+		if len(out) > limit {
+			return strings.ToValidUTF8(string(out[:limit-len(cut)]), "") + cut
+		}
+	}
+	return string(out)
+}
+
+// LimitTo ends the problems of all nodes but the members, and keeps them from being raised again.
+func (p *List) LimitTo(members map[uint64]string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.members = members
+	maps.DeleteFunc(p.open, func(key Key, _ Problem) bool { return p.formerLocked(key.Node) })
+}
+
+func (p *List) formerLocked(node uint64) bool {
+	return p.members != nil && node != 0 && p.members[node] == ""
+}

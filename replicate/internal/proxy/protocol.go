@@ -1,0 +1,64 @@
+package proxy
+
+import (
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// A guest reaches a host over a passage: one connection for all groups, in which frames go both ways. A frameTunnel holds any number of
+// messages:
+//
+//	length of the rest, 4; verb, 1; group, varint; number, varint; payload
+//
+// The number identifies a visit or a question. A later release may add verbs, which an earlier one ignores.
+const (
+	// From the guest.
+	verbOpen    = 1 // begins a visit, and ends the one before. Payload: session, stream, last sequence answered, commands seen
+	verbClose   = 2
+	verbBatch   = 3 // a Raft entry to propose
+	verbAsk     = 4 // commands seen, and a question for the machine
+	verbCatchUp = 5 // a question that is answered after a read index
+	verbForget  = 6 // nobody waits for the answer any more
+
+	// From the host.
+	verbUpdate   = 11 // see serverSession.appendUpdate
+	verbAnswer   = 12 // commands applied, and the answer of the machine
+	verbEnded    = 13 // the visit is over: the node is no host, or its state was replaced
+	verbNoAnswer = 14 // the node is no host
+
+	outboxBytes = 8 << 20 // waiting in an outbox make a host wait before it adds to it
+)
+
+// message is one message of a passage. The receiver may keep payload.
+type message struct {
+	verb            byte
+	groupID, number uint64
+	payload         []byte
+}
+
+// eachMessage decodes the body of a frameTunnel.
+func eachMessage(body []byte, f func(message) error) error {
+	for all := wire.NewReader(body); all.Len() > 0; {
+		size := all.Uint32()
+		if all.Err() != nil || uint64(size) > uint64(all.Len()) {
+			return transport.ErrBadFrame
+		}
+		one := wire.NewReader(all.Fixed(int(size)))
+		m := message{verb: one.Byte(), groupID: one.Uvarint(), number: one.Uvarint()}
+		if one.Err() != nil {
+			return transport.ErrBadFrame
+		}
+		m.payload = one.Rest()
+		if f(m) != nil {
+			return transport.ErrBadFrame
+		}
+	}
+	return nil
+}
+
+func appendVarints(dst []byte, all ...uint64) []byte {
+	for _, number := range all {
+		dst = wire.AppendUvarint(dst, number)
+	}
+	return dst
+}

@@ -1,0 +1,145 @@
+package rafthost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/config"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+// Host is a node's instance of Dragonboat. It exists before Dragonboat starts, which happens only once the data of the node may vote.
+// Its methods may be called concurrently, and speak of nodes where Dragonboat speaks of replicas.
+type Host struct {
+	self    uint64
+	cluster *clustermap.Map
+
+	host    *dragonboat.NodeHost // set by start before hosting, as is store
+	store   *raftlog.Store
+	running atomic.Bool
+	started chan struct{}
+}
+
+// New returns the host of the node self. Dragonboat does not run yet.
+func New(self uint64, cluster *clustermap.Map) *Host {
+	return &Host{self: self, cluster: cluster, started: make(chan struct{})}
+}
+
+// Start starts Dragonboat on a log store, or on Dragonboat's own Pebble store if store is nil. It may succeed only once. After an error
+// the caller closes the store.
+func (h *Host) Start(hc config.NodeHostConfig, store *raftlog.Store, log *slog.Logger) error {
+	h.store = store
+	host, err := NewNodeHost(hc, store, log)
+	if err != nil {
+		return err
+	}
+	h.host = host
+	h.running.Store(true)
+	close(h.started)
+	return nil
+}
+
+// NewNodeHost starts an instance of Dragonboat, and turns its panics into errors of package bourse. store may be nil, as for start.
+func NewNodeHost(hc config.NodeHostConfig, store *raftlog.Store, log *slog.Logger) (_ *dragonboat.NodeHost, err error) {
+	if store != nil {
+		hc.Expert.LogDBFactory = store
+		if hc.Expert.FS == nil { // the Pebble store accepts only the default file system
+			hc.Expert.FS = datadir.DragonboatFS
+		}
+	}
+	BridgeLogger(log)
+	defer func() {
+		if p := recover(); p != nil {
+			err = datadir.StartError(fmt.Errorf("raft library: %v", p))
+		}
+	}()
+	host, err := dragonboat.NewNodeHost(hc)
+	if err != nil {
+		return nil, datadir.StartError(err)
+	}
+	if host == nil { // Dragonboat recovers from some of its own panics, and then returns neither a host nor an error
+		return nil, datadir.StartError(errors.New("raft library: the host did not start"))
+	}
+	return host, nil
+}
+
+// Running reports whether Dragonboat has started.
+func (h *Host) Running() bool { return h.running.Load() }
+
+// Started returns a channel that is closed when Dragonboat has started.
+func (h *Host) Started() <-chan struct{} { return h.started }
+
+// NodeHost returns Dragonboat's host. The caller must know that Dragonboat has started.
+func (h *Host) NodeHost() *dragonboat.NodeHost { return h.host }
+
+// LogStore returns the log store, or nil if the directory has a Pebble store. The caller must know that Dragonboat has started.
+func (h *Host) LogStore() *raftlog.Store { return h.store }
+
+// ReadIndex waits until this node's replica of a group has applied all that is committed now. ctx must have a deadline.
+func (h *Host) ReadIndex(ctx context.Context, groupID uint64) error {
+	if !h.Running() {
+		return dragonboat.ErrShardNotReady
+	}
+	_, err := h.host.SyncRead(ctx, groupID, nil)
+	return err
+}
+
+// Propose passes an entry to Dragonboat, which copies it, and does not wait for the result.
+func (h *Host) Propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
+	if !h.Running() || s == nil {
+		return nil, dragonboat.ErrShardNotReady
+	}
+	return h.host.Propose(s, entry, timeout)
+}
+
+// LeaderOf is NodeHost.GetLeaderID with the NodeID of the leader.
+func (h *Host) LeaderOf(groupID uint64) (leader, term uint64, known bool, err error) {
+	if !h.Running() {
+		return 0, 0, false, nil
+	}
+	leader, term, known, err = h.host.GetLeaderID(groupID)
+	return h.cluster.NodeOf(leader), term, known, err
+}
+
+// TransferTo is NodeHost.RequestLeaderTransfer with a NodeID.
+func (h *Host) TransferTo(groupID, node uint64) error {
+	if !h.Running() {
+		return dragonboat.ErrShardNotReady
+	}
+	if node == h.self {
+		return h.host.RequestLeaderTransfer(groupID, h.cluster.ReplicaID(groupID))
+	}
+	if info := h.host.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info != nil {
+		for _, s := range info.ShardInfoList {
+			for id := range s.Replicas {
+				if s.ShardID == groupID && h.cluster.NodeOf(id) == node {
+					return h.host.RequestLeaderTransfer(groupID, id)
+				}
+			}
+		}
+	}
+	return h.host.RequestLeaderTransfer(groupID, node)
+}
+
+// Close stops Dragonboat, if it has started, and thereby closes the log store.
+func (h *Host) Close() (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("replicate: close: %w: %v", bourse.ErrStorage, p)
+		}
+	}()
+	if h.Running() {
+		h.host.Close()
+	}
+	return nil
+}

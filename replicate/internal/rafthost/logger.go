@@ -1,0 +1,51 @@
+package rafthost
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/logger"
+
+	_ "github.com/boursemq/bourse/replicate/internal/stdlog/restore" // the library redirects package log when it is imported
+)
+
+// The Raft library has one logger factory for the process, which can be set only once. bridge sets it, unless the
+// application has, and makes it log to l.
+var (
+	bridgeOnce sync.Once
+	bridgeTo   atomic.Pointer[slog.Logger]
+)
+
+func BridgeLogger(l *slog.Logger) {
+	bridgeTo.Store(l)
+	bridgeOnce.Do(func() {
+		defer func() { _ = recover() }() // it panics if the application has set a factory, which then stays
+		logger.SetLoggerFactory(func(pkg string) logger.ILogger { return bridged(pkg) })
+	})
+}
+
+// bridged is the logger for one package of the library. It logs elections and the like at Debug, although the library
+// calls them information or warnings.
+type bridged string
+
+func (b bridged) log(level slog.Level, format string, args []any) {
+	l := bridgeTo.Load()
+	if !l.Enabled(context.Background(), level) {
+		return
+	}
+	l.Log(context.Background(), level, "raft library", "package", string(b), "text", fmt.Sprintf(format, args...))
+}
+
+func (b bridged) SetLevel(logger.LogLevel)            {}
+func (b bridged) Debugf(format string, args ...any)   {}
+func (b bridged) Infof(format string, args ...any)    { b.log(slog.LevelDebug, format, args) }
+func (b bridged) Warningf(format string, args ...any) { b.log(slog.LevelDebug, format, args) }
+func (b bridged) Errorf(format string, args ...any)   { b.log(slog.LevelWarn, format, args) }
+
+func (b bridged) Panicf(format string, args ...any) {
+	b.log(slog.LevelError, format, args)
+	panic(fmt.Sprintf(format, args...)) // the library relies on it
+}

@@ -1,0 +1,145 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/members"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Reconciler starts and deletes the replicas of a node as the layout says, and carries out the moves of the groups that the node leads. Its
+// methods may be called concurrently.
+type Reconciler struct {
+	env  ReconcilerEnv
+	wake chan struct{} // capacity 1
+
+	mu     sync.Mutex // guards movers; taken before the lock of the registry
+	movers map[*group.Log]*mover
+}
+
+// ReconcilerEnv is what a keeper needs from its node.
+type ReconcilerEnv struct {
+	NodeID   uint64
+	Timing   timing.Timeouts
+	Cluster  *clustermap.Map
+	Stopper  *stopper.Stopper
+	Host     *rafthost.Host
+	Groups   *group.Registry
+	Steps    *members.Stepper
+	Reporter *Reporter
+
+	// Exit is told of an error after which the node cannot go on. It usually ends the process.
+	Exit func(error)
+
+	// Moving is called before each step of a move. It is for tests, and may be nil.
+	Moving func(membership.Step)
+}
+
+// NewReconciler returns the keeper of a node.
+func NewReconciler(env ReconcilerEnv) *Reconciler {
+	return &Reconciler{env: env, wake: make(chan struct{}, 1), movers: map[*group.Log]*mover{}}
+}
+
+// Poke makes Run look at the layout now.
+func (k *Reconciler) Poke() { chansync.Signal(k.wake) }
+
+// moverOf returns the mover of a log. When it creates one, it drops those of the logs that have been closed.
+func (k *Reconciler) moverOf(l *group.Log) *mover {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	m := k.movers[l]
+	if m == nil {
+		maps.DeleteFunc(k.movers, func(old *group.Log, _ *mover) bool { return k.env.Groups.Find(old.ID()) != old })
+		m = &mover{env: &k.env, log: l}
+		k.movers[l] = m
+	}
+	return m
+}
+
+// WantedReplica returns the id of the replica that this node should have in a group, or 0.
+func (k *Reconciler) WantedReplica(g *layout.Group) uint64 {
+	self := membership.Member{Node: k.env.NodeID}
+	seat, ok := g.SeatOf(self.Node, self.GenerationOf(k.env.Cluster.MemberReplicaID(1)))
+	if ok && seat.Replica == 0 {
+		return k.env.Cluster.MemberReplicaID(g.ID)
+	}
+	return seat.Replica
+}
+
+// Run follows the layout until ctx ends.
+func (k *Reconciler) Run(ctx context.Context) {
+	for current := false; ctx.Err() == nil; {
+		pause := k.env.Timing.Election()
+		if first := k.env.Groups.Hosted(1); first != nil && k.env.Cluster.Placed() {
+			if !current {
+				try, cancel := context.WithTimeout(ctx, k.env.Timing.Election())
+				current = first.CatchUp(try) == nil
+				cancel()
+			}
+			k.env.Reporter.exchangeReports()
+			for _, l := range k.env.Groups.All() {
+				l.RefreshHost()
+				if current && k.outOfLine(l) {
+					pause = k.env.Timing.RTT
+					if l.TryLockReplica() {
+						k.env.Stopper.Go(func() { // it ends with ctx; Close waits for it
+							defer l.UnlockReplica()
+							k.reconcile(ctx, l)
+						})
+					}
+				}
+			}
+		}
+		select {
+		case <-k.wake:
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// outOfLine reports whether a log is out of line with the layout.
+func (k *Reconciler) outOfLine(l *group.Log) bool {
+	g := k.env.Cluster.GroupLayout(l.ID())
+	if g == nil {
+		return false
+	}
+	has := l.ReplicaID()
+	return has != k.WantedReplica(g) || has != 0 && (l.Proxied() || k.moverOf(l).hasSteps(g))
+}
+
+// reconcile takes the next step of a log towards the layout. The caller holds the lock of TryLockReplica.
+func (k *Reconciler) reconcile(ctx context.Context, l *group.Log) {
+	closing := l.IsClosing()
+	g := k.env.Cluster.GroupLayout(l.ID())
+	var err error
+	switch has, wanted := l.ReplicaID(), k.WantedReplica(g); {
+	case closing:
+	case has != wanted && has != 0:
+		err = l.DeleteReplica(ctx, has)
+	case has != wanted:
+		err = l.CreateReplica(ctx, wanted)
+	case has != 0 && l.Proxied():
+		if !l.TakeoverRequested() && l.VerifyCaughtUp(ctx) {
+			l.RequestTakeover()
+		}
+	case has != 0:
+		k.moverOf(l).takeStep(ctx, g)
+	}
+	if err != nil && ctx.Err() == nil && !errors.Is(err, bourse.ErrClosed) {
+		k.env.Exit(fmt.Errorf("replicate: move the replica of shard %d: %w", l.ID(), err))
+	}
+}

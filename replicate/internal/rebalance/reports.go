@@ -1,0 +1,101 @@
+package rebalance
+
+import (
+	"fmt"
+	"math"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+)
+
+// Reporter tells the other nodes about the groups that this node leads, and collects their reports, since no node of a placed cluster
+// sees all groups. One goroutine calls exchangeReports; anyone may call LedGroups.
+type Reporter struct {
+	env    ReporterEnv
+	report atomic.Pointer[[]peers.LedGroup] // never modified
+	told   news
+}
+
+// ReporterEnv is what a reporter needs from its node.
+type ReporterEnv struct {
+	NodeID  uint64
+	Cluster *clustermap.Map
+	Peers   *peers.Table
+	Groups  *group.Registry
+
+	// These return sections of the node's hello.
+	Progress func() peers.ProgressReport
+	Space    func() peers.SpaceReport
+	Features func() []string
+
+	// Announce sends a hello to all members now.
+	Announce func()
+}
+
+// NewReporter returns the reporter of a node.
+func NewReporter(env ReporterEnv) *Reporter { return &Reporter{env: env} }
+
+// LedGroups returns the section of a hello about the groups that this node leads.
+func (r *Reporter) LedGroups() []peers.LedGroup {
+	if all := r.report.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// exchangeReports renews this node's report, and collects those of all members.
+func (r *Reporter) exchangeReports() {
+	var own []peers.LedGroup
+	leaders := map[uint64]peers.LedGroup{}
+	for _, l := range r.env.Groups.AllHosted() {
+		leader, term := l.LedBy()
+		if leader != r.env.NodeID || l.ID() == 1 || len(own) == peers.MaxReportedGroups {
+			continue
+		}
+		g := peers.LedGroup{Shard: l.ID(), Term: term, Bytes: l.Replica().SnapshotBytes(), Leader: leader}
+		g.Load, _ = r.env.Groups.Progress(l.ID())
+		_, g.Index = l.StoredRange()
+		g.Bytes += l.BodyBytes()
+		own = append(own, g)
+		leaders[l.ID()] = g
+	}
+	r.report.Store(&own)
+	r.announceNews()
+	for _, node := range r.env.Cluster.PeerIDs() {
+		if h := r.env.Peers.View(node).AcceptedHello(); h != nil {
+			for _, g := range h.Leads {
+				g.Leader = node
+				g.Bytes = max(g.Bytes, 0)
+				g.Load = math.Max(g.Load, 0)
+				if g.Term > leaders[g.Shard].Term {
+					leaders[g.Shard] = g
+				}
+			}
+		}
+	}
+	r.env.Cluster.SetLedGroups(leaders)
+}
+
+// news is the part of a hello that others must not learn late.
+type news struct {
+	state    string
+	headroom int64
+}
+
+// announceNews sends hellos if they have news, since a large cluster sends few otherwise.
+func (r *Reporter) announceNews() {
+	p, headroom, told := r.env.Progress(), r.env.Space().Headroom, &r.told
+	state := fmt.Append(nil, p.Votes, p.CaughtUp, p.Leaving, p.Changes, p.Reaches, r.env.Features())
+	for _, problem := range p.Problems {
+		state = fmt.Append(state, problem.Kind, problem.Node)
+	}
+	for _, g := range r.LedGroups() { // guests of a leader that has fallen silent learn of its successor only so
+		state = fmt.Append(state, g.Shard, g.Term)
+	}
+	if change := headroom - told.headroom; string(state) != told.state || max(change, -change) > max(told.headroom/8, 1<<20) {
+		*told = news{string(state), headroom}
+		r.env.Announce()
+	}
+}

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package timing
+
+import "time"
+
+func suspended() time.Duration { return 0 }

@@ -1,0 +1,163 @@
+package transfer
+
+import (
+	"errors"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/bodystore"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/transport"
+)
+
+// sender sends a snapshot to another node. If that only refers to its bodies, they come from the log: ahead of it as far as
+// the node lacks them, see blocktransfer.go, or for an earlier release all of them, as a further file.
+type sender struct {
+	t      *Service
+	conn   *transport.SnapshotConn
+	store  *raftlog.Store  // nil if the directory has a Pebble store
+	blocks []raftlog.Block // held until Close
+	file   pb.SnapshotFile // of the bodies; without a size if there is none
+}
+
+// syncChunks is after how many chunks the receiver syncs. A sync of gigabytes would hold up its log.
+const syncChunks = 4
+
+// SendSnapshot returns what sends one snapshot over conn, and then closes conn.
+func (t *Service) SendSnapshot(conn *transport.SnapshotConn) raftio.ISnapshotConnection {
+	return &sender{t: t, conn: conn, store: t.env.Host.LogStore()}
+}
+
+// SendChunk implements raftio.ISnapshotConnection.
+func (s *sender) SendChunk(chunk pb.Chunk) error {
+	if chunk.ChunkId == 0 && s.store != nil {
+		blocks, index, refers := s.store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
+		s.blocks = blocks
+		if index != chunk.Index {
+			return errors.New("there is a newer snapshot") // the library tries again
+		}
+		if refers && s.conn.TakesBlocks() && !s.t.env.NoBlocks {
+			if err := s.sendBlocks(&chunk); err != nil {
+				return err
+			}
+		} else if refers {
+			s.file = pb.SnapshotFile{FileId: 1, FileSize: bodystore.FileBytes(blocks)}
+			s.file.Filepath = s.file.Filename()
+		}
+	}
+	last := chunk.IsLastChunk()
+	chunk.ChunkCount += (s.file.FileSize + transport.PieceBytes - 1) / transport.PieceBytes
+	if err := s.send(&chunk); err != nil || !last || s.file.FileSize == 0 {
+		return err
+	}
+	return s.sendBodies(chunk)
+}
+
+func (s *sender) send(chunk *pb.Chunk) error {
+	if !s.conn.Flows() {
+		return transport.ErrNoFlow
+	}
+	s.t.env.Followers.SendingSnapshot(chunk, time.Now())
+	return s.conn.WriteChunk(chunk)
+}
+
+// sendBlocks offers the snapshot whose first chunk is c, and sends the blocks that the node lacks.
+func (s *sender) sendBlocks(c *pb.Chunk) error {
+	s.t.env.Followers.SendingSnapshot(c, time.Now())
+	o := offer{c.ShardID, c.From, c.ReplicaID, c.Index, uint64(len(s.blocks)), c.FileSize}
+	has, err := s.conn.Offer(o.encode())
+	if err != nil {
+		return err
+	}
+	s.t.has.Store([2]uint64{c.ShardID, s.conn.Node()}, has)
+	if has >= c.Index {
+		return nil // it has caught up in another way, and will ignore the snapshot
+	}
+	var left uint64
+	for _, b := range s.blocks {
+		if b.Index > has {
+			left += uint64(b.Size)
+		}
+	}
+	begun := s.store.Stats().Written
+	for rest := s.blocks; len(rest) > 0; {
+		s.t.env.Followers.SendingSnapshot(c, time.Now())
+		blocks, bytes, err := s.sendPiece(rest, has, left)
+		if err != nil {
+			return err
+		}
+		rest = rest[blocks:]
+		left = left - uint64(bytes)
+		s.t.mu.Lock()
+		s.t.pace.store = s.store
+		s.t.pace.begun = begun
+		s.t.pace.after(bytes)
+		s.t.mu.Unlock()
+	}
+	return nil
+}
+
+// sendPiece sends one frameBlocks with the first of rest. It returns how many these are, and the size of their records.
+func (s *sender) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, bytes int, err error) {
+	end := s.t.sending.Lock(s.conn.Context(), s.conn.Node())
+	if end == nil {
+		return 0, 0, transport.ErrNoFlow
+	}
+	defer end()
+	if !s.conn.Flows() {
+		return 0, 0, transport.ErrNoFlow
+	}
+	frame := wire.AppendUvarint(make([]byte, transport.FrameHeaderBytes, BlocksFrameBytes+2*raftentry.MaxBatchBytes), left)
+	for ; blocks < len(rest) && len(frame) < BlocksFrameBytes; blocks++ {
+		b := rest[blocks]
+		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.Note))
+		if b.Index > has {
+			frame, err = s.store.Read(b, frame)
+			if err != nil {
+				return 0, 0, err
+			}
+			bytes += int(b.Size)
+		}
+	}
+	return blocks, bytes, s.conn.WriteBlocks(frame)
+}
+
+// sendBodies sends the chunks behind c.
+func (s *sender) sendBodies(c pb.Chunk) (err error) {
+	c.HasFileInfo = true
+	c.FileInfo = s.file
+	c.Filepath = s.file.Filepath
+	c.FileSize = s.file.FileSize
+	b, left := []byte(bodystore.FileMagic), s.blocks
+	pace := pacer{store: s.store, begun: s.store.Stats().Written}
+	for c.FileChunkId = 0; !c.IsLastChunk(); c.FileChunkId++ {
+		for ; len(b) < transport.PieceBytes && len(left) > 0; left = left[1:] {
+			b, err = bodystore.AppendBlock(b, s.store, left[0])
+			if err != nil {
+				return err
+			}
+		}
+		c.ChunkId++
+		c.Data = b[:min(len(b), transport.PieceBytes)]
+		c.ChunkSize = uint64(len(c.Data))
+		c.FileChunkCount = (c.FileChunkId/syncChunks + 1) * syncChunks
+		if err := s.send(&c); err != nil {
+			return err
+		}
+		b = append(b[:0], b[len(c.Data):]...)
+		pace.after(len(c.Data))
+	}
+	return nil
+}
+
+// Close implements raftio.ISnapshotConnection. It waits until the other side has read all chunks.
+func (s *sender) Close() {
+	if len(s.blocks) > 0 {
+		s.store.Release(s.blocks...)
+	}
+	s.conn.Close()
+}

@@ -1,0 +1,76 @@
+package transfer
+
+import (
+	"math"
+	"sync"
+
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
+	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Service sends and receives the snapshots of a node. Its methods may be called concurrently.
+type Service struct {
+	env Env
+
+	sending   chansync.KeyedMutex // by node: who reads and writes a piece, so that memory does not grow with the number of groups
+	receiving chansync.KeyedMutex // by group: who has a snapshot under way
+
+	has   sync.Map // [2]uint64{group, node} to uint64: the last answer of that node to an offer
+	whole sync.Map // the groups whose next snapshot must bring all records, since a block was missing here
+
+	mu   chansync.Mutex // guards pace, and is held while that waits
+	pace pacer
+}
+
+// Env is what transfers need from their node.
+type Env struct {
+	Timing    timing.Timeouts
+	Peers     *peers.Table
+	Followers *flowcontrol.Throttle
+	Host      *rafthost.Host
+	Space     *diskspace.Monitor
+	Groups    *group.Registry
+
+	// Warn logs something that other nodes can cause at will, at a limited rate.
+	Warn func(text string, args ...any)
+
+	// NoBlocks turns incremental catch-up off, so that the node behaves like one of an earlier release.
+	NoBlocks bool
+}
+
+// New returns the transfers of a node.
+func New(env Env) *Service { return &Service{env: env} }
+
+// Report returns the section of a hello that says how this node takes snapshots.
+func (t *Service) Report() peers.TransferReport {
+	return peers.TransferReport{Blocks: t.env.Host.Running() && t.env.Host.LogStore() != nil && !t.env.NoBlocks}
+}
+
+// RoomToReceive returns the room that another node needs for this node's snapshot of a group. ok is false if this node has no replica.
+func (t *Service) RoomToReceive(groupID, node uint64) (bytes int64, ok bool) {
+	l := t.env.Groups.Hosted(groupID)
+	if l == nil {
+		return 0, false
+	}
+	size := l.Replica().SnapshotBytes()
+	b, inLog := l.Replica().BodiesInLog()
+	if !inLog {
+		return size, true
+	}
+	if h := t.env.Peers.View(node).Hello; h != nil && h.Transfer.Blocks && !t.env.NoBlocks {
+		answer, _ := t.has.Load([2]uint64{groupID, node})
+		has, known := answer.(uint64)
+		if !known {
+			has = math.MaxUint64 // an offer finds out
+		}
+		if bytes, refers := t.env.Host.LogStore().SnapshotBytes(b.ReplicaInfo(), has); refers {
+			return size + bytes, true
+		}
+	}
+	return size + 2*(b.Size()+b.FreedBytes()), true
+}

@@ -1,0 +1,112 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
+	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// Call is a request on a connection of its own, from a process that need not be a member. It and its reply are JSON in a frameCall.
+type Call struct {
+	Cluster string // Config.Cluster
+	Node    uint64
+	Address string
+	Apply   uint64 `json:",omitempty"` // the id of the cluster that is to admit the caller
+	CatchUp uint64 `json:",omitempty"` // a Raft group: the reply comes when the node has applied all that is committed there
+}
+
+// Reply says who the called node is. At most one of Seeker and Table is set; with neither, the node is in a cluster with fixed members.
+type Reply struct {
+	Cluster string
+	Node    uint64
+	Address string
+	Seeker  *membership.Seeker `json:",omitempty"`
+	Table   *membership.Table  `json:",omitempty"`
+	Found   []string           `json:",omitempty"` // where it has met other nodes, while it is a Seeker
+	Failure string             `json:",omitempty"` // of Apply or CatchUp
+}
+
+// Call sends a request to an address. The error includes Reply.Failure.
+func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, _ error) {
+	tie := newScope(ctx)
+	defer tie.release()
+	l, err := t.dialBare(0, address, tie)
+	if err != nil {
+		return r, err
+	}
+	defer l.drop()
+	c.Cluster = t.env.ClusterName
+	c.Node = t.env.NodeID
+	c.Address = t.env.Address
+	request, _ := json.Marshal(c) // it has only strings and numbers
+	kind, body := uint16(frameWorking), []byte(nil)
+	err = l.guard(func() (err error) {
+		for err = write(l.conn, l.out.encodeBytes(frameCall, request, nil)); err == nil && kind == frameWorking; l.alive.Store(true) {
+			kind, body, err = l.in.read(l.conn)
+		}
+		return err
+	})
+	switch {
+	case isAlert(err):
+		return r, t.tlsError(0, address, err)
+	case hungUp(err), errors.Is(err, errCloseFrame):
+		return r, errors.New("it closes the connection: it is stopping, runs an earlier release, or differs in InsecureLoopback")
+	case err != nil:
+		return r, err
+	case kind != frameCall || json.Unmarshal(body, &r) != nil || !r.wellFormed():
+		return Reply{}, errors.New("what answers there is no node")
+	case r.Cluster != string([]rune(t.env.ClusterName)):
+		return Reply{}, fmt.Errorf("it has Config.Cluster %.100q, and this node has %.100q", r.Cluster, t.env.ClusterName)
+	case r.Failure != "":
+		return r, errors.New(problems.Printable(r.Failure, problems.MaxTextBytes))
+	}
+	return r, nil
+}
+
+func (r *Reply) wellFormed() bool {
+	if s := r.Seeker; s != nil {
+		if s.Node != r.Node || s.Address != r.Address || s.Expect < 1 || s.Expect > membership.MaxVoters ||
+			s.Replicas != 0 && !clustermap.ValidReplicas(s.Replicas) || !peers.ValidZone(s.Zone) {
+			return false
+		}
+	}
+	return r.Node != 0 && hostport.Check(r.Address) == nil && (r.Table == nil || r.Table.Valid())
+}
+
+// called answers a frameCall.
+func (c *Inbound) called(body []byte) error {
+	t := c.t
+	var request Call
+	if len(body) > peers.MaxHelloBytes || json.Unmarshal(body, &request) != nil || t.env.Handler == nil || c.from != nil {
+		return ErrBadFrame
+	}
+	r := Reply{Cluster: t.env.ClusterName, Node: t.env.NodeID, Address: t.env.Address}
+	if request.Cluster == string([]rune(t.env.ClusterName)) && t.env.Joins && t.MayDial(request.Address) {
+		t.NoteSighting(request.Node, request.Address)
+		c.working(func() {
+			ctx, cancel := context.WithTimeout(t.ctx, 2*t.env.Timing.Request())
+			defer cancel()
+			if err := t.env.Handler.ServeCall(ctx, request); err != nil {
+				r.Failure = err.Error()
+			}
+		})
+		// In this order, since a node gets its table before it stops being a seeker.
+		r.Found = t.Sighted(func(node uint64) bool { return node != 0 }) // hearsay is not passed on, or it would never end
+		r.Seeker = t.env.Cluster.Seeker()
+		r.Table = t.env.Cluster.Table()
+		if r.Table != nil {
+			r.Seeker = nil
+			r.Found = nil
+		}
+	}
+	answer, _ := json.Marshal(r) // it has only strings and numbers
+	return cmp.Or(write(c.conn, c.in.encodeBytes(frameCall, answer, nil)), ErrRejected)
+}

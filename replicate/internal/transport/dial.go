@@ -1,0 +1,344 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/mtls"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+const (
+	dialLimit = 6 * time.Second // for a TCP connection; more than a resolver waits for a dead name server
+	dialAgain = time.Second     // until a further attempt starts beside those that hang
+
+	// A node that owes an answer is silent after silenceTicks of silenceTick. They are counted, so that the time in which this process
+	// did not run is not held against the other node.
+	silenceTick  = 250 * time.Millisecond
+	silenceTicks = 12
+)
+
+// SilenceTimeout is how long a node may owe an answer before it counts as silent.
+const SilenceTimeout = silenceTicks * silenceTick
+
+var errSilent = fmt.Errorf("no answer for %v", SilenceTimeout)
+
+// outbound is a connection that this node has opened. One goroutine uses it, apart from the reader that watch starts.
+type outbound struct {
+	conn    net.Conn
+	out, in frames
+	drop    func()
+	scope   *scope
+	address string
+	answer  *peers.Hello   // the first one; nil: the node runs an earlier release
+	refusal *peers.Refusal // why the line must carry no Raft messages
+
+	alive   atomic.Bool       // a frame has come since guard last looked
+	answers chan *peers.Hello // from watch
+	ended   chan struct{}     // closed when the other side has said farewell, or the connection is over
+	why     error             // set before that
+}
+
+// unfitError says that something answers at the address of a member, but cannot be that member.
+type unfitError struct{ *peers.Refusal }
+
+func (e unfitError) Error() string { return e.Text }
+
+// dialTCP resolves the name anew for each attempt. Attempts overlap, since one that began during a partition, or with an address that is
+// out of date, may hang for long after a new one would succeed.
+func (t *Transport) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	defer cancel()
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	results, again := make(chan result), time.NewTicker(dialAgain)
+	defer again.Stop()
+	for running := 1; ; running++ {
+		go func() { // ends with ctx; waited for below
+			conn, err := t.dialOnce(ctx, address)
+			results <- result{conn, err}
+		}()
+		select {
+		case <-again.C:
+		case first := <-results:
+			for cancel(); running > 1; running-- {
+				if late := <-results; late.err == nil {
+					_ = late.conn.Close()
+				}
+			}
+			return first.conn, first.err
+		}
+	}
+}
+
+func (t *Transport) dialOnce(ctx context.Context, address string) (net.Conn, error) {
+	if t.env.Network.Dial != nil {
+		return t.env.Network.Dial(ctx, address)
+	}
+	// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
+	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
+	return (&net.Dialer{KeepAlive: keepAlive, Resolver: resolver}).DialContext(ctx, "tcp", address)
+}
+
+// portClosed reports whether a machine has said that nothing listens on a port.
+func portClosed(err error) bool {
+	const windows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, windows)
+}
+
+// hungUp reports whether an error says only that the connection has ended.
+func hungUp(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op == "read" || op.Op == "write" || errors.Is(err, syscall.ECONNRESET)
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+}
+
+// dialBare opens a connection on which nothing was said yet. It ends with the tie.
+func (t *Transport) dialBare(node uint64, address string, tie *scope) (*outbound, error) {
+	if t.env.Joins && !t.MayDial(address) {
+		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
+	}
+	raw, err := t.dialTCP(tie.ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	if tcp, ok := raw.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // what a dropped line has not sent is out of date
+	}
+	summed := !t.env.TLS.secure()
+	l := &outbound{conn: raw, out: frames{summed: summed}, in: frames{summed: summed, maxBody: peers.MaxHelloBytes}, scope: tie, address: address}
+	l.drop = closeWith(tie.ctx, raw)
+	if !t.env.TLS.secure() {
+		return l, nil
+	}
+	err = l.guard(func() (err error) {
+		l.conn, err = t.secureDialed(tie.ctx, raw, node, address)
+		return err
+	})
+	if err == nil {
+		return l, nil
+	}
+	l.drop()
+	return nil, t.tlsError(node, address, err)
+}
+
+// tlsError returns an unfitError if TLS has failed for another cause than the network, and else err.
+func (t *Transport) tlsError(node uint64, address string, err error) error {
+	name := "a node"
+	if node != 0 {
+		name = fmt.Sprint("node ", node)
+	}
+	why := &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("TLS from node %d to %s at %q fails: %v",
+		t.env.NodeID, name, address, err)}
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
+			", or set InsecureLoopback on all nodes or on none"
+		return unfitError{why}
+	}
+	if _, ok := errors.AsType[*mtls.Refusal](err); ok || isAlert(err) {
+		why.Raised = ok || strings.Contains(err.Error(), "certificate") // by secureDialed
+		return unfitError{why}
+	}
+	return err
+}
+
+// dialWithHello opens a connection to a member and exchanges hellos. A refusal by judge, on either side, is no error: see outbound.refusal.
+func (t *Transport) dialWithHello(r *remote, address string, tie *scope) (*outbound, error) {
+	l, err := t.dialBare(r.node, address, tie)
+	if err != nil {
+		return nil, err
+	}
+	opening := t.opening(&l.out, t.helloFor(r.node))
+	err = l.guard(func() (err error) {
+		err = write(l.conn, opening)
+		if err == nil {
+			l.answer, err = l.readAnswer()
+		} else if _, alert := l.readAnswer(); isAlert(alert) {
+			err = alert
+		}
+		return err
+	})
+	if err == nil {
+		l.refusal, err = t.answered(r, l, l.answer)
+	}
+	switch {
+	case err == nil:
+		return l, nil
+	case errors.Is(err, errCloseFrame): // only an earlier release says so; a node that stops just closes the connection
+		l.drop()
+		why := t.acceptEarlierRelease(r, tie, address)
+		l, err = t.dialBare(r.node, address, tie)
+		if err == nil {
+			l.refusal = why
+		}
+		return l, err
+	case isAlert(err): // an earlier release says only now that it refuses the certificate
+		err = t.tlsError(r.node, address, err)
+	case errors.Is(err, ErrBadFrame):
+		err = unfitError{&peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("what answers at %q, the address of node %d, is no node, "+
+			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.env.NodeID)}}
+	}
+	l.drop()
+	return nil, err
+}
+
+func isAlert(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
+}
+
+// answered checks and enters the answer to a hello. It returns why no Raft messages may flow, whichever side refuses.
+func (t *Transport) answered(r *remote, l *outbound, h *peers.Hello) (*peers.Refusal, error) {
+	why := t.mismatch(h)
+	switch {
+	case h.To == 0 && h.Refusal != nil:
+		why = h.Refusal
+	case why == nil && h.Node != r.node:
+		why = misdirected(t.env.NodeID, r.node, h.Node, h.Address)
+	}
+	if why != nil {
+		return nil, unfitError{why}
+	}
+	why = t.acceptHello(h, l.scope, l.address)
+	if why == nil {
+		why = h.Refusal
+	}
+	return why, nil
+}
+
+// connect opens a line to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
+func (t *Transport) connect(ctx context.Context, address string) (*outbound, error) {
+	r, err := t.remoteAt(t.env.Cluster.Members(), address)
+	if err != nil {
+		return nil, err
+	}
+	tie := newScope(ctx)
+	l, err := t.dialWithHello(r, t.env.Peers.View(r.node).Address, tie)
+	if err != nil {
+		tie.release()
+		return nil, err
+	}
+	drop := l.drop
+	l.drop = func() { drop(); tie.release() }
+	if err := t.noteOffer(l.answer); err != nil {
+		l.drop()
+		return nil, datadir.StoreError(err)
+	}
+	return l, nil
+}
+
+// remoteAt returns the other member that has an address in members.
+func (t *Transport) remoteAt(members map[uint64]string, address string) (*remote, error) {
+	for id, r := range t.remotes() {
+		if strings.EqualFold(members[id], address) {
+			return r, nil
+		}
+	}
+	return nil, fmt.Errorf("no other member has the address %q", address)
+}
+
+// dial opens a line for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
+func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
+	tie := newScope(ctx)
+	tie.pending = true
+	l, err := t.dialWithHello(r, t.bind(r, tie), tie)
+	if err != nil {
+		tie.release()
+		return nil, err
+	}
+	l.watch()
+	if l.refusal != nil {
+		l.hangUp()
+		return nil, errors.New(l.refusal.Text)
+	}
+	return l, nil
+}
+
+// guard runs f, which waits for the other node. It drops the line if that node falls silent meanwhile.
+func (l *outbound) guard(f func() error) error {
+	done, silent := make(chan struct{}), make(chan bool)
+	go func() { // waited for below
+		tick := time.NewTicker(silenceTick)
+		defer tick.Stop()
+		for quiet := 0; quiet < silenceTicks; quiet++ {
+			select {
+			case <-done:
+				silent <- false
+				return
+			case <-tick.C:
+			}
+			if l.alive.Swap(false) {
+				quiet = 0
+			}
+		}
+		l.drop()
+		silent <- true
+	}()
+	err := f()
+	close(done)
+	if <-silent {
+		return errSilent
+	}
+	return err
+}
+
+func (l *outbound) readAnswer() (*peers.Hello, error) {
+	for {
+		kind, body, err := l.in.read(l.conn)
+		switch {
+		case err != nil:
+			return nil, err
+		case kind == frameHello:
+			return decodeHello(body)
+		case kind == framePing && l.answers != nil:
+			return pong, nil
+		case kind != frameWorking:
+			return nil, ErrBadFrame
+		}
+		l.alive.Store(true)
+	}
+}
+
+// watch reads the line from now on, so that its end is noticed at once. The caller must call hangUp.
+func (l *outbound) watch() {
+	l.answers = make(chan *peers.Hello, 1)
+	l.ended = make(chan struct{})
+	go func() { // ends with the connection; hangUp waits for it
+		defer close(l.ended)
+		for l.why == nil {
+			var h *peers.Hello
+			h, l.why = l.readAnswer()
+			if l.why == nil {
+				select {
+				case l.answers <- h:
+				default:
+					l.why = ErrBadFrame
+				}
+			}
+		}
+	}()
+}
+
+func (l *outbound) hangUp() {
+	l.hangUpOnly()
+	l.scope.release()
+}
+
+// hangUpOnly is hangUp for a line whose tie goes on.
+func (l *outbound) hangUpOnly() {
+	l.drop()
+	<-l.ended
+}

@@ -1,0 +1,93 @@
+package transport
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+const (
+	maxRefusalBytes = 4 << 10  // bytes of the text of a refusal
+	openingMark     = "hello " // precedes the first hello of a connection
+)
+
+// settings returns the section of a hello that anybody who passes TLS may see.
+func (t *Transport) settings() peers.Hello {
+	return peers.Hello{
+		Cluster: t.env.ClusterName, Node: t.env.NodeID, Members: t.env.Cluster.Members(), Address: t.env.Address, Start: t.start,
+		Expect: t.env.Expect, Table: t.env.Cluster.Table(),
+	}
+}
+
+// helloFor returns the hello for a member.
+func (t *Transport) helloFor(to uint64) peers.Hello {
+	h := t.settings()
+	if r := t.remotes()[to]; r != nil {
+		r.helloMu.Lock()
+		defer r.helloMu.Unlock()
+		r.helloSeq++
+		h.Seq = r.helloSeq
+	}
+	h.To = to
+	h.Claim = t.env.Gate.Claim()
+	h.Library = t.env.Cluster.ChosenRaftAddresses()
+	h.Moved = map[uint64]string{}
+	h.Table = t.env.Cluster.Table()
+	if h.Table != nil { // after the claim, so that it is no older
+		h.Library = nil
+	}
+	for id := range t.remotes() {
+		if address := t.env.Peers.View(id).Address; address != h.Members[id] && address != "" {
+			h.Moved[id] = address
+		}
+	}
+	if t.env.Handler != nil {
+		h.Zone = t.env.Zone
+		t.env.Handler.Describe(&h, to)
+	}
+	return h
+}
+
+// SendHellos sends a hello to all members without waiting for the next ping. It does not block.
+func (t *Transport) SendHellos() {
+	for _, r := range t.remotes() {
+		r.poke()
+	}
+}
+
+// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a farewell. An earlier
+// release takes both without a warning and returns the farewell. So it is known by what it says, and not by a connection that just ends.
+func (t *Transport) opening(out *frames, h peers.Hello) []byte {
+	batch := pb.MessageBatch{
+		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(h.Encode()),
+	}
+	return slices.Concat(out.encode(frameMessages, &batch, batch.SizeUpperLimit()), closeFrame)
+}
+
+// decodeHello returns ErrBadFrame for what no node sends.
+func decodeHello(b []byte) (*peers.Hello, error) {
+	h := new(peers.Hello)
+	if len(b) > peers.MaxHelloBytes || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || hostport.Check(h.Address) != nil ||
+		h.Library != nil && !clustermap.SameIDs(h.Library, h.Members) || h.Refusal != nil && !h.Refusal.Kind.Valid() ||
+		h.Table != nil && !h.Table.Valid() || !peers.ValidZone(h.Zone) {
+		return nil, ErrBadFrame
+	}
+	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.Library} {
+		for _, address := range addresses {
+			if hostport.Check(address) != nil {
+				return nil, ErrBadFrame
+			}
+		}
+	}
+	if h.Refusal != nil {
+		h.Refusal.Text = problems.Printable(h.Refusal.Text, maxRefusalBytes)
+	}
+	return h, nil
+}

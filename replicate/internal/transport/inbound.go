@@ -1,0 +1,279 @@
+package transport
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// Inbound is a connection that another node has opened. One goroutine uses it.
+type Inbound struct {
+	*acceptedConn
+	t         *Transport
+	reader    *bufio.Reader
+	scope     *scope
+	from      *remote          // nil until the first frame
+	hello     *peers.Hello     // the latest; nil: the node runs an earlier release
+	refusal   *peers.Refusal   // this node's verdict on that
+	snapshots SnapshotReceiver // nil if the transport has no handler
+	tunnel    TunnelEnd        // nil unless the connection is a tunnel
+	writing   sync.WaitGroup   // the writer of the tunnel
+}
+
+// ErrRejected ends a connection for a cause that was reported as a problem, or that is none.
+var ErrRejected = errors.New("the connection is not wanted")
+
+// tlsRecord is how the first message of a TLS client begins.
+var tlsRecord = []byte{0x16, 0x03}
+
+// serve passes on what comes over a connection, until that ends or brings something bad. It reads no frame of an unknown peer.
+func (t *Transport) serve(raw net.Conn) {
+	c := &Inbound{t: t, scope: newScope(t.ctx)}
+	defer c.scope.release()
+	if t.env.Handler != nil {
+		c.snapshots = t.env.Handler.ReceiveSnapshots(c)
+		defer c.snapshots.Close()
+	}
+	defer c.closeTunnel()
+	defer closeWith(c.scope.ctx, raw)()
+	var err error
+	c.acceptedConn, err = t.identify(raw)
+	t.handshaking.leave(raw)
+	if err != nil {
+		if t.ctx.Err() == nil && !hungUp(err) { // which a check of the port causes
+			t.Warn("a connection is refused", "address", raw.RemoteAddr().String(), "err", err)
+		}
+		return
+	}
+	t.established.enter(raw, maxEstablished)
+	defer t.established.leave(raw)
+	for c.reader = bufio.NewReaderSize(c.conn, 32<<10); err == nil; {
+		err = c.next()
+		if err == nil && c.from != nil {
+			t.sockets.reached.Store(true)
+		}
+	}
+	switch {
+	case errors.Is(err, ErrBadFrame) && c.from == nil && bytes.HasPrefix(c.in.head[:], tlsRecord):
+		t.Complain(&peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("a process connects to node %d with TLS, but that node has "+
+			"Config.InsecureLoopback. Set it on all nodes or on none", t.env.NodeID)}, 0)
+		_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil)) // so that the other side can name the cause too
+	case errors.Is(err, errCloseFrame):
+		_ = write(c.conn, closeFrame)
+	case errors.Is(err, ErrBadFrame):
+		t.Warn("a connection is closed, since a frame was corrupt or unexpected", "address", raw.RemoteAddr().String())
+	}
+}
+
+// next handles one frame. Unmarshal keeps nothing of its input.
+func (c *Inbound) next() error {
+	kind, body, err := c.in.read(c.reader)
+	if err != nil {
+		return err
+	}
+	switch kind {
+	case frameMessages, frameElided:
+		var batch pb.MessageBatch
+		if batch.Unmarshal(body) != nil {
+			return ErrBadFrame
+		}
+		if text, ok := strings.CutPrefix(batch.SourceAddress, openingMark); ok && c.from == nil {
+			if _, _, err := c.in.read(io.LimitReader(c.reader, int64(len(closeFrame)))); !errors.Is(err, errCloseFrame) {
+				return ErrBadFrame
+			}
+			return c.answerHello([]byte(text))
+		}
+		return c.deliver(batch)
+	case frameChunk:
+		var chunk pb.Chunk
+		if chunk.Unmarshal(body) != nil {
+			return ErrBadFrame
+		}
+		return c.deliverChunk(chunk)
+	case frameOffer:
+		if c.hello != nil && c.snapshots != nil {
+			return c.snapshots.Offered(body)
+		}
+	case frameBlocks:
+		if c.snapshots != nil {
+			return c.snapshots.TakeBlocks(body)
+		}
+	case frameTunnel:
+		return c.tunneled(body)
+	case frameCall:
+		return c.called(body)
+	case frameHello:
+		if c.hello != nil {
+			return c.answerHello(body)
+		}
+	case framePing:
+		if c.hello != nil {
+			return write(c.conn, c.in.encodeBytes(framePing, nil, nil))
+		}
+	case frameReplace: // also after a refusal by judge, since that is how a refused node rejoins
+		if c.t.serveReadmission(c.acceptedConn, body) {
+			return ErrRejected
+		}
+	}
+	return ErrBadFrame
+}
+
+// answerHello answers a hello.
+func (c *Inbound) answerHello(text []byte) error {
+	t := c.t
+	h, err := decodeHello(text)
+	if err != nil || c.hello != nil && (h.Node != c.hello.Node || h.Start != c.hello.Start) {
+		return ErrBadFrame
+	}
+	h.Refusal = nil
+	if why := c.mismatch(h); why != nil {
+		if t.remotes()[h.Node] != nil && t.env.Peers.View(h.Node).Address == h.Address {
+			t.Complain(why, h.Node)
+		} else {
+			t.Complain(why, 0)
+		}
+		answer := t.settings()
+		answer.Refusal = why
+		_ = write(c.conn, c.in.encodeBytes(frameHello, answer.Encode(), nil))
+		return ErrRejected
+	}
+	first := c.hello == nil
+	c.from = t.remotes()[h.Node]
+	c.hello = h
+	if c.from == nil { // it was removed just now
+		return ErrRejected
+	}
+	var answer peers.Hello
+	c.working(func() {
+		c.refusal = t.acceptHello(h, c.scope, "")
+		answer = t.helloFor(h.Node)
+	})
+	if first {
+		t.retry(c.from)
+	}
+	if err := c.deliverHeartbeats(h.Beats); err != nil {
+		return err
+	}
+	answer.Refusal = c.refusal
+	return write(c.conn, c.in.encodeBytes(frameHello, answer.Encode(), nil))
+}
+
+// mismatch returns why the sender of a hello is no member, whatever its data; nil: it is one.
+func (c *Inbound) mismatch(h *peers.Hello) *peers.Refusal {
+	if why := c.t.mismatch(h); why != nil {
+		return why
+	}
+	if h.To != c.t.env.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
+		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("node %d has the address of node %d now", c.t.env.NodeID, h.To)}
+	}
+	if h.To != c.t.env.NodeID {
+		return misdirected(h.Node, h.To, c.t.env.NodeID, c.t.env.Address)
+	}
+	if err := c.speaksFor(h.Node, h.Address); err != nil {
+		return &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("node %d refuses node %d: %v", c.t.env.NodeID, h.Node, err)}
+	}
+	return nil
+}
+
+// working runs f, which may wait for the disk. Meanwhile it shows the other node that the connection is alive.
+func (c *Inbound) working(f func()) {
+	done := make(chan struct{})
+	go func() { // waited for below
+		defer close(done)
+		f()
+	}()
+	tick := time.NewTicker(silenceTick)
+	defer tick.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-tick.C:
+			_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil))
+		}
+	}
+}
+
+// SentBy checks that a replica is of the node on the other end. On a connection without a hello, the first replica names that node.
+func (c *Inbound) SentBy(replica, deployment uint64) error {
+	t := c.t
+	node := t.env.Cluster.NodeOf(replica)
+	if c.from != nil {
+		if node != c.from.node {
+			return ErrBadFrame
+		}
+		return nil
+	}
+	why := t.mismatchEarlier(replica, deployment)
+	if why == nil && !c.is(node) {
+		why = &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("a process sends Raft messages as node %d, but its certificate is not "+
+			"valid for that node. Give node %[1]d a certificate for the host of its RaftAddress", node)}
+	}
+	if why != nil {
+		t.Complain(why, 0)
+		return ErrRejected
+	}
+	c.from = t.remotes()[node]
+	if c.from == nil || t.acceptEarlierRelease(c.from, c.scope, "") != nil {
+		return ErrRejected
+	}
+	t.retry(c.from)
+	return nil
+}
+
+// Flows reports whether Raft messages of this connection go to the library now.
+func (c *Inbound) Flows() bool {
+	return c.refusal == nil && c.t.attached.Load() && c.t.Flows(c.from.node)
+}
+
+func (c *Inbound) deliver(batch pb.MessageBatch) error {
+	t := c.t
+	if len(batch.Requests) == 0 {
+		return nil
+	}
+	if c.hello == nil && batch.DeploymentId == t.env.DeploymentID {
+		if why := t.movedEarlier(t.env.Cluster.NodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
+			t.Complain(why, 0)
+			return ErrRejected
+		}
+	}
+	for i := range batch.Requests {
+		if err := c.SentBy(batch.Requests[i].From, batch.DeploymentId); err != nil {
+			return err
+		}
+	}
+	if !c.Flows() {
+		if c.hello == nil {
+			t.env.Gate.Overhear(c.from.node, batch.Requests)
+		}
+		return nil
+	}
+	batch.SourceAddress = t.env.Cluster.RaftAddresses()[c.from.node]
+	batch.Requests = t.env.Followers.Received(t.elider.received(batch.Requests), time.Now())
+	if t.env.Handler != nil {
+		batch.Requests = t.env.Handler.Filter(batch.Requests)
+	}
+	t.messages(batch)
+	return nil
+}
+
+// deliverHeartbeats passes the heartbeats of a hello to this node's replicas.
+func (c *Inbound) deliverHeartbeats(all []peers.Heartbeat) error {
+	if c.t.env.Handler == nil {
+		return nil
+	}
+	messages := c.t.env.Handler.Heartbeats(c.from.node, all)
+	return c.deliver(pb.MessageBatch{DeploymentId: c.t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: messages})
+}

@@ -1,0 +1,134 @@
+package transport
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/mtls"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+)
+
+// Only connections that this node has dialed raise a problem. Every member dials every other, so both sides of a mismatch report it, and
+// a stranger who connects to the port cannot cause one.
+
+// reviewEvery is how often the PEM files are read and open connections are checked against them.
+const reviewEvery = time.Second
+
+// tlsFault is what was wrong in the last handshake with a member.
+type tlsFault struct {
+	refusal *mtls.Refusal // nil: it has succeeded
+	warning error
+}
+
+// watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
+func (t *Transport) watchCredentials() { t.every(reviewEvery, t.reviewCredentials) }
+
+// every calls f once per period, until the transport closes.
+func (t *Transport) every(period time.Duration, f func()) {
+	tick := time.NewTicker(period)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			f()
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *Transport) reviewCredentials() {
+	credentials, err := t.credentials()
+	if err != nil {
+		return // Start has failed
+	}
+	t.tls.reviewing.Lock()
+	defer t.tls.reviewing.Unlock()
+	for _, why := range credentials.Reverify() {
+		t.env.Logger.Warn("a connection is closed, since its certificate is no longer valid", "err", why)
+	}
+	own, r := credentials.Report(), &t.tls
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if (own.Untrusted == nil) != (r.own.Untrusted == nil) {
+		r.accepted = false
+	}
+	r.own = own
+	for node := range r.faults {
+		if contact := t.env.Peers.View(node).Contact; contact == peers.Gone || contact == peers.Silent {
+			delete(r.faults, node)
+		}
+	}
+	t.reportTLSLocked()
+}
+
+func (t *Transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning error) {
+	r := &t.tls
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.faults == nil {
+		r.faults = map[uint64]tlsFault{}
+	}
+	r.faults[node] = tlsFault{refusal, warning}
+	r.accepted = r.accepted || refusal == nil
+	t.reportTLSLocked()
+}
+
+// reportTLSLocked brings the problems of all members in line with t.trust.
+func (t *Transport) reportTLSLocked() {
+	var raised []uint64
+	defer func() { t.tls.raised = raised }()
+	for node := range t.env.Cluster.Members() {
+		var text string
+		const unfit = "the credentials of node %d do not fit those of node %d: %v"
+		switch fault := t.tls.faults[node]; {
+		case node == t.env.NodeID:
+			text = t.ownTLSProblemLocked()
+		case fault.refusal != nil && !fault.refusal.Ours:
+			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.refusal)
+		case fault.warning != nil:
+			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.warning)
+		}
+		if text != "" {
+			t.env.Problems.Raise(problems.Certificate, node, text)
+			raised = append(raised, node)
+		} else if slices.Contains(t.tls.raised, node) { // complain raises this kind too
+			t.env.Problems.Clear(problems.Certificate, node)
+		}
+	}
+}
+
+// ownTLSProblemLocked returns the most urgent problem of the node's own credentials, or "".
+func (t *Transport) ownTLSProblemLocked() string {
+	r, self, others := &t.tls, t.env.NodeID, len(t.env.Cluster.Members())-1
+	var refuser uint64
+	failing := 0
+	for node, fault := range r.faults {
+		if fault.refusal == nil || node == 0 {
+			continue
+		}
+		failing++
+		if fault.refusal.Ours && (refuser == 0 || node < refuser) {
+			refuser = node
+		}
+	}
+	switch {
+	case others == 0:
+		return ""
+	case r.own.Unusable != nil:
+		return fmt.Sprintf("node %d cannot use its %v", self, r.own.Unusable)
+	case refuser != 0:
+		return fmt.Sprintf("node %d refuses the certificate of node %d: %s", refuser, self, r.faults[refuser].refusal.Text)
+	case r.own.Untrusted != nil && !r.accepted:
+		return fmt.Sprintf("node %d cannot verify its own CertFile: %v", self, r.own.Untrusted)
+	case failing >= others && others > 1:
+		return fmt.Sprintf("the credentials of node %d fit those of no other member; correct its Secret or its PEM files", self)
+	case r.own.Ignored != nil:
+		return fmt.Sprintf("node %d keeps using the earlier content of its %v", self, r.own.Ignored)
+	case r.own.Expiring != nil:
+		return fmt.Sprintf("node %d will lose its connections: %v", self, r.own.Expiring)
+	}
+	return ""
+}

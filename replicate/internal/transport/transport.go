@@ -1,0 +1,138 @@
+package transport
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/randid"
+)
+
+// Transport carries hellos and Raft messages between the nodes. It uses the frames of Dragonboat's own transport, see frame.go, so nodes
+// with either transport form a cluster.
+//
+// Dragonboat's transport learns that a node has restarted only when a write to the old connection fails. Two followers do not write to
+// each other until there is an election. So the vote is the message that gets lost, and after it Dragonboat sends nothing to that node
+// for about half a second. This transport watches each connection, and replaces one that has ended before the next message.
+type Transport struct {
+	env    Env
+	start  uint64          // peers.Hello.Start
+	ctx    context.Context // ends with Close, and all connections with it
+	cancel context.CancelFunc
+
+	opened  sync.Once
+	openErr error
+	closed  chansync.Once
+
+	// Create sets the two handlers. Anyone but Dragonboat uses them only once attached is true.
+	messages raftio.MessageHandler
+	chunks   raftio.ChunkHandler
+	attached atomic.Bool
+
+	serving sync.WaitGroup            // all goroutines of the transport
+	warned  atomic.Pointer[time.Time] // when warn has last logged
+
+	members                  remoteSet
+	sightings                sightings
+	sockets                  sockets
+	book                     addressBook
+	handshaking, established connLimit // incoming connections before their handshake is done, and after it
+	tls                      tlsState
+	complaints               complaints
+	elider                   elider
+}
+
+// New returns a transport that neither listens nor dials yet. The caller must call Close.
+func New(env Env) *Transport {
+	t := &Transport{env: env, start: randid.New() | 1}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.relink()
+	t.loadAddresses()
+	return t
+}
+
+const (
+	netTimeout = 10 * time.Second // for a handshake, and for each piece of a frame that is written
+	keepAlive  = 10 * time.Second
+	warnPause  = 10 * time.Second // between two log records about one link
+)
+
+// Open makes the node listen, ping the other members and answer them. It needs no Raft host: until Start, Raft messages are dropped. Later
+// calls return the result of the first.
+func (t *Transport) Open() error {
+	t.opened.Do(func() {
+		t.openErr = t.listen()
+		if t.openErr != nil {
+			return
+		}
+		t.serving.Go(t.expireComplaints) // until Close, which waits for it
+		t.serving.Go(t.keepAddresses)    // likewise
+		t.members.mu.Lock()
+		defer t.members.mu.Unlock()
+		t.members.linking = true
+		t.startPings(slices.Collect(maps.Values(t.remotes())))
+	})
+	return t.openErr
+}
+
+// Create implements config.TransportFactory.
+func (t *Transport) Create(_ config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
+	t.messages = messages
+	t.chunks = chunks
+	return t
+}
+
+// Validate implements config.TransportFactory. The library calls it for each message, so it is no regular expression.
+func (t *Transport) Validate(address string) bool { return address != "" }
+
+// Name implements raftio.ITransport.
+func (t *Transport) Name() string { return "bourse" }
+
+// Start implements raftio.ITransport. From now on Raft messages go to the handlers of Create. After an error the library calls Close.
+func (t *Transport) Start() error {
+	t.attached.Store(true)
+	return t.Open()
+}
+
+// IsAttached reports whether Dragonboat sends and receives through this transport.
+func (t *Transport) IsAttached() bool { return t.attached.Load() }
+
+// Inject passes Raft messages to Dragonboat as if another node had sent them. The transport must be attached.
+func (t *Transport) Inject(all []pb.Message) {
+	t.messages(pb.MessageBatch{DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
+}
+
+// Close implements raftio.ITransport. It may be called more than once, but not during open.
+func (t *Transport) Close() error {
+	t.closed.Do(func() {
+		t.stopListening()   // first, so that a member whose connection ends finds the port closed
+		t.members.mu.Lock() // so that no member is linked after the wait has begun
+		t.cancel()
+		t.members.mu.Unlock()
+		t.serving.Wait()
+	})
+	return nil
+}
+
+// Warn logs something that others can cause at will, unless such a thing was logged lately.
+func (t *Transport) Warn(text string, args ...any) {
+	now, last := time.Now(), t.warned.Load()
+	if (last == nil || now.Sub(*last) >= warnPause) && t.warned.CompareAndSwap(last, &now) {
+		t.env.Logger.Warn(text, args...)
+	}
+}
+
+// closeWith closes a connection when ctx ends. The result closes it earlier.
+func closeWith(ctx context.Context, raw net.Conn) (drop func()) {
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	return func() { stop(); _ = raw.Close() }
+}

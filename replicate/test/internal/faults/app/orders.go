@@ -1,0 +1,227 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+	"github.com/boursemq/bourse/replicate/internal/seam"
+)
+
+// Order tells a process to do something. The verb says which other fields count.
+type Order struct {
+	ID      int // is repeated in the reply
+	Verb    Verb
+	Timeout time.Duration // 0: none
+
+	Mode     Mode          `json:",omitzero"`
+	Method   StopMethod    `json:",omitzero"`
+	Trap     Trap          `json:",omitzero"`
+	Queue    string        `json:",omitzero"`
+	Node     uint64        `json:",omitzero"`
+	Count    int           `json:",omitzero"`
+	Bytes    int           `json:",omitzero"`
+	Duration time.Duration `json:",omitzero"`
+}
+
+// Verb is a kind of Order.
+type Verb string
+
+// These orders get no reply.
+const (
+	SetMode   Verb = "set mode"
+	Stop      Verb = "stop"       // by Method
+	StepClock Verb = "step clock" // by Duration
+	AckLate   Verb = "ack late"   // ack the delivery number Count of the long job, which must be refused
+)
+
+// These orders get a reply.
+const (
+	Report     Verb = "report"      // Reply.Status, which needs no other process
+	Survey     Verb = "survey"      // the same with Status.Stats, for which other nodes may be asked
+	Declare    Verb = "declare"     // the queues of the plan
+	Publish    Verb = "publish"     // one message to Queue
+	Fill       Verb = "fill"        // Count messages of Bytes to the queue Backlog; Reply.Count says how many were stored
+	SetTrap    Verb = "set trap"    // the reply comes when Trap has sprung
+	Compact    Verb = "compact"     // the directory
+	Leave      Verb = "leave"       // the cluster
+	Remove     Verb = "remove"      // Node
+	SetVoters  Verb = "set voters"  // to Count
+	PauseMoves Verb = "pause moves" // if Count is 1, and otherwise resume them
+	CountLeft  Verb = "count left"  // Reply.Count is the number of messages in Queue
+	ReadKept   Verb = "read kept"   // report the messages of the queues that nobody consumes
+	CheckFlows Verb = "check flows" // Reply.Count is the number of their steps
+
+	OpenBatch   Verb = "open batch"   // number Count; with a Duration, add all its jobs over that time
+	CloseBatch  Verb = "close batch"  // number Count, and wait until it is done
+	StickBatch  Verb = "stick batch"  // number Count, with large results and a dead step
+	CancelBatch Verb = "cancel batch" // number Count
+	BlockStarts Verb = "block starts" // of flows, while the memory is full
+	FanOut      Verb = "fan out"      // one large message
+)
+
+// Reply is the outcome of an order.
+type Reply struct {
+	ID       int
+	Err      string  `json:",omitzero"`
+	DiskFull bool    `json:",omitzero"` // the error matches ErrDiskFull
+	Count    int     `json:",omitzero"`
+	Status   *Status `json:",omitzero"`
+}
+
+// Status is what a process knows about itself.
+type Status struct {
+	bourse.Health
+	Publishing bool // it has not obeyed Mode.Quiet
+
+	// These are for a node.
+	Node    uint64
+	Cluster engine.Report
+	Inside  seam.State
+
+	Stats *bourse.Stats `json:",omitzero"`
+}
+
+func (a *app) takeOrders(ctx context.Context, orders <-chan Order, stop chan<- StopMethod) {
+	for {
+		var order Order
+		select {
+		case order = <-orders:
+		case <-ctx.Done():
+			return
+		}
+		switch order.Verb {
+		case SetMode:
+			a.modes.set(order.Mode)
+		case StepClock:
+			a.clock.step.Add(int64(order.Duration))
+		case AckLate:
+			a.ackLate(order.Count)
+		case Stop:
+			select {
+			case stop <- order.Method:
+			default: // it is stopping already
+			}
+		default:
+			a.running.Go(func() { a.answer(ctx, order) })
+		}
+	}
+}
+
+func (a *app) answer(ctx context.Context, order Order) {
+	if order.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, order.Timeout)
+		defer cancel()
+	}
+	reply := Reply{ID: order.ID}
+	var err error
+	if order.Verb == Report {
+		reply.Status = a.status()
+	} else {
+		select {
+		case <-a.opened:
+			err = a.obey(ctx, order, &reply)
+		case <-ctx.Done():
+			err = fmt.Errorf("the broker is not open: %w", ctx.Err())
+		}
+	}
+	reply.Err = errorText(err)
+	reply.DiskFull = errors.Is(err, bourse.ErrDiskFull)
+	a.env.Emit(Output{Reply: &reply})
+}
+
+func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
+	b := a.broker
+	switch order.Verb {
+	case Survey:
+		reply.Status = a.status()
+		reply.Status.Stats = new(b.Stats())
+	case Declare:
+		err = retry(ctx, func() error { return a.declare(ctx) })
+	case Publish:
+		err = a.publishOne(ctx, order)
+	case Fill:
+		reply.Count, err = a.fill(ctx, order)
+	case SetTrap:
+		select {
+		case <-a.traps.set(order.Trap):
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	case Compact:
+		err = b.Compact(ctx)
+	case Leave:
+		err = a.node.Load().Leave(ctx)
+	case Remove:
+		err = b.RemoveNode(ctx, order.Node)
+	case SetVoters:
+		err = b.SetVoters(ctx, order.Count)
+	case PauseMoves:
+		err = b.PauseMoves(ctx, order.Count == 1)
+	case CountLeft:
+		var s bourse.QueueStats
+		s, err = b.CurrentStats(ctx, order.Queue)
+		reply.Count = s.Ready + s.Unacked + s.Delayed + s.Dying
+		if order.Queue == DelayQueue && errors.Is(err, bourse.ErrNotFound) {
+			err = nil
+		}
+	case ReadKept:
+		err = errors.Join(a.readKept(ctx), a.readFires(ctx))
+	case CheckFlows:
+		reply.Count, err = a.checkFlows(ctx)
+	case OpenBatch:
+		err = a.openBatch(ctx, order)
+	case CloseBatch:
+		err = a.closeBatch(ctx, order.Count)
+	case StickBatch:
+		err = a.stickBatch(ctx, order.Count)
+	case CancelBatch:
+		err = a.cancelBatch(ctx, order.Count)
+	case BlockStarts:
+		err = a.blockStarts(ctx)
+	case FanOut:
+		err = a.fanOut(ctx, order)
+	default:
+		reply.Count, err = a.measure(ctx, order)
+	}
+	return err
+}
+
+func (a *app) publishOne(ctx context.Context, order Order) error {
+	m := bourse.Message{RoutingKey: order.Queue, Mandatory: true}
+	if order.Queue == Poison {
+		return a.broker.Publish(ctx, m)
+	}
+	p := &publication{Message: m, name: fmt.Sprint(a.Process, "-", order.ID), queues: []string{order.Queue}}
+	p.Body = bodyOf(p.name)
+	for _, q := range a.Plan.Queues {
+		if q.Name == order.Queue {
+			p.Delay = q.Delay
+		}
+	}
+	a.emitFor(p, history.Tried, "")
+	_, err := a.attempt(ctx, stream{method: Enqueue, targets: p.queues}, []*publication{p})
+	return err
+}
+
+func (a *app) status() *Status {
+	s := &Status{Publishing: true}
+	s.WhyNotReady = "the broker is not open"
+	select {
+	case <-a.opened:
+		s.Health = a.broker.Health()
+		s.Publishing = a.publishing.Load() > 0
+	default:
+	}
+	if node := a.node.Load(); node != nil {
+		s.Node = node.Node()
+		s.Cluster = node.Report()
+		s.Inside = seam.Inspect(node)
+	}
+	return s
+}

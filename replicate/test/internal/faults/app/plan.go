@@ -1,0 +1,171 @@
+package app
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+)
+
+// Plan says what all processes of a run do.
+type Plan struct {
+	Seed        uint64
+	Slots       int      // the processes with workloads; see Mode.Slot
+	Servers     []string // their host names, if brokers are served
+	Placed      bool     // replicas can move
+	MemoryLimit int64
+
+	Queues  []Queue       // with drawn settings
+	Streams bool          // transactions, fan-out and batches to queues that are read only at the end
+	Rounds  bool          // declarations, bindings and a schedule
+	AMQP    bool          // AMQP clients
+	Graphs  int           // flows
+	FlowDir string        // for their journal
+	Pace    time.Duration // between two calls of a publisher; default: the load of a run does not grow with its processes
+
+	DelayTTL time.Duration // of the queue DelayQueue; 0: there is none
+	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
+
+	Measures bool // nothing runs but the orders of measure.go
+}
+
+// Queue is a queue with drawn settings, and how it is used.
+type Queue struct {
+	bourse.Queue
+	Method Method
+	Delay  time.Duration // of each message
+	Groups bool          // its messages have a GroupID
+	Work   bool          // it is consumed by Work, and otherwise by subscriptions
+	Slow   bool          // one of those always holds a message
+	Fails  bool          // consumers nack and reject some messages
+}
+
+// The queues with fixed settings.
+const (
+	DeadLetters = "dead" // of all drawn queues
+	Backlog     = "backlog"
+	Poison      = "poison"
+	PoisonDead  = "poison-dead"
+
+	// PoisonRetries is the retry limit of the queue Poison.
+	PoisonRetries = 3
+
+	kept, pairs, copies, spread = "kept", "pairs", "copies", "spread"
+	jobs, results               = "jobs", "results"
+	amqpWork, amqpKept          = "amqp", "amqp-kept"
+	fanOut                      = "fan"
+	spreadShards                = 2
+)
+
+func heldQueue(slot int) string { return fmt.Sprint("held", slot) }
+
+// lasting returns a queue in which only a nack, or the end of a consumer, requeues a message.
+func lasting(name, atomicSet string) bourse.Queue {
+	return bourse.Queue{Name: name, AtomicSet: atomicSet, MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline}
+}
+
+func (p *Plan) declarations() []bourse.Declaration {
+	backlog := lasting(Backlog, "")
+	backlog.Dedup.UntilDone = true // this and the status make each message take more memory
+	backlog.Status.Window = time.Second
+	all := []bourse.Declaration{
+		lasting(DeadLetters, ""), backlog, bourse.Queue{Name: PoisonDead},
+		bourse.Queue{Name: Poison, MaxRetries: PoisonRetries, DeadLetter: bourse.DeadLetter{RoutingKey: PoisonDead}},
+	}
+	for _, q := range p.Queues {
+		all = append(all, q.Queue)
+	}
+	for slot := range p.Slots {
+		held := lasting(heldQueue(slot), "")
+		held.Dedup.UntilDone = true
+		all = append(all, held)
+	}
+	if p.Streams {
+		all = append(all,
+			lasting(kept, "one"), lasting(pairs, "one"), lasting(copies, ""), bourse.Queue{Name: spread, Shards: spreadShards},
+			lasting(jobs, "two"), lasting(results, "two"), bourse.Exchange{Name: fanOut, Kind: bourse.Fanout})
+		for _, queue := range fanOutQueues {
+			all = append(all, bourse.Binding{Exchange: fanOut, Queue: queue})
+		}
+	}
+	if p.AMQP {
+		all = append(all, lasting(amqpWork, ""), lasting(amqpKept, ""))
+	}
+	if p.Rounds {
+		all = append(all, roundDeclarations...)
+	}
+	if p.Graphs > 0 {
+		all = append(all, stepQueues()...)
+	}
+	return all
+}
+
+var fanOutQueues = []string{kept, copies, jobs}
+
+// Consumed reports whether consumers take the messages of a queue all the time.
+func (p *Plan) Consumed(queue string) bool {
+	return queue == jobs || queue == amqpWork || queue == DeadLetters || queue == DelayQueue || strings.HasPrefix(queue, DrawnPrefix)
+}
+
+// DrawnPrefix begins the names of Plan.Queues.
+const DrawnPrefix = "drawn"
+
+// unconsumed returns the queues that are read only at the end, so that no early delivery hides a loss, with their numbers of shards.
+func (p *Plan) unconsumed() map[string]int {
+	all := map[string]int{}
+	if p.Streams {
+		all = map[string]int{kept: 0, pairs: 0, copies: 0, results: 0, spread: spreadShards}
+	}
+	if p.AMQP {
+		all[amqpKept] = 0
+	}
+	return all
+}
+
+// Rules returns what the checker needs to know about the queues.
+func (p *Plan) Rules() map[string]history.QueueRules {
+	all := map[string]history.QueueRules{DelayQueue: {DeadLetters: DeadLetters}}
+	for _, q := range p.Queues {
+		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: q.MaxRetries, Delay: q.Delay}
+	}
+	return all
+}
+
+// draws returns random numbers that follow from the name of a message.
+func draws(name string) *rand.ChaCha8 { return rand.NewChaCha8(sha256.Sum256([]byte(name))) }
+
+// bodyOf returns the name, a line break, and bytes that cannot be compressed. Most bodies are small, and a few take several frames.
+func bodyOf(name string) []byte {
+	random := draws(name)
+	size := random.Uint64() % 500
+	if random.Uint64()%64 == 0 {
+		size = random.Uint64() % 200_000
+	}
+	return sizedBody(name, int(size))
+}
+
+func sizedBody(name string, size int) []byte {
+	body := make([]byte, len(name)+1+size)
+	copy(body, name+"\n")
+	_, _ = draws(name).Read(body[len(name)+1:]) // it never fails
+	return body
+}
+
+// nameOf returns the name of the message with a body, which it checks.
+func (a *app) nameOf(queue string, body []byte) string {
+	line, rest, _ := bytes.Cut(body, []byte("\n"))
+	name := string(line)
+	want := sizedBody(name, len(rest))
+	if queue != Backlog {
+		want = bodyOf(name)
+	}
+	if !bytes.Equal(body, want) {
+		a.wrongf("I2 %s has a body that nobody has published: %.40q", queue, body)
+	}
+	return name
+}

@@ -1,0 +1,222 @@
+//go:build linux
+
+package faults
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
+)
+
+// Goal: whatever happens to processes, networks and disks, and whatever an operator does, nothing that was confirmed is lost, no process
+// crashes, and all heals without a manual step. Method: see the package comment.
+
+var (
+	runs       = flag.Int("runs", 0, "runs of TestFreshSeeds; 0: skip it")
+	firstSeed  = flag.Uint64("seed", 0, "seed of the first run of TestFreshSeeds and TestEveryFault; 0: a fresh one")
+	onlySetUp  = flag.String("setup", "", "the only set-up to run")
+	onlyKinds  = flag.String("kinds", "", "the only faults to draw, separated by commas")
+	faultCount = flag.Int("faults", 25, "faults in each run of TestFreshSeeds")
+	processes  = flag.Bool("processes", false, "run the tests with real processes, which need root")
+	rounds     = flag.Int("rounds", 1, "of TestEveryFault; the first has each fault once, and the others each fault in each set-up")
+)
+
+func TestMain(m *testing.M) {
+	world.BecomeProcess()
+	becomeRun()
+	os.Exit(m.Run())
+}
+
+func thisProgram(t *testing.T) string {
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
+}
+
+// totals adds up the runs of a test.
+type totals struct {
+	mu                                      sync.Mutex
+	runs, faults, clusterFaults, outlasting int
+	confirmed                               int
+	cpu                                     time.Duration
+}
+
+// perform carries out the runs side by side, each as a subtest.
+func perform(t *testing.T, specs ...spec) {
+	var sum totals
+	t.Cleanup(func() {
+		t.Logf("%d of %d runs have passed: %d faults, %d of them in clusters and %d beyond ReplaceAfter; %d confirmed; %.1f CPU minutes",
+			sum.runs, len(specs), sum.faults, sum.clusterFaults, sum.outlasting, sum.confirmed, sum.cpu.Minutes())
+	})
+	for _, s := range specs {
+		t.Run(fmt.Sprint(s.SetUp, "-", s.Seed), func(t *testing.T) {
+			t.Parallel()
+			o := mustPass(t, s)
+			sum.mu.Lock()
+			defer sum.mu.Unlock()
+			sum.runs++
+			sum.faults += o.faults()
+			sum.outlasting += o.Outlasting
+			sum.confirmed += o.Confirmed
+			sum.cpu += o.CPU
+			if setUp, _ := findSetUp(s.SetUp); setUp.traits.has(cluster) {
+				sum.clusterFaults += o.faults()
+			}
+		})
+	}
+}
+
+func mustPass(t *testing.T, s spec) outcome {
+	t.Helper()
+	o, err := launch(thisProgram(t), s)
+	if err != nil {
+		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./internal/faults %s", err, replayFlags(t, s))
+	}
+	t.Log(o)
+	for _, note := range o.Notes {
+		t.Log(note)
+	}
+	return o
+}
+
+func replayFlags(t *testing.T, s spec) string {
+	test, _, _ := strings.Cut(t.Name(), "/")
+	switch test {
+	case "TestFreshSeeds":
+		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q", test, s.SetUp, s.Seed, s.Faults, *onlyKinds)
+	case "TestEveryFault":
+		return fmt.Sprintf("-run %s -processes -rounds %d -setup %s -seed %d", test, *rounds, s.SetUp, *firstSeed)
+	}
+	return fmt.Sprintf("-run '%s' and the flags of this run", t.Name())
+}
+
+// chosenSetUps returns those that a world and the flags allow.
+func chosenSetUps(t *testing.T, realWorld bool) []setUp {
+	chosen := slices.DeleteFunc(slices.Clone(setUps), func(s setUp) bool {
+		return !s.traitsIn(realWorld).has(s.needs) || *onlySetUp != "" && s.name != *onlySetUp
+	})
+	if len(chosen) == 0 {
+		t.Fatalf("-setup is %q, and this world has no such set-up; see setup.go", *onlySetUp)
+	}
+	return chosen
+}
+
+func chosenKinds(t *testing.T) []string {
+	kinds := strings.FieldsFunc(*onlyKinds, func(r rune) bool { return r == ',' })
+	for _, kind := range kinds {
+		if !slices.ContainsFunc(faults, func(f fault) bool { return f.name == kind }) {
+			t.Fatalf("-kinds has %q, and there is no such fault; see table.go", kind)
+		}
+	}
+	return kinds
+}
+
+func freshSeed() uint64 {
+	*firstSeed = cmp.Or(*firstSeed, 1+rand.Uint64N(1e9))
+	return *firstSeed
+}
+
+func TestFixedSeeds(t *testing.T) {
+	perform(t, fixedRuns...)
+}
+
+// fixedRuns has each set-up of a bubble, and the cases that have once failed.
+var fixedRuns = []spec{
+	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
+	{SetUp: "server", Seed: 1, Faults: 16},
+	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
+	{SetUp: "everywhere", Seed: 1, Faults: 4},
+	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
+	{SetUp: "five", Seed: 1, Faults: 4},
+	{SetUp: "seven", Seed: 1, Faults: 3},
+}
+
+// TestShortRun is for the race detector.
+func TestShortRun(t *testing.T) {
+	mustPass(t, spec{SetUp: "three", Seed: 2, Faults: 3, Full: true, Kinds: []string{"kill a leader", "cut", "stop"}, Duration: 2 * time.Second})
+}
+
+func TestFreshSeeds(t *testing.T) {
+	if *runs == 0 {
+		t.Skip("needs -runs; make check-all runs it")
+	}
+	chosen, seed := chosenSetUps(t, false), freshSeed()
+	var specs []spec
+	for i := range *runs {
+		specs = append(specs, spec{SetUp: chosen[i%len(chosen)].name, Seed: seed + uint64(i), Faults: *faultCount, Kinds: chosenKinds(t)})
+	}
+	perform(t, specs...)
+}
+
+func needProcesses(t *testing.T) {
+	if !*processes {
+		t.Skip("needs -processes, and root")
+	}
+}
+
+func TestSmoke(t *testing.T) {
+	needProcesses(t)
+	mustPass(t, spec{SetUp: "fixed", Seed: 1, Real: true, Faults: 2, Kinds: []string{"kill a leader", "cut"}, Duration: 2 * time.Second})
+}
+
+func TestEveryFault(t *testing.T) {
+	needProcesses(t)
+	seed := freshSeed()
+	var specs []spec
+	for round := range *rounds {
+		done := map[string]bool{}
+		for _, s := range setUps {
+			has := s.traitsIn(true) | lowMemory | flows
+			if s.traits.has(cluster) {
+				has |= powerCuts
+			}
+			var kinds []string
+			for _, f := range faults {
+				// A fault counts anew in the first cluster, and in a shared directory, which exists only in this world.
+				key := fmt.Sprint(f.name, s.traits.has(cluster), s.needs)
+				wanted := *onlyKinds == "" && (round > 0 || !done[key]) || slices.Contains(chosenKinds(t), f.name)
+				if has.has(f.needs) && wanted {
+					done[key] = true
+					kinds = append(kinds, f.name)
+				}
+			}
+			if *onlySetUp != "" && s.name != *onlySetUp {
+				continue
+			}
+			for part := range slices.Chunk(kinds, 12) { // so that runs side by side end at about the same time
+				specs = append(specs, spec{SetUp: s.name, Seed: seed + uint64(round), Real: true, Full: true, Faults: len(part), Kinds: part})
+			}
+		}
+	}
+	chosenSetUps(t, true)
+	perform(t, specs...)
+}
+
+// In virtual time the pauses do not depend on the computer, so they can be judged.
+func TestFailoversAreQuick(t *testing.T) {
+	t.Parallel()
+	figures := mustPass(t, spec{SetUp: "fixed", Seed: 3, Scenario: "failovers", Size: 3}).Figures
+	logFigures(t, figures)
+	if slowest := max(figures["kill p100"], figures["shutdown p100"]); slowest > 400 {
+		t.Errorf("confirms have paused for %.0f ms, which is the time of an election by timeout", slowest)
+	}
+}
+
+func logFigures(t *testing.T, figures map[string]float64) {
+	t.Helper()
+	for _, name := range slices.Sorted(maps.Keys(figures)) {
+		t.Logf("%-40s %9.1f", name, figures[name])
+	}
+}

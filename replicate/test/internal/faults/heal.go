@@ -1,0 +1,210 @@
+//go:build linux
+
+package faults
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+	"github.com/boursemq/bourse/replicate/internal/seam"
+)
+
+// episode is one fault, from its beginning until all has healed.
+type episode struct {
+	fault
+	trouble trouble
+	events  int // the length of the history at its beginning
+
+	// How things were before.
+	stats    *bourse.Stats
+	statuses map[*member]*app.Status
+	jobs     map[*member]longJob
+
+	victims    []*member // trouble may strike them in particular, and they may come back without their data if the fault destroys data
+	fates      map[*member]fate
+	outlasted  bool // Config.ReplaceAfter
+	ends       int  // of processes
+	poisonings int
+}
+
+// fate is what a fault must do to the long job of a member. Without one, only the checks of all messages apply.
+type fate string
+
+const (
+	survives   fate = "keep running"
+	noFailure  fate = "count no failure"
+	oneFailure fate = "count one failure"
+)
+
+func (r *run) newEpisode(f fault) episode {
+	e := episode{fault: f, statuses: map[*member]*app.Status{}, jobs: map[*member]longJob{}, fates: map[*member]fate{}}
+	if !f.alone {
+		e.trouble = pick(r, troubles...)
+	}
+	e.stats = r.survey(pick(r, r.brokers()...))
+	for _, m := range r.members {
+		e.statuses[m] = r.status(m)
+		e.jobs[m] = r.observer.job(m.process)
+	}
+	e.events = len(r.observer.events())
+	return e
+}
+
+// strikes says that a fault which the set-up tolerates hits one member. Those that do not depend on that member must be spared.
+func (r *run) strikes(victim *member, its fate) {
+	r.current.victims = []*member{victim}
+	serves := victim.volume != nil && (victim.args.Role != app.Shared || r.observer.owns(victim.process))
+	for _, m := range without(r.members, victim) {
+		if !serves || m.args.Role == app.Node {
+			r.current.fates[m] = survives
+		}
+	}
+	if its != "" {
+		r.current.fates[victim] = its
+	}
+}
+
+// allFare gives all members the same fate.
+func (r *run) allFare(f fate) {
+	for _, m := range r.members {
+		r.current.fates[m] = f
+	}
+}
+
+// heal waits until all members work, consumers have taken what was confirmed before, and no node has a problem.
+func (r *run) heal() {
+	since := time.Now()
+	r.untilEach(r.members, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
+	r.awaitService(r.members, since)
+	r.outcome.SlowestHeal = max(r.outcome.SlowestHeal, time.Since(since))
+	if !r.within(r.limit(serveLimit), func() bool { return r.observer.firstOpen(since) == "" }) {
+		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(since))
+	}
+	for _, m := range r.members {
+		if m.slot != app.NoSlot {
+			r.until(fmt.Sprint(m, " runs its long job"), serveLimit, func() bool {
+				job := r.observer.job(m.process)
+				return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
+			})
+		}
+		m.mayEnd = false
+	}
+	r.awaitSettled()
+}
+
+// awaitService waits until each stream of each of the members has made a successful call that began after a moment.
+func (r *run) awaitService(members []*member, since time.Time) {
+	members = filter(members, func(m *member) bool { return m.slot != app.NoSlot })
+	var burst time.Time
+	var lagging string
+	served := r.within(r.limit(serveLimit-time.Since(since)), func() bool {
+		members = filter(members, func(m *member) bool {
+			streams := r.plan.StreamNames()
+			if r.plan.HasRounds(m.args.Role, m.slot) {
+				streams = append(streams, app.RoundStream)
+			}
+			stream := r.observer.unserved(m.process, streams, since)
+			if stream != "" {
+				lagging = fmt.Sprintf("the stream %s of %v", stream, m)
+			}
+			return stream != ""
+		})
+		if time.Since(burst) > 2*time.Second {
+			burst = time.Now()
+			r.burst(members...)
+		}
+		return len(members) == 0
+	})
+	if !served {
+		r.failf("I21: %s does not work again within %v", lagging, r.limit(serveLimit))
+	}
+}
+
+// awaitSettled waits until all nodes agree that exactly they are the members, that enough of them vote, and that there is no problem.
+func (r *run) awaitSettled() {
+	if !r.has(cluster) {
+		return
+	}
+	nodes := r.brokers()
+	clusters := map[uint64]bool{}
+	r.untilEach(nodes, "the cluster has settled", settleLimit, func(s *app.Status) bool {
+		if table := s.Inside.Table; table != nil {
+			clusters[table.Cluster] = true
+		}
+		if len(clusters) > 1 {
+			r.failf("there are two clusters")
+		}
+		voters := 0
+		for _, m := range s.Cluster.Members {
+			if m.State != engine.MemberUp || m.Change != "" {
+				return false
+			}
+			if m.Role == engine.RoleVoter {
+				voters++
+			}
+		}
+		// A node that has rejoined is up, and has its vote back, some seconds before its replicas are rebuilt.
+		if slices.ContainsFunc(s.Inside.Groups, func(g seam.Group) bool { return g.ID != 1 && (!g.Intact || len(g.Voters)%2 == 0) }) {
+			return false
+		}
+		// A zone may come to have a majority of the voters, which is for an operator to change.
+		problem := slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind != "at_risk" || !r.has(zones) })
+		return s.Ready && !problem && len(s.Cluster.Members) == len(nodes) && voters >= min(r.voters, len(nodes))
+	})
+}
+
+// awaitProblem waits until each of the members names a problem.
+func (r *run) awaitProblem(kind string, members ...*member) {
+	r.untilEach(members, "it names the problem "+kind, settleLimit, func(s *app.Status) bool { return names(s, kind) })
+}
+
+func names(s *app.Status, kind string) bool {
+	return slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind == kind })
+}
+
+// checkDataKept checks that no node has started afresh without a reason.
+func (r *run) checkDataKept() {
+	e := &r.current
+	for _, m := range r.brokers() {
+		before := e.statuses[m]
+		if before == nil || e.outlasted || e.destroys && slices.Contains(e.victims, m) {
+			continue
+		}
+		if now := r.status(m); now.Node != before.Node || now.Inside.Replica != before.Inside.Replica {
+			r.failf("%v has given up good data after the fault %q", m, e.name)
+		}
+	}
+}
+
+// checkFates returns what has happened in the episode and should not have, or "".
+func (r *run) checkFates() string {
+	e := &r.current
+	spared := map[string]bool{} // by the name of a server, and by the number of a member
+	for m, want := range e.fates {
+		spared[m.serverName] = want == survives
+		spared[fmt.Sprint(m.args.Member)] = want == survives
+		before, now := e.jobs[m], r.observer.job(m.process)
+		failures := map[fate]int{oneFailure: 1}[want]
+		if m.slot != app.NoSlot && (want == survives && now != before || now.failures != before.failures+failures) {
+			return fmt.Sprintf("the long job of %v should %s, but was %+v and is %+v", m, want, before, now)
+		}
+	}
+	for _, event := range r.observer.events()[e.events:] {
+		from := slices.IndexFunc(r.members, func(m *member) bool { return m.args.Member == event.Member })
+		client := from >= 0 && (r.members[from].args.Role == app.Client || r.members[from].args.Role == app.Shared)
+		switch {
+		case event.Kind == history.Disconnected && spared[event.Name] && spared[fmt.Sprint(event.Member)] && !e.splits:
+			return fmt.Sprint("an AMQP client has lost a server that was spared: ", event)
+		case event.Kind == history.CallFailed && client && !e.refuses && !r.has(placed):
+			return fmt.Sprint("a client should have waited and resent its call: ", event)
+		case isFastElection(event) && e.ends == 0:
+			return fmt.Sprint("a live node was taken for dead: ", event)
+		}
+	}
+	return ""
+}

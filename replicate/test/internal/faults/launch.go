@@ -1,0 +1,171 @@
+//go:build linux
+
+package faults
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/test/bubble"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
+)
+
+// spec describes a run. The same spec draws the same plan and the same faults, but the goroutines may interleave differently.
+type spec struct {
+	Seed  uint64
+	SetUp string
+	Real  bool // processes in namespaces, and otherwise a bubble
+
+	Faults  int      // how many are drawn
+	Kinds   []string // the faults to draw from, in shuffled rounds; default: all that the set-up allows
+	Full    bool     // all workloads run, and otherwise they are drawn
+	NoFlows bool     // flows are never drawn
+
+	Scenario string        // a key of scenarios, in place of the faults
+	Size     int           // of the scenario
+	Duration time.Duration // likewise
+
+	IgnoreSync bool // plants a bug; see world.Bubble
+
+	Dir  string // for the transcript and the outcome
+	Data string // for the volumes
+}
+
+// scenarios are scripted runs.
+var scenarios = map[string]func(*run){
+	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
+	"idle": (*run).measureIdle, "scale": (*run).measureScale,
+	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,
+}
+
+// outcome is what a run that has passed reports.
+type outcome struct {
+	history.Result
+	Faults      map[string]int // by kind
+	Outlasting  int            // faults that lasted beyond Config.ReplaceAfter
+	FlowSteps   int
+	Took        time.Duration // in the time of its world
+	SlowestHeal time.Duration // until all processes served again
+	Figures     map[string]float64
+	Notes       []string
+
+	CPU time.Duration `json:"-"` // of all its processes
+}
+
+func (o outcome) faults() (total int) {
+	for _, n := range o.Faults {
+		total += n
+	}
+	return total
+}
+
+func (o outcome) String() string {
+	return fmt.Sprintf("%d faults in %v (%.1f CPU s), slowest recovery %v; %d confirmed, %d redelivered, %d steps of flows, "+
+		"%d rounds, %d states compared, %d replicas moved", o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(),
+		o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered, o.FlowSteps, o.Rounds, o.States, o.Moves)
+}
+
+const (
+	specEnv        = "BOURSE_FAULT_RUN"
+	transcriptFile = "transcript"
+	outcomeFile    = "outcome"
+)
+
+// launch carries out a run in a new process of the given test binary. After a failure it keeps the transcript, and the error says where.
+func launch(program string, s spec) (o outcome, err error) {
+	s.Dir, err = os.MkdirTemp("", fmt.Sprintf("bourse-faults-%s-%d-", s.SetUp, s.Seed))
+	if err != nil {
+		return o, err
+	}
+	s.Data, err = os.MkdirTemp(dataRoot(s), "bourse-data-")
+	if err != nil {
+		return o, err
+	}
+	defer func() { _ = os.RemoveAll(s.Data) }() // nothing depends on it
+	text, err := json.Marshal(s)
+	if err != nil {
+		return o, err
+	}
+	cmd := exec.Command(program)
+	cmd.Env = append(os.Environ(), specEnv+"="+string(text))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if s.Real {
+		world.Isolate(cmd)
+	} else {
+		// A bubble mostly hands over from one goroutine to the next, so a second thread would only spin. With several threads the race
+		// detector can also crash in a bubble.
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400")
+	}
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		_ = os.WriteFile(filepath.Join(s.Dir, "output"), output, 0o600) // the error has its beginning
+		return o, fmt.Errorf("set-up %s, seed %d: %w\n%.3000s\n%s\nThe history and the logs are in %s",
+			s.SetUp, s.Seed, err, output, lastFaults(s.Dir), s.Dir)
+	}
+	text, err = os.ReadFile(filepath.Join(s.Dir, outcomeFile))
+	o.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return o, cmp.Or(err, json.Unmarshal(text, &o), os.RemoveAll(s.Dir))
+}
+
+// dataRoot keeps the files of a bubble in memory if there is room. Its kills lose nothing either way, and an fsync would only cost time.
+func dataRoot(s spec) string {
+	const dir, needed, writable = "/dev/shm", 1 << 30, 2
+	var fs syscall.Statfs_t
+	if !s.Real && syscall.Statfs(dir, &fs) == nil && fs.Bavail*uint64(fs.Bsize) >= needed && syscall.Access(dir, writable) == nil {
+		return dir
+	}
+	return ""
+}
+
+// lastFaults returns the last lines that the director has written to a transcript.
+func lastFaults(dir string) string {
+	text, _ := os.ReadFile(filepath.Join(dir, transcriptFile)) // the run may have failed before it had one
+	var lines []string
+	for line := range strings.Lines(string(text)) {
+		if strings.Contains(line, directorMark) {
+			lines = append(lines, fmt.Sprintf("%.200s", strings.TrimSpace(line)))
+		}
+	}
+	return strings.Join(lines[max(0, len(lines)-12):], "\n")
+}
+
+// becomeRun does not return if this process was started by launch.
+func becomeRun() {
+	text := os.Getenv(specEnv)
+	if text == "" {
+		return
+	}
+	var s spec
+	must(json.Unmarshal([]byte(text), &s))
+	if s.Real {
+		newRun(s, world.NewNamespaces(s.Data)).perform()
+		os.Exit(0)
+	}
+	// A bubble needs a testing.T. It fails if a goroutine is left when the run has ended.
+	test := testing.InternalTest{Name: "Run", F: func(t *testing.T) {
+		bubble.Run(t, func(*testing.T) {
+			w := world.NewBubble(s.Data, s.Seed)
+			w.IgnoreSync = s.IgnoreSync
+			newRun(s, w).perform()
+			w.Wait()
+			<-time.After(time.Minute) // for the goroutines that wait for a last timeout
+		})
+	}}
+	testing.Main(func(string, string) (bool, error) { return true, nil }, []testing.InternalTest{test}, nil, nil)
+}
+
+// must is for errors of the harness itself.
+func must(errs ...error) {
+	if err := cmp.Or(errs...); err != nil {
+		panic(fmt.Errorf("faults: %w", err))
+	}
+}

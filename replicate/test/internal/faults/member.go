@@ -1,0 +1,318 @@
+//go:build linux
+
+package faults
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
+)
+
+// member is a machine with a volume, on which one process after the other runs.
+type member struct {
+	args       app.Args
+	volume     world.Volume // nil for a client
+	slot       int
+	serverName string // the name by which clients find it; "": none
+	bursts     int
+
+	process *process // the last one
+	down    bool     // it is not meant to run, so the supervisor leaves it alone
+	mayEnd  bool     // its data is old or corrupt, so it may end its process once
+}
+
+func (m *member) String() string { return fmt.Sprintf("m%d (%s)", m.args.Member, m.args.Role) }
+
+// hostName returns that of a fixed member.
+func (m *member) hostName() string {
+	host, _, _ := net.SplitHostPort(m.args.Config.RaftAddress)
+	return host
+}
+
+func (m *member) alive() bool {
+	select {
+	case <-m.process.Ended():
+		return false
+	default:
+		return true
+	}
+}
+
+func (r *run) newMember(role app.Role) *member {
+	r.numbering.member++
+	m := &member{slot: app.NoSlot, down: true}
+	m.args = app.Args{Member: r.numbering.member, Role: role, IP: r.world.NewMachine(), HostName: fmt.Sprint("host", r.numbering.member)}
+	if role != app.Client {
+		m.volume = r.world.NewVolume()
+	}
+	return m
+}
+
+func (r *run) addMember(role app.Role) *member {
+	m := r.newMember(role)
+	r.members = append(r.members, m)
+	return m
+}
+
+func filter(members []*member, keep func(*member) bool) []*member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return !keep(m) })
+}
+
+func without(members []*member, out ...*member) []*member {
+	return filter(members, func(m *member) bool { return !slices.Contains(out, m) })
+}
+
+// brokers returns the members that have data.
+func (r *run) brokers() []*member {
+	return filter(r.members, func(m *member) bool { return m.volume != nil })
+}
+
+// running returns the members that are meant to run, including those that are leaving.
+func (r *run) running() []*member {
+	return filter(slices.Concat(r.members, r.leaving), func(m *member) bool { return !m.down })
+}
+
+func (r *run) modeOf(m *member) app.Mode {
+	mode := r.mode
+	mode.Slot = m.slot
+	mode.Bursts = m.bursts
+	return mode
+}
+
+func (r *run) setMode(change func(*app.Mode)) {
+	change(&r.mode)
+	for _, m := range r.running() {
+		m.process.Send(app.Order{Verb: app.SetMode, Mode: r.modeOf(m)})
+	}
+}
+
+// burst makes the publishers of some members call now.
+func (r *run) burst(members ...*member) {
+	for _, m := range members {
+		m.bursts++
+		m.process.Send(app.Order{Verb: app.SetMode, Mode: r.modeOf(m)})
+	}
+}
+
+func (r *run) start(m *member) {
+	r.numbering.process++
+	args := m.args
+	args.Process = r.numbering.process
+	args.Plan = r.plan
+	args.Mode = r.modeOf(m)
+	r.sayf("start %v as p%d", m, args.Process)
+	p := r.observer.newProcess(args)
+	p.Process = r.world.Start(args, m.volume, func(out app.Output) { r.observer.take(p, out) })
+	m.process = p
+	m.down = false
+}
+
+func (r *run) startShuffled(members []*member) {
+	for _, i := range r.random.Perm(len(members)) {
+		r.wait(r.draw(300 * time.Millisecond))
+		r.start(members[i])
+	}
+}
+
+// ended notes that the process of a member has ended. The member is down from now on.
+func (r *run) ended(m *member) app.Exit {
+	m.down = true
+	r.current.ends++
+	r.observer.end(m.process)
+	return m.process.Exit()
+}
+
+// kill is kill -9. The members stay down until start.
+func (r *run) kill(members ...*member) {
+	for _, m := range members {
+		if m.down {
+			continue
+		}
+		r.sayf("kill %v", m)
+		m.process.Kill()
+		if exit := r.ended(m); exit.Reason != app.Killed {
+			r.judgeExit(m, exit)
+		}
+	}
+}
+
+// stop shuts members down in a drawn way, all at once. They stay down until start.
+func (r *run) stop(members ...*member) {
+	method := pick(r, app.Close, app.Shutdown, app.ServersFirst)
+	whole := len(members) == 1 && len(r.running()) == len(r.members) && !r.has(placed)
+	for _, m := range members {
+		r.sayf("stop %v by %s", m, method)
+		m.down = true
+		m.process.Send(app.Order{Verb: app.Stop, Method: method})
+	}
+	for _, m := range members {
+		r.until(fmt.Sprint(m, " has shut down"), settleLimit, func() bool { return !m.alive() })
+		// Without a majority a shutdown may report that it could not finish.
+		if exit := r.ended(m); exit.Reason != app.Stopped || whole && exit.Text != "" {
+			r.judgeExit(m, exit)
+		}
+	}
+}
+
+// supervise restarts the processes that have ended for a good reason. Any other end fails the run, and so does a Wrong event.
+func (r *run) supervise() {
+	if wrong := r.observer.firstWrong(); wrong != "" {
+		r.failf("%s", wrong)
+	}
+	for _, m := range r.running() {
+		if !m.alive() && r.judgeExit(m, r.ended(m)) {
+			r.start(m)
+		}
+	}
+}
+
+// judgeExit returns only if a process had the right to end by itself. It reports whether the member should run again.
+func (r *run) judgeExit(m *member, exit app.Exit) (restart bool) {
+	r.sayf("%v has ended: %s %s", m, exit.Reason, exit.Text)
+	switch {
+	case exit.Reason == app.Removed && slices.Contains(r.leaving, m):
+		return false
+	case exit.Reason == app.Replaced && r.current.outlasted:
+	case exit.Reason == app.BadData && m.mayEnd:
+		m.mayEnd = false
+	case exit.Reason == app.Refused && m.mayEnd && strings.Contains(exit.Text, "MEMBERS is corrupt. Empty the directory"):
+		m.mayEnd = false
+		r.empty(m)
+	case exit.Reason == app.Poisoned:
+		r.current.poisonings++
+	default:
+		r.failf("%v has ended by itself: %s: %s", m, exit.Reason, exit.Text)
+	}
+	return true
+}
+
+// The limits of waits in virtual time. In real time there is only one, which ends a hang.
+const (
+	// serveLimit is how soon after a fault all must work again. It covers the lease of a process that has died, and a member that is
+	// replaced after another lease.
+	serveLimit = 3 * lease
+	// settleLimit is for backlogs, moves of replicas and changes of members.
+	settleLimit = 3 * time.Minute
+	hangLimit   = 5 * time.Minute
+)
+
+func (r *run) limit(virtualLimit time.Duration) time.Duration {
+	if r.has(real) {
+		return max(hangLimit, virtualLimit)
+	}
+	return virtualLimit
+}
+
+const pollInterval = 100 * time.Millisecond
+
+// until waits for a condition, and fails the run if that takes too long.
+func (r *run) until(what string, limit time.Duration, ok func() bool) {
+	if !r.within(r.limit(limit), ok) {
+		r.failf("not within %v: %s", r.limit(limit), what)
+	}
+}
+
+func (r *run) within(limit time.Duration, ok func() bool) bool {
+	for end := time.Now().Add(limit); !ok(); r.wait(pollInterval) {
+		if time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+// untilEach waits until each of the members has reported a status that meets a condition.
+func (r *run) untilEach(members []*member, what string, limit time.Duration, ok func(*app.Status) bool) {
+	end := time.Now().Add(limit)
+	for _, m := range members {
+		r.until(fmt.Sprint(m, ": ", what), time.Until(end), func() bool { return ok(r.status(m)) })
+	}
+}
+
+// wait lets time pass.
+func (r *run) wait(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); r.supervise() {
+		step := time.Until(end)
+		if len(r.running()) > 0 {
+			step = min(step, pollInterval)
+		}
+		<-time.After(max(step, time.Nanosecond))
+	}
+}
+
+// draw returns a duration below most.
+func (r *run) draw(most time.Duration) time.Duration {
+	return time.Duration(r.random.Int64N(int64(most)))
+}
+
+// send gives an order, and returns the channel for its reply.
+func (r *run) send(m *member, order app.Order) <-chan app.Reply {
+	r.numbering.order++
+	order.ID = r.numbering.order
+	reply := r.observer.expect(order.ID)
+	m.process.Send(order)
+	return reply
+}
+
+// call gives an order and waits for the reply. If the process ends first, that is the error.
+func (r *run) call(m *member, order app.Order) app.Reply {
+	if order.Timeout == 0 && !r.plan.Measures {
+		order.Timeout = r.limit(settleLimit)
+	}
+	var late <-chan time.Time
+	if order.Timeout > 0 {
+		late = time.After(order.Timeout + r.limit(2*time.Minute))
+	}
+	p, replies := m.process, r.send(m, order)
+	for {
+		select {
+		case reply := <-replies:
+			return reply
+		case <-p.Ended():
+			r.supervise()
+			return app.Reply{Err: "the process has ended"}
+		case <-late:
+			r.failf("%v does not answer the order %q, although its context has ended", m, order.Verb)
+		case <-time.After(pollInterval):
+			r.supervise()
+		}
+	}
+}
+
+// succeed is call for an order that must not fail.
+func (r *run) succeed(m *member, order app.Order) app.Reply {
+	reply := r.call(m, order)
+	if reply.Err != "" {
+		r.failf("%v has failed at the order %q: %s", m, order.Verb, reply.Err)
+	}
+	return reply
+}
+
+// status returns the zero Status for a process that has ended.
+func (r *run) status(m *member) *app.Status {
+	if reply := r.call(m, app.Order{Verb: app.Report}); reply.Status != nil {
+		return reply.Status
+	}
+	return &app.Status{}
+}
+
+// survey returns the statistics of a broker, and checks its memory.
+func (r *run) survey(m *member) *bourse.Stats {
+	var stats *bourse.Stats
+	r.until(fmt.Sprint(m, " reports its statistics"), settleLimit, func() bool {
+		if reply := r.call(m, app.Order{Verb: app.Survey}); reply.Status != nil {
+			stats = reply.Status.Stats
+		}
+		return stats != nil
+	})
+	if stats.Memory.Used-stats.Memory.DoneSteps > stats.Memory.Limit {
+		r.failf("%v is beyond its memory limit: %+v", m, stats.Memory)
+	}
+	return stats
+}

@@ -1,0 +1,186 @@
+//go:build linux
+
+package faults
+
+// The faults that strike the network.
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
+)
+
+// cutOff cuts both directions between some members and the rest of others.
+func (r *run) cutOff(some, others []*member) (restore func()) {
+	r.sayf("cut %v off from %v", some, without(others, some...))
+	var routes [][2]netip.Addr
+	for _, a := range some {
+		for _, b := range without(others, some...) {
+			routes = append(routes, [2]netip.Addr{a.args.IP, b.args.IP}, [2]netip.Addr{b.args.IP, a.args.IP})
+		}
+	}
+	return r.cutRoutes(routes)
+}
+
+func (r *run) cutRoutes(routes [][2]netip.Addr) (restore func()) {
+	for _, route := range routes {
+		r.world.Cut(route[0], route[1])
+	}
+	return func() {
+		r.sayf("restore the network")
+		for _, route := range routes {
+			r.world.Restore(route[0], route[1])
+		}
+	}
+}
+
+// fateAfter returns what becomes of the job of a member that was out of reach for some time.
+func fateAfter(d time.Duration) fate {
+	switch {
+	case d < lease/4:
+		return survives
+	case d > 3*lease/2:
+		return oneFailure
+	}
+	return ""
+}
+
+// isolate cuts one member off. The others name a node that has been away for long, and that node knows that it is alone.
+func (r *run) isolate(m *member, from []*member) {
+	d := r.drawOutage()
+	r.strikes(m, fateAfter(d))
+	r.current.splits = true
+	restore := r.cutOff([]*member{m}, from)
+	r.last(d)
+	if d > 2*lease && d < replaceAfter && m.args.Role == app.Node {
+		r.awaitProblem("unreachable", without(r.brokers(), m)...)
+		r.awaitProblem("no_majority", m)
+	}
+	restore()
+	if d < replaceAfter {
+		r.untilEach([]*member{m}, "it is back", reconnectLimit, func(s *app.Status) bool { return s.Ready })
+	}
+}
+
+// reconnectLimit is how soon a member must be ready after a cut. It must not wait for TCP's retransmission backoff.
+const reconnectLimit = 5 * time.Second
+
+func (r *run) cutOne()    { r.isolate(r.anyBroker(), r.members) }
+func (r *run) cutClient() { r.isolate(r.anyClient(), r.members) }
+
+// cutFromPeers leaves a node its clients, which must move by themselves.
+func (r *run) cutFromPeers() { r.isolate(r.anyBroker(), r.brokers()) }
+
+func (r *run) cutZone() {
+	r.current.victims = r.anyZone()
+	restore := r.cutOff(r.current.victims, r.members)
+	r.last(r.drawOutage())
+	restore()
+}
+
+// cutOneWay loses what one member sends to some of the others.
+func (r *run) cutOneWay() {
+	from := r.anyMember()
+	others := without(r.members, from)
+	to := r.some(1+r.random.IntN(len(others)), others)
+	r.current.victims = []*member{from}
+	r.sayf("cut what %v sends to %v", from, to)
+	var routes [][2]netip.Addr
+	for _, m := range to {
+		routes = append(routes, [2]netip.Addr{from.args.IP, m.args.IP})
+	}
+	restore := r.cutRoutes(routes)
+	r.last(r.drawDuration())
+	restore()
+}
+
+// partition splits the members in two. One of them may reach both sides.
+func (r *run) partition() {
+	all := r.some(len(r.members)-r.random.IntN(2), r.members)
+	r.current.victims = slices.Clone(all[:1+r.random.IntN(len(all)-1)])
+	restore := r.cutOff(r.current.victims, all)
+	r.last(r.drawDuration())
+	restore()
+}
+
+// refuseFollower makes a leader look dead to one node, which must not be enough to depose it at once.
+func (r *run) refuseFollower() {
+	leader := r.anyLeader()
+	follower := pick(r, without(r.brokers(), leader)...)
+	r.sayf("%v refuses %v", leader, follower)
+	r.world.Refuse(follower.args.IP, leader.args.IP)
+	r.last(r.draw(lease))
+	r.world.Restore(follower.args.IP, leader.args.IP)
+}
+
+func (r *run) unplug() {
+	w, _ := r.world.(*world.Namespaces)
+	m := r.anyMember()
+	r.strikes(m, "")
+	w.SetLink(m.args.IP, false)
+	r.last(r.drawDuration())
+	w.SetLink(m.args.IP, true)
+}
+
+// resetConnections breaks the connections of a member several times, also during handshakes and resends.
+func (r *run) resetConnections() {
+	w, _ := r.world.(*world.Bubble)
+	m := r.anyMember()
+	r.strikes(m, "")
+	if m.args.Role == app.Node {
+		r.current.fates[m] = survives
+	}
+	r.current.splits = true
+	for range 1 + r.random.IntN(5) {
+		r.sayf("reset the connections of %v", m)
+		w.Reset(m.args.IP)
+		r.wait(r.draw(pick(r, 3*time.Millisecond, 500*time.Millisecond)))
+	}
+}
+
+func (r *run) slowNetwork() {
+	w, _ := r.world.(*world.Bubble)
+	m := r.anyMember()
+	r.current.victims = []*member{m}
+	extra := r.draw(pick(r, 20*time.Millisecond, 200*time.Millisecond, time.Second))
+	r.sayf("delay the traffic of %v by %v", m, extra)
+	for _, other := range without(r.members, m) {
+		w.Delay(m.args.IP, other.args.IP, extra)
+		w.Delay(other.args.IP, m.args.IP, extra)
+	}
+	r.last(r.drawDuration())
+	w.Heal()
+}
+
+// trap springs at a drawn byte of the traffic of a client.
+func (r *run) trap(m *member, silent bool) {
+	trap := app.Trap{Bytes: r.random.IntN(3000), Incoming: r.oneIn(2), Silent: silent}
+	r.sayf("a trap for %v: %+v", m, trap)
+	sprung := r.send(m, app.Order{Verb: app.SetTrap, Trap: trap})
+	r.until("the trap has sprung", settleLimit, func() bool {
+		r.burst(m)
+		return len(sprung) > 0
+	})
+}
+
+// breakConnection also hits handshakes and resends. In a cluster, a client whose handshake fails moves to another node.
+func (r *run) breakConnection() {
+	m, breaks := r.anyClient(), 1+r.random.IntN(4)
+	r.strikes(m, survives)
+	if r.has(cluster) && breaks > 1 {
+		delete(r.current.fates, m)
+	}
+	for range breaks {
+		r.trap(m, false)
+	}
+}
+
+// silenceConnection is a connection that a NAT has forgotten: the client must notice, and a new one works.
+func (r *run) silenceConnection() {
+	m := r.anyClient()
+	r.strikes(m, survives)
+	r.trap(m, true)
+}

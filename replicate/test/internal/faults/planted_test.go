@@ -1,0 +1,72 @@
+//go:build linux
+
+package faults
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Goal: the harness finds crashes and losses. Method: each is planted, and a run must fail in the right way.
+
+var planted = flag.Bool("planted", false, "build the harness with a planted bug, which its ordinary draws must find")
+
+// finds runs a spec with one seed after the other, until a run fails.
+func finds(t *testing.T, program string, s spec, seeds uint64, want string) {
+	for s.Seed = 1; s.Seed <= seeds; s.Seed++ {
+		_, err := launch(program, s)
+		if err == nil {
+			continue
+		}
+		require.Regexp(t, want, err.Error())
+		require.ErrorContains(t, err, "seed ")
+		dir := regexp.MustCompile(`logs are in (.*)$`).FindStringSubmatch(err.Error())[1]
+		require.FileExists(t, filepath.Join(dir, transcriptFile))
+		require.NoError(t, os.RemoveAll(dir))
+		t.Logf("seed %d: %s", s.Seed, regexp.MustCompile(want).FindString(err.Error()))
+		return
+	}
+	t.Errorf("%d runs have passed", seeds)
+}
+
+func TestALossIsFound(t *testing.T) {
+	t.Parallel()
+	finds(t, thisProgram(t), spec{SetUp: "server", Scenario: "rollback", Full: true, NoFlows: true}, 1, `I1 .* was confirmed, and .*`)
+}
+
+func TestAMissingFsyncIsFound(t *testing.T) {
+	t.Parallel()
+	s := spec{SetUp: "single", Faults: 4, Kinds: []string{"power cut"}, NoFlows: true, IgnoreSync: true}
+	finds(t, thisProgram(t), s, 4, `I1 .*|I5 .*|has ended by itself: refused.*|has failed: .*not found`)
+}
+
+// The placeholder of a stalled proposal once panicked when it was asked whether it is durable.
+func TestPlanted(t *testing.T) {
+	const right = "func (answered) Durable() bool { return false }"
+	const wrong = "func (answered) Durable() bool { return struct{ bourse.Proposal }{}.Durable() }"
+	file, err := filepath.Abs("../../../internal/group/stall.go")
+	require.NoError(t, err)
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Contains(t, string(text), right)
+	if !*planted {
+		return
+	}
+	dir := t.TempDir()
+	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "faults.test")
+	require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(text), right, wrong, 1)), 0o600))
+	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{file: changed}})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
+	out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-c", "-o", program, ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `replicate\.\(\*shardLog\)\.endStall`)
+}

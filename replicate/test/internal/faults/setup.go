@@ -1,0 +1,266 @@
+//go:build linux
+
+package faults
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+)
+
+// traits are what a run has, and what a fault or a set-up needs.
+type traits uint
+
+const (
+	virtual   traits = 1 << iota // it takes place in a bubble
+	real                         // it has real processes
+	cluster                      // its brokers are nodes,
+	fixed                        // with Config.Members,
+	joined                       // or with Config.Join,
+	placed                       // and store only some of the queues,
+	zones                        // in three zones
+	clients                      // it has clients of package remote on the network
+	network                      // it has several machines
+	lowMemory                    // the memory limit is the lowest possible
+	powerCuts                    // its checkers can bear a power cut
+	flows                        // it runs flows
+)
+
+func (t traits) has(needs traits) bool { return t&needs == needs }
+
+type setUp struct {
+	name             string
+	needs, traits    traits
+	role             app.Role // of the brokers
+	brokers, clients int
+}
+
+const placedCluster = cluster | network | joined | placed
+
+var setUps = []setUp{
+	{name: "single", role: app.Single, brokers: 1},
+	{name: "shared", role: app.Shared, brokers: 3, needs: real}, // a Unix socket cannot be simulated
+	{name: "server", role: app.Single, brokers: 1, clients: 2, traits: network},
+	{name: "fixed", role: app.Node, brokers: 3, clients: 1, traits: cluster | network | fixed},
+	{name: "everywhere", role: app.Node, brokers: 4, traits: cluster | network | joined},
+	{name: "three", role: app.Node, brokers: 3, clients: 1, traits: placedCluster},
+	{name: "five", role: app.Node, brokers: 5, clients: 1, traits: placedCluster | zones},
+	{name: "seven", role: app.Node, brokers: 7, traits: placedCluster | zones},
+}
+
+func findSetUp(name string) (setUp, bool) {
+	i := slices.IndexFunc(setUps, func(s setUp) bool { return s.name == name })
+	if i < 0 {
+		return setUp{}, false
+	}
+	return setUps[i], true
+}
+
+// traitsIn returns the traits of a set-up in a world, without those that are drawn.
+func (s setUp) traitsIn(realWorld bool) traits {
+	t := s.traits | virtual
+	if realWorld {
+		t = s.traits | real
+	}
+	if s.clients > 0 {
+		t |= clients
+	}
+	return t
+}
+
+const (
+	domain   = ".bourse.test"
+	joinName = "app" + domain
+
+	// The shipped timers.
+	lease        = 10 * time.Second
+	replaceAfter = 10 * time.Minute
+
+	lowestMemoryLimit = 8 << 20
+	graphsPerFault    = 2
+)
+
+func serverName(i int) string { return fmt.Sprint("server", i, domain) }
+
+// nodeNames are the host names that a fixed member can have. It starts with the first.
+func nodeNames(node uint64) []string {
+	return []string{fmt.Sprint("node", node, domain), fmt.Sprint("moved", node, domain), fmt.Sprint("double", node, domain)}
+}
+
+func raftAddress(host string) string { return fmt.Sprint(host, ":", app.RaftPort) }
+
+func pick[T any](r *run, choices ...T) T { return choices[r.random.IntN(len(choices))] }
+
+// oneIn returns true once in n times.
+func (r *run) oneIn(n int) bool { return r.random.IntN(n) == 0 }
+
+// drawPlan draws the workloads of a run.
+func (r *run) drawPlan() {
+	often := func() bool { return r.oneIn(2) || r.Full }
+	p := app.Plan{Seed: r.Seed, Placed: r.has(placed), Slots: r.setUp.brokers + r.setUp.clients}
+	if r.setUp.name == "server" {
+		p.Slots = r.setUp.clients
+	}
+	if r.setUp.role != app.Shared {
+		for i := range r.setUp.brokers {
+			p.Servers = append(p.Servers, serverName(i))
+		}
+	}
+	for i := range 2 + r.random.IntN(2) {
+		p.Queues = append(p.Queues, r.drawQueue(i))
+	}
+	p.Streams = often()
+	p.Rounds = often()
+	p.AMQP = often() && len(p.Servers) > 0
+	if often() {
+		p.MemoryLimit = lowestMemoryLimit
+		r.traits |= lowMemory
+	}
+	if often() && !r.NoFlows {
+		p.Graphs = graphsPerFault * max(r.Faults, 1)
+		p.FlowDir = filepath.Join(r.Dir, "flows")
+		must(os.Mkdir(p.FlowDir, 0o700))
+		r.traits |= flows
+	}
+	// A single process may number two deliveries alike after a power cut, which the oracle of flows takes for a second release.
+	if r.has(cluster) || p.Graphs == 0 {
+		r.traits |= powerCuts
+	}
+	r.churns = r.has(zones) && often()
+	if often() {
+		p.DelayTTL = pick(r, time.Second, 4*time.Second)
+	}
+	p.Stubborn = often()
+	r.plan = p
+}
+
+// drawQueue draws the settings of a queue. Whatever dies in it goes to the queue app.DeadLetters, so that every message is accounted for.
+func (r *run) drawQueue(number int) app.Queue {
+	q := app.Queue{Method: pick(r, app.Enqueue, app.Async, app.Batch), Work: r.oneIn(2), Fails: r.oneIn(2), Groups: r.oneIn(4)}
+	q.Queue = bourse.Queue{
+		Name:        fmt.Sprint(app.DrawnPrefix, number),
+		AckDeadline: bourse.MaxAckDeadline,
+		DeadLetter:  bourse.DeadLetter{RoutingKey: app.DeadLetters},
+		MaxRetries:  pick(r, bourse.NoLimit, 1, 3),
+		Priorities:  pick(r, 1, 3),
+		Shards:      pick(r, 0, 0, 0, 2),
+		TTL:         pick(r, 0, 0, time.Second, 4*time.Second, time.Minute),
+		Retry:       pick(r, bourse.Backoff{}, bourse.Backoff{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.2}),
+		Dedup:       pick(r, bourse.Dedup{}, bourse.Dedup{Window: bourse.MaxDedupWindow}),
+		Status:      pick(r, bourse.StatusMemory{}, bourse.StatusMemory{}, bourse.StatusMemory{Window: time.Minute}),
+	}
+	q.Delay = pick(r, 0, 0, 0, 2*time.Second)
+	switch r.random.IntN(8) {
+	case 0:
+		q.SingleActiveConsumer = true
+	case 1:
+		q.Concurrency = 8
+	case 2:
+		q.Rate = bourse.Rate{Deliveries: 200}
+	case 3, 4, 5:
+		q.Slow = !q.Groups
+	}
+	if r.oneIn(3) {
+		q.MaxMessages = 100
+		q.Overflow = pick(r, bourse.RejectPublish, bourse.Block, bourse.DeadLetterHead)
+	}
+	// This is never due, since it would rightly delete the backlog. The queue app.DelayQueue does expire.
+	if q.Shards == 0 && r.oneIn(3) {
+		q.Expires = bourse.MaxDelay
+	}
+	if r.has(placed) {
+		q.Replicas = pick(r, 0, 1, 3, 5)
+		if q.Replicas > r.setUp.brokers || number == 0 && r.Full {
+			q.Replicas = 1
+		}
+	}
+	return q
+}
+
+// provide prepares the members of the set-up.
+func (r *run) provide() {
+	r.voters = min(3, r.setUp.brokers)
+	if r.has(zones) && r.oneIn(2) {
+		r.voters = 5
+	}
+	for i := range r.setUp.brokers {
+		m := r.addMember(r.setUp.role)
+		m.serverName = serverName(i)
+		switch {
+		case r.has(joined):
+			r.configureJoin(m, i)
+		case r.has(fixed):
+			r.configureFixed(m, uint64(i+1))
+		case m.args.Role == app.Shared:
+			m.volume = r.members[0].volume
+		}
+	}
+	for range r.setUp.clients {
+		r.addMember(app.Client)
+	}
+	for slot, m := range r.members[len(r.members)-r.plan.Slots:] {
+		m.slot = slot
+	}
+	r.publishNames()
+}
+
+// nodeConfig has few groups, since heartbeats cost most of the CPU time. The load is light, so snapshots must come early.
+func nodeConfig() replicate.Config {
+	return replicate.Config{Groups: 3, SnapshotBytes: 1 << 20, Secret: app.Secret}
+}
+
+func (r *run) configureJoin(m *member, number int) {
+	c := nodeConfig()
+	c.Join = []string{raftAddress(joinName)}
+	c.Expect = r.voters
+	c.Listen = raftAddress(m.args.IP.String())
+	c.Replicas = replicate.EveryNode
+	if r.has(placed) {
+		c.Replicas = 3
+		c.Groups = 4
+	}
+	if r.has(zones) {
+		c.Zone = []string{"a", "b", "c"}[number%3]
+	}
+	m.args.Config = c
+}
+
+// configureFixed gives a cluster certificates, a secret, or both.
+func (r *run) configureFixed(m *member, node uint64) {
+	c := nodeConfig()
+	c.NodeID = node
+	c.Members = map[uint64]string{}
+	for id := range uint64(r.setUp.brokers) {
+		c.Members[id+1] = raftAddress(nodeNames(id + 1)[0])
+	}
+	c.RaftAddress = c.Members[node]
+	if r.Seed%3 != 0 {
+		r.authority.certify(&c, r.Data)
+	}
+	if r.Seed%3 == 1 {
+		c.Secret = ""
+	}
+	m.args.Config = c
+}
+
+// publishNames points the host names to the machines that the members have now.
+func (r *run) publishNames() {
+	var nodes []netip.Addr
+	for _, m := range r.brokers() {
+		nodes = append(nodes, m.args.IP)
+		if m.serverName != "" {
+			r.world.SetName(m.serverName, m.args.IP)
+		}
+		if r.has(fixed) {
+			r.world.SetName(m.hostName(), m.args.IP)
+		}
+	}
+	r.world.SetName(joinName, nodes...)
+}
