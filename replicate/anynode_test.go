@@ -159,7 +159,7 @@ func testConsumersOutlastLeaders(t *testing.T) {
 	}
 	for move := range moves {
 		until(t, "more messages are done", func() bool { return count.Load() > int64(move*3*n/moves) || publishing.Load() == 0 })
-		for shard := uint64(1); shard <= 3; shard++ { // the catalogue, the parking queue and q
+		for shard := uint64(1); shard <= 3; shard++ { // the metadata group, the parking queue and q
 			if leader := b.nodes[0].Leader(shard); leader != 0 {
 				_ = b.nodes[leader-1].MoveLeader(shard, leader%3+1)
 			}
@@ -444,7 +444,7 @@ func testWrongClocks(t *testing.T) {
 		}
 	}
 	for round := range 3 {
-		b.gather(uint64(round+1), 3) // the catalogue and both queues
+		b.gather(uint64(round+1), 3) // the metadata group and both queues
 		for i := range 3 {
 			id := fmt.Sprint(round, "-", i)
 			if err := b.at(i).Publish(ctx, bourse.Message{RoutingKey: "q", ID: id}); err != nil {

@@ -27,7 +27,7 @@ func testLeadersSpread(t *testing.T) {
 	}
 	b := c.startBrokers(t, func(*Node) {})
 	ctx := ctxOf(t)
-	for _, name := range []string{"a", "b", "c", "d"} { // six shards, with the catalogue and the parking queue
+	for _, name := range []string{"a", "b", "c", "d"} { // six shards, with the metadata group and the parking queue
 		if err := b.at(0).Declare(ctx, bourse.Queue{Name: name}); err != nil {
 			t.Fatal(err)
 		}

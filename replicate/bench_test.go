@@ -19,8 +19,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// Goal: show what three nodes reach, beside the Raft library alone. Method: the nodes are in this process, on disk, and node 1 leads all
-// groups. The library has nodes of its own. Each round runs a scenario on both: at the leader, and with publisher and consumer at
+// Goal: show what three nodes reach, beside Dragonboat alone. Method: the nodes are in this process, on disk, and node 1 leads all
+// groups. Dragonboat has nodes of its own. Each round runs a scenario on both: at the leader, and with publisher and consumer at
 // the two other nodes. Rates are over all rounds, of which -benchtime Nx says how many there are. Latencies are medians.
 
 const (
@@ -45,7 +45,7 @@ type side struct {
 	consume func(n int, got func())
 }
 
-// rawSide makes a proposal of each message and of each ack. What the library drops at a change of the leader is proposed again.
+// rawSide makes a proposal of each message and of each ack. What Dragonboat drops at a change of the leader is proposed again.
 func rawSide(from, at *Node, queue, messages int, body []byte) side {
 	session, stored := from.host.NodeHost().GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
 	propose := func(n *Node, cmd []byte) func() {
@@ -150,13 +150,14 @@ type way struct {
 	empty func() // between two rounds
 }
 
-func startLibrary(b *testing.B, w scenario, body []byte) []way {
+func startDragonboat(b *testing.B, w scenario, body []byte) []way {
 	c := startOnDisk(b)
 	together(3*w.queues, func(i int) {
 		n := c.nodes[i%3]
 		settings := rafthost.ReplicaConfig(rawShard+uint64(i/3), n.cfg.NodeID)
 		settings.SnapshotEntries = uint64(n.cfg.SnapshotBytes) / uint64(len(body))
-		benchMust(n.host.NodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
+		benchMust(n.host.NodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} },
+			settings))
 	})
 	return []way{
 		{"raw-leader", func(q int) side { return rawSide(c.nodes[0], c.nodes[0], q, w.n, body) }, func() {}},
@@ -224,6 +225,8 @@ func BenchmarkThreeNodes(b *testing.B) {
 		{"W4", "-ms", 1, 200, side.alone},
 		{"W5", "-ms", 1, 300, func(s side, n int) []float64 { return s.cycle(n, time.Millisecond) }},
 	} {
-		b.Run(w.name, func(b *testing.B) { w.measure(b, append(startBrokersOnDisk(b, w, body), startLibrary(b, w, body)...)) })
+		b.Run(w.name, func(b *testing.B) {
+			w.measure(b, append(startBrokersOnDisk(b, w, body), startDragonboat(b, w, body)...))
+		})
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// Goal: the broker itself works on Raft, one group per queue and one for the catalogue, and the loss of a leader in the
+// Goal: the broker itself works on Raft, one group per queue and one for the metadata group, and the loss of a leader in the
 // middle of publishing and consuming loses nothing that was confirmed. Method: three brokers in this process; a call goes from
 // broker to broker until one leads; the one that leads a queue is closed half way; then everything is drained and compared.
 
@@ -401,7 +401,7 @@ func testBrokerDeadLetterAcrossGroups(t *testing.T) {
 	})
 }
 
-// TestBrokerQueueExpires has the catalogue and a queue led by different nodes: the queue stays while it is used, over a change of its
+// TestBrokerQueueExpires has the metadata group and a queue led by different nodes: the queue stays while it is used, over a change of its
 // leader, and goes from all nodes when it is not.
 func TestBrokerQueueExpires(t *testing.T) { simulate(t, testBrokerQueueExpires) }
 
@@ -410,7 +410,7 @@ func testBrokerQueueExpires(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
 	def := bourse.Queue{Name: "q", Expires: 2 * timing.MinLease}
-	const queue = 3 // the shard: the catalogue and the parking queue come before
+	const queue = 3 // the shard: the metadata group and the parking queue come before
 	if err := b.at(0).Declare(ctx, def); err != nil {
 		t.Fatal(err)
 	}

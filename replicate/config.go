@@ -147,7 +147,7 @@ type Config struct {
 	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members and Listen must be loopback addresses.
 	InsecureLoopback bool
 
-	// Logger receives the log records of the node. Default: nothing is logged. The Raft library has one logger for the
+	// Logger receives the log records of the node. Default: nothing is logged. Dragonboat has one logger for the
 	// whole process, so its records go to the Logger of the node that was started last. The handler is called like that
 	// of bourse.Options.Logger.
 	Logger *slog.Logger

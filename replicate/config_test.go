@@ -22,7 +22,7 @@ import (
 )
 
 // Goal: a Config that cannot work, or that would open a port to strangers, is refused by
-// name; and the library is told every limit that it does not set itself.
+// name; and Dragonboat is told every limit that it does not set itself.
 
 const testSecret = "3q2+7wAAtest+only+AAAAyv66vgAAAAAAAAAAAAAAA="
 

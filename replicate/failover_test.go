@@ -71,7 +71,7 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 // crash stops a node without any order, as far as that can be done to a part of a process.
 func (c *cluster) crash(i int) {
 	c.nodes[i].host.NodeHost().Close()
-	_ = c.nodes[i].Close() // ends our side; the library complains of a second Close
+	_ = c.nodes[i].Close() // ends our side; Dragonboat complains of a second Close
 }
 
 func TestLeaderClosedMidStream(t *testing.T) {
@@ -185,7 +185,7 @@ func testLeaderMoves(t *testing.T) {
 	}
 }
 
-// Batches are lost, doubled, delayed and refused on their way into the library. Nothing of
+// Batches are lost, doubled, delayed and refused on their way into Dragonboat. Nothing of
 // that is seen from outside.
 func TestUnreliableProposals(t *testing.T) { simulate(t, testUnreliableProposals) }
 

@@ -124,7 +124,7 @@ func testBrokerFeatures(t *testing.T) {
 	})
 	f.shards = 1
 	f.leads(1)
-	f.shards = 2 // of the catalogue, and of the parking queue
+	f.shards = 2 // of the metadata group, and of the parking queue
 	var all []bourse.Declaration
 	for _, feature := range enginetest.Features() {
 		for _, q := range feature.Queues {

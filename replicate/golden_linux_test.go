@@ -36,7 +36,7 @@ import (
 
 var goldenMake = flag.String("golden.make", "", "write the golden directories of this release under this `name`")
 
-// goldenHost stands for the name of the host in the archive. The Raft library keeps its data in a folder of that name.
+// goldenHost stands for the name of the host in the archive. Dragonboat keeps its data in a folder of that name.
 const goldenHost = "HOST"
 
 // goldenStart is when the brokers that wrote the golden directories were opened, by their clock, and goldenLater when they are read.
@@ -258,7 +258,7 @@ func packGolden(t *testing.T, name, dir string) {
 	}
 }
 
-// withoutHost takes the name of the host out of the file in which the Raft library notes whose directory it is.
+// withoutHost takes the name of the host out of the file in which Dragonboat notes whose directory it is.
 func withoutHost(t *testing.T, b []byte) []byte {
 	var s raftpb.RaftDataStatus
 	if err := s.Unmarshal(b[8:]); err != nil {

@@ -153,7 +153,7 @@ func testFireArrivesOnce(t *testing.T) {
 }
 
 // holdUp keeps the replica of a shard at a node from applying, while node 1 leads all groups. The node has heard of the leader by then,
-// and has caught up with it. Else its next publish would wait for the catalogue, as after any election.
+// and has caught up with it. Else its next publish would wait for the metadata group, as after any election.
 func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
 	b.gather(1, uint64(len(b.nodes[0].groups.AllHosted())))
 	l := b.nodes[i].groups.Hosted(shard)
@@ -185,7 +185,7 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 		bourse.Binding{Exchange: c.x, Queue: c.r})
 	c.put(bourse.Message{Exchange: c.x}, "a b c") // all have joined
 
-	goOn := b.holdUp(2, 4) // q; another goroutine of the library applies the catalogue
+	goOn := b.holdUp(2, 4) // q; another goroutine of Dragonboat applies the metadata group
 	defer goOn()
 	c.ok(b.at(0).Publish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "new"}))
 	_, err := b.at(2).Find(c.briefly(), c.q, "new")
@@ -209,9 +209,11 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 }
 
 // A large Declare keeps a catalogue busy for a second if that has missed its draft.
-func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) { simulate(t, testBusyCatalogueHoldsUpNoQueue) }
+func TestBusyMetadataGroupHoldsUpNoQueue(t *testing.T) {
+	simulate(t, testBusyMetadataGroupHoldsUpNoQueue)
+}
 
-func testBusyCatalogueHoldsUpNoQueue(t *testing.T) {
+func testBusyMetadataGroupHoldsUpNoQueue(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(2))
 	var queues []string
@@ -239,7 +241,7 @@ func testReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
 	c.declare(bourse.Exchange{Name: c.x}, bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, AtomicSet: "set"},
 		bourse.Binding{Exchange: c.x, Queue: c.q})
 	c.put(bourse.Message{Exchange: c.x}, "a b c")
-	goOn := b.holdUp(2, 4) // another goroutine of the library applies the catalogue and q
+	goOn := b.holdUp(2, 4) // another goroutine of Dragonboat applies the metadata group and q
 	defer goOn()
 	bound := make(chan error, 1)
 	go func() {

@@ -40,7 +40,8 @@ func testHealthOfNodes(t *testing.T) {
 	sees(0, "at_risk:0 unreachable:3")
 	until(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
 	if m := b.at(0).Stats().Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
-		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 || strings.Contains(fmt.Sprint(m[0].Features), peers.RequiredMark) {
+		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 ||
+		strings.Contains(fmt.Sprint(m[0].Features), peers.RequiredMark) {
 		t.Errorf("the members are %+v", m)
 	}
 	until(t, "it is ready", func() bool { return b.at(0).Health().Ready })

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: a directory opens under any host name and at any path, with all its data, and only for its own node. Method: the tests change a
-// directory to what the library leaves on another host.
+// directory to what Dragonboat leaves on another host.
 
 func thisHost(t *testing.T) string {
 	host, err := os.Hostname()
@@ -32,7 +32,7 @@ func writtenOn(t *testing.T, dir, host string) {
 	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
 }
 
-// Node 1 has the log store of the library, with absolute paths, and node 2 that of this package.
+// Node 1 has Dragonboat's Pebble store, with absolute paths, and node 2 that of this package.
 func TestNewHostNameAndPath(t *testing.T) {
 	t.Parallel()
 	c, l := newCluster(t), newCallers(t)
@@ -63,7 +63,7 @@ func TestNewHostNameAndPath(t *testing.T) {
 			until(t, "the node has its data", func() bool { return ms[i].Hash() == want })
 			r, err := n.host.NodeHost().GetLogReader(1)
 			l.ok(err)
-			_, err = os.Stat(r.Snapshot().Filepath) // from where the library sends it to a lagging node
+			_, err = os.Stat(r.Snapshot().Filepath) // from where Dragonboat sends it to a lagging node
 			l.ok(err)
 		}
 		c.closeNodes()
@@ -107,7 +107,8 @@ func TestAdoptionInterrupted(t *testing.T) {
 		cfg := usedNode(t, pebble)
 		for last := range steps + 1 {
 			writtenOn(t, cfg.Dir, "first")
-			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700))               // of a start that the library refused
+			// Of a start that Dragonboat refused.
+			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700))
 			l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.DragonboatFile+".tmp"), []byte("half"), 0o600)) // of a kill within a step
 			done := 0
 			err := datadir.AdoptAs(cfg.Dir, "second", func(step func() error) error {
@@ -167,9 +168,9 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 	}
 }
 
-func TestCorruptLibraryFileRejoins(t *testing.T) { simulate(t, testCorruptLibraryFileRejoins) }
+func TestCorruptDragonboatFileRejoins(t *testing.T) { simulate(t, testCorruptDragonboatFileRejoins) }
 
-func testCorruptLibraryFileRejoins(t *testing.T) {
+func testCorruptDragonboatFileRejoins(t *testing.T) {
 	b, l := startBrokers(t), newCallers(t)
 	l.ok(b.at(0).Declare(l.ctx, bourse.Queue{Name: l.q}))
 	l.ok(b.at(0).Publish(l.ctx, bourse.Message{RoutingKey: l.q}))

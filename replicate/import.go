@@ -56,7 +56,7 @@ func Restore(ctx context.Context, cfg Config, from io.Reader) error {
 	return nil
 }
 
-// founder returns the id of the only member of the new cluster, and the address by which the Raft library knows it.
+// founder returns the id of the only member of the new cluster, and the address by which Dragonboat knows it.
 func (c Config) founder() (node uint64, address string) {
 	if len(c.Members) == 0 { // Start with Join adopts the directory of a cluster of one
 		return 1, "node-1:1"

@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Goal: no command goes over thousands of declarations on any replica of the catalogue, and a replica that makes no drafts, as in an
+// Goal: no command goes over thousands of declarations on any replica of the metadata group, and a replica that makes no drafts, as in an
 // earlier release, comes to the same state. Method: the replicas count the work that commands have done themselves.
 
-// drafted is three brokers, and a machine of the test that gets the log of the catalogue and nothing else.
+// drafted is three brokers, and a machine of the test that gets the log of the metadata group and nothing else.
 type drafted struct {
 	*meddled
 	plain *mirror
@@ -32,7 +32,7 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
 		var use bourse.Engine = meddledNode{e, b.meddled}
 		if i == 0 {
-			use = mirroredCatalogue{meddledNode{e, b.meddled}, b.plain}
+			use = mirroredMetadata{meddledNode{e, b.meddled}, b.plain}
 		}
 		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: use})
 		c.ok(err)
@@ -47,20 +47,20 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 	return b, c
 }
 
-type mirroredCatalogue struct {
+type mirroredMetadata struct {
 	meddledNode
 	to *mirror
 }
 
-func (e mirroredCatalogue) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e mirroredMetadata) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
 	if shard == 1 {
 		m = mirrored{m, e.to}
 	}
 	return e.meddledNode.Open(ctx, shard, m)
 }
 
-// catalogue calls look with the shard of the catalogue at a node, once that is current.
-func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
+// catalogue calls look with the shard of the metadata group at a node, once that is current.
+func (b *drafted) metadata(c *callers, i int, look func(shard reflect.Value)) {
 	l := b.nodes[i].groups.Hosted(1)
 	c.ok(l.CatchUp(c.ctx))
 	l.Replica().Lock()
@@ -75,7 +75,7 @@ func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
 // undrafted returns the most work that commands have done themselves on one replica.
 func (b *drafted) undrafted(c *callers) (most int64) {
 	for i := range b.nodes {
-		b.catalogue(c, i, func(s reflect.Value) {
+		b.metadata(c, i, func(s reflect.Value) {
 			m := s.FieldByName("State").Elem().FieldByName("machine").Elem()
 			most = max(most, m.FieldByName("undrafted").Int())
 		})
@@ -87,7 +87,7 @@ func (b *drafted) undrafted(c *callers) (most int64) {
 func (b *drafted) agree(c *callers) {
 	c.Helper()
 	for i, e := range b.engines {
-		b.catalogue(c, i, func(reflect.Value) {})
+		b.metadata(c, i, func(reflect.Value) {})
 		m, err := machine.DecodeMachine(e.snapshot(c.T, 1), func(bourse.Ref) {})
 		c.ok(err)
 		b.plain.mu.Lock()
@@ -188,7 +188,7 @@ func testUnfinishedDraftEnds(t *testing.T) {
 	case <-c.ctx.Done():
 		t.Fatal("the call has taken no steps")
 	}
-	b.catalogue(c, 1, func(reflect.Value) {})
+	b.metadata(c, 1, func(reflect.Value) {})
 	c.is(b.at(1).Declare(c.briefly(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
 	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
 	passes(5 * time.Second)
@@ -208,7 +208,7 @@ func testUnfinishedDraftEnds(t *testing.T) {
 
 	// A node closes in the middle of a draft.
 	b.atStep(func() bool {
-		b.catalogue(c, 2, func(reflect.Value) {})
+		b.metadata(c, 2, func(reflect.Value) {})
 		b.close(t, 2)
 		return false
 	})

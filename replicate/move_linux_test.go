@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: members come back at new addresses, one or all, with data of any release or with none, and the Raft library never sees a replica
+// Goal: members come back at new addresses, one or all, with data of any release or with none, and Dragonboat never sees a replica
 // under two addresses. Method: three brokers with numbered messages, and the golden directories.
 
 // readdress gives all nodes new Members.
@@ -93,12 +93,12 @@ func TestGoldenClusterMoves(t *testing.T) {
 
 func TestCorruptAddressFile(t *testing.T) {
 	dir, l := t.TempDir(), newCallers(t)
-	good := datadir.Addresses{Library: map[uint64]string{1: "a:1"}}.Encode()
+	good := datadir.Addresses{RaftAddresses: map[uint64]string{1: "a:1"}}.Encode()
 	for i := range good {
 		bad := append([]byte(nil), good...)
 		bad[i] ^= 1
 		l.ok(os.WriteFile(filepath.Join(dir, datadir.AddressesFile), bad, 0o600))
-		if s, err := datadir.ReadAddresses(dir); err == nil || s.Library != nil {
+		if s, err := datadir.ReadAddresses(dir); err == nil || s.RaftAddresses != nil {
 			t.Fatalf("%q is read as %v", bad, s)
 		}
 	}

@@ -21,7 +21,7 @@ func testLeadersOfShardsSpread(t *testing.T) {
 	b := cluster.startBrokers(t, func(n *Node) { controlsOf(n).noBalancing.Store(true) })
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	c.declare(bourse.Queue{Name: c.q, Shards: 3}, bourse.Queue{Name: c.r})
-	// Each node leads two groups, and the first leads two of the shards. Before those come the catalogue and the parking queue.
+	// Each node leads two groups, and the first leads two of the shards. Before those come the metadata group and the parking queue.
 	for last, node := range slices.Backward([]uint64{2, 3, 1, 1, 2, 3}) {
 		b.gather(node, uint64(last+1))
 	}
@@ -38,7 +38,7 @@ func testLeadersOfShardsSpread(t *testing.T) {
 	})
 }
 
-// Shards come back from the snapshots of the catalogue and of their groups, and keys go where they went.
+// Shards come back from the snapshots of the metadata group and of their groups, and keys go where they went.
 func TestShardsAfterARestart(t *testing.T) { simulate(t, testShardsAfterARestart) }
 
 func testShardsAfterARestart(t *testing.T) {

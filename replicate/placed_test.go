@@ -77,7 +77,7 @@ func (in *instance) unsettled(ctx context.Context, members int) string {
 			try, cancel := context.WithTimeout(ctx, n.cfg.timing().Request())
 			actual, err := n.host.NodeHost().SyncGetShardMembership(try, g.ID)
 			cancel()
-			if err != nil || len(actual.Nodes) != len(g.Seats) || len(actual.NonVotings) > 0 {
+			if err != nil || len(actual.Nodes) != len(g.Slots) || len(actual.NonVotings) > 0 {
 				return fmt.Sprintf("group %+v has the members %+v: %v", g, actual, err)
 			}
 		}
@@ -120,9 +120,9 @@ func (c *cluster) restart(all []*instance) {
 	}
 }
 
-func seated(count int) func(*layout.Group) bool {
+func replicated(count int) func(*layout.Group) bool {
 	const parking = 2
-	return func(g *layout.Group) bool { return len(g.Seats) == count || g.ID == parking && len(g.Seats) == 3 }
+	return func(g *layout.Group) bool { return len(g.Slots) == count || g.ID == parking && len(g.Slots) == 3 }
 }
 
 func brokersOf(all []*instance) (brokers []*bourse.Broker) {
@@ -149,15 +149,15 @@ func (c *cluster) statsOf(in *instance, queue string, ok func(bourse.QueueStats)
 }
 
 // hostsAndGuests returns the instances that are among the nodes, and the others.
-func hostsAndGuests(all []*instance, nodes []uint64) (hosts, guests []*instance) {
+func hostsAndProxies(all []*instance, nodes []uint64) (hosts, proxies []*instance) {
 	for _, in := range all {
 		if slices.Contains(nodes, in.node.Node()) {
 			hosts = append(hosts, in)
 		} else {
-			guests = append(guests, in)
+			proxies = append(proxies, in)
 		}
 	}
-	return hosts, guests
+	return hosts, proxies
 }
 
 func queueNames(n int) (names []string) {
@@ -231,7 +231,7 @@ func (c *cluster) relay(all []*instance, queues ...string) (stop func()) {
 
 // startGuests returns the brokers of three nodes that store each queue once. So two calls of three go to a node without a replica, and most
 // groups share no node.
-func startGuests(t *testing.T) []*bourse.Broker {
+func startProxies(t *testing.T) []*bourse.Broker {
 	t.Helper()
 	_, all := placedCluster(t, 3, 1, 4)
 	return brokersOf(all)
@@ -241,13 +241,13 @@ func startGuests(t *testing.T) []*bourse.Broker {
 func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 	t.Parallel()
 	simulateCase(t, "hosts", func(t *testing.T) { test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...)) })
-	simulateCase(t, "guests", func(t *testing.T) { test(t, newCallers(t, startGuests(t)...)) })
+	simulateCase(t, "guests", func(t *testing.T) { test(t, newCallers(t, startProxies(t)...)) })
 }
 
-func TestJobsAtGuests(t *testing.T) { simulate(t, testJobsAtGuests) }
+func TestJobsThroughProxies(t *testing.T) { simulate(t, testJobsThroughProxies) }
 
-func testJobsAtGuests(t *testing.T) {
-	jobtest.RunInBubble(t, startGuests(t)...)
+func testJobsThroughProxies(t *testing.T) {
+	jobtest.RunInBubble(t, startProxies(t)...)
 }
 
 func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
@@ -272,10 +272,10 @@ func testPlacedReplicasAreInDifferentZones(t *testing.T) {
 	for i, queue := range queues {
 		nodes := c.nodesOf(all[i], queue)
 		require.Equal(t, []string{"a", "b", "c"}, zonesOf(nodes...), queue)
-		_, guests := hostsAndGuests(all, nodes)
-		c.put(guests[0], queue, 5)
-		c.statsOf(guests[1], queue, func(s bourse.QueueStats) bool { return s.Ready == 5 && !s.Stale })
-		c.take(guests[2], queue, 5)
+		_, proxies := hostsAndProxies(all, nodes)
+		c.put(proxies[0], queue, 5)
+		c.statsOf(proxies[1], queue, func(s bourse.QueueStats) bool { return s.Ready == 5 && !s.Stale })
+		c.take(proxies[2], queue, 5)
 	}
 	var voters []uint64
 	for _, m := range all[0].node.Report().Members {
@@ -304,7 +304,7 @@ func TestPlacedReplicasMoveToNewNodesAndOffLeavingOnes(t *testing.T) {
 			})
 			c.ok(all[2].node.Leave(ctxOf(t)))
 			all = slices.Delete(all, 2, 3)
-			c.settleUntil(seated(replicas), all...)
+			c.settleUntil(replicated(replicas), all...)
 			stop()
 			c.take(all[2], "backlog", 40)
 		})
@@ -320,8 +320,8 @@ func testPlacedUpdateChangesTheReplicas(t *testing.T) {
 	ctx := ctxOf(t)
 	c.declareAll(all[0], 1, "q")
 	require.Len(t, c.nodesOf(all[0], "q"), 1)
-	_, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
-	stop := c.relay(guests, "q")
+	_, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
+	stop := c.relay(proxies, "q")
 	for _, replicas := range []int{5, 1, 3} {
 		c.ok(all[1].broker.Update(ctx, bourse.Queue{Name: "q", Replicas: replicas}))
 		require.GreaterOrEqual(t, len(c.nodesOf(all[1], "q")), replicas, "when Update returns")
@@ -352,13 +352,13 @@ func testPlacedOnlyAfterRebalance(t *testing.T) {
 
 	stop := c.relay(all, queues...)
 	c.ok(all[1].broker.Rebalance(ctx, 3))
-	c.settleUntil(seated(3), all...)
+	c.settleUntil(replicated(3), all...)
 	stop()
 
 	c.restart(all)
-	c.settleUntil(seated(3), all...)
-	_, guests := hostsAndGuests(all, c.nodesOf(all[0], "backlog"))
-	c.take(guests[0], "backlog", 30)
+	c.settleUntil(replicated(3), all...)
+	_, proxies := hostsAndProxies(all, c.nodesOf(all[0], "backlog"))
+	c.take(proxies[0], "backlog", 30)
 }
 
 func TestPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
@@ -375,7 +375,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	c.put(all[0], "q", 20)
 	c.ok(all[0].broker.PauseMoves(ctx, true))
 	c.settle(all...)
-	hosts, _ := hostsAndGuests(all, c.nodesOf(all[0], "q"))
+	hosts, _ := hostsAndProxies(all, c.nodesOf(all[0], "q"))
 	away := hosts[0]
 	away.stop()
 	all = slices.DeleteFunc(all, func(in *instance) bool { return in == away })
@@ -390,7 +390,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	require.Contains(t, c.nodesOf(all[0], "q"), away.node.Node(), "nothing moves during the pause")
 
 	c.ok(all[1].broker.PauseMoves(ctx, false))
-	c.settleUntil(seated(3), all...)
+	c.settleUntil(replicated(3), all...)
 	all[0].stop()
 	c.take(all[1], "q", 20)
 }
@@ -404,7 +404,7 @@ func testPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
 	ctx, queues := ctxOf(t), queueNames(4)
 	c.ok(all[0].broker.PauseMoves(ctx, true))
 	c.declareAll(all[0], 1, queues...)
-	hosts, rest := hostsAndGuests(all, c.nodesOf(all[0], "q0"))
+	hosts, rest := hostsAndProxies(all, c.nodesOf(all[0], "q0"))
 	_, err := rest[0].broker.Enqueue(ctx, "q0", bourse.Message{Body: []byte("0")})
 	c.ok(err)
 	stopped := slices.DeleteFunc(slices.Clone(queues), func(q string) bool { return c.nodesOf(rest[0], q)[0] != hosts[0].node.Node() })
@@ -450,22 +450,22 @@ func testPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
 	require.Equal(t, []string{"0", "1"}, bodies)
 }
 
-func TestPlacedGuestOutlivesItsHost(t *testing.T) { simulate(t, testPlacedGuestOutlivesItsHost) }
+func TestPlacedProxyOutlivesItsHost(t *testing.T) { simulate(t, testPlacedProxyOutlivesItsHost) }
 
-func testPlacedGuestOutlivesItsHost(t *testing.T) {
+func testPlacedProxyOutlivesItsHost(t *testing.T) {
 	c, all := placedCluster(t, 5, 3, 2)
 	c.declareAll(all[0], 0, "q")
 	c.ok(all[0].broker.PauseMoves(ctxOf(t), true))
 	c.settle(all...)
-	hosts, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
-	stop := c.relay(guests, "q")
+	hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
+	stop := c.relay(proxies, "q")
 	for range 2 {
-		s := c.statsOf(guests[0], "q", func(s bourse.QueueStats) bool { return s.Leader != 0 })
+		s := c.statsOf(proxies[0], "q", func(s bourse.QueueStats) bool { return s.Leader != 0 })
 		i := slices.IndexFunc(hosts, func(in *instance) bool { return in.node.Node() == s.Leader })
 		hosts[i].stop()
-		c.statsOf(guests[0], "q", func(now bourse.QueueStats) bool { return now.Acked > s.Acked+20 && now.Leader != s.Leader })
+		c.statsOf(proxies[0], "q", func(now bourse.QueueStats) bool { return now.Acked > s.Acked+20 && now.Leader != s.Leader })
 		hosts[i] = c.run(hosts[i].cfg)
-		c.settle(slices.Concat(hosts, guests)...)
+		c.settle(slices.Concat(hosts, proxies)...)
 	}
 	stop()
 }
@@ -502,7 +502,7 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 
 	all = append(all, c.run(fourth.cfg))
 	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.groups.AllHosted()) > 3 })
-	c.settleUntil(seated(3), all...)
+	c.settleUntil(replicated(3), all...)
 	c.take(all[3], "q0", 10)
 }
 
@@ -628,9 +628,9 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 	all, ctx := c.launch(), ctxOf(t)
 	c.ok(all[0].broker.PauseMoves(ctx, true))
 	c.declareAll(all[0], 1, "q")
-	hosts, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
+	hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
 	hosts[0].stop()
-	b := guests[0].broker
+	b := proxies[0].broker
 	until(t, "publishes are refused, after those that waited have ended", func() bool {
 		_, err := b.Enqueue(ctx, "q", bourse.Message{})
 		require.Error(t, err)
@@ -638,7 +638,7 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 		return errors.Is(err, bourse.ErrNoQuorum) && !errors.Is(err, bourse.ErrUnknownOutcome)
 	})
 
-	brief, cancel := context.WithTimeout(ctx, 3*guests[0].node.cfg.timing().Request()/2)
+	brief, cancel := context.WithTimeout(ctx, 3*proxies[0].node.cfg.timing().Request()/2)
 	defer cancel()
 	for _, err := range b.Browse(brief, "q", bourse.BrowseOptions{}) {
 		require.ErrorIs(t, err, bourse.ErrNoQuorum)

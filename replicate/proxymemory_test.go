@@ -13,11 +13,11 @@ import (
 )
 
 // It does not run in parallel with other tests, since they share the heap.
-func TestGuestsBoundWhatTheyReadAhead(t *testing.T) {
-	testkit.InBubble(t, testGuestsBoundWhatTheyReadAhead)
+func TestProxiesBoundWhatTheyReadAhead(t *testing.T) {
+	testkit.InBubble(t, testProxiesBoundWhatTheyReadAhead)
 }
 
-func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
+func testProxiesBoundWhatTheyReadAhead(t *testing.T) {
 	const consumers, size = 16, 1 << 20
 	c := newJoinCluster(t, 3, 3)
 	c.base.Replicas = 1
@@ -31,14 +31,14 @@ func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
 	c.ok(all[0].broker.Declare(ctx, declarations...))
 	c.ok(all[0].broker.PauseMoves(ctx, true))
 	c.settle(all...)
-	_, guests := hostsAndGuests(all, c.nodesOf(all[0], queues[0]))
-	guest, body := guests[0].broker, brokertest.Noise(0, size)
-	c.ok(guest.Publish(ctx, bourse.Message{Exchange: "all", Body: body}))
+	_, proxies := hostsAndProxies(all, c.nodesOf(all[0], queues[0]))
+	proxying, body := proxies[0].broker, brokertest.Noise(0, size)
+	c.ok(proxying.Publish(ctx, bourse.Message{Exchange: "all", Body: body}))
 
 	growth := brokertest.HeapGrowth()
 	var subs []*bourse.Subscription
 	for _, name := range queues {
-		subs = append(subs, brokertest.Consume(t, guest, name, 1))
+		subs = append(subs, brokertest.Consume(t, proxying, name, 1))
 	}
 	require.Less(t, growth(), int64(consumers*size/2))
 
@@ -52,7 +52,7 @@ func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
 		account.Release()
 	}
 	var account outbound.Account
-	for m, err := range guest.Browse(outbound.WithAccount(ctx, &account), queues[0], bourse.BrowseOptions{}) {
+	for m, err := range proxying.Browse(outbound.WithAccount(ctx, &account), queues[0], bourse.BrowseOptions{}) {
 		c.ok(err)
 		kept = append(kept, account.Claim(m.Body))
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: the rules of package identity reach the directory, the Raft library and the operator. The rules themselves are tested there.
+// Goal: the rules of package identity reach the directory, Dragonboat and the operator. The rules themselves are tested there.
 
 func awaitProblem(t *testing.T, n *Node, kind problems.Kind, part string) {
 	t.Helper()
@@ -171,7 +171,8 @@ func testCorruptNodeRejoins(t *testing.T) {
 	l.whole(2)
 
 	l.stop(2) // as if it had been killed while it moved its data aside
-	l.ok(errors.Join(datadir.MarkDamaged(dir, datadir.InterruptedNote), os.WriteFile(filepath.Join(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), nil, 0o600)))
+	l.ok(errors.Join(datadir.MarkDamaged(dir, datadir.InterruptedNote),
+		os.WriteFile(filepath.Join(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), nil, 0o600)))
 	l.only(2)
 	l.whole(2)
 	l.equal("true false", datadir.Exists(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), datadir.Exists(dir, datadir.DamagedFile))

@@ -91,14 +91,15 @@ func (l *backlog) cut() {
 			l.ok(log.CatchUp(ctxOf(l.T))) // or a follower would keep the last entries
 			until(l, "a snapshot is taken", func() bool {
 				log.ProposeNote(raftentry.Note{})
-				_, err := n.host.NodeHost().SyncRequestSnapshot(ctxOf(l.T), log.ID(), dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+				_, err := n.host.NodeHost().SyncRequestSnapshot(ctxOf(l.T), log.ID(),
+					dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 				return err == nil
 			})
 		}
 	}
 }
 
-// All members are replaced in turn, so in the end no first copy is left. That also moves a cluster from the log store of the library.
+// All members are replaced in turn, so in the end no first copy is left. That also moves a cluster from Dragonboat's Pebble store.
 func TestReplaceAllNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

@@ -405,7 +405,7 @@ func testDisksFilledByOthers(t *testing.T) {
 	s.resumes(0, "jobs")
 }
 
-func TestLibraryStoreRefusesPublishes(t *testing.T) {
+func TestPebbleStoreRefusesPublishes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.pebble = []uint64{1, 2, 3}

@@ -168,7 +168,8 @@ func TestStoppedDirectories(t *testing.T) {
 			newer := copyDir(c, dirs[1])
 			c.ok(datadir.WriteFeatures(newer, []string{"of_the_future"}))
 			for dir, want := range map[string]error{
-				other: bourse.ErrForeignDir, single: bourse.ErrForeignDir, newer: datadir.ErrNewerRelease, filepath.Join(single, "typo"): fs.ErrNotExist,
+				other: bourse.ErrForeignDir, single: bourse.ErrForeignDir, newer: datadir.ErrNewerRelease,
+				filepath.Join(single, "typo"): fs.ErrNotExist,
 			} {
 				_, err := PlanRecovery(c.ctx, dirs[0], dir)
 				c.is(err, want)

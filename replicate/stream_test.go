@@ -100,7 +100,7 @@ func testAllPropose(t *testing.T) {
 	checkAll(t, streams, ms...)
 }
 
-// Batches of all nodes are lost, doubled, delayed and refused on their way into the library.
+// Batches of all nodes are lost, doubled, delayed and refused on their way into Dragonboat.
 func TestAllProposeUnreliably(t *testing.T) { simulate(t, testAllProposeUnreliably) }
 
 func testAllProposeUnreliably(t *testing.T) {

@@ -69,6 +69,7 @@ type Packer struct {
 	commands []byte
 }
 
+// Add copies a command that has the given offset in its batch.
 func (p *Packer) Add(offset uint32, cmd []byte) {
 	p.commands = append(p.commands, cmd...)
 	p.table = append(p.table, [2]uint32{offset, uint32(len(p.commands))})
@@ -128,7 +129,7 @@ func PackOf(record []byte) ([]byte, bool) {
 	return p.Pack(), true
 }
 
-// Between nodes that do not both know blocktransfer.go, a snapshot that refers to blocks comes with a file of them.
+// Between nodes that do not both know incremental catch-up, a snapshot that refers to blocks comes with a file of them.
 // Behind FileMagic, it has for each block:
 //
 //	0   8  index of the entry
@@ -140,6 +141,7 @@ const (
 	blockHeader = 16
 )
 
+// FileBytes returns the size of the file that holds the blocks.
 func FileBytes(blocks []raftlog.Block) uint64 {
 	n := uint64(len(FileMagic))
 	for _, b := range blocks {
@@ -152,6 +154,7 @@ func blockSum(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[blockHeader:])
 }
 
+// AppendBlock reads a block from the log, and appends it to dst as it appears in a file of blocks.
 func AppendBlock(dst []byte, store *raftlog.Store, b raftlog.Block) ([]byte, error) {
 	le, at := binary.LittleEndian, len(dst)
 	dst, err := store.Read(b, le.AppendUint32(le.AppendUint32(le.AppendUint64(dst, b.Index), b.Size), 0))

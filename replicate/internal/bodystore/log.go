@@ -213,6 +213,7 @@ func (t *blockTable) prune() {
 	t.dead = 0
 }
 
+// Len implements Store.
 func (l *InLog) Len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -256,6 +257,7 @@ func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees in
 	return cut, frees
 }
 
+// Read implements Store.
 func (l *InLog) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
 	_, offset := raftentry.SplitRef(ref)
 	for tried := storage.Position(0); ; {
@@ -287,6 +289,7 @@ func (l *InLog) releaseLocked(blocks ...raftlog.Block) {
 	}
 }
 
+// Close implements Store.
 func (l *InLog) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -295,6 +298,7 @@ func (l *InLog) Close() {
 	l.store.Offer(l.id, nil) // in the place of one whose snapshot was given up
 }
 
+// Applying implements Store.
 func (l *InLog) Applying(entries []bourse.Entry) bourse.Bodies { return &logApplying{l, entries} }
 
 type logApplying struct {
@@ -391,4 +395,5 @@ func (c *Cache) read(store *raftlog.Store, b raftlog.Block, offset uint32, dst [
 	return append(dst, at.content.command(offset)...), nil
 }
 
+// ByIndex compares a block with the index of an entry, for a binary search.
 func ByIndex(b raftlog.Block, index uint64) int { return cmp.Compare(b.Index, index) }

@@ -27,6 +27,7 @@ type InMemory struct {
 // NewInMemory returns an empty store.
 func NewInMemory() *InMemory { return &InMemory{held: map[bourse.Ref]*body{}} }
 
+// Len implements Store.
 func (b *InMemory) Len() int {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -53,6 +54,7 @@ type Command struct {
 	Data []byte
 }
 
+// Capture implements Store.
 func (b *InMemory) Capture(m *Captured) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -64,10 +66,13 @@ func (b *InMemory) Capture(m *Captured) {
 	m.Kept = all
 }
 
+// Close implements Store.
 func (b *InMemory) Close() {}
 
+// Applying implements Store.
 func (b *InMemory) Applying(entries []bourse.Entry) bourse.Bodies { return memoryApplying{b, entries} }
 
+// Restoring implements Store.
 func (b *InMemory) Restoring(<-chan struct{}) Restorer {
 	return &memoryRestorer{of: b, found: map[bourse.Ref]*body{}, held: map[bourse.Ref]*body{}}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// pinnedBlocks holds the blocks of logBodies a second time, so that acks and snapshots do not free them.
+// pinnedBlocks holds the blocks of an InLog a second time, so that acks and snapshots do not free them.
 type pinnedBlocks struct {
 	index  uint64
 	store  *raftlog.Store
@@ -21,6 +21,7 @@ type pinnedBlocks struct {
 	record []byte
 }
 
+// Pin implements Store.
 func (l *InLog) Pin(index uint64) engine.Pinned {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,6 +57,7 @@ type pinnedMemory struct {
 	bodies InMemory
 }
 
+// Pin implements Store.
 func (b *InMemory) Pin(index uint64) engine.Pinned {
 	b.mu.RLock()
 	defer b.mu.RUnlock()

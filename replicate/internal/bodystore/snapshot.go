@@ -19,6 +19,7 @@ const (
 	putBytes       = 1 << 20 // of packs that are written together
 )
 
+// Capture implements Store.
 func (l *InLog) Capture(m *Captured) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,6 +113,7 @@ func (l *InLog) pack(all []raftlog.Block, thin []block, thorough bool) {
 	}
 }
 
+// Restoring implements Store.
 func (l *InLog) Restoring(stop <-chan struct{}) Restorer { return &logRestorer{of: l, stop: stop} }
 
 // logRestorer holds all blocks of its table, dead or not.
@@ -162,7 +164,7 @@ func (r *logRestorer) flush(least int) error {
 	if r.unput < least {
 		return nil
 	}
-	if !r.of.space.AwaitRoom(int64(r.unput), r.stop) { // after an error the library would end the process, and again at each start
+	if !r.of.space.AwaitRoom(int64(r.unput), r.stop) { // after an error Dragonboat would end the process, and again at each start
 		return sm.ErrSnapshotStopped
 	}
 	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)

@@ -12,8 +12,8 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Store are the commands that the machine of a group keeps: in the log, see bodylog.go, or in memory if the directory has the log store
-// of the Raft library. len and read may be called at any time, and the others under fsm.Replica.mu.
+// Store holds the commands that the machine of a group keeps: in the Raft log, or in memory if the directory has a Pebble store. Len and
+// Read may be called at any time, and the other methods only under the lock of the replica.
 type Store interface {
 	// Len returns the number of kept commands.
 	Len() int
@@ -43,11 +43,13 @@ type Restorer interface {
 	End()
 }
 
+// ErrSnapshot is part of each error about a corrupt snapshot.
 var (
 	ErrSnapshot = errors.New("corrupt snapshot")
 	errNoBodies = BadSnapshot("it came without its commands")
 )
 
+// BadSnapshot returns an error that matches ErrSnapshot and bourse.ErrStorage.
 func BadSnapshot(format string, args ...any) error {
 	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, ErrSnapshot, fmt.Sprintf(format, args...))
 }

@@ -79,7 +79,8 @@ func (a *applicant) try(ctx context.Context, s identity.Status) (self datadir.Ow
 	a.failed = map[uint64]error{}
 	ask := func(id uint64) {
 		var err error
-		self, err = a.env.Transport.RequestReadmission(ctx, a.env.Cluster.Members()[id], datadir.Owner{Node: a.env.NodeID, Replica: a.replica})
+		wanted := datadir.Owner{Node: a.env.NodeID, Replica: a.replica}
+		self, err = a.env.Transport.RequestReadmission(ctx, a.env.Cluster.Members()[id], wanted)
 		admitted = err == nil
 		if !admitted && ctx.Err() == nil {
 			a.failed[id] = err

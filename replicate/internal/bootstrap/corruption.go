@@ -32,7 +32,7 @@ func (e *Starter) scrub() {
 // toleratesCorruption reports whether the node goes on with damaged bodies. Fewer than three cannot replace one of them.
 func (e *Starter) toleratesCorruption() bool {
 	for _, g := range e.env.Cluster.Layout().All() {
-		if len(g.Seats) < 3 && e.env.Cluster.VotesIn(g.ID, e.env.NodeID) {
+		if len(g.Slots) < 3 && e.env.Cluster.VotesIn(g.ID, e.env.NodeID) {
 			return true
 		}
 	}
@@ -42,7 +42,8 @@ func (e *Starter) toleratesCorruption() bool {
 // rejoinsIfCorrupt reports whether a node with corrupt data rejoins, rather than failing to start.
 func (e *Starter) rejoinsIfCorrupt() bool { return !e.env.NoRejoin && !e.toleratesCorruption() }
 
-// HandleCorruption ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can deliver.
+// HandleCorruption ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can
+// deliver.
 func (e *Starter) HandleCorruption(err error) {
 	e.env.Logger.Error("the data of this node is corrupt", "err", err)
 	if !e.toleratesCorruption() {

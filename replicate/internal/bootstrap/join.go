@@ -42,7 +42,7 @@ func (w *watcher) findCluster(ctx context.Context) {
 			said = waits
 			w.env.Logger.Info("this node has no data, and looks for its cluster", "waits", waits)
 		}
-		w.env.Stopper.Sleep(w.env.Transport.PingEvery())
+		w.env.Stopper.Sleep(w.env.Transport.PingInterval())
 	}
 }
 

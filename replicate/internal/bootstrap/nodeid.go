@@ -49,8 +49,9 @@ func Locate(env LocateEnv) (at Location, _ error) {
 			"data", filepath.Join(env.Dir, datadir.RejoinFolder))
 		file = datadir.Members{}
 	case datadir.Exists(env.Dir, datadir.RestoredFile):
-		return at, datadir.SettingError("the file " + datadir.RestoredFile + " works only with Config.Members. Delete it; if the majority is lost, " +
-			"see replicate.Recover")
+		return at, datadir.SettingError(
+			"the file " + datadir.RestoredFile + " works only with Config.Members. Delete it; if the majority is lost, " +
+				"see replicate.Recover")
 	}
 	records := datadir.NewIdentityStore(env.Dir)
 	record, _, _ := records.Read() // Start reads it again, and reports errors
@@ -67,8 +68,9 @@ func Locate(env LocateEnv) (at Location, _ error) {
 	if used && file.Table == nil {
 		at.Members = formerMembers(env.Dir, record)
 		if at.Members == nil {
-			return at, datadir.Unusable(env.Dir, "it has data but no list of members (if its cluster has fixed members, first start the node "+
-				"once with this release and Config.Members; the data is then unharmed)")
+			return at, datadir.Unusable(env.Dir,
+				"it has data but no list of members (if its cluster has fixed members, first start the node "+
+					"once with this release and Config.Members; the data is then unharmed)")
 		}
 	}
 	at.NodeID = cmp.Or(at.NodeID, NewNodeID())
@@ -80,7 +82,7 @@ func Locate(env LocateEnv) (at Location, _ error) {
 // formerMembers returns the members of a directory that was last used with Config.Members, or nil.
 func formerMembers(dir string, record identity.Record) map[uint64]string {
 	saved, _ := datadir.ReadAddresses(dir)
-	members := maps.Clone(saved.Library)
+	members := maps.Clone(saved.RaftAddresses)
 	if members[record.Node] == "" {
 		return nil
 	}

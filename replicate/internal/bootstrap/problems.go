@@ -51,7 +51,8 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 			"Do not empty the other members: there is no way yet to go on from this node's data. %s", self, noRecoveryText))
 	case s.State == identity.Excluded:
 		raise(problems.StaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
-			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness, fencing.ConflictRemedy))
+			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness,
+			fencing.ConflictRemedy))
 	case s.State == identity.Unpardoned:
 		raise(problems.StaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
 			"with the file %s in its directory", self, s.Witness, datadir.RestoredFile))

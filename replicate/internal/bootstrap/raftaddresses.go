@@ -19,12 +19,12 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// The Raft library writes the addresses of the members into logs and snapshots, and panics when it sees a replica under two addresses. So
-// for the library each member keeps the address that it had when the cluster was formed, and the transport dials the present one. These
-// library addresses must be the same on all nodes: a node without data takes them from the others, and nodes that differ in them exchange
+// Dragonboat writes the addresses of the members into logs and snapshots, and panics when it sees a replica under two addresses. So
+// for Dragonboat each member keeps the address that it had when the cluster was formed, and the transport dials the present one. These
+// Raft addresses must be the same on all nodes: a node without data takes them from the others, and nodes that differ in them exchange
 // no Raft messages. They are real addresses and not just names, because earlier releases dial them.
 
-// chooseRaftAddresses tells the Raft library by which addresses it knows the members. The node's log is open, and the library is not running.
+// chooseRaftAddresses tells Dragonboat by which addresses it knows the members. The node's log is open, and Dragonboat is not running.
 func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Contents) error {
 	if e.env.Cluster.Table() != nil {
 		return e.useTableAddresses(hc, e.env.Cluster.RaftAddresses())
@@ -47,7 +47,7 @@ func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Cont
 	}
 	if clustermap.SameIDs(names, e.env.Cluster.Members()) {
 		err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
-			s.Library = names
+			s.RaftAddresses = names
 			if begun {
 				s.Offered = nil
 			}
@@ -60,7 +60,7 @@ func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Cont
 		names = e.env.Cluster.Members()
 	}
 	hc.RaftAddress = names[e.env.NodeID]
-	// The library compares this address with the one in its file. Only in its own log store does nothing else tell whose data that is.
+	// Dragonboat compares this address with the one in its file. Only in its own log store does nothing else tell whose data that is.
 	if status, err := datadir.ReadDragonboatFile(e.env.Dir); err == nil && status.Address != "" && (c.Store != nil || !begun) {
 		hc.RaftAddress = status.Address
 	}
@@ -69,7 +69,7 @@ func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Cont
 	return nil
 }
 
-// agreedAddresses returns the library addresses for a directory that has none: those of the member that has admitted the node, else those
+// agreedAddresses returns the Raft addresses for a directory that has none: those of the member that has admitted the node, else those
 // of most other members. In a new cluster they are the Members of the lowest node that was heard.
 func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
 	if clustermap.SameIDs(offered, e.env.Cluster.Members()) {
@@ -82,7 +82,7 @@ func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
 		if v.Hello == nil || v.Refusal != nil && v.Refusal.Kind == problems.OtherCluster {
 			continue
 		}
-		if names := v.Hello.Library; names != nil {
+		if names := v.Hello.RaftAddresses; names != nil {
 			votes[fmt.Sprint(names)]++
 			if votes[fmt.Sprint(names)] > votes[fmt.Sprint(most)] {
 				most = names
@@ -97,12 +97,12 @@ func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
 	}
 	names := map[uint64]string{}
 	for id, address := range members {
-		names[id] = strings.ToLower(address) // the library does that in some places only, and then panics at the difference
+		names[id] = strings.ToLower(address) // Dragonboat does that in some places only, and then panics at the difference
 	}
 	return names
 }
 
-// StoredAddresses returns the library addresses in the node's data, or else the saved ones. begun says that the node has a replica.
+// StoredAddresses returns the Raft addresses in the node's data, or else the saved ones. begun says that the node has a replica.
 func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved datadir.Addresses) (names map[uint64]string, begun bool) {
 	if store == nil {
 		names = legacy.FoundingMembers(e.env.Dir, deployment)
@@ -117,8 +117,8 @@ func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved
 	if len(replicas) == 0 {
 		return nil, false
 	}
-	if clustermap.SameIDs(saved.Library, e.env.Cluster.Members()) {
-		return saved.Library, true
+	if clustermap.SameIDs(saved.RaftAddresses, e.env.Cluster.Members()) {
+		return saved.RaftAddresses, true
 	}
 	// Earlier releases saved the Members of a replaced node unchecked, so its log and the member that admitted it count for more.
 	for _, id := range replicas {
@@ -129,7 +129,7 @@ func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved
 	if saved.Offered != nil {
 		return saved.Offered, true
 	}
-	return saved.Library, true
+	return saved.RaftAddresses, true
 }
 
 // joinedAddresses finds the addresses of all members in the snapshot or the first entries of a replica that Replace has added; nil: it
@@ -156,12 +156,12 @@ func joinedAddresses(members map[uint64]string, store *raftlog.Store, id raftio.
 // useTableAddresses is chooseRaftAddresses for a node whose table has the names.
 func (e *Starter) useTableAddresses(hc *config.NodeHostConfig, names map[uint64]string) error {
 	if err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
-		s.Library = nil
+		s.RaftAddresses = nil
 		s.Offered = nil
 	}); err != nil {
 		e.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
 	}
-	status, _ := datadir.ReadDragonboatFile(e.env.Dir) // the library reports what is wrong with it
+	status, _ := datadir.ReadDragonboatFile(e.env.Dir) // Dragonboat reports what is wrong with it
 	hc.RaftAddress = cmp.Or(status.Address, names[e.env.NodeID])
 	e.env.Cluster.SetRaftAddresses(names)
 	return nil
@@ -169,7 +169,7 @@ func (e *Starter) useTableAddresses(hc *config.NodeHostConfig, names map[uint64]
 
 // OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
 func (e *Starter) OtherMembers() error {
-	return e.otherMembersThan(e.env.Transport.SavedAddresses().Library)
+	return e.otherMembersThan(e.env.Transport.SavedAddresses().RaftAddresses)
 }
 
 // otherMembersThan takes the members that the cluster was formed with, or nil if they are not known.
@@ -178,7 +178,8 @@ func (e *Starter) otherMembersThan(names map[uint64]string) error {
 	if names != nil {
 		formed = fmt.Sprint("the ids ", slices.Sorted(maps.Keys(names)))
 	}
-	return datadir.SettingError(fmt.Sprintf("Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
-		"unharmed, so do not empty the directory: set Members as it was. Members cannot be added or removed",
+	return datadir.SettingError(fmt.Sprintf(
+		"Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
+			"unharmed, so do not empty the directory: set Members as it was. Members cannot be added or removed",
 		slices.Sorted(maps.Keys(e.env.Members)), formed))
 }

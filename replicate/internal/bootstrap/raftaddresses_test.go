@@ -21,7 +21,7 @@ func TestEmptyNodesAgreeOnAddresses(t *testing.T) {
 	require.Equal(t, first, e.agreedAddresses(nil), "the members of the lowest node")
 
 	running := map[uint64]string{1: "x:1", 2: "y:1", 3: "z:1"}
-	table.Update(3, func(v *peers.View) { v.Hello = &peers.Hello{Members: first, Library: running} })
+	table.Update(3, func(v *peers.View) { v.Hello = &peers.Hello{Members: first, RaftAddresses: running} })
 	require.Equal(t, running, e.agreedAddresses(nil), "the addresses of a member whose Dragonboat runs")
 	require.Equal(t, first, e.agreedAddresses(first), "the addresses of the member that has admitted it")
 }

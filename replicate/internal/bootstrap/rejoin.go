@@ -34,7 +34,8 @@ func (w *watcher) rejoinObstacle(r identity.Record) string {
 	// The new copy will take about as much as the old one.
 	names, err := datadir.NodeData(dir)
 	free, unknown := w.env.FreeSpace(dir)
-	if need := datadir.SizeOf(dir, names...); err == nil && unknown == nil && !datadir.RenewInterrupted(dir) && free+datadir.SizeOf(dir, datadir.RejoinFolder) < need {
+	need := datadir.SizeOf(dir, names...)
+	if err == nil && unknown == nil && !datadir.RenewInterrupted(dir) && free+datadir.SizeOf(dir, datadir.RejoinFolder) < need {
 		return fmt.Sprintf("To rejoin it needs room for its old data and a new copy: %d MiB more, and %d MiB are free. Make room, or "+
 			"stop the node and empty %s", need>>20+1, free>>20, dir)
 	}

@@ -45,7 +45,7 @@ type Starter struct {
 	exited     bool             // Exit has been called
 }
 
-// Env is what an entry needs from its node.
+// Env is what a Starter needs from its node.
 type Env struct {
 	// These are from the node's Config.
 	NodeID      uint64
@@ -151,7 +151,9 @@ func (e *Starter) openContents() (datadir.Contents, error) {
 	log.Storage.Logger = e.env.Logger
 	log.Storage.CacheBytes = e.env.CacheBytes
 	log.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
-	return datadir.Open(e.env.Dir, datadir.OpenOptions{NodeID: e.env.NodeID, Log: log, KeepDamaged: e.env.KeepDamaged, Verify: !e.toleratesCorruption()})
+	return datadir.Open(e.env.Dir, datadir.OpenOptions{
+		NodeID: e.env.NodeID, Log: log, KeepDamaged: e.env.KeepDamaged, Verify: !e.toleratesCorruption(),
+	})
 }
 
 // startHost starts Dragonboat, which takes over the contents of the directory. After an error they are closed.
@@ -227,7 +229,7 @@ func (e *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	err = e.startHost(c.Take())
 	if fresh && errors.Is(err, bourse.ErrForeignDir) {
 		e.env.Identity.Close()
-		_ = os.Remove(filepath.Join(e.env.Dir, datadir.IdentityFile)) // the library knows more about a directory of an earlier release
+		_ = os.Remove(filepath.Join(e.env.Dir, datadir.IdentityFile)) // Dragonboat knows more about a directory of an earlier release
 	}
 	return err
 }

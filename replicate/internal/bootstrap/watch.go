@@ -157,7 +157,7 @@ func (w *watcher) store(tick bool) {
 	}
 }
 
-// startDragonboat starts the Raft library in a directory that has just become that of a member, or has become it again.
+// startDragonboat starts Dragonboat in a directory that has just become that of a member, or has become it again.
 func (w *watcher) startDragonboat() {
 	var err error
 	c := w.e.blank.Take()

@@ -1,7 +1,3 @@
-// Package chansync has a mutex and a once for work that waits for timers or for the network.
-//
-// Their callers wait on a channel. A goroutine that waits for a sync.Mutex or a sync.Once stops the clock of a testing/synctest bubble, so
-// the timer that the holder is waiting for would never fire.
 package chansync
 
 import "sync"

@@ -13,7 +13,7 @@ func (c *Map) Placed() bool {
 	return table != nil && table.Replicas != 0
 }
 
-// GroupLayout returns the seats of a group; nil: it has none yet, or the members of the table have them all.
+// GroupLayout returns the replicas of a group; nil: it has none yet, or the members of the table have them all.
 func (c *Map) GroupLayout(groupID uint64) *layout.Group { return c.layout.Load().Group(groupID) }
 
 // VotersIn returns the nodes that vote in a group. The caller must not change the map.
@@ -22,16 +22,17 @@ func (c *Map) VotersIn(groupID uint64) map[uint64]string {
 	if g == nil {
 		return c.Voters()
 	}
-	voters := make(map[uint64]string, len(g.Seats))
-	for _, s := range g.Seats {
+	voters := make(map[uint64]string, len(g.Slots))
+	for _, s := range g.Slots {
 		voters[s.Node] = ""
 	}
 	return voters
 }
 
+// VotesIn reports whether a node votes in a group.
 func (c *Map) VotesIn(groupID, node uint64) bool {
 	if g := c.GroupLayout(groupID); g != nil {
-		return slices.ContainsFunc(g.Seats, func(s layout.Seat) bool { return s.Node == node })
+		return slices.ContainsFunc(g.Slots, func(s layout.Slot) bool { return s.Node == node })
 	}
 	return c.IsVoter(node)
 }
@@ -78,7 +79,7 @@ func (c *Map) StalledAlone(groupID uint64) bool {
 	return 2*up > len(c.Voters())
 }
 
-// peers.LedGroup returns the last report on a group, which is zero if no node that is up has made one.
+// LedGroup returns the last report on a group, which is zero if no node that is up has made one.
 func (c *Map) LedGroup(groupID uint64) peers.LedGroup {
 	if all := c.leaders.Load(); all != nil {
 		return (*all)[groupID]

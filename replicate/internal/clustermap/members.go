@@ -17,7 +17,7 @@ import (
 type memberView struct {
 	*membership.Table
 	addresses map[uint64]string // of all members, and of this node even if it was removed
-	names     map[uint64]string // likewise, their library addresses
+	names     map[uint64]string // likewise, their Raft addresses
 	voters    map[uint64]string
 	peers     []uint64 // see PeerIDs
 }
@@ -67,7 +67,7 @@ type Map struct {
 	layout  atomic.Pointer[layout.Layout]             // as far as the metadata group is applied on this node
 	leaders atomic.Pointer[map[uint64]peers.LedGroup] // by group, the last report of its leader; never modified
 
-	mu         sync.Mutex    // guards layoutChanged; leaf
+	mu         sync.Mutex    // guards nextLayout; leaf
 	nextLayout chan struct{} // closed when the layout changes; nil while nobody waits
 }
 
@@ -124,6 +124,7 @@ func (c *Map) Voters() map[uint64]string {
 	return c.fixed
 }
 
+// IsVoter reports whether a node votes in the metadata group.
 func (c *Map) IsVoter(node uint64) bool {
 	_, is := c.Voters()[node]
 	return is
@@ -141,6 +142,7 @@ func (c *Map) OtherVoters() []uint64 {
 	return slices.DeleteFunc(c.Others(), func(node uint64) bool { return !c.IsVoter(node) })
 }
 
+// NodeOf returns the member that a replica id belongs to, or 0.
 func (c *Map) NodeOf(replica uint64) uint64 { return NodeOf(c.Members(), replica) }
 
 // NodeOf returns the NodeID of a replica; 0: it is of no member.
@@ -171,6 +173,7 @@ func (c *Map) AddressOf(node uint64) string {
 	return cmp.Or(c.peers.View(node).Address, c.Members()[node])
 }
 
+// SameIDs reports whether two lists of members have the same ids, whatever their addresses.
 func SameIDs(a, b map[uint64]string) bool {
 	return maps.EqualFunc(a, b, func(_, _ string) bool { return true })
 }

@@ -31,7 +31,7 @@ type Policy struct {
 	idle     idleState
 }
 
-// Log is what a compactor needs from the log of its group.
+// Log is what a Policy needs from the log of its group.
 type Log interface {
 	// StoredRange returns the index before the first entry of the Raft log, and that of the last entry.
 	StoredRange() (before, last uint64)
@@ -100,7 +100,7 @@ func (c *Policy) Step(now time.Time) (again time.Duration) {
 		if space.Degraded {
 			return time.Second // it would not store the note
 		}
-		c.log.ProposeNote(raftentry.Note{}) // it means nothing, but the library takes no second snapshot at one entry
+		c.log.ProposeNote(raftentry.Note{}) // it means nothing, but Dragonboat takes no second snapshot at one entry
 		return time.Second
 	}
 	c.idle.since = now
@@ -131,7 +131,7 @@ func (c *Policy) cutForSpace(b *bodystore.InLog, space *diskspace.State, index u
 	logged, freed, saved := b.LogBytes(), b.FreedBytes(), c.replica.SnapshotBytes()
 	needed := min(c.needed(space, now), index-1)
 
-	// A degraded member cannot store the entries that would free its messages. A small snapshot does that, and the library sends one only
+	// A degraded member cannot store the entries that would free its messages. A small snapshot does that, and Dragonboat sends one only
 	// if the log is cut.
 	if len(space.DegradedPeers) > 0 {
 		slack := space.SegmentBytes / 16 // twice this must fit into the one segment that such a member has left

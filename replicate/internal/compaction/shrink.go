@@ -93,7 +93,7 @@ func (c *Compactor) shrink(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.env.Host.LogStore() != nil { // the library's log store frees what was cut by itself
+	if c.env.Host.LogStore() != nil { // Dragonboat's Pebble store frees what was cut by itself
 		if err := c.env.Host.LogStore().Shrink(ctx); err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 		} else if needed < index+rafthost.CompactionOverhead && index > 1 { // the snapshot may be of a later entry than a follower has
 			option.CompactionIndex = index - 1
 		}
-		attempt, cancel := context.WithTimeout(ctx, time.Hour) // the library wants a deadline
+		attempt, cancel := context.WithTimeout(ctx, time.Hour) // Dragonboat wants a deadline
 		at, err := c.env.Host.NodeHost().SyncRequestSnapshot(attempt, c.groupID, option)
 		cancel()
 		leader, _ := c.log.LedBy()
@@ -138,8 +138,9 @@ func (c *Policy) shrink(ctx context.Context) error {
 			if index == c.replica.SnapshotIndex() {
 				return nil
 			}
-		default: // the library takes no second snapshot at one entry. A note means nothing.
-			_, _ = c.env.Host.Propose(c.env.Host.NodeHost().GetNoOPSession(c.groupID), raftentry.Note{}.Encode(), c.env.Timing.Request()) // it is repeated
+		default: // Dragonboat takes no second snapshot at one entry. A note means nothing.
+			session := c.env.Host.NodeHost().GetNoOPSession(c.groupID)
+			_, _ = c.env.Host.Propose(session, raftentry.Note{}.Encode(), c.env.Timing.Request()) // the next round repeats it
 		}
 		select {
 		case <-ctx.Done():
@@ -155,7 +156,7 @@ func (c *Policy) awaitCut(ctx context.Context, to uint64) bool {
 	for range 5 * flowcontrol.ResendRTT {
 		before, _ := c.log.StoredRange()
 		if b, ok := c.replica.BodiesInLog(); ok {
-			before = min(before, c.env.Host.LogStore().CutTo(b.ReplicaInfo())) // the library tells the store last
+			before = min(before, c.env.Host.LogStore().CutTo(b.ReplicaInfo())) // Dragonboat tells the store last
 		}
 		if before >= to {
 			return true

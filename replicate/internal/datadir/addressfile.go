@@ -12,20 +12,22 @@ import (
 // Addresses is the content of AddressesFile: the CRC-32 of the rest as 8 hex digits, a newline, and JSON. A node can do without the
 // file, since its log has the Raft addresses too, and members announce where they are. A value is never modified in place.
 type Addresses struct {
-	Library map[uint64]string      `json:",omitempty"`
-	Offered map[uint64]string      `json:",omitempty"` // the library addresses of the member last asked to admit this node
-	Cluster uint64                 `json:",omitempty"` // the deployment id under which Offered was received
-	Moved   map[uint64]MovedMember `json:",omitempty"`
+	RaftAddresses map[uint64]string      `json:"Library,omitempty"`
+	Offered       map[uint64]string      `json:",omitempty"` // the Raft addresses of the member last asked to admit this node
+	Cluster       uint64                 `json:",omitempty"` // the deployment id under which Offered was received
+	Moved         map[uint64]MovedMember `json:",omitempty"`
 }
 
 // MovedMember is a member that was last met elsewhere than Config.Members says. A new entry in Config.Members overrides it.
 type MovedMember struct{ Configured, Address string }
 
+// Encode returns the content of the file.
 func (s Addresses) Encode() []byte {
 	body, _ := json.Marshal(s) // it has only strings and numbers
 	return withChecksum(body)
 }
 
+// ReadAddresses reads AddressesFile. A missing file has no addresses.
 func ReadAddresses(dir string) (s Addresses, _ error) {
 	b, err := os.ReadFile(filepath.Join(dir, AddressesFile))
 	if errors.Is(err, fs.ErrNotExist) {

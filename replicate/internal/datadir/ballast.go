@@ -11,7 +11,7 @@ import (
 )
 
 // The ballast is a file that holds blocks for the time when another program has filled the disk. The log has its prepared segments for
-// that, but only a snapshot lets it free anything, and the Raft library ends the process if it cannot write one. The ballast is released
+// that, but only a snapshot lets it free anything, and Dragonboat ends the process if it cannot write one. The ballast is released
 // piece by piece, since the other program may take whatever is free.
 const (
 	ballastFile = "ballast" // in LogFolder
@@ -45,6 +45,7 @@ func ResizeBallast(dir string, change func(size int64) int64) bool {
 	return f.Truncate(want) == nil && f.Sync() == nil // a journal frees the blocks when it commits
 }
 
+// BallastSize returns how many bytes of ballast the directory of a node has left.
 func BallastSize(dir string) int64 {
 	info, err := os.Lstat(filepath.Join(dir, LogFolder, ballastFile))
 	if err != nil {
@@ -67,7 +68,7 @@ func withBallast(name string, bytes int, try func() error) error {
 	return err
 }
 
-// ballastFS is a file system for the Raft library that releases ballast when the disk is full.
+// ballastFS is a file system for Dragonboat that releases ballast when the disk is full.
 type ballastFS struct{ vfs.FS }
 
 // Create implements vfs.FS.

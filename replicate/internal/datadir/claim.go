@@ -25,7 +25,7 @@ func nodeDirOf(name string) string {
 	return ""
 }
 
-// dirs are the directories that nodes of this process have open. If a directory were opened twice, the library might
+// dirs are the directories that nodes of this process have open. If a directory were opened twice, Dragonboat might
 // panic or do worse.
 var dirs struct {
 	sync.Mutex
@@ -48,7 +48,7 @@ func Claim(dir string) bool {
 	return true
 }
 
-// RealPath returns dir without symbolic links, as far as it exists. The library opens files by their paths long after
+// RealPath returns dir without symbolic links, as far as it exists. Dragonboat opens files by their paths long after
 // the start. By then the working directory may have changed, and a link may lead elsewhere.
 func RealPath(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
@@ -63,6 +63,7 @@ func RealPath(dir string) (string, error) {
 	return real, err
 }
 
+// Unclaim undoes Claim.
 func Unclaim(dir string) {
 	dirs.Lock()
 	defer dirs.Unlock()

@@ -18,7 +18,7 @@ import (
 
 // Contents is what a directory holds.
 type Contents struct {
-	Store      *raftlog.Store // nil: the directory has the log store of the library
+	Store      *raftlog.Store // nil: the directory has Dragonboat's Pebble store
 	Owner      Owner          // node is 0 if the log is empty
 	Used       bool           // it has a log of this node
 	Unverified bool           // not all of the log was read
@@ -37,6 +37,7 @@ func (c *Contents) Assign(self Owner) error {
 	return c.Store.SetNode(self.Encode())
 }
 
+// Close closes the log, unless Take has passed it on.
 func (c *Contents) Close() {
 	if c.Store != nil {
 		_ = c.Store.Close()

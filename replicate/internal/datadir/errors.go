@@ -19,14 +19,17 @@ import (
 // which would invite an operator to empty the directory.
 type SettingError string
 
+// Error implements error.
 func (e SettingError) Error() string { return "bourse: " + string(e) }
-func (SettingError) Unwrap() error   { return bourse.ErrForeignDir }
+
+// Unwrap returns bourse.ErrForeignDir.
+func (SettingError) Unwrap() error { return bourse.ErrForeignDir }
 
 // ErrOtherClusterName cannot show the right name, since the directory has only a hash of it.
 const ErrOtherClusterName = SettingError("Config.Cluster is not the name with which this directory was created. The data is unharmed, " +
 	"so do not empty the directory: set Cluster to the name that the other members have, or correct Dir if it is another cluster's")
 
-// StartError converts an error or a panic of starting a NodeHost to an error of package bourse. The library does not
+// StartError converts an error or a panic of starting a NodeHost to an error of package bourse. Dragonboat does not
 // export the errors about its directory, so started recognises them by their text.
 func StartError(err error) error {
 	text := err.Error()
@@ -79,14 +82,17 @@ func StoreError(err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
+// MissingLog returns the error for a directory that has been used and has no log.
 func MissingLog(dir string) error {
 	return StoreError(&storage.CorruptError{File: filepath.Join(dir, LogFolder), Wanted: "the log of the node", Found: "none"})
 }
 
+// Unusable returns an error that matches ErrCorrupt, for a directory that a node cannot start in.
 func Unusable(dir, why string) error {
 	return fmt.Errorf("%w: %s cannot be used, since %s", ErrCorrupt, dir, why)
 }
 
+// IsNoSpace reports whether an error says that the disk or the quota is full.
 func IsNoSpace(err error) bool {
 	number, _ := errors.AsType[syscall.Errno](err)
 	if runtime.GOOS == "windows" && (number == 39 || number == 112 || number == 1295) {

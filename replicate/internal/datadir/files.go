@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
+// SyncDir makes the entries of a directory durable, on the systems that can do that.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// CheckForeign refuses a Dir that holds other data of bourse than that of one node. A node would start empty there, and the messages that the
-// operator expects would seem lost. It changes nothing, and leaves errors of the file system to the calls that follow.
+// CheckForeign refuses a Dir that holds other data of bourse than that of one node. A node would start empty there, and the messages that
+// the operator expects would seem lost. It changes nothing, and leaves errors of the file system to the calls that follow.
 func CheckForeign(configured string, log *slog.Logger) error {
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s %s", bourse.ErrForeignDir, configured, fmt.Sprintf(format, args...))
@@ -56,9 +56,11 @@ func CheckForeign(configured string, log *slog.Logger) error {
 	return nil
 }
 
+// ErrHalfFilled is part of the error of CheckForeign for a directory in which an import or a restore has not finished.
 var ErrHalfFilled = errors.New("is incomplete, since replicate.Import or replicate.Restore has not finished there; call it again, or " +
 	"empty the directory to start without that data")
 
+// IsNodeDir reports whether a node has run in a directory.
 func IsNodeDir(dir string) bool {
 	there := func(name string) bool {
 		_, err := os.Lstat(filepath.Join(dir, name))

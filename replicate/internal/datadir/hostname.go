@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// The Raft library binds a directory to the host name twice: it keeps its data in Dir/<host>/<deployment id>, and notes the name in
+// Dragonboat binds a directory to the host name twice: it keeps its data in Dir/<host>/<deployment id>, and notes the name in
 // dragonboat.ds. A container gets a new name whenever it is created again.
 
 // CouldBeHost reports whether name can be the name of a host. The names that file systems and file managers create,
@@ -62,7 +62,7 @@ func AdoptAs(dir, host string, run func(step func() error) error) error {
 	return nil
 }
 
-// lockNodeDir takes the locks of the library and of the log, as far as they exist. A starting node takes them one after the other.
+// lockNodeDir takes the locks of Dragonboat and of the log, as far as they exist. A starting node takes them one after the other.
 func lockNodeDir(dir string) (unlock func(), _ error) {
 	if err := CheckLinks(dir); err != nil {
 		return nil, StoreError(err)
@@ -91,6 +91,7 @@ func lockNodeDir(dir string) (unlock func(), _ error) {
 	return unlock, nil
 }
 
+// AdoptionSteps returns the changes that bind a directory to a host name and to its present path, in their order.
 func AdoptionSteps(dir, host string) (steps []func() error, _ error) {
 	folder, empty, err := HostFolders(dir, host)
 	if err != nil {
@@ -118,7 +119,7 @@ func AdoptionSteps(dir, host string) (steps []func() error, _ error) {
 	return steps, nil
 }
 
-// HostFolders returns the folder with the library's data, if there is one, and the host folders without files. The library creates such a
+// HostFolders returns the folder with Dragonboat's data, if there is one, and the host folders without files. Dragonboat creates such a
 // folder even in a start that it then refuses.
 func HostFolders(dir, host string) (folder string, empty []string, _ error) {
 	entries, err := os.ReadDir(dir)
@@ -173,7 +174,7 @@ func HasFiles(path string) bool {
 	}) != nil
 }
 
-// CheckDragonboatFiles returns ErrDamaged if one of the two files that identify the directory to the library is corrupt. The library would
+// CheckDragonboatFiles returns ErrDamaged if one of the two files that identify the directory to Dragonboat is corrupt. Dragonboat would
 // panic at each start.
 func CheckDragonboatFiles(dir string) error {
 	_, err := readSummed(filepath.Join(dir, DragonboatFile))
@@ -181,7 +182,7 @@ func CheckDragonboatFiles(dir string) error {
 	return cmp.Or(err, idErr)
 }
 
-// ReadDragonboatFile returns the zero value if the library has not written its file yet.
+// ReadDragonboatFile returns the zero value if Dragonboat has not written its file yet.
 func ReadDragonboatFile(dir string) (status pb.RaftDataStatus, _ error) {
 	b, err := readSummed(filepath.Join(dir, DragonboatFile))
 	if err == nil {
@@ -190,7 +191,7 @@ func ReadDragonboatFile(dir string) (status pb.RaftDataStatus, _ error) {
 	return status, err
 }
 
-// readSummed returns the content of a file of the library, which follows the last 8 bytes of its MD5 sum. A missing file has none.
+// readSummed returns the content of a file of Dragonboat, which follows the last 8 bytes of its MD5 sum. A missing file has none.
 func readSummed(path string) ([]byte, error) {
 	b, err := os.ReadFile(path)
 	switch {
@@ -209,14 +210,14 @@ func dragonboatSum(b []byte) []byte {
 	return sum[8:]
 }
 
-// renameHost changes the host name in the library's file, and keeps the other fields, which the library goes on checking.
+// renameHost changes the host name in Dragonboat's file, and keeps the other fields, which Dragonboat goes on checking.
 func renameHost(dir string, status pb.RaftDataStatus, host string) error {
 	path, temp, was := filepath.Join(dir, DragonboatFile), filepath.Join(dir, DragonboatFile+".tmp"), status.Hostname
 	status.Hostname = host
 	if WriteDragonboatFile(temp, &status) == nil {
 		return cmp.Or(os.Rename(temp, path), SyncDir(dir))
 	}
-	// A full disk must not keep the node from starting, and one write in place needs no space. The library ignores spaces behind the name,
+	// A full disk must not keep the node from starting, and one write in place needs no space. Dragonboat ignores spaces behind the name,
 	// so the file need not shrink in a second step. Only a power cut could tear that write, and the checksum would show it.
 	_ = os.Remove(temp)
 	status.Hostname = fmt.Sprintf("%-*s", len(was), host)

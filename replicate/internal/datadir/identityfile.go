@@ -169,6 +169,7 @@ func (f *IdentityStore) create(slot []byte, at int64) error {
 	return err
 }
 
+// Close closes the file. A later Read opens it again.
 func (f *IdentityStore) Close() {
 	if f.file != nil {
 		_ = f.file.Close()

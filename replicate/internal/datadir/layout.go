@@ -16,7 +16,7 @@ const (
 
 	IdentityFile  = "IDENTITY"          // see IdentityStore
 	MembersFile   = "MEMBERS"           // see Members; only nodes with Config.Join have it
-	AddressesFile = "members+addresses" // see savedAddresses
+	AddressesFile = "members+addresses" // see Addresses
 	FeaturesFile  = "FEATURES"          // the features that the cluster requires
 	DamagedFile   = "DAMAGED"           // says why the data must not vote
 	RestoredFile  = "RESTORED"          // created by an operator, to accept restored copies
@@ -33,6 +33,7 @@ const (
 	segmentSuffix = ".log"
 )
 
+// Exists reports whether there may be a file at the joined path. It is false only if there certainly is none.
 func Exists(path ...string) bool {
 	_, err := os.Stat(filepath.Join(path...))
 	return !errors.Is(err, fs.ErrNotExist)

@@ -17,6 +17,7 @@ type Members struct {
 	Promise *membership.Proposal `json:",omitempty"` // until it has a table
 }
 
+// Write replaces MembersFile in a directory, atomically and durably.
 func (f Members) Write(dir string) error {
 	body, _ := json.Marshal(f) // it has only strings and numbers
 	path := filepath.Join(dir, MembersFile)
@@ -24,6 +25,7 @@ func (f Members) Write(dir string) error {
 	return ReplaceFile(path, withChecksum(body))
 }
 
+// ReadMembers reads MembersFile. The result is zero if the directory has none.
 func ReadMembers(dir string) (f Members, _ error) {
 	b, err := os.ReadFile(filepath.Join(dir, MembersFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -15,6 +15,7 @@ type Owner struct {
 // AllGroups in Owner.Joined marks a node that a member table has admitted. No group has that number.
 const AllGroups = 0
 
+// Encode returns the owner as the log stores it, and as a request for readmission carries it.
 func (i Owner) Encode() []byte {
 	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.Node), i.Replica), uint64(len(i.Joined)))
 	for _, groupID := range i.Joined {
@@ -23,6 +24,7 @@ func (i Owner) Encode() []byte {
 	return b
 }
 
+// DecodeOwner reads what Owner.Encode has written. The caller checks r for errors.
 func DecodeOwner(r *wire.Reader) Owner {
 	i := Owner{Node: r.Uvarint(), Replica: r.Uvarint()}
 	for range r.Count(1) {

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// DragonboatFS is the file system in which the Raft library keeps its lock, its identity and snapshots.
+// DragonboatFS is the file system in which Dragonboat keeps its lock, its identity and snapshots.
 var DragonboatFS vfs.FS = ballastFS{ownedFS{vfs.Default}}
 
 // ownedFS creates files as ownership.go describes.
@@ -48,7 +48,7 @@ func (ownedFS) MkdirAll(dir string, _ os.FileMode) error { return MkdirAll(dir) 
 // Lock implements vfs.FS.
 func (ownedFS) Lock(name string) (io.Closer, error) { return LockDragonboat(name) }
 
-// LockDragonboat takes the same kind of lock as the library, which excludes nodes of earlier releases too. Unlike the library it does not
+// LockDragonboat takes the same kind of lock as Dragonboat, which excludes nodes of earlier releases too. Unlike Dragonboat it does not
 // truncate the file or follow a link.
 func LockDragonboat(name string) (io.Closer, error) {
 	f, err := asOSFile(InDir(name, func(root storage.Root) (storage.File, error) {
@@ -71,7 +71,7 @@ func LockDragonboat(name string) (io.Closer, error) {
 	return f, nil
 }
 
-// CheckLinks keeps root out of a user's directory that has a symbolic link to something of another user. The library opens files by their
+// CheckLinks keeps root out of a user's directory that has a symbolic link to something of another user. Dragonboat opens files by their
 // paths, so it would follow the link.
 func CheckLinks(dir string) error {
 	user, ok := userOf(dir)
@@ -80,7 +80,7 @@ func CheckLinks(dir string) error {
 	}
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.Type()&fs.ModeSymlink == 0 {
-			return nil // the library reports what it cannot read
+			return nil // Dragonboat reports what it cannot read
 		}
 		if target, ok := userOf(path); ok && target != user {
 			return fmt.Errorf("%w: root does not follow %s, a link to a file of user %d; run as the directory's owner, user %d",

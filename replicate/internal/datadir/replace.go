@@ -16,12 +16,13 @@ import (
 // InterruptedNote is the content of DamagedFile while renew moves the data aside.
 const InterruptedNote = "Replace was interrupted"
 
+// MarkDamaged notes durably in a directory why its data must not vote.
 func MarkDamaged(dir, why string) error {
 	return cmp.Or(writeFile(createFile, filepath.Join(dir, DamagedFile), []byte(why)), SyncDir(dir))
 }
 
-// LockUnused is LockDragonboat for a caller that is about to move a node's data. The library's lock file may have been deleted under a running
-// node, so the lock of the log must be free too.
+// LockUnused is LockDragonboat for a caller that is about to move a node's data. Dragonboat's lock file may have been deleted under a
+// running node, so the lock of the log must be free too.
 func LockUnused(dir string) (io.Closer, error) {
 	free, err := storage.Shadow().Lock(filepath.Join(dir, LogFolder, LogLockFile))
 	if errors.Is(err, storage.ErrLocked) {

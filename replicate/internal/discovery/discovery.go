@@ -35,15 +35,15 @@ type Env struct {
 	Tables    Tables
 }
 
-// Transport is how a finder reaches other processes. transport implements it, and describes the methods.
+// Transport is how a finder reaches other processes. transport.Transport implements it, and describes the methods.
 type Transport interface {
 	Call(ctx context.Context, address string, c transport.Call) (transport.Reply, error)
 	Resolve(host string) ([]netip.Addr, error)
 	MayDial(address string) bool
 	NoteSighting(node uint64, address string)
 	Sighted(match func(node uint64) bool) []string
-	PingEvery() time.Duration
-	Complain(why *peers.Refusal, other uint64)
+	PingInterval() time.Duration
+	ReportRefusal(why *peers.Refusal, other uint64)
 }
 
 // Tables takes the member tables that a finder learns of.

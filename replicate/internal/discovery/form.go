@@ -52,7 +52,8 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 		}
 	}
 	// Members of an earlier cluster get a moment to call, since Join may no longer name any of them.
-	settled := time.Since(began) >= 4*f.env.Timing.Election() || len(f.env.Join) == 0 && time.Since(began) >= 2*f.env.Transport.PingEvery()
+	settled := time.Since(began) >= 4*f.env.Timing.Election() ||
+		len(f.env.Join) == 0 && time.Since(began) >= 2*f.env.Transport.PingInterval()
 	promise, formed := seeker.Form(others, len(s.missing) == 0 && settled, randid.New)
 	if formed != nil {
 		f.env.Logger.Info("a new cluster has formed", "voters", len(formed.Members))

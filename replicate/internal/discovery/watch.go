@@ -40,7 +40,8 @@ func (f *Finder) Watch(ctx context.Context) {
 			}
 		}
 		if foreign != "" {
-			f.env.Transport.Complain(&peers.Refusal{Kind: problems.OtherCluster, Text: transport.TwoClusters(f.env.Address, foreign)}, 0)
+			why := &peers.Refusal{Kind: problems.OtherCluster, Text: transport.TwoClusters(f.env.Address, foreign)}
+			f.env.Transport.ReportRefusal(why, 0)
 			round = -1
 		}
 	}
@@ -88,8 +89,9 @@ func (f *Finder) CheckAlone() error {
 	defer cancel()
 	for _, r := range f.survey(ctx).replies {
 		if r.Seeker == nil {
-			return datadir.SettingError(fmt.Sprintf("this directory holds a new cluster, but Config.Join leads to a node with other data at %q. "+
-				"Import, restore or recover on one instance only, and start the others with empty directories", r.Address))
+			return datadir.SettingError(fmt.Sprintf(
+				"this directory holds a new cluster, but Config.Join leads to a node with other data at %q. "+
+					"Import, restore or recover on one instance only, and start the others with empty directories", r.Address))
 		}
 	}
 	return nil

@@ -72,7 +72,7 @@ func (s *Monitor) limitProposals(state *State, done int64, low *storage.LowDiskE
 				return 0, lacking(1, of)
 			}
 		default:
-			all = s.leastQuorum(state, of, func(groupID uint64) {
+			all = s.minQuorum(state, of, func(groupID uint64) {
 				group := state.groups[groupID]
 				*reason(&group) = lacking(groupID, of)
 				state.groups[groupID] = group
@@ -90,8 +90,8 @@ func (s *Monitor) limitProposals(state *State, done int64, low *storage.LowDiskE
 	s.moveLimit.Store(moves)
 }
 
-// leastQuorum returns at most the least quorumOf among the groups of a placed cluster that have space, and calls full for the others.
-func (s *Monitor) leastQuorum(state *State, of func(peers.SpaceReport) int64, full func(groupID uint64)) int64 {
+// minQuorum returns at most the least quorumOf among the groups of a placed cluster that have space, and calls full for the others.
+func (s *Monitor) minQuorum(state *State, of func(peers.SpaceReport) int64, full func(groupID uint64)) int64 {
 	least := int64(Unlimited)
 	for _, r := range state.Peers {
 		least = min(least, of(r))
@@ -103,16 +103,16 @@ func (s *Monitor) leastQuorum(state *State, of func(peers.SpaceReport) int64, fu
 		return least
 	}
 	least = Unlimited
-	visit := func(groupID uint64) {
+	check := func(groupID uint64) {
 		if room := s.quorumOf(state, groupID, of); room > 0 {
 			least = min(least, room)
 		} else {
 			full(groupID)
 		}
 	}
-	visit(1)
+	check(1)
 	for _, g := range s.env.Cluster.Layout().All() {
-		visit(g.ID)
+		check(g.ID)
 	}
 	return least
 }

@@ -24,21 +24,9 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// # Disk space
-//
-// A replica cannot skip an entry, so one that has no space for a publish cannot take the acks behind it either. Therefore publishes are
-// refused before they enter the log. A node has two limits:
-//
-//   - Full: less than Config.MinFreeDisk is free. The node refuses its own callers' publishes, and others take over the groups that it
-//     leads. If the members that are up and not full are no majority, all nodes refuse publishes. See spaceadmit.go.
-//   - Degraded: the log is down to its reserve of one segment. That happens to a small disk while the others go on. The node drops
-//     incoming entries until it has space again, which a small snapshot can bring about. See spacereceive.go.
-//
-// Long before that, groups stop keeping log that they do not need. See cutForSpace.
-
 const (
 	DefaultMinFree  = 64 << 20
-	snapshotsAtOnce = 4                     // the library's workers for them
+	snapshotsAtOnce = 4                     // Dragonboat's workers for them
 	Unlimited       = math.MaxInt64 / 16    // the space of a disk about which nothing is known
 	spaceRTT        = 2                     // between two measurements
 	calmRTT         = 20                    // for so long a disk must have space before its problem is over
@@ -48,7 +36,8 @@ const (
 // State is the result of a measurement. It is never modified.
 type State struct {
 	peers.SpaceReport
-	Peers         map[uint64]peers.SpaceReport // the other members that are up; Room and Headroom are less what was written since the report
+	// Peers has the other members that are up. Room and Headroom are reduced by what this node has written since the report.
+	Peers         map[uint64]peers.SpaceReport
 	DegradedPeers map[uint64]peers.SpaceReport // some of these
 	Episode       int                          // grows when a further member is degraded
 
@@ -99,7 +88,7 @@ type Monitor struct {
 	intake
 }
 
-// Env is what a space needs from its node.
+// Env is what a Monitor needs from its node.
 type Env struct {
 	NodeID       uint64
 	Dir          string
@@ -236,8 +225,8 @@ func (s *Monitor) nextMeasurement() <-chan struct{} {
 	return s.measured
 }
 
-// NoteIncoming counts entries of other nodes, and measures early if they take much of the headroom. A guest stores none of its entries, so only
-// this node's report can stop it before the reserve is gone.
+// NoteIncoming counts entries of other nodes, and measures early if they take much of the headroom. A proxy stores none of its entries, so
+// only this node's report can stop it before the reserve is gone.
 func (s *Monitor) NoteIncoming(bytes int) {
 	if s.arrived.Add(int64(bytes)) > max(s.State().Headroom/4, s.segment/16) {
 		chansync.Signal(s.kick)

@@ -13,10 +13,10 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// What a node stores when its disk is nearly full. The Raft library ends the process after a failed write, so entries and snapshots that
+// What a node stores when its disk is nearly full. Dragonboat ends the process after a failed write, so entries and snapshots that
 // would not fit must not reach it. For Raft, dropping them is the same as a bad network.
 
-// intake accounts for what the library was given and may not have written yet. Monitor.mu guards it.
+// intake accounts for what Dragonboat was given and may not have written yet. Monitor.mu guards it.
 type intake struct {
 	credit    int64 // bytes of entries that may still be passed on
 	unwritten int64 // bytes of entries that were passed on, and are not known to be written
@@ -25,7 +25,7 @@ type intake struct {
 
 	arriving map[uint64]arrival      // by group
 	lacking  map[uint64]uint64       // the groups whose snapshots were refused, and what their replicas had applied then
-	resent   map[[2]uint64]time.Time // by group and degraded member: when the library last sent to it again
+	resent   map[[2]uint64]time.Time // by group and degraded member: when Dragonboat last sent to it again
 }
 
 // arrival is a snapshot that is being received or restored.
@@ -47,7 +47,7 @@ func (s *Monitor) settleLocked(state *State, d storage.Space, logs []Group, now 
 	s.unwritten = max(s.unwritten-2*(d.Written-s.written), 0)
 	s.written = d.Written
 	if d.Idle {
-		s.unwritten /= 2 // the library discards entries that it has already
+		s.unwritten /= 2 // Dragonboat discards entries that it has already
 	}
 	for _, l := range logs {
 		if a, ok := s.arriving[l.ID()]; ok && l.IsRestoring() {
@@ -115,7 +115,7 @@ func (s *Monitor) DropUnstorable(all []pb.Message) []pb.Message {
 	state, kept := s.State(), 0
 	for i := range all {
 		m := &all[i]
-		switch m.Type { //nolint:exhaustive // the library's other messages take no space
+		switch m.Type { //nolint:exhaustive // Dragonboat's other messages take no space
 		case pb.Replicate, pb.Propose:
 			if state.Dropping && m.Type == pb.Propose {
 				continue
@@ -152,7 +152,7 @@ func (s *Monitor) DropUnstorable(all []pb.Message) []pb.Message {
 	return all[:kept]
 }
 
-// worthSending reports whether the library may get the answer to a heartbeat, which makes it send what that follower lacks.
+// worthSending reports whether Dragonboat may get the answer to a heartbeat, which makes it send what that follower lacks.
 func (s *Monitor) worthSending(m *pb.Message, state *State) bool {
 	node := s.env.Cluster.NodeOf(m.From)
 	r, degraded := state.DegradedPeers[node]

@@ -41,7 +41,7 @@ type Negotiator struct {
 	heard    map[uint64][]string // peers.Hello.Features of each member since the start; nil for one that sends no hello
 }
 
-// Env is what a features needs from its node.
+// Env is what a Negotiator needs from its node.
 type Env struct {
 	NodeID   uint64
 	Dir      string

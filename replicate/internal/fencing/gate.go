@@ -1,7 +1,6 @@
 package fencing
 
 import (
-	"fmt"
 	"slices"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -38,16 +37,17 @@ func (r *Tracker) Judge(h *peers.Hello, answered bool) *peers.Refusal {
 		}
 		return r.env.Features.JudgeFeatures(h.Node, h)
 	case identity.Duplicate:
-		return &peers.Refusal{Kind: problems.DuplicateNode, Node: h.Node, Text: fmt.Sprintf("two processes run as node %d: node %d reaches the "+
-			"member at %q, and refuses another one that announces %q. Stop that process: %s",
-			h.Node, self, r.env.Peers.View(h.Node).Address, h.Address, DuplicateCause(r.env.Joins))}
+		return peers.RefuseAbout(problems.DuplicateNode, h.Node,
+			"two processes run as node %d: node %d reaches the member at %q, and refuses another one that announces %q. Stop that "+
+				"process: %s", h.Node, self, r.env.Peers.View(h.Node).Address, h.Address, DuplicateCause(r.env.Joins))
 	case identity.OtherCluster:
-		return &peers.Refusal{Kind: problems.OtherCluster, Text: fmt.Sprintf("nodes %d and %d have the data of different clusters named %q: "+
-			"empty nodes have formed a new one, a volume is misplaced, or a file %s was deleted. Both keep their data, and each may hold "+
-			"the only copy of confirmed messages. Start the right volumes if they exist. Otherwise choose one node. %s",
-			min(self, h.Node), max(self, h.Node), r.env.ClusterName, datadir.IdentityFile, ConflictRemedy)}
+		return peers.Refuse(problems.OtherCluster,
+			"nodes %d and %d have the data of different clusters named %q: empty nodes have formed a new one, a volume is misplaced, "+
+				"or a file %s was deleted. Both keep their data, and each may hold the only copy of confirmed messages. Start the right "+
+				"volumes if they exist. Otherwise choose one node. %s",
+			min(self, h.Node), max(self, h.Node), r.env.ClusterName, datadir.IdentityFile, ConflictRemedy)
 	case identity.Undecided:
-		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("node %d checks whether another process runs as node %d", self, h.Node)}
+		return peers.Refuse(peers.Held, "node %d checks whether another process runs as node %d", self, h.Node)
 	case identity.Rejoining, identity.Outdated, identity.Conflicting:
 	}
 	_, text := DescribeOutsider(h.Node, verdict)
@@ -61,8 +61,9 @@ func (r *Tracker) JudgeEarlier(node uint64) *peers.Refusal {
 	if why := r.env.Features.JudgeFeatures(node, nil); why != nil || accepts {
 		return why
 	}
-	return &peers.Refusal{Kind: problems.OldRelease, Node: node, Text: fmt.Sprintf("node %d runs an earlier release, which cannot show whose "+
-		"data it has. A cluster accepts that only until all members have been upgraded. Run the current release on node %[1]d", node)}
+	return peers.RefuseAbout(problems.OldRelease, node,
+		"node %d runs an earlier release, which cannot show whose data it has. A cluster accepts that only until all members have "+
+			"been upgraded. Run the current release on node %[1]d", node)
 }
 
 // Overhear is told of the Raft messages of an earlier release that are dropped. They are the only sign of whether its cluster has run: a

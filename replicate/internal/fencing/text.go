@@ -10,8 +10,8 @@ import (
 
 // ConflictRemedy has both remedies for a node whose data cannot be merged with that of the others.
 const ConflictRemedy = "To give up that node's messages, stop it and call replicate.Replace. To keep them and give up the other members' " +
-	"instead, stop all nodes, move the others' data out of their directories, create the file " + datadir.RestoredFile + " in the directory of " +
-	"each node, and start them all; that works only if the others have never rejoined or been replaced"
+	"instead, stop all nodes, move the others' data out of their directories, create the file " + datadir.RestoredFile + " in the " +
+	"directory of each node, and start them all; that works only if the others have never rejoined or been replaced"
 
 // DescribeOutsider describes a member whose data must not vote. kind is empty for other verdicts.
 func DescribeOutsider(node uint64, verdict identity.Verdict) (kind problems.Kind, text string) {

@@ -37,7 +37,7 @@ type Tracker struct {
 	digest   uint64
 }
 
-// Env is what a roster needs from its node.
+// Env is what a Tracker needs from its node.
 type Env struct {
 	NodeID      uint64
 	ClusterName string

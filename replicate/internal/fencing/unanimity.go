@@ -9,7 +9,7 @@ import (
 // has applied. Its methods may be called concurrently.
 type unanimity struct {
 	electorate []uint64 // fixed, as is needed
-	needed     int      // votes of others with which the library wins
+	needed     int      // votes of others with which Dragonboat wins
 
 	mu      sync.Mutex // guards below; leaf
 	granted map[uint64]grants
@@ -21,7 +21,7 @@ type grants struct {
 	nodes []uint64
 }
 
-// counts reports whether the library gets a vote. It gets only the last ones, so that it wins when the whole electorate has voted.
+// counts reports whether Dragonboat gets a vote. It gets only the last ones, so that it wins when the whole electorate has voted.
 func (u *unanimity) counts(groupID, term, node uint64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

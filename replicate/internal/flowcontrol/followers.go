@@ -12,7 +12,7 @@ import (
 
 // Throttle keeps a leader from sending the same entries many times to a follower that is behind.
 //
-// Until the follower has accepted some, the Raft library reads and sends up to 64 MiB of log again for each answer to a heartbeat. All
+// Until the follower has accepted some, Dragonboat reads and sends up to 64 MiB of log again for each answer to a heartbeat. All
 // groups of the leader wait meanwhile. Their heartbeats then go out together, and each answer costs as much again. So one node that comes
 // back can cost all nodes their leaders and their sessions.
 //
@@ -49,7 +49,7 @@ func (c *Throttle) Sent(all []pb.Message, now time.Time) {
 	}
 }
 
-// Received changes messages of another node before the library gets them.
+// Received changes messages of another node before Dragonboat gets them.
 func (c *Throttle) Received(all []pb.Message, now time.Time) []pb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: the Raft library recognizes the errors after which it may go on, with any version of its errors package. Method: they are unwrapped
+// Goal: Dragonboat recognizes the errors after which it may go on, with any version of its errors package. Method: they are unwrapped
 // one by one, as the oldest version does.
 
 // failingSnapshots is a machine whose snapshots fail with an error that has several causes.
@@ -33,7 +33,7 @@ func (failingSnapshots) WriteTo(io.Writer) (int64, error) {
 	return 0, fmt.Errorf("%w: %w", bourse.ErrStorage, sm.ErrSnapshotStopped)
 }
 
-func TestErrorsForTheLibrary(t *testing.T) {
+func TestErrorsForDragonboat(t *testing.T) {
 	for refuses, want := range map[bool]error{true: sm.ErrSnapshotAborted, false: sm.ErrSnapshotStopped} {
 		r := New(1, failingSnapshots{enginetest.NewMachine(), refuses}, nil, Env{})
 		captured, err := r.PrepareSnapshot()

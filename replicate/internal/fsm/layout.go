@@ -10,7 +10,7 @@ import (
 )
 
 // changeLayout applies a raftentry.KindLayout. The machine has applied all commands before it.
-func (r *Replica) changeLayout(payload []byte) (verdict uint64) {
+func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	var change layout.Change
 	if json.Unmarshal(payload[raftentry.HeaderBytes:], &change) != nil {
 		return resultStale

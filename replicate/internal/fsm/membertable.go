@@ -66,7 +66,7 @@ func (s *memberState) founders(group uint64) map[uint64]string {
 }
 
 // changeMembers applies a raftentry.KindTable. The machine has applied all commands before it.
-func (r *Replica) changeMembers(payload []byte) (verdict uint64) {
+func (r *Replica) changeMembers(payload []byte) (result uint64) {
 	var groups []uint64
 	if c, ok := r.machine.(engine.Catalogue); ok {
 		groups = c.Shards()

@@ -40,11 +40,11 @@ func (p *position) judge(h raftentry.Header, payload []byte) uint64 {
 		p.streams.forget(raftentry.NodeOf(payload))
 		return ResultApplied
 	case raftentry.KindStreamed:
-		verdict := p.streams.judge(h)
-		if verdict == ResultApplied {
+		result := p.streams.judge(h)
+		if result == ResultApplied {
 			p.commands += uint64(h.Commands)
 		}
-		return verdict
+		return result
 	}
 	switch {
 	case h.Epoch < p.epoch || h.Epoch == 0: // no term is 0

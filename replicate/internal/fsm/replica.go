@@ -58,7 +58,7 @@ type Replica struct {
 	mu       chansync.Mutex
 	machine  bourse.Machine
 	detached bool // the machine is not called any more
-	retired  bool // the log has no replica, so the library's calls are those of one that is being stopped
+	retired  bool // the log has no replica, so Dragonboat's calls are those of one that is being stopped
 	position position
 
 	logged int64  // bytes of entries since the start
@@ -184,12 +184,12 @@ func (r *Replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 			continue
 		}
 		first := r.position.commands + 1
-		verdict := r.position.judge(h, e.Cmd)
-		e.Result.Value = verdict
+		result := r.position.judge(h, e.Cmd)
+		e.Result.Value = result
 		switch {
-		case verdict == resultGap:
+		case result == resultGap:
 			r.observer.Gap(h.Epoch, h.Attempt)
-		case verdict != ResultApplied:
+		case result != ResultApplied:
 			if n, ok := raftentry.NoteOf(h, e.Cmd); ok {
 				r.observer.Noted(n)
 			}
@@ -249,7 +249,7 @@ type snapshotState struct {
 	bodystore.Captured
 }
 
-// PrepareSnapshot captures the state for SaveSnapshot. It returns no error, since the library cannot go on after one: SaveSnapshot does.
+// PrepareSnapshot captures the state for SaveSnapshot. It returns no error, since Dragonboat cannot go on after one: SaveSnapshot does.
 func (r *Replica) PrepareSnapshot() (any, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -258,8 +258,9 @@ func (r *Replica) PrepareSnapshot() (any, error) {
 	}
 	w, err := r.machine.Snapshot()
 	if err != nil {
-		// Only one error is wrapped. Not every version of the library's errors package unwraps two, and it would then end the process.
-		return snapshotState{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())}, nil
+		// Only one error is wrapped. Not every version of Dragonboat's errors package unwraps two, and it would then end the process.
+		aborted := fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())
+		return snapshotState{failed: aborted}, nil
 	}
 	r.bytes.Store(0)
 	r.received.Store(false)
@@ -304,7 +305,7 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	if r.detached || r.retired {
 		r.mu.Unlock()
 		if stop != nil {
-			<-stop // or the library would go on with the entries behind the snapshot
+			<-stop // or Dragonboat would go on with the entries behind the snapshot
 		}
 		return sm.ErrSnapshotStopped
 	}
@@ -316,7 +317,7 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 		r.env.Corrupt(err)
 	}
 	if errors.Is(err, sm.ErrSnapshotStopped) {
-		return sm.ErrSnapshotStopped // the library compares it
+		return sm.ErrSnapshotStopped // Dragonboat compares it
 	}
 	if err != nil {
 		return fmt.Errorf("replicate: restore shard %d: %w", r.groupID, err)
@@ -366,7 +367,7 @@ func (r *Replica) WantsSnapshot(least int64) bool {
 	return r.received.Load() || r.bytes.Load()+b.FreedBytes() >= max(least, 8*r.saved.Load())
 }
 
-// Renew prepares r for another replica, after the library has closed the last one.
+// Renew prepares r for another replica, after Dragonboat has closed the last one.
 func (r *Replica) Renew() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

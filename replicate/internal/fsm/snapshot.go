@@ -35,7 +35,7 @@ import (
 //
 // Restore gets only bytes with a valid checksum, and io.EOF only if the empty chunk exists. Version 1 is written where no
 // stream has begun, so that earlier releases can read it. Version 3 has no kept commands: they are in the log of the node, or
-// in a file that came with the snapshot, see bodyblock.go. Versions 4 and 5 are 2 and 3 for a cluster whose members change.
+// in a file that came with the snapshot, see package bodystore. Versions 4 and 5 are 2 and 3 for a cluster whose members change.
 const (
 	snapshotMagic      = "BOURSR\x00\x01"
 	snapshotShared     = "BOURSR\x00\x02" // with streams

@@ -9,7 +9,7 @@ import (
 
 // # Streams
 //
-// Once Node.Share was called every node proposes to every group, whoever leads it. The Raft library forwards the batches of a follower to
+// Once Node.Share was called every node proposes to every group, whoever leads it. Dragonboat forwards the batches of a follower to
 // the leader, and may lose them without a word. So each node numbers the batches that it proposes to a group: they are its stream there.
 // position.judge applies them once and in order, like those of an epoch, but a change of the leader ends no stream. What was lost is sent
 // again, and so every command that was accepted gets its outcome.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
-	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: the batches of each stream are applied once and in order, whatever arrives. Method: entries are fed to a replica by hand.
@@ -24,17 +23,17 @@ func TestStreams(t *testing.T) {
 	}
 	const applied, repeat, gap, stale = ResultApplied, resultDuplicate, resultGap, resultStale
 	const a, b, c, other = raftentry.StreamBit | 10, raftentry.StreamBit | 11, raftentry.StreamBit | 12, raftentry.StreamBit | 20
-	step("nothing before the beginning", []uint64{stale}, testkit.Sealed(a, 1, 99))
+	step("nothing before the beginning", []uint64{stale}, sealed(a, 1, 99))
 	step("two nodes begin, one of them twice", []uint64{applied, applied, repeat},
 		raftentry.BeginStream(a, 0, 1), raftentry.BeginStream(other, 0, 2), raftentry.BeginStream(a, 0, 1))
-	step("each in its own order", []uint64{applied, applied, applied}, testkit.Sealed(a, 1, 1, 2), testkit.Sealed(other, 1, 3), testkit.Sealed(a, 2, 4))
+	step("each in its own order", []uint64{applied, applied, applied}, sealed(a, 1, 1, 2), sealed(other, 1, 3), sealed(a, 2, 4))
 	step("repeats and a gap", []uint64{repeat, gap, applied, applied},
-		testkit.Sealed(a, 1, 1, 2), testkit.Sealed(a, 4, 98), testkit.Sealed(a, 3, 5), testkit.Sealed(a, 4, 6))
-	step("a leader comes, which ends no stream", []uint64{applied, applied}, raftentry.OpenEpoch(7), testkit.Sealed(other, 2, 7))
+		sealed(a, 1, 1, 2), sealed(a, 4, 98), sealed(a, 3, 5), sealed(a, 4, 6))
+	step("a leader comes, which ends no stream", []uint64{applied, applied}, raftentry.OpenEpoch(7), sealed(other, 2, 7))
 	step("what an earlier process has sent comes late", []uint64{stale, applied, stale, stale, applied},
-		raftentry.BeginStream(c, b, 1), raftentry.BeginStream(b, a, 1), raftentry.BeginStream(a, 0, 1), testkit.Sealed(a, 5, 97), testkit.Sealed(b, 1, 8))
+		raftentry.BeginStream(c, b, 1), raftentry.BeginStream(b, a, 1), raftentry.BeginStream(a, 0, 1), sealed(a, 5, 97), sealed(b, 1, 8))
 	step("the stream that was sent too early, again", []uint64{applied, stale, applied},
-		raftentry.BeginStream(c, b, 1), testkit.Sealed(b, 2, 96), testkit.Sealed(c, 1, 9))
+		raftentry.BeginStream(c, b, 1), sealed(b, 2, 96), sealed(c, 1, 9))
 	if want := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9}; !slices.Equal(f.ids(), want) {
 		t.Fatalf("applied %v, want %v", f.ids(), want)
 	}
@@ -48,7 +47,7 @@ func TestStreams(t *testing.T) {
 		t.Fatalf("restored as %+v, was %+v", g.position, f.position)
 	}
 	g.index = f.index
-	if got := g.update(testkit.Sealed(c, 1, 9), testkit.Sealed(c, 2, 10), testkit.Sealed(other, 3, 11)); !slices.Equal(got, []uint64{repeat, applied, applied}) {
+	if got := g.update(sealed(c, 1, 9), sealed(c, 2, 10), sealed(other, 3, 11)); !slices.Equal(got, []uint64{repeat, applied, applied}) {
 		t.Fatalf("after a snapshot: verdicts %v", got)
 	}
 	// A flipped bit in the list of streams is noticed.
@@ -63,7 +62,8 @@ func TestStreams(t *testing.T) {
 	}
 	step("one node too many", []uint64{stale}, raftentry.BeginStream(raftentry.StreamBit|200, 0, maxStreams+1))
 	step("a removed node makes room", []uint64{applied, applied, stale},
-		binary.LittleEndian.AppendUint64(raftentry.Bare(raftentry.KindForgetStream), 3), raftentry.BeginStream(raftentry.StreamBit|200, 0, maxStreams+1),
+		binary.LittleEndian.AppendUint64(raftentry.Bare(raftentry.KindForgetStream), 3),
+		raftentry.BeginStream(raftentry.StreamBit|200, 0, maxStreams+1),
 		raftentry.BeginStream(raftentry.StreamBit|201, 0, 3))
 }
 

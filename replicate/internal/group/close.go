@@ -79,13 +79,13 @@ func (r *Registry) stopReplica(l *Log) error {
 	l.replicaMu.Lock()
 	defer l.replicaMu.Unlock()
 	r.mu.Lock()
-	guest := r.proxied[l.groupID] == l
-	mine := guest || r.hosted[l.groupID] == l || r.dormant[l.groupID] == l
+	proxied := r.proxied[l.groupID] == l
+	mine := proxied || r.hosted[l.groupID] == l || r.dormant[l.groupID] == l
 	r.mu.Unlock()
 	if !mine {
 		return nil // closed before
 	}
-	if guest || l.session == nil || r.env.Draining() { // it has no replica, or that votes until it is removed
+	if proxied || l.session == nil || r.env.Draining() { // it has no replica, or that votes until it is removed
 		r.forget(l)
 		return nil
 	}
@@ -98,7 +98,7 @@ func (r *Registry) stopReplica(l *Log) error {
 	return nil
 }
 
-// awaitClosed waits until the library has closed the replica. It gives up after ten seconds, since by then the replica
+// awaitClosed waits until Dragonboat has closed the replica. It gives up after ten seconds, since by then the replica
 // must be stuck in a snapshot. A later Open waits for it again.
 func (l *Log) awaitClosed() {
 	select {

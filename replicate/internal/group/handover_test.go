@@ -17,8 +17,8 @@ type trio struct {
 	all          []*puppet
 	leader, term uint64
 	away         uint64   // the node that applies nothing
-	deaf         bool     // the library ignores requests
-	asked        []uint64 // the nodes for which the library was asked
+	deaf         bool     // Dragonboat ignores requests
+	asked        []uint64 // the nodes for which Dragonboat was asked
 	calls        int
 }
 
@@ -135,7 +135,7 @@ func TestHandoverHoldsBatches(t *testing.T) {
 	}
 }
 
-// Close waits for a successor, and asks again where the library does not listen.
+// Close waits for a successor, and asks again where Dragonboat does not listen.
 func TestHandoverIsRepeated(t *testing.T) {
 	c := newTrio(t, true)
 	p := c.all[0]
@@ -156,7 +156,7 @@ func TestHandoverIsRepeated(t *testing.T) {
 	}
 }
 
-// If nobody answers, as with nodes of an earlier release, Close asks the library itself, and gives up in the end.
+// If nobody answers, as with nodes of an earlier release, Close asks Dragonboat itself, and gives up in the end.
 func TestHandoverUnanswered(t *testing.T) {
 	c := newTrio(t, true)
 	p := c.all[0]

@@ -25,7 +25,7 @@ func (r *Registry) HeartbeatsFor(member uint64) []peers.Heartbeat {
 		}
 		leader, term, known, err := r.env.Host.NodeHost().GetLeaderID(l.groupID)
 		if err == nil && known && leader == r.env.Cluster.ReplicaID(l.groupID) {
-			all = append(all, peers.Heartbeat{Shard: l.groupID, Term: term, Leader: leader})
+			all = append(all, peers.Heartbeat{Group: l.groupID, Term: term, Leader: leader})
 		}
 	}
 	return all
@@ -46,11 +46,11 @@ func (r *Registry) Heartbeats(from uint64, all []peers.Heartbeat) (messages []pb
 	}
 	for _, beat := range all {
 		// Dragonboat would take a message without a term for one of its own.
-		if beat.Term == 0 || r.env.Cluster.NodeOf(beat.Leader) != from || r.Hosted(beat.Shard) == nil {
+		if beat.Term == 0 || r.env.Cluster.NodeOf(beat.Leader) != from || r.Hosted(beat.Group) == nil {
 			continue
 		}
 		messages = append(messages, pb.Message{
-			Type: pb.Heartbeat, ShardID: beat.Shard, From: beat.Leader, To: r.env.Cluster.ReplicaID(beat.Shard), Term: beat.Term,
+			Type: pb.Heartbeat, ShardID: beat.Group, From: beat.Leader, To: r.env.Cluster.ReplicaID(beat.Group), Term: beat.Term,
 		})
 	}
 	return messages

@@ -14,8 +14,8 @@ func (r *Registry) AppliedIndex(groupID uint64) uint64 {
 	return 0
 }
 
-// DropWhileRestoring drops the entries for replicas that restore a snapshot. The library would keep them in memory, and at 64 MiB make the leader
-// stop all proposals. They are sent again.
+// DropWhileRestoring drops the entries for replicas that restore a snapshot. Dragonboat would keep them in memory, and at 64 MiB make the
+// leader stop all proposals. They are sent again.
 func (r *Registry) DropWhileRestoring(all []pb.Message) []pb.Message {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -25,8 +25,9 @@ func (r *Registry) DropWhileRestoring(all []pb.Message) []pb.Message {
 	})
 }
 
-// CheckCommit checks the commit index in a heartbeat for a replica. Dragonboat panics if a heartbeat commits entries that are not in the log, so such a message must be
-// dropped. A leader commits no more than the follower has acknowledged, so forgotten reports that this node has lost entries.
+// CheckCommit checks the commit index in a heartbeat for a replica. Dragonboat panics if a heartbeat commits entries that are not in the
+// log, so such a message must be dropped. A leader commits no more than the follower has acknowledged, so forgotten reports that this node
+// has lost entries.
 func (r *Registry) CheckCommit(groupID, replicaID, commit uint64) (drop, forgotten bool) {
 	l := r.Hosted(groupID)
 	if l == nil {

@@ -14,7 +14,7 @@ import (
 // Goal: once a group has a new leader, nothing waits for a timeout that began under the old one. Method: a log that is stepped by hand,
 // with a clock that stands still.
 
-// tell passes a change of the leader to the log, as the library's listener does.
+// tell passes a change of the leader to the log, as Dragonboat's listener does.
 func (p *puppet) tell(term, leader uint64) {
 	p.groups.LeaderUpdated(raftio.LeaderInfo{ShardID: p.groupID, Term: term, LeaderID: leader})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// leads returns the term in which this node leads the group now, or 0 if it does not. The library reports the leader in
+// leads returns the term in which this node leads the group now, or 0 if it does not. Dragonboat reports the leader in
 // two ways, and sure says whether these agree. The listener may be earlier, or may report about a previous replica, so
 // it is only a hint.
 func (l *Log) leads() (term uint64, sure bool) {

@@ -24,8 +24,8 @@ const (
 	waitingBytes     = 4 << 20 // so many bytes not proposed yet make Propose wait
 )
 
-// Log is one Raft group as this node uses it, and implements bourse.Log. It puts proposals into batches, sends these to the Raft group while this node leads it,
-// and follows their outcome.
+// Log is one Raft group as this node uses it, and implements bourse.Log. It puts proposals into batches, sends these to the Raft group
+// while this node leads it, and follows their outcome.
 //
 // The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
 // proposal, which may be lost or may say that the outcome is unknown. So Done is called once, in log order and right
@@ -35,10 +35,10 @@ const (
 //
 // A node that becomes leader in a term proposes an opening with that term as its epoch. When its own replica applies
 // the opening, the replica has everything that earlier leaders committed. Then the node calls Lead(true), and proposals
-// are accepted as batches 1, 2, 3 of the epoch. fsm.position.judge refuses repeats and everything behind a gap. This solves
+// are accepted as batches 1, 2, 3 of the epoch. The replica refuses repeats and everything behind a gap. This solves
 // three problems:
 //
-//   - A batch in the middle is lost. 1. Batches 5, 6 and 7 are sent. 2. The library drops 5. 3. Batches 6 and 7 reach
+//   - A batch in the middle is lost. 1. Batches 5, 6 and 7 are sent. 2. Dragonboat drops 5. 3. Batches 6 and 7 reach
 //     the log and are refused, because 5 is missing. 4. All three are sent again, in order.
 //   - The outcome of an attempt is unknown. The batch is sent again with the same number. If both attempts arrive, the
 //     second is refused as a repeat.
@@ -211,19 +211,19 @@ func (l *Log) firstInFlight() *batch {
 func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	l.chooseStream()
 	term, sure := l.leads()
-	guest, soon, held := l.Proxied(), time.Duration(0), false
-	if guest {
-		guest, soon = l.stepProxied(term != 0, now)
+	proxied, soon, held := l.Proxied(), time.Duration(0), false
+	if proxied {
+		proxied, soon = l.stepProxied(term != 0, now)
 	}
 	l.noteAlone(now)
-	if !guest {
+	if !proxied {
 		l.lead(term, now)
 	}
 	l.beginStream(now)
-	if !guest {
+	if !proxied {
 		held = l.stepHandover(term != 0, now)
 	}
-	if !guest && l.env.Cluster.Placed() {
+	if !proxied && l.env.Cluster.Placed() {
 		if elected := l.server.Step(held); elected {
 			l.env.Events.ReplicaChanged()
 		}
@@ -236,7 +236,7 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	l.expire(now)
 	l.endStall(now)
 	again = time.Hour
-	if !guest || l.started() {
+	if !proxied || l.started() {
 		again = l.compaction.Step(now)
 	}
 	if done := l.stepClose(term, now); done {
@@ -247,7 +247,7 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || l.opening == nil && term != 0 && l.epoch != term ||
 		l.stream != 0 && !l.begun && l.hasLeader || l.handover.Calling(l.statusLocked(term != 0), now) || term != 0 && l.groups.IsLeaving()
 	switch {
-	case held, !sure: // nothing wakes run when the library has caught up with its listener
+	case held, !sure: // nothing wakes run when Dragonboat has caught up with its listener
 		again = l.env.Timing.RTT / 10
 	case busy:
 		again = l.env.Timing.RTT

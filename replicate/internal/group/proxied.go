@@ -38,8 +38,8 @@ func (l *Log) RefreshHost() {
 	}
 }
 
-// stepProxied is the part of step for a proxied log. It reports whether the log still is proxied, and after what time it must be called again;
-// 0 means only when it is poked.
+// stepProxied is the part of step for a proxied log. It reports whether the log still is proxied, and after what time it must be called
+// again; 0 means only when it is poked.
 func (l *Log) stepProxied(leads bool, now time.Time) (still bool, again time.Duration) {
 	if leads {
 		l.client.RequestTakeover()

@@ -35,10 +35,10 @@ func (l *Log) Pin(f func()) (engine.Pinned, error) {
 func (l *Log) CatchUp(ctx context.Context) error {
 	l.hurry()
 	for {
-		reign := l.TermContext()
+		termCtx := l.TermContext()
 		changes := l.changes.Load()
 		try, cancel := context.WithTimeout(ctx, l.env.Timing.Request())
-		stop := context.AfterFunc(reign, cancel)
+		stop := context.AfterFunc(termCtx, cancel)
 		err := l.readIndex(try)
 		stop()
 		cancel()
@@ -48,7 +48,7 @@ func (l *Log) CatchUp(ctx context.Context) error {
 		}
 		select {
 		case <-time.After(l.env.Timing.RTT):
-		case <-reign.Done():
+		case <-termCtx.Done():
 		case <-l.ended:
 			err = bourse.ErrClosed
 		case <-ctx.Done():

@@ -17,7 +17,7 @@ import (
 )
 
 // A node of a placed cluster starts and deletes its replicas as the layout says. A log stays open through that, and is in one of three
-// states: a guest without a replica, a guest whose replica is catching up, or a host.
+// states: a proxy without a replica, a proxy whose replica is catching up, or a host.
 //
 // A node that restarts replays the metadata group, and so passes through old layouts. Until it has caught up there once, it runs the
 // replicas that its directory has and no others.
@@ -57,7 +57,7 @@ func (l *Log) ReplicaID() uint64 {
 	return l.env.Cluster.ReplicaID(l.groupID)
 }
 
-// moveBetween moves a log between Node.logs and Node.guests.
+// moveBetween moves a log between Node.logs and Node.proxies.
 func (l *Log) moveBetween(from, to map[uint64]*Log) {
 	l.groups.mu.Lock()
 	defer l.groups.mu.Unlock()
@@ -66,7 +66,7 @@ func (l *Log) moveBetween(from, to map[uint64]*Log) {
 	to[l.groupID] = l
 }
 
-// CreateReplica gives a guest an empty replica.
+// CreateReplica gives a proxy an empty replica.
 func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
 	l.env.Cluster.SetReplicaID(l.groupID, id)
 	l.replica.Renew()
@@ -84,7 +84,7 @@ func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
 	return l.groups.attach(ctx, l)
 }
 
-// DeleteReplica makes a log a guest, and deletes the data of a replica that its group has removed.
+// DeleteReplica makes a log a proxy, and deletes the data of a replica that its group has removed.
 func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
 	_ = l.env.Host.NodeHost().StopShard(l.groupID) // it has stopped by itself if it has applied its removal
 	if err := l.dropReplica(); err != nil {
@@ -109,7 +109,7 @@ func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
 	}
 }
 
-// dropReplica makes a log a guest whose machine is empty, and gets no entries.
+// dropReplica makes a log a proxy whose machine is empty, and gets no entries.
 func (l *Log) dropReplica() error {
 	r := l.replica
 	if l.Sharer() == nil {
@@ -133,7 +133,7 @@ func (l *Log) dropReplica() error {
 // founding returns how the node's replica of a group starts: with the group's first members, or by joining it. A founder that has started
 // before needs no members.
 //
-// A replica that was added as a non-voting one always starts as such. The library promotes it when it applies that change again.
+// A replica that was added as a non-voting one always starts as such. Dragonboat promotes it when it applies that change again.
 func (r *Registry) founding(groupID uint64) (members map[uint64]string, join, nonVoting bool) {
 	replica := r.env.Cluster.ReplicaID(groupID)
 	switch issued, g := layout.IssuedAt(r.env.NodeID, replica), r.env.Cluster.GroupLayout(groupID); {
@@ -242,7 +242,7 @@ func (r *Registry) startReplica(ctx context.Context, l *Log) error {
 		if !errors.Is(err, dragonboat.ErrShardAlreadyExist) {
 			return r.replicaError(err)
 		}
-		// The library has not finished closing the previous replica.
+		// Dragonboat has not finished closing the previous replica.
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
@@ -282,8 +282,8 @@ func (r *Registry) replicaError(err error) error {
 	return fmt.Errorf("%w: %w", bourse.ErrStorage, err)
 }
 
-// TryLockReplica takes the lock that lets one goroutine at a time add, delete or move the replica of the log. It returns false if the lock is
-// held. Otherwise some goroutine must call UnlockReplica.
+// TryLockReplica takes the lock that lets one goroutine at a time add, delete or move the replica of the log. It returns false if the lock
+// is held. Otherwise some goroutine must call UnlockReplica.
 func (l *Log) TryLockReplica() bool { return l.replicaMu.TryLock() }
 
 // UnlockReplica releases the lock of TryLockReplica.

@@ -38,7 +38,7 @@ func (l *Log) resendLocked(now time.Time) bool {
 	case now.Before(l.resendAt):
 		return false
 	case !lost && len(l.flight) > 0 && l.epoch != 0 && l.env.Space.Exhausted():
-		return false // the log of a leader takes each attempt, and the library ends the process when that does not fit
+		return false // the log of a leader takes each attempt, and Dragonboat ends the process when that does not fit
 	}
 	l.streaming.changes = l.changes.Load()
 	l.resendAt = time.Time{}
@@ -75,8 +75,8 @@ func (l *Log) sendMarkerLocked(now time.Time) {
 // repeat does, so on a bad network repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
 func (l *Log) affordableLocked() []*batch {
 	const (
-		cheap      = 256 << 10 // bytes that may always be sent again
-		mostCopies = 3         // older attempts are lost
+		cheap     = 256 << 10 // bytes that may always be sent again
+		maxCopies = 3         // older attempts are lost
 	)
 	bytes := 0
 	for i, b := range l.flight {
@@ -87,7 +87,7 @@ func (l *Log) affordableLocked() []*batch {
 			}
 			return l.flight[:i]
 		}
-		b.copies = min(b.copies+1, mostCopies)
+		b.copies = min(b.copies+1, maxCopies)
 		l.env.Space.Spend(len(b.payload))
 	}
 	return l.flight

@@ -79,7 +79,7 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 	}
 }
 
-// While the followers store nothing, the leader's attempts would fill its disk, and the library would end the process.
+// While the followers store nothing, the leader's attempts would fill its disk, and Dragonboat would end the process.
 func TestLeaderKeepsItsLastReserve(t *testing.T) {
 	p := newPuppet(t)
 	p.elect(1)

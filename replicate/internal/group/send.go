@@ -61,7 +61,7 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 	return linger
 }
 
-// try sends a batch to the Raft group. It returns false if the library refused it. The library copies the payload.
+// try sends a batch to the Raft group. It returns false if Dragonboat refused it. Dragonboat copies the payload.
 func (l *Log) try(b *batch, now time.Time) bool {
 	b.seal(b.epoch, b.seq, l.attempt)
 	if l.Proxied() {
@@ -69,7 +69,7 @@ func (l *Log) try(b *batch, now time.Time) bool {
 		return l.client.Relay(b.payload)
 	}
 	rs, err := l.env.Host.Propose(l.session, b.payload, l.env.Timing.Request())
-	if err != nil { // it is certainly not in the log: the library is busy or knows no leader
+	if err != nil { // it is certainly not in the log: Dragonboat is busy or knows no leader
 		b.result = nil
 		l.resendAt = now.Add(l.env.Timing.RTT)
 		return false

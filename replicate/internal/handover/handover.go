@@ -28,7 +28,7 @@ type Handover struct {
 	until   time.Time        // batches are held back before; zero: no call is open
 	answers []raftentry.Note // to the call, in the order of the log
 	replied bool             // this node has sent its answer
-	asked   bool             // it has asked the library
+	asked   bool             // it has asked Dragonboat
 	index   uint64           // the last entry that was seen applied,
 	still   time.Time        // and since when it is the last
 
@@ -187,7 +187,7 @@ func (h *Handover) refused() bool {
 	return len(h.answers) >= h.log.ReplicaCount() && h.successor() == 0
 }
 
-// succeed asks the library for the lead, if this node is the successor and the log is at rest.
+// succeed asks Dragonboat for the lead, if this node is the successor and the log is at rest.
 func (h *Handover) succeed(s Status, now time.Time) {
 	if h.asked || h.successor() != h.self || h.call.Term != s.Term {
 		return
@@ -215,9 +215,9 @@ func (h *Handover) DelaysClose(s Status, now time.Time) bool {
 	return s.Leads && h.forceTransfer(now)
 }
 
-// forceTransfer asks the library to make the other members lead in turn, and reports whether to continue waiting. It is for members that answer no
-// calls. It repeats the request, since the library may ignore it and a member may be down. Without a handover the others have to wait for
-// an election.
+// forceTransfer asks Dragonboat to make the other members lead in turn, and reports whether to continue waiting. It is for members that
+// answer no calls. It repeats the request, since Dragonboat may ignore it and a member may be down. Without a handover the others have to
+// wait for an election.
 func (h *Handover) forceTransfer(now time.Time) bool {
 	others := h.log.OtherVoters()
 	if len(others) == 0 {

@@ -156,11 +156,11 @@ func (c *catchUpCheck) measure(logs []Group) {
 
 // unopened counts the groups that the metadata group has, and that have no log here.
 func (h *Monitor) unopened(first Group) (missing int) {
-	catalogue, ok := first.Machine().(engine.Catalogue)
+	metadata, ok := first.Machine().(engine.Catalogue)
 	if !ok {
 		return 0
 	}
-	for _, groupID := range catalogue.Shards() {
+	for _, groupID := range metadata.Shards() {
 		if !h.env.IsOpen(groupID) {
 			missing++
 		}

@@ -166,7 +166,8 @@ func TestHealthWithoutNoise(t *testing.T) {
 func TestProblemsOfPeersAreBounded(t *testing.T) {
 	w, hostile := newTestWatch(), "a\x1b[2J\n\u202e\xff"+strings.Repeat("é", 5000)
 	told := []peers.ReportedProblem{
-		{Kind: "later_kind", Node: 99, Text: hostile}, {Kind: `a"b`, Node: 2}, {Kind: problems.Kind(strings.Repeat("a", 33)), Node: 2}, {Node: 2},
+		{Kind: "later_kind", Node: 99, Text: hostile}, {Kind: `a"b`, Node: 2}, {Kind: problems.Kind(strings.Repeat("a", 33)), Node: 2},
+		{Node: 2},
 	}
 	for i := range 100 {
 		told = append(told, peers.ReportedProblem{Kind: problems.Kind(strings.Repeat("z", 1+i%30)), Node: 2})

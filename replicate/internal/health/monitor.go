@@ -21,7 +21,7 @@ type Monitor struct {
 	progress progress
 }
 
-// Env is what a health needs from its node.
+// Env is what a Monitor needs from its node.
 type Env struct {
 	// These are from the node's Config.
 	NodeID  uint64
@@ -54,7 +54,7 @@ type Env struct {
 	Announce func()
 }
 
-// Identity says whose data may vote. roster implements it, and describes the methods.
+// Identity says whose data may vote. fencing.Tracker implements it, and describes the methods.
 type Identity interface {
 	Votes() bool
 	Carries(node uint64) bool
@@ -82,7 +82,7 @@ func (h *Monitor) CaughtUp(now time.Time) bool {
 	return ok
 }
 
-// peers.ProgressReport returns the section of a hello that says how far the node has caught up, and which problems it has found.
+// ProgressReport returns the section of a hello that says how far the node has caught up, and which problems it has found.
 func (h *Monitor) ProgressReport() peers.ProgressReport {
 	r := h.ownProgress(time.Now())
 	r.Problems = toReport(h.env.Problems.All())

@@ -94,15 +94,16 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 	}
 	r.Replicas = table.Replicas
 	r.MovesPaused = l != nil && l.Paused
-	seats, up := map[uint64]int{}, map[uint64]bool{}
+	slots, up := map[uint64]int{}, map[uint64]bool{}
 	for _, m := range c.members {
 		up[m.Node] = m.State == engine.MemberUp
 	}
+	staysUp := func(node uint64) bool { return up[node] && node != c.self }
 	stops := 0
 	for _, g := range l.All() {
-		for _, s := range g.Seats {
+		for _, s := range g.Slots {
 			if s.Live(table) {
-				seats[s.Node]++
+				slots[s.Node]++
 			}
 		}
 		if m := g.Move; m != nil {
@@ -112,13 +113,13 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 			})
 		}
 		// A group with one replica stops with its node whenever that is, so there is nothing to wait for.
-		if len(g.Seats) > 1 && slices.ContainsFunc(g.Seats, func(s layout.Seat) bool { return s.Node == c.self }) &&
-			g.HasMajority(table, h.env.Cluster.MayBeUp) && !g.HasMajority(table, func(node uint64) bool { return up[node] && node != c.self }) {
+		if len(g.Slots) > 1 && slices.ContainsFunc(g.Slots, func(s layout.Slot) bool { return s.Node == c.self }) &&
+			g.HasMajority(table, h.env.Cluster.MayBeUp) && !g.HasMajority(table, staysUp) {
 			stops++
 		}
 	}
 	for i := range r.Members {
-		r.Members[i].Replicas = seats[r.Members[i].Node]
+		r.Members[i].Replicas = slots[r.Members[i].Node]
 	}
 	if stops > 0 && r.NotSafeToStop == "" {
 		r.NotSafeToStop = fmt.Sprintf("without node %d, %d Raft groups would have too few replicas that are up and have caught up",

@@ -59,6 +59,7 @@ func CheckHost(host string) error {
 	return nil
 }
 
+// IsIP reports whether a host is an IP address, and not a name.
 func IsIP(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
@@ -72,16 +73,19 @@ func Canonical(addr string) string {
 	return strings.ToLower(addr)
 }
 
+// IsLoopback reports whether a host is "localhost" or a loopback address. It does not resolve names.
 func IsLoopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") || err == nil && ip.IsLoopback()
 }
 
+// Host returns the host of an address, or "" if the address is malformed.
 func Host(address string) string {
 	host, _, _ := net.SplitHostPort(address)
 	return host
 }
 
+// IsUnspecified reports whether a host stands for all interfaces.
 func IsUnspecified(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "" || err == nil && ip.IsUnspecified()

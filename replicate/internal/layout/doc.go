@@ -4,12 +4,12 @@
 // # Rules
 //
 //  1. The [Layout] is in the log of the metadata group. Each [Group] changes by compare-and-swap of its version.
-//  2. A replica id is used once in a group. A seat belongs to one generation of its node, so a node that has lost its data never votes
+//  2. A replica id is used once in a group. A slot belongs to one generation of its node, so a node that has lost its data never votes
 //     under an id that it had before.
 //  3. The leader of the metadata group starts and cancels moves. The leader of the group takes their steps, and ends them.
 //  4. The group's own membership decides how a move ends: it is aborted once its replica id is among the removed ones, and complete once
 //     the old replica is gone. Each step is a compare-and-swap of that membership, so a leader with an outdated layout does no harm.
-//  5. A node deletes a replica only when the layout has no seat for it, which is after its removal from the group.
+//  5. A node deletes a replica only when the layout has no slot for it, which is after its removal from the group.
 //
 // # Files
 //

@@ -9,10 +9,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
-// Seat is a replica of a group on one node.
-type Seat struct {
+// Slot is a replica of a group on one node.
+type Slot struct {
 	Node       uint64 `json:",omitempty"`
-	Generation uint64 `json:",omitempty"` // of the member when it got the seat
+	Generation uint64 `json:",omitempty"` // of the member when it got the slot
 	Replica    uint64 `json:",omitempty"` // 0: the id that the member had in all groups before the cluster was rebalanced
 }
 
@@ -30,8 +30,8 @@ func IssuedAt(node, replica uint64) uint64 {
 	return 0
 }
 
-// Is reports whether a replica of the group is this seat.
-func (s Seat) Is(replica uint64) bool {
+// Is reports whether a replica of the group is this slot.
+func (s Slot) Is(replica uint64) bool {
 	m := membership.Member{Node: s.Node}
 	if s.Replica != 0 {
 		return replica == s.Replica
@@ -39,16 +39,16 @@ func (s Seat) Is(replica uint64) bool {
 	return s.Node != 0 && m.Owns(replica) && m.GenerationOf(replica) == s.Generation
 }
 
-// Live reports whether the data of the seat may still exist.
-func (s Seat) Live(t *membership.Table) bool {
+// Live reports whether the data of the slot may still exist.
+func (s Slot) Live(t *membership.Table) bool {
 	m, ok := t.Member(s.Node)
 	return ok && m.Generation == s.Generation
 }
 
-// Move is a change of the seats of a group that is under way.
+// Move is a change of the slots of a group that is under way.
 type Move struct {
-	From      Seat `json:",omitzero"` // no Node: the group gains a seat
-	To        Seat // no Node: it loses one. To.Replica is set even then, since the removal of that id aborts the move
+	From      Slot `json:",omitzero"` // no Node: the group gains a slot
+	To        Slot // no Node: it loses one. To.Replica is set even then, since the removal of that id aborts the move
 	Reason    placement.Reason
 	Since     int64 // Unix milliseconds
 	Cancelled bool  `json:",omitempty"`
@@ -59,48 +59,48 @@ type Group struct {
 	ID       uint64
 	Version  uint64
 	Founders map[uint64]string `json:",omitempty"` // the names of its first replicas; nil: it predates the layout
-	Seats    []Seat            // the voters, apart from what Move has changed so far; by ascending node
+	Slots    []Slot            `json:"Seats"`      // the voters, apart from what Move has changed so far; by ascending node
 	Move     *Move             `json:",omitempty"`
 	MovedAt  int64             `json:",omitempty"` // when the last move ended, in Unix milliseconds
 }
 
-// SeatOf returns the seat that a node has or is getting.
-func (g *Group) SeatOf(node, generation uint64) (Seat, bool) {
+// SlotOf returns the slot that a node has or is getting.
+func (g *Group) SlotOf(node, generation uint64) (Slot, bool) {
 	for _, s := range g.Occupied() {
 		if s.Node == node && s.Generation == generation {
 			return s, true
 		}
 	}
-	return Seat{}, false
+	return Slot{}, false
 }
 
-// Occupied returns the seats, and the one that the move adds.
-func (g *Group) Occupied() []Seat {
+// Occupied returns the slots, and the one that the move adds.
+func (g *Group) Occupied() []Slot {
 	if g.Move != nil && g.Move.To.Node != 0 {
-		return append(slices.Clip(g.Seats), g.Move.To)
+		return append(slices.Clip(g.Slots), g.Move.To)
 	}
-	return g.Seats
+	return g.Slots
 }
 
-// Assured returns how many live seats the group has, however its move ends.
-func (g *Group) Assured(t *membership.Table) (seats int) {
-	for _, s := range g.Seats {
+// Assured returns how many live slots the group has, however its move ends.
+func (g *Group) Assured(t *membership.Table) (slots int) {
+	for _, s := range g.Slots {
 		if s.Live(t) && (g.Move == nil || g.Move.From != s || g.Move.To.Node != 0) {
-			seats++
+			slots++
 		}
 	}
-	return seats
+	return slots
 }
 
-// HasMajority reports whether most of the seats are live and on nodes that are up.
+// HasMajority reports whether most of the slots are live and on nodes that are up.
 func (g *Group) HasMajority(t *membership.Table, up func(node uint64) bool) bool {
 	running := 0
-	for _, s := range g.Seats {
+	for _, s := range g.Slots {
 		if s.Live(t) && up(s.Node) {
 			running++
 		}
 	}
-	return 2*running > len(g.Seats)
+	return 2*running > len(g.Slots)
 }
 
 func (g Group) next() Group {
@@ -111,15 +111,15 @@ func (g Group) next() Group {
 // Ended returns the group after its move was completed or aborted.
 func (g Group) Ended(complete bool, at int64) Group {
 	if complete {
-		g.Seats = slices.DeleteFunc(slices.Clone(g.Occupied()), func(s Seat) bool { return s == g.Move.From })
-		slices.SortFunc(g.Seats, func(a, b Seat) int { return cmp.Compare(a.Node, b.Node) })
+		g.Slots = slices.DeleteFunc(slices.Clone(g.Occupied()), func(s Slot) bool { return s == g.Move.From })
+		slices.SortFunc(g.Slots, func(a, b Slot) int { return cmp.Compare(a.Node, b.Node) })
 	}
 	g.Move = nil
 	g.MovedAt = at
 	return g.next()
 }
 
-// Layout is the seats of all Raft groups but the metadata group. It is never modified, and nil is an empty one.
+// Layout is the slots of all Raft groups but the metadata group. It is never modified, and nil is an empty one.
 type Layout struct {
 	Groups []Group `json:",omitempty"` // by ascending ID
 	Paused bool    `json:",omitempty"`
@@ -133,7 +133,7 @@ func (l *Layout) All() []Group {
 	return l.Groups
 }
 
-// Group returns the group with an id, or nil if it has no seats yet.
+// Group returns the group with an id, or nil if it has no slots yet.
 func (l *Layout) Group(id uint64) *Group {
 	if i, ok := find(l.All(), id); ok {
 		return &l.Groups[i]
@@ -147,15 +147,15 @@ func find(groups []Group, id uint64) (int, bool) {
 
 // Converted returns the layout of a cluster whose voters have stored all groups so far.
 func Converted(t *membership.Table, groups []uint64) *Layout {
-	var seats []Seat
+	var slots []Slot
 	for _, m := range t.Members {
 		if m.Role == membership.Voter {
-			seats = append(seats, Seat{Node: m.Node, Generation: m.Generation})
+			slots = append(slots, Slot{Node: m.Node, Generation: m.Generation})
 		}
 	}
 	l := new(Layout)
 	for _, id := range slices.Sorted(slices.Values(groups)) {
-		l.Groups = append(l.Groups, Group{ID: id, Version: 1, Seats: seats})
+		l.Groups = append(l.Groups, Group{ID: id, Version: 1, Slots: slots})
 	}
 	return l
 }
@@ -175,7 +175,7 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 	}
 	for _, g := range c.Groups {
 		switch i, known := find(next.Groups, g.ID); {
-		case len(g.Seats) == 0:
+		case len(g.Slots) == 0:
 		case !known && g.Version == 1:
 			next.Groups = slices.Insert(next.Groups, i, g)
 			changed = true
@@ -194,5 +194,5 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 
 func (g *Group) deprives(needs func() []engine.Need) bool {
 	return g.Move.Reason == placement.Reduce &&
-		slices.ContainsFunc(needs(), func(n engine.Need) bool { return n.Group == g.ID && n.Replicas >= len(g.Seats) })
+		slices.ContainsFunc(needs(), func(n engine.Need) bool { return n.Group == g.ID && n.Replicas >= len(g.Slots) })
 }

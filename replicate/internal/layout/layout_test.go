@@ -92,7 +92,7 @@ func (w *world) rest() (nodes []uint64) {
 		w.step(w.group())
 	}
 	require.Nil(w, w.group().Move)
-	for _, s := range w.group().Seats {
+	for _, s := range w.group().Slots {
 		nodes = append(nodes, s.Node)
 	}
 	return nodes
@@ -126,10 +126,10 @@ func TestOutdatedLeadersDoNoHarm(t *testing.T) {
 			earlier = append(earlier, g)
 			moves[int64(g.Version)] = true
 			for replica := range w.actual.Voters { // else its node would delete a replica that votes
-				require.True(t, slices.ContainsFunc(g.Occupied(), func(s Seat) bool { return s.Is(replica) }), "seed %d", seed)
+				require.True(t, slices.ContainsFunc(g.Occupied(), func(s Slot) bool { return s.Is(replica) }), "seed %d", seed)
 			}
 			if g.Move == nil {
-				require.Len(t, w.actual.Voters, len(g.Seats), "seed %d", seed)
+				require.Len(t, w.actual.Voters, len(g.Slots), "seed %d", seed)
 				require.Empty(t, w.actual.Spares, "seed %d", seed)
 			}
 		}
@@ -139,13 +139,13 @@ func TestOutdatedLeadersDoNoHarm(t *testing.T) {
 
 func TestANodeThatHasLostItsDataGetsANewReplicaID(t *testing.T) {
 	w := newWorld(t, 3)
-	old := w.group().Seats[0]
+	old := w.group().Slots[0]
 	var err error
 	w.table, err = w.table.Renew(old.Node, 1)
 	require.NoError(t, err)
 	m, _ := w.table.Member(old.Node)
-	_, seated := w.group().SeatOf(m.Node, m.Generation)
-	require.False(t, seated)
+	_, replicated := w.group().SlotOf(m.Node, m.Generation)
+	require.False(t, replicated)
 	require.Equal(t, []uint64{1, 2, 3}, w.rest())
 	require.Contains(t, w.actual.Removed, old.Replica)
 	require.Equal(t, 3, w.group().Assured(w.table))
@@ -178,7 +178,7 @@ func TestAnEmptyGroupWithoutMajorityHoldsNoNode(t *testing.T) {
 	w := newWorld(t, 3)
 	w.needs = append(w.needs, engine.Need{Group: 3, Queues: 1, Replicas: 1})
 	w.plan()
-	lost := w.layout.Group(3).Seats[0].Node
+	lost := w.layout.Group(3).Slots[0].Node
 	w.down[lost] = true
 	require.Equal(t, 2, w.layout.Holds(w.table, w.needs, w.up)[lost])
 	w.needs[1].Queues = 0

@@ -25,21 +25,21 @@ type Size struct {
 	Bytes int64
 }
 
-// lostMark turns the node of a seat that is not live into an id that no member has. The member itself may get a new seat in the group.
+// lostMark turns the node of a slot that is not live into an id that no member has. The member itself may get a new slot in the group.
 const lostMark = 1 << 63
 
-func (s Sight) nodeOf(seat Seat) uint64 {
-	if seat.Node == 0 || seat.Live(s.Table) {
-		return seat.Node
+func (s Sight) nodeOf(slot Slot) uint64 {
+	if slot.Node == 0 || slot.Live(s.Table) {
+		return slot.Node
 	}
-	return seat.Node ^ lostMark
+	return slot.Node ^ lostMark
 }
 
 func (s Sight) up(node uint64) bool {
 	return slices.ContainsFunc(s.Nodes, func(n placement.Node) bool { return n.ID == node && n.AwaySince.IsZero() })
 }
 
-// want returns how many seats a group should have. An empty group keeps what it has, since its next queue is not known.
+// want returns how many slots a group should have. An empty group keeps what it has, since its next queue is not known.
 func (s Sight) want(i int, g *Group) int {
 	need, staying := s.Needs[i], 0
 	for _, n := range s.Nodes {
@@ -49,7 +49,7 @@ func (s Sight) want(i int, g *Group) int {
 	}
 	usual := 0
 	if i > 0 && need.Queues == 0 && g != nil {
-		usual = len(g.Seats)
+		usual = len(g.Slots)
 	} else if i == 0 { // the parking queue cannot be deleted, so its loss would need a recovery
 		usual = max(s.Table.Replicas, min(s.Table.Voters, 3))
 	} else if need.Queues == 0 || need.Default {
@@ -72,8 +72,8 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 		if dropping, ok := g.withoutLost(s); ok && !view.Paused {
 			c.Groups = append(c.Groups, dropping)
 		}
-		for _, seat := range g.Seats {
-			in.Replicas = append(in.Replicas, s.nodeOf(seat))
+		for _, slot := range g.Slots {
+			in.Replicas = append(in.Replicas, s.nodeOf(slot))
 		}
 		if m := g.Move; m != nil {
 			in.Move = placement.Move{Group: g.ID, From: s.nodeOf(m.From), To: s.nodeOf(m.To), Reason: m.Reason}
@@ -112,41 +112,41 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 	return c, err
 }
 
-func (s Sight) seat(node, version uint64) Seat {
+func (s Sight) slot(node, version uint64) Slot {
 	m, _ := s.Table.Member(node)
-	return Seat{node, m.Generation, replicaID(node, version)}
+	return Slot{node, m.Generation, replicaID(node, version)}
 }
 
 func (s Sight) found(id uint64, nodes []uint64) Group {
 	g := Group{ID: id, Version: 1, Founders: map[uint64]string{}}
 	for _, node := range nodes {
-		seat := s.seat(node, 1)
+		slot := s.slot(node, 1)
 		m, _ := s.Table.Member(node)
-		g.Seats = append(g.Seats, seat)
-		g.Founders[seat.Replica] = m.Name
+		g.Slots = append(g.Slots, slot)
+		g.Founders[slot.Replica] = m.Name
 	}
 	return g
 }
 
 func (g Group) moving(m placement.Move, s Sight) Group {
 	g = g.next()
-	g.Move = &Move{To: s.seat(m.To, g.Version), Reason: m.Reason, Since: s.Now.UnixMilli()}
-	for _, seat := range g.Seats {
-		if s.nodeOf(seat) == m.From {
-			g.Move.From = seat
+	g.Move = &Move{To: s.slot(m.To, g.Version), Reason: m.Reason, Since: s.Now.UnixMilli()}
+	for _, slot := range g.Slots {
+		if s.nodeOf(slot) == m.From {
+			g.Move.From = slot
 		}
 	}
 	return g
 }
 
-// withoutLost starts to remove a seat whose data is gone. That costs no redundancy, and comes before the replacement since the Raft
+// withoutLost starts to remove a slot whose data is gone. That costs no redundancy, and comes before the replacement since the Raft
 // library takes no second replica on the same node.
 func (g *Group) withoutLost(s Sight) (Group, bool) {
-	i := slices.IndexFunc(g.Seats, func(seat Seat) bool { return !seat.Live(s.Table) })
+	i := slices.IndexFunc(g.Slots, func(slot Slot) bool { return !slot.Live(s.Table) })
 	if i < 0 || g.Move != nil || !g.HasMajority(s.Table, s.up) {
 		return Group{}, false
 	}
-	return g.moving(placement.Move{From: s.nodeOf(g.Seats[i]), Reason: placement.Rebuild}, s), true
+	return g.moving(placement.Move{From: s.nodeOf(g.Slots[i]), Reason: placement.Rebuild}, s), true
 }
 
 // Holds returns for each member the number of groups that it stores. A group that has neither queues nor a majority does not count, so an
@@ -155,9 +155,9 @@ func (l *Layout) Holds(t *membership.Table, needs []engine.Need, up func(node ui
 	holds := map[uint64]int{}
 	for i, need := range needs {
 		if g := l.Group(need.Group); g != nil && (i == 0 || need.Queues > 0 || g.HasMajority(t, up)) {
-			for _, seat := range g.Occupied() {
-				if seat.Live(t) {
-					holds[seat.Node]++
+			for _, slot := range g.Occupied() {
+				if slot.Live(t) {
+					holds[slot.Node]++
 				}
 			}
 		}

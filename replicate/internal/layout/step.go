@@ -40,7 +40,7 @@ func (g *Group) Step(actual membership.Group, t *membership.Table, up func(node 
 	survives := func(without uint64) bool {
 		running := 0
 		for replica := range actual.Voters {
-			runs := func(s Seat) bool { return s.Is(replica) && s.Live(t) && up(s.Node) }
+			runs := func(s Slot) bool { return s.Is(replica) && s.Live(t) && up(s.Node) }
 			if replica != without && slices.ContainsFunc(g.Occupied(), runs) {
 				running++
 			}
@@ -72,11 +72,11 @@ func (g *Group) Step(actual membership.Group, t *membership.Table, up func(node 
 }
 
 // stray reports whether a replica is left over from before the cluster was rebalanced: that of a spare, or one whose data is lost. No such
-// id gets a seat later, so an outdated layout is evidence enough.
+// id gets a slot later, so an outdated layout is evidence enough.
 func (g *Group) stray(replica uint64, t *membership.Table) bool {
 	owner := uint64(uint32(replica))
 	if i := slices.IndexFunc(t.Members, func(m membership.Member) bool { return m.Owns(replica) }); i >= 0 {
 		owner = t.Members[i].Node
 	}
-	return IssuedAt(owner, replica) == 0 && !slices.ContainsFunc(g.Occupied(), func(s Seat) bool { return s.Is(replica) })
+	return IssuedAt(owner, replica) == 0 && !slices.ContainsFunc(g.Occupied(), func(s Slot) bool { return s.Is(replica) })
 }

@@ -56,16 +56,16 @@ func (b *Balancer) HandOver() {
 
 // survey returns the state of each log, followed by that of the groups which only other nodes store.
 func (b *Balancer) survey(logs []*group.Log) []group.View {
-	seats := make([]group.View, len(logs))
+	views := make([]group.View, len(logs))
 	for i, l := range logs {
-		seats[i] = l.View()
+		views[i] = l.View()
 	}
 	for _, g := range b.env.Cluster.Layout().All() {
 		if led := b.env.Cluster.LedGroup(g.ID); led.Leader != 0 && b.env.Groups.Hosted(g.ID) == nil {
-			seats = append(seats, group.View{GroupID: g.ID, Leader: led.Leader, Load: led.Load, Stays: true})
+			views = append(views, group.View{GroupID: g.ID, Leader: led.Leader, Load: led.Load, Stays: true})
 		}
 	}
-	return seats
+	return views
 }
 
 // measure ends a round for all groups.
@@ -120,24 +120,24 @@ func (b *Balancer) nextToTake() (*group.Log, uint64) {
 	logs := slices.DeleteFunc(b.env.Groups.AllHosted(), func(l *group.Log) bool { return l.Proxied() || b.env.Cluster.Stalled(l.ID()) })
 	var sets [][]uint64
 	if len(logs) > 0 && logs[0].ID() == 1 {
-		if catalogue, ok := logs[0].Machine().(antiAffinity); ok {
-			sets = catalogue.Apart()
+		if metadata, ok := logs[0].Machine().(antiAffinity); ok {
+			sets = metadata.Apart()
 		}
 	}
-	for seats := b.survey(logs); !b.env.Groups.IsLeaving(); {
-		groupID := choose(b.env.NodeID, seats, sets...)
-		i := slices.IndexFunc(seats, func(s group.View) bool { return s.GroupID == groupID })
+	for views := b.survey(logs); !b.env.Groups.IsLeaving(); {
+		groupID := choose(b.env.NodeID, views, sets...)
+		i := slices.IndexFunc(views, func(s group.View) bool { return s.GroupID == groupID })
 		if i < 0 {
 			break
 		}
-		if leader, term := logs[i].LedBy(); leader == seats[i].Leader {
+		if leader, term := logs[i].LedBy(); leader == views[i].Leader {
 			return logs[i], term
 		}
-		seats[i].Stays = true
+		views[i].Stays = true
 	}
 	return nil, 0
 }
 
-// antiAffinity is what the machine of the metadata group may have: sets of groups that should be led by different nodes. Those are the Raft groups
-// of a queue with Shards.
+// antiAffinity is what the machine of the metadata group may have: sets of groups that should be led by different nodes. Those are the Raft
+// groups of a queue with Shards.
 type antiAffinity interface{ Apart() [][]uint64 }

@@ -26,7 +26,7 @@ type orphan struct {
 type ballot struct {
 	term      uint64
 	refused   bool // it has seen a candidate of that term, and has voted for nobody
-	unapplied bool // committed entries wait to be applied, so the library drops TimeoutNow
+	unapplied bool // committed entries wait to be applied, so Dragonboat drops TimeoutNow
 }
 
 // leaderLives reports whether the process that was taken for lost answers again, or one that cannot be told from it.
@@ -37,7 +37,9 @@ func (o *orphan) leaderLives(v peers.View) bool {
 
 // reportIn returns the report on the same group and term as g from a hello.
 func reportIn(h *peers.Hello, g peers.LostGroup) (peers.LostGroup, bool) {
-	i, ok := slices.BinarySearchFunc(h.Loss.Groups, g.Shard, func(g peers.LostGroup, groupID uint64) int { return cmp.Compare(g.Shard, groupID) })
+	i, ok := slices.BinarySearchFunc(h.Loss.Groups, g.Group, func(g peers.LostGroup, groupID uint64) int {
+		return cmp.Compare(g.Group, groupID)
+	})
 	if !ok || h.Loss.Groups[i].Term != g.Term {
 		return peers.LostGroup{}, false
 	}
@@ -68,7 +70,7 @@ func (o *orphan) place(self uint64, rtt time.Duration, voters map[uint64]string,
 			o.agreed = now
 		}
 		if !missing || now.Sub(o.agreed) >= rtt {
-			rank = slices.Index(ranking(voters, o.leader, o.Shard, reports), self)
+			rank = slices.Index(ranking(voters, o.leader, o.Group, reports), self)
 		}
 	}
 	if rank != o.rank {
@@ -84,7 +86,7 @@ func (o *orphan) place(self uint64, rtt time.Duration, voters map[uint64]string,
 func ranking(members map[uint64]string, leader, groupID uint64, reports map[uint64]peers.LostGroup) []uint64 {
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(node uint64) bool { return node == leader })
 	first := groupID % uint64(max(len(nodes), 1))
-	nodes = slices.DeleteFunc(slices.Concat(nodes[first:], nodes[:first]), func(node uint64) bool { return reports[node].Shard == 0 })
+	nodes = slices.DeleteFunc(slices.Concat(nodes[first:], nodes[:first]), func(node uint64) bool { return reports[node].Group == 0 })
 	slices.SortStableFunc(nodes, func(x, y uint64) int {
 		a, b := reports[x], reports[y]
 		switch {

@@ -16,10 +16,10 @@ func weightOf(s group.View) float64 {
 }
 
 // tally returns how many groups each node leads, and their weight.
-func tally(seats []group.View) (count map[uint64]int, weight map[uint64]float64) {
+func tally(views []group.View) (count map[uint64]int, weight map[uint64]float64) {
 	count = map[uint64]int{}
 	weight = map[uint64]float64{}
-	for _, s := range seats {
+	for _, s := range views {
 		count[s.Leader]++
 		weight[s.Leader] += weightOf(s)
 	}
@@ -28,9 +28,9 @@ func tally(seats []group.View) (count map[uint64]int, weight map[uint64]float64)
 
 // crowding returns for groups of the sets how a move to the node self would change the sum, over all sets and nodes, of the squares of what
 // a node leads of a set. It is given in halves.
-func crowding(self uint64, seats []group.View, sets [][]uint64) map[uint64]int {
+func crowding(self uint64, views []group.View, sets [][]uint64) map[uint64]int {
 	leaders, change := map[uint64]uint64{}, map[uint64]int{}
-	for _, s := range seats {
+	for _, s := range views {
 		leaders[s.GroupID] = s.Leader
 	}
 	for _, set := range sets {
@@ -51,14 +51,14 @@ func crowding(self uint64, seats []group.View, sets [][]uint64) map[uint64]int {
 // A move for load lowers the sum of the squares of the nodes' weights. A move for a set does not raise that, and lowers the sum of
 // crowding. A move for numbers raises neither, and lowers the sum of the squares of the nodes' counts. So under a steady load the moves
 // come to an end.
-func choose(self uint64, seats []group.View, sets ...[]uint64) uint64 {
-	if slices.ContainsFunc(seats, func(s group.View) bool { return s.Lags || s.Leader == 0 }) {
+func choose(self uint64, views []group.View, sets ...[]uint64) uint64 {
+	if slices.ContainsFunc(views, func(s group.View) bool { return s.Lags || s.Leader == 0 }) {
 		return 0
 	}
-	count, weight := tally(seats)
-	crowds := crowding(self, seats, sets)
+	count, weight := tally(views)
+	crowds := crowding(self, views, sets)
 	var forLoad, forCount []group.View
-	for _, s := range seats {
+	for _, s := range views {
 		switch after := weight[self] + weightOf(s); {
 		case s.Stays || s.Leader == self:
 		case weightOf(s) > 0 && after <= loadShare*weight[s.Leader]:
@@ -81,10 +81,11 @@ func choose(self uint64, seats []group.View, sets ...[]uint64) uint64 {
 }
 
 // successors returns for each group that the node self leads which of the other voters should get it.
-func successors(self uint64, othersIn func(groupID uint64) []uint64, seats []group.View) map[uint64]uint64 {
-	count, weight := tally(seats)
+func successors(self uint64, othersIn func(groupID uint64) []uint64, views []group.View) map[uint64]uint64 {
+	count, weight := tally(views)
 	next := map[uint64]uint64{}
-	for _, s := range slices.SortedStableFunc(slices.Values(seats), func(a, b group.View) int { return cmp.Compare(weightOf(b), weightOf(a)) }) {
+	busiestFirst := func(a, b group.View) int { return cmp.Compare(weightOf(b), weightOf(a)) }
+	for _, s := range slices.SortedStableFunc(slices.Values(views), busiestFirst) {
 		if s.Leader != self {
 			continue
 		}

@@ -78,7 +78,7 @@ func NewFailover(env FailoverEnv) *Failover {
 	return &Failover{env: env, starts: map[uint64]uint64{}, orphans: map[uint64]*orphan{}}
 }
 
-// peers.LossReport returns the section of a hello that lists the groups whose leader this node has lost.
+// LossReport returns the section of a hello that lists the groups whose leader this node has lost.
 func (f *Failover) LossReport() peers.LossReport {
 	if r := f.report.Load(); r != nil {
 		return *r
@@ -157,8 +157,8 @@ func (f *Failover) reportLosses(groups []peers.LostGroup) {
 	}
 }
 
-// lost reports whether a process of a member has ended, and returns its peers.Hello.Start. A restart is reported once. A refused hello proves
-// nothing, since it may come from a clone.
+// lost reports whether a process of a member has ended, and returns its peers.Hello.Start. A restart is reported once. A refused hello
+// proves nothing, since it may come from a clone.
 func (f *Failover) lost(v peers.View) (start uint64, lost bool) {
 	start = f.starts[v.Node]
 	if h := v.AcceptedHello(); h != nil {
@@ -177,19 +177,20 @@ func (f *Failover) adoptOrphans(node, start uint64) {
 		if leader != node || f.orphans[l.ID()] != nil || !f.env.Cluster.VotesIn(l.ID(), f.env.NodeID) {
 			continue
 		}
-		g := peers.LostGroup{Shard: l.ID(), Term: term, Passes: unfit || l.Lag() > group.MaxLag || l.IsRestoring()}
+		g := peers.LostGroup{Group: l.ID(), Term: term, Passes: unfit || l.Lag() > group.MaxLag || l.IsRestoring()}
 		g.LastTerm, g.LastIndex = l.LastEntry()
 		f.orphans[l.ID()] = &orphan{LostGroup: g, leader: node, start: start, rank: -1}
 	}
 }
 
-// ballot returns the state of a replica. The library's own log store does not show the vote and the commit index.
+// ballot returns the state of a replica. Dragonboat's Pebble store does not show the vote and the commit index.
 func (f *Failover) ballot(groupID uint64) ballot {
 	var stored raftio.RaftState
 	if f.env.Host.LogStore() != nil {
-		stored, _ = f.env.Host.LogStore().ReadRaftState(groupID, f.env.Cluster.ReplicaID(groupID), 0) // an error means that nothing is stored
+		// An error means that nothing is stored.
+		stored, _ = f.env.Host.LogStore().ReadRaftState(groupID, f.env.Cluster.ReplicaID(groupID), 0)
 	}
-	_, term, known, err := f.env.Host.LeaderOf(groupID) // second, since the library shows a new leader before it stores the term
+	_, term, known, err := f.env.Host.LeaderOf(groupID) // second, since Dragonboat shows a new leader before it stores the term
 	l := f.env.Group(groupID)
 	if err != nil || l == nil {
 		return ballot{}
@@ -203,7 +204,7 @@ func (f *Failover) ballot(groupID uint64) ballot {
 // Campaign makes the replica start an election, if it is still a follower in that term and has applied all committed entries. from is
 // another member, which stands in as the sender.
 func (f *Failover) Campaign(groupID, from, term uint64) {
-	if term == 0 { // the library would take the message in any term
+	if term == 0 { // Dragonboat would take the message in any term
 		return
 	}
 	f.env.Inject([]pb.Message{{Type: pb.TimeoutNow, ShardID: groupID, From: from, To: f.env.Cluster.ReplicaID(groupID), Term: term}})

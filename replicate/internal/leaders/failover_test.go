@@ -60,7 +60,7 @@ func (g survivorGroup) LedBy() (leader, term uint64) {
 	return leader, term
 }
 
-// save stores a Raft state for shard 1.
+// save stores a Raft state for group 1.
 func (s *survivor) save(state pb.State) {
 	testkit.Must(s.store.SaveRaftState([]pb.Update{{ShardID: 1, ReplicaID: s.env.NodeID, State: state}}, 1))
 }
@@ -116,7 +116,7 @@ func (c *survivors) see(leader peers.View, nodes ...uint64) {
 	}
 }
 
-// run lets time pass and the nodes exchange their reports. It returns the shards that each node has campaigned for.
+// run lets time pass and the nodes exchange their reports. It returns the groups that each node has campaigned for.
 func (c *survivors) run(d time.Duration) map[uint64][]uint64 {
 	c.now = c.now.Add(d)
 	for range 3 {
@@ -233,7 +233,7 @@ func TestManyGroupsAreReportedInTurn(t *testing.T) {
 				elected[groupID] = node
 			}
 		}
-		largest := peers.LostGroup{Shard: maxGroups, Term: 1 << 63, LastTerm: 1 << 63, LastIndex: 1 << 63, Passes: true}
+		largest := peers.LostGroup{Group: maxGroups, Term: 1 << 63, LastTerm: 1 << 63, LastIndex: 1 << 63, Passes: true}
 		h := peers.Hello{Loss: c.all[2].LossReport()}
 		h.Loss.Groups = slices.Repeat([]peers.LostGroup{largest}, len(h.Loss.Groups))
 		if size := len(h.Encode()); size > peers.MaxHelloBytes/2 {

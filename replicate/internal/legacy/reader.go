@@ -14,13 +14,13 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Reader reads the library's own log store, which directories of d38068a have. The library cannot open it without writing.
+// Reader reads Dragonboat's Pebble store, which directories of d38068a have. Dragonboat cannot open it without writing.
 type Reader struct {
 	*pebble.DB
 	home string // the folder of the deployment
 }
 
-// The first two bytes of a key. Two zeros follow, then shard, replica and perhaps an index, all big endian.
+// The first two bytes of a key. Two zeros follow, then group, replica and perhaps an index, all big endian.
 const (
 	pebbleEntry     = 1
 	pebbleState     = 2
@@ -35,6 +35,7 @@ type unlockedFS struct{ pebblefs.FS }
 // Lock implements the FS of Pebble.
 func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
+// OpenReader opens the Pebble store in the folder of a deployment. The caller must close it.
 func OpenReader(home string) (Reader, error) {
 	opts := &pebble.Options{ReadOnly: true, Logger: quietPebble{}, FS: unlockedFS{pebblefs.Default}}
 	db, err := pebble.Open(filepath.Join(home, storeFolder), opts)

@@ -15,9 +15,9 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/crash"
 )
 
-// The library's own log store, which directories of the first releases have, holds the absolute path of each snapshot. After a change of
-// the host name or the mount path the node could not send its snapshots to others. The library has no call to correct the paths, so this
-// file edits the Pebble database while the library is not running.
+// Dragonboat's Pebble store, which directories of the first releases have, holds the absolute path of each snapshot. After a change of
+// the host name or the mount path the node could not send its snapshots to others. Dragonboat has no call to correct the paths, so this
+// file edits the Pebble database while Dragonboat is not running.
 
 const storeFolder = "logdb-0"
 
@@ -25,7 +25,7 @@ const storeFolder = "logdb-0"
 var snapshotKeys = pebble.IterOptions{LowerBound: []byte{5, 5}, UpperBound: []byte{5, 6}}
 
 // HasStalePaths reports whether the log store in a deployment's folder has paths that are not below home. If the store cannot be opened,
-// the library reports that.
+// Dragonboat reports that.
 func HasStalePaths(deployment, home string) bool {
 	if _, err := os.Stat(filepath.Join(deployment, storeFolder)); errors.Is(err, fs.ErrNotExist) {
 		return false

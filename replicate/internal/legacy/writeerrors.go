@@ -6,12 +6,12 @@ import (
 	"github.com/cockroachdb/pebble/vfs"
 )
 
-// guardedFS is the file system under the log store of the Raft library. It ends the process after a failed write or sync below
-// the directory of a node, since it is not known what the log holds then. The library means to do that itself, but its log
+// guardedFS is the file system under Dragonboat's Pebble store. It ends the process after a failed write or sync below
+// the directory of a node, since it is not known what the log holds then. Dragonboat means to do that itself, but its log
 // store does not notice each such error: after one for want of space it waits for ever, in the middle of a record. All
 // groups of the node wait with it, and their replicas go on as if they led.
 //
-// The library accepts no other file system for this store. So disk takes the place of the default one, and leaves all
+// Dragonboat accepts no other file system for this store. So disk takes the place of the default one, and leaves all
 // other directories as they are.
 type guardedFS struct {
 	vfs.FS

@@ -22,8 +22,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// Coordinator is the coordinator. While its node leads the metadata group, it brings every Raft group in line with the member table, and then
-// commits the table's next version. It keeps no state that a successor would need, so a new leader just goes on. Two nodes that both
+// Coordinator is the coordinator. While its node leads the metadata group, it brings every Raft group in line with the member table, and
+// then commits the table's next version. It keeps no state that a successor would need, so a new leader just goes on. Two nodes that both
 // believe that they lead do no harm: the table changes by compare-and-swap, and so does the membership of a group.
 //
 // Its methods may be called concurrently.
@@ -66,7 +66,7 @@ type CoordinatorEnv struct {
 // Planner decides where the replicas of a placed cluster are. The coordinator calls it on its own goroutine.
 type Planner interface {
 	// Plan changes the layout if that is due.
-	Plan(ctx context.Context, table *membership.Table, seen membership.Sight, patience membership.Patience)
+	Plan(ctx context.Context, table *membership.Table, seen membership.Sight, timeouts membership.Patience)
 
 	// Reset is called while the node does not lead the metadata group.
 	Reset()
@@ -142,8 +142,8 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Sight) (bus
 	groups := []uint64{}
 	if table.Replicas != 0 {
 		c.env.Planner.Plan(ctx, table, seen, c.timeouts)
-	} else if catalogue, ok := first.Machine().(engine.Catalogue); ok {
-		groups = catalogue.Shards()
+	} else if metadata, ok := first.Machine().(engine.Catalogue); ok {
+		groups = metadata.Shards()
 	}
 	left := c.alignGroups(ctx, table, groups, seen, true)
 	// A member stays in the metadata group until it has left all others, since that group tells it which they are.
@@ -220,8 +220,8 @@ func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupI
 	ctx, cancel := context.WithTimeout(ctx, c.env.Timing.Request())
 	defer cancel()
 	if l := c.env.Groups.Hosted(groupID); l != nil { // a request that went to an earlier leader is never answered
-		reign := l.TermContext()
-		defer context.AfterFunc(reign, cancel)()
+		termCtx := l.TermContext()
+		defer context.AfterFunc(termCtx, cancel)()
 	}
 	for {
 		actual, err := c.env.Host.NodeHost().SyncGetShardMembership(ctx, groupID)

@@ -151,7 +151,8 @@ func (d *Departure) FollowTable() {
 		}
 		close(d.removed)
 	}
-	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.ReplicaID(1)) < m.Generation { // a request that was given up has taken effect after all
+	// A request that was given up has taken effect after all.
+	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.ReplicaID(1)) < m.Generation {
 		d.env.Identity.Consult(func(rules *identity.Node) { rules.Forget(0) })
 	}
 	if (!member || m.Role == membership.Removing) && !d.env.Stopper.Stopped() && d.draining.CompareAndSwap(false, true) {
@@ -163,7 +164,8 @@ func (d *Departure) FollowTable() {
 func (d *Departure) drain() {
 	defer close(d.done)
 	// After a restart the replicas may be needed to remove themselves, so the broker gets a moment to open them.
-	for limit := time.Now().Add(2 * d.env.Timing.Request()); time.Now().Before(limit) && !d.mayDrain() && d.env.Stopper.Sleep(d.env.Timing.RTT); {
+	limit := time.Now().Add(2 * d.env.Timing.Request())
+	for time.Now().Before(limit) && !d.mayDrain() && d.env.Stopper.Sleep(d.env.Timing.RTT) {
 		continue
 	}
 	d.mu.Lock()

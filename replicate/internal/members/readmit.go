@@ -41,7 +41,7 @@ func (a *Admitter) beginAdmission(ctx context.Context, node uint64) (_ context.C
 	}
 }
 
-// Admit puts a new replica of a node in the place of the old one, in all groups. It sets other.joined.
+// Admit puts a new replica of a node in the place of the old one, in all groups. It sets other.Joined.
 func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	first := a.env.Groups.Hosted(1)
 	if first == nil || !a.Admits() || !a.env.Stopper.BeginCall() {
@@ -137,5 +137,6 @@ func (a *Admitter) swapStep(ctx context.Context, groupID uint64, other *datadir.
 			return false, a.env.Host.NodeHost().SyncRequestDeleteReplica(ctx, groupID, id, m.ConfigChangeID)
 		}
 	}
-	return false, a.env.Host.NodeHost().SyncRequestAddReplica(ctx, groupID, other.Replica, a.env.Cluster.RaftAddresses()[other.Node], m.ConfigChangeID)
+	address := a.env.Cluster.RaftAddresses()[other.Node]
+	return false, a.env.Host.NodeHost().SyncRequestAddReplica(ctx, groupID, other.Replica, address, m.ConfigChangeID)
 }

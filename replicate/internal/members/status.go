@@ -22,7 +22,8 @@ func (c *Coordinator) Sight() membership.Sight {
 	}
 	for _, m := range all.All() {
 		s := membership.Status{
-			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect, Zone: m.Zone,
+			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
+			Zone: m.Zone,
 		}
 		// Something else that answers at its address is no sign of life.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
@@ -41,7 +42,8 @@ func (c *Coordinator) Sight() membership.Sight {
 // countHolds sets Status.Holds of the members that could be removed. The others are not counted, since that reads all queues.
 func (c *Coordinator) countHolds(seen membership.Sight) {
 	table := c.env.Cluster.Table()
-	if !c.env.Cluster.Placed() || !slices.ContainsFunc(table.Members, func(m membership.Member) bool { return m.Leaving || !seen[m.Node].Up }) {
+	removable := func(m membership.Member) bool { return m.Leaving || !seen[m.Node].Up }
+	if !c.env.Cluster.Placed() || !slices.ContainsFunc(table.Members, removable) {
 		return
 	}
 	for node, holds := range c.env.Cluster.Layout().Holds(table, c.env.Groups.Needs(), func(node uint64) bool { return seen[node].Up }) {

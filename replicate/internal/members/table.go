@@ -30,7 +30,7 @@ type Tables struct {
 	mu  sync.Mutex // held while the table changes; taken before the locks of the transport and of the identity tracker
 }
 
-// TablesEnv is what tables needs from its node.
+// TablesEnv is what Tables needs from its node.
 type TablesEnv struct {
 	NodeID    uint64
 	Joins     bool // the node finds its cluster by Config.Join
@@ -120,6 +120,7 @@ func (t *Tables) logChanges(before, now *membership.Table) {
 	}
 }
 
+// ErrNoBroker says that the node cannot reach the metadata group, because no broker has opened it.
 var ErrNoBroker = errors.New("its broker is not open")
 
 // Committed returns the table that the metadata group has committed last. It is nil while the members are fixed.

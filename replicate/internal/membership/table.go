@@ -34,7 +34,7 @@ const (
 // Member is one node in a Table.
 type Member struct {
 	Node    uint64
-	Name    string // by which the Raft library knows it; it never changes
+	Name    string // by which Dragonboat knows it; it never changes
 	Address string // where it was last reached
 	Role    Role   `json:",omitempty"`
 	Zone    string `json:",omitempty"` // that it last announced; only with Table.Replicas
@@ -231,7 +231,7 @@ func (t *Table) Renew(node, ticket uint64) (*Table, error) {
 	return t.with(m), nil
 }
 
-// WithVoters sets how many members should vote. Nobody is demoted for it, since the Raft library cannot do that.
+// WithVoters sets how many members should vote. Nobody is demoted for it, since Dragonboat cannot do that.
 func (t *Table) WithVoters(voters int) *Table {
 	if voters == t.Voters {
 		return t

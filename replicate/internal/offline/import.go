@@ -23,7 +23,7 @@ import (
 // Import and Restore take these steps. Each is durable before the next begins.
 //
 //  1. Create IMPORTING in Config.Dir. Start refuses a directory with that file.
-//  2. Delete what an earlier call has left, and write the data of the node (importfill.go).
+//  2. Delete what an earlier call has left, and write the data of the node (importgroups.go).
 //  3. Import only: retire the source (importsource.go), with a note of what IMPORTING says.
 //  4. Rename IMPORTING to IMPORTED.
 //
@@ -31,7 +31,7 @@ import (
 // step 4 left. Any other call starts over, since the source may have run in between.
 const (
 	importedFile   = "IMPORTED"    // one line that identifies the import or the archive
-	importLock     = "import+lock" // the Raft library needs LOCK for itself
+	importLock     = "import+lock" // Dragonboat needs LOCK for itself
 	UnpackedFolder = "import+backup"
 )
 
@@ -223,7 +223,8 @@ func (im *importer) mark(id string) error {
 // clear deletes what step 2 writes.
 func (im *importer) clear() error {
 	folder, empty, err := datadir.HostFolders(im.to.Dir, im.host)
-	ours := append(empty, folder, UnpackedFolder, datadir.LogFolder, datadir.DragonboatFile, datadir.IdentityFile, datadir.AddressesFile, datadir.FeaturesFile)
+	ours := append(empty, folder, UnpackedFolder, datadir.LogFolder, datadir.DragonboatFile, datadir.IdentityFile, datadir.AddressesFile,
+		datadir.FeaturesFile)
 	entries, unlisted := os.ReadDir(im.to.Dir)
 	for _, e := range entries {
 		name := strings.TrimSuffix(e.Name(), ".tmp")

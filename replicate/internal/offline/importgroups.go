@@ -35,7 +35,7 @@ import (
 // So a node that joins later gets the state in the usual way, and no new format is needed.
 //
 // A Ref names a Raft entry, so the snapshot's index must be above those of its packs. The group therefore gets an empty entry for each
-// pack. The Raft library applies those and writes the snapshot, whose file format is its own. Then the entries are removed.
+// pack. Dragonboat applies those and writes the snapshot, whose file format is its own. Then the entries are removed.
 
 // firstPack is the index of the first pack. The entry before it adds the only member.
 const firstPack = 2
@@ -92,7 +92,7 @@ func (im *importer) fill(source string) error {
 	return importError(cmp.Or(store.Close(), im.writeIdentity(from.Pieces[0].Machine)))
 }
 
-// needRoom fails unless so many bytes fit beside Config.MinFreeDisk. The Raft library would end the process on a full disk.
+// needRoom fails unless so many bytes fit beside Config.MinFreeDisk. Dragonboat would end the process on a full disk.
 func (im *importer) needRoom(bytes int64) error {
 	keep := max(cmp.Or(im.to.MinFreeDisk, diskspace.DefaultMinFree), storage.DefaultSegmentBytes)
 	if free, err := im.to.FreeSpace(im.to.Dir); err == nil && free-keep < bytes {
@@ -156,7 +156,7 @@ func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
 	return nil
 }
 
-// saveGroups runs the Raft library without a network, to write the first snapshot of each group. That closes store.
+// saveGroups runs Dragonboat without a network, to write the first snapshot of each group. That closes store.
 func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) (err error) {
 	const rtt = 2 * time.Millisecond // a replica takes a tick to start
 	hc := rafthost.HostConfig(im.to.ClusterName, im.to.Dir, im.to.Address, rtt)
@@ -215,9 +215,9 @@ func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g
 	return importError(cmp.Or(host.StopShard(g.Group), store.RemoveEntriesTo(id.ShardID, id.ReplicaID, index)))
 }
 
-// firstSnapshot has the library save a snapshot, and returns its index. The library runs it behind the entries that it is applying.
+// firstSnapshot has Dragonboat save a snapshot, and returns its index. Dragonboat runs it behind the entries that it is applying.
 func firstSnapshot(ctx context.Context, host *dragonboat.NodeHost, group uint64) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, 24*time.Hour) // the library wants a deadline
+	ctx, cancel := context.WithTimeout(ctx, 24*time.Hour) // Dragonboat wants a deadline
 	defer cancel()
 	for {
 		index, err := host.SyncRequestSnapshot(ctx, group, dragonboat.DefaultSnapshotOption)
@@ -227,7 +227,7 @@ func firstSnapshot(ctx context.Context, host *dragonboat.NodeHost, group uint64)
 	}
 }
 
-// saveEntries stores a committed log up to last. The library passes only the last entry to the state machine.
+// saveEntries stores a committed log up to last. Dragonboat passes only the last entry to the state machine.
 func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last uint64) error {
 	const step = 4096
 	for from := uint64(1); from <= last; from += step {
@@ -267,7 +267,7 @@ func (im *importer) writeIdentity(metadata *machine.Machine) error {
 	defer file.Close()
 	return cmp.Or(
 		datadir.WriteFeatures(im.to.Dir, required),
-		datadir.Addresses{Library: map[uint64]string{im.to.NodeID: im.to.Address}}.Write(im.to.Dir),
+		datadir.Addresses{RaftAddresses: map[uint64]string{im.to.NodeID: im.to.Address}}.Write(im.to.Dir),
 		file.Write(identity.First(im.to.NodeID, false, true, randid.New)),
 	)
 }
@@ -289,7 +289,7 @@ func (s *firstState) SaveSnapshot(_ any, w io.Writer, _ sm.ISnapshotFileCollecti
 	s.offer()
 	if err := fsm.WriteFirstSnapshot(w, s.state, stop); err != nil {
 		s.failed <- err
-		return sm.ErrSnapshotAborted // at any other error the library ends the process
+		return sm.ErrSnapshotAborted // at any other error Dragonboat ends the process
 	}
 	return nil
 }

@@ -48,14 +48,17 @@ func lockSource(dir string) (io.Closer, error) {
 	case errors.Is(err, storage.ErrLocked):
 		return nil, fmt.Errorf("%w; stop the single process first", datadir.StoreError(err))
 	case err != nil:
-		return nil, fmt.Errorf("%w; Import must be able to write to the directory, so import a copy if it is read-only", datadir.StoreError(err))
+		return nil, fmt.Errorf("%w; Import must be able to write to the directory, so import a copy if it is read-only",
+			datadir.StoreError(err))
 	}
 	return lock, nil
 }
 
 // retiredFor reports whether an import has retired dir, and returns the note that it left.
 func retiredFor(dir string) (note string, retired bool) {
-	return string(datadir.FileHead(filepath.Join(dir, importedFile))), string(datadir.FileHead(filepath.Join(dir, datadir.LogFormatFile))) == retiredFormat
+	note = string(datadir.FileHead(filepath.Join(dir, importedFile)))
+	format := string(datadir.FileHead(filepath.Join(dir, datadir.LogFormatFile)))
+	return note, format == retiredFormat
 }
 
 // retire takes effect with its last step, which is atomic.

@@ -75,7 +75,8 @@ func CheckOutside(target string, dirs []string) error {
 	for below := ""; err == nil && target != "" && path != below; below, path = path, filepath.Dir(path) {
 		for _, dir := range dirs {
 			if datadir.SameFile(dir, path) {
-				return engine.Invalid("Config.Dir", "is in the surviving directory %s; give the new node an empty directory of its own", dir)
+				return engine.Invalid("Config.Dir", "is in the surviving directory %s; give the new node an empty directory of its own",
+					dir)
 			}
 		}
 	}

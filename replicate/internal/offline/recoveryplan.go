@@ -264,8 +264,8 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 	return true, nil
 }
 
-// inLayout reports whether the layout, if there is one, has the replica of a copy. Replicas that have moved away may still name each other as
-// the voters.
+// inLayout reports whether the layout, if there is one, has the replica of a copy. Replicas that have moved away may still name each other
+// as the voters.
 func (s *dirSet) inLayout(c *groupCopy) bool {
 	if len(s.groups) == 0 {
 		return true
@@ -274,7 +274,7 @@ func (s *dirSet) inLayout(c *groupCopy) bool {
 	metadata.Lock()
 	g := metadata.LayoutLocked().Group(c.id.ShardID)
 	metadata.Unlock()
-	return g == nil || slices.ContainsFunc(g.Occupied(), func(seat layout.Seat) bool { return seat.Is(c.id.ReplicaID) })
+	return g == nil || slices.ContainsFunc(g.Occupied(), func(slot layout.Slot) bool { return slot.Is(c.id.ReplicaID) })
 }
 
 // count lists the queues, and takes the messages out of them that no copy can read.

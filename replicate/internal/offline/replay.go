@@ -171,7 +171,7 @@ func (c *groupCopy) entry(index uint64) (pb.Entry, error) {
 	return found[0], nil
 }
 
-// apply does with an entry what the library does.
+// apply does with an entry what Dragonboat does.
 func (c *groupCopy) apply(e pb.Entry) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // the checksum was right, so this is how a node stops at what it does not know
@@ -194,7 +194,7 @@ func (c *groupCopy) apply(e pb.Entry) (err error) {
 	return err
 }
 
-// changeMembers follows the voters. Like the library it ignores a change that was made for other members than the present ones.
+// changeMembers follows the voters. Like Dragonboat it ignores a change that was made for other members than the present ones.
 func (c *groupCopy) changeMembers(change pb.ConfigChange) {
 	_, votes := c.voters[change.ReplicaID]
 	switch {

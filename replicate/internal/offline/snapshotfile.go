@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// The Raft library wraps a snapshot in a file that only its internal packages read, and they panic at a wrong checksum:
+// Dragonboat wraps a snapshot in a file that only its internal packages read, and they panic at a wrong checksum:
 //
 //	header    1024 bytes, which say that nothing is compressed
 //	blocks    each up to 2 MiB, and their CRC-32, big endian. The first 16 bytes say that there are no client sessions.

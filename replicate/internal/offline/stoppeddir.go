@@ -48,7 +48,7 @@ type stoppedDir struct {
 	founders   map[uint64]string // the members that the metadata group began with; nil: unknown
 
 	logs     storedLogs
-	store    *raftlog.Store // logs, unless the directory has the log store of the library
+	store    *raftlog.Store // logs, unless the directory has Dragonboat's Pebble store
 	cache    bodystore.Cache
 	replicas []raftio.NodeInfo
 	unsound  bool // a record of the log is corrupt, so bodies may be
@@ -102,7 +102,8 @@ func (d *stoppedDir) open(ctx context.Context) error {
 		return err
 	}
 	if !datadir.IsNodeDir(d.real) && !datadir.Exists(d.real, datadir.IdentityFile) {
-		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return datadir.CouldBeHost(e.Name()) && e.Name() != datadir.DragonboatLock }) {
+		foreign := func(e fs.DirEntry) bool { return datadir.CouldBeHost(e.Name()) && e.Name() != datadir.DragonboatLock }
+		if slices.ContainsFunc(entries, foreign) {
 			return fmt.Errorf("%w: it is not the directory of a node, which has %s or %s; give the path that was its Config.Dir",
 				bourse.ErrForeignDir, datadir.LogFolder, datadir.DragonboatFile)
 		}

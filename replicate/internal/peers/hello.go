@@ -2,6 +2,7 @@ package peers
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 
 	"github.com/boursemq/bourse/replicate/internal/identity"
@@ -12,15 +13,15 @@ import (
 // Hello is what a node tells another about itself: as the first frame of each connection, in the answer to that, and then several times
 // a second as a ping. It is encoded as JSON, so a release ignores the fields that it does not know.
 type Hello struct {
-	Cluster string            // Config.Cluster
-	Node    uint64            // Config.NodeID
-	Members map[uint64]string // Config.Members
-	Address string            // where the other members reach this node now
-	Start   uint64            // random, and different for each start of the node
-	To      uint64            // the member that it is meant for; 0 in the answer to a process that is no member
-	Seq     uint64            // grows with each hello of one start for that member
-	Moved   map[uint64]string `json:",omitempty"` // where it dials members, if not as Members says
-	Library map[uint64]string `json:",omitempty"` // see RaftAddresses; nil until its Raft host starts
+	Cluster       string            // Config.Cluster
+	Node          uint64            // Config.NodeID
+	Members       map[uint64]string // Config.Members
+	Address       string            // where the other members reach this node now
+	Start         uint64            // random, and different for each start of the node
+	To            uint64            // the member that it is meant for; 0 in the answer to a process that is no member
+	Seq           uint64            // grows with each hello of one start for that member
+	Moved         map[uint64]string `json:",omitempty"`        // where it dials members, if not as Members says
+	RaftAddresses map[uint64]string `json:"Library,omitempty"` // see RaftAddresses; nil until its Raft host starts
 
 	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
 	Table  *membership.Table `json:",omitempty"` // the newest that it has heard of
@@ -47,9 +48,10 @@ type Refusal struct {
 	Raised bool `json:"-"` // whoever has found the cause reports the problem too
 }
 
-// Held is the kind of a refusal that is no problem by itself: it is brief, or the roster reports its cause.
+// Held is the kind of a refusal that is no problem by itself: it is brief, or package fencing reports its cause.
 const Held problems.Kind = "held"
 
+// Encode returns the hello as JSON.
 func (h *Hello) Encode() []byte {
 	b, err := json.Marshal(h)
 	if err != nil {
@@ -66,18 +68,18 @@ type SpaceReport struct {
 
 	Room     int64    // bytes that the log can still take
 	Headroom int64    // bytes until it is full; may be negative
-	Lacking  []uint64 `json:",omitempty"` // the shards whose snapshots it had no space for
+	Lacking  []uint64 `json:",omitempty"` // the groups whose snapshots it had no space for
 }
 
 // LossReport is the section of a hello that lists the groups whose leader a node has lost.
 type LossReport struct {
-	Groups []LostGroup `json:",omitempty"` // by ascending shard
+	Groups []LostGroup `json:",omitempty"` // by ascending group
 }
 
 // LostGroup is one node's report on one group. Only Passes ever changes, so that all nodes arrive at the same ranking. The names are
 // short since a hello may list hundreds of them.
 type LostGroup struct {
-	Shard     uint64 `json:"s"`
+	Group     uint64 `json:"s"`
 	Term      uint64 `json:"t"` // of the lost leader
 	LastTerm  uint64 `json:"e"` // of the last entry in the log
 	LastIndex uint64 `json:"i"`
@@ -112,7 +114,7 @@ type TransferReport struct {
 
 // LedGroup is what a leader says about its group. The names are short since a hello may list hundreds of them.
 type LedGroup struct {
-	Shard uint64  `json:"s"`
+	Group uint64  `json:"s"`
 	Term  uint64  `json:"t"`
 	Index uint64  `json:"i,omitempty"` // of its last entry
 	Load  float64 `json:"l,omitempty"` // commands a second
@@ -123,7 +125,7 @@ type LedGroup struct {
 
 // Heartbeat says that a replica leads a group in a term. The names are short since a hello may list many of them.
 type Heartbeat struct {
-	Shard  uint64 `json:"s"`
+	Group  uint64 `json:"s"`
 	Term   uint64 `json:"t"`
 	Leader uint64 `json:"l"` // its replica id
 }
@@ -146,3 +148,13 @@ func ValidZone(zone string) bool {
 
 // MaxReportedGroups is the maximum number of groups in each list of a hello, which keeps the hello below MaxHelloBytes.
 const MaxReportedGroups = 256
+
+// Refuse returns a refusal in which each of the two nodes names the other as the cause.
+func Refuse(kind problems.Kind, format string, args ...any) *Refusal {
+	return RefuseAbout(kind, 0, format, args...)
+}
+
+// RefuseAbout returns a refusal that concerns one member, whichever node reports it.
+func RefuseAbout(kind problems.Kind, node uint64, format string, args ...any) *Refusal {
+	return &Refusal{Kind: kind, Node: node, Text: fmt.Sprintf(format, args...)}
+}

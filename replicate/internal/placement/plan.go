@@ -70,7 +70,7 @@ func (g *group) mayContinue(from, to *node) bool {
 	switch {
 	case to == nil:
 		return g.survivesRemoval(from)
-	case g.has(to): // the library cannot demote it, so giving up would leave a replica too many
+	case g.has(to): // Dragonboat cannot demote it, so giving up would leave a replica too many
 		return !g.majority || g.majorityWithout(from)
 	}
 	return g.majority && to.up && !to.departs

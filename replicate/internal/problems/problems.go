@@ -128,6 +128,7 @@ func (p *List) WithReported(self uint64) []engine.Problem {
 	})
 }
 
+// MaxTextBytes is the maximum length of the text of a problem, and maxKindBytes that of its kind.
 const (
 	MaxTextBytes = 1000
 	maxKindBytes = 32

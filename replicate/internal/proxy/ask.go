@@ -56,7 +56,7 @@ func (g *Client) askHost(ctx context.Context, verb byte, question []byte) ([]byt
 	}
 }
 
-// stillActive reports whether the log is still a guest. If it has become a host, its replica may be behind an answer that has just come.
+// stillActive reports whether the log is still a proxy. If it has become a host, its replica may be behind an answer that has just come.
 func (g *Client) stillActive() bool {
 	g.deliverMu.Lock()
 	defer g.deliverMu.Unlock()

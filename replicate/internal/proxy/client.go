@@ -118,7 +118,7 @@ func (g *Client) Leader() (node, term uint64) {
 // LastStream returns the stream of this node that the host knows, or 0.
 func (g *Client) LastStream() uint64 { return g.session.Load().state().stream }
 
-// clientSession is the relation of a guest to one host.
+// clientSession is the relation of a proxy to one host.
 type clientSession struct {
 	conn    *clientConn // fixed, as are all above mu
 	number  uint64
@@ -195,7 +195,7 @@ func (g *Client) Step(stream uint64, waiting, now time.Time) (leader, term uint6
 	return state.leader, state.term, again
 }
 
-// penalty returns for how long the host of a visit should be avoided; 0: it is fine.
+// penalty returns for how long the host of a session should be avoided; 0: it is fine.
 func (g *Client) penalty(v *clientSession, s hostState, waiting, now time.Time) time.Duration {
 	switch {
 	case v.ctx.Err() != nil:
@@ -215,7 +215,7 @@ func (g *Client) avoid(node uint64, until time.Time) {
 	g.avoided[node] = until
 }
 
-// chooseHost returns the node to visit, or 0 if none is up. The leader saves a hop, and otherwise the guest stays where it is.
+// chooseHost returns the node to use as the host, or 0 if none is up. The leader saves a hop, and otherwise the proxy stays where it is.
 func (g *Client) chooseHost(v *clientSession, s hostState, now time.Time) uint64 {
 	shunned, leader := g.avoided, s.leader
 	if led := g.env.Cluster.LedGroup(g.groupID); led.Term > s.term {
@@ -226,9 +226,9 @@ func (g *Client) chooseHost(v *clientSession, s hostState, now time.Time) uint64
 	}
 	var hosts []uint64
 	if placed := g.env.Cluster.GroupLayout(g.groupID); placed != nil {
-		for _, seat := range placed.Occupied() {
-			if seat.Node != g.env.NodeID && g.env.Peers.View(seat.Node).Exchanges() {
-				hosts = append(hosts, seat.Node)
+		for _, slot := range placed.Occupied() {
+			if slot.Node != g.env.NodeID && g.env.Peers.View(slot.Node).Exchanges() {
+				hosts = append(hosts, slot.Node)
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func (g *Client) chooseHost(v *clientSession, s hostState, now time.Time) uint64
 	return slices.MinFunc(hosts, func(a, b uint64) int { return shunned[a].Compare(shunned[b]) })
 }
 
-// openSession begins a visit, and returns it; nil: the node is closing.
+// openSession begins a session, and returns it; nil: the node is closing.
 func (g *Client) openSession(host uint64, session uint32, now time.Time) *clientSession {
 	g.EndSession()
 	p := g.conns.connTo(host)
@@ -260,7 +260,7 @@ func (g *Client) openSession(host uint64, session uint32, now time.Time) *client
 	return v
 }
 
-// EndSession ends the visit. On return nothing of it is being passed on.
+// EndSession ends the session. On return nothing of it is being passed on.
 func (g *Client) EndSession() {
 	if g.session.Load() == nil {
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// clientConn is the guest's end of the connection to a host.
+// clientConn is the proxy's end of the connection to a host.
 type clientConn struct {
 	all  *Pool
 	node uint64
@@ -110,8 +110,8 @@ func (p *clientConn) Closed() {
 
 var errHostGone = errors.New("the host does not answer")
 
-// ask sends a question and waits for the answer. The error is errHostGone if the passage or visit ends first, or that of ctx.
-func (p *clientConn) ask(ctx, visit context.Context, verb byte, groupID uint64, head, rest []byte) ([]byte, error) {
+// ask sends a question and waits for the answer. The error is errHostGone if the connection or the session ends first, or that of ctx.
+func (p *clientConn) ask(ctx, session context.Context, verb byte, groupID uint64, head, rest []byte) ([]byte, error) {
 	number, answer := randid.New(), make(chan message, 1)
 	p.mu.Lock()
 	p.questions[number] = answer
@@ -124,7 +124,7 @@ func (p *clientConn) ask(ctx, visit context.Context, verb byte, groupID uint64, 
 			return m.payload, nil
 		}
 		return nil, err
-	case <-visit.Done():
+	case <-session.Done():
 	case <-ctx.Done():
 		err = ctx.Err()
 	}

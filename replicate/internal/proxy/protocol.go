@@ -5,15 +5,15 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// A guest reaches a host over a passage: one connection for all groups, in which frames go both ways. A frameTunnel holds any number of
+// A proxy reaches a host over a connection: one connection for all groups, in which frames go both ways. A frameTunnel holds any number of
 // messages:
 //
 //	length of the rest, 4; verb, 1; group, varint; number, varint; payload
 //
-// The number identifies a visit or a question. A later release may add verbs, which an earlier one ignores.
+// The number identifies a session or a question. A later release may add verbs, which an earlier one ignores.
 const (
-	// From the guest.
-	verbOpen    = 1 // begins a visit, and ends the one before. Payload: session, stream, last sequence answered, commands seen
+	// From the proxy.
+	verbOpen    = 1 // begins a session, and ends the one before. Payload: session, stream, last sequence answered, commands seen
 	verbClose   = 2
 	verbBatch   = 3 // a Raft entry to propose
 	verbAsk     = 4 // commands seen, and a question for the machine
@@ -23,13 +23,13 @@ const (
 	// From the host.
 	verbUpdate   = 11 // see serverSession.appendUpdate
 	verbAnswer   = 12 // commands applied, and the answer of the machine
-	verbEnded    = 13 // the visit is over: the node is no host, or its state was replaced
+	verbEnded    = 13 // the session is over: the node is no host, or its state was replaced
 	verbNoAnswer = 14 // the node is no host
 
 	outboxBytes = 8 << 20 // waiting in an outbox make a host wait before it adds to it
 )
 
-// message is one message of a passage. The receiver may keep payload.
+// message is one message of a connection. The receiver may keep payload.
 type message struct {
 	verb            byte
 	groupID, number uint64

@@ -24,9 +24,9 @@ type Server struct {
 	mu       sync.Mutex // guards below; taken after fsm.Replica.mu, and held while an entry is proposed
 	sessions []*serverSession
 	held     bool     // for a handover
-	waiting  [][]byte // entries of guests meanwhile
+	waiting  [][]byte // entries of proxies meanwhile
 
-	leader, term uint64 // that the visitors were told; owned by run
+	leader, term uint64 // that the sessions were told; owned by run
 }
 
 // ServerLog is what a server needs from the log of its group.
@@ -68,14 +68,14 @@ func (h *Server) NoteGap(stream uint64, attempt uint32) {
 // ForgetAnswers drops all answers. The caller holds the replica's lock.
 func (h *Server) ForgetAnswers() { h.answers = nil }
 
-// recentAnswers has the answers to the last batches of a stream, by sequence modulo raftentry.MaxInFlight. Its node has all earlier ones, since it
-// has no more batches in flight.
+// recentAnswers has the answers to the last batches of a stream, by sequence modulo raftentry.MaxInFlight. Its node has all earlier ones,
+// since it has no more batches in flight.
 type recentAnswers [raftentry.MaxInFlight]struct {
 	seq     uint64
 	encoded []byte // their number; then for each the code and the data
 }
 
-// KeepAnswers notes the answers to a batch of any stream, since any node may become a guest and ask for them.
+// KeepAnswers notes the answers to a batch of any stream, since any node may become a proxy and ask for them.
 func (h *Server) KeepAnswers(stream, seq uint64, entries []bourse.Entry) {
 	recent := h.answers[stream]
 	if recent == nil {
@@ -106,7 +106,7 @@ func (h *Server) AnswersOf(stream, seq uint64) []byte {
 	return nil
 }
 
-// each calls f for the visitors with a stream; 0: for all.
+// each calls f for the sessions with a stream; 0: for all.
 func (h *Server) each(stream uint64, f func(*serverSession)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -117,7 +117,7 @@ func (h *Server) each(stream uint64, f func(*serverSession)) {
 	}
 }
 
-// EndSessions sends all guests to look for a host again.
+// EndSessions sends all proxies to look for a host again.
 func (h *Server) EndSessions() { h.each(0, (*serverSession).end) }
 
 // Step tells the proxies about a new leader. While held is true it keeps their entries back for a handover, and afterwards it

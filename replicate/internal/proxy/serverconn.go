@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// serverConn is the host's end of a passage. Only the goroutine of the connection uses visits.
+// serverConn is the host's end of a connection. Only the goroutine of the connection uses sessions.
 type serverConn struct {
 	env      *Env
 	node     uint64

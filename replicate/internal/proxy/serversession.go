@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// serverSession is a visit at its host.
+// serverSession is a session at its host.
 type serverSession struct {
 	host    *Server // fixed, as are all above work
 	from    *serverConn
@@ -22,7 +22,7 @@ type serverSession struct {
 	seen    uint64 // commands that the host must have applied before it says anything
 
 	work  atomic.Int32  // 0: idle; 1: tell is running; 2: and is to run again
-	ended atomic.Bool   // the visit is over
+	ended atomic.Bool   // the session is over
 	gap   atomic.Uint64 // one more than the attempt of a batch that came behind a gap; 0: none
 
 	// owned by tell
@@ -32,7 +32,7 @@ type serverSession struct {
 	gone     bool
 }
 
-// wake makes the visitor send what is new. It does not block. A goroutine exists only meanwhile, since most visits are idle.
+// wake makes the session send what is new. It does not block. A goroutine exists only meanwhile, since most sessions are idle.
 func (v *serverSession) wake() {
 	if v.work.Swap(2) != 0 {
 		return
@@ -83,8 +83,8 @@ func (v *serverSession) sendUpdate() {
 	}
 }
 
-// appendUpdate appends nothing, or as varints: the commands applied, serverSession.gap, the sequence of the first batch that is answered, leader,
-// term, the guest's last stream, the number of batches, and their answers with a length. The news of the machine follow.
+// appendUpdate appends nothing, or as varints: the commands applied, serverSession.gap, the sequence of the first batch that is answered,
+// leader, term, the proxy's last stream, the number of batches, and their answers with a length. The news of the machine follow.
 func (v *serverSession) appendUpdate(dst []byte) (_ []byte, news func([]byte) []byte) {
 	h, r := v.host, v.host.replica
 	leader, term := h.log.LedBy()

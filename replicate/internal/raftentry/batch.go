@@ -43,6 +43,7 @@ const (
 	refBits          = 24       // bits of a Ref for the offset in the Raft entry; the others are the index of the entry
 )
 
+// Header is the start of every entry. Epoch is the number of a stream in the entries of streams.
 type Header struct {
 	Kind       byte
 	Epoch, Seq uint64
@@ -50,6 +51,7 @@ type Header struct {
 	Commands   uint32
 }
 
+// PutHeader encodes a header into the first HeaderBytes of b.
 func PutHeader(b []byte, h Header) {
 	b[0] = version
 	b[1] = h.Kind
@@ -132,15 +134,17 @@ func Commands(dst []bourse.Entry, payload []byte, h Header, index, first uint64)
 // StreamBit is set in the numbers of streams, and not in those of epochs.
 const StreamBit = 1 << 63
 
+// RefAt returns the Ref of the command at an offset in the Raft entry with an index.
 func RefAt(index uint64, offset uint32) bourse.Ref {
 	return bourse.Ref(index<<refBits | uint64(offset))
 }
 
+// SplitRef undoes RefAt.
 func SplitRef(ref bourse.Ref) (index uint64, offset uint32) {
 	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
 }
 
-// Relayable reports whether an entry is one that a guest proposes. Any other could end the process of every replica.
+// Relayable reports whether an entry is one that a proxy proposes. Any other could end the process of every replica.
 func Relayable(entry []byte) bool {
 	return len(entry) >= HeaderBytes && entry[0] == version &&
 		(entry[1] == KindStreamed || entry[1] == KindBeginStream && len(entry) == HeaderBytes+8)

@@ -20,6 +20,7 @@ const (
 	noteBytes = HeaderBytes + 17
 )
 
+// Encode returns the Raft entry for the note.
 func (n Note) Encode() []byte {
 	b := make([]byte, HeaderBytes, noteBytes)
 	PutHeader(b, Header{Kind: KindOpenEpoch, Seq: n.Term})

@@ -9,16 +9,17 @@ import (
 
 	"github.com/lni/dragonboat/v4/logger"
 
-	_ "github.com/boursemq/bourse/replicate/internal/stdlog/restore" // the library redirects package log when it is imported
+	_ "github.com/boursemq/bourse/replicate/internal/stdlog/restore" // Dragonboat redirects package log when it is imported
 )
 
-// The Raft library has one logger factory for the process, which can be set only once. bridge sets it, unless the
+// Dragonboat has one logger factory for the process, which can be set only once. bridge sets it, unless the
 // application has, and makes it log to l.
 var (
 	bridgeOnce sync.Once
 	bridgeTo   atomic.Pointer[slog.Logger]
 )
 
+// BridgeLogger makes Dragonboat log to l, unless the application has given Dragonboat a logger factory of its own.
 func BridgeLogger(l *slog.Logger) {
 	bridgeTo.Store(l)
 	bridgeOnce.Do(func() {
@@ -27,7 +28,7 @@ func BridgeLogger(l *slog.Logger) {
 	})
 }
 
-// bridged is the logger for one package of the library. It logs elections and the like at Debug, although the library
+// bridged is the logger for one package of Dragonboat. It logs elections and the like at Debug, although Dragonboat
 // calls them information or warnings.
 type bridged string
 
@@ -47,5 +48,5 @@ func (b bridged) Errorf(format string, args ...any)   { b.log(slog.LevelWarn, fo
 
 func (b bridged) Panicf(format string, args ...any) {
 	b.log(slog.LevelError, format, args)
-	panic(fmt.Sprintf(format, args...)) // the library relies on it
+	panic(fmt.Sprintf(format, args...)) // Dragonboat relies on it
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The library is quiet unless asked, and its lines arrive at the Logger.
+// Dragonboat is quiet unless asked, and its lines arrive at the Logger.
 func TestLogger(t *testing.T) {
 	var text strings.Builder
 	log := func(level slog.Level) {

@@ -113,7 +113,7 @@ func (s *Store) HoldSnapshot(id raftio.NodeInfo) (blocks []Block, index uint64, 
 	return g.snapshot.blocks, g.snapshot.index, g.snapshot.refers
 }
 
-// The Raft library ends the process if it cannot read an entry. So a read waits this long for a file descriptor.
+// Dragonboat ends the process if it cannot read an entry. So a read waits this long for a file descriptor.
 const (
 	descriptorWait  = 30 * time.Second
 	descriptorPause = 10 * time.Millisecond

@@ -9,7 +9,7 @@
 //	step       replica, term, vote, commit, number of entries; perhaps a snapshot from another node
 //	snapshot   replica; a snapshot of this node
 //	cut        replica, the index up to which entries are removed
-//	bootstrap  replica, the library's description
+//	bootstrap  replica, Dragonboat's description
 //	remove     replica
 //	bodies     what was given to Put
 //	node       what was given to SetNode
@@ -31,7 +31,7 @@
 //
 //	store.go       opening, appending, checkpoints
 //	state.go       what the records mean; the format of checkpoints
-//	logdb.go       the interface of the Raft library
+//	logdb.go       the interface of Dragonboat
 //	ration.go      how much is read for a follower that catches up
 //	blocks.go      records that state machines refer to
 //	holdagain.go   a second hold on such records, for a backup

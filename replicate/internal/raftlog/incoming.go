@@ -14,7 +14,7 @@ import (
 // without references for a while. That is safe: the block had a reference at each checkpoint, so storage knows where it is and has kept
 // its segment.
 
-// expected is a snapshot that the library is about to get.
+// expected is a snapshot that Dragonboat is about to get.
 type expected struct {
 	index  uint64
 	blocks []Block
@@ -51,7 +51,7 @@ func (s *Store) SnapshotBytes(id raftio.NodeInfo, after uint64) (bytes int64, re
 	return bytes, n.refers
 }
 
-// Expect names the blocks of a snapshot from another node, by ascending index, before the library gets it. A replica expects one at a time.
+// Expect names the blocks of a snapshot from another node, by ascending index, before Dragonboat gets it. A replica expects one at a time.
 // The caller holds the blocks until Unexpect. The store keeps the slice.
 func (s *Store) Expect(id raftio.NodeInfo, index uint64, blocks []Block) {
 	s.mu.Lock()
@@ -59,7 +59,7 @@ func (s *Store) Expect(id raftio.NodeInfo, index uint64, blocks []Block) {
 	s.expected[id] = &expected{index: index, blocks: blocks}
 }
 
-// Expects reports whether the snapshot of Expect is still to be saved or restored. The library ignores one that is committed already.
+// Expects reports whether the snapshot of Expect is still to be saved or restored. Dragonboat ignores one that is committed already.
 func (s *Store) Expects(id raftio.NodeInfo) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +76,7 @@ func (s *Store) Restoring(id raftio.NodeInfo, index uint64) {
 	}
 }
 
-// Unexpect ends Expect. The library must not be able to save that snapshot any more.
+// Unexpect ends Expect. Dragonboat must not be able to save that snapshot any more.
 func (s *Store) Unexpect(id raftio.NodeInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Name implements raftio.ILogDB and config.LogDBFactory. The library notes it in the directory.
+// Name implements raftio.ILogDB and config.LogDBFactory. Dragonboat notes it in the directory.
 func (s *Store) Name() string { return "bourse" }
 
 // Create implements config.LogDBFactory, and returns s.
@@ -109,7 +109,7 @@ func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
 
 // keepsInMemory reports whether an update without entries or a snapshot needs no record.
 //
-// After a crash a replica learns a lost commit index from the next leader. But the library applies a membership change only once it is
+// After a crash a replica learns a lost commit index from the next leader. But Dragonboat applies a membership change only once it is
 // committed, and with the old members there may be no next leader. So the index is fsynced when such a change is applied. The update
 // that applies it has no state if an earlier update brought the index.
 func (s *Store) keepsInMemory(id raftio.NodeInfo, u *pb.Update) bool {
@@ -133,7 +133,7 @@ func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
 	return true
 }
 
-// IterateEntries implements raftio.ILogDB. With a limit of 0 the library asks for the term of an entry, and gets no command.
+// IterateEntries implements raftio.ILogDB. With a limit of 0 Dragonboat asks for the term of an entry, and gets no command.
 func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error) {
 	g := s.group(shard, replica)
 	most, read := limit, uint64(0)
@@ -141,7 +141,7 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 		var took func(uint64)
 		most, took = s.ration(&g, shard, low)
 		if most == 0 {
-			return nil, limit + 1, nil // the library then sends a message without entries, which the follower answers
+			return nil, limit + 1, nil // Dragonboat then sends a message without entries, which the follower answers
 		}
 		defer func() { took(read) }()
 	}
@@ -162,11 +162,11 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 		if size > most && i+1 < high {
 			size = max(size, limit+1) // which says that there are more
 			if len(dst) > 1 {
-				read -= uint64(at.size) // the library drops the last one
+				read -= uint64(at.size) // Dragonboat drops the last one
 			}
 		}
 	}
-	if limit > 0 && cap(dst) > 2*len(dst) { // the library makes room for 4 MiB of entries, which each message in its queue would keep
+	if limit > 0 && cap(dst) > 2*len(dst) { // Dragonboat makes room for 4 MiB of entries, which each message in its queue would keep
 		dst = slices.Clone(dst)
 	}
 	return dst, size, nil
@@ -251,5 +251,5 @@ func (s *Store) RemoveNodeData(shard, replica uint64) error {
 	return s.write(true, groupRecord(kindRemove, raftio.GetNodeInfo(shard, replica), nil))
 }
 
-// ImportSnapshot implements raftio.ILogDB, and refuses: a snapshot that the library has exported lacks the bodies.
+// ImportSnapshot implements raftio.ILogDB, and refuses: a snapshot that Dragonboat has exported lacks the bodies.
 func (s *Store) ImportSnapshot(pb.Snapshot, uint64) error { return errors.ErrUnsupported }

@@ -45,7 +45,7 @@ func TestCommitOfMembershipChange(t *testing.T) {
 	}
 }
 
-// The library passes room for all the entries that a follower lacks, and keeps the result until it is sent.
+// Dragonboat passes room for all the entries that a follower lacks, and keeps the result until it is sent.
 func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
 	s, err := openOn(new(storage.MemFS))
 	must(t, err)
@@ -58,7 +58,7 @@ func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
 	}
 }
 
-// However often the library reads, a follower that confirms nothing gets one window, and a silent one nothing.
+// However often Dragonboat reads, a follower that confirms nothing gets one window, and a silent one nothing.
 // The replica itself is never held up.
 func TestAFollowerGetsOneWindow(t *testing.T) {
 	const size, count, applied = 64 << 10, 200, 150

@@ -6,7 +6,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// For a follower that is behind the library asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal. It
+// For a follower that is behind Dragonboat asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal. It
 // gets less, so that memory stays bounded and the others go on.
 const (
 	readAtOnce = 2 << 20
@@ -38,7 +38,7 @@ func (a *allowance) left(added int64, now time.Time) int64 {
 	return a.bytes
 }
 
-// ration returns how many bytes to read from low on. The caller tells took how many it has read. That may be none: the library reads again
+// ration returns how many bytes to read from low on. The caller tells took how many it has read. That may be none: Dragonboat reads again
 // for each proposal and each commit, so even one entry each time would overrun a follower. The replica itself always gets some.
 func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint64)) {
 	var follower, acked uint64

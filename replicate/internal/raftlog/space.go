@@ -14,7 +14,7 @@ import (
 // it has no room for.
 func (*record) Frees() bool { return true }
 
-// The Raft library ends the process if it cannot write. So a record that finds the disk full waits this long for space.
+// Dragonboat ends the process if it cannot write. So a record that finds the disk full waits this long for space.
 const (
 	spaceWait  = 30 * time.Second
 	spacePause = 10 * time.Millisecond

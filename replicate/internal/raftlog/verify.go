@@ -17,7 +17,7 @@ import (
 
 const sumBytes = 1 << 20
 
-// sumFile returns a CRC-32 for each sumBytes of a file. The library has checksums too, but ends the process without naming the file.
+// sumFile returns a CRC-32 for each sumBytes of a file. Dragonboat has checksums too, but ends the process without naming the file.
 func sumFile(path string) (sums []byte, _ error) {
 	f, err := os.Open(path)
 	if err != nil {

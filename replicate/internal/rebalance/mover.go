@@ -65,7 +65,7 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 		case step.Action == membership.Remove && step.Node == m.env.NodeID:
 			m.yield(g.Occupied())
 			more = false
-		case step.Action == membership.Promote && g.Move.From.Node == m.env.NodeID && m.yield(g.Seats):
+		case step.Action == membership.Promote && g.Move.From.Node == m.env.NodeID && m.yield(g.Slots):
 			// A leader goes before the promotion if it can. The group then has an even number of voters for two commits only.
 			more = false
 		default:
@@ -80,9 +80,11 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 
 // yield hands the lead to another of some voters, the last one first, since the removal of a leader would cost an election. It returns
 // false if none is up.
-func (m *mover) yield(voters []layout.Seat) bool {
+func (m *mover) yield(voters []layout.Slot) bool {
 	now := time.Now()
-	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Seat) bool { return s.Node == m.env.NodeID || !m.env.Cluster.MayBeUp(s.Node) })
+	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Slot) bool {
+		return s.Node == m.env.NodeID || !m.env.Cluster.MayBeUp(s.Node)
+	})
 	if now.Before(m.yieldAt) || len(others) == 0 {
 		return len(others) > 0
 	}

@@ -19,7 +19,7 @@ import (
 // Placer answers a broker's questions about the layout, and carries out an operator's requests. Its methods may be called concurrently.
 type Placer struct{ env PlacerEnv }
 
-// PlacerEnv is what a placing needs from its node.
+// PlacerEnv is what a Placer needs from its node.
 type PlacerEnv struct {
 	Timing      timing.Timeouts
 	Cluster     *clustermap.Map
@@ -56,7 +56,7 @@ func (p *Placer) Hosts(groupID uint64) (nodes []uint64, stalled bool) {
 	if g == nil {
 		return []uint64{}, false
 	}
-	for _, s := range g.Seats {
+	for _, s := range g.Slots {
 		nodes = append(nodes, s.Node)
 	}
 	return nodes, p.env.Cluster.StalledAlone(groupID)
@@ -87,7 +87,9 @@ func (p *Placer) Rebalance(ctx context.Context, replicas int) error {
 		return engine.Invalid("replicas", "%d is not 1, 3 or 5", replicas)
 	}
 	for {
-		err := p.env.Coordinator.Resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithReplicas(replicas) })
+		err := p.env.Coordinator.Resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) {
+			return table.WithReplicas(replicas)
+		})
 		if !errors.Is(err, membership.ErrChanging) {
 			return err
 		}

@@ -62,13 +62,13 @@ func (p *Planner) Reset() {
 const loadMemory = time.Minute
 
 // Plan changes the layout if that is due.
-func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen membership.Sight, patience membership.Patience) {
+func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen membership.Sight, timeouts membership.Patience) {
 	now := time.Now()
 	if !p.due.Swap(false) && now.Sub(p.at) < p.env.Timing.Election() {
 		return
 	}
 	s := layout.Sight{Now: now, Table: table, Needs: p.env.Groups.Needs(), Sizes: map[uint64]layout.Size{}}
-	s.Policy.RebuildAfter = cmp.Or(patience.Absent, -1)
+	s.Policy.RebuildAfter = cmp.Or(timeouts.Absent, -1)
 	weight := 1 - math.Exp(-float64(now.Sub(p.at))/float64(loadMemory))
 	for _, need := range s.Needs {
 		size := p.sizes[need.Group]
@@ -86,7 +86,7 @@ func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen member
 		}
 		node := placement.Node{ID: m.Node, Zone: cmp.Or(standing.Zone, m.Zone), FreeBytes: standing.Headroom, Leaving: m.Leaving}
 		switch status := seen[m.Node]; {
-		case table.Succeeded(m, seen, patience):
+		case table.Succeeded(m, seen, timeouts):
 			node.AwaySince = now.Add(-s.Policy.RebuildAfter)
 		case !status.Up || standing.State == engine.MemberLeaving:
 			node.AwaySince = now.Add(-status.DownFor)

@@ -30,7 +30,7 @@ type Reconciler struct {
 	movers map[*group.Log]*mover
 }
 
-// ReconcilerEnv is what a keeper needs from its node.
+// ReconcilerEnv is what a Reconciler needs from its node.
 type ReconcilerEnv struct {
 	NodeID   uint64
 	Timing   timing.Timeouts
@@ -72,11 +72,11 @@ func (k *Reconciler) moverOf(l *group.Log) *mover {
 // WantedReplica returns the id of the replica that this node should have in a group, or 0.
 func (k *Reconciler) WantedReplica(g *layout.Group) uint64 {
 	self := membership.Member{Node: k.env.NodeID}
-	seat, ok := g.SeatOf(self.Node, self.GenerationOf(k.env.Cluster.MemberReplicaID(1)))
-	if ok && seat.Replica == 0 {
+	slot, ok := g.SlotOf(self.Node, self.GenerationOf(k.env.Cluster.MemberReplicaID(1)))
+	if ok && slot.Replica == 0 {
 		return k.env.Cluster.MemberReplicaID(g.ID)
 	}
-	return seat.Replica
+	return slot.Replica
 }
 
 // Run follows the layout until ctx ends.

@@ -54,7 +54,7 @@ func (r *Reporter) exchangeReports() {
 		if leader != r.env.NodeID || l.ID() == 1 || len(own) == peers.MaxReportedGroups {
 			continue
 		}
-		g := peers.LedGroup{Shard: l.ID(), Term: term, Bytes: l.Replica().SnapshotBytes(), Leader: leader}
+		g := peers.LedGroup{Group: l.ID(), Term: term, Bytes: l.Replica().SnapshotBytes(), Leader: leader}
 		g.Load, _ = r.env.Groups.Progress(l.ID())
 		_, g.Index = l.StoredRange()
 		g.Bytes += l.BodyBytes()
@@ -69,8 +69,8 @@ func (r *Reporter) exchangeReports() {
 				g.Leader = node
 				g.Bytes = max(g.Bytes, 0)
 				g.Load = math.Max(g.Load, 0)
-				if g.Term > leaders[g.Shard].Term {
-					leaders[g.Shard] = g
+				if g.Term > leaders[g.Group].Term {
+					leaders[g.Group] = g
 				}
 			}
 		}
@@ -91,8 +91,8 @@ func (r *Reporter) announceNews() {
 	for _, problem := range p.Problems {
 		state = fmt.Append(state, problem.Kind, problem.Node)
 	}
-	for _, g := range r.LedGroups() { // guests of a leader that has fallen silent learn of its successor only so
-		state = fmt.Append(state, g.Shard, g.Term)
+	for _, g := range r.LedGroups() { // proxies of a leader that has fallen silent learn of its successor only so
+		state = fmt.Append(state, g.Group, g.Term)
 	}
 	if change := headroom - told.headroom; string(state) != told.state || max(change, -change) > max(told.headroom/8, 1<<20) {
 		*told = news{string(state), headroom}

@@ -1,4 +1,4 @@
-// Package stdlog notes the settings of the standard logger just before the Raft library changes them. The library imports capnslog, whose
+// Package stdlog notes the settings of the standard logger just before Dragonboat changes them. Dragonboat imports capnslog, whose
 // init function redirects package log, and with it the default logger of package slog. Package restore undoes that.
 //
 // Go initializes next the package with the first import path among those whose imports are initialized. This package has the imports of
@@ -25,7 +25,7 @@ func init() {
 	prefix = log.Prefix()
 	flags = log.Flags()
 
-	// The library is about to panic with no more than the name of this file. There is no way around that: a process can leave a working
+	// Dragonboat is about to panic with no more than the name of this file. There is no way around that: a process can leave a working
 	// directory that it may not search, but it cannot return to it, and relative paths would then lead elsewhere.
 	if _, err := os.Stat("dragonboat-hard-settings.json"); errors.Is(err, fs.ErrPermission) {
 		panic("replicate: this user has no access to the working directory, where the Raft library looks for settings; " +

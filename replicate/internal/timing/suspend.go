@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// SuspendMeter finds out for how long the computer was suspended. Go's monotonic clock stands still meanwhile, while the lease runs on at the
-// other nodes. The clock that goes on costs a system call. So it is read only when the wall clock has jumped, as it does after a suspend.
+// SuspendMeter finds out for how long the computer was suspended. Go's monotonic clock stands still meanwhile, while the lease runs on at
+// the other nodes. The clock that goes on costs a system call. So it is read only when the wall clock has jumped, as it does after a
+// suspend.
 type SuspendMeter struct {
 	start time.Time
 	ask   func() time.Duration

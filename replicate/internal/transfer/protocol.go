@@ -10,12 +10,12 @@ import "github.com/boursemq/bourse/internal/wire"
 //  1. The sender offers the snapshot.
 //  2. The receiver holds what it has, and answers with a hello that names that entry.
 //  3. The sender lists all blocks of the snapshot, and adds the records of those behind the entry. The receiver writes them to its log.
-//  4. The chunks of the library follow, with the state of the machine. The step that saves the snapshot names the blocks.
+//  4. The chunks of Dragonboat follow, with the state of the machine. The step that saves the snapshot names the blocks.
 //
 // Until that step nothing durable refers to the new blocks, and afterwards the snapshot is like one that the receiver has taken itself.
-// Nodes whose hellos do not announce this get a file with all bodies instead, see bodyblock.go. Numbers are uvarints:
+// Nodes whose hellos do not announce this get a file with all bodies instead, see package bodystore. Numbers are uvarints:
 //
-//	frameOffer   shard; replica of the sender, and of the receiver; index; number of blocks; bytes of the library's file
+//	frameOffer   group; replica of the sender, and of the receiver; index; number of blocks; bytes of Dragonboat's file
 //	frameBlocks  bytes of the records in this frame and all later ones
 //	             for each block, ascending: index, size, note; the record, if the index is behind the receiver's entry
 

@@ -28,7 +28,7 @@ func (t *Service) ReceiveSnapshots(from *transport.Inbound) transport.SnapshotRe
 	return &receiver{t: t, conn: from}
 }
 
-// incoming is a snapshot that arrives block by block, see blocktransfer.go. It belongs to its connection.
+// incoming is a snapshot that arrives block by block, see protocol.go. It belongs to its connection.
 type incoming struct {
 	offer
 	replica *fsm.Replica
@@ -110,7 +110,8 @@ func (c *receiver) TakeBlocks(body []byte) error {
 	if len(packs) == 0 {
 		return nil
 	}
-	if !c.conn.Flows() || !c.t.env.Space.RoomForBlocks(r.groupID, r.received, max(left, bytes), int64(min(r.fileBytes, diskspace.Unlimited))) {
+	fileBytes := int64(min(r.fileBytes, diskspace.Unlimited))
+	if !c.conn.Flows() || !c.t.env.Space.RoomForBlocks(r.groupID, r.received, max(left, bytes), fileBytes) {
 		return transport.ErrRejected
 	}
 	put, err := c.t.env.Host.LogStore().Put(r.groupID, packs...)
@@ -149,13 +150,14 @@ func (c *receiver) TakeChunk(chunk pb.Chunk) error {
 		return transport.ErrRejected
 	}
 	if !c.passOn(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
-		c.t.env.Warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.conn.Node(), "shard", chunk.ShardID)
+		c.t.env.Warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.conn.Node(), "shard",
+			chunk.ShardID)
 		return transport.ErrRejected
 	}
 	return nil
 }
 
-// passOn gives a chunk to the library, and reports whether that has taken it.
+// passOn gives a chunk to Dragonboat, and reports whether that has taken it.
 //
 // A restore uses the blocks of the newest snapshot in the log. So no further snapshot of the group is completed until it holds them.
 func (c *receiver) passOn(chunk pb.Chunk) bool {
@@ -179,7 +181,7 @@ func (c *receiver) passOn(chunk pb.Chunk) bool {
 	c.t.env.Host.LogStore().Expect(r.bodies.ReplicaInfo(), r.index, r.blocks)
 	taken := c.conn.PassChunk(chunk)
 	if taken && !c.settles(r) {
-		// the library may still save it, so they stay held until the log is closed
+		// Dragonboat may still save it, so they stay held until the log is closed
 		r.own = nil
 		r.put = nil
 		return true
@@ -189,7 +191,7 @@ func (c *receiver) passOn(chunk pb.Chunk) bool {
 	return taken
 }
 
-// settles waits until the library has begun to restore the snapshot, or never will. It returns false if the node closes first.
+// settles waits until Dragonboat has begun to restore the snapshot, or never will. It returns false if the node closes first.
 func (c *receiver) settles(r *incoming) bool {
 	for c.t.env.Host.LogStore().Expects(r.bodies.ReplicaInfo()) && r.replica.AppliedIndex() <= r.index {
 		select {

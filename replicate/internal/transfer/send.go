@@ -15,7 +15,7 @@ import (
 )
 
 // sender sends a snapshot to another node. If that only refers to its bodies, they come from the log: ahead of it as far as
-// the node lacks them, see blocktransfer.go, or for an earlier release all of them, as a further file.
+// the node lacks them, see protocol.go, or for an earlier release all of them, as a further file.
 type sender struct {
 	t      *Service
 	conn   *transport.SnapshotConn
@@ -38,7 +38,7 @@ func (s *sender) SendChunk(chunk pb.Chunk) error {
 		blocks, index, refers := s.store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
 		s.blocks = blocks
 		if index != chunk.Index {
-			return errors.New("there is a newer snapshot") // the library tries again
+			return errors.New("there is a newer snapshot") // Dragonboat tries again
 		}
 		if refers && s.conn.TakesBlocks() && !s.t.env.NoBlocks {
 			if err := s.sendBlocks(&chunk); err != nil {

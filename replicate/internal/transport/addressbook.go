@@ -62,7 +62,7 @@ func (t *Transport) SaveAddresses(change func(*datadir.Addresses)) error {
 		}
 	}
 	change(&s)
-	if bytes.Equal(s.Encode(), t.book.saved.Encode()) && (s.Library == nil || datadir.Exists(t.env.Dir, datadir.AddressesFile)) {
+	if bytes.Equal(s.Encode(), t.book.saved.Encode()) && (s.RaftAddresses == nil || datadir.Exists(t.env.Dir, datadir.AddressesFile)) {
 		return nil
 	}
 	if err := s.Write(t.env.Dir); err != nil {
@@ -97,11 +97,11 @@ func (t *Transport) noteMove(node uint64, from, to string) {
 	chansync.Signal(t.book.moved)
 }
 
-// noteOffer remembers the library addresses of a member that may admit this node, for the next chooseRaftAddresses.
+// noteOffer remembers the Raft addresses of a member that may admit this node, for the next chooseRaftAddresses.
 func (t *Transport) noteOffer(h *peers.Hello) error {
 	var offered map[uint64]string
 	if h != nil {
-		offered = h.Library
+		offered = h.RaftAddresses
 	}
 	t.book.mu.Lock()
 	known := maps.Equal(offered, t.book.saved.Offered) && t.book.saved.Cluster == t.env.DeploymentID

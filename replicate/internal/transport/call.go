@@ -36,9 +36,9 @@ type Reply struct {
 
 // Call sends a request to an address. The error includes Reply.Failure.
 func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, _ error) {
-	tie := newScope(ctx)
-	defer tie.release()
-	l, err := t.dialBare(0, address, tie)
+	scope := newScope(ctx)
+	defer scope.release()
+	l, err := t.dialBare(0, address, scope)
 	if err != nil {
 		return r, err
 	}

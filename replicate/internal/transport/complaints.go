@@ -25,8 +25,8 @@ func (t *Transport) keyOf(why *peers.Refusal, other uint64) problems.Key {
 	return problems.Key{Kind: why.Kind, Node: why.Node}
 }
 
-// Complain reports a refusal, if there is one, as a problem for as long as it is repeated.
-func (t *Transport) Complain(why *peers.Refusal, other uint64) {
+// ReportRefusal reports a refusal, if there is one, as a problem for as long as it is repeated.
+func (t *Transport) ReportRefusal(why *peers.Refusal, other uint64) {
 	if why == nil || why.Raised || why.Kind == peers.Held {
 		return
 	}

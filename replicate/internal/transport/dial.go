@@ -41,11 +41,11 @@ type outbound struct {
 	scope   *scope
 	address string
 	answer  *peers.Hello   // the first one; nil: the node runs an earlier release
-	refusal *peers.Refusal // why the line must carry no Raft messages
+	refusal *peers.Refusal // why the connection must carry no Raft messages
 
 	alive   atomic.Bool       // a frame has come since guard last looked
 	answers chan *peers.Hello // from watch
-	ended   chan struct{}     // closed when the other side has said farewell, or the connection is over
+	ended   chan struct{}     // closed when the other side has said close frame, or the connection is over
 	why     error             // set before that
 }
 
@@ -106,26 +106,28 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// dialBare opens a connection on which nothing was said yet. It ends with the tie.
-func (t *Transport) dialBare(node uint64, address string, tie *scope) (*outbound, error) {
+// dialBare opens a connection on which nothing was said yet. It ends with the scope.
+func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbound, error) {
 	if t.env.Joins && !t.MayDial(address) {
 		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
 	}
-	raw, err := t.dialTCP(tie.ctx, address)
+	raw, err := t.dialTCP(scope.ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	if tcp, ok := raw.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // what a dropped line has not sent is out of date
+		_ = tcp.SetLinger(0) // what a dropped connection has not sent is out of date
 	}
 	summed := !t.env.TLS.secure()
-	l := &outbound{conn: raw, out: frames{summed: summed}, in: frames{summed: summed, maxBody: peers.MaxHelloBytes}, scope: tie, address: address}
-	l.drop = closeWith(tie.ctx, raw)
+	l := &outbound{conn: raw, scope: scope, address: address}
+	l.out = frames{summed: summed}
+	l.in = frames{summed: summed, maxBody: peers.MaxHelloBytes}
+	l.drop = closeWith(scope.ctx, raw)
 	if !t.env.TLS.secure() {
 		return l, nil
 	}
 	err = l.guard(func() (err error) {
-		l.conn, err = t.secureDialed(tie.ctx, raw, node, address)
+		l.conn, err = t.secureDialed(scope.ctx, raw, node, address)
 		return err
 	})
 	if err == nil {
@@ -141,8 +143,7 @@ func (t *Transport) tlsError(node uint64, address string, err error) error {
 	if node != 0 {
 		name = fmt.Sprint("node ", node)
 	}
-	why := &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("TLS from node %d to %s at %q fails: %v",
-		t.env.NodeID, name, address, err)}
+	why := peers.Refuse(problems.Certificate, "TLS from node %d to %s at %q fails: %v", t.env.NodeID, name, address, err)
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
 			", or set InsecureLoopback on all nodes or on none"
@@ -156,8 +157,8 @@ func (t *Transport) tlsError(node uint64, address string, err error) error {
 }
 
 // dialWithHello opens a connection to a member and exchanges hellos. A refusal by judge, on either side, is no error: see outbound.refusal.
-func (t *Transport) dialWithHello(r *remote, address string, tie *scope) (*outbound, error) {
-	l, err := t.dialBare(r.node, address, tie)
+func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*outbound, error) {
+	l, err := t.dialBare(r.node, address, scope)
 	if err != nil {
 		return nil, err
 	}
@@ -179,8 +180,8 @@ func (t *Transport) dialWithHello(r *remote, address string, tie *scope) (*outbo
 		return l, nil
 	case errors.Is(err, errCloseFrame): // only an earlier release says so; a node that stops just closes the connection
 		l.drop()
-		why := t.acceptEarlierRelease(r, tie, address)
-		l, err = t.dialBare(r.node, address, tie)
+		why := t.acceptEarlierRelease(r, scope, address)
+		l, err = t.dialBare(r.node, address, scope)
 		if err == nil {
 			l.refusal = why
 		}
@@ -188,8 +189,9 @@ func (t *Transport) dialWithHello(r *remote, address string, tie *scope) (*outbo
 	case isAlert(err): // an earlier release says only now that it refuses the certificate
 		err = t.tlsError(r.node, address, err)
 	case errors.Is(err, ErrBadFrame):
-		err = unfitError{&peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("what answers at %q, the address of node %d, is no node, "+
-			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.env.NodeID)}}
+		err = unfitError{peers.Refuse(problems.OtherMembers,
+			"what answers at %q, the address of node %d, is no node, or differs from node %d in InsecureLoopback. Correct "+
+				"Config.Members", address, r.node, t.env.NodeID)}
 	}
 	l.drop()
 	return nil, err
@@ -219,20 +221,20 @@ func (t *Transport) answered(r *remote, l *outbound, h *peers.Hello) (*peers.Ref
 	return why, nil
 }
 
-// connect opens a line to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
+// connect opens a connection to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
 func (t *Transport) connect(ctx context.Context, address string) (*outbound, error) {
 	r, err := t.remoteAt(t.env.Cluster.Members(), address)
 	if err != nil {
 		return nil, err
 	}
-	tie := newScope(ctx)
-	l, err := t.dialWithHello(r, t.env.Peers.View(r.node).Address, tie)
+	scope := newScope(ctx)
+	l, err := t.dialWithHello(r, t.env.Peers.View(r.node).Address, scope)
 	if err != nil {
-		tie.release()
+		scope.release()
 		return nil, err
 	}
 	drop := l.drop
-	l.drop = func() { drop(); tie.release() }
+	l.drop = func() { drop(); scope.release() }
 	if err := t.noteOffer(l.answer); err != nil {
 		l.drop()
 		return nil, datadir.StoreError(err)
@@ -250,13 +252,13 @@ func (t *Transport) remoteAt(members map[uint64]string, address string) (*remote
 	return nil, fmt.Errorf("no other member has the address %q", address)
 }
 
-// dial opens a line for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
+// dial opens a connection for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
 func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
-	tie := newScope(ctx)
-	tie.pending = true
-	l, err := t.dialWithHello(r, t.bind(r, tie), tie)
+	scope := newScope(ctx)
+	scope.pending = true
+	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
 	if err != nil {
-		tie.release()
+		scope.release()
 		return nil, err
 	}
 	l.watch()
@@ -267,7 +269,7 @@ func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
 	return l, nil
 }
 
-// guard runs f, which waits for the other node. It drops the line if that node falls silent meanwhile.
+// guard runs f, which waits for the other node. It drops the connection if that node falls silent meanwhile.
 func (l *outbound) guard(f func() error) error {
 	done, silent := make(chan struct{}), make(chan bool)
 	go func() { // waited for below
@@ -312,7 +314,7 @@ func (l *outbound) readAnswer() (*peers.Hello, error) {
 	}
 }
 
-// watch reads the line from now on, so that its end is noticed at once. The caller must call hangUp.
+// watch reads the connection from now on, so that its end is noticed at once. The caller must call hangUp.
 func (l *outbound) watch() {
 	l.answers = make(chan *peers.Hello, 1)
 	l.ended = make(chan struct{})
@@ -337,7 +339,7 @@ func (l *outbound) hangUp() {
 	l.scope.release()
 }
 
-// hangUpOnly is hangUp for a line whose tie goes on.
+// hangUpOnly is hangUp for a connection whose scope goes on.
 func (l *outbound) hangUpOnly() {
 	l.drop()
 	<-l.ended

@@ -22,7 +22,7 @@ type elider struct {
 }
 
 const (
-	hintKept       = 1   // Hint of a proposal, which the library does not use
+	hintKept       = 1   // Hint of a proposal, which Dragonboat does not use
 	elidedEntry    = 100 // the type of an entry that was cut
 	minElidedBytes = 2 << 10
 	maxRecentBytes = 8 << 20 // bytes in each half of a recent
@@ -30,7 +30,7 @@ const (
 
 type batchKey struct {
 	groupID, follower uint64
-	header            [1 + raftentry.HeaderBytes]byte // behind a byte of the library
+	header            [1 + raftentry.HeaderBytes]byte // behind a byte of Dragonboat
 }
 
 // keyOf returns the name of an entry of at least so many bytes, if it has a batch of a stream.
@@ -83,7 +83,7 @@ func (c *elider) sent(all []pb.Message) (kind uint16) {
 				name.follower = m.From
 				c.own.put(name, m.Entries[j].Cmd)
 			} else if _, kept := c.others.take(name); kept {
-				if shared { // with the log of the library
+				if shared { // with the log of Dragonboat
 					m.Entries = slices.Clone(m.Entries)
 					shared = false
 				}

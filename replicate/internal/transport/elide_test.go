@@ -11,7 +11,7 @@ import (
 )
 
 // Goal: a follower gets exactly the entry that the leader has, or none, and its own batch does not cross the network twice.
-func TestEchoes(t *testing.T) {
+func TestEntriesAreElidedForTheirProposer(t *testing.T) {
 	c := testkit.Check(t)
 	payload := testkit.EncodeBatch(randid.New(), 1, bytes.Repeat([]byte("x"), minElidedBytes))
 	log := []pb.Entry{{Type: pb.EncodedEntry, Cmd: append([]byte{0}, payload...)}}

@@ -91,7 +91,8 @@ func rawTransport(t testing.TB, cfg nodeConfig) (*Transport, <-chan pb.MessageBa
 	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	tr := New(Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Listen: cfg.Listen, ClusterName: cfg.Cluster, Dir: cfg.Dir,
-		Timing: timing.Timeouts{RTT: cfg.RTT}, Logger: log, TLS: cfg.TLS, DeploymentID: rafthost.DeploymentID(cfg.Cluster), Network: cfg.network,
+		Timing: timing.Timeouts{RTT: cfg.RTT}, Logger: log, TLS: cfg.TLS, DeploymentID: rafthost.DeploymentID(cfg.Cluster),
+		Network: cfg.network,
 		Cluster: clustermap.New(cfg.NodeID, cfg.RaftAddress, cfg.Members, table), Peers: table, Problems: problems.NewList(log),
 		Followers: flowcontrol.New(cfg.RTT), Gate: openGate{}, Handler: cfg.handler,
 	})

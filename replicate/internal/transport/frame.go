@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A connection between two nodes carries frames; only answers go back. Their format is that of the Raft library:
+// A connection between two nodes carries frames; only answers go back. Their format is that of Dragonboat:
 //
 //	0   2  0xAE7D
 //	2   2  kind
@@ -23,24 +23,24 @@ import (
 //	16  4  CRC-32 of the body; 0 with TLS
 //	20     body
 //
-// Numbers are big endian. Behind the last chunk of a snapshot comes a farewell, which the receiver returns.
+// Numbers are big endian. Behind the last chunk of a snapshot comes a close frame, which the receiver returns.
 const (
 	frameMark        = 0xAE7D
 	FrameHeaderBytes = 20
 
 	frameMessages = 100 // a pb.MessageBatch
 	frameChunk    = 200 // a pb.Chunk of a snapshot
-	frameReplace  = 300 // a request of Replace, or its answer; the library has none
-	frameElided   = 400 // a pb.MessageBatch with entries that are cut, see echo.go; likewise
-	frameHello    = 500 // a ping, or the answer to a hello; see hello.go
+	frameReplace  = 300 // a request of Replace, or its answer; Dragonboat has none
+	frameElided   = 400 // a pb.MessageBatch with entries that are cut, see elide.go; likewise
+	frameHello    = 500 // a ping, or the answer to a hello; see handshake.go
 	frameWorking  = 501 // empty: the answer to a hello takes longer
 	framePing     = 502 // empty: a ping without a hello, or its answer; only in a placed cluster
-	frameOffer    = 600 // announces a snapshot whose blocks come first; see blocktransfer.go
+	frameOffer    = 600 // announces a snapshot whose blocks come first; see package transfer
 	frameBlocks   = 601 // some of these blocks
 	frameCall     = 700 // a call or its reply; see call.go
-	frameTunnel   = 800 // messages between a guest and a host; see passage.go
+	frameTunnel   = 800 // messages between a proxy and a host; see tunnel.go
 
-	maxFrameBytes = 128 << 20 // bytes of a body; the library sends up to 64 MiB of entries at once
+	maxFrameBytes = 128 << 20 // bytes of a body; Dragonboat sends up to 64 MiB of entries at once
 	PieceBytes    = 1 << 20   // bytes that are read or written at once
 	MaxKeptBuffer = 4 << 20   // a larger buffer is not kept for the next frame
 )

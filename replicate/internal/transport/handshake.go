@@ -37,11 +37,11 @@ func (t *Transport) helloFor(to uint64) peers.Hello {
 	}
 	h.To = to
 	h.Claim = t.env.Gate.Claim()
-	h.Library = t.env.Cluster.ChosenRaftAddresses()
+	h.RaftAddresses = t.env.Cluster.ChosenRaftAddresses()
 	h.Moved = map[uint64]string{}
 	h.Table = t.env.Cluster.Table()
 	if h.Table != nil { // after the claim, so that it is no older
-		h.Library = nil
+		h.RaftAddresses = nil
 	}
 	for id := range t.remotes() {
 		if address := t.env.Peers.View(id).Address; address != h.Members[id] && address != "" {
@@ -62,8 +62,9 @@ func (t *Transport) SendHellos() {
 	}
 }
 
-// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a farewell. An earlier
-// release takes both without a warning and returns the farewell. So it is known by what it says, and not by a connection that just ends.
+// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a close frame. An
+// earlier release takes both without a warning and returns the close frame. So it is known by what it says, and not by a connection that
+// just ends.
 func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 	batch := pb.MessageBatch{
 		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(h.Encode()),
@@ -75,11 +76,11 @@ func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 func decodeHello(b []byte) (*peers.Hello, error) {
 	h := new(peers.Hello)
 	if len(b) > peers.MaxHelloBytes || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || hostport.Check(h.Address) != nil ||
-		h.Library != nil && !clustermap.SameIDs(h.Library, h.Members) || h.Refusal != nil && !h.Refusal.Kind.Valid() ||
+		h.RaftAddresses != nil && !clustermap.SameIDs(h.RaftAddresses, h.Members) || h.Refusal != nil && !h.Refusal.Kind.Valid() ||
 		h.Table != nil && !h.Table.Valid() || !peers.ValidZone(h.Zone) {
 		return nil, ErrBadFrame
 	}
-	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.Library} {
+	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.RaftAddresses} {
 		for _, address := range addresses {
 			if hostport.Check(address) != nil {
 				return nil, ErrBadFrame

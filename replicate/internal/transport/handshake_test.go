@@ -58,7 +58,9 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 	}{
 		"cluster":   {func(_ *testing.T, c *trioConfig) { c.cfgs[1].Cluster = "staging" }, problems.OtherCluster, `"staging"`},
 		"fewer ids": {func(_ *testing.T, c *trioConfig) { delete(c.cfgs[1].Members, 3) }, problems.OtherMembers, "[1 2]"},
-		"more ids":  {func(t *testing.T, c *trioConfig) { c.cfgs[1].Members[9] = testkit.FreeAddress(t) }, problems.OtherMembers, "[1 2 3 9]"},
+		"more ids": {func(t *testing.T, c *trioConfig) {
+			c.cfgs[1].Members[9] = testkit.FreeAddress(t)
+		}, problems.OtherMembers, "[1 2 3 9]"},
 		"swapped addresses": {func(_ *testing.T, c *trioConfig) {
 			m := c.cfgs[1].Members
 			m[1], m[3] = m[3], m[1]
@@ -82,7 +84,9 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 			tc.change(t, c)
 			one, _ := pinging(t, c.cfgs[0])
 			two, _ := pinging(t, c.cfgs[1])
-			testkit.Until(t, "both name it", func() bool { return complainsOf(one, tc.kind, tc.text) && complainsOf(two, tc.kind, tc.text) })
+			testkit.Until(t, "both name it", func() bool {
+				return complainsOf(one, tc.kind, tc.text) && complainsOf(two, tc.kind, tc.text)
+			})
 			_ = two.Close()
 			pinging(t, right)
 			awaitContact(t, one, 2, peers.Up)
@@ -116,7 +120,7 @@ func testStrangerLeavesMemberAlone(t *testing.T) {
 	awaitNoProblems(t, one)
 }
 
-// A node with the library's transport stands for the earlier releases: like them, it returns a farewell and knows no hello.
+// A node with Dragonboat's transport stands for the earlier releases: like them, it returns a close frame and knows no hello.
 func TestEarlierReleaseIsRecognised(t *testing.T) {
 	t.Parallel()
 	c, l := newTrioConfig(t), testkit.Check(t)
@@ -131,7 +135,10 @@ func TestEarlierReleaseIsRecognised(t *testing.T) {
 	rafthost.BridgeLogger(slog.New(slog.DiscardHandler))
 	old, err := dragonboat.NewNodeHost(hc)
 	l.OK(err)
-	testkit.Until(t, "it is an earlier release", func() bool { v := one.env.Peers.View(2); return v.EarlierRelease && v.Contact == peers.Up })
+	testkit.Until(t, "it is an earlier release", func() bool {
+		v := one.env.Peers.View(2)
+		return v.EarlierRelease && v.Contact == peers.Up
+	})
 	first := one.env.Peers.View(2).Heard
 	testkit.Until(t, "it is pinged", func() bool { return one.env.Peers.View(2).Heard.After(first) })
 	old.Close()
@@ -189,7 +196,7 @@ func FuzzHello(f *testing.F) {
 	tr, _ := rawTransport(f, cfg)
 	h := tr.helloFor(2)
 	h.Node = 2
-	h.Library = cfg.Members
+	h.RaftAddresses = cfg.Members
 	h.Moved = cfg.Members
 	h.Refusal = &peers.Refusal{Kind: problems.Rejoining, Text: "why", Node: 2}
 	f.Add(h.Encode())
@@ -202,7 +209,7 @@ func FuzzHello(f *testing.F) {
 		if h.Refusal != nil && (strings.ContainsAny(string(h.Refusal.Kind), "\"\n{}") || strings.Contains(h.Refusal.Text, "\x1b")) {
 			t.Fatalf("the refusal %q is taken", h.Refusal.Text)
 		}
-		if tr.mismatch(h) == nil && (tr.remotes()[h.Node] == nil || h.Library != nil && h.Library[1] == "") {
+		if tr.mismatch(h) == nil && (tr.remotes()[h.Node] == nil || h.RaftAddresses != nil && h.RaftAddresses[1] == "") {
 			t.Fatalf("%s is taken for a member", b)
 		}
 		if again, err := decodeHello(h.Encode()); len(b) < peers.MaxHelloBytes/8 && (err != nil || again.Start != h.Start) {
@@ -211,11 +218,11 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-func TestOtherLibraryAddressesAreRefused(t *testing.T) {
-	testkit.Simulate(t, testOtherLibraryAddressesAreRefused)
+func TestOtherRaftAddressesAreRefused(t *testing.T) {
+	testkit.Simulate(t, testOtherRaftAddressesAreRefused)
 }
 
-func testOtherLibraryAddressesAreRefused(t *testing.T) {
+func testOtherRaftAddressesAreRefused(t *testing.T) {
 	c, l := newTrioConfig(t), testkit.Check(t)
 	one, _ := pinging(t, c.cfgs[0])
 	two, _ := pinging(t, movedTo(c.cfgs[1], testkit.FreeAddress(t)))

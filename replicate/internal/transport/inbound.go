@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -26,7 +25,7 @@ type Inbound struct {
 	scope     *scope
 	from      *remote          // nil until the first frame
 	hello     *peers.Hello     // the latest; nil: the node runs an earlier release
-	refusal   *peers.Refusal   // this node's verdict on that
+	refusal   *peers.Refusal   // this node's result on that
 	snapshots SnapshotReceiver // nil if the transport has no handler
 	tunnel    TunnelEnd        // nil unless the connection is a tunnel
 	writing   sync.WaitGroup   // the writer of the tunnel
@@ -67,8 +66,9 @@ func (t *Transport) serve(raw net.Conn) {
 	}
 	switch {
 	case errors.Is(err, ErrBadFrame) && c.from == nil && bytes.HasPrefix(c.in.head[:], tlsRecord):
-		t.Complain(&peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("a process connects to node %d with TLS, but that node has "+
-			"Config.InsecureLoopback. Set it on all nodes or on none", t.env.NodeID)}, 0)
+		t.ReportRefusal(peers.Refuse(problems.Certificate,
+			"a process connects to node %d with TLS, but that node has Config.InsecureLoopback. Set it on all nodes or on none",
+			t.env.NodeID), 0)
 		_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil)) // so that the other side can name the cause too
 	case errors.Is(err, errCloseFrame):
 		_ = write(c.conn, closeFrame)
@@ -140,9 +140,9 @@ func (c *Inbound) answerHello(text []byte) error {
 	h.Refusal = nil
 	if why := c.mismatch(h); why != nil {
 		if t.remotes()[h.Node] != nil && t.env.Peers.View(h.Node).Address == h.Address {
-			t.Complain(why, h.Node)
+			t.ReportRefusal(why, h.Node)
 		} else {
-			t.Complain(why, 0)
+			t.ReportRefusal(why, 0)
 		}
 		answer := t.settings()
 		answer.Refusal = why
@@ -176,13 +176,13 @@ func (c *Inbound) mismatch(h *peers.Hello) *peers.Refusal {
 		return why
 	}
 	if h.To != c.t.env.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
-		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("node %d has the address of node %d now", c.t.env.NodeID, h.To)}
+		return peers.Refuse(peers.Held, "node %d has the address of node %d now", c.t.env.NodeID, h.To)
 	}
 	if h.To != c.t.env.NodeID {
 		return misdirected(h.Node, h.To, c.t.env.NodeID, c.t.env.Address)
 	}
 	if err := c.speaksFor(h.Node, h.Address); err != nil {
-		return &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("node %d refuses node %d: %v", c.t.env.NodeID, h.Node, err)}
+		return peers.Refuse(problems.Certificate, "node %d refuses node %d: %v", c.t.env.NodeID, h.Node, err)
 	}
 	return nil
 }
@@ -218,11 +218,12 @@ func (c *Inbound) SentBy(replica, deployment uint64) error {
 	}
 	why := t.mismatchEarlier(replica, deployment)
 	if why == nil && !c.is(node) {
-		why = &peers.Refusal{Kind: problems.Certificate, Text: fmt.Sprintf("a process sends Raft messages as node %d, but its certificate is not "+
-			"valid for that node. Give node %[1]d a certificate for the host of its RaftAddress", node)}
+		why = peers.Refuse(problems.Certificate,
+			"a process sends Raft messages as node %d, but its certificate is not valid for that node. Give node %[1]d a certificate "+
+				"for the host of its RaftAddress", node)
 	}
 	if why != nil {
-		t.Complain(why, 0)
+		t.ReportRefusal(why, 0)
 		return ErrRejected
 	}
 	c.from = t.remotes()[node]
@@ -233,7 +234,7 @@ func (c *Inbound) SentBy(replica, deployment uint64) error {
 	return nil
 }
 
-// Flows reports whether Raft messages of this connection go to the library now.
+// Flows reports whether Raft messages of this connection go to Dragonboat now.
 func (c *Inbound) Flows() bool {
 	return c.refusal == nil && c.t.attached.Load() && c.t.Flows(c.from.node)
 }
@@ -245,7 +246,7 @@ func (c *Inbound) deliver(batch pb.MessageBatch) error {
 	}
 	if c.hello == nil && batch.DeploymentId == t.env.DeploymentID {
 		if why := t.movedEarlier(t.env.Cluster.NodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
-			t.Complain(why, 0)
+			t.ReportRefusal(why, 0)
 			return ErrRejected
 		}
 	}

@@ -67,8 +67,9 @@ func (t *Transport) listen() error {
 }
 
 func (t *Transport) raiseNotListening(host string, err error) {
-	t.env.Problems.Raise(problems.Unreachable, t.env.NodeID, fmt.Sprintf("node %d does not listen yet, and waits for its name %q to resolve "+
-		"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.env.NodeID, host, err))
+	t.env.Problems.Raise(problems.Unreachable, t.env.NodeID, fmt.Sprintf(
+		"node %d does not listen yet, and waits for its name %q to resolve "+
+			"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.env.NodeID, host, err))
 }
 
 // followName listens on the addresses that the node's name gets later: its first one, or a new one after the machine has moved.
@@ -211,6 +212,7 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
+// Resolve looks up the IP addresses of a host name.
 func (t *Transport) Resolve(host string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, dialLimit)
 	defer cancel()

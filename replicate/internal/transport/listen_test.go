@@ -25,7 +25,8 @@ type fakeMachine struct {
 }
 
 func newFakeMachine(t *testing.T, listen string, dns map[string]string) *fakeMachine {
-	cfg := nodeConfig{NodeID: 1, RaftAddress: "a:7000", Listen: listen, Members: map[uint64]string{1: "a:7000", 2: "b:7000"}, Dir: t.TempDir()}
+	cfg := nodeConfig{NodeID: 1, RaftAddress: "a:7000", Listen: listen, Members: map[uint64]string{1: "a:7000", 2: "b:7000"},
+		Dir: t.TempDir()}
 	cfg.Secret = "Zk3mQ0v8r1TgX7bYpLw2sDnE5uHcJ9aVxR4oKi6NfBM="
 	m, w := &fakeMachine{dns: dns}, &wires{ports: map[string]*wirePort{}}
 	cfg.handler = struct{ Handler }{} // a node waits for its name, unlike a process that only asks for admission

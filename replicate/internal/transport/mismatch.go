@@ -18,8 +18,9 @@ func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 	seeker := t.env.Cluster.Seeker()
 	switch tabled := h.Table != nil || t.env.Cluster.Table() != nil; {
 	case h.Cluster != string([]rune(t.env.ClusterName)): // as JSON changes bytes that are not UTF-8
-		return &peers.Refusal{Kind: problems.OtherCluster, Text: fmt.Sprintf("%s has Config.Cluster %.100q, but %s has %.100q. "+
-			"Give all members the same name, or correct the Members that lead into another cluster", other, h.Cluster, self, t.env.ClusterName)}
+		return peers.Refuse(problems.OtherCluster,
+			"%s has Config.Cluster %.100q, but %s has %.100q. Give all members the same name, or correct the Members that lead into "+
+				"another cluster", other, h.Cluster, self, t.env.ClusterName)
 	case seeker != nil && t.env.Cluster.Table() == nil:
 		t.NoteSighting(0, h.Address)
 		return &peers.Refusal{Kind: peers.Held, Text: self + " is in no cluster yet"}
@@ -29,42 +30,47 @@ func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 		return &peers.Refusal{Kind: peers.Held, Text: self + " has the address of another member now"}
 	case tabled:
 	case !slices.Equal(mine, theirs) || !slices.Contains(mine, h.Node):
-		return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("%s has the ids %v in Config.Members, but %s has %v. "+
-			"Give all nodes the ids that the cluster was formed with", other, theirs[:min(len(theirs), membership.MaxVoters+1)], self, mine)}
+		return peers.Refuse(problems.OtherMembers,
+			"%s has the ids %v in Config.Members, but %s has %v. Give all nodes the ids that the cluster was formed with",
+			other, theirs[:min(len(theirs), membership.MaxVoters+1)], self, mine)
 	}
 	switch {
 	case h.Node == t.env.NodeID && h.Start == t.start:
 		return misdirected(h.Node, h.To, h.Node, h.Address)
 	case h.Node == t.env.NodeID:
-		return &peers.Refusal{Kind: problems.DuplicateNode, Node: h.Node, Text: fmt.Sprintf("two processes have the NodeID %d, at %q and at %q. "+
-			"Stop one, or correct its Config.NodeID", h.Node, t.env.Address, h.Address)}
+		return peers.RefuseAbout(problems.DuplicateNode, h.Node,
+			"two processes have the NodeID %d, at %q and at %q. Stop one, or correct its Config.NodeID",
+			h.Node, t.env.Address, h.Address)
 	}
 	return nil
 }
 
 // misdirected is the refusal for a connection that was meant for one member and has reached another.
 func misdirected(from, meant, reached uint64, address string) *peers.Refusal {
-	return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("the address that node %d has for node %d leads to node %d at %q. "+
-		"Correct Config.Members of node %[1]d, or the DNS record", from, meant, reached, address)}
+	return peers.Refuse(problems.OtherMembers,
+		"the address that node %d has for node %d leads to node %d at %q. Correct Config.Members of node %[1]d, or the DNS record",
+		from, meant, reached, address)
 }
 
 // mismatchEarlier is mismatch for a Raft message that has come without a hello.
 func (t *Transport) mismatchEarlier(replica, deployment uint64) *peers.Refusal {
 	switch node := t.env.Cluster.NodeOf(replica); {
 	case deployment != t.env.DeploymentID:
-		return &peers.Refusal{Kind: problems.OtherCluster, Text: fmt.Sprintf("a node of an earlier release, with the id %d, sends Raft messages "+
-			"but its Config.Cluster is not %.100q. Give all members the same name, or correct its Members", uint32(replica), t.env.ClusterName)}
+		return peers.Refuse(problems.OtherCluster,
+			"a node of an earlier release, with the id %d, sends Raft messages but its Config.Cluster is not %.100q. Give all members "+
+				"the same name, or correct its Members", uint32(replica), t.env.ClusterName)
 	case node == 0:
-		return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("a node of an earlier release sends Raft messages as node %d, which "+
-			"is not in Config.Members of node %d. Give all nodes the ids that the cluster was formed with", uint32(replica), t.env.NodeID)}
+		return peers.Refuse(problems.OtherMembers,
+			"a node of an earlier release sends Raft messages as node %d, which is not in Config.Members of node %d. Give all nodes "+
+				"the ids that the cluster was formed with", uint32(replica), t.env.NodeID)
 	case node == t.env.NodeID:
-		return &peers.Refusal{Kind: problems.DuplicateNode, Node: node, Text: fmt.Sprintf("a node of an earlier release has the NodeID %d too. "+
-			"Stop it, or correct its Config.NodeID", node)}
+		return peers.RefuseAbout(problems.DuplicateNode, node,
+			"a node of an earlier release has the NodeID %d too. Stop it, or correct its Config.NodeID", node)
 	}
 	return nil
 }
 
-// movedEarlier returns a refusal if a node of an earlier release has not the address by which the Raft library here knows it.
+// movedEarlier returns a refusal if a node of an earlier release has not the address by which Dragonboat here knows it.
 func (t *Transport) movedEarlier(node uint64, address string) *peers.Refusal {
 	names := t.env.Cluster.ChosenRaftAddresses()
 	if t.env.Handler == nil {
@@ -73,8 +79,9 @@ func (t *Transport) movedEarlier(node uint64, address string) *peers.Refusal {
 	if names[node] == "" || names[node] == address {
 		return nil
 	}
-	return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("node %d runs an earlier release at %.300q, but node %d began with %q "+
-		"for it. Give all nodes the same Config.Members until all are upgraded", node, address, t.env.NodeID, names[node])}
+	return peers.Refuse(problems.OtherMembers,
+		"node %d runs an earlier release at %.300q, but node %d began with %q for it. Give all nodes the same Config.Members until "+
+			"all are upgraded", node, address, t.env.NodeID, names[node])
 }
 
 // lostToEarlier returns the problem that this node has moved, which a member with an earlier release cannot learn; nil: it has not.
@@ -83,8 +90,9 @@ func (t *Transport) lostToEarlier(node uint64) *peers.Refusal {
 	if hostport.Canonical(first) == hostport.Canonical(t.env.Address) {
 		return nil
 	}
-	return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("node %d has moved to %q, but node %d runs an earlier release, which "+
-		"goes on dialing %q. Upgrade node %[3]d, or move node %[1]d back", t.env.NodeID, t.env.Address, node, first)}
+	return peers.Refuse(problems.OtherMembers,
+		"node %d has moved to %q, but node %d runs an earlier release, which goes on dialing %q. Upgrade node %[3]d, or move node "+
+			"%[1]d back", t.env.NodeID, t.env.Address, node, first)
 }
 
 // otherTable compares the member tables of two nodes, one of which has one. It first takes over a newer table, so that this node knows
@@ -95,8 +103,9 @@ func (t *Transport) otherTable(h *peers.Hello) *peers.Refusal {
 	}
 	self, mine := t.env.NodeID, t.env.Cluster.Table()
 	fixed := func(node, other uint64) *peers.Refusal {
-		return &peers.Refusal{Kind: problems.OtherMembers, Node: node, Text: fmt.Sprintf("node %d has Config.Members, but the cluster of node %d "+
-			"uses Config.Join. Start node %[1]d with Join and Expect instead of NodeID, RaftAddress and Members", node, other)}
+		return peers.RefuseAbout(problems.OtherMembers, node,
+			"node %d has Config.Members, but the cluster of node %d uses Config.Join. Start node %[1]d with Join and Expect instead "+
+				"of NodeID, RaftAddress and Members", node, other)
 	}
 	switch _, member := t.env.Cluster.Members()[h.Node]; {
 	case !t.env.Joins:
@@ -105,29 +114,31 @@ func (t *Transport) otherTable(h *peers.Hello) *peers.Refusal {
 		return fixed(h.Node, self)
 	case mine == nil, h.Table == nil && !member:
 		t.NoteSighting(0, h.Address)
-		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("nodes %d and %d are not in one cluster yet", self, h.Node)}
+		return peers.Refuse(peers.Held, "nodes %d and %d are not in one cluster yet", self, h.Node)
 	case h.Table != nil && h.Table.Cluster != mine.Cluster:
 		return &peers.Refusal{Kind: problems.OtherCluster, Text: TwoClusters(t.env.Address, h.Address)}
 	case t.env.Cluster.Removed():
-		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("node %d was removed from the cluster", self)}
+		return peers.Refuse(peers.Held, "node %d was removed from the cluster", self)
 	case !member:
-		return &peers.Refusal{Kind: peers.Held, Text: fmt.Sprintf("node %d was removed from the cluster", h.Node)}
+		return peers.Refuse(peers.Held, "node %d was removed from the cluster", h.Node)
 	}
 	return nil
 }
 
+// TwoClusters is the text of the problem that the nodes at two addresses are in different clusters of one name.
 func TwoClusters(one, other string) string {
 	return fmt.Sprintf("the nodes at %q and %q belong to different clusters of the same name, and exchange nothing. If Config.Join leads "+
 		"into a cluster by mistake, correct it. If one was restored or recovered from the other, stop the nodes of the old one. "+
 		"Otherwise drain the queues of one cluster, stop its nodes, and empty their directories", one, other)
 }
 
-// otherLibrary returns a refusal if the library of another member would panic at this node's snapshots.
-func (t *Transport) otherLibrary(h *peers.Hello) *peers.Refusal {
+// otherRaftAddresses returns a refusal if Dragonboat of another member would panic at this node's snapshots.
+func (t *Transport) otherRaftAddresses(h *peers.Hello) *peers.Refusal {
 	names := t.env.Cluster.ChosenRaftAddresses()
-	if h == nil || names == nil || h.Library == nil || t.env.Cluster.Table() != nil || maps.Equal(names, h.Library) {
+	if h == nil || names == nil || h.RaftAddresses == nil || t.env.Cluster.Table() != nil || maps.Equal(names, h.RaftAddresses) {
 		return nil
 	}
-	return &peers.Refusal{Kind: problems.OtherMembers, Text: fmt.Sprintf("node %d began with the Members %v, but node %d with %v. Stop the node "+
-		"that differs from the majority, empty its Dir, and start it while the others run", h.Node, h.Library, t.env.NodeID, names)}
+	return peers.Refuse(problems.OtherMembers,
+		"node %d began with the Members %v, but node %d with %v. Stop the node that differs from the majority, empty its Dir, and "+
+			"start it while the others run", h.Node, h.RaftAddresses, t.env.NodeID, names)
 }

@@ -12,7 +12,8 @@ const (
 	pingRTT                          = 5
 	minPingInterval, maxPingInterval = 50 * time.Millisecond, 500 * time.Millisecond
 	pingEarlier                      = 500 * time.Millisecond // a ping of an earlier release takes new connections
-	pingIdle                         = 250 * time.Millisecond // at least, on a line that works: news is sent at once, and silence takes seconds
+	// pingIdle is the shortest interval on a connection that works: news is sent at once, and silence takes seconds to count.
+	pingIdle = 250 * time.Millisecond
 
 	maxIdlePingInterval, maxHelloInterval = 2 * time.Second, 30 * time.Second
 
@@ -24,7 +25,8 @@ const (
 	quickPings, quickPause = 16, 5 * time.Millisecond
 )
 
-func (t *Transport) PingEvery() time.Duration {
+// PingInterval returns the time between two attempts to reach a member that does not answer.
+func (t *Transport) PingInterval() time.Duration {
 	return min(max(pingRTT*t.env.Timing.RTT, minPingInterval), maxPingInterval)
 }
 
@@ -33,7 +35,7 @@ func (t *Transport) PingEvery() time.Duration {
 // A node has as many peers as there are members, and a hello grows with their number too. So in a large cluster hellos are rare unless they
 // have news, see announceNews. That keeps the cost for a node at about that in a cluster of three.
 func (t *Transport) pingPauses() (pings, hellos time.Duration) {
-	pings = max(t.PingEvery(), pingIdle)
+	pings = max(t.PingInterval(), pingIdle)
 	table := t.env.Cluster.Table()
 	if table == nil || table.Replicas == 0 {
 		return pings, pings
@@ -46,20 +48,20 @@ func (t *Transport) pingPauses() (pings, hellos time.Duration) {
 // snapshots.
 func (t *Transport) pingLoop(r *remote) {
 	for quick, rested := 0, true; r.ctx.Err() == nil; {
-		tie := newScope(r.ctx)
-		pings, err := t.pingOver(r, t.bind(r, tie), tie)
+		scope := newScope(r.ctx)
+		pings, err := t.pingOver(r, t.bind(r, scope), scope)
 		if pings > 1 || pings == 1 && rested {
 			quick = 0
 		}
-		pause := t.PingEvery()
+		pause := t.PingInterval()
 		if hungUp(err) && quick < quickDials {
 			pause = (1<<quick - 1) * time.Millisecond
 			quick++
-		} else if !t.noteUnreachable(r, tie, err) {
+		} else if !t.noteUnreachable(r, scope, err) {
 			pause = 0
 		}
-		tie.release()
-		rested = pause == t.PingEvery()
+		scope.release()
+		rested = pause == t.PingInterval()
 		select {
 		case <-time.After(pause):
 		case <-r.poked:
@@ -68,9 +70,9 @@ func (t *Transport) pingLoop(r *remote) {
 	}
 }
 
-// pingOver opens a line and pings over it until it fails. It returns how many answers came.
-func (t *Transport) pingOver(r *remote, address string, tie *scope) (pings int, _ error) {
-	l, err := t.dialWithHello(r, address, tie)
+// pingOver opens a connection and pings over it until it fails. It returns how many answers came.
+func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int, _ error) {
+	l, err := t.dialWithHello(r, address, scope)
 	if err != nil {
 		return 0, err
 	}
@@ -148,8 +150,8 @@ func (l *outbound) exchange(kind uint16, body []byte) (answer *peers.Hello, _ er
 // pong stands for the answer to a framePing.
 var pong = new(peers.Hello)
 
-// pingEarlier pings a node that answers nothing but a farewell, and then closes the connection. It returns the line to go on with. That is
-// opened first, so that a machine cannot vanish and return at another IP address between two lines.
+// pingEarlier pings a node that answers nothing but a close frame, and then closes the connection. It returns the connection to go on with.
+// That is opened first, so that a machine cannot vanish and return at another IP address between two connections.
 func (t *Transport) pingEarlier(r *remote, old *outbound) (*outbound, error) {
 	l, err := t.dialWithHello(r, old.address, old.scope)
 	if err != nil {
@@ -162,7 +164,7 @@ func (t *Transport) pingEarlier(r *remote, old *outbound) (*outbound, error) {
 		<-old.ended
 		return nil
 	})
-	if l.answer != nil { // it was upgraded, and the old line says nothing about the new process
+	if l.answer != nil { // it was upgraded, and the old connection says nothing about the new process
 		return l, nil
 	}
 	return l, err
@@ -173,7 +175,7 @@ func (t *Transport) search(r *remote) {
 	for {
 		pings, _ := t.pingPauses()
 		if pings <= pingIdle || t.env.Peers.View(r.node).Contact != peers.Up {
-			pings = t.PingEvery()
+			pings = t.PingInterval()
 		}
 		select {
 		case <-time.After(2 * pings):
@@ -186,9 +188,9 @@ func (t *Transport) search(r *remote) {
 		var attempts sync.WaitGroup
 		for address := range t.otherAddresses(r.node) {
 			attempts.Go(func() {
-				tie := newScope(r.ctx)
-				defer tie.release()
-				if l, err := t.dialWithHello(r, address, tie); err == nil { // meet has entered the address if the member is there
+				scope := newScope(r.ctx)
+				defer scope.release()
+				if l, err := t.dialWithHello(r, address, scope); err == nil { // meet has entered the address if the member is there
 					l.drop()
 				}
 			})
@@ -209,7 +211,7 @@ func (t *Transport) noteUnreachable(r *remote, attempt *scope, err error) bool {
 	switch {
 	case refused:
 		now = peers.Refused
-		t.Complain(unfit.Refusal, r.node)
+		t.ReportRefusal(unfit.Refusal, r.node)
 	case portClosed(err):
 		now = peers.Gone
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
-// RequestReadmission sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its groups.
+// RequestReadmission sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its
+// groups.
 func (t *Transport) RequestReadmission(ctx context.Context, address string, self datadir.Owner) (datadir.Owner, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.env.Timing.Admission()+netTimeout)
 	defer cancel()

@@ -17,12 +17,12 @@ type remote struct {
 	ctx     context.Context // ends when the member is removed, or the transport closes
 	cancel  context.CancelFunc
 	poked   chan struct{} // makes pingLoop ping or dial now
-	returns atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of links
+	returns atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of senders
 
 	helloMu  sync.Mutex // guards greeted, and is held while a hello is put together, so that a higher Seq means newer contents
 	helloSeq uint64
 
-	judging sync.Mutex // held from judge until its verdict is entered; before mu
+	judging sync.Mutex // held from judge until its result is entered; before mu
 
 	mu       sync.Mutex // guards below; before the locks of peers, complaints and problems
 	scopes   map[*scope]struct{}
@@ -39,7 +39,7 @@ func (r *remote) poke() { chansync.Signal(r.poked) }
 type scope struct {
 	ctx    context.Context
 	cancel context.CancelFunc
-	remote *remote // whose ties it is in; nil: nobody's. Only the owner of the tie uses it.
+	remote *remote // whose scopes it is in; nil: nobody's. Only the owner of the scope uses it.
 
 	// remote.mu guards these.
 	start   uint64 // of the process; 0: not known yet, or an earlier release
@@ -61,7 +61,7 @@ func (c *scope) release() {
 	}
 }
 
-// bind ties an attempt to connect to a member, and returns the address to dial.
+// bind scopes an attempt to connect to a member, and returns the address to dial.
 func (t *Transport) bind(r *remote, c *scope) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,8 +85,8 @@ func (r *remote) cutLocked(except *scope, which func(*scope) bool) {
 	}
 }
 
-// acceptHello judges and enters the hello of a member whose settings match, and returns the verdict. dialed is the address at which the hello
-// was the answer; it is empty if the other node has opened the connection.
+// acceptHello judges and enters the hello of a member whose settings match, and returns the result. dialed is the address at which the
+// hello was the answer; it is empty if the other node has opened the connection.
 func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peers.Refusal {
 	r, theirs := t.remotes()[h.Node], h.Refusal
 	if r == nil {
@@ -97,14 +97,14 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 	if last := t.env.Peers.View(r.node).Hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
 		h = last // it has overtaken h on another connection
 	}
-	mine := cmp.Or(t.env.Gate.Judge(h, dialed == t.env.Peers.View(r.node).Address), t.otherLibrary(h))
+	mine := cmp.Or(t.env.Gate.Judge(h, dialed == t.env.Peers.View(r.node).Address), t.otherRaftAddresses(h))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if via.ctx.Err() != nil {
 		return mine
 	}
-	t.Complain(cmp.Or(mine, theirs), r.node)
+	t.ReportRefusal(cmp.Or(mine, theirs), r.node)
 	v := t.env.Peers.View(r.node)
 	restarted, answers := v.Hello == nil || v.Hello.Start != h.Start, dialed == v.Address
 	if mine != nil && restarted && !answers && v.Contact == peers.Up {
@@ -168,7 +168,7 @@ func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t.Complain(mine, r.node)
+	t.ReportRefusal(mine, r.node)
 	via.start = 0
 	via.pending = false
 	if mine == nil {
@@ -181,7 +181,7 @@ func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *
 			r.cutLocked(via, everyScope)
 			r.poke()
 		}
-		t.Complain(t.lostToEarlier(r.node), r.node)
+		t.ReportRefusal(t.lostToEarlier(r.node), r.node)
 		r.cutLocked(via, func(c *scope) bool { return c.start != 0 })
 		r.accepted = 0
 		r.mine = mine
@@ -227,5 +227,6 @@ func (t *Transport) retry(r *remote) {
 // Flows reports whether Raft messages may flow to and from a member now.
 func (t *Transport) Flows(node uint64) bool {
 	v := t.env.Peers.View(node)
-	return v.Refusal == nil && t.otherLibrary(v.Hello) == nil && t.env.Gate.Carries(node) // the hello may be from before chooseRaftAddresses
+	// The hello may be from before chooseRaftAddresses.
+	return v.Refusal == nil && t.otherRaftAddresses(v.Hello) == nil && t.env.Gate.Carries(node)
 }

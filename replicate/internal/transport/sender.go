@@ -11,10 +11,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
-// maxDialRTT is the longest backoff between two attempts of a link to connect.
+// maxDialRTT is the longest backoff between two attempts of a sender to connect.
 const maxDialRTT = 5
 
-// sender sends messages to one node, over one line after the other. One goroutine uses it.
+// sender sends messages to one node, over one connection after the other. One goroutine uses it.
 type sender struct {
 	t        *Transport
 	ctx      context.Context
@@ -37,7 +37,7 @@ func (t *Transport) GetConnection(ctx context.Context, address string) (raftio.I
 }
 
 // SendMessageBatch implements raftio.IConnection. What cannot be sent is dropped, and Raft repeats it. There is never an error, after which
-// the library would shun the node even if it is back.
+// Dragonboat would shun the node even if it is back.
 func (k *sender) SendMessageBatch(batch pb.MessageBatch) error {
 	if k.conn != nil {
 		select {
@@ -54,7 +54,7 @@ func (k *sender) SendMessageBatch(batch pb.MessageBatch) error {
 	for i := range batch.Requests {
 		if to := batch.Requests[i].To; !slices.Contains(k.replicas, to) {
 			k.replicas = append(k.replicas, to)
-			k.Close() // the node was replaced, and the line may lead to its old machine
+			k.Close() // the node was replaced, and the connection may lead to its old machine
 		}
 	}
 	var err error
@@ -73,7 +73,8 @@ func (k *sender) SendMessageBatch(batch pb.MessageBatch) error {
 	return nil
 }
 
-// redial opens a line, unless it is too early. A member that is silent is left to pingLoop, so that no messages pile up behind a dial.
+// redial opens a connection, unless it is too early. A member that is silent is left to pingLoop, so that no messages pile up behind a
+// dial.
 func (k *sender) redial() (err error) {
 	if returns := k.to.returns.Load(); returns != k.returns || time.Since(k.dialAt) > dialLimit {
 		k.returns = returns

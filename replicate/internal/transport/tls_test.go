@@ -134,7 +134,8 @@ func TestCertificateExpires(t *testing.T) {
 		days.Store(step.days)
 		n.reviewCredentials()
 		found := n.env.Problems.All()
-		if step.want == "" && len(found) > 0 || step.want != "" && !(complainsOf(n, problems.Certificate, step.want) && found[0].Node == 1) {
+		if step.want == "" && len(found) > 0 ||
+			step.want != "" && !(complainsOf(n, problems.Certificate, step.want) && found[0].Node == 1) {
 			t.Errorf("after %d days the problems are %v, want %q", step.days, found, step.want)
 		}
 	}

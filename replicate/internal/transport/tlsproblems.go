@@ -76,7 +76,7 @@ func (t *Transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning er
 	t.reportTLSLocked()
 }
 
-// reportTLSLocked brings the problems of all members in line with t.trust.
+// reportTLSLocked brings the problems of all members in line with t.tls.
 func (t *Transport) reportTLSLocked() {
 	var raised []uint64
 	defer func() { t.tls.raised = raised }()
@@ -94,7 +94,7 @@ func (t *Transport) reportTLSLocked() {
 		if text != "" {
 			t.env.Problems.Raise(problems.Certificate, node, text)
 			raised = append(raised, node)
-		} else if slices.Contains(t.tls.raised, node) { // complain raises this kind too
+		} else if slices.Contains(t.tls.raised, node) { // ReportRefusal raises this kind too
 			t.env.Problems.Clear(problems.Certificate, node)
 		}
 	}

@@ -63,7 +63,7 @@ func New(env Env) *Transport {
 const (
 	netTimeout = 10 * time.Second // for a handshake, and for each piece of a frame that is written
 	keepAlive  = 10 * time.Second
-	warnPause  = 10 * time.Second // between two log records about one link
+	warnPause  = 10 * time.Second // between two log records about one sender
 )
 
 // Open makes the node listen, ping the other members and answer them. It needs no Raft host: until Start, Raft messages are dropped. Later
@@ -91,13 +91,13 @@ func (t *Transport) Create(_ config.NodeHostConfig, messages raftio.MessageHandl
 	return t
 }
 
-// Validate implements config.TransportFactory. The library calls it for each message, so it is no regular expression.
+// Validate implements config.TransportFactory. Dragonboat calls it for each message, so it is no regular expression.
 func (t *Transport) Validate(address string) bool { return address != "" }
 
 // Name implements raftio.ITransport.
 func (t *Transport) Name() string { return "bourse" }
 
-// Start implements raftio.ITransport. From now on Raft messages go to the handlers of Create. After an error the library calls Close.
+// Start implements raftio.ITransport. From now on Raft messages go to the handlers of Create. After an error Dragonboat calls Close.
 func (t *Transport) Start() error {
 	t.attached.Store(true)
 	return t.Open()

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: the transport loses no message to a node that has restarted, and takes none that is damaged or comes from a stranger. Method: two
-// transports without Raft. TestLaggingReplica has this transport beside that of the library.
+// transports without Raft. TestLaggingReplica has this transport beside that of Dragonboat.
 
 func TestFirstMessageAfterRestart(t *testing.T) {
 	c := newTrioConfig(t)

@@ -31,19 +31,19 @@ func (t *Transport) OpenTunnel(node uint64, open func(ctx context.Context) Tunne
 	if r == nil || r.ctx.Err() != nil {
 		return
 	}
-	tie := newScope(r.ctx)
-	user := open(tie.ctx)
+	scope := newScope(r.ctx)
+	user := open(scope.ctx)
 	t.serving.Go(func() { // until the connection ends; Close ends that, and waits
-		_ = t.runTunnel(r, tie, user) // pingLoop reports why a member cannot be reached
-		tie.release()
+		_ = t.runTunnel(r, scope, user) // pingLoop reports why a member cannot be reached
+		scope.release()
 		user.Closed()
 	})
 }
 
 // runTunnel connects, and passes on what the member sends.
-func (t *Transport) runTunnel(r *remote, tie *scope, user TunnelEnd) error {
-	tie.pending = true
-	l, err := t.dialWithHello(r, t.bind(r, tie), tie)
+func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
+	scope.pending = true
+	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (t *Transport) runTunnel(r *remote, tie *scope, user TunnelEnd) error {
 	if l.refusal != nil || l.answer == nil {
 		return ErrRejected
 	}
-	t.serving.Go(func() { drainTunnel(user, l.conn, l.out.summed, tie) }) // it ends with the tie; Close waits for it
+	t.serving.Go(func() { drainTunnel(user, l.conn, l.out.summed, scope) }) // it ends with the scope; Close waits for it
 	for in := bufio.NewReaderSize(l.conn, 4<<10); ; {
 		kind, body, err := (&frames{summed: l.in.summed}).read(in) // a new buffer each time, since deliveries keep it
 		if err != nil {
@@ -67,8 +67,8 @@ func (t *Transport) runTunnel(r *remote, tie *scope, user TunnelEnd) error {
 }
 
 // drainTunnel writes what user sends, and ends the connection when a write fails.
-func drainTunnel(user TunnelEnd, conn net.Conn, summed bool, tie *scope) {
-	defer tie.cancel()
+func drainTunnel(user TunnelEnd, conn net.Conn, summed bool, scope *scope) {
+	defer scope.cancel()
 	user.Drain(func(frame []byte) error { return writeUnbuffered(conn, summed, frameTunnel, frame, netTimeout) })
 }
 

@@ -55,11 +55,13 @@ func certificate(t testing.TB, of *CA, isCA bool) (*x509.Certificate, *ecdsa.Pri
 	return cert, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
+// NewCA returns a certificate authority that is valid for a year.
 func NewCA(t *testing.T) *CA {
 	cert, key, text := certificate(t, nil, true)
 	return &CA{cert, key, text}
 }
 
+// Issue writes a certificate for 127.0.0.1, its key and the certificate of the authority, and returns the paths.
 func (c *CA) Issue(t testing.TB) (caFile, certFile, keyFile string) {
 	t.Helper()
 	_, key, cert := certificate(t, c, false)

@@ -68,6 +68,7 @@ type Network struct {
 	ports atomic.Int32 // how many FreeAddress has returned
 }
 
+// Localhost is the address from which all connections on a Network come.
 var Localhost = netip.MustParseAddr("127.0.0.1")
 
 // NetworkOf returns nil for a test in real time.
@@ -77,6 +78,7 @@ func NetworkOf(tb testing.TB) *Network {
 	return w
 }
 
+// Listen is net.Listen on the network.
 func (w *Network) Listen(kind, address string) (net.Listener, error) {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -85,6 +87,7 @@ func (w *Network) Listen(kind, address string) (net.Listener, error) {
 	return w.Host(at.Addr()).Listen(kind, address)
 }
 
+// Dial connects to an address on the network.
 func (w *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return w.Host(Localhost).Dial(ctx, address)
 }

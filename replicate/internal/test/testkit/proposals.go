@@ -21,6 +21,7 @@ type Stream struct {
 	First   uint32 // its numbers are above this one
 }
 
+// Try is one attempt of a Stream to propose a number. It is a bourse.Proposal, and notes how it has ended.
 type Try struct {
 	Of     *Stream
 	ID     uint64 // try in the upper half, number in the lower
@@ -30,18 +31,22 @@ type Try struct {
 	Err    error
 }
 
+// NewStream returns a stream that has proposed nothing.
 func NewStream(tb testing.TB) *Stream {
 	s := &Stream{tb: tb}
 	s.changed = sync.NewCond(&s.mu)
 	return s
 }
 
+// AppendTo implements bourse.Proposal.
 func (t *Try) AppendTo(dst []byte) []byte {
 	return append(dst, enginetest.Command(t.ID, 100+int(t.Number%900)+t.Extra, t.Number%7 == 0)...)
 }
 
+// Durable implements bourse.Proposal.
 func (t *Try) Durable() bool { return true }
 
+// Done implements bourse.Proposal.
 func (t *Try) Done(_ bourse.Answer, err error) {
 	s := t.Of
 	s.mu.Lock()

@@ -145,7 +145,8 @@ var fixedRuns = []spec{
 
 // TestShortRun is for the race detector.
 func TestShortRun(t *testing.T) {
-	mustPass(t, spec{SetUp: "three", Seed: 2, Faults: 3, Full: true, Kinds: []string{"kill a leader", "cut", "stop"}, Duration: 2 * time.Second})
+	mustPass(t, spec{SetUp: "three", Seed: 2, Faults: 3, Full: true, Kinds: []string{"kill a leader", "cut", "stop"},
+		Duration: 2 * time.Second})
 }
 
 func TestFreshSeeds(t *testing.T) {
@@ -196,7 +197,8 @@ func TestEveryFault(t *testing.T) {
 				continue
 			}
 			for part := range slices.Chunk(kinds, 12) { // so that runs side by side end at about the same time
-				specs = append(specs, spec{SetUp: s.name, Seed: seed + uint64(round), Real: true, Full: true, Faults: len(part), Kinds: part})
+				specs = append(specs, spec{SetUp: s.name, Seed: seed + uint64(round), Real: true, Full: true, Faults: len(part),
+					Kinds: part})
 			}
 		}
 	}

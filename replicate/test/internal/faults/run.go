@@ -164,7 +164,8 @@ func (r *run) finish() {
 		r.failf("%d things are wrong:\n%s", len(result.Wrong), strings.Join(result.Wrong[:min(len(result.Wrong), 10)], "\n"))
 	}
 	r.outcome.Result = result
-	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 || r.plan.HasRounds(r.setUp.role, r.members[0].slot) && result.Rounds == 0 {
+	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 ||
+		r.plan.HasRounds(r.setUp.role, r.members[0].slot) && result.Rounds == 0 {
 		r.failf("a part of the checker had nothing to judge: %+v", result)
 	}
 }

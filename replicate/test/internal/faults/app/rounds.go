@@ -171,7 +171,8 @@ func (r *round) run(bound bool) {
 	}
 	r.drain(dead)
 	r.do(func() error { return b.Publish(r.ctx, bourse.Message{RoutingKey: r.own("b"), ID: r.name + "left"}) }) // to be deleted
-	r.do(func() error { return b.Declare(r.ctx, all[0]) })                                                      // catches up with the sessions
+	// Catches up with the sessions.
+	r.do(func() error { return b.Declare(r.ctx, all[0]) })
 	if r.err == nil && (session == 0 || session != r.session()) {
 		r.err = errors.New("the session has ended")
 	}

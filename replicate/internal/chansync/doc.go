@@ -1,0 +1,6 @@
+// Package chansync has small synchronization tools that are built on channels: mutexes and a once for work that waits for timers or for the
+// network, and two helpers for channels that only signal.
+//
+// Callers of the mutexes wait on a channel. A goroutine that waits for a sync.Mutex or a sync.Once stops the clock of a testing/synctest
+// bubble, so the timer that the holder is waiting for would never fire.
+package chansync

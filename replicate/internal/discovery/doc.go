@@ -1,0 +1,16 @@
+// Package discovery finds the other nodes through Config.Join: to form a new cluster, to join an existing one, and to find members that
+// have moved. Package membership has the rules by which empty nodes agree on a cluster.
+//
+// A new cluster forms only when every address answers, because a silent one may have the data of an existing cluster. A promise to a
+// proposal is durable before any other node hears of it.
+//
+// The node runs Finder.Watch and Finder.CheckAdvertise on a goroutine each. A survey calls all addresses in parallel, and waits for those
+// goroutines. A Finder has no state and no lock.
+//
+// # Files
+//
+//   - discovery.go: the Finder, and what it needs from its node
+//   - survey.go: calling all addresses that can be found
+//   - form.go: forming a cluster, or asking one for admission
+//   - watch.go: looking for moved members and for a second cluster, and checking the node's own address
+package discovery

@@ -1,0 +1,40 @@
+// Package group implements bourse.Log on a Raft group, and keeps the open logs of a node. It is the write path: a Log collects proposals
+// into batches, passes them to Dragonboat or to a host, sends again what was lost, and tells each proposer its outcome.
+//
+// An accepted proposal gets its outcome exactly once, in the order of the log. The comment on Log explains how, and the documentation of
+// package replicate lists the guarantees.
+//
+// A Log delegates what has a state of its own: applying entries to package fsm, working without a replica to package proxy, transfers of
+// leadership to package handover, and snapshots to package compaction.
+//
+// # Goroutines
+//
+// Each Log has one, which calls step whenever something may have changed, and ends with Close. Proposals are accepted on the goroutines of
+// their callers. Outcomes are reported on Dragonboat's goroutine, or on that of the connection to a host.
+//
+// # Lock order
+//
+// Log.replicaMu comes first. It is followed by the lock of the replica, the locks of package proxy, and Log.mu. The lock of the Registry is
+// a leaf.
+//
+// # Files
+//
+//   - registry.go: opening and finding the logs of a node
+//   - log.go: the state of a log, and its loop
+//   - state.go: what other parts may know about a log
+//   - propose.go, batch.go: accepting proposals into batches, and backpressure
+//   - linger.go: when a batch waits for more commands
+//   - send.go: sending batches, and reporting their outcomes
+//   - resend.go: when batches that may be lost or only slow are sent again
+//   - stall.go: failing proposals that full disks or lost replicas have blocked for a whole lease
+//   - leadership.go: following the leader, and opening an epoch
+//   - stream.go: beginning the stream with which any node proposes
+//   - read.go: reading bodies, and linearizable reads
+//   - replica.go: starting, adding and deleting the replica of a log
+//   - proxied.go: a log that has no replica on this node
+//   - handover.go: the log's side of a transfer of leadership
+//   - load.go: measuring the load, for leader balancing
+//   - heartbeat.go: heartbeats for non-voting replicas, which Dragonboat omits during reads
+//   - incoming.go: dropping the Raft messages that a replica cannot take
+//   - close.go: closing a log in good order
+package group

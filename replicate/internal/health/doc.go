@@ -1,0 +1,14 @@
+// Package health answers whether a node is ready and whether it is safe to stop, and turns lasting states of the members into problems. Its
+// answers come from the peer table, so they never wait for the network.
+//
+// Monitor.Run looks for problems, and starts a second goroutine that checks whether the node has caught up. Both end with the node's
+// stopper. The only lock is a leaf.
+//
+// # Files
+//
+//   - monitor.go: the Monitor, its goroutine, and its section of a hello
+//   - caughtup.go: finding out whether this node has caught up
+//   - census.go: the state of each member at one moment
+//   - problems.go: raising and clearing unreachable, no_majority and at_risk, and the problems that others report
+//   - report.go: the report for Stats and Health
+package health

@@ -1,0 +1,13 @@
+// Package legacy serves only the directories of the first releases, which keep their Raft logs in Dragonboat's own Pebble store. New
+// directories use package raftlog.
+//
+// The functions open the store directly, so the caller must hold the lock of the directory, and Dragonboat must not be running there. The
+// package has no goroutines and no locks.
+//
+// # Files
+//
+//   - addresses.go: the members with which a stored group began
+//   - reader.go: reading the store without writing to it
+//   - snapshotpaths.go: correcting the absolute paths of snapshots after the directory has moved
+//   - writeerrors.go: ending the process after a failed write, which Pebble does not always notice
+package legacy

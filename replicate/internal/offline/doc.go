@@ -1,0 +1,22 @@
+// Package offline works on the directories of nodes that are not running. It fills a new directory from a single process or a backup, and
+// it reads what survives of a cluster. It uses no network.
+//
+// Reading never writes to a directory, which may be the last copy. Filling can be repeated after a crash at any point, and a node refuses
+// to start in a half-filled directory.
+//
+// Each call runs on the goroutine of its caller, apart from a temporary instance of Dragonboat and the pipe of a recovery, which end before
+// it returns. Calls exclude each other, and running nodes, by the locks of the directories.
+//
+// # Files
+//
+//   - import.go: the steps of an import or a restore
+//   - importsource.go: locking and retiring the directory of a single process
+//   - importgroups.go: writing the first snapshot of each group
+//   - recover.go: planning, exporting and recovering
+//   - recoveryplan.go: choosing the most complete copy of each group
+//   - report.go: what survives, and what may be lost
+//   - stoppeddir.go: opening, locking and verifying a directory
+//   - replay.go: replaying one group
+//   - snapshotfile.go: reading Dragonboat's snapshot files
+//   - scratchfs.go: where the writes of an opened log go
+package offline

@@ -1,0 +1,31 @@
+// Package proxy lets a node use a Raft group of which it has no replica. Such a node is a proxy of the group, and a node with a replica is
+// a host.
+//
+// A proxy has a stream in the group like any other node. It sends its batches to a host, which proposes them, and returns their answers and
+// the deliveries for the proxy's consumers. Every replica applies the same batches with the same answers. So the proxy can change hosts, or
+// become a host, at any time: it sends again what is in flight, and each batch still takes effect once.
+//
+// A proxy never goes back in time. It remembers how many commands its hosts had applied, and the next host, or its own replica, must first
+// apply as many.
+//
+// # Goroutines
+//
+// A Client has none: the log of its group steps it. Each connection has a reader and a writer, which belong to the transport. A host starts
+// a goroutine for each question, and one for a session while that session has something to send.
+//
+// # Lock order
+//
+// The lock of the replica comes first. It is followed by Client.deliverMu or Server.mu, and then by the lock of the log. The lock of the
+// Pool is taken before those of the transport. All other locks are leaves.
+//
+// # Files
+//
+//   - protocol.go: the messages between a proxy and a host
+//   - conn.go: the pool of connections to hosts, one for each node
+//   - outbox.go: collecting messages for one connection
+//   - client.go: choosing a host for a group, and taking its answers
+//   - ask.go: questions to the machine of a host
+//   - server.go: what a host keeps for the proxies of one group
+//   - serverconn.go: the host's end of a connection
+//   - serversession.go: sending answers and deliveries to one proxy
+package proxy

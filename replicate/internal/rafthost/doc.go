@@ -1,0 +1,7 @@
+// Package rafthost configures, starts and stops the instance of Dragonboat that a node has, and routes Dragonboat's log records to slog.
+//
+// A Host exists from the start of the node, while Dragonboat starts only once the node's data may vote. Until then requests fail with
+// dragonboat.ErrShardNotReady. Dragonboat calls a Raft group a shard.
+//
+// The package has no goroutines and no locks of its own.
+package rafthost

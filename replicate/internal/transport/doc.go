@@ -1,0 +1,36 @@
+// Package transport connects the nodes of a cluster. It carries Dragonboat's messages and snapshots, pings the other members with hellos,
+// and offers calls and tunnels to the other parts of a node.
+//
+// No Raft message passes before both ends have compared their settings and certificates, and the Gate has accepted the peer. A connection
+// belongs to one process of its peer, and ends when that process restarts, moves or falls silent. The transport does not decide who the
+// members are: it follows a clustermap.Map, and writes what it learns into a peers.Table. Everything else that arrives goes to one Handler.
+//
+// # Goroutines
+//
+// There is one for each listener and each incoming connection, two for each other member, which ping it and search for it, and a few for
+// credentials, problems and the file of addresses. Messages are sent on Dragonboat's goroutines. Close ends all connections and waits for
+// all goroutines.
+//
+// # Lock order
+//
+// The lock of the set of members comes first. It is followed by remote.judging, the locks of the Gate, remote.mu, the locks of the TLS
+// state, the address book and the complaints, and last those of the peer table and the problem list.
+//
+// # Files
+//
+//   - transport.go, env.go: the Transport, and what it needs from its node
+//   - frame.go: the wire format
+//   - listen.go, connlimit.go, inbound.go: listening, limits for incoming connections, and serving them
+//   - dial.go, sender.go: outgoing connections, and sending Raft messages over them
+//   - members.go, remote.go: the connection state of each member, which binds connections to one of its processes
+//   - handshake.go, mismatch.go: exchanging hellos, and comparing the settings in them
+//   - complaints.go: reporting refusals as problems
+//   - ping.go: pings, and the detection of dead and silent members
+//   - addressbook.go, sightings.go: where members are dialed, and where other processes were seen
+//   - tls.go, tlsproblems.go: mutual TLS, reloading credentials, and reporting what is wrong with them
+//   - elide.go: not sending a batch back to the follower that has proposed it
+//   - snapshot.go: the frames that carry snapshots
+//   - call.go: requests on a connection of their own, also from a process that is no member
+//   - rejoin.go: the request of a member that has lost its data
+//   - tunnel.go: the two-way connections that proxies use
+package transport
