@@ -64,7 +64,7 @@ linters:
       - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/cli|internal/test/((broker|engine|job|flow)test|patience))/.*|.*_test\.go)$
         linters: [forbidigo]
         text: files are opened
-      - path: ^((bench|replicate/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
+      - path: ^((bench|replicate/test/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
       # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.
@@ -85,7 +85,7 @@ linters:
       - path: _test\.go$
         linters: [errcheck, exhaustive]
       # The fault harness is a test too. Each of its parts takes a few of the many kinds of events and orders.
-      - path: ^replicate/internal/faults/
+      - path: ^replicate/test/internal/faults/
         linters: [exhaustive]
       # A program that measures or shows something need not look at what closing brings.
       - path: ^(bench|examples)/

@@ -170,22 +170,22 @@ replicate:        ## the tests of the cluster in full size and on disk
 	cd replicate && go test -timeout 1h . ./internal/raftlog -long
 
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
-	cd replicate && ../.ci/suite ./internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
 cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
-	cd replicate && ../.ci/suite ./internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
 
 upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
 	cd replicate && ../.ci/smoke . '^TestClusterUpgrade' -upgrade $(RELEASED)
 
 leaders:          ## the leader is killed and shut down ROUNDS times: judges losses, duplicates, pauses and needless elections
-	cd replicate && ../.ci/suite ./internal/faults '^TestLeaders$$' -timeout 0 -leaders $(ROUNDS) $(LEADERS_GOALS) -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestLeaders$$' -timeout 0 -leaders $(ROUNDS) $(LEADERS_GOALS) -v
 
 members-replace:  ## all nodes are replaced under load: no call fails, and no confirm takes more than a second; needs root
-	cd replicate && ../.ci/suite ./internal/faults '^TestReplacingAllNodes$$' -processes $(REPLACE_GOALS) -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestReplacingAllNodes$$' -processes $(REPLACE_GOALS) -v
 
 cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node that catches up or joins; needs root and 25 GB
-	cd replicate && ../.ci/suite ./internal/faults '^TestBacklog' -timeout 0 -backlog 5000000 -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestBacklog' -timeout 0 -backlog 5000000 -v
 
 cluster-damage:   ## a file of one node is damaged, 300 times: the node says so or is whole, and nothing is lost
 	cd replicate && ../.ci/suite . '^TestDamagedNode$$' -damages 300 -v
@@ -223,7 +223,7 @@ planted-machine:  ## those in the state machine, for the simulation; each takes 
 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
-	cd replicate && ../.ci/suite ./internal/faults '^TestPlanted$$' -timeout 0 -planted -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestPlanted$$' -timeout 0 -planted -v
 
 ##@ Clients, the web UI and integrations
 
@@ -327,10 +327,10 @@ peers:            ## bourse beside RabbitMQ, NATS, River and asynq, whose server
 
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
 	cd replicate && go test -run '^$$' -bench ThreeNodes -benchtime 30x -v .
-	cd replicate && ../.ci/suite ./internal/faults '^TestIdle$$' -idle 20s -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestIdle$$' -idle 20s -v
 
 scale:            ## what a message and an idle node cost at 3, 9 and 15 nodes; needs root and an idle machine
-	cd replicate && ../.ci/suite ./internal/faults '^TestScaleOut$$' -scale 3,9,15 -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestScaleOut$$' -scale 3,9,15 -v
 
 zones:            ## regenerate the built-in time zone table from Debian's current tzdata; run apt-get update first
 	.ci/zones

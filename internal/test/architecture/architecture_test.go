@@ -245,7 +245,7 @@ var layout = map[string]struct {
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
-	"replicate/internal/faults": {below: true, imports: []string{
+	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
 		"*",
 	}},
@@ -254,6 +254,24 @@ var layout = map[string]struct {
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",
 	}},
+}
+
+// replicateLayers orders the packages under replicate/internal, from the bottom up. A package may import only those of earlier layers, and
+// none may import package replicate itself, which creates and connects them.
+var replicateLayers = [][]string{
+	{"chansync", "crash", "flowcontrol", "hostport", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
+	{"identity", "membership", "mtls", "placement", "raftlog"},
+	{"bodystore", "handover", "layout", "legacy", "peers"},
+	{"datadir", "seam"},
+	{"clustermap", "fsm"},
+	{"features", "fencing", "rafthost"},
+	{"transport"},
+	{"discovery", "diskspace", "proxy"},
+	{"compaction", "offline"},
+	{"group"},
+	{"health", "leaders", "transfer"},
+	{"bootstrap", "members"},
+	{"rebalance"},
 }
 
 // forTestsOnly reports whether only test code may import the package in a folder, so that no user's program links it. That holds for
@@ -265,7 +283,7 @@ func forTestsOnly(folder string) bool {
 // otherTestPackages serve only tests, although they are not under internal/test.
 var otherTestPackages = []string{
 	"engine/enginetest", // public, for the tests of custom engines
-	"replicate/internal/faults", "replicate/internal/simnet", "replicate/internal/bubble",
+	"replicate/test/internal/faults",
 }
 
 // These calls are confined to one package each, so that tests can substitute their own clock and disk.
@@ -296,7 +314,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test, and so may import packages for tests and use the real clock and file system. The
 // simulator is not: a seed must replay its runs, so it follows the rules of the code that it simulates.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("engine/enginetest", "replicate/internal/faults") ||
+	return s.isTest() || s.under("engine/enginetest", "replicate/test/internal/faults") ||
 		strings.Contains("/"+s.path, "/internal/test/") && !s.under("internal/test/sim")
 }
 
@@ -343,6 +361,7 @@ type rule struct {
 
 var rules = []rule{
 	{"imports", goOnly(checkImports)},
+	{"replicate layers", goOnly(checkReplicateLayers)},
 	{"go.mod", checkGoMod},
 	{"backend", goOnly(checkBackend)},
 	{"pure files", goOnly(checkPure)},

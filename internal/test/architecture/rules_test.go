@@ -64,6 +64,34 @@ func checkImports(s *source) (found []string) {
 	return found
 }
 
+// checkReplicateLayers enforces replicateLayers, in tests too. The helpers in replicate/internal/test are in no layer: any test may import
+// them, and they may import any layer.
+func checkReplicateLayers(s *source) (found []string) {
+	const parts = "replicate/internal/"
+	if !strings.HasPrefix(s.path, parts) {
+		return nil
+	}
+	partOf := func(folder string) (name string, layer int) {
+		name, _, _ = strings.Cut(strings.TrimPrefix(folder, parts), "/")
+		return name, slices.IndexFunc(replicateLayers, func(names []string) bool { return slices.Contains(names, name) })
+	}
+	own, ownLayer := partOf(s.dir())
+	if ownLayer < 0 && own != "test" {
+		return []string{s.line(1, "%s%s is in no layer", parts, own)}
+	}
+	for _, spec := range s.file.Imports {
+		p, _ := strconv.Unquote(spec.Path.Value)
+		local := strings.TrimPrefix(p, modulePath+"/")
+		switch other, layer := partOf(local); {
+		case local == "replicate":
+			found = append(found, s.at(spec.Pos(), "%s may not import package replicate", own))
+		case strings.HasPrefix(local, parts) && own != "test" && other != own && layer >= ownLayer:
+			found = append(found, s.at(spec.Pos(), "%s may not import %s, which is not in a lower layer", own, other))
+		}
+	}
+	return found
+}
+
 // checkBackend makes the API and the handler pool reach queues only through package backend. Only the files that open a broker or a
 // directory may name its implementation, and none may hold the state of a state machine.
 func checkBackend(s *source) (found []string) {

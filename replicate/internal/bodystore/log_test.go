@@ -2,6 +2,7 @@ package bodystore
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -13,7 +14,6 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -98,7 +98,8 @@ func (m *bodyModel) ship() string {
 	bad := bytes.Clone(file)
 	bad[m.rnd.IntN(len(bad))] ^= 4
 	m.OK(os.WriteFile(path, bad, 0o600))
-	m.Is(datadir.StoreError(ReadFile(path, new(InMemory).Restoring(nil), nil)), datadir.ErrCorrupt)
+	_, corrupt := errors.AsType[*storage.CorruptError](ReadFile(path, new(InMemory).Restoring(nil), nil))
+	m.Equal("true", corrupt)
 	m.OK(os.WriteFile(path, file, 0o600))
 	return path
 }

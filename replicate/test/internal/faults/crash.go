@@ -11,9 +11,9 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
-	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // bounce ends some members, and starts them again after an outage.

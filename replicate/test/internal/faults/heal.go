@@ -9,9 +9,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
-	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // episode is one fault, from its beginning until all has healed.

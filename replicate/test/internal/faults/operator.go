@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
-	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // destroy calls f with members whose data the cluster can do without. No replica moves meanwhile, since a move could change that. If no

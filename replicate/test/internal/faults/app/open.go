@@ -17,11 +17,11 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate"
-	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/seam"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/internal/seam"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
 // Order tells a process to do something. The verb says which other fields count.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
 )
 
 // Bubble is a world inside a testing/synctest bubble. Its processes are goroutines, and its volumes are directories.
