@@ -55,7 +55,7 @@ func TestCommandRoundTrip(t *testing.T) {
 		switch s.Kind {
 		case model.SettleAck:
 		case model.SettleDone:
-			s.Key = model.IDKey{rapid.Uint64().Draw(t, "high"), rapid.Uint64().Draw(t, "low")}
+			s.Key = model.IDKey{High: rapid.Uint64().Draw(t, "high"), Low: rapid.Uint64().Draw(t, "low")}
 		default:
 			s.Pause = time.Duration(rapid.Int64Range(math.MinInt64, int64(model.MaxDelay)).Draw(t, "pause"))
 			s.Note = rapid.String().Draw(t, "note")
@@ -146,7 +146,8 @@ func TestCommandRoundTrip(t *testing.T) {
 		require.NoError(t, r.Done())
 
 		due := model.Instant(rapid.Int64Range(1, math.MaxInt64-10).Draw(t, "due"))
-		f := model.ScheduleRun{model.ScheduleID(queue), due, model.OutcomeHere, due + 3, due + 4, tag}
+		f := model.ScheduleRun{Schedule: model.ScheduleID(queue), Due: due, Outcome: model.OutcomeHere, RunAt: due + 3, Next: due + 4,
+			Skipped: tag}
 		if flag {
 			f.Outcome = model.OutcomeNone
 			f.RunAt = 0
@@ -217,7 +218,8 @@ func TestCommandNumbers(t *testing.T) {
 	// One command whose bytes are known: a change here is a change of the format.
 	require.Equal(t,
 		[]byte{4, 8, 7, 6, 5, 4, 3, 2, 1, 2, 0x81, 0x80, 0x80, 0x80, 0x10, 3, 5, 1, 1, 2, 'n', 'o'},
-		model.Settle{2, 1<<32 | 1, 3, 5, model.SettleNack, -1, "no", model.IDKey{}, ""}.AppendTo(nil, 0x0102030405060708))
+		model.Settle{Queue: 2, Consumer: 1<<32 | 1, Tag: 3, Slot: 5, Kind: model.SettleNack, Pause: -1, Note: "no", Key: model.IDKey{},
+			Result: ""}.AppendTo(nil, 0x0102030405060708))
 }
 
 func TestTakenDeliveryRoundTrip(t *testing.T) {
@@ -275,4 +277,27 @@ func TestEffectNames(t *testing.T) {
 	}
 	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold event batch "+
 		"flow ended deleted flow warning unknown]", fmt.Sprint(names))
+}
+
+func TestEffectsForConsumers(t *testing.T) {
+	var kinds []string
+	for kind := EffectDeliver; kind <= EffectFlowWarning; kind++ {
+		if kind.ForConsumer() {
+			kinds = append(kinds, kind.String())
+		}
+	}
+	require.Equal(t, []string{"deliver", "withdraw", "gone", "active", "recall", "abort", "hold"}, kinds)
+}
+
+func TestMalformedAckListsDoNotDecode(t *testing.T) {
+	for name, list := range map[string][]byte{
+		"no length":         {0},
+		"a length too long": {3, 0, 2, 0},
+		"an ack cut short":  {1, 0, 2},
+		"a slot too high":   {6, 0, 2, 0x80, 0x80, 0x80, 0x80, 0x08},
+	} {
+		r := wire.NewReader(append([]byte{2, 1}, list...)) // the queue and the consumer come first
+		decodeAcks(&r)
+		require.ErrorIs(t, r.Done(), wire.ErrMalformed, name)
+	}
 }

@@ -374,3 +374,26 @@ func TestGoldenFlows(t *testing.T) {
 	require.Equal(t, "result", w.steps("f", model.StepQuery{})["a"].Text)
 	require.Equal(t, 1, w.queue(model.ParkingID).Unsent())
 }
+
+// Consumers cannot free running flows and delayed messages, so both are pinned. Ready messages are not.
+func TestPinnedMemory(t *testing.T) {
+	w, q := newStepWorld(t, model.Settings{})
+	require.NoError(t, w.add(model.FlowAddition{Flow: "small", Close: true, Steps: stepsOf("a")}, q, model.Message{}))
+	require.NoError(t, w.add(model.FlowAddition{Flow: "large", Close: true, Steps: stepsOf("a", "b:a", "c:b")}, q, model.Message{}))
+	require.Zero(t, w.queue(q[0]).Pinned(true))
+
+	parking := w.queue(model.ParkingID)
+	require.Positive(t, parking.Pinned(false)[PinnedFlows])
+	require.Equal(t, "large", parking.LargestFlow())
+	run, ok := parking.FlowRun("large")
+	require.True(t, ok)
+	require.Equal(t, w.flow("large").Run, run)
+	_, ok = parking.FlowRun("unknown")
+	require.False(t, ok)
+
+	const bodyBytes = 1000
+	w.enqueue(q[0], &model.Message{Body: make([]byte, bodyBytes), DeliverAt: time.Unix(0, int64(w.now)).Add(time.Hour)}, nil)
+	onDisk, inMemory := w.queue(q[0]).Pinned(false)[PinnedDelayed], w.queue(q[0]).Pinned(true)[PinnedDelayed]
+	require.Positive(t, onDisk)
+	require.Greater(t, inMemory, onDisk+bodyBytes)
+}
