@@ -71,7 +71,8 @@ func TestMerge(t *testing.T) {
 			{ID: "delayed", DeliverAt: later}} {
 			c.apply(a, publishTo(2, m, &model.Stamp{Sender: 1, Seq: uint64(i)}))
 		}
-		transfer := model.AppendMessage(AppendTransfer(nil, clusterTime, model.Receipt{3, model.DeadLetterTransfer(2, 1), 3, 7}),
+		transfer := model.AppendMessage(AppendTransfer(nil, clusterTime,
+			model.Receipt{Source: 3, Transfer: model.DeadLetterTransfer(2, 1), Queue: 3, Seen: 7}),
 			&model.Message{}, model.MessageID{}, nil)
 		c.apply(b, transfer)
 		receipt, _ := TransferIn(transfer)
@@ -144,7 +145,8 @@ func TestSeal(t *testing.T) {
 	require.NoError(t, err)
 	c.apply(g, AppendLead(nil, clusterTime, Clock{}, time.Minute))
 	require.Equal(t, AnswerLater, c.apply(g, attachTo(2)))
-	transfer := model.AppendMessage(AppendTransfer(nil, clusterTime, model.Receipt{9, model.DeadLetterTransfer(8, 1), 2, 1}),
+	transfer := model.AppendMessage(AppendTransfer(nil, clusterTime,
+		model.Receipt{Source: 9, Transfer: model.DeadLetterTransfer(8, 1), Queue: 2, Seen: 1}),
 		&model.Message{}, model.MessageID{}, nil)
 	enter := model.AppendMessage(model.AppendTargets(AppendBlockedEnqueue(nil, clusterTime, 1, true), []model.QueueID{2}), &model.Message{},
 		model.MessageID{}, nil)

@@ -195,7 +195,8 @@ func (r *consumerSet) down(i int) bool {
 // Consumers yields the subscribed consumers in the order in which they attached.
 func (q *Queue) Consumers(yield func(model.ConsumerStats) bool) {
 	for _, c := range q.consumers.all {
-		if c.receives() && !yield(model.ConsumerStats{c.id, int(c.prefetch), int(c.outstanding), int(c.priority), c.standby}) {
+		if c.receives() && !yield(model.ConsumerStats{ID: c.id, Prefetch: int(c.prefetch), Unacked: int(c.outstanding),
+			Priority: int(c.priority), Standby: c.standby}) {
 			return
 		}
 	}

@@ -72,7 +72,8 @@ func TestDedupView(t *testing.T) {
 	for range 3 {
 		for _, e := range s.effects(EffectDeliver) {
 			key := model.KeyOf([]byte(fmt.Sprint(e.Seq)))
-			s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, model.SettleDone, 0, "", key, ""}.AppendTo(nil, s.now))
+			s.apply(model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleDone, Pause: 0, Note: "",
+				Key: key, Result: ""}.AppendTo(nil, s.now))
 		}
 		s.give("500")
 	}

@@ -28,7 +28,7 @@ func appendSeals(dst []byte, seals ...topology.Seal) []byte {
 
 func decodeSeals(r *wire.Reader) (seals []topology.Seal) {
 	for range r.Count(2) {
-		seals = append(seals, topology.Seal{model.QueueID(r.Uvarint()), r.Uvarint()})
+		seals = append(seals, topology.Seal{Queue: model.QueueID(r.Uvarint()), Revision: r.Uvarint()})
 	}
 	return seals
 }

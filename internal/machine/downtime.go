@@ -101,8 +101,8 @@ func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 	}
 	for _, q := range m.Order {
 		if q.Def.DeadLetter.HasTarget() {
-			add(model.Overdue{q.Def.ID, q.messagesDue(), model.OverdueTimer})
-			add(model.Overdue{q.Def.ID, q.dyingDue(), model.OverdueDying})
+			add(model.Overdue{Queue: q.Def.ID, Due: q.messagesDue(), Kind: model.OverdueTimer})
+			add(model.Overdue{Queue: q.Def.ID, Due: q.dyingDue(), Kind: model.OverdueDying})
 		}
 	}
 	for _, a := range m.schedules.all {
@@ -112,7 +112,7 @@ func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 		}
 		targets, _ := m.Topology.RouteMessage(&a.Message) // an unroutable run reaches no queue
 		for _, id := range targets {
-			add(model.Overdue{id, due, model.OverdueInbound})
+			add(model.Overdue{Queue: id, Due: due, Kind: model.OverdueInbound})
 		}
 	}
 	return all

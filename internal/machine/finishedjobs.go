@@ -27,7 +27,7 @@ type listed struct {
 func (l listed) size() int64 { return int64(ListedBytes + len(l.label)) }
 
 func (o *outcome) position() model.ListPosition {
-	return model.ListPosition{o.at, o.key.High, o.key.Low}
+	return model.ListPosition{At: o.at, High: o.key.High, Low: o.key.Low}
 }
 
 // envelopeLabel returns the label of m: its id, preceded by its length, and then its kind.
@@ -113,9 +113,9 @@ func (q *Queue) Finished(
 		}
 		steps = steps + 1
 		last = l.ListPosition
-		o, _ := q.status.outcomeOf(model.IDKey{l.High, l.Low})
+		o, _ := q.status.outcomeOf(model.IDKey{High: l.High, Low: l.Low})
 		if id, kind, _ := splitLabel(l.label); cmp.Or(only.Fate, o.fate) == o.fate && cmp.Or(only.Kind, kind) == kind {
-			found = append(found, model.Finished{l.ListPosition, id, kind, q.statusOfOutcome(&o)})
+			found = append(found, model.Finished{Position: l.ListPosition, ID: id, Kind: kind, Status: q.statusOfOutcome(&o)})
 		}
 		return true
 	})
@@ -124,7 +124,7 @@ func (q *Queue) Finished(
 
 // appendTo appends the key and the label. The time is that of the outcome.
 func (l listed) appendTo(dst []byte) []byte {
-	return wire.AppendString(model.IDKey{l.High, l.Low}.AppendTo(dst), l.label)
+	return wire.AppendString(model.IDKey{High: l.High, Low: l.Low}.AppendTo(dst), l.label)
 }
 
 // decodeListing reads the listed outcomes, oldest first. The outcomes have been read before.
@@ -149,7 +149,7 @@ func (q *Queue) decodeListing(r *wire.Reader) {
 // checkListing tests that each listed outcome exists, and returns the size of the listing.
 func (s *statuses) checkListing() (bytes int64) {
 	for l := range btree.All(s.listing) {
-		o, ok := s.outcomeOf(model.IDKey{l.High, l.Low})
+		o, ok := s.outcomeOf(model.IDKey{High: l.High, Low: l.Low})
 		invariant.Check(ok && o.at == l.At && validLabel(l.label), "statuses 5: %+v is listed without its outcome", l)
 		bytes += l.size()
 	}

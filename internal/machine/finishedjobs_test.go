@@ -127,7 +127,7 @@ func TestProgressOfADelivery(t *testing.T) {
 		decodeSaveProgress(&r)
 		require.Error(t, r.Done(), field)
 	}
-	s, want := tracking(t, model.Settings{}), model.Progress{1, 2, make([]byte, model.MaxCheckpointBytes)}
+	s, want := tracking(t, model.Settings{}), model.Progress{Done: 1, Total: 2, Checkpoint: make([]byte, model.MaxCheckpointBytes)}
 	require.Nil(t, want.Validate())
 	c := s.deliver("a")
 	save := SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, want.Encode()}
@@ -171,7 +171,8 @@ func withJobState(t *testing.T) *single {
 	e, err := DecodeDelivery(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
 	require.NoError(t, err)
 	c := model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleNack, Pause: time.Minute}
-	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, model.Progress{1, 2, []byte("cursor")}.Encode()}.AppendTo(nil, s.now))
+	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot,
+		model.Progress{Done: 1, Total: 2, Checkpoint: []byte("cursor")}.Encode()}.AppendTo(nil, s.now))
 	s.apply(c.AppendTo(nil, s.now))
 	s.send(model.Message{ID: "held", GroupID: "g"})
 	return s
@@ -217,7 +218,7 @@ func TestJobStateNeedsTheNewLayout(t *testing.T) {
 func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	s := withJobState(t)
 	want := s.status("pauses")
-	require.Equal(t, model.Progress{1, 2, []byte("cursor")}, model.DecodeProgress(want.Progress))
+	require.Equal(t, model.Progress{Done: 1, Total: 2, Checkpoint: []byte("cursor")}, model.DecodeProgress(want.Progress))
 	opens := s.q.GroupsOpen()
 	require.Equal(t, s.now+model.Instant(time.Hour), opens)
 	var metadata *Machine

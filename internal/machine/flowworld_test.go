@@ -235,7 +235,8 @@ func (w *flowWorld) shipments() (all []shipment) {
 					require.NoError(w.t, err)
 					parts = append(parts, part)
 				}
-				all = append(all, shipment{p, p.AppendTo(nil, w.now, model.Receipt{g.number, p.TransferID(), p.To, g.index}, parts)})
+				all = append(all, shipment{p, p.AppendTo(nil, w.now,
+					model.Receipt{Source: g.number, Transfer: p.TransferID(), Queue: p.To, Seen: g.index}, parts)})
 			}
 		}
 	}

@@ -381,10 +381,12 @@ func FuzzAnswerError(f *testing.F) {
 
 func FuzzCommandDecode(f *testing.F) {
 	f.Add(Attach{1, 2, 3, -4, false}.AppendTo(nil, 4))
-	f.Add(model.Settle{1, 2, 3, 4, model.SettleNack, -1, "note", model.IDKey{}, ""}.AppendTo(nil, 5))
+	f.Add(model.Settle{Queue: 1, Consumer: 2, Tag: 3, Slot: 4, Kind: model.SettleNack, Pause: -1, Note: "note", Key: model.IDKey{},
+		Result: ""}.AppendTo(nil, 5))
 	f.Add(AppendRecalls(nil, 5, []Recall{{1, 2, 3, 4}, {2, 3, 4, 5}}))
 	f.Add(AppendAcks(nil, 5, 1, 2, AppendAck(AppendAck(nil, 7, 0, 1), 5, 7, 0), 16))
-	f.Add(model.Change{1, model.Position{2, 1, 3, 4, model.StateDelayed, 5}, model.ChangePriority, 6, false, 7}.AppendTo(nil, 8))
+	f.Add(model.Change{Queue: 1, Position: model.Position{Seq: 2, OriginalSeq: 1, At: 3, Slot: 4, State: model.StateDelayed, Level: 5},
+		What: model.ChangePriority, Priority: 6, Abort: false, Ref: 7}.AppendTo(nil, 8))
 	f.Add(AppendDeclare(nil, 1, 0, topology.Limits{},
 		[]model.Declaration{model.Settings{Name: "q"}, route.Exchange{Name: "e"}, route.Binding{Exchange: "e", Queue: "q"}}))
 	f.Fuzz(func(t *testing.T, in []byte) {

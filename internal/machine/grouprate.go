@@ -153,7 +153,8 @@ func (b groupBucket) appendTo(dst []byte) []byte {
 func (q *Queue) decodeBuckets(r *wire.Reader) {
 	last := ""
 	for range r.Count(5) {
-		b := groupBucket{name: r.String(), bucket: model.TokenBucket{model.Instant(r.Varint()), model.DecodeUint32(r)}, closed: r.Bool()}
+		b := groupBucket{name: r.String(), bucket: model.TokenBucket{Full: model.Instant(r.Varint()), Fraction: model.DecodeUint32(r)},
+			closed: r.Bool()}
 		if b.name <= last || len(b.name) > route.MaxNameBytes || int(b.bucket.Fraction) >= q.Def.GroupRate.Deliveries {
 			r.Fail()
 			return

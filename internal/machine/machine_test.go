@@ -80,8 +80,9 @@ func TestMachineStepLimit(t *testing.T) {
 		{"delays", func(s *single) {
 			for s.q.ledger.n > 0 {
 				dv := s.q.ledger.slots[s.q.ledger.oldest]
-				c := model.Settle{s.q.Def.ID, dv.holder.id, dv.tag, s.q.ledger.oldest, model.SettleRelease, time.Minute, "", model.IDKey{},
-					""}
+				c := model.Settle{Queue: s.q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag, Slot: s.q.ledger.oldest,
+					Kind: model.SettleRelease, Pause: time.Minute, Note: "", Key: model.IDKey{},
+					Result: ""}
 				require.Equal(s.t, AnswerOK, s.apply(c.AppendTo(nil, s.now)).Answer.Code)
 			}
 			s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
@@ -178,7 +179,8 @@ func TestMachineExtendIsCapped(t *testing.T) {
 	s.attach(1, 1)
 	s.enqueue(0)
 	e := s.effects(EffectDeliver)[0]
-	s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, model.SettleExtend, model.MaxDelay, "", model.IDKey{}, ""}.AppendTo(nil,
+	s.apply(model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: model.SettleExtend, Pause: model.MaxDelay,
+		Note: "", Key: model.IDKey{}, Result: ""}.AppendTo(nil,
 		s.now))
 	require.Equal(t, s.now+model.Instant(model.MaxAckDeadline), s.q.due())
 }

@@ -128,7 +128,9 @@ var memoryFeatures = []struct {
 			return model.Message{TTL: time.Hour + time.Duration(r.Int64N(int64(time.Hour)))}
 		})
 	}},
-	{"a delay", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{DeliverAt: s.later()} }) }},
+	{"a delay", model.Settings{}, nil, func(s *single) {
+		s.sendSeveral(func(int) model.Message { return model.Message{DeliverAt: s.later()} })
+	}},
 	{"all kinds of delay", model.Settings{}, nil, func(s *single) {
 		r := rand.New(rand.NewPCG(1, 1))
 		s.sendSeveral(func(int) model.Message {

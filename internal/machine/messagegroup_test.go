@@ -28,7 +28,8 @@ func (s *single) send(m model.Message) Applied {
 // settleDeliveries settles every delivery among the effects.
 func (s *single) settleDeliveries(delivered []Effect, v model.SettleKind, pause time.Duration) {
 	for _, e := range delivered {
-		s.apply(model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", model.IDKey{}, ""}.AppendTo(nil, s.now))
+		s.apply(model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: v, Pause: pause, Note: "",
+			Key: model.IDKey{}, Result: ""}.AppendTo(nil, s.now))
 	}
 }
 

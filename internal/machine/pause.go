@@ -32,7 +32,7 @@ func (q *Queue) decodeThrottle(r *wire.Reader) {
 	if q.Def.Rate.Deliveries == 0 {
 		return
 	}
-	t.bucket = model.TokenBucket{model.Instant(r.Varint()), model.DecodeUint32(r)}
+	t.bucket = model.TokenBucket{Full: model.Instant(r.Varint()), Fraction: model.DecodeUint32(r)}
 	if int(t.bucket.Fraction) >= q.Def.Rate.Deliveries || t.bucket.Full == 0 && t.bucket.Fraction != 0 {
 		r.Fail()
 	}

@@ -65,12 +65,12 @@ func TestRaftGroupOfANewQueue(t *testing.T) {
 	require.Equal(t, 3, group("b", "set", 2), "with its set, though there is room for a group")
 	require.Equal(t, 5, group("c", "", 2))
 	require.Equal(t, 5, group("d", "", 2), "the one with fewer queues")
-	require.Equal(t, 5, group("e", "", 2, topology.Load{3, 100}), "the one with less load")
+	require.Equal(t, 5, group("e", "", 2, topology.Load{Group: 3, Commands: 100}), "the one with less load")
 	require.Equal(t, 3, group("a", "set", 9), "a queue never moves")
 	require.Equal(t, 0, group("own", "", 0))
 	require.Equal(t, AnswerError, s.declares(topology.Grouping{}, model.Settings{Name: "a", AtomicSet: "other"}))
 	s.removes(model.Settings{Name: "a"}, model.Settings{Name: "b"})
-	require.Equal(t, 3, group("f", "", 9, topology.Load{3, 100}), "an empty group before a new one")
+	require.Equal(t, 3, group("f", "", 9, topology.Load{Group: 3, Commands: 100}), "an empty group before a new one")
 	s.survivesDamage()
 }
 
@@ -110,7 +110,7 @@ func TestRaftGroupFollowsInSteps(t *testing.T) {
 }
 
 func TestTransferArrivesOnce(t *testing.T) {
-	s := newShared(t, NewQueueMachine(model.QueueDef{2, model.Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
+	s := newShared(t, NewQueueMachine(model.QueueDef{ID: 2, Settings: model.Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
 	sends := func(c model.Receipt, answer uint64, holds int) {
 		t.Helper()
 		cmd := model.AppendMessage(AppendTransfer(nil, s.now, c), &model.Message{Body: []byte("dead")},
@@ -122,7 +122,7 @@ func TestTransferArrivesOnce(t *testing.T) {
 		require.Equal(t, holds, s.m.Order[0].Size())
 	}
 	dead := func(seq, seen uint64) model.Receipt {
-		return model.Receipt{9, model.DeadLetterTransfer(7, seq), 2, seen}
+		return model.Receipt{Source: 9, Transfer: model.DeadLetterTransfer(7, seq), Queue: 2, Seen: seen}
 	}
 	sends(dead(1, 10), AnswerOK, 1)
 	s.passes(model.MaxDelay)
@@ -132,7 +132,7 @@ func TestTransferArrivesOnce(t *testing.T) {
 	require.Empty(t, s.m.Receipts(model.Receipt{}, 9))
 	sends(dead(1, 11), AnswerStale, 1)
 	sends(dead(2, 12), AnswerOK, 2)
-	runAt := model.Receipt{1, model.RunTransfer("nightly", 5), 2, 1}
+	runAt := model.Receipt{Source: 1, Transfer: model.RunTransfer("nightly", 5), Queue: 2, Seen: 1}
 	sends(runAt, AnswerOK, 3)
 	sends(runAt, AnswerOK, 3)
 	sends(dead(3, 12), AnswerFull, 3)
@@ -214,8 +214,10 @@ func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 	usual, other := group(model.Settings{Name: "a"}), group(model.Settings{Name: "b", Replicas: 3})
 	single := group(model.Settings{Name: "c", Replicas: 1})
 	require.NotContains(t, []uint64{usual, other}, single, "a group beyond the limit, since no other has one replica")
-	require.Equal(t, single, group(model.Settings{Name: "d", Replicas: 1}, topology.Load{single, 1000}), "however busy it is")
-	require.Equal(t, other, group(model.Settings{Name: "e"}, topology.Load{usual, topology.Stalled}, topology.Load{other, 1000}))
+	require.Equal(t, single, group(model.Settings{Name: "d", Replicas: 1}, topology.Load{Group: single, Commands: 1000}),
+		"however busy it is")
+	require.Equal(t, other, group(model.Settings{Name: "e"}, topology.Load{Group: usual, Commands: topology.Stalled},
+		topology.Load{Group: other, Commands: 1000}))
 	require.Equal(t, []engine.Need{
 		{Group: 2, Queues: 1, Replicas: 3, Default: true}, {Group: usual, Queues: 1, Default: true},
 		{Group: other, Queues: 2, Replicas: 3, Default: true}, {Group: single, Queues: 2, Replicas: 1},

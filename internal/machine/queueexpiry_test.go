@@ -107,7 +107,7 @@ func (c *couple) declare() {
 		c.id = def.ID
 		c.used = c.now
 		c.left = false
-		c.own = NewQueueMachine(model.QueueDef{def.ID, c.metadata.Topology.Declared(def)}, 1)
+		c.own = NewQueueMachine(model.QueueDef{ID: def.ID, Settings: c.metadata.Topology.Declared(def)}, 1)
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		return
 	}

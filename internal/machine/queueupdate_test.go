@@ -25,7 +25,7 @@ func TestUpdateInSnapshots(t *testing.T) {
 		q.Priorities = 4
 		cmd := AppendUpdate(nil, 1, 0, q)
 		if role == RoleQueue {
-			cmd = AppendQueueUpdate(nil, 1, model.QueueDef{def.ID, q}, 9)
+			cmd = AppendQueueUpdate(nil, 1, model.QueueDef{ID: def.ID, Settings: q}, 9)
 		}
 		res, _ := m.Apply(1, cmd, nil)
 		require.EqualValues(t, AnswerOK, res.Answer.Code)

@@ -129,9 +129,11 @@ func handed(s *single, times []model.Instant) []model.Instant {
 func TestRateIsReached(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	rates := []model.Rate{
-		{3, time.Second, 1}, {7, time.Second, 7}, {1, time.Hour, 2}, {model.MaxRate, time.Second, 5}, {999_983, 999_999_937, 1},
-		{model.MaxRate, model.MaxDelay, 1}, {model.MaxRate, 1, model.MaxRate}, {1, 1, 1}, {model.MaxRate - 1, model.MaxDelay - 1, 9},
-		{1, model.MaxDelay, 1},
+		{Deliveries: 3, Per: time.Second, Burst: 1}, {Deliveries: 7, Per: time.Second, Burst: 7}, {Deliveries: 1, Per: time.Hour, Burst: 2},
+		{Deliveries: model.MaxRate, Per: time.Second, Burst: 5}, {Deliveries: 999_983, Per: 999_999_937, Burst: 1},
+		{Deliveries: model.MaxRate, Per: model.MaxDelay, Burst: 1}, {Deliveries: model.MaxRate, Per: 1, Burst: model.MaxRate},
+		{Deliveries: 1, Per: 1, Burst: 1}, {Deliveries: model.MaxRate - 1, Per: model.MaxDelay - 1, Burst: 9},
+		{Deliveries: 1, Per: model.MaxDelay, Burst: 1},
 	}
 	for range 90 {
 		rates = append(rates, anyRate(rng))

@@ -19,15 +19,15 @@ func TestVersionKeys(t *testing.T) {
 		return res.Answer
 	}
 	for i := range topology.MaxVersionKeys {
-		require.Equal(t, AnswerOK, call(model.Version{fmt.Sprint(i), 5}).Code)
+		require.Equal(t, AnswerOK, call(model.Version{Key: fmt.Sprint(i), Number: 5}).Code)
 	}
-	require.ErrorIs(t, DecodeError(call(model.Version{"one more", 5}).Data), engine.ErrTooMany)
-	require.Equal(t, AnswerOK, call(model.Version{"7", 6}).Code, "a known key needs no room")
+	require.ErrorIs(t, DecodeError(call(model.Version{Key: "one more", Number: 5}).Data), engine.ErrTooMany)
+	require.Equal(t, AnswerOK, call(model.Version{Key: "7", Number: 6}).Code, "a known key needs no room")
 
 	var err error
 	m, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
 	require.NoError(t, err)
-	older, err := model.DecodeReconciled(call(model.Version{"7", 5}).Data)
+	older, err := model.DecodeReconciled(call(model.Version{Key: "7", Number: 5}).Data)
 	require.NoError(t, err)
 	require.EqualValues(t, 6, older.Newer)
 }

@@ -125,7 +125,7 @@ func (w *walker) transaction() {
 			}
 			for _, id := range p.targets {
 				if !w.one(4) {
-					again = append(again, model.Republished{uint8(i + 1), id})
+					again = append(again, model.Republished{Part: uint8(i + 1), Queue: id})
 					p.again = append(p.again, id)
 					q := w.p.queue(id)
 					known = known || q != nil && q.remembers(p.msg.ID)

@@ -31,7 +31,8 @@ func everySchedule(t testing.TB) *single {
 	s.now += 10
 	s.apply(AppendTick(nil, s.now))
 	require.Len(t, s.effects(EffectScheduleDue), 2)
-	s.apply(model.ScheduleRun{all[2].ID, s.now, model.OutcomeUnroutable, s.now + 0, s.now + 20, 7}.AppendTo(nil, s.now))
+	s.apply(model.ScheduleRun{Schedule: all[2].ID, Due: s.now, Outcome: model.OutcomeUnroutable, RunAt: s.now + 0, Next: s.now + 20,
+		Skipped: 7}.AppendTo(nil, s.now))
 	s.m.Check()
 	return s
 }

@@ -38,7 +38,8 @@ func everyAccount(t testing.TB) *single {
 	for i, v := range []model.SettleKind{model.SettleAck, model.SettleRelease, model.SettleRelease, model.SettleReject, model.SettleNack,
 		model.SettleExtend, model.SettleReject} {
 		e := delivered[i]
-		c := model.Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", model.KeyOf([]byte{byte(i)}), ""}
+		c := model.Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: v, Pause: time.Duration(i) * time.Second,
+			Note: "note", Key: model.KeyOf([]byte{byte(i)}), Result: ""}
 		s.apply(c.AppendTo(nil, s.now))
 	}
 	q := s.q

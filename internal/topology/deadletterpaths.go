@@ -25,7 +25,7 @@ func (t *Topology) Awaiting(overdue []model.Overdue) (awaiting []model.Overdue) 
 			}
 			reached[def.ID] = true
 			if def.Expires != 0 {
-				awaiting = append(awaiting, model.Overdue{def.ID, o.Due, model.OverdueInbound})
+				awaiting = append(awaiting, model.Overdue{Queue: def.ID, Due: o.Due, Kind: model.OverdueInbound})
 			}
 			if def.TTL != 0 || def.Evicts() {
 				next = append(next, ways.from(def.ID)...)

@@ -62,7 +62,7 @@ func (e *editor) createQueue(d model.Settings) error {
 		return errtext.Errorf("queue %q: no queue id is left for a queue with SingleActiveConsumer: %w", d.Name, engine.ErrTooMany)
 	}
 	t := e.write()
-	q := &model.QueueDef{t.nextID, d}
+	q := &model.QueueDef{ID: t.nextID, Settings: d}
 	t.nextID++
 	e.addDef(q)
 	e.created = append(e.created, *q)

@@ -37,7 +37,7 @@ func (t *Topology) Update(d model.Settings) (*Topology, model.QueueDef, error) {
 	for _, def := range t.QueuesOf(d.Name) {
 		change := updated{def.ID, t.Revision(def.ID) + 1, t.Declared(def)}
 		to.Name = def.Name
-		next.putUpdated(&model.QueueDef{def.ID, to}, change)
+		next.putUpdated(&model.QueueDef{ID: def.ID, Settings: to}, change)
 	}
 	have, _ = next.Named(d.Name)
 	return next, have, nil

@@ -54,7 +54,7 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 			if err != nil {
 				return had, nil, err
 			}
-			c.Differences = append(c.Differences, model.Difference{model.Updated, d, differs.Fields})
+			c.Differences = append(c.Differences, model.Difference{Kind: model.Updated, Declaration: d, Fields: differs.Fields})
 		case err != nil: // Declare reports any problem other than its absence
 			missing = append(missing, d)
 			c.Differences = append(c.Differences, model.Difference{Kind: model.Created, Declaration: d})

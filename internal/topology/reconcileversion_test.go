@@ -11,8 +11,9 @@ import (
 )
 
 func TestVersionsDecodeInOneOrderOnly(t *testing.T) {
-	good := []model.Version{{"a", 1}, {"b", 1}}
-	for _, bad := range [][]model.Version{{good[1], good[0]}, {good[0], good[0]}, slices.Concat(good, []model.Version{{"c", 0}})} {
+	good := []model.Version{{Key: "a", Number: 1}, {Key: "b", Number: 1}}
+	for _, bad := range [][]model.Version{{good[1], good[0]}, {good[0], good[0]},
+		slices.Concat(good, []model.Version{{Key: "c", Number: 0}})} {
 		r := wire.NewReader((&Topology{versions: bad}).AppendVersions(nil))
 		new(Topology).DecodeVersions(&r)
 		require.Error(t, r.Err(), "%v", bad)

@@ -25,7 +25,7 @@ func (e *editor) addSchedule(d model.Schedule) error {
 // putSchedule adds a schedule with a new id, in place of the schedule of that name if there is one.
 func (e *editor) putSchedule(d model.Schedule) {
 	t := e.write()
-	s := &model.ScheduleDef{model.ScheduleID(t.nextID), d}
+	s := &model.ScheduleDef{ID: model.ScheduleID(t.nextID), Schedule: d}
 	t.nextID++
 	btree.ReplaceOrInsert(e.writeSchedules(), named[*model.ScheduleDef]{d.Name, s})
 }

@@ -116,7 +116,8 @@ func TestDeclareInAnyOrder(t *testing.T) {
 		model.Settings{Name: "b"},
 		route.Exchange{Name: "e"}, model.Settings{Name: "a"}, model.Settings{Name: "b"}, route.Exchange{Name: "f"}})
 	require.NoError(t, err)
-	require.Equal(t, []model.QueueDef{{2, model.Settings{Name: "b"}.WithDefaults()}, {3, model.Settings{Name: "a"}.WithDefaults()}},
+	require.Equal(t, []model.QueueDef{{ID: 2, Settings: model.Settings{Name: "b"}.WithDefaults()},
+		{ID: 3, Settings: model.Settings{Name: "a"}.WithDefaults()}},
 		created)
 	require.Equal(t, 2, top.BindingsOf("e"))
 	require.Zero(t, top.BindingsOf("f"))
@@ -193,7 +194,8 @@ func TestRemove(t *testing.T) {
 	next, removed, err := top.Remove([]model.Declaration{model.Settings{Name: "r"}, model.Settings{Name: "q", Priorities: 99},
 		model.Settings{Name: "q"}})
 	require.NoError(t, err)
-	require.Equal(t, []model.QueueDef{{3, model.Settings{Name: "r"}.WithDefaults()}, {2, model.Settings{Name: "q"}.WithDefaults()}},
+	require.Equal(t, []model.QueueDef{{ID: 3, Settings: model.Settings{Name: "r"}.WithDefaults()},
+		{ID: 2, Settings: model.Settings{Name: "q"}.WithDefaults()}},
 		removed)
 	checkTopology(t, next)
 	require.Equal(t, 1, next.BindingsOf("e"))
@@ -364,7 +366,7 @@ func TestTopologyRoundTrip(t *testing.T) {
 func TestDecodeTopologyRefuses(t *testing.T) {
 	park, _ := New(Limits{}).Queue(model.ParkingQueue)
 	q := func(id model.QueueID, name string) model.QueueDef {
-		return model.QueueDef{id, model.Settings{Name: name}.WithDefaults()}
+		return model.QueueDef{ID: id, Settings: model.Settings{Name: name}.WithDefaults()}
 	}
 	e, f := route.Exchange{Name: "e"}, route.Exchange{Name: "f", Kind: route.ConsistentHash}
 	a, b := route.Binding{Exchange: "e", Queue: "a", Key: "1"}, route.Binding{Exchange: "e", Queue: "a", Key: "2"}
@@ -381,7 +383,7 @@ func TestDecodeTopologyRefuses(t *testing.T) {
 		{"an exchange twice", 9, []route.Exchange{e, e}, []model.QueueDef{park}, nil, false},
 		{"the default exchange", 9, []route.Exchange{{}}, []model.QueueDef{park}, nil, false},
 		{"no parking queue", 9, nil, []model.QueueDef{q(2, "a")}, nil, false},
-		{"the parking queue with another id", 9, nil, []model.QueueDef{{2, park.Settings}}, nil, false},
+		{"the parking queue with another id", 9, nil, []model.QueueDef{{ID: 2, Settings: park.Settings}}, nil, false},
 		{"the parking queue with other settings", 9, nil, []model.QueueDef{q(1, model.ParkingQueue)}, nil, false},
 		{"queues out of order", 9, nil, []model.QueueDef{park, q(2, "a")}, nil, false},
 		{"a queue twice", 9, nil, []model.QueueDef{q(2, "a"), q(3, "a"), park}, nil, false},
@@ -390,7 +392,7 @@ func TestDecodeTopologyRefuses(t *testing.T) {
 		{"an id not yet given", 2, nil, []model.QueueDef{q(2, "a"), park}, nil, false},
 		{"id none", 9, nil, []model.QueueDef{q(0, "a"), park}, nil, false},
 		{"a next id that the parking queue has", 1, nil, []model.QueueDef{park}, nil, false},
-		{"a queue without its defaults", 9, nil, []model.QueueDef{{2, model.Settings{Name: "a"}}, park}, nil, false},
+		{"a queue without its defaults", 9, nil, []model.QueueDef{{ID: 2, Settings: model.Settings{Name: "a"}}, park}, nil, false},
 		{"a reserved name", 9, nil, []model.QueueDef{q(2, "bourse.a"), park}, nil, false},
 		{"bindings out of order", 9, []route.Exchange{e}, []model.QueueDef{q(2, "a"), park}, []route.Binding{b, a}, false},
 		{"a binding twice", 9, []route.Exchange{e}, []model.QueueDef{q(2, "a"), park}, []route.Binding{a, a}, false},

@@ -259,7 +259,8 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	}
 	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
 		f := flow{number: r.Uvarint(), id: r.String()}
-		f.FlowSettings = model.FlowSettings{r.String(), model.FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
+		f.FlowSettings = model.FlowSettings{Name: r.String(), Policy: model.FlowPolicy(r.Byte()), Retention: time.Duration(r.Varint()),
+			Digest: r.Uvarint()}
 		f.run = r.Varint()
 		f.began = model.Instant(r.Varint())
 		f.at = model.Instant(r.Varint())
