@@ -57,7 +57,8 @@ func (t *Transport) SaveAddresses(change func(*datadir.Addresses)) error {
 	s := t.book.saved
 	s.Moved = map[uint64]datadir.MovedMember{}
 	for id := range t.remotes() {
-		if m := (datadir.MovedMember{t.env.Cluster.Members()[id], t.env.Peers.View(id).Address}); m.Address != m.Configured {
+		m := datadir.MovedMember{Configured: t.env.Cluster.Members()[id], Address: t.env.Peers.View(id).Address}
+		if m.Address != m.Configured {
 			s.Moved[id] = m
 		}
 	}
