@@ -43,10 +43,10 @@ type IdentityStore struct {
 	deflater *flate.Writer // nil until it is needed
 }
 
-// NewIdentityStore returns the file of a directory. It touches nothing: read opens the file, and write creates it if necessary.
+// NewIdentityStore returns the file of a directory. It touches nothing: Read opens the file, and Write creates it if necessary.
 func NewIdentityStore(dir string) *IdentityStore { return &IdentityStore{dir: dir} }
 
-// IsOpen reports whether read or write has opened the file.
+// IsOpen reports whether Read or Write has opened the file.
 func (f *IdentityStore) IsOpen() bool { return f.file != nil }
 
 // Read opens the file. found is false if there is none.
@@ -74,7 +74,7 @@ func (f *IdentityStore) Read() (r identity.Record, found bool, _ error) {
 		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
 			if seq > f.seq {
 				f.seq = seq
-				newest, _ = io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(head[16:16+length])), 1<<20)) // then it is no JSON
+				newest = inflate(head[16 : 16+length])
 			}
 		case !bytes.HasPrefix(slot, []byte(recordMagic)):
 			err = fmt.Errorf("%w: %s was written by a newer release", storage.ErrForeign, path)
@@ -140,6 +140,12 @@ func (f *IdentityStore) deflate(text []byte) []byte {
 	return out.Bytes()
 }
 
+// inflate undoes deflate. It returns no error, because the caller finds that the result of damaged input is not JSON.
+func inflate(deflated []byte) []byte {
+	text, _ := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(deflated)), 1<<20))
+	return text
+}
+
 // Overwritten reports whether the open file lacks the last record, as it does after a backup was copied over it.
 func (f *IdentityStore) Overwritten() bool {
 	if f.file == nil {
@@ -198,6 +204,11 @@ func ReadIdentity(dir string) (r identity.Record, found bool, _ error) {
 		switch {
 		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
 		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
+		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
+			if seq > last {
+				last = seq
+				newest = inflate(head[16 : 16+length])
+			}
 		case !bytes.HasPrefix(slot, []byte(recordMagic)):
 			return r, true, ErrNewerRelease
 		case seq > last:

@@ -34,3 +34,19 @@ func TestRecordFileSurvivesTornWrites(t *testing.T) {
 		}
 	}
 }
+
+// The offline commands read the record of a large cluster, which is stored deflated.
+func TestReadIdentityReadsDeflatedRecord(t *testing.T) {
+	l, f := testkit.Check(t), NewIdentityStore(t.TempDir())
+	defer f.Close()
+	l.OK(f.Write(identity.Record{Node: 1}))
+	large := identity.Record{Node: 1, Peers: map[uint64]identity.Peer{}}
+	for id := range uint64(1000) {
+		large.Peers[id] = identity.Peer{}
+	}
+	l.OK(f.Write(large))
+	r, found, err := ReadIdentity(f.dir)
+	if err != nil || !found || len(r.Peers) != len(large.Peers) {
+		t.Fatalf("found %t, %d peers, error %v", found, len(r.Peers), err)
+	}
+}
