@@ -93,7 +93,7 @@ func testPlacedGolden(t *testing.T) {
 		require.Equal(t, string(want), placedState(c, in))
 	}
 	for _, queue := range queueNames(len(goldenReplicas)) {
-		for _, in := range all { // hosts and guests
+		for _, in := range all { // nodes with and without a replica
 			d, err := in.broker.Get(ctxOf(t), queue)
 			require.NoError(t, err)
 			require.Equal(t, in.cfg.Listen, string(d.Body))

@@ -160,7 +160,7 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 		l.is(err, bourse.ErrForeignDir)
 		l.ok(os.RemoveAll(filepath.Join(cfg.Dir, "copy")))
 		for _, name := range []string{"NODEHOST.ID", datadir.DragonboatFile} {
-			l.ok(os.WriteFile(filepath.Join(cfg.Dir, name), []byte("not what the library wrote"), 0o600))
+			l.ok(os.WriteFile(filepath.Join(cfg.Dir, name), []byte("not what Dragonboat wrote"), 0o600))
 			_, err = Start(cfg) // a larger cluster would rejoin
 			l.is(err, ErrDamaged)
 			l.equal("true", strings.Contains(err.Error(), name))

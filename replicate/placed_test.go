@@ -241,7 +241,7 @@ func startProxies(t *testing.T) []*bourse.Broker {
 func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 	t.Parallel()
 	simulateCase(t, "hosts", func(t *testing.T) { test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...)) })
-	simulateCase(t, "guests", func(t *testing.T) { test(t, newCallers(t, startProxies(t)...)) })
+	simulateCase(t, "proxies", func(t *testing.T) { test(t, newCallers(t, startProxies(t)...)) })
 }
 
 func TestJobsThroughProxies(t *testing.T) { simulate(t, testJobsThroughProxies) }

@@ -348,5 +348,5 @@ func TestSemantics(t *testing.T) {
 	})
 	simulateCase(t, "one group", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 1).all)...) })
 	simulateCase(t, "four groups", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 4).all)...) })
-	simulateCase(t, "guests", func(t *testing.T) { runSemantics(t, startProxies(t)...) })
+	simulateCase(t, "proxies", func(t *testing.T) { runSemantics(t, startProxies(t)...) })
 }

@@ -43,7 +43,7 @@ func TestErrorsForDragonboat(t *testing.T) {
 			innermost = errors.Unwrap(innermost)
 		}
 		if innermost == nil || innermost.Error() != want.Error() {
-			t.Errorf("the library finds %q, want %q", innermost, want)
+			t.Errorf("Dragonboat finds %q, want %q", innermost, want)
 		}
 	}
 }

@@ -105,7 +105,7 @@ func TestWhoSucceeds(t *testing.T) {
 		x.do(c)
 		c.run(6)
 		if !slices.Equal(c.asked, x.want) {
-			t.Errorf("%s: the library was asked for %v, want %v", name, c.asked, x.want)
+			t.Errorf("%s: Dragonboat was asked for %v, want %v", name, c.asked, x.want)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestHandoverIsRepeated(t *testing.T) {
 	c.leave(1)
 	c.run(2 * timing.ElectionRTT)
 	if c.calls != 2 || !slices.Equal(c.asked, []uint64{2, 2}) {
-		t.Fatalf("%d calls, and the library was asked for %v", c.calls, c.asked)
+		t.Fatalf("%d calls, and Dragonboat was asked for %v", c.calls, c.asked)
 	}
 	// the election runs, and the log must not end
 	c.leader = 0
@@ -171,7 +171,7 @@ func TestHandoverUnanswered(t *testing.T) {
 		p.sent = nil
 	}
 	if more || !slices.Contains(c.asked, 2) || !slices.Contains(c.asked, 3) {
-		t.Errorf("still waiting: %v; the library was asked for %v", more, c.asked)
+		t.Errorf("still waiting: %v; Dragonboat was asked for %v", more, c.asked)
 	}
 }
 
@@ -181,6 +181,6 @@ func TestNoCallsByTheOldRules(t *testing.T) {
 	c.want(2)
 	c.run(3 * timing.ElectionRTT)
 	if c.calls > 0 || len(c.asked) > 0 {
-		t.Errorf("%d calls, and the library was asked for %v", c.calls, c.asked)
+		t.Errorf("%d calls, and Dragonboat was asked for %v", c.calls, c.asked)
 	}
 }

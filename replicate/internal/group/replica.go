@@ -57,7 +57,7 @@ func (l *Log) ReplicaID() uint64 {
 	return l.env.Cluster.ReplicaID(l.groupID)
 }
 
-// moveBetween moves a log between Node.logs and Node.proxies.
+// moveBetween moves a log between the logs that have a replica here and those that are proxied.
 func (l *Log) moveBetween(from, to map[uint64]*Log) {
 	l.groups.mu.Lock()
 	defer l.groups.mu.Unlock()

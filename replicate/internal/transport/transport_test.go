@@ -26,7 +26,7 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 	k := &sender{t: from, ctx: t.Context(), to: from.remotes()[2]}
 	defer k.Close()
 	if err := k.SendMessageBatch(numbered(9, 1)); err != nil {
-		t.Fatalf("the library is told that the node is down: %v", err)
+		t.Fatalf("Dragonboat is told that the node is down: %v", err)
 	}
 	for _, size := range []int{10, 100, MaxKeptBuffer + 1} {
 		to, got := pinging(t, c.cfgs[1])

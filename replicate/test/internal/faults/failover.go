@@ -84,8 +84,8 @@ func longestPause(events []history.Event, m *member, last time.Time) (pause time
 
 // checkElections checks that only the groups of the node that has ended have had a new term in the episode.
 func (r *run) checkElections(ended uint64) {
-	type reign struct{ term, leader int }
-	before := map[string]reign{}
+	type leadership struct{ term, leader int }
+	before := map[string]leadership{}
 	for i, e := range r.observer.events() {
 		if e.Kind != history.Leads {
 			continue
@@ -95,7 +95,7 @@ func (r *run) checkElections(ended uint64) {
 		switch last := before[group]; {
 		case term <= last.term:
 		case i < r.current.events:
-			before[group] = reign{term: term, leader: e.Count}
+			before[group] = leadership{term: term, leader: e.Count}
 		case last.leader != int(ended):
 			r.failf("group %s has held an election although its leader, node %d, was alive: %v", group, last.leader, e)
 		}
